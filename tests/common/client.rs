@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use socket2::{Domain, Socket, Type};
 
-use super::CLUSTER;
+use super::{CLUSTER, PATIENCE};
 
 /// Connects from an unused loopback address, because rejections are counted per address.
 pub(crate) fn connect(to: SocketAddr) -> TcpStream {
@@ -21,7 +21,7 @@ pub(crate) fn connect_from(from: Ipv4Addr, to: SocketAddr) -> TcpStream {
     socket.bind(&SocketAddr::from((from, 0)).into()).expect("all of 127/8 is local");
     socket.connect(&to.into()).expect("it listens");
     let stream = TcpStream::from(socket);
-    stream.set_read_timeout(Some(Duration::from_secs(15))).expect("a timeout");
+    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     stream
 }
 
@@ -70,7 +70,7 @@ pub(crate) fn read_head(stream: &mut TcpStream) -> String {
     String::from_utf8(head).expect("text")
 }
 
-/// An upper limit for "at once" on a busy machine; every timeout is 5 s or more.
+/// The deadline for a step of some milliseconds that must not wait for a fixed timeout; those are 5 s or more.
 pub(crate) const SOON: Duration = Duration::from_millis(4_500);
 
 /// Time until the server closes the connection.

@@ -2,18 +2,16 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::time::Duration;
 
 use raftring::raftpb::{Entry, Message};
-use raftring::{Config, Cores, Event, MemberId};
+use raftring::{Cores, Event, MemberId};
 
 use super::client::{Request, connect, read_head};
 use super::{Member, app, wait_until};
 
-/// A leader with a long write timeout, for followers that do not read.
+/// A leader for followers that do not read.
 pub(crate) fn start_leader(cores: &Cores) -> Member {
-    let patient = |config: &mut Config| config.write_timeout = Duration::from_secs(60);
-    Member::start(1, cores, "127.0.0.1:0".parse().expect("an address"), patient)
+    Member::start(1, cores, "127.0.0.1:0".parse().expect("an address"), |_| ())
 }
 
 /// The reading end of a leader's stream.

@@ -26,6 +26,23 @@ pub const CLUSTER: u64 = 0x1a2b;
 /// Operations that every core keeps pending in its ring: the polls of its doorbell and of its timer.
 pub const CORE_OPERATIONS: usize = 2;
 
+/// How long a test waits for something that must happen. Only a failing test waits that long.
+pub const PATIENCE: Duration = Duration::from_secs(120);
+
+/// A timeout that no test reaches: code that waits for it exceeds [`PATIENCE`].
+pub const NEVER: Duration = Duration::from_secs(3_600);
+
+/// Keeps timeouts from firing on a slow machine. A test of a timeout sets that one afterwards.
+pub fn disable_timeouts(config: &mut Config) {
+    config.read_timeout = NEVER;
+    config.write_timeout = NEVER;
+    config.dial_timeout = NEVER;
+    config.post_timeout = NEVER;
+    config.route_timeout = NEVER;
+    config.snapshot_stall_timeout = NEVER;
+    config.snapshot_resume_time = NEVER;
+}
+
 /// A message and its origin.
 #[derive(Debug)]
 pub struct Got {
@@ -107,7 +124,7 @@ impl Member {
         Self::start_as(id, cores, address, Arc::clone(&application) as Arc<dyn Raft>, application, adjust)
     }
 
-    /// Starts a transport that calls `raft`; `application` records events.
+    /// Starts a transport without timeouts that calls `raft`; `application` records events.
     pub fn start_as(
         id: u64,
         cores: &Cores,
@@ -117,6 +134,7 @@ impl Member {
         adjust: impl FnOnce(&mut Config),
     ) -> Self {
         let mut config = Config::new(id, CLUSTER);
+        disable_timeouts(&mut config);
         config.listen = Listen::Address(address);
         config.links = std::env::var_os("RAFTRING_TEST_NO_LINKS").is_none();
         config.placement = Placement::Core((id as usize - 1) % cores.count());
@@ -232,7 +250,7 @@ impl Pair {
 impl Drop for Pair {
     fn drop(&mut self) {
         for member in [&self.one, &self.two] {
-            let _ = member.transport().stop().wait(Duration::from_secs(5));
+            let _ = member.transport().stop().wait(PATIENCE);
         }
     }
 }
@@ -286,10 +304,10 @@ pub fn peer_stats(transport: &Transport, id: u64) -> PeerStats {
 }
 
 /// Each attempt takes up to one second.
-const ANSWERS_MAX: usize = 30;
+const ANSWERS_MAX: usize = PATIENCE.as_secs() as usize;
 
 pub fn wait_until(what: &str, condition: impl FnMut() -> bool) {
-    wait_within(Duration::from_secs(30), what, condition);
+    wait_within(PATIENCE, what, condition);
 }
 
 pub fn wait_within(timeout: Duration, what: &str, mut condition: impl FnMut() -> bool) {

@@ -5,10 +5,12 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use prost::Message as _;
 use raftring::raftpb::Message;
+
+use super::PATIENCE;
 
 /// How to answer a post.
 #[derive(Clone, Debug)]
@@ -204,7 +206,7 @@ impl Shared {
                 let head = "HTTP/1.1 500 X\r\nTransfer-Encoding: chunked\r\n\r\n";
                 let mut bytes = head.as_bytes();
                 let chunk = format!("1000\r\n{}\r\n", "x".repeat(0x1000));
-                output.set_write_timeout(Some(Duration::from_secs(30))).expect("a timeout");
+                output.set_write_timeout(Some(PATIENCE)).expect("a timeout");
                 while output.write_all(bytes).is_ok() {
                     self.endless_bytes.fetch_add(bytes.len(), Ordering::SeqCst);
                     bytes = chunk.as_bytes();
