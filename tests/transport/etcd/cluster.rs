@@ -15,16 +15,16 @@ use super::follower::Follower;
 use super::kv;
 use super::member::{Application, Member, Who};
 use super::server::{self, Etcd};
-#[cfg(feature = "tls")]
-use crate::common::tls;
 use crate::common::wait_until;
+#[cfg(feature = "tls")]
+use crate::common::{PATIENCE, tls};
 
 /// The default of etcd's `--initial-cluster-token`.
 const TOKEN: &str = "etcd-cluster";
 
 /// Time limit for the first successful put: two election timeouts, a second try, and a margin for busy
 /// machines.
-pub const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
+pub const LEADER_TIMEOUT: Duration = PATIENCE;
 
 /// An etcd and the state of our member. `member` is `None` while our member is stopped.
 pub struct Cluster {
@@ -160,7 +160,7 @@ impl Cluster {
     /// Puts each key and asserts success; returns the total time.
     pub fn put_all(&self, keys: Range<usize>) -> Duration {
         let began = Instant::now();
-        for (n, outcome) in self.try_all(keys, Duration::from_secs(5)) {
+        for (n, outcome) in self.try_all(keys, PATIENCE) {
             assert_eq!(outcome, Ok(()), "{}", key(n));
         }
         began.elapsed()

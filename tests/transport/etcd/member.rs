@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use raftring::proto::handshake::Refusal;
 use raftring::raftpb::Message;
@@ -14,7 +14,7 @@ use raftring::{
 };
 
 use super::follower::Follower;
-use crate::common::{CORE_OPERATIONS, core_stats, wait_until};
+use crate::common::{CORE_OPERATIONS, PATIENCE, core_stats, disable_timeouts, wait_until};
 
 /// The application: the follower, its transport, and a record of all reports.
 pub struct Application {
@@ -62,6 +62,7 @@ impl Member {
             folder: Mutex::default(),
         });
         let mut config = Config::new(who.id, who.cluster);
+        disable_timeouts(&mut config);
         config.peer_urls = vec![format!("http://{}", who.listen)];
         config.listen = Listen::Address(who.listen);
         let observer = Arc::clone(&application);
@@ -89,7 +90,7 @@ impl Member {
     /// records.
     pub fn stop(self) -> Arc<Application> {
         self.application.assert_sound();
-        assert!(self.transport.stop().wait(Duration::from_secs(5)), "it stops in time");
+        assert!(self.transport.stop().wait(PATIENCE), "it stops in time");
         let stats = core_stats(&self.cores, 0);
         assert_eq!((stats.tasks, stats.operations, stats.blocks.out_bytes()), (0, CORE_OPERATIONS, 0));
         Arc::clone(&self.application)
@@ -105,7 +106,7 @@ fn one_core() -> CoresConfig {
 
 impl Drop for Member {
     fn drop(&mut self) {
-        let _ = self.transport.stop().wait(Duration::from_secs(5));
+        let _ = self.transport.stop().wait(PATIENCE);
         *lock(&self.application.transport) = None; // the application and its transport hold each other
         self.cores.stop();
         if std::thread::panicking() {

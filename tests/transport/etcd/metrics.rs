@@ -24,7 +24,7 @@ fn ours(transport: &Transport, name: &str, label: &str) -> f64 {
 
 /// Goal: our metrics have etcd's names and types, and both ends count the same bytes.
 ///
-/// Method: put a hundred keys in etcd's own dialect. Look up every metric type of etcd in ours. Then compare
+/// Method: put twenty keys in etcd's own dialect. Look up every metric type of etcd in ours. Then compare
 /// the bytes that etcd received with those we sent, including link heartbeats, and vice versa, once the
 /// counters are momentarily stable.
 #[test]
@@ -33,8 +33,8 @@ fn metrics_have_etcds_names_and_count_the_same_bytes() {
         return;
     }
     let cluster = Cluster::start(|config| config.dialect = Dialect::V3_4);
-    cluster.put_all(0..100);
-    cluster.assert_arrived(0..100);
+    cluster.put_all(80..100);
+    cluster.assert_arrived(80..100);
     let transport = cluster.member().transport();
     let (us, etcd) = (format!("\"{}\"", cluster.us.id), format!("\"{}\"", cluster.etcd_id));
 

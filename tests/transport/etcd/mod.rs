@@ -17,11 +17,11 @@ mod snapshot;
 mod stall;
 mod statistics;
 
-use std::time::Duration;
-
 use cluster::{Cluster, LEADER_TIMEOUT, key, value};
 use raftring::raftpb::MessageType;
 use raftring::{Dialect, Via};
+
+use crate::common::PATIENCE;
 
 /// Goal: we understand everything that etcd's leader sends, and it understands our responses.
 ///
@@ -145,7 +145,7 @@ fn a_member_with_an_empty_log_is_sent_everything_in_large_appends() {
     let mut cluster = Cluster::start(|_| ());
     let large: Vec<_> = (0..80).map(|n| n * 100 + 99).collect();
     for &n in &large {
-        assert_eq!(cluster.etcd.put(&key(n), &value(n), Duration::from_secs(5)), Ok(()));
+        assert_eq!(cluster.etcd.put(&key(n), &value(n), PATIENCE), Ok(()));
     }
     cluster.stop_ours();
     cluster.etcd.kill();

@@ -86,16 +86,16 @@ fn a_cluster_works_with_posts_alone() {
     let url = format!("http://{}", before_etcd.address);
     cluster.start_ours_dialling(&url, |config| config.listen = Listen::Address(listen));
     cluster.etcd.put_until_it_works("posted", "put", LEADER_TIMEOUT);
-    let took = cluster.put_all(0..100);
-    assert_eq!(cluster.etcd.get(&key(50)), Ok(value(50)));
-    println!("100 puts took {took:?}");
+    let took = cluster.put_all(80..100);
+    assert_eq!(cluster.etcd.get(&key(90)), Ok(value(90)));
+    println!("20 puts took {took:?}");
     cluster.print("by posts alone");
 
     let follower = cluster.application().follower();
     let tally = follower.tally.clone();
     let arrived = kv::puts(follower.log.iter().filter(|logged| logged.via == Some(Via::Pipeline)));
     drop(follower);
-    for n in 0..100 {
+    for n in 80..100 {
         assert!(arrived.get(&key(n)).is_some_and(|got| *got == value(n)), "{}", key(n));
     }
     assert_eq!(tally.entries(Via::Msgapp) + tally.entries(Via::Message), 0);

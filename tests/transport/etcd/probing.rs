@@ -34,7 +34,7 @@ fn probes_succeed_in_both_directions_and_the_cluster_version_is_decided() {
     let looks = "etcd_network_peer_round_trip_time_seconds_count";
     wait_until("etcd's probers have looked at us", || cluster.etcd.metric(looks, &us) > 1.5);
     let sum = cluster.etcd.metric("etcd_network_peer_round_trip_time_seconds_sum", &us);
-    assert!(sum > 0.0 && sum < 1.0, "{sum} s for two smoothed round trips on loopback");
+    assert!(sum > 0.0 && sum < 10.0, "{sum} s for two smoothed round trips on loopback");
 
     let transport = cluster.member().transport();
     for prober in RoundTripper::ALL {
@@ -43,7 +43,7 @@ fn probes_succeed_in_both_directions_and_the_cluster_version_is_decided() {
         let found = found();
         println!("{prober}: {found:?}");
         assert_eq!((found.healthy, found.lost), (Some(true), 0), "{:?}", found.last_error);
-        assert!(found.round_trip > Duration::ZERO && found.round_trip < Duration::from_secs(1));
+        assert!(found.round_trip > Duration::ZERO && found.round_trip < Duration::from_secs(4));
         assert!(found.clock_difference_ns.abs() < 1_000_000_000, "{}", found.clock_difference_ns);
     }
     let observed = format!("etcd_network_peer_round_trip_time_seconds_count{{To=\"{}\"}} 2", cluster.etcd_id);

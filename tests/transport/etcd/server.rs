@@ -11,6 +11,8 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::common::PATIENCE;
+
 /// Returns true and prints a notice if the tests against etcd cannot run here.
 ///
 /// # Panics
@@ -142,7 +144,8 @@ impl Etcd {
     pub fn put_until_it_works(&self, key: &str, value: &str, timeout: Duration) -> Duration {
         let began = Instant::now();
         loop {
-            match self.put(key, value, Duration::from_millis(500)) {
+            // Later attempts get more time, because a slow machine may need it.
+            match self.put(key, value, Duration::from_millis(500).max(began.elapsed() / 4)) {
                 Ok(()) => return began.elapsed(),
                 Err(error) => assert!(began.elapsed() < timeout, "no put worked: {error}"),
             }
@@ -151,7 +154,7 @@ impl Etcd {
 
     /// `etcdctl get`: a linearizable read, which needs a quorum.
     pub fn get(&self, key: &str) -> Result<String, String> {
-        let out = self.etcdctl(&["get", "--print-value-only", key], Duration::from_secs(5))?;
+        let out = self.etcdctl(&["get", "--print-value-only", key], PATIENCE)?;
         Ok(out.trim_end_matches('\n').to_owned())
     }
 
@@ -161,12 +164,13 @@ impl Etcd {
     }
 
     pub fn etcdctl(&self, args: &[&str], timeout: Duration) -> Result<String, String> {
+        let limit = format!("{}ms", timeout.as_millis());
         // etcdctl has its own timeouts; `timeout` applies if it hangs.
         let child = Command::new("timeout")
             .env("ETCDCTL_API", "3")
-            .args(["--signal", "KILL", "20", "etcdctl"])
+            .args(["--signal", "KILL", &(timeout + PATIENCE).as_secs().to_string(), "etcdctl"])
             .args(["--endpoints", &format!("http://{}", self.client)])
-            .args(["--dial-timeout", "500ms", "--command-timeout", &format!("{}ms", timeout.as_millis())])
+            .args(["--dial-timeout", &limit, "--command-timeout", &limit])
             .args(args)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
@@ -201,8 +205,8 @@ impl Etcd {
 
     /// The whole response on this path, including its head.
     pub fn http_get(&self, path: &str) -> std::io::Result<String> {
-        let mut stream = TcpStream::connect_timeout(&self.client, Duration::from_secs(2))?;
-        stream.set_read_timeout(Some(Duration::from_secs(5)))?;
+        let mut stream = TcpStream::connect_timeout(&self.client, PATIENCE)?;
+        stream.set_read_timeout(Some(PATIENCE))?;
         // HTTP/1.0, so that the body is not chunked and ends with the connection.
         write!(stream, "GET {path} HTTP/1.0\r\nHost: {}\r\n\r\n", self.client)?;
         let mut text = String::new();

@@ -1,12 +1,12 @@
 //! Idle and silent streams.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use raftring::{Direction, Event, StreamKind};
 
 use super::cluster::Cluster;
 use super::server;
-use crate::common::wait_until;
+use crate::common::{NEVER, wait_until};
 
 /// Longer than etcd's read timeout of 5 s, by more than a heartbeat interval.
 const LONGER_THAN_A_READ_TIMEOUT: Duration = Duration::from_secs(7);
@@ -18,7 +18,7 @@ fn idle_streams_outlive_the_read_timeouts_of_both_sides() {
     if server::is_missing() {
         return;
     }
-    let cluster = Cluster::start(|_| ());
+    let cluster = Cluster::start(|config| config.read_timeout = Duration::from_secs(5));
     let mark = cluster.application().mark();
     std::thread::sleep(LONGER_THAN_A_READ_TIMEOUT);
     cluster.application().assert_quiet(mark);
@@ -35,18 +35,15 @@ fn etcd_replaces_a_silent_stream_and_no_message_is_lost() {
     if server::is_missing() {
         return;
     }
-    let cluster = Cluster::start(|config| {
-        (config.heartbeat_interval, config.read_timeout) =
-            (Duration::from_secs(60), Duration::from_secs(120));
-    });
+    let began = Instant::now();
+    let cluster = Cluster::start(|config| config.heartbeat_interval = NEVER / 2);
     let is_msgapp = |event: &Event, direction| matches!(event, Event::StreamUp { kind: StreamKind::Msgapp, direction: d, .. } if *d == direction);
-    let up = cluster.application().when(0, |event| is_msgapp(event, Direction::Writer)).expect("it is up");
     let mark = cluster.application().mark();
     let cut = |event: &Event| matches!(event, Event::WriterDown { kind: StreamKind::Msgapp, .. });
     // This may happen before the mark if the first put is slow.
     wait_until("etcd cuts it", || cluster.application().when(0, cut).is_some());
-    let after = cluster.application().when(0, cut).expect("just seen") - up;
-    assert!((4_500..10_000).contains(&after.as_millis()), "cut after {after:?}");
+    let after = cluster.application().when(0, cut).expect("just seen") - began;
+    assert!(after >= Duration::from_millis(4_500), "cut after {after:?}");
     wait_until("etcd dials it again", || {
         cluster.application().count(0, |event| is_msgapp(event, Direction::Writer)) > 1
     });

@@ -1,14 +1,12 @@
 //! A real etcd sends a snapshot to a follower whose missing entries it has compacted.
 
-use std::time::Duration;
-
 use raftring::raftpb::{Message, MessageType};
 use raftring::snapshot::{FileSource, SnapshotFolder};
 use raftring::{Event, Via};
 
 use super::cluster::{Cluster, LEADER_TIMEOUT, key};
 use super::server;
-use crate::common::wait_until;
+use crate::common::{PATIENCE, wait_until};
 
 /// Number of keys put first; etcd compacts its log every ten entries.
 const KEYS: usize = 60;
@@ -69,7 +67,7 @@ fn etcd_sends_a_snapshot_to_a_follower_that_fell_behind() {
 
     let file = folder.file(index);
     let path = file.to_str().expect("a path");
-    let status = cluster.etcd.etcdctl(&["snapshot", "status", path, "-w", "json"], Duration::from_secs(5));
+    let status = cluster.etcd.etcdctl(&["snapshot", "status", path, "-w", "json"], PATIENCE);
     let status = status.expect("etcd reads it");
     println!("the database that came: {status}");
     let keys = status.split("\"totalKey\":").nth(1).and_then(|rest| rest.split([',', '}']).next());
@@ -78,7 +76,7 @@ fn etcd_sends_a_snapshot_to_a_follower_that_fell_behind() {
     let restored = cluster.etcd.folder("restored");
     let dir = restored.to_str().expect("a path");
     let restore = ["snapshot", "restore", path, "--skip-hash-check", "--data-dir", dir];
-    cluster.etcd.etcdctl(&restore, Duration::from_secs(10)).expect("etcd makes a member of it");
+    cluster.etcd.etcdctl(&restore, PATIENCE).expect("etcd makes a member of it");
     let database = std::fs::read(restored.join("member/snap/db")).expect("the database of that member");
     for n in 0..IN_SNAPSHOT {
         let key = key(n);
@@ -109,7 +107,7 @@ fn etcd_accepts_a_snapshot_from_raftring() {
     (metadata.index, metadata.term) = (Some(index + 1_000), Some(term + 1));
     let source = FileSource::open(folder.file(index)).expect("it was saved");
     let handle = cluster.member().transport().send_snapshot(message, source);
-    assert_eq!(handle.wait(Duration::from_secs(20)), Some(Ok(())));
+    assert_eq!(handle.wait(PATIENCE), Some(Ok(())));
     assert_eq!(handle.sent(), handle.size());
 
     let us = format!("From=\"{}\"", cluster.us.id);
@@ -120,7 +118,7 @@ fn etcd_accepts_a_snapshot_from_raftring() {
     assert_eq!((count("failures"), count("inflights_total")), (0, 0));
     let get = |key: &str| {
         let args = ["get", "--consistency", "s", "--print-value-only", key];
-        cluster.etcd.etcdctl(&args, Duration::from_secs(2)).map(|value| value.trim_end().to_owned())
+        cluster.etcd.etcdctl(&args, PATIENCE).map(|value| value.trim_end().to_owned())
     };
     wait_until("etcd serves what is in it", || get("behind") == Ok(String::new()));
     assert_eq!(get("first"), Ok("put".to_owned()));

@@ -1,14 +1,12 @@
 //! Our member and a real etcd, with mutual TLS. More of it is in `probing` and `snapshot`, which the tests without TLS
 //! share.
 
-use std::time::Duration;
-
 use raftring::raftpb::{Entry, Message, MessageType};
 use raftring::{Config, DialError, Event, TlsError, Via};
 
 use super::wrong;
 use crate::common::tls::{Authority, Files};
-use crate::common::wait_until;
+use crate::common::{PATIENCE, wait_until};
 use crate::etcd::cluster::{Cluster, LEADER_TIMEOUT, key, value};
 use crate::etcd::member::Member;
 use crate::etcd::server;
@@ -69,7 +67,7 @@ fn lead(cluster: &Cluster, key: &str, value: &str) {
     let get = ["get", "--consistency", "s", "--print-value-only", key];
     wait_until("etcd has applied our entry", || {
         cluster.application().send(vec![append(index + 1, term)]);
-        let got = cluster.etcd.etcdctl(&get, Duration::from_secs(2));
+        let got = cluster.etcd.etcdctl(&get, PATIENCE);
         got.is_ok_and(|got| got.trim_end() == value)
     });
 }
