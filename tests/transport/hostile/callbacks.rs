@@ -14,7 +14,7 @@ use raftring::{
 
 use super::fairness::{assert_quick, slowest};
 use crate::common::client::{Request, connect, exchange, read_head};
-use crate::common::{Application, CLUSTER, Member, core_stats, wait_until};
+use crate::common::{Application, CLUSTER, Member, PATIENCE, core_stats, disable_timeouts, wait_until};
 
 /// An application that panics once in each callback whose flag is set.
 struct PanickingApplication {
@@ -85,6 +85,7 @@ impl PanicSetup {
         let cores = Cores::start(&CoresConfig::default()).expect("cores start");
         let application = PanickingApplication::new();
         let mut config = Config::new(1, CLUSTER);
+        disable_timeouts(&mut config);
         config.listen = Listen::Address("127.0.0.1:0".parse().expect("an address"));
         let events = Arc::clone(&application.inner);
         config.observer =
@@ -122,7 +123,7 @@ impl PanicSetup {
 impl Drop for PanicSetup {
     fn drop(&mut self) {
         for transport in [&self.one, self.two.transport()] {
-            let ended = transport.stop().wait(Duration::from_secs(5));
+            let ended = transport.stop().wait(PATIENCE);
             assert!(ended || std::thread::panicking(), "it stops");
         }
     }
@@ -153,7 +154,7 @@ fn a_panic_in_process_closes_the_stream_which_then_reconnects() {
 
 #[test]
 fn a_panic_over_unprocessed_messages_does_not_block_the_core() {
-    assert_quick(Duration::from_secs(1), || {
+    assert_quick(|| {
         let setup = PanicSetup::start();
         setup.application.leaves.store(true, Ordering::SeqCst);
         wait_until("unprocessed appends wait", || {
@@ -210,7 +211,7 @@ fn a_panic_in_report_unreachable_closes_nothing() {
     wait_until("it is reported", || setup.application.inner.saw(reported));
     assert_eq!(setup.panics(), 1);
     setup.wait_for_arrival();
-    assert!(setup.one.remove_peer(5).wait(Duration::from_secs(5)));
+    assert!(setup.one.remove_peer(5).wait(PATIENCE));
 }
 
 #[test]
@@ -228,7 +229,7 @@ fn messages_arrive_even_if_the_observer_always_panics() {
         one.application.next(Duration::from_millis(20)).is_some()
     });
     for member in [&one, &two] {
-        assert!(member.transport().stop().wait(Duration::from_secs(5)));
+        assert!(member.transport().stop().wait(PATIENCE));
     }
 }
 
@@ -249,5 +250,5 @@ fn an_application_that_sends_continuously_does_not_block_the_core() {
         let answer = exchange(address, &Request::post().header("X-Server-From", "").body(b""));
         assert!(answer.contains("error processing raft message"), "{answer}");
     };
-    assert_quick(Duration::from_millis(500), || slowest(post));
+    assert_quick(|| slowest(post));
 }

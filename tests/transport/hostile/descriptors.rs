@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use raftring::{Config, Cores, CoresConfig, Event, Listen, Transport};
 
-use crate::common::client::{SOON, connect, exchange, read_to_end};
-use crate::common::{Application, CLUSTER, Member, descriptors, own_process, wait_until};
+use crate::common::client::{connect, exchange, read_to_end};
+use crate::common::{Application, CLUSTER, Member, PATIENCE, descriptors, own_process, wait_until};
 
 /// Set in the child.
 const CHILD: &str = "RAFTRING_TEST_FEW_DESCRIPTORS";
@@ -28,7 +28,7 @@ fn child_process_with_few_descriptors() {
     let member = Member::start(1, &cores, "127.0.0.1:0".parse().expect("an address"), |_| ());
     println!("address {}", member.transport().local_addr().expect("it listens"));
     let _ = std::io::stdin().read(&mut [0]);
-    assert!(member.transport().stop().wait(Duration::from_secs(5)), "it stops");
+    assert!(member.transport().stop().wait(PATIENCE), "it stops");
     let failed = member.application.saw(|event| matches!(event, Event::ListenerFailed { .. }));
     wait_until("every descriptor is closed", || descriptors() <= at_rest);
     println!("failed {failed}");
@@ -57,6 +57,10 @@ impl FewDescriptors {
         let mut output = BufReader::new(child.stdout.take().expect("piped"));
         let address = find(&mut output, "address ").parse().expect("an address");
         Self { child, output, address }
+    }
+
+    fn descriptors(&self) -> u64 {
+        std::fs::read_dir(format!("/proc/{}/fd", self.child.id())).expect("it lives").count() as u64
     }
 
     /// CPU time used so far, in clock ticks of 10 ms.
@@ -88,7 +92,7 @@ fn a_listener_without_descriptors_does_not_spin_and_accepts_again_later() {
     let member = FewDescriptors::start();
     // Each from its own address, so that no other limit applies.
     let flood: Vec<_> = (0..150).map(|_| connect(member.address)).collect();
-    std::thread::sleep(Duration::from_millis(300));
+    wait_until("all descriptors are in use", || member.descriptors() >= DESCRIPTORS);
     let (before, began) = (member.ticks(), Instant::now());
     std::thread::sleep(Duration::from_secs(1));
     let share = (member.ticks() - before) as f64 / (began.elapsed().as_millis() as f64 / 10.0);
@@ -96,7 +100,7 @@ fn a_listener_without_descriptors_does_not_spin_and_accepts_again_later() {
     drop(flood);
     let began = Instant::now();
     while !exchange(member.address, b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").starts_with("HTTP/1.1 404") {
-        assert!(began.elapsed() < SOON, "it answers again");
+        assert!(began.elapsed() < PATIENCE, "it answers again");
         std::thread::sleep(Duration::from_millis(50));
     }
     let mut last = connect(member.address);
@@ -136,7 +140,7 @@ fn child_process_without_free_descriptors() {
         wait_until("all streams come up without help", || streams_up(member) >= 4);
     }
     for member in [&one, &two] {
-        assert!(member.transport().stop().wait(Duration::from_secs(5)), "it stops");
+        assert!(member.transport().stop().wait(PATIENCE), "it stops");
     }
 }
 

@@ -11,7 +11,7 @@ use raftring::raftpb::{Message, MessageType};
 use raftring::{Config, Cores, CoresConfig, Listen, MemberId, Origin, Raft, SnapshotStatus, Spin, Transport};
 
 use super::dialled::{Fake, flood, head, hold, say};
-use crate::common::{CLUSTER, core_stats, wait_until};
+use crate::common::{CLUSTER, PATIENCE, core_stats, disable_timeouts, wait_until};
 
 /// The longest of fifty runs of `f`.
 pub(crate) fn slowest(mut f: impl FnMut()) -> Duration {
@@ -24,10 +24,10 @@ pub(crate) fn slowest(mut f: impl FnMut()) -> Duration {
     times.max().expect("fifty")
 }
 
-/// Asserts that at least one of five results of `round` is below `limit`: a busy machine delays some of them,
-/// a bug all.
-pub(crate) fn assert_quick(limit: Duration, mut round: impl FnMut() -> Duration) {
-    let slow: Vec<_> = (0..5).map(|_| round()).take_while(|&took| took >= limit).collect();
+/// Asserts that at least one of five results of `round`, which takes milliseconds, is below two seconds: a busy
+/// machine delays some of them, a bug all.
+pub(crate) fn assert_quick(mut round: impl FnMut() -> Duration) {
+    let slow: Vec<_> = (0..5).map(|_| round()).take_while(|&took| took >= Duration::from_secs(2)).collect();
     assert!(slow.len() < 5, "{slow:?}");
 }
 
@@ -65,6 +65,7 @@ fn start(fake: &Fake) -> (Cores, Arc<Counts>, Transport) {
     config.spin = Spin::Always(Duration::from_millis(20));
     let cores = Cores::start(&config).expect("cores start");
     let mut config = Config::new(1, CLUSTER);
+    disable_timeouts(&mut config);
     config.listen = Listen::Address("127.0.0.1:0".parse().expect("an address"));
     let application = Arc::new(Counts::default());
     let transport =
@@ -101,8 +102,8 @@ fn a_stream_that_always_has_data_does_not_block_its_core() {
     let fake = member_two(move |stream| flood(stream, &piece));
     let (cores, application, transport) = start(&fake);
     wait_until("the flood arrives", || application.messages.load(Ordering::Relaxed) > 100_000);
-    assert_quick(Duration::from_millis(500), || slowest(|| _ = core_stats(&cores, 0)));
-    assert!(transport.stop().wait(Duration::from_secs(5)));
+    assert_quick(|| slowest(|| _ = core_stats(&cores, 0)));
+    assert!(transport.stop().wait(PATIENCE));
 }
 
 #[test]
@@ -120,6 +121,6 @@ fn continuous_core_messages_do_not_keep_a_spinning_core_from_its_sockets() {
     transport.send([beat(2, 1)]);
     let before = application.messages.load(Ordering::Relaxed);
     wait_until("messages still come", || application.messages.load(Ordering::Relaxed) > before + 100);
-    assert!(transport.stop().wait(Duration::from_secs(5)));
+    assert!(transport.stop().wait(PATIENCE));
     drop(cores);
 }

@@ -15,9 +15,9 @@ use raftring::{Config, Event, MemberId, Origin, Raft, Responder, SnapshotStatus,
 
 use super::dialled::{attack, broken_frame, head, hold, say};
 use super::server::Attacked;
-use crate::common::client::{Request, SOON, connect, read_head, time_to_close};
+use crate::common::client::{Request, connect, is_open, read_head, time_to_close};
 use crate::common::dead_endpoint::DeadEndpoint;
-use crate::common::{app, peer_stats, wait_until};
+use crate::common::{PATIENCE, app, peer_stats, wait_until};
 
 const APPEND: u8 = 1;
 const RUN: u8 = 2;
@@ -127,7 +127,7 @@ fn next_end(attacked: &Attacked, before: usize) -> ReadError {
 fn assert_links_again(attacked: &Attacked) {
     let mut stream = link(attacked, StreamKind::Message);
     say(&mut stream, message(0, &heartbeat(2, 77)));
-    let next = || attacked.one.application.next(SOON).expect("it arrives").message;
+    let next = || attacked.one.application.next(PATIENCE).expect("it arrives").message;
     // Half a frame may have held complete appends.
     let first = std::iter::repeat_with(next).find(|message| !message.is(MessageType::MsgApp));
     assert_eq!(first.map(|message| message.index()), Some(77));
@@ -141,7 +141,7 @@ fn an_invalid_frame_ends_a_link_that_the_attacker_dialled() {
         say(&mut stream, &bytes);
         let end = next_end(&attacked, n);
         assert!(matches!(end, ReadError::Frame(_)), "{n}: {end:?} after {bytes:?}");
-        assert!(time_to_close(&mut stream) < SOON, "{n}");
+        assert!(time_to_close(&mut stream) < PATIENCE, "{n}");
     }
     attacked.assert_undisturbed();
     assert_links_again(&attacked);
@@ -169,15 +169,12 @@ fn an_invalid_frame_ends_a_link_that_the_attacker_accepted() {
 
 #[test]
 fn echoes_without_heartbeats_end_the_link() {
-    let (attacked, _dead) = attacked_with(|config| {
-        config.heartbeat_interval = Duration::from_secs(2);
-        config.read_timeout = Duration::from_secs(10);
-    });
+    let (attacked, _dead) = attacked_with(|config| config.heartbeat_interval = Duration::from_secs(2));
     let mut stream = link(&attacked, StreamKind::Message);
     // Echoes that arrive together count once.
     let began = Instant::now();
     while stream.write_all(&frame(ECHO, b"")).is_ok() {
-        assert!(began.elapsed() < SOON, "it ends");
+        assert!(began.elapsed() < PATIENCE, "it ends");
         thread::sleep(Duration::from_millis(5));
     }
     let invalid = |event: &Event| matches!(event, Event::WriterDown { reason, .. } if reason == "the peer sent an invalid echo");
@@ -206,7 +203,7 @@ fn a_flood_of_heartbeats_from_a_peer_that_does_not_read_is_bounded() {
     let flood = thread::spawn(move || {
         let (piece, began) = (frame(HEARTBEAT, b"").repeat(100), Instant::now());
         while flooding.write_all(&piece).is_ok() {
-            assert!(began.elapsed() < 3 * SOON, "the link ends");
+            assert!(began.elapsed() < PATIENCE, "the link ends");
         }
     });
     while !flood.is_finished() {
@@ -235,7 +232,7 @@ fn half_a_frame_and_then_silence_ends_the_link_and_uses_no_declared_memory() {
             thread::sleep(Duration::from_millis(20));
         }
         assert_eq!(ends(&attacked)[n], ReadError::Silent, "{kind}");
-        assert!(time_to_close(&mut stream) < SOON);
+        assert!(time_to_close(&mut stream) < PATIENCE);
     }
     assert_links_again(&attacked);
     attacked.assert_recovers();
@@ -276,7 +273,7 @@ fn messages_of_other_groups_and_members_are_discarded() {
     for byte in frames.concat() {
         say(&mut stream, [byte]);
     }
-    assert_eq!(attacked.one.application.next(SOON).expect("it arrives").message.index(), 4);
+    assert_eq!(attacked.one.application.next(PATIENCE).expect("it arrives").message.index(), 4);
     let rejected = |event: &Event| matches!(event, Event::Rejected { peer, .. } if peer.0 == 2);
     assert!(attacked.one.application.saw(rejected));
     assert_eq!(ends(&attacked), []);
@@ -331,7 +328,7 @@ fn a_flood_for_groups_that_are_not_open_disturbs_nobody() {
     }
     attacked.assert_undisturbed();
     say(&mut stream, message(0, &heartbeat(2, 4)));
-    assert_eq!(attacked.one.application.next(SOON).expect("it arrives").message.index(), 4);
+    assert_eq!(attacked.one.application.next(PATIENCE).expect("it arrives").message.index(), 4);
     assert_eq!(ends(&attacked), []);
     drop(stream);
     attacked.assert_recovers();
@@ -344,14 +341,12 @@ fn a_hello_that_arrives_too_slowly_is_not_awaited() {
     let request = Request::stream("/raft/stream/message/2").header("Connection", "raftring-link");
     say(&mut stream, request.text());
     read_head(&mut stream);
-    let began = Instant::now();
-    for byte in frame(0, &[0; 24]) {
-        thread::sleep(Duration::from_millis(100));
-        if stream.write_all(&[byte]).is_err() {
-            break;
-        }
-    }
-    assert!(began.elapsed() < Duration::from_secs(3), "{:?}", began.elapsed());
+    // Each pause is shorter than the timeout, and all together are ten times as long.
+    let is_sent = |byte| {
+        thread::sleep(Duration::from_millis(350));
+        is_open(&stream) && (&stream).write_all(&[byte]).is_ok()
+    };
+    assert!(!frame(0, &[0; 24]).into_iter().all(is_sent), "it waited for the whole hello");
     assert_links_again(&attacked);
     attacked.assert_recovers();
 }

@@ -2,7 +2,7 @@
 
 use std::io::Write;
 use std::net::{Ipv4Addr, Shutdown, TcpStream};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use prost::Message as _;
 use raftring::raftpb::{Message, MessageType};
@@ -13,7 +13,7 @@ use crate::common::client::{
     Request, answer, connect, connect_from, exchange, is_open, read_head, read_to_end, without_date,
 };
 use crate::common::dead_endpoint::DeadEndpoint;
-use crate::common::wait_until;
+use crate::common::{PATIENCE, wait_until};
 
 /// A vote request from member 2 to member 1.
 fn vote(term: u64) -> Message {
@@ -38,7 +38,7 @@ fn several_posts_on_one_connection_are_accepted() {
     for term in 1..=3 {
         stream.write_all(&Request::post().body(&vote(term).encode_to_vec())).expect("sent");
         assert_eq!(without_date(&read_head(&mut stream)), TAKEN);
-        let got = attacked.one.application.next(Duration::from_secs(5)).expect("it arrives");
+        let got = attacked.one.application.next(PATIENCE).expect("it arrives");
         assert_eq!((got.message.term(), got.origin.via), (term, Via::Pipeline));
         assert_eq!(got.origin.peer, MemberId(2));
     }
@@ -47,10 +47,7 @@ fn several_posts_on_one_connection_are_accepted() {
     stream.write_all(&two).expect("sent");
     for term in [4, 5] {
         assert_eq!(without_date(&read_head(&mut stream)), TAKEN);
-        assert_eq!(
-            attacked.one.application.next(Duration::from_secs(5)).expect("it arrives").message.term(),
-            term
-        );
+        assert_eq!(attacked.one.application.next(PATIENCE).expect("it arrives").message.term(), term);
     }
     drop(stream);
     attacked.assert_recovers();
@@ -220,6 +217,7 @@ fn eight_bodies_of_one_member_are_read_at_once_and_other_senders_are_not_affecte
 #[test]
 fn the_least_recently_used_idle_connection_is_closed_at_the_limit() {
     const KEPT: usize = 256;
+    const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
     let attacked = Attacked::start();
     let request = Request::post().body(&vote(1).encode_to_vec());
     let post = |stream: &mut TcpStream| {
@@ -234,12 +232,14 @@ fn the_least_recently_used_idle_connection_is_closed_at_the_limit() {
     for _ in 0..KEPT - 1 {
         post(&mut first);
         let mut stream = connect_from(Ipv4Addr::new(127, 1, 255, 1), attacked.address());
+        let used = Instant::now();
         post(&mut stream);
-        others.push(stream);
+        others.push((stream, used));
     }
     wait_until("the least recently used connection is closed", || !is_open(&second));
     post(&mut first);
-    assert!(others.iter().all(is_open));
+    // On a slow machine the first ones may have reached the idle timeout.
+    assert!(others.iter().all(|(stream, used)| is_open(stream) || used.elapsed() >= IDLE_TIMEOUT));
     while attacked.one.application.next(Duration::from_millis(200)).is_some() {}
     attacked.assert_recovers();
 }

@@ -1,7 +1,6 @@
 //! Requests and responses of proxies and other HTTP clients, within what HTTP allows.
 
 use std::io::Write;
-use std::time::Duration;
 
 use prost::Message as _;
 use raftring::raftpb::{Message, MessageType};
@@ -11,7 +10,7 @@ use super::dialled::{Fake, attack, head, hold, say};
 use super::server::Attacked;
 use crate::common::client::{Request, connect, exchange, read_head, read_to_end, without_date};
 use crate::common::dead_endpoint::DeadEndpoint;
-use crate::common::wait_until;
+use crate::common::{PATIENCE, wait_until};
 
 /// A vote request from member 2 to member 1.
 fn vote(term: u64) -> Vec<u8> {
@@ -20,7 +19,7 @@ fn vote(term: u64) -> Vec<u8> {
 }
 
 fn assert_taken(attacked: &Attacked, term: u64) {
-    let got = attacked.one.application.next(Duration::from_secs(5)).expect("it arrives");
+    let got = attacked.one.application.next(PATIENCE).expect("it arrives");
     assert_eq!(got.message.term(), term);
 }
 

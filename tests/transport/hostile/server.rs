@@ -1,12 +1,11 @@
 //! A transport under attack and a neighbour that must not be affected.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use raftring::raftpb::Message;
 use raftring::{Config, Cores, CoresConfig, Event, Placement};
 
-use crate::common::{Application, Member, app, core_stats, wait_until};
+use crate::common::{Application, Member, PATIENCE, app, core_stats, wait_until};
 
 /// Member 1, which is attacked, and its well-behaved neighbour, member 3. Member 2 is the attacker: member 1
 /// knows it, but nothing listens at its address unless the test provides a server.
@@ -97,7 +96,7 @@ impl Attacked {
 
     /// Removes the attacker and asserts that all its resources are freed.
     pub(crate) fn assert_recovers(&self) {
-        assert!(self.one.transport().remove_peer(2).wait(Duration::from_secs(10)), "its tasks end");
+        assert!(self.one.transport().remove_peer(2).wait(PATIENCE), "its tasks end");
         wait_until("tasks and blocks are back at their idle level", || {
             self.holds()
                 .iter()
@@ -110,7 +109,7 @@ impl Attacked {
 
 fn next_of(application: &Application, from: u64) -> Message {
     loop {
-        let got = application.next(Duration::from_secs(5)).expect("the neighbour's message arrives");
+        let got = application.next(PATIENCE).expect("the neighbour's message arrives");
         if got.origin.peer.0 == from {
             return got.message;
         }
@@ -120,7 +119,7 @@ fn next_of(application: &Application, from: u64) -> Message {
 impl Drop for Attacked {
     fn drop(&mut self) {
         for member in [&self.one, &self.three] {
-            let ended = member.transport().stop().wait(Duration::from_secs(10));
+            let ended = member.transport().stop().wait(PATIENCE);
             assert!(ended || std::thread::panicking(), "member {} stops", member.id);
         }
     }

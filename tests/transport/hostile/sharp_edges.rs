@@ -173,10 +173,7 @@ fn a_body_over_the_limit_of_concurrent_bodies_is_rejected_and_the_others_complet
 /// Threats: slow reader.
 #[test]
 fn a_slow_reader_uses_no_more_memory_than_its_send_queue() {
-    let attacked = Attacked::start_with(|config| {
-        config.write_timeout = Duration::from_secs(2);
-        config.lane_bytes_max = 4 << 20;
-    });
+    let attacked = Attacked::start_with(|config| config.lane_bytes_max = 4 << 20);
     let dead_endpoint = DeadEndpoint::refusing();
     attacked.add_attacker(&dead_endpoint.url());
     let mut stream = connect(attacked.address());

@@ -2,15 +2,17 @@
 
 use std::io::Write;
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raftring::raftpb::Message;
 use raftring::{Direction, Event};
 
 use super::server::Attacked;
-use crate::common::client::{Request, SOON, connect, is_open, read_head, read_to_end, time_to_close};
+use crate::common::client::{
+    Request, SOON, connect, exchange, is_open, read_head, read_to_end, time_to_close,
+};
 use crate::common::dead_endpoint::DeadEndpoint;
-use crate::common::{app, wait_until, wait_within};
+use crate::common::{PATIENCE, app, wait_until, wait_within};
 
 const PATH: &str = "/raft/stream/msgapp/2";
 
@@ -62,7 +64,7 @@ fn a_client_that_sends_data_on_a_stream_is_disconnected() {
     attacked.add_attacker(&dead_endpoint.url());
     let mut stream = dial(&attacked, PATH);
     stream.write_all(b"POST /raft HTTP/1.1\r\n").expect("sent");
-    assert!(time_to_close(&mut stream) < SOON);
+    assert!(time_to_close(&mut stream) < PATIENCE);
     wait_until("it is down", || writers_down(&attacked) == 1);
     attacked.assert_recovers();
 }
@@ -129,18 +131,19 @@ fn only_the_newest_of_rapidly_replaced_streams_stays_open() {
     let dead_endpoint = DeadEndpoint::refusing();
     attacked.add_attacker(&dead_endpoint.url());
     let asks = Request::stream(PATH).text();
-    let mut streams: Vec<_> = (0..30)
-        .map(|_| {
-            let mut stream = connect(attacked.address());
-            stream.write_all(asks.as_bytes()).expect("sent");
-            std::thread::sleep(Duration::from_millis(20));
-            stream
-        })
-        .collect();
-    let mut newest = streams.pop().expect("thirty");
+    let ask = || {
+        let mut stream = connect(attacked.address());
+        stream.write_all(asks.as_bytes()).expect("sent");
+        // Waits for a response on another connection, so that a slow core reads the requests in this order.
+        exchange(attacked.address(), b"GET /raft/probing HTTP/1.0\r\n\r\n");
+        std::thread::sleep(Duration::from_millis(20));
+        stream
+    };
+    let streams: Vec<_> = std::iter::repeat_with(ask).take(29).collect();
+    let mut newest = ask();
     assert!(read_head(&mut newest).starts_with("HTTP/1.1 200 OK"));
     for mut old in streams {
-        assert!(time_to_close(&mut old) < SOON);
+        assert!(time_to_close(&mut old) < PATIENCE);
     }
     assert!(is_open(&newest));
     attacked.assert_recovers();
@@ -165,12 +168,11 @@ fn a_member_that_reconnects_too_often_must_wait_and_only_its_newest_connection_i
     assert_eq!(waiting.len(), 5, "the penalty began");
     let open = || waiting.iter().filter(|stream| is_open(stream)).count();
     // The penalty lasts 30 s, so this is not its end.
-    wait_within(Duration::from_secs(10), "only the newest waiting connection is kept", || open() == 1);
+    wait_within(Duration::from_secs(20), "only the newest waiting connection is kept", || open() == 1);
     attacked.assert_undisturbed();
     assert_eq!(open(), 1, "the newest stays");
-    let began = Instant::now();
+    assert!(attacked.one.transport().remove_peer(2).wait(SOON), "removing the peer ends the wait");
     attacked.assert_recovers();
-    assert!(began.elapsed() < SOON, "removing the peer ends the wait");
 }
 
 #[test]

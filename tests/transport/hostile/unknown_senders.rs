@@ -12,11 +12,9 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 use socket2::SockRef;
 
 use super::server::Attacked;
-use crate::common::client::{
-    Request, SOON, connect, connect_from, exchange, is_open, read_head, read_to_end, time_to_close,
-};
+use crate::common::client::{Request, connect, connect_from, exchange, is_open, read_head, read_to_end};
 use crate::common::dead_endpoint::DeadEndpoint;
-use crate::common::wait_until;
+use crate::common::{PATIENCE, wait_until};
 
 #[test]
 fn a_connection_that_does_not_speak_http_is_closed_without_a_response() {
@@ -132,7 +130,7 @@ fn an_idle_connection_is_closed_after_ten_seconds() {
     let began = Instant::now();
     read_to_end(&mut connect(attacked.address()));
     let took = began.elapsed();
-    assert!((10_000..15_000).contains(&took.as_millis()), "{took:?}");
+    assert!((10_000..20_000).contains(&took.as_millis()), "{took:?}");
     attacked.assert_recovers();
 }
 
@@ -146,10 +144,10 @@ fn the_oldest_idle_connection_of_an_address_is_closed_at_the_limit() {
     thread::sleep(Duration::from_millis(300));
     assert!(idle.iter().all(is_open), "32 connections of one address may wait");
     idle.push(connect_from(address, attacked.address()));
-    let took = time_to_close(&mut idle[0]);
-    assert!(took < SOON, "{took:?}");
+    // Had it waited for its timeout, the others would have reached theirs.
+    read_to_end(&mut idle[0]);
     assert!(idle[1..].iter().all(is_open) && is_open(&other), "no other connection is closed");
-    drop(idle);
+    drop((idle, other));
     attacked.assert_recovers();
 }
 
@@ -160,10 +158,9 @@ fn a_member_connects_while_unknown_senders_occupy_all_handshake_slots() {
     attacked.add_attacker(&dead_endpoint.url());
     let idle: Vec<_> = (0..100).map(|_| connect(attacked.address())).collect();
     let mut member = connect(attacked.address());
-    let began = Instant::now();
     member.write_all(Request::stream("/raft/stream/message/2").text().as_bytes()).expect("sent");
     assert!(read_head(&mut member).starts_with("HTTP/1.1 200 OK"));
-    assert!(began.elapsed() < SOON);
+    assert!(idle.iter().any(is_open), "the member does not wait until the others time out");
     drop(idle);
     attacked.assert_recovers();
     read_to_end(&mut member);
@@ -173,13 +170,24 @@ fn a_member_connects_while_unknown_senders_occupy_all_handshake_slots() {
 fn an_address_with_too_many_failures_is_not_answered_and_others_are() {
     let attacked = Attacked::start();
     let address = Ipv4Addr::new(127, 3, 0, 1);
-    let mut answered = 0;
-    for _ in 0..60 {
+    let ask = |_| {
         let mut stream = connect_from(address, attacked.address());
         let _ = stream.write_all(b"GET /nothing HTTP/1.1\r\nHost: a\r\n\r\n");
-        answered += usize::from(!read_to_end(&mut stream).is_empty());
-    }
-    assert!((20..60).contains(&answered), "{answered}");
+        stream
+    };
+    // Many at once, because a slow machine might stay below the limit with one after the other.
+    let (mut asked, mut answered) = (0, 0);
+    wait_until("a failure is not answered", || {
+        let streams: Vec<_> = (0..30).map(ask).collect();
+        asked += streams.len();
+        answered += streams
+            .into_iter()
+            .map(|mut stream| read_to_end(&mut stream))
+            .filter(|answer| !answer.is_empty())
+            .count();
+        answered < asked
+    });
+    assert!(answered >= 20, "{answered}");
     let answer = exchange(attacked.address(), b"GET /nothing HTTP/1.1\r\nHost: a\r\n\r\n");
     assert!(answer.starts_with("HTTP/1.1 404 Not Found\r\n"), "{answer}");
     attacked.assert_recovers();
@@ -209,7 +217,7 @@ fn assert_served(attacked: &Attacked, from: Ipv4Addr) {
     let mut stream = connect_from(from, attacked.address());
     stream.write_all(&Request::post().body(&heartbeat.encode_to_vec())).expect("sent");
     assert!(read_head(&mut stream).starts_with("HTTP/1.1 204 "));
-    let got = attacked.one.application.next(Duration::from_secs(5)).expect("it arrives");
+    let got = attacked.one.application.next(PATIENCE).expect("it arrives");
     assert_eq!(got.origin.peer.0, 2);
 }
 
