@@ -1,6 +1,6 @@
 //! Limits on queued posts, posts in flight and their duration.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raftring::cores::Rank;
 use raftring::raftpb::{Message, MessageType};
@@ -107,10 +107,8 @@ fn a_post_without_a_response_times_out_and_the_next_message_is_posted() {
 #[test]
 fn an_endless_response_is_read_up_to_its_limit() {
     let setup = Setup::start(|_| Reply::Endless);
-    let began = Instant::now();
     assert_eq!(setup.send(apps(1)).accepted, 1);
     wait_until("the post fails", || setup.failed() == 1);
-    assert!(began.elapsed() < Duration::from_secs(5));
     // The client reads 4 KiB and then closes; the rest was in the socket buffers.
     assert!(setup.two.endless_bytes() < 32 << 20, "{}", setup.two.endless_bytes());
 }

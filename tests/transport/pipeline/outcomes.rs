@@ -1,7 +1,5 @@
 //! Post requests and the effect of each response: the table of protocol section 10.1.
 
-use std::time::Duration;
-
 use raftring::proto::handshake::Precondition;
 use raftring::proto::pipeline::PostRefusal;
 use raftring::raftpb::{Message, MessageType};
@@ -10,7 +8,7 @@ use raftring::{DropReason, Event, MemberId, PostError, SnapshotStatus};
 use super::setup::{Setup, apps, snapshot};
 use crate::common::dead_endpoint::DeadEndpoint;
 use crate::common::scripted::Reply;
-use crate::common::{Member, app, normalised, wait_until};
+use crate::common::{Member, PATIENCE, app, normalised, wait_until};
 
 /// `TestPipelineSend`, `TestPipelinePost`.
 #[test]
@@ -252,7 +250,7 @@ fn the_response_to_a_body_that_was_rejected_unread_is_reported() {
     });
     let refused = PostError::Refused(PostRefusal::UnexpectedStatus(413));
     assert_eq!(setup.post_errors(), vec![refused; 5]);
-    assert!(three.transport().stop().wait(Duration::from_secs(10)));
+    assert!(three.transport().stop().wait(PATIENCE));
 }
 
 /// Raft waits for a report about every snapshot, also to unknown members.

@@ -1,12 +1,10 @@
 //! Member 1 is a transport; its peer 2 is scripted and rejects streams.
 
-use std::time::Duration;
-
 use raftring::raftpb::{Message, MessageType, Snapshot};
 use raftring::{Config, Cores, CoresConfig, DropReason, Event, MemberId, PostError, Sent, SnapshotStatus};
 
 use crate::common::scripted::{Reply, Scripted};
-use crate::common::{Application, Member, app, wait_until};
+use crate::common::{Application, Member, PATIENCE, app, wait_until};
 
 pub(crate) struct Setup {
     pub(crate) cores: Cores,
@@ -90,7 +88,7 @@ impl Setup {
 
 impl Drop for Setup {
     fn drop(&mut self) {
-        let ended = self.one.transport().stop().wait(Duration::from_secs(10));
+        let ended = self.one.transport().stop().wait(PATIENCE);
         assert!(ended || std::thread::panicking(), "it stops");
     }
 }

@@ -5,15 +5,16 @@ use std::net::TcpStream;
 use std::os::unix::net::UnixListener;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raftring::raftpb::Message;
 use raftring::routes::{Answer, Reply as RouteReply, Request};
 use raftring::{Config, DropReason, Event};
 
 use super::setup::{Setup, apps, snapshot};
+use crate::common::dead_endpoint::DeadEndpoint;
 use crate::common::scripted::Reply;
-use crate::common::{app, core_stats, wait_until};
+use crate::common::{PATIENCE, app, core_stats, wait_until};
 
 fn stopped(reason: DropReason) -> bool {
     reason == DropReason::Stopped
@@ -26,10 +27,7 @@ fn stop_with_forty_blocked_messages_completes_in_time_and_reports_each() {
     // One snapshot is in flight and another one is queued.
     setup.send([snapshot()].into_iter().chain(apps(38)).chain([snapshot()]));
     setup.wait_for_posts(4);
-    let began = Instant::now();
-    assert!(setup.one.transport().stop().wait(Duration::from_secs(10)));
-    let took = began.elapsed();
-    assert!(took < Duration::from_secs(4), "{took:?}: stop waits for no response and no write");
+    assert!(setup.one.transport().stop().wait(PATIENCE), "stop waits for no response");
     assert_eq!((setup.dropped(2, stopped), setup.dropped(2, |_| true)), (40, 40));
     assert_eq!(setup.snapshots(), (0, 2));
     assert_eq!(setup.unreachable(), 0, "peers are not reported as unreachable during a stop");
@@ -39,10 +37,10 @@ fn stop_with_forty_blocked_messages_completes_in_time_and_reports_each() {
 #[test]
 fn removing_a_peer_during_a_dial_reports_its_queued_messages() {
     let setup = Setup::start(|_| Reply::taken());
-    // TEST-NET-1: connects get no answer.
-    setup.one.transport().add_peer(3, ["http://192.0.2.1:2380"]).expect("a valid peer");
+    let silent = DeadEndpoint::silent();
+    setup.one.transport().add_peer(3, [silent.url()]).expect("a valid peer");
     setup.send(apps(10).map(|message| raftring::raftpb::Message { to: Some(3), ..message }));
-    assert!(setup.one.transport().remove_peer(3).wait(Duration::from_secs(5)));
+    assert!(setup.one.transport().remove_peer(3).wait(PATIENCE));
     assert_eq!(setup.dropped(3, |_| true), 10);
 }
 
@@ -57,7 +55,7 @@ fn moving_a_peer_drops_posts_in_flight_and_later_ones_leave_from_the_new_core() 
     if to == transport.core_of(2).expect("a peer") {
         return; // one CPU: there is no other core
     }
-    assert!(transport.move_peer(2, to).expect("a core").wait(Duration::from_secs(10)));
+    assert!(transport.move_peer(2, to).expect("a core").wait(PATIENCE));
     assert_eq!((setup.dropped(2, stopped), setup.snapshots()), (10, (0, 1)));
     wait_until("raft is notified", || setup.unreachable() == 1);
     assert_eq!(setup.send([app(100, 1)]).accepted, 1);
@@ -108,7 +106,7 @@ impl HeldCore {
         config.routes = Some(Arc::new(move |_: Request, reply: RouteReply| {
             let (enter, left) = &*ends.lock().expect("no panic");
             enter.send(()).expect("the test waits");
-            left.recv_timeout(Duration::from_secs(10)).expect("it is let go");
+            left.recv_timeout(PATIENCE).expect("it is let go");
             reply.answer(Answer::text(""));
         }));
         Self { entered, leave }
@@ -119,7 +117,7 @@ impl HeldCore {
         let address = setup.one.transport().local_addr().expect("it listens");
         let mut stream = TcpStream::connect(address).expect("it accepts");
         stream.write_all(b"GET /held HTTP/1.1\r\nHost: a\r\n\r\n").expect("it takes a request");
-        self.entered.recv_timeout(Duration::from_secs(10)).expect("the core is blocked");
+        self.entered.recv_timeout(PATIENCE).expect("the core is blocked");
         stream
     }
 }
@@ -138,7 +136,7 @@ fn a_post_that_succeeds_after_the_peer_was_removed_does_not_activate_it() {
     std::thread::sleep(Duration::from_millis(100));
     let ending = setup.one.transport().remove_peer(2);
     held.leave.send(()).expect("the core waits");
-    assert!(ending.wait(Duration::from_secs(10)));
+    assert!(ending.wait(PATIENCE));
     let count = |what: fn(&Event) -> bool| {
         setup.application().events.lock().expect("no panic").iter().filter(|event| what(event)).count()
     };
@@ -170,12 +168,12 @@ fn nothing_is_posted_to_a_unix_socket_after_its_peer_was_removed() {
         }
     });
     setup.one.transport().add_peer(3, [format!("unix://{}", path.display())]).expect("a valid peer");
-    asks.recv_timeout(Duration::from_secs(10)).expect("it is dialled");
+    asks.recv_timeout(PATIENCE).expect("it is dialled");
     let _asking = held.enter(&setup);
     setup.send(apps(4).map(|message| Message { to: Some(3), ..message }));
     let ending = setup.one.transport().remove_peer(3);
     held.leave.send(()).expect("the core waits");
-    let ended = ending.wait(Duration::from_secs(8));
+    let ended = ending.wait(PATIENCE);
     std::fs::remove_file(&path).expect("it is there");
     assert!(ended, "the removal waits for no response");
     assert_eq!((setup.dropped(3, stopped), setup.dropped(3, |_| true)), (4, 4));

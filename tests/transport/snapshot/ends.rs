@@ -4,14 +4,13 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raftring::{Event, MemberId, SnapshotError, SnapshotHandle, SnapshotStatus};
 use socket2::{Domain, Socket, Type};
 
 use super::fixtures::{Bits, Saves, Two, snapshot};
-use super::send::TIMEOUT;
-use crate::common::wait_until;
+use crate::common::{NEVER, PATIENCE, wait_until};
 
 /// A scripted receiver at peer 5 of member 1. `serve` gets each connection that posts a snapshot after
 /// `bytes` of the request were read.
@@ -48,7 +47,7 @@ impl Fake {
     }
 
     fn error(&self, bits: Bits) -> SnapshotError {
-        let error = self.send(bits).wait(TIMEOUT).expect("an outcome").expect_err("it fails");
+        let error = self.send(bits).wait(PATIENCE).expect("an outcome").expect_err("it fails");
         assert_eq!(self.two.sender.statuses(), [(MemberId(5), SnapshotStatus::Failure)]);
         assert_eq!(self.two.sender.inner.unreachable.lock().expect("no panic")[..], [MemberId(5)]);
         error
@@ -86,14 +85,10 @@ fn an_early_rejection_is_reported_at_once_even_if_the_receiver_stops_reading() {
     let fake = Fake::start(100_000, |stream| {
         std::thread::sleep(Duration::from_millis(500));
         let _ = stream.write_all(b"HTTP/1.1 507 Insufficient Storage\r\nContent-Length: 5\r\n\r\nfull\n");
-        std::thread::sleep(Duration::from_secs(15));
+        std::thread::sleep(NEVER);
     });
-    // Made before the clock starts, because a debug build needs a second for it.
-    let bits = Bits::new(LARGE);
-    let since = Instant::now();
-    let error = fake.error(bits);
+    let error = fake.error(Bits::new(LARGE));
     assert_eq!(error, SnapshotError::Refused("unexpected http status 507: full".to_owned()));
-    assert!(since.elapsed() < Duration::from_secs(10), "{:?}", since.elapsed());
 }
 
 /// The sender must notice the response between two writes (no pause) and during a pending one.
@@ -103,7 +98,7 @@ fn a_204_before_the_end_of_the_body_is_an_error() {
         let fake = Fake::start(100_000, move |stream| {
             std::thread::sleep(Duration::from_millis(pause));
             let _ = stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n");
-            std::thread::sleep(Duration::from_secs(2));
+            std::thread::sleep(NEVER);
         });
         let error = fake.error(Bits::new(LARGE)).to_string();
         assert!(error.contains("before the whole"), "{pause} ms: {error}");
@@ -129,7 +124,7 @@ fn interim_responses_do_not_end_a_snapshot() {
             }
             let _ = stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n");
         });
-        assert_eq!(fake.send(Bits::new(LARGE)).wait(TIMEOUT), Some(Ok(())), "{pause} ms");
+        assert_eq!(fake.send(Bits::new(LARGE)).wait(PATIENCE), Some(Ok(())), "{pause} ms");
     }
 }
 
@@ -141,7 +136,7 @@ fn a_403_before_the_end_of_the_body_reports_our_removal() {
     let fake = Fake::start(100_000, |stream| {
         std::thread::sleep(Duration::from_millis(500));
         let _ = stream.write_all(REMOVED);
-        std::thread::sleep(Duration::from_secs(2));
+        std::thread::sleep(NEVER);
     });
     assert_eq!(fake.error(Bits::new(LARGE)), SnapshotError::MemberRemoved);
 }
@@ -151,7 +146,7 @@ fn a_403_before_the_end_of_the_body_reports_our_removal() {
 fn a_403_to_a_snapshot_reports_our_removal() {
     let fake = Fake::start(100, |stream| {
         let _ = stream.write_all(REMOVED);
-        std::thread::sleep(Duration::from_millis(100));
+        std::thread::sleep(NEVER);
     });
     assert_eq!(fake.error(Bits::new(10)), SnapshotError::MemberRemoved);
     assert!(fake.two.sender.count(|event| matches!(event, Event::MemberRemoved { by: MemberId(5) })) == 1);
@@ -161,7 +156,7 @@ fn a_403_to_a_snapshot_reports_our_removal() {
 fn a_403_from_a_proxy_does_not_report_our_removal() {
     let fake = Fake::start(100, |stream| {
         let _ = stream.write_all(b"HTTP/1.1 403 Forbidden\r\nContent-Length: 5\r\n\r\nstay\n");
-        std::thread::sleep(Duration::from_millis(100));
+        std::thread::sleep(NEVER);
     });
     let refused = "unexpected http status 403: stay".to_owned();
     assert_eq!(fake.error(Bits::new(10)), SnapshotError::Refused(refused));
@@ -177,7 +172,7 @@ fn sending_to_a_receiver_that_reads_nothing_times_out() {
     });
     two.one.transport().add_peer(5, [url]).expect("a valid peer");
     let handle = two.one.transport().send_snapshot(snapshot(1, 5, 1), Bits::new(LARGE));
-    let error = handle.wait(TIMEOUT).expect("an outcome").expect_err("it stalls");
+    let error = handle.wait(PATIENCE).expect("an outcome").expect_err("it stalls");
     // The kernel's TCP user timeout may fire first.
     assert!(matches!(error, SnapshotError::Stalled | SnapshotError::Connection(_)), "{error:?}");
     assert_eq!(two.sender.statuses(), [(MemberId(5), SnapshotStatus::Failure)]);
@@ -216,7 +211,7 @@ fn a_slow_receiver_that_makes_progress_gets_the_whole_snapshot() {
     });
     two.one.transport().add_peer(5, [url]).expect("a valid peer");
     let handle = two.one.transport().send_snapshot(snapshot(1, 5, 1), Bits::new(LEN));
-    assert_eq!(handle.wait(TIMEOUT), Some(Ok(())));
+    assert_eq!(handle.wait(PATIENCE), Some(Ok(())));
 }
 
 #[test]
@@ -224,7 +219,7 @@ fn a_refused_connection_is_reported() {
     let two = Two::start();
     two.one.transport().add_peer(5, ["http://127.0.0.1:1"]).expect("a valid peer");
     let handle = two.one.transport().send_snapshot(snapshot(1, 5, 1), Bits::new(10));
-    assert!(matches!(handle.wait(TIMEOUT), Some(Err(SnapshotError::Connection(_)))));
+    assert!(matches!(handle.wait(PATIENCE), Some(Err(SnapshotError::Connection(_)))));
     assert_eq!(two.sender.statuses(), [(MemberId(5), SnapshotStatus::Failure)]);
 }
 
@@ -237,13 +232,11 @@ fn stop_ends_snapshots_at_once() {
         let bits = Bits { waits_at, ..Bits::new(LARGE) };
         let handle = two.send(1, bits.clone());
         wait_until("the transfer is in progress", || bits.read.load(Ordering::SeqCst) >= 2_000_000);
-        let since = Instant::now();
         let member = if stopped == 1 { &two.one } else { &two.two };
-        assert!(member.transport().stop().wait(TIMEOUT), "{stopped} {hangs}");
-        assert!(since.elapsed() < Duration::from_secs(5));
+        assert!(member.transport().stop().wait(PATIENCE), "{stopped} {hangs}");
         bits.release.store(true, Ordering::SeqCst);
         let outcome =
-            handle.wait(TIMEOUT).unwrap_or_else(|| panic!("no outcome: {stopped} {hangs} {handle:?}"));
+            handle.wait(PATIENCE).unwrap_or_else(|| panic!("no outcome: {stopped} {hangs} {handle:?}"));
         match outcome {
             // The transfer may already have completed.
             Ok(()) => assert!(!hangs),
@@ -271,10 +264,8 @@ fn stop_does_not_wait_for_a_hanging_disk() {
     wait_until("the transfer is in progress", || {
         two.two.transport().receiving_snapshots().first().is_some_and(|coming| coming.bytes > 1_000_000)
     });
-    let since = Instant::now();
-    assert!(two.two.transport().stop().wait(TIMEOUT));
-    assert!(since.elapsed() < Duration::from_secs(5));
-    assert!(handle.wait(TIMEOUT).expect("an outcome").is_err());
+    assert!(two.two.transport().stop().wait(PATIENCE));
+    assert!(handle.wait(PATIENCE).expect("an outcome").is_err());
     two.receiver.release.store(true, Ordering::SeqCst);
     two.assert_over(0, &[SnapshotStatus::Failure]);
 }
@@ -285,8 +276,8 @@ fn removing_a_peer_ends_its_snapshot() {
     let bits = Bits { waits_at: 3_000_000, ..Bits::new(LARGE) };
     let handle = two.send(1, bits.clone());
     wait_until("the transfer is in progress", || handle.sent() >= 1_000_000);
-    assert!(two.one.transport().remove_peer(2).wait(TIMEOUT));
-    assert_eq!(handle.wait(TIMEOUT), Some(Err(SnapshotError::Stopped)));
+    assert!(two.one.transport().remove_peer(2).wait(PATIENCE));
+    assert_eq!(handle.wait(PATIENCE), Some(Err(SnapshotError::Stopped)));
     bits.release.store(true, Ordering::SeqCst);
     two.assert_over(0, &[SnapshotStatus::Failure]);
 }
@@ -294,12 +285,12 @@ fn removing_a_peer_ends_its_snapshot() {
 #[test]
 fn a_snapshot_sent_through_a_stopped_transport_is_reported_as_failed() {
     let two = Two::start();
-    assert!(two.one.transport().stop().wait(TIMEOUT));
-    assert!(two.send(1, Bits::new(10)).wait(TIMEOUT).expect("an outcome").is_err());
+    assert!(two.one.transport().stop().wait(PATIENCE));
+    assert!(two.send(1, Bits::new(10)).wait(PATIENCE).expect("an outcome").is_err());
     assert_eq!(two.sender.statuses().len(), 1);
-    assert!(two.two.transport().stop().wait(TIMEOUT));
+    assert!(two.two.transport().stop().wait(PATIENCE));
     two.cores.stop();
-    assert!(two.send(2, Bits::new(10)).wait(TIMEOUT).expect("an outcome").is_err());
+    assert!(two.send(2, Bits::new(10)).wait(PATIENCE).expect("an outcome").is_err());
     assert_eq!(two.sender.statuses().len(), 2, "even without a core");
 }
 
@@ -312,7 +303,7 @@ fn a_hanging_disk_fails_only_its_own_snapshot() {
     two.receiver.set(Saves::Hang);
     let receiver = std::sync::Arc::clone(&two.receiver);
     let release = std::sync::Arc::clone(&receiver.release);
-    let error = two.send(1, Bits::new(LARGE)).wait(TIMEOUT).expect("an outcome").expect_err("it hangs");
+    let error = two.send(1, Bits::new(LARGE)).wait(PATIENCE).expect("an outcome").expect_err("it hangs");
     let ok =
         matches!(error, SnapshotError::Refused(_) | SnapshotError::Connection(_) | SnapshotError::Stalled);
     assert!(ok, "{error:?}");

@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use raftring::{
     Config, Cores, CoresConfig, Event, MemberId, Origin, Raft, SnapshotHandle, SnapshotStatus, Via,
 };
 
-use crate::common::{Application, CORE_OPERATIONS, Member, wait_until};
+use crate::common::{Application, CORE_OPERATIONS, Member, PATIENCE, wait_until};
 
 /// What the application does with a received database.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -198,9 +198,13 @@ impl Bits {
     }
 }
 
-/// Makes `len` bytes, each of which depends on its offset.
+/// Up to 40 MiB, each byte of which depends on its offset.
 pub(crate) fn database(len: usize) -> Bytes {
-    (0..len as u64).map(|n| (n.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 56) as u8).collect()
+    // Made once, because a debug build needs a second for it.
+    static BYTES: LazyLock<Bytes> = LazyLock::new(|| {
+        (0..40_u64 << 20).map(|n| (n.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 56) as u8).collect()
+    });
+    BYTES.slice(..len)
 }
 
 impl SnapshotSource for Bits {
@@ -271,7 +275,7 @@ impl Two {
 
     /// Asserts that the receiver got this snapshot with its message.
     pub(crate) fn assert_arrived(&self, index: u64, database: &[u8]) {
-        let got = self.receiver.inner.next(Duration::from_secs(10)).expect("the message");
+        let got = self.receiver.inner.next(PATIENCE).expect("the message");
         assert_eq!(got.origin, Origin { peer: MemberId(1), via: Via::Snapshot, proposals: false });
         assert_eq!(got.message.snapshot_index(), index);
         assert!(self.receiver.database(index).expect("the file") == database, "the same bytes");
@@ -293,11 +297,12 @@ impl Drop for Two {
             saver.release.store(true, Ordering::SeqCst);
         }
         for member in [&self.one, &self.two] {
-            let ended = member.transport().stop().wait(Duration::from_secs(10));
+            let ended = member.transport().stop().wait(PATIENCE);
             assert!(ended || std::thread::panicking(), "it stops");
         }
         if !std::thread::panicking() {
             let left = |core| {
+                // Not `core_stats`, because a test may have stopped the cores.
                 let stats = self.cores.stats(core).expect("a core");
                 // The core's own operations stay pending while it runs.
                 (stats.tasks, stats.operations.saturating_sub(CORE_OPERATIONS), stats.blocks.out_bytes())

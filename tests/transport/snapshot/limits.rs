@@ -10,8 +10,7 @@ use socket2::{Domain, Socket, Type};
 
 use super::fixtures::{Bits, Saver, Saves, Two, database, member, snapshot};
 use super::receive::{answer, body, chunked, connect, head};
-use super::send::TIMEOUT;
-use crate::common::{Member, wait_until};
+use crate::common::{Member, PATIENCE, wait_until};
 
 /// Member 1 and three receivers.
 struct Four {
@@ -40,7 +39,7 @@ impl Four {
 impl Drop for Four {
     fn drop(&mut self) {
         for member in self.others.iter().chain([&self.one]) {
-            let ended = member.transport().stop().wait(TIMEOUT);
+            let ended = member.transport().stop().wait(PATIENCE);
             assert!(ended || std::thread::panicking(), "it stops");
         }
     }
@@ -52,10 +51,10 @@ fn two_snapshots_are_sent_at_once_one_for_each_peer_and_a_third_is_rejected() {
     let waiting = Bits { waits_at: 0, ..Bits::new(100_000) };
     let send = |to, bits: &Bits| four.one.transport().send_snapshot(snapshot(1, to, to), bits.clone());
     let first = send(2, &waiting);
-    let again = send(2, &waiting).wait(TIMEOUT).expect("an outcome");
+    let again = send(2, &waiting).wait(PATIENCE).expect("an outcome");
     assert!(matches!(again, Err(SnapshotError::Busy(_))), "{again:?}");
     let second = send(3, &waiting);
-    let third = send(4, &waiting).wait(TIMEOUT).expect("an outcome");
+    let third = send(4, &waiting).wait(PATIENCE).expect("an outcome");
     assert!(matches!(third, Err(SnapshotError::Busy(_))), "{third:?}");
     let refused = [(MemberId(2), SnapshotStatus::Failure), (MemberId(4), SnapshotStatus::Failure)];
     assert_eq!(four.sender.statuses(), refused);
@@ -67,8 +66,8 @@ fn two_snapshots_are_sent_at_once_one_for_each_peer_and_a_third_is_rejected() {
     assert_eq!([2, 3, 4].map(failures), [1, 0, 1]);
 
     waiting.release.store(true, Ordering::SeqCst);
-    assert_eq!((first.wait(TIMEOUT), second.wait(TIMEOUT)), (Some(Ok(())), Some(Ok(()))));
-    assert_eq!(send(4, &waiting).wait(TIMEOUT), Some(Ok(())), "a slot is free again");
+    assert_eq!((first.wait(PATIENCE), second.wait(PATIENCE)), (Some(Ok(())), Some(Ok(()))));
+    assert_eq!(send(4, &waiting).wait(PATIENCE), Some(Ok(())), "a slot is free again");
     for (saver, index) in four.savers.iter().zip(2..) {
         assert!(saver.database(index).expect("saved") == waiting.bytes);
     }

@@ -3,15 +3,14 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use prost::Message as _;
 use raftring::raftpb::{Message, MessageClass};
 use raftring::{CoresConfig, Event, MemberId};
 
 use super::fixtures::{Saves, Two, database, snapshot};
-use super::send::TIMEOUT;
-use crate::common::{CLUSTER, wait_until};
+use crate::common::{CLUSTER, PATIENCE, wait_until};
 
 /// The head of a request from member 1.
 pub(crate) fn head(more: &str) -> String {
@@ -40,7 +39,7 @@ pub(crate) fn chunked(body: &[u8]) -> Vec<u8> {
 
 pub(crate) fn connect(to: SocketAddr) -> TcpStream {
     let stream = TcpStream::connect(to).expect("it listens");
-    stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     stream
 }
 
@@ -261,7 +260,9 @@ fn a_snapshot_sender_that_stalls_or_sends_too_slowly_times_out() {
 
     let mut stream = connect(address(&two));
     stream.write_all(&request[..50_000]).expect("sent");
+    let began = Instant::now();
     for byte in &request[50_000..] {
+        assert!(began.elapsed() < PATIENCE, "single bytes do not count as progress");
         if stream.write_all(&[*byte]).is_err() {
             break;
         }
@@ -270,7 +271,7 @@ fn a_snapshot_sender_that_stalls_or_sends_too_slowly_times_out() {
             break;
         }
     }
-    assert_eq!(two.receiver.count(stalled), 2, "single bytes do not count as progress");
+    wait_until("the transfer times out", || two.receiver.count(stalled) == 2);
     two.assert_over(0, &[]);
 }
 

@@ -9,9 +9,8 @@ use std::time::Duration;
 use raftring::{CoresConfig, Event, SnapshotError, SnapshotStatus};
 
 use super::fixtures::{Bits, Two};
-use super::send::TIMEOUT;
 use crate::common::dead_endpoint::DeadEndpoint;
-use crate::common::{Member, wait_until};
+use crate::common::{Member, NEVER, PATIENCE, wait_until};
 
 /// Forwards connections and cuts each one after `cut_after` bytes.
 struct Proxy {
@@ -69,7 +68,7 @@ const CUT: u64 = 12 << 20;
 
 fn cut_once(two: &Two, proxy: &Proxy, bits: &Bits) {
     proxy.cut_after.store(CUT, Ordering::SeqCst);
-    let error = two.send(1, bits.clone()).wait(TIMEOUT).expect("an outcome").expect_err("it is cut");
+    let error = two.send(1, bits.clone()).wait(PATIENCE).expect("an outcome").expect_err("it is cut");
     assert!(matches!(error, SnapshotError::Connection(_) | SnapshotError::Refused(_)), "{error:?}");
     wait_until("the receiver has noticed", || {
         two.receiver.count(|event| matches!(event, Event::SnapshotReceiveEnded { refusal: Some(_), .. })) == 1
@@ -94,13 +93,13 @@ fn offset_of_second(two: &Two) -> u64 {
 
 #[test]
 fn an_interrupted_snapshot_resumes_where_it_stopped() {
-    let (two, proxy) = behind_a_proxy(Duration::from_secs(60));
+    let (two, proxy) = behind_a_proxy(NEVER);
     let bits = Bits::tagged(LEN);
     cut_once(&two, &proxy, &bits);
     // The read-ahead of the first transfer may still be running, so count reads separately.
     let bits = Bits { read: Arc::default(), ..bits };
     assert_eq!(two.receiver.files(), 1, "a part is kept");
-    assert_eq!(two.send(1, bits.clone()).wait(TIMEOUT), Some(Ok(())));
+    assert_eq!(two.send(1, bits.clone()).wait(PATIENCE), Some(Ok(())));
     two.assert_arrived(1, &bits.bytes);
     let offset = offset_of_second(&two);
     assert!(offset > CUT / 2, "{offset}");
@@ -113,16 +112,16 @@ fn an_interrupted_snapshot_resumes_where_it_stopped() {
 /// A retry that cannot connect does not discard the partial snapshot.
 #[test]
 fn a_failed_retry_does_not_prevent_resuming() {
-    let (two, proxy) = behind_a_proxy(Duration::from_secs(60));
+    let (two, proxy) = behind_a_proxy(NEVER);
     let bits = Bits::tagged(LEN);
     cut_once(&two, &proxy, &bits);
     let dead_endpoint = DeadEndpoint::refusing();
     two.one.transport().update_peer(2, [dead_endpoint.url()]).expect("a valid URL");
     let error =
-        two.send(1, bits.clone()).wait(TIMEOUT).expect("an outcome").expect_err("the connection is refused");
+        two.send(1, bits.clone()).wait(PATIENCE).expect("an outcome").expect_err("the connection is refused");
     assert!(matches!(error, SnapshotError::Connection(_)), "{error:?}");
     two.one.transport().update_peer(2, [&proxy.url]).expect("a valid URL");
-    assert_eq!(two.send(1, bits.clone()).wait(TIMEOUT), Some(Ok(())));
+    assert_eq!(two.send(1, bits.clone()).wait(PATIENCE), Some(Ok(())));
     two.assert_arrived(1, &bits.bytes);
     assert!(offset_of_second(&two) > CUT / 2);
 }
@@ -140,11 +139,11 @@ fn a_snapshot_resumes_after_its_peer_moved_to_another_core() {
     if transport.core_of(2) == Some(other) {
         return; // the machine has one CPU
     }
-    assert!(transport.move_peer(2, other).expect("there is such a core").wait(TIMEOUT));
-    assert_eq!(handle.wait(TIMEOUT), Some(Err(SnapshotError::Stopped)));
+    assert!(transport.move_peer(2, other).expect("there is such a core").wait(PATIENCE));
+    assert_eq!(handle.wait(PATIENCE), Some(Err(SnapshotError::Stopped)));
     bits.release.store(true, Ordering::SeqCst);
     wait_until("the receiver has noticed", || two.two.transport().receiving_snapshots().is_empty());
-    assert_eq!(two.send(1, bits.clone()).wait(TIMEOUT), Some(Ok(())));
+    assert_eq!(two.send(1, bits.clone()).wait(PATIENCE), Some(Ok(())));
     two.assert_arrived(1, &bits.bytes);
     assert!(offset_of_second(&two) > CUT / 2);
 }
@@ -157,9 +156,9 @@ fn a_different_snapshot_starts_from_the_beginning() {
         Bits { tag: None, ..Bits::new(LEN) },
         Bits::tagged(LEN - 1),
     ] {
-        let (two, proxy) = behind_a_proxy(Duration::from_secs(60));
+        let (two, proxy) = behind_a_proxy(NEVER);
         cut_once(&two, &proxy, &Bits::tagged(LEN));
-        assert_eq!(two.send(1, other.clone()).wait(TIMEOUT), Some(Ok(())));
+        assert_eq!(two.send(1, other.clone()).wait(PATIENCE), Some(Ok(())));
         two.assert_arrived(1, &other.bytes);
         assert_eq!(offset_of_second(&two), 0);
         two.assert_over(1, &[SnapshotStatus::Failure, SnapshotStatus::Finish]);
@@ -172,7 +171,7 @@ fn a_partial_snapshot_is_deleted_after_the_resume_time() {
     let bits = Bits::tagged(LEN);
     cut_once(&two, &proxy, &bits);
     wait_until("the partial snapshot is deleted", || two.receiver.files() == 0);
-    assert_eq!(two.send(1, bits.clone()).wait(TIMEOUT), Some(Ok(())));
+    assert_eq!(two.send(1, bits.clone()).wait(PATIENCE), Some(Ok(())));
     two.assert_arrived(1, &bits.bytes);
     assert_eq!(offset_of_second(&two), 0);
 
@@ -185,7 +184,7 @@ fn a_partial_snapshot_is_deleted_after_the_resume_time() {
 /// over.
 #[test]
 fn a_partial_snapshot_that_disappeared_is_sent_again_in_full() {
-    let (two, proxy) = behind_a_proxy(Duration::from_secs(60));
+    let (two, proxy) = behind_a_proxy(NEVER);
     let bits = Bits::tagged(LEN);
     cut_once(&two, &proxy, &bits);
     // A proxy in front of the receiver that reports a wrong offset.
@@ -218,7 +217,7 @@ fn a_partial_snapshot_that_disappeared_is_sent_again_in_full() {
         }
     });
     two.one.transport().update_peer(2, [url]).expect("a valid URL");
-    assert_eq!(two.send(1, bits.clone()).wait(TIMEOUT), Some(Ok(())));
+    assert_eq!(two.send(1, bits.clone()).wait(PATIENCE), Some(Ok(())));
     two.assert_arrived(1, &bits.bytes);
     assert_eq!(offset_of_second(&two), 0);
     two.assert_over(1, &[SnapshotStatus::Failure, SnapshotStatus::Finish]);
@@ -226,9 +225,9 @@ fn a_partial_snapshot_that_disappeared_is_sent_again_in_full() {
 
 #[test]
 fn stopping_the_transport_deletes_partial_snapshots() {
-    let (two, proxy) = behind_a_proxy(Duration::from_secs(60));
+    let (two, proxy) = behind_a_proxy(NEVER);
     cut_once(&two, &proxy, &Bits::tagged(LEN));
     assert_eq!(two.receiver.files(), 1);
-    assert!(two.two.transport().stop().wait(TIMEOUT));
+    assert!(two.two.transport().stop().wait(PATIENCE));
     wait_until("it is removed", || two.receiver.files() == 0);
 }

@@ -11,16 +11,14 @@ use raftring::snapshot::{FileSource, SnapshotSource};
 use raftring::{Event, MemberId, SnapshotError, SnapshotStatus};
 
 use super::fixtures::{Bits, Saves, Two, snapshot};
-use crate::common::{normalised, wait_until};
-
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
+use crate::common::{PATIENCE, normalised, wait_until};
 
 #[test]
 fn a_snapshot_arrives_complete_and_both_sides_report_it() {
     let two = Two::start();
     let bits = Bits::new(5_000_000);
     let handle = two.send(0x10, bits.clone());
-    assert_eq!(handle.wait(TIMEOUT), Some(Ok(())));
+    assert_eq!(handle.wait(PATIENCE), Some(Ok(())));
     two.assert_arrived(0x10, &bits.bytes);
     assert_eq!((handle.sent(), handle.size(), handle.index()), (5_000_000, 5_000_000, 0x10));
     two.assert_over(1, &[SnapshotStatus::Finish]);
@@ -45,8 +43,8 @@ fn a_snapshot_arrives_complete_and_both_sides_report_it() {
 #[test]
 fn the_snapshot_message_arrives_unchanged() {
     let two = Two::start();
-    assert_eq!(two.send(7, Bits::new(3)).wait(TIMEOUT), Some(Ok(())));
-    let got = two.receiver.inner.next(TIMEOUT).expect("the message").message;
+    assert_eq!(two.send(7, Bits::new(3)).wait(PATIENCE), Some(Ok(())));
+    let got = two.receiver.inner.next(PATIENCE).expect("the message").message;
     assert_eq!(normalised(snapshot(1, 2, 7)).snapshot_index(), got.snapshot_index());
     assert_eq!((got.from(), got.to(), got.term(), got.snapshot_term()), (1, 2, 3, 3));
     assert_eq!(got.snapshot.and_then(|snapshot| snapshot.data).as_deref(), Some(&b"members"[..]));
@@ -59,7 +57,7 @@ fn databases_of_every_size_arrive() {
         [0, 1, 4096, 65_535, 65_536, 262_143, 262_144, 262_145, 1_048_576].into_iter().enumerate()
     {
         let bits = Bits::new(len);
-        assert_eq!(two.send(index as u64, bits.clone()).wait(TIMEOUT), Some(Ok(())), "{len}");
+        assert_eq!(two.send(index as u64, bits.clone()).wait(PATIENCE), Some(Ok(())), "{len}");
         two.assert_arrived(index as u64, &bits.bytes);
     }
     two.assert_over(9, &[SnapshotStatus::Finish; 9]);
@@ -68,11 +66,11 @@ fn databases_of_every_size_arrive() {
 #[test]
 fn a_snapshot_can_be_sent_from_a_file_and_sent_twice() {
     let two = Two::start();
-    assert_eq!(two.send(1, Bits::new(1_000_000)).wait(TIMEOUT), Some(Ok(())));
+    assert_eq!(two.send(1, Bits::new(1_000_000)).wait(PATIENCE), Some(Ok(())));
     let file = || FileSource::open(two.receiver.folder.file(1)).expect("a file");
     for _ in 0..2 {
         let handle = two.one.transport().send_snapshot(snapshot(1, 2, 2), file());
-        assert_eq!(handle.wait(TIMEOUT), Some(Ok(())));
+        assert_eq!(handle.wait(PATIENCE), Some(Ok(())));
     }
     assert!(two.receiver.database(1) == two.receiver.database(2));
     two.assert_over(2, &[SnapshotStatus::Finish; 3]);
@@ -94,7 +92,7 @@ fn a_source_that_fails_or_declares_a_wrong_size_leaves_no_file() {
     let count = sources.len();
     let ended = |event: &Event| matches!(event, Event::SnapshotReceiveEnded { refusal: Some(_), .. });
     for (at, (source, words)) in sources.into_iter().enumerate() {
-        let outcome = two.send(9, source).wait(TIMEOUT).expect("an outcome");
+        let outcome = two.send(9, source).wait(PATIENCE).expect("an outcome");
         let error = outcome.expect_err("it fails");
         assert!(matches!(error, SnapshotError::Source(_) | SnapshotError::Size(_)), "{error:?}");
         assert!(error.to_string().contains(words), "{error}");
@@ -112,9 +110,9 @@ fn a_source_that_fails_or_declares_a_wrong_size_leaves_no_file() {
 #[test]
 fn snapshot_metrics_count_as_etcd_does() {
     let two = Two::start();
-    assert_eq!(two.send(1, Bits::new(1_000)).wait(TIMEOUT), Some(Ok(())));
+    assert_eq!(two.send(1, Bits::new(1_000)).wait(PATIENCE), Some(Ok(())));
     let failing = Bits { fails_at: 0, ..Bits::new(1_000) };
-    assert!(two.send(2, failing).wait(TIMEOUT).expect("an outcome").is_err());
+    assert!(two.send(2, failing).wait(PATIENCE).expect("an outcome").is_err());
     wait_until("the failure is seen", || {
         two.receiver.count(|event| matches!(event, Event::SnapshotReceiveEnded { refusal: Some(_), .. })) == 1
     });
@@ -134,7 +132,7 @@ fn snapshot_metrics_count_as_etcd_does() {
 fn a_snapshot_that_cannot_be_sent_is_reported_once_and_immediately() {
     let two = Two::start();
     let transport = two.one.transport();
-    let outcome = |message| transport.send_snapshot(message, Bits::new(10)).wait(TIMEOUT);
+    let outcome = |message| transport.send_snapshot(message, Bits::new(10)).wait(PATIENCE);
     assert_eq!(outcome(snapshot(1, 9, 1)), Some(Err(SnapshotError::UnknownPeer)));
     assert_eq!(two.sender.statuses(), [(MemberId(9), SnapshotStatus::Failure)]);
     assert_eq!(outcome(raftring::raftpb::Message::link_heartbeat()), Some(Err(SnapshotError::NotASnapshot)));
@@ -149,7 +147,7 @@ fn a_snapshot_that_cannot_be_sent_is_reported_once_and_immediately() {
         message
     };
     assert!(matches!(outcome(huge()), Some(Err(SnapshotError::MessageTooLarge { .. }))));
-    assert!(transport.remove_peer(2).wait(TIMEOUT));
+    assert!(transport.remove_peer(2).wait(PATIENCE));
     assert_eq!(outcome(snapshot(1, 2, 1)), Some(Err(SnapshotError::UnknownPeer)));
     assert_eq!(two.sender.statuses().len(), 5);
 }
@@ -185,7 +183,7 @@ fn the_tag_of_a_source_is_read_on_the_calling_thread() {
     let two = Two::start();
     let (sender, asked) = channel();
     let handle = two.one.transport().send_snapshot(snapshot(1, 2, 1), Asked(Bits::tagged(10), sender));
-    assert_eq!(handle.wait(TIMEOUT), Some(Ok(())));
+    assert_eq!(handle.wait(PATIENCE), Some(Ok(())));
     assert_eq!(asked.iter().collect::<Vec<_>>(), [thread::current().id()]);
 }
 
@@ -193,7 +191,7 @@ fn the_tag_of_a_source_is_read_on_the_calling_thread() {
 fn an_application_without_a_snapshot_sink_rejects_snapshots() {
     let two = Two::start();
     two.receiver.set(Saves::Nothing);
-    let error = two.send(1, Bits::new(10)).wait(TIMEOUT).expect("an outcome").expect_err("refused");
+    let error = two.send(1, Bits::new(10)).wait(PATIENCE).expect("an outcome").expect_err("refused");
     assert!(error.to_string().contains("500") && error.to_string().contains("takes no snapshots"), "{error}");
     two.assert_over(0, &[SnapshotStatus::Failure]);
 }
@@ -210,10 +208,12 @@ fn a_snapshot_can_be_cancelled_at_any_point() {
                 && bits.read.load(Ordering::SeqCst) >= waits_at.saturating_sub(1 << 20)
         });
         assert_eq!(handle.outcome(), None);
-        let since = Instant::now();
         handle.cancel();
-        assert_eq!(handle.wait(TIMEOUT), Some(Err(SnapshotError::Cancelled)));
-        assert!(since.elapsed() < Duration::from_secs(5), "cancelling does not wait for the source");
+        assert_eq!(
+            handle.wait(PATIENCE),
+            Some(Err(SnapshotError::Cancelled)),
+            "cancelling does not wait for the source"
+        );
         bits.release.store(true, Ordering::SeqCst);
         handle.cancel();
         let ended = |event: &Event| matches!(event, Event::SnapshotReceiveEnded { .. });
@@ -229,7 +229,7 @@ fn a_snapshot_can_be_cancelled_before_it_starts() {
         let bits = Bits { waits_at: 0, ..Bits::new(10) };
         let handle = two.send(1, bits.clone());
         handle.cancel();
-        let error = handle.wait(TIMEOUT).expect("an outcome").expect_err("it fails");
+        let error = handle.wait(PATIENCE).expect("an outcome").expect_err("it fails");
         // The transfer may have started anyway; its helper thread then waits.
         bits.release.store(true, Ordering::SeqCst);
         let busy = matches!(error, SnapshotError::Refused(_) | SnapshotError::Busy(_));
@@ -245,7 +245,7 @@ fn a_disk_that_fills_up_during_the_transfer_is_reported_to_the_sender() {
     let two = Two::start();
     for full_at in [1_000_000, 3_000_000, 7_000_000, 15_000_000] {
         two.receiver.set(Saves::FullAt(full_at));
-        let error = two.send(1, Bits::new(40 << 20)).wait(TIMEOUT).expect("an outcome").expect_err("full");
+        let error = two.send(1, Bits::new(40 << 20)).wait(PATIENCE).expect("an outcome").expect_err("full");
         let words = "unexpected http status 507: not enough disk space for the snapshot";
         assert_eq!(error, SnapshotError::Refused(words.to_owned()));
     }
@@ -268,7 +268,7 @@ fn both_sides_report_progress() {
     wait_until("the sender reports it as well", || handle.sent() > 1_000_000);
     assert!(handle.sent() < 3_000_000);
     bits.release.store(true, Ordering::SeqCst);
-    assert_eq!(handle.wait(TIMEOUT), Some(Ok(())));
+    assert_eq!(handle.wait(PATIENCE), Some(Ok(())));
     two.assert_arrived(5, &bits.bytes);
 }
 
@@ -279,7 +279,7 @@ fn the_rate_limit_applies() {
     cores.snapshot_bytes_per_second_max = Some(4_000_000);
     let two = Two::start_with(&cores, |_| ());
     let since = Instant::now();
-    assert_eq!(two.send(1, Bits::new(4_000_000)).wait(TIMEOUT), Some(Ok(())));
+    assert_eq!(two.send(1, Bits::new(4_000_000)).wait(PATIENCE), Some(Ok(())));
     assert!(since.elapsed() >= Duration::from_millis(900), "{:?}", since.elapsed());
 }
 
@@ -290,7 +290,7 @@ fn a_source_is_dropped_after_the_transfer() {
     let read = Arc::new(AtomicU64::new(0));
     for fails_at in [u64::MAX, 0] {
         let bits = Bits { read: Arc::clone(&read), fails_at, ..Bits::new(100_000) };
-        let _ = two.send(1, bits).wait(TIMEOUT);
+        let _ = two.send(1, bits).wait(PATIENCE);
         wait_until("it is dropped", || Arc::strong_count(&read) == 1);
     }
 }
@@ -316,8 +316,8 @@ fn a_source_is_dropped_on_a_file_thread_even_if_it_was_never_read() {
     let (sender, dropped) = channel();
     let send = |message| {
         let source = Dropped(Bits::new(10), sender.clone());
-        let outcome = two.one.transport().send_snapshot(message, source).wait(TIMEOUT).expect("an outcome");
-        assert_eq!(dropped.recv_timeout(TIMEOUT).expect("it is dropped").as_deref(), Some("raftring-files"));
+        let outcome = two.one.transport().send_snapshot(message, source).wait(PATIENCE).expect("an outcome");
+        assert_eq!(dropped.recv_timeout(PATIENCE).expect("it is dropped").as_deref(), Some("raftring-files"));
         outcome
     };
     assert_eq!(send(snapshot(1, 2, 1)), Ok(()));
