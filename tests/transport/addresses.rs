@@ -10,14 +10,13 @@ use std::time::Duration;
 
 use crate::common;
 use crate::common::dead_endpoint::DeadEndpoint;
-use crate::common::{Member, app, wait_until, wait_within};
+use crate::common::{Member, PATIENCE, app, wait_until};
 use raftring::raftpb::{Message, MessageType};
 use raftring::{Config, Cores, CoresConfig, Direction, Event, Listen, StartError, Transport};
 use socket2::SockRef;
 
 const LOOPBACK: &str = "127.0.0.1:0";
 const LOOPBACK_V6: &str = "[::1]:0";
-const TIMEOUT: Duration = Duration::from_secs(10);
 
 fn cores() -> Cores {
     Cores::start(&CoresConfig::default()).expect("cores start")
@@ -58,14 +57,14 @@ fn talk(one: &Member, two: &Member) {
             let (r#type, to_id, from_id) = (Some(kind as i32), Some(to.id), Some(from.id));
             let message = Message { r#type, to: to_id, from: from_id, term: Some(1), ..app(1, 1) };
             assert_eq!(from.transport().send([message]).accepted, 1);
-            let got = to.application.next(TIMEOUT).expect("it arrives");
+            let got = to.application.next(PATIENCE).expect("it arrives");
             assert_eq!((got.origin.peer.0, got.message.kind()), (from.id, Some(kind)));
         }
     }
 }
 
 fn stop(member: &Member) {
-    assert!(member.transport().stop().wait(TIMEOUT), "it stops");
+    assert!(member.transport().stop().wait(PATIENCE), "it stops");
 }
 
 #[test]
@@ -111,7 +110,7 @@ fn start_waits_briefly_for_an_address_in_use() {
     // The other thread may be delayed for longer than start waits, but not in each round.
     let (transport, address) = (0..5).find_map(round).expect("it is free in time");
     assert_eq!(transport.local_addr(), Some(address));
-    assert!(transport.stop().wait(TIMEOUT));
+    assert!(transport.stop().wait(PATIENCE));
 }
 
 /// The application may keep a duplicate of the listener's descriptor, and a child process may inherit one.
@@ -146,7 +145,7 @@ fn members_talk_over_unix_sockets_and_remove_their_files() {
         let sent = one.transport().send((first..first + 100).map(|index| app(index, 1)));
         assert_eq!(sent.accepted, 100);
         for index in first..first + 100 {
-            let got = two.application.next(TIMEOUT).expect("it arrives");
+            let got = two.application.next(PATIENCE).expect("it arrives");
             assert_eq!(got.message.index(), index - 1);
         }
     }
@@ -189,7 +188,7 @@ fn a_stale_unix_socket_is_replaced_and_one_in_use_is_not() {
     let error = try_to_listen(&cores, &name).expect_err("the socket is in use").to_string();
     assert!(error.contains(&name.display().to_string()) && error.contains("choose a path"), "{error}");
     assert!(UnixStream::connect(&name).is_ok(), "the first listener keeps working");
-    assert!(first.stop().wait(TIMEOUT));
+    assert!(first.stop().wait(PATIENCE));
     assert!(!name.exists());
 
     std::fs::write(&name, "data").expect("a file");
@@ -202,7 +201,7 @@ fn a_stale_unix_socket_is_replaced_and_one_in_use_is_not() {
     let second = try_to_listen(&cores, &name).expect("a free name");
     std::fs::remove_file(&name).expect("it is there");
     std::fs::write(&name, "new").expect("a file");
-    assert!(second.stop().wait(TIMEOUT));
+    assert!(second.stop().wait(PATIENCE));
     assert!(name.exists());
     std::fs::remove_file(&name).expect("it is ours");
 }
@@ -213,7 +212,7 @@ fn clients_of_a_unix_socket_count_as_one_address() {
     let member = start(1, &cores, Listen::Unix(name.clone()));
     // Idle connections: 32 of one address may wait, so the oldest is closed.
     let mut idle: Vec<_> = (0..40).map(|_| UnixStream::connect(&name).expect("it accepts")).collect();
-    idle[0].set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+    idle[0].set_read_timeout(Some(PATIENCE)).expect("a timeout");
     assert_eq!(idle[0].read(&mut [0]).expect("the end"), 0);
     let mut last = idle.pop().expect("the newest");
     last.write_all(b"GET /raft/probing HTTP/1.1\r\nHost: a\r\n\r\n").expect("it takes a request");
@@ -252,7 +251,7 @@ fn a_peer_with_a_dead_first_url_is_reached_at_the_next() {
     let mut two = two;
     two.restart(&cores, address, &[&one]);
     let up_again = |event: &Event| matches!(event, Event::StreamUp { direction: Direction::Reader, .. });
-    wait_within(Duration::from_secs(20), "they are up again", || {
+    wait_until("they are up again", || {
         let events = one.application.events.lock().expect("no panic");
         events.iter().filter(|event| up_again(event)).count() >= 4
     });

@@ -4,17 +4,14 @@ use std::future::Future;
 use std::time::Duration;
 
 use crate::common;
-use crate::common::{Member, Pair};
+use crate::common::{Member, PATIENCE, Pair};
 use raftring::raftpb::{Message, MessageType};
 use raftring::{Config, Cores, CoresConfig, SnapshotError, StreamKind, Transport, WaitError};
 use tokio::time::timeout;
 
-/// Long enough for a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(30);
-
 fn run<T>(future: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
-    runtime.block_on(async { timeout(TIMEOUT, future).await.expect("in time") })
+    runtime.block_on(async { timeout(PATIENCE, future).await.expect("in time") })
 }
 
 fn members(count: u64) -> (Cores, Vec<Member>) {
@@ -140,6 +137,6 @@ fn a_guard_stops_its_transport() {
             let _ = sender.send(());
         })
         .expect("a core");
-    receiver.recv_timeout(TIMEOUT).expect("the task goes on");
-    assert!(other.stop().wait(TIMEOUT));
+    receiver.recv_timeout(PATIENCE).expect("the task goes on");
+    assert!(other.stop().wait(PATIENCE));
 }

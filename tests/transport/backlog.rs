@@ -1,9 +1,7 @@
 //! Queued bytes of a whole process: they have one common limit, and a shared payload counts once.
 
-use std::time::Duration;
-
 use crate::common::follower::{Follower, entry, message, start_leader};
-use crate::common::{Member, peer_stats, wait_until};
+use crate::common::{Member, PATIENCE, peer_stats, wait_until};
 use raftring::cores::Refused;
 use raftring::{Cores, CoresConfig, DropReason, MemberId};
 
@@ -12,7 +10,7 @@ const ENTRY_BYTES: usize = 64 << 10;
 const OVER_ALL: DropReason = DropReason::LaneFull(Refused::Process);
 
 fn stop(leader: &Member) {
-    assert!(leader.transport().stop().wait(Duration::from_secs(10)));
+    assert!(leader.transport().stop().wait(PATIENCE));
 }
 
 fn queued_bytes(leader: &Member, follower: &Follower) -> usize {

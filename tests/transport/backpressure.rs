@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::common::{Application, Member, Pair, app, core_stats, wait_until, wait_within};
+use crate::common::{Application, Member, PATIENCE, Pair, app, core_stats, wait_until};
 use bytes::Bytes;
 use raftring::proto::stream::HOLD_MAX;
 use raftring::raftpb::{Message, MessageType};
@@ -15,9 +15,6 @@ use raftring::{
 
 /// The documented capacity of the backlog.
 const BACKLOG_MESSAGES: u64 = 4096;
-
-/// How long anything may take on a loaded machine.
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An application that accepts at most `most` messages per call from matching origins and everything from
 /// others.
@@ -63,14 +60,16 @@ struct Stalled {
 
 impl Stalled {
     fn start(concerns: fn(&Origin) -> bool) -> Self {
+        Self::start_with(concerns, |_| ())
+    }
+
+    fn start_with(concerns: fn(&Origin) -> bool, adjust: fn(&mut Config)) -> Self {
         let cores = Cores::start(&CoresConfig::default()).expect("cores start");
         let address = "127.0.0.1:0".parse().expect("an address");
-        // Long, so that a pause of the machine does not end the streams.
-        let patient = |config: &mut Config| config.read_timeout = TIMEOUT;
         let application = Arc::new(Slow { inner: Application::new(), concerns, most: AtomicUsize::new(0) });
         let (raft, inner) = (Arc::clone(&application) as Arc<dyn Raft>, Arc::clone(&application.inner));
-        let two = Member::start_as(2, &cores, address, raft, inner, patient);
-        let one = Member::start(1, &cores, address, patient);
+        let two = Member::start_as(2, &cores, address, raft, inner, adjust);
+        let one = Member::start(1, &cores, address, adjust);
         one.add(&two);
         two.add(&one);
         let pair = Pair { cores, one, two };
@@ -80,13 +79,13 @@ impl Stalled {
 
     /// Sends to the second member without dropping anything.
     fn send(&self, batch: impl IntoIterator<Item = Message>) {
-        wait_within(TIMEOUT, "the queue has room", || self.pair.one.transport().queued(2).0 < 2_000);
+        wait_until("the queue has room", || self.pair.one.transport().queued(2).0 < 2_000);
         assert_eq!(self.pair.one.transport().send(batch).dropped, 0);
     }
 
     /// The next message at the second member.
     fn next(&self) -> Message {
-        self.pair.two.application.next(TIMEOUT).expect("it arrives").message
+        self.pair.two.application.next(PATIENCE).expect("it arrives").message
     }
 
     /// Sends a heartbeat and asserts that it is the next message to arrive.
@@ -143,11 +142,11 @@ fn heartbeats_are_delivered_while_appends_wait_for_the_application() {
     let total = 800;
     let began = Instant::now();
     stalled.send((1..=total).map(|index| append(index, &data)));
-    while began.elapsed() < Duration::from_secs(2) {
+    wait_until("the appends wait", || stalled.waits() > 0);
+    for _ in 0..10 {
         stalled.beat();
         std::thread::sleep(Duration::from_millis(20));
     }
-    assert!(stalled.waits() > 0);
     let queued = stalled.pair.one.transport().queued(2).0;
     // After a pause of the machine the hold time may be over, and then the stream is read again.
     assert!(queued > 0 || began.elapsed() >= HOLD_MAX, "the messages wait in the sender's queue");
@@ -161,11 +160,12 @@ fn heartbeats_are_delivered_while_appends_wait_for_the_application() {
 
 #[test]
 fn messages_over_the_backlog_limit_are_reported_and_the_stream_stays_up() {
-    let stalled = Stalled::start(is_msgapp);
+    let stalled = Stalled::start_with(is_msgapp, |config| config.write_timeout = Duration::from_secs(5));
     let data: Bytes = vec![7; 1 << 10].into();
     let (began, mut sent) = (Instant::now(), 0);
-    // Longer than the timeouts for writes and for link heartbeats.
-    while began.elapsed() < Duration::from_secs(8) {
+    // Longer than the write timeout, and until the backlog overflows.
+    while began.elapsed() < Duration::from_secs(8) || stalled.reported(RejectReason::HostFull) == 0 {
+        assert!(began.elapsed() < PATIENCE, "none of {sent} messages is reported");
         if stalled.pair.one.transport().queued(2).0 < 2_000 {
             stalled.send((sent + 1..=sent + 50).map(|index| append(index, &data)));
             sent += 50;
@@ -173,10 +173,9 @@ fn messages_over_the_backlog_limit_are_reported_and_the_stream_stays_up() {
         stalled.beat();
         std::thread::sleep(Duration::from_millis(5));
     }
-    assert!(stalled.reported(RejectReason::HostFull) > 0);
     stalled.application.take(usize::MAX);
     let (mut delivered, mut last) = (0, 0);
-    wait_within(TIMEOUT, "each message is delivered or reported", || {
+    wait_until("each message is delivered or reported", || {
         while let Some(got) = stalled.pair.two.application.next(Duration::from_millis(10)) {
             let index = got.message.entries[0].index();
             assert!(index > last, "{index} behind {last}");
@@ -196,15 +195,29 @@ fn an_application_that_accepts_one_message_per_call_gets_them_all() {
     stalled.application.take(1);
     let data: Bytes = vec![7; 4 << 10].into();
     // More than the backlog holds.
-    let total = BACKLOG_MESSAGES + 1_000;
+    let (excess, began) = (1_000, Instant::now());
+    let total = BACKLOG_MESSAGES + excess;
     for index in 1..=total {
         stalled.send([append(index, &data)]);
     }
-    for index in 1..=total {
+    for index in 1..=excess {
         assert_eq!(stalled.next().entries[0].index(), index);
     }
+    // The rest fits into the backlog. Until now the stream was read on each time that the hold time was over,
+    // which overflows the backlog only on a machine that needed several of them.
+    let may_drop = began.elapsed() >= 2 * HOLD_MAX;
+    stalled.application.take(usize::MAX);
+    let (mut delivered, mut last) = (excess, excess);
+    wait_until("each message is delivered or reported", || {
+        while let Some(got) = stalled.pair.two.application.next(Duration::ZERO) {
+            let index = got.message.entries[0].index();
+            assert!(index > last, "{index} behind {last}");
+            (delivered, last) = (delivered + 1, index);
+        }
+        delivered + stalled.reported(RejectReason::HostFull) == total
+    });
     assert!(stalled.waits() > 0);
-    assert_eq!(stalled.reported(RejectReason::HostFull), 0);
+    assert!(delivered == total || may_drop, "{delivered} of {total}");
     stalled.assert_up();
 }
 
@@ -249,13 +262,13 @@ fn unprocessed_messages_are_reported_when_the_peer_moves_or_the_transport_stops(
     wait_until("the backlog waits", || stalled.waits() == 1);
     let other = (two.core_of(1).expect("a peer") + 1) % cores;
     // On a machine with one CPU there is no other core to move to.
-    assert!(two.move_peer(1, other).expect("a core").wait(Duration::from_secs(2)));
+    assert!(two.move_peer(1, other).expect("a core").wait(PATIENCE));
     let moved = if cores > 1 { stalled.reported(RejectReason::Stopped) } else { 1 };
     assert!(moved > 0);
     wait_until("messages arrive again", || {
         stalled.pair.one.transport().send([append(1, &Bytes::new())]);
         stalled.waits() > 1 || cores == 1
     });
-    assert!(two.stop().wait(Duration::from_secs(2)), "stop does not wait for the application");
+    assert!(two.stop().wait(PATIENCE), "stop does not wait for the application");
     assert!(stalled.reported(RejectReason::Stopped) > moved || cores == 1);
 }

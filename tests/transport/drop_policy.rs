@@ -5,10 +5,9 @@
 use std::io::Read;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use crate::common::follower::{Follower, entry, message, start_leader};
-use crate::common::{Application, Member, Pair, app, peer_stats, wait_until};
+use crate::common::{Application, Member, PATIENCE, Pair, app, peer_stats, wait_until};
 use prost::Message as _;
 use raftring::cores::{Rank, Refused};
 use raftring::raftpb::{ClassCounts, Message, MessageClass, MessageType};
@@ -181,7 +180,7 @@ fn a_full_queue_drops_appends_first_and_votes_last() {
     all.add(MessageClass::Vote, 1);
     assert_eq!(read_messages(&mut follower, 1)[0].index(), 7);
     assert_eq!(sender.sent, all);
-    assert!(leader.transport().stop().wait(Duration::from_secs(10)));
+    assert!(leader.transport().stop().wait(PATIENCE));
 }
 
 #[test]
@@ -201,7 +200,7 @@ fn the_msgapp_stream_reserves_no_queue_space_for_other_classes() {
         // Messages written before the follower disconnected are not reported.
         reported_drops.total() >= ROOM + sender.refused.total()
     });
-    assert!(leader.transport().stop().wait(Duration::from_secs(10)));
+    assert!(leader.transport().stop().wait(PATIENCE));
 }
 
 #[test]
@@ -229,7 +228,7 @@ fn at_the_process_limit_appends_are_dropped_and_votes_are_queued() {
         assert_eq!(leader.transport().send(vec![vote; 64]).accepted, 64);
     }
     assert!(cores.queued_bytes() <= TOGETHER_MAX);
-    assert!(leader.transport().stop().wait(Duration::from_secs(10)));
+    assert!(leader.transport().stop().wait(PATIENCE));
     assert_eq!(cores.queued_bytes(), 0);
 }
 
@@ -289,7 +288,7 @@ fn a_full_receive_backlog_drops_acks_and_keeps_votes() {
     let over = ClassCounts::of(MessageClass::Ack, ACKS + VOTES - ROOM);
     wait_until("the newest acks are reported", || reported_drops() == over);
     application.takes.store(true, Ordering::Relaxed);
-    let next = || application.inner.next(Duration::from_secs(10)).expect("it waits").message;
+    let next = || application.inner.next(PATIENCE).expect("it waits").message;
     let received: Vec<_> = (0..ROOM).map(|_| next()).collect();
     // Acks may come over another connection than votes, so each class has an order of its own.
     let indexes = |class| {

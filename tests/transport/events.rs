@@ -1,17 +1,13 @@
 //! Events as an operator reads them: levels, sentences, and how often they come.
 
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
-use crate::common::{Member, app, wait_until};
+use crate::common::{Member, PATIENCE, app, wait_until};
 use raftring::raftpb::{Message, MessageType};
 use raftring::{
     ClusterId, Config, Cores, CoresConfig, DialError, DialRefusal, Event, Level, LogObserver, MemberId,
     Observer, TransportId,
 };
-
-/// Long enough for a busy machine.
-const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn start(id: u64, cores: &Cores, adjust: impl FnOnce(&mut Config)) -> Member {
     Member::start(id, cores, "127.0.0.1:0".parse().expect("an address"), adjust)
@@ -32,7 +28,7 @@ fn an_orderly_stop_logs_no_warnings() {
     let pairs = || members.iter().flat_map(|one| members.iter().map(move |other| (one, other)));
     pairs().filter(|(one, other)| one.id != other.id).for_each(|(one, other)| one.add(other));
     for (one, other) in pairs().filter(|(one, other)| one.id != other.id) {
-        assert_eq!(one.transport().until_active(other.id).wait(TIMEOUT), Ok(()));
+        assert_eq!(one.transport().until_active(other.id).wait(PATIENCE), Ok(()));
         let heartbeat = Message {
             r#type: Some(MessageType::MsgHeartbeat as i32),
             from: Some(one.id),
@@ -40,16 +36,16 @@ fn an_orderly_stop_logs_no_warnings() {
             ..Message::default()
         };
         one.transport().send([heartbeat]);
-        assert!(other.application.next(TIMEOUT).is_some());
+        assert!(other.application.next(PATIENCE).is_some());
     }
     let [one, two, three] = &members;
-    assert!(one.transport().remove_peer(3).wait(TIMEOUT) && two.transport().remove_peer(3).wait(TIMEOUT));
+    assert!(one.transport().remove_peer(3).wait(PATIENCE) && two.transport().remove_peer(3).wait(PATIENCE));
     one.transport().send([Message { to: Some(3), ..app(1, 1) }]);
-    assert!(three.transport().stop().wait(TIMEOUT));
+    assert!(three.transport().stop().wait(PATIENCE));
     one.transport().send((1..100).map(|index| app(index, 1)));
-    assert!(two.transport().stop().wait(TIMEOUT));
+    assert!(two.transport().stop().wait(PATIENCE));
     wait_until("the other member notices", || one.transport().active_since(2).is_none());
-    assert!(one.transport().stop().wait(TIMEOUT));
+    assert!(one.transport().stop().wait(PATIENCE));
     let lines = lines.lock().expect("no panic");
     let warnings: Vec<_> =
         lines.iter().filter(|line| line.starts_with("warn") || line.starts_with("error")).collect();
@@ -89,7 +85,7 @@ fn a_peer_of_another_cluster_is_reported_once_with_its_url() {
     // Both streams are dialled.
     let is_dial = |event: &&Event| matches!(event, Event::DialFailed { .. });
     wait_until("both dials have failed", || of_one().iter().filter(is_dial).count() >= 2);
-    assert!(one.transport().stop().wait(TIMEOUT) && two.transport().stop().wait(TIMEOUT));
+    assert!(one.transport().stop().wait(PATIENCE) && two.transport().stop().wait(PATIENCE));
     let reports: Vec<_> = of_one().into_iter().filter(|event| event.level() <= Level::Warn).collect();
     let [Event::PeerUnreachable { peer: MemberId(2), url, was_active: false, error }] = &reports[..] else {
         panic!("{reports:#?}")

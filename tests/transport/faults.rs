@@ -5,16 +5,13 @@ use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use crate::common::client::{Request, answer};
-use crate::common::{Application, Member, Pair, app, peer_stats, wait_until};
+use crate::common::{Application, Member, PATIENCE, Pair, app, peer_stats, wait_until};
 use prost::Message as _;
 use raftring::raftpb::{ClassCounts, Message, MessageClass, MessageType};
 use raftring::{
     DropReason, Event, Fault, Injection, InjectionId, MemberId, Placement, RejectReason, Side,
     SnapshotStatus, Via,
 };
-
-/// How long anything may take on a loaded machine.
-const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A message from 1 to 2 that is identified by its number.
 fn of_type(kind: MessageType, number: u64) -> Message {
@@ -41,14 +38,14 @@ fn affected(at: &Member, id: InjectionId) -> u64 {
 
 /// The numbers of the next `count` messages at the second member.
 fn arrive(pair: &Pair, count: usize) -> Vec<u64> {
-    let next = || pair.two.application.next(TIMEOUT).expect("it arrives").message;
+    let next = || pair.two.application.next(PATIENCE).expect("it arrives").message;
     (0..count).map(|_| next()).map(|message| message.index()).collect()
 }
 
 /// Sends a vote and asserts that it is the next message to arrive.
 fn only_a_vote_arrives(pair: &Pair, number: u64) {
     assert_eq!(pair.one.transport().send([vote(number)]).accepted, 1);
-    let next = pair.two.application.next(TIMEOUT).expect("the vote arrives").message;
+    let next = pair.two.application.next(PATIENCE).expect("the vote arrives").message;
     assert_eq!((next.class(), next.index()), (MessageClass::Vote, number));
 }
 
@@ -152,30 +149,33 @@ fn delayed_messages_arrive_in_order_after_the_configured_delay() {
     const COUNT: u64 = 500;
     let pair = Pair::start();
     let (min, max) = (Duration::from_millis(40), Duration::from_millis(60));
-    // Returns true if the vote, number 0, arrived before any delayed message could.
-    let round = |at: &Member, side| {
-        let late = Injection::new(Fault::Delay { min, max }).classes([MessageClass::Append]).side(side);
-        let id = inject(at, late);
+    let late =
+        |min, max, side| Injection::new(Fault::Delay { min, max }).classes([MessageClass::Append]).side(side);
+    // The receiver comes first, because appends would wait behind one that the sender delays.
+    let sides = [(&pair.two, Side::Receiving), (&pair.one, Side::Sending)];
+    for (at, side) in sides {
+        let id = inject(at, late(min, max, side));
         let sent_at = Instant::now();
         assert_eq!(pair.one.transport().send((1..=COUNT).map(append)).accepted, COUNT as usize);
-        assert_eq!(pair.one.transport().send([vote(0)]).accepted, 1);
         let mut got = arrive(&pair, 1);
-        let was_first = got == [0] && sent_at.elapsed() < min;
-        got.extend(arrive(&pair, 1));
         assert!(sent_at.elapsed() >= min, "{:?}", sent_at.elapsed());
         got.extend(arrive(&pair, COUNT as usize - 1));
-        got.retain(|&number| number > 0);
         assert!(got.into_iter().eq(1..=COUNT));
         assert_eq!(affected(at, id), COUNT);
         assert!(at.transport().mend(id));
-        was_first
-    };
-    for (at, side) in [(&pair.one, Side::Sending), (&pair.two, Side::Receiving)] {
-        // A busy machine may delay the vote as well, but not in each round.
-        assert!((0..10).any(|_| round(at, side)), "votes are delayed as well");
     }
     assert_eq!(pair.one.transport().send([append(9)]).accepted, 1);
     assert_eq!(arrive(&pair, 1), [9]);
+
+    // Other classes are not delayed: a vote overtakes an append with the longest delay.
+    let longest = Duration::from_secs(60);
+    for (at, side) in sides {
+        let id = inject(at, late(longest, longest, side));
+        assert_eq!(pair.one.transport().send([append(10)]).accepted, 1);
+        wait_until("the append is delayed", || affected(at, id) == 1);
+        only_a_vote_arrives(&pair, 1);
+        assert_eq!(affected(at, id), 1);
+    }
 }
 
 #[test]
@@ -185,7 +185,12 @@ fn jitter_under_load_loses_no_message_and_keeps_the_order() {
     let jitter = Fault::Delay { min: Duration::ZERO, max: Duration::from_millis(2) };
     inject(&pair.one, Injection::new(jitter).side(Side::Sending).seed(1));
     inject(&pair.two, Injection::new(jitter).side(Side::Receiving).seed(2));
+    let mut got = Vec::new();
     for number in 1..=COUNT {
+        // No more are on their way than the queues hold, however slow the cores are.
+        if number > 2_000 {
+            got.extend(arrive(&pair, 1));
+        }
         assert_eq!(pair.one.transport().send([append(number)]).accepted, 1);
         if number % 100 == 0 {
             std::thread::sleep(Duration::from_millis(1));
@@ -195,7 +200,8 @@ fn jitter_under_load_loses_no_message_and_keeps_the_order() {
             pair.one.transport().mend_all();
         }
     }
-    assert!(arrive(&pair, COUNT as usize).into_iter().eq(1..=COUNT));
+    got.extend(arrive(&pair, COUNT as usize - got.len()));
+    assert!(got.into_iter().eq(1..=COUNT));
 }
 
 #[test]
@@ -254,7 +260,7 @@ fn removing_a_peer_reports_its_paused_messages_and_each_snapshot_once() {
     inject(&pair.one, Injection::new(Fault::Pause).peer(2).side(Side::Sending));
     let snapshot = || of_type(MessageType::MsgSnap, 1);
     assert_eq!(pair.one.transport().send([append(1), vote(1), snapshot()]).accepted, 3);
-    assert!(pair.one.transport().remove_peer(2).wait(TIMEOUT));
+    assert!(pair.one.transport().remove_peer(2).wait(PATIENCE));
     let mut lost = ClassCounts::of(MessageClass::Append, 1);
     lost.add(MessageClass::Vote, 1);
     lost.add(MessageClass::Snapshot, 1);
@@ -271,7 +277,7 @@ fn removing_a_peer_reports_its_paused_messages_and_each_snapshot_once() {
     });
     lost.add(MessageClass::Snapshot, 1);
     wait_until("and reported", || reported_drops(&pair.one.application, DropReason::Injected) == lost);
-    assert!(pair.one.transport().stop().wait(TIMEOUT));
+    assert!(pair.one.transport().stop().wait(PATIENCE));
     lost.add(MessageClass::Append, 1);
     assert_eq!(reported_drops(&pair.one.application, DropReason::Injected), lost);
     pair.one.restart(&pair.cores, "127.0.0.1:0".parse().expect("an address"), &[]);
@@ -286,7 +292,7 @@ fn faults_stay_in_force_when_a_peer_moves_and_paused_messages_are_reported() {
     let id = inject(&pair.one, Injection::new(Fault::Pause).side(Side::Sending));
     assert_eq!(pair.one.transport().send([append(1)]).accepted, 1);
     clear_events(&pair);
-    assert!(pair.one.transport().move_peer(2, 1).expect("a core").wait(TIMEOUT));
+    assert!(pair.one.transport().move_peer(2, 1).expect("a core").wait(PATIENCE));
     let lost = ClassCounts::of(MessageClass::Append, 1);
     assert_eq!(reported_drops(&pair.one.application, DropReason::Injected), lost);
     pair.wait_for_streams();
@@ -339,7 +345,7 @@ fn a_one_sided_disconnect_leaves_the_other_direction_up() {
     });
     let answer = Message { to: Some(1), from: Some(2), ..append(1) };
     assert_eq!(pair.two.transport().send([answer]).accepted, 1, "the other two are up");
-    assert!(pair.one.application.next(TIMEOUT).is_some());
+    assert!(pair.one.application.next(PATIENCE).is_some());
     assert_eq!(count(|event| matches!(event, Event::ReaderDown { .. })), 0);
     assert!(pair.one.transport().mend(id));
     wait_until("they are up again", || count(|event| matches!(event, Event::StreamUp { .. })) == 2);
@@ -377,7 +383,7 @@ fn posted_messages_are_subject_to_the_faults_of_their_sender() {
     assert!(post(2).starts_with("HTTP/1.1 204"));
     assert!(pair.one.application.next(Duration::from_millis(50)).is_none());
     assert!(pair.one.transport().mend(pause));
-    let got = pair.one.application.next(TIMEOUT).expect("it is delivered");
+    let got = pair.one.application.next(PATIENCE).expect("it is delivered");
     assert_eq!((got.message.index(), got.origin.via), (2, Via::Pipeline));
 }
 

@@ -9,13 +9,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::common::dead_endpoint::DeadEndpoint;
-use crate::common::{CLUSTER, Member};
+use crate::common::{CLUSTER, Member, PATIENCE, core_stats, wait_until};
 use raftring::{Answer, ClusterId, Cores, CoresConfig, GetError, GetOptions, GetReply, Reply, Request, get};
 
 const LOOPBACK: &str = "127.0.0.1:0";
-
-/// Longer than any answer here takes.
-const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// For what never comes.
 const SHORT: Duration = Duration::from_millis(300);
@@ -33,7 +30,7 @@ fn cores() -> Cores {
 }
 
 fn ask(cores: &Cores, url: &str) -> Result<GetReply, GetError> {
-    get(cores, &GetOptions::within(TIMEOUT), url, "/members")
+    get(cores, &GetOptions::within(PATIENCE), url, "/members")
 }
 
 /// Reads a request, sends the answer in pieces, and returns the request.
@@ -116,7 +113,7 @@ fn any_status_is_an_answer_and_redirects_are_not_followed() {
 #[test]
 fn a_body_above_the_limit_is_an_error_in_every_framing() {
     let cores = cores();
-    let mut options = GetOptions::within(TIMEOUT);
+    let mut options = GetOptions::within(PATIENCE);
     options.body_bytes_max = 100_000;
     for (excess, is_accepted) in [(0, true), (1, false), (100_000, false)] {
         for (answer, then) in framings(&"x".repeat(options.body_bytes_max + excess)) {
@@ -157,11 +154,11 @@ fn what_is_late_ends_at_the_timeout() {
                 let began = Instant::now();
                 let result = get(cores, &GetOptions::within(SHORT), url, "/members");
                 assert_eq!(result, Err(GetError::Timeout(SHORT)), "{url}");
-                assert!(began.elapsed() >= SHORT && began.elapsed() < TIMEOUT, "{:?}", began.elapsed());
+                assert!(began.elapsed() >= SHORT && began.elapsed() < PATIENCE, "{:?}", began.elapsed());
             });
         }
     });
-    assert_eq!(cores.stats(0).expect("core 0").tasks, 0, "all tasks have ended");
+    wait_until("all tasks have ended", || core_stats(&cores, 0).tasks == 0);
 }
 
 #[test]
@@ -219,7 +216,7 @@ fn invalid_arguments_are_rejected_with_advice() {
         assert!(matches!(&error, GetError::Url(text) if text.contains(advice)), "{error:?}");
     }
     let of = |timeout, path| get(&cores, &GetOptions::within(timeout), "http://127.0.0.1:1", path);
-    assert!(matches!(of(TIMEOUT, "members"), Err(GetError::Path(_))));
+    assert!(matches!(of(PATIENCE, "members"), Err(GetError::Path(_))));
     for timeout in [Duration::ZERO, Duration::MAX] {
         let Err(GetError::Options(error)) = of(timeout, "/") else { panic!("{timeout:?} is accepted") };
         assert_eq!(error.setting, "timeout");
@@ -233,7 +230,7 @@ fn the_request_is_that_of_a_go_client() {
     let answer = b"HTTP/1.1 204 No Content\r\n\r\n";
     let server = thread::spawn(move || talk(listener.accept().expect("a client").0, answer, Then::Close));
     let url = format!(" HTTP://{address}\t");
-    get(&cores, &GetOptions::default(), &url, "/v2/members?x=%20").expect("an answer");
+    get(&cores, &GetOptions::within(PATIENCE), &url, "/v2/members?x=%20").expect("an answer");
     let expected = format!(
         "GET /v2/members?x=%20 HTTP/1.1\r\nHost: {address}\r\nUser-Agent: Go-http-client/1.1\r\nConnection: close\r\n\r\n"
     );
@@ -301,12 +298,12 @@ fn threads_ask_a_member_at_the_same_time() {
             let (cores, url) = (&cores, &url);
             scope.spawn(move || {
                 let path = format!("/members/{number}");
-                let reply = get(cores, &GetOptions::within(TIMEOUT), url, &path).expect("an answer");
+                let reply = get(cores, &GetOptions::within(PATIENCE), url, &path).expect("an answer");
                 assert_eq!((reply.status, reply.body), (200, path.into_bytes()));
             });
         }
     });
-    assert!(member.transport().stop().wait(TIMEOUT));
+    assert!(member.transport().stop().wait(PATIENCE));
 }
 
 #[test]
@@ -318,7 +315,7 @@ fn a_core_does_not_wait_for_itself() {
         let _ = sender.send(ask(&of_task, "http://127.0.0.1:1"));
     };
     cores.spawn(0, task).expect("core 0");
-    assert_eq!(receiver.recv_timeout(TIMEOUT), Ok(Err(GetError::OnCore)));
+    assert_eq!(receiver.recv_timeout(PATIENCE), Ok(Err(GetError::OnCore)));
 }
 
 #[test]
@@ -332,6 +329,6 @@ fn stopping_the_cores_ends_a_request() {
     let began = Instant::now();
     cores.stop();
     assert_eq!(asking.join().expect("no panic"), Err(GetError::CoresStopped));
-    assert!(began.elapsed() < TIMEOUT / 2, "{:?}", began.elapsed());
+    assert!(began.elapsed() < PATIENCE / 2, "{:?}", began.elapsed());
     assert_eq!(ask(&cores, "http://127.0.0.1:1"), Err(GetError::CoresStopped));
 }

@@ -4,14 +4,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::common::{Pair, app, wait_until};
+use crate::common::{PATIENCE, Pair, app, wait_until};
 use raftring::raftpb::{Entry, Message, MessageType, Snapshot};
 use raftring::{
     DropReason, Event, Fault, Group, GroupError, GroupId, Injection, MemberId, Origin, Raft, RejectReason,
     SnapshotError, SnapshotStatus, Transport, Via,
 };
-
-const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A replica that remembers what it gets.
 #[derive(Default)]
@@ -108,7 +106,7 @@ fn each_group_gets_its_own_messages_in_order() {
     }
     assert!(pair.two.application.next(Duration::ZERO).is_none(), "the transport's own raft gets none");
     pair.one.transport().send([app(1, 1)]);
-    assert_eq!(pair.two.application.next(TIMEOUT).expect("it arrives").origin.via, Via::Msgapp);
+    assert_eq!(pair.two.application.next(PATIENCE).expect("it arrives").origin.via, Via::Msgapp);
 }
 
 #[test]
@@ -122,7 +120,7 @@ fn a_group_can_be_opened_once_until_it_is_closed() {
     assert_eq!(transport.open_group(7, 1, raft()).expect_err("twice"), GroupError::Open);
     group.close();
     transport.open_group(7, 2, raft()).expect("it was closed");
-    assert!(transport.stop().wait(TIMEOUT));
+    assert!(transport.stop().wait(PATIENCE));
     assert_eq!(transport.open_group(8, 1, raft()).expect_err("too late"), GroupError::Stopped);
 }
 
@@ -263,11 +261,11 @@ fn snapshots_of_many_groups_follow_each_other() {
     let [(group, sender), (closed, _)] = &groups[0];
     closed.close();
     let handle = group.send_snapshot(snapshot(1, 10), FileLike(b"database"));
-    assert!(matches!(handle.wait(TIMEOUT), Some(Err(SnapshotError::Refused(_)))), "{handle:?}");
+    assert!(matches!(handle.wait(PATIENCE), Some(Err(SnapshotError::Refused(_)))), "{handle:?}");
     wait_until("it is reported", || sender.snapshots.lock().expect("no panic").len() == 2);
     let unknown = Message { to: Some(99), ..snapshot(1, 11) };
     assert_eq!(
-        group.send_snapshot(unknown, FileLike(b"")).wait(TIMEOUT),
+        group.send_snapshot(unknown, FileLike(b"")).wait(PATIENCE),
         Some(Err(SnapshotError::UnknownPeer))
     );
 }

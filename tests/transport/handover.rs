@@ -7,7 +7,7 @@ use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::common::{CLUSTER, Member, Pair, app, core_stats, peer_stats, wait_until};
+use crate::common::{CLUSTER, Member, PATIENCE, Pair, app, core_stats, peer_stats, wait_until};
 use raftring::raftpb::{Message, MessageType};
 use raftring::{Cores, CoresConfig, DropReason, Event, MemberId, PeerError, Placement, Transport, Via};
 
@@ -48,10 +48,10 @@ fn a_peer_on_another_core_is_reached_by_both_streams_both_ways() {
         pair.two.transport().send([heartbeat(2, 1, index)]);
     }
     for _ in 0..2_000 {
-        pair.two.application.next(Duration::from_secs(10)).expect("it arrives");
+        pair.two.application.next(PATIENCE).expect("it arrives");
     }
     for commit in 1..=1_000 {
-        let got = pair.one.application.next(Duration::from_secs(10)).expect("it arrives").message;
+        let got = pair.one.application.next(PATIENCE).expect("it arrives").message;
         assert_eq!(got.commit, Some(commit));
     }
 }
@@ -70,7 +70,7 @@ fn peers_are_spread_evenly_over_the_cores() {
     assert!(counts.iter().all(|&count| count >= fair / 2), "{counts:?}");
     let reported: Vec<_> = (0..cores.count()).map(|core| core_stats(&cores, core).peers).collect();
     assert_eq!(counts, reported);
-    assert!(one.transport().stop().wait(Duration::from_secs(5)));
+    assert!(one.transport().stop().wait(PATIENCE));
     let gone = |core| core_stats(&cores, core).peers == 0;
     wait_until("no peer is left", || (0..cores.count()).all(gone));
 }
@@ -86,10 +86,7 @@ fn data_after_a_stream_request_is_rejected_on_the_peers_core() {
     let _ = stream.read_to_end(&mut Vec::new());
     // The existing stream is not affected.
     pair.one.transport().send([heartbeat(1, 2, 7)]);
-    assert_eq!(
-        pair.two.application.next(Duration::from_secs(10)).expect("it arrives").message.commit,
-        Some(7)
-    );
+    assert_eq!(pair.two.application.next(PATIENCE).expect("it arrives").message.commit, Some(7));
 }
 
 /// Stops the sender even if the test fails, because its thread would block the end of the test.
@@ -117,7 +114,8 @@ fn send_until(transport: &Transport, stop: &AtomicBool) -> u64 {
 /// those posted while no stream was up.
 fn arrived(pair: &Pair) -> u64 {
     let (mut last, mut all) = (0, HashSet::new());
-    while let Some(got) = pair.two.application.next(Duration::from_millis(300)) {
+    let timeout = |is_first| if is_first { PATIENCE } else { Duration::from_millis(300) };
+    while let Some(got) = pair.two.application.next(timeout(all.is_empty())) {
         let commit = got.message.commit();
         assert!(all.insert(commit), "{commit} for the second time");
         if got.origin.via != Via::Pipeline {
@@ -166,7 +164,7 @@ fn a_peer_moves_from_core_to_core_while_messages_flow() {
         let at_last = StopAtLast(&stop);
         for round in 0..6 {
             let to = round % cores;
-            assert!(one.move_peer(2, to).expect("a core").wait(Duration::from_secs(5)));
+            assert!(one.move_peer(2, to).expect("a core").wait(PATIENCE));
             assert_eq!(one.core_of(2), Some(to));
             wait_until("it is active again", || one.active_since(2).is_some());
         }
@@ -196,7 +194,7 @@ fn a_peer_moved_twice_in_a_row_stays_reachable() {
     let (one, far) = (pair.one.transport(), pair.cores.count() - 1);
     // The other core does not know this transport yet.
     let endings = [far, 0].map(|core| one.move_peer(2, core).expect("a core"));
-    assert!(endings.iter().all(|ending| ending.wait(Duration::from_secs(5))));
+    assert!(endings.iter().all(|ending| ending.wait(PATIENCE)));
     assert_eq!(one.core_of(2), Some(0));
     wait_until("messages arrive", || {
         one.send([heartbeat(1, 2, 7)]);
@@ -223,7 +221,7 @@ fn peer_statistics_show_streams_and_counts() {
         one.send([app(index, 1)]);
     }
     for _ in 0..100 {
-        pair.two.application.next(Duration::from_secs(10)).expect("it arrives");
+        pair.two.application.next(PATIENCE).expect("it arrives");
     }
     one.cut_peer(2);
     one.send([app(101, 1)]);
@@ -236,6 +234,6 @@ fn peer_statistics_show_streams_and_counts() {
     assert_eq!(stats.dropped(DropReason::StreamLost), 0);
     let core = core_stats(&pair.cores, pair.two.transport().core_of(1).expect("a peer"));
     assert!(core.processed >= 100 && core.process_calls <= core.processed);
-    assert!(core.turns > 0 && core.parks > 0 && core.late_max < Duration::from_secs(10));
+    assert!(core.turns > 0 && core.parks > 0 && core.late_max < PATIENCE);
     assert!(one.peer_stats(MemberId(77)).is_none());
 }

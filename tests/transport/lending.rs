@@ -2,14 +2,10 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
-use crate::common::{Application, Member, Pair, app, normalised, wait_within};
+use crate::common::{Application, Member, Pair, app, normalised, wait_until};
 use raftring::raftpb::{Entry, Message, MessageType};
-use raftring::{Config, Cores, CoresConfig, MemberId, Origin, Raft, SnapshotStatus, Via};
-
-/// How long anything may take on a loaded machine.
-const TIMEOUT: Duration = Duration::from_secs(60);
+use raftring::{Cores, CoresConfig, MemberId, Origin, Raft, SnapshotStatus, Via};
 
 /// Number of messages, of all shapes.
 const MESSAGES: u64 = 20_000;
@@ -108,15 +104,14 @@ fn appends() -> Vec<Message> {
 fn no_message_is_lost_if_some_are_borrowed_and_others_taken() {
     let cores = Cores::start(&CoresConfig::default()).expect("cores start");
     let address = "127.0.0.1:0".parse().expect("an address");
-    let patient = |config: &mut Config| config.read_timeout = TIMEOUT;
     let application = Arc::new(PartialReader {
         inner: Application::new(),
         calls: AtomicUsize::new(0),
         seen: Mutex::default(),
     });
     let raft = Arc::clone(&application) as Arc<dyn Raft>;
-    let two = Member::start_as(2, &cores, address, raft, Arc::clone(&application.inner), patient);
-    let one = Member::start(1, &cores, address, patient);
+    let two = Member::start_as(2, &cores, address, raft, Arc::clone(&application.inner), |_| ());
+    let one = Member::start(1, &cores, address, |_| ());
     one.add(&two);
     two.add(&one);
     let pair = Pair { cores, one, two };
@@ -125,12 +120,12 @@ fn no_message_is_lost_if_some_are_borrowed_and_others_taken() {
     let sent = appends();
     for (turn, batch) in sent.chunks(300).enumerate() {
         let one = pair.one.transport();
-        wait_within(TIMEOUT, "the queue has room", || one.queued(2).0 < 2_000);
+        wait_until("the queue has room", || one.queued(2).0 < 2_000);
         let reported = if turn % 2 == 0 { one.send_ref(batch) } else { one.send_slice(batch) };
         assert_eq!((reported.accepted, reported.dropped), (batch.len(), 0));
     }
     let arrived = || application.seen.lock().expect("no panic").messages.len();
-    wait_within(TIMEOUT, "all of them arrive", || arrived() >= sent.len());
+    wait_until("all of them arrive", || arrived() >= sent.len());
     let seen = application.seen.lock().expect("no panic");
     for (at, (got, sent)) in seen.messages.iter().zip(&sent).enumerate() {
         assert!(got.is(MessageType::MsgApp));

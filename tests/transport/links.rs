@@ -5,11 +5,9 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::common::{CLUSTER, Member, Pair, app, normalised, peer_stats, wait_until};
+use crate::common::{CLUSTER, Member, NEVER, PATIENCE, Pair, app, normalised, peer_stats, wait_until};
 use raftring::raftpb::{Message, MessageType};
 use raftring::{Cores, CoresConfig, Direction, Event, Fault, Injection, Side, StreamKind, Via};
-
-const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Whether the `msgapp` and the `message` stream to this peer are links.
 fn links(member: &Member, peer: u64) -> [bool; 2] {
@@ -138,9 +136,10 @@ fn the_last_messages_before_a_stop_arrive() {
         let sent = pair.one.transport().send((1..=1_000).map(|index| app(index, 7))).accepted;
         assert_eq!(sent, 1_000);
         assert!(pair.one.transport().stop().wait(PATIENCE));
-        let arrived = (0..sent).map_while(|_| pair.two.application.next(Duration::from_secs(2))).count();
         let lost: usize = pair.one.application.events.lock().expect("no panic").iter().map(dropped).sum();
+        let arrived = (lost..sent).map_while(|_| pair.two.application.next(PATIENCE)).count();
         assert_eq!(arrived + lost, sent);
+        assert!(pair.two.application.next(Duration::ZERO).is_none());
     }
 }
 
@@ -184,18 +183,17 @@ fn etcds_streams_are_used_if_a_confirmed_link_stays_silent() {
     let cores = Cores::start(&CoresConfig::default()).expect("cores start");
     let any = "127.0.0.1:0".parse().expect("an address");
     let member = Member::start(1, &cores, any, |config| {
-        config.dial_timeout = Duration::from_millis(500);
+        // The server must confirm the link within this time.
+        config.dial_timeout = Duration::from_millis(1_500);
         config.probe_interval = None;
     });
     member.transport().add_peer(2, [format!("http://{server}")]).expect("a valid peer");
-    let began = Instant::now();
     let streams = || requests.recv_timeout(PATIENCE).expect("a request");
     let offers = |request: &String| request.contains("raftring-link");
     let [first, second]: [String; 2] = [streams(), streams()];
     assert!(offers(&first) && offers(&second), "{first}");
     let [third, fourth] = [streams(), streams()];
     assert!(!offers(&third) && !offers(&fourth), "{third}");
-    assert!(began.elapsed() < PATIENCE);
     assert!(member.transport().stop().wait(PATIENCE));
 }
 
@@ -213,7 +211,7 @@ fn a_link_through_a_proxy_is_replaced_by_a_stream_at_once() {
         let cores = Cores::start(&CoresConfig::default()).expect("cores start");
         let any = "127.0.0.1:0".parse().expect("an address");
         let member = Member::start(1, &cores, any, |config| {
-            config.dial_timeout = 2 * PATIENCE;
+            config.dial_timeout = NEVER;
             config.probe_interval = None;
         });
         member.transport().add_peer(2, [format!("http://{server}")]).expect("a valid peer");

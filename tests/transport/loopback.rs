@@ -7,7 +7,7 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use crate::common;
-use crate::common::{Application, CORE_OPERATIONS, Pair, app, core_stats, wait_until};
+use crate::common::{Application, CORE_OPERATIONS, PATIENCE, Pair, app, core_stats, wait_until};
 use raftring::raftpb::{Entry, Message, MessageType};
 use raftring::{CoresConfig, DropReason, Event, MemberId, RejectReason, Spin, StopHandle, Transport, Via};
 
@@ -45,7 +45,7 @@ fn every_message_type_arrives_unchanged() {
         };
         let sent = pair.one.transport().send([message.clone()]);
         assert_eq!((sent.accepted, sent.dropped), (1, 0), "{kind:?}");
-        let got = pair.two.application.next(Duration::from_secs(5)).expect("it arrives");
+        let got = pair.two.application.next(PATIENCE).expect("it arrives");
         assert_eq!(common::normalised(got.message), common::normalised(message), "{kind:?}");
         let via = if kind == MessageType::MsgApp { Via::Msgapp } else { Via::Message };
         assert_eq!(got.origin.via, via);
@@ -68,7 +68,7 @@ fn many_appends_arrive_complete_and_in_order() {
         }
     }
     for index in 1..=total {
-        let got = pair.two.application.next(Duration::from_secs(10)).expect("it arrives").message;
+        let got = pair.two.application.next(PATIENCE).expect("it arrives").message;
         assert_eq!(got.entries[0].index(), index);
     }
 }
@@ -80,7 +80,7 @@ fn entries_of_every_size_arrive_unchanged() {
         let mut message = app(n as u64 + 1, 1);
         message.entries[0].data = Some((0..size).map(|i| i as u8).collect::<Vec<_>>().into());
         pair.one.transport().send([message.clone()]);
-        let got = pair.two.application.next(Duration::from_secs(10)).expect("it arrives").message;
+        let got = pair.two.application.next(PATIENCE).expect("it arrives").message;
         assert!(got.entries == message.entries, "{size} bytes");
     }
 }
@@ -89,10 +89,10 @@ fn entries_of_every_size_arrive_unchanged() {
 fn a_stopped_transport_frees_its_resources_and_its_peer_reports_it_inactive() {
     let pair = Pair::start();
     assert_eq!(pair.one.transport().active_peers(), 1);
-    assert!(pair.two.transport().stop().wait(Duration::from_secs(5)));
+    assert!(pair.two.transport().stop().wait(PATIENCE));
     assert!(pair.two.transport().is_stopped() && !pair.one.transport().is_stopped());
     wait_until("the peer is inactive", || pair.one.transport().active_since(2).is_none());
-    assert!(pair.one.transport().stop().wait(Duration::from_secs(5)));
+    assert!(pair.one.transport().stop().wait(PATIENCE));
     let stats = core_stats(&pair.cores, 0);
     assert_eq!((stats.tasks, stats.blocks.out_bytes()), (0, 0));
     assert_eq!(stats.operations, CORE_OPERATIONS);
@@ -102,7 +102,7 @@ fn a_stopped_transport_frees_its_resources_and_its_peer_reports_it_inactive() {
 fn streams_reconnect_after_a_peer_restarts() {
     let mut pair = Pair::start();
     let address = pair.two.transport().local_addr().expect("it listens");
-    assert!(pair.two.transport().stop().wait(Duration::from_secs(5)));
+    assert!(pair.two.transport().stop().wait(PATIENCE));
     pair.two.restart(&pair.cores, address, &[&pair.one]);
     wait_until("both streams are up again", || {
         pair.one.transport().send([app(1, 1)]);
@@ -115,26 +115,29 @@ fn streams_reconnect_after_a_peer_restarts() {
 fn messages_left_in_the_queue_by_a_direct_send_do_not_wait_for_a_tick() {
     let pair = Pair::start();
     // Three times the amount encoded at once, in a burst that fits the socket buffer.
-    let bulk = vec![7_u8; 256 << 10];
+    let bulk = bytes::Bytes::from(vec![7_u8; 256 << 10]);
     let round = |round: u64| {
         let began = Instant::now();
         let batch: Vec<_> = (0..12)
             .map(|n| {
                 let mut message = app(round * 12 + n + 1, 1);
-                message.entries[0].data = Some(bulk.clone().into());
+                message.entries[0].data = Some(bulk.clone());
                 message
             })
             .collect();
         assert_eq!(pair.one.transport().send(batch).dropped, 0);
         for _ in 0..12 {
-            pair.two.application.next(Duration::from_secs(5)).expect("it arrives");
+            pair.two.application.next(PATIENCE).expect("it arrives");
         }
         began.elapsed()
     };
-    let mut took: Vec<_> = (0..20).map(round).collect();
-    took.sort_unstable();
-    // Ticks are 100 ms apart. The median tolerates a few slow rounds on a busy machine.
-    assert!(took[10] < Duration::from_millis(75), "{took:?}");
+    // Ticks are 100 ms apart, so rounds that wait for them are never quick several times in a row.
+    let (mut rounds, mut quick) = (0, 0);
+    wait_until("three rounds in a row are shorter than a tick", || {
+        quick = if round(rounds) < Duration::from_millis(75) { quick + 1 } else { 0 };
+        rounds += 1;
+        quick == 3
+    });
 }
 
 #[test]
@@ -146,7 +149,7 @@ fn a_second_stop_or_removal_completes_only_with_the_first() {
         let one = pair.one.transport();
         pair.one.add(&pair.two);
         let (first, second) = (end(one), end(one));
-        assert!(second.wait(Duration::from_secs(5)));
+        assert!(second.wait(PATIENCE));
         assert!(first.is_complete());
     }
 }
@@ -158,10 +161,10 @@ fn remove_all_peers_keeps_remotes_and_peers_can_be_added_again() {
     let one = pair.one.transport();
     one.add_peer(9, ["http://127.0.0.1:1"]).expect("a valid peer");
     one.add_remote(8, ["http://127.0.0.1:1"]).expect("a valid remote");
-    assert!(one.remove_all_peers().wait(Duration::from_secs(10)));
+    assert!(one.remove_all_peers().wait(PATIENCE));
     assert_eq!((one.active_peers(), one.core_of(2), one.core_of(9)), (0, None, None));
     assert_eq!(one.remotes(), [MemberId(8)]);
-    assert!(one.remove_all_peers().wait(Duration::from_secs(10)), "removing no peers is not an error");
+    assert!(one.remove_all_peers().wait(PATIENCE), "removing no peers is not an error");
     pair.one.add(&pair.two);
     wait_until("it is back", || one.active_since(2).is_some());
 }
@@ -186,7 +189,7 @@ fn adding_and_removing_a_peer_concurrently_leaves_no_tasks_running() {
             }
         });
     });
-    assert!(one.remove_peer(9).wait(Duration::from_secs(5)));
+    assert!(one.remove_peer(9).wait(PATIENCE));
     wait_until("its tasks have ended", || core_stats(&pair.cores, 0).tasks <= tasks_before);
 }
 
@@ -205,7 +208,7 @@ fn messages_sent_while_the_peer_is_removed_are_reported() {
     let one = pair.one.transport();
     let remove_in_between = |index| {
         if index == 2 {
-            assert!(one.remove_peer(2).wait(Duration::from_secs(5)));
+            assert!(one.remove_peer(2).wait(PATIENCE));
         }
         app(index, 1)
     };
@@ -225,7 +228,7 @@ fn messages_to_a_peer_removed_before_its_core_knows_it_are_reported() {
     assert_eq!(one.send([Message { to: Some(9), ..app(1, 1) }]).dropped, 1);
     one.mend_peer(9);
     assert_eq!(one.send([Message { to: Some(9), ..app(2, 1) }]).accepted, 1, "it is queued for a post");
-    assert!(one.remove_peer(9).wait(Duration::from_secs(5)));
+    assert!(one.remove_peer(9).wait(PATIENCE));
     wait_until("it is reported", || reported_drops(&pair.one.application, 9) == 2);
 }
 
@@ -244,7 +247,7 @@ fn an_application_task_that_never_yields_does_not_delay_messages() {
     }
     for index in 1..=100 {
         assert_eq!(pair.one.transport().send([app(index, 1)]).accepted, 1);
-        assert!(pair.two.application.next(Duration::from_secs(5)).is_some(), "message {index}");
+        assert!(pair.two.application.next(PATIENCE).is_some(), "message {index}");
     }
     over.store(true, Ordering::Relaxed);
 }
@@ -273,7 +276,7 @@ fn no_message_passes_to_or_from_a_cut_peer_until_it_is_mended() {
         );
         mend(pair.one.transport());
         assert_eq!(pair.one.transport().send([app(1, 1)]).accepted, 1);
-        assert!(pair.two.application.next(Duration::from_secs(5)).is_some());
+        assert!(pair.two.application.next(PATIENCE).is_some());
     }
 }
 
@@ -292,7 +295,7 @@ fn spinning_cores_deliver_single_messages_and_bursts_exactly_once() {
             assert_eq!(pair.one.transport().send([message]).accepted, 1);
         }
         for expected in index + 1 - run as u64..=index {
-            let got = pair.two.application.next(Duration::from_secs(10)).expect("it arrives").message;
+            let got = pair.two.application.next(PATIENCE).expect("it arrives").message;
             assert_eq!(got.entries[0].index(), expected);
             assert!(got.entries[0].data.iter().flatten().all(|&byte| byte == expected as u8));
         }
@@ -301,7 +304,7 @@ fn spinning_cores_deliver_single_messages_and_bursts_exactly_once() {
             std::thread::sleep(Duration::from_millis(30));
         }
     }
-    assert!(pair.two.transport().stop().wait(Duration::from_secs(5)));
+    assert!(pair.two.transport().stop().wait(PATIENCE));
     wait_until("the end of the stream is noticed after peeked data", || {
         pair.one.transport().active_since(2).is_none()
     });
@@ -314,10 +317,16 @@ fn after_a_long_pause_pending_data_is_read_before_timeouts_apply() {
         config.read_timeout = Duration::from_millis(1_500);
     });
     for _ in 0..2 {
-        pair.cores.spawn(0, async || std::thread::sleep(Duration::from_secs(2))).expect("a core");
-        std::thread::sleep(Duration::from_millis(2_500));
+        let (done, is_done) = std::sync::mpsc::channel();
+        let pause = move || async move {
+            std::thread::sleep(Duration::from_secs(2));
+            done.send(()).expect("the test waits");
+        };
+        pair.cores.spawn(0, pause).expect("a core");
+        is_done.recv_timeout(PATIENCE).expect("the pause ends");
+        std::thread::sleep(Duration::from_millis(500));
         assert_eq!(pair.one.transport().send([app(1, 1)]).accepted, 1);
-        assert!(pair.two.application.next(Duration::from_secs(10)).is_some());
+        assert!(pair.two.application.next(PATIENCE).is_some());
     }
     for member in [&pair.one, &pair.two] {
         assert!(

@@ -7,15 +7,13 @@ use std::time::Duration;
 
 use crate::common::client::{Request, exchange};
 use crate::common::follower::{Follower, entry, message, start_leader};
-use crate::common::{Pair, app, wait_until};
+use crate::common::{PATIENCE, Pair, app, wait_until};
 use raftring::metrics::{FOREIGN_IDS_MAX, Metrics, Stage};
 use raftring::proto::codec::message_size;
 use raftring::raftpb::{Message, MessageType};
 use raftring::{
     Cores, CoresConfig, Dialect, DropReason, Event, MemberId, RejectReason, Transport, metrics_of,
 };
-
-const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Parses the text into sample names with labels and their values.
 fn lines(text: &str) -> BTreeMap<String, f64> {
@@ -156,7 +154,7 @@ fn sent_and_received_bytes_are_those_of_the_messages_in_every_dialect() {
         let count = messages.len();
         assert_eq!(one.send(messages).accepted, count);
         for _ in 0..count {
-            pair.two.application.next(TIMEOUT).expect("it comes");
+            pair.two.application.next(PATIENCE).expect("it comes");
         }
         let sent_appends = "raftring_sent_appends_total{Local=\"1\"}";
         wait_until("the appends are counted", || value(one, sent_appends) == 300.0);
@@ -188,14 +186,14 @@ fn every_status_change_of_a_peer_is_counted_once() {
     let disconnected = "etcd_network_disconnected_peers_total{Local=\"1\",Remote=\"2\"}";
     assert_eq!((value(one, active), value(one, disconnected)), (1.0, 0.0));
     assert!(!one.metrics_text().contains("disconnected_peers_total"), "it has no value yet");
-    assert!(pair.two.transport().stop().wait(TIMEOUT));
+    assert!(pair.two.transport().stop().wait(PATIENCE));
     let is_edge = |event: &&Event| matches!(event, Event::PeerInactive { .. });
     let edges = || pair.one.application.events.lock().expect("no panic").iter().filter(is_edge).count();
     wait_until("the peer is inactive, counted and reported", || {
         value(one, active) == 0.0 && edges() > 0 && value(one, disconnected) == edges() as f64
     });
     // Counters outlive their peer, statistics do not.
-    assert!(one.remove_peer(2).wait(TIMEOUT));
+    assert!(one.remove_peer(2).wait(PATIENCE));
     assert!(value(one, disconnected) > 0.0);
     assert!(one.metrics_text().contains(&format!("{active} 0\n")));
     assert!(!one.metrics_text().contains("raftring_lane_messages{"));
@@ -225,15 +223,14 @@ fn messages_dropped_at_a_full_queue_are_counted_as_failures_by_reason_and_class(
         .map(|(_, count)| count)
         .sum();
     assert_eq!(reported, refused as f64);
-    let queued = transport.queued(2);
-    assert_eq!(
-        value(transport, &format!("raftring_lane_messages{{{labels},Lane=\"msgapp\"}}")),
-        queued.0 as f64
-    );
-    assert_eq!(
-        value(transport, &format!("raftring_lane_bytes{{{labels},Lane=\"msgapp\"}}")),
-        queued.1 as f64
-    );
+    // A late writer may still take messages from the queue.
+    let mut queued = (0, 0);
+    wait_until("the gauges show the queue", || {
+        let gauge = |name| value(transport, &format!("raftring_lane_{name}{{{labels},Lane=\"msgapp\"}}"));
+        let shown = (gauge("messages"), gauge("bytes"));
+        queued = transport.queued(2);
+        shown == (queued.0 as f64, queued.1 as f64)
+    });
 
     // The broken stream counts as one more failure; its lost messages have another reason.
     drop(follower);
@@ -244,7 +241,7 @@ fn messages_dropped_at_a_full_queue_are_counted_as_failures_by_reason_and_class(
     let unknown =
         "raftring_dropped_messages_total{Local=\"1\",To=\"other\",Reason=\"unknown_peer\",Class=\"append\"}";
     assert_eq!(value(transport, unknown), 1.0);
-    assert!(transport.stop().wait(TIMEOUT));
+    assert!(transport.stop().wait(PATIENCE));
 }
 
 #[test]
@@ -253,7 +250,7 @@ fn rejected_messages_are_counted_by_reason_and_class() {
     let (one, two) = (pair.one.transport(), pair.two.transport());
     let wrong = Message { from: Some(5), ..of_type(MessageType::MsgVote, 1) };
     one.send([wrong, of_type(MessageType::MsgVote, 2)]);
-    assert_eq!(pair.two.application.next(TIMEOUT).expect("the second").message.index(), 1);
+    assert_eq!(pair.two.application.next(PATIENCE).expect("the second").message.index(), 1);
     let reason = RejectReason::Implausible(raftring::proto::codec::Implausible::From).name();
     let rejected = format!(
         "raftring_rejected_messages_total{{Local=\"2\",From=\"1\",Reason=\"{reason}\",Class=\"vote\"}}"
@@ -269,7 +266,7 @@ fn every_message_is_counted_in_each_latency_stage() {
     let messages: Vec<_> = (1..=500).map(|index| app(index, 3)).collect();
     pair.one.transport().send(messages);
     for _ in 0..500 {
-        pair.two.application.next(TIMEOUT).expect("it comes");
+        pair.two.application.next(PATIENCE).expect("it comes");
     }
     for stage in [Stage::Encoded, Stage::Written, Stage::Received, Stage::HandedOver] {
         wait_until("each message is counted", || pair.cores.latencies().stage(stage).count() == 500);
@@ -292,7 +289,7 @@ fn a_forwarded_proposal_is_counted_when_it_is_received() {
     // Its bytes count for the member that it names.
     let forwarded = Message { from: Some(5), ..of_type(MessageType::MsgProp, 1) };
     assert_eq!(pair.one.transport().send([forwarded]).accepted, 1);
-    pair.two.application.next(TIMEOUT).expect("it comes");
+    pair.two.application.next(PATIENCE).expect("it comes");
     wait_until("it is counted", || pair.cores.latencies().stage(Stage::Received).count() == 1);
 }
 
@@ -328,7 +325,7 @@ fn unknown_ids_and_addresses_use_a_bounded_number_of_label_values() {
     let bytes: usize = messages.iter().map(|message| message_size(message, Dialect::default())).sum();
     pair.one.transport().send(messages);
     for _ in 0..ids {
-        pair.two.application.next(TIMEOUT).expect("it comes");
+        pair.two.application.next(PATIENCE).expect("it comes");
     }
     // Posts may contain any id as well; invalid messages are counted by address only.
     let address = two.local_addr().expect("it listens");
@@ -365,16 +362,25 @@ fn the_prometheus_collector_reports_the_same_as_the_text() {
     let one = pair.one.transport();
     one.send((1..=10).map(|index| app(index, 3)));
     for _ in 0..10 {
-        pair.two.application.next(TIMEOUT).expect("it comes");
+        pair.two.application.next(PATIENCE).expect("it comes");
     }
     let registry = Registry::new();
     let collector = || Box::new(MetricsCollector::new([one.clone()]).expect("good names"));
     registry.register(collector()).expect("it is new");
     assert!(registry.register(collector()).is_err(), "one for all transports");
-    let mut text = Vec::new();
-    TextEncoder::new().encode(&registry.gather(), &mut text).expect("text");
-    let theirs = String::from_utf8(text).expect("text");
-    let ours = one.metrics_text();
+    // Values that stop changing.
+    let still = |name: &&String| name.contains("appends") || name.contains("active_peers");
+    // The core may still be counting, and a metric appears with its first value.
+    let (mut theirs, mut ours) = (Vec::new(), String::new());
+    wait_until("the metrics stay the same during a read", || {
+        let before = lines(&one.metrics_text());
+        theirs.clear();
+        TextEncoder::new().encode(&registry.gather(), &mut theirs).expect("text");
+        ours = one.metrics_text();
+        let after = lines(&ours);
+        before.keys().eq(after.keys()) && after.keys().filter(still).all(|name| before[name] == after[name])
+    });
+    let theirs = String::from_utf8(theirs).expect("text");
     let comments = |text: &str| {
         let mut lines: Vec<_> =
             text.lines().filter(|line| line.starts_with('#')).map(str::to_owned).collect();
@@ -384,8 +390,6 @@ fn the_prometheus_collector_reports_the_same_as_the_text() {
     assert_eq!(comments(&theirs), comments(&ours));
     let (theirs, ours) = (lines(&theirs), lines(&ours));
     assert_eq!(theirs.keys().collect::<Vec<_>>(), ours.keys().collect::<Vec<_>>());
-    // Values that do not change between two reads.
-    let still = |name: &&String| name.contains("appends") || name.contains("active_peers");
     for name in ours.keys().filter(still) {
         assert_eq!(theirs[name], ours[name], "{name}");
     }

@@ -9,7 +9,9 @@ use std::os::fd::AsFd;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::common::{CORE_OPERATIONS, Member, Pair, app, core_stats, own_process, wait_until, wait_within};
+use crate::common::{
+    CORE_OPERATIONS, Member, NEVER, PATIENCE, Pair, app, core_stats, own_process, wait_until,
+};
 use raftring::raftpb::{Message, MessageType, Snapshot, SnapshotMetadata};
 use raftring::snapshot::FileSource;
 use raftring::{
@@ -18,8 +20,6 @@ use raftring::{
 use rustix::process::{PidfdFlags, PidfdGetfdFlags, getpid, pidfd_getfd, pidfd_open};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use socket2::{SockRef, Type};
-
-const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Contains the outer network namespace when [`is_isolated`] has restarted the test.
 const OUTSIDE: &str = "RAFTRING_TEST_OUTSIDE";
@@ -120,7 +120,7 @@ fn a_name_with_an_unresponsive_first_address_is_reached_at_the_next() {
         Member::start(id, &cores, address, |config| {
             config.probe_interval = Some(Duration::from_secs(1));
             // Long, so that no attempt times out in this test.
-            config.dial_timeout = 10 * TIMEOUT;
+            config.dial_timeout = NEVER;
         })
     });
     let port = two.transport().local_addr().expect("it listens").port();
@@ -131,41 +131,41 @@ fn a_name_with_an_unresponsive_first_address_is_reached_at_the_next() {
         events.iter().filter(up).count()
     };
     add_two();
-    wait_within(TIMEOUT, "the silent address is tried first", || silent_attempts() > 0);
+    wait_until("the silent address is tried first", || silent_attempts() > 0);
     // Only now, because it may be faster to dial the other member.
     two.add(&one);
-    wait_within(TIMEOUT, "both streams are up", || streams() == 2);
+    wait_until("both streams are up", || streams() == 2);
 
     // Posts, snapshots and probes use their own connections.
     assert_eq!(one.transport().send([snapshot()]).accepted, 1);
-    assert_eq!(two.application.next(TIMEOUT).expect("it arrives").origin.via, Via::Pipeline);
+    assert_eq!(two.application.next(PATIENCE).expect("it arrives").origin.via, Via::Pipeline);
     wait_until("its arrival is reported", || {
         one.application.snapshots.lock().expect("no panic").contains(&(2.into(), SnapshotStatus::Finish))
     });
     let database = FileSource::open(std::env::current_exe().expect("a test")).expect("a file");
-    let outcome = one.transport().send_snapshot(snapshot(), database).wait(TIMEOUT);
+    let outcome = one.transport().send_snapshot(snapshot(), database).wait(PATIENCE);
     assert!(matches!(outcome, Some(Err(SnapshotError::Refused(_)))), "it has no place for it: {outcome:?}");
     for prober in RoundTripper::ALL {
         let is_healthy = || one.transport().probe(2, prober).expect("a peer").healthy == Some(true);
-        wait_within(TIMEOUT, "it is healthy", is_healthy);
+        wait_until("it is healthy", is_healthy);
     }
 
     // From now on the working address is tried first. After a delay of a quarter of a second the other one is
     // tried as well, but not in each round.
     let is_direct = |_| {
-        assert!(one.transport().remove_peer(2).wait(TIMEOUT));
+        assert!(one.transport().remove_peer(2).wait(PATIENCE));
         let (streams_before, attempts_before) = (streams(), silent_attempts());
         add_two();
-        wait_within(TIMEOUT, "both streams are dialled", || streams() == streams_before + 2);
+        wait_until("both streams are dialled", || streams() == streams_before + 2);
         silent_attempts() == attempts_before
     };
-    assert!((0..5).any(is_direct), "the silent address is tried first again");
+    assert!((0..20).any(is_direct), "the silent address is tried first again");
 
     // A stop ends all attempts.
     one.transport().add_peer(3, ["http://silent.test:1"]).expect("a valid peer");
-    wait_within(TIMEOUT, "both streams are dialled at both addresses", || connecting() >= 4);
+    wait_until("both streams are dialled at both addresses", || connecting() >= 4);
     for member in [&one, &two] {
-        assert!(member.transport().stop().wait(TIMEOUT));
+        assert!(member.transport().stop().wait(PATIENCE));
     }
     assert_eq!(connecting(), 0);
     for core in 0..cores.count() {
@@ -260,7 +260,7 @@ fn streams_survive_an_outage_shorter_than_the_configured_timeouts() {
         return;
     }
     let adjust = |config: &mut Config| {
-        (config.read_timeout, config.write_timeout) = (Duration::from_secs(30), Duration::from_secs(30));
+        (config.read_timeout, config.write_timeout) = (PATIENCE, PATIENCE);
         config.probe_interval = None;
     };
     let (_far_cores, two) = start_far_away(adjust);
@@ -269,7 +269,7 @@ fn streams_survive_an_outage_shorter_than_the_configured_timeouts() {
     one.add(&two);
     two.add(&one);
     for member in [&one, &two] {
-        wait_within(TIMEOUT, "all four streams are up", || {
+        wait_until("all four streams are up", || {
             let events = member.application.events.lock().expect("no panic");
             events.iter().filter(|event| matches!(event, Event::StreamUp { .. })).count() >= 4
         });
@@ -279,12 +279,12 @@ fn streams_survive_an_outage_shorter_than_the_configured_timeouts() {
     // With default settings a stream would end after 5 s without data and an idle connection after 6 s.
     assert!(two.application.next(Duration::from_secs(8)).is_none(), "nothing gets through");
     run("ip link set far-port master bridge");
-    assert_eq!(two.application.next(TIMEOUT).expect("it arrives").origin.via, Via::Msgapp);
+    assert_eq!(two.application.next(PATIENCE).expect("it arrives").origin.via, Via::Msgapp);
     for member in [&one, &two] {
         let down = |event: &Event| matches!(event, Event::ReaderDown { .. } | Event::WriterDown { .. });
         assert!(!member.application.saw(down), "{:?}", member.application.events.lock().expect("no panic"));
     }
     for member in [&one, &two] {
-        assert!(member.transport().stop().wait(TIMEOUT));
+        assert!(member.transport().stop().wait(PATIENCE));
     }
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use crate::common::dead_endpoint::DeadEndpoint;
-use crate::common::{Member, Pair, wait_until, wait_within};
+use crate::common::{Member, PATIENCE, Pair, wait_until};
 use raftring::proto::probe::Warning;
 use raftring::{Config, Cores, CoresConfig, Event, Fault, Injection, ProbeStats, RoundTripper};
 
@@ -166,23 +166,24 @@ impl Prober {
 impl Drop for Prober {
     fn drop(&mut self) {
         let began = Instant::now();
-        assert!(self.member.transport().stop().wait(Duration::from_secs(5)), "it stops");
+        assert!(self.member.transport().stop().wait(PATIENCE), "it stops");
         println!("stopped within {:?}", began.elapsed());
     }
 }
 
 /// Probes per connection after each prober sent `probes` probes without a loss. Starts over after a loss,
-/// because a pause of the machine may cause one.
+/// with a longer interval, because a probe times out after one interval.
 fn served_without_loss(manner: Manner, probes: u64) -> Vec<usize> {
-    let round = |_| {
-        let (prober, server) = (Prober::start(|_| ()), Server::start(manner));
+    let round = |factor: u32| {
+        let prober = Prober::start(|config| config.probe_interval = Some(factor * INTERVAL));
+        let server = Server::start(manner);
         prober.add([server.url()]);
         prober.wait("the probes have ended", |found| found.total >= probes);
         let served = server.served();
         let lost = RoundTripper::ALL.map(|by| stats(&prober.member, 2, by).lost);
         (lost == [0, 0]).then_some(served)
     };
-    (0..10).find_map(round).expect("a round without a loss")
+    [1, 1, 2, 4, 8, 16].into_iter().find_map(round).expect("a round without a loss")
 }
 
 #[test]
@@ -205,7 +206,7 @@ fn members_find_each_other_healthy_near_and_with_the_same_clock() {
                     _ => false,
                 })
             };
-            assert!(reported(true));
+            wait_until("its health is reported", || reported(true));
             assert!(!reported(false) || stats(member, peer, prober).lost > 0, "unhealthy without a loss");
         }
         assert_eq!(member.transport().probe(9, RoundTripper::Snapshot), None, "no peer");
@@ -264,15 +265,19 @@ fn an_unresponsive_target_does_not_block_its_prober() {
         assert_eq!((found.healthy, found.lost), (Some(false), found.total));
         assert_eq!(found.last_error.as_deref(), Some("no answer in time"));
     }
-    assert!(prober.saw(|event| matches!(event, Event::ProbeHealth { healthy: false, .. })));
+    wait_until("it is reported", || {
+        prober.saw(|event| matches!(event, Event::ProbeHealth { healthy: false, .. }))
+    });
     server.behave(Manner::Answer(0));
     prober.wait("it answers at last", |found| found.healthy == Some(true));
-    assert!(prober.saw(|event| matches!(event, Event::ProbeHealth { healthy: true, .. })));
+    wait_until("it is reported", || {
+        prober.saw(|event| matches!(event, Event::ProbeHealth { healthy: true, .. }))
+    });
     // An unresponsive target does not delay removing the peer or stopping the transport either.
     server.behave(Manner::Nothing);
     prober.wait("it is silent again", |found| found.healthy == Some(false));
     let began = Instant::now();
-    assert!(prober.member.transport().remove_peer(2).wait(Duration::from_secs(5)));
+    assert!(prober.member.transport().remove_peer(2).wait(PATIENCE));
     println!("removed within {:?}", began.elapsed());
     prober.add([server.url()]);
     wait_until("it is probed again", || server.served().len() > 12);
@@ -330,7 +335,7 @@ fn clock_drift_and_unhealthy_peers_are_reported() {
     let probers = [Prober::start(|_| ()), Prober::start(|_| ())];
     let silent = (Prober::start(|_| ()), Server::start(Manner::Nothing));
     let warned = |prober: &Prober, what: &dyn Fn(&Warning) -> bool| {
-        wait_within(Duration::from_secs(20), "it is reported", || {
+        wait_until("it is reported", || {
             prober.saw(|event| matches!(event, Event::ProbeWarning { warning, .. } if what(warning)))
         });
     };

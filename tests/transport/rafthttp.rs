@@ -47,19 +47,16 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::common::client::read_head;
-use crate::common::{Member, Pair, app, wait_until};
+use crate::common::{Member, PATIENCE, Pair, app, wait_until};
 use raftring::raftpb::{Message, MessageType};
 use raftring::{Cores, CoresConfig, DialError, DropReason, Event, MemberId};
-
-/// How long anything may take on a loaded machine.
-const TIMEOUT: Duration = Duration::from_secs(10);
 
 fn to(id: u64, number: u64) -> Message {
     Message { to: Some(id), ..app(number, 1) }
 }
 
 fn number_of_next(member: &Member) -> u64 {
-    member.application.next(TIMEOUT).expect("it arrives").message.entries[0].index()
+    member.application.next(PATIENCE).expect("it arrives").message.entries[0].index()
 }
 
 #[test]
@@ -68,7 +65,7 @@ fn test_send_message_when_stream_is_broken() {
     pair.one.transport().break_connections(2);
     let (began, mut sent) = (Instant::now(), 0);
     while pair.two.application.next(Duration::from_millis(1)).is_none() {
-        assert!(began.elapsed() < TIMEOUT, "none of {sent} gets through");
+        assert!(began.elapsed() < PATIENCE, "none of {sent} gets through");
         pair.one.transport().send([app(1, 1)]);
         sent += 1;
     }
@@ -102,7 +99,7 @@ fn test_transport_send() {
     };
     assert!(one.application.saw(unknown));
     for member in [one, two, three] {
-        assert!(member.transport().stop().wait(TIMEOUT));
+        assert!(member.transport().stop().wait(PATIENCE));
     }
 }
 
@@ -138,7 +135,7 @@ fn test_transport_remove_is_idempotent() {
     let pair = Pair::start();
     let one = pair.one.transport();
     for _ in 0..2 {
-        assert!(one.remove_peer(2).wait(TIMEOUT));
+        assert!(one.remove_peer(2).wait(PATIENCE));
         assert!(one.peer_stats(2).is_none() && one.active_since(2).is_none());
         assert_eq!(one.send([app(1, 1)]).dropped, 1);
     }
@@ -184,7 +181,7 @@ fn test_transport_update() {
     assert_eq!(two.transport().send([Message { to: Some(1), from: Some(2), ..app(1, 1) }]).accepted, 1);
     assert_eq!(number_of_next(&one), 1);
     for member in [one, two] {
-        assert!(member.transport().stop().wait(TIMEOUT));
+        assert!(member.transport().stop().wait(PATIENCE));
     }
 }
 
@@ -202,7 +199,7 @@ fn test_transport_errorc() {
     });
     let removed = |event: &Event| matches!(event, Event::MemberRemoved { .. });
     assert!(!one.application.saw(removed), "only a 410 to a stream says that we were removed");
-    assert!(one.transport().stop().wait(TIMEOUT));
+    assert!(one.transport().stop().wait(PATIENCE));
 }
 
 #[test]
@@ -214,7 +211,7 @@ fn test_send_message() {
     assert_eq!(pair.one.transport().send(batch).accepted, kinds.len());
     let mut got: Vec<_> = kinds
         .iter()
-        .map(|_| pair.two.application.next(TIMEOUT).expect("it arrives").message.type_number())
+        .map(|_| pair.two.application.next(PATIENCE).expect("it arrives").message.type_number())
         .collect();
     got.sort_unstable();
     let mut expected = kinds.map(|kind| kind as i32).to_vec();

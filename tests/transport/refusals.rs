@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::common::{Application, own_process};
+use crate::common::{Application, PATIENCE, core_stats, own_process};
 use raftring::cores::available_cpus;
 use raftring::proto::version::Version;
 use raftring::raftpb::{Message, MessageType};
@@ -142,7 +142,7 @@ fn core_threads_have_the_configured_name_and_cpu() {
         let _ = sender.send((name, available_cpus()));
     };
     cores.spawn(0, tell).expect("core 0");
-    let (name, cpus) = receiver.recv_timeout(Duration::from_secs(5)).expect("it runs");
+    let (name, cpus) = receiver.recv_timeout(PATIENCE).expect("it runs");
     assert_eq!((name.as_deref(), cpus), (Some("ours-0"), config.cpus));
 }
 
@@ -170,7 +170,7 @@ fn an_invalid_peer_is_rejected() {
     let none: [&str; 0] = [];
     assert!(matches!(transport.add_peer(2, none), Err(PeerError::Url(_))));
     assert!(transport.update_peer(2, ["nonsense"]).is_err());
-    assert!(transport.stop().wait(Duration::from_secs(5)));
+    assert!(transport.stop().wait(PATIENCE));
     assert_says(&refused(2, "http://10.0.0.2:2380"), &["stopped"]);
 }
 
@@ -178,11 +178,11 @@ fn an_invalid_peer_is_rejected() {
 fn stopping_twice_or_on_stopped_cores_ends_at_once() {
     let cores = cores();
     let transport = Transport::start(Config::new(1, 2), &cores, Application::new()).expect("it starts");
-    assert!(transport.stop().wait(Duration::from_secs(5)));
-    assert!(transport.stop().wait(Duration::from_secs(5)));
-    assert!(transport.remove_peer(9).wait(Duration::from_secs(5)), "one that was never there");
+    assert!(transport.stop().wait(PATIENCE));
+    assert!(transport.stop().wait(PATIENCE));
+    assert!(transport.remove_peer(9).wait(PATIENCE), "one that was never there");
     cores.stop();
-    assert!(transport.stop().wait(Duration::from_secs(5)), "nothing is left that could end");
+    assert!(transport.stop().wait(PATIENCE), "nothing is left that could end");
 }
 
 /// rafthttp panics in these cases. Snapshots are reported even if no core is left.
@@ -192,10 +192,10 @@ fn all_methods_may_be_called_after_stop() {
     let application = Application::new();
     let transport =
         Transport::start(Config::new(1, 2), &cores, Arc::clone(&application) as _).expect("it starts");
-    assert!(transport.stop().wait(Duration::from_secs(10)));
+    assert!(transport.stop().wait(PATIENCE));
     cores.stop();
-    assert!(transport.remove_all_peers().wait(Duration::from_secs(10)));
-    assert!(transport.remove_peer(2).wait(Duration::from_secs(10)));
+    assert!(transport.remove_all_peers().wait(PATIENCE));
+    assert!(transport.remove_peer(2).wait(PATIENCE));
     assert!(transport.add_remote(2, ["http://10.0.0.2:2380"]).is_err());
     assert!(transport.move_peer(2, 0).is_err());
     assert!(
@@ -213,7 +213,7 @@ fn all_methods_may_be_called_after_stop() {
         |to| Message { r#type: Some(MessageType::MsgSnap as i32), to: Some(to), ..Message::default() };
     assert_eq!(transport.send([snapshot(2)]).dropped, 1);
     let handle = transport.send_snapshot(snapshot(3), NoBytes);
-    assert!(handle.wait(Duration::from_secs(10)).expect("an outcome").is_err());
+    assert!(handle.wait(PATIENCE).expect("an outcome").is_err());
     handle.cancel();
     let reported = [2, 3].map(|id| (MemberId(id), SnapshotStatus::Failure));
     assert_eq!(application.snapshots.lock().expect("no panic")[..], reported);
@@ -294,7 +294,7 @@ fn start(cores: usize) {
     match Cores::start(&config) {
         Ok(cores) if cores.driver() == Driver::Epoll => {
             println!("started with epoll: {}", cores.driver_advice().expect("a reason"));
-            assert_eq!(cores.stats(0).expect("a core").driver, Driver::Epoll);
+            assert_eq!(core_stats(&cores, 0).driver, Driver::Epoll);
         }
         Ok(_) => println!("started"),
         Err(error @ StartError::RingUnavailable { .. }) => println!("ring unavailable: {error}"),
@@ -407,5 +407,5 @@ fn what_is_refused_leaves_nothing_running() {
         config.placement = Placement::Core(9);
         assert!(Transport::start(config, &cores, Application::new()).is_err());
     }
-    assert_eq!(cores.stats(0).expect("core 0").tasks, 0);
+    assert_eq!(core_stats(&cores, 0).tasks, 0);
 }

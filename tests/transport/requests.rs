@@ -9,14 +9,12 @@ use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use crate::common::scripted::{Reply, Scripted};
-use crate::common::{Pair, app, wait_until};
+use crate::common::{NEVER, PATIENCE, Pair, app, wait_until};
 use bytes::Bytes;
 use raftring::{
-    Fault, Injection, LinkReader, LinkRuntime, MemberId, PeerRequests, RequestError, Responder, Response,
-    Side, StreamKind, WaitError,
+    Event, Fault, Injection, LinkReader, LinkRuntime, MemberId, PeerRequests, RejectReason, RequestError,
+    Responder, Response, Side, StreamKind, WaitError,
 };
-
-const PATIENCE: Duration = Duration::from_secs(20);
 
 /// As many requests as may wait for one member, see `docs/limits.md`.
 const REQUESTS_MAX: usize = 4096;
@@ -126,31 +124,39 @@ fn both_members_send_requests_beside_messages() {
 fn the_number_of_waiting_requests_is_limited_on_both_sides() {
     let (requests, received) = held();
     let pair = pair(requests);
-    // They time out after some seconds, and the other member does not know it.
-    let timeout = Duration::from_secs(4);
-    let began = Instant::now();
-    let waiting: Vec<_> = (0..REQUESTS_MAX)
-        .map(|_| {
+    let fill = |timeout| {
+        let send = |_| {
             // A burst may fill the stream's queue first.
-            loop {
-                match ask(&pair, StreamKind::Message, "x", timeout) {
-                    Err(RequestError::TooMany) if began.elapsed() < timeout / 2 => thread::yield_now(),
-                    response => return response.expect("there is room"),
-                }
-            }
-        })
-        .collect();
-    assert_eq!(ask(&pair, StreamKind::Message, "x", PATIENCE).err(), Some(RequestError::TooMany));
-    assert_eq!(ask(&pair, StreamKind::Msgapp, "x", PATIENCE).err(), Some(RequestError::TooMany));
-    let held: Vec<_> =
-        (0..REQUESTS_MAX).map(|_| received.recv_timeout(PATIENCE).expect("it arrives")).collect();
+            wait_until("the queue has room", || pair.one.transport().queued(2).0 < 1_000);
+            ask(&pair, StreamKind::Message, "x", timeout).expect("there is room")
+        };
+        let waiting: Vec<_> = (0..REQUESTS_MAX).map(send).collect();
+        let held: Vec<_> =
+            (0..REQUESTS_MAX).map(|_| received.recv_timeout(PATIENCE).expect("it arrives")).collect();
+        (waiting, held)
+    };
+    let respond = |held: Vec<Received>| {
+        for (.., responder) in held {
+            wait_until("the queue has room", || pair.two.transport().queued(1).0 < 1_000);
+            responder.respond("late");
+        }
+    };
+    let (waiting, held) = fill(NEVER);
+    for kind in StreamKind::ALL {
+        assert_eq!(ask(&pair, kind, "x", PATIENCE).err(), Some(RequestError::TooMany));
+    }
+    respond(held);
+    assert!(waiting.into_iter().all(|response| response.wait().is_ok()));
+
+    // These time out, and the other member does not know it.
+    let (waiting, held) = fill(Duration::from_millis(100));
     assert!(waiting.into_iter().all(|response| response.wait() == Err(RequestError::Timeout)));
 
     let next = || ask(&pair, StreamKind::Message, "x", PATIENCE).expect("there is room again");
     assert_eq!(next().wait(), Err(RequestError::Refused), "the other member holds too many");
     assert!(received.try_recv().is_err());
     // Late responses belong to no request.
-    held.into_iter().for_each(|(.., responder)| responder.respond("late"));
+    respond(held);
     let response = next();
     received.recv_timeout(PATIENCE).expect("it arrives").2.respond("in time");
     assert_eq!(response.wait(), Ok(Bytes::from("in time")));
@@ -164,7 +170,7 @@ fn a_request_ends_at_its_deadline() {
         let began = Instant::now();
         let response = ask(&pair, StreamKind::Msgapp, "x", timeout).expect("it is sent");
         assert_eq!(response.wait(), Err(RequestError::Timeout));
-        assert!(began.elapsed() >= timeout && began.elapsed() < timeout + Duration::from_secs(3));
+        assert!(began.elapsed() >= timeout && began.elapsed() < PATIENCE);
     }
     // A timeout longer than any clock can measure.
     drop(ask(&pair, StreamKind::Msgapp, "x", Duration::MAX));
@@ -268,12 +274,18 @@ fn injected_faults_apply_to_requests_and_responses() {
             }
             assert_eq!(response.join().expect("no panic"), Err(RequestError::Timeout), "{side:?}");
         });
+        wait_until("it is dropped", || transport.injections()[0].messages > 0);
         assert!(transport.mend(cut));
     }
     for paused in [asking, asked] {
         let peer = if std::ptr::eq(paused, asking) { 2 } else { 1 };
         paused.transport().cut_peer(peer);
         assert_eq!(ask(soon), Err(RequestError::Timeout));
+        if peer == 1 {
+            let is_rejected =
+                |event: &Event| matches!(event, Event::Rejected { reason: RejectReason::Paused, .. });
+            wait_until("it is dropped", || paused.application.saw(is_rejected));
+        }
         paused.transport().mend_peer(peer);
     }
     assert!(received.try_recv().is_err(), "nothing else has arrived");
@@ -301,6 +313,7 @@ fn a_link_that_the_application_does_not_read_returns_to_its_core() {
         });
     }));
     let ask = |timeout| ask(&pair, StreamKind::Message, "x", timeout).expect("it is sent");
+    wait_until("both are offered", || links.lock().expect("no panic").len() == 2);
     assert_eq!(ask(Duration::from_millis(300)).wait(), Err(RequestError::Timeout));
     for _ in 0..2 {
         // A link that is offered again before the request arrives is not read either.
@@ -344,7 +357,9 @@ fn large_bodies_pass_up_to_the_limit() {
         config.frames.frame_bytes_max = FRAME_BYTES_MAX;
         config.requests = Some(Arc::new(grow));
     }));
-    let body: Bytes = (0..FRAME_BYTES_MAX - (1 << 10)).map(|n| (n / 7) as u8).collect();
+    let period: Vec<_> = (0..7 * 256).map(|n| (n / 7) as u8).collect();
+    let body =
+        Bytes::from(period.repeat(FRAME_BYTES_MAX / period.len() + 1)).slice(..FRAME_BYTES_MAX - (1 << 10));
     for kind in StreamKind::ALL {
         let response = ask(&pair, kind, body.clone(), PATIENCE).expect("it is sent").wait();
         assert!(response.as_ref() == Ok(&body), "{:?}", response.map(|body| body.len()));

@@ -6,7 +6,7 @@ use std::net::{TcpListener, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::common::{Member, app, peer_stats, wait_until};
+use crate::common::{Member, PATIENCE, app, peer_stats, wait_until};
 use prost::Message as _;
 use raftring::buf::Pool;
 use raftring::proto::http::body::BodyDecoder;
@@ -14,8 +14,6 @@ use raftring::proto::http::head::Framing;
 use raftring::proto::stream::{StreamReader, StreamReaderConfig};
 use raftring::raftpb::{Message, MessageType};
 use raftring::{Config, Cores, CoresConfig, Dialect, FrameLimits, StreamKind, Version, Via};
-
-const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The members of the recording.
 const RELEASED: u64 = 0x1c6f_c0e1_5519_d5ec;

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::common::{Pair, app, peer_stats, wait_until};
+use crate::common::{PATIENCE, Pair, app, peer_stats, wait_until};
 use raftring::raftpb::{Entry, Message};
 use raftring::{Event, RoundTrips};
 
@@ -31,7 +31,7 @@ fn two_raftring_members_measure_round_trips_without_messages() {
     // The streams still carry messages, and none is lost.
     assert_eq!(pair.one.transport().send((1..=100).map(|index| app(index, 1))).accepted, 100);
     for index in 1..=100 {
-        let got = pair.two.application.next(Duration::from_secs(10)).expect("it arrives");
+        let got = pair.two.application.next(PATIENCE).expect("it arrives");
         assert_eq!(got.message.index(), index - 1);
     }
     let down = |event: &Event| matches!(event, Event::ReaderDown { .. } | Event::WriterDown { .. });
@@ -59,12 +59,16 @@ fn busy_senders_do_not_lengthen_round_trips() {
                 pair.one.application.next(Duration::from_millis(1));
             }
         });
-        wait_until("most are short", || {
-            let found = peer_stats(pair.one.transport(), 2).round_trips;
-            println!("{found:?}");
-            found.is_some_and(|found| found.count() >= 16 && found.quantile(0.9) < INTERVAL)
+        // The threads must end before the test can fail, because the scope waits for them.
+        let waits = scope.spawn(|| {
+            wait_until("most are short", || {
+                let found = peer_stats(pair.one.transport(), 2).round_trips;
+                found.is_some_and(|found| found.count() >= 16 && found.quantile(0.9) < INTERVAL)
+            });
         });
+        let outcome = waits.join();
         is_over.store(true, Ordering::Relaxed);
+        assert!(outcome.is_ok(), "{:?}", peer_stats(pair.one.transport(), 2).round_trips);
     });
 }
 
@@ -85,7 +89,7 @@ fn dial(pair: &Pair, connection: &str) -> (TcpStream, String) {
     let one = pair.one.transport();
     one.add_peer(3, ["http://127.0.0.1:1"]).expect("a valid peer");
     let mut stream = TcpStream::connect(one.local_addr().expect("it listens")).expect("it accepts");
-    stream.set_read_timeout(Some(Duration::from_secs(10))).expect("a timeout");
+    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     write!(
         stream,
         "GET /raft/stream/message/3 HTTP/1.1\r\nHost: a\r\nX-Etcd-Cluster-Id: 1a2b\r\nX-Raft-To: 1\r\n\

@@ -6,7 +6,7 @@ use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::common::{Application, Member, wait_until};
+use crate::common::{Application, Member, NEVER, PATIENCE, core_stats, wait_until};
 use raftring::proto::handshake::Refusal;
 use raftring::routes::{Answer, Reply, Request};
 use raftring::{Config, Cores, CoresConfig, Event};
@@ -69,7 +69,7 @@ impl Site {
         socket.bind(&SocketAddr::from(([127, 0, 0, number], 0)).into()).expect("an address of this machine");
         socket.connect(&address.into()).expect("it accepts");
         let stream = TcpStream::from(socket);
-        stream.set_read_timeout(Some(Duration::from_secs(10))).expect("a timeout");
+        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
         Client { stream, read: Vec::new() }
     }
 
@@ -80,7 +80,7 @@ impl Site {
 
 impl Drop for Site {
     fn drop(&mut self) {
-        assert!(self.member.transport().stop().wait(Duration::from_secs(5)), "it stops");
+        assert!(self.member.transport().stop().wait(PATIENCE), "it stops");
     }
 }
 
@@ -236,7 +236,7 @@ fn the_application_may_answer_later_from_any_thread() {
     let site = Site::start(|_| ());
     let mut waits = site.connect();
     waits.send(&get("/later"));
-    let (request, reply) = site.asked.recv_timeout(Duration::from_secs(10)).expect("it is asked");
+    let (request, reply) = site.asked.recv_timeout(PATIENCE).expect("it is asked");
     assert_eq!(request.path, "/later");
     assert_eq!(site.connect().ask(&get("/echo")).1, "GET  None ");
     let thread = std::thread::spawn(move || reply.answer(Answer::text("at last")));
@@ -253,7 +253,7 @@ fn a_request_without_an_answer_gets_503_and_a_panic_gets_500() {
     let (head, _) = waits.ask(&get("/later"));
     assert!(head.starts_with("HTTP/1.1 503 "), "{head}");
     assert!(began.elapsed() >= Duration::from_millis(300));
-    let (_, reply) = site.asked.recv_timeout(Duration::from_secs(10)).expect("it was asked");
+    let (_, reply) = site.asked.recv_timeout(PATIENCE).expect("it was asked");
     reply.answer(Answer::text("too late"));
     assert!(waits.is_closed());
 
@@ -271,14 +271,14 @@ fn a_request_without_an_answer_gets_503_and_a_panic_gets_500() {
 
 #[test]
 fn stop_does_not_wait_for_an_answer_of_the_application() {
-    let site = Site::start(|config| config.route_timeout = Duration::from_secs(60));
+    let site = Site::start(|config| config.route_timeout = NEVER);
     let mut client = site.connect();
     client.send(&get("/later"));
-    let (_, reply) = site.asked.recv_timeout(Duration::from_secs(10)).expect("it is asked");
+    let (_, reply) = site.asked.recv_timeout(PATIENCE).expect("it is asked");
     let cores = site.cores.clone();
-    drop(site); // waits for at most 5 s
+    drop(site);
     reply.answer(Answer::text("unused"));
-    assert!((0..cores.count()).all(|core| cores.stats(core).expect("a core").tasks == 0));
+    assert!((0..cores.count()).all(|core| core_stats(&cores, core).tasks == 0));
 }
 
 #[test]
@@ -300,7 +300,7 @@ fn bodies_and_requests_are_bounded() {
         for _ in 0..16 {
             let mut client = site.connect_from(address);
             client.send(&get("/later"));
-            asked.push(site.asked.recv_timeout(Duration::from_secs(10)).expect("it is asked"));
+            asked.push(site.asked.recv_timeout(PATIENCE).expect("it is asked"));
             clients.push(client);
         }
         let (head, _) = site.connect_from(address).ask(&get("/later"));
@@ -376,7 +376,7 @@ fn kept_probe_connections_of_unknown_clients_are_limited() {
             client
         })
         .collect();
-    let kept = || site.cores.stats(0).expect("a core").tasks;
+    let kept = || core_stats(&site.cores, 0).tasks;
     assert!(kept() <= 256 + 8, "{} are kept", kept());
     assert!(clients[0].is_closed());
     assert!(clients[299].ask(&get("/raft/probing")).0.starts_with("HTTP/1.1 200 "));
@@ -389,8 +389,7 @@ fn a_connection_with_a_request_in_progress_is_not_closed_at_the_limit() {
     let mut waiting = site.connect();
     assert!(waiting.ask(&get("/version")).0.starts_with("HTTP/1.1 200 "));
     waiting.send(&get("/later"));
-    let (_, reply) =
-        site.asked.recv_timeout(Duration::from_secs(10)).expect("the application gets the request");
+    let (_, reply) = site.asked.recv_timeout(PATIENCE).expect("the application gets the request");
     let _kept: Vec<_> = (0..300)
         .map(|_| {
             let mut client = site.connect();
@@ -405,17 +404,17 @@ fn a_connection_with_a_request_in_progress_is_not_closed_at_the_limit() {
 #[test]
 fn a_client_that_probes_continuously_is_rate_limited() {
     let site = Site::start(|_| ());
-    // So many that a busy machine, which answers only slightly more than the limit, reaches it as well.
-    let probes = get("/raft/probing").repeat(20_000);
+    // On many connections, so that a core that seldom runs answers many probes each time and exceeds the rate.
+    let probes = get("/raft/probing").repeat(300) + "GET /raft/probing HTTP/1.0\r\n\r\n";
     let busy = |event: &Event| matches!(event, Event::RequestRefused { refusal: Refusal::Busy, .. });
-    let deadline = Instant::now() + Duration::from_secs(10);
-    while !site.application().saw(busy) {
-        assert!(Instant::now() < deadline, "no request was rate limited");
-        let mut client = site.connect();
-        let mut sending = client.stream.try_clone().expect("a descriptor");
-        std::thread::scope(|scope| {
-            scope.spawn(|| sending.write_all(probes.as_bytes()));
+    wait_until("a request is rate limited", || {
+        let mut clients: Vec<_> = (0..30).map(|_| site.connect()).collect();
+        for client in &mut clients {
+            let _ = client.stream.write_all(probes.as_bytes());
+        }
+        for mut client in clients {
             let _ = client.stream.read_to_end(&mut Vec::new());
-        });
-    }
+        }
+        site.application().saw(busy)
+    });
 }

@@ -6,7 +6,7 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
-use crate::common::{CLUSTER, Member, Pair, app, core_stats, peer_stats, wait_until};
+use crate::common::{CLUSTER, Member, PATIENCE, Pair, app, core_stats, peer_stats, wait_until};
 use bytes::Bytes;
 use raftring::raftpb::{Entry, Message, MessageType};
 use raftring::{Config, Cores, CoresConfig, Direction, DropReason, Event, Placement, ReadError, Sent};
@@ -47,7 +47,6 @@ impl Unread {
         let cores = Cores::start(&CoresConfig::default()).expect("cores start");
         let one = Member::start(1, &cores, "127.0.0.1:0".parse().expect("an address"), |config| {
             config.placement = Placement::Core(0);
-            config.write_timeout = Duration::from_secs(1);
             configure(config);
         });
         one.transport().add_peer(2, ["http://127.0.0.1:1"]).expect("a valid peer");
@@ -66,7 +65,9 @@ impl Unread {
 
 impl Drop for Unread {
     fn drop(&mut self) {
-        let ended = self.one.transport().stop().wait(Duration::from_secs(5));
+        // A stop would wait some seconds for unread data.
+        let _ = self.stream.shutdown(Shutdown::Both);
+        let ended = self.one.transport().stop().wait(PATIENCE);
         assert!(ended || std::thread::panicking(), "it stops");
     }
 }
@@ -102,7 +103,7 @@ fn a_batch_is_flushed_on_both_streams() {
         });
     }
     for _ in 0..8 * 65 {
-        pair.two.application.next(Duration::from_secs(10)).expect("it arrives");
+        pair.two.application.next(PATIENCE).expect("it arrives");
     }
 }
 
@@ -119,7 +120,7 @@ fn all_send_methods_treat_a_batch_the_same() {
         [&|| one.send(batch.clone()), &|| one.send_ref(&batch), &|| one.send_slice(&batch)];
     for send in ways {
         assert_eq!(send(), Sent { accepted: appends.len() + 3, dropped: 6 });
-        let arrived = (0..appends.len() + 3).map(|_| pair.two.application.next(Duration::from_secs(10)));
+        let arrived = (0..appends.len() + 3).map(|_| pair.two.application.next(PATIENCE));
         let arrived: Vec<_> = arrived.map(|got| got.expect("it arrives").message).collect();
         let indexes = arrived.iter().filter(|message| message.is(MessageType::MsgApp)).map(Message::index);
         assert!(indexes.eq(appends.iter().map(Message::index)), "all of them, in order");
@@ -133,7 +134,7 @@ fn without_a_deadlock(f: impl FnOnce() + Send + 'static) {
         f();
         let _ = done.send(());
     });
-    is_done.recv_timeout(Duration::from_secs(5)).expect("no deadlock");
+    is_done.recv_timeout(PATIENCE).expect("no deadlock");
 }
 
 #[test]
@@ -149,7 +150,7 @@ fn a_payload_may_send_messages_in_its_drop() {
         one.send([message(MessageType::MsgHeartbeat, Bytes::from_owner(payload))]);
     });
     for _ in 0..4 {
-        pair.two.application.next(Duration::from_secs(5)).expect("it arrives");
+        pair.two.application.next(PATIENCE).expect("it arrives");
     }
 }
 
@@ -178,13 +179,14 @@ fn a_payload_may_send_messages_when_it_is_rejected() {
 
 #[test]
 fn a_slow_batch_iterator_does_not_count_towards_the_write_timeout() {
-    let unread = Unread::start();
+    let unread = Unread::start_with(|config| config.write_timeout = Duration::from_secs(1));
+    let mut since = Instant::now();
     let slow = std::iter::once_with(|| {
         std::thread::sleep(Duration::from_millis(1_500));
+        since = Instant::now();
         message(MessageType::MsgProp, vec![0; 16 << 20])
     });
     unread.one.transport().send(slow);
-    let since = Instant::now();
     wait_until("the write times out", || unread.is_down());
     assert!(since.elapsed() >= Duration::from_millis(800), "down after {:?}", since.elapsed());
 }
@@ -232,7 +234,7 @@ fn a_panic_in_a_writer_closes_its_connection() {
     let armed = Payload(|| panic!("planted: a payload panics"));
     one.send([message(MessageType::MsgProp, Bytes::from_owner(armed))]);
     wait_until("the others are encoded", || one.queued(2).0 == 1);
-    unread.stream.set_read_timeout(Some(Duration::from_secs(4))).expect("a timeout");
+    unread.stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     unread.stream.read_to_end(&mut Vec::new()).expect("the end comes");
     wait_until("it is reported", || unread.is_down());
     assert_eq!(one.queued(2), (0, 0));
@@ -278,7 +280,7 @@ fn messages_lost_when_a_peer_moves_are_reported_to_raft() {
         one.send([message(MessageType::MsgProp, vec![0; 16 << 20])]);
     }
     assert!(unread.one.application.unreachable.lock().expect("no panic").is_empty());
-    assert!(one.move_peer(2, 1).expect("a core").wait(Duration::from_secs(5)));
+    assert!(one.move_peer(2, 1).expect("a core").wait(PATIENCE));
     wait_until("raft is notified", || {
         !unread.one.application.unreachable.lock().expect("no panic").is_empty()
     });

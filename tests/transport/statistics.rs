@@ -1,17 +1,14 @@
 //! Statistics in etcd's JSON format, after exchanges over real sockets.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use crate::common::client::{Request, exchange};
-use crate::common::{Pair, app, peer_stats, wait_until};
+use crate::common::{PATIENCE, Pair, app, peer_stats, wait_until};
 use bytes::Bytes;
 use raftring::proto::stats::{MINIMUM_START, RaftState};
 use raftring::raftpb::{Message, MessageType};
 use raftring::{Dialect, MemberId, Responder, Response, StreamKind};
 use serde_json::Value;
-
-const TIMEOUT: Duration = Duration::from_secs(10);
 
 fn parse(json: &str) -> Value {
     serde_json::from_str(json).expect("JSON")
@@ -20,7 +17,7 @@ fn parse(json: &str) -> Value {
 fn exchange_appends(pair: &Pair, count: u64) {
     pair.one.transport().send((1..=count).map(|index| app(index, 3)));
     for _ in 0..count {
-        pair.two.application.next(TIMEOUT).expect("it comes");
+        pair.two.application.next(PATIENCE).expect("it comes");
     }
 }
 
@@ -35,7 +32,7 @@ fn every_append_is_a_success_of_its_follower_and_nothing_else_is() {
     let heartbeat =
         Message { r#type: Some(MessageType::MsgHeartbeat as i32), entries: Vec::new(), ..app(1, 3) };
     one.send([heartbeat]);
-    pair.two.application.next(TIMEOUT).expect("the heartbeat");
+    pair.two.application.next(PATIENCE).expect("the heartbeat");
 
     wait_until("each is counted", || one.leader_stats().followers[0].1.success_count() == 300);
     let stats = one.leader_stats();
@@ -74,10 +71,10 @@ fn answers_and_requests_on_a_link_are_no_appends() {
     };
     let mut index = 0;
     wait_until("there is a rate", || {
-        let request = one.request(2, StreamKind::Msgapp, vec![7; ANSWER_BYTES], TIMEOUT);
+        let request = one.request(2, StreamKind::Msgapp, vec![7; ANSWER_BYTES], PATIENCE);
         index += 1;
         one.send([app(index, 3), answer.clone()]);
-        (0..2).for_each(|_| _ = pair.two.application.next(TIMEOUT).expect("it comes"));
+        (0..2).for_each(|_| _ = pair.two.application.next(PATIENCE).expect("it comes"));
         request.and_then(Response::wait).expect("it is answered");
         two.server_stats().received.per_second > 0.0
     });
@@ -93,7 +90,7 @@ fn answers_and_requests_on_a_link_are_no_appends() {
 fn the_bytes_of_requests_count_as_received_from_their_sender() {
     const REQUEST_BYTES: usize = 100_000;
     let pair = linked();
-    let response = pair.one.transport().request(2, StreamKind::Message, vec![7; REQUEST_BYTES], TIMEOUT);
+    let response = pair.one.transport().request(2, StreamKind::Message, vec![7; REQUEST_BYTES], PATIENCE);
     assert_eq!(response.and_then(Response::wait).map(|body| body.len()), Ok(REQUEST_BYTES));
     for (member, line) in [
         (&pair.one, "etcd_network_peer_received_bytes_total{From=\"2\"} "),
@@ -115,9 +112,9 @@ fn follower_statistics_survive_a_move_and_are_deleted_with_the_peer() {
     wait_until("each is counted", || one.leader_stats().followers[0].1.success_count() == 10);
     let core = one.core_of(2).expect("a peer");
     let other = (core + 1) % pair.cores.count();
-    assert!(one.move_peer(2, other).expect("there is such a core").wait(TIMEOUT));
+    assert!(one.move_peer(2, other).expect("there is such a core").wait(PATIENCE));
     assert_eq!(one.leader_stats().followers[0].1.success_count(), 10);
-    assert!(one.remove_peer(2).wait(TIMEOUT));
+    assert!(one.remove_peer(2).wait(PATIENCE));
     assert_eq!(one.leader_stats().followers, []);
     one.add_peer(2, [pair.two.url()]).expect("a valid peer");
     assert_eq!(one.leader_stats().followers[0].1.success_count(), 0, "the statistics start again");
@@ -134,7 +131,7 @@ fn server_statistics_count_appends_of_every_transport_and_name_the_leader() {
     let post = Request::post().header("Connection", "close");
     let body = prost::Message::encode_to_vec(&Message { from: Some(1), ..app(51, 3) });
     exchange(two.local_addr().expect("it listens"), &post.body(&body));
-    pair.two.application.next(TIMEOUT).expect("what was posted");
+    pair.two.application.next(PATIENCE).expect("what was posted");
     one.tell_leadership(RaftState::Leader, Some(MemberId(1)));
     two.tell_leadership(RaftState::Follower, Some(MemberId(1)));
 

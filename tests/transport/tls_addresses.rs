@@ -1,10 +1,9 @@
 //! The certificate of a member that connects must be valid for its address.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use crate::common::tls::Authority;
-use crate::common::{Member, Pair, wait_until};
+use crate::common::{Member, PATIENCE, Pair, wait_until};
 use raftring::{Config, Cores, CoresConfig, Event, Tls};
 
 /// A directory that is removed at the end of a test.
@@ -70,7 +69,7 @@ fn other_addresses_are_refused() {
         })
     });
     for member in [one, two] {
-        let _ = member.transport().stop().wait(Duration::from_secs(5));
+        let _ = member.transport().stop().wait(PATIENCE);
     }
     tls.skip_client_san_verification = true;
     Pair::start_with(secure(&tls));

@@ -1,12 +1,11 @@
 //! Members that announce themselves.
 
 use std::net::TcpListener;
-use std::time::Duration;
 
 use raftring::{Cores, CoresConfig, Event, MemberId};
 
 use crate::common::tls::secure;
-use crate::common::{Member, app, wait_until};
+use crate::common::{Member, PATIENCE, app, wait_until};
 
 #[test]
 fn a_member_that_announces_an_https_url_gets_messages_there() {
@@ -22,6 +21,6 @@ fn a_member_that_announces_an_https_url_gets_messages_there() {
     let is_learned = |event: &Event| matches!(event, Event::RemoteLearned { remote: MemberId(2) });
     wait_until("the other member is known", || one.application.saw(is_learned));
     assert_eq!(one.transport().send([app(1, 1)]).accepted, 1);
-    let got = two.application.next(Duration::from_secs(10)).expect("it arrives");
+    let got = two.application.next(PATIENCE).expect("it arrives");
     assert_eq!(got.message.entries, app(1, 1).entries);
 }

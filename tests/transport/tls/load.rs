@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use raftring::{Event, Message, Via};
 
-use crate::common::{Member, app};
+use crate::common::{Member, PATIENCE, app, wait_until};
 
-/// Pause between two messages, so that the queue never fills up.
+/// Pause between two messages.
 const PAUSE: Duration = Duration::from_micros(200);
 
 /// Ends [`send_until`] when it is dropped: a test that fails waits for its threads, too.
@@ -23,6 +23,7 @@ impl Drop for Over<'_> {
 pub fn send_until(is_over: &AtomicBool, from: &Member, to: &Member) -> u64 {
     let mut sent = 0;
     while sent == 0 || !is_over.load(Ordering::Relaxed) {
+        wait_until("the queue has room", || from.transport().queued(to.id).0 < 1_000);
         sent += 1;
         let message = Message { from: Some(from.id), to: Some(to.id), ..app(sent, 1) };
         assert_eq!(from.transport().send([message]).accepted, 1, "message {sent}");
@@ -35,7 +36,7 @@ pub fn send_until(is_over: &AtomicBool, from: &Member, to: &Member) -> u64 {
 pub fn assert_arrived(sent: u64, from: &Member, to: &Member) {
     assert!(sent > 0);
     for number in 1..=sent {
-        let got = to.application.next(Duration::from_secs(10)).expect("a message");
+        let got = to.application.next(PATIENCE).expect("a message");
         let index = got.message.entries[0].index();
         assert_eq!((got.message.from(), index, got.origin.via), (from.id, number, Via::Msgapp));
     }

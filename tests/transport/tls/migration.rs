@@ -8,7 +8,7 @@ use raftring::{Cores, CoresConfig, Event};
 
 use super::load::{Over, assert_arrived, lost_streams, send_until};
 use crate::common::tls::{Authority, Files, secure_with};
-use crate::common::{Member, wait_until};
+use crate::common::{Member, PATIENCE, wait_until};
 use crate::etcd::server;
 
 /// Goal: three members change to TLS one by one, and connections of the others stay up meanwhile.
@@ -47,7 +47,7 @@ fn members_change_from_http_to_https_one_by_one() {
             let (one, two) = (&members[(restarted + 1) % 3], &members[(restarted + 2) % 3]);
             let flows = [(one, two), (two, one)]
                 .map(|(from, to)| (from, to, scope.spawn(|| send_until(&is_over, from, to))));
-            assert!(members[restarted].transport().stop().wait(Duration::from_secs(5)), "it stops in time");
+            assert!(members[restarted].transport().stop().wait(PATIENCE), "it stops in time");
             let new = Member::start(restarted as u64 + 1, &cores, secure[restarted], |config| {
                 secure_with(config, &files.settings());
             });
@@ -82,7 +82,7 @@ fn members_change_from_http_to_https_one_by_one() {
         });
     }
     for member in members {
-        assert!(member.transport().stop().wait(Duration::from_secs(5)), "it stops in time");
+        assert!(member.transport().stop().wait(PATIENCE), "it stops in time");
     }
 }
 

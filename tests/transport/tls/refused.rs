@@ -4,7 +4,7 @@ use raftring::{Cores, CoresConfig, DialError, Event, TlsError};
 
 use super::wrong;
 use crate::common::tls::{Authority, Files, secure_with};
-use crate::common::{Application, Member, wait_until};
+use crate::common::{Application, Member, PATIENCE, wait_until};
 
 /// Goal: both sides report why, in both directions, and connect after `reload_tls`.
 ///
@@ -52,7 +52,7 @@ fn wrong_certificates_are_refused_until_they_are_replaced() {
             })
         });
         for member in [one, two] {
-            assert!(member.transport().stop().wait(std::time::Duration::from_secs(5)), "it stops in time");
+            assert!(member.transport().stop().wait(PATIENCE), "it stops in time");
         }
     }
 }

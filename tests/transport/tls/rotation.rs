@@ -10,7 +10,7 @@ use rustls::pki_types::pem::PemObject;
 
 use super::load::{Over, assert_arrived, lost_streams, send_until};
 use crate::common::tls::{Authority, Files, secure_with};
-use crate::common::{Member, Pair, wait_until};
+use crate::common::{Member, PATIENCE, Pair, wait_until};
 
 /// The number of times that both members get a new certificate.
 const ROTATIONS: usize = 10;
@@ -98,7 +98,7 @@ impl VerifyMember for Seen {
 
 /// The certificate that a member presents to a new client.
 fn presented(pair: &Pair, member: &Member, tls: &Tls) -> Vec<u8> {
-    let (mut options, seen) = (GetOptions::within(Duration::from_secs(10)), Arc::new(Seen::default()));
+    let (mut options, seen) = (GetOptions::within(PATIENCE), Arc::new(Seen::default()));
     let mut tls = tls.clone();
     tls.verifier = Some(Arc::clone(&seen) as Arc<dyn VerifyMember>);
     options.tls = Some(tls);
@@ -110,7 +110,7 @@ fn presented(pair: &Pair, member: &Member, tls: &Tls) -> Vec<u8> {
 fn assert_refused(pair: &Pair, old: &Authority, new: &Authority) {
     let files = Files::new(old, &["127.0.0.1"]);
     files.trust(&[new]);
-    let mut options = GetOptions::within(Duration::from_secs(10));
+    let mut options = GetOptions::within(PATIENCE);
     options.tls = Some(files.settings());
     let refused = get(&pair.cores, &options, &pair.two.url(), "/version");
     assert!(matches!(refused, Err(GetError::Tls(TlsError::Refused(_)))), "{refused:?}");
