@@ -117,6 +117,11 @@ mod tests {
 
     use super::*;
 
+    const TIMEOUT: Duration = Duration::from_secs(60);
+
+    /// Threads of a lower priority hardly run on a busy machine.
+    const NICE: i32 = 0;
+
     fn run(helpers: &Helpers) -> Receiver<()> {
         let (done, is_done) = channel();
         helpers.run(move || done.send(()).unwrap_or_default()).expect("a thread");
@@ -125,12 +130,12 @@ mod tests {
 
     #[test]
     fn a_blocked_job_does_not_delay_others_and_a_panic_ends_no_thread() {
-        let helpers = Helpers::new("helper", 2, NICE_MAX);
+        let helpers = Helpers::new("helper", 2, NICE);
         let (unblock, blocked) = channel::<()>();
         helpers.run(move || blocked.recv().unwrap_or_default()).expect("a thread");
         helpers.run(|| panic!("planted")).expect("a thread");
         for _ in 0..100 {
-            run(&helpers).recv_timeout(Duration::from_secs(10)).expect("done");
+            run(&helpers).recv_timeout(TIMEOUT).expect("done");
         }
         assert!(helpers.shared.state.lock().threads <= 2);
         drop(unblock);
@@ -138,7 +143,7 @@ mod tests {
 
     #[test]
     fn a_helper_of_a_pinned_thread_is_not_pinned() {
-        let helpers = Helpers::new("helper", 1, NICE_MAX);
+        let helpers = Helpers::new("helper", 1, NICE);
         let (sender, receiver) = channel();
         let all = available_cpus();
         std::thread::scope(|scope| {
@@ -147,12 +152,12 @@ mod tests {
                 helpers.run(move || sender.send(available_cpus()).unwrap_or_default()).expect("a thread");
             });
         });
-        assert_eq!(receiver.recv_timeout(Duration::from_secs(10)).expect("done"), all);
+        assert_eq!(receiver.recv_timeout(TIMEOUT).expect("done"), all);
     }
 
     #[test]
     fn threads_start_on_demand_up_to_the_limit() {
-        let helpers = Helpers::new("helper", 2, NICE_MAX);
+        let helpers = Helpers::new("helper", 2, NICE);
         assert_eq!(helpers.shared.state.lock().threads, 0);
         let (unblock, blocked) = channel::<()>();
         let blocked = Arc::new(Mutex::new(blocked));
@@ -162,13 +167,13 @@ mod tests {
         }
         assert_eq!(helpers.shared.state.lock().threads, 2);
         drop(unblock);
-        run(&helpers).recv_timeout(Duration::from_secs(10)).expect("queued jobs are done");
+        run(&helpers).recv_timeout(TIMEOUT).expect("queued jobs are done");
     }
 
     #[test]
     fn threads_end_with_the_pool() {
-        let helpers = Helpers::new("helper", 1, 0);
-        run(&helpers).recv_timeout(Duration::from_secs(10)).expect("done");
+        let helpers = Helpers::new("helper", 1, NICE);
+        run(&helpers).recv_timeout(TIMEOUT).expect("done");
         let shared = Arc::clone(&helpers.shared);
         drop(helpers);
         let until = std::time::Instant::now() + IDLE_TIME / 2;

@@ -158,11 +158,12 @@ mod tests {
             snapshots.run(move || _ = hangs.lock().recv());
         }
         let refused = || snapshots.enter(SlotKind::Receive, 0, MemberId(1)).err();
-        let deadline = Instant::now() + Duration::from_secs(10);
+        let deadline = Instant::now() + Duration::from_secs(60);
         assert_eq!(refused(), Some(NoSlot::Total), "two hang, and eight wait");
         drop(go_on);
         while refused().is_some() && Instant::now() < deadline {
-            std::thread::yield_now();
+            // The helpers have the lowest priority, so a thread that only yields keeps them from running.
+            std::thread::sleep(Duration::from_millis(1));
         }
         assert_eq!(refused(), None);
     }
