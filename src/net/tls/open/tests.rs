@@ -75,12 +75,18 @@ fn is_end<T>(result: &io::Result<T>, expected: &str) -> bool {
     result.as_ref().is_err_and(|error| error.to_string().contains(expected))
 }
 
+/// Up to 20,000 bytes from one random number, because a strategy for each byte takes much longer than TLS.
+fn piece() -> impl Strategy<Value = Vec<u8>> {
+    let byte = |at: u64| (at.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 56) as u8;
+    (1_u64..20_000, 0_u64..1 << 32).prop_map(move |(len, first)| (first..first + len).map(byte).collect())
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 32, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
     fn chains_arrive_whole_however_they_are_split_and_whenever_keys_change(
-        chains in vec(vec(vec(any::<u8>(), 1..20_000), 1..4), 1..8),
+        chains in vec(vec(piece(), 1..4), 1..8),
         sizes in vec(1_usize..40_000, 1..5),
         records_max in 3_u64..9,
         is_asked in any::<bool>(),
