@@ -19,6 +19,8 @@ use crate::nodes::{member, node_in, started};
 
 const LONG: Duration = Duration::from_secs(3_600);
 
+const TICK: Duration = Duration::from_millis(10);
+
 /// A proposal and the client that waits for it.
 fn proposed(proposals: &mut Proposals<Sender<()>>, node: &mut RawNode<MemStorage>) -> (Entry, Receiver<()>) {
     let (client, answer) = channel();
@@ -116,12 +118,12 @@ impl Member for Replica {
 
 type Ended = JoinHandle<Result<StateRole, StepError>>;
 
-fn start(node: RawNode<MemStorage>, inboxes: &Arc<Vec<Inbox<Task>>>) -> Ended {
+fn start(node: RawNode<MemStorage>, inboxes: &Arc<Vec<Inbox<Task>>>, tick: Duration) -> Ended {
     let inboxes = Arc::clone(inboxes);
     thread::spawn(move || {
         let own = node.raft.id as usize - 1;
         let mut replica = Replica { node, inboxes: Arc::clone(&inboxes) };
-        run(&mut replica, &inboxes[own], Duration::from_millis(10), |replica, task| task(replica))?;
+        run(&mut replica, &inboxes[own], tick, |replica, task| task(replica))?;
         Ok(replica.node.raft.state)
     })
 }
@@ -141,16 +143,20 @@ fn leads(replica: &mut Replica) -> bool {
 #[test]
 fn a_leader_whose_inbox_is_closed_transfers_its_leadership_first() {
     let inboxes = Arc::new((0..3).map(|_| Inbox::new()).collect::<Vec<_>>());
-    let mut threads: Vec<_> = (1..=3).map(|id| start(member(id, &[1, 2, 3], 0), &inboxes)).collect();
-    let leader = loop {
-        if let Some(leader) = inboxes.iter().position(|inbox| ask(inbox, leads)) {
-            break leader;
-        }
-    };
+    // Without ticks there is no other election, and the transfer does not time out.
+    let mut threads: Vec<_> = (1..=3).map(|id| start(member(id, &[1, 2, 3], 0), &inboxes, LONG)).collect();
+    let leader = 0;
+    ask(&inboxes[leader], |replica| replica.node.campaign()).expect("it is a voter");
+    while !ask(&inboxes[leader], leads) {}
     inboxes[leader].close();
     let ended = threads.remove(leader).join().expect("no panic");
     assert_eq!(ended.expect("no error"), StateRole::Follower);
     assert!(inboxes[leader].push(Box::new(|_| {}), 0).is_err());
+    while !inboxes[1..].iter().any(|inbox| ask(inbox, leads)) {}
+    // The new leader would wait for a transfer to a member that has ended.
+    for inbox in &inboxes[1..] {
+        ask(inbox, |replica| replica.node.raft.become_follower(100, raft::INVALID_ID));
+    }
     inboxes.iter().for_each(Inbox::close);
     threads.into_iter().for_each(|thread| _ = thread.join().expect("no panic").expect("no error"));
 }
@@ -160,14 +166,14 @@ fn a_leader_whose_inbox_is_closed_transfers_its_leadership_first() {
 fn a_member_that_gets_a_log_without_the_first_members_ends() {
     let inboxes = Arc::new((0..4).map(|_| Inbox::new()).collect::<Vec<_>>());
     // Only their storage knows them.
-    let first: Vec<_> = (1..=3).map(|id| start(member(id, &[1, 2, 3], 0), &inboxes)).collect();
-    let fourth = start(started(4, MemStorage::new()), &inboxes);
+    let first: Vec<_> = (1..=3).map(|id| start(member(id, &[1, 2, 3], 0), &inboxes, TICK)).collect();
+    let fourth = start(started(4, MemStorage::new()), &inboxes, TICK);
     while !fourth.is_finished() {
         for inbox in &inboxes[..3] {
             let change = ConfChange { node_id: Some(4), ..ConfChange::default() };
             let _ = ask(inbox, |replica| propose_conf_change(&mut replica.node, change));
         }
-        thread::sleep(Duration::from_millis(10));
+        thread::sleep(TICK);
     }
     let ended = fourth.join().expect("no panic");
     assert!(matches!(ended, Err(StepError::Refused(Refused::FirstMembers(_)))), "{ended:?}");

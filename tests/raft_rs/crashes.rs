@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeSet, HashSet};
 use std::mem;
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -141,6 +142,8 @@ impl Member for Replica {
     }
 }
 
+/// Seeds of the short test; the long one runs the others.
+const SEEDS_SHORT: u64 = 12;
 const SEEDS: u64 = 60;
 const ACTIONS: u64 = 10_000;
 
@@ -220,8 +223,18 @@ impl Cluster {
 
 #[test]
 fn no_acknowledged_write_is_lost_in_a_crash() {
+    crash_at_random(0..SEEDS_SHORT);
+}
+
+#[test]
+#[ignore = "long"]
+fn no_acknowledged_write_is_lost_with_more_seeds() {
+    crash_at_random(SEEDS_SHORT..SEEDS);
+}
+
+fn crash_at_random(seeds: Range<u64>) {
     let (mut acknowledged, mut crashes) = (0, 0);
-    for seed in 0..SEEDS {
+    for seed in seeds.clone() {
         let mut cluster = Cluster::new(seed);
         for number in 0..ACTIONS {
             let at = cluster.random.random_range(0..3);
@@ -263,5 +276,9 @@ fn no_acknowledged_write_is_lost_in_a_crash() {
         acknowledged += known.len();
         crashes += cluster.crashes;
     }
-    assert!(acknowledged > 3_000 && crashes > 1_000, "{acknowledged} writes, {crashes} crashes");
+    let count = seeds.count();
+    assert!(
+        acknowledged > 50 * count && crashes as usize > 17 * count,
+        "{acknowledged} writes, {crashes} crashes"
+    );
 }

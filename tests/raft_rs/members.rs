@@ -16,6 +16,12 @@ const HOSTS: u64 = 3;
 const GROUPS: u64 = 20;
 const TICK: Duration = Duration::from_millis(2);
 
+/// Turns of each host in one tick of simulated time.
+const TURNS_PER_TICK: u32 = 4;
+
+/// Fifty times as many as an election takes.
+const TICKS_MAX: u32 = 2_000;
+
 type Sent = Rc<RefCell<Vec<(GroupId, raftpb::Message)>>>;
 
 struct Replica {
@@ -90,12 +96,20 @@ struct Host {
     unsynced: Rc<Cell<u64>>,
     syncs: u64,
     synced: u64,
+    /// Simulated time, which advances with each turn.
+    now: Instant,
+    /// Messages that it has sent.
+    passed: usize,
 }
 
 impl Host {
     fn start(id: u64) -> Self {
+        Self::with_tick(id, TICK)
+    }
+
+    fn with_tick(id: u64, tick: Duration) -> Self {
         let (sent, unsynced) = (Sent::default(), Rc::<Cell<u64>>::default());
-        let (mut members, mut inboxes) = (Members::new(TICK), BTreeMap::new());
+        let (mut members, mut inboxes) = (Members::new(tick), BTreeMap::new());
         for group in (1..=GROUPS).map(GroupId) {
             let log = MemStorage::new_with_conf_state(((1..=HOSTS).collect::<Vec<_>>(), vec![]));
             let logger = slog::Logger::root(slog::Discard, slog::o!());
@@ -108,12 +122,13 @@ impl Host {
             let replica = Replica { group, node, sent, unsynced, has_unsynced, applied, disk_is_full };
             assert!(members.insert(group, replica, inbox).is_none());
         }
-        Self { id, members, inboxes, sent, unsynced, syncs: 0, synced: 0 }
+        Self { id, members, inboxes, sent, unsynced, syncs: 0, synced: 0, now: Instant::now(), passed: 0 }
     }
 
     /// One turn, in which each task proposes its number. Returns the groups that had to stop.
     fn turn(&mut self) -> Vec<GroupId> {
-        let Self { members, unsynced, syncs, synced, .. } = self;
+        let Self { members, unsynced, syncs, synced, now, .. } = self;
+        *now += TICK / TURNS_PER_TICK;
         let sync = || {
             *syncs += 1;
             *synced += unsynced.take();
@@ -121,7 +136,7 @@ impl Host {
         let propose = |member: &mut Replica, number: u64| {
             let _ = propose(&mut member.node, vec![], number.to_string().into_bytes());
         };
-        let stopped = members.turn(sync, propose);
+        let stopped = members.turn_at(*now, sync, propose);
         stopped
             .into_iter()
             .map(|(group, _, error)| {
@@ -145,12 +160,13 @@ fn all_sleep(hosts: &[Host]) -> bool {
 
 /// Turns of all hosts, with their messages in between, until `is_done`.
 fn run(hosts: &mut [Host], mut is_done: impl FnMut(&mut [Host]) -> bool) -> Vec<GroupId> {
-    let (mut stopped, began) = (Vec::new(), Instant::now());
+    let (mut stopped, began) = (Vec::new(), hosts[0].now);
     while !is_done(hosts) {
-        assert!(began.elapsed() < Duration::from_secs(60), "it takes too long");
+        assert!(hosts[0].now - began < TICKS_MAX * TICK, "it takes too long");
         for at in 0..hosts.len() {
             stopped.extend(hosts[at].turn());
             for (group, message) in hosts[at].sent.take() {
+                hosts[at].passed += 1;
                 let origin = Origin { peer: MemberId(hosts[at].id), via: Via::Message, proposals: false };
                 let host = hosts.iter().find(|host| host.id == message.to());
                 host.into_iter()
@@ -201,13 +217,35 @@ fn members_of_many_groups_save_together_and_fail_alone() {
 }
 
 #[test]
+fn a_turn_waits_for_mail_or_for_the_next_tick() {
+    let mut host = Host::with_tick(1, Duration::from_secs(3_600));
+    let mut tasks = Vec::new();
+    let inbox = Arc::clone(&host.inboxes[&GroupId(3)]);
+    let pushes = std::thread::spawn(move || {
+        std::thread::sleep(10 * TICK);
+        inbox.push(7, 0)
+    });
+    while tasks.is_empty() {
+        assert!(host.members.turn(|| (), |member, task| tasks.push((member.group, task))).is_empty());
+    }
+    assert_eq!((pushes.join().expect("no panic"), tasks), (Ok(()), vec![(GroupId(3), 7)]));
+
+    // Without mail each turn is a tick, and a member campaigns within two election timeouts.
+    let (mut host, began) = (Host::start(1), Instant::now());
+    let election = Config::default().election_tick as u32;
+    for _ in 0..=2 * election {
+        assert!(host.members.turn(|| (), |_, _| ()).is_empty());
+    }
+    assert!(!host.sent.borrow().is_empty() && began.elapsed() >= election * TICK);
+}
+
+#[test]
 fn idle_groups_sleep_and_only_the_one_that_is_used_wakes() {
     let mut hosts = start_and_sleep();
-    let (began, mut passed) = (Instant::now(), 0);
-    run(&mut hosts, |hosts| {
-        passed += hosts.iter().map(|host| host.sent.borrow().len()).sum::<usize>();
-        began.elapsed() > 100 * TICK
-    });
+    let began = hosts[0].now;
+    hosts.iter_mut().for_each(|host| host.passed = 0);
+    run(&mut hosts, |hosts| hosts[0].now - began > 100 * TICK);
+    let passed: usize = hosts.iter().map(|host| host.passed).sum();
     // Of each group the leader alone would send 100 heartbeats.
     assert!(passed < 2 * 100 * GROUPS as usize, "{passed} messages of {GROUPS} groups that sleep");
     assert!(all_sleep(&hosts));

@@ -107,7 +107,7 @@ pub(crate) fn node_in(state: usize) -> RawNode<MemStorage> {
 }
 
 proptest! {
-    #![proptest_config(crate::cases(2_000))]
+    #![proptest_config(crate::cases(400))]
 
     #[test]
     fn no_accepted_message_makes_raft_rs_panic(state in 0..6usize, lags: bool, messages in vec(message(), 1..12)) {

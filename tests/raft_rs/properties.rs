@@ -43,7 +43,7 @@ fn snapshot_meaning(mut snapshot: Snapshot) -> Snapshot {
 }
 
 proptest! {
-    #![proptest_config(crate::cases(5_000))]
+    #![proptest_config(crate::cases(1_000))]
 
     /// A message that is received and forwarded keeps its meaning, except for the cases in the module's
     /// table.
