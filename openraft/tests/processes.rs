@@ -9,7 +9,7 @@ use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -17,6 +17,9 @@ use std::time::{Duration, Instant};
 const ARGUMENTS: &str = "RAFTRING_TEST_MEMBER";
 
 const PATIENCE: Duration = Duration::from_secs(60);
+
+/// Acknowledged writes before each kill, and after the last one.
+const WRITES: u64 = 100;
 
 /// The test program is also the program of its members.
 #[test]
@@ -68,7 +71,7 @@ impl Drop for Cluster {
 /// One request; returns the status, the `Location` and the body of the response.
 fn http(address: &str, request: &str, body: &str) -> io::Result<(u16, String, String)> {
     let mut stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(Duration::from_secs(2)))?;
+    stream.set_read_timeout(Some(PATIENCE / 3))?;
     let len = body.len();
     write!(
         stream,
@@ -83,14 +86,42 @@ fn http(address: &str, request: &str, body: &str) -> io::Result<(u16, String, St
     Ok((status, location.split('/').next().unwrap_or_default().to_owned(), body.to_owned()))
 }
 
+/// What the writers share.
+#[derive(Default)]
+struct Load {
+    acknowledged: AtomicU64,
+    is_over: AtomicBool,
+}
+
+impl Load {
+    /// Waits for [`WRITES`] more writes, however slowly they come.
+    fn wait_for_writes(&self) {
+        let acknowledged = || self.acknowledged.load(Ordering::Relaxed);
+        let goal = acknowledged() + WRITES;
+        while acknowledged() < goal {
+            let before = acknowledged();
+            wait_until("a write is acknowledged", || acknowledged() > before);
+        }
+    }
+}
+
+/// Stops the writers, also if the test fails.
+struct StopOnDrop<'a>(&'a Load);
+
+impl Drop for StopOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.is_over.store(true, Ordering::Relaxed);
+    }
+}
+
 /// Writes until told to stop, and returns the last number that was acknowledged for each key.
-fn write(writer: usize, stop: &AtomicBool) -> BTreeMap<String, u64> {
+fn write(writer: usize, load: &Load) -> BTreeMap<String, u64> {
     let (mut acknowledged, mut to) = (BTreeMap::new(), address(1));
     for number in 0_u64.. {
         let key = format!("{writer}-{}", number % 100);
         let mut turn = 0;
         loop {
-            if stop.load(Ordering::Relaxed) {
+            if load.is_over.load(Ordering::Relaxed) {
                 return acknowledged;
             }
             match http(&to, &format!("PUT /map/{key}"), &number.to_string()) {
@@ -104,6 +135,7 @@ fn write(writer: usize, stop: &AtomicBool) -> BTreeMap<String, u64> {
             }
         }
         acknowledged.insert(key, number);
+        load.acknowledged.fetch_add(1, Ordering::Relaxed);
     }
     acknowledged
 }
@@ -129,25 +161,29 @@ fn no_acknowledged_write_is_lost_when_members_are_killed() {
     let mut cluster = Cluster { folder, members: BTreeMap::new() };
     (1..=3).for_each(|id| cluster.start(id));
     let nodes = (1..=3).map(|id| format!("{id}={}", address(id))).collect::<Vec<_>>().join(" ");
-    wait_until("the cluster forms", || matches!(http(&address(1), "POST /cluster", &nodes), Ok((200, ..))));
-    let stop = AtomicBool::new(false);
+    wait_until("the cluster forms", || {
+        // A request that has timed out may have formed it.
+        matches!(http(&address(1), "POST /cluster", &nodes), Ok((200, ..))) || leader().is_some()
+    });
+    let load = Load::default();
     let acknowledged: Vec<_> = thread::scope(|scope| {
+        let stop = StopOnDrop(&load);
         let writers: Vec<_> = (0..4)
             .map(|writer| {
                 scope.spawn({
-                    let stop = &stop;
-                    move || write(writer, stop)
+                    let load = &load;
+                    move || write(writer, load)
                 })
             })
             .collect();
         // Twice the leader, and once a follower.
         for round in 0..3 {
+            load.wait_for_writes();
             let mut killed = None;
             wait_until("all members agree on a leader", || {
                 killed = leader();
                 killed.is_some()
             });
-            thread::sleep(Duration::from_millis(300));
             let killed = killed.expect("it was found");
             let killed = if round == 1 { killed % 3 + 1 } else { killed };
             cluster.kill(killed);
@@ -155,8 +191,8 @@ fn no_acknowledged_write_is_lost_when_members_are_killed() {
             cluster.start(killed);
         }
         wait_until("all members are back", || leader().is_some());
-        thread::sleep(Duration::from_millis(300));
-        stop.store(true, Ordering::Relaxed);
+        load.wait_for_writes();
+        drop(stop);
         writers.into_iter().map(|writer| writer.join().expect("no panic")).collect()
     });
     let last: u64 = acknowledged.iter().flat_map(BTreeMap::values).max().copied().unwrap_or_default();
