@@ -57,10 +57,10 @@ fn twenty_thousand_writes_of_sixteen_clients_survive_five_kills_of_the_leader() 
 
 fn kill_five(cluster: &mut Cluster, load: &Load) -> usize {
     for kill in 1..=KILLS {
-        until_so("the next kill's turn", || load.acknowledged() >= kill * WRITES / (KILLS + 1));
+        load.wait_for(kill * WRITES / (KILLS + 1));
         kill_leader(cluster, load);
     }
-    until_so("the last write", || load.acknowledged() >= WRITES);
+    load.wait_for(WRITES);
     load.stop();
     KILLS
 }

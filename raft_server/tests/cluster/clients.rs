@@ -18,7 +18,11 @@ const KEYS: [&str; 5] = ["plain", "/registry/pods/default/a", "a//b/", "with%20s
 #[test]
 fn clients_are_served_by_any_member_and_operators_see_how_it_is() {
     let mut cluster = Cluster::start_on(stage::shared(), &[Raftring; 3], &PATIENT);
-    let leader = cluster.wait_for_leader();
+    cluster.under_one_leader(check_requests);
+    cluster.under_one_leader(check_status_and_metrics);
+}
+
+fn check_requests(cluster: &Cluster, leader: usize) {
     for (n, key) in KEYS.into_iter().enumerate() {
         let revision = cluster[n % 3].door().put(key, key).expect("written");
         let found = cluster[(n + 1) % 3].door().get(key).expect("read").expect("there");
@@ -36,9 +40,11 @@ fn clients_are_served_by_any_member_and_operators_see_how_it_is() {
     assert_refused(door.post("/leader/abc"), "Nothing was done: there is no voting member of that id");
     let follower = cluster[(leader + 1) % 3].door();
     assert_refused(follower.post("/leader/abc"), "Nothing was done: this member does not lead");
+}
 
+fn check_status_and_metrics(cluster: &Cluster, leader: usize) {
     for member in 0..3 {
-        let status = until("peers with round trips", || peers_known(&cluster, member));
+        let status = until("peers with round trips", || peers_known(cluster, member));
         assert_eq!(status["role"] == "leader", member == leader, "{status}");
         let peers = status["peers"].as_array().expect("a list");
         assert!(peers.iter().all(|peer| peer["match"].is_u64() == (member == leader)), "{status}");

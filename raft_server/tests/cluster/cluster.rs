@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::{Index, IndexMut};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -153,6 +154,21 @@ impl Cluster {
                 assert!(self.transfers_failed <= TRANSFERS_FAILED_MAX, "leadership does not move");
             }
         }
+    }
+
+    /// Runs `check` with the leader. If it fails and there was an election meanwhile, it runs again.
+    pub fn under_one_leader(&mut self, check: impl Fn(&Self, usize)) {
+        let running = self.running();
+        let term = |member: usize| self[member].door().status().map(|status| status.term);
+        until_so("a check without an election", || {
+            let before = term(self.wait_for_leader_among(&running));
+            let leader = self.wait_for_leader_among(&running);
+            let Err(panic) = catch_unwind(AssertUnwindSafe(|| check(self, leader))) else { return true };
+            if term(self.wait_for_leader_among(&running)) == before {
+                resume_unwind(panic);
+            }
+            false
+        });
     }
 
     /// Until all that run say that this is the cluster's version, which is that of the lowest release among the etcd

@@ -7,7 +7,6 @@ use crate::cluster::{Cluster, PATIENT};
 use crate::load::{self, Load};
 use crate::member::Kind::Raftring;
 use crate::network::Network;
-use crate::wait::until_so;
 
 const CLIENTS: usize = 8;
 
@@ -34,13 +33,12 @@ fn write_and_restart_one(cluster: &mut Cluster) {
     let follower = (cluster.wait_for_leader() + 1) % cluster.members.len();
     let load = Load::new(usize::MAX);
     load::run(&load, CLIENTS, &cluster.doors(), || {
-        let wait_for_writes = |count| until_so("writes", || load.acknowledged() >= count);
-        wait_for_writes(WRITES);
+        load.wait_for(WRITES);
         assert!(cluster[follower].terminate().success(), "it stops in order");
-        wait_for_writes(2 * WRITES);
+        load.wait_for(2 * WRITES);
         cluster[follower].start();
         cluster.wait_for_leader();
-        wait_for_writes(3 * WRITES);
+        load.wait_for(3 * WRITES);
         load.stop();
     });
     cluster.assert_digests_agree();

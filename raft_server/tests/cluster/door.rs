@@ -1,7 +1,7 @@
 //! The way in for clients of one member: one set of questions for both kinds of members.
 
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -12,9 +12,10 @@ use ureq::tls::TlsConfig;
 
 use crate::member::Kind;
 use crate::status::Status;
+use crate::wait::{LOOK, PATIENCE};
 
-/// Longer than an election and a second try of the server; then the outcome is unknown.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Much longer than a server waits for a request; then the outcome is unknown.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// No success. A write may have been done all the same.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -27,7 +28,7 @@ pub struct Found {
     pub revision: u64,
 }
 
-/// Connections are kept and used again; each request is sent once, and never a second time.
+/// Connections are kept and used again; a request is sent once, unless its method says otherwise.
 pub struct Door {
     kind: Kind,
     client: SocketAddr,
@@ -113,12 +114,30 @@ impl Door {
         }
     }
 
-    /// Asks a second time if the first fails and there was an election meanwhile: that costs requests, and a
-    /// machine that holds the leader up for a second or two is enough for one.
+    /// [`Door::put`], repeated if an election makes it fail.
+    pub fn write(&self, key: &str, value: &str) -> Result<u64, Failed> {
+        self.despite_an_election(|| self.put(key, value))
+    }
+
+    /// [`Door::get`], repeated if an election makes it fail.
+    pub fn read(&self, key: &str) -> Result<Option<Found>, Failed> {
+        self.despite_an_election(|| self.get(key))
+    }
+
+    /// Asks again as long as it fails during an election: that costs requests, and a machine that holds the leader
+    /// up for a second or two is enough for one. A failure under one leader is returned.
     pub fn despite_an_election<T, E>(&self, ask: impl Fn() -> Result<T, E>) -> Result<T, E> {
         let belief = || self.status().map(|status| (status.leader, status.term));
-        let before = belief();
-        ask().or_else(|why| if belief() == before { Err(why) } else { ask() })
+        let began = Instant::now();
+        loop {
+            let before = belief();
+            let answer = ask();
+            let was_election = || matches!(before, Ok((0, _))) || belief() != before;
+            if answer.is_ok() || !was_election() || began.elapsed() > PATIENCE {
+                return answer;
+            }
+            std::thread::sleep(LOOK);
+        }
     }
 
     /// Any page by GET.

@@ -103,7 +103,7 @@ fn a_leader_of_ours_promotes_learners_of_either_kind() {
     }
     let mut cluster = Cluster::start_on(stage::shared(), &[Etcd, Etcd, Raftring], &PATIENT);
     for n in 0..50 {
-        cluster[0].door().put(&format!("early-{n}"), "value").expect("all are there");
+        cluster[0].door().write(&format!("early-{n}"), "value").expect("all are there");
     }
     for kind in [Etcd, Raftring] {
         cluster.move_leader(2);
@@ -120,7 +120,7 @@ fn a_leader_of_ours_promotes_learners_of_either_kind() {
                 .any(|line| line.starts_with(&id) && line.ends_with("false") && line.contains("started"))
         });
         cluster.move_leader(learner);
-        cluster[learner].door().put("led-by-a-learner-once", "value").expect("it leads");
+        cluster[learner].door().write("led-by-a-learner-once", "value").expect("it leads");
     }
     let unknown = etcdctl(&cluster[0], &["member", "promote", "abc"]).expect_err("nobody");
     assert!(unknown.contains("member not found"), "{unknown}");
@@ -156,7 +156,7 @@ fn a_member_of_ours_with_another_limit_of_learners_stops_until_it_has_that_of_th
     cluster[other].flags.push(limit);
     cluster[other].start();
     cluster.move_leader(other);
-    cluster[same].door().put("behind", "learners").expect("all go on");
+    cluster[same].door().write("behind", "learners").expect("all go on");
     for ours in [same, other] {
         let peers = cluster[ours].door().page("/status").expect("it runs");
         assert_eq!(peers.matches("\"learner\":true").count(), 2, "{peers}");

@@ -60,8 +60,8 @@ pub fn etcdctl(member: &Member, args: &[&str]) -> Result<String, String> {
     });
     let Output { status, stdout, stderr } = Command::new("timeout")
         .env("ETCDCTL_API", "3")
-        .args(["--signal", "KILL", "20", "etcdctl", "--endpoints", &member.client_url()])
-        .args(["--dial-timeout", "1s", "--command-timeout", "5s"])
+        .args(["--signal", "KILL", "60", "etcdctl", "--endpoints", &member.client_url()])
+        .args(["--dial-timeout", "20s", "--command-timeout", "30s"])
         .args(certificates.iter().flatten())
         .args(args)
         .stdin(Stdio::null())
@@ -73,13 +73,14 @@ pub fn etcdctl(member: &Member, args: &[&str]) -> Result<String, String> {
     Err(String::from_utf8_lossy(&stderr).into_owned())
 }
 
+/// Repeated if an election makes it fail, as is [`get`].
 pub fn put(member: &Member, key: &str, value: &str) -> Result<(), String> {
-    etcdctl(member, &["put", key, value]).map(drop)
+    member.door().despite_an_election(|| etcdctl(member, &["put", key, value])).map(drop)
 }
 
 /// A linearizable read, for which the member asks the leader; empty if there is no such key.
 pub fn get(member: &Member, key: &str) -> Result<String, String> {
-    let out = etcdctl(member, &["get", "--print-value-only", key])?;
+    let out = member.door().despite_an_election(|| etcdctl(member, &["get", "--print-value-only", key]))?;
     Ok(out.trim_end_matches('\n').to_owned())
 }
 

@@ -10,6 +10,9 @@ use crate::wait::until_so;
 /// Free space of the disk: not enough for the log of the first entries and a snapshot of them.
 const FREE_BYTES: u64 = 48 << 20;
 
+/// Entries after which a snapshot is due.
+const SNAPSHOT_COUNT: usize = 30;
+
 /// Of each value.
 const VALUE_BYTES: usize = 1 << 20;
 
@@ -18,7 +21,8 @@ const VALUE_BYTES: usize = 1 << 20;
 #[test]
 #[ignore = "long"]
 fn a_member_without_space_for_a_snapshot_goes_on() {
-    let mut cluster = Cluster::new_on(stage::shared(), &[Raftring], &["--snapshot-count", "30"]);
+    let flags = ["--snapshot-count", &SNAPSHOT_COUNT.to_string()];
+    let mut cluster = Cluster::new_on(stage::shared(), &[Raftring], &flags);
     let Some(disk) = Disk::new(cluster.folder()) else { return };
     cluster[0].disk = Some(disk.mounted());
     cluster.start_all();
@@ -30,9 +34,9 @@ fn a_member_without_space_for_a_snapshot_goes_on() {
         door.put(&format!("key-{written}"), &value).expect("it is written");
         written += 1;
     };
-    while !cluster[0].log().contains("the state could not be written") {
-        write();
-    }
+    // More writes before the snapshot has failed would fill the disk where that takes long.
+    (0..SNAPSHOT_COUNT).for_each(|_| write());
+    until_so("a snapshot that fails", || cluster[0].log().contains("the state could not be written"));
     (0..5).for_each(|_| write());
     tell(format!("{written} values were written, the last 5 without space for a snapshot"));
 
@@ -40,5 +44,5 @@ fn a_member_without_space_for_a_snapshot_goes_on() {
     assert!(cluster[0].terminate().success());
     cluster[0].start();
     until_so("a snapshot", || cluster[0].log().contains("snapshot of the state at"));
-    assert!(cluster[0].door().get("key-0").expect("read").is_some());
+    assert!(cluster[0].door().read("key-0").expect("read").is_some());
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, PATIENT};
 use crate::etcdctl::{self, etcdctl};
 use crate::keys;
 use crate::member::Kind::{Etcd, Raftring};
@@ -24,9 +24,9 @@ fn a_member_of_ours_joins_at_run_time_and_learns_that_it_was_removed() {
     if etcdctl::is_missing() {
         return;
     }
-    let mut cluster = Cluster::start_on(stage::shared(), &[Etcd, Etcd], &[]);
+    let mut cluster = Cluster::start_on(stage::shared(), &[Etcd, Etcd], &PATIENT);
     for n in 0..KEYS {
-        cluster[0].door().put(&format!("early-{n}"), "value").expect("two are a majority");
+        cluster[0].door().write(&format!("early-{n}"), "value").expect("two are a majority");
     }
     for fate in [Fate::Leads, Fate::Follows, Fate::IsDead] {
         let member = join(&mut cluster);
@@ -44,7 +44,7 @@ enum Fate {
 
 /// Adds one, starts it, and sees it follow and lead; its index.
 pub fn join(cluster: &mut Cluster) -> usize {
-    let joins = cluster.add(Raftring, &[]);
+    let joins = cluster.add(Raftring, &PATIENT);
     joins.state = "existing";
     let (name, url) = (joins.name.clone(), joins.peer_url());
     let at = cluster.members.len() - 1;
@@ -54,10 +54,10 @@ pub fn join(cluster: &mut Cluster) -> usize {
     cluster[at].cluster = told.trim_matches('"').to_owned();
     cluster[at].start();
     cluster.wait_for_leader();
-    assert_eq!(cluster[at].door().get("early-99").expect("it follows").expect("a key").value, "value");
+    assert_eq!(cluster[at].door().read("early-99").expect("it follows").expect("a key").value, "value");
     let id = format!("{:x}", cluster.id(at));
     cluster.move_leader(at);
-    cluster[at].door().put(&format!("led-by-{name}"), "value").expect("it leads");
+    cluster[at].door().write(&format!("led-by-{name}"), "value").expect("it leads");
     assert_listed(cluster, &id, &name);
     let keys = keys::assert_same_on_all(cluster);
     tell(format!("{name} joined as {id}, led, and has all {keys} keys"));
@@ -104,7 +104,7 @@ fn remove(cluster: &mut Cluster, member: usize, fate: Fate) {
     }
     assert_ended_with_a_word(cluster, member, lived, fate);
     cluster.wait_for_leader();
-    cluster[0].door().put("without-it", "value").expect("the others go on");
+    cluster[0].door().write("without-it", "value").expect("the others go on");
 }
 
 /// `lived`: how much it had logged before.

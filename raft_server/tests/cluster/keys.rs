@@ -39,9 +39,13 @@ fn assert_has(member: &Member, expected: &BTreeMap<String, Found>) {
         for part in all.chunks(all.len().div_ceil(READERS).max(1)) {
             let door = member.door();
             scope.spawn(move || {
-                for &(key, found) in part {
-                    assert_eq!(door.get(key).as_ref(), Ok(&Some(found.clone())), "{key} on {}", member.name);
-                }
+                let read = || {
+                    part.iter().try_for_each(|&(key, found)| {
+                        door.get(key)
+                            .map(|read| assert_eq!(read.as_ref(), Some(found), "{key} on {}", member.name))
+                    })
+                };
+                assert_eq!(door.despite_an_election(read), Ok(()), "{}", member.name);
             });
         }
     });

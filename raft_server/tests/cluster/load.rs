@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::door::{Door, Failed};
 use crate::history::{History, Operation, What};
+use crate::wait::until_so;
 
 /// Keys that all clients write and read. Every other key is written once, by one client.
 const REGISTERS: usize = 8;
@@ -49,6 +50,14 @@ impl Load {
 
     pub fn acknowledged(&self) -> usize {
         self.acknowledged.load(Ordering::Relaxed)
+    }
+
+    /// Waits until so many writes are acknowledged, however slowly they come.
+    pub fn wait_for(&self, acknowledged: usize) {
+        while self.acknowledged() < acknowledged {
+            let before = self.acknowledged();
+            until_so("another write", || self.acknowledged() > before);
+        }
     }
 
     pub fn is_over(&self) -> bool {

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, PATIENT};
 use crate::etcdctl;
 use crate::joining::{change_members, join};
 use crate::keys;
@@ -23,14 +23,15 @@ fn a_member_that_lost_what_it_promised_does_not_start_and_is_replaced() {
     if etcdctl::is_missing() {
         return;
     }
-    let mut cluster = Cluster::new_on(stage::shared(), &[Etcd, Etcd, Raftring], &[]);
+    let mut cluster = Cluster::new_on(stage::shared(), &[Etcd, Etcd, Raftring], &PATIENT);
     let lost = 2;
-    cluster[lost].flags = vec![format!("--advertise-client-urls={}", cluster[lost].client_url())];
+    let advertised = format!("--advertise-client-urls={}", cluster[lost].client_url());
+    cluster[lost].flags.push(advertised);
     cluster.start_all();
     cluster.wait_for_leader();
     let door = cluster[lost].door();
     for n in 0..100 {
-        door.despite_an_election(|| door.put(&format!("early-{n}"), "value")).expect("all are there");
+        door.write(&format!("early-{n}"), "value").expect("all are there");
     }
     let id = format!("{:x}", cluster.id(lost));
     cluster[lost].kill();

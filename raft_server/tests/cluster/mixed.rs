@@ -71,7 +71,9 @@ fn live_through_everything(kinds: &[Kind]) {
     scene.cluster.wait_for_version(&etcdctl::cluster_version());
     // It asks every member that tells a client URL.
     let etcd = scene.cluster.of(Etcd)[0];
-    etcdctl::etcdctl(&scene.cluster[etcd], &["endpoint", "health", "--cluster"]).expect("a healthy cluster");
+    let etcd = &scene.cluster[etcd];
+    let health = || etcdctl::etcdctl(etcd, &["endpoint", "health", "--cluster"]);
+    etcd.door().despite_an_election(health).expect("a healthy cluster");
     tell(format!(
         "{} pairs of etcdctl put and get, leaders {:?}; {keys} keys are on all",
         scene.pairs, scene.leaders
@@ -87,8 +89,7 @@ impl Scene {
             for n in 0..PAIRS {
                 let key = format!("etcdctl-{}-{n}", self.pairs);
                 let (etcd, value) = (&self.cluster[member], format!("value-{}", self.pairs));
-                let put = etcd.door().despite_an_election(|| etcdctl::put(etcd, &key, &value));
-                assert_eq!(put, Ok(()), "{stage}");
+                assert_eq!(etcdctl::put(etcd, &key, &value), Ok(()), "{stage}");
                 assert_eq!(etcdctl::get(etcd, &key).as_ref(), Ok(&value), "{stage}");
                 self.pairs += 1;
                 self.assert_ours_have(&key, &value, stage);
@@ -99,7 +100,7 @@ impl Scene {
     fn assert_ours_have(&mut self, key: &str, value: &str, stage: &str) {
         let running = self.cluster.running();
         for member in self.cluster.of(Raftring).into_iter().filter(|member| running.contains(member)) {
-            let found = self.cluster[member].door().get(key).expect(stage).expect(stage);
+            let found = self.cluster[member].door().read(key).expect(stage).expect(stage);
             assert_eq!(found.value, value, "{stage}");
         }
     }
@@ -113,11 +114,14 @@ impl Scene {
             self.cluster.move_leader(ours);
             self.work("one of ours leads");
             let door = self.cluster[ours].door();
-            let revision = door.put("written-by-a-leader", "of ours").expect("it leads");
-            println!("{} leads at revision {revision}", self.cluster[ours].name);
             let seen = || etcdctl::get(&self.cluster[etcd], "written-by-a-leader");
-            assert_eq!(seen(), Ok("of ours".to_owned()));
-            assert_eq!(door.delete("written-by-a-leader"), Ok(1));
+            let deleted = door.despite_an_election(|| {
+                let revision = door.put("written-by-a-leader", "of ours")?;
+                println!("{} leads at revision {revision}", self.cluster[ours].name);
+                assert_eq!(seen(), Ok("of ours".to_owned()));
+                door.delete("written-by-a-leader")
+            });
+            assert_eq!(deleted, Ok(1));
             assert_eq!(seen(), Ok(String::new()));
             self.cluster.move_leader(etcd);
             self.work("an etcd leads again");
@@ -167,7 +171,7 @@ fn a_member_away_for_longer_than_the_log_comes_back_by_the_snapshot_of_an_etcd()
     }
     let mut cluster = Cluster::start(&[Etcd, Etcd, Raftring], &["--snapshot-count", "500"]);
     let ours = 2;
-    cluster[2].door().put("before", "the snapshot").expect("it follows");
+    cluster[2].door().write("before", "the snapshot").expect("it follows");
     let id = cluster.id(ours);
     cluster[ours].kill();
     cluster.wait_for_leader();
@@ -183,7 +187,7 @@ fn a_member_away_for_longer_than_the_log_comes_back_by_the_snapshot_of_an_etcd()
         doors.iter().map(metric).sum()
     };
     until_so("etcd to count its snapshot", || snapshots() >= 1.0);
-    cluster[ours].door().put("behind", "the snapshot").expect("it follows on");
+    cluster[ours].door().write("behind", "the snapshot").expect("it follows on");
     assert_eq!(etcdctl::get(&cluster[0], "behind"), Ok("the snapshot".to_owned()));
     let keys = keys::assert_same_on_all(&mut cluster);
     tell(format!("{} snapshots sent by etcd; {keys} keys are on all", snapshots()));

@@ -104,19 +104,22 @@ fn part_and_mend(cluster: &mut Cluster, knife: &Knife) {
 }
 
 /// One partition: how long it took, after its end, until who was cut off served a read of what was
-/// written last, for which it must know the leader, reach it, and have caught up.
+/// written last, for which it must know the leader, reach it, and have caught up. The time that the majority needed for
+/// these writes is subtracted, because catching up takes as much longer on a slow machine as they do.
 fn cut_off(cluster: &Cluster, knife: &Knife, member: usize, lasts: Duration, name: &str) -> Duration {
     let others: Vec<_> = (0..cluster.members.len()).filter(|&other| other != member).collect();
     knife.cut(cluster, member);
     let cut = Instant::now();
-    thread::scope(|scope| {
+    let writing = thread::scope(|scope| {
         let minority = scope.spawn(|| accepted(cluster, member, name));
         let leader = cluster.wait_for_leader_among(&others);
-        let door = cluster[leader].door();
+        let (door, began) = (cluster[leader].door(), Instant::now());
         for n in 0..WRITES {
-            door.put(&format!("{name}-{n}"), "majority").expect("the majority goes on");
+            door.write(&format!("{name}-{n}"), "majority").expect("the majority goes on");
         }
+        let writing = began.elapsed();
         assert_eq!(minority.join().expect("no panic"), 0, "the minority answered");
+        writing
     });
     // The members' own clocks go on: there is nothing to look for.
     thread::sleep(lasts.saturating_sub(cut.elapsed()));
@@ -126,8 +129,10 @@ fn cut_off(cluster: &Cluster, knife: &Knife, member: usize, lasts: Duration, nam
     knife.mend(cluster, member);
     until("a read through who was cut off", || door.get(&last).ok().flatten());
     let healed = began.elapsed();
-    println!("{name}: {ATTEMPTS} writes and reads refused, {WRITES} writes done, healed in {healed:?}");
-    healed
+    println!(
+        "{name}: {ATTEMPTS} writes and reads refused, {WRITES} writes done in {writing:?}, healed in {healed:?}"
+    );
+    healed.saturating_sub(writing)
 }
 
 /// How many writes and reads this member answered.

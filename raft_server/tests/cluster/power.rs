@@ -49,14 +49,14 @@ fn followers_whose_disk_stands_still_acknowledge_nothing() {
     let mut acknowledged = 0;
     for round in 0..3 {
         cluster.move_leader(0);
-        cluster[0].door().put("before", "value").expect("all is well");
+        cluster[0].door().write("before", "value").expect("all is well");
         let frozen = disk.freeze();
         let door = Door::with_timeout(Kind::Raftring, cluster[0].client, ATTEMPT_TIMEOUT);
         acknowledged += usize::from(door.put(&format!("meanwhile-{round}"), "value").is_ok());
         drop(frozen);
     }
     cluster.wait_for_leader();
-    cluster[1].door().put("behind", "value").expect("all is well again");
+    cluster[1].door().write("behind", "value").expect("all is well again");
     cluster.assert_digests_agree();
     tell(format!("of 3 writes to a leader whose followers cannot write {acknowledged} were acknowledged"));
     assert_eq!(acknowledged, 0);

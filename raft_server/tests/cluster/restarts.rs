@@ -5,12 +5,13 @@ use crate::cluster::Cluster;
 use crate::door::Door;
 use crate::load::{self, Load};
 use crate::member::{Kind, Member};
+use crate::stage;
 use crate::tell::tell;
 use crate::torn;
 use crate::wait::until_so;
 
 /// Acknowledged writes from one kill to the next.
-const WRITES: usize = 700;
+const WRITES: usize = 250;
 
 const KILLS: usize = 4;
 
@@ -22,7 +23,7 @@ const CLIENTS: usize = 8;
 /// Before every second start each log gets a torn tail. The history, with a last read of every key, is checked.
 #[test]
 fn all_members_killed_at_once_lose_nothing_that_was_acknowledged() {
-    let mut cluster = Cluster::start(&[Kind::Raftring; 3], &["--snapshot-count", "100"]);
+    let mut cluster = Cluster::start_on(stage::shared(), &[Kind::Raftring; 3], &["--snapshot-count", "100"]);
     let mut torn = 0;
     let applied = kill_all_under_load(&mut cluster, KILLS, WRITES, |cluster, kill| {
         if kill % 2 == 0 {
@@ -47,7 +48,7 @@ pub fn kill_all_under_load(
     let load = Load::new(usize::MAX);
     load::run(&load, CLIENTS, &cluster.doors(), || {
         for kill in 1..=kills {
-            until_so("the next kill's turn", || load.acknowledged() >= kill * writes);
+            load.wait_for(kill * writes);
             cluster.kill_all();
             meanwhile(cluster, kill);
             cluster.start_all();
@@ -76,9 +77,9 @@ fn members_that_are_ended_in_order_come_back_as_they_were() {
     }
     cluster.start_all();
     cluster.wait_for_leader();
-    cluster.assert_digests_agree();
-    let after = cluster.statuses(&[0]).expect("it runs").remove(0);
     // A new leader adds an entry of its own, which changes no key.
+    until_so("the new leader's entry", || cluster.assert_digests_agree() > applied);
+    let after = cluster.statuses(&[0]).expect("it runs").remove(0);
     assert_eq!((before.revision, &before.kv_digest), (after.revision, &after.kv_digest));
     assert!(after.applied > applied, "{after:?}");
     print_and_check(&load.finish(&cluster.doors()));

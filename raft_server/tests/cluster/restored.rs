@@ -19,7 +19,8 @@ fn a_member_of_ours_gets_the_keys_of_etcd_members_that_were_restored() {
     if !["3.4.0", "3.5.0"].contains(&&*etcdctl::cluster_version()) {
         return skipped("restored members: this etcd needs the database of etcdutl");
     }
-    let mut old = Cluster::start_on(stage::shared(), &[Etcd], &PATIENT);
+    // A single member cannot lose its leadership.
+    let mut old = Cluster::start_on(stage::shared(), &[Etcd], &[]);
     for n in 0..10 {
         etcdctl::put(&old[0], &format!("saved-{n}"), "value").expect("a put");
     }
@@ -42,8 +43,8 @@ fn a_member_of_ours_gets_the_keys_of_etcd_members_that_were_restored() {
     cluster.start_all();
     cluster.wait_for_leader();
     let ours = cluster[2].door();
-    assert_eq!(ours.get("saved-9").expect("it is served").expect("a key").value, "value");
-    ours.put("behind", "the backup").expect("it follows on");
+    assert_eq!(ours.read("saved-9").expect("it is served").expect("a key").value, "value");
+    ours.write("behind", "the backup").expect("it follows on");
     let keys = keys::assert_same_on_all(&mut cluster);
     tell(format!("{keys} keys are on all"));
 }

@@ -53,7 +53,9 @@ fn members_and_clients_check_each_others_certificates() {
     cluster[2].start();
     cluster.wait_for_leader();
     write_through_all(&cluster, "renewed");
-    assert_eq!(lines(&cluster, 1, "certificate for clients was read again"), 1);
+    let renewals = || lines(&cluster, 1, "certificate for clients was read again");
+    until_so("the new certificate for clients", || cluster[1].door().status().is_ok() && renewals() > 0);
+    assert_eq!(renewals(), 1);
     assert_eq!(lines(&cluster, 1, "sent no certificate"), 1);
     tell(format!("{} keys are on all", keys::assert_same_on_all(&mut cluster)));
 }
@@ -129,11 +131,8 @@ fn restart(cluster: &mut Cluster, member: usize) {
 fn write_through_all(cluster: &Cluster, key: &str) {
     for member in &cluster.members {
         let key = format!("{key}-{}", member.name);
-        let door = member.door();
-        door.despite_an_election(|| door.put(&key, "value")).expect("it is written");
-        let etcd = &cluster[0];
-        let read = etcd.door().despite_an_election(|| etcdctl::get(etcd, &key));
-        assert_eq!(read, Ok("value".to_owned()));
+        member.door().write(&key, "value").expect("it is written");
+        assert_eq!(etcdctl::get(&cluster[0], &key), Ok("value".to_owned()));
     }
 }
 

@@ -86,8 +86,7 @@ fn etcd_members_are_upgraded_beside_one_of_ours_and_the_clusters_version_rises()
                 cluster[etcd].released = program(release);
                 cluster[etcd].start();
                 cluster.move_leader(leader);
-                let goal = load.acknowledged() + WRITES;
-                until_so("writes", || load.acknowledged() >= goal);
+                load.wait_for(load.acknowledged() + WRITES);
             }
             cluster.wait_for_version(&format!("{release}.0"));
         }
@@ -113,10 +112,7 @@ fn replace_one_by_one(kinds: &[Kind], released: &Path) -> Cluster {
     let load = Load::new(usize::MAX).with_pause(Duration::from_millis(2));
     let doors = cluster.doors();
     load::run(&load, CLIENTS, &doors, || {
-        let write = || {
-            let goal = load.acknowledged() + WRITES;
-            until_so("writes", || load.acknowledged() >= goal);
-        };
+        let write = || load.wait_for(load.acknowledged() + WRITES);
         write();
         for (replaced, &member) in ours.iter().enumerate() {
             if replaced % 2 == 0 {

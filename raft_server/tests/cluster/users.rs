@@ -1,6 +1,6 @@
 //! etcd's users and roles, which a raft server does not support.
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, PATIENT};
 use crate::etcdctl::{self, etcdctl};
 use crate::member::Kind::{Etcd, Raftring};
 use crate::stage;
@@ -18,17 +18,17 @@ fn a_member_of_ours_stops_at_the_entry_that_enables_users() {
     if etcdctl::is_missing() {
         return;
     }
-    let mut cluster = Cluster::start_on(stage::shared(), &[Etcd, Etcd, Raftring], &[]);
+    let mut cluster = Cluster::start_on(stage::shared(), &[Etcd, Etcd, Raftring], &PATIENT);
     let ours = 2;
     let refused = etcdctl(&cluster[0], &["auth", "enable"]).expect_err("there is no root");
     assert!(refused.contains("root user does not exist"), "{refused}");
-    cluster[ours].door().put("refused", "users").expect("nothing has changed");
+    cluster[ours].door().write("refused", "users").expect("nothing has changed");
     for args in [&["user", "add", "root:secret"][..], &["role", "add", "root"]] {
         etcdctl(&cluster[0], args).expect("no user is needed yet");
     }
     etcdctl(&cluster[0], &["user", "grant-role", "root", "root"]).expect("no user is needed yet");
     cluster.move_leader(ours);
-    cluster[ours].door().put("before", "users").expect("users without effect change nothing");
+    cluster[ours].door().write("before", "users").expect("users without effect change nothing");
 
     // The answer may get lost with the leader.
     println!("{:?}", etcdctl(&cluster[0], &["auth", "enable"]));

@@ -63,17 +63,29 @@ impl Etcd {
             .expect("etcd starts");
         let etcd = Self { child, dir, client, peer_url };
         let began = Instant::now();
-        while etcd.etcdctl(&["endpoint", "health"]).is_err() {
+        while !etcd.has_cluster_version() || etcd.etcdctl(&["endpoint", "health"]).is_err() {
             let log = std::fs::read_to_string(etcd.dir.path().join("log"));
             assert!(began.elapsed() < START, "{log:?}");
+            std::thread::sleep(Duration::from_millis(10));
         }
         Some(etcd)
+    }
+
+    /// The entry that sets it must not come between those of a test.
+    fn has_cluster_version(&self) -> bool {
+        let Ok(mut stream) = TcpStream::connect(self.client) else { return false };
+        stream.set_read_timeout(Some(START)).expect("a timeout");
+        let mut answer = String::new();
+        let asked = stream.write_all(b"GET /version HTTP/1.0\r\n\r\n");
+        asked.and_then(|()| stream.read_to_string(&mut answer)).is_ok()
+            && answer.contains(r#""etcdcluster":"3."#)
     }
 
     fn etcdctl(&self, args: &[&str]) -> Result<String, String> {
         let output = Command::new("etcdctl")
             .env("ETCDCTL_API", "3")
             .args(["--endpoints", &self.client.to_string(), "--command-timeout", "20s"])
+            .args(["--dial-timeout", "20s"])
             .args(args)
             .output()
             .expect("etcdctl starts");
@@ -470,7 +482,12 @@ fn what_is_proposed_is_what_a_member_of_etcd_proposes() {
     etcd.end();
 
     let entries = wal::entries(&etcd.member_dir());
-    let mut requests = entries.iter().filter(|entry| entry.entry_type == 0 && !entry.data.is_empty());
+    let requests = entries.iter().filter(|entry| entry.entry_type == 0 && !entry.data.is_empty());
+    let mut requests: Vec<_> = requests.collect();
+    // etcd publishes its attributes and sets the cluster's version concurrently.
+    let client = etcd.client.to_string();
+    requests[..2].sort_by_key(|entry| !String::from_utf8_lossy(&entry.data).contains(&client));
+    let mut requests = requests.into_iter();
     let mut next = |ours: &dyn Fn(u64) -> Vec<u8>| {
         let theirs = &requests.next().expect("as many entries as requests").data;
         let id = internal::read(theirs).expect("readable").request_id();
