@@ -102,8 +102,6 @@ fn after_warm_up_only_messages_that_the_application_keeps_are_allocated() {
     }
     counting::enter(Role::Sending);
     let cluster = Cluster::start();
-    // Two heartbeats on each link: the first round trips make the histograms.
-    std::thread::sleep(std::time::Duration::from_secs(4));
 
     let mut measured = vec![
         ("send_ref from an application thread", OF_ITS_OWN, lent_by_a_thread(&cluster)),

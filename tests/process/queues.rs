@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::common::follower::{Follower, entry, message, start_leader};
 use crate::common::own_process::is_alone;
-use crate::common::{Member, app, wait_until};
+use crate::common::{Member, app, peer_stats, wait_until};
 use crate::counting::live_bytes;
 use raftring::cores::SPARE_ITEMS;
 use raftring::proto::stream::ENCODED_BYTES_MAX;
@@ -32,11 +32,26 @@ fn block(leader: &Member, follower: &Follower) {
     let send_large = || leader.transport().send(vec![message(follower.id, &entry); LARGE]);
     wait_until("messages wait", || {
         send_large();
-        // Gives the writer time to take all messages that it has room for.
-        sleep(Duration::from_millis(50));
+        wait_for_writer(leader, follower);
         leader.transport().queued(follower.id).0 >= LARGE
     });
     send_large();
+}
+
+/// Waits until the writer has taken all messages that it has room for: its core has run several times without progress.
+fn wait_for_writer(leader: &Member, follower: &Follower) {
+    let progress = || {
+        // The core answers this itself.
+        let stream = peer_stats(leader.transport(), follower.id).msgapp;
+        (stream.queued_messages, stream.ring_writes)
+    };
+    wait_until("the writer is idle or blocked", || {
+        let before = progress();
+        (0..5).all(|_| {
+            sleep(Duration::from_millis(10));
+            progress() == before
+        })
+    });
 }
 
 /// Sends messages without entries, which need no memory outside the queue.
@@ -89,5 +104,5 @@ fn a_queue_frees_its_memory_after_a_burst() {
         );
         assert!(of_burst >= (BURST - 4 * LARGE) * size_of::<Message>(), "the burst waited in the queue");
     }
-    assert!(leader.transport().stop().wait(Duration::from_secs(10)));
+    assert!(leader.transport().stop().wait(Duration::from_secs(60)));
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::common::own_process::is_alone;
 use crate::common::{CLUSTER, CORE_OPERATIONS, app, core_stats, descriptors, resident_bytes, wait_within};
+use crate::counting;
 use raftring::raftpb::{Message, MessageType};
 use raftring::{
     Config, CoreStats, Cores, CoresConfig, Direction, Event, Listen, MemberId, Origin, Placement, Raft,
@@ -33,12 +34,12 @@ const RING_ENTRIES: u32 = 256;
 /// An idle stream is kept up by its heartbeats beyond the read timeout.
 const HEARTBEAT: Duration = Duration::from_secs(1);
 const READ_TIMEOUT: Duration = Duration::from_secs(8);
-///
+
 /// Within twice the interval of probes everyone was probed, and keeps the connection for that.
 const REST: Duration = Duration::from_secs(9);
 
-/// Time for a thousand messages to arrive at their sockets.
-const HELD_UP: Duration = Duration::from_millis(300);
+/// Time for the messages that are left to the other core to arrive at their sockets.
+const HELD_UP: Duration = Duration::from_millis(100);
 
 /// Memory limit for an idle peer: two readers with a small block each, two writers, and a transport of its own. It takes
 /// 57 KiB, and more while a busy machine still closes connections that were not needed.
@@ -109,7 +110,7 @@ impl Member {
         config.placement = Placement::Core(id as usize % cores.count());
         (config.heartbeat_interval, config.read_timeout) = (HEARTBEAT, READ_TIMEOUT);
         // A dial timeout would close a stream together with its first message.
-        config.dial_timeout = TIMEOUT;
+        (config.dial_timeout, config.write_timeout) = (TIMEOUT, TIMEOUT);
         let of_observer = Arc::clone(&application);
         config.observer = Arc::new(move |event: &Event| of_observer.observe(event));
         let transport =
@@ -175,19 +176,31 @@ fn wait_for(pairs: &[[Member; 2]], messages: usize) {
 /// Sends messages to the members of a blocked core, which then finds more completed operations than its ring
 /// has entries.
 fn greet_while_a_core_is_held_up(pairs: &[[Member; 2]], cores: &Cores) {
-    let (held, is_held) = channel();
+    let ((held, is_held), (sent, are_sent)) = (channel(), channel::<()>());
     let hold = move || async move {
         let _ = held.send(());
+        let _ = are_sent.recv();
         std::thread::sleep(HELD_UP);
     };
     cores.spawn(cores.count() - 1, hold).expect("a core");
     is_held.recv().expect("it holds the core");
     greet(pairs);
+    drop(sent);
     wait_for(pairs, 2);
 }
 
 fn streams_lost(pairs: &[[Member; 2]]) -> usize {
     pairs.iter().flatten().map(|member| member.application.lost.load(Ordering::Relaxed)).sum()
+}
+
+/// Resident memory of each peer. While it is above the limit, connections that were not needed get time to close.
+fn idle_bytes_a_peer(bytes_before: usize, peers: usize) -> usize {
+    let (bytes, began) = (|| resident_bytes().saturating_sub(bytes_before) / peers, Instant::now());
+    while bytes() > BYTES_A_PEER_MAX && began.elapsed() < TIMEOUT {
+        std::thread::sleep(HEARTBEAT);
+        counting::trim();
+    }
+    bytes()
 }
 
 fn stop(pairs: &[[Member; 2]]) {
@@ -215,7 +228,7 @@ fn a_thousand_peers_exchange_messages_and_free_all_resources() {
     let lost = streams_lost(&pairs);
     std::thread::sleep(REST);
     assert_eq!(streams_lost(&pairs), lost, "heartbeats keep idle streams up");
-    let bytes = resident_bytes().saturating_sub(bytes_before) / (2 * count);
+    let bytes = idle_bytes_a_peer(bytes_before, 2 * count);
     println!("{} peers connected and talked within {:.2} s", 2 * count, took.as_secs_f64());
     println!("{} KiB for each when idle; {} descriptors", bytes >> 10, descriptors());
     for CoreStats { operations, tasks, blocks, .. } in stats(&cores) {

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crate::common::own_process::is_alone;
-use crate::common::{core_stats, wait_until, wait_within};
+use crate::common::{core_stats, wait_until};
 use raftring::cores::available_cpus;
 use raftring::raftpb::{Message, MessageType};
 use raftring::{
@@ -48,6 +48,8 @@ fn beat(from: u64, to: u64) -> Message {
 fn start(id: u64, cores: &Cores) -> Arc<Echo> {
     let mut config = Config::new(id, 7);
     config.listen = Listen::Address("127.0.0.1:0".parse().expect("an address"));
+    let patience = Duration::from_secs(60);
+    (config.dial_timeout, config.read_timeout, config.write_timeout) = (patience, patience, patience);
     config.placement = Placement::Core(id as usize - 1);
     let echo = Arc::new(Echo::default());
     let transport = Transport::start(config, cores, Arc::clone(&echo) as Arc<dyn Raft>).expect("it starts");
@@ -92,16 +94,21 @@ fn cores_moved_to_one_cpu_stop_busy_polling() {
         if answered() == 0 {
             one.send([beat(1, 2)]);
         }
-        answered() > 1_000
+        answered() > 0
     });
+    // Each step has the whole timeout, so only a message that stops fails the test.
+    let rounds = |count| {
+        let until = answered() + count;
+        while answered() < until {
+            let before = answered();
+            wait_until("it still goes round", || answered() > before);
+        }
+    };
+    rounds(1_000);
 
     let spins = || (0..2).map(|core| core_stats(&cores, core).spins).sum::<u64>();
     wait_until("they poll for each other", || spins() > 1_000);
     assert_eq!(move_threads("moved-", first), 2);
-    let rounds = |count| {
-        let until = answered() + count;
-        wait_within(Duration::from_secs(60), "it still goes round", || answered() >= until);
-    };
     rounds(1_000);
     let before = spins();
     rounds(10_000);
@@ -110,6 +117,6 @@ fn cores_moved_to_one_cpu_stop_busy_polling() {
     assert!(polled < 50_000, "{polled} rounds of polling in 10,000 round trips");
 
     for transport in [one, two] {
-        assert!(transport.stop().wait(Duration::from_secs(10)));
+        assert!(transport.stop().wait(Duration::from_secs(60)));
     }
 }

@@ -10,6 +10,7 @@ use raftring::{
     Config, Cores, CoresConfig, Listen, MemberId, Origin, Raft, Signal, SnapshotStatus, Transport,
 };
 
+use crate::common::peer_stats;
 use crate::counting::{Role, enter};
 
 pub(crate) const FOLLOWERS: usize = 128;
@@ -51,9 +52,20 @@ impl Cluster {
         }
         let cluster = Self { leader, arrived, leader_cores, followers, _follower_cores: follower_cores };
         cluster.wait_for_streams();
-        // The first heartbeat of a stream allocates its reader's buffers; no event reports this.
-        std::thread::sleep(3 * HEARTBEAT);
+        cluster.wait_for_heartbeats();
         cluster
+    }
+
+    /// The first heartbeat of a stream allocates its reader's buffers; no event reports this.
+    fn wait_for_heartbeats(&self) {
+        for (id, follower) in follower_ids().zip(&self.followers) {
+            for (transport, peer) in [(&self.leader, id), (follower, LEADER)] {
+                crate::common::wait_within(TIMEOUT, "heartbeats are sent", || {
+                    let stats = peer_stats(transport, peer);
+                    [stats.msgapp, stats.message].iter().all(|stream| stream.writer.heartbeats >= 3)
+                });
+            }
+        }
     }
 
     /// Until a message to each follower is accepted and arrives: one that has no stream is dropped.
@@ -84,6 +96,9 @@ fn start(id: u64, cores: &Cores, arrived: &Arrived) -> Transport {
     config.heartbeat_interval = HEARTBEAT;
     // Messages are counted here; each of the 64 probes a second makes a request.
     config.probe_interval = None;
+    // Their histograms grow with the time that passes, and with how much a busy machine varies.
+    config.stream_round_trips = false;
+    (config.dial_timeout, config.read_timeout, config.write_timeout) = (TIMEOUT, TIMEOUT, TIMEOUT);
     // All followers dial at once, and all from one address.
     config.handshakes_max = 4 * FOLLOWERS;
     config.handshakes_per_address_max = 4 * FOLLOWERS;
@@ -98,7 +113,7 @@ fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + TIMEOUT;
     while !condition() {
         assert!(Instant::now() < deadline, "not in time: {what}");
-        std::thread::yield_now();
+        std::thread::sleep(Duration::from_micros(100));
     }
 }
 

@@ -12,8 +12,8 @@ use crate::common::own_process::is_alone;
 use crate::common::{Application, CLUSTER, Member, app, wait_until};
 use raftring::{Config, Event, Placement, StopHandle, Transport};
 use setup::{
-    IN_TIME, alone, any, at_once, check, member_with_long_timeouts, pair, pair_with_process, request, say,
-    stop, wait_for_operations,
+    IN_TIME, alone, any, at_once, check, long_timeouts, member_with_long_timeouts, pair, pair_with_process,
+    request, say, stop, wait_for_operations,
 };
 
 #[test]
@@ -65,13 +65,21 @@ fn stop_while_a_write_is_stalled() {
         return;
     }
     check(|cores| {
-        let one = member_with_long_timeouts(cores);
+        let one = Member::start(1, cores, any(), |config| {
+            long_timeouts(config);
+            config.write_timeout = Duration::from_secs(1);
+        });
         one.transport().add_peer(2, ["http://127.0.0.1:1"]).expect("a valid peer");
-        let _unread = say(&one, &request("msgapp"));
-        wait_until("it is up", || one.application.saw(|event| matches!(event, Event::StreamUp { .. })));
+        let mut unread = Vec::new();
         let mut message = app(1, 1);
         message.entries[0].data = Some(vec![7; 64 << 10].into());
         wait_until("it is stalled", || {
+            // On a slow machine the write may time out before the queue is long; then another stream is opened.
+            if one.application.count(|event| matches!(event, Event::WriterDown { .. })) == unread.len() {
+                unread.push(say(&one, &request("msgapp")));
+                let up = || one.application.count(|event| matches!(event, Event::StreamUp { .. }));
+                wait_until("it is up", || up() == unread.len());
+            }
             one.transport().send(std::iter::repeat_n(message.clone(), 16));
             one.transport().queued(2).0 > 100
         });
@@ -85,15 +93,21 @@ fn stop_while_connections_are_handed_over() {
         return;
     }
     check(|cores| {
-        let one = Member::start(1, cores, any(), |config| config.placement = Placement::Core(0));
+        let one = Member::start(1, cores, any(), |config| {
+            long_timeouts(config);
+            config.placement = Placement::Core(0);
+        });
         let far = cores.count() - 1;
         one.transport().add_peer_on(far, 2, ["http://127.0.0.1:1"]).expect("a valid peer");
         // The connections wait in the core's message queue while it is busy.
-        let busy = || async { std::thread::sleep(Duration::from_millis(300)) };
+        let (go_on, waits) = channel::<()>();
+        let busy = move || async move { _ = waits.recv() };
         cores.spawn(far, busy).expect("a core");
         let _streams = ["msgapp", "message"].map(|stream| say(&one, &request(stream)));
         std::thread::sleep(Duration::from_millis(100));
-        stop(&one);
+        let stopped = one.transport().stop();
+        drop(go_on);
+        assert!(stopped.wait(IN_TIME), "it stops");
     });
 }
 

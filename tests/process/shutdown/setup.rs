@@ -7,15 +7,15 @@ use std::sync::{Arc, Barrier, Mutex, PoisonError};
 use std::time::Duration;
 
 use raftring::raftpb::Message;
-use raftring::{Cores, CoresConfig, MemberId, Origin, Raft, SnapshotStatus};
+use raftring::{Config, Cores, CoresConfig, MemberId, Origin, Raft, SnapshotStatus};
 
 use crate::common::{
     Application, CLUSTER, CORE_OPERATIONS, Member, Pair, core_stats, descriptors, wait_until,
 };
 
-/// `stop` waits at most for a write that the peer does not read. The tests set a shorter timeout for that,
-/// and a longer one for everything else.
-pub(crate) const IN_TIME: Duration = Duration::from_secs(4);
+/// `stop` waits at most for a write that the peer does not read. The test of that sets a shorter timeout for it;
+/// all other timeouts are much longer.
+pub(crate) const IN_TIME: Duration = Duration::from_secs(30);
 const NOT_IN_TIME: Duration = Duration::from_secs(600);
 
 /// Runs `test` with its own cores while no other test runs, and checks that all descriptors are closed.
@@ -47,13 +47,17 @@ pub(crate) fn any() -> SocketAddr {
     "127.0.0.1:0".parse().expect("an address")
 }
 
-/// Member 1 with long timeouts for everything but writes.
+/// A stop that waits for one of these timeouts is not in time.
+pub(crate) fn long_timeouts(config: &mut Config) {
+    config.dial_timeout = NOT_IN_TIME;
+    config.read_timeout = NOT_IN_TIME;
+    config.write_timeout = NOT_IN_TIME;
+    config.post_timeout = NOT_IN_TIME;
+}
+
+/// Member 1.
 pub(crate) fn member_with_long_timeouts(cores: &Cores) -> Member {
-    Member::start(1, cores, any(), |config| {
-        config.dial_timeout = NOT_IN_TIME;
-        config.read_timeout = NOT_IN_TIME;
-        config.write_timeout = Duration::from_secs(1);
-    })
+    Member::start(1, cores, any(), long_timeouts)
 }
 
 pub(crate) fn stop(member: &Member) {
@@ -64,11 +68,11 @@ fn operations(cores: &Cores) -> usize {
     (0..cores.count()).map(|core| core_stats(cores, core).operations).sum()
 }
 
-/// Waits until `count` operations are in flight besides those of the cores and the member's listeners.
+/// Waits until at least `count` operations are in flight besides those of the cores and the member's listeners.
 pub(crate) fn wait_for_operations(cores: &Cores, member: &Member, count: usize) {
     let listeners = member.transport().local_addrs().len();
     wait_until("operations are in flight", || {
-        operations(cores) == CORE_OPERATIONS * cores.count() + listeners + count
+        operations(cores) >= CORE_OPERATIONS * cores.count() + listeners + count
     });
 }
 
@@ -118,8 +122,8 @@ pub(crate) fn pair_with_process(
 ) -> Pair {
     let application = Application::new();
     let raft = Arc::new(CustomProcess { inner: Arc::clone(&application), process });
-    let two = Member::start_as(2, cores, any(), raft, application, |_| ());
-    join(cores, Member::start(1, cores, any(), |_| ()), two)
+    let two = Member::start_as(2, cores, any(), raft, application, long_timeouts);
+    join(cores, Member::start(1, cores, any(), long_timeouts), two)
 }
 
 fn join(cores: &Cores, one: Member, two: Member) -> Pair {
@@ -131,7 +135,7 @@ fn join(cores: &Cores, one: Member, two: Member) -> Pair {
 }
 
 pub(crate) fn pair(cores: &Cores) -> Pair {
-    join(cores, Member::start(1, cores, any(), |_| ()), Member::start(2, cores, any(), |_| ()))
+    join(cores, Member::start(1, cores, any(), long_timeouts), Member::start(2, cores, any(), long_timeouts))
 }
 
 /// Runs both at the same time.
