@@ -1,20 +1,21 @@
 #!/bin/sh
 # Builds and runs raftring-perf.
 #
-#   perf/run.sh                        the baseline and the standard loads, one round
+#   perf/run.sh                        an overview on one screen, beside plain TCP; `--details` adds all tables
+#   perf/run.sh --lto ...              any of these with link-time optimisation, as for docs/benchmarks.md
 #   perf/run.sh --quick                a short comparison, within three minutes after the build
 #   perf/run.sh --rivals               compared with etcd's rafthttp in Go, gRPC with tonic, and plain TCP on tokio and
 #                                      on monoio: five rounds
 #   perf/run.sh --tls                  TLS compared with plain TCP, and with tokio-rustls: five rounds
 #   perf/run.sh --driver epoll         without io_uring; also behind --quick, --rivals and single runs
-#   perf/run.sh --report page.html     the standard loads with a page of plots; also behind --quick and --rivals
+#   perf/run.sh --report page.html     another place for the page of plots; also behind --quick and --rivals
 #   perf/run.sh figures                what docs/benchmarks.md says about messages, with a page of plots (15 minutes)
 #   perf/run.sh goals                  the performance goals, measured on this machine
 #   perf/run.sh compare --suite full   every load; flags as in `perf/run.sh compare --help`
 #   perf/run.sh push|rtt|load|floor    a single run, with flags of its own
 #   perf/run.sh snapshot               a snapshot of 4 GiB: speed, memory, latency of heartbeats
 #   perf/run.sh black-hole             the effect of one unresponsive follower on seven others
-#   perf/run.sh servers                three raft servers of examples/ compared with three etcd members
+#   perf/run.sh servers                three raft servers compared with three etcd members
 #
 # Files (JSON, .hgrm) go to perf/results of the checkout, which git ignores, unless a flag names another place. Paths
 # in flags are relative to the folder in which the script is called.
@@ -30,7 +31,15 @@ root=$(dirname "$(dirname "$(readlink -f "$0")")")
 # cargo and go run in other folders, so the path must be absolute.
 target=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}")
 export CARGO_TARGET_DIR="$target" RAFTRING_PERF_RESULTS="$root/perf/results"
-program=$target/release/raftring-perf
+RAFTRING_PERF_COMMIT=$(git -C "$root" describe --always --dirty --exclude '*' 2>/dev/null) || :
+export RAFTRING_PERF_COMMIT
+profile=release
+if [ "${1-}" = --lto ]; then
+    profile=lto
+    shift
+fi
+programs=$target/$profile
+program=$programs/raftring-perf
 
 say() {
     echo "run.sh: $*" >&2 || :
@@ -44,8 +53,14 @@ has() {
 
 build() (
     cd "$root"
-    cargo build --release "$@"
+    cargo build --profile "$profile" "$@"
 )
+
+# TLS takes longer to build than all the rest. A follower needs it if its leader asks for it.
+features=--no-default-features
+if has --tls || has tls || has figures || has follow; then
+    features=
+fi
 
 # build_go <name> <folder> <package>
 build_go() (
@@ -68,9 +83,10 @@ build_rafthttp() {
 # Builds all competitors. Sets $rival_flags.
 build_rivals() {
     build_rafthttp
-    build --package raftring-perf-tcp --package raftring-perf-tonic
+    # shellcheck disable=SC2086
+    build $features --package raftring-perf --package raftring-perf-tcp --package raftring-perf-tonic
     for rival in tcp-tokio tcp-monoio tonic; do
-        rival_flags=$rival_flags$IFS--rival=$target/release/$rival
+        rival_flags=$rival_flags$IFS--rival=$programs/$rival
     done
 }
 
@@ -82,7 +98,7 @@ compare_servers() {
     fi
     build --package raft_server
     build_go go-writes go-writes .
-    set -- --http "raftring=$target/release/raft_server" --dir "$target/go-writes-data" "$@"
+    set -- --http "raftring=$programs/raft_server" --dir "$target/go-writes-data" "$@"
     if build_go etcd-3.6 go-writes go.etcd.io/etcd/server/v3; then
         set -- --etcd "etcd-3.6=$target/etcd-3.6" "$@"
     else
@@ -101,7 +117,8 @@ if [ "${1-}" = servers ]; then
     compare_servers "$@"
 fi
 
-build --package raftring-perf
+# shellcheck disable=SC2086
+build $features --package raftring-perf --package raftring-perf-tcp --bin raftring-perf --bin tcp-tokio
 driver=$(printf '%s\n' "$@" | sed -n 's/^--driver=//p; /^--driver$/{n;p;}' | head -n 1)
 "$program" driver --driver "${driver:-auto}" >&2
 
@@ -126,8 +143,7 @@ case ${1-} in
     ;;
 --tls)
     shift
-    build --package raftring-perf-tcp --bin tcp-tokio
-    exec "$program" tls --rival "$target/release/tcp-tokio" "$@"
+    exec "$program" tls --rival "$programs/tcp-tokio" "$@"
     ;;
 figures)
     shift
@@ -137,7 +153,7 @@ figures)
     "$program" compare $rival_flags --suite figures --report "$RAFTRING_PERF_RESULTS/figures.html" "$@"
     say "the application keeps no messages: \`send\` and \`process\`"
     "$program" push --host thread --send owned --receive owned
-    "$program" tls --rival "$target/release/tcp-tokio" --rounds 3
+    "$program" tls --rival "$programs/tcp-tokio" --rounds 3
     "$program" black-hole
     exec "$program" snapshot --dir /dev/shm
     ;;
@@ -156,7 +172,13 @@ push | rtt | load | floor)
     exec "$program" "$@"
     ;;
 *)
-    has --rounds || set -- --rounds 1 "$@"
+    if has --suite || has --; then
+        has --rounds || set -- --rounds 1 "$@"
+    else
+        has --rounds || set -- --rounds 3 "$@"
+        has --rival || set -- --rival "$programs/tcp-tokio" "$@"
+        set -- --suite overview "$@"
+    fi
     exec "$program" compare "$@"
     ;;
 esac

@@ -10,10 +10,10 @@ use clap::{Args, Parser, Subcommand};
 use raftring::{CoresConfig, Driver, Spin};
 
 use crate::affinity::{self, default_cores};
-use crate::compare::child::OWN_NAME;
-use crate::floor::link::Wait;
-use crate::plan::{Host, Mode, Pace, Plan, Receive, Sending, WINDOW};
+use crate::measure::floor::link::Wait;
+use crate::measure::plan::{Host, Mode, Pace, Plan, Receive, Sending, WINDOW};
 use crate::quantity::{count, duration, mebibytes, rate, size, size_in_memory};
+use crate::results::report::OWN_NAME;
 
 /// Load generator and latency histograms for raftring, with baselines and competitors.
 #[derive(Debug, Parser)]
@@ -190,6 +190,9 @@ pub struct FloorArgs {
     /// How both ends wait; by default every way is measured.
     #[arg(long, value_enum, ignore_case = true, conflicts_with = "rate")]
     pub wait: Option<Wait>,
+    /// Measure the baseline of `load`: the time until a quorum of --followers has answered, at this --rate.
+    #[arg(long, requires = "rate")]
+    pub quorum: bool,
     /// The schedule.
     #[command(flatten)]
     pub pace: PaceArgs,
@@ -284,7 +287,7 @@ pub struct CompareArgs {
     /// The programs, cores and rounds.
     #[command(flatten)]
     pub turns: TurnsArgs,
-    /// The set of loads: quick, standard or full.
+    /// The set of loads.
     #[arg(long, value_enum, ignore_case = true, default_value = "standard", conflicts_with = "load")]
     pub suite: Suite,
     /// How raftring's cores wait for sockets, in every load.
@@ -293,6 +296,12 @@ pub struct CompareArgs {
     /// Write plots and tables to this file as HTML; `-` is standard output.
     #[arg(long, value_name = "FILE")]
     pub report: Option<PathBuf>,
+    /// Write all results to this file as JSON. With `-` they go to standard output, and the rest to standard error.
+    #[arg(long, value_name = "FILE")]
+    pub json: Option<PathBuf>,
+    /// Print the table of each load before the overview.
+    #[arg(long)]
+    pub details: bool,
     /// A single load instead of a suite, after `--`: `-- push --entry-size 4096`.
     #[arg(last = true)]
     pub load: Vec<String>,
@@ -301,6 +310,8 @@ pub struct CompareArgs {
 /// The set of loads of a comparison.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
 pub enum Suite {
+    /// Throughput and latency on one screen, within two minutes.
+    Overview,
     /// The most important loads, briefly.
     Quick,
     /// The loads of `quick`, long enough for steady figures.

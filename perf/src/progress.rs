@@ -7,6 +7,9 @@ use std::time::{Duration, Instant};
 /// Ten updates per second look smooth and cost next to nothing.
 const TICK: Duration = Duration::from_millis(100);
 
+/// A line that wraps cannot be replaced.
+const COLUMNS_MAX: usize = 79;
+
 /// A line that is updated in place, on standard error if that is a terminal.
 pub struct Progress {
     is_shown: bool,
@@ -23,7 +26,24 @@ impl Progress {
     pub fn say(&self, line: &str) {
         if self.is_shown {
             // Errors are ignored, because a closed terminal must not end a measurement.
-            let _ = write!(stderr(), "\r\x1b[2K{line}");
+            let _ = write!(stderr(), "\r\x1b[2K{line:.COLUMNS_MAX$}");
+        }
+    }
+
+    /// Shows which of `all` steps runs, and the time that the rest will take if it is like the first ones.
+    pub fn step(&self, done: usize, all: usize, elapsed: Duration, name: &str) {
+        let left = match done {
+            0 => String::new(),
+            _ => format!("{} s left", elapsed.mul_f64((all - done) as f64 / done as f64).as_secs() + 1),
+        };
+        self.say(&format!("{} {left:>10}  {name}", bar(done as f64 / all as f64)));
+    }
+
+    /// Prints lines that stay above it.
+    pub fn keep(&self, lines: &[String]) {
+        for line in lines.iter().filter(|_| self.is_shown) {
+            self.say(line);
+            let _ = writeln!(stderr());
         }
     }
 
@@ -40,15 +60,14 @@ impl Progress {
             thread::sleep(if self.is_shown { left.min(TICK) } else { left });
             if self.is_shown {
                 let elapsed = start.elapsed();
-                self.say(&format!("{} {}", bar(elapsed, time), line(elapsed)));
+                self.say(&format!("{} {}", bar(elapsed.div_duration_f64(time)), line(elapsed)));
             }
         }
     }
 }
 
-fn bar(elapsed: Duration, time: Duration) -> String {
+fn bar(share: f64) -> String {
     const WIDTH: usize = 20;
-    let filled = ((elapsed.as_secs_f64() / time.as_secs_f64()) * WIDTH as f64) as usize;
-    let filled = filled.min(WIDTH);
+    let filled = ((share * WIDTH as f64) as usize).min(WIDTH);
     format!("[{}{}]", "#".repeat(filled), ".".repeat(WIDTH - filled))
 }

@@ -63,7 +63,11 @@ fn followers_in_other_processes_serve_every_load_one_after_another() {
         let text = String::from_utf8_lossy(&output.stdout);
         assert!(output.status.success(), "{load}: {}", String::from_utf8_lossy(&output.stderr));
         let result: ResultLine = text.lines().last().expect("a result").parse().expect("a valid line");
-        assert_eq!((result.followers, result.dropped), (2, 0), "{load}: {text}");
+        assert_eq!(result.followers, 2);
+        assert!(
+            result.dropped == 0 || load.contains("--rate"),
+            "only a schedule leaves out what is late: {text}"
+        );
         for follower in &mut followers {
             let line = follower.line();
             assert!(line.starts_with(&format!("{} from 127.0.0.1: ", result.mode)), "{line}");

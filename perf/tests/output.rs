@@ -74,3 +74,15 @@ fn followers_have_the_descriptors_that_the_system_allows_or_the_error_says_so() 
     assert!(soft.status.success(), "{}", errors(&soft));
     assert!(!hard.status.success() && errors(&hard).contains("ulimit -n"), "{}", errors(&hard));
 }
+
+#[test]
+fn the_baseline_of_a_quorum_is_measured_and_says_where() {
+    let mut floor = Command::new(PROGRAM);
+    floor.args("floor --quorum --followers 3 --rate 2000 --duration 100ms --warmup 0 --json -".split(' '));
+    let output = floor.output().expect("it starts");
+    let reports: Vec<Report> = serde_json::from_slice(&output.stdout).expect("nothing but JSON");
+    let Report { result, origin, .. } = &reports[0];
+    assert!(result.mode == "load" && result.samples.is_some_and(|samples| samples <= 200), "{result}");
+    let origin = origin.as_ref().expect("each result has one");
+    assert!(origin.flags.contains("--quorum") && result.build.as_ref() == Some(&origin.build), "{origin:?}");
+}

@@ -15,6 +15,7 @@ fn make_target(name: &str, program: &str) -> PathBuf {
     let target = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     ["cargo", "go"].iter().for_each(|tool| make_program(&target.join(tool), "exit 0"));
     make_program(&target.join("release/raftring-perf"), program);
+    make_program(&target.join("lto/raftring-perf"), program);
     target
 }
 
@@ -52,7 +53,8 @@ fn flags_of_the_caller_replace_the_defaults() {
         other => panic!("{line} is no comparison: {other:?}"),
     };
     let what = |args: &CompareArgs| (args.suite, args.turns.rounds, args.turns.rivals.len());
-    assert_eq!(what(&compare("")), (Suite::Standard, 1, 0));
+    assert_eq!(what(&compare("")), (Suite::Overview, 3, 1));
+    assert!(compare("--lto --details").turns.rivals[0].ends_with("lto/tcp-tokio"));
     assert_eq!(what(&compare("--suite full")), (Suite::Full, 1, 0));
     assert_eq!(what(&compare("--quick")), (Suite::Quick, 3, 1));
     assert_eq!(what(&compare("--quick --suite=full --rounds=2 --results x")), (Suite::Full, 2, 1));

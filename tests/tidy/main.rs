@@ -29,6 +29,11 @@ fn modules_import_only_the_layers_below_them() {
 }
 
 #[test]
+fn the_two_halves_of_perf_meet_at_saved_results() {
+    of_each(imports::halves_of_perf);
+}
+
+#[test]
 fn monoio_is_named_in_the_driver_alone() {
     of_each(imports::monoio);
 }

@@ -8,11 +8,8 @@ use std::process::{Command, Output, Stdio};
 use anyhow::{Context, Result, bail, ensure};
 
 use super::suite::Case;
-use crate::report::Report;
-use crate::result_line::ResultLine;
-
-/// The name of this program in comparisons.
-pub const OWN_NAME: &str = "raftring";
+use crate::results::report::{OWN_NAME, Report};
+use crate::results::result_line::ResultLine;
 
 /// A program that takes the flags of a load and prints a `RESULT` line.
 #[derive(Clone, Debug)]

@@ -7,12 +7,11 @@ use anyhow::{Result, anyhow, bail};
 use super::child::Program;
 use super::stolen::Runs;
 use super::suite::Case;
-use super::table::Spread;
 use crate::cli::TurnsArgs;
 use crate::output::Output;
-use crate::plan::Mode;
 use crate::progress::Progress;
-use crate::result_line::ResultLine;
+use crate::results::result_line::ResultLine;
+use crate::results::spread::Spread;
 
 /// A compared figure: its name and unit, its scale, and its field.
 #[derive(Clone, Copy)]
@@ -38,7 +37,7 @@ enum Reference {
     /// The same load over each competitor. The goal applies to the ratio to etcd's rafthttp.
     Rival,
     /// Plain sockets: the flags of `floor`, and which of its two loads.
-    Floor(&'static str, Mode),
+    Floor(&'static str, &'static str),
 }
 use Reference::{Floor, Rival};
 
@@ -64,7 +63,7 @@ const GOALS: [Goal; 11] = [
     },
     Goal {
         load: "push --entry-size 4096 --spin 0",
-        reference: Floor("--entry-size 4096 --wait spin", Mode::Push),
+        reference: Floor("--entry-size 4096 --wait spin", "push"),
         wanted: &[(PAYLOAD, AtLeast(0.7))],
     },
     Goal {
@@ -85,12 +84,12 @@ const GOALS: [Goal; 11] = [
     Goal { load: "rtt --entry-size 64", reference: Rival, wanted: &[(P50, AtMost(1.0)), (P99, AtMost(1.0))] },
     Goal {
         load: "rtt --entry-size 64 --spin 0",
-        reference: Floor("--entry-size 64 --wait park", Mode::Rtt),
+        reference: Floor("--entry-size 64 --wait park", "rtt"),
         wanted: &[(P50, AtMost(1.5))],
     },
     Goal {
         load: "rtt --entry-size 64 --spin 50us",
-        reference: Floor("--entry-size 64 --wait spin", Mode::Rtt),
+        reference: Floor("--entry-size 64 --wait spin", "rtt"),
         wanted: &[(P50, AtMost(1.5))],
     },
     Goal {
@@ -169,7 +168,7 @@ impl Turns<'_> {
         match goal.reference {
             Floor(flags, mode) => {
                 let results = self.measure(self.own.clone(), &format!("floor {flags}"), round)?;
-                let of_mode = results.into_iter().find(|result| result.mode == mode.to_string());
+                let of_mode = results.into_iter().find(|result| result.mode == mode);
                 Ok(vec![of_mode.ok_or_else(|| anyhow!("floor {flags} does not report {mode}"))?])
             }
             Rival => {
@@ -241,7 +240,8 @@ mod tests {
 
     use super::*;
     use crate::cli::{Cli, Command};
-    use crate::result_line::tests::LINE;
+    use crate::measure::plan::Mode;
+    use crate::results::result_line::tests::LINE;
 
     #[test]
     fn every_goal_names_loads_that_can_be_measured() {

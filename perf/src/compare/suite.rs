@@ -1,7 +1,8 @@
 //! The loads of a comparison.
 
+use super::overview;
 use crate::cli::{CompareArgs, Suite};
-use crate::plan::short_name;
+use crate::results::saved::short_name;
 
 /// One load: a subcommand with its flags.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -97,6 +98,9 @@ pub fn cases(args: &CompareArgs) -> Vec<Case> {
         let load = |followers| format!("push --entry-size 64 --followers {followers}");
         return FOLLOWERS.iter().map(|followers| Case::new(&load(followers), time)).collect();
     }
+    if args.suite == Suite::Overview {
+        return overview::loads().into_iter().map(|load| Case::new(load, time)).collect();
+    }
     if args.suite == Suite::Figures {
         return FIGURES.iter().map(|load| Case::new(load, time)).collect();
     }
@@ -108,13 +112,20 @@ pub fn cases(args: &CompareArgs) -> Vec<Case> {
 /// The baselines for these loads.
 #[must_use]
 pub fn floors(args: &CompareArgs) -> Vec<Case> {
-    let floor = |load| Case::new(load, time(args.suite));
+    let floor = |load: &str| Case::new(load, time(args.suite));
+    if !args.load.is_empty() {
+        return Vec::new();
+    }
+    if args.suite == Suite::Overview {
+        return overview::floors(args.turns.cores.len()).iter().map(|load| floor(load)).collect();
+    }
     vec![floor("floor --entry-size 64"), floor("floor --entry-size 4096")]
 }
 
 fn time(suite: Suite) -> &'static str {
     match suite {
         Suite::Quick | Suite::Followers => "--duration 1500ms --warmup 500ms",
+        Suite::Overview => "--duration 1s --warmup 250ms",
         Suite::Figures => "--duration 500ms --warmup 250ms",
         Suite::Standard | Suite::Full => "--duration 4s --warmup 1s",
     }
@@ -146,7 +157,8 @@ mod tests {
         let line = ["raftring-perf", "compare", "--suite", "full", "--cores", "0"];
         let Command::Compare(args) = Cli::parse_from(line).command else { panic!("it is a comparison") };
         let mut names = Vec::new();
-        for case in cases(&args).into_iter().chain(floors(&args)) {
+        let overview = CompareArgs { suite: Suite::Overview, ..args.clone() };
+        for case in [cases(&args), floors(&args), cases(&overview), floors(&overview)].concat() {
             let cores = case.cores(&args.turns.cores);
             let flags = ["raftring-perf"].into_iter().chain(case.flags.iter().map(String::as_str));
             let flags = flags.chain(cores.iter().map(String::as_str));
@@ -160,6 +172,9 @@ mod tests {
         assert_eq!((of(Suite::Followers), of(Suite::Figures)), (FOLLOWERS.len(), FIGURES.len()));
         names.sort();
         names.dedup();
-        assert_eq!(names.len(), QUICK.len() + MORE.len() + 2);
+        assert_eq!(
+            names.len(),
+            QUICK.len() + MORE.len() + 2 + cases(&overview).len() + floors(&overview).len()
+        );
     }
 }

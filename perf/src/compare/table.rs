@@ -4,15 +4,16 @@ use std::io::Write;
 
 use anyhow::Result;
 
-use super::child::OWN_NAME;
 use super::suite::Case;
-use crate::report::{Report, RunName, print_percentiles};
-use crate::result_line::ResultLine;
+use crate::results::report::OWN_NAME;
+use crate::results::report::{Report, RunName, print_percentiles};
+use crate::results::result_line::ResultLine;
+use crate::results::spread::Spread;
 
 /// A compared figure with its scale.
 type Figure = (&'static str, fn(&ResultLine) -> Option<f64>);
 
-const FIGURES: [Figure; 8] = [
+const FIGURES: [Figure; 10] = [
     ("messages k/s", |r| Some(r.msgs_per_s / 1e3)),
     ("payload MB/s", |r| Some(r.bytes_per_s / 1e6)),
     ("cpu ns/msg", |r| Some(r.cpu_ns_per_msg)),
@@ -20,6 +21,8 @@ const FIGURES: [Figure; 8] = [
     ("p99 us", |r| r.p99_us),
     ("p99.9 us", |r| r.p999_us),
     ("max us", |r| r.max_us),
+    ("wait max us", |r| r.wait_max_us),
+    ("share min %", |r| Some(r.share_min? * 100.0)),
     ("dropped", |r| Some(r.dropped as f64)),
 ];
 
@@ -29,17 +32,6 @@ pub struct Row {
     pub case: Case,
     /// The programs and their reports from each round.
     runs: Vec<(String, Vec<Report>)>,
-}
-
-/// The median of several runs with minimum and maximum.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Spread {
-    /// The median.
-    pub median: f64,
-    /// The smallest.
-    pub min: f64,
-    /// The largest.
-    pub max: f64,
 }
 
 impl Row {
@@ -78,17 +70,6 @@ impl Row {
     }
 }
 
-impl Spread {
-    /// The spread of `values`; `None` if there are none.
-    #[must_use]
-    pub fn of(mut values: Vec<f64>) -> Option<Self> {
-        values.sort_by(f64::total_cmp);
-        let (min, max) = (*values.first()?, *values.last()?);
-        let median = f64::midpoint(values[(values.len() - 1) / 2], values[values.len() / 2]);
-        Some(Self { median, min, max })
-    }
-}
-
 /// Prints the baselines and then each case: a table and the histograms of the median round.
 pub fn print(out: &mut impl Write, floors: &[Row], rows: &[Row]) -> Result<()> {
     for row in floors {
@@ -98,13 +79,6 @@ pub fn print(out: &mut impl Write, floors: &[Row], rows: &[Row]) -> Result<()> {
         print_row(out, row)?;
         print_histograms(out, row)?;
     }
-    // The `RESULT` lines of all rounds.
-    writeln!(out)?;
-    for (_, reports) in floors.iter().chain(rows).flat_map(|row| &row.runs) {
-        for report in reports {
-            writeln!(out, "{}", report.result)?;
-        }
-    }
     Ok(())
 }
 
@@ -112,7 +86,11 @@ fn print_row(out: &mut impl Write, row: &Row) -> Result<()> {
     writeln!(out, "\n== {}", row.case.name)?;
     write!(out, "{:<14}", "")?;
     for (name, reports) in &row.runs {
-        write!(out, " | {:<33}", format!("{name}, median of {} [min..max]", reports.len()))?;
+        let title = match reports.len() {
+            1 => name.clone(),
+            runs => format!("{name}, median of {runs} [min..max]"),
+        };
+        write!(out, " | {title:<33}")?;
     }
     // The variants of the baseline are not compared with each other.
     let rivals =
@@ -152,7 +130,8 @@ fn print_histograms(out: &mut impl Write, row: &Row) -> Result<()> {
 }
 
 fn show(spread: Spread) -> String {
-    format!("{:>10.1} [{:.1}..{:.1}]", spread.median, spread.min, spread.max)
+    let Spread { median, min, max } = spread;
+    if min == max { format!("{median:>10.1}") } else { format!("{median:>10.1} [{min:.1}..{max:.1}]") }
 }
 
 fn show_ratio(own: f64, rival: f64) -> String {
@@ -163,20 +142,13 @@ fn show_ratio(own: f64, rival: f64) -> String {
 mod tests {
     use super::*;
 
-    #[test]
-    fn the_median_stands_between_its_ends() {
-        assert_eq!(Spread::of(vec![]), None);
-        assert_eq!(Spread::of(vec![3.0, 1.0, 9.0]), Some(Spread { median: 3.0, min: 1.0, max: 9.0 }));
-        assert_eq!(Spread::of(vec![4.0, 2.0]), Some(Spread { median: 3.0, min: 2.0, max: 4.0 }));
-    }
-
     fn report(line: &str) -> Report {
         Report::from(line.parse::<ResultLine>().expect("a valid line"))
     }
 
     #[test]
     fn a_comparison_divides_ours_by_the_rivals_whoever_began() {
-        let rival = crate::result_line::tests::LINE;
+        let rival = crate::results::result_line::tests::LINE;
         let own = rival.replace("impl=go-rafthttp", "impl=raftring").replace("=500000", "=4000000");
         let slow = rival.replace("=500000", "=100000");
         let mut row = Row::new(Case { name: "push".to_owned(), flags: Vec::new() });
@@ -186,7 +158,7 @@ mod tests {
         let mut out = Vec::new();
         print_row(&mut out, &row).expect("memory takes everything");
         let text = String::from_utf8(out).expect("it is text");
-        assert!(text.contains("4000.0 [4000.0..4000.0]"), "{text}");
+        assert!(text.contains("4000.0  "), "{text}");
         assert!(text.contains("| raftring / go-rafthttp | raftring / tcp-tokio\n"), "{text}");
         assert!(text.contains("|   8.00 x               |  40.00 x"), "{text}");
         // Missing measurements are marked.

@@ -12,11 +12,11 @@ use super::child::Program;
 use super::goals::Wanted::{self, AtLeast, AtMost};
 use super::stolen::Runs;
 use super::suite::Case;
-use super::table::Spread;
 use crate::cli::TurnsArgs;
 use crate::output::Output;
 use crate::progress::Progress;
-use crate::result_line::ResultLine;
+use crate::results::result_line::ResultLine;
+use crate::results::spread::Spread;
 
 /// What is measured of a load, and its goal relative to plain TCP.
 struct Load {

@@ -29,9 +29,13 @@ fn run_once(name: &str, path: &str, load: &str, milliseconds: u32) -> f64 {
     assert!(output.status.success(), "{name} {load}: {}", String::from_utf8_lossy(&output.stderr));
     let line = text.lines().last().expect("it prints its result");
     let result: ResultLine = line.parse().expect("a line as raftring-perf prints it");
-    assert_eq!((result.implementation.as_str(), result.dropped), (name, 0), "{load}");
+    assert_eq!(result.implementation, name);
+    assert!(
+        result.dropped == 0 || load.contains("--rate"),
+        "only a schedule leaves out what is late: {line}"
+    );
     assert!(load.starts_with(&result.mode) && load.contains(&format!("--followers {}", result.followers)));
-    assert_eq!(result.msgs_per_s > 0.0, result.max_us > Some(0.0), "{name} {load}: {line}");
+    assert!(result.msgs_per_s == 0.0 || result.wait_max_us > Some(0.0), "{name} {load}: {line}");
     result.msgs_per_s
 }
 

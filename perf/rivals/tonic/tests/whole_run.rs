@@ -6,19 +6,24 @@ use raftring_perf::result_line::ResultLine;
 
 /// Runs until something has moved: nothing flows while others have the processors.
 fn run(load: &str) {
-    assert!((0..10).any(|_| run_once(load) > 0.0), "{load}: nothing ever arrives");
+    assert!((0..8).any(|doublings| run_once(load, 200 << doublings) > 0.0), "{load}: nothing ever arrives");
 }
 
 /// Checks the report of one run, which fails if a message is lost, and returns the messages a second.
-fn run_once(load: &str) -> f64 {
-    let time = ["--duration", "200ms", "--warmup", "20ms", "--cores", "0"];
+fn run_once(load: &str, milliseconds: u32) -> f64 {
+    let duration = format!("{milliseconds}ms");
+    let time = ["--duration", &duration, "--warmup", "20ms", "--cores", "0"];
     let program = Command::new(env!("CARGO_BIN_EXE_tonic")).args(load.split(' ')).args(time).output();
     let output = program.expect("it starts");
     assert!(output.status.success(), "{load}: {}", String::from_utf8_lossy(&output.stderr));
     let text = String::from_utf8_lossy(&output.stdout);
     let result: ResultLine =
         text.lines().last().expect("it prints its result").parse().expect("a valid line");
-    assert_eq!((result.implementation.as_str(), result.dropped), ("tonic", 0), "{load}");
+    assert_eq!(result.implementation, "tonic");
+    assert!(
+        result.dropped == 0 || load.contains("--rate"),
+        "only a schedule leaves out what is late: {result}"
+    );
     result.msgs_per_s
 }
 

@@ -1,0 +1,196 @@
+//! One screen for who runs `perf/run.sh` for the first time: a row for each question, and one histogram.
+
+use std::io::Write;
+
+use anyhow::Result;
+
+use super::page::plot::short;
+use crate::results::origin::disturbance;
+use crate::results::report::{OWN_NAME, Report};
+use crate::results::result_line::ResultLine;
+use crate::results::saved;
+use crate::results::spread::Spread;
+
+const COLUMNS: usize = 80;
+
+/// Rows of the histogram. Each has twice the latency of the one before.
+const BARS: usize = 6;
+
+/// Figures that differ by less are called equal: so do runs of one program.
+const NOISE: f64 = 1.1;
+
+/// The competitor of the overview, by its name in `RESULT impl=`.
+const PLAIN_TCP: &str = "tcp-tokio";
+
+const PUSH: &str = "push";
+const PUSH_4_KIB: &str = "push --entry-size 4096";
+const RTT: &str = "rtt";
+const QUORUM_3: &str = "load --followers 3 --rate 2000";
+const QUORUM_15: &str = "load --followers 15 --rate 2000";
+
+type Figure = fn(&ResultLine) -> Option<f64>;
+
+/// What a row asks, the load that answers it, and the figure. Those with a unit are times.
+const ROWS: [(&str, &str, Figure, &str); 7] = [
+    ("messages/s, 64 bytes each", PUSH, |r| Some(r.msgs_per_s), ""),
+    ("bytes/s, 4 KiB a message", PUSH_4_KIB, |r| Some(r.bytes_per_s), ""),
+    ("round trip, p50", RTT, |r| r.p50_us, " us"),
+    ("quorum, 3 followers, p50", QUORUM_3, |r| r.p50_us, " us"),
+    ("                     p99", QUORUM_3, |r| r.p99_us, " us"),
+    ("quorum, 15 followers, p50", QUORUM_15, |r| r.p50_us, " us"),
+    ("                      p99", QUORUM_15, |r| r.p99_us, " us"),
+];
+
+/// The loads for raftring and its competitors.
+#[must_use]
+pub fn loads() -> [&'static str; 5] {
+    [PUSH, PUSH_4_KIB, RTT, QUORUM_3, QUORUM_15]
+}
+
+/// The baselines of these loads on so many cores.
+#[must_use]
+pub fn floors(cores: usize) -> [String; 4] {
+    let wait = if cores > 1 { "spin" } else { "park" };
+    let quorum = |load: &str| load.replace("load", "floor --quorum");
+    let plain = format!("floor --wait {wait}");
+    [plain.clone(), plain + " --entry-size 4096", quorum(QUORUM_3), quorum(QUORUM_15)]
+}
+
+/// Prints where the results are from, and whether other programs have disturbed them.
+pub fn print_origin(out: &mut impl Write, reports: &[Report]) -> Result<()> {
+    for line in origin(reports) {
+        writeln!(out, "{line:.COLUMNS$}")?;
+    }
+    Ok(())
+}
+
+/// The lines of [`print_origin`]; none if the results do not say it.
+#[must_use]
+pub fn origin(reports: &[Report]) -> Vec<String> {
+    let origins = || reports.iter().filter_map(|report| report.origin.as_ref());
+    let Some(first) = origins().find(|origin| origin.driver.is_some()).or_else(|| origins().next()) else {
+        return Vec::new();
+    };
+    let others: Vec<f64> = origins().filter_map(|origin| origin.others_percent).collect();
+    let mean = (!others.is_empty()).then(|| others.iter().sum::<f64>() / others.len() as f64);
+    [first.software(), first.machine()].into_iter().chain(mean.map(disturbance)).collect()
+}
+
+/// Prints the table and the histogram.
+pub fn print(out: &mut impl Write, reports: &[Report]) -> Result<()> {
+    writeln!(out, "\n{:<26}{:>10}{:>11}{:>9}   raftring is", "", OWN_NAME, "plain TCP", "limit")?;
+    for (question, load, figure, unit) in ROWS {
+        let own = runs(reports, load, OWN_NAME);
+        let runs = [&own, &runs(reports, load, PLAIN_TCP), &baseline(reports, own.first().copied())];
+        let medians = runs.map(|runs| saved::spread(runs, figure).map(|Spread { median, .. }| median));
+        let [own, rival, limit] = medians.map(|median| cell(median, unit));
+        let verdict = medians[0].zip(medians[1]).map_or(String::new(), |(own, rival)| {
+            verdict(if unit.is_empty() { own / rival } else { rival / own })
+        });
+        writeln!(out, "{}", format!("{question:<26}{own:>10}{rival:>11}{limit:>9}   {verdict}").trim_end())?;
+    }
+    writeln!(out, "Quorums at 2,000 proposals/s. Plain TCP: prost on tokio, no limits or metrics.")?;
+    writeln!(out, "Limit: bare sockets with the same bytes, on CPUs that never sleep.\n")?;
+    print_histogram(out, &runs(reports, QUORUM_3, OWN_NAME))
+}
+
+/// The rows that the first run of a load answers, to be shown while the others run.
+#[must_use]
+pub fn first_figures(load: &str, reports: &[Report]) -> Vec<String> {
+    let rows = ROWS.iter().filter(|(_, of, ..)| *of == load);
+    let first = |figure: &Figure| figure(&reports.first()?.result);
+    rows.map(|(question, _, figure, unit)| format!("{question:<26}{:>10}", cell(first(figure), unit)))
+        .collect()
+}
+
+fn cell(figure: Option<f64>, unit: &str) -> String {
+    match figure {
+        Some(rate) if unit.is_empty() => short(rate),
+        Some(time) => format!("{time:.0}{unit}"),
+        None => "-".to_owned(),
+    }
+}
+
+fn runs<'a>(reports: &'a [Report], load: &str, program: &str) -> Vec<&'a Report> {
+    reports.iter().filter(|report| report.load() == load && report.program() == program).collect()
+}
+
+/// The runs of plain sockets that have moved the same messages as `own`.
+fn baseline<'a>(reports: &'a [Report], own: Option<&Report>) -> Vec<&'a Report> {
+    let load = |r: &ResultLine| (r.mode.clone(), r.followers, r.entry_size);
+    let own = own.map(|own| load(&own.result));
+    reports
+        .iter()
+        .filter(|run| run.result.implementation == "floor" && own == Some(load(&run.result)))
+        .collect()
+}
+
+/// `speed` is raftring's, relative to plain TCP.
+fn verdict(speed: f64) -> String {
+    match speed {
+        _ if speed >= NOISE => format!("{speed:.1} times as fast"),
+        _ if speed <= 1.0 / NOISE => format!("{:.1} times as slow", 1.0 / speed),
+        _ => "as fast".to_owned(),
+    }
+}
+
+fn print_histogram(out: &mut impl Write, runs: &[&Report]) -> Result<()> {
+    let buckets = || runs.iter().flat_map(|run| &run.histogram_us);
+    let doublings = |us: f64| us.log2().ceil().max(0.0) as usize;
+    let Some(first) = buckets().map(|(us, _)| doublings(*us)).min() else { return Ok(()) };
+    let mut counts = [0; BARS];
+    for (us, count) in buckets() {
+        counts[(doublings(*us) - first).min(BARS - 1)] += count;
+    }
+    let all = counts.iter().sum::<u64>();
+    writeln!(out, "Time until a quorum of 3 followers has answered, {all} proposals over raftring:")?;
+    for (bar, count) in counts.into_iter().enumerate() {
+        let (word, doublings) =
+            if bar + 1 < BARS { ("up to", first + bar) } else { ("above", first + bar - 1) };
+        let share = count as f64 / all as f64;
+        let line = format!(
+            "  {word} {:>6} us {:>5.1} % {}",
+            1_u64 << doublings,
+            share * 100.0,
+            "#".repeat((share * 50.0).ceil() as usize)
+        );
+        writeln!(out, "{}", line.trim_end())?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::results::origin::Origin;
+    use crate::results::saved::tests::runs;
+
+    #[test]
+    fn the_overview_fits_one_screen_and_judges_each_row() {
+        let mut reports = Vec::new();
+        for load in loads() {
+            reports.extend(runs(OWN_NAME, load, &[20_000_000, 21_000_000, 90_000_000]));
+            reports.extend(runs(PLAIN_TCP, load, &[5_000_000]));
+        }
+        for report in &mut reports {
+            report.histogram_us = vec![(54.0, 10), (64.0, 10), (76.0, 79), (1e6, 1)];
+            report.origin =
+                Some(Origin { cpu: "long ".repeat(20), others_percent: Some(60.0), ..Origin::default() });
+            report.result.p99_us = Some(if report.program() == OWN_NAME { 300.0 } else { 200.0 });
+        }
+        let mut out = Vec::new();
+        print_origin(&mut out, &reports)
+            .and_then(|()| print(&mut out, &reports))
+            .expect("it fits into memory");
+        let text = String::from_utf8(out).expect("it is text");
+        assert!(text.lines().count() < 23 && text.lines().all(|line| line.len() <= COLUMNS), "{text}");
+        let expected = [
+            "took 60 % of the CPU time: measure again",
+            "21 M        5 M        -   4.2 times as fast",
+            "300 us     200 us        -   1.5 times as slow",
+            "up to     64 us  20.0 % ##########\n",
+            "above   1024 us   1.0 % #\n",
+        ];
+        assert!(expected.iter().all(|part| text.contains(part)), "{text}");
+    }
+}

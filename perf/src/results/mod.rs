@@ -1,0 +1,7 @@
+//! What a run saves: the formats that [`crate::measure`] writes and [`crate::compare`] reads.
+
+pub mod origin;
+pub mod report;
+pub mod result_line;
+pub mod saved;
+pub mod spread;

@@ -1,0 +1,59 @@
+//! Where, when and with what a result was measured.
+
+use serde::{Deserialize, Serialize};
+
+/// From this share of the CPU time on, other programs change the figures.
+pub const OTHERS_PERCENT_MAX: f64 = 10.0;
+
+/// What a reader needs to know to compare a result with another one.
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
+#[serde(default)]
+pub struct Origin {
+    /// The end of the run in UTC: `2026-12-25T18:21:36Z`.
+    pub date: String,
+    /// The name of the machine.
+    pub host: String,
+    /// The model of its processor.
+    pub cpu: String,
+    /// The number of CPUs on which the run took place.
+    pub cpus: usize,
+    /// The release of Linux.
+    pub kernel: String,
+    /// The release of raftring.
+    pub release: String,
+    /// The commit of the checkout from which `perf/run.sh` was called.
+    pub commit: Option<String>,
+    /// The profile with which cargo has built the program.
+    pub build: String,
+    /// `io_uring` or `epoll`; `None` for programs without raftring's cores.
+    pub driver: Option<String>,
+    /// The command line.
+    pub flags: String,
+    /// The share of the CPUs' time that other programs, and other guests of the host, took during the run.
+    pub others_percent: Option<f64>,
+}
+
+impl Origin {
+    /// One line about the program and the day.
+    #[must_use]
+    pub fn software(&self) -> String {
+        let commit = self.commit.as_ref().map_or(String::new(), |commit| format!(" ({commit})"));
+        let driver = self.driver.as_ref().map_or(String::new(), |driver| format!(", {driver}"));
+        let day = self.date.split('T').next().unwrap_or_default();
+        format!("raftring {}{commit}, {} build{driver}, {day}", self.release, self.build)
+    }
+
+    /// One line about the machine.
+    #[must_use]
+    pub fn machine(&self) -> String {
+        let cpus = if self.cpus == 1 { "CPU" } else { "CPUs" };
+        format!("{} {cpus} of {}, Linux {}", self.cpus, self.cpu, self.kernel)
+    }
+}
+
+/// A sentence on whether a measurement was disturbed.
+#[must_use]
+pub fn disturbance(others_percent: f64) -> String {
+    let advice = if others_percent >= OTHERS_PERCENT_MAX { "measure again" } else { "the machine was quiet" };
+    format!("Other programs took {others_percent:.0} % of the CPU time: {advice}.")
+}

@@ -1,0 +1,223 @@
+//! The results of a run: a table and histograms, a machine-readable line, and files.
+
+use std::fs;
+use std::io::Write;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use serde::{Deserialize, Serialize};
+
+use super::origin::{OTHERS_PERCENT_MAX, Origin, disturbance};
+use crate::output::{self, Output};
+use crate::results::result_line::{Proposals, ResultLine};
+
+/// The name of this program in comparisons.
+pub const OWN_NAME: &str = "raftring";
+
+/// The report of one run.
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+pub struct Report {
+    /// The values of the `RESULT` line.
+    pub result: ResultLine,
+    /// Name and microseconds, in ascending order; the last is `max`.
+    pub percentiles_us: Vec<(String, f64)>,
+    /// The measured window.
+    pub elapsed_s: f64,
+    /// What only `load` measures.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub answers: Option<AnswersReport>,
+    /// The program and the load with its flags, if they are known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run: Option<RunName>,
+    /// The upper bounds of buckets in microseconds, in ascending order, and the number of latencies in each.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub histogram_us: Vec<(f64, u64)>,
+    /// Where and when it was measured.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Origin>,
+}
+
+/// What was run. Results with the same names are runs of the same load.
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+pub struct RunName {
+    /// The program: several builds of one implementation have different names.
+    pub program: String,
+    /// The subcommand and its flags.
+    pub load: String,
+}
+
+/// Percentiles of `load` besides those until a quorum had answered, in the form of [`Report::percentiles_us`].
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+pub struct AnswersReport {
+    /// From the scheduled time to the answer of any follower.
+    pub all_us: Vec<(String, f64)>,
+    /// To the answer of each follower.
+    pub followers_us: Vec<Vec<(String, f64)>>,
+    /// From the scheduled time until the load sent the proposal.
+    pub late_us: Vec<(String, f64)>,
+}
+
+impl Report {
+    /// Names the load by the values of the `RESULT` line and by `flags`, which that line does not show.
+    pub fn name_load(&mut self, flags: &str) {
+        let (program, load) = (self.program().to_owned(), self.load() + flags);
+        self.run = Some(RunName { program, load });
+    }
+
+    /// The name of the program.
+    #[must_use]
+    pub fn program(&self) -> &str {
+        self.run.as_ref().map_or(&self.result.implementation, |run| &run.program)
+    }
+
+    /// The subcommand and its flags, as far as they are known.
+    #[must_use]
+    pub fn load(&self) -> String {
+        if let Some(run) = &self.run {
+            return run.load.clone();
+        }
+        let r = &self.result;
+        let mut load = format!("{} --followers {} --entry-size {}", r.mode, r.followers, r.entry_size);
+        if r.entries_per_message != 1 {
+            load += &format!(" --entries-per-message {}", r.entries_per_message);
+        }
+        // The baseline has its way of waiting there.
+        if r.host != "core" {
+            load += &format!(" --host {}", r.host);
+        }
+        if let Some(proposals) = &r.proposals {
+            load += &format!(" --rate {:.0}", proposals.rate);
+        }
+        if r.tls {
+            load += " --tls";
+        }
+        load
+    }
+
+    /// Prints the table and the percentiles.
+    pub fn print(&self, out: &mut impl Write) -> Result<()> {
+        let r = &self.result;
+        writeln!(
+            out,
+            "\n{} {}{} host={} followers={} entry_size={} entries_per_message={} over {:.2} s",
+            r.implementation,
+            r.mode,
+            if r.tls { " tls" } else { "" },
+            r.host,
+            r.followers,
+            r.entry_size,
+            r.entries_per_message,
+            self.elapsed_s
+        )?;
+        if let Some(origin) = &self.origin {
+            writeln!(out, "  {}\n  {}", origin.software(), origin.machine())?;
+            if let Some(percent) = origin.others_percent.filter(|percent| *percent >= OTHERS_PERCENT_MAX) {
+                writeln!(out, "  {}", disturbance(percent))?;
+            }
+        }
+        if let Some(proposals) = &r.proposals {
+            let Proposals { rate, proposals_per_s, .. } = proposals;
+            writeln!(out, "  proposals  {proposals_per_s:>14.0} /s of {rate:.0} /s")?;
+        }
+        writeln!(out, "  messages   {:>14.0} /s", r.msgs_per_s)?;
+        writeln!(out, "  entries    {:>14.0} /s", r.entries_per_s)?;
+        writeln!(out, "  payload    {:>14.1} MB/s", r.bytes_per_s / 1e6)?;
+        writeln!(out, "  processor  {:>14.1} ns/message", r.cpu_ns_per_msg)?;
+        writeln!(out, "  dropped    {:>14}", r.dropped)?;
+        if let Some((wait, share)) = r.wait_max_us.zip(r.share_min) {
+            writeln!(
+                out,
+                "  waited     {wait:>14.1} us at most: the longest time in which a follower got nothing"
+            )?;
+            writeln!(out, "  share      {share:>14.2} of the slowest follower, relative to the fastest")?;
+        }
+        if let Some(samples) = r.samples.filter(|samples| *samples > 0) {
+            writeln!(out, "  samples    {samples:>14}")?;
+        }
+        let Some(answers) = &self.answers else {
+            return print_percentiles(out, "latency", &self.percentiles_us);
+        };
+        print_percentiles(out, "quorum", &self.percentiles_us)?;
+        print_percentiles(out, "answer", &answers.all_us)?;
+        answers.print_followers(out)
+    }
+}
+
+/// A report with the percentiles that a `RESULT` line has.
+impl From<ResultLine> for Report {
+    fn from(result: ResultLine) -> Self {
+        let r = &result;
+        let latencies = [
+            ("p50", r.p50_us),
+            ("p90", r.p90_us),
+            ("p99", r.p99_us),
+            ("p99.9", r.p999_us),
+            ("max", r.max_us),
+        ];
+        let percentiles_us =
+            latencies.iter().filter_map(|(name, us)| Some(((*name).to_owned(), (*us)?))).collect();
+        Self {
+            result,
+            percentiles_us,
+            elapsed_s: 0.0,
+            answers: None,
+            run: None,
+            histogram_us: Vec::new(),
+            origin: None,
+        }
+    }
+}
+
+impl AnswersReport {
+    /// Prints the range of the followers' medians and tails, with the fastest and the slowest one.
+    fn print_followers(&self, out: &mut impl Write) -> Result<()> {
+        for name in ["p50", "p99"] {
+            let of = |(at, latencies): (usize, &Vec<(String, f64)>)| {
+                let (_, us) = latencies.iter().find(|(known, _)| known == name)?;
+                Some((at + 1, *us))
+            };
+            let mut each: Vec<(usize, f64)> = self.followers_us.iter().enumerate().filter_map(of).collect();
+            each.sort_by(|(_, a), (_, b)| a.total_cmp(b));
+            if let [(fastest, least), .., (slowest, most)] = each[..] {
+                writeln!(
+                    out,
+                    "  followers {name:>4} {least:>12.1} us (follower {fastest}) to {most:.1} us (follower {slowest})"
+                )?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Writes the reports as a JSON array.
+pub fn write_json(reports: &[Report], path: &Path) -> Result<()> {
+    let mut json = serde_json::to_vec_pretty(reports)?;
+    json.push(b'\n');
+    write(path, &json)
+}
+
+/// Writes a file and its folder, or standard output if `path` means that.
+pub fn write(path: &Path, bytes: &[u8]) -> Result<()> {
+    if output::is_standard(path) {
+        let mut out = Output::standard();
+        out.write_all(bytes)?;
+        return out.end();
+    }
+    make_folder(path)?;
+    fs::write(path, bytes).with_context(|| format!("cannot write {}", path.display()))
+}
+
+/// Prints percentiles as bars on a logarithmic scale.
+pub fn print_percentiles(out: &mut impl Write, what: &str, percentiles: &[(String, f64)]) -> Result<()> {
+    for (name, us) in percentiles {
+        // Eight columns per decade above 100 ns, so that a long tail shows as a long bar.
+        let bar = ((us * 10.0).max(1.0).log10() * 8.0) as usize;
+        writeln!(out, "  {what} {name:>6} {us:>12.1} us  {}", "#".repeat(bar))?;
+    }
+    Ok(())
+}
+
+fn make_folder(path: &Path) -> Result<()> {
+    let Some(folder) = path.parent() else { return Ok(()) };
+    fs::create_dir_all(folder).with_context(|| format!("cannot make the folder {}", folder.display()))
+}

@@ -1,0 +1,164 @@
+//! Saved results, grouped by load and program.
+
+use std::fs;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::path::Path;
+
+use anyhow::{Context, Result, bail, ensure};
+
+use crate::results::report::OWN_NAME;
+use crate::results::report::Report;
+use crate::results::result_line::ResultLine;
+use crate::results::spread::Spread;
+
+/// The file that a comparison leaves in its folder of results.
+pub const COMPARISON: &str = "comparison.json";
+
+/// A file name has up to 255 bytes, of which the program, a hash and the extension need some.
+const NAME_BYTES_MAX: usize = 160;
+
+/// All runs of one load.
+pub struct Load<'a> {
+    /// Its subcommand and flags.
+    pub name: String,
+    /// The programs and their runs, raftring first.
+    pub programs: Vec<(String, Vec<&'a Report>)>,
+}
+
+/// Shortens a name so that it fits into the name of a file. Names that differ stay different.
+#[must_use]
+pub fn short_name(mut name: String) -> String {
+    if name.len() > NAME_BYTES_MAX {
+        let mut hasher = DefaultHasher::new();
+        name.hash(&mut hasher);
+        let end = (0..=NAME_BYTES_MAX).rev().find(|&end| name.is_char_boundary(end)).unwrap_or(0);
+        name.truncate(end);
+        name += &format!("-{:016x}", hasher.finish());
+    }
+    name
+}
+
+/// Reads a file that `--json` or a comparison has written, the folder of a comparison, or text with `RESULT` lines. `-` is
+/// standard input.
+///
+/// # Errors
+/// If there are no results in it.
+pub fn read(path: &Path) -> Result<Vec<Report>> {
+    let comparison = path.join(COMPARISON);
+    let path = match path {
+        folder if folder.is_dir() => comparison.as_path(),
+        standard if standard == Path::new("-") => Path::new("/dev/stdin"),
+        file => file,
+    };
+    let bytes = fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let text = decode(bytes).with_context(|| format!("{} is no text in UTF-8 or UTF-16", path.display()))?;
+    let reports = parse(&text).with_context(|| format!("{} has no results", path.display()))?;
+    ensure!(!reports.is_empty(), "{} has no results: its list is empty", path.display());
+    Ok(reports)
+}
+
+/// Decodes UTF-8, or UTF-16 with a byte-order mark, as PowerShell saves the output of programs.
+fn decode(bytes: Vec<u8>) -> Result<String> {
+    let unit: fn([u8; 2]) -> u16 = match bytes[..] {
+        [0xff, 0xfe, ..] => u16::from_le_bytes,
+        [0xfe, 0xff, ..] => u16::from_be_bytes,
+        _ => return Ok(String::from_utf8(bytes)?),
+    };
+    let units: Vec<u16> = bytes.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
+    Ok(String::from_utf16(&units)?)
+}
+
+fn parse(text: &str) -> Result<Vec<Report>> {
+    let text = text.trim_start_matches('\u{feff}').trim_start();
+    if text.starts_with('[') {
+        return serde_json::from_str(text).context("it is no list of reports, as --json writes it");
+    }
+    // Logs of containers have a prefix before each line.
+    let lines = text.lines().filter_map(|line| Some(line[line.find("RESULT impl=")?..].trim_end()));
+    let reports =
+        lines.map(|line| Ok(Report::from(line.parse::<ResultLine>()?))).collect::<Result<Vec<_>>>()?;
+    if reports.is_empty() {
+        bail!("it has neither a list of reports, as --json writes it, nor RESULT lines");
+    }
+    Ok(reports)
+}
+
+/// Groups reports by load, in the order of their first runs.
+#[must_use]
+pub fn by_load(reports: &[Report]) -> Vec<Load<'_>> {
+    let mut loads: Vec<Load<'_>> = Vec::new();
+    for report in reports {
+        let (name, program) = (report.load(), report.program());
+        let at = loads.iter().position(|load| load.name == name).unwrap_or_else(|| {
+            loads.push(Load { name, programs: Vec::new() });
+            loads.len() - 1
+        });
+        let programs = &mut loads[at].programs;
+        match programs.iter_mut().find(|(known, _)| known == program) {
+            Some((_, runs)) => runs.push(report),
+            None => programs.push((program.to_owned(), vec![report])),
+        }
+    }
+    for load in &mut loads {
+        load.programs.sort_by(|(a, _), (b, _)| (a != OWN_NAME, a).cmp(&(b != OWN_NAME, b)));
+    }
+    loads
+}
+
+/// The spread of a figure over several runs; `None` if none of them has it.
+pub fn spread(runs: &[&Report], figure: impl Fn(&ResultLine) -> Option<f64>) -> Option<Spread> {
+    Spread::of(runs.iter().filter_map(|run| figure(&run.result)).collect())
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use crate::results::result_line::tests::LINE;
+
+    /// Runs with these messages per second.
+    pub(crate) fn runs(program: &str, load: &str, rates: &[u32]) -> Vec<Report> {
+        let run = |rate: &u32| {
+            let line = LINE.replace("msgs_per_s=500000", &format!("msgs_per_s={rate}"));
+            let mut report = Report::from(line.parse::<ResultLine>().expect("a valid line"));
+            report.run =
+                Some(crate::results::report::RunName { program: program.to_owned(), load: load.to_owned() });
+            report
+        };
+        rates.iter().map(run).collect()
+    }
+
+    #[test]
+    fn results_are_read_from_json_and_from_text() {
+        let saved = runs("tcp-tokio", "push", &[5, 6]);
+        let json = serde_json::to_string(&saved).expect("plain values");
+        assert_eq!(parse(&json).expect("a list"), saved);
+        assert_eq!(parse(&format!("\u{feff}{json}")).expect("with a byte-order mark"), saved);
+        let text = format!("some table\r\n{LINE}\r\nleader-1  | {LINE}\r\n");
+        let reports = parse(&text).expect("two lines");
+        assert_eq!((reports.len(), reports[0].program()), (2, "go-rafthttp"));
+        assert_eq!(reports[0].load(), "push --followers 1 --entry-size 64");
+        assert_eq!(reports[0].percentiles_us.last(), Some(&("max".to_owned(), 4000.0)));
+        let utf16 =
+            |unit: fn(u16) -> [u8; 2]| format!("\u{feff}{text}").encode_utf16().flat_map(unit).collect();
+        for bytes in [text.clone().into_bytes(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
+            assert_eq!(parse(&decode(bytes).expect("text")).expect("two lines"), reports);
+        }
+        assert!(decode(vec![0x80]).is_err());
+        for wrong in ["", "{}", "[1]", "RESULT impl=x"] {
+            assert!(parse(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn runs_are_grouped_and_ours_come_first() {
+        let all =
+            [runs("a", "push", &[1]), runs("raftring", "push", &[2, 3]), runs("a", "rtt", &[4])].concat();
+        let loads = by_load(&all);
+        let names =
+            |load: &Load<'_>| load.programs.iter().map(|(name, runs)| (name.clone(), runs.len())).collect();
+        assert_eq!((loads.len(), loads[1].name.as_str()), (2, "rtt"));
+        let first: Vec<(String, usize)> = names(&loads[0]);
+        assert_eq!(first, [("raftring".to_owned(), 2), ("a".to_owned(), 1)]);
+        assert_eq!(spread(&loads[0].programs[0].1, |r| Some(r.msgs_per_s)).map(|s| s.median), Some(2.5));
+    }
+}
