@@ -250,18 +250,20 @@ if ! command -v cargo >/dev/null; then
     exit 1
 fi
 export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never}
+# A first build is a fifth quicker without it.
+export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
 export CARGO_NET_RETRY=${CARGO_NET_RETRY:-10}
 # Random cases are the same in every run; another seed tries others.
 export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1}
 install_etcd
 # All packages with all features.
 everything=(--workspace --all-features)
-# Examples that end without input, with their features.
-examples=("two_members" "three_nodes --features raft-rs" "many_groups --features raft-rs" "three_members --package raftring-openraft")
+# Examples that end without input.
+examples=(two_members three_nodes many_groups three_members)
 if ! install_protoc; then
     skip "what needs raft-rs, such as raft_server: no protoc (Debian: apt-get install protobuf-compiler)"
     everything=(--workspace --exclude raft_group --exclude raft_server --features "io test-support prometheus tracing")
-    examples=("two_members" "three_members --package raftring-openraft")
+    examples=(two_members three_members)
 elif [ "$long" = 1 ]; then
     [ "$all" = 0 ] || build_released
     if command -v go >/dev/null; then
@@ -272,25 +274,39 @@ elif [ "$long" = 1 ]; then
     fi
 fi
 
-# Every line of code is checked, and each part is tested.
+# clippy is the compiler of the workspace's packages. `cargo clippy` would compile them and all dependencies once more.
+if component clippy clippy; then
+    RUSTC_WORKSPACE_WRAPPER=$(command -v clippy-driver)
+    export RUSTC_WORKSPACE_WRAPPER
+fi
+
+# without_warnings <cargo's arguments...>: cargo repeats the warnings of what it has built before.
+without_warnings() {
+    local output status=0
+    output=$(mktemp)
+    cargo "$@" "${everything[@]}" --locked 2>&1 | tee "$output" || status=1
+    ! grep -q '^warning: .* generated [0-9]* warning' "$output" || status=1
+    rm -f "$output"
+    return $status
+}
+
+# Each part is checked and tested.
 test_briefly() {
     component rustfmt fmt && step "format" cargo fmt --all --check
-    component clippy clippy &&
-        step "lints" cargo clippy "${everything[@]}" --all-targets --locked -- -D warnings
-    # The lints have checked the examples.
-    step "unit tests" cargo test "${everything[@]}" --locked --no-fail-fast --lib --bins
-    step "tests" test_all --test '*' --example tokio_server
+    step "build and lints" without_warnings build --lib --bins --tests --example without_io_uring
+    step "tests" test_all --tests
     step "code in the documentation" test_all --doc
-    build_refusal
     variant "epoll" "$(refusing_io_uring EPERM)" -- loopback::
 }
 
 test_at_length() {
-    component clippy clippy && step "lints without a runtime" cargo clippy --no-default-features \
+    step "lints of examples and benchmarks" without_warnings build --examples --bench '*'
+    [ -z "${RUSTC_WORKSPACE_WRAPPER-}" ] || step "lints without a runtime" cargo clippy --no-default-features \
         --features test-support --all-targets --locked -- -D warnings
     step "documentation" with RUSTDOCFLAGS="-D warnings" cargo doc "${everything[@]}" --no-deps --locked
     step "protocol without a runtime" cargo rustc --profile check --lib --no-default-features --locked -- \
         -D warnings
+    step "default features" cargo rustc --profile check --lib --locked -- -D warnings
     # These steps run for half a minute, so a faster build pays off.
     local quickly_built=(CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16)
     # Debug builds simulate 1,000 seeds with their assertions on, optimised ones 10,000.
@@ -309,8 +325,7 @@ test_at_length() {
     [ -z "${etcds-}" ] || test_with_etcds
     local example
     for example in "${examples[@]}"; do
-        # shellcheck disable=SC2086
-        step "example ${example%% *}" timeout 900 cargo run --locked --example $example
+        step "example $example" timeout 900 "${CARGO_TARGET_DIR:-target}/debug/examples/$example"
     done
     step "benchmarks, briefly" cargo test "${everything[@]}" --locked --bench '*'
     if command -v cargo-deny >/dev/null; then
