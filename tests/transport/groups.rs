@@ -1,8 +1,8 @@
 //! Raft groups that share the links of a transport.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::common::{PATIENCE, Pair, app, wait_until};
 use raftring::raftpb::{Entry, Message, MessageType, Snapshot};
@@ -17,6 +17,8 @@ struct Replica {
     messages: Mutex<Vec<Message>>,
     unreachable: Mutex<Vec<u64>>,
     snapshots: Mutex<Vec<(u64, SnapshotStatus)>>,
+    /// Calls of `process`.
+    offers: AtomicUsize,
     is_busy: AtomicBool,
     panics: AtomicBool,
 }
@@ -31,6 +33,7 @@ impl Raft for Replica {
     fn process(&self, origin: Origin, messages: &mut Vec<Message>) {
         assert!(!self.panics.load(Ordering::Relaxed), "as asked");
         assert!(matches!(origin.peer, MemberId(1 | 2)), "{origin:?}");
+        self.offers.fetch_add(1, Ordering::Relaxed);
         if !self.is_busy.load(Ordering::Relaxed) {
             self.messages.lock().expect("no panic").append(messages);
         }
@@ -166,6 +169,42 @@ fn a_busy_or_panicking_group_delays_no_other() {
     assert!(!pair.two.application.saw(|event| matches!(event, Event::ReaderDown { .. })));
 }
 
+/// What it has left is offered again by a timer, and not for each message that arrives.
+#[test]
+fn a_group_that_leaves_its_messages_costs_the_others_nothing() {
+    const COUNT: u64 = 1_500;
+    let pair = pair();
+    let [[(one, _), (_, busy)], [(two, _), (_, other)]] = [1, 2].map(|id| open(&pair, id));
+    busy.is_busy.store(true, Ordering::Relaxed);
+    let began = Instant::now();
+    let batch = (0..COUNT).flat_map(|index| {
+        [&one, &two].map(|group| (group, message(group.id().0, MessageType::MsgApp, index)))
+    });
+    let batch: Vec<_> = batch.collect();
+    for (part, count) in batch.chunks(1_000).zip(1..) {
+        pair.one.transport().send_groups(part.iter().cloned());
+        wait_until("the other group gets all", || other.indexes().len() == 500 * count);
+    }
+    let offers = busy.offers.load(Ordering::Relaxed);
+    assert!(offers as u128 <= 10 + began.elapsed().as_millis(), "{offers} offers in {:?}", began.elapsed());
+}
+
+#[test]
+fn a_new_replica_gets_nothing_that_was_for_its_predecessor() {
+    let pair = pair();
+    let [(one, _), (two, old)] = open(&pair, 7);
+    old.is_busy.store(true, Ordering::Relaxed);
+    one.send([message(7, MessageType::MsgApp, 1)]);
+    wait_until("the old one has left it", || old.offers.load(Ordering::Relaxed) > 0);
+    two.close();
+    let new = Arc::<Replica>::default();
+    pair.two.transport().open_group(7, 73, Arc::<Replica>::clone(&new)).expect("it was closed");
+    let is_dropped =
+        |event: &Event| matches!(event, Event::Rejected { reason: RejectReason::UnknownGroup, .. });
+    wait_until("it is dropped and counted", || pair.two.application.count(is_dropped) == 1);
+    assert_eq!(new.indexes(), [0; 0]);
+}
+
 #[test]
 fn what_a_group_never_takes_is_bounded() {
     let pair = pair();
@@ -208,13 +247,13 @@ fn lost_messages_are_reported_to_their_group() {
 }
 
 #[test]
-fn a_broken_link_is_reported_once_to_each_group() {
+fn each_broken_link_is_reported_once_to_each_group() {
     let pair = pair();
     let groups: Vec<_> = (1..=20).map(|id| open(&pair, id)).collect();
     pair.one.transport().break_connections(2);
     for [(group, replica), _] in &groups {
-        let expected = [10 * group.id().0 + 2];
-        wait_until("it is reported", || *replica.unreachable.lock().expect("no panic") == expected);
+        let expected = [10 * group.id().0 + 2; 2];
+        wait_until("both are reported", || *replica.unreachable.lock().expect("no panic") == expected);
     }
     wait_until("there is a new one", || pair.one.transport().carries_groups(2));
     let [(group, _), (_, replica)] = &groups[0];

@@ -6,8 +6,8 @@ use raftring::raft_rs::Inbox;
 use raftring::raftpb::{self, MessageType};
 use raftring::{GroupId, MemberId, Origin, Raft, Via};
 
-use super::replica::{CLIENT_TIMEOUT, Log, Replica, Task, home, is_note};
-use super::world::{Options, World};
+use super::replica::{ASK, CLIENT_TIMEOUT, ELECTION, Log, Replica, Task, home, is_note};
+use super::world::{Options, Process, World};
 
 /// Groups of three processes without faults, which all sleep.
 fn asleep(groups: u64) -> World {
@@ -104,7 +104,7 @@ fn an_old_request_to_sleep_does_no_harm() {
     world.use_at(GroupId(1), world.leader_of(GroupId(1)), 1, false);
     let ask = loop {
         world.step();
-        if let Some((_, ask)) = world.flying.values().find(|(_, message)| is_note(message, 0)) {
+        if let Some((_, ask)) = world.flying.values().find(|(_, message)| is_note(message, ASK)) {
             break ask.clone();
         }
     };
@@ -150,4 +150,115 @@ fn clients_of_a_sleeping_follower_get_their_timeout() {
     (0..2 * CLIENT_TIMEOUT).for_each(|_| world.step());
     let replica = world.processes[at].members.get_mut(GroupId(1)).expect("it runs");
     assert!(replica.writes.is_empty(), "it waits after {} ticks", 2 * CLIENT_TIMEOUT);
+}
+
+impl World {
+    /// Stops a replica. Its last messages are lost.
+    fn lose_replica(&mut self, group: GroupId, at: usize) {
+        self.processes[at].stop(group);
+        self.processes[at].host.sent.take();
+    }
+
+    fn pass(&mut self, ticks: u64) {
+        (0..ticks).for_each(|_| self.step());
+    }
+
+    fn terms(&self, group: GroupId) -> usize {
+        self.history.borrow()[&group].leaders.len()
+    }
+}
+
+/// Its process goes on sending heartbeats for its other groups.
+#[test]
+fn a_group_that_is_used_wakes_without_its_leader() {
+    for group in (1..=9).map(GroupId) {
+        let mut world = asleep(9);
+        world.lose_replica(group, world.leader_of(group));
+        world.wait_for_writes([group]);
+    }
+}
+
+#[test]
+fn a_group_that_is_not_used_gets_a_new_leader_although_heartbeats_are_lost() {
+    let mut world = asleep(9);
+    let (group, terms) = (GroupId(4), world.terms(GroupId(4)));
+    let leader = world.leader_of(group);
+    world.lose_replica(group, leader);
+    world.cut = (1..=3).map(|to| ((leader as u64 + 1, to), false)).collect();
+    world.pass(ELECTION / 2);
+    world.cut.clear();
+    world.pass(10 * ELECTION);
+    assert!(world.terms(group) > terms && world.leader_of(group) != leader);
+}
+
+/// Any group may have carried the heartbeats of its process.
+#[test]
+fn a_group_that_is_lost_wakes_no_others() {
+    for group in (1..=3).map(GroupId) {
+        for at in 0..3 {
+            let mut world = asleep(3);
+            world.lose_replica(group, at);
+            for _ in 0..20 * ELECTION {
+                world.step();
+                let others_sleep = |process: &Process| process.members.asleep() >= 2;
+                assert!(world.processes.iter().all(others_sleep), "{group} was lost in process {at}");
+            }
+        }
+    }
+}
+
+#[test]
+fn groups_sleep_without_a_dead_process() {
+    let mut world = asleep(9);
+    world.crash(2, true);
+    world.wait_for_writes(world.groups());
+    world.wait_for_sleep();
+    // It lags behind in all of them, and gets what it lacks.
+    world.restart(2);
+    world.compare();
+}
+
+#[test]
+fn one_survivor_begins_each_election_as_soon_as_the_process_is_missed() {
+    let mut world = asleep(30);
+    let before: Vec<_> = world.groups().map(|group| (world.leader_of(group), world.terms(group))).collect();
+    world.crash(2, false);
+    world.pass(ELECTION + 12);
+    let mut successors = Vec::new();
+    for (group, (leader, terms)) in world.groups().zip(before) {
+        assert_eq!(world.terms(group), terms + usize::from(leader == 2), "{group}");
+        successors.extend((leader == 2).then(|| world.leader_of(group)));
+    }
+    assert!(successors.contains(&0) && successors.contains(&1), "{successors:?}");
+    world.pass(ELECTION / 2);
+    assert!(world.is_asleep(), "they do not wait for it");
+}
+
+#[test]
+fn only_groups_that_have_moved_on_wake_for_a_process_that_is_back() {
+    let mut world = asleep(30);
+    let leads_elsewhere = |group: &GroupId| world.leader_of(*group) != 2;
+    let unchanged: Vec<_> = world.groups().filter(leads_elsewhere).collect();
+    world.crash(2, true);
+    world.pass(5 * ELECTION);
+    world.restart(2);
+    for _ in 0..10 * ELECTION {
+        world.step();
+        for (group, message) in world.flying.values() {
+            let is_of_awake_leader = message.is(MessageType::MsgHeartbeat) && message.context.is_none();
+            assert!(!is_of_awake_leader || !unchanged.contains(group), "{group} has woken");
+        }
+    }
+    assert!(world.is_asleep());
+    world.compare();
+}
+
+#[test]
+fn a_broken_link_wakes_no_group() {
+    let mut world = asleep(9);
+    world.report_broken_links(2);
+    for _ in 0..3 * ELECTION {
+        world.step();
+        assert!(world.is_asleep());
+    }
 }

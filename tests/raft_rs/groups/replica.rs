@@ -471,7 +471,11 @@ impl Member for Replica {
     }
 }
 
-/// Whether `Members` has sent this for itself: 0 asks to sleep, 2 is the heartbeat of a process.
+/// Kinds of notes.
+pub(crate) const ASK: u8 = 4;
+pub(crate) const BEAT: u8 = 7;
+
+/// Whether `Members` has sent this for itself.
 pub(crate) fn is_note(message: &raftpb::Message, content: u8) -> bool {
     let context = message.context.as_ref().and_then(|context| context.strip_prefix(b"raftring"));
     context.is_some_and(|note| note[0] == content)

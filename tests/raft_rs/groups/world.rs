@@ -14,7 +14,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use super::replica::{
-    AWAKE_MAX, ELECTION, HEARTBEAT, History, Host, LEADERLESS_MAX, Log, Replica, Task, home, is_note,
+    AWAKE_MAX, BEAT, ELECTION, HEARTBEAT, History, Host, LEADERLESS_MAX, Log, Replica, Task, home, is_note,
     members, roll,
 };
 
@@ -187,9 +187,9 @@ impl World {
     /// Puts what a process has sent on its way.
     pub(crate) fn send(&mut self, at: usize) {
         let (from, mut sent) = (self.processes[at].id, self.processes[at].host.sent.take());
-        // Which group carries the heartbeat of a process, and the order of groups, depend on random numbers in `Members`.
+        // The order of groups depends on the tables in `Members`.
         let place = |(group, message): &(GroupId, raftpb::Message)| {
-            if is_note(message, 2) { (0, home(message.to())) } else { (group.0, 0) }
+            if is_note(message, BEAT) { (0, home(message.to())) } else { (group.0, 0) }
         };
         sent.sort_by_key(place);
         let (mut last, mut nth) = ((0, 0), 0);
@@ -551,7 +551,8 @@ impl World {
     }
 
     pub(crate) fn is_asleep(&self) -> bool {
-        self.processes.iter().all(|process| process.members.asleep() == process.replicas.len())
+        let mut running = self.processes.iter().filter(|process| process.is_up);
+        running.all(|process| process.members.asleep() == process.replicas.len())
     }
 
     /// Waits until all groups sleep, and then counts messages for some time.
@@ -566,12 +567,20 @@ impl World {
             }
             self.step();
         }
-        (0..10).for_each(|_| self.step()); // The last answers are on their way.
+        // The last answers are on their way, and heartbeats to processes that have ended stop.
+        (0..2 * ELECTION).for_each(|_| self.step());
         let before = self.sent;
         (0..50 * HEARTBEAT).for_each(|_| self.step());
         let pairs = self.options.processes * (self.options.processes - 1);
         assert!(self.is_asleep(), "they woke without a reason");
-        assert!(self.sent - before <= pairs * 51, "{} messages of groups that sleep", self.sent - before);
+        // Leaders ask for replicas of a dead process now and then.
+        let asks =
+            if self.processes.iter().all(|process| process.is_up) { 0 } else { 7 * self.options.groups };
+        assert!(
+            self.sent - before <= pairs * 51 + asks,
+            "{} messages of groups that sleep",
+            self.sent - before
+        );
     }
 
     /// The state of some groups, for a test that fails.
