@@ -315,6 +315,8 @@ test_at_length() {
     # Uses another target folder, because every crate is built with another configuration.
     step "models of the crossing" with "${quickly_built[@]}" RUSTFLAGS="--cfg loom" \
         cargo test --release --no-default-features --locked --lib --target-dir target/loom models::
+    step "power cuts and groups, many seeds" with "${quickly_built[@]}" CARGO_PROFILE_RELEASE_OPT_LEVEL=2 \
+        cargo test --release --no-default-features --features raft-rs --locked --test raft_rs -- --ignored _seeds
     step "long tests" with RUST_TEST_THREADS="${RUST_TEST_THREADS:-4}" test_all --lib --bins --tests -- --ignored
     step "more random messages for raft-rs" with PROPTEST_CASES=20000 test_all --test raft_rs -- properties:: nodes::
     # A build has one codec of raft-rs, so the default one has a package and a target folder of its own.

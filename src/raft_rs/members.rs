@@ -1,16 +1,16 @@
 //! The members of many raft groups on one thread.
 
 use std::collections::VecDeque;
-use std::mem;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use std::{io, mem};
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::inbox::WithMail;
-use super::member::{Round, begin_round, end_round, receive_saved};
+use super::member::{Held, Round, begin_round, end_held, end_round, hold, receive_saved};
 use super::sleep::{Rest, Sleeper, Sleepers};
-use super::{Inbox, Mail, Member};
+use super::{Inbox, Mail, Member, SaveThread};
 use crate::id::GroupId;
 
 /// Members whose mail one turn reads, and those that it ticks. The next turn follows at once, and what this one has sent
@@ -49,6 +49,8 @@ pub struct Members<M, T> {
     unvisited: Vec<GroupId>,
     visits: u64,
     sleepers: Sleepers,
+    /// Members that wait for a sync in the background, each with its number.
+    syncing: VecDeque<(u64, GroupId)>,
     /// The application may have used these nodes, or all.
     touched: FxHashSet<GroupId>,
     are_all_touched: bool,
@@ -62,11 +64,32 @@ struct Slot<M, T> {
     member: M,
     inbox: Arc<Inbox<T>>,
     rest: Rest,
-    /// It ends with the next sync. raft-rs panics if another one begins before.
-    unsynced: Option<Box<Round>>,
+    /// Until it ends the member gets no mail and no tick, and no other round begins.
+    unsynced: Option<Box<Unsynced>>,
+    /// What it gets after that.
+    unread: Option<Box<Mail<T>>>,
+    misses_tick: bool,
 }
 
-impl<M, T> Slot<M, T> {
+/// A round that waits for a sync.
+#[derive(Debug)]
+enum Unsynced {
+    /// For the next one of this turn.
+    Open(Round),
+    /// For that of this number, in the background.
+    Held(u64, Held),
+}
+
+/// The members that had to stop, each with its group and the reason.
+type Stopped<M> = Vec<(GroupId, M, <M as Member>::Error)>;
+
+impl<M: Member, T> Slot<M, T> {
+    fn tick(&mut self, id: GroupId, sleepers: &mut Sleepers) {
+        self.member.node().tick();
+        self.member.ticked();
+        self.sleeper(id, sleepers).count_tick();
+    }
+
     const fn sleeper<'a>(&'a mut self, id: GroupId, all: &'a mut Sleepers) -> Sleeper<'a, M> {
         Sleeper { all, id, member: &mut self.member, rest: &mut self.rest }
     }
@@ -86,6 +109,7 @@ impl<M: Member, T> Members<M, T> {
             unvisited: Vec::new(),
             visits: 0,
             sleepers: Sleepers::default(),
+            syncing: VecDeque::new(),
             touched: FxHashSet::default(),
             are_all_touched: false,
             tick,
@@ -103,7 +127,10 @@ impl<M: Member, T> Members<M, T> {
         let replaced = self.take(id, Some(&inbox));
         self.sleepers.awake.insert(id);
         inbox.list_again();
-        self.members.insert(id, Slot { member, inbox, rest: Rest::default(), unsynced: None });
+        self.members.insert(
+            id,
+            Slot { member, inbox, rest: Rest::default(), unsynced: None, unread: None, misses_tick: false },
+        );
         replaced
     }
 
@@ -149,9 +176,29 @@ impl<M: Member, T> Members<M, T> {
     /// survive a crash when it returns. Until then it can send what [`Member::send`] has gathered.
     ///
     /// Returns the members that had to stop, with the reason. They are removed.
-    pub fn turn(&mut self, sync: impl FnMut(), handle: impl FnMut(&mut M, T)) -> Vec<(GroupId, M, M::Error)> {
+    pub fn turn(&mut self, sync: impl FnMut(), handle: impl FnMut(&mut M, T)) -> Stopped<M> {
         self.wait();
         self.turn_at(Instant::now(), sync, handle)
+    }
+
+    /// [`Members::turn`] without waiting for the disk: `disk` syncs what the members have saved, for all of them at once. Only a
+    /// member whose own round waits for that gets no mail meanwhile. Start `disk` with [`Members::waker`].
+    ///
+    /// # Errors
+    /// That of a sync. All members must stop.
+    pub fn turn_with(
+        &mut self,
+        disk: &SaveThread<()>,
+        handle: impl FnMut(&mut M, T),
+    ) -> io::Result<Stopped<M>> {
+        self.wait();
+        self.turn_with_at(Instant::now(), disk.saved(false)?, || disk.begin(0, 0, |()| Ok(())), handle)
+    }
+
+    /// Ends the wait of a turn, from any thread.
+    pub fn waker(&self) -> impl Fn() + Send + use<M, T> {
+        let with_mail = Arc::clone(&self.with_mail);
+        move || with_mail.add(GroupId(0))
     }
 
     fn wait(&mut self) {
@@ -167,12 +214,61 @@ impl<M: Member, T> Members<M, T> {
         now: Instant,
         mut sync: impl FnMut(),
         mut handle: impl FnMut(&mut M, T),
-    ) -> Vec<(GroupId, M, M::Error)> {
+    ) -> Stopped<M> {
+        let mut turn = self.begin_turn(now, 0, &mut handle);
+        while !turn.unsynced.is_empty() {
+            sync();
+            for id in mem::take(&mut turn.unsynced) {
+                self.end_round(id, &mut turn, &mut handle);
+            }
+        }
+        self.stop(&mut turn);
+        turn.stopped
+    }
+
+    /// [`Members::turn_with`] for a simulation. The syncs up to the number `synced` have ended, and `begin_sync` returns that of
+    /// a new one.
+    ///
+    /// # Errors
+    /// That of `begin_sync`.
+    pub fn turn_with_at(
+        &mut self,
+        now: Instant,
+        synced: u64,
+        begin_sync: impl FnOnce() -> io::Result<u64>,
+        mut handle: impl FnMut(&mut M, T),
+    ) -> io::Result<Stopped<M>> {
+        let mut turn = self.begin_turn(now, synced, &mut handle);
+        self.stop(&mut turn);
+        if turn.unsynced.is_empty() {
+            return Ok(turn.stopped);
+        }
+        let number = begin_sync()?;
+        for id in turn.unsynced {
+            let Some(slot) = self.members.get_mut(&id) else { continue };
+            let Some(Unsynced::Open(round)) = slot.unsynced.take().map(|round| *round) else { continue };
+            slot.unsynced = Some(Box::new(Unsynced::Held(number, hold(&mut slot.member, round))));
+            self.syncing.push_back((number, id));
+        }
+        Ok(turn.stopped)
+    }
+
+    /// Everything up to the first sync.
+    fn begin_turn(&mut self, now: Instant, synced: u64, handle: &mut impl FnMut(&mut M, T)) -> Turn<M> {
         let mut turn =
-            Turn { open: Vec::new(), unsynced: Vec::new(), unread: Vec::new(), failed: Vec::new() };
-        self.read_mail(&mut turn, &mut handle);
+            Turn { open: Vec::new(), unsynced: Vec::new(), failed: Vec::new(), stopped: Vec::new() };
+        while let Some(&(number, id)) = self.syncing.front().filter(|(number, _)| *number <= synced) {
+            self.syncing.pop_front();
+            // The member may have been replaced by one with a later round.
+            let waits = |round: &Unsynced| matches!(round, Unsynced::Held(own, _) if *own == number);
+            if self.members.get(&id).and_then(|slot| slot.unsynced.as_deref()).is_some_and(waits) {
+                self.end_round(id, &mut turn, handle);
+            }
+        }
         // A member that failed must not be used again.
-        let mut stopped = self.stop(&mut turn);
+        self.stop(&mut turn);
+        self.read_mail(&mut turn, handle);
+        self.stop(&mut turn);
         let next_tick = *self.next_tick.get_or_insert(now + self.tick);
         if now >= next_tick {
             // After a long pause the leaders were not silent for several ticks: their messages were just not read.
@@ -182,50 +278,50 @@ impl<M: Member, T> Members<M, T> {
         self.tick_members(&mut turn);
         for id in mem::take(&mut turn.open) {
             if let Some(slot) = self.members.get_mut(&id) {
-                turn.advance(id, slot);
+                turn.advance(id, slot, &mut self.sleepers, handle);
             }
         }
-        while !turn.unsynced.is_empty() || !turn.unread.is_empty() {
-            if !turn.unsynced.is_empty() {
-                sync();
-            }
-            for id in mem::take(&mut turn.unsynced) {
-                let Some(slot) = self.members.get_mut(&id) else { continue };
-                let Some(round) = slot.unsynced.take() else { continue };
-                let ended = end_round(&mut slot.member, *round);
-                if turn.note(id, ended).is_some() {
-                    turn.advance(id, slot);
-                }
-            }
-            stopped.extend(self.stop(&mut turn));
-            for (id, mail) in mem::take(&mut turn.unread) {
-                let Some(slot) = self.members.get_mut(&id) else { continue };
-                if slot.unsynced.is_some() {
-                    turn.unread.push((id, mail));
-                } else if turn.receive(id, slot, mail, &mut self.sleepers, &mut handle) {
-                    turn.advance(id, slot);
-                }
-            }
-        }
-        stopped.extend(self.stop(&mut turn));
-        stopped
+        turn
     }
 
-    fn read_mail(&mut self, turn: &mut Turn<M::Error, T>, handle: &mut impl FnMut(&mut M, T)) {
+    /// The sync for which a member has waited is over.
+    fn end_round(&mut self, id: GroupId, turn: &mut Turn<M>, handle: &mut impl FnMut(&mut M, T)) {
+        let Some(slot) = self.members.get_mut(&id) else { return };
+        let Some(round) = slot.unsynced.take() else { return };
+        let is_held = matches!(*round, Unsynced::Held(..));
+        let ended = match *round {
+            Unsynced::Open(round) => end_round(&mut slot.member, round),
+            Unsynced::Held(_, held) => end_held(&mut slot.member, held),
+        };
+        if turn.note(id, ended).is_none() {
+            return;
+        }
+        if is_held && slot.unread.is_some() {
+            slot.inbox.list_again();
+        } else if is_held && !turn.receive(id, slot, slot.inbox.take(), &mut self.sleepers, handle) {
+            return;
+        }
+        if mem::take(&mut slot.misses_tick) && !slot.rest.is_asleep() {
+            slot.tick(id, &mut self.sleepers);
+        }
+        turn.advance(id, slot, &mut self.sleepers, handle);
+    }
+
+    fn read_mail(&mut self, turn: &mut Turn<M>, handle: &mut impl FnMut(&mut M, T)) {
         if self.unread.is_empty() {
             self.unread.extend(self.with_mail.take());
             self.listed_at = self.sleepers.processes.now();
         }
         for id in self.unread.drain(..self.unread.len().min(MEMBERS_PER_TURN_MAX)) {
             let Some(slot) = self.members.get_mut(&id) else { continue };
-            // The end of another member of the group may have listed it twice.
-            if slot.unsynced.is_some()
-                || turn.unread.iter().any(|(other, _)| *other == id)
-                || turn.has_failed(id)
-            {
+            // A round that is held takes the mail at its end.
+            if matches!(slot.unsynced.as_deref(), Some(Unsynced::Held(..))) || turn.has_failed(id) {
+                continue;
+            }
+            if slot.unsynced.is_some() || slot.unread.is_some() {
                 slot.inbox.list_again();
             } else if turn.receive(id, slot, slot.inbox.take(), &mut self.sleepers, handle) {
-                turn.open_or_advance(id, slot, &mut self.sleepers);
+                turn.open_or_advance(id, slot, &mut self.sleepers, handle);
             }
         }
         if self.unread.is_empty() {
@@ -239,7 +335,7 @@ impl<M: Member, T> Members<M, T> {
     }
 
     /// What concerns the whole process.
-    fn tick(&mut self, turn: &mut Turn<M::Error, T>) {
+    fn tick(&mut self, turn: &mut Turn<M>) {
         let due = self.sleepers.processes.tick(self.read_at);
         for (id, to, beat) in due.beats {
             if let Some(slot) = self.members.get_mut(&id) {
@@ -257,7 +353,7 @@ impl<M: Member, T> Members<M, T> {
         }
     }
 
-    fn wake_touched(&mut self, turn: &mut Turn<M::Error, T>) {
+    fn wake_touched(&mut self, turn: &mut Turn<M>) {
         if mem::take(&mut self.are_all_touched) {
             self.touched
                 .extend(self.members.iter().filter(|(_, slot)| slot.rest.is_asleep()).map(|(id, _)| *id));
@@ -280,7 +376,7 @@ impl<M: Member, T> Members<M, T> {
     }
 
     /// The next members that sleep, in a circle: their clients get a tick, and leaders ask for absent members.
-    fn visit(&mut self, turn: &mut Turn<M::Error, T>) {
+    fn visit(&mut self, turn: &mut Turn<M>) {
         if self.unvisited.is_empty()
             && self.sleepers.processes.now().is_multiple_of(TICKS_BETWEEN_VISITS as u64)
         {
@@ -302,37 +398,37 @@ impl<M: Member, T> Members<M, T> {
         }
     }
 
-    fn tick_members(&mut self, turn: &mut Turn<M::Error, T>) {
+    fn tick_members(&mut self, turn: &mut Turn<M>) {
         for id in self.unticked.drain(self.unticked.len().saturating_sub(MEMBERS_PER_TURN_MAX)..) {
-            let Some(slot) = self.members.get_mut(&id) else { continue };
-            if slot.rest.is_asleep() || slot.unsynced.is_some() {
+            let Some(slot) = self.members.get_mut(&id).filter(|slot| !slot.rest.is_asleep()) else {
                 continue;
+            };
+            slot.misses_tick = slot.unsynced.is_some();
+            if !slot.misses_tick {
+                slot.tick(id, &mut self.sleepers);
+                turn.open.push(id);
             }
-            slot.member.node().tick();
-            slot.member.ticked();
-            slot.sleeper(id, &mut self.sleepers).count_tick();
-            turn.open.push(id);
         }
     }
 
-    fn stop(&mut self, turn: &mut Turn<M::Error, T>) -> Vec<(GroupId, M, M::Error)> {
-        turn.failed.drain(..).filter_map(|(id, error)| Some((id, self.remove(id)?, error))).collect()
+    fn stop(&mut self, turn: &mut Turn<M>) {
+        let stopped = turn.failed.drain(..).filter_map(|(id, error)| Some((id, self.remove(id)?, error)));
+        turn.stopped.extend(stopped);
     }
 }
 
 /// What a turn still has to do.
-struct Turn<E, T> {
+struct Turn<M: Member> {
     /// Members that may have something ready.
     open: Vec<GroupId>,
     /// Members that wait for a sync to end their round.
     unsynced: Vec<GroupId>,
-    /// Mail that waits until its member has saved what came before.
-    unread: Vec<(GroupId, Mail<T>)>,
-    failed: Vec<(GroupId, E)>,
+    failed: Vec<(GroupId, M::Error)>,
+    stopped: Stopped<M>,
 }
 
-impl<E, T> Turn<E, T> {
-    fn note<R>(&mut self, id: GroupId, result: Result<R, E>) -> Option<R> {
+impl<M: Member> Turn<M> {
+    fn note<R>(&mut self, id: GroupId, result: Result<R, M::Error>) -> Option<R> {
         result.map_err(|error| self.failed.push((id, error))).ok()
     }
 
@@ -341,7 +437,7 @@ impl<E, T> Turn<E, T> {
     }
 
     /// Returns false if the member has failed.
-    fn receive<M: Member<Error = E>>(
+    fn receive<T>(
         &mut self,
         id: GroupId,
         slot: &mut Slot<M, T>,
@@ -357,7 +453,7 @@ impl<E, T> Turn<E, T> {
                 mail.tasks.into_iter().for_each(|task| handle(&mut slot.member, task));
                 opened.is_used |= slot.member.node().has_ready();
             }
-            Some(false) => self.unread.push((id, mail)),
+            Some(false) => slot.unread = Some(Box::new(mail)),
             None => return false,
         }
         slot.sleeper(id, sleepers).settle(opened);
@@ -365,39 +461,47 @@ impl<E, T> Turn<E, T> {
     }
 
     /// The application has had the member.
-    fn wake_if_used<M: Member>(&mut self, id: GroupId, slot: &mut Slot<M, T>, sleepers: &mut Sleepers) {
+    fn wake_if_used<T>(&mut self, id: GroupId, slot: &mut Slot<M, T>, sleepers: &mut Sleepers) {
         if slot.rest.is_asleep() && slot.sleeper(id, sleepers).wake_if_used() {
             self.open.push(id);
         }
     }
 
     /// A member that is awake may get a tick first. What one that sleeps has ready must not look like the application's work.
-    fn open_or_advance<M: Member<Error = E>>(
+    fn open_or_advance<T>(
         &mut self,
         id: GroupId,
         slot: &mut Slot<M, T>,
         sleepers: &mut Sleepers,
+        handle: &mut impl FnMut(&mut M, T),
     ) {
-        if !slot.rest.is_asleep() {
-            return self.open.push(id);
-        }
-        self.advance(id, slot);
-        if slot.unsynced.is_some() {
-            slot.sleeper(id, sleepers).wake();
-        }
+        if slot.rest.is_asleep() { self.advance(id, slot, sleepers, handle) } else { self.open.push(id) }
     }
 
-    /// Handles what a member has ready, up to the first round that needs a sync.
-    fn advance<M: Member<Error = E>>(&mut self, id: GroupId, slot: &mut Slot<M, T>) {
-        while slot.unsynced.is_none() && slot.member.node().has_ready() && !self.has_failed(id) {
+    /// Handles what a member has ready, and the mail that has waited for that, up to the first round that needs a sync.
+    fn advance<T>(
+        &mut self,
+        id: GroupId,
+        slot: &mut Slot<M, T>,
+        sleepers: &mut Sleepers,
+        handle: &mut impl FnMut(&mut M, T),
+    ) {
+        while slot.unsynced.is_none() && !self.has_failed(id) {
+            if !slot.member.node().has_ready() {
+                let Some(mail) = slot.unread.take() else { return };
+                self.receive(id, slot, *mail, sleepers, handle);
+                continue;
+            }
             let Some(round) = self.note(id, begin_round(&mut slot.member, false)) else { return };
-            if round.must_sync {
-                slot.unsynced = Some(Box::new(round));
-                return self.unsynced.push(id);
+            if !round.must_sync {
+                self.note(id, end_round(&mut slot.member, round));
+                continue;
             }
-            if self.note(id, end_round(&mut slot.member, round)).is_none() {
-                return;
+            if slot.rest.is_asleep() {
+                slot.sleeper(id, sleepers).wake();
             }
+            slot.unsynced = Some(Box::new(Unsynced::Open(round)));
+            self.unsynced.push(id);
         }
     }
 }

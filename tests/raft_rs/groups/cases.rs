@@ -29,6 +29,7 @@ impl Options {
             moves: false,
             stops: false,
             touches: false,
+            syncs_in_background: false,
         }
     }
 }
@@ -261,4 +262,33 @@ fn a_broken_link_wakes_no_group() {
         world.step();
         assert!(world.is_asleep());
     }
+}
+
+#[test]
+fn only_a_member_whose_round_waits_for_the_disk_is_held_up_by_a_sync_in_the_background() {
+    let (mut world, inbox) = alone();
+    let process = &mut world.processes[0];
+    process.host.disk.borrow_mut().insert(21, Log::founded(vec![21, 22, 23]));
+    process.start(GroupId(2), 21, &world.history);
+    let mut turn = |synced: u64, messages: [Option<raftpb::Message>; 2]| {
+        let [first, second] = messages.map(Vec::from_iter);
+        receive(&inbox, first);
+        receive(&process.replicas[&GroupId(2)].1, second);
+        let stopped = process.members.turn_with_at(world.began, synced, || Ok(1), Replica::handle);
+        assert!(stopped.expect("no error").is_empty());
+        process
+            .host
+            .sent
+            .take()
+            .into_iter()
+            .map(|(group, message)| (group.0, message.r#type()))
+            .collect::<Vec<_>>()
+    };
+    let other = raftpb::Message { from: Some(22), to: Some(21), ..message(MessageType::MsgHeartbeat, 1) };
+    assert_eq!(turn(0, [Some(append(2)), None]), []);
+    assert_eq!(
+        turn(0, [Some(message(MessageType::MsgHeartbeat, 2)), Some(other)]),
+        [(2, MessageType::MsgHeartbeatResp)]
+    );
+    assert_eq!(turn(1, [None, None]), [(1, MessageType::MsgAppResp), (1, MessageType::MsgHeartbeatResp)]);
 }

@@ -27,6 +27,8 @@ pub(crate) struct Process {
     pub(crate) is_up: bool,
     pub(crate) paused_until: u64,
     pub(crate) began: Instant,
+    /// If it syncs in the background: how many syncs have begun, and how many have ended.
+    syncs: Option<(u64, u64)>,
 }
 
 /// Longer than any test.
@@ -50,6 +52,7 @@ pub(crate) struct Options {
     pub(crate) stops: bool,
     /// The application looks at all members now and then.
     pub(crate) touches: bool,
+    pub(crate) syncs_in_background: bool,
 }
 
 impl Options {
@@ -65,6 +68,7 @@ impl Options {
             moves: roll(7) % 2 == 0,
             stops: roll(8) % 2 == 0,
             touches: roll(9) % 2 == 0,
+            syncs_in_background: roll(10) % 2 == 0,
         }
     }
 }
@@ -137,7 +141,8 @@ impl World {
         host.now.set(self.now);
         host.calls_left.set(u64::MAX);
         let (members, host, replicas) = (Members::new(TICK), Rc::new(host), BTreeMap::new());
-        Process { id, host, members, replicas, is_up: true, paused_until: 0, began: self.began }
+        let syncs = self.options.syncs_in_background.then_some((0, 0));
+        Process { id, host, members, replicas, is_up: true, paused_until: 0, began: self.began, syncs }
     }
 
     pub(crate) fn id(&mut self) -> u64 {
@@ -355,7 +360,21 @@ impl Process {
                 host.sync(|_| true);
             }
         };
-        let stopped = self.members.turn_at(now, sync, Replica::handle);
+        let stopped = match &mut self.syncs {
+            None => self.members.turn_at(now, sync, Replica::handle),
+            Some((begun, ended)) => {
+                // Most syncs end before the next turn, and some take several ticks.
+                if *ended < *begun && !roll(&[host.seed, host.now.get(), self.id, *begun]).is_multiple_of(4) {
+                    sync();
+                    *ended = *begun;
+                }
+                let begin = || {
+                    *begun += 1;
+                    Ok(*begun)
+                };
+                self.members.turn_with_at(now, *ended, begin, Replica::handle).expect("syncs do not fail")
+            }
+        };
         assert!(stopped.is_empty() || host.calls_left.get() == 0, "{:?}", stopped[0].2);
     }
 }

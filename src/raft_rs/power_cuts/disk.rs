@@ -1,0 +1,284 @@
+//! A disk in memory that loses, tears and reorders what was not synced.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+
+use super::random::Random;
+
+/// What a disk writes whole or not at all. Real ones have 512 bytes; with fewer, small records are torn, too.
+const SECTOR_BYTES: usize = 32;
+
+/// The folder of one member in a simulation. Clones are the same folder.
+///
+/// As on Linux, [`Disk::sync`] keeps the bytes of a file, and [`Disk::sync_folder`] the names of files. Of all other changes a
+/// power cut keeps any sectors of each file, and the first few changes of names.
+#[derive(Clone, Debug, Default)]
+pub struct Disk(Rc<RefCell<Folder>>);
+
+#[derive(Clone, Debug, Default)]
+struct Folder {
+    names: Names,
+    /// The names on disk, and as they were after each change since.
+    durable_names: Names,
+    changed_names: Vec<Names>,
+    files: Vec<File>,
+    /// The time of the member in microseconds. It passes while the member waits for the disk.
+    now: u64,
+    /// How long a sync takes, and when the last one ends.
+    sync_time: u64,
+    busy_until: u64,
+    /// Syncs in the background: when each ends, its file, and what that had.
+    syncing: VecDeque<(u64, usize, Vec<u8>)>,
+    synced: u64,
+    /// The power fails at this change, and the disk as it was then.
+    changes_left: Option<u64>,
+    at_cut: Option<Box<Self>>,
+}
+
+type Names = BTreeMap<String, usize>;
+
+#[derive(Clone, Debug, Default)]
+struct File {
+    bytes: Vec<u8>,
+    durable: Vec<u8>,
+}
+
+impl Disk {
+    /// The bytes of a file; `None` if there is none.
+    pub fn read(&self, name: &str) -> Option<Vec<u8>> {
+        let folder = self.0.borrow();
+        Some(folder.files[*folder.names.get(name)?].bytes.clone())
+    }
+
+    /// The names of all files, in order.
+    pub fn names(&self) -> Vec<String> {
+        self.0.borrow().names.keys().cloned().collect()
+    }
+
+    /// Writes at an offset. Makes the file if there is none.
+    pub fn write_at(&self, name: &str, offset: usize, bytes: &[u8]) {
+        self.change(name, |file| {
+            file.resize(file.len().max(offset + bytes.len()), 0);
+            file[offset..][..bytes.len()].copy_from_slice(bytes);
+        });
+    }
+
+    /// Writes at the end. Makes the file if there is none.
+    pub fn append(&self, name: &str, bytes: &[u8]) {
+        self.change(name, |file| file.extend_from_slice(bytes));
+    }
+
+    /// Cuts a file off, or fills it up with zeros. Makes the file if there is none.
+    pub fn set_len(&self, name: &str, length: usize) {
+        self.change(name, |file| file.resize(length, 0));
+    }
+
+    /// Gives a file another name, and replaces the one that had it.
+    pub fn rename(&self, from: &str, to: &str) {
+        self.0.borrow_mut().change_names(|names| {
+            let file = names.remove(from);
+            names.extend(file.map(|file| (to.to_owned(), file)));
+        });
+    }
+
+    /// Removes a file.
+    pub fn remove(&self, name: &str) {
+        self.0.borrow_mut().change_names(|names| _ = names.remove(name));
+    }
+
+    /// `fdatasync`: waits until the bytes of a file survive a power cut, and those of all syncs in the background.
+    pub fn sync(&self, name: &str) {
+        let mut folder = self.0.borrow_mut();
+        folder.wait_for_a_sync();
+        if let Some(&file) = folder.names.get(name) {
+            folder.files[file].durable = folder.files[file].bytes.clone();
+        }
+    }
+
+    /// `fsync` of the folder: waits until the names of all files survive a power cut.
+    pub fn sync_folder(&self) {
+        let mut folder = self.0.borrow_mut();
+        folder.wait_for_a_sync();
+        folder.durable_names = folder.names.clone();
+        folder.changed_names.clear();
+    }
+
+    /// Begins [`Disk::sync`] without waiting, as a thread of its own would.
+    pub fn begin_sync(&self, name: &str) {
+        let mut folder = self.0.borrow_mut();
+        let Some(&file) = folder.names.get(name) else { return };
+        // What arrives during a sync shares the next one.
+        let is_next_begun = folder.busy_until > folder.now + folder.sync_time;
+        if !is_next_begun {
+            folder.busy_until = folder.busy_until.max(folder.now) + folder.sync_time;
+        }
+        let sync = (folder.busy_until, file, folder.files[file].bytes.clone());
+        folder.syncing.push_back(sync);
+    }
+
+    /// How many of these syncs have ended since the member has started. With `all`, waits until all have.
+    pub fn synced(&self, all: bool) -> u64 {
+        let mut folder = self.0.borrow_mut();
+        if let Some(&(end, ..)) = folder.syncing.back().filter(|_| all) {
+            folder.count_change();
+            folder.pass_to(end);
+        }
+        folder.synced
+    }
+
+    fn change(&self, name: &str, change: impl FnOnce(&mut Vec<u8>)) {
+        let mut folder = self.0.borrow_mut();
+        if !folder.names.contains_key(name) {
+            let file = folder.files.len();
+            folder.files.push(File::default());
+            folder.change_names(|names| _ = names.insert(name.to_owned(), file));
+        }
+        let file = folder.names[name];
+        change(&mut folder.files[file].bytes);
+        folder.count_change();
+    }
+
+    /// The time of the member, which is ahead of `now` if it has waited for the disk.
+    pub(super) fn pass_to(&self, now: u64) -> u64 {
+        let mut folder = self.0.borrow_mut();
+        folder.pass_to(now);
+        folder.now
+    }
+
+    pub(super) fn next_sync_end(&self) -> Option<u64> {
+        self.0.borrow().syncing.front().map(|(end, ..)| *end)
+    }
+
+    pub(super) fn set_sync_time(&self, time: u64) {
+        self.0.borrow_mut().sync_time = time;
+    }
+
+    /// No sync that begins from now on ends before this time.
+    pub(super) fn hang_until(&self, time: u64) {
+        let mut folder = self.0.borrow_mut();
+        folder.busy_until = folder.busy_until.max(time);
+    }
+
+    /// The power fails within so many changes and syncs. What the member does after that has no effect.
+    pub(super) fn fail_after(&self, changes: Option<u64>) {
+        self.0.borrow_mut().changes_left = changes;
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.0.borrow().at_cut.is_some()
+    }
+
+    /// What a power cut leaves; without `random`, only what was synced.
+    pub(super) fn after_cut(&self, mut random: Option<&mut Random>) -> Self {
+        let folder = self.0.borrow();
+        let folder = folder.at_cut.as_deref().unwrap_or(&folder);
+        let changes = random.as_mut().map_or(0, |random| random.below(folder.changed_names.len() as u64 + 1));
+        let names = (changes as usize)
+            .checked_sub(1)
+            .map_or(&folder.durable_names, |last| &folder.changed_names[last]);
+        let keep = |file: &usize| {
+            let file = &folder.files[*file];
+            let bytes = random.as_mut().map_or_else(|| file.durable.clone(), |random| file.torn(random));
+            File { durable: bytes.clone(), bytes }
+        };
+        let files = names.values().map(keep).collect();
+        let names: Names = names.keys().cloned().zip(0..).collect();
+        let sync_time = folder.sync_time;
+        Self(Rc::new(RefCell::new(Folder {
+            durable_names: names.clone(),
+            names,
+            files,
+            sync_time,
+            ..Folder::default()
+        })))
+    }
+}
+
+impl Folder {
+    fn change_names(&mut self, change: impl FnOnce(&mut Names)) {
+        change(&mut self.names);
+        self.changed_names.push(self.names.clone());
+        self.count_change();
+    }
+
+    fn count_change(&mut self) {
+        self.changes_left = self.changes_left.map(|left| left.saturating_sub(1));
+        if self.changes_left.take_if(|left| *left == 0).is_some() && self.at_cut.is_none() {
+            self.at_cut = Some(Box::new(self.clone()));
+        }
+    }
+
+    fn wait_for_a_sync(&mut self) {
+        self.count_change();
+        self.busy_until = self.busy_until.max(self.now) + self.sync_time;
+        self.pass_to(self.busy_until);
+    }
+
+    fn pass_to(&mut self, now: u64) {
+        self.now = self.now.max(now);
+        while self.syncing.front().is_some_and(|(end, ..)| *end <= self.now) {
+            let Some((_, file, bytes)) = self.syncing.pop_front() else { break };
+            self.files[file].durable = bytes;
+            self.synced += 1;
+        }
+    }
+}
+
+impl File {
+    /// Any length between the old one and the new one, and of each sector the old or the new bytes.
+    fn torn(&self, random: &mut Random) -> Vec<u8> {
+        let shorter = self.durable.len().min(self.bytes.len());
+        let length =
+            shorter + random.below(self.durable.len().abs_diff(self.bytes.len()) as u64 + 1) as usize;
+        let mut torn = self.durable.clone();
+        torn.resize(length, 0);
+        let lost_one_in = [1, 2, 10, u64::MAX][random.below(4) as usize];
+        for (kept, new) in torn.chunks_mut(SECTOR_BYTES).zip(self.bytes.chunks(SECTOR_BYTES)) {
+            let length = kept.len().min(new.len());
+            if kept[..length] != new[..length] && !random.one_in(lost_one_in) {
+                kept[..length].copy_from_slice(&new[..length]);
+            }
+        }
+        torn
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cuts(disk: &Disk, name: &str) -> Vec<Option<Vec<u8>>> {
+        (0..200).map(|seed| disk.after_cut(Some(&mut Random::new(seed))).read(name)).collect()
+    }
+
+    #[test]
+    fn what_is_not_synced_is_lost_torn_or_reordered() {
+        let disk = Disk::default();
+        disk.append("log", &[1; 64]);
+        disk.sync("log");
+        assert!(cuts(&disk, "log").contains(&None), "its name is not synced");
+        disk.sync_folder();
+        disk.append("log", &[2; 128]);
+        let logs: Vec<Vec<u8>> =
+            cuts(&disk, "log").into_iter().map(|log| log.expect("it has a name")).collect();
+        assert!(logs.iter().all(|log| log.starts_with(&[1; 64])));
+        assert!(
+            logs.iter().any(|log| log.len() < 100)
+                && logs.iter().any(|log| log.get(64) == Some(&0) && log.ends_with(&[2]))
+        );
+    }
+
+    #[test]
+    fn a_sync_in_the_background_keeps_what_was_written_before_it() {
+        let disk = Disk::default();
+        disk.set_sync_time(10);
+        disk.append("log", &[1]);
+        disk.sync_folder();
+        disk.begin_sync("log");
+        disk.append("log", &[2]);
+        assert_eq!((disk.synced(false), disk.after_cut(None).read("log")), (0, Some(vec![])));
+        assert_eq!((disk.synced(true), disk.after_cut(None).read("log")), (1, Some(vec![1])));
+        assert_eq!(disk.pass_to(0), 20);
+    }
+}

@@ -1,0 +1,63 @@
+//! `raft_rs::power_cuts` with a log that is right, and with logs that have a flaw.
+//!
+//! `RAFTRING_SIM_SEED` runs one seed, and `RAFTRING_SIM_SEEDS` sets how many, from that one on.
+
+mod log;
+
+use raftring::raft_rs::power_cuts::{Broken, Summary, check};
+
+use crate::groups::number;
+use log::Replica;
+
+fn survives<const FLAW: u8>(first: u64, count: u64) -> Summary {
+    let summary = check::<Replica<FLAW>>(first..first + count).unwrap_or_else(|failure| panic!("{failure}"));
+    println!("{count} seeds: {summary:?}");
+    summary
+}
+
+fn finding<const FLAW: u8>() -> Broken {
+    let failure = check::<Replica<FLAW>>(0..100).expect_err("a hundred seeds find it");
+    println!("{failure}");
+    failure.broken
+}
+
+#[test]
+fn saves_in_the_background_survive_power_cuts() {
+    let first = number("RAFTRING_SIM_SEED");
+    let count = number("RAFTRING_SIM_SEEDS").unwrap_or(if first.is_some() { 1 } else { 40 });
+    let Summary { entries, power_cuts, snapshots, changes, .. } =
+        survives::<{ log::HONEST }>(first.unwrap_or(0), count);
+    assert!(first.is_some() || entries.min(power_cuts).min(snapshots).min(changes) > count / 2);
+}
+
+#[test]
+#[ignore = "long"]
+fn thousands_of_seeds_lose_nothing() {
+    survives::<{ log::HONEST }>(40, if cfg!(debug_assertions) { 20 } else { 3_000 });
+}
+
+#[test]
+fn a_member_that_waits_for_its_saves_survives_them_too_and_a_seed_can_be_repeated() {
+    assert_eq!(survives::<{ log::WAITS }>(0, 10), survives::<{ log::WAITS }>(0, 10));
+}
+
+#[test]
+fn a_log_that_lies_about_its_sync_is_found() {
+    let findings = [
+        finding::<{ log::EARLY }>(),
+        finding::<{ log::SOMETIMES_EARLY }>(),
+        finding::<{ log::FORGETS_VOTES }>(),
+        finding::<{ log::FORGETS_NAMES }>(),
+    ];
+    assert!(findings.iter().all(|broken| matches!(broken, Broken::Promise(_))), "{findings:?}");
+}
+
+#[test]
+fn a_log_that_trusts_torn_records_is_found() {
+    finding::<{ log::TRUSTS_RECORDS }>();
+}
+
+#[test]
+fn a_state_machine_that_skips_entries_is_found() {
+    assert!(matches!(finding::<{ log::SKIPS_ENTRIES }>(), Broken::State(_)));
+}

@@ -1,0 +1,267 @@
+//! The rules of saves in the background, each by its smallest case. The test decides when a save ends.
+
+use raft::eraftpb::{Entry, HardState, Message, MessageType, Snapshot};
+use raft::{Config, RawNode, StateRole};
+use raftring::raft_rs::{Mail, Member, Saves, StepError, from_raft_rs, propose, receive, round, tick};
+
+use crate::groups::replica::{Change, Log};
+
+/// What a member has done, in order.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Did {
+    Begin,
+    /// It has waited for all saves that were under way.
+    Wait,
+    Sync,
+    Send(MessageType, u64),
+    Apply(u64),
+}
+use Did::{Apply, Begin, Send, Sync, Wait};
+use MessageType::{
+    MsgAppend, MsgAppendResponse, MsgHeartbeat, MsgHeartbeatResponse, MsgPropose, MsgReadIndex,
+    MsgRequestVote, MsgRequestVoteResponse, MsgTimeoutNow,
+};
+
+const ELECTION: usize = 10;
+
+/// Member 1, whose log begins behind entry 1 of term 1.
+struct One {
+    node: RawNode<Log>,
+    saves: Saves,
+    begun: u64,
+    saved: u64,
+    did: Vec<Did>,
+}
+
+impl Member for One {
+    type Storage = Log;
+    type Error = StepError;
+
+    fn node(&mut self) -> &mut RawNode<Log> {
+        &mut self.node
+    }
+
+    fn send(&mut self, mut messages: Vec<Message>) {
+        messages.sort_by_key(|message| message.to);
+        self.did.extend(messages.iter().map(|message| Send(message.get_msg_type(), message.to)));
+    }
+
+    fn install(&mut self, snapshot: &Snapshot, state: Option<&HardState>) -> Result<(), StepError> {
+        self.node.mut_store().change(&Change::Install(snapshot.clone(), state.cloned()));
+        self.did.push(Sync);
+        Ok(())
+    }
+
+    fn save(&mut self, entries: &[Entry], state: Option<&HardState>, sync: bool) -> Result<(), StepError> {
+        assert_eq!(self.saved, self.begun, "one write at a time");
+        self.node.mut_store().change(&Change::Save(entries.to_vec(), state.cloned()));
+        self.did.extend(sync.then_some(Sync));
+        Ok(())
+    }
+
+    fn saves(&mut self) -> Option<&mut Saves> {
+        Some(&mut self.saves)
+    }
+
+    fn begin_save(&mut self, entries: &[Entry], state: Option<&HardState>) -> Result<(), StepError> {
+        self.node.mut_store().change(&Change::Save(entries.to_vec(), state.cloned()));
+        self.begun += 1;
+        self.did.push(Begin);
+        Ok(())
+    }
+
+    fn saved(&mut self, all: bool) -> Result<u64, StepError> {
+        if all && self.saved < self.begun {
+            self.saved = self.begun;
+            self.did.push(Wait);
+        }
+        Ok(self.saved)
+    }
+
+    fn apply(&mut self, entries: Vec<Entry>) -> Result<(), StepError> {
+        self.did.extend(entries.last().map(|last| Apply(last.index)));
+        Ok(())
+    }
+}
+
+fn message(kind: MessageType, from: u64, term: u64, index: u64) -> Message {
+    Message { msg_type: kind as i32, from, to: 1, term, index, ..Message::default() }
+}
+
+/// From member 2: so many entries of a term, behind the entry with this index and term.
+fn append(term: u64, (index, log_term): (u64, u64), count: u64) -> Message {
+    let entries = (1..=count).map(|nth| Entry { term, index: index + nth, ..Entry::default() }).collect();
+    Message { log_term, entries, ..message(MsgAppend, 2, term, index) }
+}
+
+impl One {
+    fn start(voters: &[u64], learners: &[u64]) -> Self {
+        let mut log = Log::founded(voters.to_vec());
+        log.snapshot.mut_metadata().mut_conf_state().learners = learners.to_vec();
+        let config = Config {
+            election_tick: ELECTION,
+            heartbeat_tick: 1,
+            applied: 1,
+            skip_bcast_commit: true,
+            max_size_per_msg: 1 << 20,
+            ..Config::new(1)
+        };
+        let node =
+            RawNode::new(&config, log, &slog::Logger::root(slog::Discard, slog::o!())).expect("a valid log");
+        Self { node, saves: Saves::new(), begun: 0, saved: 0, did: Vec::new() }
+    }
+
+    /// Follows member 2 in term 2. Entry 2 is saved, 3 and 4 are under way.
+    fn follower(voters: &[u64], learners: &[u64]) -> Self {
+        let mut one = Self::start(voters, learners);
+        assert_eq!(one.get([append(2, (1, 1), 1)]), [Sync, Send(MsgAppendResponse, 2)]);
+        assert_eq!(one.get([append(2, (2, 2), 2)]), [Begin]);
+        one
+    }
+
+    /// Leads in term 2, and all members have entry 2.
+    fn leader() -> Self {
+        let mut one = Self::start(&[1, 2, 3], &[]);
+        one.node.campaign().expect("it votes");
+        one.get([]);
+        one.get([message(MsgRequestVoteResponse, 2, 2, 0)]);
+        one.get([2, 3].map(|from| message(MsgAppendResponse, from, 2, 2)));
+        one
+    }
+
+    /// Receives messages, and returns what it has done since the last time.
+    fn get<const N: usize>(&mut self, messages: [Message; N]) -> Vec<Did> {
+        let mut mail = Mail::<()>::default();
+        mail.messages.extend(messages.map(|message| from_raft_rs(message).expect("etcd has it")));
+        receive(self, &mut mail).expect("no error");
+        while self.node.has_ready() {
+            round(self).expect("no error");
+        }
+        std::mem::take(&mut self.did)
+    }
+
+    fn write(&mut self, count: usize) -> Vec<Did> {
+        let entries = vec![Entry::default(); count];
+        self.node.step(Message { entries, ..message(MsgPropose, 1, 0, 0) }).expect("there is a leader");
+        self.get([])
+    }
+
+    fn end_saves(&mut self) -> Vec<Did> {
+        self.saved = self.begun;
+        self.get([])
+    }
+
+    fn tick(&mut self) -> Vec<Did> {
+        tick(self).expect("no error");
+        self.get([])
+    }
+}
+
+const APPENDS: [Did; 2] = [Send(MsgAppend, 2), Send(MsgAppend, 3)];
+
+#[test]
+fn an_ack_waits_for_all_earlier_saves_also_without_entries_of_its_own() {
+    let mut one = One::follower(&[1, 2, 3], &[]);
+    assert_eq!(one.get([append(2, (2, 2), 2)]), [], "the same append again");
+    assert_eq!(one.get([append(2, (4, 2), 1)]), [Begin]);
+    one.saved = 1;
+    assert_eq!(one.get([]), [Send(MsgAppendResponse, 2); 2]);
+    assert_eq!(one.end_saves(), [Send(MsgAppendResponse, 2)]);
+}
+
+#[test]
+fn what_promises_nothing_leaves_at_once() {
+    let mut one = One::follower(&[1, 2, 3], &[]);
+    assert_eq!(one.get([message(MsgHeartbeat, 2, 2, 0)]), [Send(MsgHeartbeatResponse, 2)]);
+    propose(&mut one.node, vec![], vec![1]).expect("there is a leader");
+    one.node.read_index(vec![1]);
+    assert_eq!(one.get([]), [Send(MsgPropose, 2), Send(MsgReadIndex, 2)]);
+}
+
+#[test]
+fn a_new_term_a_vote_and_a_snapshot_wait_for_everything() {
+    let ack = Send(MsgAppendResponse, 2);
+    let replaces = One::follower(&[1, 2, 3], &[]).get([append(3, (2, 2), 2)]);
+    assert_eq!(replaces, [Wait, ack, Sync, ack]);
+    let request = Message { log_term: 2, ..message(MsgRequestVote, 3, 3, 4) };
+    assert_eq!(
+        One::follower(&[1, 2, 3], &[]).get([request]),
+        [Wait, ack, Sync, Send(MsgRequestVoteResponse, 3)]
+    );
+    let mut snapshot = Log::founded(vec![1, 2, 3]).snapshot;
+    (snapshot.mut_metadata().index, snapshot.mut_metadata().term) = (9, 2);
+    let sent = Message { snapshot: Some(snapshot), ..message(MessageType::MsgSnapshot, 2, 2, 0) };
+    assert_eq!(One::follower(&[1, 2, 3], &[]).get([sent])[..3], [Wait, ack, Sync]);
+}
+
+/// The leader of term 3 has only sent a heartbeat before.
+#[test]
+fn entries_that_replace_others_are_not_saved_in_the_background() {
+    let mut one = One::follower(&[1, 2, 3], &[]);
+    one.get([message(MsgHeartbeat, 2, 3, 0)]);
+    assert_eq!(one.get([append(3, (2, 2), 2)]), [Sync, Send(MsgAppendResponse, 2)]);
+}
+
+#[test]
+fn vote_requests_wait_for_the_disk() {
+    let expected = [Wait, Send(MsgAppendResponse, 2), Sync, Send(MsgRequestVote, 2), Send(MsgRequestVote, 3)];
+    let mut one = One::follower(&[1, 2, 3], &[]);
+    one.node.campaign().expect("it votes");
+    assert_eq!(one.get([]), expected);
+    assert_eq!(One::follower(&[1, 2, 3], &[]).get([message(MsgTimeoutNow, 2, 2, 0)]), expected);
+}
+
+/// raft-rs panics if it leads with entries that are not saved.
+#[test]
+fn the_only_voter_leads_with_a_saved_log_and_sends_after_its_vote_is_saved() {
+    let ack = Send(MsgAppendResponse, 2);
+    let mut one = One::follower(&[1], &[2]);
+    assert_eq!(one.get([message(MsgTimeoutNow, 2, 2, 0)])[..4], [Wait, ack, Sync, Send(MsgAppend, 2)]);
+    let mut one = One::follower(&[1], &[2]);
+    one.node.raft.election_elapsed = 2 * ELECTION;
+    assert_eq!(one.tick()[..4], [Wait, ack, Sync, Send(MsgAppend, 2)]);
+    assert_eq!(one.node.raft.state, StateRole::Leader);
+}
+
+#[test]
+fn a_leader_sends_while_it_saves_and_counts_itself_after_that() {
+    let mut one = One::leader();
+    assert_eq!(one.write(2), [APPENDS[0], APPENDS[1], Begin]);
+    assert_eq!(one.get([message(MsgAppendResponse, 2, 2, 4)]), []);
+    assert_eq!(one.node.raft.raft_log.committed, 2);
+    assert_eq!(one.end_saves(), [Apply(4)]);
+}
+
+#[test]
+fn committed_entries_are_applied_when_they_are_saved_here() {
+    let mut one = One::leader();
+    one.write(2);
+    assert_eq!(one.get([2, 3].map(|from| message(MsgAppendResponse, from, 2, 4))), []);
+    assert_eq!((one.node.raft.raft_log.committed, one.end_saves()), (4, vec![Apply(4)]));
+}
+
+#[test]
+fn a_lone_write_syncs_where_it_is() {
+    assert_eq!(One::leader().write(1), [APPENDS[0], APPENDS[1], Sync]);
+}
+
+/// While it waits its thread sends no heartbeats, and another member is elected.
+#[test]
+fn a_leader_whose_disk_hangs_falls_silent_after_an_election_timeout() {
+    let mut one = One::leader();
+    one.write(2);
+    for _ in 0..ELECTION {
+        assert_eq!(one.tick(), [Send(MsgHeartbeat, 2), Send(MsgHeartbeat, 3)]);
+    }
+    assert_eq!(one.tick()[0], Wait);
+}
+
+#[test]
+fn a_commit_index_goes_alone_only_to_a_member_whose_client_waits() {
+    let mut one = One::leader();
+    let forwarded = Message { entries: vec![Entry::default()], ..message(MsgPropose, 3, 0, 0) };
+    assert_eq!(one.get([forwarded]), [APPENDS[0], APPENDS[1], Sync]);
+    assert_eq!(one.get([message(MsgAppendResponse, 2, 2, 3)]), [Send(MsgAppend, 3), Apply(3)]);
+    one.write(1);
+    assert_eq!(one.get([message(MsgAppendResponse, 2, 2, 4)]), [Apply(4)]);
+}
