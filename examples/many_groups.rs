@@ -1,5 +1,5 @@
 //! A thousand raft groups on three processes, which share their links, their thread and their disk. One process is killed
-//! and comes back.
+//! and comes back. An application with `raft = "0.7"` takes the feature `raft-rs-any-codec`; here it is:
 //!
 //!     cargo run --release --example many_groups --features raft-rs
 
