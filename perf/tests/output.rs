@@ -1,12 +1,15 @@
 //! What a run prints and saves, wherever its output goes and whatever its process may use.
 
 use std::fs::File;
-use std::io::pipe;
+use std::io::{BufRead, BufReader, pipe};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::{Child, Command, Output, Stdio};
+use std::time::{Duration, Instant};
 
 use raftring_perf::report::Report;
 use raftring_perf::{affinity, saved};
+use rustix::process::{Pid, Signal, kill_process_group};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_raftring-perf");
 
@@ -85,4 +88,70 @@ fn the_baseline_of_a_quorum_is_measured_and_says_where() {
     assert!(result.mode == "load" && result.samples.is_some_and(|samples| samples <= 200), "{result}");
     let origin = origin.as_ref().expect("each result has one");
     assert!(origin.flags.contains("--quorum") && result.build.as_ref() == Some(&origin.build), "{origin:?}");
+}
+
+/// A process and its children, which are killed when this is dropped.
+struct Group(Child);
+
+impl Group {
+    fn start(command: &mut Command) -> Self {
+        Self(command.process_group(0).stdout(Stdio::piped()).spawn().expect("it starts"))
+    }
+
+    fn signal(&self, signal: Signal) {
+        let _ = kill_process_group(Pid::from_child(&self.0), signal);
+    }
+}
+
+impl Drop for Group {
+    fn drop(&mut self) {
+        if matches!(self.0.try_wait(), Ok(None)) {
+            self.signal(Signal::KILL);
+            let _ = self.0.wait();
+        }
+    }
+}
+
+fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
+    let began = Instant::now();
+    loop {
+        if let Some(found) = look() {
+            return found;
+        }
+        assert!(began.elapsed() < Duration::from_secs(60), "waited a minute for {what}");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+#[test]
+fn an_interrupted_comparison_leaves_results_for_a_report() {
+    let folder = file("interrupted");
+    let _ = std::fs::remove_dir_all(&folder);
+    let mut compare = Command::new(PROGRAM);
+    compare.args(["compare", "--rounds", "1000", "--results"]).arg(&folder);
+    let compare = Group::start(compare.args("-- push --duration 50ms --warmup 0".split(' ')));
+    until("the first result", || saved::read(&folder).ok());
+    drop(compare);
+    let report = Command::new(PROGRAM).args(["report", "--output", "-"]).arg(&folder).output();
+    let report = report.expect("it starts");
+    assert!(report.status.success(), "{}", errors(&report));
+}
+
+/// Method: a namespace of process ids. `unshare` ignores the signal, and exits as its child does.
+#[test]
+fn sigterm_ends_process_1_of_a_container() {
+    let unshare = |program: &str| {
+        let mut command = Command::new("unshare");
+        command.args(["--map-root-user", "--pid", "--fork", program]);
+        command
+    };
+    if !unshare("true").output().is_ok_and(|output| output.status.success()) {
+        eprintln!("skipped: namespaces are not allowed");
+        return;
+    }
+    let mut follower = Group::start(unshare(PROGRAM).args(["follow", "--listen", "127.0.0.1:0"]));
+    let mut output = BufReader::new(follower.0.stdout.take().expect("it is piped"));
+    assert!(output.read_line(&mut String::new()).expect("it says where it listens") > 0);
+    follower.signal(Signal::TERM);
+    assert_eq!(until("its end", || follower.0.try_wait().expect("a child")).code(), Some(128 + 15));
 }

@@ -23,7 +23,7 @@ use crate::cli::{CompareArgs, Suite};
 use crate::output::{self, Output};
 use crate::progress::Progress;
 use crate::results::report::{self, Report};
-use crate::results::saved::COMPARISON;
+use crate::results::saved;
 use child::Program;
 use table::Row;
 
@@ -133,7 +133,7 @@ impl<'a> Comparison<'a> {
     }
 
     fn save(&self) -> Result<()> {
-        report::write_json(&self.reports(), &self.args.turns.results.join(COMPARISON))
+        saved::write_comparison(&self.reports(), &self.args.turns.results)
     }
 
     /// Writes the page and the JSON, if they were asked for.

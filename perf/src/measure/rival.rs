@@ -17,6 +17,7 @@ use crate::measure::player::{self, Player};
 use crate::output::{self, Output};
 use crate::progress::Progress;
 use crate::results::report::{self, Report};
+use crate::signals;
 
 /// The loads of raftring-perf over another transport, with the same flags and report.
 #[derive(Debug, Parser)]
@@ -39,6 +40,7 @@ enum Command {
 #[must_use]
 pub fn main(player: &dyn Player) -> ExitCode {
     let run = || {
+        signals::end_process_1()?;
         let (plan, load) = match Cli::parse().command {
             Command::Push(args) => (args.plan()?, args.load),
             Command::Rtt(args) => (args.plan(Mode::Rtt)?, args),

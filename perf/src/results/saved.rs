@@ -7,7 +7,7 @@ use std::path::Path;
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::results::report::OWN_NAME;
-use crate::results::report::Report;
+use crate::results::report::{self, Report};
 use crate::results::result_line::ResultLine;
 use crate::results::spread::Spread;
 
@@ -36,6 +36,17 @@ pub fn short_name(mut name: String) -> String {
         name += &format!("-{:016x}", hasher.finish());
     }
     name
+}
+
+/// Replaces the results in the folder of a comparison. An interruption leaves the previous ones.
+///
+/// # Errors
+/// If the file cannot be written.
+pub fn write_comparison(reports: &[Report], folder: &Path) -> Result<()> {
+    let file = folder.join(COMPARISON);
+    let part = file.with_extension("part");
+    report::write_json(reports, &part)?;
+    fs::rename(&part, &file).with_context(|| format!("cannot write {}", file.display()))
 }
 
 /// Reads a file that `--json` or a comparison has written, the folder of a comparison, or text with `RESULT` lines. `-` is
