@@ -8,6 +8,7 @@ use raftring::{
     SinkError, SnapshotFolder, SnapshotSink, SnapshotStatus,
 };
 
+use crate::duplicates::Duplicates;
 use crate::etcd::peer;
 use crate::inbox::{Inbox, Task};
 use crate::logging;
@@ -18,11 +19,17 @@ pub(crate) struct Callbacks {
     /// Where received snapshots are saved.
     received: SnapshotFolder,
     log: LogObserver<fn(&LogLine<'_>)>,
+    duplicates: Duplicates,
 }
 
 impl Callbacks {
     pub(crate) fn new(inbox: Arc<Inbox>, received: SnapshotFolder) -> Self {
-        Self { inbox, received, log: LogObserver::new(Level::Info, write_line) }
+        Self {
+            inbox,
+            received,
+            log: LogObserver::new(Level::Info, write_line),
+            duplicates: Duplicates::default(),
+        }
     }
 }
 
@@ -70,6 +77,7 @@ impl Observer for Callbacks {
             }
             event => self.log.event(event),
         }
+        self.duplicates.observe(event);
         if matches!(event, Event::MemberRemoved { .. }) {
             self.inbox.push_report(Task::Removed);
         }
@@ -83,8 +91,13 @@ impl Routes for Callbacks {
             Err(answer) => return reply.answer(answer),
         };
         if let Err(Task::Peer(_, reply)) = self.inbox.push(Task::Peer(question, reply), 0) {
-            let busy = Answer::new(503, "text/plain; charset=utf-8", "too many requests wait already\n");
-            reply.answer(busy.unwrap_or_else(|_| Answer::not_found()));
+            let cause = if self.inbox.is_closed() {
+                "this member ends\n"
+            } else {
+                "too many requests wait already\n"
+            };
+            let refusal = Answer::new(503, "text/plain; charset=utf-8", cause);
+            reply.answer(refusal.unwrap_or_else(|_| Answer::not_found()));
         }
     }
 }

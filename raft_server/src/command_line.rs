@@ -24,6 +24,14 @@ const OTHER_CLUSTERS: [&str; 5] = [
     "ETCD_FORCE_NEW_CLUSTER",
 ];
 
+/// Shells remove the quotes around a value; `docker run --env-file` and lists in Compose files do not.
+pub(crate) const QUOTED: &str =
+    "the quotes around the value are part of it, because no shell has removed them: leave them out";
+
+pub(crate) fn is_quoted(value: &str) -> bool {
+    ['"', '\''].into_iter().any(|quote| value.strip_prefix(quote).is_some_and(|rest| rest.ends_with(quote)))
+}
+
 /// The flags of this process, and warnings about its environment. Ends the process if the arguments are invalid.
 ///
 /// # Errors
@@ -116,6 +124,9 @@ fn from_environment(
                 ));
             }
             Some(flag) => {
+                if value.to_str().is_some_and(is_quoted) {
+                    warnings.push(format!("{variable}: {QUOTED}"));
+                }
                 let mut arg = OsString::from(format!("--{}=", flag.get_long().unwrap_or_default()));
                 arg.push(value);
                 if let Err(error) = Flags::try_parse_from(["raft_server".into(), arg.clone()]) {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use axum::response::{IntoResponse, Json, Response};
 use axum::routing::{get, post};
 use axum::{RequestExt as _, Router};
 use hyper::body::Body as _;
+use hyper::service::{Service as _, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use percent_encoding::percent_decode_str;
@@ -27,16 +28,14 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 
+use crate::connections::{Connections, Slot};
+use crate::health;
 use crate::inbox::{Inbox, Refusal, Reply, Task};
-use crate::logging;
 use crate::node::Status;
 use crate::tls::clients::ClientTls;
 
 /// In front of a key.
 const KEYS: &str = "/kv/";
-
-/// Connections of all listeners. Each has one request at a time.
-pub(crate) const CONNECTIONS_MAX: usize = 4_096;
 
 /// As much as etcd accepts in a request by default.
 const VALUE_BYTES_MAX: usize = 3 << 19;
@@ -66,7 +65,7 @@ pub(crate) struct Api {
 }
 
 /// A request that was not served.
-struct Refused {
+pub(crate) struct Refused {
     refusal: Refusal,
     is_write: bool,
 }
@@ -83,6 +82,7 @@ impl Api {
             .route("/status", get(status))
             .route("/metrics", get(metrics))
             .route("/leader/{id}", post(lead))
+            .merge(health::routes())
             .fallback(async || (StatusCode::NOT_FOUND, NOT_FOUND));
         if enable_faults {
             router = router.route("/faults/cut/{id}", post(cut)).route("/faults/mend", post(mend));
@@ -91,13 +91,12 @@ impl Api {
     }
 
     /// Passes a task that keeps `bytes` in memory to the raft loop, and waits for the reply.
-    async fn ask<T>(&self, bytes: usize, task: impl FnOnce(Reply<T>) -> Task) -> Result<T, Refused> {
-        let (reply, result) = oneshot::channel();
-        let task = task(reply);
-        let is_write = matches!(task, Task::Write { .. });
-        let refused = |refusal| Refused { refusal, is_write };
-        self.inbox.push(task, bytes).map_err(|_| refused(Refusal::Busy))?;
-        result.await.unwrap_or(Err(Refusal::Stopping)).map_err(refused)
+    pub(crate) async fn ask<T>(
+        &self,
+        bytes: usize,
+        task: impl FnOnce(Reply<T>) -> Task,
+    ) -> Result<T, Refused> {
+        ask(&self.inbox, bytes, task).await
     }
 
     async fn status(&self) -> Result<Status, Refused> {
@@ -111,47 +110,80 @@ impl Api {
     }
 }
 
+async fn ask<T>(inbox: &Inbox, bytes: usize, task: impl FnOnce(Reply<T>) -> Task) -> Result<T, Refused> {
+    let (reply, result) = oneshot::channel();
+    let task = task(reply);
+    let is_write = matches!(task, Task::Write { .. });
+    let refused = |refusal| Refused { refusal, is_write };
+    inbox
+        .push(task, bytes)
+        .map_err(|_| refused(if inbox.is_closed() { Refusal::Closed } else { Refusal::Busy }))?;
+    result.await.unwrap_or(Err(Refusal::Stopping)).map_err(refused)
+}
+
 /// Accepts clients until it is dropped.
 pub(crate) async fn serve(
     listener: TcpListener,
     router: Router,
     tls: Option<Arc<ClientTls>>,
-    connections: Arc<Semaphore>,
+    connections: Arc<Connections>,
 ) {
     loop {
-        let Ok(permit) = Arc::clone(&connections).acquire_owned().await else { return };
         match listener.accept().await {
             Ok((stream, client)) => {
-                let (router, tls) = (router.clone(), tls.clone());
-                tokio::spawn(async move {
-                    serve_client(stream, client, router, tls).await;
-                    drop(permit);
-                });
+                let slot = connections.admit().await;
+                tokio::spawn(serve_client(stream, client, router.clone(), tls.clone(), slot));
             }
             Err(error) => {
-                logging::warn(format!("no client can be accepted: {error}"));
+                connections.failures.warn("no client can be accepted", &error.to_string());
                 tokio::time::sleep(ACCEPT_PAUSE).await;
             }
         }
     }
 }
 
-async fn serve_client(stream: TcpStream, client: SocketAddr, router: Router, tls: Option<Arc<ClientTls>>) {
+async fn serve_client(
+    stream: TcpStream,
+    client: SocketAddr,
+    router: Router,
+    tls: Option<Arc<ClientTls>>,
+    slot: Slot,
+) {
     let _ = stream.set_nodelay(true);
     let _ = set_tcp_user_timeout(&stream, CLIENT_TIMEOUT.as_millis() as u32);
-    let Some(tls) = tls else { return serve_connection(stream, router).await };
-    let accepted = timeout(CLIENT_TIMEOUT, tls.accept(stream)).await;
+    let Some(tls) = tls else { return serve_connection(stream, router, slot).await };
+    let accepted = tokio::select! {
+        accepted = timeout(CLIENT_TIMEOUT, tls.accept(stream)) => accepted,
+        () = slot.needed() => return,
+    };
     match accepted.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
-        Ok(stream) => serve_connection(stream, router).await,
+        Ok(stream) => serve_connection(stream, router, slot).await,
         Err(error) => tls.failed(client, &error),
     }
 }
 
-async fn serve_connection(stream: impl AsyncRead + AsyncWrite + Unpin, router: Router) {
+async fn serve_connection(stream: impl AsyncRead + AsyncWrite + Unpin, router: Router, slot: Slot) {
+    let (router, slot) = (TowerToHyperService::new(router), &slot);
+    let service = service_fn(move |request| {
+        slot.set_idle(false);
+        let response = router.call(request);
+        async move {
+            let response = response.await;
+            slot.set_idle(true);
+            response
+        }
+    });
     let mut builder = hyper::server::conn::http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(CLIENT_TIMEOUT);
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
     // Errors only say that the client has disconnected.
-    let _ = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(router)).await;
+    tokio::select! {
+        _ = &mut connection => return,
+        () = slot.needed() => {}
+    }
+    // A response that is being written is completed.
+    connection.as_mut().graceful_shutdown();
+    let _ = connection.await;
 }
 
 // ---- requests ----------------------------------------------------------------------------------
@@ -239,20 +271,29 @@ fn invalid_id() -> Response {
     (StatusCode::BAD_REQUEST, "give a member's id in hexadecimal\n").into_response()
 }
 
+impl Refused {
+    pub(crate) fn sentence(&self) -> String {
+        let unknown = if self.is_write { " The write may have happened, or happen yet." } else { "" };
+        match self.refusal {
+            Refusal::Busy => "Too many requests wait already. Nothing was done.".to_owned(),
+            Refusal::NoLeader => "There is no leader. Nothing was done.".to_owned(),
+            Refusal::Timeout => format!("It took too long.{unknown}"),
+            Refusal::Lost => format!("Another member was elected meanwhile.{unknown}"),
+            Refusal::Stopping => format!("This member ends.{unknown}"),
+            Refusal::Closed => "This member ends. Nothing was done.".to_owned(),
+            Refusal::Rejected(why) => format!("Nothing was done: {why}."),
+            Refusal::Denied(why) => format!("Nothing was done: {why}."),
+        }
+    }
+}
+
 impl IntoResponse for Refused {
     fn into_response(self) -> Response {
-        let unknown = if self.is_write { " The write may have happened, or happen yet." } else { "" };
-        let (status, sentence) = match self.refusal {
-            Refusal::Busy => (503, "Too many requests wait already. Nothing was done.".to_owned()),
-            Refusal::NoLeader => (503, "There is no leader. Nothing was done.".to_owned()),
-            Refusal::Timeout => (503, format!("It took too long.{unknown}")),
-            Refusal::Lost => (503, format!("Another member was elected meanwhile.{unknown}")),
-            Refusal::Stopping => (503, format!("This member ends.{unknown}")),
-            Refusal::Rejected(why) => (409, format!("Nothing was done: {why}.")),
-            Refusal::Denied(why) => (409, format!("Nothing was done: {why}.")),
+        let status = match self.refusal {
+            Refusal::Rejected(_) | Refusal::Denied(_) => StatusCode::CONFLICT,
+            _ => StatusCode::SERVICE_UNAVAILABLE,
         };
-        let status = StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-        (status, sentence + "\n").into_response()
+        (status, self.sentence() + "\n").into_response()
     }
 }
 
@@ -275,7 +316,7 @@ mod tests {
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
         runtime.expect("a runtime").block_on(async {
             let (mut client, server) = duplex(1 << 10);
-            tokio::spawn(serve_connection(server, router));
+            tokio::spawn(serve_connection(server, router, Connections::new(1).admit().await));
             client.write_all(sent.as_bytes()).await.expect("sent");
             let mut answer = String::new();
             client.read_to_string(&mut answer).await.expect("an answer");
@@ -294,6 +335,17 @@ mod tests {
         assert!(large.starts_with("HTTP/1.1 503 ") && large.contains("Nothing was done"), "{large}");
     }
 
+    #[test]
+    fn a_member_that_ends_says_so_and_not_that_it_is_busy() {
+        let inbox = Inbox::default();
+        let runtime = Builder::new_current_thread().build().expect("a runtime");
+        let refusal = || runtime.block_on(ask(&inbox, 1, Task::Status)).expect_err("refused").sentence();
+        assert!(inbox.push(Task::Removed, usize::MAX).is_ok());
+        assert_eq!(refusal(), "Too many requests wait already. Nothing was done.");
+        inbox.close();
+        assert_eq!(refusal(), "This member ends. Nothing was done.");
+    }
+
     /// Method: the client reads nothing of a response that is too large for the buffers of the kernel. The timeout is
     /// made shorter as soon as the response has begun.
     #[test]
@@ -307,7 +359,8 @@ mod tests {
             let (stream, address) = listener.accept().await.expect("accepted");
             let socket = stream.as_fd().try_clone_to_owned().expect("a descriptor");
             let router = Router::new().route("/", get(async || vec![0; 64 << 20]));
-            let served = tokio::spawn(serve_client(stream, address, router, None));
+            let served =
+                tokio::spawn(serve_client(stream, address, router, None, Connections::new(1).admit().await));
             client.readable().await.expect("a response");
             assert_eq!(tcp_user_timeout(&socket), Ok(CLIENT_TIMEOUT.as_millis() as u32));
             set_tcp_user_timeout(&socket, 1).expect("set");

@@ -1,10 +1,16 @@
 //! What other threads pass to the raft loop.
 
+use std::ops::Deref;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
 use anyhow::Result;
 use bytes::Bytes;
 use raft::eraftpb::SnapshotMetadata;
-use raftring::raft_rs;
+use raftring::raft_rs::{self, Mail};
 use raftring::raftpb::Message;
+use raftring::{Origin, Raft as _};
 use tokio::sync::oneshot;
 
 use crate::etcd::mvccpb::KeyValue;
@@ -13,7 +19,65 @@ use crate::member_client::Versions;
 use crate::node::Status;
 use crate::state::State;
 
-pub(crate) type Inbox = raft_rs::Inbox<Task>;
+/// Payload bytes of received messages that wait for the raft loop, or one message of any size. The transport keeps the
+/// others. A round copies its entries several times on their way to the disk.
+const RECEIVED_BYTES_MAX: usize = 8 << 20;
+
+/// The inbox of raftring, with a lower limit for received messages.
+#[derive(Default)]
+pub(crate) struct Inbox {
+    inner: raft_rs::Inbox<Task>,
+    /// Of [`RECEIVED_BYTES_MAX`].
+    received_bytes: Mutex<usize>,
+    is_closed: AtomicBool,
+}
+
+impl Inbox {
+    /// Takes the first messages, as many as fit.
+    pub(crate) fn process(&self, origin: Origin, messages: &mut Vec<Message>) {
+        let mut received = self.received_bytes();
+        let mut fitting = 0;
+        for bytes in messages.iter().map(Message::payload_bytes) {
+            if bytes > 0 && *received > 0 && *received + bytes > RECEIVED_BYTES_MAX {
+                break;
+            }
+            *received += bytes;
+            fitting += 1;
+        }
+        let mut rest = messages.split_off(fitting);
+        self.inner.process(origin, messages);
+        messages.append(&mut rest);
+    }
+
+    /// Takes everything. Waits until `deadline` if there is nothing.
+    pub(crate) fn wait(&self, deadline: Instant) -> Mail<Task> {
+        let mail = self.inner.wait(deadline);
+        *self.received_bytes() = 0;
+        mail
+    }
+
+    /// Refuses tasks from now on, and stops the raft loop.
+    pub(crate) fn close(&self) {
+        self.is_closed.store(true, Ordering::SeqCst);
+        self.inner.close();
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::SeqCst)
+    }
+
+    fn received_bytes(&self) -> MutexGuard<'_, usize> {
+        self.received_bytes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Deref for Inbox {
+    type Target = raft_rs::Inbox<Task>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.inner
+    }
+}
 
 /// Answers a client. If it is dropped, the response says that this member ends.
 pub(crate) type Reply<T> = oneshot::Sender<Result<T, Refusal>>;
@@ -71,6 +135,8 @@ pub(crate) enum Refusal {
     Lost,
     /// This member ends. A write may still happen.
     Stopping,
+    /// This member ends, and accepts no more requests. Nothing was done.
+    Closed,
     /// This member cannot do it now. Nothing was done.
     Rejected(&'static str),
     /// The entry was applied and changed nothing.

@@ -10,9 +10,13 @@
 mod addresses;
 mod callbacks;
 mod command_line;
+mod connections;
+mod data_dir;
+mod duplicates;
 mod etcd;
 mod failures;
 mod flags;
+mod health;
 mod http;
 mod identity;
 mod inbox;
@@ -33,6 +37,7 @@ use std::process::ExitCode;
 const REMOVED: u8 = 3;
 
 fn main() -> ExitCode {
+    let _log = logging::start();
     let run = || {
         let (flags, warnings) = command_line::parse()?;
         warnings.iter().for_each(logging::warn);

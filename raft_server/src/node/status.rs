@@ -8,6 +8,9 @@ use raftring::{MemberId, RoundTripper, Transport};
 use serde::Serialize;
 
 use super::Node;
+use crate::etcd::peer::version_json;
+use crate::etcd::rpc::AlarmType;
+use crate::health::Health;
 
 /// Ids are in hexadecimal.
 #[derive(Debug, Serialize)]
@@ -33,6 +36,8 @@ pub(crate) struct Status {
     peers: Vec<PeerStatus>,
     #[serde(skip)]
     meters: Meters,
+    #[serde(skip)]
+    pub(crate) health: Health,
 }
 
 /// Over the entries `from` to `to`.
@@ -127,6 +132,17 @@ impl Node {
             },
             peers: peers.collect(),
             meters: Meters { waiting: self.proposals.len(), ..self.meters.clone() },
+            health: self.health(),
+        }
+    }
+
+    fn health(&self) -> Health {
+        let alarms = [(AlarmType::NoSpace, "NOSPACE"), (AlarmType::Corrupt, "CORRUPT")].into_iter();
+        Health {
+            has_leader: self.leader() != 0,
+            is_learner: self.state.member(self.id).is_some_and(|member| member.is_learner),
+            alarms: alarms.filter_map(|(alarm, name)| self.state.has_alarm(alarm).then_some(name)).collect(),
+            version: version_json(&self.view()),
         }
     }
 }

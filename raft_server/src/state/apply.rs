@@ -184,7 +184,7 @@ impl State {
     }
 
     /// Whether a member has raised an alarm of this type.
-    pub(super) fn has_alarm(&self, alarm: AlarmType) -> bool {
+    pub(crate) fn has_alarm(&self, alarm: AlarmType) -> bool {
         self.alarms.iter().any(|(raised, _)| *raised == alarm as i32)
     }
 

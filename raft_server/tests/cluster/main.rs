@@ -17,6 +17,7 @@
 //! | URLs | `members_ask_each_other_at_sockets_and_at_addresses_with_a_zone`, `a_first_start_that_fails_because_of_an_address_can_be_corrected`, `a_member_starts_again_at_another_address_with_the_same_initial_cluster` |
 //! | TLS | `members_with_certificates_of_their_own_making_are_one_cluster`, `members_and_clients_check_each_others_certificates`, `a_running_cluster_changes_to_https_member_by_member`, `flags_for_certificates_that_cannot_work_are_refused_before_anything_is_written` |
 //! | containers | `members_without_io_uring_are_one_cluster_and_survive_restarts`, `the_recipe_for_containers_starts_a_cluster` |
+//! | data directories, limits, probes, the log | `operation.rs` |
 //! | clients and operators | `clients_are_served_by_any_member_and_operators_see_how_it_is`, `a_log_has_one_line_for_each_peer_and_cause` |
 #![allow(missing_docs, unreachable_pub, reason = "modules of a test")]
 
@@ -39,6 +40,7 @@ mod losses;
 mod member;
 mod mixed;
 mod network;
+mod operation;
 mod partition;
 mod power;
 mod process;

@@ -54,6 +54,8 @@ pub struct Member {
     pub arguments: Option<Vec<String>>,
     /// The error with which the kernel refuses io_uring to it.
     pub io_uring_error: Option<i32>,
+    /// A command of the shell that runs in its process first, such as `ulimit`.
+    pub shell: Option<String>,
     /// A folder for its data, if they are not where its log is.
     pub disk: Option<PathBuf>,
     folder: PathBuf,
@@ -81,6 +83,7 @@ impl Member {
             released: None,
             arguments: None,
             io_uring_error: None,
+            shell: None,
             disk: None,
             folder: folder.to_owned(),
             process: None,
@@ -187,6 +190,11 @@ impl Member {
             (Kind::Raftring, None) => Path::new(env!("CARGO_BIN_EXE_raft_server")),
             (Kind::Etcd, None) => Path::new("etcd"),
         };
+        if let Some(shell) = &self.shell {
+            let mut command = Command::new("sh");
+            command.args(["-c", &format!(r#"{shell} && exec "$0" "$@""#)]).arg(program);
+            return command;
+        }
         let Some(namespace) = &self.namespace else { return Command::new(program) };
         let mut command = Command::new("ip");
         command.args(["netns", "exec", namespace]);
@@ -200,6 +208,10 @@ impl Member {
 
     pub fn is_running(&mut self) -> bool {
         self.process.as_mut().is_some_and(Process::is_running)
+    }
+
+    pub fn peak_memory_kib(&self) -> u64 {
+        self.process.as_ref().expect("it runs").peak_memory_kib()
     }
 
     /// SIGKILL, in the middle of whatever it does.

@@ -18,5 +18,5 @@ mod question;
 mod tests;
 pub(crate) mod versions;
 
-pub(crate) use answers::{View, answer, check_promotion, promoted};
+pub(crate) use answers::{View, answer, check_promotion, promoted, version_json};
 pub(crate) use question::{Question, read};
