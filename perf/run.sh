@@ -16,6 +16,7 @@
 #   perf/run.sh snapshot               a snapshot of 4 GiB: speed, memory, latency of heartbeats
 #   perf/run.sh black-hole             the effect of one unresponsive follower on seven others
 #   perf/run.sh servers                three raft servers compared with three etcd members
+#   perf/run.sh servers --slow-disk    the same servers, with each sync 1 ms slower
 #
 # Files (JSON, .hgrm) go to perf/results of the checkout, which git ignores, unless a flag names another place. Paths
 # in flags are relative to the folder in which the script is called.
@@ -98,6 +99,13 @@ compare_servers() {
     fi
     build --package raft_server
     build_go go-writes go-writes .
+    if [ "${1-}" = --slow-disk ]; then
+        shift
+        cc -shared -fPIC -o "$target/slow_sync.so" "$root/perf/slow_sync.c"
+        say "etcd calls the kernel without libc and would not notice the slow disk, so it is SKIPPED"
+        exec "$target/go-writes" --http "raftring=$programs/raft_server" --dir "$target/go-writes-data" \
+            --slow-sync "$target/slow_sync.so" "$@"
+    fi
     set -- --http "raftring=$programs/raft_server" --dir "$target/go-writes-data" "$@"
     if build_go etcd-3.6 go-writes go.etcd.io/etcd/server/v3; then
         set -- --etcd "etcd-3.6=$target/etcd-3.6" "$@"

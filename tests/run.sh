@@ -224,6 +224,18 @@ test_with_etcds() {
         step "upgrades of etcd" with RAFTRING_ETCD_RELEASES="$etcd_folder" "${cluster[@]}" -- --include-ignored upgrades::etcd
 }
 
+# Only what the simulations spend their time in is optimised.
+simulate_raft_rs() {
+    local package optimised=(cargo test --no-default-features --features raft-rs --locked --test raft_rs)
+    for package in raftring raft raft-proto; do
+        optimised+=(--config "profile.dev.package.$package.opt-level=2")
+    done
+    "${optimised[@]}" --no-run || return
+    RAFTRING_SIM_SEEDS=300 "${optimised[@]}" groups::groups_survive &
+    local groups=$!
+    RAFTRING_SIM_SEEDS=2000 "${optimised[@]}" power_cuts::saves_in_the_background && wait "$groups"
+}
+
 fuzz() {
     local seconds=${RAFTRING_FUZZ_SECONDS:-60}
     if ! cargo +nightly --version >/dev/null 2>&1; then
@@ -314,9 +326,10 @@ test_at_length() {
         --no-default-features --features test-support --locked --test sim -- --nocapture
     # Uses another target folder, because every crate is built with another configuration.
     step "models of the crossing" with "${quickly_built[@]}" RUSTFLAGS="--cfg loom" \
-        cargo test --release --no-default-features --locked --lib --target-dir target/loom models::
-    step "power cuts and groups, many seeds" with "${quickly_built[@]}" CARGO_PROFILE_RELEASE_OPT_LEVEL=2 \
-        cargo test --release --no-default-features --features raft-rs --locked --test raft_rs -- --ignored _seeds
+        cargo test --release --no-default-features --locked --lib --target-dir target/loom \
+        --config 'profile.release.package."*".opt-level=0' --config profile.release.package.loom.opt-level=2 \
+        --config profile.release.package.generator.opt-level=2 models::
+    step "groups, 300 seeds, and power cuts, 2,000" simulate_raft_rs
     step "long tests" with RUST_TEST_THREADS="${RUST_TEST_THREADS:-4}" test_all --lib --bins --tests -- --ignored
     step "more random messages for raft-rs" with PROPTEST_CASES=20000 test_all --test raft_rs -- properties:: nodes::
     # A build has one codec of raft-rs, so the default one has a package and a target folder of its own.

@@ -23,6 +23,7 @@ type fleet struct {
 	clients   []string // addresses
 	leader    int
 	toLeader  bool
+	slowSync  string
 }
 
 // startFleet starts members with empty folders and waits until each of them has written once.
@@ -31,7 +32,7 @@ func startFleet(p *plan, s server) (*fleet, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &fleet{server: s, dir: dir, toLeader: p.leaderOnly}
+	f := &fleet{server: s, dir: dir, toLeader: p.leaderOnly, slowSync: p.slowSync}
 	addresses, err := freeAddresses(2 * members)
 	if err != nil {
 		return nil, err
@@ -74,6 +75,9 @@ func (f *fleet) startMember(at int, peer, initial string) error {
 	defer log.Close() // the child has its own
 	process := exec.Command(f.server.program, args...)
 	process.Stdout, process.Stderr = log, log
+	if f.slowSync != "" {
+		process.Env = append(os.Environ(), "LD_PRELOAD="+f.slowSync)
+	}
 	// Members must not outlive a load that is killed.
 	process.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := process.Start(); err != nil {

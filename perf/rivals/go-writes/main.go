@@ -26,19 +26,22 @@ func run(args []string) error {
 	if err != nil {
 		return err
 	}
-	if err := printDisk(plan.dir); err != nil {
-		return err
-	}
 	var results []*result
 	for round := range plan.rounds {
 		for _, clients := range plan.clients {
 			// In turns, and each is first once: what disturbs the machine meets them alike.
+			floor, err := measureFloor(plan)
+			if err != nil {
+				return fmt.Errorf("the floor: %w", err)
+			}
+			fmt.Printf("floor: a sync takes %v, a round trip %v\n", floor.sync, floor.roundTrip)
 			for turn := range plan.servers {
 				server := plan.servers[(turn+round)%len(plan.servers)]
 				result, err := measure(plan, server, clients)
 				if err != nil {
 					return fmt.Errorf("%s with %d clients: %w", server.name, clients, err)
 				}
+				result.floor = floor.milliseconds()
 				fmt.Println(result)
 				results = append(results, result)
 			}

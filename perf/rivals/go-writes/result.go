@@ -15,6 +15,8 @@ type result struct {
 	// Writes per second; milliseconds; microseconds of processor time a write.
 	writes, p50, p99, serverCPU, clientCPU float64
 	failed                                 int64
+	// Milliseconds of one sync and one round trip, measured just before.
+	floor float64
 }
 
 func newResult(server string, clients int, h *hdr.Histogram, elapsed time.Duration, used usage, failed int64) *result {
@@ -33,16 +35,16 @@ func newResult(server string, clients int, h *hdr.Histogram, elapsed time.Durati
 
 func (r *result) String() string {
 	return fmt.Sprintf("RESULT server=%s clients=%d writes_per_s=%.0f p50_ms=%.2f p99_ms=%.2f "+
-		"server_cpu_us_per_write=%.0f client_cpu_us_per_write=%.0f failed=%d",
-		r.server, r.clients, r.writes, r.p50, r.p99, r.serverCPU, r.clientCPU, r.failed)
+		"server_cpu_us_per_write=%.0f client_cpu_us_per_write=%.0f failed=%d floor_ms=%.2f",
+		r.server, r.clients, r.writes, r.p50, r.p99, r.serverCPU, r.clientCPU, r.failed, r.floor)
 }
 
 // printTable shows medians with the least and the greatest of all rounds.
 func printTable(p *plan, results []*result) {
 	fmt.Printf("\nthree members, values of %d bytes, %d rounds of %v in turns: median [min..max]\n",
 		p.valueSize, p.rounds, p.duration)
-	fmt.Printf("%-8s %-14s %-26s %-24s %-24s %-20s %s\n",
-		"clients", "server", "writes/s", "p50 ms", "p99 ms", "server us/write", "client us/write")
+	fmt.Printf("%-8s %-14s %-26s %-24s %-24s %-20s %-20s %-20s %s\n",
+		"clients", "server", "writes/s", "p50 ms", "p99 ms", "server us/write", "client us/write", "floor ms", "p50 / floor")
 	for _, clients := range p.clients {
 		for _, server := range p.servers {
 			var own []*result
@@ -52,12 +54,14 @@ func printTable(p *plan, results []*result) {
 				}
 			}
 			column := func(digits int, of func(*result) float64) string { return spread(own, digits, of) }
-			fmt.Printf("%-8d %-14s %-26s %-24s %-24s %-20s %s\n", clients, server.name,
+			fmt.Printf("%-8d %-14s %-26s %-24s %-24s %-20s %-20s %-20s %s\n", clients, server.name,
 				column(0, func(r *result) float64 { return r.writes }),
 				column(2, func(r *result) float64 { return r.p50 }),
 				column(2, func(r *result) float64 { return r.p99 }),
 				column(0, func(r *result) float64 { return r.serverCPU }),
-				column(0, func(r *result) float64 { return r.clientCPU }))
+				column(0, func(r *result) float64 { return r.clientCPU }),
+				column(2, func(r *result) float64 { return r.floor }),
+				column(1, func(r *result) float64 { return r.p50 / r.floor }))
 		}
 	}
 }

@@ -4,8 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -45,30 +43,4 @@ func ownProcessorTime() time.Duration {
 		return 0
 	}
 	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
-}
-
-// printDisk says what one small write to this disk costs, for every figure rests on that.
-func printDisk(dir string) error {
-	const writes = 200
-	file, err := os.Create(filepath.Join(dir, "go-writes.probe"))
-	if err != nil {
-		return err
-	}
-	defer os.Remove(file.Name())
-	defer file.Close()
-	block := make([]byte, 4096)
-	var took []time.Duration
-	for range writes {
-		began := time.Now()
-		if _, err := file.Write(block); err != nil {
-			return err
-		}
-		if err := syscall.Fdatasync(int(file.Fd())); err != nil {
-			return err
-		}
-		took = append(took, time.Since(began))
-	}
-	slices.Sort(took)
-	fmt.Printf("disk: 4 KiB and fdatasync, alone: p50 %v, p99 %v\n", took[writes/2], took[writes*99/100])
-	return nil
 }

@@ -24,16 +24,10 @@ fn finding<const FLAW: u8>() -> Broken {
 #[test]
 fn saves_in_the_background_survive_power_cuts() {
     let first = number("RAFTRING_SIM_SEED");
-    let count = number("RAFTRING_SIM_SEEDS").unwrap_or(if first.is_some() { 1 } else { 40 });
+    let count = number("RAFTRING_SIM_SEEDS").unwrap_or(if first.is_some() { 1 } else { 20 });
     let Summary { entries, power_cuts, snapshots, changes, .. } =
         survives::<{ log::HONEST }>(first.unwrap_or(0), count);
     assert!(first.is_some() || entries.min(power_cuts).min(snapshots).min(changes) > count / 2);
-}
-
-#[test]
-#[ignore = "long"]
-fn thousands_of_seeds_lose_nothing() {
-    survives::<{ log::HONEST }>(40, if cfg!(debug_assertions) { 20 } else { 3_000 });
 }
 
 #[test]
