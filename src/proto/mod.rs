@@ -7,6 +7,8 @@
 pub mod address_race;
 pub mod codec;
 #[doc(hidden)]
+pub mod connection;
+#[doc(hidden)]
 pub mod fault;
 pub mod handshake;
 pub mod http;

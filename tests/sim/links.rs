@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use raftring::buf::{Chain, Pool};
 use raftring::proto::codec::link::{Greeting, Hello, parse_greeting, write_end};
+use raftring::proto::connection::{Admission, Inbound, Outbound, Ticket};
 use raftring::proto::link::Negotiation;
 use raftring::proto::stream::{
     Echo, Echoes, ReadError, StreamFormat, StreamReader, StreamReaderConfig, StreamWriter, StreamWriterConfig,
@@ -28,7 +29,7 @@ use super::node::{HEARTBEAT_INTERVAL, READ_TIMEOUT, STALL_TIMEOUT, member};
 use super::plan::{Plan, ms};
 use super::wire::Pipe;
 
-/// Between two dials, and between two replacements of a connection.
+/// Between two dials.
 const PACE: Duration = ms(100);
 
 /// A member whose confirmed link failed offers none for a minute; before that a silent cut is noticed.
@@ -88,7 +89,7 @@ struct Dial {
 struct Served {
     conn: usize,
     bytes: Vec<u8>,
-    hello: Option<Hello>,
+    hello: Option<(Hello, Ticket)>,
     /// The hello was accepted; its answer is written at this time, as this link.
     answered: Option<(Duration, u64)>,
     deadline: Duration,
@@ -100,7 +101,6 @@ struct Link {
     number: u64,
     reader: Box<StreamReader>,
     echo: Echo,
-    echoes: Echoes,
     chain: Option<Chain>,
 }
 
@@ -108,6 +108,9 @@ struct Link {
 struct Node {
     pool: Pool,
     negotiation: Negotiation,
+    /// These decide which connection is used; `link` and `dial` hold its bytes.
+    inbound: Inbound<usize, usize>,
+    outbound: Outbound<usize>,
     writer: StreamWriter,
     application: Application,
     queue: VecDeque<Message>,
@@ -115,7 +118,6 @@ struct Node {
     dial: Option<Dial>,
     served: Vec<Served>,
     dial_at: Duration,
-    replace_at: Duration,
 }
 
 struct Links<'t> {
@@ -189,7 +191,8 @@ fn node(at: usize, epoch: u32, rng: &mut SmallRng, base: Instant, now: Duration)
         dial: None,
         served: Vec::new(),
         dial_at: now,
-        replace_at: now,
+        inbound: Inbound::default(),
+        outbound: Outbound::default(),
         pool,
     }
 }
@@ -271,6 +274,20 @@ impl Links<'_> {
             self.serve(at);
             self.read(at)?;
             self.write(at);
+            self.check_connections(at)?;
+        }
+        Ok(())
+    }
+
+    /// Both directions use the link, and the encoder works exactly while there is one.
+    fn check_connections(&self, at: usize) -> Result<(), String> {
+        let node = &self.nodes[at];
+        let link = node.link.as_ref().map(|link| &link.conn);
+        let dial = node.dial.as_ref().map(|dial| &dial.conn);
+        let are_same = node.inbound.socket() == link.or(dial) && node.outbound.socket() == link;
+        let are_up = [node.inbound.is_link(), node.outbound.is_up(), node.writer.is_working()];
+        if !are_same || are_up != [link.is_some(); 3] {
+            return Err(format!("link {link:?}, dial {dial:?}: {:?}, {:?}", node.inbound, node.outbound));
         }
         Ok(())
     }
@@ -366,7 +383,7 @@ impl Links<'_> {
         let instant = self.instant();
         let node = &mut self.nodes[at];
         let Some(mut dial) = node.dial.take() else {
-            if node.link.is_none() && self.now >= node.dial_at && node.negotiation.offers(instant) {
+            if node.inbound.is_down() && self.now >= node.dial_at && node.negotiation.offers(instant) {
                 self.connect(at);
             }
             return;
@@ -419,6 +436,7 @@ impl Links<'_> {
         }
         let deadline = self.now + DIAL_TIMEOUT;
         self.put(conn, 1 - at, vec![b'?']);
+        self.nodes[at].inbound.begin_dial(conn).expect("a link that arrives is read at once");
         self.nodes[at].dial = Some(Dial { conn, bytes: Vec::new(), is_confirmed: false, deadline });
         let served = Served { conn, bytes: Vec::new(), hello: None, answered: None, deadline };
         self.nodes[1 - at].served.push(served);
@@ -426,18 +444,18 @@ impl Links<'_> {
 
     fn hang_up(&mut self, at: usize, conn: usize) {
         self.close(at, conn);
+        self.nodes[at].inbound.end();
         self.nodes[at].dial_at = self.now + PACE;
     }
 
     fn serve(&mut self, at: usize) {
         for mut served in std::mem::take(&mut self.nodes[at].served) {
             let conn = served.conn;
-            let is_newest = !self.nodes[at].served.iter().any(|newer| newer.hello.is_some());
             if let Some((written_at, number)) = served.answered {
                 if self.now < written_at {
                     self.nodes[at].served.push(served);
                 } else if self.nodes[at].negotiation.is_current(number) && !self.conns[conn].is_reset {
-                    self.begin(at, conn, number, &[]);
+                    self.arrive(at, conn, number);
                 } else {
                     self.tally.superseded += 1;
                     self.nodes[at].negotiation.end(number);
@@ -445,7 +463,7 @@ impl Links<'_> {
                 }
                 continue;
             }
-            let Some(bytes) = self.take(at, conn).filter(|_| self.now < served.deadline && is_newest) else {
+            let Some(bytes) = self.take(at, conn).filter(|_| self.now < served.deadline) else {
                 self.close(at, conn);
                 continue;
             };
@@ -458,14 +476,20 @@ impl Links<'_> {
             match parse_greeting(&served.bytes) {
                 Ok(None) => {}
                 Ok(Some((Greeting::Hello(hello), _))) if served.hello.is_none() || is_silent => {
-                    served.hello = Some(hello);
+                    served.hello.get_or_insert_with(|| (hello, self.nodes[at].outbound.arrive()));
                 }
                 _ => {
                     self.close(at, conn);
                     continue;
                 }
             }
-            if let Some(hello) = served.hello.filter(|_| self.now >= self.nodes[at].replace_at) {
+            let admission =
+                served.hello.map(|(_, ticket)| self.nodes[at].outbound.admit(ticket, self.instant()));
+            if admission == Some(Admission::Superseded) {
+                self.close(at, conn);
+                continue;
+            }
+            if let Some((hello, _)) = served.hello.filter(|_| admission == Some(Admission::Now)) {
                 let mut answer = Vec::new();
                 match self.nodes[at].negotiation.accept(&hello) {
                     Ok(own) => {
@@ -485,23 +509,36 @@ impl Links<'_> {
         }
     }
 
-    /// Reads from this connection and writes to it, and drops the others.
+    /// The other member has dialled this link, which ends the dial or the link of this one.
+    fn arrive(&mut self, at: usize, conn: usize, number: u64) {
+        if let Some(replaced) = self.nodes[at].inbound.handle_link(conn) {
+            self.close(at, replaced);
+        }
+        let instant = self.instant();
+        let node = &mut self.nodes[at];
+        if let Some(old) = node.link.take() {
+            node.negotiation.end(old.number);
+        }
+        if node.dial.take().is_some_and(|dial| dial.is_confirmed) {
+            node.negotiation.handle_failure(false, instant);
+        }
+        node.inbound.end();
+        let conn = node.inbound.take_arrived().expect("it outlasts what it replaces");
+        self.begin(at, conn, number, &[]);
+    }
+
+    /// Reads from this connection and writes to it.
     fn begin(&mut self, at: usize, conn: usize, number: u64, rest: &[u8]) {
         self.tally.links += 1;
-        if let Some(old) = self.nodes[at].link.take() {
+        if let Some(replaced) = self.nodes[at].outbound.close() {
             self.tally.replaced += 1;
-            self.nodes[at].negotiation.end(old.number);
-            self.close(at, old.conn);
+            self.close(at, replaced);
         }
-        if let Some(dial) = self.nodes[at].dial.take() {
-            if dial.is_confirmed {
-                self.nodes[at].negotiation.handle_failure(false, self.base + self.now);
-            }
-            self.close(at, dial.conn);
-        }
-        let (instant, now) = (self.instant(), self.now);
+        let instant = self.instant();
         let node = &mut self.nodes[at];
-        node.replace_at = now + PACE;
+        node.inbound.begin(conn, true);
+        node.outbound.begin(conn, instant);
+        node.outbound.open(Some(Echoes::new(node.writer.counters().heartbeats)));
         node.writer.detach();
         node.queue.clear();
         node.writer.attach_as(StreamFormat::Link);
@@ -518,13 +555,13 @@ impl Links<'_> {
             number,
             reader: Box::new(StreamReader::for_link(&config, rest, node.pool.clone(), instant)),
             echo: Echo::default(),
-            echoes: Echoes::new(node.writer.counters().heartbeats),
             chain: None,
         });
     }
 
     fn end(&mut self, at: usize, link: &Link) {
         self.nodes[at].negotiation.end(link.number);
+        self.nodes[at].outbound.close();
         self.nodes[at].writer.detach();
         self.nodes[at].queue.clear();
         self.hang_up(at, link.conn);
@@ -556,10 +593,10 @@ impl Links<'_> {
         }
         self.check(at, link.conn, &out, &result)?;
         if let Some(echo) = link.echo.poll(link.reader.link_heartbeats()) {
-            self.nodes[at].writer.push_echo(echo);
+            self.nodes[at].outbound.owe_echo(echo);
         }
         if let Some(echo) = link.reader.take_echo() {
-            match link.echoes.handle_echo(echo, instant) {
+            match self.nodes[at].outbound.echoes().expect("links have them").handle_echo(echo, instant) {
                 Ok(round_trips) => self.tally.round_trips += round_trips.count(),
                 Err(error) if !self.conns[link.conn].is_corrupt => return Err(format!("{error:?}")),
                 Err(_) => result = Err(ReadError::UnexpectedEof),
@@ -612,8 +649,11 @@ impl Links<'_> {
         let node = &mut self.nodes[at];
         let is_stalled = node.writer.handle_timeout(instant).is_err();
         let heartbeats = node.writer.counters().heartbeats;
-        if link.echoes.is_behind(heartbeats) {
-            link.echoes.handle_heartbeats(heartbeats, instant);
+        if let Some(echoes) = node.outbound.echoes().filter(|echoes| echoes.is_behind(heartbeats)) {
+            echoes.handle_heartbeats(heartbeats, instant);
+        }
+        if let Some(echo) = node.outbound.take_owed_echo() {
+            node.writer.push_echo(echo);
         }
         if is_stalled {
             self.end(at, &link);

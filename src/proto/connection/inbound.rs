@@ -1,0 +1,110 @@
+//! The connection from which a stream is read.
+
+/// `S` is the handle of a socket, `L` a link that waits to be read.
+#[derive(Debug)]
+pub struct Inbound<S, L>(State<S, L>);
+
+#[derive(Debug)]
+enum State<S, L> {
+    Down,
+    Dialling(S),
+    Up {
+        socket: S,
+        is_link: bool,
+    },
+    /// The peer has dialled a link. It is read as soon as the reader has released the last connection.
+    Arrived(L),
+}
+
+impl<S, L> Default for Inbound<S, L> {
+    fn default() -> Self {
+        Self(State::Down)
+    }
+}
+
+impl<S, L> Inbound<S, L> {
+    /// The socket that is dialled or read.
+    pub const fn socket(&self) -> Option<&S> {
+        match &self.0 {
+            State::Dialling(socket) | State::Up { socket, .. } => Some(socket),
+            State::Down | State::Arrived(_) => None,
+        }
+    }
+
+    pub const fn is_down(&self) -> bool {
+        matches!(self.0, State::Down)
+    }
+
+    pub const fn is_link(&self) -> bool {
+        matches!(self.0, State::Up { is_link: true, .. })
+    }
+
+    pub const fn has_arrived(&self) -> bool {
+        matches!(self.0, State::Arrived(_))
+    }
+
+    /// A dial has connected.
+    ///
+    /// # Errors
+    /// The socket, to be shut down, if a link has arrived meanwhile.
+    pub fn begin_dial(&mut self, socket: S) -> Result<(), S> {
+        if self.has_arrived() {
+            return Err(socket);
+        }
+        debug_assert!(self.is_down(), "a stream dials only while it has no connection");
+        self.0 = State::Dialling(socket);
+        Ok(())
+    }
+
+    /// The peer has dialled a link, which replaces any other connection. Returns the socket to shut down.
+    #[must_use]
+    pub fn handle_link(&mut self, link: L) -> Option<S> {
+        match std::mem::replace(&mut self.0, State::Arrived(link)) {
+            State::Dialling(socket) | State::Up { socket, .. } => Some(socket),
+            State::Down | State::Arrived(_) => None,
+        }
+    }
+
+    pub fn take_arrived(&mut self) -> Option<L> {
+        match std::mem::replace(&mut self.0, State::Down) {
+            State::Arrived(link) => Some(link),
+            other => {
+                self.0 = other;
+                None
+            }
+        }
+    }
+
+    /// The connection is read from now on.
+    pub fn begin(&mut self, socket: S, is_link: bool) {
+        debug_assert!(!self.has_arrived(), "a link that has arrived is read first");
+        debug_assert!(!matches!(self.0, State::Up { .. }), "one connection is read at a time");
+        self.0 = State::Up { socket, is_link };
+    }
+
+    /// The dial has failed, or the connection is not read any more. A link that has arrived stays.
+    pub fn end(&mut self) {
+        if !self.has_arrived() {
+            self.0 = State::Down;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_of_the_peer_replaces_dials_and_connections() {
+        let mut inbound = Inbound::default();
+        assert_eq!(inbound.begin_dial(1), Ok(()));
+        assert_eq!(inbound.handle_link("first"), Some(1));
+        assert_eq!(inbound.begin_dial(2), Err(2));
+        inbound.end();
+        assert_eq!(inbound.take_arrived(), Some("first"), "it outlasts the dial");
+        inbound.begin(3, true);
+        assert_eq!(inbound.take_arrived(), None);
+        assert!(inbound.is_link());
+        assert_eq!(inbound.handle_link("second"), Some(3));
+    }
+}

@@ -1,0 +1,15 @@
+//! Which connection a stream uses: one state for each direction. A link is the same connection in both.
+//!
+//! ```text
+//!   Inbound    Down --> Dialling --> Up --> Down       from any state: the peer dials a link --> Arrived --> Up
+//!   Outbound   Down --> Opening --> Up --> Ending      from any state: a failure, a newer connection --> Down
+//! ```
+//!
+//! Both are generic over the handle by which the caller shuts a connection down. Which of two links survives is agreed with the
+//! peer before: [`Negotiation`](super::link::Negotiation).
+
+mod inbound;
+mod outbound;
+
+pub use inbound::Inbound;
+pub use outbound::{Admission, Outbound, Ticket};
