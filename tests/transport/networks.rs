@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Write;
-use std::net::ToSocketAddrs;
+use std::net::{ToSocketAddrs, UdpSocket};
 use std::os::fd::AsFd;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -73,15 +73,62 @@ fn name_silent_addresses() {
     for address in SILENT {
         run(&format!("ip neigh add {address} lladdr 02:00:00:00:00:02 dev silent nud permanent"));
     }
-    let hosts = std::env::temp_dir().join(format!("raftring-hosts-{}", std::process::id()));
     let names = [(ALIVE, "two"), (SILENT[0], "two"), (SILENT[0], "silent"), (SILENT[1], "silent")];
     let lines: String = names.iter().map(|(address, name)| format!("{address} {name}.test\n")).collect();
-    std::fs::write(&hosts, lines).expect("a file");
-    run(&format!("mount --bind {} /etc/hosts", hosts.display()));
-    std::fs::remove_file(&hosts).expect("it is ours");
+    replace_file("/etc/hosts", &lines);
     let addresses = ("two.test", 0).to_socket_addrs().expect("it is in the file");
     let addresses: Vec<_> = addresses.map(|address| address.ip().to_string()).collect();
     assert_eq!(addresses, [SILENT[0], ALIVE]);
+}
+
+/// Replaces a file of the system inside the test's namespaces. Later writes to the result change it.
+fn replace_file(path: &str, text: &str) -> File {
+    let own = std::env::temp_dir().join(format!("raftring-file-{}", std::process::id()));
+    let mut file = File::options().create_new(true).append(true).open(&own).expect("a file");
+    file.write_all(text.as_bytes()).expect("room");
+    run(&format!("mount --bind {} {path}", own.display()));
+    std::fs::remove_file(&own).expect("it is ours");
+    file
+}
+
+#[test]
+fn a_name_keeps_its_addresses_while_lookups_fail_or_hang() {
+    if !is_isolated() {
+        return;
+    }
+    let mut hosts = replace_file("/etc/hosts", "127.0.0.1 two.test\n");
+    // A lookup at a silent server outlasts `PATIENCE`.
+    replace_file("/etc/resolv.conf", "nameserver 127.0.0.1\noptions timeout:30 attempts:5\n");
+    let cores = Cores::start(&CoresConfig::here(1)).expect("cores start");
+    let one = Member::start(1, &cores, "127.0.0.1:0".parse().expect("an address"), |config| {
+        config.probe_interval = Some(Duration::from_secs(1));
+    });
+    // Member 2 cannot dial member 1, so each connection needs the name.
+    let reach_two_at = |address: &str| {
+        let two = Member::start(2, &cores, address.parse().expect("an address"), |_| ());
+        two.transport().add_peer(1, ["http://127.0.0.1:1"]).expect("a valid peer");
+        one.transport().add_peer(2, ["http://two.test:2380"]).expect("a valid peer");
+        assert_eq!(one.transport().until_active(2).wait(PATIENCE), Ok(()));
+        assert_eq!(one.transport().send([snapshot()]).accepted, 1);
+        assert_eq!(two.application.next(PATIENCE).expect("it arrives").origin.via, Via::Pipeline);
+        let is_healthy = |prober| one.transport().probe(2, prober).expect("a peer").healthy == Some(true);
+        wait_until("it answers probes", || RoundTripper::ALL.into_iter().any(is_healthy));
+        assert!(one.transport().remove_peer(2).wait(PATIENCE) && two.transport().stop().wait(PATIENCE));
+    };
+    reach_two_at("127.0.0.1:2380");
+
+    // A name that moves is followed.
+    hosts.set_len(0).expect("it is ours");
+    hosts.write_all(b"127.0.0.2 two.test\n").expect("room");
+    reach_two_at("127.0.0.2:2380");
+
+    hosts.set_len(0).expect("it is ours");
+    assert!(("two.test", 0).to_socket_addrs().is_err(), "no name server runs");
+    reach_two_at("127.0.0.2:2380");
+
+    let _silent = UdpSocket::bind("127.0.0.1:53").expect("the namespace is ours");
+    reach_two_at("127.0.0.2:2380");
+    assert!(one.transport().stop().wait(PATIENCE));
 }
 
 /// Number of IPv6 packets sent other than ICMP, which are all connection attempts.
