@@ -59,7 +59,7 @@ impl SnapshotSource for State {
 fn start(id: u64, cores: &Cores, inbox: mpsc::Sender<Message>) -> Result<StopOnDrop, Box<dyn Error>> {
     let mut config = Config::new(id, 0x1000);
     config.listen = Listen::Address("127.0.0.1:0".parse()?);
-    config.observer = Arc::new(LogObserver::new(Level::Info, |line| eprintln!("{}: {line}", line.level)));
+    config.observer = Arc::new(LogObserver::spawn(Level::Info, |line| eprintln!("{}: {line}", line.level))?);
     Ok(Transport::start(config, cores, Arc::new(Application(inbox)))?.stop_on_drop())
 }
 

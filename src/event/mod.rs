@@ -1,6 +1,7 @@
 //! Events of a transport, for logs and alerts, and the errors and reasons they name.
 
 mod log_observer;
+mod log_queue;
 mod text;
 #[cfg(feature = "tracing")]
 mod tracing_observer;
@@ -9,8 +10,10 @@ pub use log_observer::{LogLine, LogObserver};
 #[cfg(feature = "tracing")]
 pub use tracing_observer::TracingObserver;
 
+use std::cell::Cell;
 use std::fmt;
 use std::net::SocketAddr;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use thiserror::Error;
 
@@ -402,10 +405,29 @@ pub struct TransportId {
     pub cluster: ClusterId,
 }
 
+thread_local! {
+    static CURRENT: Cell<TransportId> = const { Cell::new(TransportId { member: MemberId(0), cluster: ClusterId(0) }) };
+}
+
+impl TransportId {
+    /// The transport whose observer runs on this thread, for observers that another one calls by [`Observer::event`].
+    fn current() -> Self {
+        CURRENT.get()
+    }
+
+    /// Passes an event of this transport to its observer. False if that has panicked.
+    pub(crate) fn notify(self, observer: &dyn Observer, event: &Event) -> bool {
+        let outer = CURRENT.replace(self);
+        let result = catch_unwind(AssertUnwindSafe(|| observer.event_of(&self, event)));
+        CURRENT.set(outer);
+        result.is_ok()
+    }
+}
+
 /// Receives every event of a transport: `Config::observer`. Any closure that takes `&Event` is one.
 ///
 /// It is called on the core where the event happened, and must not block. Drops of messages to an unknown or just
-/// removed peer are reported on the thread that sent them.
+/// removed peer are reported on the thread that sent them. A panic is caught and counted on any thread.
 pub trait Observer: Send + Sync + 'static {
     /// Handles one event.
     fn event(&self, event: &Event);

@@ -1,5 +1,8 @@
 //! A ready observer for the crate `tracing`.
 
+use std::io;
+use std::time::Duration;
+
 use tracing::field::display;
 
 use super::{Event, Level, LogLine, LogObserver, Observer, TransportId};
@@ -10,10 +13,24 @@ use super::{Event, Level, LogLine, LogObserver, Observer, TransportId};
 pub struct TracingObserver(LogObserver<fn(&LogLine<'_>)>);
 
 impl TracingObserver {
-    /// The subscriber selects the levels.
+    /// Calls the subscriber on the core where an event happened, so that must not block. It selects the levels.
     #[must_use]
     pub fn new() -> Self {
         Self(LogObserver::new(Level::Debug, write))
+    }
+
+    /// Calls the global subscriber for events up to this level on a thread of its own, as [`LogObserver::spawn`] does. Use it if
+    /// the subscriber can block, as one does that writes to the standard output.
+    ///
+    /// # Errors
+    /// If the thread cannot be started.
+    pub fn spawn(level_max: Level) -> io::Result<Self> {
+        LogObserver::spawn(level_max, write as fn(&LogLine<'_>)).map(Self)
+    }
+
+    /// See [`LogObserver::flush`].
+    pub fn flush(&self, timeout: Duration) -> bool {
+        self.0.flush(timeout)
     }
 }
 
@@ -45,6 +62,7 @@ fn write(line: &LogLine<'_>) {
                 cluster = display(cluster),
                 peer,
                 left_out = (line.left_out > 0).then_some(line.left_out),
+                lost = (line.lost > 0).then_some(line.lost),
                 "{}",
                 line.event
             )

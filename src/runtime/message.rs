@@ -3,6 +3,7 @@
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::core::Core;
 use super::driver::Driver;
@@ -39,6 +40,8 @@ pub(crate) struct CoreShared {
     pub(crate) wake_timer: WakeTimer,
     /// What the core itself counts, every 100 ms.
     pub(super) counted: Mutex<CoreStats>,
+    /// Panics that were caught on threads of the application.
+    foreign_panics: AtomicU64,
     pub(crate) stages: Arc<Stages>,
 }
 
@@ -60,6 +63,7 @@ impl CoreShared {
             doorbell: Doorbell::new()?,
             wake_timer: WakeTimer::new()?,
             counted: Mutex::default(),
+            foreign_panics: AtomicU64::new(0),
             stages: Arc::default(),
         })
     }
@@ -67,6 +71,7 @@ impl CoreShared {
     /// Collects the core's statistics. Can be called on any thread, and never blocks.
     pub(crate) fn stats(&self) -> CoreStats {
         let (rung, suppressed) = self.doorbell.counters();
+        let counted = *self.counted.lock();
         CoreStats {
             driver: self.driver,
             blocks: self.pool.stats(),
@@ -74,8 +79,13 @@ impl CoreShared {
             busy: self.load.busy(),
             rung,
             suppressed,
-            ..*self.counted.lock()
+            panics: counted.panics + self.foreign_panics.load(Ordering::Relaxed),
+            ..counted
         }
+    }
+
+    pub(crate) fn count_foreign_panic(&self) {
+        self.foreign_panics.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(crate) fn post(&self, message: CoreMessage) {

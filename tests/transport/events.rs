@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use crate::common::{Member, PATIENCE, app, wait_until};
+use crate::common::{Member, PATIENCE, app, core_stats, wait_until};
 use raftring::raftpb::{Message, MessageType};
 use raftring::{
     ClusterId, Config, Cores, CoresConfig, DialError, DialRefusal, Event, Level, LogObserver, MemberId,
@@ -51,6 +51,48 @@ fn an_orderly_stop_logs_no_warnings() {
         lines.iter().filter(|line| line.starts_with("warn") || line.starts_with("error")).collect();
     assert!(warnings.is_empty(), "{warnings:#?}");
     assert!(lines.iter().any(|line| line == "info: member 1: peer 2 is active"), "{lines:#?}");
+}
+
+#[test]
+fn messages_arrive_while_the_log_is_blocked() {
+    let cores = Cores::start(&CoresConfig::here(1)).expect("cores start");
+    let (unblock, blocked) = std::sync::mpsc::channel::<()>();
+    let blocked = Mutex::new(blocked);
+    let log = LogObserver::spawn(Level::Info, move |_| _ = blocked.lock().expect("no panic").recv());
+    let log = Arc::new(log.expect("a thread"));
+    let [one, two] = [1, 2].map(|id| start(id, &cores, |config| config.observer = log.clone()));
+    one.add(&two);
+    two.add(&one);
+    assert_eq!(one.transport().until_active(2).wait(PATIENCE), Ok(()));
+    one.transport().send([app(1, 1)]);
+    assert!(two.application.next(PATIENCE).is_some());
+    assert!(one.transport().stop().wait(PATIENCE) && two.transport().stop().wait(PATIENCE));
+    drop(unblock);
+    assert!(log.flush(PATIENCE));
+}
+
+#[test]
+fn a_panic_of_the_observer_does_not_reach_the_sender() {
+    let cores = Cores::start(&CoresConfig::here(1)).expect("cores start");
+    let observer = |event: &Event| assert!(!matches!(event, Event::Dropped { .. }), "planted");
+    let one = start(1, &cores, |config| config.observer = Arc::new(observer));
+    assert_eq!(one.transport().send([app(1, 1)]).dropped, 1);
+    let group = one.transport().open_group(7, 1, one.application.clone()).expect("it opens");
+    assert_eq!(one.transport().send_groups([(&group, app(1, 1))]).dropped, 1);
+    assert_eq!(core_stats(&cores, 0).panics, 2);
+    assert!(one.transport().stop().wait(PATIENCE));
+}
+
+#[test]
+fn events_that_are_passed_on_keep_their_transport() {
+    let cores = Cores::start(&CoresConfig::here(1)).expect("cores start");
+    let (sender, transports) = std::sync::mpsc::channel();
+    let log = LogObserver::new(Level::Info, move |line| _ = sender.send(line.transport));
+    let one = start(1, &cores, |config| config.observer = Arc::new(move |event: &Event| log.event(event)));
+    one.transport().send([app(1, 1)]);
+    let own = TransportId { member: MemberId(1), cluster: ClusterId(crate::common::CLUSTER) };
+    assert_eq!(transports.recv_timeout(PATIENCE), Ok(own));
+    assert!(one.transport().stop().wait(PATIENCE));
 }
 
 /// An observer of several transports.
