@@ -144,6 +144,25 @@ fn a_peer_of_another_cluster_is_reported_once_with_its_url() {
     assert!(text.contains("peer 2 at http") && text.contains("was never reached"), "{text}");
 }
 
+/// The first warning of a member.
+fn warning(member: &Member) -> String {
+    let is_warning = |event: &Event| event.level() <= Level::Warn;
+    wait_until("there is a warning", || member.application.saw(is_warning));
+    let events = member.application.events.lock().expect("no panic");
+    events.iter().find(|event| is_warning(event)).expect("it was seen").to_string()
+}
+
+#[test]
+fn another_member_at_the_url_of_a_peer_is_named_as_the_cause() {
+    let cores = Cores::start(&CoresConfig::here(1)).expect("cores start");
+    let [one, three] = [1, 3].map(|id| start(id, &cores, |_| ()));
+    three.add(&one);
+    one.transport().add_peer(2, [three.url()]).expect("a valid peer");
+    let text = warning(&one);
+    assert!(text.ends_with("another member than 2 answers there; check ids and URLs"), "{text}");
+    assert!(one.transport().stop().wait(PATIENCE) && three.transport().stop().wait(PATIENCE));
+}
+
 #[cfg(feature = "tracing")]
 mod with_tracing {
     use std::fmt;

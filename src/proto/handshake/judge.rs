@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::proto::http::head::{Framing, HeadError, ResponseHead};
 use crate::proto::version::Version;
 
-use super::{Identity, Precondition};
+use super::{Identity, Precondition, loggable};
 
 /// How much of an error response's body is read: enough for a sentence.
 pub const DIAL_BODY_BYTES_MAX: usize = 4 << 10;
@@ -59,19 +59,35 @@ pub enum DialRefusal {
     /// Any other status.
     #[error("unhandled http status {0}")]
     UnexpectedStatus(u16),
+    /// The response has neither a version nor a cluster id, which every member sends.
+    #[error("status {status}, and no member of etcd or raftring: a proxy, or another program? (\"{text}\")")]
+    NotAMember {
+        /// The HTTP status.
+        status: u16,
+        /// The beginning of the body, escaped for logs.
+        text: String,
+    },
 }
 
 /// Whether [`judge`] needs the body: then read up to [`DIAL_BODY_BYTES_MAX`] of it.
 pub const fn needs_body(head: &ResponseHead<'_>) -> bool {
-    head.status == 412
+    head.status == 412 || !is_of_member(head)
 }
 
-/// Interprets the response to a stream request, in etcd's order: the version before the status.
+const fn is_of_member(head: &ResponseHead<'_>) -> bool {
+    head.headers.server_version.is_some() || head.headers.cluster_id.is_some()
+}
+
+/// Interprets the response to a stream request, in etcd's order: the version before the status. But a
+/// response without the headers of a member is reported with its status, where etcd takes it for one of release 2.0.
 ///
 /// `body` is the beginning of the body, without framing, if [`needs_body`]; otherwise it is ignored. A
 /// response from another cluster is an error, while etcd only logs it: neither frames nor a 410 of another
 /// cluster may reach our raft.
 pub fn judge(head: &ResponseHead<'_>, body: &[u8], own: &Identity) -> Result<Established, DialRefusal> {
+    if !is_of_member(head) {
+        return Err(DialRefusal::NotAMember { status: head.status, text: loggable(body.trim_ascii()) });
+    }
     let server_version =
         Version::parse_header(head.headers.server_version).ok_or(DialRefusal::BadVersionHeader)?;
     let is_older = server_version.cmp_minor(&own.versions.server) == Ordering::Less;
@@ -110,15 +126,22 @@ impl DialRefusal {
         matches!(self, Self::RemovedMember)
     }
 
-    /// Whether dials fail until somebody changes a URL, a setting or a release.
+    /// Whether the server is a member with another id than the one that was dialled.
+    pub const fn is_other_member(&self) -> bool {
+        matches!(self, Self::PreconditionFailed(text) if matches!(text.as_bytes(), b"to field mismatch"))
+    }
+
+    /// Whether dials fail until a URL, a setting or a release is changed. A proxy answers 5xx while its member starts.
     pub const fn is_lasting(&self) -> bool {
-        matches!(
-            self,
-            Self::UnsupportedStreamType
-                | Self::ClusterIdMismatchInReply { .. }
-                | Self::IncompatibleVersion
-                | Self::ClusterIdMismatch
-        )
+        self.is_other_member()
+            || matches!(
+                self,
+                Self::UnsupportedStreamType
+                    | Self::NotAMember { status: ..500, .. }
+                    | Self::ClusterIdMismatchInReply { .. }
+                    | Self::IncompatibleVersion
+                    | Self::ClusterIdMismatch
+            )
     }
 
     /// How long to pause dialling this peer, in addition to the usual interval.
@@ -176,7 +199,9 @@ mod tests {
     #[test]
     fn the_version_is_checked_before_the_status() {
         for status in [200, 404, 410, 412] {
-            assert_eq!(judged(status, None), Err(DialRefusal::UnsupportedStreamType), "{status}");
+            let mut unversioned = answer(status, None);
+            unversioned.headers.cluster_id = Some("1a2b");
+            assert_eq!(judge(&unversioned, b"", &own()), Err(DialRefusal::UnsupportedStreamType), "{status}");
             assert_eq!(judged(status, Some("2.4.0")), Err(DialRefusal::UnsupportedStreamType));
             assert_eq!(judged(status, Some("3.5")), Err(DialRefusal::BadVersionHeader));
         }
@@ -196,8 +221,8 @@ mod tests {
         assert_eq!(judged(b"cluster ID mismatch\n\n"), other(r"cluster ID mismatch\n"));
         assert_eq!(judged(b"\x1b[2J\xff"), other(r"\x1b[2J\xff"));
         assert_eq!(judged(&[b'a'; 4096]), other(&"a".repeat(200)));
-        assert!(needs_body(&answer(412, None)));
-        assert!(!needs_body(&answer(410, None)));
+        assert!(needs_body(&answer(412, Some("3.5.0"))));
+        assert!(!needs_body(&answer(410, Some("3.5.0"))));
     }
 
     #[test]
@@ -228,5 +253,17 @@ mod tests {
         ];
         assert!(all.iter().all(DialRefusal::deactivates));
         assert!(!DialRefusal::UnsupportedStreamType.deactivates());
+    }
+
+    #[test]
+    fn a_response_of_another_program_is_reported_with_its_status_and_text() {
+        for status in [200, 404, 410, 412, 503] {
+            let head = answer(status, None);
+            assert!(needs_body(&head));
+            let refusal = judge(&head, b"no upstream\x1b\n", &own()).expect_err("no member");
+            assert_eq!(refusal, DialRefusal::NotAMember { status, text: r"no upstream\x1b".to_owned() });
+            assert!(refusal.deactivates() && !refusal.reports_removed());
+            assert_eq!(refusal.is_lasting(), status != 503);
+        }
     }
 }

@@ -475,3 +475,15 @@ fn a_name_that_does_not_resolve_is_reported() {
     wait_until("it is reported", || attacked.one.application.saw(unresolved));
     attacked.assert_recovers();
 }
+
+#[test]
+fn the_error_page_of_a_proxy_is_reported_with_its_status_and_text() {
+    attack(
+        |stream, _| {
+            say(stream, "HTTP/1.1 503 Service Unavailable\r\nContent-Length: 12\r\n\r\nno upstream\n")
+        },
+        |event| {
+            refused(event) == Some(&DialRefusal::NotAMember { status: 503, text: "no upstream".to_owned() })
+        },
+    );
+}
