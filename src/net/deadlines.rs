@@ -2,9 +2,12 @@
 
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::conn::SocketHandle;
+
+/// A pause moves no deadline further than this beyond its end, because the deadline may have been set after it.
+const AFTER_PAUSE_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(crate) struct Deadlines {
@@ -49,6 +52,14 @@ impl Deadlines {
 
     pub(crate) fn tick(&self, now: Instant) {
         self.shutdown_if(|watched| now >= watched.deadline.get());
+    }
+
+    /// The core has not run for `pause`, until `now`. That time does not count, because the other ends may have paused too.
+    pub(crate) fn handle_pause(&self, pause: Duration, now: Instant) {
+        for watched in self.watched.borrow().iter().filter_map(Weak::upgrade) {
+            let deadline = watched.deadline.get();
+            watched.deadline.set(deadline.max((deadline + pause).min(now + AFTER_PAUSE_MAX)));
+        }
     }
 
     /// Shuts down all connections, and those that are added later.
