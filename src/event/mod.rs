@@ -310,7 +310,7 @@ pub enum Level {
 #[non_exhaustive]
 #[allow(missing_docs, reason = "most fields are described by their event")]
 pub enum Event {
-    /// A peer or remote became active: a stream was opened, or a message was posted.
+    /// A peer or remote became active: a stream was opened, or a message was posted while no dials fail.
     PeerActive { peer: MemberId },
     /// A peer or remote became inactive: a stream, heartbeat or post failed. The reason is
     /// `failed to <action> <peer> on <source> (<reason>)`, as etcd words it.

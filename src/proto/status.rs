@@ -21,6 +21,8 @@ pub struct Status {
     /// The first failed dial since the peer was active.
     failing_since: Option<Instant>,
     report_at: Option<Instant>,
+    /// A dial has failed since the last stream came up, so the next one would undo what a post achieves.
+    needs_stream: bool,
 }
 
 /// A way of sending or receiving that succeeds or fails.
@@ -52,6 +54,7 @@ impl Status {
     pub const fn activate(&mut self, now: Instant) -> bool {
         self.was_active = true;
         self.failing_since = None;
+        self.needs_stream = false;
         let was_active = self.active_since.is_some();
         if !was_active {
             self.active_since = Some(now);
@@ -64,6 +67,20 @@ impl Status {
     #[must_use = "a change is counted and logged"]
     pub const fn deactivate(&mut self) -> bool {
         self.active_since.take().is_some()
+    }
+
+    /// Like [`Status::activate`], for a POST. While dials fail that changes nothing, because the peer would become active and
+    /// inactive ten times a second, and its outage would never be reported.
+    #[must_use = "a change is counted and logged"]
+    pub const fn activate_by_post(&mut self, now: Instant) -> bool {
+        !self.needs_stream && self.activate(now)
+    }
+
+    /// Like [`Status::deactivate`], for a dial.
+    #[must_use = "a change is counted and logged"]
+    pub const fn deactivate_by_dial(&mut self) -> bool {
+        self.needs_stream = true;
+        self.deactivate()
     }
 
     /// A dial has failed. Returns true if the peer is to be reported as unreachable: after 5 s of failures, or at once if the
@@ -175,5 +192,17 @@ mod tests {
             "failed to heartbeat 1a2b on stream MsgApp v2 (gone)"
         );
         assert_eq!(text(Source::Snapshot, Action::Post), "failed to post 1a2b on sendMsgSnap (gone)");
+    }
+
+    #[test]
+    fn posts_do_not_activate_a_peer_whose_dials_fail() {
+        let mut status = Status::default();
+        let start = Instant::now();
+        assert!(status.activate_by_post(start) && status.deactivate_by_dial());
+        assert!(reports(&mut status, start, 0..3).is_empty());
+        assert!(!status.activate_by_post(start));
+        assert_eq!(reports(&mut status, start, 3..70), [5, 65]);
+        assert!(status.activate(start) && status.deactivate());
+        assert!(status.activate_by_post(start), "a stream was up since");
     }
 }

@@ -144,6 +144,30 @@ fn a_peer_of_another_cluster_is_reported_once_with_its_url() {
     assert!(text.contains("peer 2 at http") && text.contains("was never reached"), "{text}");
 }
 
+/// The new member has called `add_remote`, so it takes posts and refuses streams.
+#[test]
+fn a_member_that_joins_becomes_active_once() {
+    let cores = Cores::start(&CoresConfig::here(1)).expect("cores start");
+    let [one, two] = [1, 2].map(|id| start(id, &cores, |_| ()));
+    two.transport().add_remote(1, [one.url()]).expect("a valid remote");
+    one.add(&two);
+    let failed_dials = || one.application.count(|event| matches!(event, Event::DialFailed { .. }));
+    let is_active = |event: &Event| matches!(event, Event::PeerActive { .. });
+    for index in 1..=3 {
+        let before = failed_dials();
+        wait_until("another dial has failed", || failed_dials() > before);
+        one.transport().send([app(index, 1)]);
+        assert!(two.application.next(PATIENCE).is_some());
+    }
+    wait_until("the posts have ended", || one.transport().queued(2) == (0, 0));
+    assert_eq!(one.application.count(is_active), 0);
+    two.transport().send([Message { from: Some(2), to: Some(1), ..app(1, 1) }]);
+    wait_until("a post makes a remote active", || two.application.saw(is_active));
+    two.add(&one);
+    wait_until("a stream makes the peer active", || one.application.saw(is_active));
+    assert!(one.transport().stop().wait(PATIENCE) && two.transport().stop().wait(PATIENCE));
+}
+
 /// The first warning of a member.
 fn warning(member: &Member) -> String {
     let is_warning = |event: &Event| event.level() <= Level::Warn;

@@ -33,8 +33,6 @@ fn a_post_request_is_the_one_that_go_sends() {
     let transport = setup.one.transport();
     // This counter is updated last.
     wait_until("it is a success", || transport.leader_stats().followers[0].1.success_count() == 1);
-    let active = |event: &Event| matches!(event, Event::PeerActive { peer } if peer.0 == 2);
-    assert!(setup.application().saw(active), "the post makes the peer active");
     setup.wait_until_idle();
     assert_eq!((setup.failed(), setup.unreachable(), setup.snapshots()), (0, 0, (0, 0)));
     let metrics = transport.metrics().of(MemberId(2));
