@@ -24,6 +24,8 @@ pub mod picker;
 #[doc(hidden)]
 pub mod pipeline;
 #[doc(hidden)]
+pub mod postponed;
+#[doc(hidden)]
 pub mod probe;
 #[doc(hidden)]
 pub mod remotes;

@@ -1,7 +1,10 @@
 //! Events as an operator reads them: levels, sentences, and how often they come.
 
+use std::io::Write;
 use std::sync::{Arc, Mutex};
 
+use crate::common::client::{Request, connect, read_head};
+use crate::common::dead_endpoint::DeadEndpoint;
 use crate::common::{Member, PATIENCE, app, core_stats, wait_until};
 use raftring::raftpb::{Message, MessageType};
 use raftring::{
@@ -51,6 +54,63 @@ fn an_orderly_stop_logs_no_warnings() {
         lines.iter().filter(|line| line.starts_with("warn") || line.starts_with("error")).collect();
     assert!(warnings.is_empty(), "{warnings:#?}");
     assert!(lines.iter().any(|line| line == "info: member 1: peer 2 is active"), "{lines:#?}");
+}
+
+#[test]
+fn a_healthy_start_reports_no_connections_that_ended() {
+    assert_quiet_start(|_| ());
+}
+
+#[cfg(feature = "tls")]
+#[test]
+fn a_healthy_start_with_tls_reports_no_connections_that_ended() {
+    let files = crate::common::tls::Files::new(&crate::common::tls::Authority::new(), &["127.0.0.1"]);
+    assert_quiet_start(|config| {
+        config.tls = Some(files.settings());
+        config.listen_tls = true;
+    });
+}
+
+/// Members that dial each other at the same time close the connections that do not become their links.
+fn assert_quiet_start(adjust: impl Fn(&mut Config)) {
+    let cores = Cores::start(&CoresConfig::default()).expect("cores start");
+    let mut members = Vec::new();
+    for _ in 0..4 {
+        let [one, two] = [1, 2].map(|id| start(id, &cores, &adjust));
+        one.add(&two);
+        two.add(&one);
+        for member in [one, two] {
+            let is_up = |event: &Event| matches!(event, Event::StreamUp { .. });
+            wait_until("all streams are up", || member.application.count(is_up) >= 4);
+            members.push(member);
+        }
+    }
+    // Reports that are postponed would come in this time.
+    std::thread::sleep(std::time::Duration::from_millis(2_200));
+    for member in &members {
+        let events = member.application.events.lock().expect("no panic");
+        let has_ended =
+            |event: &Event| matches!(event, Event::ConnectionDropped { .. } | Event::TlsFailed { .. });
+        assert!(!events.iter().any(has_ended), "{events:#?}");
+    }
+    members.iter().for_each(|member| assert!(member.transport().stop().wait(PATIENCE)));
+}
+
+#[test]
+fn a_link_that_a_member_without_connections_abandons_is_reported() {
+    let cores = Cores::start(&CoresConfig::here(1)).expect("cores start");
+    let one = start(1, &cores, |config| config.links = true);
+    let dead = DeadEndpoint::refusing();
+    one.transport().add_peer(2, [dead.url()]).expect("a valid peer");
+    let mut stream = connect(one.transport().local_addr().expect("it listens"));
+    let request = Request::stream("/raft/stream/message/2").header("Connection", "raftring-link");
+    stream.write_all(request.text().as_bytes()).expect("it is open");
+    read_head(&mut stream);
+    drop(stream);
+    let is_reported =
+        |event: &Event| matches!(event, Event::ConnectionDropped { reason, .. } if reason.contains("link"));
+    wait_until("it is reported", || one.application.saw(is_reported));
+    assert!(one.transport().stop().wait(PATIENCE));
 }
 
 #[test]

@@ -7,9 +7,11 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use crate::common;
-use crate::common::{Application, CORE_OPERATIONS, PATIENCE, Pair, app, core_stats, wait_until};
+use crate::common::{Application, CORE_OPERATIONS, Member, PATIENCE, Pair, app, core_stats, wait_until};
 use raftring::raftpb::{Entry, Message, MessageType};
-use raftring::{CoresConfig, DropReason, Event, MemberId, RejectReason, Spin, StopHandle, Transport, Via};
+use raftring::{
+    Cores, CoresConfig, DropReason, Event, MemberId, RejectReason, Spin, StopHandle, Transport, Via,
+};
 
 const EVERY_TYPE: [MessageType; 12] = [
     MessageType::MsgProp,
