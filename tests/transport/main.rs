@@ -34,6 +34,7 @@ mod root_names;
 mod round_trips;
 mod routes;
 mod senders;
+mod signals;
 mod snapshot;
 mod statistics;
 #[cfg(feature = "tls")]
