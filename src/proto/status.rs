@@ -140,7 +140,8 @@ mod tests {
 
     #[test]
     fn a_peer_starts_inactive_and_only_changes_are_reported() {
-        let (mut status, start) = (Status::default(), Instant::now());
+        let mut status = Status::default();
+        let start = Instant::now();
         assert_eq!(status.active_since(), None);
         assert!(!status.deactivate());
 
@@ -161,14 +162,16 @@ mod tests {
 
     #[test]
     fn an_outage_is_reported_after_5_s_and_then_once_a_minute() {
-        let (mut status, start) = (Status::default(), Instant::now());
+        let mut status = Status::default();
+        let start = Instant::now();
         assert_eq!(reports(&mut status, start, 0..200), [5, 65, 125, 185]);
         assert!(!status.was_active());
     }
 
     #[test]
     fn a_peer_that_comes_and_goes_is_reported_once_a_minute_at_most() {
-        let (mut status, start) = (Status::default(), Instant::now());
+        let mut status = Status::default();
+        let start = Instant::now();
         assert_eq!(reports(&mut status, start, 0..6), [5]);
         assert!(status.activate(start) && status.was_active());
         assert!(reports(&mut status, start, 6..10).is_empty(), "a restart");
@@ -178,7 +181,8 @@ mod tests {
 
     #[test]
     fn a_lasting_failure_is_reported_at_once() {
-        let (mut status, start) = (Status::default(), Instant::now());
+        let mut status = Status::default();
+        let start = Instant::now();
         assert!(status.handle_failed_dial(start, true));
         assert!(!status.handle_failed_dial(start + Duration::from_secs(59), true));
         assert!(status.handle_failed_dial(start + Duration::from_secs(60), true));

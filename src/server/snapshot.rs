@@ -21,7 +21,7 @@ use crate::raftpb::{ClassCounts, Message, MessageType};
 use crate::runtime::clock::now_unix_s;
 use crate::snapshot::{SinkError, SnapshotSink};
 use crate::transfer::{
-    Ended, LOCAL_WAIT, PART_BYTES_MIN, Part, Receiving, Slot, SlotKind, StallTimeout, WriteBehind,
+    Ended, LOCAL_WAIT, PART_BYTES_MIN, PartialSnapshot, Receiving, Slot, SlotKind, StallTimeout, WriteBehind,
 };
 
 const UNKNOWN_SENDER: MemberId = MemberId(0);
@@ -51,7 +51,8 @@ impl Served<'_> {
     }
 
     async fn take_snapshot(&mut self, request: &RequestHead<'_>) -> Result<(), Refusal> {
-        let (endpoint, began) = (self.endpoint, Instant::now());
+        let endpoint = self.endpoint;
+        let began = Instant::now();
         let config = &endpoint.shared.config;
         let admitted = match announced(request, config.snapshot_bytes_max) {
             Ok(part) => self.enter(request).await.map(|slots| (part, slots)).map_err(|_| Refusal::Busy),
@@ -87,7 +88,8 @@ impl Served<'_> {
             return Err(Refusal::SnapshotType);
         }
         metrics.snapshot_receive_inflights.add(1);
-        let (index, size) = (message.snapshot_index(), identity.map(|identity| identity.size()));
+        let index = message.snapshot_index();
+        let size = identity.map(|identity| identity.size());
         let receiving = Receiving { peer, index, size, bytes: AtomicU64::new(offset) };
         let receiving = endpoint.shared.incoming.begin(receiving);
         endpoint.emit(&Event::SnapshotReceiveBegan { peer, index, offset });
@@ -107,7 +109,8 @@ impl Served<'_> {
             Err(refused) => refused,
         };
         let peer = member_of(request).and_then(|id| self.endpoint.shared.peer(id)).ok_or(refused)?;
-        let (urls, resolver) = (peer.picker.lock().urls().clone(), self.endpoint.cores.resolver());
+        let urls = peer.picker.lock().urls().clone();
+        let resolver = self.endpoint.cores.resolver();
         let names = urls.as_slice().iter().filter(|url| url.port().is_some());
         let requests: Vec<_> = names.map(|url| resolver.request(url.host())).collect();
         let look_up = async {
@@ -122,8 +125,10 @@ impl Served<'_> {
     /// Any client can claim to be a member and send slowly for hours. So all clients that do not connect from
     /// a member's address share one slot.
     fn try_enter(&self, request: &RequestHead<'_>) -> Result<(Slot, Option<Slot>), NoSlot> {
-        let (shared, snapshots) = (&self.endpoint.shared, self.endpoint.cores.snapshots());
-        let (address, resolver) = (self.conn.remote.ip(), self.endpoint.cores.resolver());
+        let shared = &self.endpoint.shared;
+        let snapshots = self.endpoint.cores.snapshots();
+        let address = self.conn.remote.ip();
+        let resolver = self.endpoint.cores.resolver();
         let is_peer =
             |&id: &MemberId| shared.peer(id).is_some() && shared.is_member_address(address, resolver);
         let enter = |kind, sender| snapshots.enter(kind, self.endpoint.key(), sender);
@@ -142,7 +147,8 @@ impl Served<'_> {
         receipt: &Receipt<'_>,
         message: Message,
     ) -> Result<(), Refusal> {
-        let (endpoint, from) = (self.endpoint, MemberId(message.from()));
+        let endpoint = self.endpoint;
+        let from = MemberId(message.from());
         if let Err(implausible) = screen(&message, receipt.recipient.id, from) {
             // Raft would refuse the message too, but only after gigabytes were written.
             let reason = RejectReason::Implausible(implausible);
@@ -280,12 +286,14 @@ impl Receipt<'_> {
         let shared = &self.endpoint.shared;
         let part = shared.incoming.take(self.receiving.peer, self.identity, self.offset);
         if self.offset > 0 {
-            let is_the_same =
-                |part: &Part| (part.index, part.term) == (message.snapshot_index(), message.snapshot_term());
+            let is_the_same = |part: &PartialSnapshot| {
+                (part.index, part.term) == (message.snapshot_index(), message.snapshot_term())
+            };
             let part = part.filter(is_the_same).ok_or(Refusal::SnapshotOffset)?;
             return Ok(WriteBehind::resume(part.sink));
         }
-        let (raft, message) = (Arc::clone(&self.recipient.raft), message.clone());
+        let raft = Arc::clone(&self.recipient.raft);
+        let message = message.clone();
         let is_empty = self.recipient.is_group && self.receiving.size == Some(0);
         let make =
             move || if is_empty { Ok(Box::new(NoDatabase) as _) } else { raft.snapshot_sink(&message) };
@@ -294,7 +302,8 @@ impl Receipt<'_> {
 
     /// Keeps the received part, so that the sender can resume the transfer.
     async fn keep(&self, behind: WriteBehind, message: &Message, timeout: &StallTimeout<'_>) {
-        let (from, bytes) = (self.receiving.peer, self.receiving.bytes.load(Ordering::Relaxed));
+        let from = self.receiving.peer;
+        let bytes = self.receiving.bytes.load(Ordering::Relaxed);
         let time = self.endpoint.shared.config.snapshot_resume_time;
         if bytes >= PART_BYTES_MIN
             && !time.is_zero()
@@ -302,9 +311,10 @@ impl Receipt<'_> {
             && let Ok(Ok(sink)) = timeout.limit(behind.park()).await
             && !self.endpoint.is_stopping()
         {
-            let (index, term, until) =
-                (message.snapshot_index(), message.snapshot_term(), Instant::now() + time);
-            let part = Part { from, index, term, identity, sink, bytes, until };
+            let index = message.snapshot_index();
+            let term = message.snapshot_term();
+            let until = Instant::now() + time;
+            let part = PartialSnapshot { from, index, term, identity, sink, bytes, until };
             self.endpoint.shared.incoming.keep(part);
         }
     }

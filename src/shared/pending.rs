@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use crate::proto::codec::StreamKind;
-use crate::requests::{RequestError, Response, Slot};
+use crate::requests::{RequestError, Response, ResponseCompletion};
 use crate::sync::Mutex;
 
 /// Requests of one kind that may wait for one member, and unanswered ones that are taken from it: as many messages as
@@ -36,14 +36,14 @@ struct Request {
     kind: StreamKind,
     /// `None` if the timeout is longer than the clock can tell.
     deadline: Option<Instant>,
-    slot: Arc<Slot>,
+    slot: Arc<ResponseCompletion>,
 }
 
 impl Pending {
     /// Registers a request, before its link is checked: either that finds the link down, or the end of the link finds the
     /// request. Returns its number.
     pub(crate) fn begin(&self, kind: StreamKind, timeout: Duration) -> Result<(u64, Response), RequestError> {
-        let slot: Arc<Slot> = Arc::default();
+        let slot: Arc<ResponseCompletion> = Arc::default();
         let mut waiting = self.0.lock();
         if waiting.requests.len() >= REQUESTS_MAX {
             return Err(RequestError::TooMany);

@@ -29,7 +29,7 @@ pub struct SnapshotProgress {
 #[derive(Default)]
 pub(crate) struct Incoming {
     under_way: Mutex<Vec<Arc<Receiving>>>,
-    parts: Mutex<Vec<Part>>,
+    parts: Mutex<Vec<PartialSnapshot>>,
 }
 
 pub(crate) struct Receiving {
@@ -40,7 +40,7 @@ pub(crate) struct Receiving {
 }
 
 /// The received part of an interrupted snapshot.
-pub(crate) struct Part {
+pub(crate) struct PartialSnapshot {
     pub(crate) from: MemberId,
     pub(crate) index: u64,
     pub(crate) term: u64,
@@ -77,7 +77,7 @@ impl Incoming {
     }
 
     /// Keeps a part. Drops the oldest if there are too many.
-    pub(crate) fn keep(&self, part: Part) {
+    pub(crate) fn keep(&self, part: PartialSnapshot) {
         let mut parts = self.parts.lock();
         parts.retain(|other| other.from != part.from);
         if parts.len() >= PARTS_MAX {
@@ -93,7 +93,7 @@ impl Incoming {
         from: MemberId,
         identity: Option<SnapshotIdentity>,
         offset: u64,
-    ) -> Option<Part> {
+    ) -> Option<PartialSnapshot> {
         let mut parts = self.parts.lock();
         let at = parts.iter().position(|part| part.from == from)?;
         let part = parts.remove(at);

@@ -20,7 +20,7 @@ pub(crate) use files::{Ended, Held, HeldSource, ReadAhead, StallTimeout, WriteBe
 pub use handle::SnapshotHandle;
 pub(crate) use handle::{CompletionGuard, Sending};
 pub use incoming::SnapshotProgress;
-pub(crate) use incoming::{Incoming, Part, Receiving};
+pub(crate) use incoming::{Incoming, PartialSnapshot, Receiving};
 
 use crate::id::MemberId;
 use crate::proto::limiter::{NoSlot, Slots};
@@ -134,7 +134,8 @@ mod tests {
     #[test]
     fn snapshots_wait_when_descriptors_run_out() {
         let snapshots = Snapshots::new(2, None);
-        let (kind, peer) = (SlotKind::Receive, MemberId(1));
+        let kind = SlotKind::Receive;
+        let peer = MemberId(1);
         let slot = snapshots.enter(kind, 0, peer).expect("the first");
         assert_eq!(snapshots.enter(kind, 0, peer).err(), Some(NoSlot::SamePeer));
         let other = snapshots.enter(kind, 1, peer).expect("of another transport");
