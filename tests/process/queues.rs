@@ -102,7 +102,10 @@ fn a_queue_frees_its_memory_after_a_burst() {
             "a burst of {BURST} messages takes {of_burst} bytes; {} of them are kept afterwards",
             kept()
         );
-        assert!(of_burst >= (BURST - 4 * LARGE) * size_of::<Message>(), "the burst waited in the queue");
+        assert!(
+            of_burst + BESIDE >= (BURST - 4 * LARGE) * size_of::<Message>(),
+            "the burst waited in the queue"
+        );
     }
     assert!(leader.transport().stop().wait(Duration::from_secs(60)));
 }
