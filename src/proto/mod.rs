@@ -7,6 +7,8 @@
 pub mod address_race;
 pub mod codec;
 #[doc(hidden)]
+pub mod connection;
+#[doc(hidden)]
 pub mod fault;
 pub mod handshake;
 pub mod http;
@@ -21,6 +23,8 @@ pub mod peer_url;
 pub mod picker;
 #[doc(hidden)]
 pub mod pipeline;
+#[doc(hidden)]
+pub mod postponed;
 #[doc(hidden)]
 pub mod probe;
 #[doc(hidden)]

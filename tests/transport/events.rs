@@ -1,8 +1,11 @@
 //! Events as an operator reads them: levels, sentences, and how often they come.
 
+use std::io::Write;
 use std::sync::{Arc, Mutex};
 
-use crate::common::{Member, PATIENCE, app, wait_until};
+use crate::common::client::{Request, connect, read_head};
+use crate::common::dead_endpoint::DeadEndpoint;
+use crate::common::{Member, PATIENCE, app, core_stats, wait_until};
 use raftring::raftpb::{Message, MessageType};
 use raftring::{
     ClusterId, Config, Cores, CoresConfig, DialError, DialRefusal, Event, Level, LogObserver, MemberId,
@@ -53,6 +56,105 @@ fn an_orderly_stop_logs_no_warnings() {
     assert!(lines.iter().any(|line| line == "info: member 1: peer 2 is active"), "{lines:#?}");
 }
 
+#[test]
+fn a_healthy_start_reports_no_connections_that_ended() {
+    assert_quiet_start(|_| ());
+}
+
+#[cfg(feature = "tls")]
+#[test]
+fn a_healthy_start_with_tls_reports_no_connections_that_ended() {
+    let files = crate::common::tls::Files::new(&crate::common::tls::Authority::new(), &["127.0.0.1"]);
+    assert_quiet_start(|config| {
+        config.tls = Some(files.settings());
+        config.listen_tls = true;
+    });
+}
+
+/// Members that dial each other at the same time close the connections that do not become their links.
+fn assert_quiet_start(adjust: impl Fn(&mut Config)) {
+    let cores = Cores::start(&CoresConfig::default()).expect("cores start");
+    let mut members = Vec::new();
+    for _ in 0..4 {
+        let [one, two] = [1, 2].map(|id| start(id, &cores, &adjust));
+        one.add(&two);
+        two.add(&one);
+        for member in [one, two] {
+            let is_up = |event: &Event| matches!(event, Event::StreamUp { .. });
+            wait_until("all streams are up", || member.application.count(is_up) >= 4);
+            members.push(member);
+        }
+    }
+    // Reports that are postponed would come in this time.
+    std::thread::sleep(std::time::Duration::from_millis(2_200));
+    for member in &members {
+        let events = member.application.events.lock().expect("no panic");
+        let has_ended =
+            |event: &Event| matches!(event, Event::ConnectionDropped { .. } | Event::TlsFailed { .. });
+        assert!(!events.iter().any(has_ended), "{events:#?}");
+    }
+    members.iter().for_each(|member| assert!(member.transport().stop().wait(PATIENCE)));
+}
+
+#[test]
+fn a_link_that_a_member_without_connections_abandons_is_reported() {
+    let cores = Cores::start(&CoresConfig::here(1)).expect("cores start");
+    let one = start(1, &cores, |config| config.links = true);
+    let dead = DeadEndpoint::refusing();
+    one.transport().add_peer(2, [dead.url()]).expect("a valid peer");
+    let mut stream = connect(one.transport().local_addr().expect("it listens"));
+    let request = Request::stream("/raft/stream/message/2").header("Connection", "raftring-link");
+    stream.write_all(request.text().as_bytes()).expect("it is open");
+    read_head(&mut stream);
+    drop(stream);
+    let is_reported =
+        |event: &Event| matches!(event, Event::ConnectionDropped { reason, .. } if reason.contains("link"));
+    wait_until("it is reported", || one.application.saw(is_reported));
+    assert!(one.transport().stop().wait(PATIENCE));
+}
+
+#[test]
+fn messages_arrive_while_the_log_is_blocked() {
+    let cores = Cores::start(&CoresConfig::here(1)).expect("cores start");
+    let (unblock, blocked) = std::sync::mpsc::channel::<()>();
+    let blocked = Mutex::new(blocked);
+    let log = LogObserver::spawn(Level::Info, move |_| _ = blocked.lock().expect("no panic").recv());
+    let log = Arc::new(log.expect("a thread"));
+    let [one, two] = [1, 2].map(|id| start(id, &cores, |config| config.observer = log.clone()));
+    one.add(&two);
+    two.add(&one);
+    assert_eq!(one.transport().until_active(2).wait(PATIENCE), Ok(()));
+    one.transport().send([app(1, 1)]);
+    assert!(two.application.next(PATIENCE).is_some());
+    assert!(one.transport().stop().wait(PATIENCE) && two.transport().stop().wait(PATIENCE));
+    drop(unblock);
+    assert!(log.flush(PATIENCE));
+}
+
+#[test]
+fn a_panic_of_the_observer_does_not_reach_the_sender() {
+    let cores = Cores::start(&CoresConfig::here(1)).expect("cores start");
+    let observer = |event: &Event| assert!(!matches!(event, Event::Dropped { .. }), "planted");
+    let one = start(1, &cores, |config| config.observer = Arc::new(observer));
+    assert_eq!(one.transport().send([app(1, 1)]).dropped, 1);
+    let group = one.transport().open_group(7, 1, one.application.clone()).expect("it opens");
+    assert_eq!(one.transport().send_groups([(&group, app(1, 1))]).dropped, 1);
+    assert_eq!(core_stats(&cores, 0).panics, 2);
+    assert!(one.transport().stop().wait(PATIENCE));
+}
+
+#[test]
+fn events_that_are_passed_on_keep_their_transport() {
+    let cores = Cores::start(&CoresConfig::here(1)).expect("cores start");
+    let (sender, transports) = std::sync::mpsc::channel();
+    let log = LogObserver::new(Level::Info, move |line| _ = sender.send(line.transport));
+    let one = start(1, &cores, |config| config.observer = Arc::new(move |event: &Event| log.event(event)));
+    one.transport().send([app(1, 1)]);
+    let own = TransportId { member: MemberId(1), cluster: ClusterId(crate::common::CLUSTER) };
+    assert_eq!(transports.recv_timeout(PATIENCE), Ok(own));
+    assert!(one.transport().stop().wait(PATIENCE));
+}
+
 /// An observer of several transports.
 #[derive(Default)]
 struct Recorder(Mutex<Vec<(TransportId, Event)>>);
@@ -100,6 +202,49 @@ fn a_peer_of_another_cluster_is_reported_once_with_its_url() {
     );
     let text = reports[0].to_string();
     assert!(text.contains("peer 2 at http") && text.contains("was never reached"), "{text}");
+}
+
+/// The new member has called `add_remote`, so it takes posts and refuses streams.
+#[test]
+fn a_member_that_joins_becomes_active_once() {
+    let cores = Cores::start(&CoresConfig::here(1)).expect("cores start");
+    let [one, two] = [1, 2].map(|id| start(id, &cores, |_| ()));
+    two.transport().add_remote(1, [one.url()]).expect("a valid remote");
+    one.add(&two);
+    let failed_dials = || one.application.count(|event| matches!(event, Event::DialFailed { .. }));
+    let is_active = |event: &Event| matches!(event, Event::PeerActive { .. });
+    for index in 1..=3 {
+        let before = failed_dials();
+        wait_until("another dial has failed", || failed_dials() > before);
+        one.transport().send([app(index, 1)]);
+        assert!(two.application.next(PATIENCE).is_some());
+    }
+    wait_until("the posts have ended", || one.transport().queued(2) == (0, 0));
+    assert_eq!(one.application.count(is_active), 0);
+    two.transport().send([Message { from: Some(2), to: Some(1), ..app(1, 1) }]);
+    wait_until("a post makes a remote active", || two.application.saw(is_active));
+    two.add(&one);
+    wait_until("a stream makes the peer active", || one.application.saw(is_active));
+    assert!(one.transport().stop().wait(PATIENCE) && two.transport().stop().wait(PATIENCE));
+}
+
+/// The first warning of a member.
+fn warning(member: &Member) -> String {
+    let is_warning = |event: &Event| event.level() <= Level::Warn;
+    wait_until("there is a warning", || member.application.saw(is_warning));
+    let events = member.application.events.lock().expect("no panic");
+    events.iter().find(|event| is_warning(event)).expect("it was seen").to_string()
+}
+
+#[test]
+fn another_member_at_the_url_of_a_peer_is_named_as_the_cause() {
+    let cores = Cores::start(&CoresConfig::here(1)).expect("cores start");
+    let [one, three] = [1, 3].map(|id| start(id, &cores, |_| ()));
+    three.add(&one);
+    one.transport().add_peer(2, [three.url()]).expect("a valid peer");
+    let text = warning(&one);
+    assert!(text.ends_with("another member than 2 answers there; check ids and URLs"), "{text}");
+    assert!(one.transport().stop().wait(PATIENCE) && three.transport().stop().wait(PATIENCE));
 }
 
 #[cfg(feature = "tracing")]
