@@ -272,7 +272,7 @@ impl<M: Member> Sleeper<'_, M> {
     fn answer_candidate(&mut self, from: u64, index: u64) {
         self.rest.lost_leader.take_if(|lost| *lost == from);
         let Some(calm) = self.rest.calm.filter(|_| self.rest.is_asleep) else { return };
-        if self.member.node().raft.prs().get(from).is_none() {
+        if !self.leads() || self.member.node().raft.prs().get(from).is_none() {
             return;
         }
         if index == calm.index || self.rest.has(from) {

@@ -3,12 +3,16 @@
 use std::collections::VecDeque;
 
 use raft::eraftpb::Entry;
+use raftring::raft_rs::{UNSAVED_BYTES_MAX, UNSAVED_ENTRIES_MAX};
 
 /// A follower that is further behind is served from disk.
 const ENTRIES_MAX: usize = 16_384;
 
 /// The same in bytes; the newest entry is kept whatever its size.
 const BYTES_MAX: usize = 32 << 20;
+
+// Entries that are not written yet can be read nowhere else.
+const _: () = assert!(ENTRIES_MAX >= UNSAVED_ENTRIES_MAX && BYTES_MAX >= UNSAVED_BYTES_MAX);
 
 /// Entries without a gap, up to the last of the log.
 #[derive(Default)]

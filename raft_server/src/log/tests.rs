@@ -72,6 +72,22 @@ fn written_bytes(path: &PathBuf) -> u64 {
     bytes.iter().rposition(|byte| *byte != 0).expect("not empty") as u64 + 1
 }
 
+/// The commit index of the snapshot names entries that are still being written.
+#[test]
+fn every_other_write_waits_for_the_saves_in_the_background() {
+    let dir = TempDir::new().expect("a folder");
+    let mut log = filled(&dir, 1);
+    log.start_saving(|| std::thread::sleep(std::time::Duration::from_millis(20))).expect("a thread");
+    for index in 2..=9 {
+        log.begin_append(&[entry(index, 1, "x")], Some(&state(1, index))).expect("begun");
+        assert_eq!(log.term(index).ok(), Some(1), "it can be read at once");
+    }
+    log.set_snapshot(metadata(9, 1), 0).expect("written");
+    assert_eq!(log.saved(false).ok(), Some(8));
+    drop(log);
+    assert_eq!(all(&mut open(&dir)).len(), 9);
+}
+
 #[test]
 fn what_was_written_is_there_after_a_restart() {
     let dir = TempDir::new().expect("a folder");

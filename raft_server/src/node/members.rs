@@ -165,6 +165,7 @@ impl Node {
         }
         let readers = self.kinds.iter().filter(|(_, kind)| **kind == Kind::Ours).map(|(id, _)| *id);
         self.raft.mut_store().set_readers(readers.collect());
+        self.spare_messages();
         if let Some(release) = self.release().filter(|release| Some(*release) != before) {
             logging::info(format!("this member stands for etcd {release}"));
         }

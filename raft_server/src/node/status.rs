@@ -131,7 +131,12 @@ impl Node {
                 bytes: store.bytes(),
             },
             peers: peers.collect(),
-            meters: Meters { waiting: self.proposals.len(), ..self.meters.clone() },
+            meters: Meters {
+                waiting: self.proposals.len(),
+                syncs: self.raft.store().syncs().count(),
+                sync_time: self.raft.store().syncs().time(),
+                ..self.meters.clone()
+            },
             health: self.health(),
         }
     }

@@ -1,5 +1,7 @@
 //! What members promise is on their disks, which no kill shows: the system writes what a dead process left.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
 use std::time::Duration;
 
 use crate::cluster::{Cluster, PATIENT};
@@ -60,4 +62,38 @@ fn followers_whose_disk_stands_still_acknowledge_nothing() {
     cluster.assert_digests_agree();
     tell(format!("of 3 writes to a leader whose followers cannot write {acknowledged} were acknowledged"));
     assert_eq!(acknowledged, 0);
+}
+
+/// Goal: a leader that cannot save does not keep the others from leading.
+///
+/// Method: its disk stands still while several clients write to it, so that it saves in the background. A write at
+/// another member must be acknowledged before the disk goes on.
+#[test]
+#[ignore = "long"]
+fn a_leader_whose_disk_stands_still_is_replaced() {
+    let mut cluster = Cluster::new(&[Kind::Raftring; 3], &[]);
+    let Some(disk) = Disk::new(cluster.folder()) else { return };
+    cluster.members[0].disk = Some(disk.mounted());
+    cluster.start_all();
+    cluster.move_leader(0);
+    let address = cluster[0].client;
+    let is_over = AtomicBool::new(false);
+    thread::scope(|scope| {
+        for _ in 0..8 {
+            scope.spawn(|| {
+                let door = Door::with_timeout(Kind::Raftring, address, ATTEMPT_TIMEOUT);
+                while !is_over.load(Ordering::Relaxed) {
+                    let _ = door.put("load", "value");
+                }
+            });
+        }
+        let before = (0..20).try_for_each(|_| cluster[0].door().write("before", "value").map(drop));
+        let frozen = disk.freeze();
+        // The first one may have been synced just before.
+        let meanwhile = (0..3).try_for_each(|_| cluster[1].door().write("meanwhile", "value").map(drop));
+        is_over.store(true, Ordering::Relaxed);
+        drop(frozen);
+        before.and(meanwhile).expect("another member leads");
+    });
+    cluster.assert_digests_agree();
 }
