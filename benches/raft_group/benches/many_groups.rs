@@ -38,14 +38,18 @@ struct Case {
     /// How many groups write, each as soon as its last write is applied.
     writers: u64,
     heartbeat_ticks: usize,
+    /// A process is killed before the measurement.
+    loses_one: bool,
 }
 
+const IDLE: Case = Case { groups: 10_000, writers: 0, heartbeat_ticks: 1, loses_one: false };
+
 const CASES: [Case; 5] = [
-    Case { groups: 10_000, writers: 0, heartbeat_ticks: 1 },
-    Case { groups: 10_000, writers: 0, heartbeat_ticks: 10 },
-    Case { groups: 1_000, writers: 1_000, heartbeat_ticks: 10 },
-    Case { groups: 1, writers: 1, heartbeat_ticks: 10 },
-    Case { groups: 10_000, writers: 1, heartbeat_ticks: 10 },
+    IDLE,
+    Case { loses_one: true, ..IDLE },
+    Case { groups: 1_000, writers: 1_000, heartbeat_ticks: 10, ..IDLE },
+    Case { groups: 1, writers: 1, heartbeat_ticks: 10, ..IDLE },
+    Case { writers: 1, heartbeat_ticks: 10, ..IDLE },
 ];
 
 const KINDS: [&str; 2] = ["raftring", "tonic"];
@@ -56,12 +60,12 @@ fn main() -> Result<()> {
         && !ports.is_empty()
     {
         let (groups, writers) = (groups.parse()?, writers.parse()?);
-        let case = Case { groups, writers, heartbeat_ticks: heartbeat_ticks.parse()? };
+        let case = Case { groups, writers, heartbeat_ticks: heartbeat_ticks.parse()?, ..IDLE };
         return run(process.parse()?, kind, case, ports);
     }
     // `cargo bench` passes this flag, and `cargo test` does not.
     if !arguments.iter().any(|argument| argument == "--bench") {
-        let case = Case { groups: 30, writers: 15, heartbeat_ticks: 1 };
+        let case = Case { groups: 30, writers: 15, ..IDLE };
         return KINDS.iter().try_for_each(|kind| {
             ensure!(measure(kind, case, TESTED)?.writes > 0.0, "{kind} has written nothing");
             Ok(())
@@ -97,9 +101,10 @@ fn main() -> Result<()> {
 
 impl fmt::Display for Case {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { groups, writers, heartbeat_ticks } = self;
+        let Self { groups, writers, heartbeat_ticks, loses_one } = self;
         let interval = TICK * *heartbeat_ticks as u32;
-        write!(f, "{groups} groups, {writers} of them write, a heartbeat every {interval:?}")
+        let dead = if *loses_one { ", one process is dead" } else { "" };
+        write!(f, "{groups} groups, {writers} of them write, a heartbeat every {interval:?}{dead}")
     }
 }
 
@@ -121,16 +126,17 @@ fn measure(kind: &str, case: Case, duration: Duration) -> Result<Figures> {
     drop(free);
     let start = |process| Process::start(process, kind, case, &ports);
     let mut processes = (1..=PROCESSES).map(start).collect::<Result<Vec<_>>>()?;
-    let began = Instant::now();
-    while !is_ready(case, &ask(&mut processes, "ready")?) {
-        ensure!(began.elapsed() < Duration::from_secs(60), "not every group has a leader, or is idle");
-        thread::sleep(10 * TICK);
+    wait_until_ready(case, &mut processes)?;
+    if let Some(Process(mut child, ..)) = processes.pop_if(|_| case.loses_one) {
+        child.kill()?;
+        child.wait()?;
+        wait_until_ready(case, &mut processes)?;
     }
     ask(&mut processes, "begin")?;
     let (cpu, began) = (cpu_time(&processes)?, Instant::now());
     thread::sleep(duration);
     let took = began.elapsed().as_secs_f64();
-    let cpu = (cpu_time(&processes)? - cpu) / took / PROCESSES as f64;
+    let cpu = (cpu_time(&processes)? - cpu) / took / processes.len() as f64;
     let answers = ask(&mut processes, "end")?;
     let memory = processes.iter().map(Process::memory).collect::<Result<Vec<_>>>()?;
     for Process(mut child, input, _) in processes {
@@ -143,8 +149,19 @@ fn measure(kind: &str, case: Case, duration: Duration) -> Result<Figures> {
         p50: most(1),
         p99: most(2),
         cpu: 100.0 * cpu,
-        memory: memory.iter().sum::<f64>() / PROCESSES as f64,
+        memory: memory.iter().sum::<f64>() / memory.len() as f64,
     })
+}
+
+fn wait_until_ready(case: Case, processes: &mut [Process]) -> Result<()> {
+    let began = Instant::now();
+    while !is_ready(case, &ask(processes, "ready")?) {
+        ensure!(began.elapsed() < Duration::from_secs(600), "not every group has a leader, or is idle");
+        thread::sleep(10 * TICK);
+    }
+    // The members have looked at all their nodes for the answer.
+    thread::sleep(2 * TICK);
+    Ok(())
 }
 
 /// Each group has a leader, and the groups that write nothing sleep.
@@ -373,7 +390,7 @@ fn run(process: u64, kind: &str, case: Case, ports: &[String]) -> Result<()> {
             }
             Ok("begin") => {
                 took.borrow_mut().clear();
-                inboxes.values().for_each(|inbox| _ = inbox.push((), 0));
+                (1..=case.writers).for_each(|id| _ = inboxes[&id].push((), 0));
                 println!("0");
             }
             Ok(_) => {
