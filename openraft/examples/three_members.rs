@@ -2,16 +2,14 @@
 //!
 //!     cargo run -p raftring-openraft --example three_members
 
-mod disk;
 mod map;
 
 use std::{collections::BTreeMap, error::Error, net::TcpListener, sync::Arc, time::Duration};
 
 use openraft::{BasicNode, Raft};
 use raftring::{Config, Cores, CoresConfig, Listen};
-use raftring_openraft::Network;
+use raftring_openraft::{Disk, Machine, Network};
 
-use disk::{Disk, Machine};
 use map::{Map, Set, Types};
 
 const PATIENCE: Duration = Duration::from_secs(20);

@@ -106,7 +106,7 @@ fn code_in_documents_is_that_of_an_example() {
     assert_tidy(&documents::long_excerpts(readme));
     assert_tidy(&documents::excerpts(integration, three_nodes));
     assert_tidy(&documents::long_example(three_nodes));
-    let openraft = ["openraft/examples/three_members.rs", "openraft/examples/map/mod.rs"];
+    let openraft = ["openraft/examples/server/mod.rs", "openraft/examples/map/mod.rs"];
     let openraft =
         source::File { path: openraft.join(" or "), text: openraft.map(|path| &*of(path).text).concat() };
     assert_tidy(&documents::excerpts(of("docs/openraft.md"), &openraft));

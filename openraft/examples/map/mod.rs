@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use raftring_openraft::State;
 use serde::{Deserialize, Serialize};
-
-use super::disk::State;
 
 openraft::declare_raft_types!(
     /// A write sets one key, and returns its former value.

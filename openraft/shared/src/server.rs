@@ -15,6 +15,7 @@ use tokio::io::unix::AsyncFd;
 use tokio::io::{AsyncSeek, AsyncSeekExt, AsyncWrite, AsyncWriteExt, Interest};
 use tokio::sync::{Mutex, Notify, mpsc};
 
+use crate::forward::Admission;
 use crate::wire::{self, Request, SnapshotPart};
 use crate::{Member, Version};
 
@@ -128,7 +129,12 @@ impl PeerRequests for Inbox {
 pub(crate) fn serve<V: Version, M: Member<V>>(inbox: &Arc<Inbox>, group: GroupId, member: M) {
     let (sender, mut arrived) = mpsc::channel(REQUESTS_MAX);
     inbox.groups.write().unwrap_or_else(PoisonError::into_inner).insert(group, sender);
-    let server = Arc::new(Server { member, receiving: Mutex::new(None), is_closed: AtomicBool::new(false) });
+    let server = Arc::new(Server {
+        member,
+        forwarded: Admission::new(),
+        receiving: Mutex::new(None),
+        is_closed: AtomicBool::new(false),
+    });
     // Sockets are read on tokio alone. Elsewhere links are dropped, and the cores read them.
     let (inbox, is_tokio) = (Arc::clone(inbox), tokio::runtime::Handle::try_current().is_ok());
     V::spawn(async move {
@@ -198,6 +204,7 @@ async fn read_link<V: Version, M: Member<V>>(
 
 struct Server<M, D> {
     member: M,
+    forwarded: Admission,
     /// The snapshot that arrives. Another one replaces it.
     receiving: Mutex<Option<Receiving<D>>>,
     /// This raft is no longer served.
@@ -259,6 +266,9 @@ impl<M, D: AsyncWrite + AsyncSeek + Unpin> Server<M, D> {
             Ok(Request::TransferLeader(vote, to, last)) => self.member.transfer_leader(vote, to, last).await,
             Ok(Request::Snapshot(part)) => {
                 self.receive(from, part).await.unwrap_or_else(|error| wire::refuse(&error))
+            }
+            Ok(Request::Forwarded(request)) => {
+                return self.forwarded.answer::<V>(self.member.replica(), request, responder);
             }
             Err(error) => wire::refuse(&error),
         };

@@ -7,7 +7,8 @@
 //!
 //! In front of a request for another raft group than 0 are `0xf2` and the number of the group, in 8 bytes.
 //!
-//! An append has its entries as data, one after the other; a part of a snapshot has the bytes of the snapshot.
+//! An append has its entries as data, one after the other; a part of a snapshot has the bytes of the snapshot; a
+//! forwarded write has the write.
 
 use std::fmt;
 
@@ -16,6 +17,7 @@ use raftring::GroupId;
 use serde::{Deserialize, Serialize};
 
 use crate::Version;
+use crate::forward::Forwarded;
 
 /// The first byte of each request has these bits, and the version in the others.
 const MARK: u8 = 0xf0;
@@ -31,11 +33,16 @@ pub(crate) const GROUP_BYTES: usize = 1 + size_of::<u64>();
 /// An append is sent in several requests of about this size, so that the follower writes while the next one arrives.
 const APPEND_BYTES: usize = 1 << 20;
 
+/// What an append of one entry needs beside the write in it: its group, a vote and three log ids.
+pub(crate) const WRITE_OVERHEAD_MAX: usize = 1024;
+
 const APPEND: u8 = 1;
 const VOTE: u8 = 2;
 const PRE_VOTE: u8 = 3;
 const TRANSFER_LEADER: u8 = 4;
 const SNAPSHOT: u8 = 5;
+const WRITE: u8 = 6;
+const READ: u8 = 7;
 
 const ANSWERED: u8 = 0;
 const REFUSED: u8 = 1;
@@ -48,6 +55,7 @@ pub(crate) enum Request<V: Version> {
     /// From this leader to this member, which needs the log up to this entry.
     TransferLeader(V::Vote, V::NodeId, Option<V::LogId>),
     Snapshot(SnapshotPart<V>),
+    Forwarded(Forwarded),
 }
 
 /// Entries, or a heartbeat without any.
@@ -175,6 +183,13 @@ pub fn encode_transfer(request: &impl Serialize) -> Result<Vec<u8>, Unsendable> 
     encode(TRANSFER_LEADER, request)
 }
 
+pub(crate) fn encode_forwarded(request: &Forwarded) -> Vec<u8> {
+    match request {
+        Forwarded::Write(write) => [&[MARK | VERSION, WRITE][..], write].concat(),
+        Forwarded::Read => vec![MARK | VERSION, READ],
+    }
+}
+
 /// The beginning of a part of a snapshot. Its data follows.
 pub(crate) fn encode_snapshot<V: Version>(
     transfer: u64,
@@ -250,6 +265,8 @@ impl<V: Version> Request<V> {
                 let data = request.slice_ref(rest);
                 Ok(Self::Snapshot(SnapshotPart { transfer, offset, end, data }))
             }
+            WRITE => Ok(Self::Forwarded(Forwarded::Write(request.slice_ref(rest)))),
+            READ if rest.is_empty() => Ok(Self::Forwarded(Forwarded::Read)),
             _ => Err(Invalid::Kind(kind)),
         }
     }

@@ -1,0 +1,251 @@
+//! The file of a member: its log, its vote and its last snapshot, in a database of the crate `redb`. All versions of openraft
+//! write the same bytes.
+
+#![expect(clippy::result_large_err, reason = "the errors of redb are large, and rare")]
+
+mod file;
+mod machine;
+
+use std::ops::RangeBounds;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io};
+
+pub use machine::{Applied, Machine, Snapshot};
+pub use redb;
+use redb::{Database, ReadableTable, StorageBackend, Table, TableDefinition, WriteTransaction};
+use serde::{Serialize, de::DeserializeOwned};
+use tokio::sync::watch;
+
+/// The entries by their index.
+const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
+
+/// Everything else by its name.
+const STATE: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("state");
+
+/// The name of the member's vote.
+pub const VOTE: &str = "vote";
+/// The name of the id of the last committed entry.
+pub const COMMITTED: &str = "committed";
+/// The name of the id of the last purged entry.
+pub const PURGED: &str = "purged";
+const SNAPSHOT: &str = "snapshot";
+
+/// How long a purge waits for the snapshot that replaces its entries.
+const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(600);
+
+/// Why a member's file cannot be opened, read or written.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum DiskError {
+    /// The file is open already.
+    #[error("the file is in use: stop the other member, or give each member a file of its own")]
+    InUse,
+    /// The operating system has reported an error. After a failed write, all further writes fail.
+    #[error("{0}: check the path, the permissions and the free space, and restart the member")]
+    Io(#[source] io::Error),
+    /// The file is damaged, or was written by another program.
+    #[error("the file is not a valid log ({0}): check the path, or replace the member by one with a new id")]
+    Invalid(String),
+    /// postcard cannot encode or decode a value.
+    #[error(
+        "a value cannot be encoded or decoded ({0}): keep the types of the file, and use types that postcard can read"
+    )]
+    Encoding(String),
+    /// An entry or a snapshot of this size exceeds 3 GiB.
+    #[error("a value of {0} bytes exceeds 3 GiB: use a state machine with snapshots in files")]
+    TooLarge(usize),
+    /// The state machine has panicked, or has not saved a snapshot.
+    #[error("the state machine has failed: look for its error or panic, and restart the member")]
+    Machine,
+}
+
+impl From<DiskError> for io::Error {
+    fn from(error: DiskError) -> Self {
+        let kind = if let DiskError::Io(cause) = &error { cause.kind() } else { io::ErrorKind::Other };
+        Self::new(kind, error)
+    }
+}
+
+fn failed(error: impl Into<redb::Error>) -> DiskError {
+    match error.into() {
+        redb::Error::DatabaseAlreadyOpen => DiskError::InUse,
+        redb::Error::Io(error) if error.kind() == io::ErrorKind::InvalidData => {
+            DiskError::Invalid(error.to_string())
+        }
+        redb::Error::Io(error) => DiskError::Io(error),
+        redb::Error::PreviousIo => DiskError::Io(io::Error::other("an earlier write has failed")),
+        redb::Error::ValueTooLarge(bytes) => DiskError::TooLarge(bytes),
+        error => DiskError::Invalid(error.to_string()),
+    }
+}
+
+fn encode(value: &impl Serialize) -> Result<Vec<u8>, DiskError> {
+    postcard::to_stdvec(value).map_err(|error| DiskError::Encoding(error.to_string()))
+}
+
+/// Reads the value at the beginning of these bytes.
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DiskError> {
+    postcard::from_bytes(bytes).map_err(|error| DiskError::Encoding(error.to_string()))
+}
+
+/// Runs work that takes long outside of the async runtime's threads.
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, DiskError> + Send + 'static,
+) -> Result<T, DiskError> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| DiskError::Io(error.into()))?
+}
+
+/// Which entries the snapshot in the file replaces.
+#[derive(Clone, Copy)]
+enum Replaced {
+    /// The application has a state machine of its own.
+    Unknown,
+    /// Those below this index.
+    Below(u64),
+    /// A snapshot could not be saved.
+    Failed,
+}
+
+/// Encoded entries with their indexes.
+#[derive(Debug)]
+pub struct Entries(Vec<(u64, Vec<u8>)>);
+
+impl Entries {
+    /// Encodes entries.
+    pub fn new<E: Serialize>(
+        entries: impl IntoIterator<Item = E>,
+        index: impl Fn(&E) -> u64,
+    ) -> Result<Self, DiskError> {
+        let encoded = entries.into_iter().map(|entry| Ok((index(&entry), encode(&entry)?)));
+        encoded.collect::<Result<_, _>>().map(Self)
+    }
+}
+
+/// An open file. Each change is atomic, and is on the disk when its method returns.
+#[derive(Clone)]
+pub struct Store {
+    database: Arc<Database>,
+    replaced: watch::Sender<Replaced>,
+}
+
+impl fmt::Debug for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Store").finish_non_exhaustive()
+    }
+}
+
+impl Store {
+    /// Opens a file, or creates it.
+    pub fn open(path: &Path) -> Result<Self, DiskError> {
+        Self::new(file::open(path)?)
+    }
+
+    /// Uses other storage than a file.
+    pub fn with_backend(backend: impl StorageBackend) -> Result<Self, DiskError> {
+        Self::new(file::database(backend)?)
+    }
+
+    fn new(database: Database) -> Result<Self, DiskError> {
+        commit(&database, |change| {
+            change.open_table(LOG)?;
+            change.open_table(STATE)?;
+            Ok(())
+        })?;
+        Ok(Self { database: Arc::new(database), replaced: watch::Sender::new(Replaced::Unknown) })
+    }
+
+    async fn write(
+        &self,
+        change: impl FnOnce(&WriteTransaction) -> Result<(), redb::Error> + Send + 'static,
+    ) -> Result<(), DiskError> {
+        let database = Arc::clone(&self.database);
+        blocking(move || commit(&database, change)).await
+    }
+
+    /// Saves a value under its name.
+    pub async fn save(&self, name: &'static str, value: &(impl Serialize + Sync)) -> Result<(), DiskError> {
+        let value = encode(value)?;
+        self.write(move |change| put(change, name, &value)).await
+    }
+
+    /// Reads the value with this name.
+    pub fn load<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, DiskError> {
+        self.bytes(name)?.map(|bytes| decode(&bytes)).transpose()
+    }
+
+    fn bytes(&self, name: &str) -> Result<Option<Vec<u8>>, DiskError> {
+        let table = self.database.begin_read().map_err(failed)?.open_table(STATE).map_err(failed)?;
+        Ok(table.get(name).map_err(failed)?.map(|value| value.value().to_vec()))
+    }
+
+    /// Reads the entries with these indexes, as far as the log has them.
+    pub fn entries<E: DeserializeOwned>(&self, range: impl RangeBounds<u64>) -> Result<Vec<E>, DiskError> {
+        let table = self.database.begin_read().map_err(failed)?.open_table(LOG).map_err(failed)?;
+        table.range(range).map_err(failed)?.map(|row| decode(row.map_err(failed)?.1.value())).collect()
+    }
+
+    /// Reads the last entry.
+    pub fn last_entry<E: DeserializeOwned>(&self) -> Result<Option<E>, DiskError> {
+        let table = self.database.begin_read().map_err(failed)?.open_table(LOG).map_err(failed)?;
+        table.last().map_err(failed)?.map(|(_, entry)| decode(entry.value())).transpose()
+    }
+
+    /// Appends entries.
+    pub async fn append(&self, Entries(entries): Entries) -> Result<(), DiskError> {
+        self.write(move |change| {
+            let mut log = change.open_table(LOG)?;
+            Ok(entries.iter().try_for_each(|(index, entry)| log.insert(index, &**entry).map(drop))?)
+        })
+        .await
+    }
+
+    /// Removes the entries from this index on.
+    pub async fn truncate(&self, first: u64) -> Result<(), DiskError> {
+        self.write(move |change| remove(&mut change.open_table(LOG)?, first, u64::MAX)).await
+    }
+
+    /// Removes the entries up to the one with this index and id.
+    pub async fn purge(&self, last: u64, id: &(impl Serialize + Sync)) -> Result<(), DiskError> {
+        let id = encode(id)?;
+        self.write(move |change| {
+            put(change, PURGED, &id)?;
+            remove(&mut change.open_table(LOG)?, 0, last)
+        })
+        .await
+    }
+
+    /// Waits until the [`Machine`] of this file, if it has one, has saved a snapshot that includes this entry.
+    pub async fn until_replaced(&self, index: u64) -> Result<(), DiskError> {
+        let mut replaced = self.replaced.subscribe();
+        let saved = replaced.wait_for(|now| !matches!(*now, Replaced::Below(end) if end <= index));
+        match tokio::time::timeout(SNAPSHOT_WAIT_MAX, saved).await {
+            Ok(Ok(now)) if !matches!(*now, Replaced::Failed) => Ok(()),
+            _ => Err(DiskError::Machine),
+        }
+    }
+}
+
+fn commit(
+    database: &Database,
+    change: impl FnOnce(&WriteTransaction) -> Result<(), redb::Error>,
+) -> Result<(), DiskError> {
+    let transaction = database.begin_write().map_err(failed)?;
+    change(&transaction).map_err(failed)?;
+    transaction.commit().map_err(failed)
+}
+
+fn put(change: &WriteTransaction, name: &str, value: &[u8]) -> Result<(), redb::Error> {
+    Ok(change.open_table(STATE)?.insert(name, value).map(drop)?)
+}
+
+/// Removes entries one by one, because redb's `retain_in` copies pages for each and frees them only at the end.
+fn remove(log: &mut Table<'_, u64, &[u8]>, first: u64, last: u64) -> Result<(), redb::Error> {
+    let lowest = log.first()?.map(|(index, _)| index.value());
+    let highest = log.last()?.map(|(index, _)| index.value());
+    if let (Some(lowest), Some(highest)) = (lowest, highest) {
+        (first.max(lowest)..=last.min(highest)).try_for_each(|index| log.remove(index).map(drop))?;
+    }
+    Ok(())
+}

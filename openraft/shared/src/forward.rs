@@ -1,0 +1,250 @@
+//! Writes and reads at any member: a follower forwards them to the leader.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use raftring::{MemberId, RequestError, Responder, StreamKind};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use tokio::sync::Semaphore;
+
+use crate::{Network, Version, timeout, wire};
+
+/// The pause before a request is repeated, as long as its time limit allows.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// A longer time limit is shortened to this one.
+const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The bytes of forwarded requests that a leader handles at once. A larger request is accepted while there is no other.
+const FORWARDED_BYTES_MAX: u32 = 64 << 20;
+
+/// Their number.
+const FORWARDED_MAX: u32 = 4096;
+
+/// A write that is committed, and applied by the leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Written<R> {
+    /// The index of its entry.
+    pub index: u64,
+    /// The response of the leader's state machine.
+    pub data: R,
+}
+
+/// Why a write or a read has failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ForwardError {
+    /// No leader has accepted the request in time. A write is not applied.
+    #[error("no leader has accepted the request in time: check that most members run, and repeat it")]
+    NoLeader,
+    /// The leader or the link to it was overloaded until the time limit. A write is not applied.
+    #[error("the leader has too many requests: send more slowly")]
+    Busy,
+    /// The write exceeds a frame. It is not applied.
+    #[error("the write is too large: raise `frames.frame_bytes_max` of all members")]
+    TooLarge,
+    /// A member cannot encode or decode the request. A write is not applied.
+    #[error(
+        "the request is not supported ({0}): all members need the same types, and a release that forwards"
+    )]
+    Unsupported(String),
+    /// The leader has got the write, and no readable response has arrived. It may be applied, now or later.
+    #[error("the outcome of the write is unknown: repeat it only if it may be applied twice")]
+    OutcomeUnknown,
+    /// This member has not applied the leader's entries in time.
+    #[error("this member is behind the leader: repeat the read, or read at another member")]
+    Behind,
+    /// The raft of this member has ended. A write is not applied.
+    #[error("the raft of this member has ended: restart the member")]
+    Stopped,
+}
+
+/// The leader's answer to a forwarded request.
+#[derive(Debug, Deserialize, Serialize)]
+pub enum Outcome {
+    /// A write has this index and this encoded response. A read must see the entries up to this index.
+    Done(u64, Vec<u8>),
+    /// The member does not lead, and has not appended the write.
+    NotLeader,
+    /// The member has too many requests, and has not appended the write.
+    Busy,
+    /// The member has appended the write, and does not know whether it is committed.
+    Unknown,
+    /// The member cannot read the request.
+    Unsupported(String),
+}
+
+impl Outcome {
+    /// The answer to an applied write.
+    pub fn written(index: u64, response: &impl Serialize) -> Self {
+        postcard::to_stdvec(response).map_or(Self::Unknown, |response| Self::Done(index, response))
+    }
+
+    /// Decodes a write, or returns the answer to one that cannot be read.
+    pub fn decode<D: DeserializeOwned>(write: &[u8]) -> Result<D, Self> {
+        postcard::from_bytes(write).map_err(|error| Self::Unsupported(error.to_string()))
+    }
+}
+
+/// A raft as the requests of clients use it.
+pub trait Replica: Send + Sync + 'static {
+    /// The leader that this member knows. Fails with [`ForwardError::Stopped`] if raft has ended.
+    fn leader(&self) -> Result<Option<MemberId>, ForwardError>;
+    /// Replicates an encoded write, if this member leads.
+    fn write(&self, write: Bytes) -> impl Future<Output = Outcome> + Send;
+    /// Confirms with a quorum that this member leads.
+    fn read_index(&self) -> impl Future<Output = Outcome> + Send;
+    /// Waits until this entry is applied. Returns false if raft ends before.
+    fn applied(&self, index: u64) -> impl Future<Output = bool> + Send;
+}
+
+/// What a member asks of its leader.
+#[derive(Clone)]
+pub(crate) enum Forwarded {
+    Write(Bytes),
+    Read,
+}
+
+impl Forwarded {
+    async fn run(self, replica: &impl Replica) -> Outcome {
+        match self {
+            Self::Write(write) => replica.write(write).await,
+            Self::Read => replica.read_index().await,
+        }
+    }
+}
+
+/// Limits the forwarded requests that a leader handles.
+pub(crate) struct Admission(Arc<Semaphore>);
+
+impl Admission {
+    pub(crate) fn new() -> Self {
+        Self(Arc::new(Semaphore::new(FORWARDED_BYTES_MAX as usize)))
+    }
+
+    /// Answers in a task of its own. The request waits for the responses to appends, so it must not count towards the
+    /// limit at which their link is no longer read.
+    pub(crate) fn answer<V: Version>(&self, replica: impl Replica, request: Forwarded, responder: Responder) {
+        let respond = |outcome| responder.respond(wire::response(Ok::<Outcome, ForwardError>(outcome)));
+        let bytes = if let Forwarded::Write(write) = &request { write.len() } else { 0 };
+        let Ok(permit) = Arc::clone(&self.0).try_acquire_many_owned(cost(bytes)) else {
+            return respond(Outcome::Busy);
+        };
+        V::spawn(async move {
+            respond(request.run(&replica).await);
+            drop(permit);
+        });
+    }
+}
+
+/// The bytes with which a request of this size counts.
+fn cost(bytes: usize) -> u32 {
+    u32::try_from(bytes).unwrap_or(u32::MAX).clamp(FORWARDED_BYTES_MAX / FORWARDED_MAX, FORWARDED_BYTES_MAX)
+}
+
+impl Network {
+    /// Writes at the leader. The write is repeated only if it certainly was not appended.
+    pub async fn write<V: Version, R: DeserializeOwned>(
+        &self,
+        replica: &impl Replica,
+        write: impl Serialize,
+        time: Duration,
+    ) -> Result<Written<R>, ForwardError> {
+        let deadline = Instant::now() + time.min(TIMEOUT_MAX);
+        let write =
+            postcard::to_stdvec(&write).map_err(|error| ForwardError::Unsupported(error.to_string()))?;
+        let request = Forwarded::Write(write.into());
+        let (index, data) = self.forward::<V>(replica, request, deadline).await?;
+        Ok(Written { index, data: postcard::from_bytes(&data).map_err(|_| ForwardError::OutcomeUnknown)? })
+    }
+
+    /// Waits until this member has applied all that was committed before the call.
+    pub async fn ensure_linearizable<V: Version>(
+        &self,
+        replica: &impl Replica,
+        time: Duration,
+    ) -> Result<(), ForwardError> {
+        let deadline = Instant::now() + time.min(TIMEOUT_MAX);
+        let (index, _) = self.forward::<V>(replica, Forwarded::Read, deadline).await?;
+        match timeout::<V, _>(deadline, replica.applied(index)).await {
+            Some(true) => Ok(()),
+            Some(false) => Err(ForwardError::Stopped),
+            None => Err(ForwardError::Behind),
+        }
+    }
+
+    async fn forward<V: Version>(
+        &self,
+        replica: &impl Replica,
+        request: Forwarded,
+        deadline: Instant,
+    ) -> Result<(u64, Vec<u8>), ForwardError> {
+        let (is_write, kind) = match &request {
+            // An entry that cannot be replicated would block all later ones.
+            Forwarded::Write(write)
+                if write.len() + wire::WRITE_OVERHEAD_MAX > self.transport.request_bytes_max() =>
+            {
+                return Err(ForwardError::TooLarge);
+            }
+            Forwarded::Write(_) => (true, StreamKind::Msgapp),
+            Forwarded::Read => (false, StreamKind::Message),
+        };
+        loop {
+            let outcome = match replica.leader()? {
+                Some(leader) if leader == self.transport.id() => {
+                    timeout::<V, _>(deadline, request.clone().run(replica)).await
+                }
+                Some(leader) => timeout::<V, _>(deadline, self.ask(leader, kind, &request, deadline)).await,
+                None => Some(Outcome::NotLeader),
+            };
+            let error = match outcome.unwrap_or(Outcome::Unknown) {
+                Outcome::Done(index, response) => return Ok((index, response)),
+                Outcome::Unsupported(reason) => return Err(ForwardError::Unsupported(reason)),
+                Outcome::Unknown if is_write => return Err(ForwardError::OutcomeUnknown),
+                Outcome::Unknown | Outcome::NotLeader => ForwardError::NoLeader,
+                Outcome::Busy => ForwardError::Busy,
+            };
+            V::sleep(RETRY_PAUSE.min(deadline.saturating_duration_since(Instant::now()))).await;
+            if Instant::now() >= deadline {
+                return Err(error);
+            }
+        }
+    }
+
+    async fn ask(
+        &self,
+        leader: MemberId,
+        kind: StreamKind,
+        request: &Forwarded,
+        deadline: Instant,
+    ) -> Outcome {
+        let body = wire::for_group(self.group, wire::encode_forwarded(request));
+        let time = deadline.saturating_duration_since(Instant::now());
+        let response = match self.transport.request(leader, kind, body, time) {
+            Ok(response) => response.await,
+            Err(RequestError::TooMany) => return Outcome::Busy,
+            Err(_) => return Outcome::NotLeader,
+        };
+        match response.as_deref().map(wire::decode_response) {
+            Ok(Ok(outcome)) => outcome,
+            Ok(Err(wire::Invalid::Refused(reason))) => Outcome::Unsupported(reason),
+            _ => Outcome::Unknown,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn forwarded_requests_are_limited_by_number_and_size() {
+        for (bytes, admitted) in [(0, FORWARDED_MAX as usize), (1 << 20, 64), (usize::MAX, 1)] {
+            let Admission(room) = Admission::new();
+            let permits: Vec<_> = std::iter::from_fn(|| room.try_acquire_many(cost(bytes)).ok()).collect();
+            assert_eq!(permits.len(), admitted);
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! A durable log, and a state machine with a durable snapshot.
+
+use std::fmt::Debug;
+use std::io::{self, Cursor};
+use std::ops::RangeBounds;
+use std::path::Path;
+
+use futures_util::{Stream, TryStreamExt};
+use openraft::alias::{
+    DefaultEntryOf, EntryOf, EntryPayloadOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf, VoteOf,
+};
+use openraft::entry::RaftEntry;
+use openraft::storage::{
+    EntryResponder, IOFlushed, LogState, RaftLogReader, RaftLogStorage, RaftSnapshotBuilder, RaftStateMachine,
+};
+use openraft::{EntryPayload, LogIdOptionExt, OptionalSend, RaftTypeConfig};
+use raftring_openraft_shared::disk::redb::StorageBackend;
+use raftring_openraft_shared::disk::{self, COMMITTED, DiskError, Entries, PURGED, Store, VOTE};
+use serde::{Serialize, de::DeserializeOwned};
+
+/// The durable log of a member, in one file. Clones share it. It needs tokio.
+///
+/// Each change is atomic, and is flushed to the disk before openraft learns that it is done. The file is the same with
+/// openraft 0.9 and 0.10. The state machine may be a [`Machine`], or one of the application.
+#[derive(Clone, Debug)]
+pub struct Disk(Store);
+
+impl Disk {
+    /// Opens the file, or creates it in an existing folder. Blocks while it checks the file after a crash.
+    ///
+    /// # Errors
+    /// If the file is in use, cannot be read or written, or is not such a log.
+    pub fn open(path: impl AsRef<Path>) -> Result<Self, DiskError> {
+        Store::open(path.as_ref()).map(Self)
+    }
+
+    /// Uses other storage than a file, such as [`InMemoryBackend`](crate::redb::backends::InMemoryBackend) in tests.
+    ///
+    /// # Errors
+    /// As for [`Disk::open`].
+    pub fn with_backend(backend: impl StorageBackend) -> Result<Self, DiskError> {
+        Store::with_backend(backend).map(Self)
+    }
+}
+
+impl<C: RaftTypeConfig> RaftLogReader<C> for Disk {
+    async fn try_get_log_entries<R>(&mut self, range: R) -> io::Result<Vec<EntryOf<C>>>
+    where
+        R: RangeBounds<u64> + Clone + Debug + OptionalSend,
+    {
+        Ok(self.0.entries(range)?)
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<VoteOf<C>>> {
+        Ok(self.0.load(VOTE)?)
+    }
+}
+
+impl<C: RaftTypeConfig> RaftLogStorage<C> for Disk {
+    type LogReader = Self;
+
+    async fn get_log_reader(&mut self) -> Self {
+        self.clone()
+    }
+
+    async fn get_log_state(&mut self) -> io::Result<LogState<C>> {
+        let last_purged_log_id: Option<LogIdOf<C>> = self.0.load(PURGED)?;
+        let last: Option<EntryOf<C>> = self.0.last_entry()?;
+        let last_log_id = last.map(|entry| entry.log_id()).or_else(|| last_purged_log_id.clone());
+        Ok(LogState { last_purged_log_id, last_log_id })
+    }
+
+    async fn save_vote(&mut self, vote: &VoteOf<C>) -> io::Result<()> {
+        Ok(self.0.save(VOTE, vote).await?)
+    }
+
+    /// A member that restarts applies the log up to here, so that it reads nothing older than before, even alone.
+    async fn save_committed(&mut self, committed: Option<LogIdOf<C>>) -> io::Result<()> {
+        Ok(self.0.save(COMMITTED, &committed).await?)
+    }
+
+    async fn read_committed(&mut self) -> io::Result<Option<LogIdOf<C>>> {
+        Ok(self.0.load(COMMITTED)?.flatten())
+    }
+
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<C>) -> io::Result<()>
+    where
+        I: IntoIterator<Item = EntryOf<C>> + OptionalSend,
+        I::IntoIter: OptionalSend,
+    {
+        let entries = Entries::new(entries, |entry| entry.index())?;
+        self.0.append(entries).await?;
+        callback.io_completed(Ok(()));
+        Ok(())
+    }
+
+    async fn truncate_after(&mut self, last: Option<LogIdOf<C>>) -> io::Result<()> {
+        Ok(self.0.truncate(last.next_index()).await?)
+    }
+
+    async fn purge(&mut self, last: LogIdOf<C>) -> io::Result<()> {
+        Ok(self.0.purge(last.index, &last).await?)
+    }
+}
+
+/// What the members replicate. A snapshot is a clone of it, encoded with postcard.
+pub trait State<C: RaftTypeConfig>:
+    Clone + Default + DeserializeOwned + Serialize + Send + Sync + 'static
+{
+    /// Applies a committed write. The result must be the same on all members.
+    fn apply(&mut self, write: C::D) -> C::R;
+}
+
+/// A state machine in memory, with its last snapshot in the file of a [`Disk`]. Clones share the state.
+#[derive(Clone, Debug)]
+pub struct Machine<C: RaftTypeConfig, T>(disk::Machine<LogIdOf<C>, StoredMembershipOf<C>, T>);
+
+impl<C: RaftTypeConfig, T: State<C>> Machine<C, T> {
+    /// Loads the last snapshot. `Raft::new` applies the committed entries behind it.
+    ///
+    /// # Errors
+    /// If the snapshot cannot be read.
+    pub fn open(disk: Disk) -> Result<Self, DiskError> {
+        disk::Machine::open(disk.0, |id: &LogIdOf<C>| id.index).map(Self)
+    }
+
+    /// Reads the state of this member, which may be behind that of the leader: see
+    /// [`Network::ensure_linearizable`](crate::Network::ensure_linearizable). Writes wait meanwhile.
+    pub fn read<R>(&self, read: impl FnOnce(&T) -> R) -> R {
+        self.0.read(read)
+    }
+}
+
+type Snapshot<C> = SnapshotOf<C, Cursor<Vec<u8>>>;
+
+fn snapshot<C: RaftTypeConfig>(saved: disk::Snapshot<LogIdOf<C>, StoredMembershipOf<C>>) -> Snapshot<C> {
+    let meta = SnapshotMetaOf::<C> { last_log_id: saved.last, last_membership: saved.membership };
+    Snapshot::<C> { meta, snapshot: Cursor::new(saved.data) }
+}
+
+impl<C: RaftTypeConfig, T: State<C>> RaftSnapshotBuilder<C> for Machine<C, T> {
+    type SnapshotData = Cursor<Vec<u8>>;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot<C>> {
+        Ok(snapshot::<C>(self.0.build_snapshot().await?))
+    }
+}
+
+/// Entries that are not writes get `R::default()` as their response.
+impl<C, T: State<C>> RaftStateMachine<C> for Machine<C, T>
+where
+    C: RaftTypeConfig<Payload = EntryPayloadOf<C>, Entry = DefaultEntryOf<C>, R: Default>,
+{
+    type SnapshotData = Cursor<Vec<u8>>;
+    type SnapshotBuilder = Self;
+
+    async fn applied_state(&mut self) -> io::Result<(Option<LogIdOf<C>>, StoredMembershipOf<C>)> {
+        let applied = self.0.lock()?;
+        Ok((applied.last.clone(), applied.membership.clone()))
+    }
+
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    where
+        S: Stream<Item = io::Result<EntryResponder<C>>> + Unpin + OptionalSend,
+    {
+        while let Some((entry, responder)) = entries.try_next().await? {
+            let mut applied = self.0.lock()?;
+            applied.last = Some(entry.log_id.clone());
+            let mut response = C::R::default();
+            match entry.payload {
+                EntryPayload::Normal(write) => response = applied.state.apply(write),
+                EntryPayload::Membership(members) => {
+                    applied.membership = StoredMembershipOf::<C>::new(Some(entry.log_id), members);
+                }
+                EntryPayload::Blank => {}
+            }
+            drop(applied);
+            if let Some(responder) = responder {
+                responder.send(response);
+            }
+        }
+        Ok(())
+    }
+
+    async fn get_snapshot_builder(&mut self) -> Self {
+        self.clone()
+    }
+
+    async fn install_snapshot(&mut self, _: &SnapshotMetaOf<C>, data: Cursor<Vec<u8>>) -> io::Result<()> {
+        Ok(self.0.install_snapshot(data.into_inner()).await?)
+    }
+
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot<C>>> {
+        Ok(self.0.snapshot().await?.map(snapshot::<C>))
+    }
+}

@@ -1,0 +1,55 @@
+//! A raft as the requests of clients use it.
+
+use bytes::Bytes;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::errors::{ClientWriteError, Fatal, RaftError};
+use openraft::storage::RaftStateMachine;
+use openraft::{Raft, RaftTypeConfig, ReadPolicy};
+use raftring::MemberId;
+use raftring_openraft_shared::{ForwardError, Outcome, Replica};
+
+/// Waits until this raft has ended, and returns why: a storage error, a panic, or `Raft::shutdown`.
+///
+/// A raft that has ended never resumes, and its metrics and state machine keep their last values. A server should exit
+/// with the error, so that its supervisor restarts it.
+pub async fn stopped<C: RaftTypeConfig, SM: RaftStateMachine<C>>(raft: &Raft<C, SM>) -> Fatal<C> {
+    // These metrics do not change with each write.
+    let mut metrics = raft.server_metrics();
+    while metrics.changed().await.is_ok() {}
+    // A raft that panics reports nothing.
+    raft.metrics().borrow_watched().running_state.clone().err().unwrap_or(Fatal::Panicked)
+}
+
+/// The raft of this member.
+pub(crate) struct Local<C: RaftTypeConfig, SM: RaftStateMachine<C>>(pub(crate) Raft<C, SM>);
+
+impl<C: RaftTypeConfig<NodeId: Into<MemberId>>, SM: RaftStateMachine<C>> Replica for Local<C, SM> {
+    fn leader(&self) -> Result<Option<MemberId>, ForwardError> {
+        if futures_util::FutureExt::now_or_never(stopped(&self.0)).is_some() {
+            return Err(ForwardError::Stopped);
+        }
+        Ok(self.0.metrics().borrow_watched().current_leader.clone().map(Into::into))
+    }
+
+    async fn write(&self, write: Bytes) -> Outcome {
+        let write = match Outcome::decode(&write) {
+            Ok(write) => write,
+            Err(outcome) => return outcome,
+        };
+        match self.0.client_write(write).await {
+            Ok(written) => Outcome::written(written.log_id.index, &written.data),
+            // A write that was appended before the leader changed fails with another error.
+            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => Outcome::NotLeader,
+            Err(_) => Outcome::Unknown,
+        }
+    }
+
+    async fn read_index(&self) -> Outcome {
+        let read = self.0.get_read_linearizer(ReadPolicy::ReadIndex).await;
+        read.map_or(Outcome::NotLeader, |read| Outcome::Done(read.read_log_id().index(), Vec::new()))
+    }
+
+    async fn applied(&self, index: u64) -> bool {
+        self.0.wait(None).applied_index_at_least(Some(index), "a read").await.is_ok()
+    }
+}

@@ -1,0 +1,278 @@
+//! Members in processes of their own, and their clients.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// The arguments of a member, one in each line.
+pub(crate) const ARGUMENTS: &str = "RAFTRING_TEST_MEMBER";
+
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// The pause between two tries, and between the writes of a client.
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// The version of openraft.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Version {
+    V09,
+    V010,
+    V010WithPreVotes,
+}
+
+/// An IP address of one test alone, whatever else runs on the machine.
+pub(crate) fn new_host() -> String {
+    static NEXT: AtomicU8 = AtomicU8::new(1);
+    let (process, test) = (std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
+    format!("127.{}.{}.{}", 1 + process / 250 % 250, 1 + process % 250, 1 + test % 250)
+}
+
+/// An empty folder for the test on this host.
+pub(crate) fn new_folder(host: &str) -> PathBuf {
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("processes-{host}"));
+    let _ = std::fs::remove_dir_all(&folder);
+    std::fs::create_dir_all(&folder).expect("a folder");
+    folder
+}
+
+/// The program of an example. Only long tests use them, because each takes long to build.
+pub(crate) fn example(name: &str) -> PathBuf {
+    let this = std::env::current_exe().expect("this program");
+    let path = this.ancestors().nth(2).expect("the folder of the profile").join("examples").join(name);
+    assert!(path.exists(), "build it first: cargo build --workspace --all-features --example {name}");
+    path
+}
+
+pub(crate) fn wait_for<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
+    let began = Instant::now();
+    loop {
+        if let Some(found) = found() {
+            return found;
+        }
+        assert!(began.elapsed() < PATIENCE, "{what}");
+        thread::sleep(PAUSE);
+    }
+}
+
+/// Sends requests to the members on one host.
+#[derive(Clone)]
+pub(crate) struct Client(String);
+
+impl Client {
+    pub(crate) fn address(&self, id: u64) -> String {
+        format!("{}:{}", self.0, 5000 + id)
+    }
+
+    /// Returns the status and the body of the response.
+    fn http(&self, id: u64, request: &str, body: &str) -> io::Result<(u16, String)> {
+        let mut stream = TcpStream::connect(self.address(id))?;
+        stream.set_read_timeout(Some(PATIENCE / 6))?;
+        let len = body.len();
+        let head =
+            format!("{request} HTTP/1.1\r\nHost: a\r\nConnection: close\r\nContent-Length: {len}\r\n\r\n");
+        stream.write_all((head + body).as_bytes())?;
+        let mut response = String::new();
+        stream.read_to_string(&mut response)?;
+        let (head, body) = response.split_once("\r\n\r\n").ok_or(io::ErrorKind::UnexpectedEof)?;
+        let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
+        Ok((status.ok_or(io::ErrorKind::InvalidData)?, body.to_owned()))
+    }
+
+    /// The body of the response, if the request has succeeded.
+    pub(crate) fn ask(&self, id: u64, request: &str, body: &str) -> Option<String> {
+        self.http(id, request, body).ok().and_then(|(status, body)| (status == 200).then_some(body))
+    }
+
+    /// A number in the status of a member.
+    pub(crate) fn status(&self, id: u64, name: &str) -> Option<u64> {
+        let status = self.ask(id, "GET /status", "")?;
+        status.split_whitespace().find_map(|field| field.strip_prefix(name)?.strip_prefix('=')?.parse().ok())
+    }
+}
+
+pub(crate) struct Cluster {
+    pub(crate) client: Client,
+    folder: PathBuf,
+    pub(crate) members: BTreeMap<u64, (Child, Version)>,
+}
+
+impl Cluster {
+    /// Forms a cluster of the members 1 to 3.
+    pub(crate) fn new(version: Version) -> Self {
+        let host = new_host();
+        let mut cluster = Self { folder: new_folder(&host), client: Client(host), members: BTreeMap::new() };
+        (1..=3).for_each(|id| cluster.start(id, version));
+        let nodes: String = (1..=3).map(|id| format!("{id}={} ", cluster.client.address(id))).collect();
+        wait_for("the cluster forms", || {
+            cluster.client.ask(1, "POST /cluster", &nodes);
+            cluster.agreed_leader()
+        });
+        cluster
+    }
+
+    pub(crate) fn file(&self, id: u64) -> PathBuf {
+        self.folder.join(format!("{id}.redb"))
+    }
+
+    pub(crate) fn start(&mut self, id: u64, version: Version) {
+        let arguments = [id.to_string(), self.client.address(id), self.file(id).display().to_string()];
+        let mut command = Command::new("sh");
+        // A write beyond the limit on the size of files fails without a signal, as on a full disk.
+        command.args(["-c", "trap '' XFSZ; exec \"$@\"", "sh"]).stdout(Stdio::null()).stderr(Stdio::piped());
+        if version == Version::V09 {
+            command.arg(example("member_09")).args(arguments);
+        } else {
+            command.arg(std::env::current_exe().expect("this program"));
+            command.args(["--exact", "member", "--nocapture"]).env(ARGUMENTS, arguments.join("\n"));
+        }
+        if version == Version::V010WithPreVotes {
+            command.env("PRE_VOTE", "1");
+        }
+        self.members.insert(id, (command.spawn().expect("it starts"), version));
+    }
+
+    /// Ends a member without a warning. It must not have ended or panicked before.
+    pub(crate) fn kill(&mut self, id: u64) {
+        let (mut member, version) = self.members.remove(&id).expect("it runs");
+        member.kill().expect("it is a child");
+        let output = member.wait_with_output().expect("it has ended");
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            output.status.code().is_none() && errors.is_empty(),
+            "member {id} with {version:?}: {errors}"
+        );
+    }
+
+    /// What a member has printed, if it has exited with an error.
+    pub(crate) fn failure(&mut self, id: u64) -> Option<String> {
+        let status = self.members.get_mut(&id)?.0.try_wait().expect("it is a child")?;
+        assert!(status.code().is_some_and(|code| code != 0), "{status}");
+        let output = self.members.remove(&id)?.0.wait_with_output().expect("it has ended");
+        Some(String::from_utf8_lossy(&output.stderr).into_owned())
+    }
+
+    fn agreed_leader(&self) -> Option<u64> {
+        let named = self.members.keys().map(|id| self.client.status(*id, "leader"));
+        let named: BTreeSet<u64> = named.collect::<Option<_>>()?;
+        named.first().copied().filter(|leader| named.len() == 1 && self.members.contains_key(leader))
+    }
+
+    /// Waits until all members that run follow one of them.
+    pub(crate) fn leader(&self) -> u64 {
+        wait_for("all members agree on a leader", || self.agreed_leader())
+    }
+
+    /// Repeats a request until a leader has done it.
+    pub(crate) fn change(&self, request: &str, body: &str) {
+        wait_for(request, || self.members.keys().find_map(|id| self.client.ask(*id, request, body)));
+    }
+
+    /// Runs `work` while clients write, and checks that each member then has every acknowledged write.
+    pub(crate) fn under_load(&mut self, work: impl FnOnce(&mut Self, &Load)) -> Writes {
+        let (load, client) = (Load::default(), self.client.clone());
+        let writes = thread::scope(|scope| {
+            let (load, client, stop) = (&load, &client, StopOnDrop(&load));
+            let writers: Vec<_> = (1..=3).map(|id| scope.spawn(move || write(id, client, load))).collect();
+            load.wait_for_writes();
+            work(self, load);
+            load.wait_for_writes();
+            drop(stop);
+            let writes = writers.into_iter().map(|writer| writer.join().expect("no panic"));
+            writes.fold(Writes::default(), |mut all, mut more| {
+                all.keys.append(&mut more.keys);
+                Writes { keys: all.keys, longest_pause: all.longest_pause.max(more.longest_pause) }
+            })
+        });
+        self.members.keys().for_each(|id| self.check(*id, &writes));
+        writes
+    }
+
+    /// Waits until a member has these writes.
+    pub(crate) fn check(&self, id: u64, writes: &Writes) {
+        wait_for(&format!("member {id} has all acknowledged writes"), || {
+            let map = self.client.ask(id, "GET /map", "")?;
+            let found: BTreeSet<_> = map.lines().collect();
+            writes.keys.iter().all(|key| found.contains(&*format!("{key}={key}"))).then_some(())
+        });
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        for (id, (mut member, version)) in std::mem::take(&mut self.members) {
+            let status = self.client.ask(id, "GET /status", "");
+            let _ = member.kill();
+            if let Ok(output) = member.wait_with_output()
+                && thread::panicking()
+            {
+                println!(
+                    "member {id} with {version:?}: {status:?} {}",
+                    String::from_utf8_lossy(&output.stderr)
+                );
+            }
+        }
+        let _ = std::fs::remove_dir_all(&self.folder);
+    }
+}
+
+/// What the writers share.
+#[derive(Default)]
+pub(crate) struct Load {
+    acknowledged: AtomicU64,
+    is_over: AtomicBool,
+}
+
+impl Load {
+    /// Waits for further writes, however slowly they come.
+    pub(crate) fn wait_for_writes(&self) {
+        let acknowledged = || self.acknowledged.load(Ordering::Relaxed);
+        let goal = acknowledged() + 20;
+        while acknowledged() < goal {
+            let before = acknowledged();
+            wait_for("a write is acknowledged", || (acknowledged() > before).then_some(()));
+        }
+    }
+}
+
+/// Stops the writers, also if the test fails.
+struct StopOnDrop<'a>(&'a Load);
+
+impl Drop for StopOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.is_over.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Acknowledged writes. Each has a key of its own, which is also its value.
+#[derive(Default)]
+pub(crate) struct Writes {
+    pub(crate) keys: Vec<String>,
+    pub(crate) longest_pause: Duration,
+}
+
+/// Writes at one member after the other, and reads some writes at the next one.
+fn write(writer: u64, client: &Client, load: &Load) -> Writes {
+    let (mut writes, mut last, mut at) = (Writes::default(), Instant::now(), writer);
+    while !load.is_over.load(Ordering::Relaxed) {
+        let key = format!("{writer}-{}", writes.keys.len());
+        let written = client.ask(at, &format!("PUT /map/{key}"), &key);
+        at = at % 3 + 1;
+        if written.is_some() {
+            writes.longest_pause = writes.longest_pause.max(last.elapsed());
+            last = Instant::now();
+            if writes.keys.len().is_multiple_of(4) {
+                let read = client.http(at, &format!("GET /map/{key}"), "");
+                assert!(!matches!(read, Ok((404, _))), "member {at} has not seen the write of {key}");
+            }
+            writes.keys.push(key);
+            load.acknowledged.fetch_add(1, Ordering::Relaxed);
+        }
+        thread::sleep(PAUSE);
+    }
+    writes
+}

@@ -1,0 +1,94 @@
+//! The members of the examples under load, while they are killed, lose their disks and are upgraded.
+
+mod cluster;
+mod commands;
+#[path = "../../examples/map/mod.rs"]
+mod map;
+#[path = "../../examples/server/mod.rs"]
+#[expect(dead_code, reason = "`main` is that of the example")]
+mod server;
+mod upgrade;
+
+use std::process::Command;
+
+use cluster::{ARGUMENTS, Cluster, Version, wait_for};
+
+/// The test program is also the program of its members with openraft 0.10.
+#[test]
+fn member() {
+    if let Ok(arguments) = std::env::var(ARGUMENTS) {
+        server::run(&arguments.lines().map(str::to_owned).collect::<Vec<_>>()).expect("it is killed");
+    }
+}
+
+#[test]
+fn no_acknowledged_write_is_lost_when_members_are_killed() {
+    kill_members(Version::V010);
+}
+
+#[test]
+#[ignore = "long"]
+fn no_acknowledged_write_is_lost_when_members_with_0_9_are_killed() {
+    kill_members(Version::V09);
+}
+
+fn kill_members(version: Version) {
+    let mut cluster = Cluster::new(version);
+    let writes = cluster.under_load(|cluster, load| {
+        // A leader that is replaced, a follower, and a leader that is back before an election.
+        for round in 0..3 {
+            let leader = cluster.leader();
+            let killed = if round == 1 { leader % 3 + 1 } else { leader };
+            cluster.kill(killed);
+            if round < 2 {
+                load.wait_for_writes();
+            }
+            cluster.start(killed, version);
+            load.wait_for_writes();
+        }
+    });
+    println!("{} writes, longest pause {:?}", writes.keys.len(), writes.longest_pause);
+    // What a member has served it serves again, without the others.
+    (1..=3).for_each(|id| cluster.kill(id));
+    cluster.start(1, version);
+    cluster.check(1, &writes);
+}
+
+#[test]
+fn a_member_exits_when_its_disk_is_full() {
+    fill_disk(Version::V010);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_member_with_0_9_exits_when_its_disk_is_full() {
+    fill_disk(Version::V09);
+}
+
+fn fill_disk(version: Version) {
+    Cluster::new(version).under_load(|cluster, load| {
+        let full = cluster.leader() % 3 + 1;
+        let process = format!("--pid={}", cluster.members[&full].0.id());
+        let limited = Command::new("prlimit").args([&process, "--fsize=1"]).status();
+        assert!(limited.expect("util-linux is installed").success());
+        let failure = wait_for("the member exits", || cluster.failure(full));
+        assert!(failure.contains("raft has ended") && failure.contains("the free space"), "{failure}");
+        load.wait_for_writes();
+        cluster.start(full, version);
+    });
+}
+
+#[test]
+fn a_member_without_its_file_is_replaced_under_a_new_id() {
+    Cluster::new(Version::V010).under_load(|cluster, load| {
+        let lost = cluster.leader() % 3 + 1;
+        cluster.kill(lost);
+        std::fs::remove_file(cluster.file(lost)).expect("it is there");
+        cluster.change(&format!("DELETE /members/{lost}"), "");
+        load.wait_for_writes();
+        cluster.start(4, Version::V010);
+        cluster.change("PUT /members/4", &cluster.client.address(4));
+        // The new member is a voter: without it the other one is no quorum.
+        cluster.kill(lost % 3 + 1);
+    });
+}

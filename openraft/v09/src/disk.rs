@@ -1,0 +1,213 @@
+//! A durable log, and a state machine with a durable snapshot.
+
+use std::fmt::Debug;
+use std::io::Cursor;
+use std::ops::RangeBounds;
+use std::path::Path;
+
+use openraft::storage::{LogFlushed, RaftLogStorage, RaftStateMachine};
+use openraft::{
+    AnyError, Entry, EntryPayload, ErrorSubject, ErrorVerb, LogId, LogState, NodeId, OptionalSend, RaftLogId,
+    RaftLogReader, RaftSnapshotBuilder, RaftTypeConfig, Snapshot, SnapshotMeta, StorageError, StorageIOError,
+    StoredMembership, Vote,
+};
+use raftring_openraft_shared::disk::redb::StorageBackend;
+use raftring_openraft_shared::disk::{self, COMMITTED, DiskError, Entries, PURGED, Store, VOTE};
+use serde::{Serialize, de::DeserializeOwned};
+
+type Id<C> = LogId<<C as RaftTypeConfig>::NodeId>;
+type Members<C> = StoredMembership<<C as RaftTypeConfig>::NodeId, <C as RaftTypeConfig>::Node>;
+type Stored<C, T> = Result<T, StorageError<<C as RaftTypeConfig>::NodeId>>;
+
+fn unread<N: NodeId>(error: DiskError) -> StorageError<N> {
+    StorageIOError::new(ErrorSubject::Store, ErrorVerb::Read, AnyError::error(error)).into()
+}
+
+fn unwritten<N: NodeId>(error: DiskError) -> StorageError<N> {
+    StorageIOError::new(ErrorSubject::Store, ErrorVerb::Write, AnyError::error(error)).into()
+}
+
+/// The durable log of a member, in one file. Clones share it. It needs tokio.
+///
+/// Each change is atomic, and is flushed to the disk before openraft learns that it is done. The file is the same with
+/// openraft 0.9 and 0.10. The state machine may be a [`Machine`], or one of the application.
+#[derive(Clone, Debug)]
+pub struct Disk(Store);
+
+impl Disk {
+    /// Opens the file, or creates it in an existing folder. Blocks while it checks the file after a crash.
+    ///
+    /// # Errors
+    /// If the file is in use, cannot be read or written, or is not such a log.
+    pub fn open(path: impl AsRef<Path>) -> Result<Self, DiskError> {
+        Store::open(path.as_ref()).map(Self)
+    }
+
+    /// Uses other storage than a file, such as [`InMemoryBackend`](crate::redb::backends::InMemoryBackend) in tests.
+    ///
+    /// # Errors
+    /// As for [`Disk::open`].
+    pub fn with_backend(backend: impl StorageBackend) -> Result<Self, DiskError> {
+        Store::with_backend(backend).map(Self)
+    }
+}
+
+impl<C: RaftTypeConfig> RaftLogReader<C> for Disk {
+    async fn try_get_log_entries<R>(&mut self, range: R) -> Stored<C, Vec<C::Entry>>
+    where
+        R: RangeBounds<u64> + Clone + Debug + OptionalSend,
+    {
+        self.0.entries(range).map_err(unread)
+    }
+}
+
+impl<C: RaftTypeConfig> RaftLogStorage<C> for Disk {
+    type LogReader = Self;
+
+    async fn get_log_reader(&mut self) -> Self {
+        self.clone()
+    }
+
+    async fn get_log_state(&mut self) -> Stored<C, LogState<C>> {
+        let last_purged_log_id: Option<Id<C>> = self.0.load(PURGED).map_err(unread)?;
+        let last: Option<C::Entry> = self.0.last_entry().map_err(unread)?;
+        let last_log_id = last.map(|entry| entry.get_log_id().clone()).or_else(|| last_purged_log_id.clone());
+        Ok(LogState { last_purged_log_id, last_log_id })
+    }
+
+    async fn save_vote(&mut self, vote: &Vote<C::NodeId>) -> Stored<C, ()> {
+        self.0.save(VOTE, vote).await.map_err(unwritten)
+    }
+
+    async fn read_vote(&mut self) -> Stored<C, Option<Vote<C::NodeId>>> {
+        self.0.load(VOTE).map_err(unread)
+    }
+
+    /// A member that restarts applies the log up to here, so that it reads nothing older than before, even alone.
+    async fn save_committed(&mut self, committed: Option<Id<C>>) -> Stored<C, ()> {
+        self.0.save(COMMITTED, &committed).await.map_err(unwritten)
+    }
+
+    async fn read_committed(&mut self) -> Stored<C, Option<Id<C>>> {
+        Ok(self.0.load(COMMITTED).map_err(unread)?.flatten())
+    }
+
+    async fn append<I>(&mut self, entries: I, callback: LogFlushed<C>) -> Stored<C, ()>
+    where
+        I: IntoIterator<Item = C::Entry> + OptionalSend,
+        I::IntoIter: OptionalSend,
+    {
+        let entries = Entries::new(entries, |entry| entry.get_log_id().index).map_err(unwritten)?;
+        self.0.append(entries).await.map_err(unwritten)?;
+        callback.log_io_completed(Ok(()));
+        Ok(())
+    }
+
+    async fn truncate(&mut self, first: Id<C>) -> Stored<C, ()> {
+        self.0.truncate(first.index).await.map_err(unwritten)
+    }
+
+    /// openraft 0.9 purges the log while it installs a snapshot. A crash must not leave the member with neither.
+    async fn purge(&mut self, last: Id<C>) -> Stored<C, ()> {
+        self.0.until_replaced(last.index).await.map_err(unwritten)?;
+        self.0.purge(last.index, &last).await.map_err(unwritten)
+    }
+}
+
+/// What the members replicate. A snapshot is a clone of it, encoded with postcard.
+pub trait State<C: RaftTypeConfig>:
+    Clone + Default + DeserializeOwned + Serialize + Send + Sync + 'static
+{
+    /// Applies a committed write. The result must be the same on all members.
+    fn apply(&mut self, write: C::D) -> C::R;
+}
+
+/// A state machine in memory, with its last snapshot in the file of a [`Disk`]. Clones share the state.
+#[derive(Clone, Debug)]
+pub struct Machine<C: RaftTypeConfig, T>(disk::Machine<Id<C>, Members<C>, T>);
+
+impl<C: RaftTypeConfig, T: State<C>> Machine<C, T> {
+    /// Loads the last snapshot. `Raft::new` applies the committed entries behind it.
+    ///
+    /// # Errors
+    /// If the snapshot cannot be read.
+    pub fn open(disk: Disk) -> Result<Self, DiskError> {
+        disk::Machine::open(disk.0, |id: &Id<C>| id.index).map(Self)
+    }
+
+    /// Reads the state of this member, which may be behind that of the leader: see
+    /// [`Network::ensure_linearizable`](crate::Network::ensure_linearizable). Writes wait meanwhile.
+    pub fn read<R>(&self, read: impl FnOnce(&T) -> R) -> R {
+        self.0.read(read)
+    }
+}
+
+fn snapshot<C>(saved: disk::Snapshot<Id<C>, Members<C>>) -> Snapshot<C>
+where
+    C: RaftTypeConfig<SnapshotData = Cursor<Vec<u8>>>,
+{
+    let snapshot_id = saved.last.as_ref().map_or_else(|| "0".to_owned(), ToString::to_string);
+    let meta = SnapshotMeta { last_log_id: saved.last, last_membership: saved.membership, snapshot_id };
+    Snapshot { meta, snapshot: Box::new(Cursor::new(saved.data)) }
+}
+
+impl<C: RaftTypeConfig<SnapshotData = Cursor<Vec<u8>>>, T: State<C>> RaftSnapshotBuilder<C>
+    for Machine<C, T>
+{
+    async fn build_snapshot(&mut self) -> Stored<C, Snapshot<C>> {
+        self.0.build_snapshot().await.map(snapshot).map_err(unwritten)
+    }
+}
+
+/// Entries that are not writes get `R::default()` as their response.
+impl<C, T: State<C>> RaftStateMachine<C> for Machine<C, T>
+where
+    C: RaftTypeConfig<Entry = Entry<C>, SnapshotData = Cursor<Vec<u8>>, R: Default>,
+{
+    type SnapshotBuilder = Self;
+
+    async fn applied_state(&mut self) -> Stored<C, (Option<Id<C>>, Members<C>)> {
+        let applied = self.0.lock().map_err(unread)?;
+        Ok((applied.last.clone(), applied.membership.clone()))
+    }
+
+    async fn apply<I>(&mut self, entries: I) -> Stored<C, Vec<C::R>>
+    where
+        I: IntoIterator<Item = Entry<C>> + OptionalSend,
+        I::IntoIter: OptionalSend,
+    {
+        let mut applied = self.0.lock().map_err(unwritten)?;
+        let apply = |entry: Entry<C>| {
+            applied.last = Some(entry.log_id.clone());
+            match entry.payload {
+                EntryPayload::Normal(write) => return applied.state.apply(write),
+                EntryPayload::Membership(members) => {
+                    applied.membership = StoredMembership::new(Some(entry.log_id), members);
+                }
+                EntryPayload::Blank => {}
+            }
+            C::R::default()
+        };
+        Ok(entries.into_iter().map(apply).collect())
+    }
+
+    async fn get_snapshot_builder(&mut self) -> Self {
+        self.clone()
+    }
+
+    async fn begin_receiving_snapshot(&mut self) -> Stored<C, Box<Cursor<Vec<u8>>>> {
+        Ok(Box::default())
+    }
+
+    async fn install_snapshot(
+        &mut self,
+        _: &SnapshotMeta<C::NodeId, C::Node>,
+        data: Box<Cursor<Vec<u8>>>,
+    ) -> Stored<C, ()> {
+        self.0.install_snapshot(data.into_inner()).await.map_err(unwritten)
+    }
+
+    async fn get_current_snapshot(&mut self) -> Stored<C, Option<Snapshot<C>>> {
+        Ok(self.0.snapshot().await.map_err(unread)?.map(snapshot))
+    }
+}

@@ -1,0 +1,89 @@
+//! A raft as the requests of clients use it.
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use openraft::error::Fatal;
+use openraft::impls::OneshotResponder;
+use openraft::{Raft, RaftTypeConfig};
+use raftring::MemberId;
+use raftring_openraft_shared::{ForwardError, Outcome, Replica};
+
+/// Waits until this raft has ended, and returns why: a storage error, a panic, or `Raft::shutdown`.
+///
+/// A raft that has ended never resumes, and its metrics and state machine keep their last values. A server should exit
+/// with the error, so that its supervisor restarts it.
+pub async fn stopped<C: RaftTypeConfig>(raft: &Raft<C>) -> Fatal<C::NodeId> {
+    // These metrics do not change with each write.
+    let mut metrics = raft.server_metrics();
+    while metrics.changed().await.is_ok() {}
+    // A raft that panics reports nothing.
+    raft.metrics().borrow().running_state.clone().err().unwrap_or(Fatal::Panicked)
+}
+
+/// The raft of this member.
+pub(crate) struct Local<C: RaftTypeConfig> {
+    pub(crate) raft: Raft<C>,
+    /// Calls `Raft::client_write`, which exists only for some responders.
+    write: fn(&Raft<C>, C::D) -> BoxFuture<'_, Outcome>,
+}
+
+impl<C: RaftTypeConfig> Clone for Local<C> {
+    fn clone(&self) -> Self {
+        Self { raft: self.raft.clone(), write: self.write }
+    }
+}
+
+impl<C: RaftTypeConfig> Local<C> {
+    pub(crate) fn new(raft: Raft<C>) -> Self
+    where
+        C: RaftTypeConfig<Responder = OneshotResponder<C>>,
+    {
+        Self { raft, write: client_write }
+    }
+
+    pub(crate) fn without_writes(raft: Raft<C>) -> Self {
+        const REASON: &str = "the leader is served without writes";
+        Self { raft, write: |_, _| Box::pin(async { Outcome::Unsupported(REASON.to_owned()) }) }
+    }
+}
+
+fn client_write<C>(raft: &Raft<C>, write: C::D) -> BoxFuture<'_, Outcome>
+where
+    C: RaftTypeConfig<Responder = OneshotResponder<C>>,
+{
+    Box::pin(async move {
+        // `ForwardToLeader` is also the error for an entry that was replaced here, and that others may still commit.
+        let written = raft.client_write(write).await;
+        written.map_or(Outcome::Unknown, |written| Outcome::written(written.log_id.index, &written.data))
+    })
+}
+
+impl<C: RaftTypeConfig<NodeId: Into<MemberId>>> Replica for Local<C> {
+    fn leader(&self) -> Result<Option<MemberId>, ForwardError> {
+        let metrics = self.raft.metrics();
+        metrics.has_changed().map_err(|_| ForwardError::Stopped)?;
+        Ok(metrics.borrow().current_leader.clone().map(Into::into))
+    }
+
+    async fn write(&self, write: Bytes) -> Outcome {
+        if !self.raft.metrics().borrow().state.is_leader() {
+            return Outcome::NotLeader;
+        }
+        let written = match Outcome::decode(&write) {
+            Ok(write) => (self.write)(&self.raft, write),
+            Err(outcome) => return outcome,
+        };
+        written.await
+    }
+
+    async fn read_index(&self) -> Outcome {
+        match self.raft.get_read_log_id().await {
+            Ok((Some(read), _)) => Outcome::Done(read.index, Vec::new()),
+            _ => Outcome::NotLeader,
+        }
+    }
+
+    async fn applied(&self, index: u64) -> bool {
+        self.raft.wait(None).applied_index_at_least(Some(index), "a read").await.is_ok()
+    }
+}
