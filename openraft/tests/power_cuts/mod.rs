@@ -218,7 +218,7 @@ pub(crate) async fn check<F: Follower>(network: &F::Network, cuts: Cuts) {
             Some(Operation::Flush) => Some(Survivors::Data),
             _ => None,
         };
-        let torn = (cuts == Cuts::AtAllWrites).then(|| match operations % 4 {
+        let torn = (cuts == Cuts::AtAllWrites).then_some(match operations % 4 {
             0 => Survivors::All,
             _ => Survivors::Random(operations as u64),
         });

@@ -14,8 +14,8 @@ pub(crate) const ARGUMENTS: &str = "RAFTRING_TEST_MEMBER";
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// The pause between two tries, and between the writes of a client.
-const PAUSE: Duration = Duration::from_millis(20);
+/// The pause between two tries.
+const PAUSE: Duration = Duration::from_millis(40);
 
 /// The version of openraft.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -173,8 +173,8 @@ impl Cluster {
     }
 
     /// Runs `work` while clients write, and checks that each member then has every acknowledged write.
-    pub(crate) fn under_load(&mut self, work: impl FnOnce(&mut Self, &Load)) -> Writes {
-        let (load, client) = (Load::default(), self.client.clone());
+    pub(crate) fn under_load(&mut self, load: Load, work: impl FnOnce(&mut Self, &Load)) -> Writes {
+        let client = self.client.clone();
         let writes = thread::scope(|scope| {
             let (load, client, stop) = (&load, &client, StopOnDrop(&load));
             let writers: Vec<_> = (1..=3).map(|id| scope.spawn(move || write(id, client, load))).collect();
@@ -223,15 +223,29 @@ impl Drop for Cluster {
 /// What the writers share.
 #[derive(Default)]
 pub(crate) struct Load {
+    /// The acknowledged writes between two steps of a test.
+    step: u64,
+    /// The pause of a client after each.
+    pause: Duration,
     acknowledged: AtomicU64,
     is_over: AtomicBool,
 }
 
 impl Load {
+    /// Writes are on their way at any time.
+    pub(crate) fn heavy() -> Self {
+        Self { step: 40, ..Self::default() }
+    }
+
+    /// For tests with many steps: a write costs each member milliseconds of CPU time in a debug build.
+    pub(crate) fn light() -> Self {
+        Self { step: 6, pause: Duration::from_millis(80), ..Self::default() }
+    }
+
     /// Waits for further writes, however slowly they come.
     pub(crate) fn wait_for_writes(&self) {
         let acknowledged = || self.acknowledged.load(Ordering::Relaxed);
-        let goal = acknowledged() + 20;
+        let goal = acknowledged() + self.step;
         while acknowledged() < goal {
             let before = acknowledged();
             wait_for("a write is acknowledged", || (acknowledged() > before).then_some(()));
@@ -272,7 +286,7 @@ fn write(writer: u64, client: &Client, load: &Load) -> Writes {
             writes.keys.push(key);
             load.acknowledged.fetch_add(1, Ordering::Relaxed);
         }
-        thread::sleep(PAUSE);
+        thread::sleep(if written.is_some() { load.pause } else { PAUSE });
     }
     writes
 }

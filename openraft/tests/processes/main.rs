@@ -11,7 +11,7 @@ mod upgrade;
 
 use std::process::Command;
 
-use cluster::{ARGUMENTS, Cluster, Version, wait_for};
+use cluster::{ARGUMENTS, Cluster, Load, Version, wait_for};
 
 /// The test program is also the program of its members with openraft 0.10.
 #[test]
@@ -34,7 +34,7 @@ fn no_acknowledged_write_is_lost_when_members_with_0_9_are_killed() {
 
 fn kill_members(version: Version) {
     let mut cluster = Cluster::new(version);
-    let writes = cluster.under_load(|cluster, load| {
+    let writes = cluster.under_load(Load::heavy(), |cluster, load| {
         // A leader that is replaced, a follower, and a leader that is back before an election.
         for round in 0..3 {
             let leader = cluster.leader();
@@ -66,7 +66,7 @@ fn a_member_with_0_9_exits_when_its_disk_is_full() {
 }
 
 fn fill_disk(version: Version) {
-    Cluster::new(version).under_load(|cluster, load| {
+    Cluster::new(version).under_load(Load::light(), |cluster, load| {
         let full = cluster.leader() % 3 + 1;
         let process = format!("--pid={}", cluster.members[&full].0.id());
         let limited = Command::new("prlimit").args([&process, "--fsize=1"]).status();
@@ -80,7 +80,7 @@ fn fill_disk(version: Version) {
 
 #[test]
 fn a_member_without_its_file_is_replaced_under_a_new_id() {
-    Cluster::new(Version::V010).under_load(|cluster, load| {
+    Cluster::new(Version::V010).under_load(Load::light(), |cluster, load| {
         let lost = cluster.leader() % 3 + 1;
         cluster.kill(lost);
         std::fs::remove_file(cluster.file(lost)).expect("it is there");

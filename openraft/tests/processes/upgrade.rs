@@ -54,7 +54,7 @@ fn upgrade(seed: u64) {
     let new = [V010, V010WithPreVotes][random.below(2) as usize];
     let mut leaders = Vec::new();
     let mut cluster = Cluster::new(V09);
-    let writes = cluster.under_load(|cluster, load| {
+    let writes = cluster.under_load(Load::light(), |cluster, load| {
         let first = 1 + random.below(3);
         let (second, third) = (first % 3 + 1, (first + 1) % 3 + 1);
 
