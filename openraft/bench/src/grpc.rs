@@ -3,7 +3,9 @@
 //! them, without a conversion to other types.
 
 use std::convert::Infallible;
+use std::io;
 use std::marker::PhantomData;
+use std::net::TcpListener;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -18,6 +20,7 @@ use openraft::raft::{
 };
 use openraft::{BasicNode, OptionalSend, Raft, RaftNetworkFactory};
 use serde::{Serialize, de::DeserializeOwned};
+use tokio::net::TcpStream;
 use tonic::body::Body;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::transport::{Channel, Endpoint, Server};
@@ -25,13 +28,13 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::memory::{Counter, Types};
 
-const APPEND: &str = "/raft/append";
-const VOTE: &str = "/raft/vote";
+pub const APPEND: &str = "/raft/append";
+pub const VOTE: &str = "/raft/vote";
 
 type Appended = StreamAppendResult<Types>;
 
 /// Values of the types `E` and `D` in postcard.
-struct Postcard<E, D>(PhantomData<fn(E) -> D>);
+pub struct Postcard<E, D>(PhantomData<fn(E) -> D>);
 
 impl<E, D> Default for Postcard<E, D> {
     fn default() -> Self {
@@ -58,7 +61,7 @@ where
     }
 }
 
-fn status(error: &impl std::fmt::Display) -> Status {
+pub fn status(error: &impl std::fmt::Display) -> Status {
     Status::internal(error.to_string())
 }
 
@@ -140,12 +143,16 @@ impl tower_service::Service<http::Request<Body>> for Service {
     }
 }
 
-pub fn serve(listener: std::net::TcpListener, raft: Raft<Types, Counter>) -> std::io::Result<()> {
+/// The connections of a listener, which send small packets at once.
+pub fn incoming(listener: TcpListener) -> io::Result<impl Stream<Item = io::Result<TcpStream>>> {
     listener.set_nonblocking(true)?;
     let listener = tokio::net::TcpListener::from_std(listener)?;
-    let incoming = tokio_stream::wrappers::TcpListenerStream::new(listener)
-        .inspect(|stream| stream.iter().for_each(|stream| drop(stream.set_nodelay(true))));
-    tokio::spawn(Server::builder().add_service(Service(raft)).serve_with_incoming(incoming));
+    Ok(tokio_stream::wrappers::TcpListenerStream::new(listener)
+        .inspect(|stream| stream.iter().for_each(|stream| drop(stream.set_nodelay(true)))))
+}
+
+pub fn serve(listener: TcpListener, raft: Raft<Types, Counter>) -> io::Result<()> {
+    tokio::spawn(Server::builder().add_service(Service(raft)).serve_with_incoming(incoming(listener)?));
     Ok(())
 }
 
