@@ -160,13 +160,21 @@ impl Disk {
         folder.busy_until = folder.busy_until.max(time);
     }
 
-    /// The power fails within so many changes and syncs. What the member does after that has no effect.
-    pub(super) fn fail_after(&self, changes: Option<u64>) {
+    /// The power fails within so many changes and syncs. What the member does after that has no effect. This
+    /// method and the next two are for a simulator of your own.
+    pub fn fail_after(&self, changes: Option<u64>) {
         self.0.borrow_mut().changes_left = changes;
     }
 
-    pub(super) fn has_failed(&self) -> bool {
+    /// True once the power has failed after [`Disk::fail_after`].
+    pub fn has_failed(&self) -> bool {
         self.0.borrow().at_cut.is_some()
+    }
+
+    /// What a power cut leaves, now or when the power has failed. The seed selects which unsynced changes are kept.
+    #[must_use]
+    pub fn after_power_cut(&self, seed: u64) -> Self {
+        self.after_cut(Some(&mut Random::new(seed)))
     }
 
     /// What a power cut leaves; without `random`, only what was synced.
