@@ -1,0 +1,169 @@
+//! How a member with an empty folder finds its cluster. It asks all others of its list who they are.
+//!
+//! | the others | this member |
+//! |---|---|
+//! | one has a cluster | joins it |
+//! | all are new, and have the same list | founds a cluster if its URL is the lowest, and waits otherwise |
+//! | some do not answer | waits |
+//!
+//! So a member that has lost its disk never founds a second cluster beside the members of its list.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use crate::roster::Roster;
+use crate::rules::Rule;
+use crate::store::record::Identity;
+use crate::{Config, Failure, MEMBERS_MAX, url};
+
+/// Of the text. It has two URLs for each member at most.
+pub(crate) const HELLO_BYTES_MAX: usize = 64 << 10;
+
+/// What a member says about itself. As text it is a line for each fact; lines of later releases are ignored.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Hello {
+    pub(crate) name: String,
+    pub(crate) url: String,
+    /// 0 while it is new.
+    pub(crate) cluster: u64,
+    /// The list in its settings, while it is new.
+    listed: Vec<String>,
+    pub(crate) members: BTreeMap<u64, String>,
+}
+
+/// The next step of a member with an empty folder.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Step {
+    Found,
+    /// The cluster of this member.
+    Join(Hello),
+    /// Has the reason.
+    Wait(String),
+}
+
+impl Hello {
+    pub(crate) fn of_new(config: &Config) -> Self {
+        Self {
+            name: config.name.clone(),
+            url: config.url.clone(),
+            listed: config.members.clone(),
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn of_member(identity: &Identity, roster: &Roster) -> Self {
+        let members = roster.members.iter().map(|(id, seat)| (*id, seat.url.clone())).collect();
+        let Identity { name, url, cluster, .. } = identity.clone();
+        Self { name, url, cluster, listed: Vec::new(), members }
+    }
+
+    pub(crate) fn to_text(&self) -> String {
+        let mut text = format!("name {}\nurl {}\ncluster {:x}\n", self.name, self.url, self.cluster);
+        self.listed.iter().for_each(|url| _ = writeln!(text, "listed {url}"));
+        self.members.iter().for_each(|(id, url)| _ = writeln!(text, "member {id:x} {url}"));
+        text
+    }
+
+    pub(crate) fn from_text(text: &str) -> Option<Self> {
+        let number = |text| u64::from_str_radix(text, 16).ok();
+        let normal = |text: &str| url::is_normal(text).then(|| text.to_owned());
+        let (mut hello, mut cluster) = (Self::default(), None);
+        for line in text.lines() {
+            match line.split_once(' ') {
+                Some(("name", name)) => hello.name = name.to_owned(),
+                Some(("url", url)) => hello.url = normal(url)?,
+                Some(("cluster", id)) => cluster = number(id),
+                Some(("listed", url)) => hello.listed.push(normal(url)?),
+                Some(("member", member)) => {
+                    let (id, url) = member.split_once(' ')?;
+                    hello.members.insert(number(id)?, normal(url)?);
+                }
+                _ => {}
+            }
+        }
+        hello.cluster = cluster?;
+        (!hello.url.is_empty() && hello.members.len().max(hello.listed.len()) <= MEMBERS_MAX).then_some(hello)
+    }
+}
+
+/// Decides by the answer, or the error, of each other member of the list.
+pub(crate) fn decide(config: &Config, answers: &[(String, Result<Hello, String>)]) -> Result<Step, Failure> {
+    let hellos = || answers.iter().filter_map(|(asked, answer)| Some((asked, answer.as_ref().ok()?)));
+    for (asked, hello) in hellos() {
+        if hello.name != config.name {
+            let (own, other) = (config.name.clone(), hello.name.clone());
+            return Err(Failure::OtherCluster { own, other, place: asked.clone() });
+        }
+        if hello.url == config.url {
+            let advice =
+                format!("the member at {asked} calls itself {}, too: give each member one URL", hello.url);
+            return Err(Failure::Config { setting: "members", advice });
+        }
+    }
+    let in_cluster = || hellos().filter(|(_, hello)| hello.cluster != 0 && !hello.members.is_empty());
+    if let Some((first, hello)) = in_cluster().next() {
+        return Ok(match in_cluster().find(|(_, other)| other.cluster != hello.cluster) {
+            None => Step::Join(hello.clone()),
+            Some((second, _)) => {
+                Step::Wait(format!("{first} and {second} are in different clusters: stop the outdated one"))
+            }
+        });
+    }
+    let obstacle = answers.iter().find_map(|(asked, answer)| match answer {
+        Err(error) if Rule::AllAreNew.holds() => Some(format!("{asked} does not answer ({error}): start it")),
+        Ok(hello) if hello.cluster != 0 => Some(format!(
+            "{asked} is joining a cluster whose members do not answer: start these, or restart it"
+        )),
+        Ok(hello) if hello.listed != config.members && Rule::ListsAreEqual.holds() => {
+            Some(format!("{asked} has the list {:?}: give all first members the same one", hello.listed))
+        }
+        Ok(_) if *asked < config.url => Some(format!("{asked} has not founded the cluster yet: see its log")),
+        _ => None,
+    });
+    Ok(obstacle.map_or(Step::Found, Step::Wait))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const URLS: [&str; 3] = ["http://a:1", "http://b:1", "http://c:1"];
+
+    fn new(at: usize) -> Hello {
+        Hello::of_new(&Config::new("shop", URLS[at], URLS))
+    }
+
+    fn member(at: usize, cluster: u64) -> Hello {
+        Hello { cluster, listed: Vec::new(), members: [(7, URLS[at].to_owned())].into(), ..new(at) }
+    }
+
+    fn decide_at_a(b: Hello, c: Option<Hello>) -> String {
+        let answers =
+            [(URLS[1].to_owned(), Ok(b)), (URLS[2].to_owned(), c.ok_or_else(|| "refused".to_owned()))];
+        format!("{:?}", decide(&Config::new("shop", URLS[0], URLS), &answers))
+    }
+
+    #[test]
+    fn each_obstacle_is_named() {
+        for (decided, expected) in [
+            (decide_at_a(new(1), Some(new(2))), "Found"),
+            (decide_at_a(member(1, 5), None), "Join"),
+            (decide_at_a(new(1), None), "http://c:1 does not answer (refused)"),
+            (decide_at_a(member(1, 5), Some(member(2, 6))), "different clusters"),
+            (decide_at_a(Hello { cluster: 5, ..new(1) }, Some(new(2))), "http://b:1 is joining"),
+            (decide_at_a(Hello { listed: Vec::new(), ..new(1) }, Some(new(2))), "http://b:1 has the list"),
+            (decide_at_a(new(0), None), "give each member one URL"),
+        ] {
+            assert!(decided.contains(expected), "{decided}");
+        }
+    }
+
+    #[test]
+    fn a_text_may_have_lines_of_later_releases_but_nothing_invalid() {
+        for hello in [new(0), member(1, 5)] {
+            assert_eq!(Hello::from_text(&(hello.to_text() + "zone north\n")), Some(hello.clone()));
+            assert_eq!(Hello::from_text(&(hello.to_text() + "member 1 nowhere\n")), None);
+        }
+        assert_eq!(Hello::from_text("<html>"), None);
+    }
+}

@@ -1,0 +1,64 @@
+//! What an application implements.
+
+use std::io::{self, BufRead, Write};
+use std::time::SystemTime;
+
+/// The state that is replicated. It has a thread of its own, so its methods may take long.
+///
+/// A panic in one of them ends the member with [`Failure::Panicked`](crate::Failure::Panicked).
+pub trait StateMachine: Sized + Send + 'static {
+    /// What a write returns. It is never serialized, because the member that was asked applies the write, too.
+    type Answer: Send + 'static;
+
+    /// Applies a write. All members apply the same writes in the same order, so the result must depend on nothing but the
+    /// state and `write`: not on a clock, a random number or the order of a `HashMap`.
+    ///
+    /// Answer an invalid write with an error of your own. A panic would end every member, at every start.
+    fn apply(&mut self, write: Entry<'_>) -> Self::Answer;
+
+    /// Writes the whole state. The member adds a checksum, and makes the file durable.
+    ///
+    /// # Errors
+    /// End the member.
+    fn save(&self, to: &mut dyn Write) -> io::Result<()>;
+
+    /// Returns the state that [`save`](Self::save) has written, at this member or another one. Keep nothing of `self` but
+    /// what is not replicated, such as the handle of a database or a list of watchers.
+    ///
+    /// # Errors
+    /// End the member.
+    fn restore(self, from: &mut dyn BufRead) -> io::Result<Self>;
+
+    /// Returns a copy, which another thread saves while writes and reads go on. Without one they wait for `save`.
+    fn copy(&self) -> Option<Self> {
+        None
+    }
+
+    /// For a state on a disk of its own: the [index](Entry::index) of the last write that it has. A start then applies
+    /// only later writes, instead of restoring the state.
+    ///
+    /// Store the index in the transaction of its write, and include it in `save` and `restore`. Transactions need no
+    /// sync, because the member applies again what a crash has lost.
+    fn applied(&self) -> u64 {
+        0
+    }
+}
+
+/// A committed write. All fields are the same at all members.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Entry<'a> {
+    /// What was passed to [`Member::write`](crate::Member::write).
+    pub data: &'a [u8],
+    /// Its position in the log. Indexes increase, with gaps.
+    pub index: u64,
+    /// The clock of the leader that took the write, in whole microseconds. It is never before that of an earlier write.
+    pub time: SystemTime,
+}
+
+impl<'a> Entry<'a> {
+    /// For the tests of a state machine.
+    pub const fn new(data: &'a [u8], index: u64, time: SystemTime) -> Self {
+        Self { data, index, time }
+    }
+}

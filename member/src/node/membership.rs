@@ -1,0 +1,160 @@
+//! Changes of the members. The leader takes one step at a time, and reads the next one from the roster, so a crash or a
+//! new leader only delays a change.
+
+use std::time::Duration;
+
+use raft::ProgressState;
+use raft::eraftpb::{ConfChangeType as Step, Entry};
+use raftring::raft_rs::{apply_conf_change, conf_change, propose_conf_change};
+use raftring::raftpb::{ConfChange, ConfChangeType};
+
+use super::{ELECTION_TICKS, Node};
+use crate::command::{Caller, Command, Kind};
+use crate::pending::Reply;
+use crate::rules::Rule;
+use crate::{Error, Failure, MEMBERS_MAX, StateMachine, url};
+
+/// A learner becomes a voter when it lacks at most so many of the entries that were committed a tick ago.
+const LAG_MAX: u64 = 100;
+
+/// A caller that waits until a member is removed.
+pub(super) struct Removal {
+    id: u64,
+    reply: Reply<()>,
+    deadline: Duration,
+}
+
+impl<S: StateMachine> Node<S> {
+    /// True if nothing has arrived from a member for an election timeout, counted from when this one began to lead.
+    fn is_silent(&self, id: u64) -> bool {
+        id != self.id() && self.peers.get(&id).is_none_or(|peer| peer.silent_ticks > ELECTION_TICKS)
+    }
+
+    /// Unlike `!is_silent`, false for a member of which a new leader knows nothing yet.
+    fn answers(&self, id: u64) -> bool {
+        id == self.id() || self.peers.get(&id).is_some_and(|peer| peer.was_heard) && !self.is_silent(id)
+    }
+
+    /// The other voter that should lead next.
+    pub(super) fn successor(&self) -> Option<u64> {
+        let stays = |id: &u64| *id != self.id() && self.answers(*id) && !self.roster.members[id].leaves;
+        let matched = |id: &u64| self.raft.raft.prs().get(*id).map(|progress| progress.matched);
+        self.roster.voters().filter(stays).max_by_key(matched)
+    }
+
+    /// A member with an empty folder asks for this until it has a snapshot.
+    pub(super) fn admit(&mut self, id: u64, url: &str) {
+        let is_known = id == 0 || self.roster.members.contains_key(&id) || self.roster.removed.contains(&id);
+        let is_allowed = !self.require_allow || self.roster.is_allowed(url);
+        if !self.is_leader() || is_known || !is_allowed || !url::is_normal(url) {
+            return;
+        }
+        match self.roster.id_at(url) {
+            // It has lost its data, because another member has its URL.
+            Some(former) if self.is_silent(former) || !Rule::OnlySilentIsReplaced.holds() => {
+                self.propose_change(ConfChangeType::ConfChangeRemoveNode, former, "");
+            }
+            None if self.roster.members.len() < MEMBERS_MAX => {
+                self.propose_change(ConfChangeType::ConfChangeAddLearnerNode, id, url);
+            }
+            _ => {}
+        }
+    }
+
+    /// At the leader, promotes a learner that has caught up, or removes a member that leaves.
+    pub(super) fn take_next_step(&mut self) {
+        if !self.is_leader() {
+            return;
+        }
+        let members = || self.roster.members.iter();
+        let learner = members().find(|(id, seat)| !seat.votes && !seat.leaves && self.has_caught_up(**id));
+        let leaver = members().find(|(id, seat)| seat.leaves && self.has_quorum_without(**id));
+        match (learner.map(|(id, _)| *id), leaver.map(|(id, _)| *id)) {
+            (Some(id), _) => self.propose_change(ConfChangeType::ConfChangeAddNode, id, ""),
+            (None, Some(id)) if id != self.id() => {
+                self.propose_change(ConfChangeType::ConfChangeRemoveNode, id, "")
+            }
+            // The next leader removes this one, and so knows that the removal is committed.
+            (None, Some(_)) => self.hand_over(),
+            (None, None) => {}
+        }
+    }
+
+    fn has_caught_up(&self, id: u64) -> bool {
+        let is_near = self.raft.raft.prs().get(id).is_some_and(|progress| {
+            let has_snapshot = progress.state == ProgressState::Replicate && progress.matched > 0;
+            has_snapshot && progress.matched + LAG_MAX >= self.committed_at_tick
+        });
+        is_near && self.answers(id) || !Rule::LearnerCatchesUp.holds()
+    }
+
+    fn has_quorum_without(&self, id: u64) -> bool {
+        let others = || self.roster.voters().filter(|other| *other != id);
+        others().filter(|other| self.answers(*other)).count() > others().count() / 2
+    }
+
+    fn propose_change(&mut self, kind: ConfChangeType, id: u64, url: &str) {
+        let context = Some(url.to_owned().into());
+        let change =
+            ConfChange { r#type: Some(kind as i32), node_id: Some(id), context, ..ConfChange::default() };
+        // It is refused while another change is under way, and proposed again later.
+        let _ = propose_conf_change(&mut self.raft, change);
+    }
+
+    pub(super) fn apply_change(&mut self, entry: &Entry) -> Result<(), Failure> {
+        let unknown = || Failure::Format(format!("entry {}", entry.index));
+        let change = conf_change(entry).ok().flatten().ok_or_else(unknown)?;
+        let [step] = change.get_changes() else { return Err(unknown()) };
+        let now =
+            apply_conf_change(&mut self.raft, entry).map_err(|error| Failure::Damaged(error.to_string()))?;
+        let (id, url) = (step.node_id, str::from_utf8(change.get_context()).map_err(|_| unknown())?);
+        match step.get_change_type() {
+            Step::AddLearnerNode => self.roster.add(id, url),
+            Step::AddNode => self.roster.promote(id),
+            Step::RemoveNode if now.voters.contains(&id) => {}
+            Step::RemoveNode => self.roster.remove(id),
+        }
+        // A removed member ends when it is told so. After that this one must not start with the former members again,
+        // whose quorum may have needed it.
+        if entry.index > self.committed_at_start {
+            let log = self.raft.mut_store();
+            log.marks.commit = log.marks.commit.max(entry.index);
+            let record = log.append(&[], None);
+            self.write(&record)?;
+        }
+        self.roster_changed();
+        Ok(())
+    }
+
+    /// Applies an `Allow` or a `Remove`.
+    pub(super) fn apply_order(&mut self, command: &Command, caller: Option<Caller<S::Answer>>) {
+        let ordered = match command.kind() {
+            Kind::Allow => self.roster.allow(command.url()).map(|()| None),
+            _ => self.roster.order_removal(command.url()),
+        };
+        let Some(Caller::Members(reply)) = caller else { return };
+        match ordered {
+            Ok(Some(id)) => {
+                self.removals.push(Removal { id, reply, deadline: self.now.elapsed + self.timeout })
+            }
+            Ok(None) => reply.send(Ok(())),
+            Err(refusal) => reply.send(Err(refusal.into())),
+        }
+    }
+
+    pub(super) fn roster_changed(&mut self) {
+        self.peers.retain(|id, _| self.roster.members.contains_key(id));
+        self.roster.members.keys().for_each(|id| _ = self.peers.entry(*id).or_default());
+        self.show();
+        self.answer_removals();
+    }
+
+    pub(super) fn answer_removals(&mut self) {
+        let is_removed = |removal: &Removal| !self.roster.members.contains_key(&removal.id);
+        let is_over = |removal: &mut Removal| is_removed(removal) || removal.deadline <= self.now.elapsed;
+        for removal in self.removals.extract_if(.., is_over) {
+            let answer = if is_removed(&removal) { Ok(()) } else { Err(Error::Unknown) };
+            removal.reply.send(answer);
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! The rules that make a member safe. The simulator switches each one off, and must notice that.
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Rule {
+    /// Every log begins with a snapshot that names the members.
+    LogBeginsWithSnapshot,
+    /// No write is taken until all first members vote.
+    FirstMembersAreCounted,
+    /// A cluster is founded only if all members of the list answer that they are new.
+    AllAreNew,
+    /// A cluster is founded only if they all have the same list.
+    ListsAreEqual,
+    /// A member with an empty folder has a new id.
+    IdsAreNew,
+    /// A member votes only after it has caught up.
+    LearnerCatchesUp,
+    /// A member is replaced only if it is silent.
+    OnlySilentIsReplaced,
+    /// A snapshot is sent only to a member that it names.
+    SnapshotNamesReceiver,
+    /// A leader takes a batch of writes once.
+    BatchIsTakenOnce,
+    /// A leader takes only batches of its own term.
+    BatchBelongsToTerm,
+    /// A write is sent to another leader only after an entry of a later term was applied.
+    LossIsCertain,
+    /// A write that a received snapshot may contain is not sent again.
+    SkippedIsUnknown,
+    /// A read is confirmed only by a request that was sent after it had arrived.
+    ReadHasLaterRequest,
+    /// A read waits for the entry at its read index.
+    ReadWaitsForIndex,
+    /// The state machine gets writes, reads and saves in one order.
+    WorkIsInOrder,
+    /// The last write of each client is saved with the state.
+    ClientsAreSaved,
+    /// A write to the log is synced.
+    LogIsSynced,
+    /// A new file is synced before it gets its name.
+    FileIsSynced,
+    /// The folder is synced after that.
+    FolderIsSynced,
+    /// Older state files are removed only after the log refers to a newer one.
+    OldFilesGoLast,
+    /// A state file that the log does not name is not used.
+    OnlyNamedFileCounts,
+    /// A member ends after an error of its disk.
+    ErrorEndsMember,
+    /// A member whose state machine is far behind takes no more entries.
+    LogIsBounded,
+}
+
+#[cfg(test)]
+thread_local! {
+    pub(crate) static SWITCHED_OFF: std::cell::Cell<Option<Rule>> = const { std::cell::Cell::new(None) };
+}
+
+impl Rule {
+    #[cfg(not(test))]
+    pub(crate) const fn holds(self) -> bool {
+        true
+    }
+
+    #[cfg(test)]
+    pub(crate) fn holds(self) -> bool {
+        SWITCHED_OFF.get() != Some(self)
+    }
+}

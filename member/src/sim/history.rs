@@ -1,0 +1,130 @@
+//! The state machine of the simulator, and what must hold for all members together.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, BufRead, Write};
+use std::time::UNIX_EPOCH;
+
+use super::Broken;
+use crate::{Entry, StateMachine};
+
+/// What all seeds have done.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) struct Counts {
+    pub(super) writes: u64,
+    /// Those that were answered with "applied before".
+    pub(super) repetitions: u64,
+    pub(super) reads: u64,
+    pub(super) power_cuts: u64,
+    pub(super) snapshots: u64,
+    pub(super) lost_disks: u64,
+    pub(super) removals: u64,
+}
+
+/// The id, the index and the time of a write.
+type Applied = [u64; 3];
+
+/// Remembers all writes.
+#[derive(Clone, Default)]
+pub(super) struct List {
+    pub(super) writes: Vec<Applied>,
+    pub(super) can_copy: bool,
+    /// It survives a crash.
+    pub(super) has_own_disk: bool,
+}
+
+impl StateMachine for List {
+    /// The position of the write.
+    type Answer = usize;
+
+    fn apply(&mut self, write: Entry<'_>) -> usize {
+        let id = u64::from_le_bytes(write.data.try_into().expect("an id"));
+        let time = write.time.duration_since(UNIX_EPOCH).expect("after 1970").as_micros() as u64;
+        self.writes.push([id, write.index, time]);
+        self.writes.len() - 1
+    }
+
+    fn save(&self, to: &mut dyn Write) -> io::Result<()> {
+        self.writes.as_flattened().iter().try_for_each(|number| to.write_all(&number.to_le_bytes()))
+    }
+
+    fn restore(self, from: &mut dyn BufRead) -> io::Result<Self> {
+        let mut bytes = Vec::new();
+        from.read_to_end(&mut bytes)?;
+        let numbers: Vec<_> = bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect();
+        Ok(Self { writes: numbers.as_chunks().0.to_vec(), ..self })
+    }
+
+    fn copy(&self) -> Option<Self> {
+        self.can_copy.then(|| self.clone())
+    }
+
+    fn applied(&self) -> u64 {
+        self.writes.last().filter(|_| self.has_own_disk).map_or(0, |[_, index, _]| *index)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct History {
+    /// The longest list that a member has had.
+    pub(super) writes: Vec<Applied>,
+    applied: BTreeSet<u64>,
+    refused: BTreeSet<u64>,
+    /// Which process has made a plain write, and the last one of each process that was applied.
+    pub(super) origins: BTreeMap<u64, u64>,
+    last_of_origin: BTreeMap<u64, u64>,
+    /// How many writes a client has seen.
+    pub(super) seen: usize,
+    leaders: BTreeMap<u64, u64>,
+    cluster: Option<u64>,
+}
+
+pub(super) fn check(holds: bool, broken: impl FnOnce() -> Broken) -> Result<(), Broken> {
+    if holds { Ok(()) } else { Err(broken()) }
+}
+
+impl History {
+    /// All members apply the same writes: each once, in the order of its member, and none that was refused.
+    pub(super) fn state(&mut self, list: &List) -> Result<(), Broken> {
+        let known = self.writes.len().min(list.writes.len());
+        check(self.writes[..known] == list.writes[..known], || "two members have different writes".into())?;
+        for &[id, index, time] in &list.writes[known..] {
+            check(self.applied.insert(id), || format!("write {id} is applied twice"))?;
+            check(!self.refused.contains(&id), || format!("write {id} was refused, and is applied"))?;
+            let is_later = self.writes.last().is_none_or(|last| last[1] < index && last[2] <= time);
+            check(is_later, || format!("index or time of write {id} go back"))?;
+            let last = self.origins.get(&id).and_then(|origin| self.last_of_origin.insert(*origin, id));
+            check(last < Some(id), || format!("write {id} is applied after a later one of its member"))?;
+            self.writes.push([id, index, time]);
+        }
+        Ok(())
+    }
+
+    /// Returns the index of the write.
+    pub(super) fn answered(&mut self, id: u64, position: usize) -> Result<u64, Broken> {
+        let found = self.writes.get(position).filter(|write| write[0] == id);
+        self.seen = self.seen.max(position + 1);
+        Ok(found.ok_or_else(|| format!("write {id} has the answer of another one"))?[1])
+    }
+
+    pub(super) fn applied_before(&self, id: u64) -> Result<(), Broken> {
+        check(self.applied.contains(&id), || format!("write {id} was not applied before"))
+    }
+
+    pub(super) fn refused(&mut self, id: u64) -> Result<(), Broken> {
+        self.refused.insert(id);
+        check(!self.applied.contains(&id), || format!("write {id} was applied, and is refused"))
+    }
+
+    pub(super) fn read(&mut self, found: usize, seen_before: usize) -> Result<(), Broken> {
+        self.seen = self.seen.max(found);
+        check(found >= seen_before, || format!("a read has found {found} of {seen_before} writes"))
+    }
+
+    pub(super) fn leader(&mut self, term: u64, id: u64) -> Result<(), Broken> {
+        check(*self.leaders.entry(term).or_insert(id) == id, || format!("term {term} has two leaders"))
+    }
+
+    pub(super) fn cluster(&mut self, id: u64) -> Result<(), Broken> {
+        check(*self.cluster.get_or_insert(id) == id, || "there is a second cluster".into())
+    }
+}

@@ -1,0 +1,94 @@
+//! Runs whole members in simulated time, on disks that lose their power. Everything follows from a seed.
+//!
+//! Three members found a cluster and a fourth joins, while clients write, repeat writes and read at all of them. Messages
+//! are lost, late and repeated. Members pause, stop, crash, lose their disks and are removed. `history` has what must hold.
+//!
+//! `RAFTRING_SIM_SEEDS=0..10000` selects the seeds, and `RAFTRING_SIM_PRINT=1` prints what happens.
+
+mod clients;
+mod faults;
+mod folder;
+mod history;
+mod process;
+mod world;
+
+use std::env;
+
+pub(crate) use self::folder::SimFolder;
+use self::history::Counts;
+use self::world::World;
+use crate::rules::{Rule, SWITCHED_OFF};
+use crate::system::catching;
+
+/// What must not happen.
+type Broken = String;
+
+fn run(seed: u64, counts: &mut Counts) -> Result<(), Broken> {
+    catching(|| Ok(World::new(seed, counts).run())).unwrap_or_else(|panic| Err(panic.to_string()))
+}
+
+#[test]
+fn no_write_is_lost_or_applied_twice_and_no_read_is_old() {
+    let seeds = env::var("RAFTRING_SIM_SEEDS").unwrap_or_else(|_| "0..40".to_owned());
+    let (first, end) = seeds.split_once("..").expect("seeds like 0..100");
+    let seeds = first.parse().expect("a number")..end.parse().expect("a number");
+    let mut counts = Counts::default();
+    let broken =
+        seeds.clone().filter_map(|seed| Some(format!("seed {seed}: {}", run(seed, &mut counts).err()?)));
+    let broken: Vec<_> = broken.take(5).collect();
+    println!("{counts:?}");
+    assert!(broken.is_empty(), "{broken:#?}");
+    let Counts { writes, repetitions, reads, power_cuts, snapshots, lost_disks, removals } = counts;
+    let all = [writes, repetitions, reads, power_cuts, snapshots, lost_disks, removals];
+    assert!(seeds.count() < 40 || !all.contains(&0), "a part of the member was not used");
+}
+
+#[test]
+fn a_seed_repeats_its_run() {
+    let runs = [(); 2].map(|()| {
+        let mut counts = Counts::default();
+        (run(1, &mut counts), counts)
+    });
+    assert_eq!(runs[0], runs[1]);
+}
+
+/// Each rule with a seed that notices it. After a change of the member or the simulator, later seeds are searched.
+const RULES: [(Rule, u64); 23] = [
+    (Rule::LogBeginsWithSnapshot, 0),
+    (Rule::FirstMembersAreCounted, 2),
+    (Rule::AllAreNew, 0),
+    (Rule::ListsAreEqual, 11),
+    (Rule::IdsAreNew, 0),
+    (Rule::LearnerCatchesUp, 0),
+    (Rule::OnlySilentIsReplaced, 1),
+    (Rule::SnapshotNamesReceiver, 0),
+    (Rule::BatchIsTakenOnce, 0),
+    (Rule::BatchBelongsToTerm, 35),
+    (Rule::LossIsCertain, 0),
+    (Rule::SkippedIsUnknown, 5),
+    (Rule::ReadHasLaterRequest, 19),
+    (Rule::ReadWaitsForIndex, 0),
+    (Rule::WorkIsInOrder, 0),
+    (Rule::ClientsAreSaved, 0),
+    (Rule::LogIsSynced, 0),
+    (Rule::FileIsSynced, 0),
+    (Rule::FolderIsSynced, 1),
+    (Rule::OldFilesGoLast, 3),
+    (Rule::OnlyNamedFileCounts, 3),
+    (Rule::ErrorEndsMember, 30),
+    (Rule::LogIsBounded, 3),
+];
+
+#[test]
+fn each_rule_that_is_switched_off_is_noticed() {
+    let is_noticed = |(rule, first): &(Rule, u64)| {
+        SWITCHED_OFF.set(Some(*rule));
+        let found =
+            (*first..first + 300).find_map(|seed| Some((seed, run(seed, &mut Counts::default()).err()?)));
+        SWITCHED_OFF.set(None);
+        println!("{rule:?}: {found:?}");
+        found.is_some()
+    };
+    let unnoticed: Vec<_> = RULES.into_iter().filter(|rule| !is_noticed(rule)).collect();
+    assert_eq!(unnoticed, []);
+}

@@ -1,0 +1,119 @@
+//! One write to the log. All records of a log, merged, are a record again: what a member starts from.
+
+use bytes::Bytes;
+use raft::eraftpb::{Entry, EntryType};
+
+use crate::roster::Roster;
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Record {
+    /// With a base, the record replaces all earlier ones.
+    #[prost(message, optional, tag = "1")]
+    pub(crate) base: Option<Base>,
+    #[prost(message, required, tag = "2")]
+    pub(crate) marks: Marks,
+    /// They replace earlier entries from the same index on.
+    #[prost(message, repeated, tag = "3")]
+    pub(crate) entries: Vec<StoredEntry>,
+}
+
+/// What a log begins with.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Base {
+    #[prost(message, required, tag = "1")]
+    pub(crate) identity: Identity,
+    #[prost(message, required, tag = "2")]
+    pub(crate) snapshot: Snapshot,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Identity {
+    #[prost(string, tag = "1")]
+    pub(crate) name: String,
+    #[prost(string, tag = "2")]
+    pub(crate) url: String,
+    #[prost(fixed64, tag = "3")]
+    pub(crate) cluster: u64,
+    #[prost(fixed64, tag = "4")]
+    pub(crate) id: u64,
+}
+
+/// Describes a state file. A member that is joining has none yet: index 0, and no members.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Snapshot {
+    #[prost(uint64, tag = "1")]
+    pub(crate) index: u64,
+    #[prost(uint64, tag = "2")]
+    pub(crate) term: u64,
+    #[prost(message, required, tag = "3")]
+    pub(crate) roster: Roster,
+}
+
+/// raft's hard state, and how often the member was started.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct Marks {
+    #[prost(uint64, tag = "1")]
+    pub(crate) term: u64,
+    #[prost(fixed64, tag = "2")]
+    pub(crate) vote: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) commit: u64,
+    #[prost(uint64, tag = "4")]
+    pub(crate) start: u64,
+}
+
+/// An entry in a form that does not depend on the codec of raft-rs.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct StoredEntry {
+    #[prost(uint64, tag = "1")]
+    pub(crate) index: u64,
+    #[prost(uint64, tag = "2")]
+    pub(crate) term: u64,
+    /// The data is etcd's `ConfChange`. Otherwise it is a `Command`, or empty.
+    #[prost(bool, tag = "3")]
+    pub(crate) is_change: bool,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub(crate) data: Bytes,
+}
+
+impl Record {
+    /// Adds a later record.
+    pub(crate) fn extend(&mut self, later: Self) {
+        if later.base.is_some() {
+            *self = later;
+            return;
+        }
+        if let Some(first) = later.entries.first() {
+            self.entries.truncate(self.entries.partition_point(|entry| entry.index < first.index));
+        }
+        self.entries.extend(later.entries);
+        self.marks = later.marks;
+    }
+}
+
+#[allow(
+    clippy::useless_conversion,
+    reason = "the data is `Bytes` in one codec of raft-rs, and `Vec` in the other"
+)]
+impl StoredEntry {
+    pub(crate) fn from_raft(entry: &Entry) -> Self {
+        let is_change = entry.get_entry_type() != EntryType::EntryNormal;
+        Self { index: entry.index, term: entry.term, is_change, data: entry.data.clone().into() }
+    }
+
+    pub(crate) fn to_raft(&self) -> Entry {
+        let mut entry = Entry::default();
+        entry.set_entry_type(if self.is_change {
+            EntryType::EntryConfChange
+        } else {
+            EntryType::EntryNormal
+        });
+        (entry.index, entry.term, entry.data) = (self.index, self.term, self.data.clone().into());
+        entry
+    }
+
+    /// About what it takes in memory.
+    pub(crate) const fn bytes(&self) -> u64 {
+        self.data.len() as u64 + 128
+    }
+}

@@ -1,0 +1,203 @@
+//! A saved state. The same file is sent to members that need a snapshot.
+//!
+//! ```text
+//!   header | length of the head (4) | head | what `StateMachine::save` wrote | CRC-32 of everything before (4)
+//! ```
+
+use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
+
+use prost::Message as _;
+
+use super::{File, Folder, HEADER_BYTES, check_header, header, replace};
+use crate::Failure;
+use crate::clients::Client;
+
+const PART: &str = "state.part";
+const MAGIC: &[u8; 8] = b"RAFTRSTA";
+
+/// As `raftring::SnapshotFolder` names the files that it receives.
+const EXTENSION: &str = ".snap.db";
+
+/// A head with all clients has less than 3 MiB.
+const HEAD_BYTES_MAX: u64 = 4 << 20;
+
+const BUFFER_BYTES: usize = if cfg!(test) { 512 } else { 256 << 10 };
+
+/// A file is synced after so many bytes, because the syncs of the log would wait for a large one at the end.
+const SYNC_BYTES: u64 = 8 << 20;
+
+/// The part of the replicated state that is not the application's.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Head {
+    /// The index in the name of the file.
+    #[prost(uint64, tag = "1")]
+    pub(crate) index: u64,
+    /// Index and time of the last write that the state machine has applied.
+    #[prost(uint64, tag = "2")]
+    pub(crate) last_write: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) time: u64,
+    #[prost(message, repeated, tag = "4")]
+    pub(crate) clients: Vec<Client>,
+}
+
+pub(crate) fn name(index: u64) -> String {
+    format!("{index:016x}{EXTENSION}")
+}
+
+/// Those of all state files.
+pub(crate) fn indexes(folder: &impl Folder) -> io::Result<Vec<u64>> {
+    let index = |file: String| {
+        u64::from_str_radix(file.strip_suffix(EXTENSION)?, 16).ok().filter(|index| name(*index) == file)
+    };
+    Ok(folder.names()?.into_iter().filter_map(index).collect())
+}
+
+pub(crate) fn remove_where(folder: &impl Folder, is_removed: impl Fn(u64) -> bool) -> io::Result<()> {
+    let mut removed = indexes(folder)?.into_iter().filter(|index| is_removed(*index));
+    removed.try_for_each(|index| folder.remove(&name(index)))
+}
+
+/// Removes what a crash has left: a part, and all states but the one at `index`.
+pub(crate) fn keep_only(folder: &impl Folder, index: u64) -> io::Result<()> {
+    if folder.has(PART)? {
+        folder.remove(PART)?;
+    }
+    remove_where(folder, |other| other != index)
+}
+
+/// Returns when the file survives a crash.
+pub(crate) fn write(
+    folder: &impl Folder,
+    head: &Head,
+    save: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+) -> io::Result<()> {
+    replace(folder, PART, &name(head.index), |file| {
+        let writer = Writer { file, offset: 0, checksum: Checksum::default() };
+        let mut writer = BufWriter::with_capacity(BUFFER_BYTES, writer);
+        let head = head.encode_to_vec();
+        writer.write_all(&[&header(MAGIC)[..], &(head.len() as u32).to_le_bytes(), &head].concat())?;
+        save(&mut writer)?;
+        let Writer { offset, checksum, .. } = writer.into_inner().map_err(io::IntoInnerError::into_error)?;
+        file.write_at(offset, &checksum.0.finalize().to_le_bytes())
+    })
+}
+
+/// Checks the whole file first, so that a state machine never reads damaged bytes. Returns its head and the rest.
+pub(crate) fn read<F: Folder>(folder: &F, index: u64) -> Result<(Head, impl BufRead + use<F>), Failure> {
+    let name = name(index);
+    let damaged = || Failure::Damaged(format!("{name} is missing or damaged"));
+    if !folder.has(&name)? {
+        return Err(damaged());
+    }
+    let file = folder.open(&name)?;
+    let size = file.size()?;
+    let mut start = [0; HEADER_BYTES + 4];
+    let rest = size.checked_sub(start.len() as u64 + 4).ok_or_else(damaged)?;
+    file.read_at(0, &mut start)?;
+    check_header(&name, MAGIC, &start)?;
+
+    let mut reader = BufReader::with_capacity(BUFFER_BYTES, Reader { file, offset: 0, end: size });
+    let mut checksum = Checksum::default();
+    io::copy(&mut reader, &mut checksum)?;
+    let head_bytes = start.last_chunk().map_or(0, |length| u32::from_le_bytes(*length).into());
+    if !checksum.is_whole() || head_bytes > rest.min(HEAD_BYTES_MAX) {
+        return Err(damaged());
+    }
+    (reader.get_mut().offset, reader.get_mut().end) = (start.len() as u64, size - 4);
+    let mut head = vec![0; head_bytes as usize];
+    reader.read_exact(&mut head)?;
+    let head = Head::decode(&*head).ok().filter(|head| head.index == index).ok_or_else(damaged)?;
+    Ok((head, reader))
+}
+
+/// Of the bytes of a state file, in order.
+#[derive(Default)]
+pub(crate) struct Checksum(crc32fast::Hasher);
+
+impl Checksum {
+    pub(crate) fn add(&mut self, bytes: &[u8]) {
+        self.0.update(bytes);
+    }
+
+    /// True if the last four bytes were the checksum of all others: the CRC-32 of such data is a constant.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.0.clone().finalize() == 0x2144_df1c
+    }
+}
+
+impl Write for Checksum {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.add(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+struct Writer<'a, F> {
+    file: &'a F,
+    offset: u64,
+    checksum: Checksum,
+}
+
+impl<F: File> Write for Writer<'_, F> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let bytes = &bytes[..bytes.len().min(BUFFER_BYTES)];
+        self.file.write_at(self.offset, bytes)?;
+        let end = self.offset + bytes.len() as u64;
+        if end / SYNC_BYTES > self.offset / SYNC_BYTES {
+            self.file.sync()?;
+        }
+        self.checksum.add(bytes);
+        self.offset = end;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+struct Reader<F> {
+    file: F,
+    offset: u64,
+    end: u64,
+}
+
+impl<F: File> Read for Reader<F> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = (self.end - self.offset).min(buffer.len() as u64) as usize;
+        self.file.read_at(self.offset, &mut buffer[..length])?;
+        self.offset += length as u64;
+        Ok(length)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sim::SimFolder;
+
+    #[test]
+    fn a_state_is_read_as_it_was_written_and_every_change_is_found() {
+        let (folder, state) = (SimFolder::default(), "state ".repeat(100));
+        let head = Head { index: 7, last_write: 5, time: 3, clients: Vec::new() };
+        write(&folder, &head, |to| to.write_all(state.as_bytes())).expect("a file");
+        let (found, rest) = read(&folder, 7).expect("it is whole");
+        assert_eq!((found, io::read_to_string(rest).ok()), (head, Some(state)));
+
+        let bytes = folder.disk.read(&name(7)).expect("a file");
+        for at in 0..bytes.len() {
+            folder.disk.write_at(&name(7), at, &[bytes[at] ^ 2]);
+            assert!(read(&folder, 7).is_err(), "changed at {at}");
+            folder.disk.set_len(&name(7), at);
+            assert!(matches!(read(&folder, 7), Err(Failure::Damaged(_))), "cut at {at}");
+            folder.disk.write_at(&name(7), 0, &bytes);
+        }
+        folder.disk.rename(&name(7), &name(8));
+        assert!(read(&folder, 7).is_err() && read(&folder, 8).is_err());
+    }
+}

@@ -1,0 +1,97 @@
+//! Writes and reads.
+
+use std::time::Duration;
+
+use raftring_member::{ClientId, Error, Failure, Refusal, WRITE_BYTES_MAX};
+
+use crate::cluster::{Site, eventually, together, words};
+
+#[test]
+fn every_member_writes_in_order_and_reads_all_writes() {
+    let site = Site::new(3);
+    let members = together::<_, 3>(|at| {
+        let mut config = site.config(at);
+        // A member that needs a snapshot would not know the outcome of its writes.
+        config.log_bytes = 64 << 20;
+        site.try_open(at, config).expect("a member")
+    });
+    let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
+    let mut expected = Vec::new();
+    for (at, member) in members.iter().enumerate() {
+        let new: Vec<_> = (0..1_500).map(|number| format!("{at}-{number}")).collect();
+        let pending: Vec<_> = new.iter().map(|word| member.write(&**word)).collect();
+        // What is on its way is sent again.
+        member.transport().break_connections(members[0].transport().id());
+        for (word, pending) in new.into_iter().zip(pending) {
+            expected.push(word);
+            assert_eq!(runtime.block_on(pending), Ok(expected.len()));
+        }
+        assert_eq!(words(&members[(at + 1) % 3]), expected);
+    }
+    assert_eq!(members[2].write(vec![b'x'; WRITE_BYTES_MAX]).wait(), Ok(expected.len() + 1));
+    assert_eq!(members[2].write(vec![b'x'; WRITE_BYTES_MAX + 1]).wait(), Err(Refusal::TooLarge.into()));
+    assert_eq!(members[1].write("").wait(), Ok(expected.len() + 2));
+    assert!(members[0].transport().metrics_text().contains("etcd_network_peer_sent_bytes_total"));
+}
+
+#[test]
+fn a_write_that_is_repeated_at_another_member_is_applied_once() {
+    let site = Site::new(2);
+    let [one, two] = together(|at| site.open(at));
+    let client = one.new_client().wait().expect("an id");
+    assert_eq!(one.write_once(client, 1, "first").wait(), Ok(1));
+    // It has the clients from a snapshot.
+    let three = site.open(2);
+    assert_eq!(three.write_once(client, 1, "first").wait(), Err(Error::AppliedBefore));
+    assert_eq!(two.write_once(client, 2, "second").wait(), Ok(2));
+    assert_eq!(one.write_once(client, 1, "first").wait(), Err(Refusal::OldNumber.into()));
+    assert_eq!(one.write_once(ClientId(0), 1, "none").wait(), Err(Refusal::UnknownClient.into()));
+    assert_eq!(words(&three), ["first", "second"]);
+}
+
+#[test]
+fn without_a_majority_calls_are_refused_and_have_no_effect() {
+    let site = Site::new(2);
+    drop(together::<_, 2>(|at| site.open(at)));
+    let mut config = site.config(0);
+    config.timeout = Duration::from_millis(100);
+    let alone = site.try_open(0, config).expect("it waits for no other");
+    assert_eq!(alone.write("late").wait(), Err(Refusal::NoLeader.into()));
+    assert_eq!(alone.read(|_| ()).wait(), Err(Refusal::NoLeader.into()));
+    assert_eq!(words(&site.open(1)), [""; 0]);
+}
+
+#[test]
+fn a_leader_that_stops_is_replaced_and_refuses_calls() {
+    let site = Site::new(3);
+    let members = together::<_, 3>(|at| site.open(at));
+    let leads = |at: &usize| members[*at].status().leader == Some(site.url(*at));
+    let mut leader = None;
+    eventually(|| (0..3).find(leads).inspect(|at| leader = Some(*at)).is_some());
+    let (leader, other) = leader.map(|at| (&members[at], &members[(at + 1) % 3])).expect("found");
+    leader.stop().wait().expect("no failure");
+    assert_eq!(other.write("next").wait(), Ok(1));
+    assert_eq!(leader.write("late").wait(), Err(Refusal::Ended.into()));
+    assert_eq!(leader.read(|_| ()).wait(), Err(Refusal::Ended.into()));
+}
+
+#[test]
+fn a_panic_ends_the_member_in_a_write_but_not_in_a_read() {
+    let site = Site::new(1);
+    let member = site.open(0);
+    assert_eq!(member.read(|words| words.0[0].len()).wait(), Err(Refusal::Panicked.into()));
+    assert_eq!(member.write("fine").wait(), Ok(1));
+    assert_eq!(member.write("panic").wait(), Err(Error::Unknown));
+    assert!(matches!(member.ended().wait(), Err(Failure::Panicked(text)) if text.contains("as it was told")));
+}
+
+#[test]
+fn a_read_may_hold_the_last_handle() {
+    let site = Site::new(1);
+    let member = site.open(0);
+    let (ended, last, (release, released)) =
+        (member.ended(), member.clone(), std::sync::mpsc::channel::<()>());
+    let read = member.read(move |_| drop((released.recv(), last)));
+    drop((member, release));
+    assert!(read.wait().is_ok() && ended.wait().is_ok());
+}

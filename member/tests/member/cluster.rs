@@ -1,0 +1,108 @@
+//! Members in this process, around a list of words.
+
+use std::io::{self, BufRead, Write};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+use std::{process, thread};
+
+use raftring_member::{Config, Entry, Failure, Member, StateMachine};
+use tempfile::TempDir;
+
+/// Only a test that fails waits so long.
+pub(crate) const LONG: Duration = Duration::from_secs(90);
+
+#[derive(Clone, Default)]
+pub(crate) struct Words(pub(crate) Vec<String>);
+
+impl StateMachine for Words {
+    /// How many there are.
+    type Answer = usize;
+
+    fn apply(&mut self, write: Entry<'_>) -> usize {
+        assert_ne!(write.data, b"panic", "as it was told");
+        self.0.push(String::from_utf8_lossy(write.data).into_owned());
+        self.0.len()
+    }
+
+    fn save(&self, to: &mut dyn Write) -> io::Result<()> {
+        self.0.iter().try_for_each(|word| writeln!(to, "{word}"))
+    }
+
+    fn restore(self, from: &mut dyn BufRead) -> io::Result<Self> {
+        from.lines().collect::<Result<_, _>>().map(Self)
+    }
+
+    fn copy(&self) -> Option<Self> {
+        Some(self.clone())
+    }
+}
+
+/// The folders and URLs of one test. It has a loopback address of its own, so no port is ever in use.
+pub(crate) struct Site {
+    pub(crate) root: TempDir,
+    pub(crate) host: String,
+    /// How many first members there are.
+    first: usize,
+}
+
+impl Site {
+    pub(crate) fn new(first: usize) -> Self {
+        static NEXT: AtomicU32 = AtomicU32::new(1);
+        let [low, high, ..] = process::id().to_le_bytes();
+        let host = format!("127.{}.{low}.{}", high | 128, NEXT.fetch_add(1, Ordering::Relaxed));
+        Self { root: TempDir::new().expect("a folder"), host, first }
+    }
+
+    pub(crate) fn url(&self, at: usize) -> String {
+        format!("http://{}:{}", self.host, 23_800 + at)
+    }
+
+    pub(crate) fn urls(&self, members: impl IntoIterator<Item = usize>) -> Vec<String> {
+        members.into_iter().map(|at| self.url(at)).collect()
+    }
+
+    pub(crate) fn folder(&self, at: usize) -> PathBuf {
+        self.root.path().join(at.to_string())
+    }
+
+    pub(crate) fn config(&self, at: usize) -> Config {
+        let mut config = Config::new("words", self.url(at), self.urls(0..self.first));
+        (config.timeout, config.log_bytes) = (LONG, 16 << 10);
+        config
+    }
+
+    pub(crate) fn try_open(&self, at: usize, config: Config) -> Result<Member<Words>, Failure> {
+        Member::open(self.folder(at), config, Words::default())
+    }
+
+    pub(crate) fn open(&self, at: usize) -> Member<Words> {
+        self.try_open(at, self.config(at)).expect("a member")
+    }
+
+    pub(crate) fn lose(&self, at: usize, member: Member<Words>) {
+        drop(member);
+        std::fs::remove_dir_all(self.folder(at)).expect("its folder");
+    }
+}
+
+pub(crate) fn together<T: Send, const N: usize>(start: impl Fn(usize) -> T + Sync) -> [T; N] {
+    let start = &start;
+    thread::scope(|scope| {
+        std::array::from_fn(|at| scope.spawn(move || start(at)))
+            .map(|thread| thread.join().expect("no panic"))
+    })
+}
+
+pub(crate) fn words(member: &Member<Words>) -> Vec<String> {
+    member.read(|words| words.0.clone()).wait().expect("a read")
+}
+
+#[track_caller]
+pub(crate) fn eventually(mut holds: impl FnMut() -> bool) {
+    let end = Instant::now() + LONG;
+    while !holds() {
+        assert!(Instant::now() < end, "it never happened");
+        thread::sleep(Duration::from_millis(20));
+    }
+}

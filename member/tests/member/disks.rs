@@ -1,0 +1,122 @@
+//! Processes on file systems in images, which fill up, hang and lose their power. They need root, and are skipped without.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::process::Command;
+
+use crate::cluster::{Site, eventually};
+use crate::processes::Process;
+
+/// It is unmounted when it is dropped.
+struct Image {
+    file: PathBuf,
+    mounted: PathBuf,
+}
+
+fn succeeds(command: &mut Command) -> bool {
+    command.output().is_ok_and(|output| output.status.success())
+}
+
+impl Image {
+    fn new(site: &Site) -> Option<Self> {
+        let image = Self { file: site.root.path().join("image"), mounted: site.root.path().join("disk") };
+        fs::create_dir(&image.mounted).expect("a folder");
+        File::create(&image.file).and_then(|file| file.set_len(512 << 20)).expect("an image");
+        if succeeds(Command::new("mkfs.ext4").args(["-q", "-F", "-m", "0"]).arg(&image.file)) && image.mount()
+        {
+            return Some(image);
+        }
+        // The test harness would hide `eprintln!`.
+        let _ = writeln!(io::stderr(), "SKIPPED: no file system can be mounted here");
+        None
+    }
+
+    /// Nothing reaches the image just because time has passed.
+    fn mount(&self) -> bool {
+        succeeds(Command::new("mount").args(["-o", "loop,commit=3600"]).args([&self.file, &self.mounted]))
+    }
+
+    fn freeze(&self, flag: &str) -> bool {
+        succeeds(Command::new("fsfreeze").arg(flag).arg(&self.mounted))
+    }
+
+    /// Goes on with a copy of the image, which lacks what the system had only in memory.
+    fn cut_power(&self) {
+        let copy = self.file.with_extension("copy");
+        assert!(succeeds(Command::new("cp").arg("--sparse=always").args([&self.file, &copy])));
+        eventually(|| succeeds(Command::new("umount").arg(&self.mounted)));
+        fs::rename(copy, &self.file).expect("the copy");
+        assert!(self.mount());
+    }
+}
+
+impl Drop for Image {
+    fn drop(&mut self) {
+        self.freeze("--unfreeze");
+        succeeds(Command::new("umount").arg("--lazy").arg(&self.mounted));
+    }
+}
+
+/// Thaws an image before the processes that wait for it are killed.
+struct Frozen<'a>(&'a Image);
+
+impl Drop for Frozen<'_> {
+    fn drop(&mut self) {
+        self.0.freeze("--unfreeze");
+    }
+}
+
+/// The first member, which founds the cluster and leads it, is on the image.
+fn start(site: &Site, image: &Image, at: usize) -> Process {
+    Process::map(site, at, &if at == 0 { image.mounted.join("0") } else { site.folder(at) })
+}
+
+#[test]
+fn a_power_cut_of_all_members_loses_no_write() {
+    let site = Site::new(3);
+    let Some(image) = Image::new(&site) else { return };
+    let start = |at: usize| Process::map(&site, at, &image.mounted.join(format!("new/{at}")));
+    let mut members = [0, 1, 2].map(start);
+    (0..30).for_each(|number| _ = members[number % 3].ask(&format!("set {number} kept")));
+    drop(members);
+    image.cut_power();
+    let mut members = [0, 1, 2].map(start);
+    (0..30).for_each(|number| assert_eq!(members[number % 3].ask(&format!("get {number}")), "kept"));
+}
+
+#[test]
+fn a_member_whose_disk_is_full_ends_and_comes_back() {
+    let site = Site::new(3);
+    let Some(image) = Image::new(&site) else { return };
+    let mut members = [0, 1, 2].map(|at| start(&site, &image, at));
+    members[0].ask("set before full");
+    // It takes all that is left, and then fails.
+    let filler = image.mounted.join("filler");
+    assert!(!succeeds(Command::new("fallocate").args(["--length", "1G"]).arg(&filler)));
+    eventually(|| {
+        members[1].ask(&format!("set large {}", "x".repeat(1 << 20)));
+        members[0].has_failed()
+    });
+    let errors = fs::read_to_string(site.folder(0).with_extension("errors")).expect("a file");
+    assert!(errors.contains("member.wal") && errors.contains("make room"), "{errors}");
+    members[1].ask("set while full");
+    fs::remove_file(filler).expect("room");
+    members[0] = start(&site, &image, 0);
+    assert_eq!([members[0].ask("get before"), members[0].ask("get while")], ["full"; 2]);
+}
+
+#[test]
+fn a_leader_whose_disk_hangs_is_replaced() {
+    let site = Site::new(3);
+    let Some(image) = Image::new(&site) else { return };
+    let mut members = [0, 1, 2].map(|at| start(&site, &image, at));
+    members[0].ask("set before hang");
+    let frozen = Frozen(&image);
+    assert!(image.freeze("--freeze"));
+    members[1].ask("set while hang");
+    let hanging = format!("leader: Some({:?})", site.url(0));
+    eventually(|| !members[1].ask("status").contains(&hanging));
+    drop(frozen);
+    assert_eq!(members[0].ask("get while"), "hang");
+}

@@ -1,0 +1,106 @@
+//! State machines that are slow, or have a disk of their own.
+
+use std::io::{self, BufRead, Write};
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Waker};
+use std::time::{Duration, SystemTime};
+
+use raftring_member::{Entry, Failure, Member, Refusal, StateMachine};
+
+use crate::cluster::{Site, eventually, together};
+
+/// Stands for a database: it outlives its member, and blocks it while it is locked.
+#[derive(Clone, Default)]
+struct Database(Arc<Mutex<Tables>>);
+
+#[derive(Default)]
+struct Tables {
+    applied: u64,
+    count: u64,
+    /// Not replicated.
+    applies: u64,
+    restores: u64,
+}
+
+impl Database {
+    fn tables(&self) -> std::sync::MutexGuard<'_, Tables> {
+        self.0.lock().expect("no panic")
+    }
+}
+
+impl StateMachine for Database {
+    type Answer = (u64, SystemTime);
+
+    fn apply(&mut self, write: Entry<'_>) -> Self::Answer {
+        let mut tables = self.tables();
+        (tables.applied, tables.count, tables.applies) = (write.index, tables.count + 1, tables.applies + 1);
+        (write.index, write.time)
+    }
+
+    fn save(&self, to: &mut dyn Write) -> io::Result<()> {
+        let tables = self.tables();
+        write!(to, "{} {}", tables.applied, tables.count)
+    }
+
+    fn restore(self, from: &mut dyn BufRead) -> io::Result<Self> {
+        let text = io::read_to_string(from)?;
+        let numbers: Vec<_> = text.split(' ').map_while(|number| number.parse().ok()).collect();
+        let mut tables = self.tables();
+        [tables.applied, tables.count] = numbers.try_into().map_err(|_| io::ErrorKind::InvalidData)?;
+        tables.restores += 1;
+        drop(tables);
+        Ok(self)
+    }
+
+    fn applied(&self) -> u64 {
+        self.tables().applied
+    }
+}
+
+#[test]
+fn a_state_on_its_own_disk_gets_only_the_writes_that_it_lacks() {
+    let (site, database) = (Site::new(1), Database::default());
+    let open = |at| Member::open(site.folder(at), site.config(0), database.clone());
+    let (member, before) = (open(0).expect("a member"), SystemTime::now() - Duration::from_secs(1));
+    let answers: Vec<_> = (0..150).map(|_| member.write("").wait().expect("a write")).collect();
+    assert!(answers.is_sorted_by(|one, next| one.0 < next.0 && one.1 <= next.1) && answers[0].1 > before);
+    drop(member);
+
+    // It has lost so many writes in a crash: none, some of the log, and some of the snapshot.
+    for (lost, applies, restores) in [(0, 0..=0, 0), (3, 3..=3, 0), (140, 4..=139, 1)] {
+        let count = 150 - lost;
+        *database.tables() =
+            Tables { applied: answers[count - 1].0, count: count as u64, ..Tables::default() };
+        assert_eq!(open(0).expect("a member").read(|database| database.tables().count).wait(), Ok(150));
+        let tables = database.tables();
+        assert!(applies.contains(&tables.applies) && tables.restores == restores, "{lost} lost");
+    }
+    assert!(matches!(open(1), Err(Failure::StateAhead(index)) if index == answers[149].0));
+}
+
+#[test]
+fn a_state_machine_that_hangs_stops_writes_but_not_the_member() {
+    let site = Site::new(2);
+    let databases = [Database::default(), Database::default()];
+    let [one, two] = together(|at| {
+        let mut config = site.config(at);
+        config.timeout = Duration::from_secs(1);
+        Member::open(site.folder(at), config, databases[at].clone()).expect("a member")
+    });
+    let hangs = databases[0].tables();
+    // Committed writes wait for the state machine, so the others are found by polling all.
+    let mut pending = Vec::new();
+    eventually(|| {
+        pending.push(one.write(vec![0; 8 << 10]));
+        let mut answers = Vec::new();
+        let mut context = Context::from_waker(Waker::noop());
+        pending
+            .retain_mut(|write| Pin::new(write).poll(&mut context).map(|it| answers.push(it)).is_pending());
+        answers.contains(&Err(Refusal::Behind.into()))
+    });
+    // A read needs a heartbeat that both members have handled.
+    eventually(|| two.read(|_| ()).wait().is_ok());
+    drop(hangs);
+    eventually(|| one.write("").wait().is_ok());
+}

@@ -1,0 +1,12 @@
+//! Members with real threads, files and sockets. Tests of processes start the examples, which `cargo test` builds unless it
+//! is given a target.
+
+mod calls;
+mod cluster;
+mod disks;
+mod folders;
+mod machines;
+mod membership;
+mod processes;
+#[cfg(any(feature = "tls", feature = "tls-ring"))]
+mod tls;

@@ -1,0 +1,113 @@
+//! Members that join, leave and lose their disks.
+
+use std::sync::mpsc::{Sender, channel};
+use std::thread;
+use std::time::Duration;
+
+use raftring_member::slog::{self, Drain, Logger, Never, OwnedKVList, Record};
+use raftring_member::{Config, Error, Failure, Refusal};
+
+use crate::cluster::{LONG, Site, eventually, together, words};
+
+struct Lines(Sender<String>);
+
+impl Drain for Lines {
+    type Ok = ();
+    type Err = Never;
+
+    fn log(&self, record: &Record<'_>, _: &OwnedKVList) -> Result<(), Never> {
+        let _ = self.0.send(record.msg().to_string());
+        Ok(())
+    }
+}
+
+#[test]
+fn a_member_joins_loses_its_disk_comes_back_and_is_removed() {
+    let site = Site::new(3);
+    let [one, two, three] = together(|at| site.open(at));
+    assert_eq!(one.status().voters, site.urls(0..3));
+    let written: Vec<_> = (0..300).map(|number| number.to_string()).collect();
+    written.iter().for_each(|word| _ = one.write(&**word).wait().expect("a write"));
+
+    let other_spelling = site.url(1).to_uppercase() + "/";
+    let four = site.try_open(3, Config::new("words", site.url(3), [&other_spelling])).expect("a member");
+    assert_eq!(four.status().voters, site.urls(0..4));
+
+    let former_id = one.transport().id();
+    site.lose(0, one);
+    let one = site.open(0);
+    assert!(words(&one) == written && one.transport().id() != former_id);
+
+    assert_eq!(one.remove(&other_spelling).wait(), Ok(()));
+    assert!(matches!(two.ended().wait(), Err(Failure::Removed)));
+    // It may not have applied its own removal, and then learns of it again.
+    assert!(matches!(
+        site.try_open(1, site.config(1)).and_then(|it| it.ended().wait()),
+        Err(Failure::Removed)
+    ));
+    site.lose(3, four);
+    assert_eq!(three.remove(&site.url(3)).wait(), Ok(()));
+    assert_eq!((three.status().voters, words(&three)), (site.urls([0, 2]), written));
+}
+
+#[test]
+fn a_leader_removes_itself_but_the_last_voter_does_not() {
+    let site = Site::new(2);
+    let [one, two] = together(|at| site.open(at));
+    assert_eq!(one.remove(&site.url(0)).wait(), Ok(()));
+    assert!(matches!(one.ended().wait(), Err(Failure::Removed)));
+    drop(two);
+    let two = site.open(1);
+    assert_eq!(two.remove(&site.url(1)).wait(), Err(Refusal::LastVoter.into()));
+    assert_eq!(two.remove(&site.url(0)).wait(), Err(Refusal::NotAMember.into()));
+    assert!(two.remove("nowhere").wait().is_err_and(|error| error.to_string().contains("like http://")));
+    assert_eq!(two.write("alone").wait(), Ok(1));
+}
+
+#[test]
+fn a_removal_that_would_leave_no_majority_is_put_off() {
+    let site = Site::new(3);
+    drop(together::<_, 3>(|at| site.open(at)));
+    let mut config = site.config(0);
+    config.timeout = Duration::from_secs(1);
+    let (one, two) = (site.try_open(0, config).expect("a member"), site.open(1));
+    eventually(|| one.remove(&site.url(1)).wait() == Err(Error::Unknown) && one.write("").wait().is_ok());
+    assert_eq!(one.status().voters, site.urls(0..3));
+    let _three = site.open(2);
+    // The order may have been lost, which is also an unknown outcome.
+    drop(one.remove(&site.url(1)));
+    assert!(matches!(two.ended().wait(), Err(Failure::Removed)));
+}
+
+#[test]
+fn a_member_waits_until_it_is_allowed_and_says_so() {
+    let site = Site::new(2);
+    let config = |at| {
+        let mut config = site.config(at);
+        config.require_allow = true;
+        config
+    };
+    let [one, _two] = together(|at| site.try_open(at, config(at)).expect("first members are allowed"));
+    let (mut config, (sender, lines)) = (config(2), channel());
+    config.logger = Logger::root(Lines(sender), slog::o!());
+    thread::scope(|scope| {
+        let joins = scope.spawn(|| site.try_open(2, config));
+        while !lines.recv_timeout(LONG).expect("a line").contains("Member::allow") {}
+        assert_eq!((one.status().voters.len(), one.status().learners.len()), (2, 0));
+        assert_eq!(one.allow(&site.url(2)).wait(), Ok(()));
+        let _three = joins.join().expect("no panic").expect("a member");
+        eventually(|| one.status().voters == site.urls(0..3));
+    });
+    assert!(lines.try_iter().any(|line| line.contains("restored snapshot")), "raft-rs logs there, too");
+}
+
+#[test]
+fn a_process_of_another_cluster_is_refused_with_both_names() {
+    let site = Site::new(1);
+    let member = site.open(0);
+    let failure =
+        site.try_open(1, Config::new("test", site.url(1), [site.url(0)])).expect_err("another name");
+    let expected = format!("for cluster \"test\", but {} belongs to \"words\"", site.url(0));
+    assert!(failure.to_string().contains(&expected), "{failure}");
+    assert_eq!((member.status().voters.len(), member.status().learners.len()), (1, 0));
+}

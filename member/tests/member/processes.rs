@@ -1,0 +1,141 @@
+//! The examples as processes, which are killed.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{Receiver, channel};
+use std::{env, fs, thread};
+
+use crate::cluster::{LONG, Site, eventually};
+
+/// It gets SIGKILL when it is dropped.
+pub(crate) struct Process {
+    child: Child,
+    lines: Receiver<String>,
+}
+
+fn example(name: &str) -> Command {
+    let test = env::current_exe().expect("a path");
+    let path = test.ancestors().nth(2).expect("cargo's folder").join("examples").join(name);
+    assert!(path.exists(), "run `cargo test` without a target, so that it builds the examples");
+    Command::new(path)
+}
+
+impl Process {
+    fn start(command: &mut Command) -> Self {
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("a process");
+        let (output, (sender, lines)) = (BufReader::new(child.stdout.take().expect("a pipe")), channel());
+        thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
+        Self { child, lines }
+    }
+
+    /// One of three members of the example `map`. Its errors go to a file beside the site's folders.
+    pub(crate) fn map(site: &Site, at: usize, folder: &Path) -> Self {
+        let errors = fs::File::create(site.folder(at).with_extension("errors")).expect("a file");
+        Self::start(example("map").arg(folder).arg(site.url(at)).args(site.urls(0..3)).stderr(errors))
+    }
+
+    pub(crate) fn tell(&mut self, line: &str) {
+        // It may have ended.
+        let _ = writeln!(self.child.stdin.as_mut().expect("a pipe"), "{line}");
+    }
+
+    /// `None` if it has ended.
+    pub(crate) fn answer(&self) -> Option<String> {
+        self.lines
+            .recv_timeout(LONG)
+            .ok()
+            .and_then(|line| if line == "ready" { self.answer() } else { Some(line) })
+    }
+
+    /// Repeats a command until it has an answer.
+    pub(crate) fn ask(&mut self, line: &str) -> String {
+        let mut answer = String::new();
+        eventually(|| {
+            self.tell(line);
+            answer = self.answer().expect("it runs");
+            !answer.starts_with("error")
+        });
+        answer
+    }
+
+    pub(crate) fn has_failed(&mut self) -> bool {
+        self.child.try_wait().expect("a status").is_some_and(|status| !status.success())
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.child.kill().and_then(|()| self.child.wait());
+    }
+}
+
+#[test]
+fn the_program_of_the_readme_keeps_its_notes_through_kills_and_gets_a_fourth_member() {
+    let program = include_str!("../../examples/notes/program.rs");
+    let readme =
+        fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../README.md")).expect("a file");
+    assert!(readme.contains(&format!("\n{program}```")), "the README prints another program");
+
+    let folder = tempfile::tempdir().expect("a folder");
+    // Below the ports that the system gives to connections, which could take one between two starts.
+    let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
+    let first = 10_000 + (std::process::id() % 2_000) as u16 * 4;
+    let ports: Vec<_> = (first..).filter(is_free).take(4).map(|port| port.to_string()).collect();
+    let start =
+        |at: usize| Process::start(example("notes").arg(&ports[at]).args(&ports[..3]).current_dir(&folder));
+    let note = |member: &mut Process, line: &str| {
+        member.tell(line);
+        member.answer().expect("it runs")
+    };
+    let mut members = [0, 1, 2].map(start);
+    assert_eq!(note(&mut members[0], "milk"), "milk;");
+    assert_eq!(note(&mut members[1], "tea"), "milk;tea;");
+    assert_eq!(note(&mut members[2], "rice"), "milk;tea;rice;");
+    drop(members);
+    // The fourth waits until there is a leader, however long that takes.
+    let mut members = [0, 1, 2, 3].map(start);
+    assert_eq!(note(&mut members[3], "salt"), "milk;tea;rice;salt;");
+    assert_eq!(note(&mut members[0], "oil"), "milk;tea;rice;salt;oil;");
+}
+
+#[test]
+fn no_acknowledged_write_is_lost_when_members_are_killed_under_load() {
+    let site = Site::new(3);
+    let start = |at| Process::map(&site, at, &site.folder(at));
+    let mut members = Vec::from([0, 1, 2].map(start));
+    let mut acknowledged = Vec::new();
+    for round in 0..4 {
+        let (writer, victim) = ((round + 1) % 3, round % 3);
+        let keys: Vec<_> = (0..40).map(|number| format!("{round}-{number}")).collect();
+        members[writer].ask("get nothing");
+        keys.iter().for_each(|key| members[writer].tell(&format!("set {key} {key}")));
+        for (number, key) in keys.into_iter().enumerate() {
+            if number == 5 {
+                members.remove(victim);
+                members.insert(victim, start(victim));
+            }
+            match &*members[writer].answer().expect("it runs") {
+                "-" => acknowledged.push(key),
+                answer => assert!(answer.starts_with("error"), "{key} was applied twice"),
+            }
+        }
+    }
+    drop(members);
+    let mut members = [0, 1, 2].map(start);
+    assert!(!acknowledged.is_empty());
+    for (number, key) in acknowledged.iter().enumerate() {
+        assert_eq!(members[number % 3].ask(&format!("get {key}")), *key);
+    }
+}
+
+#[test]
+fn the_load_prints_its_figures_and_leaves_no_files() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let output = example("load").arg(folder.path()).arg("0.1").output().expect("it runs");
+    let text = String::from_utf8_lossy(&output.stdout);
+    let clients: Vec<_> = text.lines().filter_map(|line| line.split_whitespace().next()).collect();
+    assert!(output.status.success() && clients == ["clients", "1", "16", "128"], "{output:?}");
+    assert_eq!(fs::read_dir(&folder).expect("a folder").count(), 0);
+}
