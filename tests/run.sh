@@ -299,6 +299,19 @@ test_briefly() {
     variant "epoll" "$(refusing_io_uring EPERM)" -- loopback::
 }
 
+# The crate raftring-member has raft-rs's default codec, so it is outside the workspace.
+test_member() {
+    local package=(--manifest-path member/Cargo.toml) output status=0
+    local build=("${package[@]}" --target-dir target/default-codec --features tls-ring)
+    cp Cargo.lock member/
+    ! cargo fmt --version >/dev/null 2>&1 || cargo fmt "${package[@]}" --check || status=1
+    output=$(cargo test "${build[@]}" --no-run 2>&1) || status=1
+    echo "$output"
+    ! grep -q '^warning: .* generated [0-9]* warning' <<<"$output" || status=1
+    RUST_TEST_THREADS=${RUST_TEST_THREADS:-4} cargo test "${build[@]}" --no-fail-fast || status=1
+    return $status
+}
+
 test_at_length() {
     step "lints of examples and benchmarks" without_warnings build --examples --bench '*'
     [ -z "${RUSTC_WORKSPACE_WRAPPER-}" ] || step "lints without a runtime" cargo clippy --no-default-features \
@@ -323,6 +336,7 @@ test_at_length() {
     cp Cargo.lock tests/default_codec/
     step "raft-rs with its default codec" cargo test --manifest-path tests/default_codec/Cargo.toml \
         --target-dir target/default-codec
+    step "raftring-member" test_member
     variants
     [ -z "${etcds-}" ] || test_with_etcds
     local example

@@ -143,7 +143,17 @@ fn targets(line: &str) -> Vec<String> {
     }
     for code in line.split('`').skip(1).step_by(2) {
         let path = code.split(' ').next().unwrap_or_default();
-        let ours = ["src/", "tests/", "perf/", "benches/", "examples/", "openraft/", "raft_server/", ".ci/"];
+        let ours = [
+            "src/",
+            "tests/",
+            "perf/",
+            "benches/",
+            "examples/",
+            "member/",
+            "openraft/",
+            "raft_server/",
+            ".ci/",
+        ];
         let is_plain = path.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c));
         // What git ignores is made by commands.
         if is_plain && ours.iter().any(|folder| path.starts_with(folder)) && !path.starts_with("perf/results")

@@ -102,13 +102,17 @@ fn code_in_documents_is_that_of_an_example() {
     let of = |path| tree.files.iter().find(|file| file.path == path).expect("it is there");
     let (readme, integration) = (of("README.md"), of("docs/integration.md"));
     let three_nodes = of("examples/three_nodes.rs");
-    assert_tidy(&documents::excerpts(readme, of("examples/two_members.rs")));
+    let either = |paths: [&'static str; 2]| source::File {
+        path: paths.join(" or "),
+        text: paths.map(|path| &*of(path).text).concat(),
+    };
+    let programs = either(["examples/two_members.rs", "member/examples/notes/program.rs"]);
+    assert_tidy(&documents::excerpts(readme, &programs));
+    assert_tidy(&documents::excerpts(of("docs/member.md"), of("member/examples/map.rs")));
     assert_tidy(&documents::long_excerpts(readme));
     assert_tidy(&documents::excerpts(integration, three_nodes));
     assert_tidy(&documents::long_example(three_nodes));
-    let openraft = ["openraft/examples/three_members.rs", "openraft/examples/map/mod.rs"];
-    let openraft =
-        source::File { path: openraft.join(" or "), text: openraft.map(|path| &*of(path).text).concat() };
+    let openraft = either(["openraft/examples/three_members.rs", "openraft/examples/map/mod.rs"]);
     assert_tidy(&documents::excerpts(of("docs/openraft.md"), &openraft));
 }
 

@@ -5,8 +5,9 @@ use std::collections::HashSet;
 use crate::source::{File, Tree};
 
 /// Folders of packages below the root.
-const PACKAGES: [&[&str]; 10] = [
+const PACKAGES: [&[&str]; 11] = [
     &["benches", "raft_group"],
+    &["member"],
     &["perf", "rivals", "tcp"],
     &["perf", "rivals", "tonic"],
     &["perf"],
@@ -52,7 +53,7 @@ fn is_root(path: &str) -> bool {
     )
 }
 
-/// The files that a file's `mod` lines lead to; each in both places where it may be.
+/// The files that a file's `mod` and `include!` lines lead to; each in both places where it may be.
 fn children(file: &File) -> Vec<String> {
     let (folder, name) = file.path.rsplit_once('/').expect("no Rust file lies in the root");
     let own = if matches!(name, "mod.rs" | "lib.rs" | "main.rs") || is_root(&file.path) {
@@ -65,6 +66,9 @@ fn children(file: &File) -> Vec<String> {
     for line in file.text.lines().map(str::trim) {
         if let Some(path) = line.strip_prefix("#[path = \"").and_then(|rest| rest.strip_suffix("\"]")) {
             path_attribute = Some(resolve(folder, path));
+        } else if let Some(path) = line.strip_prefix("include!(\"").and_then(|rest| rest.strip_suffix("\");"))
+        {
+            found.push(resolve(folder, path));
         } else if let Some(module) = declared(line) {
             match path_attribute.take() {
                 Some(path) => found.push(path),
