@@ -21,7 +21,8 @@ pub struct Recovered {
     pub url: String,
     /// The index of the last entry that the folder has. Later writes are lost, even if they were acknowledged.
     pub last_index: u64,
-    /// How many of the entries were not known to be committed. They are now, even if their callers got [`Unknown`](crate::Error::Unknown).
+    /// How many of the entries were not known to be committed. They are now, even if their
+    /// callers got [`Unknown`](crate::Error::Unknown).
     pub uncommitted: u64,
 }
 

@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use raft::ProgressState;
 use raft::eraftpb::{ConfChangeType as Step, Entry};
 use raftring::raft_rs::{apply_conf_change, conf_change, propose_conf_change};
 use raftring::raftpb::{ConfChange, ConfChangeType};
@@ -81,10 +80,9 @@ impl<S: StateMachine> Node<S> {
     }
 
     fn has_caught_up(&self, id: u64) -> bool {
-        let is_near = self.raft.raft.prs().get(id).is_some_and(|progress| {
-            let has_snapshot = progress.state == ProgressState::Replicate && progress.matched > 0;
-            has_snapshot && progress.matched + LAG_MAX >= self.committed_at_tick
-        });
+        // A member that matches any entry has a snapshot. Its state may still be `Probe`, while nothing is written.
+        let matched = self.raft.raft.prs().get(id).map_or(0, |progress| progress.matched);
+        let is_near = matched > 0 && matched + LAG_MAX >= self.committed_at_tick;
         is_near && self.answers(id) || !Rule::LearnerCatchesUp.holds()
     }
 

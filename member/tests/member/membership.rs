@@ -102,6 +102,21 @@ fn a_member_waits_until_it_is_allowed_and_says_so() {
 }
 
 #[test]
+fn a_founder_that_is_alone_on_its_list_founds_no_second_cluster_beside_the_first() {
+    let site = Site::new(1);
+    let (one, two) = (site.open(0), site.open(1));
+    site.lose(0, one);
+    let (mut config, (sender, lines)) = (site.config(0), channel());
+    config.logger = Logger::root(Lines(sender), slog::o!());
+    thread::scope(|scope| {
+        let founds = scope.spawn(|| site.try_open(0, config));
+        assert!(lines.recv_timeout(LONG).expect("a line").contains("members of an existing cluster connect"));
+        drop(two);
+        assert_eq!(founds.join().expect("no panic").expect("a member").status().voters, site.urls([0]));
+    });
+}
+
+#[test]
 fn a_process_of_another_cluster_is_refused_with_both_names() {
     let site = Site::new(1);
     let member = site.open(0);
