@@ -65,7 +65,7 @@ struct Slot<M, T> {
     inbox: Arc<Inbox<T>>,
     rest: Rest,
     /// Until it ends the member gets no mail and no tick, and no other round begins.
-    unsynced: Option<Box<Unsynced>>,
+    unsynced: Option<Unsynced>,
     /// What it gets after that.
     unread: Option<Box<Mail<T>>>,
     misses_tick: bool,
@@ -75,9 +75,9 @@ struct Slot<M, T> {
 #[derive(Debug)]
 enum Unsynced {
     /// For the next one of this turn.
-    Open(Round),
+    Open(Box<Round>),
     /// For that of this number, in the background.
-    Held(u64, Held),
+    Held(u64, Box<Held>),
 }
 
 /// The members that had to stop, each with its group and the reason.
@@ -246,8 +246,8 @@ impl<M: Member, T> Members<M, T> {
         let number = begin_sync()?;
         for id in turn.unsynced {
             let Some(slot) = self.members.get_mut(&id) else { continue };
-            let Some(Unsynced::Open(round)) = slot.unsynced.take().map(|round| *round) else { continue };
-            slot.unsynced = Some(Box::new(Unsynced::Held(number, hold(&mut slot.member, round))));
+            let Some(Unsynced::Open(round)) = slot.unsynced.take() else { continue };
+            slot.unsynced = Some(Unsynced::Held(number, Box::new(hold(&mut slot.member, *round))));
             self.syncing.push_back((number, id));
         }
         Ok(turn.stopped)
@@ -261,7 +261,7 @@ impl<M: Member, T> Members<M, T> {
             self.syncing.pop_front();
             // The member may have been replaced by one with a later round.
             let waits = |round: &Unsynced| matches!(round, Unsynced::Held(own, _) if *own == number);
-            if self.members.get(&id).and_then(|slot| slot.unsynced.as_deref()).is_some_and(waits) {
+            if self.members.get(&id).and_then(|slot| slot.unsynced.as_ref()).is_some_and(waits) {
                 self.end_round(id, &mut turn, handle);
             }
         }
@@ -288,10 +288,10 @@ impl<M: Member, T> Members<M, T> {
     fn end_round(&mut self, id: GroupId, turn: &mut Turn<M>, handle: &mut impl FnMut(&mut M, T)) {
         let Some(slot) = self.members.get_mut(&id) else { return };
         let Some(round) = slot.unsynced.take() else { return };
-        let is_held = matches!(*round, Unsynced::Held(..));
-        let ended = match *round {
-            Unsynced::Open(round) => end_round(&mut slot.member, round),
-            Unsynced::Held(_, held) => end_held(&mut slot.member, held),
+        let is_held = matches!(round, Unsynced::Held(..));
+        let ended = match round {
+            Unsynced::Open(round) => end_round(&mut slot.member, *round),
+            Unsynced::Held(_, held) => end_held(&mut slot.member, *held),
         };
         if turn.note(id, ended).is_none() {
             return;
@@ -315,7 +315,7 @@ impl<M: Member, T> Members<M, T> {
         for id in self.unread.drain(..self.unread.len().min(MEMBERS_PER_TURN_MAX)) {
             let Some(slot) = self.members.get_mut(&id) else { continue };
             // A round that is held takes the mail at its end.
-            if matches!(slot.unsynced.as_deref(), Some(Unsynced::Held(..))) || turn.has_failed(id) {
+            if matches!(slot.unsynced, Some(Unsynced::Held(..))) || turn.has_failed(id) {
                 continue;
             }
             if slot.unsynced.is_some() || slot.unread.is_some() {
@@ -500,7 +500,7 @@ impl<M: Member> Turn<M> {
             if slot.rest.is_asleep() {
                 slot.sleeper(id, sleepers).wake();
             }
-            slot.unsynced = Some(Box::new(Unsynced::Open(round)));
+            slot.unsynced = Some(Unsynced::Open(Box::new(round)));
             self.unsynced.push(id);
         }
     }

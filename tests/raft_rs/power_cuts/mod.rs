@@ -24,7 +24,7 @@ fn finding<const FLAW: u8>() -> Broken {
 #[test]
 fn saves_in_the_background_survive_power_cuts() {
     let first = number("RAFTRING_SIM_SEED");
-    let count = number("RAFTRING_SIM_SEEDS").unwrap_or(if first.is_some() { 1 } else { 20 });
+    let count = number("RAFTRING_SIM_SEEDS").or_else(|| first.and(Some(1))).unwrap_or(20);
     let Summary { entries, power_cuts, snapshots, changes, .. } =
         survives::<{ log::HONEST }>(first.unwrap_or(0), count);
     assert!(first.is_some() || entries.min(power_cuts).min(snapshots).min(changes) > count / 2);
