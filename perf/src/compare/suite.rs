@@ -172,9 +172,10 @@ mod tests {
         assert_eq!((of(Suite::Followers), of(Suite::Figures)), (FOLLOWERS.len(), FIGURES.len()));
         names.sort();
         names.dedup();
+        // One load of the overview is that of the other suites, too.
         assert_eq!(
             names.len(),
-            QUICK.len() + MORE.len() + 2 + cases(&overview).len() + floors(&overview).len()
+            QUICK.len() + MORE.len() + 2 + cases(&overview).len() + floors(&overview).len() - 1
         );
     }
 }

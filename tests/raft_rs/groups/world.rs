@@ -538,6 +538,18 @@ impl World {
         }
     }
 
+    /// False if a replica counts on one that was deleted, because it has not learned of the removal, and on a dead one.
+    fn has_majority(&mut self, group: GroupId) -> bool {
+        let running = self.processes.iter_mut().filter(|process| process.is_up);
+        let replicas = running.filter_map(|process| process.members.get_mut(group));
+        let (ids, confs): (Vec<_>, Vec<_>) =
+            replicas.map(|replica| (replica.node.raft.id, replica.conf.clone())).unzip();
+        let runs = |voters: &[u64]| {
+            voters.is_empty() || 2 * voters.iter().filter(|id| ids.contains(id)).count() > voters.len()
+        };
+        confs.iter().all(|conf| runs(&conf.voters) && runs(&conf.voters_outgoing))
+    }
+
     /// Clients write at every replica of some groups until each has acknowledged something.
     pub(crate) fn wait_for_writes(&mut self, groups: impl IntoIterator<Item = GroupId>) {
         let acknowledged = |world: &Self, group: GroupId| world.history.borrow()[&group].acknowledged;
@@ -547,6 +559,10 @@ impl World {
             let took = self.now - began;
             if took >= LEADERLESS_MAX {
                 let groups: Vec<_> = silent.iter().map(|(group, _)| *group).collect();
+                let is_one_dead = self.processes.iter().any(|process| !process.is_up);
+                if is_one_dead && !groups.iter().any(|group| self.has_majority(*group)) {
+                    return;
+                }
                 panic!("no leader for {took} ticks, although clients write: {}", self.describe(&groups));
             }
             if took.is_multiple_of(HEARTBEAT) {
