@@ -47,6 +47,10 @@ impl Member for One {
     }
 
     fn install(&mut self, snapshot: &Snapshot, state: Option<&HardState>) -> Result<(), StepError> {
+        assert!(
+            state.is_none_or(|state| state.commit <= snapshot.get_metadata().index),
+            "the log has nothing else"
+        );
         self.node.mut_store().change(&Change::Install(snapshot.clone(), state.cloned()));
         self.did.push(Sync);
         Ok(())
@@ -192,6 +196,16 @@ fn a_new_term_a_vote_and_a_snapshot_wait_for_everything() {
     (snapshot.mut_metadata().index, snapshot.mut_metadata().term) = (9, 2);
     let sent = Message { snapshot: Some(snapshot), ..message(MessageType::MsgSnapshot, 2, 2, 0) };
     assert_eq!(One::follower(&[1, 2, 3], &[]).get([sent])[..3], [Wait, ack, Sync]);
+}
+
+/// The power may fail between the two.
+#[test]
+fn a_snapshot_is_not_saved_with_the_commit_index_of_entries_behind_it() {
+    let mut snapshot = Log::founded(vec![1, 2, 3]).snapshot;
+    (snapshot.mut_metadata().index, snapshot.mut_metadata().term) = (9, 2);
+    let sent = Message { snapshot: Some(snapshot), ..message(MessageType::MsgSnapshot, 2, 2, 0) };
+    let did = One::start(&[1, 2, 3], &[]).get([sent, Message { commit: 11, ..append(2, (9, 2), 2) }]);
+    assert_eq!(did.last(), Some(&Apply(11)));
 }
 
 /// The leader of term 3 has only sent a heartbeat before.
