@@ -2,11 +2,11 @@
 # Runs the tests. On Debian missing tools are installed if permissions allow it.
 #
 #   tests/run.sh           what every change must pass: format, lints, and tests of every part
-#   tests/run.sh --long    what CI runs after that: documentation, builds with fewer features, models of threads, tests
-#                          marked `ignore`, and short ones without io_uring, over TLS, without links, with etcd 3.7
-#   tests/run.sh --all     both, and every combination: all tests and a short benchmark without io_uring, all tests of
-#                          transports over TLS, rolling upgrades from the first release, the newest etcd 3.5 and 3.6
-#                          (needs Go), and the simulator with ten times the seeds
+#   tests/run.sh --long    what CI runs after that: examples, builds with fewer features, more seeds, tests marked `ignore`,
+#                          raftring-member, and short ones without io_uring, over TLS, without links, with etcd 3.7
+#   tests/run.sh --all     both, rustdoc, models of threads, and every combination: all tests and a short benchmark without
+#                          io_uring, all tests of transports over TLS, rolling upgrades from the first release, the newest
+#                          etcd 3.5 and 3.6 (needs Go), and the simulator with ten times the seeds
 #
 #   RAFTRING_FUZZ=1 tests/run.sh --long            also runs each fuzz target for 60 s
 #     RAFTRING_FUZZ_SECONDS=600                      ... or for 600 s
@@ -324,24 +324,29 @@ test_member() {
     return $status
 }
 
-test_at_length() {
-    step "lints of examples and benchmarks" without_warnings build --examples --bench '*'
-    [ -z "${RUSTC_WORKSPACE_WRAPPER-}" ] || step "lints without a runtime" cargo clippy --no-default-features \
-        --features test-support --all-targets --locked -- -D warnings
+# Each of these compiles all dependencies once more.
+test_other_builds() {
     step "documentation" with RUSTDOCFLAGS="-D warnings" cargo doc "${everything[@]}" --no-deps --locked
-    step "protocol without a runtime" cargo rustc --profile check --lib --no-default-features --locked -- \
-        -D warnings
-    step "default features" cargo rustc --profile check --lib --locked -- -D warnings
     # These steps run for half a minute, so a faster build pays off.
     local quickly_built=(CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16)
     # Debug builds simulate 1,000 seeds with their assertions on, optimised ones 10,000.
-    [ "$all" = 0 ] || step "simulator, all seeds" with "${quickly_built[@]}" cargo test --release \
+    step "simulator, all seeds" with "${quickly_built[@]}" cargo test --release \
         --no-default-features --features test-support --locked --test sim -- --nocapture
     # Uses another target folder, because every crate is built with another configuration.
     step "models of the crossing" with "${quickly_built[@]}" RUSTFLAGS="--cfg loom" \
         cargo test --release --no-default-features --locked --lib --target-dir target/loom \
         --config 'profile.release.package."*".opt-level=0' --config profile.release.package.loom.opt-level=2 \
         --config profile.release.package.generator.opt-level=2 models::
+}
+
+test_at_length() {
+    step "lints of examples and benchmarks" without_warnings build --examples --bench '*'
+    [ -z "${RUSTC_WORKSPACE_WRAPPER-}" ] || step "lints without a runtime" cargo clippy --no-default-features \
+        --features test-support --all-targets --locked -- -D warnings
+    step "protocol without a runtime" cargo rustc --profile check --lib --no-default-features --locked -- \
+        -D warnings
+    step "default features" cargo rustc --profile check --lib --locked -- -D warnings
+    [ "$all" = 0 ] || test_other_builds
     step "groups, 300 seeds, and power cuts, 2,000" simulate_raft_rs
     step "long tests" with RUST_TEST_THREADS="${RUST_TEST_THREADS:-4}" test_all --lib --bins --tests -- --ignored
     step "more random messages for raft-rs" with PROPTEST_CASES=20000 test_all --test raft_rs -- properties:: nodes::
