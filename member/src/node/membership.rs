@@ -112,8 +112,8 @@ impl<S: StateMachine> Node<S> {
             Step::RemoveNode if now.voters.contains(&id) => {}
             Step::RemoveNode => self.roster.remove(id),
         }
-        // A removed member ends when it is told so. After that this one must not start with the former members again,
-        // whose quorum may have needed it.
+        // A removed member stops once it learns of its removal. This member must then not restart with the old
+        // membership, because that quorum may need the removed member.
         if entry.index > self.committed_at_start {
             let log = self.raft.mut_store();
             log.marks.commit = log.marks.commit.max(entry.index);
