@@ -11,6 +11,7 @@
 //! Counting takes no lock and allocates nothing on the path of messages.
 
 mod family;
+mod member;
 mod number;
 mod peer;
 mod registry;
@@ -18,6 +19,7 @@ mod stage;
 mod traffic;
 
 pub use family::{Families, Family, Kind, Sample, TEXT_CONTENT_TYPE, Value};
+pub use member::{MemberMetrics, MemberState};
 pub use number::{Counter, Gauge, Histogram, ROUND_TRIP_SECONDS, SNAPSHOT_SECONDS};
 pub use peer::{ByReason, Dropped, PeerMetrics, Rejected};
 pub use registry::{FOREIGN_IDS_MAX, MEMBERS_MAX, Metrics};

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 
 use super::family::{Families, Kind, Value};
+use super::member::MemberMetrics;
 use super::number::Counter;
 use super::peer::PeerMetrics;
 use super::traffic::{Flushes, REASONS, Server};
@@ -37,6 +38,8 @@ pub struct Metrics {
     pub(crate) tls_failures: Counter,
     /// Appends sent and received, for `Transport::server_stats`.
     pub server: Server,
+    /// Where the raft member on this transport records its term, indexes and times.
+    pub member: MemberMetrics,
 }
 
 #[derive(Debug, Default)]
@@ -159,6 +162,7 @@ impl Metrics {
             }
         }
         self.traffic(&mut families, local);
+        self.member.export(&mut families, local);
         families
     }
 

@@ -9,6 +9,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::inbox::WithMail;
 use super::member::{Held, Round, begin_round, end_held, end_round, hold, receive_saved};
+use super::meter::Meter;
 use super::sleep::{Rest, Sleeper, Sleepers};
 use super::{Inbox, Mail, Member, SaveThread};
 use crate::id::GroupId;
@@ -51,6 +52,10 @@ pub struct Members<M, T> {
     sleepers: Sleepers,
     /// Members that wait for a sync in the background, each with its number.
     syncing: VecDeque<(u64, GroupId)>,
+    /// Records the times of turns and syncs, in the metrics of the first member that has some.
+    meter: Meter,
+    /// The syncs in the background, each with its number and its begin.
+    syncs: VecDeque<(u64, Option<Instant>)>,
     /// The application may have used these nodes, or all.
     touched: FxHashSet<GroupId>,
     are_all_touched: bool,
@@ -64,6 +69,7 @@ struct Slot<M, T> {
     member: M,
     inbox: Arc<Inbox<T>>,
     rest: Rest,
+    meter: Meter,
     /// Until it ends the member gets no mail and no tick, and no other round begins.
     unsynced: Option<Unsynced>,
     /// What it gets after that.
@@ -110,6 +116,8 @@ impl<M: Member, T> Members<M, T> {
             visits: 0,
             sleepers: Sleepers::default(),
             syncing: VecDeque::new(),
+            meter: Meter::default(),
+            syncs: VecDeque::new(),
             touched: FxHashSet::default(),
             are_all_touched: false,
             tick,
@@ -123,13 +131,26 @@ impl<M: Member, T> Members<M, T> {
     }
 
     /// Adds the member of a group, with its inbox from [`Members::inbox`]. Returns the one that it replaces, whose inbox is closed.
-    pub fn insert(&mut self, id: GroupId, member: M, inbox: Arc<Inbox<T>>) -> Option<M> {
+    pub fn insert(&mut self, id: GroupId, mut member: M, inbox: Arc<Inbox<T>>) -> Option<M> {
         let replaced = self.take(id, Some(&inbox));
         self.sleepers.awake.insert(id);
         inbox.list_again();
+        if !self.meter.is_on() {
+            self.meter = Meter::of(&member);
+        }
+        let meter = Meter::of_group(&member);
+        meter.report(member.node());
         self.members.insert(
             id,
-            Slot { member, inbox, rest: Rest::default(), unsynced: None, unread: None, misses_tick: false },
+            Slot {
+                member,
+                inbox,
+                rest: Rest::default(),
+                meter,
+                unsynced: None,
+                unread: None,
+                misses_tick: false,
+            },
         );
         replaced
     }
@@ -217,13 +238,15 @@ impl<M: Member, T> Members<M, T> {
     ) -> Stopped<M> {
         let mut turn = self.begin_turn(now, 0, &mut handle);
         while !turn.unsynced.is_empty() {
+            let began = self.meter.now();
             sync();
+            self.meter.sync_ended(began);
             for id in mem::take(&mut turn.unsynced) {
                 self.end_round(id, &mut turn, &mut handle);
             }
         }
         self.stop(&mut turn);
-        turn.stopped
+        self.end_turn(turn)
     }
 
     /// [`Members::turn_with`] for a simulation. The syncs up to the number `synced` have ended, and `begin_sync` returns that of
@@ -238,25 +261,38 @@ impl<M: Member, T> Members<M, T> {
         begin_sync: impl FnOnce() -> io::Result<u64>,
         mut handle: impl FnMut(&mut M, T),
     ) -> io::Result<Stopped<M>> {
+        let ended = self.syncs.iter().take_while(|(number, _)| *number <= synced).count();
+        self.syncs.drain(..ended).for_each(|(_, began)| self.meter.sync_ended(began));
         let mut turn = self.begin_turn(now, synced, &mut handle);
         self.stop(&mut turn);
         if turn.unsynced.is_empty() {
-            return Ok(turn.stopped);
+            return Ok(self.end_turn(turn));
         }
         let number = begin_sync()?;
-        for id in turn.unsynced {
+        self.syncs.push_back((number, self.meter.now()));
+        for id in mem::take(&mut turn.unsynced) {
             let Some(slot) = self.members.get_mut(&id) else { continue };
             let Some(Unsynced::Open(round)) = slot.unsynced.take() else { continue };
             slot.unsynced = Some(Unsynced::Held(number, Box::new(hold(&mut slot.member, *round))));
             self.syncing.push_back((number, id));
         }
-        Ok(turn.stopped)
+        Ok(self.end_turn(turn))
+    }
+
+    fn end_turn(&self, turn: Turn<M>) -> Stopped<M> {
+        self.meter.round_ended(turn.began);
+        turn.stopped
     }
 
     /// Everything up to the first sync.
     fn begin_turn(&mut self, now: Instant, synced: u64, handle: &mut impl FnMut(&mut M, T)) -> Turn<M> {
-        let mut turn =
-            Turn { open: Vec::new(), unsynced: Vec::new(), failed: Vec::new(), stopped: Vec::new() };
+        let mut turn = Turn {
+            began: self.meter.now(),
+            open: Vec::new(),
+            unsynced: Vec::new(),
+            failed: Vec::new(),
+            stopped: Vec::new(),
+        };
         while let Some(&(number, id)) = self.syncing.front().filter(|(number, _)| *number <= synced) {
             self.syncing.pop_front();
             // The member may have been replaced by one with a later round.
@@ -419,6 +455,8 @@ impl<M: Member, T> Members<M, T> {
 
 /// What a turn still has to do.
 struct Turn<M: Member> {
+    /// For the metrics.
+    began: Option<Instant>,
     /// Members that may have something ready.
     open: Vec<GroupId>,
     /// Members that wait for a sync to end their round.
@@ -487,6 +525,7 @@ impl<M: Member> Turn<M> {
         handle: &mut impl FnMut(&mut M, T),
     ) {
         while slot.unsynced.is_none() && !self.has_failed(id) {
+            slot.meter.report(slot.member.node());
             if !slot.member.node().has_ready() {
                 let Some(mail) = slot.unread.take() else { return };
                 self.receive(id, slot, *mail, sleepers, handle);

@@ -53,6 +53,8 @@ fn check_status_and_metrics(cluster: &Cluster, leader: usize) {
         let id = status["id"].as_str().expect("an id");
         let active = format!("etcd_network_active_peers{{Local=\"{id}\"");
         assert!(metrics.lines().any(|line| line == leads), "{metrics}");
+        let leads = format!("raftring_member_is_leader{{Local=\"{id}\"}} {}", u64::from(member == leader));
+        assert!(metrics.lines().any(|line| line == leads), "{metrics}");
         assert_eq!(metrics.lines().filter(|line| line.starts_with(&active)).count(), 2, "{metrics}");
         tell(format!("{} sees {}", cluster[member].name, status["peers"]));
     }

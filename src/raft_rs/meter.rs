@@ -1,0 +1,81 @@
+//! Records the metrics of a member. Without [`Member::metrics`] it does nothing, and reads no clock.
+
+#![cfg_attr(
+    not(feature = "io"),
+    allow(unused_variables, reason = "there are no metrics without a transport")
+)]
+
+use std::time::Instant;
+
+use ::raft::{RawNode, Storage};
+
+use super::Member;
+#[cfg(feature = "io")]
+use crate::metrics::{MemberMetrics, MemberState};
+
+#[derive(Debug, Default)]
+pub(super) struct Meter {
+    #[cfg(feature = "io")]
+    metrics: Option<MemberMetrics>,
+}
+
+impl Meter {
+    pub(super) fn of<M: Member + ?Sized>(member: &M) -> Self {
+        Self {
+            #[cfg(feature = "io")]
+            metrics: member.metrics().cloned(),
+        }
+    }
+
+    /// For one of many members that return the same metrics.
+    pub(super) fn of_group<M: Member>(member: &M) -> Self {
+        Self {
+            #[cfg(feature = "io")]
+            metrics: member.metrics().map(MemberMetrics::for_group),
+        }
+    }
+
+    pub(super) const fn is_on(&self) -> bool {
+        #[cfg(feature = "io")]
+        return self.metrics.is_some();
+        #[cfg(not(feature = "io"))]
+        false
+    }
+
+    /// The begin of a sync or a round.
+    pub(super) fn now(&self) -> Option<Instant> {
+        self.is_on().then(Instant::now)
+    }
+
+    pub(super) fn sync_ended(&self, began: Option<Instant>) {
+        #[cfg(feature = "io")]
+        if let (Some(metrics), Some(began)) = (&self.metrics, began) {
+            metrics.observe_sync(began.elapsed());
+        }
+    }
+
+    pub(super) fn round_ended(&self, began: Option<Instant>) {
+        #[cfg(feature = "io")]
+        if let (Some(metrics), Some(began)) = (&self.metrics, began) {
+            metrics.observe_round(began.elapsed());
+        }
+    }
+
+    pub(super) fn report<T: Storage>(&self, node: &RawNode<T>) {
+        #[cfg(feature = "io")]
+        if let Some(metrics) = &self.metrics {
+            metrics.report(MemberState {
+                term: node.raft.term,
+                has_leader: node.raft.leader_id != ::raft::INVALID_ID,
+                is_leader: node.raft.state == ::raft::StateRole::Leader,
+                commit_index: node.raft.raft_log.committed,
+                applied_index: node.raft.raft_log.applied,
+            });
+        }
+    }
+
+    pub(super) fn clear(&self) {
+        #[cfg(feature = "io")]
+        self.metrics.iter().for_each(MemberMetrics::clear);
+    }
+}
