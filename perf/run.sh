@@ -16,7 +16,8 @@
 #   perf/run.sh snapshot               a snapshot of 4 GiB: speed, memory, latency of heartbeats
 #   perf/run.sh black-hole             the effect of one unresponsive follower on seven others
 #   perf/run.sh servers                three raft servers compared with three etcd members
-#   perf/run.sh servers --slow-disk    the same servers, with each sync 1 ms slower
+#   perf/run.sh servers --member       raftring-member and openraft beside them, with all clients at the leader
+#   perf/run.sh servers --slow-disk    the same servers, with each sync 1 ms slower; also behind --member
 #
 # Files (JSON, .hgrm) go to perf/results of the checkout, which git ignores, unless a flag names another place. Paths
 # in flags are relative to the folder in which the script is called.
@@ -99,8 +100,14 @@ compare_servers() {
     fi
     build --package raft_server
     build_go go-writes go-writes .
-    if [ "${1-}" = --slow-disk ]; then
-        shift
+    while [ "${1-}" = --member ] || [ "${1-}" = --slow-disk ]; do shift; done
+    if has --member; then
+        cp "$root/Cargo.lock" "$root/member/bench/"
+        build --manifest-path member/bench/Cargo.toml
+        set -- --http "member=$programs/member-server" --http "openraft=$programs/openraft-server" \
+            --leader-only --clients 1,16,128 "$@"
+    fi
+    if has --slow-disk; then
         cc -shared -fPIC -o "$target/slow_sync.so" "$root/perf/slow_sync.c"
         say "etcd calls the kernel without libc and would not notice the slow disk, so it is SKIPPED"
         exec "$target/go-writes" --http "raftring=$programs/raft_server" --dir "$target/go-writes-data" \
@@ -112,7 +119,9 @@ compare_servers() {
     else
         say "etcd 3.6 did not build, so it is SKIPPED: see the error above"
     fi
-    if command -v etcd >/dev/null 2>&1; then
+    if has --member; then
+        : # One etcd is enough.
+    elif command -v etcd >/dev/null 2>&1; then
         set -- --etcd "etcd-$(etcd --version | sed -n 's/^etcd Version: //p')=etcd" "$@"
     else
         say "no etcd is installed, so it is SKIPPED (Debian: apt-get install etcd-server)"

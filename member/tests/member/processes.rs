@@ -129,13 +129,3 @@ fn no_acknowledged_write_is_lost_when_members_are_killed_under_load() {
         assert_eq!(members[number % 3].ask(&format!("get {key}")), *key);
     }
 }
-
-#[test]
-fn the_load_prints_its_figures_and_leaves_no_files() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let output = example("load").arg(folder.path()).arg("0.1").output().expect("it runs");
-    let text = String::from_utf8_lossy(&output.stdout);
-    let clients: Vec<_> = text.lines().filter_map(|line| line.split_whitespace().next()).collect();
-    assert!(output.status.success() && clients == ["clients", "1", "16", "128"], "{output:?}");
-    assert_eq!(fs::read_dir(&folder).expect("a folder").count(), 0);
-}
