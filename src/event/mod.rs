@@ -14,6 +14,7 @@ use std::cell::Cell;
 use std::fmt;
 use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
 
 use thiserror::Error;
 
@@ -394,6 +395,17 @@ pub enum Event {
     SnapshotReceiveEnded { peer: MemberId, index: u64, bytes: u64, refusal: Option<Refusal> },
     /// A callback of the application panicked. The connection of the task that called it was closed.
     Panicked { task: &'static str },
+    /// A follower has answered appends at least ten times slower than the others for 5 s. Reported once, until
+    /// [`Event::FollowerRecovered`].
+    FollowerSlow {
+        peer: MemberId,
+        /// Its mean time from an append to the answer, in the last second.
+        mean: Duration,
+        /// The median of all followers' means.
+        median: Duration,
+    },
+    /// A follower that was reported as slow has kept up with the others for 10 s.
+    FollowerRecovered { peer: MemberId },
 }
 
 /// The transport that an event is from.

@@ -67,7 +67,7 @@ impl Gauge {
 /// Upper bounds of the buckets of `snapshot_{send,receive}_total_duration_seconds`.
 pub const SNAPSHOT_SECONDS: [f64; 10] = [0.1, 0.2, 0.4, 0.8, 1.6, 3.2, 6.4, 12.8, 25.6, 51.2];
 
-/// Upper bounds of the buckets of `peer_round_trip_time_seconds`.
+/// Upper bounds of the buckets of `peer_round_trip_time_seconds` and `raftring_append_answer_seconds`.
 pub const ROUND_TRIP_SECONDS: [f64; 16] = [
     0.0001, 0.0002, 0.0004, 0.0008, 0.0016, 0.0032, 0.0064, 0.0128, 0.0256, 0.0512, 0.1024, 0.2048, 0.4096,
     0.8192, 1.6384, 3.2768,

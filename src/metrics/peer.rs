@@ -87,6 +87,9 @@ peer_metrics! {
     /// Of both probers, one observation per check of the monitor.
     round_trip_seconds: Histogram<16> = Histogram::new(&ROUND_TRIP_SECONDS),
         "etcd_network_peer_round_trip_time_seconds" ["To"] "Smoothed round-trip time of probes.";
+    /// Of at most ten appends a second.
+    append_answer_seconds: Histogram<16> = Histogram::new(&ROUND_TRIP_SECONDS),
+        "raftring_append_answer_seconds" ["Local", "To"] "Time from an append to the follower's answer.";
 }
 
 impl Default for PeerMetrics {

@@ -5,6 +5,8 @@
 
 #[doc(hidden)]
 pub mod address_race;
+#[doc(hidden)]
+pub mod answers;
 pub mod codec;
 #[doc(hidden)]
 pub mod connection;

@@ -1,7 +1,7 @@
 //! Statistics of one peer.
 
 use crate::event::DropReason;
-use crate::metrics::RoundTrips;
+use crate::metrics::{Latency, RoundTrips};
 use crate::proto::stream::WriterCounters;
 use crate::raftpb::MessageClass;
 
@@ -37,6 +37,9 @@ pub struct PeerStats {
     pub message: LinkStats,
     /// Round-trip times of both streams; `None` before the first, and always for etcd members.
     pub round_trips: Option<RoundTrips>,
+    /// Times from an append to the peer's answer, of at most ten appends a second; `None` before the first. They are at most
+    /// 1/16 too low.
+    pub answer_times: Option<Latency>,
     /// By reason and class.
     pub(crate) dropped: [[u64; MessageClass::ALL.len()]; DropReason::ALL.len()],
 }

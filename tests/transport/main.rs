@@ -35,6 +35,7 @@ mod round_trips;
 mod routes;
 mod senders;
 mod signals;
+mod slow_follower;
 mod snapshot;
 mod statistics;
 #[cfg(feature = "tls")]

@@ -1,0 +1,81 @@
+//! Times the answers of a follower. Any thread sends appends, and the peer's core receives the answers; all messages but two of each
+//! round trip cost one relaxed load.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+use super::peer::PeerShared;
+use super::transport::TransportShared;
+use crate::event::Event;
+use crate::metrics::Latency;
+use crate::proto::answers::{AppendTimer, Change, Filter};
+use crate::raftpb::Message;
+use crate::sync::Mutex;
+
+#[derive(Debug, Default)]
+pub(crate) struct Answers {
+    /// A copy of the timer's [`Filter`], written under its lock.
+    filter: AtomicU64,
+    timer: Mutex<AppendTimer>,
+    /// `None` before the first answer.
+    times: Mutex<Option<Latency>>,
+}
+
+impl Answers {
+    #[inline]
+    fn filter(&self) -> Filter {
+        Filter(self.filter.load(Ordering::Relaxed))
+    }
+
+    #[inline(never)]
+    fn with_timer<T>(&self, f: impl FnOnce(&mut AppendTimer) -> T) -> T {
+        let mut timer = self.timer.lock();
+        let result = f(&mut timer);
+        self.filter.store(timer.filter().0, Ordering::Relaxed);
+        result
+    }
+
+    pub(crate) fn tick(&self, now: Instant) {
+        self.with_timer(|timer| timer.handle_tick(now));
+    }
+
+    /// Call it before the message can leave, because its answer may arrive at once.
+    #[inline]
+    pub(crate) fn note_sent(&self, message: &Message) {
+        if self.filter().passes_sent(message) {
+            self.with_timer(|timer| timer.handle_sent(Instant::now(), message));
+        }
+    }
+
+    pub(crate) fn times(&self) -> Option<Latency> {
+        self.times.lock().clone()
+    }
+}
+
+impl TransportShared {
+    /// Looks for the answer to the timed append. It may call the observer.
+    #[inline]
+    pub(crate) fn note_received(&self, peer: &PeerShared, message: &Message) {
+        if peer.answers.filter().passes_received(message) {
+            self.note_answer(peer, message);
+        }
+    }
+
+    #[inline(never)]
+    fn note_answer(&self, peer: &PeerShared, message: &Message) {
+        let now = Instant::now();
+        let Some(answer) = peer.answers.with_timer(|timer| timer.handle_received(now, message)) else {
+            return;
+        };
+        peer.answers.times.lock().get_or_insert_default().record(answer.took);
+        peer.metrics.append_answer_seconds.observe(answer.took);
+        let is_peer = |id| self.peers().contains_key(&id);
+        let changes = self.slow_followers.lock().handle_answer(now, peer.id, answer, is_peer);
+        for (peer, change) in changes {
+            self.observe(&match change {
+                Change::Slow { mean, median } => Event::FollowerSlow { peer, mean, median },
+                Change::Recovered => Event::FollowerRecovered { peer },
+            });
+        }
+    }
+}
