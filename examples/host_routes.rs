@@ -12,12 +12,15 @@
 
 use std::error::Error;
 use std::io::{Read, stdin};
+use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use raftring::raftpb::{Message, MessageType};
 use raftring::routes::{Answer, Reply, Request};
-use raftring::{Config, Cores, CoresConfig, Listen, MemberId, Origin, Raft, SnapshotStatus, Transport};
+use raftring::{
+    Config, Cores, CoresConfig, Level, Listen, LogObserver, MemberId, Origin, Raft, SnapshotStatus, Transport,
+};
 
 /// An application that discards all messages.
 struct Application;
@@ -51,20 +54,29 @@ fn serve(transport: &OnceLock<Transport>, request: Request, reply: Reply) {
     }
 }
 
-fn main() -> Result<(), Box<dyn Error>> {
+fn main() -> ExitCode {
+    let Err(error) = run() else { return ExitCode::SUCCESS };
+    eprintln!("{error}");
+    ExitCode::FAILURE
+}
+
+fn run() -> Result<(), Box<dyn Error>> {
     let address = std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:0".to_owned());
     let cores = Cores::start(&CoresConfig::here(1))?;
+    let log = Arc::new(LogObserver::spawn(Level::Info, |line| eprintln!("{}: {line}", line.level))?);
     // The routes are configured before the transport exists whose metrics they serve.
     let served: Arc<OnceLock<Transport>> = Arc::default();
     let of_routes = Arc::clone(&served);
     let mut config = Config::new(1, 0x1000);
     config.listen = Listen::Address(address.parse()?);
+    config.observer = log.clone();
     config.routes = Some(Arc::new(move |request: Request, reply: Reply| serve(&of_routes, request, reply)));
     let one = Transport::start(config, &cores, Arc::new(Application))?.stop_on_drop();
     served.set(Transport::clone(&one)).expect("set only here");
 
     let mut config = Config::new(2, 0x1000);
     config.listen = Listen::Address("127.0.0.1:0".parse()?);
+    config.observer = log;
     let two = Transport::start(config, &cores, Arc::new(Application))?.stop_on_drop();
     let url = |transport: &Transport| format!("http://{}", transport.local_addr().expect("it listens"));
     one.add_peer(2, [url(&two)])?;

@@ -11,7 +11,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{BufRead, BufReader, Write, stdin};
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
+use std::process::{Child, ChildStdin, ChildStdout, Command, ExitCode, Stdio};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc::channel;
@@ -22,7 +22,7 @@ use prost::Message as _;
 use raft::eraftpb::{Entry, HardState, Message, Snapshot};
 use raft::{RawNode, StateRole, storage::MemStorage};
 use raftring::raft_rs::{Inbox, Member, Members, Outbox, entry_from_raft_rs, entry_to_raft_rs, propose};
-use raftring::{Config, Cores, CoresConfig, Group, GroupId, Listen, Transport, raftpb};
+use raftring::{Config, Cores, CoresConfig, Group, GroupId, Level, Listen, LogObserver, Transport, raftpb};
 
 type Failure = Box<dyn Error + Send + Sync>;
 
@@ -123,6 +123,7 @@ fn run(process: u64, folder: &Path, ports: &[String]) -> Result<(), Failure> {
     let cores = Cores::start(&CoresConfig::here(1))?;
     let mut config = Config::new(process, 0x1000);
     config.listen = Listen::Address(format!("127.0.0.1:{}", ports[process as usize - 1]).parse()?);
+    config.observer = Arc::new(LogObserver::spawn(Level::Warn, |line| eprintln!("{}: {line}", line.level))?);
     // The transport's own raft group is not used.
     let transport = Transport::start(config, &cores, Arc::new(Inbox::<()>::new()))?.stop_on_drop();
     let others = || (1..=PROCESSES).filter(|other| *other != process);
@@ -232,7 +233,14 @@ fn wait(processes: &mut [Process], writes: u64, words: &str) -> Result<(), Failu
     }
 }
 
-fn main() -> Result<(), Failure> {
+fn main() -> ExitCode {
+    let Err(error) = start() else { return ExitCode::SUCCESS };
+    eprintln!("{error}");
+    ExitCode::FAILURE
+}
+
+/// Starts the three processes, or is one of them.
+fn start() -> Result<(), Failure> {
     let arguments: Vec<_> = std::env::args().skip(1).collect();
     if let [process, folder, ports @ ..] = &arguments[..] {
         return run(process.parse()?, Path::new(folder), ports);

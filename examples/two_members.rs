@@ -2,17 +2,23 @@
 //!
 //!     cargo run --example two_members
 
-use std::{error::Error, sync::Arc, sync::mpsc::sync_channel, time::Duration};
+use std::{error::Error, process::ExitCode, sync::Arc, sync::mpsc::sync_channel, time::Duration};
 
 use raftring::raftpb::{Message, MessageType};
-use raftring::{Config, Cores, CoresConfig, Listen, Transport};
+use raftring::{Config, Cores, CoresConfig, Level, Listen, LogObserver, Transport};
 
-fn main() -> Result<(), Box<dyn Error>> {
+fn main() -> ExitCode {
+    run().inspect_err(|error| eprintln!("{error}")).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
+
+fn run() -> Result<(), Box<dyn Error>> {
     let cores = Cores::start(&CoresConfig::here(1))?;
     let (inbox, received) = sync_channel(1_000);
+    let log = Arc::new(LogObserver::spawn(Level::Warn, |line| eprintln!("{line}"))?);
     let start = |id| {
         let mut config = Config::new(id, 0x1000); // a member of cluster 0x1000
         config.listen = Listen::Address(([127, 0, 0, 1], 0).into());
+        config.observer = log.clone();
         Transport::start(config, &cores, Arc::new(inbox.clone()))
     };
     let (one, two) = (start(1)?.stop_on_drop(), start(2)?.stop_on_drop());
