@@ -93,6 +93,26 @@ install_protoc() {
     command -v protoc >/dev/null
 }
 
+# promtool, which checks the alerts. It is unpacked into the target folder, because Debian 12 has it only in the package of the
+# Prometheus server, whose installation would start that.
+install_promtool() {
+    local folder package=prometheus
+    folder=$(realpath -m "${CARGO_TARGET_DIR:-target}/promtool")
+    PATH=$PATH:$folder
+    if ! command -v promtool >/dev/null && command -v apt-get >/dev/null; then
+        echo "== unpacking promtool"
+        # The package lists may be missing or outdated.
+        as_root apt-get update >/dev/null 2>&1
+        ! apt-cache show promtool 2>/dev/null | grep -q '^Filename:' || package=promtool
+        (
+            mkdir -p "$folder" && cd "$folder" && apt-get download "$package" &&
+                dpkg-deb --extract ./*.deb files && mv files/usr/bin/promtool .
+        ) >/dev/null 2>&1
+        rm -rf "$folder/files" "$folder"/*.deb
+    fi
+    command -v promtool >/dev/null || skip "checks of the alerts: promtool is not installed (it comes with Prometheus)"
+}
+
 # The parts of the Rust toolchain that a minimal one lacks.
 component() {
     local name=$1 command=$2
@@ -268,6 +288,7 @@ export CARGO_NET_RETRY=${CARGO_NET_RETRY:-10}
 # Random cases are the same in every run; another seed tries others.
 export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1}
 install_etcd
+[ "$long" = 0 ] || install_promtool
 # All packages with all features.
 everything=(--workspace --all-features)
 # Examples that end without input.

@@ -5,6 +5,7 @@
 mod common;
 
 mod addresses;
+mod alerts;
 mod application_tasks;
 mod async_code;
 mod backlog;

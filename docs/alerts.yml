@@ -1,0 +1,122 @@
+# Alerting rules for Prometheus: add this file to `rule_files`. See "Alerts and dashboard" in metrics-and-events.md.
+#
+# The times suit an election timeout of 1 s. A counter by member has no series before its first event, which `increase`
+# does not see: `m unless m offset ...` finds it.
+groups:
+  # For members that export raftring_member_*: see "Metrics" in raft-rs.md.
+  - name: raftring-member
+    rules:
+      - alert: RaftringNoLeader
+        expr: raftring_member_has_leader < 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Member {{ $labels.Local }} knows no leader: check that a majority runs and can reach it."
+
+      # With many groups the counter is their sum: multiply the 3 by their number.
+      - alert: RaftringFrequentElections
+        expr: increase(raftring_member_leader_changes_total[15m]) > 3
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Member {{ $labels.Local }} sees frequent changes of leader: check sync times and round trips."
+
+      - alert: RaftringApplyBehind
+        expr: raftring_member_commit_index - raftring_member_applied_index > 5000
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Member {{ $labels.Local }} applies entries more slowly than they are committed: check its state machine."
+
+      - alert: RaftringSlowSyncs
+        expr: histogram_quantile(0.99, rate(raftring_member_sync_seconds_bucket[5m])) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "1 % of the syncs of member {{ $labels.Local }} take over 0.5 s: check its disk."
+
+      - alert: RaftringSlowRounds
+        expr: histogram_quantile(0.99, rate(raftring_member_round_seconds_bucket[5m])) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "1 % of the raft rounds of member {{ $labels.Local }} take over 0.5 s: check its CPU, disk and state machine."
+
+  - name: raftring-transport
+    rules:
+      # `etcd_network_active_peers == 0` would miss peers that were never active, and go on after a peer was removed.
+      - alert: RaftringPeerUnreachable
+        expr: >-
+          label_replace(raftring_lane_messages{Lane="msgapp"}, "Remote", "$1", "To", "(.+)")
+          unless on (job, instance, Local, Remote) (etcd_network_active_peers > 0)
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Member {{ $labels.Local }} cannot reach peer {{ $labels.To }}: check that it runs, and its URL."
+
+      - alert: RaftringSlowFollower
+        expr: >-
+          rate(raftring_append_answer_seconds_sum[2m]) / rate(raftring_append_answer_seconds_count[2m]) > 0.01
+          > ignoring (To) group_left 10 * min without (To)
+          (rate(raftring_append_answer_seconds_sum[2m]) / rate(raftring_append_answer_seconds_count[2m]) > 0)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Follower {{ $labels.To }} answers ten times slower than the fastest: check its disk, CPU and network."
+
+      - alert: RaftringSlowRoundTrips
+        expr: >-
+          rate(etcd_network_peer_round_trip_time_seconds_sum[5m])
+          / rate(etcd_network_peer_round_trip_time_seconds_count[5m]) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Round trips to peer {{ $labels.To }} take over 0.1 s, which may cause elections: check the network."
+
+      - alert: RaftringQueuesOverflow
+        expr: >-
+          sum without (Reason, Class)
+          (rate(raftring_dropped_messages_total{Reason=~"lane_messages|lane_bytes|process_bytes"}[5m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Member {{ $labels.Local }} drops messages to peer {{ $labels.To }}: that peer or the network is too slow."
+
+      - alert: RaftringApplicationBehind
+        expr: >-
+          sum without (Local, From, Reason, Class) (rate(raftring_rejected_messages_total{Reason="host_full"}[5m])) > 0
+          or sum without (Core) (rate(raftring_core_host_full_waits_total[5m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The raft thread of {{ $labels.instance }} does not keep up with received messages: check its disk."
+
+      - alert: RaftringInvalidMessages
+        expr: >-
+          increase(raftring_rejected_messages_total{Reason=~"wrong_to|wrong_from|gap_in_entries|lacking"}[10m]) > 0
+          or (raftring_rejected_messages_total{Reason=~"wrong_to|wrong_from|gap_in_entries|lacking"}
+          unless raftring_rejected_messages_total offset 10m)
+        labels: {severity: warning}
+        annotations:
+          summary: "Peer {{ $labels.From }} sends invalid messages ({{ $labels.Reason }}): check the URLs of all members."
+
+      - alert: RaftringSnapshotFailed
+        expr: >-
+          increase(etcd_network_snapshot_send_failures[10m]) > 0
+          or (etcd_network_snapshot_send_failures unless etcd_network_snapshot_send_failures offset 10m)
+        labels: {severity: warning}
+        annotations:
+          summary: "A snapshot to peer {{ $labels.To }} has failed: the log of {{ $labels.instance }} has the cause."
+
+      # The gauge is the maximum since the start, so this finds each new maximum.
+      - alert: RaftringCoreBlocked
+        expr: raftring_core_late_seconds_max > 0.1 and delta(raftring_core_late_seconds_max[5m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Core {{ $labels.Core }} of {{ $labels.instance }} was over 0.1 s late: a callback blocked, or it got no CPU."
+
+      - alert: RaftringPanic
+        expr: increase(raftring_core_panics_total[10m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "A callback or a task of {{ $labels.instance }} has panicked: see its standard error output."

@@ -1,0 +1,104 @@
+# For `promtool test rules`. Each case lists all alerts that fire, so it also shows that the healthy series raise none.
+rule_files: [../../../docs/alerts.yml]
+
+tests:
+  - name: a slow follower, but not a pause, a short time, or a former leader
+    interval: 1m
+    input_series:
+      - {series: 'raftring_append_answer_seconds_count{Local="1",To="2"}', values: 0+600x20}
+      - {series: 'raftring_append_answer_seconds_sum{Local="1",To="2"}', values: 0+0.06x20}
+      - {series: 'raftring_append_answer_seconds_count{Local="1",To="3"}', values: 0+240x20}
+      - {series: 'raftring_append_answer_seconds_sum{Local="1",To="3"}', values: 0+48x20}
+      - {series: 'raftring_append_answer_seconds_count{Local="1",To="4"}', values: 0+600x20}
+      - {series: 'raftring_append_answer_seconds_sum{Local="1",To="4"}', values: 0+0.06x8 50+0.06x11}
+      - {series: 'raftring_append_answer_seconds_count{Local="1",To="5"}', values: 0+600x20}
+      - {series: 'raftring_append_answer_seconds_sum{Local="1",To="5"}', values: 0+3x20}
+      - {series: 'raftring_append_answer_seconds_count{Local="2",To="1"}', values: 10x20}
+      - {series: 'raftring_append_answer_seconds_sum{Local="2",To="1"}', values: 10x20}
+      - {series: 'raftring_append_answer_seconds_count{Local="6",To="7"}', values: 0+600x20}
+      - {series: 'raftring_append_answer_seconds_sum{Local="6",To="7"}', values: 0+30x20}
+      - {series: 'raftring_append_answer_seconds_count{Local="6",To="8"}', values: 0+600x20}
+      - {series: 'raftring_append_answer_seconds_sum{Local="6",To="8"}', values: 0+60x20}
+    promql_expr_test:
+      - expr: &firing count by (alertname, Local, To, From) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="RaftringSlowFollower",Local="1",To="3"}', value: 1}
+
+  - name: peers that went down or were never reached, but not one that was removed
+    interval: 1m
+    input_series:
+      - {series: 'raftring_lane_messages{Local="1",To="2",Lane="msgapp"}', values: 0x10}
+      - {series: 'etcd_network_active_peers{Local="1",Remote="2"}', values: 1x10}
+      - {series: 'raftring_lane_messages{Local="1",To="3",Lane="msgapp"}', values: 0x10}
+      - {series: 'etcd_network_active_peers{Local="1",Remote="3"}', values: 1x5 0x4}
+      - {series: 'raftring_lane_messages{Local="1",To="4",Lane="msgapp"}', values: 0x10}
+      - {series: 'etcd_network_active_peers{Local="1",Remote="5"}', values: 0x10}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="RaftringPeerUnreachable",Local="1",To="3"}', value: 1}
+          - {labels: '{alertname="RaftringPeerUnreachable",Local="1",To="4"}', value: 1}
+
+  - name: the first event of a counter, until it is ten minutes old
+    interval: 1m
+    input_series:
+      - {series: 'etcd_network_snapshot_send_failures{To="2"}', values: _x5 1x20}
+      - {series: 'raftring_rejected_messages_total{Local="1",From="2",Reason="wrong_to"}', values: _x5 1x20}
+      - {series: 'raftring_rejected_messages_total{Local="1",From="3",Reason="paused"}', values: _x5 1x20}
+      - {series: 'raftring_core_panics_total{Core="0"}', values: 0x4 1x20}
+      - {series: 'raftring_core_late_seconds_max{Core="0"}', values: 0x4 0.5x20}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="RaftringSnapshotFailed",To="2"}', value: 1}
+          - {labels: '{alertname="RaftringInvalidMessages",Local="1",From="2"}', value: 1}
+          - {labels: '{alertname="RaftringPanic"}', value: 1}
+          - {labels: '{alertname="RaftringCoreBlocked"}', value: 1}
+      - {expr: *firing, eval_time: 20m, exp_samples: []}
+
+  - name: an overload that lasts, but not a burst
+    interval: 1m
+    input_series:
+      - {series: 'raftring_dropped_messages_total{Local="1",To="2",Reason="lane_bytes"}', values: 1+100x20}
+      - {series: 'raftring_dropped_messages_total{Local="1",To="3",Reason="lane_bytes"}', values: 1x16 900x3}
+      - {series: 'raftring_core_host_full_waits_total{Core="0"}', values: 0+5x20}
+      - {series: 'etcd_network_peer_round_trip_time_seconds_count{To="2"}', values: 0+4x20}
+      - {series: 'etcd_network_peer_round_trip_time_seconds_sum{To="2"}', values: 0+1x20}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RaftringQueuesOverflow",Local="1",To="2"}', value: 1}
+          - {labels: '{alertname="RaftringApplicationBehind"}', value: 1}
+          - {labels: '{alertname="RaftringSlowRoundTrips",To="2"}', value: 1}
+
+  - name: member 1 has every problem, and member 2 one election
+    interval: 1m
+    input_series:
+      - {series: 'raftring_member_has_leader{Local="1"}', values: 1x15 0x4}
+      - {series: 'raftring_member_has_leader{Local="2"}', values: 1x19 0}
+      - {series: 'raftring_member_leader_changes_total{Local="1"}', values: 1+1x20}
+      - {series: 'raftring_member_leader_changes_total{Local="2"}', values: 1x9 2x10}
+      - {series: 'raftring_member_commit_index{Local="1"}', values: 0+2000x20}
+      - {series: 'raftring_member_applied_index{Local="1"}', values: 0+1000x20}
+      - {series: 'raftring_member_commit_index{Local="2"}', values: 10+2000x20}
+      - {series: 'raftring_member_applied_index{Local="2"}', values: 0+2000x20}
+      - {series: 'raftring_member_sync_seconds_bucket{Local="1",le="0.4096"}', values: 0+90x20}
+      - {series: 'raftring_member_sync_seconds_bucket{Local="1",le="0.8192"}', values: 0+100x20}
+      - {series: 'raftring_member_sync_seconds_bucket{Local="1",le="+Inf"}', values: 0+100x20}
+      - {series: 'raftring_member_sync_seconds_bucket{Local="2",le="0.4096"}', values: 0+100x20}
+      - {series: 'raftring_member_sync_seconds_bucket{Local="2",le="+Inf"}', values: 0+100x20}
+      - {series: 'raftring_member_round_seconds_bucket{Local="1",le="0.8192"}', values: 0+90x20}
+      - {series: 'raftring_member_round_seconds_bucket{Local="1",le="+Inf"}', values: 0+100x20}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RaftringNoLeader",Local="1"}', value: 1}
+          - {labels: '{alertname="RaftringFrequentElections",Local="1"}', value: 1}
+          - {labels: '{alertname="RaftringApplyBehind",Local="1"}', value: 1}
+          - {labels: '{alertname="RaftringSlowSyncs",Local="1"}', value: 1}
+          - {labels: '{alertname="RaftringSlowRounds",Local="1"}', value: 1}

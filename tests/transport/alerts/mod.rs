@@ -1,0 +1,106 @@
+//! `docs/alerts.yml` and `docs/dashboard.json`: their queries are valid, and name only what a transport exports.
+
+use std::io::ErrorKind;
+use std::path::Path;
+use std::process::Command;
+
+use raftring::metrics::{Family, Kind};
+use raftring::{DropReason, Families, RejectReason};
+
+use crate::common::Pair;
+
+const ALERTS: &str = include_str!("../../../docs/alerts.yml");
+const DASHBOARD: &str = include_str!("../../../docs/dashboard.json");
+
+/// The text behind each `start`, up to the next `end`.
+fn between<'a>(text: &'a str, start: &'a str, end: &'a str) -> impl Iterator<Item = &'a str> {
+    text.split(start).skip(1).map(move |rest| rest.split(end).next().unwrap_or(rest))
+}
+
+/// Each alert's expression, with the labels that its summary shows.
+fn alert_queries() -> impl Iterator<Item = String> {
+    between(ALERTS, "expr:", "\n\n").map(|rule| {
+        let (expression, rest) = rule.split_once("labels:").expect("each alert has a severity");
+        between(rest, "{{", "}}").fold(expression.to_owned(), |query, label| query + label)
+    })
+}
+
+/// The dashboard has each query on one line, together with its legend.
+fn dashboard_lines(key: &'static str) -> impl Iterator<Item = &'static str> {
+    DASHBOARD.lines().filter(move |line| line.contains(key))
+}
+
+fn has_series(family: &Family, name: &str) -> bool {
+    let suffixes: &[_] = if family.kind == Kind::Histogram { &["_bucket", "_sum", "_count"] } else { &[""] };
+    name.strip_prefix(family.name).is_some_and(|suffix| suffixes.contains(&suffix))
+}
+
+/// The metrics, labels and reasons of a query that do not exist. Labels are the words with a capital letter.
+fn unknown_names(query: &str, families: &Families) -> Vec<String> {
+    let query = query.replace('\\', "").replace("=~", "=");
+    let words = || query.split(|c: char| !c.is_alphanumeric() && c != '_');
+    let family = |name| families.iter().find(|family| has_series(family, name));
+    let metrics = words().filter(|word| word.starts_with("raftring_") || word.starts_with("etcd_"));
+    let known_labels: Vec<_> = metrics.clone().filter_map(family).flat_map(|family| family.labels).collect();
+    let labels = words().filter(|word| word.len() > 1 && word.starts_with(char::is_uppercase));
+    let known_reasons =
+        [&DropReason::ALL.map(DropReason::name)[..], &RejectReason::ALL.map(RejectReason::name)];
+    let reasons = between(&query, "Reason=\"", "\"").flat_map(|names| names.split('|'));
+    metrics
+        .filter(|name| family(name).is_none())
+        .chain(labels.filter(|label| !known_labels.contains(&label)))
+        .chain(reasons.filter(|reason| !known_reasons.concat().contains(reason)))
+        .map(str::to_owned)
+        .collect()
+}
+
+#[test]
+fn alerts_and_dashboard_name_only_metrics_labels_and_reasons_that_are_exported() {
+    let families = Pair::start().one.transport().families();
+    let wrong =
+        r#"raftring_stage_seconds + raftring_dropped_messages_total{From="1", Reason=~"paused|full"}"#;
+    assert_eq!(unknown_names(wrong, &families), ["raftring_stage_seconds", "From", "full"]);
+
+    assert_eq!(alert_queries().count(), ALERTS.matches("- alert:").count());
+    let panels = dashboard_lines("\"expr\"");
+    let variables = dashboard_lines("label_values(").flat_map(|line| between(line, "label_values(", ")"));
+    for query in alert_queries().chain(panels.chain(variables).map(str::to_owned)) {
+        assert!(query.contains("raftring_") || query.contains("etcd_"), "no metric in {query}");
+        let unknown = unknown_names(&query, &families);
+        assert!(unknown.is_empty(), "{unknown:?} in {query}");
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn promtool_accepts_all_queries_and_the_alerts_fire_when_they_should() {
+    // The queries of the dashboard as recording rules. A JSON string is valid YAML.
+    let mut rules = "groups:\n- name: dashboard\n  rules:\n".to_owned();
+    for (number, line) in dashboard_lines("\"expr\"").enumerate() {
+        let (_, query) = line.split_once("\"expr\"").expect("it was selected for that");
+        let query = query.trim_end_matches([',', '}']).replace("$__rate_interval", "1m");
+        rules += &format!("  - {{record: query_{number}, expr{query}}}\n");
+    }
+    let panels = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("dashboard-{}.yml", std::process::id()));
+    std::fs::write(&panels, rules).expect("a file");
+    let commands = [
+        ["check", "rules", panels.to_str().expect("UTF-8")],
+        ["check", "rules", "docs/alerts.yml"],
+        ["test", "rules", "tests/transport/alerts/cases.yml"],
+    ];
+    let outputs = commands.map(|arguments| Command::new("promtool").args(arguments).output());
+    std::fs::remove_file(&panels).expect("it was written");
+    for output in outputs {
+        if output.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
+            return eprintln!(
+                "skipped: promtool is not installed (tests/run.sh --long fetches it from Debian)"
+            );
+        }
+        let output = output.expect("promtool starts");
+        assert!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&[output.stdout, output.stderr].concat())
+        );
+    }
+}
