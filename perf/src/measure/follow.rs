@@ -192,11 +192,7 @@ impl Follower {
     }
 
     fn run_application(&self) {
-        let mut messages = Vec::new();
-        while self.inbox.as_ref().is_some_and(|inbox| inbox.take(&mut messages)) {
-            self.take(&messages);
-            messages.clear();
-        }
+        self.inbox.iter().for_each(|inbox| inbox.consume(|messages| self.take(messages)));
     }
 }
 

@@ -47,6 +47,15 @@ impl<T> Inbox<T> {
         !into.is_empty()
     }
 
+    /// Calls `process` with the items as they arrive, until the end.
+    pub fn consume(&self, mut process: impl FnMut(&[T])) {
+        let mut items = Vec::new();
+        while self.take(&mut items) {
+            process(&items);
+            items.clear();
+        }
+    }
+
     fn wake(&self, mut state: MutexGuard<'_, State<T>>) {
         let is_waiting = std::mem::take(&mut state.is_waiting);
         // Unlock first, because the woken consumer needs the lock.
@@ -76,7 +85,7 @@ mod tests {
                 }
                 inbox.close();
             });
-            while inbox.take(&mut taken) && taken.len() < 100 {}
+            inbox.consume(|items| taken.extend_from_slice(items));
         });
         assert_eq!(taken, (0..100).collect::<Vec<_>>());
     }
