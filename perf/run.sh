@@ -6,6 +6,8 @@
 #   perf/run.sh --quick                a short comparison, within three minutes after the build
 #   perf/run.sh --rivals               compared with etcd's rafthttp in Go, gRPC with tonic, and plain TCP on tokio and
 #                                      on monoio: five rounds
+#   perf/run.sh --rival tonic ...      only this rival, in any comparison: go-rafthttp, tcp-tokio, tcp-monoio or tonic
+#   perf/run.sh quorum                 the time until a quorum has answered, beside plain TCP and tonic (4 minutes)
 #   perf/run.sh --tls                  TLS compared with plain TCP, and with tokio-rustls: five rounds
 #   perf/run.sh --driver epoll         without io_uring; also behind --quick, --rivals and single runs
 #   perf/run.sh --report page.html     another place for the page of plots; also behind --quick and --rivals
@@ -19,7 +21,7 @@
 #   perf/run.sh servers --member       raftring-member and openraft beside them, with all clients at the leader
 #   perf/run.sh servers --slow-disk    the same servers, with each sync 1 ms slower; also behind --member
 #
-# Files (JSON, .hgrm) go to perf/results of the checkout, which git ignores, unless a flag names another place. Paths
+# Files (JSON, .hgrm, .hlog) go to perf/results of the checkout, which git ignores, unless a flag names another place. Paths
 # in flags are relative to the folder in which the script is called.
 set -euf
 # Lists of flags are split at line breaks, because paths may have spaces.
@@ -70,26 +72,36 @@ build_go() (
     go build -trimpath -o "$target/$1" "$3"
 )
 
-# Builds etcd's rafthttp if Go is installed, otherwise prints a notice. Sets $rival_flags.
-build_rafthttp() {
-    rival_flags=
-    if ! command -v go >/dev/null 2>&1; then
-        say "Go is not installed, so go-rafthttp is SKIPPED: install Go to compare"
-    elif ! build_go go-rafthttp go-rafthttp .; then
-        say "go-rafthttp did not build, so it is SKIPPED: see the error above"
-    else
-        rival_flags=--rival=$target/go-rafthttp
-    fi
+# Prints the path of the competitor with this name. Fails for other names.
+path_of() {
+    case $1 in
+    go-rafthttp) echo "$target/$1" ;;
+    tcp-tokio | tcp-monoio | tonic) echo "$programs/$1" ;;
+    *) return 1 ;;
+    esac
 }
 
-# Builds all competitors. Sets $rival_flags.
+# Builds the competitors with these names, and sets $rival_flags to those that can run.
 build_rivals() {
-    build_rafthttp
-    # shellcheck disable=SC2086
-    build $features --package raftring-perf --package raftring-perf-tcp --package raftring-perf-tonic
-    for rival in tcp-tokio tcp-monoio tonic; do
-        rival_flags=$rival_flags$IFS--rival=$programs/$rival
+    rival_flags= packages=
+    for rival; do
+        case $rival in
+        go-rafthttp)
+            if ! command -v go >/dev/null 2>&1; then
+                say "Go is not installed, so go-rafthttp is SKIPPED: install Go to compare"
+                continue
+            elif ! build_go go-rafthttp go-rafthttp .; then
+                say "go-rafthttp did not build, so it is SKIPPED: see the error above"
+                continue
+            fi
+            ;;
+        tcp-monoio) packages=$packages$IFS--bin=$rival ;;
+        tonic) packages=$packages$IFS--package=raftring-perf-tonic$IFS--bin=$rival ;;
+        esac
+        rival_flags=$rival_flags$IFS--rival=$(path_of "$rival")
     done
+    # shellcheck disable=SC2086
+    build $features --package raftring-perf --package raftring-perf-tcp --bin raftring-perf --bin tcp-tokio $packages
 }
 
 # Compares client writes on whole servers with a separate load generator. Flags as in `go-writes --help`.
@@ -134,15 +146,41 @@ if [ "${1-}" = servers ]; then
     compare_servers "$@"
 fi
 
+# Competitors that `--rival` gives by name leave the flags, and replace those of the command.
+rivals= flag=
+for argument; do
+    shift
+    if [ "$argument" = --rival ] && [ -z "$flag" ]; then
+        flag=--rival=
+        continue
+    fi
+    argument=$flag$argument flag=
+    if [ "$argument" != "${argument#--rival=}" ] && path_of "${argument#--rival=}" >/dev/null; then
+        rivals=$rivals$IFS${argument#--rival=}
+    else
+        set -- "$@" "$argument"
+    fi
+done
+[ -z "$flag" ] || set -- "$@" --rival
+if [ -z "$rivals" ]; then
+    case ${1-} in
+    --quick) rivals=go-rafthttp ;;
+    --rivals | figures | goals) rivals=go-rafthttp${IFS}tcp-tokio${IFS}tcp-monoio${IFS}tonic ;;
+    quorum) rivals=tcp-tokio${IFS}tonic ;;
+    --tls) rivals=tcp-tokio ;;
+    -h | --help | -V | --version | [!-]*) ;;
+    *) has --suite || has -- || has --rival || rivals=tcp-tokio ;;
+    esac
+fi
+
 # shellcheck disable=SC2086
-build $features --package raftring-perf --package raftring-perf-tcp --bin raftring-perf --bin tcp-tokio
+build_rivals $rivals
 driver=$(printf '%s\n' "$@" | sed -n 's/^--driver=//p; /^--driver$/{n;p;}' | head -n 1)
 "$program" driver --driver "${driver:-auto}" >&2
 
 case ${1-} in
 --quick)
     shift
-    build_rafthttp
     # Three rounds with one competitor fit into the time; without one a single round is enough.
     rounds=1
     [ -z "$rival_flags" ] || rounds=3
@@ -152,19 +190,23 @@ case ${1-} in
     # shellcheck disable=SC2086 # the flags are lines
     exec "$program" compare $rival_flags "$@"
     ;;
---rivals)
+--rivals | compare)
     shift
-    build_rivals
     # shellcheck disable=SC2086
     exec "$program" compare $rival_flags "$@"
     ;;
+quorum)
+    shift
+    # shellcheck disable=SC2086
+    exec "$program" compare $rival_flags --suite quorum "$@"
+    ;;
 --tls)
     shift
-    exec "$program" tls --rival "$programs/tcp-tokio" "$@"
+    # shellcheck disable=SC2086
+    exec "$program" tls $rival_flags "$@"
     ;;
 figures)
     shift
-    build_rivals
     mkdir -p "$RAFTRING_PERF_RESULTS"
     # shellcheck disable=SC2086
     "$program" compare $rival_flags --suite figures --report "$RAFTRING_PERF_RESULTS/figures.html" "$@"
@@ -174,13 +216,17 @@ figures)
     "$program" black-hole
     exec "$program" snapshot --dir /dev/shm
     ;;
-goals)
+goals | tls)
+    command=$1
     shift
-    build_rivals
     # shellcheck disable=SC2086
-    exec "$program" goals $rival_flags "$@"
+    exec "$program" "$command" $rival_flags "$@"
     ;;
 push | rtt | load | floor)
+    if has --rival; then
+        say "a single run has no rival: write perf/run.sh --rival NAME -- $1 ..."
+        exit 2
+    fi
     has --json || set -- "$@" --json "$RAFTRING_PERF_RESULTS/$1.json"
     has --hgrm || set -- "$@" --hgrm "$RAFTRING_PERF_RESULTS"
     exec "$program" "$@"
@@ -193,9 +239,9 @@ push | rtt | load | floor)
         has --rounds || set -- --rounds 1 "$@"
     else
         has --rounds || set -- --rounds 3 "$@"
-        has --rival || set -- --rival "$programs/tcp-tokio" "$@"
         set -- --suite overview "$@"
     fi
-    exec "$program" compare "$@"
+    # shellcheck disable=SC2086
+    exec "$program" compare $rival_flags "$@"
     ;;
 esac

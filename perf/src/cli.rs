@@ -13,6 +13,7 @@ use crate::affinity::{self, default_cores};
 use crate::measure::floor::link::Wait;
 use crate::measure::plan::{Host, Mode, Pace, Plan, Receive, Sending, WINDOW};
 use crate::quantity::{count, duration, mebibytes, rate, size, size_in_memory};
+use crate::results::export::Files;
 use crate::results::report::OWN_NAME;
 
 /// Load generator and latency histograms for raftring, with baselines and competitors.
@@ -101,10 +102,13 @@ pub struct LoadArgs {
     /// How cores wait for sockets: by io_uring if it is available and by epoll otherwise, or as given here.
     #[arg(long, value_enum, ignore_case = true, default_value = "auto")]
     pub driver: DriverName,
-    /// Write the report to this file as JSON. With `-` it goes to standard output, and the table to standard error.
-    #[arg(long, value_name = "FILE")]
-    pub json: Option<PathBuf>,
-    /// Write the latency histogram to this folder as a .hgrm file.
+    /// Print a line each second, or at this interval: messages, p50, p99 and maximum.
+    #[arg(long, value_name = "TIME", num_args = 0..=1, default_missing_value = "1s", value_parser = interval)]
+    pub interval: Option<Duration>,
+    /// The files for the results.
+    #[command(flatten)]
+    pub files: Files,
+    /// Write the latencies to this folder, for HdrHistogram's tools: percentiles (.hgrm) and an interval log (.hlog).
     #[arg(long, value_name = "DIR")]
     pub hgrm: Option<PathBuf>,
 }
@@ -169,9 +173,9 @@ pub struct ProposeArgs {
     /// The load.
     #[command(flatten)]
     pub load: LoadArgs,
-    /// Proposals per second. Each goes to every follower.
-    #[arg(long, default_value_t = 10_000, value_name = "R", value_parser = rate)]
-    pub rate: u64,
+    /// Proposals per second. Each goes to every follower. Several rates, as in 10k,50k,250k, find the knee.
+    #[arg(long, default_value = "10000", value_name = "R", value_delimiter = ',', value_parser = rate)]
+    pub rate: Vec<u64>,
     /// Proposals that are due at the same time.
     #[arg(long, default_value_t = 1, value_name = "B", value_parser = count)]
     pub burst: usize,
@@ -276,7 +280,7 @@ pub struct TurnsArgs {
     /// The cores to run on.
     #[arg(long, default_value = default_cores(), value_delimiter = ',', value_parser = core)]
     pub cores: Vec<usize>,
-    /// The folder for the JSON and .hgrm files.
+    /// The folder for the JSON, .hgrm and .hlog files.
     #[arg(long, value_name = "DIR", default_value_os_t = results())]
     pub results: PathBuf,
 }
@@ -296,10 +300,10 @@ pub struct CompareArgs {
     /// Write plots and tables to this file as HTML; `-` is standard output.
     #[arg(long, value_name = "FILE")]
     pub report: Option<PathBuf>,
-    /// Write all results to this file as JSON. With `-` they go to standard output, and the rest to standard error.
-    #[arg(long, value_name = "FILE")]
-    pub json: Option<PathBuf>,
-    /// Print the table of each load before the overview.
+    /// The files for all results.
+    #[command(flatten)]
+    pub files: Files,
+    /// Print the table of each load before the overview, or before the table of several rates.
     #[arg(long)]
     pub details: bool,
     /// A single load instead of a suite, after `--`: `-- push --entry-size 4096`.
@@ -322,6 +326,8 @@ pub enum Suite {
     Followers,
     /// The loads of `docs/benchmarks.md`.
     Figures,
+    /// The time until a quorum has answered: 3 and 15 followers at 2,000 and 20,000 proposals/s, also with `--spin never`.
+    Quorum,
 }
 
 /// The flags of report.
@@ -435,13 +441,15 @@ impl PushArgs {
 }
 
 impl ProposeArgs {
-    /// The plan of these flags, checked.
-    pub fn plan(&self) -> Result<Plan> {
-        // Without the schedule, which every plan of this mode needs, the other flags are those of a push.
-        let pace = Some(Pace { rate: self.rate, burst: self.burst });
-        let plan = Plan { mode: Mode::Load, pace, ..self.load.plan(Mode::Push)? };
-        plan.check()?;
-        Ok(plan)
+    /// The plan for each rate, checked.
+    pub fn plans(&self) -> Result<Vec<Plan>> {
+        let plan = |&rate: &u64| {
+            // Without the schedule, which every plan of this mode needs, the other flags are those of a push.
+            let pace = Some(Pace { rate, burst: self.burst });
+            let plan = Plan { mode: Mode::Load, pace, ..self.load.plan(Mode::Push)? };
+            plan.check().map(|()| plan)
+        };
+        self.rate.iter().map(plan).collect()
     }
 }
 
@@ -449,6 +457,7 @@ impl FloorArgs {
     /// The plan of these flags, checked.
     pub fn plan(&self) -> Result<Plan> {
         ensure!(!self.load.tls, "--tls does not apply to floor, which measures plain sockets: leave it out");
+        ensure!(self.load.interval.is_none(), "floor records no intervals: leave --interval out");
         let is_here = matches!(self.load.followers, Followers::Here(_));
         ensure!(is_here, "floor measures within one process: give a number of --followers");
         let window = self.window.unwrap_or(usize::MAX);
@@ -552,6 +561,12 @@ fn followers(text: &str) -> Result<Followers, String> {
     Ok(Followers::At(addresses))
 }
 
+/// Parses the time between two lines.
+fn interval(text: &str) -> Result<Duration, String> {
+    let time = Some(duration(text)?).filter(|time| *time >= Duration::from_millis(10));
+    time.ok_or_else(|| format!("lines every {text} would disturb the run: give at least 10ms"))
+}
+
 /// Parses one core of a list.
 fn core(text: &str) -> Result<usize, String> {
     text.trim().parse().map_err(|_| format!("{text:?} is no core: write a list such as 0,1"))
@@ -595,7 +610,7 @@ mod tests {
         let parse = |line: &str| Cli::try_parse_from(line.split('_')).map(|cli| cli.command);
         let line = "raftring-perf_load_--rate_1.5M_--burst_64_--entry-size_4 KiB_--followers_3_--cores_0";
         let Ok(Command::Load(load)) = parse(line) else { panic!("well formed") };
-        let plan = load.plan().expect("it can be measured");
+        let plan = load.plans().expect("it can be measured").remove(0);
         assert_eq!((plan.entry_size, plan.pace), (4096, Some(Pace { rate: 1_500_000, burst: 64 })));
         let error = parse("raftring-perf_push_--entry-size_4 parsecs").expect_err("no size").to_string();
         assert!(
@@ -636,6 +651,7 @@ mod tests {
         assert!(parse("raftring-perf push --rate 5 --window 4").is_err());
         assert!(parse("raftring-perf floor --burst 4").is_err());
         assert!(parse("raftring-perf rtt --rate 5").is_err());
+        assert!(parse("raftring-perf rtt --interval 0").is_err());
         let Ok(Cli { command: Command::Push(push) }) = parse("raftring-perf push --followers 0 --cores 0")
         else {
             panic!("well formed")

@@ -52,15 +52,14 @@ impl Progress {
         self.say("");
     }
 
-    /// Sleeps for `time` and shows the progress.
-    pub fn during(&self, time: Duration, mut line: impl FnMut(Duration) -> String) {
-        let start = Instant::now();
-        while let Some(left) = time.checked_sub(start.elapsed()).filter(|left| !left.is_zero()) {
+    /// Sleeps until `end` after `start`, and shows the progress of a run that takes `all`.
+    pub fn until(&self, start: Instant, end: Duration, all: Duration, line: impl Fn(Duration) -> String) {
+        while let Some(left) = end.checked_sub(start.elapsed()).filter(|left| !left.is_zero()) {
             // Without a terminal there is no need to wake up early.
             thread::sleep(if self.is_shown { left.min(TICK) } else { left });
             if self.is_shown {
                 let elapsed = start.elapsed();
-                self.say(&format!("{} {}", bar(elapsed.div_duration_f64(time)), line(elapsed)));
+                self.say(&format!("{} {}", bar(elapsed.div_duration_f64(all)), line(elapsed)));
             }
         }
     }

@@ -58,6 +58,28 @@ fn json_is_alone_on_standard_output() {
 }
 
 #[test]
+fn a_row_of_rates_has_intervals_a_knee_and_every_file() {
+    let folder = file("rates");
+    let _ = std::fs::remove_dir_all(&folder);
+    std::fs::create_dir_all(&folder).expect("a folder");
+    let flags = "load --rate 1k,2k --duration 100ms --warmup 0 --interval 20ms --hgrm . --json j --csv - --prometheus p";
+    let output =
+        Command::new(PROGRAM).args(flags.split(' ')).current_dir(&folder).output().expect("it starts");
+    let printed = errors(&output);
+    assert!(output.status.success() && printed.contains("knee"), "{printed}");
+    assert_eq!(String::from_utf8_lossy(&output.stdout).lines().count(), 3, "a head and two rows");
+    let reports = saved::read(&folder.join("j")).expect("it is saved");
+    for Report { result, intervals, .. } in &reports {
+        assert_eq!(Some(intervals.iter().map(|interval| interval.samples).sum()), result.samples);
+        assert!(intervals.iter().all(|interval| printed.contains(&interval.to_string())), "{printed}");
+        // The line has numbers for scripts, however few the samples are.
+        assert_eq!(result.p999_us.is_some(), result.samples > Some(0));
+    }
+    // Each rate has a `.hgrm` and a `.hlog`.
+    assert_eq!((reports.len(), folder.read_dir().expect("a folder").count()), (2, 6));
+}
+
+#[test]
 fn the_default_is_a_core_that_the_process_may_use() {
     let last = affinity::default_cores().rsplit(',').next().and_then(|core| core.parse().ok());
     let last = last.expect("a list of numbers");

@@ -60,6 +60,14 @@ fn flags_of_the_caller_replace_the_defaults() {
     assert_eq!(what(&compare("--quick --suite=full --rounds=2 --results x")), (Suite::Full, 2, 1));
     assert_eq!(what(&compare("--rivals")), (Suite::Standard, 5, 4));
     assert_eq!(what(&compare("--rivals --suite full --rounds 3")), (Suite::Full, 3, 4));
+    assert_eq!(what(&compare("quorum")), (Suite::Quorum, 5, 2));
+    for line in
+        ["--rival tonic", "--rivals --rival=tonic", "quorum --rival tonic", "compare --rival tonic -- load"]
+    {
+        assert_eq!(compare(line).turns.rivals, [target.join("release/tonic")], "{line}");
+    }
+    assert_eq!(compare("--rival ./tonic").turns.rivals, [Path::new("./tonic")]);
+    assert_eq!(what(&compare("--rivals --rival mine")), (Suite::Standard, 5, 5));
     for line in ["--quick -- push --window 4", "--rivals --rounds 1 -- push --window 4"] {
         assert_eq!(compare(line).load, ["push", "--window", "4"]);
     }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -32,6 +33,7 @@ type result struct {
 	P999              *float64 `json:"p999_us"`
 	Max               *float64 `json:"max_us"`
 	Dropped           uint64   `json:"dropped"`
+	Samples           int64    `json:"samples"`
 }
 
 func (r *result) String() string {
@@ -43,10 +45,10 @@ func (r *result) String() string {
 	}
 	return fmt.Sprintf("RESULT impl=%s mode=%s host=%s followers=%d entry_size=%d entries_per_message=%d "+
 		"msgs_per_s=%.0f entries_per_s=%.0f bytes_per_s=%.0f cpu_ns_per_msg=%.1f "+
-		"p50_us=%s p90_us=%s p99_us=%s p999_us=%s max_us=%s dropped=%d",
+		"p50_us=%s p90_us=%s p99_us=%s p999_us=%s max_us=%s dropped=%d samples=%d",
 		r.Implementation, r.Mode, r.Host, r.Followers, r.EntrySize, r.EntriesPerMessage,
 		r.MsgsPerS, r.EntriesPerS, r.BytesPerS, r.CPUNsPerMsg,
-		us(r.P50), us(r.P90), us(r.P99), us(r.P999), us(r.Max), r.Dropped)
+		us(r.P50), us(r.P90), us(r.P99), us(r.P999), us(r.Max), r.Dropped, r.Samples)
 }
 
 // report writes the files, prints the figures and fails if messages were lost without a rate to blame.
@@ -67,7 +69,7 @@ func report(p *plan, m *meter) error {
 		BytesPerS:   float64(count) * float64(p.entriesPerMessage) * float64(p.entrySize) / elapsed,
 		CPUNsPerMsg: float64(m.closed.cpu-m.opened.cpu) / float64(max(count, 1)),
 		P50:         at(latencies, 50), P90: at(latencies, 90), P99: at(latencies, 99),
-		P999: at(latencies, 99.9), Max: at(latencies, 100), Dropped: m.dropped(),
+		P999: at(latencies, 99.9), Max: at(latencies, 100), Dropped: m.dropped(), Samples: latencies.TotalCount(),
 	}
 	saved := writeFiles(p, r, percentiles(latencies), elapsed, latencies)
 	// What cannot be saved is printed nevertheless.
@@ -96,7 +98,8 @@ func at(h *hdr.Histogram, percentile float64) *float64 {
 	return &us
 }
 
-// percentiles are pairs of a name and microseconds, as the JSON has them.
+// percentiles are pairs of a name and microseconds, as the JSON has them. Those with fewer than ten
+// samples above them are left out.
 func percentiles(h *hdr.Histogram) [][2]any {
 	pairs := [][2]any{}
 	for _, percentile := range []float64{50, 75, 90, 95, 99, 99.9, 99.99, 100} {
@@ -104,7 +107,8 @@ func percentiles(h *hdr.Histogram) [][2]any {
 		if percentile == 100 {
 			name = "max"
 		}
-		if us := at(h, percentile); us != nil {
+		above := h.TotalCount() * int64(math.Round((100-percentile)*100)) / 10_000
+		if us := at(h, percentile); us != nil && (above >= 10 || percentile == 100) {
 			pairs = append(pairs, [2]any{name, *us})
 		}
 	}

@@ -2,14 +2,20 @@
 
 use std::env;
 use std::fs::{self, File};
+use std::io::BufReader;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
 
 use super::suite::Case;
+use crate::machine::Machine;
+use crate::results::origin::Origin;
 use crate::results::report::{OWN_NAME, Report};
 use crate::results::result_line::ResultLine;
+
+/// etcd's rafthttp: the name of its program, and in `RESULT impl=`.
+pub const RAFTHTTP: &str = "go-rafthttp";
 
 /// A program that takes the flags of a load and prints a `RESULT` line.
 #[derive(Clone, Debug)]
@@ -39,6 +45,12 @@ impl Program {
         Self { name, path: path.to_owned(), flags: Vec::new() }
     }
 
+    /// Whether it has the subcommand of `case`. The program for etcd's rafthttp has no `load`.
+    #[must_use]
+    pub fn has(&self, case: &Case) -> bool {
+        self.name != RAFTHTTP || case.flags.first().is_none_or(|command| command != "load")
+    }
+
     /// Runs `case` and returns what it reported; its files go to `folder`.
     pub fn run(&self, case: &Case, folder: &Path, cores: &[usize]) -> Result<Vec<Report>> {
         let json = folder.join(format!("{}-{}.json", self.name, case.file_name()));
@@ -47,6 +59,7 @@ impl Program {
         if json.exists() {
             fs::remove_file(&json).with_context(|| format!("cannot replace {}", json.display()))?;
         }
+        let machine = Machine::watch(cores);
         let output = Command::new(&self.path)
             .args(&case.flags)
             .args(case.cores(cores))
@@ -60,7 +73,14 @@ impl Program {
             .with_context(|| format!("cannot start {}", self.path.display()))?;
         check(&output)?;
         let file = File::open(&json).with_context(|| format!("it left no {}", json.display()))?;
-        serde_json::from_reader(file).with_context(|| format!("{} is no list of reports", json.display()))
+        let mut reports: Vec<Report> = serde_json::from_reader(BufReader::new(file))
+            .with_context(|| format!("{} is no list of reports", json.display()))?;
+        // A program in another language does not note where it ran.
+        for report in reports.iter_mut().filter(|report| report.origin.is_none()) {
+            let origin = Origin { build: String::new(), flags: case.flags.join(" "), ..machine.origin(None) };
+            report.origin = Some(origin);
+        }
+        Ok(reports)
     }
 }
 

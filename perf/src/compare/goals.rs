@@ -4,10 +4,11 @@ use std::io::Write;
 
 use anyhow::{Result, anyhow, bail};
 
-use super::child::Program;
+use super::child::{Program, RAFTHTTP};
 use super::stolen::Runs;
 use super::suite::Case;
 use crate::cli::TurnsArgs;
+use crate::machine::Machine;
 use crate::output::Output;
 use crate::progress::Progress;
 use crate::results::result_line::ResultLine;
@@ -101,9 +102,6 @@ const GOALS: [Goal; 11] = [
 
 const TIME: &str = "--duration 1500ms --warmup 500ms";
 
-/// The competitor that the goals refer to, by its name in `RESULT impl=`.
-const RAFTHTTP: &str = "go-rafthttp";
-
 /// The results of a round: ours first, then those of each reference.
 type Results = Vec<ResultLine>;
 
@@ -134,6 +132,7 @@ pub fn run(args: &TurnsArgs, progress: &Progress) -> Result<()> {
     };
     let mut rows: Vec<(&Goal, Vec<Results>)> =
         GOALS.iter().filter(is_measured).map(|goal| (goal, Vec::new())).collect();
+    let machine = Machine::watch(&args.cores);
     for round in 0..args.rounds {
         for (goal, rounds) in &mut rows {
             progress.say(&format!("round {}/{}: {}", round + 1, args.rounds, goal.load));
@@ -144,6 +143,7 @@ pub fn run(args: &TurnsArgs, progress: &Progress) -> Result<()> {
     print(&mut out, &rows)?;
     let Runs { all, counted } = turns.runs;
     writeln!(out, "\n{} of {all} runs were repeated because the host took CPU time away", all - counted)?;
+    write!(out, "{}", machine.summary())?;
     out.end()
 }
 

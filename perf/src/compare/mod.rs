@@ -20,12 +20,12 @@ use std::time::Instant;
 use anyhow::{Result, bail, ensure};
 
 use crate::cli::{CompareArgs, Suite};
-use crate::output::{self, Output};
+use crate::output::Output;
 use crate::progress::Progress;
-use crate::results::report::{self, Report};
-use crate::results::saved;
+use crate::results::report::{Report, RunName};
+use crate::results::{rates, saved};
 use child::Program;
-use table::Row;
+use suite::Case;
 
 /// The page of an overview, in the folder of results.
 const OVERVIEW_PAGE: &str = "overview.html";
@@ -33,9 +33,7 @@ const OVERVIEW_PAGE: &str = "overview.html";
 /// Runs everything and prints the results; fails if any run failed.
 pub fn run(args: &CompareArgs, progress: &Progress) -> Result<()> {
     args.turns.check()?;
-    let mut to_output = args.report.iter().chain(&args.json).filter(|file| output::is_standard(file));
-    let mut out = Output::beside(to_output.next().map(PathBuf::as_path));
-    ensure!(to_output.next().is_none(), "--report and --json both name standard output: give one a file");
+    let mut out = args.files.output(args.report.as_deref())?;
     if args.turns.rivals.is_empty() {
         writeln!(out, "no competitor given: no ratios are printed")?;
     }
@@ -60,22 +58,45 @@ struct Comparison<'a> {
     /// The baseline, raftring, and the competitors.
     programs: Vec<Program>,
     /// The baselines, and then the loads.
-    rows: Vec<Row>,
+    cases: Vec<Case>,
     floors: usize,
+    reports: Vec<Report>,
     failures: Vec<String>,
 }
 
-/// One run of a comparison: the numbers of its round, row and program.
+/// One run of a comparison: the numbers of its round, case and program.
 type Turn = (usize, usize, usize);
 
 impl<'a> Comparison<'a> {
     fn new(args: &'a CompareArgs, progress: &'a Progress) -> Result<Self> {
         let own = Program::this()?;
         let mut programs = vec![own.clone(), Program { flags: args.driver.flags(), ..own }];
+        if args.suite == Suite::Quorum {
+            let mut never = programs[1].clone();
+            never.name += "-spin-never";
+            never.flags.push("--spin=never".to_owned());
+            programs.push(never);
+        }
         programs.extend(args.turns.rivals.iter().map(|path| Program::rival(path)));
         let floors = suite::floors(args);
-        let rows = floors.iter().cloned().chain(suite::cases(args)).map(Row::new).collect();
-        Ok(Self { args, progress, programs, rows, floors: floors.len(), failures: Vec::new() })
+        let loads = suite::cases(args);
+        for program in &programs {
+            ensure!(
+                loads.iter().any(|case| program.has(case)),
+                "{} has no `load`: leave it out",
+                program.name
+            );
+        }
+        let cases = floors.iter().cloned().chain(loads).collect();
+        Ok(Self {
+            args,
+            progress,
+            programs,
+            cases,
+            floors: floors.len(),
+            reports: Vec::new(),
+            failures: Vec::new(),
+        })
     }
 
     /// Each round of the loads starts with another program. The baselines follow it: each one in an overview, which
@@ -84,43 +105,45 @@ impl<'a> Comparison<'a> {
         let players = self.programs.len() - 1;
         let mut turns: Vec<Turn> = Vec::new();
         for round in 0..self.args.turns.rounds {
-            for row in self.floors..self.rows.len() {
-                turns.extend((0..players).map(|turn| (round, row, 1 + (turn + round) % players)));
+            for case in self.floors..self.cases.len() {
+                turns.extend((0..players).map(|turn| (round, case, 1 + (turn + round) % players)));
             }
             if round == 0 || self.is_overview() {
-                turns.extend((0..self.floors).map(|row| (round, row, 0)));
+                turns.extend((0..self.floors).map(|case| (round, case, 0)));
             }
         }
+        turns.retain(|&(_, case, program)| self.programs[program].has(&self.cases[case]));
         turns
     }
 
     fn measure(&mut self) {
         let turns = self.turns();
         let began = Instant::now();
-        for (done, &(round, row, program)) in turns.iter().enumerate() {
+        for (done, &(round, case, program)) in turns.iter().enumerate() {
             let name = if program == 0 { "floor" } else { &self.programs[program].name };
-            let row = &mut self.rows[row];
-            self.progress.step(done, turns.len(), began.elapsed(), &format!("{name}: {}", row.case.name));
-            match self.programs[program].run(
-                &row.case,
-                &self.args.turns.folder(round),
-                &self.args.turns.cores,
-            ) {
+            let case = &self.cases[case];
+            self.progress.step(done, turns.len(), began.elapsed(), &format!("{name}: {}", case.name));
+            match self.programs[program].run(case, &self.args.turns.folder(round), &self.args.turns.cores) {
                 Ok(reports) => {
-                    if self.args.suite == Suite::Overview && (round, program) == (0, 1) {
-                        self.progress.keep(&overview::first_figures(&row.case.name, &reports));
+                    if self.is_overview() && (round, program) == (0, 1) {
+                        self.progress.keep(&overview::first_figures(&case.name, &reports));
                     }
-                    row.add(name, reports);
+                    for report in reports {
+                        // Results of the baseline are distinguished by mode and way of waiting.
+                        let r = &report.result;
+                        let program =
+                            if program == 0 { format!("{} {}", r.mode, r.host) } else { name.to_owned() };
+                        self.reports.push(Report {
+                            run: Some(RunName { program, load: case.name.clone() }),
+                            ..report
+                        });
+                    }
                 }
-                Err(error) => self.failures.push(format!("{name} {}: {error:#}", row.case.name)),
+                Err(error) => self.failures.push(format!("{name} {}: {error:#}", case.name)),
             }
             // A comparison that is interrupted leaves what it has measured. An error is reported by the last save.
             let _ = self.save();
         }
-    }
-
-    fn reports(&self) -> Vec<Report> {
-        self.rows.iter().flat_map(Row::reports).cloned().collect()
     }
 
     fn is_overview(&self) -> bool {
@@ -133,29 +156,36 @@ impl<'a> Comparison<'a> {
     }
 
     fn save(&self) -> Result<()> {
-        saved::write_comparison(&self.reports(), &self.args.turns.results)
+        saved::write_comparison(&self.reports, &self.args.turns.results)
     }
 
-    /// Writes the page and the JSON, if they were asked for.
+    /// Writes the page and the other files, if they were asked for.
     fn publish(&self) -> Result<()> {
-        self.page().map_or(Ok(()), |file| page::write(&self.reports(), None, &file))?;
-        self.args.json.as_ref().map_or(Ok(()), |file| report::write_json(&self.reports(), file))
+        self.page().map_or(Ok(()), |file| page::write(&self.reports, None, &file))?;
+        self.args.files.write(&self.reports)
     }
 
     fn print(&self, out: &mut Output, is_saved: bool) -> Result<()> {
-        let reports = self.reports();
-        if !self.is_overview() || self.args.details {
-            let (floors, loads) = self.rows.split_at(self.floors);
-            table::print(out, floors, loads)?;
+        let reports = &self.reports;
+        let has_rates = !self.args.load.is_empty() && self.cases.len() > 1;
+        let has_one_table = has_rates || self.args.suite == Suite::Quorum;
+        if !(self.is_overview() || has_one_table) || self.args.details {
+            table::print(out, reports)?;
             writeln!(out)?;
         }
         if !stdout().is_terminal() {
             reports.iter().try_for_each(|report| writeln!(out, "{}", report.result))?;
             writeln!(out)?;
         }
-        overview::print_origin(out, &reports)?;
+        overview::print_origin(out, reports)?;
         if self.is_overview() {
-            overview::print(out, &reports)?;
+            overview::print(out, reports)?;
+        }
+        if has_one_table {
+            rates::print_table(out, reports)?;
+        }
+        if has_rates {
+            rates::print_knees(out, reports)?;
         }
         self.page().filter(|_| is_saved).map_or(Ok(()), |file| page::print_place(out, &file))
     }

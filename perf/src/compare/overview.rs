@@ -5,11 +5,9 @@ use std::io::Write;
 use anyhow::Result;
 
 use super::page::plot::short;
-use crate::results::origin::disturbance;
 use crate::results::report::{OWN_NAME, Report};
 use crate::results::result_line::ResultLine;
 use crate::results::saved;
-use crate::results::spread::Spread;
 
 const COLUMNS: usize = 80;
 
@@ -19,7 +17,7 @@ const BARS: usize = 6;
 /// Figures that differ by less are called equal: so do runs of one program.
 const NOISE: f64 = 1.1;
 
-/// The competitor of the overview, by its name in `RESULT impl=`.
+/// The competitor of the overview, unless only others have run.
 const PLAIN_TCP: &str = "tcp-tokio";
 
 const PUSH: &str = "push";
@@ -58,38 +56,37 @@ pub fn floors(cores: usize) -> [String; 4] {
 
 /// Prints where the results are from, and whether other programs have disturbed them.
 pub fn print_origin(out: &mut impl Write, reports: &[Report]) -> Result<()> {
-    for line in origin(reports) {
+    for line in saved::origin(reports) {
         writeln!(out, "{line:.COLUMNS$}")?;
     }
     Ok(())
 }
 
-/// The lines of [`print_origin`]; none if the results do not say it.
-#[must_use]
-pub fn origin(reports: &[Report]) -> Vec<String> {
-    let origins = || reports.iter().filter_map(|report| report.origin.as_ref());
-    let Some(first) = origins().find(|origin| origin.driver.is_some()).or_else(|| origins().next()) else {
-        return Vec::new();
-    };
-    let others: Vec<f64> = origins().filter_map(|origin| origin.others_percent).collect();
-    let mean = (!others.is_empty()).then(|| others.iter().sum::<f64>() / others.len() as f64);
-    [first.software(), first.machine()].into_iter().chain(mean.map(disturbance)).collect()
-}
-
 /// Prints the table and the histogram.
 pub fn print(out: &mut impl Write, reports: &[Report]) -> Result<()> {
-    writeln!(out, "\n{:<26}{:>10}{:>11}{:>9}   raftring is", "", OWN_NAME, "plain TCP", "limit")?;
+    let is_rival = |run: &&Report| run.program() != OWN_NAME && run.result.implementation != "floor";
+    let rivals = reports.iter().filter(is_rival).map(Report::program);
+    let rival = rivals.min_by_key(|name| *name != PLAIN_TCP).unwrap_or(PLAIN_TCP);
+    let (title, note) = match rival {
+        PLAIN_TCP => ("plain TCP", " Plain TCP: prost on tokio, no limits or metrics."),
+        other => (other, ""),
+    };
+    writeln!(out, "\n{OWN_NAME:>36} {title:>10}{:>9}   raftring is", "limit")?;
     for (question, load, figure, unit) in ROWS {
         let own = runs(reports, load, OWN_NAME);
-        let runs = [&own, &runs(reports, load, PLAIN_TCP), &baseline(reports, own.first().copied())];
-        let medians = runs.map(|runs| saved::spread(runs, figure).map(|Spread { median, .. }| median));
+        let runs = [&own, &runs(reports, load, rival), &baseline(reports, own.first().copied())];
+        let medians = runs.map(|runs| saved::median(runs, figure));
         let [own, rival, limit] = medians.map(|median| cell(median, unit));
         let verdict = medians[0].zip(medians[1]).map_or(String::new(), |(own, rival)| {
             verdict(if unit.is_empty() { own / rival } else { rival / own })
         });
-        writeln!(out, "{}", format!("{question:<26}{own:>10}{rival:>11}{limit:>9}   {verdict}").trim_end())?;
+        writeln!(
+            out,
+            "{}",
+            format!("{question:<26}{own:>10} {rival:>10} {limit:>8}   {verdict}").trim_end()
+        )?;
     }
-    writeln!(out, "Quorums at 2,000 proposals/s. Plain TCP: prost on tokio, no limits or metrics.")?;
+    writeln!(out, "Quorums at 2,000 proposals/s.{note}")?;
     writeln!(out, "Limit: bare sockets with the same bytes, on CPUs that never sleep.\n")?;
     print_histogram(out, &runs(reports, QUORUM_3, OWN_NAME))
 }
@@ -98,7 +95,7 @@ pub fn print(out: &mut impl Write, reports: &[Report]) -> Result<()> {
 #[must_use]
 pub fn first_figures(load: &str, reports: &[Report]) -> Vec<String> {
     let rows = ROWS.iter().filter(|(_, of, ..)| *of == load);
-    let first = |figure: &Figure| figure(&reports.first()?.result);
+    let first = |figure: &Figure| figure(&reports.first()?.result.reliable());
     rows.map(|(question, _, figure, unit)| format!("{question:<26}{:>10}", cell(first(figure), unit)))
         .collect()
 }
@@ -125,7 +122,7 @@ fn baseline<'a>(reports: &'a [Report], own: Option<&Report>) -> Vec<&'a Report> 
         .collect()
 }
 
-/// `speed` is raftring's, relative to plain TCP.
+/// `speed` is raftring's, relative to the competitor.
 fn verdict(speed: f64) -> String {
     match speed {
         _ if speed >= NOISE => format!("{speed:.1} times as fast"),

@@ -87,16 +87,27 @@ const FIGURES: [&str; 8] = [
     "rtt --followers 128",
 ];
 
+/// The latency of a raft server that has a rate.
+const QUORUM: [&str; 4] = [
+    "load --followers 3 --rate 2000",
+    "load --followers 3 --rate 20000",
+    "load --followers 15 --rate 2000",
+    "load --followers 15 --rate 20000",
+];
+
 /// The loads for all programs.
 #[must_use]
 pub fn cases(args: &CompareArgs) -> Vec<Case> {
     if !args.load.is_empty() {
-        return vec![Case { name: args.load.join(" "), flags: args.load.clone() }];
+        return by_rate(&args.load).into_iter().map(|flags| Case { name: flags.join(" "), flags }).collect();
     }
     let time = time(args.suite);
     if args.suite == Suite::Followers {
         let load = |followers| format!("push --entry-size 64 --followers {followers}");
         return FOLLOWERS.iter().map(|followers| Case::new(&load(followers), time)).collect();
+    }
+    if args.suite == Suite::Quorum {
+        return QUORUM.iter().map(|load| Case::new(load, time)).collect();
     }
     if args.suite == Suite::Overview {
         return overview::loads().into_iter().map(|load| Case::new(load, time)).collect();
@@ -109,11 +120,24 @@ pub fn cases(args: &CompareArgs) -> Vec<Case> {
     QUICK.iter().chain(more).map(|load| Case::new(&load.replace("LAST", &last), time)).collect()
 }
 
+/// The flags for each rate of `load --rate A,B`, so that the programs take turns at each.
+fn by_rate(flags: &[String]) -> Vec<Vec<String>> {
+    let value = flags.iter().enumerate().find_map(|(at, flag)| match flag.strip_prefix("--rate")? {
+        "" => Some((at + 1, "", flags.get(at + 1)?.as_str())),
+        rest => Some((at, "--rate=", rest.strip_prefix('=')?)),
+    });
+    let Some((at, name, rates)) = value.filter(|_| flags[0] == "load") else { return vec![flags.to_vec()] };
+    rates
+        .split(',')
+        .map(|rate| [&flags[..at], &[format!("{name}{rate}")], &flags[at + 1..]].concat())
+        .collect()
+}
+
 /// The baselines for these loads.
 #[must_use]
 pub fn floors(args: &CompareArgs) -> Vec<Case> {
     let floor = |load: &str| Case::new(load, time(args.suite));
-    if !args.load.is_empty() {
+    if !args.load.is_empty() || args.suite == Suite::Quorum {
         return Vec::new();
     }
     if args.suite == Suite::Overview {
@@ -127,6 +151,7 @@ fn time(suite: Suite) -> &'static str {
         Suite::Quick | Suite::Followers => "--duration 1500ms --warmup 500ms",
         Suite::Overview => "--duration 1s --warmup 250ms",
         Suite::Figures => "--duration 500ms --warmup 250ms",
+        Suite::Quorum => "--duration 2s --warmup 500ms",
         Suite::Standard | Suite::Full => "--duration 4s --warmup 1s",
     }
 }
@@ -143,6 +168,20 @@ mod tests {
         let cores = |load: &str| Case::new(load, "--warmup 0").cores(&[0, 1]);
         assert_eq!(cores("push"), ["--cores", "0,1"]);
         assert!(cores("push --cores 2,3").is_empty() && cores("push --cores=2,3").is_empty());
+    }
+
+    #[test]
+    fn each_rate_is_a_load_of_its_own() {
+        let loads = |line: &str| {
+            let flags: Vec<String> = line.split(' ').map(str::to_owned).collect();
+            by_rate(&flags).iter().map(|flags| flags.join(" ")).collect::<Vec<_>>()
+        };
+        assert_eq!(
+            loads("load --rate 1,2k --cores 0,1"),
+            ["load --rate 1 --cores 0,1", "load --rate 2k --cores 0,1"]
+        );
+        assert_eq!(loads("load --rate=1,2"), ["load --rate=1", "load --rate=2"]);
+        assert_eq!(loads("load --rate"), ["load --rate"]);
     }
 
     #[test]

@@ -13,6 +13,7 @@ use super::goals::Wanted::{self, AtLeast, AtMost};
 use super::stolen::Runs;
 use super::suite::Case;
 use crate::cli::TurnsArgs;
+use crate::machine::Machine;
 use crate::output::Output;
 use crate::progress::Progress;
 use crate::results::result_line::ResultLine;
@@ -75,6 +76,7 @@ pub fn run(args: &TurnsArgs, progress: &Progress) -> Result<()> {
     let mut cipher = Vec::new();
     let names = || players.iter().map(|(name, ..)| (name.clone(), Vec::new())).collect();
     let mut rows: Vec<(&Load, Columns)> = LOADS.iter().map(|load| (load, names())).collect();
+    let machine = Machine::watch(&args.cores);
     for round in 0..args.rounds {
         cipher.extend(cipher_speed());
         for (load, columns) in &mut rows {
@@ -94,6 +96,7 @@ pub fn run(args: &TurnsArgs, progress: &Progress) -> Result<()> {
     progress.clear();
     let mut out = Output::standard();
     print(&mut out, &rows, Spread::of(cipher))?;
+    write!(out, "{}", machine.summary())?;
     out.end()
 }
 

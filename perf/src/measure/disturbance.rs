@@ -5,7 +5,9 @@ use std::io::Write;
 use anyhow::{Result, ensure};
 
 use crate::cli::BlackHoleArgs;
+use crate::machine::Machine;
 use crate::measure::black_hole::resident_bytes_max;
+use crate::measure::outcome::percentile_us;
 use crate::measure::plan::Plan;
 use crate::measure::player;
 use crate::measure::raftring_player::Raftring;
@@ -25,6 +27,7 @@ struct Side {
 /// Runs the rounds and prints both sides; fails if a healthy follower lost a message.
 pub fn run(args: &BlackHoleArgs, progress: &Progress) -> Result<()> {
     let plan = args.plan()?;
+    let machine = Machine::watch(&plan.cores);
     let mut sides = [Side::default(), Side::default()];
     for round in 0..args.rounds {
         for turn in 0..2 {
@@ -44,6 +47,7 @@ pub fn run(args: &BlackHoleArgs, progress: &Progress) -> Result<()> {
         mib(with.queued_max),
         mib(resident_bytes_max())
     )?;
+    write!(out, "{}", machine.summary())?;
     out.end()?;
     ensure!(without.dropped + with.dropped == 0, "a healthy follower lost messages");
     Ok(())
@@ -52,20 +56,18 @@ pub fn run(args: &BlackHoleArgs, progress: &Progress) -> Result<()> {
 impl Side {
     fn add(&mut self, plan: &Plan, progress: &Progress) -> Result<()> {
         let outcome = player::run(&Raftring, plan, progress)?;
-        let us = |percentile| outcome.latencies.value_at_percentile(percentile) as f64 / 1e3;
-        self.p50.push(us(50.0));
-        self.p99.push(us(99.0));
+        self.p50.extend(percentile_us(&outcome.latencies, 50.0));
+        self.p99.extend(percentile_us(&outcome.latencies, 99.0));
         self.dropped += outcome.dropped;
         self.queued_max = self.queued_max.max(outcome.hole_queued_max);
         Ok(())
     }
 
     fn print(&self, out: &mut impl Write, name: &str) -> Result<()> {
-        let spread = |values: &Vec<f64>| {
-            Spread::of(values.clone()).map(|s| format!("{:.1} [{:.1}..{:.1}] us", s.median, s.min, s.max))
-        };
-        let (p50, p99) =
-            spread(&self.p50).zip(spread(&self.p99)).ok_or_else(|| anyhow::anyhow!("no round"))?;
+        let [p50, p99] = [&self.p50, &self.p99].map(|values| match Spread::of(values.clone()) {
+            Some(s) => format!("{:.1} [{:.1}..{:.1}] us", s.median, s.min, s.max),
+            None => "of too few samples".to_owned(),
+        });
         writeln!(out, "  {name:<18} p50 {p50}, p99 {p99}, dropped {}", self.dropped)?;
         Ok(())
     }

@@ -6,20 +6,14 @@ use std::path::Path;
 use anyhow::Result;
 use hdrhistogram::Histogram;
 
-use super::machine;
 use super::meter::{Outcome, Writes, histogram};
 use super::plan::Plan;
-use crate::results::report::{self, AnswersReport, Report, print_percentiles};
-use crate::results::result_line::{Proposals, ResultLine};
+use crate::machine;
+use crate::results::report::{self, AnswersReport, BUCKETS_PER_DOUBLING, Report, print_percentiles};
+use crate::results::result_line::{Proposals, ResultLine, is_reliable};
 
 /// The percentiles of every histogram that is printed; the largest value follows them.
 pub const PERCENTILES: [f64; 7] = [50.0, 75.0, 90.0, 95.0, 99.0, 99.9, 99.99];
-
-/// A percentile with fewer samples above it is left out: it would be the maximum, or chance.
-const SAMPLES_ABOVE_MIN: f64 = 10.0;
-
-/// Buckets of a saved histogram between a latency and twice that.
-const BUCKETS_PER_DOUBLING: f64 = 4.0;
 
 impl Report {
     /// The report about `outcome` of `plan` with `implementation`.
@@ -28,7 +22,7 @@ impl Report {
         let elapsed = outcome.elapsed.as_secs_f64();
         let messages = outcome.messages as f64;
         let entries = messages * plan.entries_per_message as f64;
-        let at = |percentile| percentile_us(&outcome.latencies, percentile);
+        let at = |percentile| value_us(&outcome.latencies, percentile);
         let all = outcome
             .answers
             .as_ref()
@@ -36,10 +30,10 @@ impl Report {
         let proposals = outcome.answers.as_ref().zip(all.as_ref()).map(|(answers, all)| Proposals {
             rate: plan.pace.map_or(0.0, |pace| pace.rate as f64),
             proposals_per_s: answers.proposals as f64 / elapsed,
-            answer_p50_us: percentile_us(all, 50.0),
-            answer_p99_us: percentile_us(all, 99.0),
-            late_p50_us: percentile_us(&outcome.lateness, 50.0),
-            late_p99_us: percentile_us(&outcome.lateness, 99.0),
+            answer_p50_us: value_us(all, 50.0),
+            answer_p99_us: value_us(all, 99.0),
+            late_p50_us: value_us(&outcome.lateness, 50.0),
+            late_p99_us: value_us(&outcome.lateness, 99.0),
         });
         let answers = outcome.answers.as_ref().zip(all.as_ref()).map(|(answers, all)| AnswersReport {
             all_us: percentiles_us(all),
@@ -77,6 +71,7 @@ impl Report {
             answers,
             run: None,
             histogram_us: buckets_us(&outcome.latencies),
+            intervals: Vec::new(),
             origin: None,
         }
     }
@@ -126,10 +121,14 @@ fn write_hgrm_lines(latencies: &Histogram<u64>, out: &mut impl Write) -> std::io
     writeln!(out, "#[Max     = {max:>12.3}, Total count    = {count:>12}]")
 }
 
-fn percentile_us(latencies: &Histogram<u64>, percentile: f64) -> Option<f64> {
-    let above = (latencies.len() as f64 * (100.0 - percentile) / 100.0).round();
-    let is_known = if percentile < 100.0 { above >= SAMPLES_ABOVE_MIN } else { !latencies.is_empty() };
-    is_known.then(|| latencies.value_at_percentile(percentile) as f64 / 1e3)
+/// A percentile in microseconds, if there are enough samples for it.
+#[must_use]
+pub fn percentile_us(latencies: &Histogram<u64>, percentile: f64) -> Option<f64> {
+    value_us(latencies, percentile).filter(|_| is_reliable(percentile, latencies.len()))
+}
+
+fn value_us(latencies: &Histogram<u64>, percentile: f64) -> Option<f64> {
+    (!latencies.is_empty()).then(|| latencies.value_at_percentile(percentile) as f64 / 1e3)
 }
 
 fn buckets_us(latencies: &Histogram<u64>) -> Vec<(f64, u64)> {

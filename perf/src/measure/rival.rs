@@ -9,14 +9,16 @@ use clap::{Parser, Subcommand};
 use raftring::Driver;
 
 use crate::cli::{LoadArgs, ProposeArgs, PushArgs};
-use crate::measure::machine::Machine;
+use crate::machine::Machine;
 use crate::measure::meter::Outcome;
 use crate::measure::outcome::{print_lateness, print_writes, write_hgrm};
 use crate::measure::plan::{Mode, Plan, WINDOW};
 use crate::measure::player::{self, Player};
+use crate::measure::timeline::Timeline;
 use crate::output::{self, Output};
 use crate::progress::Progress;
-use crate::results::report::{self, Report};
+use crate::results::report::{Interval, Report};
+use crate::results::{rates, saved};
 use crate::signals;
 
 /// The loads of raftring-perf over another transport, with the same flags and report.
@@ -41,13 +43,14 @@ enum Command {
 pub fn main(player: &dyn Player) -> ExitCode {
     let run = || {
         signals::end_process_1()?;
-        let (plan, load) = match Cli::parse().command {
-            Command::Push(args) => (args.plan()?, args.load),
-            Command::Rtt(args) => (args.plan(Mode::Rtt)?, args),
-            Command::Load(args) => (args.plan()?, args.load),
+        let (plans, load) = match Cli::parse().command {
+            Command::Push(args) => (vec![args.plan()?], args.load),
+            Command::Rtt(args) => (vec![args.plan(Mode::Rtt)?], args),
+            Command::Load(args) => (args.plans()?, args.load),
         };
-        ensure!(plan.remote.is_empty(), "all followers are in this process: give a number of --followers");
-        play(player, &plan, &load)
+        let is_here = plans.iter().all(|plan| plan.remote.is_empty());
+        ensure!(is_here, "all followers are in this process: give a number of --followers");
+        play_all(player, &plans, &load)
     };
     match run() {
         Ok(()) => ExitCode::SUCCESS,
@@ -61,40 +64,82 @@ pub fn main(player: &dyn Player) -> ExitCode {
 /// Executes one run and writes its report and files. Lost messages are an error unless a fixed rate explains
 /// them.
 pub fn play(player: &dyn Player, plan: &Plan, args: &LoadArgs) -> Result<()> {
-    let machine = Machine::watch(&plan.cores);
-    let outcome = player::run(player, plan, &Progress::to_terminal())?;
-    let mut report = Report::new(player.name(), plan, &outcome);
-    let driver = outcome.driver.map(|driver| if driver == Driver::Epoll { "epoll" } else { "io_uring" });
-    report.origin = Some(machine.origin(driver));
-    report.name_load(&plan.hidden_flags(WINDOW));
-    // What cannot be saved is printed nevertheless.
-    let saved = save(player, plan, args, &report, &outcome);
-    let mut out = Output::beside(args.json.as_deref());
-    report.print(&mut out)?;
-    print_writes(&mut out, &outcome)?;
-    print_lateness(&mut out, &outcome)?;
-    if plan.mode == Mode::Load && outcome.dropped > 0 {
-        writeln!(
-            out,
-            "  not all proposals were answered, and the latencies are of those that were: try a lower --rate"
-        )?;
+    play_all(player, std::slice::from_ref(plan), args)
+}
+
+/// Like [`play`], for plans that differ in their rate. Several end with a table and the knee.
+pub fn play_all(player: &dyn Player, plans: &[Plan], args: &LoadArgs) -> Result<()> {
+    let mut out = args.files.output(None)?;
+    let (mut reports, mut saved) = (Vec::new(), Ok(()));
+    // What cannot be saved is printed nevertheless, and the runs before one that fails are saved.
+    let played = plans.iter().try_for_each(|plan| {
+        let (report, outcome, timeline) = measure(&mut out, player, plan, args)?;
+        if let Some(folder) = args.hgrm.as_ref().filter(|_| saved.is_ok()) {
+            let file = |extension| folder.join(format!("{}-{}.{extension}", player.name(), plan.label()));
+            saved = write_hgrm(&outcome.latencies, &file("hgrm"))
+                .and_then(|()| timeline.write_log(&file("hlog")));
+        }
+        reports.push((report, outcome));
+        anyhow::Ok(())
+    });
+    let (reports, outcomes): (Vec<Report>, Vec<Outcome>) = reports.into_iter().unzip();
+    if reports.is_empty() {
+        return played;
     }
-    writeln!(out, "{}", report.result)?;
-    saved?;
+    let saved = args.files.write(&reports).and(saved);
+    if let ([report], [outcome]) = (&reports[..], &outcomes[..]) {
+        print(&mut out, report, outcome)?;
+    } else {
+        saved::origin(&reports).iter().try_for_each(|line| writeln!(out, "{line}"))?;
+        rates::print_table(&mut out, &reports)?;
+        rates::print_knees(&mut out, &reports)?;
+    }
+    reports.iter().try_for_each(|report| writeln!(out, "{}", report.result))?;
+    played.and(saved)?;
     out.end()?;
-    if outcome.dropped > 0 && plan.pace.is_none() {
-        bail!("{} messages were dropped although the load waits for credit", outcome.dropped);
+    if outcomes[0].dropped > 0 && plans[0].pace.is_none() {
+        bail!("{} messages were dropped although the load waits for credit", outcomes[0].dropped);
     }
     Ok(())
 }
 
-fn save(player: &dyn Player, plan: &Plan, args: &LoadArgs, report: &Report, outcome: &Outcome) -> Result<()> {
-    if let Some(json) = &args.json {
-        report::write_json(std::slice::from_ref(report), json)?;
+fn measure(
+    out: &mut Output,
+    player: &dyn Player,
+    plan: &Plan,
+    args: &LoadArgs,
+) -> Result<(Report, Outcome, Timeline)> {
+    let progress = Progress::to_terminal();
+    let mut timeline = Timeline::new(plan, args.interval);
+    if args.interval.is_some() {
+        writeln!(out, "{}", Interval::HEAD)?;
     }
-    if let Some(folder) = &args.hgrm {
-        let name = format!("{}-{}.hgrm", player.name(), plan.label());
-        write_hgrm(&outcome.latencies, &folder.join(name))?;
+    let mut print_last = |timeline: &Timeline| {
+        if let Some(interval) = args.interval.and_then(|_| timeline.intervals().next_back()) {
+            progress.clear();
+            // `Output` keeps its errors until the end.
+            let _ = writeln!(out, "{interval}");
+        }
+    };
+    let machine = Machine::watch(&plan.cores);
+    let outcome = player::record(player, plan, &progress, &mut timeline, &mut print_last)?;
+    let mut report = Report::new(player.name(), plan, &outcome);
+    let driver = outcome.driver.map(|driver| if driver == Driver::Epoll { "epoll" } else { "io_uring" });
+    report.origin = Some(machine.origin(driver));
+    report.intervals = timeline.intervals().collect();
+    report.name_load(&plan.hidden_flags(WINDOW));
+    Ok((report, outcome, timeline))
+}
+
+fn print(out: &mut Output, report: &Report, outcome: &Outcome) -> Result<()> {
+    report.print(out)?;
+    print_writes(out, outcome)?;
+    print_lateness(out, outcome)?;
+    if outcome.answers.is_some() && outcome.dropped > 0 {
+        writeln!(
+            out,
+            "  not all proposals were answered, and the latencies are of those that were: try a lower --rate"
+        )?;
     }
     Ok(())
 }

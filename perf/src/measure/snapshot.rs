@@ -32,11 +32,12 @@ use raftring::{
 
 use crate::affinity;
 use crate::cli::SnapshotArgs;
+use crate::machine::Machine;
 use crate::measure::causes::Causes;
 use crate::measure::certificate;
 use crate::measure::clock::Clock;
 use crate::measure::meter::histogram;
-use crate::measure::outcome::percentiles_us;
+use crate::measure::outcome::{percentile_us, percentiles_us};
 use crate::measure::scratch::Scratch;
 use crate::output::Output;
 use crate::progress::Progress;
@@ -49,8 +50,8 @@ const TICK: Duration = Duration::from_micros(250);
 /// Appends that wait: more than the sockets take at once.
 const WAITING_BYTES: usize = 8 << 20;
 
-/// The quantile of the latencies that are compared.
-const TAIL: f64 = 0.999;
+/// The percentile of the latencies that are compared.
+const TAIL: f64 = 99.9;
 
 /// Maximum additional memory of the process, for both ends together.
 const EXTRA_BYTES_MAX: usize = 64 << 20;
@@ -73,6 +74,7 @@ pub fn run(args: &SnapshotArgs, progress: &Progress) -> Result<()> {
         write_database(&file, args.mebibytes)?;
     }
     let stage = Stage::start(args, &scratch)?;
+    let machine = Machine::watch(&args.cores);
     progress.say("heartbeats alone");
     let (alone, _) = stage.beat(args.alone, || false)?;
 
@@ -97,6 +99,7 @@ pub fn run(args: &SnapshotArgs, progress: &Progress) -> Result<()> {
     )?;
     print(&mut out, "alone", &alone)?;
     rounds.print(&mut out)?;
+    write!(out, "{}", machine.summary())?;
     stage.stop()?;
     ensure!(extra < EXTRA_BYTES_MAX, "{} bytes extra are over {EXTRA_BYTES_MAX}", extra);
     args.rate.map_or(Ok(()), |limit| rounds.check_rate(&mut out, limit as f64))?;
@@ -122,18 +125,24 @@ struct Rounds {
 impl Rounds {
     fn add(&mut self, out: &mut impl Write, round: Round) -> Result<()> {
         let rate = round.bytes as f64 / round.took.as_secs_f64();
-        let [heartbeat, control] = [&round.beats.heartbeats, &round.beats.control]
-            .map(|latencies| latencies.value_at_quantile(TAIL) as f64 / 1e3);
-        let ratio = heartbeat / control;
-        writeln!(
+        write!(
             out,
-            "{} MiB in {:.2} s: {:.1} MB/s; p99.9 of heartbeats {heartbeat:.1} us, of the control {control:.1} us, ratio {ratio:.2}",
+            "{} MiB in {:.2} s: {:.1} MB/s; ",
             round.bytes >> 20,
             round.took.as_secs_f64(),
             rate / 1e6
         )?;
+        if let Some((heartbeat, control)) = round.beats.tails_us() {
+            let ratio = heartbeat / control;
+            writeln!(
+                out,
+                "p99.9 of heartbeats {heartbeat:.1} us, of the control {control:.1} us, ratio {ratio:.2}"
+            )?;
+            self.ratios.push(ratio);
+        } else {
+            writeln!(out, "{} heartbeats are too few for a p99.9", round.beats.heartbeats.len())?;
+        }
         self.bytes_per_second.push(rate);
-        self.ratios.push(ratio);
         match &mut self.all {
             None => self.all = Some(round.beats),
             Some(all) => {
@@ -147,13 +156,14 @@ impl Rounds {
     fn print(&self, out: &mut impl Write) -> Result<()> {
         let all = self.all.as_ref().context("no round")?;
         print(out, "beside", all)?;
-        let ratio = Spread::of(self.ratios.clone()).context("no round")?;
-        let together =
-            all.heartbeats.value_at_quantile(TAIL) as f64 / all.control.value_at_quantile(TAIL) as f64;
+        let Some((heartbeat, control)) = all.tails_us() else { return Ok(()) };
+        let each = Spread::of(self.ratios.clone()).map_or(String::new(), |ratio| {
+            format!("{:.2} [{:.2}..{:.2}], ", ratio.median, ratio.min, ratio.max)
+        });
         writeln!(
             out,
-            "p99.9 of heartbeats by that of the control: {:.2} [{:.2}..{:.2}], {together:.2} over all rounds",
-            ratio.median, ratio.min, ratio.max
+            "p99.9 of heartbeats by that of the control: {each}{:.2} over all rounds",
+            heartbeat / control
         )?;
         Ok(())
     }
@@ -172,6 +182,13 @@ impl Rounds {
 struct Beats {
     heartbeats: Histogram<u64>,
     control: Histogram<u64>,
+}
+
+impl Beats {
+    /// The tail of the heartbeats and that of the control, if there are enough of them.
+    fn tails_us(&self) -> Option<(f64, f64)> {
+        percentile_us(&self.heartbeats, TAIL).zip(percentile_us(&self.control, TAIL))
+    }
 }
 
 fn print(out: &mut impl Write, what: &str, beats: &Beats) -> Result<()> {

@@ -1,6 +1,8 @@
 //! What a run saves: the formats that [`crate::measure`] writes and [`crate::compare`] reads.
 
+pub mod export;
 pub mod origin;
+pub mod rates;
 pub mod report;
 pub mod result_line;
 pub mod saved;

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 /// From this share of the CPU time on, other programs change the figures.
-pub const OTHERS_PERCENT_MAX: f64 = 10.0;
+const OTHERS_PERCENT_MAX: f64 = 10.0;
 
 /// What a reader needs to know to compare a result with another one.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
@@ -23,7 +23,7 @@ pub struct Origin {
     pub release: String,
     /// The commit of the checkout from which `perf/run.sh` was called.
     pub commit: Option<String>,
-    /// The profile with which cargo has built the program.
+    /// The profile with which cargo has built the program; empty for other programs.
     pub build: String,
     /// `io_uring` or `epoll`; `None` for programs without raftring's cores.
     pub driver: Option<String>,
@@ -40,7 +40,8 @@ impl Origin {
         let commit = self.commit.as_ref().map_or(String::new(), |commit| format!(" ({commit})"));
         let driver = self.driver.as_ref().map_or(String::new(), |driver| format!(", {driver}"));
         let day = self.date.split('T').next().unwrap_or_default();
-        format!("raftring {}{commit}, {} build{driver}, {day}", self.release, self.build)
+        let build = if self.build.is_empty() { String::new() } else { format!(", {} build", self.build) };
+        format!("raftring {}{commit}{build}{driver}, {day}", self.release)
     }
 
     /// One line about the machine.
@@ -49,6 +50,12 @@ impl Origin {
         let cpus = if self.cpus == 1 { "CPU" } else { "CPUs" };
         format!("{} {cpus} of {}, Linux {}", self.cpus, self.cpu, self.kernel)
     }
+}
+
+/// The sentence of [`disturbance`] if a measurement was disturbed.
+#[must_use]
+pub fn warning(others_percent: Option<f64>) -> Option<String> {
+    others_percent.filter(|percent| *percent >= OTHERS_PERCENT_MAX).map(disturbance)
 }
 
 /// A sentence on whether a measurement was disturbed.

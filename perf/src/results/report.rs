@@ -1,18 +1,21 @@
 //! The results of a run: a table and histograms, a machine-readable line, and files.
 
-use std::fs;
 use std::io::Write;
 use std::path::Path;
+use std::{fmt, fs};
 
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
-use super::origin::{OTHERS_PERCENT_MAX, Origin, disturbance};
+use super::origin::{self, Origin};
 use crate::output::{self, Output};
 use crate::results::result_line::{Proposals, ResultLine};
 
 /// The name of this program in comparisons.
 pub const OWN_NAME: &str = "raftring";
+
+/// Buckets of a saved histogram between a latency and twice that.
+pub const BUCKETS_PER_DOUBLING: f64 = 4.0;
 
 /// The report of one run.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
@@ -32,9 +35,44 @@ pub struct Report {
     /// The upper bounds of buckets in microseconds, in ascending order, and the number of latencies in each.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub histogram_us: Vec<(f64, u64)>,
+    /// What happened when; empty for the baseline.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub intervals: Vec<Interval>,
     /// Where and when it was measured.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<Origin>,
+}
+
+/// The messages that arrived within a part of a run. The last part also has the latencies of those that arrived later.
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Serialize)]
+pub struct Interval {
+    /// Its end, after the start of the measurement.
+    pub end_s: f64,
+    /// As in [`ResultLine`].
+    pub msgs_per_s: f64,
+    /// The number of latencies.
+    pub samples: u64,
+    /// `None` if there are too few samples.
+    pub p50_us: Option<f64>,
+    /// See `p50_us`.
+    pub p99_us: Option<f64>,
+    /// See `p50_us`.
+    pub max_us: Option<f64>,
+}
+
+impl Interval {
+    /// The line above those of intervals.
+    pub const HEAD: &str = "     time   messages/s    samples      p50 us      p99 us      max us";
+}
+
+impl fmt::Display for Interval {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:>7.2} s {:>12.0} {:>10}", self.end_s, self.msgs_per_s, self.samples)?;
+        [self.p50_us, self.p99_us, self.max_us].iter().try_for_each(|us| match us {
+            Some(us) => write!(f, " {us:>11.1}"),
+            None => write!(f, " {:>11}", "-"),
+        })
+    }
 }
 
 /// What was run. Results with the same names are runs of the same load.
@@ -68,6 +106,12 @@ impl Report {
     #[must_use]
     pub fn program(&self) -> &str {
         self.run.as_ref().map_or(&self.result.implementation, |run| &run.program)
+    }
+
+    /// The share of the CPU time that other programs took, if it is known.
+    #[must_use]
+    pub fn others_percent(&self) -> Option<f64> {
+        self.origin.as_ref()?.others_percent
     }
 
     /// The subcommand and its flags, as far as they are known.
@@ -111,10 +155,8 @@ impl Report {
         )?;
         if let Some(origin) = &self.origin {
             writeln!(out, "  {}\n  {}", origin.software(), origin.machine())?;
-            if let Some(percent) = origin.others_percent.filter(|percent| *percent >= OTHERS_PERCENT_MAX) {
-                writeln!(out, "  {}", disturbance(percent))?;
-            }
         }
+        origin::warning(self.others_percent()).iter().try_for_each(|line| writeln!(out, "  {line}"))?;
         if let Some(proposals) = &r.proposals {
             let Proposals { rate, proposals_per_s, .. } = proposals;
             writeln!(out, "  proposals  {proposals_per_s:>14.0} /s of {rate:.0} /s")?;
@@ -146,7 +188,7 @@ impl Report {
 /// A report with the percentiles that a `RESULT` line has.
 impl From<ResultLine> for Report {
     fn from(result: ResultLine) -> Self {
-        let r = &result;
+        let r = result.reliable();
         let latencies = [
             ("p50", r.p50_us),
             ("p90", r.p90_us),
@@ -163,6 +205,7 @@ impl From<ResultLine> for Report {
             answers: None,
             run: None,
             histogram_us: Vec::new(),
+            intervals: Vec::new(),
             origin: None,
         }
     }

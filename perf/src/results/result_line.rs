@@ -13,6 +13,18 @@ use serde::{Deserialize, Serialize};
 
 const MARK: &str = "RESULT";
 
+/// A percentile with fewer samples above it is not shown: it would be the maximum, or chance.
+const SAMPLES_ABOVE_MIN: u64 = 10;
+
+/// Whether so many samples are enough for a percentile, in steps of 0.01. The maximum needs one.
+#[must_use]
+pub fn is_reliable(percentile: f64, samples: u64) -> bool {
+    match ((100.0 - percentile) * 100.0).round() as u64 {
+        0 => samples > 0,
+        above_in_10_000 => samples.saturating_mul(above_in_10_000) >= SAMPLES_ABOVE_MIN * 10_000,
+    }
+}
+
 /// The figures of one run, as every implementation prints them.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct ResultLine {
@@ -84,6 +96,30 @@ pub struct Proposals {
     pub late_p50_us: Option<f64>,
     /// See `late_p50_us`.
     pub late_p99_us: Option<f64>,
+}
+
+impl ResultLine {
+    /// The line without the percentiles that have too few samples. The line itself has them, because scripts expect numbers.
+    #[must_use]
+    pub fn reliable(&self) -> Self {
+        let keep = |percentile, us: Option<f64>| {
+            us.filter(|_| self.samples.is_none_or(|samples| is_reliable(percentile, samples)))
+        };
+        Self {
+            p50_us: keep(50.0, self.p50_us),
+            p90_us: keep(90.0, self.p90_us),
+            p99_us: keep(99.0, self.p99_us),
+            p999_us: keep(99.9, self.p999_us),
+            proposals: self.proposals.map(|all| Proposals {
+                answer_p50_us: keep(50.0, all.answer_p50_us),
+                answer_p99_us: keep(99.0, all.answer_p99_us),
+                late_p50_us: keep(50.0, all.late_p50_us),
+                late_p99_us: keep(99.0, all.late_p99_us),
+                ..all
+            }),
+            ..self.clone()
+        }
+    }
 }
 
 impl fmt::Display for ResultLine {
@@ -226,6 +262,18 @@ pub(crate) mod tests {
         assert_eq!(line.to_string(), open_loop);
         let json = serde_json::to_string(&line).expect("plain values");
         assert_eq!(serde_json::from_str::<ResultLine>(&json).expect("it was just written"), line);
+    }
+
+    #[test]
+    fn a_percentile_needs_ten_samples_above_it() {
+        for (percentile, least) in [(50.0, 20), (99.0, 1_000), (99.9, 10_000), (99.99, 100_000), (100.0, 1)] {
+            assert!(is_reliable(percentile, least) && !is_reliable(percentile, least - 1), "{percentile}");
+        }
+        let line: ResultLine = format!("{LINE} samples=200").parse().expect("a valid line");
+        assert_eq!(
+            (line.p99_us, line.reliable().p99_us, line.reliable().p90_us),
+            (Some(2500.0), None, Some(2000.1))
+        );
     }
 
     #[test]

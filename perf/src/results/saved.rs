@@ -6,8 +6,8 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::results::report::OWN_NAME;
-use crate::results::report::{self, Report};
+use crate::results::origin::{self, Origin};
+use crate::results::report::{self, OWN_NAME, Report};
 use crate::results::result_line::ResultLine;
 use crate::results::spread::Spread;
 
@@ -23,6 +23,49 @@ pub struct Load<'a> {
     pub name: String,
     /// The programs and their runs, raftring first.
     pub programs: Vec<(String, Vec<&'a Report>)>,
+}
+
+impl<'a> Load<'a> {
+    /// The runs of one program.
+    #[must_use]
+    pub fn runs(&self, program: &str) -> &[&'a Report] {
+        self.programs.iter().find(|(name, _)| name == program).map_or(&[], |(_, runs)| runs)
+    }
+
+    /// The share of the CPU time that other programs took in the median run of the program that they disturbed most.
+    #[must_use]
+    pub fn others_percent(&self) -> Option<f64> {
+        let of = |runs: &[&Report]| Spread::of(runs.iter().filter_map(|run| run.others_percent()).collect());
+        self.programs.iter().filter_map(|(_, runs)| Some(of(runs)?.median)).reduce(f64::max)
+    }
+}
+
+/// Lines on where results are from, and whether other programs have disturbed them; none if the results do not say it.
+#[must_use]
+pub fn origin(reports: &[Report]) -> Vec<String> {
+    let all = || reports.iter().filter_map(|report| report.origin.as_ref());
+    // Only the results of raftring know the driver.
+    let has_own = all().any(|origin| origin.driver.is_some());
+    let mut lines: Vec<String> = Vec::new();
+    for describe in [Origin::software, Origin::machine] {
+        for line in all().filter(|origin| origin.driver.is_some() == has_own).map(describe) {
+            if !lines.contains(&line) {
+                lines.push(line);
+            }
+        }
+    }
+    let others: Vec<f64> = by_load(reports).iter().filter_map(Load::others_percent).collect();
+    let disturbed = others.iter().filter_map(|percent| origin::warning(Some(*percent))).count();
+    if let Some(Spread { median, max, .. }) = Spread::of(others.clone()) {
+        lines.push(match disturbed {
+            1.. if disturbed < others.len() => format!(
+                "Other programs took up to {max:.0} % of the CPU time in {disturbed} of {} loads: measure again.",
+                others.len()
+            ),
+            _ => origin::disturbance(median),
+        });
+    }
+    lines
 }
 
 /// Shortens a name so that it fits into the name of a file. Names that differ stay different.
@@ -118,7 +161,12 @@ pub fn by_load(reports: &[Report]) -> Vec<Load<'_>> {
 
 /// The spread of a figure over several runs; `None` if none of them has it.
 pub fn spread(runs: &[&Report], figure: impl Fn(&ResultLine) -> Option<f64>) -> Option<Spread> {
-    Spread::of(runs.iter().filter_map(|run| figure(&run.result)).collect())
+    Spread::of(runs.iter().filter_map(|run| figure(&run.result.reliable())).collect())
+}
+
+/// The median of [`spread`].
+pub fn median(runs: &[&Report], figure: impl Fn(&ResultLine) -> Option<f64>) -> Option<f64> {
+    Some(spread(runs, figure)?.median)
 }
 
 #[cfg(test)]
@@ -158,6 +206,22 @@ pub(crate) mod tests {
         for wrong in ["", "{}", "[1]", "RESULT impl=x"] {
             assert!(parse(wrong).is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn a_disturbance_is_reported_if_it_changes_a_median() {
+        let sentence = |percents: [f64; 4]| {
+            let mut all = [runs("raftring", "push", &[1, 2, 3]), runs("raftring", "rtt", &[4])].concat();
+            for (run, percent) in all.iter_mut().zip(percents) {
+                run.origin = Some(Origin { others_percent: Some(percent), ..Origin::default() });
+            }
+            origin(&all).swap_remove(2)
+        };
+        assert!(sentence([2.0, 90.0, 2.0, 2.0]).ends_with("2 % of the CPU time: the machine was quiet."));
+        assert!(
+            sentence([0.0, 0.0, 0.0, 12.0]).ends_with("12 % of the CPU time in 1 of 2 loads: measure again.")
+        );
+        assert_eq!(sentence([60.0; 4]), "Other programs took 60 % of the CPU time: measure again.");
     }
 
     #[test]

@@ -2,38 +2,45 @@
 
 pub mod plot;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 use std::path::Path;
 
 use anyhow::Result;
 
-use super::overview;
+use super::table::{self, median_run};
 use crate::cli::ReportArgs;
 use crate::output::{self, Output};
-use crate::results::report::OWN_NAME;
-use crate::results::report::{self, Report};
+use crate::results::origin;
+use crate::results::report::{self, BUCKETS_PER_DOUBLING, Interval, OWN_NAME, Report};
 use crate::results::result_line::ResultLine;
 use crate::results::saved::{self, Load};
 use crate::results::spread::Spread;
-use plot::{Axis, Bar, Line, escape, short};
+use plot::{Axis, Bar, Line, Points, TIME, escape};
 
 const STYLE: &str = include_str!("style.css");
 
 /// The name of the baselines' loads, which are listed behind all others.
 const FLOOR: &str = "floor";
 
-type Figure = fn(&ResultLine) -> Option<f64>;
+/// A family of fewer loads has no plots of its own.
+const FAMILY_MIN: usize = 3;
 
-/// The columns of the tables: name and value.
-const FIGURES: [(&str, Figure); 7] = [
-    ("messages/s", |r| Some(r.msgs_per_s)),
-    ("payload B/s", |r| Some(r.bytes_per_s)),
-    ("CPU ns/message", |r| Some(r.cpu_ns_per_msg)),
-    ("p50 us", |r| r.p50_us),
-    ("p99 us", |r| r.p99_us),
-    ("p99.9 us", |r| r.p999_us),
-    ("dropped", |r| Some(r.dropped as f64)),
+/// A plotted figure: its name, its unit, and its value.
+type Figure = (&'static str, &'static str, fn(&ResultLine) -> Option<f64>);
+
+const MESSAGES: Figure = ("Messages/s", "", |r| Some(r.msgs_per_s));
+const ANSWERED: Figure = ("Proposals/s answered", "", |r| Some(r.proposals?.proposals_per_s));
+const CPU: Figure = ("CPU time per message", TIME, |r| Some(r.cpu_ns_per_msg));
+const P50: Figure = ("Latency, p50", TIME, |r| r.p50_us.map(ns));
+const P99: Figure = ("Latency, p99", TIME, |r| r.p99_us.map(ns));
+
+/// Loads that differ only in one flag: its name, its value, and the figures that are plotted against it.
+type Family = (Figure, &'static [Figure]);
+
+const FAMILIES: [Family; 2] = [
+    (("rate", "proposals/s", |r| Some(r.proposals?.rate)), &[P50, P99, ANSWERED, CPU]),
+    (("followers", "followers", |r| Some(r.followers as f64)), &[MESSAGES, CPU]),
 ];
 
 /// Makes a page of saved results.
@@ -76,12 +83,18 @@ fn render(reports: &[Report], title: &str) -> String {
     let mut page = format!(
         "<!DOCTYPE html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\
          <meta name=\"viewport\" content=\"width=device-width\"><title>{title}</title>\
-         <style>{STYLE}</style></head>\n<body><h1>{title}</h1>\n<p>Medians of all runs of a load; thin lines show the \
-         range. Processor time is that of the whole process.</p>\n"
+         <style>{STYLE}</style></head>\n<body><h1>{title}</h1>\n"
     );
-    let origin: Vec<String> = overview::origin(reports).iter().map(|line| escape(line)).collect();
-    page += &format!("<p>{}</p>\n", origin.join("<br>"));
-    page += &by_followers(&loads, &names);
+    let hosts: BTreeSet<&str> = reports.iter().filter_map(|run| Some(&*run.origin.as_ref()?.host)).collect();
+    let origin = hosts.iter().map(|host| format!("Host: {host}")).chain(saved::origin(reports));
+    page += &format!(
+        "<p>{}</p>\n<p class=\"note\">Medians of all runs of a load; the line on a bar is their range. Histograms have all \
+         runs, plots over time the one with the median p50. CPU time is that of the whole process.</p>\n",
+        origin.map(|line| escape(&line)).collect::<Vec<_>>().join("<br>")
+    );
+    for family in FAMILIES {
+        page += &families(&loads, family, &names);
+    }
     for load in &loads {
         page += &section(load, &names);
     }
@@ -110,6 +123,10 @@ impl Names {
         self.0.iter().position(|known| known == name).unwrap_or_default()
     }
 
+    fn line(&self, program: &str, style: &'static str, points: Points) -> Line {
+        Line { program: self.number(program), style, points }
+    }
+
     fn legend<'a>(&self, names: impl Iterator<Item = &'a String>) -> String {
         let entries = names.map(|name| {
             let class = plot::class(self.number(name));
@@ -121,93 +138,105 @@ impl Names {
     }
 }
 
-/// One load: throughput, percentiles, and the figures of both.
+/// One load: its main figures, the distribution of its latencies, and what happened when.
 fn section(load: &Load<'_>, names: &Names) -> String {
-    let name = escape(&load.name);
-    let bars: Vec<Bar> =
-        load.programs.iter().filter_map(|(program, runs)| bar(program, runs, names)).collect();
-    let mut html = format!("<section><h2><code>{name}</code></h2>\n<h3>Messages per second</h3>\n");
-    html += &plot::bars(&format!("Messages per second of {}", load.name), &bars);
-    html += &table(load);
-    let curves: Vec<(&String, Curve)> = load
-        .programs
-        .iter()
-        .map(|(program, runs)| (program, curve(runs)))
-        .filter(|(_, curve)| !curve.is_empty())
-        .collect();
-    if !curves.is_empty() {
-        html += &format!("<h3>{}</h3>\n", latency_of(&load.name));
-        html += &names.legend(curves.iter().map(|(program, _)| *program));
-        html += &percentiles(&load.name, &curves, names);
-    }
-    html + "</section>\n"
-}
-
-fn latency_of(load: &str) -> &'static str {
-    match load.split(' ').next() {
-        Some("load") => "Time until a quorum has answered",
-        Some("rtt") => "Time of a round trip",
-        _ => "Time from sending to processing",
-    }
-}
-
-fn bar(program: &str, runs: &[&Report], names: &Names) -> Option<Bar> {
-    let Spread { median, min, max } = saved::spread(runs, |r| Some(r.msgs_per_s))?;
-    Some(Bar {
-        program: names.number(program),
-        text: format!("{program}: {}", short(median)),
-        value: [median, min, max],
-    })
-}
-
-fn table(load: &Load<'_>) -> String {
-    let head = FIGURES.iter().map(|(name, _)| (*name).to_owned());
-    let rows = load.programs.iter().map(|(program, runs)| {
-        let cells = FIGURES.iter().map(|(_, figure)| saved::spread(runs, figure).map_or_else(none, show));
-        (format!("{program}, {} runs", runs.len()), cells.collect())
-    });
-    details("program", head, rows)
-}
-
-fn show(Spread { median, min, max }: Spread) -> String {
-    if min == max { short(median) } else { format!("{} [{}..{}]", short(median), short(min), short(max)) }
-}
-
-/// The cell of a figure that was not measured.
-fn none() -> String {
-    "-".to_owned()
-}
-
-/// A table that is folded until it is wanted. The first cell of a row is its name.
-fn details(
-    corner: &str,
-    head: impl Iterator<Item = String>,
-    rows: impl Iterator<Item = (String, Vec<String>)>,
-) -> String {
-    let head: String = head.map(|name| format!("<th scope=\"col\">{}</th>", escape(&name))).collect();
-    let rows: String = rows
-        .map(|(name, cells)| {
-            let cells: String = cells.iter().map(|cell| format!("<td>{}</td>", escape(cell))).collect();
-            format!("<tr><th scope=\"row\">{}</th>{cells}</tr>\n", escape(&name))
-        })
-        .collect();
-    format!(
-        "<details><summary>Figures</summary><div><table><tr><th scope=\"col\">{corner}</th>{head}</tr>\n{rows}</table>\
-         </div></details>\n"
-    )
-}
-
-/// The name of a percentile, and the median of all runs in microseconds.
-type Curve = Vec<(String, f64)>;
-
-fn curve(runs: &[&Report]) -> Curve {
-    let names = runs.first().map_or(&[][..], |run| &run.percentiles_us);
-    let at = |name: &String| {
-        let of_run =
-            |run: &&Report| run.percentiles_us.iter().find(|(other, _)| other == name).map(|(_, us)| *us);
-        Some((name.clone(), Spread::of(runs.iter().filter_map(of_run).collect())?.median))
+    let (figures, latency) = match load.name.split(' ').next() {
+        Some("load") => ([P50, CPU], "until a quorum has answered"),
+        Some("rtt") => ([P50, MESSAGES], "of a round trip"),
+        Some(FLOOR) => ([MESSAGES, P50], "over bare sockets"),
+        _ => ([MESSAGES, CPU], "from sending to processing"),
     };
-    names.iter().filter_map(|(name, _)| at(name)).collect()
+    let mut html = format!("<section><h2><code>{}</code></h2>\n", escape(&load.name));
+    html += &format!("<p class=\"note\">Latency is the time {latency}.</p>\n");
+    html.extend(
+        origin::warning(load.others_percent()).map(|line| format!("<p class=\"warning\">{line}</p>\n")),
+    );
+    html += &names.legend(load.programs.iter().map(|(program, _)| program));
+    html += "<div class=\"plots\">";
+    html.extend(figures.map(|figure| bars(load, figure, names)));
+    let of = |style, points: &dyn Fn(&[&Report]) -> Points| {
+        let lines = load.programs.iter().map(|(program, runs)| names.line(program, style, points(runs)));
+        lines.filter(|line| !line.points.is_empty()).collect::<Vec<_>>()
+    };
+    let lines = of("area", &histogram);
+    html += &draw(
+        "Histogram of the latency, % of samples",
+        &Axis::log(TIME, xs(&lines)),
+        Axis::linear("", ys(&lines)),
+        &lines,
+    );
+    let lines = of("", &percentiles);
+    let ticks = ["p50", "p90", "p99", "p99.9", "p99.99"]
+        .iter()
+        .filter_map(|name| Some((nines(name)?, (*name).to_owned())));
+    let x = Axis::linear("", xs(&lines)).with_ticks(ticks.collect());
+    html += &draw("Latency by percentile", &x, Axis::log(TIME, ys(&lines)), &lines);
+    let mut lines = of("", &|runs| over_time(runs, |interval| interval.p50_us.map(ns)));
+    lines.extend(of("thin", &|runs| over_time(runs, |interval| interval.max_us.map(ns))));
+    let time = Axis::linear("time in s", xs(&lines));
+    html += &draw("Latency: p50, maximum dotted", &time, Axis::log(TIME, ys(&lines)), &lines);
+    let lines = of("", &|runs| over_time(runs, |interval| Some(interval.msgs_per_s)));
+    html += &draw("Messages/s", &time, Axis::linear("", ys(&lines)), &lines);
+    html + "</div>" + &details(load) + "</section>\n"
+}
+
+fn ns(us: f64) -> f64 {
+    us * 1e3
+}
+
+fn xs(lines: &[Line]) -> impl Iterator<Item = f64> + Clone {
+    lines.iter().flat_map(|line| &line.points).map(|(x, _)| *x)
+}
+
+fn ys(lines: &[Line]) -> impl Iterator<Item = f64> + Clone {
+    lines.iter().flat_map(|line| &line.points).map(|(_, y)| *y)
+}
+
+/// A plot, unless the results have nothing for it.
+fn draw(title: &str, x: &Axis, y: Axis, lines: &[Line]) -> String {
+    if xs(lines).next().is_none() { String::new() } else { plot::lines(title, x, &y, lines) }
+}
+
+fn bars(load: &Load<'_>, (title, unit, figure): Figure, names: &Names) -> String {
+    let bar = |(program, runs): &(String, Vec<&Report>)| {
+        let Spread { median, min, max } = saved::spread(runs, figure)?;
+        Some(Bar {
+            program: names.number(program),
+            text: format!("{program}: {}", plot::value(median, unit == TIME)),
+            value: [median, min, max],
+        })
+    };
+    let bars: Vec<Bar> = load.programs.iter().filter_map(bar).collect();
+    if bars.is_empty() { String::new() } else { plot::bars(title, unit, &bars) }
+}
+
+/// The outline of the buckets of all runs.
+fn histogram(runs: &[&Report]) -> Points {
+    let mut counts: BTreeMap<i32, f64> = BTreeMap::new();
+    for (us, count) in runs.iter().flat_map(|run| &run.histogram_us) {
+        *counts.entry((us.max(1.0).log2() * BUCKETS_PER_DOUBLING).round() as i32).or_default() +=
+            *count as f64;
+    }
+    let all = counts.values().sum::<f64>().max(1.0);
+    let mut points = Points::new();
+    for (&bucket, count) in &counts {
+        let [from, to] =
+            [bucket - 1, bucket].map(|bucket| ns((f64::from(bucket) / BUCKETS_PER_DOUBLING).exp2()));
+        // The outline returns to zero only beside empty buckets.
+        points.extend((!counts.contains_key(&(bucket - 1))).then_some((from, 0.0)));
+        points.extend([from, to].map(|bound| (bound, 100.0 * count / all)));
+        points.extend((!counts.contains_key(&(bucket + 1))).then_some((to, 0.0)));
+    }
+    points
+}
+
+/// The median of each percentile over the runs that have it.
+fn percentiles(runs: &[&Report]) -> Points {
+    let at = |(name, _): &(String, f64)| {
+        let same = runs.iter().flat_map(|run| &run.percentiles_us).filter(|(other, _)| other == name);
+        Some((nines(name)?, Spread::of(same.map(|(_, us)| ns(*us)).collect())?.median))
+    };
+    median_run(runs).percentiles_us.iter().filter_map(at).collect()
 }
 
 /// The place of a percentile on an axis with the same room for each further nine. The largest value has none.
@@ -216,111 +245,81 @@ fn nines(name: &str) -> Option<f64> {
     (percentile < 100.0).then(|| -(1.0 - percentile / 100.0).log10())
 }
 
-fn percentiles(load: &str, curves: &[(&String, Curve)], names: &Names) -> String {
-    let points =
-        |curve: &Curve| curve.iter().filter_map(|(name, us)| Some((nines(name)?, *us))).collect::<Vec<_>>();
-    let lines: Vec<Line> = curves
-        .iter()
-        .map(|(program, curve)| Line { program: names.number(program), points: points(curve) })
-        .collect();
-    let ticks = ["p50", "p90", "p99", "p99.9", "p99.99"];
-    let ticks = ticks.iter().filter_map(|name| Some((nines(name)?, (*name).to_owned()))).collect();
-    let x = Axis::linear("percentile", std::iter::empty()).with_ticks(ticks);
-    let y = Axis::log("us", lines.iter().flat_map(|line| line.points.iter().map(|(_, us)| *us)));
-    let plot = plot::lines(&format!("Percentiles of the latency of {load} in microseconds"), &x, &y, &lines);
-    let columns: Vec<&String> =
-        curves.first().map_or(Vec::new(), |(_, curve)| curve.iter().map(|(name, _)| name).collect());
-    let rows = curves.iter().map(|(program, curve)| {
-        let cell = |name: &&String| {
-            curve.iter().find(|(other, _)| other == *name).map_or_else(none, |(_, us)| short(*us))
-        };
-        ((*program).clone(), columns.iter().map(cell).collect())
-    });
-    format!(
-        "<p class=\"unit\">us</p>\n{plot}{}",
-        details("us", columns.iter().map(|name| (*name).clone()), rows)
-    )
+/// A figure in the middle of each interval of the median run; nothing if the run is one interval.
+fn over_time(runs: &[&Report], figure: fn(&Interval) -> Option<f64>) -> Points {
+    let intervals = &median_run(runs).intervals;
+    let starts = [0.0].into_iter().chain(intervals.iter().map(|interval| interval.end_s));
+    let point =
+        |(interval, start): (&Interval, f64)| Some((interval.end_s.midpoint(start), figure(interval)?));
+    intervals.iter().zip(starts).filter(|_| intervals.len() > 1).filter_map(point).collect()
 }
 
-/// Plots of throughput and processor time for loads that differ only in their number of followers.
-fn by_followers(loads: &[Load<'_>], names: &Names) -> String {
-    let mut families: Vec<(String, Vec<&Load<'_>>)> = Vec::new();
-    for load in loads.iter().filter(|load| !load.name.starts_with(FLOOR)) {
-        let name = without_followers(&load.name);
-        match families.iter_mut().find(|(known, _)| *known == name) {
-            Some((_, members)) => members.push(load),
-            None => families.push((name, vec![load])),
-        }
+/// The figures and flags of a load, in a table that is folded until it is wanted.
+fn details(load: &Load<'_>) -> String {
+    let row = |name: &str, cell: &dyn Fn(&[&Report]) -> String| {
+        let cells = load.programs.iter().map(|(_, runs)| format!("<td>{}</td>", cell(runs)));
+        format!("<tr><th scope=\"row\">{name}</th>{}</tr>\n", cells.collect::<String>())
+    };
+    let mut html = "<details><summary>Figures and flags</summary><div><table><tr><td></td>".to_owned();
+    html.extend(load.programs.iter().map(|(name, _)| format!("<th scope=\"col\">{}</th>", escape(name))));
+    html += "</tr>\n";
+    html += &row("runs", &|runs| runs.len().to_string());
+    for (name, figure) in table::FIGURES {
+        html += &row(name, &|runs| saved::spread(runs, figure).map_or_else(|| "-".to_owned(), table::show));
     }
-    let plots = families.iter().filter(|(_, members)| members.len() > 1);
-    plots.map(|(name, members)| family(name, members, names)).collect()
+    html += "</table></div>";
+    for (program, runs) in &load.programs {
+        let flags = runs[0].origin.iter().map(|origin| escape(&format!("{program}: {}", origin.flags)));
+        html.extend(flags.map(|flags| format!("<p class=\"note\"><code>{flags}</code></p>")));
+    }
+    html + "</details>\n"
 }
 
-/// The flags of a load without those for the number of followers.
-fn without_followers(load: &str) -> String {
+/// Plots for each set of loads that differ only in the flag of `family`.
+fn families(loads: &[Load<'_>], family: Family, names: &Names) -> String {
+    let ((flag, unit, across), figures) = family;
+    let mut sets: BTreeMap<String, Vec<(f64, &Load<'_>)>> = BTreeMap::new();
+    for load in loads.iter().filter(|load| !load.name.starts_with(FLOOR)) {
+        let Some(x) = saved::median(&load.programs[0].1, across) else { continue };
+        sets.entry(without(flag, &load.name)).or_default().push((x, load));
+    }
+    let mut html = String::new();
+    for (name, mut set) in sets.into_iter().filter(|(_, set)| set.len() >= FAMILY_MIN) {
+        set.sort_by(|(a, _), (b, _)| a.total_cmp(b));
+        let programs =
+            || names.0.iter().filter(|name| set.iter().any(|(_, load)| !load.runs(name).is_empty()));
+        html += &format!("<section><h2><code>{}</code> by {flag}</h2>\n", escape(&name));
+        html += &(names.legend(programs()) + "<div class=\"plots\">");
+        let values = set.iter().map(|(x, _)| *x);
+        let x = Axis::log(unit, values.clone()).at(values);
+        for (title, unit, figure) in figures {
+            let line = |program: &String| {
+                let points =
+                    set.iter().filter_map(|(x, load)| Some((*x, saved::median(load.runs(program), figure)?)));
+                names.line(program, "", points.collect())
+            };
+            let lines: Vec<Line> = programs().map(line).collect();
+            // Both sides of a knee differ by orders of magnitude.
+            let y = if flag == "rate" { Axis::log(unit, ys(&lines)) } else { Axis::linear(unit, ys(&lines)) };
+            html += &draw(title, &x, y, &lines);
+        }
+        html += "</div></section>\n";
+    }
+    html
+}
+
+/// The flags of a load without one of them and its value.
+fn without(flag: &str, load: &str) -> String {
     let mut words = load.split(' ');
     let mut others = Vec::new();
     while let Some(word) = words.next() {
-        if word == "--followers" {
-            words.next();
-        } else if !word.starts_with("--followers=") {
-            others.push(word);
+        match word.strip_prefix("--").and_then(|name| name.strip_prefix(flag)) {
+            Some("") => drop(words.next()),
+            Some(value) if value.starts_with('=') => {}
+            _ => others.push(word),
         }
     }
     others.join(" ")
-}
-
-fn family(name: &str, loads: &[&Load<'_>], names: &Names) -> String {
-    let programs: BTreeSet<(bool, &String)> = loads
-        .iter()
-        .flat_map(|load| load.programs.iter().map(|(name, _)| (name != OWN_NAME, name)))
-        .collect();
-    let programs: Vec<&String> = programs.into_iter().map(|(_, name)| name).collect();
-    let mut html = format!("<section><h2><code>{}</code> by number of followers</h2>\n", escape(name));
-    html += &names.legend(programs.iter().copied());
-    let figures: [(&str, Figure); 2] = [
-        ("Messages per second", |r| Some(r.msgs_per_s)),
-        ("CPU time per message in ns", |r| Some(r.cpu_ns_per_msg)),
-    ];
-    for (title, figure) in figures {
-        let lines: Vec<Line> = programs
-            .iter()
-            .map(|program| Line { program: names.number(program), points: points(program, loads, figure) })
-            .collect();
-        let all = || lines.iter().flat_map(|line| &line.points);
-        let mut counts: Vec<f64> = all().map(|(followers, _)| *followers).collect();
-        counts.sort_by(f64::total_cmp);
-        counts.dedup();
-        let ticks = counts.iter().map(|count| (*count, count.to_string())).collect();
-        let x = Axis::log("followers", counts.iter().copied()).with_ticks(ticks);
-        let y = Axis::linear("", all().map(|(_, value)| *value));
-        html += &format!(
-            "<h3>{title}</h3>\n{}",
-            plot::lines(&format!("{title} of {name} by followers"), &x, &y, &lines)
-        );
-        let rows = programs.iter().zip(&lines).map(|(program, line)| {
-            let of = |count: &f64| {
-                line.points
-                    .iter()
-                    .find(|(other, _)| other == count)
-                    .map_or_else(none, |(_, value)| short(*value))
-            };
-            ((*program).clone(), counts.iter().map(of).collect())
-        });
-        html += &details("followers", counts.iter().map(f64::to_string), rows);
-    }
-    html + "</section>\n"
-}
-
-/// The medians of a program, in the order of the number of followers.
-fn points(program: &str, loads: &[&Load<'_>], figure: Figure) -> Vec<(f64, f64)> {
-    let point = |load: &&Load<'_>| {
-        let (_, runs) = load.programs.iter().find(|(name, _)| name == program)?;
-        Some((runs.first()?.result.followers as f64, saved::spread(runs, figure)?.median))
-    };
-    let mut points: Vec<_> = loads.iter().filter_map(point).collect();
-    points.sort_by(|(a, _), (b, _)| a.total_cmp(b));
-    points
 }
 
 #[cfg(test)]
@@ -334,9 +333,23 @@ mod tests {
             runs("raftring", "push --followers 1", &[16_000_000, 17_000_000]),
             runs("<b>mine</b>", "push --followers 1", &[2_000_000]),
             runs("raftring", "push --followers 16", &[15_000_000]),
+            runs("raftring", "push --followers 64", &[14_000_000]),
         ]
         .concat();
         all[3].result.followers = 16;
+        all[4].result.followers = 64;
+        all[2].origin =
+            Some(origin::Origin { host: "<b>".into(), flags: "<b>".into(), ..Default::default() });
+        all[2].histogram_us = vec![(64.0, 1)];
+        let interval = Interval {
+            end_s: 1.0,
+            msgs_per_s: 0.0,
+            samples: 1,
+            p50_us: None,
+            p99_us: None,
+            max_us: Some(5.0),
+        };
+        all[2].intervals = vec![interval, Interval { end_s: 2.0, ..interval }];
         let page = render(&all, "a < b & c");
         assert!(
             page.contains("<title>a &lt; b &amp; c</title>") && page.contains("&lt;b&gt;mine&lt;/b&gt;: 2 M")
@@ -347,16 +360,28 @@ mod tests {
                 && !page.contains("<script")
                 && !page.contains("NaN")
         );
-        assert!(page.contains("<code>push</code> by number of followers"));
-        assert!(page.contains("16.5 M [16 M..17 M]"), "{page}");
-        // Each plot has a table: two of the family, and two of each load.
-        assert_eq!([page.matches("role=\"img\"").count(), page.matches("<table>").count()], [6, 6]);
+        assert!(page.contains("<code>push</code> by followers"));
+        assert!(page.contains("16500.0 [16000.0..17000.0]"), "{page}");
+        // Only one load has a histogram and intervals.
+        assert_eq!([">Histogram", ">time in s", "<table>"].map(|part| page.matches(part).count()), [1, 2, 3]);
+    }
+
+    #[test]
+    fn a_histogram_adds_the_runs_and_is_zero_between_buckets() {
+        let mut all = runs("raftring", "rtt", &[1, 1]);
+        all[0].histogram_us = vec![(2.0, 1), (8.0, 1)];
+        all[1].histogram_us = vec![(2.0, 2)];
+        let points = histogram(&[&all[0], &all[1]]);
+        assert_eq!(
+            (&points[2..4], &points[6..]),
+            (&[(2e3, 75.0), (2e3, 0.0)][..], &[(8e3, 25.0), (8e3, 0.0)][..])
+        );
     }
 
     #[test]
     fn loads_differ_only_in_followers() {
-        let names =
-            ["push --followers 3 --tls", "push --tls --followers=16", "push --tls"].map(without_followers);
+        let names = ["push --followers 3 --tls", "push --tls --followers=16", "push --tls"]
+            .map(|load| without("followers", load));
         assert_eq!(names, ["push --tls"; 3]);
     }
 

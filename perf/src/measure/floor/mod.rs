@@ -30,13 +30,14 @@ use anyhow::{Result, ensure};
 use raftring::Spin;
 
 use crate::cli::{FloorArgs, LoadArgs};
-use crate::measure::machine::Machine;
+use crate::machine::Machine;
 use crate::measure::meter::Outcome;
 use crate::measure::outcome::{print_lateness, write_hgrm};
 use crate::measure::plan::{Mode, Pace, Plan, short_name};
 use crate::output::Output;
 use crate::progress::Progress;
-use crate::results::report::{self, Report};
+use crate::results::report::Report;
+use crate::results::saved;
 use frames::Frames;
 use link::Wait;
 
@@ -48,7 +49,7 @@ pub fn run(args: &FloorArgs, progress: &Progress) -> Result<()> {
     let (plan, load) = (args.plan()?, &args.load);
     ensure!(plan.followers == 1 || args.quorum, "the baseline uses one connection: leave --followers out");
     let machine = Machine::watch(&plan.cores);
-    let mut out = Output::beside(load.json.as_deref());
+    let mut out = load.files.output(None)?;
     let mut reports = match plan.pace {
         Some(pace) if args.quorum => {
             let wait = if plan.cores.len() > 1 { Wait::Spin } else { Wait::Park };
@@ -64,7 +65,8 @@ pub fn run(args: &FloorArgs, progress: &Progress) -> Result<()> {
     let origin = machine.origin(None);
     reports.iter_mut().for_each(|report| report.origin = Some(origin.clone()));
     // What cannot be saved is printed nevertheless.
-    let saved = load.json.as_ref().map_or(Ok(()), |json| report::write_json(&reports, json));
+    let saved = load.files.write(&reports);
+    saved::origin(&reports).iter().try_for_each(|line| writeln!(out, "{line}"))?;
     for report in &reports {
         writeln!(out, "{}", report.result)?;
     }

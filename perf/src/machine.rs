@@ -3,8 +3,8 @@
 use std::time::Duration;
 use std::{env, fs};
 
-use super::clock::{Clock, cpu_ns};
-use crate::results::origin::Origin;
+use crate::measure::clock::{Clock, cpu_ns};
+use crate::results::origin::{Origin, disturbance};
 
 /// The profile with which cargo has built this program.
 pub const BUILD: &str = env!("RAFTRING_PERF_BUILD");
@@ -27,7 +27,7 @@ impl Machine {
     /// Starts to watch these CPUs.
     #[must_use]
     pub fn watch(cores: &[usize]) -> Self {
-        Self { cores: cores.to_vec(), clock: Clock::start(), own: cpu_ns(), unused: unused(cores) }
+        Self { cores: cores.to_vec(), clock: Clock::start(), own: own_ns(), unused: unused(cores) }
     }
 
     /// The origin of a run that ends now.
@@ -50,12 +50,32 @@ impl Machine {
         }
     }
 
+    /// Lines on the origin of a run that ends now, and on other programs.
+    #[must_use]
+    pub fn summary(&self) -> String {
+        let origin = self.origin(None);
+        let others = origin.others_percent.map_or(String::new(), |percent| disturbance(percent) + "\n");
+        format!("{}\n{}\n{others}", origin.software(), origin.machine())
+    }
+
     fn others_percent(&self) -> Option<f64> {
         let elapsed = Some(self.clock.now()).filter(|&elapsed| Duration::from_nanos(elapsed) >= RUN_MIN)?;
         let all = elapsed * self.cores.len() as u64;
         let unused = unused(&self.cores)?.saturating_sub(self.unused?);
-        Some(100.0 * all.saturating_sub(unused + cpu_ns() - self.own) as f64 / all as f64)
+        Some(100.0 * all.saturating_sub(unused + own_ns().saturating_sub(self.own)) as f64 / all as f64)
     }
+}
+
+/// The CPU time of this process and of its children that have ended, in nanoseconds.
+fn own_ns() -> u64 {
+    let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
+    cpu_ns() + children_ticks(&stat) * TICK
+}
+
+/// Fields 16 and 17. The second one is the name of the program, in which anything may stand.
+fn children_ticks(stat: &str) -> u64 {
+    let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
+    fields.skip(13).take(2).filter_map(|ticks| ticks.parse::<u64>().ok()).sum()
 }
 
 fn model() -> Option<String> {
@@ -88,5 +108,10 @@ mod tests {
         assert_eq!(unused_by(stat, &[1]), Some(103 * TICK));
         assert_eq!(unused_by(stat, &[1, 10]), Some(107 * TICK));
         assert_eq!(unused_by(stat, &[2]), None);
+    }
+
+    #[test]
+    fn children_are_no_other_programs() {
+        assert_eq!(children_ticks("1 (a) b) R 4 5 6 7 8 9 10 11 12 13 14 15 1600 17 18"), 1617);
     }
 }

@@ -1,0 +1,124 @@
+//! Runs of `load` in one table, and the rate from which a program no longer keeps up.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+
+use anyhow::Result;
+
+use super::report::{OWN_NAME, Report};
+use super::result_line::ResultLine;
+use super::saved::{self, Load};
+
+/// A program keeps up while a quorum answers this share of the proposals,
+const ANSWERED_MIN: f64 = 0.95;
+/// and its p50 is at most this many times the lowest one at lower rates.
+const P50_GROWTH_MAX: f64 = 10.0;
+
+/// The medians of a program at one rate.
+struct Step {
+    rate: f64,
+    answered: f64,
+    p50_us: Option<f64>,
+}
+
+/// Prints the medians of all runs of `load`: a block of rows for each figure, and a column for each program.
+pub fn print_table(out: &mut impl Write, reports: &[Report]) -> Result<()> {
+    type Cell = fn(&[&Report]) -> String;
+    let blocks: [(&str, Cell); 3] = [
+        ("quorum: p50 / p99 in us", |runs| {
+            format!("{} / {}", cell(runs, 0, |r| r.p50_us), cell(runs, 0, |r| r.p99_us))
+        }),
+        ("CPU time per message in us", |runs| cell(runs, 1, |r| Some(r.cpu_ns_per_msg / 1e3))),
+        ("proposals/s answered", |runs| cell(runs, 0, |r| Some(r.proposals?.proposals_per_s))),
+    ];
+    let loads = saved::by_load(reports);
+    let programs = programs(&loads);
+    let width = |program: &str| program.len().max(16) + 2;
+    for (title, cell) in blocks {
+        let head: String = programs.iter().map(|name| format!("{name:>0$}", width(name))).collect();
+        writeln!(out, "\n{title:<26}{head}")?;
+        for load in &loads {
+            let first = &load.programs[0].1[0].result;
+            let Some(proposals) = first.proposals else { continue };
+            let followers = if first.followers == 1 { "follower" } else { "followers" };
+            let name = format!("{} {followers}, {:.0}/s", first.followers, proposals.rate);
+            let cells = programs.iter().map(|name| format!("{:>1$}", cell(load.runs(name)), width(name)));
+            writeln!(out, "{name:<26}{}", cells.collect::<String>())?;
+        }
+    }
+    Ok(())
+}
+
+/// Prints the knee of each program, from runs that differ only in their rate.
+pub fn print_knees(out: &mut impl Write, reports: &[Report]) -> Result<()> {
+    let loads = saved::by_load(reports);
+    writeln!(out)?;
+    for program in programs(&loads) {
+        let step = |load: &Load<'_>| {
+            let runs = load.runs(program);
+            Some(Step {
+                rate: runs.first()?.result.proposals?.rate,
+                answered: saved::median(runs, |r| Some(r.proposals?.proposals_per_s))?,
+                p50_us: saved::median(runs, |r| r.p50_us),
+            })
+        };
+        writeln!(out, "{program}: {}", knee(loads.iter().filter_map(step).collect()))?;
+    }
+    Ok(())
+}
+
+fn knee(mut steps: Vec<Step>) -> String {
+    steps.sort_by(|a, b| a.rate.total_cmp(&b.rate));
+    let (mut kept, mut best_us) = (None, f64::INFINITY);
+    for Step { rate, answered, p50_us } in steps {
+        let symptom = match p50_us {
+            _ if answered < ANSWERED_MIN * rate => format!("{:.0} % are answered", 100.0 * answered / rate),
+            Some(us) if us > P50_GROWTH_MAX * best_us => {
+                format!("the p50 is {:.0} times its lowest", us / best_us)
+            }
+            _ => {
+                kept = Some(rate);
+                best_us = p50_us.map_or(best_us, |us| us.min(best_us));
+                continue;
+            }
+        };
+        return match kept {
+            Some(kept) => format!("the knee is between {kept:.0}/s and {rate:.0}/s, where {symptom}"),
+            None => format!("the knee is below {rate:.0}/s, where {symptom}: add lower rates"),
+        };
+    }
+    format!("no knee up to {:.0}/s: add higher rates", kept.unwrap_or_default())
+}
+
+fn programs<'a>(loads: &'a [Load<'_>]) -> Vec<&'a str> {
+    let names =
+        loads.iter().flat_map(|load| &load.programs).map(|(name, _)| (name != OWN_NAME, name.as_str()));
+    names.collect::<BTreeSet<_>>().into_iter().map(|(_, name)| name).collect()
+}
+
+fn cell(runs: &[&Report], digits: usize, figure: fn(&ResultLine) -> Option<f64>) -> String {
+    saved::median(runs, figure).map_or_else(|| "-".to_owned(), |median| format!("{median:.digits$}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_knee_is_before_the_first_rate_that_is_not_kept() {
+        let of = |steps: &[(f64, f64, f64)]| {
+            knee(
+                steps.iter().map(|&(rate, answered, us)| Step { rate, answered, p50_us: Some(us) }).collect(),
+            )
+        };
+        assert_eq!(of(&[(10.0, 10.0, 90.0), (20.0, 19.0, 900.0)]), "no knee up to 20/s: add higher rates");
+        assert_eq!(
+            of(&[(40.0, 40.0, 600.0), (10.0, 10.0, 90.0), (20.0, 20.0, 50.0), (80.0, 1.0, 1e6)]),
+            "the knee is between 20/s and 40/s, where the p50 is 12 times its lowest"
+        );
+        assert_eq!(
+            of(&[(10.0, 5.0, 90.0)]),
+            "the knee is below 10/s, where 50 % are answered: add lower rates"
+        );
+    }
+}
