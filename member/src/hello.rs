@@ -6,15 +6,20 @@
 //! | all are new, and have the same list | founds a cluster if its URL is the lowest, and waits otherwise |
 //! | some do not answer | waits |
 //!
-//! So a member that has lost its disk never founds a second cluster beside the members of its list.
+//! So a member that has lost its disk never founds a second cluster beside the members of its list. A member that lists no
+//! other cannot ask, so its cluster must not grow.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use crate::protocol::PROTOCOL;
 use crate::roster::Roster;
 use crate::rules::Rule;
 use crate::store::record::Identity;
 use crate::{Config, Failure, MEMBERS_MAX, url};
+
+/// Returns a member's [`Hello`]. With a query, the member that asks wants to join.
+pub(crate) const HELLO_PATH: &str = "/member";
 
 /// Of the text. It has two URLs for each member at most.
 pub(crate) const HELLO_BYTES_MAX: usize = 64 << 10;
@@ -22,11 +27,14 @@ pub(crate) const HELLO_BYTES_MAX: usize = 64 << 10;
 /// What a member says about itself. As text it is a line for each fact; lines of later releases are ignored.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Hello {
+    /// The highest version that it speaks, and the lowest one that it or its cluster accepts.
+    protocol: u32,
+    needs: u32,
     pub(crate) name: String,
     pub(crate) url: String,
     /// 0 while it is new.
     pub(crate) cluster: u64,
-    /// The list in its settings, while it is new.
+    /// The list in its settings.
     listed: Vec<String>,
     pub(crate) members: BTreeMap<u64, String>,
 }
@@ -44,6 +52,8 @@ pub(crate) enum Step {
 impl Hello {
     pub(crate) fn of_new(config: &Config) -> Self {
         Self {
+            protocol: PROTOCOL,
+            needs: PROTOCOL,
             name: config.name.clone(),
             url: config.url.clone(),
             listed: config.members.clone(),
@@ -51,14 +61,15 @@ impl Hello {
         }
     }
 
-    pub(crate) fn of_member(identity: &Identity, roster: &Roster) -> Self {
+    pub(crate) fn of_member(config: &Config, identity: &Identity, roster: &Roster) -> Self {
         let members = roster.members.iter().map(|(id, seat)| (*id, seat.url.clone())).collect();
-        let Identity { name, url, cluster, .. } = identity.clone();
-        Self { name, url, cluster, listed: Vec::new(), members }
+        Self { cluster: identity.cluster, members, ..Self::of_new(config) }
     }
 
     pub(crate) fn to_text(&self) -> String {
-        let mut text = format!("name {}\nurl {}\ncluster {:x}\n", self.name, self.url, self.cluster);
+        let Self { protocol, needs, name, url, cluster, .. } = self;
+        let mut text =
+            format!("protocol {protocol}\nneeds {needs}\nname {name}\nurl {url}\ncluster {cluster:x}\n");
         self.listed.iter().for_each(|url| _ = writeln!(text, "listed {url}"));
         self.members.iter().for_each(|(id, url)| _ = writeln!(text, "member {id:x} {url}"));
         text
@@ -70,6 +81,14 @@ impl Hello {
         let (mut hello, mut cluster) = (Self::default(), None);
         for line in text.lines() {
             match line.split_once(' ') {
+                Some(("protocol", version)) => hello.protocol = version.parse().ok()?,
+                Some(("needs", version)) => {
+                    hello.needs = version.parse().ok()?;
+                    if hello.needs > PROTOCOL {
+                        // The other lines may have changed.
+                        return Some(hello);
+                    }
+                }
                 Some(("name", name)) => hello.name = name.to_owned(),
                 Some(("url", url)) => hello.url = normal(url)?,
                 Some(("cluster", id)) => cluster = number(id),
@@ -86,10 +105,26 @@ impl Hello {
     }
 }
 
+/// What a member asks for until it has a snapshot.
+pub(crate) fn join_path(identity: &Identity) -> String {
+    let Identity { cluster, id, url, .. } = identity;
+    format!("{HELLO_PATH}?join={cluster:x}&protocol={PROTOCOL}&id={id:x}&url={url}")
+}
+
+/// Returns the id and the URL of a member that wants to join this cluster. Fields of later releases are ignored.
+pub(crate) fn read_join_query(query: &str, cluster: u64) -> Option<(u64, &str)> {
+    let field = |name| query.split('&').find_map(|field| field.strip_prefix(name));
+    let number = |name| u64::from_str_radix(field(name)?, 16).ok();
+    Some((number("id=")?, field("url=")?)).filter(|_| number("join=") == Some(cluster))
+}
+
 /// Decides by the answer, or the error, of each other member of the list.
 pub(crate) fn decide(config: &Config, answers: &[(String, Result<Hello, String>)]) -> Result<Step, Failure> {
     let hellos = || answers.iter().filter_map(|(asked, answer)| Some((asked, answer.as_ref().ok()?)));
     for (asked, hello) in hellos() {
+        if hello.needs > PROTOCOL {
+            return Err(Failure::Format(format!("the member at {asked}, with protocol {},", hello.needs)));
+        }
         if hello.name != config.name {
             let (own, other) = (config.name.clone(), hello.name.clone());
             return Err(Failure::OtherCluster { own, other, place: asked.clone() });
@@ -97,6 +132,14 @@ pub(crate) fn decide(config: &Config, answers: &[(String, Result<Hello, String>)
         if hello.url == config.url {
             let advice =
                 format!("the member at {asked} calls itself {}, too: give each member one URL", hello.url);
+            return Err(Failure::Config { setting: "members", advice });
+        }
+        if hello.listed == [&*hello.url] {
+            let advice = format!(
+                "the member at {asked} lists no other, and would found a second cluster if it lost its disk: add {} \
+                 to its list, and restart both",
+                config.url
+            );
             return Err(Failure::Config { setting: "members", advice });
         }
     }
@@ -134,7 +177,7 @@ mod tests {
     }
 
     fn member(at: usize, cluster: u64) -> Hello {
-        Hello { cluster, listed: Vec::new(), members: [(7, URLS[at].to_owned())].into(), ..new(at) }
+        Hello { cluster, members: [(7, URLS[at].to_owned())].into(), ..new(at) }
     }
 
     fn decide_at_a(b: Hello, c: Option<Hello>) -> String {
@@ -145,6 +188,7 @@ mod tests {
 
     #[test]
     fn each_obstacle_is_named() {
+        let later = Hello::from_text("protocol 3\nneeds 2\nurl in another form\n").expect("a hello");
         for (decided, expected) in [
             (decide_at_a(new(1), Some(new(2))), "Found"),
             (decide_at_a(member(1, 5), None), "Join"),
@@ -152,9 +196,20 @@ mod tests {
             (decide_at_a(member(1, 5), Some(member(2, 6))), "different clusters"),
             (decide_at_a(Hello { cluster: 5, ..new(1) }, Some(new(2))), "http://b:1 is joining"),
             (decide_at_a(Hello { listed: Vec::new(), ..new(1) }, Some(new(2))), "http://b:1 has the list"),
+            (decide_at_a(Hello { listed: vec![URLS[1].into()], ..member(1, 5) }, None), "lists no other"),
+            (decide_at_a(Hello { protocol: 2, ..member(1, 5) }, None), "Join"),
+            (decide_at_a(later, None), "http://b:1, with protocol 2, has a format"),
             (decide_at_a(new(0), None), "give each member one URL"),
         ] {
             assert!(decided.contains(expected), "{decided}");
+        }
+    }
+
+    #[test]
+    fn only_a_query_for_this_cluster_is_a_request_to_join() {
+        assert_eq!(read_join_query("join=1f&id=a&url=http://a:1&zone=north", 0x1f), Some((10, "http://a:1")));
+        for query in ["", "join=2f&id=a&url=http://a:1", "join=1f&id=&url=", "join=1f&id=a"] {
+            assert_eq!(read_join_query(query, 0x1f), None);
         }
     }
 

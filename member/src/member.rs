@@ -10,7 +10,7 @@ use raftring::Transport;
 use crate::command::{Caller, Command, Kind};
 use crate::node::Input;
 use crate::pending::Reply;
-use crate::system::Running;
+use crate::system::{Running, catching};
 use crate::{ClientId, Config, Error, Failure, Pending, Refusal, StateMachine, WRITE_BYTES_MAX, url};
 
 /// A member of a cluster. Clones are the same member. Dropping the last one stops it, and waits for that.
@@ -46,7 +46,7 @@ impl<S: StateMachine> Member<S> {
     /// # Errors
     /// If a setting, the folder or the URL cannot be used, or after two minutes without progress.
     pub fn open(folder: impl AsRef<Path>, config: Config, state: S) -> Result<Self, Failure> {
-        Ok(Self(Arc::new(Running::open(folder.as_ref(), config.checked()?, state)?)))
+        catching(|| Ok(Self(Arc::new(Running::open(folder.as_ref(), config.checked()?, state)?))))
     }
 
     /// Applies a write at all members, once. The answer comes when it is on the disks of a majority and applied here.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use prost::Message as _;
 use raft::eraftpb::ConfState;
 
+use crate::protocol::PROTOCOL;
 use crate::rules::Rule;
 use crate::{Refusal, url};
 
@@ -30,6 +31,9 @@ pub(crate) struct Roster {
     /// The number of first members, until so many vote; then 0.
     #[prost(uint64, tag = "4")]
     first_members: u64,
+    /// The version of the [protocol](crate::protocol) that all members must speak. 0 means 1.
+    #[prost(uint32, tag = "5")]
+    pub(crate) needs: u32,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -47,7 +51,7 @@ impl Roster {
     /// That of a new cluster, which has one member and waits for the others of `first`.
     pub(crate) fn founded_by(id: u64, url: &str, first: &[String]) -> Self {
         let first_members = if Rule::FirstMembersAreCounted.holds() { first.len() as u64 } else { 0 };
-        let mut roster = Self { allowed: first.to_vec(), first_members, ..Self::default() };
+        let mut roster = Self { allowed: first.to_vec(), first_members, needs: PROTOCOL, ..Self::default() };
         roster.add(id, url);
         roster.promote(id);
         roster

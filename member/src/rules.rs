@@ -46,6 +46,8 @@ pub(crate) enum Rule {
     OnlyNamedFileCounts,
     /// A member ends after an error of its disk.
     ErrorEndsMember,
+    /// The next start writes the last frame of the log again, because its sync may have failed.
+    LastFrameIsRewritten,
     /// A member whose state machine is far behind takes no more entries.
     LogIsBounded,
 }

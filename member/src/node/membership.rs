@@ -23,6 +23,11 @@ pub(super) struct Removal {
     deadline: Duration,
 }
 
+pub(crate) fn change_of(kind: ConfChangeType, id: u64, url: &str) -> ConfChange {
+    let context = Some(url.to_owned().into());
+    ConfChange { r#type: Some(kind as i32), node_id: Some(id), context, ..ConfChange::default() }
+}
+
 impl<S: StateMachine> Node<S> {
     /// True if nothing has arrived from a member for an election timeout, counted from when this one began to lead.
     fn is_silent(&self, id: u64) -> bool {
@@ -32,6 +37,11 @@ impl<S: StateMachine> Node<S> {
     /// Unlike `!is_silent`, false for a member of which a new leader knows nothing yet.
     fn answers(&self, id: u64) -> bool {
         id == self.id() || self.peers.get(&id).is_some_and(|peer| peer.was_heard) && !self.is_silent(id)
+    }
+
+    /// At the leader, true if a member that answers lacks the entry at `index`.
+    pub(super) fn is_catching_up_to(&self, index: u64) -> bool {
+        self.raft.raft.prs().iter().any(|(id, progress)| progress.matched < index && self.answers(*id))
     }
 
     /// The other voter that should lead next.
@@ -44,7 +54,7 @@ impl<S: StateMachine> Node<S> {
     /// A member with an empty folder asks for this until it has a snapshot.
     pub(super) fn admit(&mut self, id: u64, url: &str) {
         let is_known = id == 0 || self.roster.members.contains_key(&id) || self.roster.removed.contains(&id);
-        let is_allowed = !self.require_allow || self.roster.is_allowed(url);
+        let is_allowed = !self.lists_no_other && (!self.require_allow || self.roster.is_allowed(url));
         if !self.is_leader() || is_known || !is_allowed || !url::is_normal(url) {
             return;
         }
@@ -92,11 +102,8 @@ impl<S: StateMachine> Node<S> {
     }
 
     fn propose_change(&mut self, kind: ConfChangeType, id: u64, url: &str) {
-        let context = Some(url.to_owned().into());
-        let change =
-            ConfChange { r#type: Some(kind as i32), node_id: Some(id), context, ..ConfChange::default() };
         // It is refused while another change is under way, and proposed again later.
-        let _ = propose_conf_change(&mut self.raft, change);
+        let _ = propose_conf_change(&mut self.raft, change_of(kind, id, url));
     }
 
     pub(super) fn apply_change(&mut self, entry: &Entry) -> Result<(), Failure> {

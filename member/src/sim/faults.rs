@@ -39,8 +39,9 @@ impl World<'_> {
                 machine.process.iter_mut().for_each(|process| process.mail.closed = true);
                 self.wake(at, Event::Turn, 0);
             }
-            14 | 15 if self.settled_voters() >= 3 => self.end(at, End::LostDisk),
-            16 if self.removed.is_none() && self.settled_voters() == MACHINES => {
+            14 => machine.folder.fails_sync.set(true),
+            15 | 16 if self.settled_voters() >= 3 => self.end(at, End::LostDisk),
+            17 if self.removed.is_none() && self.settled_voters() == MACHINES => {
                 self.removed = Some(at);
                 let operator = self.random(MACHINES as u64) as usize;
                 self.order(operator, Kind::Remove, at);
@@ -87,6 +88,7 @@ impl World<'_> {
             End::Kill => {}
             End::PowerCut => {
                 machine.folder.disk = machine.folder.disk.after_power_cut(seed);
+                machine.folder.only_cached.take();
                 self.counts.power_cuts += 1;
             }
             End::LostDisk => {

@@ -1,19 +1,25 @@
 //! A member's folder on a simulated disk.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::rc::Rc;
 
 use raftring::raft_rs::power_cuts::Disk;
 
-use crate::store::{File, Folder};
+use crate::store::{File, Folder, log_file};
 
 #[derive(Clone, Default)]
 pub(crate) struct SimFolder {
     pub(crate) disk: Disk,
     /// The next write fails.
     pub(crate) is_full: Rc<Cell<bool>>,
+    /// The next write to the log stays in the page cache, and its sync fails.
+    pub(crate) fails_sync: Rc<Cell<bool>>,
+    pub(crate) only_cached: Rc<RefCell<Option<Cached>>>,
 }
+
+/// The offset and the bytes of a write to the log that no later sync brings to the disk.
+type Cached = (usize, Vec<u8>);
 
 /// A member does not use a file after it has been renamed, so its name is enough.
 pub(crate) struct SimFile {
@@ -40,6 +46,7 @@ impl Folder for SimFolder {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.disk.rename(from, to);
+        self.only_cached.borrow_mut().take_if(|_| to == log_file::NAME);
         Ok(())
     }
 
@@ -56,7 +63,16 @@ impl Folder for SimFolder {
 
 impl SimFile {
     fn bytes(&self) -> io::Result<Vec<u8>> {
-        Ok(self.folder.disk.read(&self.name).ok_or(io::ErrorKind::NotFound)?)
+        let mut bytes = self.folder.disk.read(&self.name).ok_or(io::ErrorKind::NotFound)?;
+        if let Some((offset, cached)) = self.folder.only_cached.borrow().as_ref().filter(|_| self.is_log()) {
+            bytes.resize(bytes.len().max(offset + cached.len()), 0);
+            bytes[*offset..][..cached.len()].copy_from_slice(cached);
+        }
+        Ok(bytes)
+    }
+
+    fn is_log(&self) -> bool {
+        self.name == log_file::NAME
     }
 }
 
@@ -70,18 +86,30 @@ impl File for SimFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let mut cached = self.folder.only_cached.borrow_mut();
+        if self.is_log() && self.folder.fails_sync.get() {
+            *cached = Some((offset as usize, bytes.to_vec()));
+            return Ok(());
+        }
         let is_full = self.folder.is_full.take();
         let written = if is_full { &bytes[..bytes.len().min(9)] } else { bytes };
         self.folder.disk.write_at(&self.name, offset as usize, written);
+        cached.take_if(|(at, _)| self.is_log() && *at == offset as usize && !is_full);
         if is_full { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
     fn truncate(&self, size: u64) -> io::Result<()> {
         self.folder.disk.set_len(&self.name, size as usize);
+        if let Some((offset, cached)) = self.folder.only_cached.borrow_mut().as_mut() {
+            cached.truncate((size as usize).saturating_sub(*offset));
+        }
         Ok(())
     }
 
     fn sync(&self) -> io::Result<()> {
+        if self.is_log() && self.folder.fails_sync.take() {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         self.folder.disk.sync(&self.name);
         Ok(())
     }

@@ -10,6 +10,7 @@ mod faults;
 mod folder;
 mod history;
 mod process;
+mod steps;
 mod world;
 
 use std::env;
@@ -53,29 +54,30 @@ fn a_seed_repeats_its_run() {
 }
 
 /// Each rule with a seed that notices it. After a change of the member or the simulator, later seeds are searched.
-const RULES: [(Rule, u64); 23] = [
+const RULES: [(Rule, u64); 24] = [
     (Rule::LogBeginsWithSnapshot, 0),
-    (Rule::FirstMembersAreCounted, 2),
+    (Rule::FirstMembersAreCounted, 3),
     (Rule::AllAreNew, 0),
     (Rule::ListsAreEqual, 11),
-    (Rule::IdsAreNew, 0),
+    (Rule::IdsAreNew, 2),
     (Rule::LearnerCatchesUp, 0),
     (Rule::OnlySilentIsReplaced, 1),
     (Rule::SnapshotNamesReceiver, 0),
     (Rule::BatchIsTakenOnce, 0),
-    (Rule::BatchBelongsToTerm, 35),
+    (Rule::BatchBelongsToTerm, 47),
     (Rule::LossIsCertain, 0),
-    (Rule::SkippedIsUnknown, 5),
-    (Rule::ReadHasLaterRequest, 19),
+    (Rule::SkippedIsUnknown, 32),
+    (Rule::ReadHasLaterRequest, 33),
     (Rule::ReadWaitsForIndex, 0),
     (Rule::WorkIsInOrder, 0),
     (Rule::ClientsAreSaved, 0),
     (Rule::LogIsSynced, 0),
     (Rule::FileIsSynced, 0),
     (Rule::FolderIsSynced, 1),
-    (Rule::OldFilesGoLast, 3),
-    (Rule::OnlyNamedFileCounts, 3),
-    (Rule::ErrorEndsMember, 30),
+    (Rule::OldFilesGoLast, 4),
+    (Rule::OnlyNamedFileCounts, 6),
+    (Rule::ErrorEndsMember, 42),
+    (Rule::LastFrameIsRewritten, 4),
     (Rule::LogIsBounded, 3),
 ];
 

@@ -80,6 +80,14 @@ fn a_state_on_its_own_disk_gets_only_the_writes_that_it_lacks() {
 }
 
 #[test]
+fn a_panic_of_the_state_machine_during_a_start_is_a_failure() {
+    let (site, database) = (Site::new(1), Database::default());
+    let poisons = database.clone();
+    assert!(std::thread::spawn(move || assert_eq!(poisons.tables().count, 1)).join().is_err());
+    assert!(matches!(Member::open(site.folder(0), site.config(0), database), Err(Failure::Panicked(_))));
+}
+
+#[test]
 fn a_state_machine_that_hangs_stops_writes_but_not_the_member() {
     let site = Site::new(2);
     let databases = [Database::default(), Database::default()];

@@ -102,17 +102,35 @@ fn a_member_waits_until_it_is_allowed_and_says_so() {
 }
 
 #[test]
-fn a_founder_that_is_alone_on_its_list_founds_no_second_cluster_beside_the_first() {
+fn a_member_that_lists_no_other_is_the_only_one() {
     let site = Site::new(1);
-    let (one, two) = (site.open(0), site.open(1));
-    site.lose(0, one);
+    let refusal = |at| site.try_open(at, site.config(at)).expect_err("a list is too short").to_string();
+    let one = site.open(0);
+    assert_eq!(one.write("alone").wait(), Ok(1));
+    assert!(refusal(1).contains(&format!("add {} to its list", site.url(1))));
+    drop(one);
+
+    let one = site.try_open(0, Config::new("words", site.url(0), [site.url(1)])).expect("a member");
+    let two = site.open(1);
+    assert_eq!(words(&two), ["alone"]);
+    drop(one);
+    assert!(refusal(0).ends_with(&format!("add {}", site.url(1))));
+}
+
+#[test]
+fn first_members_that_all_lose_their_disks_found_no_second_cluster_beside_a_later_one() {
+    let site = Site::new(2);
+    let first = together::<_, 2>(|at| site.open(at));
+    let later = site.open(2);
+    first.into_iter().enumerate().for_each(|(at, member)| site.lose(at, member));
     let (mut config, (sender, lines)) = (site.config(0), channel());
     config.logger = Logger::root(Lines(sender), slog::o!());
     thread::scope(|scope| {
         let founds = scope.spawn(|| site.try_open(0, config));
-        assert!(lines.recv_timeout(LONG).expect("a line").contains("members of an existing cluster connect"));
-        drop(two);
-        assert_eq!(founds.join().expect("no panic").expect("a member").status().voters, site.urls([0]));
+        let _joins = scope.spawn(|| site.open(1));
+        while !lines.recv_timeout(LONG).expect("a line").contains("members of an existing cluster connect") {}
+        drop(later);
+        assert_eq!(founds.join().expect("no panic").expect("a member").status().voters, site.urls(0..2));
     });
 }
 

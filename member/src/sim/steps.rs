@@ -1,0 +1,156 @@
+//! One leader, which gets its inputs step by step.
+
+use std::mem;
+use std::sync::mpsc::channel;
+use std::time::Duration;
+
+use bytes::Bytes;
+use prost::Message as _;
+use raft::Storage as _;
+use raftring::Message;
+use raftring::raft_rs::Member as _;
+use raftring::raftpb::{MessageType, Snapshot};
+
+use super::SimFolder;
+use super::clients::begin;
+use super::history::List;
+use super::process::Process;
+use crate::applier::{Outcome, Work};
+use crate::command::{Batch, BatchId, Caller, Command, Kind};
+use crate::node::{BEHIND_FACTOR, GATHER_TIME, Input, Now};
+use crate::protocol::{PROTOCOL, unreadable_batch};
+use crate::start::{self, Start};
+use crate::store::log_file::LogFile;
+use crate::{Config, Failure};
+
+const URLS: [&str; 2] = ["http://a:1", "http://b:1"];
+const LOG_BYTES: u64 = 4 << 10;
+
+struct Leader {
+    process: Process,
+    folder: SimFolder,
+    now: Now,
+}
+
+fn config(listed: &[&str]) -> Config {
+    let mut config = Config::new("steps", URLS[0], listed);
+    config.log_bytes = LOG_BYTES;
+    config.checked().expect("valid settings")
+}
+
+fn write() -> Command {
+    Command::new(Kind::Write, vec![0; 8])
+}
+
+impl Leader {
+    /// Has founded a cluster of one, runs with this list, and was asked to let member 2 in.
+    fn asked_to_admit(listed: &[&str]) -> Self {
+        let folder = SimFolder::default();
+        let start = Start::found(&folder, &config(&[]), 1, 1, List::default()).expect("a cluster");
+        let process = Process::start(&config(listed), &folder, start).expect("a member");
+        let mut leader = Self { process, folder, now: Now::default() };
+        leader.turn().expect("it leads");
+        leader.input(Input::Join { id: 2, url: URLS[1].to_owned() });
+        leader
+    }
+
+    fn turn(&mut self) -> Result<(), Failure> {
+        self.process.node.turn(mem::take(&mut self.process.mail), self.now)?;
+        self.process.io.0.borrow_mut().write_waiting();
+        self.process.node.turn(mem::take(&mut self.process.mail), self.now)
+    }
+
+    fn input(&mut self, input: Input<List>) {
+        self.process.mail.tasks.push(input);
+        self.turn().expect("no failure");
+    }
+
+    fn receive(&mut self, kind: MessageType, message: Message) -> Result<(), Failure> {
+        let (r#type, term) = (Some(kind as i32), Some(self.process.view().term));
+        self.process.mail.messages.push(Message { r#type, from: Some(2), to: Some(1), term, ..message });
+        self.turn()
+    }
+
+    /// Returns the response.
+    fn forward(&mut self, number: u64, command: Command) -> Option<Bytes> {
+        let id = BatchId { term: self.process.view().term, start: 1, number };
+        let (body, (sender, responses)) = (Batch { id, commands: vec![command] }.encode(), channel());
+        self.input(Input::Batch { from: 2, body, respond: Box::new(move |body| _ = sender.send(body)) });
+        responses.try_recv().ok()
+    }
+
+    fn work(&self) -> Vec<Work<List>> {
+        self.process.queue.try_iter().flatten().collect()
+    }
+
+    /// Returns how many entries are in memory after so many writes.
+    fn write_and_save(&mut self, count: u64) -> u64 {
+        for _ in 0..count {
+            self.input(Input::Command(write(), Caller::Write(begin().0)));
+            let (applier, work) = (self.process.applier.take().expect("it runs"), self.work());
+            let done = |outcome| match outcome {
+                Outcome::Report(report) => self.process.mail.tasks.push(Input::Applier(Ok(report))),
+                Outcome::Copy(_) => unreachable!("the list makes no copies"),
+            };
+            self.process.applier = Some(applier.run(work, &self.folder, done).expect("no failure"));
+        }
+        let log = self.process.node.node().store();
+        log.last_index().expect("an index") + 1 - log.first_index().expect("an index")
+    }
+}
+
+#[test]
+fn a_member_that_is_alone_on_its_list_admits_no_other() {
+    assert_eq!(Leader::asked_to_admit(&[]).process.view().roster.members.len(), 1);
+    assert_eq!(Leader::asked_to_admit(&URLS).process.view().roster.members.len(), 2);
+}
+
+#[test]
+fn the_leader_keeps_more_entries_for_a_member_that_catches_up() {
+    let usual = LOG_BYTES / 128;
+    let mut leader = Leader::asked_to_admit(&URLS);
+    assert!(leader.write_and_save(3 * usual) < 2 * usual, "the learner has never answered");
+    leader.receive(MessageType::MsgHeartbeatResp, Message::default()).expect("no failure");
+    assert!((3 * usual..(BEHIND_FACTOR + 1) * usual).contains(&leader.write_and_save(8 * usual)));
+}
+
+#[test]
+fn writes_without_a_caller_here_are_gathered_for_the_state_machine() {
+    let mut leader = Leader::asked_to_admit(&URLS);
+    (1..=2).for_each(|number| assert_eq!(leader.forward(number, write()), Some(Bytes::new())));
+    assert_eq!((leader.work().len(), leader.process.node.next_turn()), (0, GATHER_TIME));
+    leader.now.elapsed = GATHER_TIME;
+    leader.turn().expect("no failure");
+    assert_eq!(leader.work().len(), 2);
+
+    for (number, call) in
+        [(3, Input::Read(Box::new(|_| ()))), (4, Input::Command(write(), Caller::Write(begin().0)))]
+    {
+        leader.forward(number, write());
+        leader.input(call);
+        assert_eq!(leader.work().len(), 2, "a call does not wait");
+    }
+    assert!(leader.process.node.next_turn() > GATHER_TIME + Duration::from_millis(50));
+}
+
+#[test]
+fn what_a_later_release_sends_is_refused_with_the_cure() {
+    let asks_to_upgrade = |result: Result<(), Failure>| matches!(result, Err(Failure::Format(_)));
+    let later = Command { kind: 99, ..Command::default() };
+    let mut leader = Leader::asked_to_admit(&URLS);
+    assert_eq!(leader.forward(1, later.clone()), Some(unreadable_batch().into()));
+    leader.process.node.node().propose(Vec::new(), later.encode_to_vec()).expect("it leads");
+    assert!(asks_to_upgrade(leader.turn()));
+
+    let mut leader = Leader::asked_to_admit(&URLS);
+    let mut roster = leader.process.view().roster.clone();
+    roster.needs = PROTOCOL + 1;
+    let snapshot = Snapshot { data: Some(roster.encode_to_vec().into()), ..Snapshot::default() };
+    let message = Message { snapshot: Some(Box::new(snapshot)), ..Message::default() };
+    assert!(asks_to_upgrade(leader.receive(MessageType::MsgSnap, message)));
+
+    let (_, mut contents) = LogFile::open(&leader.folder).ok().flatten().expect("a log");
+    contents.base.snapshot.roster = roster;
+    LogFile::create(&leader.folder, &contents).expect("a log");
+    assert!(asks_to_upgrade(start::open_log(&leader.folder, &config(&URLS), 0).map(drop)));
+}
