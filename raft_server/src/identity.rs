@@ -47,13 +47,15 @@ impl Identity {
         let id = own.context("this member is not in --initial-cluster")?.id;
         let ids: Vec<_> = members.iter().map(|member| MemberId(member.id)).collect();
         let cluster = ClusterId::compute(&ids);
-        // A member that ran before and has lost its log would vote a second time.
-        let mut others = members.iter().filter(|member| member.id != id).flat_map(|member| &member.peer_urls);
-        if let Some((found, members)) = others.find_map(|url| client.members(url).ok())
-            && found == cluster
-            && let Some(this) = members.iter().find(|member| member.id == id)
-        {
-            check_has_not_run(this)?;
+        // A member that ran before and has lost its log would vote a second time. All others are asked, because one
+        // may not have applied the entry that says so yet.
+        for other in members.iter().filter(|member| member.id != id) {
+            if let Some((found, known)) = other.peer_urls.iter().find_map(|url| client.members(url).ok())
+                && found == cluster
+                && let Some(this) = known.iter().find(|member| member.id == id)
+            {
+                check_has_not_run(this)?;
+            }
         }
         Ok(Self { id, cluster: cluster.0, members, is_founder: true })
     }

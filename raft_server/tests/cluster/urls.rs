@@ -39,6 +39,8 @@ fn members_ask_each_other_at_sockets_and_at_addresses_with_a_zone() {
     until_so("all members to tell that they run", || {
         for_peers.page("/members").is_ok_and(|list| list.matches("\"hasRun\":true").count() == 3)
     });
+    // The others learn of a commit later than the leader.
+    cluster.wait_until_level();
     cluster[0].kill();
     fs::remove_dir_all(cluster[0].data()).expect("its folder");
     assert_refuses_to_start(&mut cluster, 0, "its log is not here");
