@@ -20,7 +20,7 @@ use super::world::{Event, World, note};
 pub(super) const DIAL_TIMEOUT: Duration = ms(2_000);
 
 /// The default of `Config::dial_frequency`.
-const DIAL_INTERVAL: Duration = ms(100);
+pub(super) const DIAL_INTERVAL: Duration = ms(100);
 
 /// How long a server waits for a complete request head.
 const HEAD_TIMEOUT: Duration = ms(5_000);
@@ -54,8 +54,11 @@ impl World {
         if is_refused {
             note!(self, "{slot}: connect to {} refused", url.as_str());
             self.tally.refused_connects += 1;
+            let instant = self.instant();
+            self.incoming(slot).redial.handle_unreachable(instant);
             return self.dial_failed(slot, &url, None);
         }
+        self.incoming(slot).redial.reset();
         let conn = self.conns.len();
         self.conns.push(Conn::new(slot.node, slot.peer, slot.kind, self.now + HEAD_TIMEOUT));
         self.tally.connections += 1;
@@ -159,7 +162,7 @@ impl World {
             let _ = peer.status.deactivate();
         }
         if let Some(pause) = refusal.and_then(DialRefusal::back_off) {
-            peer.incoming[slot.kind as usize].dials.hold(instant, pause);
+            peer.incoming[slot.kind as usize].redial.hold(instant, pause);
             self.is_held_back = true;
         }
         self.dial_again(slot);
@@ -167,8 +170,19 @@ impl World {
 
     pub(super) fn dial_again(&mut self, slot: Slot) {
         let instant = self.instant();
-        let wait = self.incoming(slot).dials.reserve(DIAL_INTERVAL, Duration::ZERO, instant) - instant;
-        self.dial_at(slot, self.now + wait);
+        let redial = &mut self.incoming(slot).redial;
+        let earliest = redial.reserve(instant);
+        let idle_until = redial.idle_until();
+        self.has_idled |= idle_until.is_some();
+        self.dial_at(slot, self.now + (idle_until.unwrap_or(earliest).max(earliest) - instant));
+    }
+
+    pub(super) fn dial_at_full_rate(&mut self, node: usize, peer: usize) {
+        for slot in StreamKind::ALL.map(|kind| Slot { node, peer, kind }) {
+            if self.incoming(slot).redial.reset() {
+                self.dial_again(slot);
+            }
+        }
     }
 
     /// The dialler closes; the server reads the end behind the request.

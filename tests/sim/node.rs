@@ -5,9 +5,9 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use raftring::buf::{Block, Chain, Pool};
+use raftring::proto::connection::Redial;
 use raftring::proto::handshake::{Identity, Membership};
 use raftring::proto::http::head::HeadSearch;
-use raftring::proto::limiter::Bucket;
 use raftring::proto::peer_url::{PeerUrl, PeerUrls};
 use raftring::proto::picker::Picker;
 use raftring::proto::status::Status;
@@ -18,6 +18,7 @@ use raftring::{ClusterId, Dialect, MemberId, StreamKind};
 
 use super::bug::{Bug, Writer};
 use super::conn::ConnId;
+use super::dial::DIAL_INTERVAL;
 use super::load::Application;
 
 pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(1_667);
@@ -55,7 +56,7 @@ pub(super) struct Peer {
 /// A stream that is dialled and read.
 #[derive(Debug)]
 pub(super) struct Incoming {
-    pub(super) dials: Bucket,
+    pub(super) redial: Redial,
     pub(super) state: Reading,
     /// What the application has left.
     pub(super) arrivals: Arrivals,
@@ -146,7 +147,7 @@ impl Peer {
     pub(super) fn new(config: PeerConfig, pool: &Pool, now: Duration, instant: Instant) -> Self {
         let outgoing = |kind| Outgoing::new(config, kind, pool.clone(), now, instant);
         let incoming = || Incoming {
-            dials: Bucket::default(),
+            redial: Redial::new(DIAL_INTERVAL),
             state: Reading::Waiting,
             arrivals: Arrivals::default(),
             ticket: 0,

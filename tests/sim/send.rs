@@ -51,6 +51,7 @@ impl World {
             };
             self.ledger.sent.push(Sent { message, stamp, from, to, fate, delivered: false, fresh });
         }
+        self.dial_at_full_rate(from, to);
         for kind in StreamKind::ALL {
             self.pump(Slot { node: from, peer: to, kind });
         }

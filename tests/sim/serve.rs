@@ -49,6 +49,7 @@ impl World {
         match accepted {
             Ok((Accepted::Stream { kind, peer, .. }, minor)) => {
                 let peer = Node::peer_of(peer).expect("a known one");
+                self.dial_at_full_rate(server, peer);
                 self.attach(Slot { node: server, peer, kind }, conn, minor);
             }
             Ok((other, _)) => {

@@ -18,6 +18,9 @@ const HEAL_BOUND: Duration = ms(READ_TIMEOUT.as_millis() as u64 + DIAL_TIMEOUT.a
 /// If both ends noticed every cut: two dials and their interval.
 const TOLD_BOUND: Duration = ms(500);
 
+/// Additional time if a peer seemed dead: a dial of the dead URL, and one of the other, each after the longer wait.
+const IDLED: Duration = ms(2_000);
+
 /// Additional time if a flipped bit made a member look like one of another cluster (`MISMATCH_BACK_OFF`).
 const HELD_BACK: Duration = ms(10_000);
 
@@ -75,12 +78,13 @@ impl World {
 
     fn heal_bound(&self) -> Duration {
         let plan = &self.plan;
+        let idled = if self.has_idled { IDLED } else { ms(0) };
         if plan.half_open + plan.vanish + plan.corrupt + plan.pause == 0.0 && plan.ends == 0 {
-            return TOLD_BOUND;
+            return TOLD_BOUND + idled;
         }
         let held_back = if self.is_held_back { HELD_BACK } else { ms(0) };
         let slow = if self.plan.is_patient { SLOW_BOUND } else { ms(0) };
-        HEAL_BOUND + held_back + slow
+        HEAL_BOUND + idled + held_back + slow
     }
 
     /// No message is queued or being written.

@@ -54,6 +54,8 @@ pub(super) struct World {
     pub(super) log: Option<Vec<String>>,
     /// A dial was delayed for long after a cluster id mismatch.
     pub(super) is_held_back: bool,
+    /// A dial was delayed because its peer seemed dead.
+    pub(super) has_idled: bool,
     pub(super) is_healed: bool,
     pub(super) is_judged: bool,
 }
@@ -88,6 +90,7 @@ impl World {
             failure: None,
             log: is_logged.then(Vec::new),
             is_held_back: false,
+            has_idled: false,
             is_healed: false,
             is_judged: false,
         };

@@ -6,7 +6,7 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::common;
 use crate::common::dead_endpoint::DeadEndpoint;
@@ -256,4 +256,18 @@ fn a_peer_with_a_dead_first_url_is_reached_at_the_next() {
         events.iter().filter(|event| up_again(event)).count() >= 4
     });
     [&one, &two].into_iter().for_each(stop);
+}
+
+/// At the full rate 15 dials of each stream take 1.3 s.
+#[test]
+fn a_dead_peer_to_which_nothing_is_sent_is_dialled_once_a_second() {
+    let cores = cores();
+    let one = Member::start(1, &cores, LOOPBACK.parse().expect("an address"), |_| ());
+    let dead = DeadEndpoint::refusing();
+    let began = Instant::now();
+    one.transport().add_peer(2, [dead.url()]).expect("a valid peer");
+    let failed_dials = || one.application.count(|event| matches!(event, Event::DialFailed { .. }));
+    wait_until("both streams have been dialled 15 times", || failed_dials() >= 30);
+    assert!(began.elapsed() >= Duration::from_secs(3), "{:?}", began.elapsed());
+    assert!(one.transport().stop().wait(PATIENCE));
 }

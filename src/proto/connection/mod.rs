@@ -10,6 +10,8 @@
 
 mod inbound;
 mod outbound;
+mod redial;
 
 pub use inbound::Inbound;
 pub use outbound::{Admission, Outbound, Ticket};
+pub use redial::Redial;

@@ -1,0 +1,94 @@
+//! When a stream is dialled again.
+//!
+//! etcd dials at a fixed rate for ever. For a dead peer that doubles the CPU time of an idle process, so a peer that accepts no
+//! connection is dialled less often while nothing needs it. A member that restarts dials first, so its return is not delayed.
+
+use std::time::{Duration, Instant};
+
+use crate::proto::limiter::Bucket;
+
+/// A peer that has accepted no connection for this long, and is not needed, is dialled once in this time.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Paces the dials of one stream.
+#[derive(Clone, Copy, Debug)]
+pub struct Redial {
+    interval: Duration,
+    dials: Bucket,
+    /// The first and the last of the dials in a row that could not connect.
+    outage: Option<(Instant, Instant)>,
+}
+
+impl Redial {
+    /// Dials are at least `interval` apart, except for the first two.
+    pub fn new(interval: Duration) -> Self {
+        Self { interval, dials: Bucket::default(), outage: None }
+    }
+
+    /// A dial could not connect.
+    pub fn handle_unreachable(&mut self, now: Instant) {
+        self.outage = Some((self.outage.map_or(now, |(first, _)| first), now));
+    }
+
+    /// Allows no dial for `pause`.
+    pub fn hold(&mut self, now: Instant, pause: Duration) {
+        self.dials.hold(now, pause);
+    }
+
+    /// The earliest time of the next dial. Call it once for each.
+    #[must_use = "wait until then"]
+    pub fn reserve(&mut self, now: Instant) -> Instant {
+        self.dials.reserve(self.interval, Duration::ZERO, now)
+    }
+
+    /// The time until which the next dial waits in addition, if it does.
+    pub fn idle_until(&self) -> Option<Instant> {
+        let (first, last) = self.outage?;
+        (last.saturating_duration_since(first) >= IDLE_INTERVAL).then(|| last + IDLE_INTERVAL)
+    }
+
+    /// Returns to the full rate, because a dial has connected, the peer has dialled, or a message for it has found no stream.
+    /// True if that ends a wait for [`Redial::idle_until`].
+    pub fn reset(&mut self) -> bool {
+        let was_idle = self.idle_until().is_some();
+        self.outage = None;
+        was_idle
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const INTERVAL: Duration = Duration::from_millis(100);
+
+    /// Lets dials fail for `time`, and returns their number. `between` runs after each.
+    fn fail_for(redial: &mut Redial, now: &mut Instant, time: Duration, between: fn(&mut Redial)) -> usize {
+        let end = *now + time;
+        let mut dials = 0;
+        while *now < end {
+            redial.handle_unreachable(*now);
+            between(redial);
+            *now = redial.reserve(*now).max(redial.idle_until().unwrap_or(*now));
+            dials += 1;
+        }
+        dials
+    }
+
+    #[test]
+    fn a_dead_peer_is_dialled_once_a_second_unless_it_is_needed() {
+        let mut redial = Redial::new(INTERVAL);
+        let mut now = Instant::now();
+        assert_eq!(fail_for(&mut redial, &mut now, IDLE_INTERVAL, |_| ()), 11);
+        assert_eq!(fail_for(&mut redial, &mut now, 10 * IDLE_INTERVAL, |_| ()), 10);
+        assert_eq!(fail_for(&mut redial, &mut now, IDLE_INTERVAL, |redial| _ = redial.reset()), 11);
+    }
+
+    #[test]
+    fn a_reset_ends_the_longer_wait() {
+        let mut redial = Redial::new(INTERVAL);
+        fail_for(&mut redial, &mut Instant::now(), 2 * IDLE_INTERVAL, |_| ());
+        assert!(redial.reset() && !redial.reset());
+        assert_eq!(redial.idle_until(), None);
+    }
+}
