@@ -17,6 +17,8 @@ mod inbox;
 mod outbox;
 mod reader;
 mod released;
+#[cfg(feature = "io")]
+pub(crate) mod spare_time;
 mod writer;
 
 pub use backpressure::{
