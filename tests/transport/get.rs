@@ -10,7 +10,10 @@ use std::time::{Duration, Instant};
 
 use crate::common::dead_endpoint::DeadEndpoint;
 use crate::common::{CLUSTER, Member, PATIENCE, core_stats, wait_until};
-use raftring::{Answer, ClusterId, Cores, CoresConfig, GetError, GetOptions, GetReply, Reply, Request, get};
+use raftring::{
+    Answer, ClusterId, Config, Cores, CoresConfig, Event, GetError, GetOptions, GetReply, Listen, Refusal,
+    Reply, Request, RouteServer, Transport, get, post,
+};
 
 const LOOPBACK: &str = "127.0.0.1:0";
 
@@ -331,4 +334,78 @@ fn stopping_the_cores_ends_a_request() {
     assert_eq!(asking.join().expect("no panic"), Err(GetError::CoresStopped));
     assert!(began.elapsed() < PATIENCE / 2, "{:?}", began.elapsed());
     assert_eq!(ask(&cores, "http://127.0.0.1:1"), Err(GetError::CoresStopped));
+}
+
+fn route_server(cores: &Cores, adjust: impl FnOnce(&mut Config)) -> (RouteServer, String) {
+    let mut config = Config::new(0, 0);
+    config.listen = Listen::Address(LOOPBACK.parse().expect("an address"));
+    config.routes = Some(Arc::new(|request: Request, reply: Reply| {
+        reply.answer(Answer::text([request.method.as_bytes(), &request.body].concat()));
+    }));
+    adjust(&mut config);
+    let server = RouteServer::start(config, cores).expect("it starts");
+    let url = format!("http://{}", server.local_addrs()[0]);
+    (server, url)
+}
+
+#[test]
+fn a_process_without_a_cluster_answers_gets_and_posts() {
+    let (cores, options) = (cores(), GetOptions::within(PATIENCE));
+    let (_server, url) = route_server(&cores, |config| config.route_body_bytes_max = 300_000);
+    assert_eq!(ask(&cores, &url).expect("an answer").body, b"GET");
+    for body in [Vec::new(), b"\0\r\n\r\n\xff".to_vec(), vec![7; 300_000]] {
+        let reply = post(&cores, &options, &url, "/join", &body).expect("an answer");
+        assert!(reply.status == 200 && reply.body == [b"POST", &body[..]].concat(), "{} bytes", body.len());
+    }
+    let (_server, url) = route_server(&cores, |config| config.route_body_bytes_max = 1);
+    assert_eq!(post(&cores, &options, &url, "/join", b"12").map(|reply| reply.status), Ok(413));
+    assert!(matches!(post(&cores, &options, &url, "/a b", b""), Err(GetError::Path(_))));
+}
+
+/// Passes on why requests were refused.
+struct Refusals(std::sync::mpsc::Sender<Refusal>);
+
+impl raftring::Observer for Refusals {
+    fn event(&self, event: &Event) {
+        if let Event::RequestRefused { refusal, .. } = event {
+            let _ = self.0.send(refusal.clone());
+        }
+    }
+}
+
+#[test]
+fn a_process_without_a_cluster_refuses_members() {
+    let (cores, (refused, refusals)) = (cores(), channel());
+    let (_server, url) = route_server(&cores, |config| config.observer = Arc::new(Refusals(refused)));
+    let other = Member::start(1, &cores, LOOPBACK.parse().expect("an address"), |_| ());
+    other.transport().add_peer(2, [&url]).expect("a peer");
+    assert_eq!(refusals.recv_timeout(PATIENCE), Ok(Refusal::ClusterIdMismatch));
+}
+
+#[test]
+fn a_transport_takes_the_address_of_a_route_server_that_was_dropped() {
+    let cores = cores();
+    // Not a port, which another test could take in between.
+    let path = std::env::temp_dir().join(format!("raftring-routes-{}", std::process::id()));
+    let config = |id: u64| {
+        let mut config = Config::new(id, id);
+        config.listen = Listen::Unix(path.clone());
+        config
+    };
+    drop(RouteServer::start(config(0), &cores).expect("it starts"));
+    let raft = Arc::new(std::sync::mpsc::sync_channel::<raftring::Message>(0).0);
+    drop(Transport::start(config(2), &cores, raft).expect("the address is free").stop_on_drop());
+}
+
+#[test]
+fn a_process_without_a_cluster_is_in_none_with_the_id_0() {
+    let (server, _) = route_server(&cores(), |_| ());
+    for line in ["POST /raft", "GET /raft/probing"] {
+        let mut stream = std::net::TcpStream::connect(server.local_addrs()[0]).expect("it listens");
+        let headers = "Host: a\r\nX-Etcd-Cluster-ID: 0\r\nX-Server-Version: 3.5.0\r\nContent-Length: 0";
+        stream.write_all(format!("{line} HTTP/1.1\r\n{headers}\r\n\r\n").as_bytes()).expect("it reads");
+        let mut status = [0; 12];
+        stream.read_exact(&mut status).expect("an answer");
+        assert_eq!(&status, b"HTTP/1.1 412", "{line}");
+    }
 }
