@@ -90,10 +90,11 @@ enum Unsynced {
 type Stopped<M> = Vec<(GroupId, M, <M as Member>::Error)>;
 
 impl<M: Member, T> Slot<M, T> {
-    fn tick(&mut self, id: GroupId, sleepers: &mut Sleepers) {
+    fn tick(&mut self, id: GroupId, sleepers: &mut Sleepers) -> Result<(), M::Error> {
         self.member.node().tick();
-        self.member.ticked();
+        self.member.try_ticked()?;
         self.sleeper(id, sleepers).count_tick();
+        Ok(())
     }
 
     const fn sleeper<'a>(&'a mut self, id: GroupId, all: &'a mut Sleepers) -> Sleeper<'a, M> {
@@ -338,7 +339,7 @@ impl<M: Member, T> Members<M, T> {
             return;
         }
         if mem::take(&mut slot.misses_tick) && !slot.rest.is_asleep() {
-            slot.tick(id, &mut self.sleepers);
+            turn.note(id, slot.tick(id, &mut self.sleepers));
         }
         turn.advance(id, slot, &mut self.sleepers, handle);
     }
@@ -380,6 +381,7 @@ impl<M: Member, T> Members<M, T> {
         }
         self.wake_touched(turn);
         self.visit(turn);
+        self.stop(turn);
         self.lost.extend(due.lost);
         // A thread that cannot keep up leaves ticks out. Otherwise followers would miss heartbeats that wait in their inboxes.
         let is_behind = !self.unticked.is_empty() || self.read_at + 2 < self.sleepers.processes.now();
@@ -424,7 +426,9 @@ impl<M: Member, T> Members<M, T> {
         let mut asks = 0;
         for id in self.unvisited.drain(left..) {
             let Some(slot) = self.members.get_mut(&id).filter(|slot| slot.rest.is_asleep()) else { continue };
-            slot.member.ticked();
+            if turn.note(id, slot.member.try_ticked()).is_none() {
+                continue;
+            }
             turn.wake_if_used(id, slot, &mut self.sleepers);
             let mut sleeper = slot.sleeper(id, &mut self.sleepers);
             if asks < ASKS_PER_TICK_MAX && sleeper.misses_members(self.visits, asks == 0) {
@@ -441,7 +445,7 @@ impl<M: Member, T> Members<M, T> {
             };
             slot.misses_tick = slot.unsynced.is_some();
             if !slot.misses_tick {
-                slot.tick(id, &mut self.sleepers);
+                turn.note(id, slot.tick(id, &mut self.sleepers));
                 turn.open.push(id);
             }
         }

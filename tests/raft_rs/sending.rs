@@ -2,12 +2,16 @@
 
 use std::net::TcpListener;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use raft::ProgressState;
 use raft::eraftpb::{Entry, Message, MessageType};
-use raftring::raft_rs::{PROPOSAL_BYTES_MAX, Refused, StepError, propose, send};
-use raftring::{Config, Cores, CoresConfig, MemberId, Origin, Raft, Sent, SnapshotStatus, Transport, raftpb};
+use raftring::raft_rs::{Inbox, PROPOSAL_BYTES_MAX, Refused, StepError, propose, send};
+use raftring::{
+    Config, Cores, CoresConfig, Listen, MemberId, Origin, PeerRequests, Raft, Responder, Sent,
+    SnapshotStatus, StreamKind, Transport, raftpb,
+};
 
 use crate::nodes::{node, node_in, round};
 
@@ -26,6 +30,42 @@ impl Raft for Discard {
     fn report_unreachable(&self, _: MemberId) {}
 
     fn report_snapshot(&self, _: MemberId, _: SnapshotStatus) {}
+}
+
+/// Responds to an empty request, and refuses all others.
+impl PeerRequests for Discard {
+    fn serve(&self, _: MemberId, body: Bytes, responder: Responder) {
+        if body.is_empty() {
+            responder.respond("response");
+        }
+    }
+}
+
+#[test]
+fn a_response_or_its_error_becomes_a_task() {
+    let patience = Duration::from_secs(60);
+    let cores = Cores::start(&CoresConfig::unpinned(1)).expect("a core");
+    let [one, two] = [1, 2].map(|id: u64| {
+        let mut config = Config::new(id, 0x1000);
+        config.listen = Listen::Address(([127, 0, 0, 1], 0).into());
+        config.requests = Some(Arc::new(Discard));
+        Transport::start(config, &cores, Arc::new(Discard)).expect("it starts").stop_on_drop()
+    });
+    for (own, other) in [(&one, &two), (&two, &one)] {
+        own.add_peer(other.id(), [format!("http://{}", other.local_addrs()[0])]).expect("a peer");
+    }
+    let inbox = Arc::new(Inbox::new());
+    let ask = |body: &'static str| {
+        inbox.push_response(one.request(2, StreamKind::Message, body, patience).ok()?, Result::ok);
+        inbox.wait(Instant::now() + 2 * patience).tasks.pop()
+    };
+    // Requests fail until there is a link.
+    let began = Instant::now();
+    while ask("") != Some(Some("response".into())) {
+        assert!(began.elapsed() < patience);
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    assert_eq!(ask("refused"), Some(None));
 }
 
 #[test]

@@ -216,11 +216,11 @@ impl<S: Subject> Member for Watched<S> {
         self.subject.committed(index);
     }
 
-    fn read_confirmed(&mut self, read: ReadState) {
-        self.subject.read_confirmed(read);
+    fn try_read_confirmed(&mut self, read: ReadState) -> Result<(), S::Error> {
+        self.subject.try_read_confirmed(read)
     }
 
-    fn ticked(&mut self) {
-        self.subject.ticked();
+    fn try_ticked(&mut self) -> Result<(), S::Error> {
+        self.subject.try_ticked()
     }
 }
