@@ -18,7 +18,7 @@ use crate::rules::Rule;
 use crate::store::record::Identity;
 use crate::{Config, Failure, MEMBERS_MAX, url};
 
-/// Returns a member's [`Hello`]. With a query, the member that asks wants to join.
+/// Returns a member's [`Hello`]. A member that wants to join posts a form there.
 pub(crate) const HELLO_PATH: &str = "/member";
 
 /// Of the text. It has two URLs for each member at most.
@@ -105,15 +105,15 @@ impl Hello {
     }
 }
 
-/// What a member asks for until it has a snapshot.
-pub(crate) fn join_path(identity: &Identity) -> String {
+/// What a member posts until it has a snapshot.
+pub(crate) fn join_form(identity: &Identity) -> String {
     let Identity { cluster, id, url, .. } = identity;
-    format!("{HELLO_PATH}?join={cluster:x}&protocol={PROTOCOL}&id={id:x}&url={url}")
+    format!("join={cluster:x}&protocol={PROTOCOL}&id={id:x}&url={url}")
 }
 
 /// Returns the id and the URL of a member that wants to join this cluster. Fields of later releases are ignored.
-pub(crate) fn read_join_query(query: &str, cluster: u64) -> Option<(u64, &str)> {
-    let field = |name| query.split('&').find_map(|field| field.strip_prefix(name));
+pub(crate) fn read_join_form(form: &str, cluster: u64) -> Option<(u64, &str)> {
+    let field = |name| form.split('&').find_map(|field| field.strip_prefix(name));
     let number = |name| u64::from_str_radix(field(name)?, 16).ok();
     Some((number("id=")?, field("url=")?)).filter(|_| number("join=") == Some(cluster))
 }
@@ -206,10 +206,10 @@ mod tests {
     }
 
     #[test]
-    fn only_a_query_for_this_cluster_is_a_request_to_join() {
-        assert_eq!(read_join_query("join=1f&id=a&url=http://a:1&zone=north", 0x1f), Some((10, "http://a:1")));
-        for query in ["", "join=2f&id=a&url=http://a:1", "join=1f&id=&url=", "join=1f&id=a"] {
-            assert_eq!(read_join_query(query, 0x1f), None);
+    fn only_a_form_for_this_cluster_is_a_request_to_join() {
+        assert_eq!(read_join_form("join=1f&id=a&url=http://a:1&zone=north", 0x1f), Some((10, "http://a:1")));
+        for form in ["", "join=2f&id=a&url=http://a:1", "join=1f&id=&url=", "join=1f&id=a"] {
+            assert_eq!(read_join_form(form, 0x1f), None);
         }
     }
 

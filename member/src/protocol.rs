@@ -69,9 +69,9 @@ mod tests {
 
     #[test]
     fn a_request_to_join() {
-        let query = "join=c1&protocol=1&id=1d&url=http://a:1";
-        assert_eq!(hello::join_path(&identity()), format!("/member?{query}"));
-        assert_eq!(hello::read_join_query(query, 0xc1), Some((0x1d, "http://a:1")));
+        let form = "join=c1&protocol=1&id=1d&url=http://a:1";
+        assert_eq!((hello::HELLO_PATH, &*hello::join_form(&identity())), ("/member", form));
+        assert_eq!(hello::read_join_form(form, 0xc1), Some((0x1d, "http://a:1")));
     }
 
     #[test]

@@ -69,7 +69,10 @@ fn a_leader_that_stops_is_replaced_and_refuses_calls() {
     let mut leader = None;
     eventually(|| (0..3).find(leads).inspect(|at| leader = Some(*at)).is_some());
     let (leader, other) = leader.map(|at| (&members[at], &members[(at + 1) % 3])).expect("found");
+    let shows_a_leader = || leader.transport().metrics_text().contains("raftring_member_has_leader 1");
+    eventually(shows_a_leader);
     leader.stop().wait().expect("no failure");
+    assert!(!shows_a_leader());
     assert_eq!(other.write("next").wait(), Ok(1));
     assert_eq!(leader.write("late").wait(), Err(Refusal::Ended.into()));
     assert_eq!(leader.read(|_| ()).wait(), Err(Refusal::Ended.into()));

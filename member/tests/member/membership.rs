@@ -1,9 +1,11 @@
 //! Members that join, leave and lose their disks.
 
+use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
 use std::thread;
 use std::time::Duration;
 
+use raftring_member::raftring::Event;
 use raftring_member::slog::{self, Drain, Logger, Never, OwnedKVList, Record};
 use raftring_member::{Config, Error, Failure, Refusal};
 
@@ -125,8 +127,15 @@ fn first_members_that_all_lose_their_disks_found_no_second_cluster_beside_a_late
     first.into_iter().enumerate().for_each(|(at, member)| site.lose(at, member));
     let (mut config, (sender, lines)) = (site.config(0), channel());
     config.logger = Logger::root(Lines(sender), slog::o!());
+    let (dialled, dials) = channel();
+    config.observer = Arc::new(move |event: &Event| {
+        if matches!(event, Event::RequestRefused { .. }) {
+            let _ = dialled.send(());
+        }
+    });
     thread::scope(|scope| {
         let founds = scope.spawn(|| site.try_open(0, config));
+        dials.recv_timeout(LONG).expect("the later member connects");
         let _joins = scope.spawn(|| site.open(1));
         while !lines.recv_timeout(LONG).expect("a line").contains("members of an existing cluster connect") {}
         drop(later);
