@@ -13,7 +13,7 @@ use raftring::raft_rs::{
     Inbox, Member, Proposals, apply_conf_change, conf_change, propose_conf_change, run, send,
 };
 use raftring::raftpb::{ConfChange, ConfChangeType};
-use raftring::{Config, Cores, CoresConfig, Listen, StopOnDrop, Transport};
+use raftring::{Config, Cores, CoresConfig, Level, Listen, LogObserver, StopOnDrop, Transport};
 
 type Failure = Box<dyn Error + Send + Sync>;
 type Task = Box<dyn FnOnce(&mut Replica) + Send>; // runs on the replica's thread
@@ -110,6 +110,7 @@ fn start(
     let inbox = Arc::new(Inbox::<Task>::new());
     let mut config = Config::new(id, 0x1000);
     config.listen = Listen::Listener(port);
+    config.observer = Arc::new(LogObserver::spawn(Level::Warn, |line| eprintln!("{line}"))?);
     let transport = Transport::start(config, cores, inbox.clone())?.stop_on_drop();
     let mut others = (1..).zip(urls).filter(|(peer, _)| *peer != id);
     others.try_for_each(|(peer, url)| transport.add_peer(peer, [url]))?;
@@ -155,7 +156,13 @@ fn add(member: &Running, id: u64, url: &str) {
     }
 }
 
-fn main() -> Result<(), Failure> {
+fn main() -> std::process::ExitCode {
+    let Err(error) = run_cluster() else { return std::process::ExitCode::SUCCESS };
+    eprintln!("{error}");
+    std::process::ExitCode::FAILURE
+}
+
+fn run_cluster() -> Result<(), Failure> {
     let cores = Cores::start(&CoresConfig::default())?;
     let ports: [_; 4] = array::from_fn(|_| TcpListener::bind("127.0.0.1:0").expect("a free port"));
     let urls = ports.each_ref().map(|port| format!("http://{}", port.local_addr().expect("it is bound")));

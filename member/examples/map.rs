@@ -68,7 +68,8 @@ fn main() -> Result<(), Failure> {
         process::exit(2);
     };
     let mut config = Config::new("map", url, others);
-    config.observer = Arc::new(LogObserver::new(Level::Warn, |line| eprintln!("{line}")));
+    config.observer =
+        Arc::new(LogObserver::spawn(Level::Warn, |line| eprintln!("{line}")).expect("a thread"));
     let member = Member::open(folder, config, Map::default())?;
     println!("ready");
 

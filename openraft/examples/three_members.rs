@@ -4,10 +4,12 @@
 
 mod map;
 
-use std::{collections::BTreeMap, error::Error, net::TcpListener, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap, error::Error, net::TcpListener, process::ExitCode, sync::Arc, time::Duration,
+};
 
 use openraft::{BasicNode, Raft};
-use raftring::{Config, Cores, CoresConfig, Listen};
+use raftring::{Config, Cores, CoresConfig, Level, Listen, LogObserver};
 use raftring_openraft::{Disk, Machine, Network};
 
 use map::{Map, Set, Types};
@@ -26,6 +28,7 @@ async fn start(id: u64, cores: &Cores) -> Result<Member, Box<dyn Error>> {
     let address = listener.local_addr()?.to_string();
     let mut config = Config::new(id, 0x1000); // the cluster's id is the same for all members
     config.listen = Listen::Listener(listener);
+    config.observer = Arc::new(LogObserver::spawn(Level::Warn, |line| eprintln!("{line}"))?);
     let network = Network::start(config, cores)?;
 
     let file = std::env::temp_dir().join(format!("three_members-{}-{id}", std::process::id()));
@@ -48,8 +51,12 @@ async fn lead(raft: &Raft<Types, Machine<Types, Map>>) {
     leads.expect("raft runs");
 }
 
+fn main() -> ExitCode {
+    run().inspect_err(|error| eprintln!("{error}")).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
+
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
+async fn run() -> Result<(), Box<dyn Error>> {
     let cores = Cores::start(&CoresConfig::here(1))?;
     let mut members = Vec::new();
     for id in 1..=3 {

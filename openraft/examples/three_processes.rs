@@ -43,10 +43,11 @@ fn start_all(host: &str) -> io::Result<ExitCode> {
     Ok(code)
 }
 
-fn main() -> io::Result<ExitCode> {
-    match &std::env::args().skip(1).collect::<Vec<_>>()[..] {
+fn main() -> ExitCode {
+    let ended = match &std::env::args().skip(1).collect::<Vec<_>>()[..] {
         [] => start_all("127.0.0.1"),
         [host] => start_all(host),
         _ => Ok(server::main()),
-    }
+    };
+    ended.inspect_err(|error| eprintln!("{error}")).unwrap_or(ExitCode::FAILURE)
 }

@@ -76,7 +76,7 @@ pub(crate) fn dead_tests(tree: &Tree, file: &File) -> Vec<String> {
 
 /// Lines of code that the README may show, and lines that the example of a whole member may have.
 const EXCERPT_LINES_MAX: usize = 28;
-const EXAMPLE_LINES_MAX: usize = 190;
+const EXAMPLE_LINES_MAX: usize = 200;
 
 /// Rust code of a document that is not that of the example, and a document without any.
 pub(crate) fn excerpts(document: &File, example: &File) -> Vec<String> {

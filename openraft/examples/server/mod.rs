@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{BasicNode, ChangeMembers, LogIdOptionExt, Raft};
-use raftring::{Answer, Config, Cores, CoresConfig, Listen, Reply, Request};
+use raftring::{Answer, Config, Cores, CoresConfig, Level, Listen, LogObserver, Reply, Request};
 use raftring_openraft::{Disk, Machine, Network, stopped};
 
 use super::map::{Map, Set, Types};
@@ -44,6 +44,7 @@ pub(crate) async fn run(arguments: &[String]) -> Result<(), Failure> {
     let (served, runtime) = (Arc::clone(&member), tokio::runtime::Handle::current());
     let mut config = Config::new(id, 0x1000); // the cluster's id is the same for all members
     config.listen = Listen::url(&format!("http://{address}"))?;
+    config.observer = Arc::new(LogObserver::spawn(Level::Warn, |line| eprintln!("{line}"))?);
     config.routes = Some(Arc::new(move |request: Request, reply: Reply| {
         let Some(member) = served.get().cloned() else { return reply.answer(unavailable("starting".into())) };
         runtime.spawn(async move { reply.answer(member.answer(request).await.unwrap_or_else(unavailable)) });
