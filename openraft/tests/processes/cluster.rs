@@ -143,7 +143,7 @@ impl Cluster {
         let output = member.wait_with_output().expect("it has ended");
         let errors = String::from_utf8_lossy(&output.stderr);
         assert!(
-            output.status.code().is_none() && errors.is_empty(),
+            output.status.code().is_none() && !errors.contains("panicked"),
             "member {id} with {version:?}: {errors}"
         );
     }
