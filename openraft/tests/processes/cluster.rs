@@ -223,32 +223,35 @@ impl Drop for Cluster {
 /// What the writers share.
 #[derive(Default)]
 pub(crate) struct Load {
-    /// The acknowledged writes between two steps of a test.
+    /// The acknowledged writes of each client between two steps of a test.
     step: u64,
     /// The pause of a client after each.
     pause: Duration,
-    acknowledged: AtomicU64,
+    /// Of each client.
+    acknowledged: [AtomicU64; 3],
     is_over: AtomicBool,
 }
 
 impl Load {
     /// Writes are on their way at any time.
     pub(crate) fn heavy() -> Self {
-        Self { step: 40, ..Self::default() }
+        Self { step: 14, ..Self::default() }
     }
 
     /// For tests with many steps: a write costs each member milliseconds of CPU time in a debug build.
     pub(crate) fn light() -> Self {
-        Self { step: 6, pause: Duration::from_millis(80), ..Self::default() }
+        Self { step: 2, pause: Duration::from_millis(80), ..Self::default() }
     }
 
-    /// Waits for further writes, however slowly they come.
+    /// Waits for further writes of each client, however slowly they come. So no pause of a client spans two steps.
     pub(crate) fn wait_for_writes(&self) {
-        let acknowledged = || self.acknowledged.load(Ordering::Relaxed);
-        let goal = acknowledged() + self.step;
-        while acknowledged() < goal {
-            let before = acknowledged();
-            wait_for("a write is acknowledged", || (acknowledged() > before).then_some(()));
+        let goals = self.acknowledged.each_ref().map(|count| count.load(Ordering::Relaxed) + self.step);
+        for (count, goal) in self.acknowledged.iter().zip(goals) {
+            let acknowledged = || count.load(Ordering::Relaxed);
+            while acknowledged() < goal {
+                let before = acknowledged();
+                wait_for("a write is acknowledged", || (acknowledged() > before).then_some(()));
+            }
         }
     }
 }
@@ -284,7 +287,7 @@ fn write(writer: u64, client: &Client, load: &Load) -> Writes {
                 assert!(!matches!(read, Ok((404, _))), "member {at} has not seen the write of {key}");
             }
             writes.keys.push(key);
-            load.acknowledged.fetch_add(1, Ordering::Relaxed);
+            load.acknowledged[writer as usize - 1].fetch_add(1, Ordering::Relaxed);
         }
         thread::sleep(if written.is_some() { load.pause } else { PAUSE });
     }
