@@ -29,6 +29,8 @@ fn start(cluster: &mut Cluster, load: &Load, id: u64, version: Version) {
     let applied = |id| cluster.client.status(id, "applied");
     let goal = wait_for("a status", || applied(cluster.leader()));
     wait_for("it catches up", || applied(id).filter(|applied| *applied >= goal));
+    // Without pre-votes its return may have caused an election.
+    load.wait_for_writes();
 }
 
 /// Replaces the logs of all members that run by snapshots. Returns how many entries these have at least.

@@ -47,7 +47,7 @@ impl Redial {
         (last.saturating_duration_since(first) >= IDLE_INTERVAL).then(|| last + IDLE_INTERVAL)
     }
 
-    /// Returns to the full rate, because a dial has connected, the peer has dialled, or a message for it has found no stream.
+    /// Returns to the full rate, because a dial has connected, the peer has dialled, or the application needs a stream.
     /// True if that ends a wait for [`Redial::idle_until`].
     pub fn reset(&mut self) -> bool {
         let was_idle = self.idle_until().is_some();
