@@ -1,5 +1,6 @@
 //! Writes and reads at any member: a follower forwards them to the leader.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,6 +13,9 @@ use crate::{Network, Version, timeout, wire};
 
 /// The pause before a request is repeated, as long as its time limit allows.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// How often a request that waits checks whether another member leads.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A longer time limit is shortened to this one.
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
@@ -144,6 +148,23 @@ fn cost(bytes: usize) -> u32 {
     u32::try_from(bytes).unwrap_or(u32::MAX).clamp(FORWARDED_BYTES_MAX / FORWARDED_MAX, FORWARDED_BYTES_MAX)
 }
 
+/// Awaits the answer of a leader until the deadline, or until another member leads: a former leader may never answer.
+async fn until_replaced<V: Version>(
+    answer: impl Future<Output = Outcome> + Send,
+    is_replaced: impl Fn() -> bool,
+    deadline: Instant,
+) -> Outcome {
+    let mut answer = pin!(answer);
+    loop {
+        let check = deadline.min(Instant::now() + LEADER_CHECK_INTERVAL);
+        match timeout::<V, _>(check, answer.as_mut()).await {
+            Some(outcome) => return outcome,
+            None if check == deadline || is_replaced() => return Outcome::Unknown,
+            None => {}
+        }
+    }
+}
+
 impl Network {
     /// Writes at the leader. The write is repeated only if it certainly was not appended.
     pub async fn write<V: Version, R: DeserializeOwned>(
@@ -192,14 +213,16 @@ impl Network {
             Forwarded::Read => (false, StreamKind::Message),
         };
         loop {
-            let outcome = match replica.leader()? {
-                Some(leader) if leader == self.transport.id() => {
-                    timeout::<V, _>(deadline, request.clone().run(replica)).await
+            let leader = replica.leader()?;
+            let attempt = async {
+                match leader {
+                    Some(leader) if leader == self.transport.id() => request.clone().run(replica).await,
+                    Some(leader) => self.ask(leader, kind, &request, deadline).await,
+                    None => Outcome::NotLeader,
                 }
-                Some(leader) => timeout::<V, _>(deadline, self.ask(leader, kind, &request, deadline)).await,
-                None => Some(Outcome::NotLeader),
             };
-            let error = match outcome.unwrap_or(Outcome::Unknown) {
+            let is_replaced = || matches!(replica.leader(), Ok(now @ Some(_)) if now != leader);
+            let error = match until_replaced::<V>(attempt, is_replaced, deadline).await {
                 Outcome::Done(index, response) => return Ok((index, response)),
                 Outcome::Unsupported(reason) => return Err(ForwardError::Unsupported(reason)),
                 Outcome::Unknown if is_write => return Err(ForwardError::OutcomeUnknown),
@@ -238,6 +261,19 @@ impl Network {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::Tested;
+
+    #[tokio::test]
+    async fn the_wait_for_a_leader_ends_when_it_is_replaced_and_not_before() {
+        let deadline = Instant::now() + TIMEOUT_MAX;
+        let silent = until_replaced::<Tested>(std::future::pending(), || true, deadline);
+        assert!(matches!(silent.await, Outcome::Unknown));
+        let late = async {
+            Tested::sleep(2 * LEADER_CHECK_INTERVAL).await;
+            Outcome::Busy
+        };
+        assert!(matches!(until_replaced::<Tested>(late, || false, deadline).await, Outcome::Busy));
+    }
 
     #[test]
     fn forwarded_requests_are_limited_by_number_and_size() {
