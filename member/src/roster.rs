@@ -12,7 +12,7 @@ use crate::{Refusal, url};
 /// Members of one cluster.
 pub const MEMBERS_MAX: usize = 64;
 
-/// Removed members that are remembered, so that they can be told to end.
+/// Removed members that are remembered, so that they learn of their removal.
 const REMOVED_MAX: usize = 1_024;
 
 /// A roster at all its limits has less than 48 KiB.

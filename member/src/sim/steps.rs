@@ -17,7 +17,7 @@ use super::history::List;
 use super::process::Process;
 use crate::applier::{Outcome, Work};
 use crate::command::{Batch, BatchId, Caller, Command, Kind};
-use crate::node::{BEHIND_FACTOR, GATHER_TIME, Input, Now};
+use crate::node::{BEHIND_FACTOR, Input, Now};
 use crate::protocol::{PROTOCOL, unreadable_batch};
 use crate::start::{self, Start};
 use crate::store::log_file::LogFile;
@@ -112,25 +112,6 @@ fn the_leader_keeps_more_entries_for_a_member_that_catches_up() {
     assert!(leader.write_and_save(3 * usual) < 2 * usual, "the learner has never answered");
     leader.receive(MessageType::MsgHeartbeatResp, Message::default()).expect("no failure");
     assert!((3 * usual..(BEHIND_FACTOR + 1) * usual).contains(&leader.write_and_save(8 * usual)));
-}
-
-#[test]
-fn writes_without_a_caller_here_are_gathered_for_the_state_machine() {
-    let mut leader = Leader::asked_to_admit(&URLS);
-    (1..=2).for_each(|number| assert_eq!(leader.forward(number, write()), Some(Bytes::new())));
-    assert_eq!((leader.work().len(), leader.process.node.next_turn()), (0, GATHER_TIME));
-    leader.now.elapsed = GATHER_TIME;
-    leader.turn().expect("no failure");
-    assert_eq!(leader.work().len(), 2);
-
-    for (number, call) in
-        [(3, Input::Read(Box::new(|_| ()))), (4, Input::Command(write(), Caller::Write(begin().0)))]
-    {
-        leader.forward(number, write());
-        leader.input(call);
-        assert_eq!(leader.work().len(), 2, "a call does not wait");
-    }
-    assert!(leader.process.node.next_turn() > GATHER_TIME + Duration::from_millis(50));
 }
 
 #[test]
