@@ -2,7 +2,6 @@
 
 use std::mem;
 use std::sync::mpsc::channel;
-use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
