@@ -31,7 +31,7 @@ fn members_change_from_http_to_https_one_by_one() {
     for one in &members {
         members.iter().filter(|other| other.id != one.id).for_each(|other| one.add(other));
     }
-    members.iter().for_each(wait_for_streams);
+    members.iter().for_each(|member| wait_for_streams(member, 8));
     for one in &members {
         for other in members.iter().filter(|other| other.id != one.id) {
             let url = url(secure[other.id as usize - 1]);
@@ -47,6 +47,7 @@ fn members_change_from_http_to_https_one_by_one() {
             let (one, two) = (&members[(restarted + 1) % 3], &members[(restarted + 2) % 3]);
             let flows = [(one, two), (two, one)]
                 .map(|(from, to)| (from, to, scope.spawn(|| send_until(&is_over, from, to))));
+            let opened = [one, two].map(opened_streams);
             assert!(members[restarted].transport().stop().wait(PATIENCE), "it stops in time");
             let new = Member::start(restarted as u64 + 1, &cores, secure[restarted], |config| {
                 secure_with(config, &files.settings());
@@ -56,7 +57,10 @@ fn members_change_from_http_to_https_one_by_one() {
                     .add_peer(other.id, [url(secure[other.id as usize - 1])])
                     .expect("a valid peer");
             }
-            wait_for_streams(&new);
+            wait_for_streams(&new, 8);
+            // One end of a link is up before the other, which posts its messages until then.
+            wait_for_streams(one, opened[0] + 4);
+            wait_for_streams(two, opened[1] + 4);
             drop(over);
             for (from, to, sent) in flows {
                 assert_arrived(sent.join().expect("no panic"), from, to);
@@ -96,10 +100,11 @@ fn count_lost(members: &[Member; 3], restarted: usize) -> usize {
     lost_streams(one, two.id) + lost_streams(two, one.id)
 }
 
-/// Waits until a member has four streams with each of the others.
-fn wait_for_streams(member: &Member) {
-    wait_until("all eight streams are up", || {
-        let events = member.application.events.lock().expect("no panic");
-        events.iter().filter(|event| matches!(event, Event::StreamUp { .. })).count() == 8
-    });
+fn opened_streams(member: &Member) -> usize {
+    member.application.count(|event| matches!(event, Event::StreamUp { .. }))
+}
+
+/// Waits until a member has opened `count` streams since its start. It has four with each peer.
+fn wait_for_streams(member: &Member, count: usize) {
+    wait_until("all streams are up", || opened_streams(member) >= count);
 }
