@@ -92,10 +92,11 @@ fn the_default_is_a_core_that_the_process_may_use() {
 #[test]
 fn followers_have_the_descriptors_that_the_system_allows_or_the_error_says_so() {
     let limited = |limit: &str| {
-        let line = format!("ulimit {limit} && exec \"$0\" push --duration 50ms --warmup 0 --followers 16");
+        let line = format!("ulimit {limit} && exec \"$0\" push --duration 50ms --warmup 0 --followers 32");
         Command::new("sh").args(["-c", &line, PROGRAM]).output().expect("it starts")
     };
-    let (soft, hard) = (limited("-Sn 64"), limited("-n 32"));
+    // With fewer descriptors than listeners the error comes at once, not after a timeout of the dials.
+    let (soft, hard) = (limited("-Sn 64"), limited("-n 24"));
     assert!(soft.status.success(), "{}", errors(&soft));
     assert!(!hard.status.success() && errors(&hard).contains("ulimit -n"), "{}", errors(&hard));
 }
