@@ -7,6 +7,8 @@ use std::process::Command;
 
 use raftring::snapshot::{SinkError, SnapshotFolder, SnapshotSink};
 
+use crate::common::own_process::is_alone;
+
 /// A tmpfs that is unmounted at the end of the test.
 struct Disk(PathBuf);
 
@@ -36,6 +38,10 @@ impl Drop for Disk {
 
 #[test]
 fn a_full_disk_is_reported_and_the_partial_file_removed() {
+    // A child that another test starts would keep the removed file open until its `exec`.
+    if !is_alone() {
+        return;
+    }
     let Some(disk) = Disk::mount(8) else { return };
     let folder = SnapshotFolder::open(&disk.0).expect("a folder").with_reserve(0, 0);
     let piece = vec![7; 1 << 20];
