@@ -148,7 +148,8 @@ fn cost(bytes: usize) -> u32 {
     u32::try_from(bytes).unwrap_or(u32::MAX).clamp(FORWARDED_BYTES_MAX / FORWARDED_MAX, FORWARDED_BYTES_MAX)
 }
 
-/// Awaits the answer of a leader until the deadline, or until another member leads: a former leader may never answer.
+/// Awaits the answer of a leader until the deadline, or until another member leads. A former leader may never answer:
+/// openraft 0.9 forgets a write whose entry a snapshot has replaced.
 async fn until_replaced<V: Version>(
     answer: impl Future<Output = Outcome> + Send,
     is_replaced: impl Fn() -> bool,

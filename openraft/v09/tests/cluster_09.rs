@@ -11,13 +11,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use both_versions::{PATIENCE, config, cut_power};
+use both_versions::{PATIENCE, TIMEOUT, config, cut_power, empty_disk};
 use futures_util::future::join_all;
 use map::{Map, Set, Types};
 use openraft::error::{Fatal, RaftError};
 use openraft::raft::AppendEntriesResponse;
-use openraft::storage::RaftStateMachine;
-use openraft::{BasicNode, CommittedLeaderId, EntryPayload, LogId, Raft, SnapshotPolicy};
+use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
+use openraft::{BasicNode, CommittedLeaderId, EntryPayload, LogId, Raft, SnapshotPolicy, Vote};
 use power_cuts::{Cuts, Entry, Follower, SimulatedFile};
 use raftring::{Cores, CoresConfig, Fault, Injection, Side};
 use raftring_openraft_09::{Disk, ForwardError, Machine, Network, redb, stopped};
@@ -106,6 +106,30 @@ async fn long_appends_and_snapshots_reach_a_slow_disk_over_a_slow_network() {
     for member in slow.into_iter().chain([leader]) {
         member.stop().await;
     }
+}
+
+/// openraft 0.9 never answers a write whose entry a snapshot has replaced.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_at_a_former_leader_ends_when_it_gets_a_snapshot() {
+    let cores = Cores::start(&CoresConfig::unpinned(1)).expect("a core");
+    let mut members = cluster(&cores).await;
+    join_all(members.drain(1..).map(Member::stop)).await;
+    let former = members.remove(0);
+    let mut machine = Machine::<Types, Map>::open(empty_disk()).expect("an empty map");
+    let log_id = LogId::new(CommittedLeaderId::new(5, 2), 9);
+    let voters = former.raft.metrics().borrow().membership_config.membership().clone();
+    let entry = openraft::Entry { log_id, payload: EntryPayload::Membership(voters) };
+    machine.apply([entry]).await.expect("it is applied");
+    let snapshot = machine.build_snapshot().await.expect("a snapshot");
+
+    let write = former.network.write(&former.raft, Set { key: "a".into(), value: "b".into() }, Duration::MAX);
+    let replace = async {
+        former.raft.wait(PATIENCE).log_index(Some(2), "the write").await.expect("it is appended");
+        former.raft.install_full_snapshot(Vote::new_committed(5, 2), snapshot).await.expect("raft runs");
+    };
+    let (written, ()) = tokio::join!(tokio::time::timeout(TIMEOUT, write), replace);
+    assert_eq!(written, Ok(Err(ForwardError::OutcomeUnknown)));
+    former.stop().await;
 }
 
 fn convert(Entry { term, index, value }: &Entry) -> openraft::Entry<Types> {
