@@ -1,5 +1,6 @@
 //! What a run notes about the machine: what it is, and who else has used its CPUs.
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 use std::{env, fs};
 
@@ -15,19 +16,29 @@ const TICK: u64 = 10_000_000;
 /// In a shorter run a single tick is more than a few percent.
 const RUN_MIN: Duration = Duration::from_millis(500);
 
+/// Fields of a CPU in which no program ran. Interrupts are among them, because loopback causes most of them.
+const UNUSED: RangeInclusive<usize> = 4..=7;
+const STOLEN: RangeInclusive<usize> = 8..=8;
+
+/// Fields of a process with the time of its children that have ended, and with its own, too.
+const CHILDREN: RangeInclusive<usize> = 16..=17;
+const WITH_CHILDREN: RangeInclusive<usize> = 14..=17;
+
 /// The CPUs of a run since its start.
 pub struct Machine {
     cores: Vec<usize>,
     clock: Clock,
     own: u64,
     unused: Option<u64>,
+    used: Option<u64>,
 }
 
 impl Machine {
     /// Starts to watch these CPUs.
     #[must_use]
     pub fn watch(cores: &[usize]) -> Self {
-        Self { cores: cores.to_vec(), clock: Clock::start(), own: own_ns(), unused: unused(cores) }
+        let (used, unused) = (used(cores), cpus_ns(cores, UNUSED));
+        Self { cores: cores.to_vec(), clock: Clock::start(), own: own_ns(), unused, used }
     }
 
     /// The origin of a run that ends now.
@@ -58,24 +69,38 @@ impl Machine {
         format!("{}\n{}\n{others}", origin.software(), origin.machine())
     }
 
+    /// The lower of two upper bounds. The kernel samples the times of CPUs at its tick, so a paced load that is in phase with
+    /// that can hide their idle time. The times of processes are exact, but include other CPUs.
     fn others_percent(&self) -> Option<f64> {
         let elapsed = Some(self.clock.now()).filter(|&elapsed| Duration::from_nanos(elapsed) >= RUN_MIN)?;
         let all = elapsed * self.cores.len() as u64;
-        let unused = unused(&self.cores)?.saturating_sub(self.unused?);
-        Some(100.0 * all.saturating_sub(unused + own_ns().saturating_sub(self.own)) as f64 / all as f64)
+        let own = own_ns().saturating_sub(self.own);
+        let by_cpus = all.saturating_sub(cpus_ns(&self.cores, UNUSED)?.saturating_sub(self.unused?));
+        let by_processes = used(&self.cores).zip(self.used).map(|(now, before)| now.saturating_sub(before));
+        Some(100.0 * by_cpus.min(by_processes.unwrap_or(all)).saturating_sub(own) as f64 / all as f64)
     }
 }
 
 /// The CPU time of this process and of its children that have ended, in nanoseconds.
 fn own_ns() -> u64 {
     let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    cpu_ns() + children_ticks(&stat) * TICK
+    cpu_ns() + process_ns(&stat, CHILDREN)
 }
 
-/// Fields 16 and 17. The second one is the name of the program, in which anything may stand.
-fn children_ticks(stat: &str) -> u64 {
-    let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
-    fields.skip(13).take(2).filter_map(|ticks| ticks.parse::<u64>().ok()).sum()
+/// The CPU time of all processes, and what other guests took of these CPUs. `None` where processes are hidden, as in a container.
+fn used(cores: &[usize]) -> Option<u64> {
+    fs::read_to_string("/proc/2/comm").ok().filter(|name| name == "kthreadd\n")?;
+    let is_process = |entry: &fs::DirEntry| entry.file_name().to_string_lossy().parse::<u32>().is_ok();
+    let processes = fs::read_dir("/proc").ok()?.flatten().filter(is_process);
+    let stats = processes.filter_map(|process| fs::read_to_string(process.path().join("stat")).ok());
+    Some(stats.map(|stat| process_ns(&stat, WITH_CHILDREN)).sum::<u64>() + cpus_ns(cores, STOLEN)?)
+}
+
+/// Adds fields of `/proc/PID/stat`. The second one is the name of the program, which may contain anything.
+fn process_ns(stat: &str, wanted: RangeInclusive<usize>) -> u64 {
+    let fields = (3..).zip(stat.rsplit(')').next().unwrap_or_default().split_whitespace());
+    let fields = fields.filter(|(number, _)| wanted.contains(number));
+    fields.filter_map(|(_, ticks)| ticks.parse::<u64>().ok()).sum::<u64>() * TICK
 }
 
 fn model() -> Option<String> {
@@ -84,16 +109,16 @@ fn model() -> Option<String> {
     Some(name.trim().to_owned())
 }
 
-fn unused(cores: &[usize]) -> Option<u64> {
-    unused_by(&fs::read_to_string("/proc/stat").ok()?, cores)
+fn cpus_ns(cores: &[usize], wanted: RangeInclusive<usize>) -> Option<u64> {
+    cpus_ns_in(&fs::read_to_string("/proc/stat").ok()?, cores, &wanted)
 }
 
-/// The nanoseconds in which no program ran on these CPUs, from lines `cpu0 user nice system idle iowait irq softirq`.
-/// Interrupts are among them, because loopback causes most of them.
-fn unused_by(stat: &str, cores: &[usize]) -> Option<u64> {
+/// Adds fields of the lines `cpu0 user nice system idle iowait irq softirq steal`.
+fn cpus_ns_in(stat: &str, cores: &[usize], wanted: &RangeInclusive<usize>) -> Option<u64> {
     let of = |core: &usize| {
         let line = stat.lines().find_map(|line| line.strip_prefix(&format!("cpu{core} ")))?;
-        line.split_whitespace().skip(3).take(4).map(|ticks| ticks.parse::<u64>().ok()).sum::<Option<u64>>()
+        let fields = (1..).zip(line.split_whitespace()).filter(|(number, _)| wanted.contains(number));
+        fields.map(|(_, ticks)| ticks.parse::<u64>().ok()).sum::<Option<u64>>()
     };
     Some(cores.iter().map(of).sum::<Option<u64>>()? * TICK)
 }
@@ -105,13 +130,16 @@ mod tests {
     #[test]
     fn only_the_cpus_of_the_run_count() {
         let stat = "cpu  9 9 9 9 9 9 9 9\ncpu1 1 2 3 40 50 6 7 800\ncpu10 1 1 1 1 1 1 1 1\n";
-        assert_eq!(unused_by(stat, &[1]), Some(103 * TICK));
-        assert_eq!(unused_by(stat, &[1, 10]), Some(107 * TICK));
-        assert_eq!(unused_by(stat, &[2]), None);
+        assert_eq!(cpus_ns_in(stat, &[1], &UNUSED), Some(103 * TICK));
+        assert_eq!(cpus_ns_in(stat, &[1, 10], &UNUSED), Some(107 * TICK));
+        assert_eq!(cpus_ns_in(stat, &[1], &STOLEN), Some(800 * TICK));
+        assert_eq!(cpus_ns_in(stat, &[2], &UNUSED), None);
     }
 
     #[test]
-    fn children_are_no_other_programs() {
-        assert_eq!(children_ticks("1 (a) b) R 4 5 6 7 8 9 10 11 12 13 14 15 1600 17 18"), 1617);
+    fn the_times_of_a_process_stand_behind_any_name() {
+        let stat = "1 (a) b) R 4 5 6 7 8 9 10 11 12 13 14 15 1600 17 18";
+        assert_eq!(process_ns(stat, CHILDREN), 1617 * TICK);
+        assert_eq!(process_ns(stat, WITH_CHILDREN), 1646 * TICK);
     }
 }
