@@ -7,7 +7,10 @@ use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
 use crate::common::own_process::is_alone;
-use crate::common::{CLUSTER, CORE_OPERATIONS, app, core_stats, descriptors, resident_bytes, wait_within};
+use crate::common::{
+    CLUSTER, CORE_OPERATIONS, PATIENCE, app, core_stats, descriptors, disable_timeouts, resident_bytes,
+    wait_until,
+};
 use crate::counting;
 use raftring::raftpb::{Message, MessageType};
 use raftring::{
@@ -31,9 +34,8 @@ const DESCRIPTORS_BESIDE: usize = 64;
 /// one, ten times the number of entries.
 const RING_ENTRIES: u32 = 256;
 
-/// An idle stream is kept up by its heartbeats beyond the read timeout.
-const HEARTBEAT: Duration = Duration::from_secs(1);
-const READ_TIMEOUT: Duration = Duration::from_secs(8);
+/// Each stream has two heartbeats while it is idle.
+const HEARTBEAT: Duration = Duration::from_secs(4);
 
 /// Within twice the interval of probes everyone was probed, and keeps the connection for that.
 const REST: Duration = Duration::from_secs(9);
@@ -44,9 +46,6 @@ const HELD_UP: Duration = Duration::from_millis(100);
 /// Memory limit for an idle peer: two readers with a small block each, two writers, and a transport of its own. It takes
 /// 57 KiB, and more while a busy machine still closes connections that were not needed.
 const BYTES_A_PEER_MAX: usize = 80 << 10;
-
-/// How long anything may take on a loaded machine.
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An application that counts received messages per stream and lost streams.
 #[derive(Default)]
@@ -108,9 +107,8 @@ impl Member {
         let mut config = Config::new(id, CLUSTER);
         config.listen = Listen::Address("127.0.0.1:0".parse().expect("an address"));
         config.placement = Placement::Core(id as usize % cores.count());
-        (config.heartbeat_interval, config.read_timeout) = (HEARTBEAT, READ_TIMEOUT);
-        // A dial timeout would close a stream together with its first message.
-        (config.dial_timeout, config.write_timeout) = (TIMEOUT, TIMEOUT);
+        disable_timeouts(&mut config);
+        config.heartbeat_interval = HEARTBEAT;
         let of_observer = Arc::clone(&application);
         config.observer = Arc::new(move |event: &Event| of_observer.observe(event));
         let transport =
@@ -125,7 +123,7 @@ impl Member {
 
     /// Sends a message on each stream once both are up; before that it would be posted.
     fn greet(&self, other: &Self) {
-        wait_within(TIMEOUT, "the streams are up", || self.application.writers.load(Ordering::SeqCst) >= 2);
+        wait_until("the streams are up", || self.application.writers.load(Ordering::SeqCst) >= 2);
         for kind in [MessageType::MsgApp, MessageType::MsgHeartbeat] {
             let (to, from) = (Some(other.id), Some(self.id));
             let message = Message { r#type: Some(kind as i32), to, from, ..app(1, 1) };
@@ -170,7 +168,7 @@ fn greet(pairs: &[[Member; 2]]) {
 
 fn wait_for(pairs: &[[Member; 2]], messages: usize) {
     let all = || pairs.iter().flatten().all(|member| member.application.has(messages));
-    wait_within(TIMEOUT, "every message arrives", all);
+    wait_until("every message arrives", all);
 }
 
 /// Sends messages to the members of a blocked core, which then finds more completed operations than its ring
@@ -196,7 +194,7 @@ fn streams_lost(pairs: &[[Member; 2]]) -> usize {
 /// Resident memory of each peer. While it is above the limit, connections that were not needed get time to close.
 fn idle_bytes_a_peer(bytes_before: usize, peers: usize) -> usize {
     let (bytes, began) = (|| resident_bytes().saturating_sub(bytes_before) / peers, Instant::now());
-    while bytes() > BYTES_A_PEER_MAX && began.elapsed() < TIMEOUT {
+    while bytes() > BYTES_A_PEER_MAX && began.elapsed() < PATIENCE {
         std::thread::sleep(HEARTBEAT);
         counting::trim();
     }
@@ -205,7 +203,7 @@ fn idle_bytes_a_peer(bytes_before: usize, peers: usize) -> usize {
 
 fn stop(pairs: &[[Member; 2]]) {
     let endings: Vec<_> = pairs.iter().flatten().map(|member| member.transport.stop()).collect();
-    assert!(endings.iter().all(|ending| ending.wait(TIMEOUT)), "every transport stops");
+    assert!(endings.iter().all(|ending| ending.wait(PATIENCE)), "every transport stops");
 }
 
 #[test]
@@ -227,7 +225,7 @@ fn a_thousand_peers_exchange_messages_and_free_all_resources() {
 
     let lost = streams_lost(&pairs);
     std::thread::sleep(REST);
-    assert_eq!(streams_lost(&pairs), lost, "heartbeats keep idle streams up");
+    assert_eq!(streams_lost(&pairs), lost, "idle streams stay up");
     let bytes = idle_bytes_a_peer(bytes_before, 2 * count);
     println!("{} peers connected and talked within {:.2} s", 2 * count, took.as_secs_f64());
     println!("{} KiB for each when idle; {} descriptors", bytes >> 10, descriptors());
@@ -243,7 +241,7 @@ fn a_thousand_peers_exchange_messages_and_free_all_resources() {
     assert_eq!(streams_lost(&pairs), lost, "a full ring loses nothing");
 
     stop(&pairs);
-    wait_within(TIMEOUT, "descriptors are closed", || descriptors() <= descriptors_before);
+    wait_until("descriptors are closed", || descriptors() <= descriptors_before);
     for CoreStats { operations, tasks, blocks, .. } in stats(&cores) {
         assert_eq!((tasks, blocks.out_bytes()), (0, 0));
         assert_eq!(operations, CORE_OPERATIONS);

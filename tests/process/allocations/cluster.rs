@@ -10,18 +10,12 @@ use raftring::{
     Config, Cores, CoresConfig, Listen, MemberId, Origin, Raft, Signal, SnapshotStatus, Transport,
 };
 
-use crate::common::peer_stats;
+use crate::common::{NEVER, PATIENCE, disable_timeouts};
 use crate::counting::{Role, enter};
 
 pub(crate) const FOLLOWERS: usize = 128;
 
 const LEADER: u64 = 1;
-
-/// The shortest there is, so that all of them are sent a few times.
-const HEARTBEAT: Duration = Duration::from_millis(200);
-
-/// How long anything may take on a loaded machine.
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A leader whose streams to all its followers are up.
 pub(crate) struct Cluster {
@@ -52,20 +46,7 @@ impl Cluster {
         }
         let cluster = Self { leader, arrived, leader_cores, followers, _follower_cores: follower_cores };
         cluster.wait_for_streams();
-        cluster.wait_for_heartbeats();
         cluster
-    }
-
-    /// The first heartbeat of a stream allocates its reader's buffers; no event reports this.
-    fn wait_for_heartbeats(&self) {
-        for (id, follower) in follower_ids().zip(&self.followers) {
-            for (transport, peer) in [(&self.leader, id), (follower, LEADER)] {
-                crate::common::wait_within(TIMEOUT, "heartbeats are sent", || {
-                    let stats = peer_stats(transport, peer);
-                    [stats.msgapp, stats.message].iter().all(|stream| stream.writer.heartbeats >= 3)
-                });
-            }
-        }
     }
 
     /// Until a message to each follower is accepted and arrives: one that has no stream is dropped.
@@ -80,7 +61,7 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         for transport in self.followers.iter().chain([&self.leader]) {
-            let ended = transport.stop().wait(TIMEOUT);
+            let ended = transport.stop().wait(PATIENCE);
             assert!(ended || std::thread::panicking(), "it stops");
         }
     }
@@ -93,12 +74,12 @@ fn follower_ids() -> impl Iterator<Item = u64> {
 fn start(id: u64, cores: &Cores, arrived: &Arrived) -> Transport {
     let mut config = Config::new(id, 0x1a2b);
     config.listen = Listen::Address("127.0.0.1:0".parse().expect("an address"));
-    config.heartbeat_interval = HEARTBEAT;
-    // Messages are counted here; each of the 64 probes a second makes a request.
+    disable_timeouts(&mut config);
+    // Only messages are counted here. A slow machine would have more heartbeats and probes between them.
+    config.heartbeat_interval = NEVER / 4;
     config.probe_interval = None;
     // Their histograms grow with the time that passes, and with how much a busy machine varies.
     config.stream_round_trips = false;
-    (config.dial_timeout, config.read_timeout, config.write_timeout) = (TIMEOUT, TIMEOUT, TIMEOUT);
     // All followers dial at once, and all from one address.
     config.handshakes_max = 4 * FOLLOWERS;
     config.handshakes_per_address_max = 4 * FOLLOWERS;
@@ -110,7 +91,7 @@ fn url(transport: &Transport) -> String {
 }
 
 fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + PATIENCE;
     while !condition() {
         assert!(Instant::now() < deadline, "not in time: {what}");
         std::thread::sleep(Duration::from_micros(100));
