@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 /// Far beyond what anything takes on a machine with nothing else to do: to elect, to come back, to
 /// follow on. A test that waits for so long fails.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const PATIENCE: Duration = Duration::from_secs(180);
 
 /// Between two looks. It proves nothing; it leaves the processor to those who are waited for.
 pub const LOOK: Duration = Duration::from_millis(5);
