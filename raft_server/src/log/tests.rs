@@ -88,6 +88,26 @@ fn every_other_write_waits_for_the_saves_in_the_background() {
     assert_eq!(all(&mut open(&dir)).len(), 9);
 }
 
+/// After a restart the older entries are only on disk, and the newest ones only in memory.
+#[test]
+fn a_read_reaches_from_the_disk_to_entries_that_are_being_saved() {
+    let dir = TempDir::new().expect("a folder");
+    drop(filled(&dir, 3));
+    let mut log = open(&dir);
+    // The thread of the log stops after its first write, until this is dropped.
+    let (_hold, held) = std::sync::mpsc::channel::<()>();
+    log.start_saving(move || held.recv().unwrap_or_default()).expect("a thread");
+    log.begin_append(&[entry(4, 1, "4")], None).expect("begun");
+    log.saved(true).expect("written");
+    log.begin_append(&[entry(5, 1, "5"), entry(6, 1, "6")], None).expect("begun");
+    let read = |bytes_max: Option<u64>| {
+        let entries = log.entries(3, 7, bytes_max, GetEntriesContext::empty(false)).expect("read");
+        entries.iter().map(|entry| entry.index).collect::<Vec<_>>()
+    };
+    assert_eq!(read(None), [3, 4, 5, 6]);
+    assert_eq!(read(Some(0)), [3]);
+}
+
 #[test]
 fn what_was_written_is_there_after_a_restart() {
     let dir = TempDir::new().expect("a folder");
