@@ -268,9 +268,12 @@ fn the_tcp_user_timeout_follows_the_settings() {
             config.probe_interval = None;
         });
         // Either member may have dialled a link, and both ends of it are read.
-        let links: BTreeSet<_> =
-            [&pair.one, &pair.two].into_iter().flat_map(user_timeouts).flatten().collect();
-        assert_eq!(links, BTreeSet::from([Some(S(write.max(read + 1)))]), "{read} s, {write} s");
+        let all = || -> BTreeSet<_> {
+            [&pair.one, &pair.two].into_iter().flat_map(user_timeouts).flatten().collect()
+        };
+        // The dials that did not become links may still be open.
+        let expected = BTreeSet::from([Some(S(write.max(read + 1)))]);
+        wait_until(&format!("all connections have {expected:?}"), || all() == expected);
     }
 }
 
