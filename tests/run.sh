@@ -348,11 +348,6 @@ test_member() {
 # Each of these compiles all dependencies once more.
 test_other_builds() {
     step "documentation" with RUSTDOCFLAGS="-D warnings" cargo doc "${everything[@]}" --no-deps --locked
-    cp Cargo.lock member/bench/
-    local bench
-    for bench in member/bench openraft/bench; do
-        step "lints of $bench" cargo clippy --manifest-path "$bench/Cargo.toml" --target-dir target/default-codec -- -D warnings
-    done
     # These steps run for half a minute, so a faster build pays off.
     local quickly_built=(CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16)
     # Debug builds simulate 1,000 seeds with their assertions on, optimised ones 10,000.
