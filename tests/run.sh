@@ -6,7 +6,7 @@
 #                          raftring-member, and short ones without io_uring, over TLS, without links, with etcd 3.7
 #   tests/run.sh --all     both, rustdoc, models of threads, and every combination: all tests and a short benchmark without
 #                          io_uring, all tests of transports over TLS, rolling upgrades from the first release, the newest
-#                          etcd 3.5 and 3.6 (needs Go), and the simulator with ten times the seeds
+#                          etcd 3.5 and 3.6 (needs Go), and the simulator with 10,000 seeds
 #
 #   RAFTRING_FUZZ=1 tests/run.sh --long            also runs each fuzz target for 60 s
 #     RAFTRING_FUZZ_SECONDS=600                      ... or for 600 s
@@ -245,15 +245,17 @@ test_with_etcds() {
 }
 
 # Only what the simulations spend their time in is optimised.
-simulate_raft_rs() {
-    local package optimised=(cargo test --no-default-features --features raft-rs --locked --test raft_rs)
+simulate() {
+    local package optimised=(cargo test --no-default-features --features "raft-rs test-support" --locked)
     for package in raftring raft raft-proto; do
         optimised+=(--config "profile.dev.package.$package.opt-level=2")
     done
-    "${optimised[@]}" --no-run || return
-    RAFTRING_SIM_SEEDS=300 "${optimised[@]}" groups::groups_survive &
-    local groups=$!
-    RAFTRING_SIM_SEEDS=2000 "${optimised[@]}" power_cuts::saves_in_the_background && wait "$groups"
+    "${optimised[@]}" --test raft_rs --test sim --no-run || return
+    RAFTRING_SIM_SEEDS=300 "${optimised[@]}" --test raft_rs groups::groups_survive &
+    local groups=$! status=0
+    RAFTRING_SIM_SEEDS=2000 "${optimised[@]}" --test raft_rs --test sim -- \
+        power_cuts::saves_in_the_background every_fault_of_the_wire || status=1
+    wait "$groups" && return $status
 }
 
 fuzz() {
@@ -348,10 +350,14 @@ test_member() {
 # Each of these compiles all dependencies once more.
 test_other_builds() {
     step "documentation" with RUSTDOCFLAGS="-D warnings" cargo doc "${everything[@]}" --no-deps --locked
+    cp Cargo.lock member/bench/
+    local package
+    for package in member/bench openraft/bench; do
+        step "lints of $package" cargo clippy --manifest-path "$package/Cargo.toml" --target-dir target/default-codec -- -D warnings
+    done
     # These steps run for half a minute, so a faster build pays off.
     local quickly_built=(CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16)
-    # Debug builds simulate 1,000 seeds with their assertions on, optimised ones 10,000.
-    step "simulator, all seeds" with "${quickly_built[@]}" cargo test --release \
+    step "simulator, 10,000 seeds" with "${quickly_built[@]}" cargo test --release \
         --no-default-features --features test-support --locked --test sim -- --nocapture
     # Uses another target folder, because every crate is built with another configuration.
     step "models of the crossing" with "${quickly_built[@]}" RUSTFLAGS="--cfg loom" \
@@ -368,7 +374,7 @@ test_at_length() {
         -D warnings
     step "default features" cargo rustc --profile check --lib --locked -- -D warnings
     [ "$all" = 0 ] || test_other_builds
-    step "groups, 300 seeds, and power cuts, 2,000" simulate_raft_rs
+    step "simulations: groups, 300 seeds; power cuts, streams and links, 2,000" simulate
     step "long tests" with RUST_TEST_THREADS="${RUST_TEST_THREADS:-4}" test_all --lib --bins --tests -- --ignored
     step "more random messages for raft-rs" with PROPTEST_CASES=20000 test_all --test raft_rs -- properties:: nodes::
     # A build has one codec of raft-rs, so the default one has a package and a target folder of its own.

@@ -22,8 +22,11 @@ mod sim;
 
 use sim::{Bug, LinkTally, Tally, run_links, run_many, run_seed};
 
-/// Number of seeds in CI; a debug build runs fewer.
-const SEEDS: u64 = if cfg!(debug_assertions) { 1_000 } else { 10_000 };
+/// Number of seeds by default. `tests/run.sh --long` runs more than a debug build does.
+const SEEDS: u64 = if cfg!(debug_assertions) { 100 } else { 10_000 };
+
+/// With this many seeds, every kind of fault must have happened.
+const SEEDS_THAT_COVER_ALL: u64 = 1_000;
 
 /// These run one after the other.
 const LINK_SEEDS: u64 = SEEDS / 4;
@@ -42,7 +45,7 @@ fn streams_survive_every_fault_of_the_wire() {
     let count = number("RAFTRING_SIM_SEEDS").unwrap_or_else(|| first.map_or(SEEDS, |_| 1));
     let first = first.unwrap_or(0);
     let seeds = first..first + count;
-    let is_full = count >= 1_000;
+    let is_full = count >= SEEDS_THAT_COVER_ALL;
     let start = std::time::Instant::now();
     let tally = run_many(seeds, None).unwrap_or_else(|failure| panic!("{failure}"));
     println!("{tally}in {:?}", start.elapsed());
@@ -61,7 +64,10 @@ fn links_survive_every_fault_of_the_wire() {
         run_links(seed, &mut tally).unwrap_or_else(|what| panic!("seed {seed}: {what}"));
     }
     println!("{tally:#?}");
-    assert!(count < LINK_SEEDS || !format!("{tally:?}").contains(": 0"), "not all was covered: {tally:#?}");
+    assert!(
+        count < SEEDS_THAT_COVER_ALL || !format!("{tally:?}").contains(": 0"),
+        "not all was covered: {tally:#?}"
+    );
 }
 
 #[test]

@@ -59,8 +59,11 @@ pub struct Network(BTreeMap<u64, Arc<Sender>>);
 struct Sender {
     stream: OwnedWriteHalf,
     unsent: Mutex<Unsent>,
-    waiting: Mutex<(u64, HashMap<u64, oneshot::Sender<Vec<u8>>>)>,
+    waiting: Mutex<Waiting>,
 }
+
+/// The number of the last request, and where to send the response to each open one.
+type Waiting = (u64, HashMap<u64, oneshot::Sender<Vec<u8>>>);
 
 /// What the socket did not take.
 #[derive(Default)]
