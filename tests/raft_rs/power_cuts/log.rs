@@ -4,10 +4,12 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
+use prost::Message as _;
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Message, Snapshot};
 use raft::{Config, RawNode, Storage};
 use raftring::raft_rs::power_cuts::{Disk, FIRST_MEMBERS, Subject};
-use raftring::raft_rs::{Member, Saves, StepError, apply_conf_change};
+use raftring::raft_rs::{Member, Saves, StepError, apply_conf_change, entry_from_raft_rs, entry_to_raft_rs};
+use raftring::raftpb;
 
 use crate::groups::replica::{Change, Log};
 
@@ -49,16 +51,18 @@ fn hash(value: impl Hash) -> u64 {
 }
 
 fn record(snapshot: Option<&Snapshot>, entries: &[Entry], state: &HardState) -> Vec<u8> {
-    let HardState { term, vote, commit } = *state;
-    let message = Message {
-        snapshot: snapshot.cloned(),
-        entries: entries.to_vec(),
-        term,
-        to: vote,
-        commit,
-        ..Message::default()
+    let message = raftpb::Message {
+        snapshot: snapshot.map(|snapshot| Box::new(snapshot.clone().into())),
+        entries: entries
+            .iter()
+            .map(|entry| entry_from_raft_rs(entry.clone()).expect("it has no context"))
+            .collect(),
+        term: Some(state.term),
+        vote: Some(state.vote),
+        commit: Some(state.commit),
+        ..raftpb::Message::default()
     };
-    let body = protobuf::Message::write_to_bytes(&message).expect("memory takes it");
+    let body = message.encode_to_vec();
     [&(body.len() as u64).to_le_bytes()[..], &hash(&body).to_le_bytes(), &body].concat()
 }
 
@@ -68,22 +72,24 @@ impl<const FLAW: u8> Replica<FLAW> {
         let mut log = Log::default();
         let mut rest = bytes;
         while let Some((message, after)) = Self::read_record(rest) {
-            let state = Some(HardState { term: message.term, vote: message.to, commit: message.commit });
+            let state =
+                Some(HardState { term: message.term(), vote: message.vote(), commit: message.commit() });
             if let Some(snapshot) = message.snapshot {
-                log.change(&Change::Install(snapshot, None));
+                log.change(&Change::Install((*snapshot).into(), None));
             }
-            log.change(&Change::Save(message.entries, state));
+            let entries =
+                message.entries.into_iter().map(|entry| entry_to_raft_rs(entry).expect("its type is known"));
+            log.change(&Change::Save(entries.collect(), state));
             rest = after;
         }
         (log, bytes.len() - rest.len())
     }
 
-    fn read_record(bytes: &[u8]) -> Option<(Message, &[u8])> {
+    fn read_record(bytes: &[u8]) -> Option<(raftpb::Message, &[u8])> {
         let (length, rest) = bytes.split_first_chunk()?;
         let (checksum, rest) = rest.split_first_chunk()?;
         let (body, rest) = rest.split_at_checked(u64::from_le_bytes(*length) as usize)?;
-        let mut message = Message::default();
-        protobuf::Message::merge_from_bytes(&mut message, body).ok()?;
+        let message = raftpb::Message::decode(body).ok()?;
         (hash(body) == u64::from_le_bytes(*checksum) || FLAW == TRUSTS_RECORDS).then_some((message, rest))
     }
 
