@@ -185,6 +185,15 @@ impl Cluster {
 
     // ---- waiting -------------------------------------------------------------------------------
 
+    /// Until this member has applied the name and the client URLs of every member.
+    pub fn wait_until_published(&self, member: usize) {
+        let for_peers = Door::new(self[member].kind, self[member].peer);
+        until_so("the names of all members", || {
+            let list = for_peers.page("/members");
+            list.is_ok_and(|list| list.matches("\"hasRun\":true").count() == self.members.len())
+        });
+    }
+
     /// The leader whom all running members agree on, and whom all of them follow.
     pub fn wait_for_leader(&mut self) -> usize {
         let running = self.running();

@@ -124,6 +124,9 @@ fn two_processes_with_one_id_are_reported() {
     let mut cluster = Cluster::start_on(stage::shared(), &[Raftring; 3], &PATIENT);
     let leader = cluster.wait_for_leader();
     let original = (leader + 1) % 3;
+    // The copy would end at once if it lacked the entries that members propose when they begin.
+    cluster.wait_until_published(original);
+    cluster.wait_for_version("3.4.0");
     cluster.wait_until_level();
     let mut copy = Member::new("copy", Raftring, address::two_free(address::own()), cluster.folder());
     copy.cluster.clone_from(&cluster[original].cluster);

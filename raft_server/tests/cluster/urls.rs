@@ -5,13 +5,11 @@ use std::net::{Ipv6Addr, SocketAddr, TcpListener};
 
 use crate::address;
 use crate::cluster::Cluster;
-use crate::door::Door;
 use crate::losses::assert_refuses_to_start;
 use crate::member::Kind::Raftring;
 use crate::restarts::wait_until_all_are_known;
 use crate::stage;
 use crate::tell::skipped;
-use crate::wait::until_so;
 
 /// Goal: members ask each other for `/version` and `/members` wherever the transport reaches them, past the
 /// proxy that the environment names.
@@ -35,10 +33,7 @@ fn members_ask_each_other_at_sockets_and_at_addresses_with_a_zone() {
     cluster.start_all();
     cluster.move_leader(0);
     wait_until_all_are_known(&cluster[0]);
-    let for_peers = Door::new(Raftring, cluster[0].peer);
-    until_so("all members to tell that they run", || {
-        for_peers.page("/members").is_ok_and(|list| list.matches("\"hasRun\":true").count() == 3)
-    });
+    cluster.wait_until_published(0);
     // The others learn of a commit later than the leader.
     cluster.wait_until_level();
     cluster[0].kill();
