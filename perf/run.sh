@@ -114,7 +114,6 @@ compare_servers() {
     build_go go-writes go-writes .
     while [ "${1-}" = --member ] || [ "${1-}" = --slow-disk ]; do shift; done
     if has --member; then
-        cp "$root/Cargo.lock" "$root/member/bench/"
         build --manifest-path member/bench/Cargo.toml
         set -- --http "member=$programs/member-server" --http "openraft=$programs/openraft-server" \
             --leader-only --clients 1,16,128 "$@"

@@ -17,7 +17,6 @@ const PACKAGES: [&[&str]; 12] = [
     &["openraft", "v09"],
     &["openraft"],
     &["raft_server"],
-    &["tests", "default_codec"],
 ];
 
 /// Every Rust file is a target of cargo, or a module of one.

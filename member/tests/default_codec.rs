@@ -1,6 +1,6 @@
 //! raft-rs with its default codec: members that crash, a configuration change, and a snapshot.
 
-#[path = "../../raft_rs/crashes.rs"]
+#[path = "../../tests/raft_rs/crashes.rs"]
 mod crashes;
 
 use raft::eraftpb::EntryType;
