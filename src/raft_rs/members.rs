@@ -11,7 +11,7 @@ use super::inbox::WithMail;
 use super::member::{Held, Round, begin_round, end_held, end_round, hold, receive_saved};
 use super::meter::Meter;
 use super::sleep::{Rest, Sleeper, Sleepers};
-use super::{Inbox, Mail, Member, SaveThread};
+use super::{Inbox, Mail, Member, SaveThread, Ticker};
 use crate::id::GroupId;
 
 /// Members whose mail one turn reads, and those that it ticks. The next turn follows at once, and what this one has sent
@@ -61,7 +61,7 @@ pub struct Members<M, T> {
     are_all_touched: bool,
     tick: Duration,
     /// Set by the first turn.
-    next_tick: Option<Instant>,
+    ticker: Option<Ticker<Instant>>,
 }
 
 #[derive(Debug)]
@@ -122,7 +122,7 @@ impl<M: Member, T> Members<M, T> {
             touched: FxHashSet::default(),
             are_all_touched: false,
             tick,
-            next_tick: None,
+            ticker: None,
         }
     }
 
@@ -140,7 +140,7 @@ impl<M: Member, T> Members<M, T> {
             self.meter = Meter::of(&member);
         }
         let meter = Meter::of_group(&member);
-        meter.report(member.node());
+        meter.report(&mut member);
         self.members.insert(
             id,
             Slot {
@@ -224,9 +224,9 @@ impl<M: Member, T> Members<M, T> {
     }
 
     fn wait(&mut self) {
-        let next_tick = *self.next_tick.get_or_insert_with(|| Instant::now() + self.tick);
+        let ticker = self.ticker.get_or_insert_with(|| Ticker::new(Instant::now(), self.tick));
         if self.unread.is_empty() && self.unticked.is_empty() {
-            self.with_mail.wait(next_tick);
+            self.with_mail.wait(ticker.deadline());
         }
     }
 
@@ -306,10 +306,7 @@ impl<M: Member, T> Members<M, T> {
         self.stop(&mut turn);
         self.read_mail(&mut turn, handle);
         self.stop(&mut turn);
-        let next_tick = *self.next_tick.get_or_insert(now + self.tick);
-        if now >= next_tick {
-            // After a long pause the leaders were not silent for several ticks: their messages were just not read.
-            self.next_tick = Some((next_tick + self.tick).max(now + self.tick / 2));
+        if self.ticker.get_or_insert_with(|| Ticker::new(now, self.tick)).take_tick(now) {
             self.tick(&mut turn);
         }
         self.tick_members(&mut turn);
@@ -529,7 +526,7 @@ impl<M: Member> Turn<M> {
         handle: &mut impl FnMut(&mut M, T),
     ) {
         while slot.unsynced.is_none() && !self.has_failed(id) {
-            slot.meter.report(slot.member.node());
+            slot.meter.report(&mut slot.member);
             if !slot.member.node().has_ready() {
                 let Some(mail) = slot.unread.take() else { return };
                 self.receive(id, slot, *mail, sleepers, handle);

@@ -7,8 +7,6 @@
 
 use std::time::Instant;
 
-use ::raft::{RawNode, Storage};
-
 use super::Member;
 #[cfg(feature = "io")]
 use crate::metrics::{MemberMetrics, MemberState};
@@ -61,15 +59,17 @@ impl Meter {
         }
     }
 
-    pub(super) fn report<T: Storage>(&self, node: &RawNode<T>) {
+    pub(super) fn report<M: Member + ?Sized>(&self, member: &mut M) {
         #[cfg(feature = "io")]
         if let Some(metrics) = &self.metrics {
+            let applied_index = member.applied_index();
+            let raft = &member.node().raft;
             metrics.report(MemberState {
-                term: node.raft.term,
-                has_leader: node.raft.leader_id != ::raft::INVALID_ID,
-                is_leader: node.raft.state == ::raft::StateRole::Leader,
-                commit_index: node.raft.raft_log.committed,
-                applied_index: node.raft.raft_log.applied,
+                term: raft.term,
+                has_leader: raft.leader_id != ::raft::INVALID_ID,
+                is_leader: raft.state == ::raft::StateRole::Leader,
+                commit_index: raft.raft_log.committed,
+                applied_index: applied_index.unwrap_or(raft.raft_log.applied),
             });
         }
     }
