@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use crate::source::{File, Tree};
 
 /// Folders of packages below the root.
-const PACKAGES: [&[&str]; 12] = [
+const PACKAGES: [&[&str]; 11] = [
     &["benches", "raft_group"],
     &["member", "bench"],
     &["member"],
