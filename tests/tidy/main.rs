@@ -127,9 +127,12 @@ fn tables_of_tests_name_only_what_is_there() {
 #[test]
 fn dependencies_have_no_known_vulnerabilities_and_one_registry() {
     let tree = Tree::read();
-    let (deny, lock) = (tree.text("deny.toml"), tree.text("Cargo.lock"));
-    assert_tidy(&pins::below_pins(deny, lock));
-    assert_tidy(&pins::other_registries(lock));
+    for path in ["Cargo.lock", "member/Cargo.lock", "tests/fuzz/Cargo.lock"] {
+        let lock = tree.text(path);
+        let complaints =
+            [pins::below_pins(tree.text("deny.toml"), lock), pins::other_registries(lock)].concat();
+        assert_tidy(&complaints.iter().map(|complaint| format!("{path}: {complaint}")).collect::<Vec<_>>());
+    }
 }
 
 #[test]

@@ -26,7 +26,7 @@ pub(crate) fn below_pins(deny: &str, lock: &str) -> Vec<String> {
             if wrappers.is_empty() || !all_may {
                 let (version, users) = (&package.version, users.iter().map(|user| user.name));
                 complaints.push(format!(
-                    "Cargo.lock: {name} {version} is banned ({versions}), used by {:?}: cargo update -p {name}",
+                    "{name} {version} is banned ({versions}), used by {:?}: cargo update -p {name}",
                     users.collect::<Vec<_>>()
                 ));
             }
@@ -81,7 +81,7 @@ pub(crate) fn other_registries(lock: &str) -> Vec<String> {
     if registries == sources.len() && registries <= 1 {
         return Vec::new();
     }
-    sources.iter().map(|line| format!("Cargo.lock: {line}: depend on one registry's packages")).collect()
+    sources.iter().map(|line| format!("{line}: depend on one registry's packages")).collect()
 }
 
 #[cfg(test)]

@@ -15,8 +15,17 @@ pub(crate) struct Tree {
     pub(crate) files: Vec<File>,
 }
 
-/// Folders that git ignores or that contain no text files of the project.
-const SKIPPED: [&str; 6] = ["target", ".git", "results", "corpus", "artifacts", "coverage"];
+/// Directories that git ignores or that contain no text files of the project, by their paths from the root.
+const SKIPPED: [&str; 8] = [
+    ".git",
+    "member/target",
+    "perf/results",
+    "target",
+    "tests/fuzz/artifacts",
+    "tests/fuzz/corpus",
+    "tests/fuzz/coverage",
+    "tests/fuzz/target",
+];
 
 /// The extensions of all text files that are checked.
 const EXTENSIONS: [&str; 10] = ["rs", "md", "toml", "lock", "sh", "go", "mod", "yml", "proto", "txt"];
@@ -53,15 +62,15 @@ fn read_folder(folder: &Path, files: &mut Vec<File>) {
     entries.sort();
     for path in entries {
         let name = path.file_name().and_then(|name| name.to_str()).expect("a name in UTF-8");
+        let relative = path.strip_prefix(root()).expect("below the root").to_str().expect("UTF-8");
         if path.is_dir() {
-            if !SKIPPED.contains(&name) {
+            if !SKIPPED.contains(&relative) {
                 read_folder(&path, files);
             }
         } else if is_text(&path, name) {
             let text =
                 fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
-            let relative = path.strip_prefix(root()).expect("below the root");
-            files.push(File { path: relative.to_str().expect("UTF-8").to_owned(), text });
+            files.push(File { path: relative.to_owned(), text });
         }
     }
 }
@@ -136,6 +145,11 @@ mod tests {
         assert_eq!(file.layer(), Some("runtime"));
         assert_eq!(File::new("src/raft.rs", "").layer(), Some("raft"));
         assert_eq!(File::new("tests/raft.rs", "").layer(), None);
+    }
+
+    #[test]
+    fn sources_in_a_directory_with_the_name_of_a_skipped_one_are_read() {
+        assert!(Tree::read().rust().any(|file| file.path.starts_with("perf/src/results/")));
     }
 
     #[test]
