@@ -18,10 +18,10 @@ use crate::memory::{Counter, Types};
 
 /// The members.
 #[derive(Clone, Default)]
-pub struct Network(Arc<Mutex<BTreeMap<u64, Raft<Types, Counter>>>>);
+pub(crate) struct Network(Arc<Mutex<BTreeMap<u64, Raft<Types, Counter>>>>);
 
 impl Network {
-    pub fn add(&self, raft: Raft<Types, Counter>) {
+    pub(crate) fn add(&self, raft: Raft<Types, Counter>) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(*raft.node_id(), raft);
     }
 }
@@ -34,7 +34,7 @@ impl RaftNetworkFactory<Types> for Network {
     }
 }
 
-pub struct Connection(Raft<Types, Counter>);
+pub(crate) struct Connection(Raft<Types, Counter>);
 
 fn unreachable(error: &dyn std::fmt::Display) -> RPCError<Types> {
     Unreachable::from_string(error.to_string()).into()

@@ -28,13 +28,13 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::memory::{Counter, Types};
 
-pub const APPEND: &str = "/raft/append";
-pub const VOTE: &str = "/raft/vote";
+pub(crate) const APPEND: &str = "/raft/append";
+pub(crate) const VOTE: &str = "/raft/vote";
 
 type Appended = StreamAppendResult<Types>;
 
 /// Values of the types `E` and `D` in postcard.
-pub struct Postcard<E, D>(PhantomData<fn(E) -> D>);
+pub(crate) struct Postcard<E, D>(PhantomData<fn(E) -> D>);
 
 impl<E, D> Default for Postcard<E, D> {
     fn default() -> Self {
@@ -61,7 +61,7 @@ where
     }
 }
 
-pub fn status(error: &impl std::fmt::Display) -> Status {
+pub(crate) fn status(error: &impl std::fmt::Display) -> Status {
     Status::internal(error.to_string())
 }
 
@@ -144,19 +144,19 @@ impl tower_service::Service<http::Request<Body>> for Service {
 }
 
 /// The connections of a listener, which send small packets at once.
-pub fn incoming(listener: TcpListener) -> io::Result<impl Stream<Item = io::Result<TcpStream>>> {
+pub(crate) fn incoming(listener: TcpListener) -> io::Result<impl Stream<Item = io::Result<TcpStream>>> {
     listener.set_nonblocking(true)?;
     let listener = tokio::net::TcpListener::from_std(listener)?;
     Ok(tokio_stream::wrappers::TcpListenerStream::new(listener)
         .inspect(|stream| stream.iter().for_each(|stream| drop(stream.set_nodelay(true)))))
 }
 
-pub fn serve(listener: TcpListener, raft: Raft<Types, Counter>) -> io::Result<()> {
+pub(crate) fn serve(listener: TcpListener, raft: Raft<Types, Counter>) -> io::Result<()> {
     tokio::spawn(Server::builder().add_service(Service(raft)).serve_with_incoming(incoming(listener)?));
     Ok(())
 }
 
-pub struct Network;
+pub(crate) struct Network;
 
 impl RaftNetworkFactory<Types> for Network {
     type Network = Connection;
@@ -167,7 +167,7 @@ impl RaftNetworkFactory<Types> for Network {
     }
 }
 
-pub struct Connection(Channel);
+pub(crate) struct Connection(Channel);
 
 fn unreachable(error: &dyn std::fmt::Display) -> RPCError<Types> {
     Unreachable::from_string(error.to_string()).into()

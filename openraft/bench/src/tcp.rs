@@ -42,7 +42,7 @@ const RESPONSE: u8 = 3;
 const PIPELINE_MAX: usize = 4;
 
 /// The connections of three members, each with the id of the member at its other end.
-pub fn connect_all() -> io::Result<[Vec<(u64, std::net::TcpStream)>; 3]> {
+pub(crate) fn connect_all() -> io::Result<[Vec<(u64, std::net::TcpStream)>; 3]> {
     let mut all = [Vec::new(), Vec::new(), Vec::new()];
     for (one, two) in [(0, 1), (0, 2), (1, 2)] {
         let listener = TcpListener::bind("127.0.0.1:0")?;
@@ -54,7 +54,7 @@ pub fn connect_all() -> io::Result<[Vec<(u64, std::net::TcpStream)>; 3]> {
 }
 
 #[derive(Clone)]
-pub struct Network(BTreeMap<u64, Arc<Sender>>);
+pub(crate) struct Network(BTreeMap<u64, Arc<Sender>>);
 
 struct Sender {
     stream: OwnedWriteHalf,
@@ -73,7 +73,7 @@ struct Unsent {
     has_task: bool,
 }
 
-pub struct Connection {
+pub(crate) struct Connection {
     sender: Arc<Sender>,
     readable: OwnedReadHalf,
 }
@@ -83,7 +83,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Network {
-    pub fn new(streams: Vec<(u64, std::net::TcpStream)>) -> io::Result<(Self, Vec<Connection>)> {
+    pub(crate) fn new(streams: Vec<(u64, std::net::TcpStream)>) -> io::Result<(Self, Vec<Connection>)> {
         let (mut senders, mut connections) = (BTreeMap::new(), Vec::new());
         for (id, stream) in streams {
             stream.set_nodelay(true)?;
@@ -177,7 +177,7 @@ fn take_frames(buffer: &mut Vec<u8>, filled: &mut usize, mut handle: impl FnMut(
 
 impl Connection {
     /// Answers requests, and completes those of this member, until the connection ends.
-    pub async fn read(self, raft: Raft<Types, Counter>) {
+    pub(crate) async fn read(self, raft: Raft<Types, Counter>) {
         let Self { sender, mut readable } = self;
         let (mut buffer, mut filled) = (vec![0; 64 << 10], 0);
         let (mut running, mut out) = (FuturesUnordered::new(), Vec::new());
@@ -222,7 +222,7 @@ impl RaftNetworkFactory<Types> for Network {
     }
 }
 
-pub struct Client(Arc<Sender>);
+pub(crate) struct Client(Arc<Sender>);
 
 fn unreachable(error: &dyn std::fmt::Display) -> RPCError<Types> {
     Unreachable::from_string(error.to_string()).into()

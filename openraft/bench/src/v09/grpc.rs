@@ -81,12 +81,12 @@ impl tower_service::Service<http::Request<Body>> for Service {
     }
 }
 
-pub fn serve(listener: TcpListener, raft: Raft<Types>) -> io::Result<()> {
+pub(crate) fn serve(listener: TcpListener, raft: Raft<Types>) -> io::Result<()> {
     tokio::spawn(Server::builder().add_service(Service(raft)).serve_with_incoming(incoming(listener)?));
     Ok(())
 }
 
-pub struct Network;
+pub(crate) struct Network;
 
 impl RaftNetworkFactory<Types> for Network {
     type Network = Connection;
@@ -97,7 +97,7 @@ impl RaftNetworkFactory<Types> for Network {
     }
 }
 
-pub struct Connection(Channel);
+pub(crate) struct Connection(Channel);
 
 impl Connection {
     async fn call<Q, R>(&self, path: &'static str, request: Q) -> Result<R, Failure>

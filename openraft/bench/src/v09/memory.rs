@@ -28,7 +28,7 @@ struct Entries {
 }
 
 #[derive(Clone, Default)]
-pub struct Log(Arc<Mutex<Entries>>);
+pub(crate) struct Log(Arc<Mutex<Entries>>);
 
 impl Log {
     fn lock(&self) -> MutexGuard<'_, Entries> {
@@ -90,7 +90,7 @@ impl RaftLogStorage<Types> for Log {
 }
 
 #[derive(Clone, Default)]
-pub struct Counter {
+pub(crate) struct Counter {
     count: u64,
     applied: Option<LogId<u64>>,
     membership: StoredMembership<u64, BasicNode>,

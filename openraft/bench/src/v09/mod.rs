@@ -33,7 +33,7 @@ async fn start(id: u64, network: impl RaftNetworkFactory<Types>) -> Result<Raft<
 }
 
 /// Starts three members on these runtimes, and writes with each number of clients.
-pub fn measure(kind: Kind, runtimes: &[Runtime], time: Duration) -> Result<[Load; 3], Failure> {
+pub(crate) fn measure(kind: Kind, runtimes: &[Runtime], time: Duration) -> Result<[Load; 3], Failure> {
     let cores =
         runtimes.iter().map(|_| Cores::start(&CoresConfig::unpinned(1))).collect::<Result<Vec<_>, _>>()?;
     let (mut nodes, mut members, mut networks) = (BTreeMap::new(), Vec::new(), Vec::new());
