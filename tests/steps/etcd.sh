@@ -1,0 +1,40 @@
+# Tests with the newest etcd of several releases, built from its published modules.
+
+etcd_releases=(3.7)
+[ "$all" = 0 ] || etcd_releases=(3.5 3.6 3.7)
+
+# Tests of the raft server that start etcd members. Others start the etcd that is installed.
+with_etcd=(etcd_member duties)
+[ "$all" = 0 ] || with_etcd=(etcd_member mixed duties joining losses users)
+
+# Without a network, the program of an earlier run is used.
+build_etcd() (
+    mkdir -p "$2" && cd "$2" || exit
+    [ -e go.mod ] || go mod init etcd >/dev/null 2>&1
+    {
+        timeout 600 go get "go.etcd.io/etcd/server/v3@v$1" &&
+            timeout 600 go build -o etcd go.etcd.io/etcd/server/v3
+    } >build.log 2>&1 || [ -x etcd ]
+)
+
+# A release that cannot be built is reported by the next step.
+step_build_etcd() {
+    local release
+    for release in "${etcd_releases[@]}"; do
+        ! command -v go >/dev/null || build_etcd "$release" "$target/etcd/$release"
+    done
+}
+
+step_etcd() {
+    local release cluster=(test_all --bin raft_server --test cluster)
+    has_raft_rs || return
+    for release in "${etcd_releases[@]}"; do
+        if [ ! -x "$target/etcd/$release/etcd" ]; then
+            skip "tests with etcd $release: Go is not installed, or its build failed: see $target/etcd/$release"
+            return
+        fi
+        step "etcd $release" with PATH="$target/etcd/$release:$PATH" "${cluster[@]}" -- --include-ignored "${with_etcd[@]}"
+    done
+    [ "$all" = 0 ] ||
+        step "upgrades of etcd" with RAFTRING_ETCD_RELEASES="$target/etcd" "${cluster[@]}" -- --include-ignored upgrades::etcd
+}

@@ -1,0 +1,139 @@
+# Steps that run tests.
+
+# Tests of transports that also pass over TLS. The others speak plain HTTP to a member themselves.
+over_tls=(loopback:: probing:: round_trips:: backpressure:: senders:: requests:: etcd::)
+# Half a minute in all.
+brief=(loopback:: handover:: senders:: faults:: pipeline:: remotes:: routes:: get:: released_surface::)
+
+# test_all <cargo's arguments...>: most tests wait for timers or other processes, so many run at once.
+test_all() {
+    RUST_TEST_THREADS=${RUST_TEST_THREADS:-8} cargo test "${everything[@]}" --locked --no-fail-fast "$@"
+}
+
+# variant <what> <variable=value...> -- <modules...>: runs tests of transports in another environment.
+variant() {
+    local what=$1 variables=()
+    shift
+    while [ "$1" != -- ]; do
+        variables+=("$1")
+        shift
+    done
+    step "$what" with "${variables[@]}" test_all --test transport "$@"
+}
+
+# The variable with which cargo runs programs where the kernel refuses io_uring with this error.
+refusing_io_uring() {
+    echo "CARGO_TARGET_$(tr 'a-z-' 'A-Z_' <<<"$host")_RUNNER=$target/debug/examples/without_io_uring $1"
+}
+
+build_refusal() {
+    step "program that refuses io_uring" cargo build "${everything[@]}" --locked --example without_io_uring
+}
+
+step_tests() {
+    step "build and lints" without_warnings cargo build "${everything[@]}" --locked --lib --bins --tests --example without_io_uring
+    step "tests" test_all --tests
+    step "code in the documentation" test_all --doc
+    variant "epoll" "$(refusing_io_uring EPERM)" -- loopback::
+}
+
+# test_member <cargo's arguments...>
+test_member() {
+    RUST_TEST_THREADS=${RUST_TEST_THREADS:-4} cargo test "${member[@]}" --features tls-ring --no-fail-fast "$@"
+}
+
+step_member() {
+    step "raftring-member: build and lints" without_warnings test_member --no-run
+    step "raftring-member" with RAFTRING_SIM_SEEDS=0..4 test_member -- --skip each_rule_that_is_switched_off
+}
+
+step_long_member() {
+    step "raftring-member: simulator" test_member --lib sim::
+    step "raftring-member: long tests" test_member --tests --examples -- --ignored
+}
+
+step_long_tests() {
+    step "long tests" with RUST_TEST_THREADS="${RUST_TEST_THREADS:-4}" test_all --lib --bins --tests -- --ignored
+    step "more random messages for raft-rs" with PROPTEST_CASES=20000 test_all --test raft_rs -- properties:: nodes::
+}
+
+step_variants() {
+    build_refusal
+    local tls=RAFTRING_TEST_TLS=1 epoll
+    epoll=$(refusing_io_uring EPERM)
+    variant "etcd's streams between members" RAFTRING_TEST_NO_LINKS=1 -- "${brief[@]}"
+    variant "links read by the application" RAFTRING_TEST_LINK_RUNTIME=1 -- "${brief[@]}" requests::
+    if [ "$all" = 1 ]; then
+        # The first release needs io_uring.
+        step "epoll" with RAFTRING_RELEASED_SERVER= RAFTRING_REQUIRE_IO_URING= "$epoll" test_all --lib --bins --tests -- --include-ignored
+        variant "epoll, ENOSYS" "$(refusing_io_uring ENOSYS)" -- "${brief[@]}"
+        step "epoll, benchmarks" "$target/debug/examples/without_io_uring" EPERM \
+            perf/run.sh --quick
+        variant "TLS" "$tls" -- --include-ignored "${over_tls[@]}"
+        variant "epoll and TLS" "$epoll" "$tls" -- --include-ignored "${over_tls[@]}" tls::
+    else
+        variant "epoll" "$epoll" -- "${brief[@]}"
+        variant "epoll and TLS" "$epoll" "$tls" -- loopback::
+        variant "TLS" "$tls" -- loopback:: probing:: etcd::probing:: etcd::snapshot::
+    fi
+}
+
+# Only what the simulations spend their time in is optimised.
+simulate() {
+    local package optimised=(cargo test --no-default-features --features "raft-rs test-support" --locked)
+    for package in raftring raft raft-proto; do
+        optimised+=(--config "profile.dev.package.$package.opt-level=2")
+    done
+    "${optimised[@]}" --test raft_rs --test sim --no-run || return
+    RAFTRING_SIM_SEEDS=300 "${optimised[@]}" --test raft_rs groups::groups_survive &
+    local groups=$! status=0
+    RAFTRING_SIM_SEEDS=2000 "${optimised[@]}" --test raft_rs --test sim -- \
+        power_cuts::saves_in_the_background every_fault_of_the_wire || status=1
+    wait "$groups" && return $status
+}
+
+step_simulations() {
+    step "simulations: groups, 300 seeds; power cuts, streams and links, 2,000" simulate
+}
+
+# These run for half a minute, so a faster build pays off.
+step_exhaustive() {
+    local quickly_built=(CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16)
+    step "simulator, 10,000 seeds" with "${quickly_built[@]}" cargo test --release \
+        --no-default-features --features test-support --locked --test sim -- --nocapture
+    # Uses another target directory, because every crate is built with another configuration.
+    step "models of the crossing" with "${quickly_built[@]}" RUSTFLAGS="--cfg loom" \
+        cargo test --release --no-default-features --locked --lib --target-dir "$target/loom" \
+        --config 'profile.release.package."*".opt-level=0' --config profile.release.package.loom.opt-level=2 \
+        --config profile.release.package.generator.opt-level=2 models::
+}
+
+step_examples() {
+    local example
+    step "examples and benchmarks: build and lints" without_warnings cargo build "${everything[@]}" --locked --examples --bench '*'
+    for example in "${examples[@]}"; do
+        step "example $example" timeout 900 "$target/debug/examples/$example"
+    done
+    step "benchmarks, briefly" cargo test "${everything[@]}" --locked --bench '*'
+}
+
+step_fuzz() {
+    local seconds=${RAFTRING_FUZZ_SECONDS:-60}
+    if ! cargo +nightly --version >/dev/null 2>&1; then
+        skip "fuzzing: no nightly compiler (rustup toolchain install nightly)"
+        return
+    fi
+    if ! cargo +nightly fuzz --version >/dev/null 2>&1 && ! cargo +nightly install cargo-fuzz --locked; then
+        skip "fuzzing: no cargo-fuzz (cargo install cargo-fuzz)"
+        return
+    fi
+    local file name
+    for file in tests/fuzz/fuzz_targets/*.rs; do
+        name=$(basename "$file" .rs)
+        # Starts from the committed corpus and writes new inputs to the target directory.
+        mkdir -p "$target/fuzz-corpus/$name"
+        step "fuzz $name" cargo +nightly fuzz run --fuzz-dir tests/fuzz "$name" \
+            "$target/fuzz-corpus/$name" "tests/fuzz/corpus/$name" -- \
+            -max_total_time="$seconds" -verbosity=0 -print_final_stats=1
+    done
+}

@@ -1,0 +1,71 @@
+# Tools that the tests need. On Debian a missing one is installed if permissions allow it.
+
+as_root() {
+    if [ "$(id -u)" = 0 ]; then
+        "$@"
+    elif command -v sudo >/dev/null && sudo -n true 2>/dev/null; then
+        sudo "$@"
+    else
+        return 1
+    fi
+}
+
+# Installs Debian packages if permissions allow it. Retries, because a new machine may have no package
+# lists yet or be installing updates, and the network may be down for a while.
+install() {
+    if ! command -v apt-get >/dev/null || ! as_root true; then
+        return
+    fi
+    echo "== installing $*"
+    local pause
+    for pause in 0 5 15 30; do
+        as_root env DEBIAN_FRONTEND=noninteractive apt-get -o DPkg::Lock::Timeout=120 install -y "$@" \
+            >/dev/null 2>&1 && return
+        sleep "$pause"
+        as_root apt-get update >/dev/null 2>&1
+    done
+}
+
+# need <program> <Debian packages...>: fails if the program is still missing.
+need() {
+    command -v "$1" >/dev/null || install "${@:2}"
+    command -v "$1" >/dev/null
+}
+
+# Tests report what they skip for lack of these.
+install_test_tools() {
+    need etcd etcd-server etcd-client && need etcdctl etcd-client
+    need curl curl
+    need openssl openssl
+    # Only root can use them.
+    [ "$(id -u)" != 0 ] || { need ip iproute2; need mkfs.ext4 e2fsprogs; }
+}
+
+# promtool, which checks the alerts. It is unpacked into the target directory, because Debian 12 has it only in the package of the
+# Prometheus server, whose installation would start that.
+install_promtool() {
+    local directory=$target/promtool package=prometheus
+    PATH=$PATH:$directory
+    if ! command -v promtool >/dev/null && command -v apt-get >/dev/null; then
+        echo "== unpacking promtool"
+        # The package lists may be missing or outdated.
+        as_root apt-get update >/dev/null 2>&1
+        ! apt-cache show promtool 2>/dev/null | grep -q '^Filename:' || package=promtool
+        (
+            mkdir -p "$directory" && cd "$directory" && apt-get download "$package" &&
+                dpkg-deb --extract ./*.deb files && mv files/usr/bin/promtool .
+        ) >/dev/null 2>&1
+        rm -rf "$directory/files" "$directory"/*.deb
+    fi
+}
+
+# The parts of the Rust toolchain that a minimal one lacks.
+component() {
+    local name=$1 command=$2
+    cargo "$command" --version >/dev/null 2>&1 && return
+    echo "== adding $name"
+    rustup component add "$name" >/dev/null 2>&1
+    cargo "$command" --version >/dev/null 2>&1 && return
+    skip "$name: not in this toolchain, and 'rustup component add $name' did not help"
+    return 1
+}
