@@ -1,5 +1,8 @@
 //! What a run prints and saves, wherever its output goes and whatever its process may use.
 
+#[path = "../../tests/common/skip.rs"]
+mod skip;
+
 use std::fs::File;
 use std::io::{BufRead, BufReader, pipe};
 use std::os::unix::process::CommandExt;
@@ -10,6 +13,8 @@ use std::time::{Duration, Instant};
 use raftring_perf::report::Report;
 use raftring_perf::{affinity, saved};
 use rustix::process::{Pid, Signal, kill_process_group};
+
+use crate::skip::{Need, skip};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_raftring-perf");
 
@@ -169,8 +174,7 @@ fn sigterm_ends_process_1_of_a_container() {
         command
     };
     if !unshare("true").output().is_ok_and(|output| output.status.success()) {
-        eprintln!("skipped: namespaces are not allowed");
-        return;
+        return skip(Need::UserNamespaces, "user namespaces are not allowed here");
     }
     let mut follower = Group::start(unshare(PROGRAM).args(["follow", "--listen", "127.0.0.1:0"]));
     let mut output = BufReader::new(follower.0.stdout.take().expect("it is piped"));

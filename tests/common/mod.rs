@@ -18,6 +18,7 @@ pub mod dead_endpoint;
 pub mod follower;
 pub mod own_process;
 pub mod scripted;
+pub mod skip;
 #[cfg(feature = "tls")]
 pub mod tls;
 

@@ -1,5 +1,6 @@
 //! Tests that run again in a process of their own.
 
+use std::io::Write;
 use std::process::Command;
 
 /// Set in that process.
@@ -13,7 +14,14 @@ pub fn is_alone() -> bool {
     }
     let output = again(current()).env(ALONE, "1").output().expect("a child runs");
     print!("{}", String::from_utf8_lossy(&output.stdout));
-    eprint!("{}", String::from_utf8_lossy(&output.stderr));
+    for line in String::from_utf8_lossy(&output.stderr).lines() {
+        if line.starts_with("SKIPPED: ") {
+            // Past the test harness, as `skip` wrote it.
+            let _ = std::io::stderr().write_all(format!("\n{line}\n").as_bytes());
+        } else {
+            eprintln!("{line}");
+        }
+    }
     let has_run = String::from_utf8_lossy(&output.stdout).contains("1 passed");
     assert!(output.status.success() && has_run, "it failed in its own process");
     false

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crate::common::own_process::is_alone;
+use crate::common::skip::{Need, skip};
 use crate::common::{core_stats, wait_until};
 use raftring::cores::available_cpus;
 use raftring::raftpb::{Message, MessageType};
@@ -77,7 +78,7 @@ fn cores_moved_to_one_cpu_stop_busy_polling() {
     if !is_alone() {
         return;
     }
-    let [first, _, ..] = available_cpus()[..] else { return eprintln!("skipped: there is one CPU") };
+    let [first, _, ..] = available_cpus()[..] else { return skip(Need::TwoCpus, "this process has one CPU") };
     let mut config = CoresConfig::first(2);
     config.name = "moved".to_owned();
     // Longer than a round trip in a debug build, so cores on separate CPUs poll all the time.

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use crate::common;
 use crate::common::dead_endpoint::DeadEndpoint;
+use crate::common::skip::{Need, skip};
 use crate::common::{Member, PATIENCE, app, wait_until};
 use raftring::raftpb::{Message, MessageType};
 use raftring::{Config, Cores, CoresConfig, Direction, Event, Listen, StartError, Transport};
@@ -70,8 +71,7 @@ fn stop(member: &Member) {
 #[test]
 fn members_talk_over_ipv6() {
     if TcpListener::bind(LOOPBACK_V6).is_err() {
-        let _ = std::io::stderr().write_all(b"\nSKIPPED: this machine has no IPv6\n\n");
-        return;
+        return skip(Need::Ipv6, "this machine has no IPv6");
     }
     let cores = cores();
     let (one, two) = (start(1, &cores, at(LOOPBACK_V6)), start(2, &cores, at(LOOPBACK_V6)));

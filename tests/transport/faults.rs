@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use crate::common::client::{Request, answer};
+use crate::common::skip::{Need, skip};
 use crate::common::{Application, Member, PATIENCE, Pair, app, peer_stats, wait_until};
 use prost::Message as _;
 use raftring::raftpb::{ClassCounts, Message, MessageClass, MessageType};
@@ -287,7 +288,7 @@ fn removing_a_peer_reports_its_paused_messages_and_each_snapshot_once() {
 fn faults_stay_in_force_when_a_peer_moves_and_paused_messages_are_reported() {
     let pair = Pair::start_with(|config| config.placement = Placement::Core(0));
     if pair.cores.count() < 2 {
-        return;
+        return skip(Need::TwoCpus, "this process has one CPU");
     }
     let id = inject(&pair.one, Injection::new(Fault::Pause).side(Side::Sending));
     assert_eq!(pair.one.transport().send([append(1)]).accepted, 1);

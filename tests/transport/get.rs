@@ -9,6 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::common::dead_endpoint::DeadEndpoint;
+use crate::common::skip::{Need, skip};
 use crate::common::{CLUSTER, Member, PATIENCE, core_stats, wait_until};
 use raftring::{
     Answer, ClusterId, Config, Cores, CoresConfig, Event, GetError, GetOptions, GetReply, Listen, Refusal,
@@ -280,7 +281,7 @@ fn a_member_is_asked_at_an_address_with_a_zone() {
         asked += 1;
     }
     if asked == 0 {
-        let _ = std::io::stderr().write_all(b"\nSKIPPED: this machine has no IPv6\n\n");
+        skip(Need::Ipv6, "this machine has no IPv6");
     }
 }
 

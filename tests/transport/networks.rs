@@ -9,6 +9,7 @@ use std::os::fd::AsFd;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use crate::common::skip::{Need, skip};
 use crate::common::{
     CORE_OPERATIONS, Member, NEVER, PATIENCE, Pair, app, core_stats, own_process, wait_until,
 };
@@ -41,7 +42,7 @@ fn is_isolated() -> bool {
     let mut probe = unshare("ip".as_ref());
     let probe = probe.args(["link", "add", "silent", "type", "bridge"]).stderr(Stdio::null()).status();
     if !probe.is_ok_and(|status| status.success()) {
-        let _ = std::io::stderr().write_all(b"\nSKIPPED: no network namespaces here (they want root)\n\n");
+        skip(Need::NetworkNamespaces, "no network namespaces here (they need root and iproute2)");
         return false;
     }
     let mut again = unshare(std::env::current_exe().expect("a test").as_os_str());

@@ -1,10 +1,10 @@
 //! Invalid settings and calls are rejected immediately, with an error that says how to fix them.
 
 use std::collections::BTreeMap;
-use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::common::skip::{Need, skip};
 use crate::common::{Application, PATIENCE, core_stats, own_process};
 use raftring::cores::available_cpus;
 use raftring::proto::version::Version;
@@ -227,7 +227,7 @@ impl SnapshotSource for NoBytes {
         0
     }
 
-    fn read_at(&mut self, _: u64, _: &mut [u8]) -> io::Result<usize> {
+    fn read_at(&mut self, _: u64, _: &mut [u8]) -> std::io::Result<usize> {
         Ok(0)
     }
 }
@@ -323,7 +323,7 @@ fn may_use_io_uring() -> bool {
     let mut config = CoresConfig::first(1);
     config.driver = Driver::IoUring;
     let Err(error) = Cores::start(&config) else { return true };
-    let _ = std::io::stderr().write_all(format!("\nSKIPPED: a test of io_uring: {error}\n\n").as_bytes());
+    skip(Need::IoUring, error);
     false
 }
 
@@ -382,7 +382,7 @@ fn cores_start_wherever_the_limit_on_locked_memory_admits_the_smallest_rings() {
         return;
     }
     if !rustix::process::geteuid().is_root() {
-        return eprintln!("skipped: only root can become a user that has no other process");
+        return skip(Need::Root, "only root can become a user that has no other process");
     }
     for kib in [36, 48, 56, 60, 64, 72, 96, 112, 128, 256] {
         let said = said_by_child(&format!("memlock {kib}"));

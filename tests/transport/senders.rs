@@ -6,6 +6,7 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
+use crate::common::skip::{Need, skip};
 use crate::common::{CLUSTER, Member, PATIENCE, Pair, app, core_stats, peer_stats, wait_until};
 use bytes::Bytes;
 use raftring::raftpb::{Entry, Message, MessageType};
@@ -274,7 +275,7 @@ fn messages_lost_when_a_peer_moves_are_reported_to_raft() {
     let unread = Unread::start();
     let one = unread.one.transport();
     if unread.cores.count() == 1 {
-        return;
+        return skip(Need::TwoCpus, "this process has one CPU");
     }
     for _ in 0..3 {
         one.send([message(MessageType::MsgProp, vec![0; 16 << 20])]);

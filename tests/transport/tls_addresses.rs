@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use crate::common::skip::{Need, skip};
 use crate::common::tls::Authority;
 use crate::common::{Member, PATIENCE, Pair, wait_until};
 use raftring::{Config, Cores, CoresConfig, Event, Tls};
@@ -46,7 +47,7 @@ fn secure(tls: &Tls) -> impl Fn(&mut Config) {
 #[test]
 fn host_names_are_looked_up() {
     if !std::fs::read_to_string("/etc/hosts").is_ok_and(|hosts| hosts.contains("localhost")) {
-        return;
+        return skip(Need::Localhost, "/etc/hosts does not name localhost");
     }
     let (_folder, tls) = settings("localhost");
     Pair::start_with(secure(&tls));

@@ -1,12 +1,12 @@
 //! Processes on file systems in images, which fill up, hang and lose their power. They need root, and are skipped without.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
 use std::path::PathBuf;
 use std::process::Command;
 
 use crate::cluster::{Site, eventually};
 use crate::processes::Process;
+use crate::skip::{Need, skip};
 
 /// It is unmounted when it is dropped.
 struct Image {
@@ -27,8 +27,7 @@ impl Image {
         {
             return Some(image);
         }
-        // The test harness would hide `eprintln!`.
-        let _ = writeln!(io::stderr(), "SKIPPED: no file system can be mounted here");
+        skip(Need::LoopDevices, "no image of a file system can be mounted here");
         None
     }
 

@@ -8,5 +8,7 @@ mod folders;
 mod machines;
 mod membership;
 mod processes;
+#[path = "../../../tests/common/skip.rs"]
+mod skip;
 #[cfg(any(feature = "tls", feature = "tls-ring"))]
 mod tls;

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
 use crate::cluster::{example, new_folder, new_host, wait_for};
+use crate::skip::{Need, skip};
 
 /// A process with those that it starts, and its folder.
 struct Group(Child, PathBuf);
@@ -37,7 +38,7 @@ impl Drop for Group {
 fn has_curl() -> bool {
     let has_curl = Command::new("curl").arg("--version").output().is_ok();
     if !has_curl {
-        eprintln!("SKIPPED: curl is not installed");
+        skip(Need::Curl, "curl is not installed");
     }
     has_curl
 }

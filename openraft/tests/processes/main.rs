@@ -7,6 +7,8 @@ mod map;
 #[path = "../../examples/server/mod.rs"]
 #[expect(dead_code, reason = "`main` is that of the example")]
 mod server;
+#[path = "../../../tests/common/skip.rs"]
+mod skip;
 mod upgrade;
 
 use std::process::Command;

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
-use crate::tell::skipped;
+use crate::skip::{Need, skip};
 
 /// More than all members write; the image only takes what is used.
 const BYTES: u64 = 1 << 30;
@@ -22,13 +22,13 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Everything of it is in `folder`. `None` where none can be mounted, which is said where nobody can miss it.
+    /// Everything of it is in `folder`. `None` where none can be mounted: the test is skipped.
     pub fn new(folder: &Path) -> Option<Self> {
         let disk = Self { folder: folder.to_owned(), cuts: 0 };
         match disk.build() {
             Ok(()) => Some(disk),
             Err(why) => {
-                skipped(format!("no file system can be mounted here: {why}"));
+                skip(Need::LoopDevices, format!("no image of a file system can be mounted here: {why}"));
                 None
             }
         }

@@ -9,20 +9,14 @@ use serde_json::Value;
 
 use crate::door::Found;
 use crate::member::Member;
-use crate::tell::skipped;
+use crate::skip::{Need, skip};
 
-/// True if the tests with etcd cannot run here, which is said where nobody can miss it.
-///
-/// # Panics
-/// If `RAFTRING_REQUIRE_ETCD` is 1: where etcd was installed on purpose, skipping is failing.
+/// True if the tests with etcd cannot run here: the test is skipped.
 pub fn is_missing() -> bool {
     if runs("etcd", "--version") && runs("etcdctl", "version") {
         return false;
     }
-    let required = std::env::var("RAFTRING_REQUIRE_ETCD").is_ok_and(|value| value == "1");
-    assert!(!required, "RAFTRING_REQUIRE_ETCD is set, but etcd and etcdctl cannot be started");
-    // Past the test harness, which would swallow what a passing test prints.
-    skipped("etcd is not installed");
+    skip(Need::Etcd, "etcd and etcdctl are not installed");
     true
 }
 
@@ -37,7 +31,7 @@ pub fn knows_flag(flag: &str) -> bool {
     let help = Command::new("etcd").arg("--help").output().expect("etcd starts");
     let is_known = [help.stdout, help.stderr].iter().any(|text| String::from_utf8_lossy(text).contains(flag));
     if !is_known {
-        skipped(format!("this etcd has no {flag}"));
+        skip(Need::EtcdRelease, format!("this etcd has no {flag}"));
     }
     is_known
 }

@@ -49,6 +49,8 @@ mod restarts;
 mod restored;
 mod seccomp;
 mod secure;
+#[path = "../../../tests/common/skip.rs"]
+mod skip;
 mod stage;
 mod status;
 mod tell;

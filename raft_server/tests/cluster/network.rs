@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::cluster::Cluster;
-use crate::tell::skipped;
+use crate::skip::{Need, skip};
 
 /// Every namespace has these for itself.
 const PEER_PORT: u16 = 2380;
@@ -22,7 +22,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// `None` where networks cannot be made, which is said where nobody can miss it.
+    /// `None` where networks cannot be made: the test is skipped.
     pub fn new(members: usize) -> Option<Self> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let (process, number) = (std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
@@ -31,7 +31,7 @@ impl Network {
         match network.build() {
             Ok(()) => Some(network),
             Err(why) => {
-                skipped(format!("no network namespaces here: {why}"));
+                skip(Need::NetworkNamespaces, format!("no network namespaces here: {why}"));
                 None
             }
         }

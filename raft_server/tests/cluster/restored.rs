@@ -6,8 +6,9 @@ use crate::cluster::{Cluster, PATIENT};
 use crate::etcdctl::{self, etcdctl};
 use crate::keys;
 use crate::member::Kind::{Etcd, Raftring};
+use crate::skip::{Need, skip};
 use crate::stage;
-use crate::tell::{skipped, tell};
+use crate::tell::tell;
 
 /// Goal: after `etcdctl snapshot restore` for the etcd members, one of ours with the same flags and no data has what they
 /// have.
@@ -17,7 +18,7 @@ fn a_member_of_ours_gets_the_keys_of_etcd_members_that_were_restored() {
         return;
     }
     if !["3.4.0", "3.5.0"].contains(&&*etcdctl::cluster_version()) {
-        return skipped("restored members: this etcd needs the database of etcdutl");
+        return skip(Need::EtcdRelease, "this etcd needs the database of etcdutl");
     }
     // A single member cannot lose its leadership.
     let mut old = Cluster::start_on(stage::shared(), &[Etcd], &[]);

@@ -12,7 +12,8 @@ use crate::etcdctl;
 use crate::keys;
 use crate::load::{self, Load};
 use crate::member::Kind::{self, Etcd, Raftring};
-use crate::tell::{skipped, tell};
+use crate::skip::{Need, skip};
+use crate::tell::tell;
 use crate::wait::until_so;
 
 const CLIENTS: usize = 8;
@@ -25,7 +26,7 @@ fn released() -> Option<PathBuf> {
     let program =
         std::env::var_os("RAFTRING_RELEASED_SERVER").filter(|path| !path.is_empty()).map(PathBuf::from);
     if program.is_none() {
-        skipped("rolling upgrades: RAFTRING_RELEASED_SERVER names no raft server of the release");
+        skip(Need::Release, "RAFTRING_RELEASED_SERVER names no raft server of the release");
     }
     program
 }
@@ -66,8 +67,9 @@ fn members_of_the_release_are_replaced_beside_an_etcd() {
 #[ignore = "long"]
 fn etcd_members_are_upgraded_beside_one_of_ours_and_the_clusters_version_rises() {
     let Some(releases) = std::env::var_os("RAFTRING_ETCD_RELEASES").map(PathBuf::from) else {
-        return skipped(
-            "upgrades of etcd: RAFTRING_ETCD_RELEASES names no folder with 3.5/etcd, 3.6/etcd and 3.7/etcd",
+        return skip(
+            Need::EtcdRelease,
+            "RAFTRING_ETCD_RELEASES names no directory with 3.5/etcd, 3.6/etcd and 3.7/etcd",
         );
     };
     let mut cluster = Cluster::new(&[Etcd, Etcd, Raftring], &PATIENT);

@@ -8,8 +8,8 @@ use crate::cluster::Cluster;
 use crate::losses::assert_refuses_to_start;
 use crate::member::Kind::Raftring;
 use crate::restarts::wait_until_all_are_known;
+use crate::skip::{Need, skip};
 use crate::stage;
-use crate::tell::skipped;
 
 /// Goal: members ask each other for `/version` and `/members` wherever the transport reaches them, past the
 /// proxy that the environment names.
@@ -26,7 +26,7 @@ fn members_ask_each_other_at_sockets_and_at_addresses_with_a_zone() {
         // The loopback interface has the number 1.
         cluster[2].url = Some(format!("http://[::1%251]:{}", cluster[2].peer.port()));
     } else {
-        skipped("an address with a zone: this machine has no IPv6");
+        skip(Need::Ipv6, "this machine has no IPv6");
     }
     cluster.introduce();
     cluster.set_dead_proxy();

@@ -1,3 +1,6 @@
+#[path = "../../../tests/common/skip.rs"]
+mod skip;
+
 use std::fs;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -554,6 +557,9 @@ mod openssl {
     /// None if it is not installed.
     fn folder() -> Option<Folder> {
         let is_installed = Command::new("openssl").arg("version").output().is_ok();
+        if !is_installed {
+            skip::skip(skip::Need::Openssl, "openssl is not installed");
+        }
         is_installed.then(Folder::new)
     }
 

@@ -8,6 +8,7 @@ use raftring::metrics::{Family, Kind};
 use raftring::{DropReason, Families, RejectReason};
 
 use crate::common::Pair;
+use crate::common::skip::{Need, skip};
 
 const ALERTS: &str = include_str!("../../../docs/alerts.yml");
 const DASHBOARD: &str = include_str!("../../../docs/dashboard.json");
@@ -92,8 +93,9 @@ fn promtool_accepts_all_queries_and_the_alerts_fire_when_they_should() {
     std::fs::remove_file(&panels).expect("it was written");
     for output in outputs {
         if output.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
-            return eprintln!(
-                "skipped: promtool is not installed (tests/run.sh --long fetches it from Debian)"
+            return skip(
+                Need::Promtool,
+                "promtool is not installed (tests/run.sh --long fetches it from Debian)",
             );
         }
         let output = output.expect("promtool starts");

@@ -12,19 +12,14 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::common::PATIENCE;
+use crate::common::skip::{Need, skip};
 
 /// Returns true and prints a notice if the tests against etcd cannot run here.
-///
-/// # Panics
-/// If `RAFTRING_REQUIRE_ETCD` is 1, because then skipping counts as a failure.
 pub fn is_missing() -> bool {
     if runs("etcd", "--version") && runs("etcdctl", "version") {
         return false;
     }
-    let required = std::env::var("RAFTRING_REQUIRE_ETCD").is_ok_and(|value| value == "1");
-    assert!(!required, "RAFTRING_REQUIRE_ETCD is set, but etcd and etcdctl cannot be started");
-    // Written directly to stderr, because the test harness hides the output of passing tests.
-    let _ = std::io::stderr().write_all(b"\nSKIPPED: etcd is not installed\n\n");
+    skip(Need::Etcd, "etcd and etcdctl are not installed");
     true
 }
 

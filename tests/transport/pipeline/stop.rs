@@ -14,6 +14,7 @@ use raftring::{Config, DropReason, Event};
 use super::setup::{Setup, apps, snapshot};
 use crate::common::dead_endpoint::DeadEndpoint;
 use crate::common::scripted::Reply;
+use crate::common::skip::{Need, skip};
 use crate::common::{PATIENCE, app, core_stats, wait_until};
 
 fn stopped(reason: DropReason) -> bool {
@@ -53,7 +54,7 @@ fn moving_a_peer_drops_posts_in_flight_and_later_ones_leave_from_the_new_core() 
     setup.two.script(|_| Reply::taken());
     let to = (transport.core_of(2).expect("a peer") + 1) % setup.cores.count();
     if to == transport.core_of(2).expect("a peer") {
-        return; // one CPU: there is no other core
+        return skip(Need::TwoCpus, "this process has one CPU");
     }
     assert!(transport.move_peer(2, to).expect("a core").wait(PATIENCE));
     assert_eq!((setup.dropped(2, stopped), setup.snapshots()), (10, (0, 1)));

@@ -1,13 +1,13 @@
 //! A small disk: a tmpfs, where this process may mount one.
 
 use std::fs;
-use std::io::Write;
 use std::path::PathBuf;
 use std::process::Command;
 
 use raftring::snapshot::{SinkError, SnapshotFolder, SnapshotSink};
 
 use crate::common::own_process::is_alone;
+use crate::common::skip::{Need, skip};
 
 /// A tmpfs that is unmounted at the end of the test.
 struct Disk(PathBuf);
@@ -23,8 +23,7 @@ impl Disk {
         if mount.is_ok_and(|output| output.status.success()) {
             return Some(disk);
         }
-        // Written directly to stderr, because the test harness hides the output of passing tests.
-        let _ = std::io::stderr().write_all(b"\nSKIPPED: no file system can be mounted here\n\n");
+        skip(Need::Mounts, "no tmpfs can be mounted here");
         None
     }
 }

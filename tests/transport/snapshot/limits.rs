@@ -10,6 +10,7 @@ use socket2::{Domain, Socket, Type};
 
 use super::fixtures::{Bits, Saver, Saves, Two, database, member, snapshot};
 use super::receive::{answer, body, chunked, connect, head};
+use crate::common::skip::{Need, skip};
 use crate::common::{Member, PATIENCE, wait_until};
 
 /// Member 1 and three receivers.
@@ -112,7 +113,7 @@ fn unknown_senders_cannot_occupy_the_slot_of_a_member() {
 #[test]
 fn unknown_senders_cannot_occupy_the_slot_of_a_member_with_a_host_name() {
     if !std::fs::read_to_string("/etc/hosts").is_ok_and(|hosts| hosts.contains("localhost")) {
-        return;
+        return skip(Need::Localhost, "/etc/hosts does not name localhost");
     }
     // With all streams up, and without probes, nothing else looks the name up.
     let two = Two::start_with(&CoresConfig::default(), |config| config.probe_interval = None);

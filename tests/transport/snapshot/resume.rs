@@ -10,6 +10,7 @@ use raftring::{CoresConfig, Event, SnapshotError, SnapshotStatus};
 
 use super::fixtures::{Bits, Two};
 use crate::common::dead_endpoint::DeadEndpoint;
+use crate::common::skip::{Need, skip};
 use crate::common::{Member, NEVER, PATIENCE, wait_until};
 
 /// Forwards connections and cuts each one after `cut_after` bytes.
@@ -137,7 +138,7 @@ fn a_snapshot_resumes_after_its_peer_moved_to_another_core() {
     let transport = two.one.transport();
     let other = (transport.core_of(2).expect("a peer") + 1) % two.cores.count();
     if transport.core_of(2) == Some(other) {
-        return; // the machine has one CPU
+        return skip(Need::TwoCpus, "this process has one CPU");
     }
     assert!(transport.move_peer(2, other).expect("there is such a core").wait(PATIENCE));
     assert_eq!(handle.wait(PATIENCE), Some(Err(SnapshotError::Stopped)));

@@ -14,6 +14,7 @@ use prost::Message;
 use raft::eraftpb::ConfState;
 use serde_json::{Value, json};
 
+use super::skip::{Need, skip};
 use super::{address, wal};
 use crate::etcd::internal;
 use crate::etcd::member::{Attributes, Member};
@@ -33,13 +34,11 @@ struct Etcd {
 const START: Duration = Duration::from_secs(60);
 
 impl Etcd {
-    /// `None`, said where nobody can miss it, if it is not installed and needs not be.
+    /// `None` if etcd is not installed: the test is skipped.
     fn start(name: &str) -> Option<Self> {
         let runs = |program: &str| Command::new(program).arg("--help").output().is_ok();
         if !runs("etcd") || !runs("etcdctl") {
-            let required = std::env::var("RAFTRING_REQUIRE_ETCD").is_ok_and(|value| value == "1");
-            assert!(!required, "RAFTRING_REQUIRE_ETCD is set, but etcd and etcdctl cannot be started");
-            let _ = std::io::stderr().write_all(b"\nSKIPPED: etcd is not installed\n\n");
+            skip(Need::Etcd, "etcd and etcdctl are not installed");
             return None;
         }
         let dir = tempfile::tempdir().expect("a directory");

@@ -9,4 +9,6 @@ mod keys;
 mod members;
 mod model;
 mod saved;
+#[path = "../../../../tests/common/skip.rs"]
+mod skip;
 mod wal;

@@ -1,0 +1,58 @@
+//! The one way for a test to leave out what this machine cannot run. Every test program includes this file.
+#![allow(dead_code, unreachable_pub, reason = "each test program has only some of the needs")]
+
+use std::fmt::Display;
+use std::io::Write;
+
+/// What a test needs of the machine.
+#[derive(Clone, Copy, Debug)]
+pub enum Need {
+    Curl,
+    /// `etcd` and `etcdctl`, of any release.
+    Etcd,
+    /// A certain release of etcd, or several.
+    EtcdRelease,
+    IoUring,
+    Ipv6,
+    /// The name `localhost` in `/etc/hosts`.
+    Localhost,
+    /// File systems in image files.
+    LoopDevices,
+    Mounts,
+    NetworkNamespaces,
+    Openssl,
+    Promtool,
+    /// Programs built from an earlier release, by `tests/run.sh`.
+    Release,
+    Root,
+    TwoCpus,
+    UserNamespaces,
+}
+
+impl Need {
+    /// `RAFTRING_REQUIRE_TWO_CPUS` for `TwoCpus`.
+    fn variable(self) -> String {
+        let mut variable = "RAFTRING_REQUIRE".to_owned();
+        for letter in format!("{self:?}").chars() {
+            if letter.is_uppercase() {
+                variable.push('_');
+            }
+            variable.push(letter.to_ascii_uppercase());
+        }
+        variable
+    }
+}
+
+/// Reports that the current test, or a part of it, does not run. The summary of `tests/run.sh` lists these reports.
+///
+/// # Panics
+/// If the variable of the need, such as `RAFTRING_REQUIRE_ETCD`, is 1. `.ci/run` sets those that CI must meet.
+#[track_caller]
+pub fn skip(need: Need, why: impl Display) {
+    let variable = need.variable();
+    assert!(std::env::var(&variable).as_deref() != Ok("1"), "{variable} is set, but {why}");
+    let why = why.to_string().replace('\n', " ");
+    let line = format!("\nSKIPPED: {}: {why}\n", std::thread::current().name().unwrap_or("a test"));
+    // The test harness would hide `eprintln!`. One write keeps the line whole.
+    let _ = std::io::stderr().write_all(line.as_bytes());
+}
