@@ -243,7 +243,7 @@ fn another_member_at_the_url_of_a_peer_is_named_as_the_cause() {
     three.add(&one);
     one.transport().add_peer(2, [three.url()]).expect("a valid peer");
     let text = warning(&one);
-    assert!(text.ends_with("another member than 2 answers there; check ids and URLs"), "{text}");
+    assert!(text.ends_with("another member than 2 answers there; check the URLs of all members"), "{text}");
     assert!(one.transport().stop().wait(PATIENCE) && three.transport().stop().wait(PATIENCE));
 }
 
