@@ -58,6 +58,21 @@ fn run(command: &str) {
     assert!(status.expect("it is installed").success(), "{command}");
 }
 
+#[test]
+fn the_unspecified_ipv6_address_accepts_ipv4_whatever_the_default_is() {
+    if !is_isolated() {
+        return;
+    }
+    std::fs::write("/proc/sys/net/ipv6/bindv6only", "1").expect("a setting of this network namespace");
+    let cores = Cores::start(&CoresConfig::unpinned(1)).expect("cores start");
+    let member = Member::start(1, &cores, "[::]:0".parse().expect("an address"), |_| ());
+    let port = member.transport().local_addr().expect("it listens").port();
+    for host in ["127.0.0.1", "::1"] {
+        std::net::TcpStream::connect((host, port)).expect(host);
+    }
+    assert!(member.transport().stop().wait(PATIENCE));
+}
+
 /// The address of both members.
 const ALIVE: &str = "192.0.2.1";
 
