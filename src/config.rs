@@ -26,7 +26,7 @@ pub enum Listen {
     /// The transport does not listen: it dials other members, and none can dial it.
     #[default]
     Nowhere,
-    /// Binds this address. Port 0 selects a free port, which `Transport::local_addr` returns.
+    /// Binds this address. Port 0 selects a free port, which `Transport::local_addr` returns. `[::]` accepts IPv4 too.
     Address(SocketAddr),
     /// Binds a unix socket at this path. A socket file left there by another process is replaced, unless a
     /// process still listens on it. The file is removed when the transport stops. The permissions of its
@@ -165,6 +165,9 @@ pub struct Config {
     /// How long the received part of an interrupted snapshot is kept, so that a raftring sender can resume it.
     /// Default: 2 minutes. Zero keeps nothing.
     pub snapshot_resume_time: Duration,
+    /// The threads that read and write snapshot files run at the lowest priority (nice 19). Default: on. Turn it off if
+    /// snapshots must be fast while the CPUs are busy.
+    pub snapshot_low_priority: bool,
     /// Interval at which each of the two probers probes a peer. Default: 4 s, less than the 5 s for which a
     /// member keeps an idle connection. With `None` no probes are sent; incoming ones are still answered.
     pub probe_interval: Option<Duration>,
@@ -232,6 +235,7 @@ impl Config {
             snapshot_bytes_max: 16 << 30,
             snapshot_stall_timeout: Duration::from_secs(30),
             snapshot_resume_time: Duration::from_secs(120),
+            snapshot_low_priority: true,
             probe_interval: Some(PROBE_INTERVAL),
             stream_round_trips: true,
             links: true,

@@ -23,7 +23,7 @@ use crate::proto::codec::{Implausible, StreamKind};
 use crate::proto::handshake::{DialRefusal, Refusal};
 use crate::proto::pipeline::PostRefusal;
 use crate::proto::probe::{RoundTripper, Warning};
-use crate::proto::snapshot::{NoSlot, SizeMismatch};
+use crate::proto::snapshot::{NoSlot, SinkFailure, SizeMismatch};
 use crate::proto::stream::ReadError;
 use crate::raftpb::MessageClass;
 use crate::sync::Refused;
@@ -289,6 +289,16 @@ pub enum SnapshotError {
     /// The sending task panicked: a bug in raftring, or in the application's source.
     #[error("the task that sent it panicked")]
     Panicked,
+}
+
+impl SnapshotError {
+    /// What the receiver's [sink](crate::SnapshotSink) has reported, if that is why the snapshot was
+    /// [refused](Self::Refused).
+    #[must_use]
+    pub fn sink_failure(&self) -> Option<SinkFailure> {
+        let Self::Refused(text) = self else { return None };
+        SinkFailure::of_text(text)
+    }
 }
 
 /// How important an event is in a log. Greater levels are less important.

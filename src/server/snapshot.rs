@@ -15,7 +15,9 @@ use crate::metrics::PeerMetrics;
 use crate::proto::codec::screen;
 use crate::proto::handshake::{Refusal, write_snapshot_offset};
 use crate::proto::http::head::RequestHead;
-use crate::proto::snapshot::{NoSlot, SnapshotIdentity, SnapshotReceiver, SnapshotStep, parse_offset};
+use crate::proto::snapshot::{
+    NoSlot, SinkFailure, SnapshotIdentity, SnapshotReceiver, SnapshotStep, parse_offset,
+};
 use crate::raft::{Origin, Raft, Via};
 use crate::raftpb::{ClassCounts, Message, MessageType};
 use crate::runtime::clock::now_unix_s;
@@ -297,7 +299,8 @@ impl Receipt<'_> {
         let is_empty = self.recipient.is_group && self.receiving.size == Some(0);
         let make =
             move || if is_empty { Ok(Box::new(NoDatabase) as _) } else { raft.snapshot_sink(&message) };
-        saved(timeout.limit(WriteBehind::open(self.endpoint.cores.snapshots(), make)).await)
+        let helpers = self.endpoint.cores.snapshots().helpers(shared.config.snapshot_low_priority);
+        saved(timeout.limit(WriteBehind::open(helpers, make)).await).map_err(SinkFailure::mark_not_opened)
     }
 
     /// Keeps the received part, so that the sender can resume the transfer.

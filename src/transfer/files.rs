@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::Snapshots;
 use crate::buf::Pool;
 use crate::runtime::cancel_scope::CancelScope;
 use crate::runtime::core::Core;
+use crate::runtime::helpers::Helpers;
 use crate::runtime::oneshot::{self, Receiver};
 use crate::snapshot::{SinkError, SnapshotSink, SnapshotSource};
 
 /// An object that only helper threads use and drop, because either may block: a drop may delete a file of gigabytes.
 pub(crate) struct Held<T: Send + 'static> {
-    snapshots: Arc<Snapshots>,
+    helpers: Arc<Helpers>,
     /// `None` only while this is being dropped.
     object: Option<Arc<Mutex<T>>>,
 }
@@ -28,8 +28,8 @@ pub(crate) type HeldSource = Held<Box<dyn SnapshotSource>>;
 pub(crate) type HeldSink = Held<Option<Box<dyn SnapshotSink>>>;
 
 impl<T: Send + 'static> Held<T> {
-    pub(crate) fn new(snapshots: Arc<Snapshots>, object: T) -> Self {
-        Self { snapshots, object: Some(Arc::new(Mutex::new(object))) }
+    pub(crate) fn new(helpers: Arc<Helpers>, object: T) -> Self {
+        Self { helpers, object: Some(Arc::new(Mutex::new(object))) }
     }
 
     /// Begins to run `f` on a helper thread. The receiver gets nothing if `f` panics, now or in an earlier call, or if no
@@ -40,7 +40,7 @@ impl<T: Send + 'static> Held<T> {
     ) -> Receiver<R> {
         let (sender, result) = oneshot::channel();
         let object = self.object.clone();
-        self.snapshots.run(move || {
+        let _ = self.helpers.run(move || {
             if let Some(Ok(mut object)) = object.as_deref().map(Mutex::lock) {
                 sender.send(f(&mut object));
             }
@@ -52,7 +52,7 @@ impl<T: Send + 'static> Held<T> {
 impl<T: Send + 'static> Drop for Held<T> {
     fn drop(&mut self) {
         let object = self.object.take();
-        self.snapshots.run(move || drop(object));
+        let _ = self.helpers.run(move || drop(object));
     }
 }
 
@@ -120,10 +120,10 @@ pub(crate) struct WriteBehind {
 
 impl WriteBehind {
     pub(crate) async fn open(
-        snapshots: &Arc<Snapshots>,
+        helpers: Arc<Helpers>,
         make: impl FnOnce() -> Result<Box<dyn SnapshotSink>, SinkError> + Send + 'static,
     ) -> Result<Self, SinkError> {
-        let sink = Held::new(Arc::clone(snapshots), None);
+        let sink = Held::new(helpers, None);
         result(&sink.call(|sink| make().map(|made| *sink = Some(made)))).await?;
         Ok(Self::resume(sink))
     }

@@ -35,7 +35,8 @@ pub(crate) struct Snapshots {
     rate: Option<Mutex<RateLimit>>,
     /// The largest write. With a low rate limit writes are small, so that no receiver waits for seconds.
     pub(crate) piece_bytes_max: usize,
-    helpers: Helpers,
+    /// At normal priority, and at the lowest: a thread cannot raise its priority again.
+    helpers: [Arc<Helpers>; 2],
     /// No snapshot begins before this time, because file descriptors have run out.
     scarce_until: Mutex<Instant>,
 }
@@ -87,7 +88,7 @@ impl Snapshots {
             rate: bytes_per_second.map(|rate| Mutex::new(RateLimit::new(rate))),
             piece_bytes_max: bytes_per_second.map_or(PIECE_BYTES_MAX, piece_bytes),
             // One thread per possible snapshot, so that a hanging disk does not delay the others.
-            helpers: Helpers::new("raftring-files", 2 * max, NICE_MAX),
+            helpers: [0, NICE_MAX].map(|nice| Arc::new(Helpers::new("raftring-files", 2 * max, nice))),
             scarce_until: Mutex::new(Instant::now()),
         })
     }
@@ -103,7 +104,9 @@ impl Snapshots {
         transport: usize,
         peer: MemberId,
     ) -> Result<Slot, NoSlot> {
-        if Instant::now() < *self.scarce_until.lock() || self.helpers.are_stuck() {
+        if Instant::now() < *self.scarce_until.lock()
+            || self.helpers.iter().any(|helpers| helpers.are_stuck())
+        {
             return Err(NoSlot::Total);
         }
         let key = (transport, peer);
@@ -111,9 +114,9 @@ impl Snapshots {
         Ok(Slot { snapshots: Arc::clone(self), kind, key })
     }
 
-    /// Runs a job on a helper thread. If no thread can be started the job is dropped.
-    fn run(&self, job: impl FnOnce() + Send + 'static) {
-        let _ = self.helpers.run(job);
+    /// The threads for files.
+    pub(crate) fn helpers(&self, is_low_priority: bool) -> Arc<Helpers> {
+        Arc::clone(&self.helpers[usize::from(is_low_priority)])
     }
 
     pub(crate) fn may_send_at(&self, bytes: usize, now: Instant) -> Instant {
@@ -156,7 +159,7 @@ mod tests {
         let hangs = Arc::new(Mutex::new(hangs));
         for _ in 0..10 {
             let hangs = Arc::clone(&hangs);
-            snapshots.run(move || _ = hangs.lock().recv());
+            snapshots.helpers(true).run(move || _ = hangs.lock().recv()).expect("a thread");
         }
         let refused = || snapshots.enter(SlotKind::Receive, 0, MemberId(1)).err();
         let deadline = Instant::now() + Duration::from_secs(60);

@@ -128,6 +128,7 @@ impl Refusal {
                 | Self::HostSilent
                 | Self::ProcessMessage
                 | Self::SnapshotProcess(_)
+                | Self::SnapshotSave(_)
                 | Self::SnapshotSpace
         )
     }

@@ -15,12 +15,14 @@ mod identity;
 mod limits;
 mod receive;
 mod send;
+mod sink_failure;
 
 pub use super::limiter::NoSlot;
 pub use identity::{SnapshotIdentity, parse_offset};
 pub use limits::{RateLimit, Stall, answer_timeout};
 pub use receive::{SnapshotReceiver, SnapshotStep};
 pub use send::{SizeMismatch, SnapshotAnswer, SnapshotSender};
+pub use sink_failure::SinkFailure;
 
 /// Size limit of the message before the database: 64 MiB, as in etcd 3.6.14 and later. It contains the
 /// cluster membership, usually a few kilobytes.

@@ -112,9 +112,13 @@ impl SnapshotAnswer {
             // A 403 from a proxy, or from another service that now uses the port, names no cluster.
             403 if head.headers.cluster_id.is_some() => Self::MemberRemoved,
             409 => Self::NoSuchPart,
-            status => Self::Refused(format!("unexpected http status {status}: {text}")),
+            status => Self::Refused(unexpected_status(status, &text)),
         }
     }
+}
+
+pub(super) fn unexpected_status(status: u16, text: &str) -> String {
+    format!("unexpected http status {status}: {text}")
 }
 
 #[cfg(test)]

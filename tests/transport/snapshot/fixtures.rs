@@ -3,7 +3,7 @@
 use std::fs;
 use std::io;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
@@ -46,6 +46,8 @@ pub(crate) struct Saver {
     pub(crate) leaves: AtomicBool,
     /// If set, `process` panics.
     pub(crate) panics: AtomicBool,
+    /// That of the thread that has opened the last sink.
+    pub(crate) nice: AtomicI32,
     pub(crate) release: Arc<AtomicBool>,
 }
 
@@ -62,6 +64,7 @@ impl Saver {
             saves: Mutex::default(),
             leaves: AtomicBool::new(false),
             panics: AtomicBool::new(false),
+            nice: AtomicI32::new(i32::MIN),
             release: Arc::default(),
         })
     }
@@ -119,6 +122,7 @@ impl Raft for Saver {
     }
 
     fn snapshot_sink(&self, snapshot: &Message) -> Result<Box<dyn SnapshotSink>, SinkError> {
+        self.nice.store(nice(), Ordering::SeqCst);
         let saves = *self.saves.lock().expect("no panic");
         match saves {
             Saves::Nothing => return Err(SinkError::Unsupported),
@@ -159,6 +163,11 @@ impl SnapshotSink for FailingSink {
     }
 }
 
+/// The priority of this thread.
+pub(crate) fn nice() -> i32 {
+    rustix::process::getpriority_process(None).expect("a thread may read its own")
+}
+
 fn wait_for(release: &AtomicBool) {
     while !release.load(Ordering::SeqCst) {
         std::thread::sleep(Duration::from_millis(2));
@@ -175,6 +184,8 @@ pub(crate) struct Bits {
     pub(crate) tag: Option<Vec<u8>>,
     /// Number of bytes read so far.
     pub(crate) read: Arc<AtomicU64>,
+    /// That of the thread that has read last.
+    pub(crate) nice: Arc<AtomicI32>,
     /// Reads beyond this offset block until `release` is set.
     pub(crate) waits_at: u64,
     pub(crate) release: Arc<AtomicBool>,
@@ -188,6 +199,7 @@ impl Bits {
             fails_at: u64::MAX,
             tag: None,
             read: Arc::default(),
+            nice: Arc::new(AtomicI32::new(i32::MIN)),
             waits_at: u64::MAX,
             release: Arc::default(),
         }
@@ -216,6 +228,7 @@ impl SnapshotSource for Bits {
         if offset + buffer.len() as u64 > self.waits_at {
             wait_for(&self.release);
         }
+        self.nice.store(nice(), Ordering::SeqCst);
         if offset >= self.fails_at {
             return Err(io::Error::other("planted"));
         }

@@ -8,9 +8,9 @@ use std::thread::{self, ThreadId};
 use std::time::{Duration, Instant};
 
 use raftring::snapshot::{FileSource, SnapshotSource};
-use raftring::{Event, MemberId, SnapshotError, SnapshotStatus};
+use raftring::{Event, MemberId, SinkFailure, SnapshotError, SnapshotStatus};
 
-use super::fixtures::{Bits, Saves, Two, snapshot};
+use super::fixtures::{Bits, Saves, Two, nice, snapshot};
 use crate::common::{PATIENCE, normalised, wait_until};
 
 #[test]
@@ -194,6 +194,57 @@ fn an_application_without_a_snapshot_sink_rejects_snapshots() {
     let error = two.send(1, Bits::new(10)).wait(PATIENCE).expect("an outcome").expect_err("refused");
     assert!(error.to_string().contains("500") && error.to_string().contains("takes no snapshots"), "{error}");
     two.assert_over(0, &[SnapshotStatus::Failure]);
+}
+
+#[test]
+fn the_sender_learns_which_end_has_failed_and_why() {
+    let two = Two::start();
+    let fail = |saves, bits| {
+        two.receiver.set(saves);
+        two.send(1, bits).wait(PATIENCE).expect("an outcome").expect_err("it fails")
+    };
+    let unsupported = SinkFailure::Open(raftring::SinkError::Unsupported.to_string());
+    // More often than a client may fail its handshakes.
+    for _ in 0..100 {
+        assert_eq!(fail(Saves::Nothing, Bits::new(10)).sink_failure().as_ref(), Some(&unsupported));
+    }
+    assert_eq!(fail(Saves::FullAt(0), Bits::new(10)).sink_failure(), Some(SinkFailure::Space));
+    let not_committed = fail(Saves::NotCommitted, Bits::new(10));
+    assert_eq!(not_committed.sink_failure(), Some(SinkFailure::Write("planted".to_owned())));
+    let unreadable = fail(Saves::File, Bits { fails_at: 0, ..Bits::new(10) });
+    assert_eq!((unreadable.sink_failure(), unreadable), (None, SnapshotError::Source("planted".to_owned())));
+}
+
+#[test]
+fn a_snapshot_without_a_sink_is_refused_before_its_transfer() {
+    struct Endless;
+    impl SnapshotSource for Endless {
+        fn size(&self) -> u64 {
+            1 << 40
+        }
+        fn read_at(&mut self, _: u64, buffer: &mut [u8]) -> io::Result<usize> {
+            Ok(buffer.len())
+        }
+    }
+    let two = Two::start();
+    two.receiver.set(Saves::Nothing);
+    let handle = two.one.transport().send_snapshot(snapshot(1, 2, 1), Endless);
+    let error = handle.wait(PATIENCE).expect("an outcome").expect_err("refused");
+    assert!(matches!(error.sink_failure(), Some(SinkFailure::Open(_))), "{error}");
+    assert!(handle.sent() < 64 << 20, "{} bytes are more than the sockets hold", handle.sent());
+    assert_eq!(two.receiver.count(|event| matches!(event, Event::SnapshotReceiveEnded { bytes: 0, .. })), 1);
+}
+
+#[test]
+fn files_are_used_at_the_configured_priority() {
+    for (is_low, expected) in [(true, 19), (false, nice())] {
+        let two = Two::start_with(&raftring::CoresConfig::default(), |config| {
+            config.snapshot_low_priority = is_low
+        });
+        let bits = Bits::new(10);
+        assert_eq!(two.send(1, bits.clone()).wait(PATIENCE), Some(Ok(())));
+        assert_eq!([&*bits.nice, &two.receiver.nice].map(|nice| nice.load(Ordering::SeqCst)), [expected; 2]);
+    }
 }
 
 #[test]
