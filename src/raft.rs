@@ -89,6 +89,16 @@ pub trait Raft: Send + Sync + 'static {
     /// to stream appends.
     fn report_unreachable(&self, id: MemberId);
 
+    /// Reports that the connections to `id` have closed, and that all its addresses refuse new ones (`ECONNREFUSED`). Usually
+    /// its process has exited, so its followers need not wait for the election timeout. It is a hint: a firewall can refuse
+    /// connections, too.
+    ///
+    /// The first report comes within milliseconds, and each refused dial repeats it. Resets and timeouts are not reported,
+    /// nor is a peer that was never active. Only the `Raft` of the transport itself is called, not those of groups.
+    fn report_refused(&self, id: MemberId) {
+        let _ = id;
+    }
+
     /// Reports the outcome of a snapshot sent to `id`, exactly once per MsgSnap. Pass it to raft.
     ///
     /// After the cores have stopped, it is called from inside the call that sends the snapshot. Hold no lock during

@@ -8,11 +8,13 @@ pub struct Picker {
     urls: PeerUrls,
     /// Always less than the number of URLs, which is at least one.
     index: usize,
+    /// The URLs that have refused a connection since the last attempt with another outcome.
+    refusing: Vec<PeerUrl>,
 }
 
 impl Picker {
     pub const fn new(urls: PeerUrls) -> Self {
-        Self { urls, index: 0 }
+        Self { urls, index: 0, refusing: Vec::new() }
     }
 
     /// Replaces the list and starts with its first URL. Existing connections stay.
@@ -25,6 +27,20 @@ impl Picker {
         if url == self.pick() {
             self.index = (self.index + 1) % self.urls.as_slice().len();
         }
+    }
+
+    /// An attempt to connect to `url` has ended.
+    pub fn handle_connect(&mut self, url: &PeerUrl, is_refused: bool) {
+        if !is_refused {
+            self.refusing.clear();
+        } else if self.urls.as_slice().contains(url) && !self.refusing.contains(url) {
+            self.refusing.push(url.clone());
+        }
+    }
+
+    /// True if nothing listens at any of the URLs.
+    pub fn all_refuse(&self) -> bool {
+        self.urls.as_slice().iter().all(|url| self.refusing.contains(url))
     }
 
     pub const fn pick(&self) -> &PeerUrl {
@@ -72,6 +88,18 @@ mod tests {
         assert_ne!(second, first);
         picker.unreachable(&second);
         assert_eq!(*picker.pick(), first, "after the last comes the first");
+    }
+
+    #[test]
+    fn all_urls_must_refuse_without_another_outcome_in_between() {
+        let mut picker = picker(&["http://a:1", "http://b:1"]);
+        let urls = picker.urls().as_slice().to_vec();
+        let attempts = [(0, true), (0, true), (1, false), (1, true), (0, true), (0, false)];
+        let verdicts = attempts.map(|(url, is_refused)| {
+            picker.handle_connect(&urls[url], is_refused);
+            picker.all_refuse()
+        });
+        assert_eq!(verdicts, [false, false, false, false, true, false]);
     }
 
     #[test]

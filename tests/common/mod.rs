@@ -57,6 +57,7 @@ pub struct Application {
     receiver: Mutex<Receiver<Got>>,
     pub events: Mutex<Vec<Event>>,
     pub unreachable: Mutex<Vec<MemberId>>,
+    pub refused: Mutex<Vec<MemberId>>,
     pub snapshots: Mutex<Vec<(MemberId, SnapshotStatus)>>,
     pub removed: Mutex<Vec<MemberId>>,
 }
@@ -69,6 +70,7 @@ impl Application {
             receiver: Mutex::new(receiver),
             events: Mutex::default(),
             unreachable: Mutex::default(),
+            refused: Mutex::default(),
             snapshots: Mutex::default(),
             removed: Mutex::default(),
         })
@@ -102,6 +104,10 @@ impl Raft for Application {
 
     fn report_unreachable(&self, id: MemberId) {
         self.unreachable.lock().expect("no panic").push(id);
+    }
+
+    fn report_refused(&self, id: MemberId) {
+        self.refused.lock().expect("no panic").push(id);
     }
 
     fn report_snapshot(&self, id: MemberId, status: SnapshotStatus) {

@@ -27,6 +27,7 @@ mod pipeline;
 mod probing;
 mod rafthttp;
 mod refusals;
+mod refused_dials;
 mod released_surface;
 mod remotes;
 mod requests;

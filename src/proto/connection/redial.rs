@@ -2,6 +2,9 @@
 //!
 //! etcd dials at a fixed rate for ever. For a dead peer that doubles the CPU time of an idle process, so a peer that accepts no
 //! connection is dialled less often while nothing needs it. A member that restarts dials first, so its return is not delayed.
+//!
+//! After a connection has closed, a few quick dials find out whether the peer's process has exited. The kernel closes its
+//! sockets in any order, so the listener may still accept a dial, and then reset it.
 
 use std::time::{Duration, Instant};
 
@@ -10,6 +13,12 @@ use crate::proto::limiter::Bucket;
 /// A peer that has accepted no connection for this long, and is not needed, is dialled once in this time.
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The pauses before the quick dials, in milliseconds.
+const QUICK_PAUSES_MS: &[u64] = &[0, 2, 4, 8, 16, 32];
+
+/// Quick dials begin at most once in this time, however often connections close.
+const QUICK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Paces the dials of one stream.
 #[derive(Clone, Copy, Debug)]
 pub struct Redial {
@@ -17,12 +26,27 @@ pub struct Redial {
     dials: Bucket,
     /// The first and the last of the dials in a row that could not connect.
     outage: Option<(Instant, Instant)>,
+    /// The rest of [`QUICK_PAUSES_MS`].
+    quick_pauses: &'static [u64],
+    quick_since: Option<Instant>,
 }
 
 impl Redial {
     /// Dials are at least `interval` apart, except for the first two.
     pub fn new(interval: Duration) -> Self {
-        Self { interval, dials: Bucket::default(), outage: None }
+        Self { interval, dials: Bucket::default(), outage: None, quick_pauses: &[], quick_since: None }
+    }
+
+    /// An established connection has closed.
+    pub fn handle_closed(&mut self, now: Instant) {
+        if self.quick_since.is_none_or(|since| now >= since + QUICK_INTERVAL) {
+            (self.quick_pauses, self.quick_since) = (QUICK_PAUSES_MS, Some(now));
+        }
+    }
+
+    /// A dial has shown whether the peer runs.
+    pub const fn end_quick_dials(&mut self) {
+        self.quick_pauses = &[];
     }
 
     /// A dial could not connect.
@@ -38,7 +62,13 @@ impl Redial {
     /// The earliest time of the next dial. Call it once for each.
     #[must_use = "wait until then"]
     pub fn reserve(&mut self, now: Instant) -> Instant {
-        self.dials.reserve(self.interval, Duration::ZERO, now)
+        let Some((pause, rest)) = self.quick_pauses.split_first() else {
+            return self.dials.reserve(self.interval, Duration::ZERO, now);
+        };
+        self.quick_pauses = rest;
+        let at = now + Duration::from_millis(*pause);
+        self.dials.hold(at, self.interval);
+        at
     }
 
     /// The time until which the next dial waits in addition, if it does.
@@ -82,6 +112,21 @@ mod tests {
         assert_eq!(fail_for(&mut redial, &mut now, IDLE_INTERVAL, |_| ()), 11);
         assert_eq!(fail_for(&mut redial, &mut now, 10 * IDLE_INTERVAL, |_| ()), 10);
         assert_eq!(fail_for(&mut redial, &mut now, IDLE_INTERVAL, |redial| _ = redial.reset()), 11);
+    }
+
+    #[test]
+    fn a_closed_connection_is_followed_by_a_few_quick_dials() {
+        let (mut redial, start) = (Redial::new(INTERVAL), Instant::now());
+        let mut now = start;
+        let mut dial = |redial: &mut Redial| {
+            redial.handle_closed(now);
+            now = redial.reserve(now);
+            (now - start).as_millis()
+        };
+        assert_eq!([(); 8].map(|()| dial(&mut redial)), [0, 2, 6, 14, 30, 62, 162, 262]);
+        assert_eq!([(); 9].map(|()| dial(&mut redial))[6..], [962, 1_062, 1_062], "again after a second");
+        redial.end_quick_dials();
+        assert_eq!(dial(&mut redial), 1_162);
     }
 
     #[test]
