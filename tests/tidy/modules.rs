@@ -5,9 +5,10 @@ use std::collections::HashSet;
 use crate::source::{File, Tree};
 
 /// Folders of packages below the root.
-const PACKAGES: [&[&str]; 11] = [
+const PACKAGES: [&[&str]; 12] = [
     &["benches", "raft_group"],
     &["member", "bench"],
+    &["member", "faults"],
     &["member"],
     &["perf", "rivals", "tcp"],
     &["perf", "rivals", "tonic"],

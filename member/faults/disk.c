@@ -1,0 +1,52 @@
+// Disk faults for a server that loads this library with LD_PRELOAD.
+//
+// The judge changes the one byte of the file $DISK_MODE while the server runs: 0 is a healthy disk, FAILS and HANGS are
+// below, and any other value is the time that a write and its fsync take together, in units of 10 ms.
+#define _GNU_SOURCE
+#include <errno.h>
+#include <fcntl.h>
+#include <stdlib.h>
+#include <sys/mman.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+enum { HEALTHY = 0, FAILS = 254, HANGS = 255 };
+
+// So much of a slow write reaches the file before the delay. A kill then tears the write, as a power cut would.
+enum { TORN_BYTES = 20 };
+
+static volatile unsigned char *mode;
+
+__attribute__((constructor)) static void map_mode(void) {
+    int file = open(getenv("DISK_MODE"), O_RDONLY);
+    mode = mmap(NULL, 1, PROT_READ, MAP_SHARED, file, 0);
+    if (mode == MAP_FAILED) abort();
+    close(file);
+}
+
+static void delay(void) {
+    unsigned char now;
+    while ((now = *mode) == HANGS) usleep(10000);
+    if (now != HEALTHY && now != FAILS) usleep(now * 5000);
+}
+
+ssize_t pwrite64(int file, const void *bytes, size_t count, off64_t offset) {
+    if (*mode != HEALTHY && count > TORN_BYTES) {
+        if (syscall(SYS_pwrite64, file, bytes, TORN_BYTES, offset) < 0) return -1;
+        delay();
+    }
+    return syscall(SYS_pwrite64, file, bytes, count, offset);
+}
+
+static int sync_by(long call, int file) {
+    delay();
+    if (*mode == FAILS) {
+        errno = EIO;
+        return -1;
+    }
+    return syscall(call, file);
+}
+
+int fsync(int file) { return sync_by(SYS_fsync, file); }
+
+int fdatasync(int file) { return sync_by(SYS_fdatasync, file); }

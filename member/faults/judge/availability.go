@@ -1,0 +1,130 @@
+// What must hold once all faults have healed.
+
+package main
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
+
+// The time in which a run that has failed tries to read a final state.
+const lastReadLimit = 10 * time.Second
+
+// awaitRecovery waits until every member has served a read and a write and names the right voters, and until removed
+// members have exited. While the clients rest, it makes no write either.
+func (c *cluster) awaitRecovery() time.Duration {
+	began, waiting := c.now(), true
+	// Why each member does not count as recovered.
+	obstacles := map[*member]string{}
+	for _, m := range c.current() {
+		obstacles[m] = "has not responded"
+		c.spawn(func() {
+			for ; waiting && m.current && obstacles[m] != ""; c.sleep(50 * time.Millisecond) {
+				obstacles[m] = m.probe()
+			}
+		})
+	}
+	pending := func() (reasons []string) {
+		for _, m := range c.members {
+			switch {
+			case m.current && m.leaving:
+				reasons = append(reasons, fmt.Sprint(m, " has not exited after its removal"))
+			case m.current && obstacles[m] != "":
+				reasons = append(reasons, fmt.Sprint(m, " ", obstacles[m]))
+			case m.lostVote:
+				reasons = append(reasons, fmt.Sprint(m, " is dead and has not been removed"))
+			}
+		}
+		return reasons
+	}
+	if c.poll(func() bool { return len(pending()) == 0 }) {
+		c.bootstrapped = true
+		c.logf("RECOVERED after %v", c.now()-began)
+	} else if !c.failed() {
+		c.fail("not available %v after the faults have healed: %s", *patience, strings.Join(pending(), "; "))
+	}
+	waiting = false
+	return c.now() - began
+}
+
+// probe returns why the member does not serve, or "".
+func (m *member) probe() string {
+	c := m.cluster
+	// An injection that has waited in a socket may have overtaken its own heal.
+	if m.call("heal", readLimit).outcome != ok {
+		return "accepts no clients"
+	}
+	if !m.get(randomList()) {
+		return "serves no read"
+	}
+	if !c.resting && !m.append(randomList()) {
+		return "serves no write"
+	}
+	voters := m.status().voters
+	if !slices.EqualFunc(voters, c.current(), func(url string, m *member) bool { return url == m.url() }) {
+		return fmt.Sprint("names the voters ", voters)
+	}
+	return ""
+}
+
+// awaitLeader returns the leader that all members name, and its term. It returns nil if the run has failed.
+func (c *cluster) awaitLeader() (leader *member, term string) {
+	agree := func() bool {
+		first := c.current()[0].status()
+		leader, term = nil, first.term
+		for _, m := range c.current() {
+			if s := m.status(); s.term != first.term || s.leader != first.leader {
+				return false
+			}
+			if m.url() == first.leader {
+				leader = m
+			}
+		}
+		return leader != nil
+	}
+	if c.failed() || !c.await("a leader that all members name", agree) {
+		return nil, ""
+	}
+	return leader, term
+}
+
+// finalState checks that all members have the same state, and returns it. If the run has failed, it returns the state
+// of any member that still serves reads, or nil.
+func (c *cluster) finalState() (final *dump) {
+	// Writes with an unknown outcome may still be applied, so members are compared at equal indexes.
+	c.await("equal final states", func() bool {
+		final = nil
+		for _, m := range c.current() {
+			next := m.dump()
+			if next == nil || final != nil && next.lists[summaryKey][0] != final.lists[summaryKey][0] {
+				return false
+			}
+			if final != nil && !maps.EqualFunc(next.lists, final.lists, slices.Equal) {
+				c.fail("m%d and %v have different states at index %d", final.member, m, next.lists[summaryKey][0])
+			}
+			final = next
+		}
+		return true
+	})
+	for deadline := c.now() + lastReadLimit; final == nil && c.now() < deadline; c.sleep(pollInterval) {
+		final = c.randomMember().dump()
+	}
+	return final
+}
+
+func (m *member) dump() *dump {
+	d := &dump{lists: map[int][]int{}, member: m.number, called: m.cluster.now()}
+	r := m.call("dump", writeLimit)
+	if r.outcome != ok {
+		return nil
+	}
+	d.returned = m.cluster.now()
+	for numbers := r.numbers(); len(numbers) > 0; {
+		key, length := numbers[0], numbers[1]
+		d.lists[key], numbers = numbers[2:2+length], numbers[2+length:]
+	}
+	return d
+}

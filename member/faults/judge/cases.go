@@ -1,0 +1,147 @@
+// Runs with one aimed fault. Their histories are checked like those of seeds.
+
+package main
+
+import (
+	"fmt"
+	"time"
+)
+
+// Each case returns a summary for its line of the output.
+var cases = map[string]func(*cluster) string{
+	"hello":       resetHellos,
+	"slow-link":   writeOverSlowLink,
+	"live-leader": disturbLiveLeader,
+	"stale-read":  provokeStaleRead,
+	"failover":    measureFailover,
+}
+
+// startThree returns a follower of a new cluster of three, or nil if the run has failed.
+func (c *cluster) startThree(settings ...string) *member {
+	c.start(3, settings...)
+	c.awaitRecovery()
+	leader, _ := c.awaitLeader()
+	if leader == nil {
+		return nil
+	}
+	return c.others(leader)[0]
+}
+
+// resetHellos restarts a follower, and for a while resets each of its connections that reaches the link's hello.
+// Forwarded writes need a link, so the links must come back.
+func resetHellos(c *cluster) string {
+	follower := c.startThree()
+	if follower == nil {
+		return ""
+	}
+	c.note("reset", "hellos of", follower)
+	var heal heal
+	for _, other := range c.others(follower) {
+		heal = c.filterBothWays(resetHello, []*member{follower}, []*member{other})
+	}
+	c.note("kill", follower)
+	follower.kill()()
+	c.await("a hello in each direction", c.everyRuleHasMatched)
+	c.sleep(1500 * time.Millisecond)
+	heal()
+	return fmt.Sprintf("recovery %.1f s", c.awaitRecovery().Seconds())
+}
+
+// writeOverSlowLink forwards a write that takes 2.7 s to send. It must be sent once, and must not block later writes.
+func writeOverSlowLink(c *cluster) (summary string) {
+	const (
+		writeBytes = 1_000_000
+		// Headers, and acks for the entry that the leader sends back, but no second copy.
+		bytesMax = writeBytes * 3 / 2
+		// Responses to heartbeats, and probes.
+		idleBytesPerSecond = 8_000
+		// An election on a stalled machine is a valid reason to send the write again. A bug shows in every attempt.
+		attemptsMax = 3
+	)
+	c.startThree(fmt.Sprint("TIMEOUT_MS=", patience.Milliseconds()))
+	for attempt := 1; attempt <= attemptsMax; attempt++ {
+		leader, _ := c.awaitLeader()
+		if leader == nil {
+			return summary
+		}
+		follower := c.others(leader)[0]
+		c.note("slow-link", follower)
+		began, heal := c.now(), follower.limitUplink("3mbit")
+		if !follower.appendPadded(1, writeBytes) {
+			c.fail("the large write at %v has failed", follower)
+		}
+		took := c.now() - began
+		for range 3 {
+			c.await("a small write after the large one", func() bool { return follower.append(1) })
+			// Leaves time for a repetition to show.
+			c.sleep(time.Second)
+		}
+		sent := follower.uplinkBytes()
+		heal()
+		summary = fmt.Sprintf("1 MB written in %.1f s, %.2f MB sent, attempt %d", took.Seconds(), float64(sent)/1e6, attempt)
+		if c.failed() || sent <= bytesMax+int((c.now()-began).Seconds()*idleBytesPerSecond) {
+			return summary
+		}
+	}
+	c.fail("the follower has sent much more than its write in each of %d attempts", attemptsMax)
+	return summary
+}
+
+// disturbLiveLeader shows followers what they would see of a leader's crash. The term must not change.
+//
+// A machine that stalls for a second causes a valid election, so the case passes if one whole attempt has none.
+func disturbLiveLeader(c *cluster) string {
+	c.startThree()
+	attempts := 0
+	c.await("an attempt in which the leader is not deposed", func() bool {
+		attempts++
+		leader, term := c.awaitLeader()
+		if leader == nil {
+			return false
+		}
+		// Nothing is written during a fault, so each follower's log could win an election.
+		for _, follower := range c.others(leader) {
+			c.resetConnectionsOf(follower)
+			c.note("reset", "connections and dials between", follower, leader)
+			heal := c.filterBothWays(reset, []*member{follower}, []*member{leader})
+			c.await("a reset in each direction", c.everyRuleHasMatched)
+			// Longer than any election timeout.
+			c.sleep(2200 * time.Millisecond)
+			heal()
+			c.awaitRecovery()
+		}
+		// As when a proxy in front of the leader restarts.
+		c.resetConnectionsOf(leader)
+		_, termAfter := c.awaitLeader()
+		return termAfter == term
+	})
+	return fmt.Sprint("attempt ", attempts)
+}
+
+func (c *cluster) resetConnectionsOf(m *member) {
+	c.note("reset", "connections of", m)
+	c.await("`ss --kill` to reset a connection (CONFIG_INET_DIAG_DESTROY)", func() bool { return m.resetConnections() > 0 })
+	c.sleep(500 * time.Millisecond)
+	c.awaitRecovery()
+}
+
+// provokeStaleRead tests the judge, on servers with a deliberate bug. An isolated member repeats what it has read
+// before, after the others have acknowledged newer writes. Each step waits for the one before, so no timing matters.
+func provokeStaleRead(c *cluster) string {
+	isolated := c.startThree("STALE_READS=1")
+	if isolated == nil {
+		return ""
+	}
+	const list, register = 1, listCount + 1
+	c.staleKeys = []int{list, register}
+	readBoth := func() bool { return isolated.get(list) && isolated.get(register) }
+	c.await("reads before the partition", readBoth)
+	c.note("partition", isolated)
+	heal := c.filterBothWays(dropAll, []*member{isolated}, c.others(isolated))
+	writer := c.others(isolated)[0]
+	c.await("writes at the majority", func() bool { return writer.append(list) && writer.put(register) })
+	c.await("stale reads", readBoth)
+	heal()
+	c.awaitRecovery()
+	return fmt.Sprint("stale on purpose: keys ", c.staleKeys)
+}

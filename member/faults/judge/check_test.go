@@ -1,0 +1,141 @@
+package main
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+const list, register = 1, listCount + 1
+
+func appended(value, length int) operation {
+	return operation{kind: appendOp, key: list, value: value, length: length, outcome: ok}
+}
+
+func readList(last, length int) operation {
+	return operation{kind: getOp, key: list, found: last, length: length, outcome: ok}
+}
+
+func put(value, found int) operation {
+	return operation{kind: putOp, key: register, value: value, found: found, outcome: ok}
+}
+
+func cas(value, expected, found int) operation {
+	return operation{kind: casOp, key: register, value: value, expected: expected, found: found, outcome: ok}
+}
+
+func read(found int) operation {
+	return operation{kind: getOp, key: register, found: found, outcome: ok}
+}
+
+func (op operation) with(outcome outcome) operation {
+	op.outcome, op.found, op.length = outcome, 0, 0
+	return op
+}
+
+func (op operation) inBurst() operation {
+	op.burst = 1
+	return op
+}
+
+// slow makes an operation overlap all later ones.
+func (op operation) slow() operation {
+	op.returned = time.Minute
+	return op
+}
+
+// inSequence lets each operation return before the next is called.
+func inSequence(ops ...operation) []operation {
+	for i := range ops {
+		ops[i].called = time.Duration(2 * i)
+		ops[i].returned = max(ops[i].returned, ops[i].called+1)
+	}
+	return ops
+}
+
+func finally(key int, values ...int) *dump {
+	return &dump{lists: map[int][]int{key: values}, called: time.Hour, returned: time.Hour + 1}
+}
+
+func TestVerdicts(t *testing.T) {
+	const legal, illegal = "", "not linearizable"
+	for _, test := range []struct {
+		name    string
+		history []operation
+		final   *dump
+		want    string
+	}{
+		{"register", inSequence(put(1, 0), cas(2, 1, 1), cas(3, 1, 2), read(2)), finally(register, 2), legal},
+		{"stale read", inSequence(put(1, 0), put(2, 1), read(1)), nil, illegal},
+		{"old value during a write", inSequence(put(1, 0).slow(), read(0), read(1)), nil, legal},
+		{"old value after the new one", inSequence(put(1, 0).slow(), read(1), read(0)), nil, illegal},
+		{"lost put", inSequence(put(1, 0), put(2, 1)), finally(register, 1), illegal},
+		{"refused put is read", inSequence(put(1, 0).with(refused), read(1)), nil, illegal},
+		{"unknown put is applied late", inSequence(put(1, 0).with(unknown), read(0), read(1)), nil, legal},
+		{"unknown put is read early", inSequence(read(1), put(1, 0).with(unknown)), nil, illegal},
+		{"unknown put is seen only by an unknown cas",
+			inSequence(put(1, 0).with(unknown), cas(2, 1, 0).with(unknown), read(2)), nil, legal},
+		{"unknown cas ignores its condition", inSequence(put(1, 0), cas(2, 9, 0).with(unknown), read(2)), nil, illegal},
+
+		{"list", inSequence(readList(0, 0), appended(1, 1), appended(2, 0).with(appliedBefore), readList(2, 2)),
+			finally(list, 1, 2), legal},
+		{"stale read of a list", inSequence(appended(1, 1), appended(2, 2), readList(1, 1)), finally(list, 1, 2), illegal},
+		{"appends against real time", inSequence(appended(1, 2), appended(2, 1)), finally(list, 2, 1), illegal},
+		{"lost last append", inSequence(appended(1, 1), appended(2, 2)), finally(list, 1), "has lost"},
+		{"overwritten append", inSequence(appended(1, 1), appended(2, 1)), nil, "one was lost"},
+		{"lost repeated append", inSequence(appended(1, 0).with(appliedBefore)), finally(list), "is lost"},
+		{"doubled append", inSequence(appended(1, 2)), finally(list, 1, 1), "doubled"},
+		{"refused append is applied", inSequence(appended(1, 0).with(refused)), finally(list, 1), "refused"},
+		{"invented append", inSequence(appended(1, 1)), finally(list, 1, 7), "no client"},
+		{"reordered burst",
+			inSequence(appended(1, 2).inBurst().slow(), appended(2, 0).with(unknown).inBurst(), appended(3, 1).inBurst()),
+			finally(list, 3, 1), "overtaken"},
+		{"gap without a final state", inSequence(appended(1, 0).with(unknown), appended(2, 2), readList(2, 2)), nil, legal},
+		{"stale read without a final state",
+			inSequence(appended(1, 0).with(unknown), appended(2, 2), readList(1, 1)), nil, illegal},
+	} {
+		v := check(test.history, test.final, time.Minute)
+		got := strings.Join(v.problems, "; ")
+		if got == "" && len(v.illegalKeys) > 0 {
+			got = illegal
+		}
+		if !strings.Contains(got, test.want) || test.want == legal && got != legal {
+			t.Errorf("%s: got %q, want %q", test.name, got, test.want)
+		}
+	}
+}
+
+func TestManyUnknownWritesDoNotHideAStaleRead(t *testing.T) {
+	history := []operation{put(1, 0)}
+	for value := 2; value < 200; value++ {
+		history = append(history, put(value, 0).with(unknown))
+	}
+	v := check(inSequence(append(history, read(0))...), nil, time.Minute)
+	if !slices.Equal(v.illegalKeys, []int{register}) {
+		t.Errorf("got %+v", v)
+	}
+}
+
+func TestATimeoutIsNoPass(t *testing.T) {
+	// Porcupine tries every subset of the overlapping reads before it can reject the last one.
+	history := slices.Repeat([]operation{read(0).slow()}, 64)
+	for _, limit := range []time.Duration{0, 20 * time.Millisecond} {
+		v := check(inSequence(append(history, read(1).slow())...), nil, limit)
+		if len(v.problems) != 1 || !strings.Contains(v.problems[0], "timed out") {
+			t.Errorf("limit %v: got %+v", limit, v)
+		}
+	}
+}
+
+func TestArguments(t *testing.T) {
+	names, err := expand([]string{"7", "1..4", "hello"})
+	if err != nil || !slices.Equal(names, []string{"7", "1", "2", "3", "hello"}) {
+		t.Errorf("got %v, %v", names, err)
+	}
+	for _, argument := range []string{"4..4", "1..", "..3", "-1", "helo"} {
+		if _, err := expand([]string{argument}); err == nil {
+			t.Errorf("%q is accepted", argument)
+		}
+	}
+}

@@ -1,0 +1,111 @@
+// Requests to a server. ../src/calls.rs describes the protocol.
+
+package main
+
+import (
+	"bufio"
+	"fmt"
+	"net"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// How long clients wait for a response. The limit of writes exceeds the default timeout of a member.
+const (
+	readLimit  = 2 * time.Second
+	writeLimit = 6 * time.Second
+)
+
+type response struct {
+	outcome outcome
+	// The result, or the cause of a refusal.
+	text string
+}
+
+func parseResponse(line string) response {
+	first, text, _ := strings.Cut(strings.TrimSpace(line), " ")
+	return response{outcome(first), text}
+}
+
+func (r response) String() string { return strings.TrimSpace(string(r.outcome) + " " + r.text) }
+
+func (r response) numbers() (numbers []int) {
+	for _, word := range strings.Fields(r.text) {
+		number, err := strconv.ParseUint(word, 10, 64)
+		must(err)
+		numbers = append(numbers, int(number))
+	}
+	return numbers
+}
+
+type connection struct {
+	net.Conn
+	reader *bufio.Reader
+}
+
+func (m *member) call(request string, limit time.Duration) response {
+	return parseResponse(m.exchange(request, limit))
+}
+
+// send makes a call in the background.
+func (m *member) send(request string) {
+	m.cluster.spawn(func() { m.call(request, readLimit) })
+}
+
+// exchange returns the server's line, or a line in its format if there is none.
+func (m *member) exchange(request string, limit time.Duration) (line string) {
+	conn, err := m.connect(limit)
+	if err != nil {
+		return "refused no connection"
+	}
+	m.cluster.unlocked(func() {
+		must(conn.SetDeadline(time.Now().Add(limit)))
+		if _, err = fmt.Fprintln(conn, request); err == nil {
+			line, err = conn.reader.ReadString('\n')
+		}
+	})
+	if err != nil {
+		conn.Close()
+		return "unknown"
+	}
+	m.idle = append(m.idle, conn)
+	return line
+}
+
+func (m *member) connect(limit time.Duration) (*connection, error) {
+	if len(m.idle) > 0 {
+		conn := m.idle[0]
+		m.idle = m.idle[1:]
+		return conn, nil
+	}
+	var conn net.Conn
+	var err error
+	m.cluster.unlocked(func() { conn, err = net.DialTimeout("tcp", m.clientAddress(), limit) })
+	if err != nil {
+		return nil, err
+	}
+	return &connection{conn, bufio.NewReader(conn)}, nil
+}
+
+func (m *member) closeIdleConnections() {
+	for _, conn := range m.idle {
+		conn.Close()
+	}
+	m.idle = nil
+}
+
+// A status is the cluster as one member sees it. It is empty if the member does not respond.
+type status struct {
+	term, leader string
+	voters       []string
+}
+
+func (m *member) status() status {
+	r := m.call("status", readLimit)
+	if r.outcome != ok {
+		return status{}
+	}
+	fields := strings.Fields(r.text)
+	return status{fields[0], fields[1], fields[2:]}
+}

@@ -1,0 +1,222 @@
+// One member: its process, its disk and its membership.
+
+package main
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"regexp"
+	"strings"
+	"syscall"
+	"time"
+)
+
+// Exit statuses of ../src/main.rs, and modes of ../disk.c.
+const (
+	exitRemoved    = 3
+	exitDiskFailed = 4
+
+	diskHealthy = 0
+	diskFails   = 254
+	diskHangs   = 255
+)
+
+// Log lines of raft-rs and of the transport.
+var criticalMoment = regexp.MustCompile(`became leader|cast vote|MsgTimeoutNow|switched to conf|snapshot`)
+
+// A member is an address, and the server that runs there if there is one.
+type member struct {
+	cluster *cluster
+	number  int
+	process *os.Process
+	idle    []*connection
+	// The number of faults that prevent a restart.
+	holds int
+
+	// It was added and has not exited after a removal, so it should run.
+	current bool
+	// Its process accepts clients.
+	ready bool
+	// It has become a voter with its present disk.
+	joined bool
+	// Its disk was wiped, and the cluster may still count its former id as a voter.
+	lostVote bool
+	// Its removal was requested.
+	leaving bool
+	// A request to remove its URL may still be applied, so no member is added there.
+	retired bool
+}
+
+// A heal ends a fault.
+type heal func()
+
+func (m *member) String() string    { return fmt.Sprint("m", m.number) }
+func (m *member) url() string       { return fmt.Sprintf("http://%s:%d", m.ip(), peerPort) }
+func (m *member) directory() string { return dataDirectory + "/" + m.String() }
+func (m *member) isVoter() bool     { return m.current && m.joined && !m.leaving }
+
+func (m *member) start() {
+	c := m.cluster
+	arguments := []string{"./server", m.directory(), m.url(), m.clientAddress()}
+	// A member that lists no other would bootstrap a cluster of one, so the first two are always listed.
+	for _, listed := range c.where(func(other *member) bool { return other.current || other.number < 2 }) {
+		arguments = append(arguments, listed.url())
+	}
+	server := m.command(arguments...)
+	server.Env = append([]string{"LD_PRELOAD=./disk.so", "DISK_MODE=" + m.directory() + ".mode"}, c.settings...)
+	output, err := server.StdoutPipe()
+	must(err)
+	server.Stderr = server.Stdout
+	must(server.Start())
+	m.process = server.Process
+	c.logf("%v START", m)
+	c.spawn(func() {
+		lastLine := m.followLog(output)
+		c.unlocked(func() { _ = server.Wait() })
+		m.handleExit(server.ProcessState, lastLine)
+	})
+}
+
+// followLog copies the server's output to the log of the run until the server exits.
+func (m *member) followLog(output io.Reader) (lastLine string) {
+	c, reader := m.cluster, bufio.NewReader(output)
+	for {
+		var line string
+		var err error
+		c.unlocked(func() { line, err = reader.ReadString('\n') })
+		if err != nil {
+			return lastLine
+		}
+		lastLine = strings.TrimSpace(line)
+		c.logf("%v %s", m, lastLine)
+		switch {
+		case lastLine == "READY":
+			m.ready, m.joined, m.lostVote = true, true, false
+		case strings.HasPrefix(line, "became leader"):
+			c.lastElected = m
+		case strings.Contains(line, "panicked"):
+			c.fail("%v: %s", m, lastLine)
+		}
+		if criticalMoment.MatchString(line) {
+			select {
+			case c.criticalMoments <- m:
+			default:
+			}
+		}
+	}
+}
+
+func (m *member) handleExit(state *os.ProcessState, lastLine string) {
+	c := m.cluster
+	c.logf("%v EXIT %v", m, state)
+	m.process, m.ready = nil, false
+	m.closeIdleConnections()
+	switch {
+	case state.Success() || state.Sys().(syscall.WaitStatus).Signal() == syscall.SIGKILL:
+	case state.ExitCode() == exitRemoved && m.leaving:
+		m.current = false
+	case state.ExitCode() == exitDiskFailed:
+		m.holds++
+		c.sleep(500 * time.Millisecond)
+		m.holds--
+	default:
+		c.fail("%v has exited (%v): %s", m, state, lastLine)
+		m.holds++
+	}
+}
+
+func (m *member) awaitExit() {
+	for m.process != nil {
+		m.cluster.sleep(time.Millisecond)
+	}
+}
+
+func (m *member) signal(signal syscall.Signal) {
+	if m.process != nil {
+		// It may have exited just now.
+		_ = m.process.Signal(signal)
+	}
+}
+
+func (m *member) holdDown() heal {
+	m.holds++
+	return func() { m.holds-- }
+}
+
+func (m *member) kill() heal {
+	m.signal(syscall.SIGKILL)
+	return m.holdDown()
+}
+
+func (m *member) stop() heal {
+	m.send("stop")
+	return m.holdDown()
+}
+
+func (m *member) pause() heal {
+	m.signal(syscall.SIGSTOP)
+	return func() {
+		// A deposed leader finds these reads in its sockets when it resumes.
+		for range 3 {
+			m.cluster.spawn(func() { m.get(randomList()) })
+		}
+		m.cluster.sleep(10 * time.Millisecond)
+		m.signal(syscall.SIGCONT)
+	}
+}
+
+func (m *member) setDisk(mode byte) heal {
+	// Not truncated, because the server has it mapped.
+	file, err := os.OpenFile(m.directory()+".mode", os.O_CREATE|os.O_WRONLY, 0o600)
+	must(err)
+	defer file.Close()
+	_, err = file.Write([]byte{mode})
+	must(err)
+	return func() { m.setDisk(diskHealthy) }
+}
+
+func (m *member) wipe() heal {
+	restart := m.kill()
+	// Set before the wait for other faults to see, and after it because a last READY may have been in the pipe.
+	m.lostVote, m.joined = true, false
+	m.awaitExit()
+	m.lostVote, m.joined = true, false
+	must(os.RemoveAll(m.directory()))
+	return restart
+}
+
+func (m *member) add() {
+	must(os.RemoveAll(m.directory()))
+	m.current, m.joined, m.leaving = true, false, false
+}
+
+// remove asks random members in the background, until one confirms the removal.
+func (m *member) remove() {
+	c := m.cluster
+	m.leaving, m.retired = true, true
+	c.spawn(func() {
+		for mayBeApplied := false; ; c.sleep(50 * time.Millisecond) {
+			asked := c.randomMember()
+			r := asked.call("remove "+m.url(), writeLimit)
+			c.logf("remove %v at %v: %v", m, asked, r)
+			if r.outcome == ok || r.text == "NotAMember" {
+				m.lostVote, m.retired = false, mayBeApplied
+				return
+			}
+			mayBeApplied = mayBeApplied || r.outcome == unknown
+		}
+	})
+}
+
+func (c *cluster) randomMember() *member { return pick(rand.IntN, c.current()...) }
+
+func pick[T any](random func(int) int, choices ...T) T { return choices[random(len(choices))] }
+
+// command runs a program in the member's network namespace.
+func (m *member) command(arguments ...string) *exec.Cmd {
+	return exec.Command("nsenter", append([]string{"--net=/run/netns/" + m.String()}, arguments...)...)
+}

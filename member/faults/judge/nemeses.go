@@ -1,0 +1,181 @@
+// The faults of random runs.
+
+package main
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+)
+
+// The largest cluster that additions make.
+const membersMax = 6
+
+// A nemesis injects one family of faults. inject returns nil if there is nothing to heal.
+type nemesis struct {
+	name   string
+	inject func(*cluster, *rand.Rand) heal
+}
+
+var nemeses = []nemesis{
+	{"crashes", injectCrash},
+	{"pauses", injectPause},
+	{"network", injectNetworkFault},
+	{"disks", injectDiskFault},
+	{"messages", injectMessageFault},
+	{"wipes", injectWipe},
+	{"membership", changeMembership},
+	{"ambushes", ambush},
+}
+
+// victims chooses one member, a minority, a majority or all, and in half of the cases makes sure of the leader.
+func (c *cluster) victims(random *rand.Rand) (victims, rest []*member) {
+	all := c.current()
+	random.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+	if leader := slices.Index(all, c.lastElected); random.IntN(2) == 0 && leader > 0 {
+		all[0], all[leader] = all[leader], all[0]
+	}
+	count := pick(random.IntN, 1, 1, 1, 1, max((len(all)-1)/2, 1), len(all)/2+1, len(all))
+	return all[:count], all[count:]
+}
+
+func (c *cluster) victim(random *rand.Rand) *member {
+	victims, _ := c.victims(random)
+	return victims[0]
+}
+
+func injectAt(victims []*member, inject func(*member) heal) heal {
+	var heals []heal
+	for _, m := range victims {
+		heals = append(heals, inject(m))
+	}
+	return func() {
+		for _, heal := range heals {
+			heal()
+		}
+	}
+}
+
+func injectCrash(c *cluster, random *rand.Rand) heal {
+	victims, _ := c.victims(random)
+	if random.IntN(4) == 0 {
+		c.note("stop", victims)
+		return injectAt(victims, (*member).stop)
+	}
+	c.note("kill", victims)
+	return injectAt(victims, (*member).kill)
+}
+
+func injectPause(c *cluster, random *rand.Rand) heal {
+	victims, _ := c.victims(random)
+	c.note("pause", victims)
+	return injectAt(victims, (*member).pause)
+}
+
+func injectNetworkFault(c *cluster, random *rand.Rand) heal {
+	from, to := c.victims(random)
+	if len(to) == 0 {
+		// Between all members.
+		to = from
+	} else if len(to) > 1 && random.IntN(3) == 0 {
+		// One member is a bridge that reaches both sides.
+		to = to[1:]
+	}
+	if random.IntN(2) == 0 {
+		from, to = to, from
+	}
+	if random.IntN(4) == 0 {
+		c.note("partition", from, "and", to)
+		return c.filterBothWays(dropAll, from, to)
+	}
+	name, rule := "partition", pick(random.IntN, dropAll, dropDials, dropLarge, dropSome)
+	if random.IntN(2) == 0 {
+		name, rule = "reset", pick(random.IntN, reset, resetSome, resetData)
+	}
+	c.note(name, from, "to", to, rule)
+	return c.filter(rule, from, to)
+}
+
+func injectDiskFault(c *cluster, random *rand.Rand) heal {
+	victims, _ := c.victims(random)
+	mode := pick[byte](random.IntN, 1, 3, 10, 30, 90, 150, diskFails, diskHangs)
+	c.note("disk", victims, "mode", mode)
+	return injectAt(victims, func(m *member) heal { return m.setDisk(mode) })
+}
+
+// injectMessageFault uses Transport::inject, because TCP does not lose, duplicate or reorder single messages.
+func injectMessageFault(c *cluster, random *rand.Rand) heal {
+	victims, _ := c.victims(random)
+	request := fmt.Sprintf("inject %s %s %d",
+		pick(random.IntN, "cut", "pause", "delay", "drop", "duplicate", "reorder"),
+		pick(random.IntN, "sending", "receiving"),
+		1+random.IntN(1500))
+	c.note("message", victims, request)
+	return injectAt(victims, func(m *member) heal {
+		m.send(request)
+		return func() { m.send("heal") }
+	})
+}
+
+// canSpareVoter reports whether the voters with intact disks stay a majority if one of them leaves, or loses its disk.
+// Until the bootstrap is complete, all initial members are needed.
+func (c *cluster) canSpareVoter(losesDisk bool) bool {
+	lost := len(c.where(func(m *member) bool { return m.lostVote }))
+	if losesDisk {
+		lost++
+	}
+	return c.bootstrapped && len(c.where((*member).isVoter))-1 > lost
+}
+
+func injectWipe(c *cluster, random *rand.Rand) heal {
+	m := c.victim(random)
+	if m.leaving || !c.canSpareVoter(true) {
+		return nil
+	}
+	c.note("wipe", m)
+	return m.wipe()
+}
+
+func changeMembership(c *cluster, random *rand.Rand) heal {
+	m, voters := c.victim(random), len(c.where((*member).isVoter))
+	free := c.where(func(m *member) bool { return !m.current && !m.retired && !m.lostVote && m.process == nil })
+	// The fewer voters there are, the likelier is an addition.
+	adds := len(free) > 0 && len(c.current()) < membersMax && random.IntN(4) >= voters-2
+	switch {
+	case !c.bootstrapped:
+	case adds:
+		m = pick(random.IntN, free...)
+		c.note("add", m)
+		m.add()
+	case m.isVoter() && c.canSpareVoter(true) && random.IntN(4) == 0:
+		c.note("remove-dead", m)
+		m.current = false
+		m.wipe()()
+		m.remove()
+	case m.isVoter() && c.canSpareVoter(false) && (voters > 2 || len(free) > 0):
+		c.note("remove", m)
+		m.remove()
+	}
+	return nil
+}
+
+// ambush kills or pauses a member, or the leader, within milliseconds of a critical moment.
+func ambush(c *cluster, random *rand.Rand) heal {
+	var m *member
+	c.unlocked(func() {
+		select {
+		case m = <-c.criticalMoments:
+		case <-time.After(time.Second):
+		}
+	})
+	if m == nil {
+		return nil
+	}
+	c.sleep(time.Duration(random.IntN(3)*random.IntN(4)) * time.Millisecond)
+	if random.IntN(3) == 0 && c.lastElected != nil {
+		m = c.lastElected
+	}
+	c.note("ambush", m)
+	return pick(random.IntN, m.kill, m.kill, m.pause)()
+}

@@ -1,0 +1,59 @@
+// One run: a seed or a case, and then the check of its history.
+
+package main
+
+import (
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"time"
+)
+
+func run(name string) result {
+	// A run mounts over /run and changes the firewall, so it must never share them with the machine.
+	if os.Getpid() != 1 {
+		panic("-isolated needs its own namespaces")
+	}
+	time.AfterFunc(5*time.Minute+10**patience, func() { panic("the run hangs") })
+	log, err := os.Create("logs/" + name + ".log")
+	must(err)
+	c := newCluster(log)
+	c.mutex.Lock()
+
+	r := result{Name: name, Calls: counts{}, Faults: c.faults}
+	if seed, err := strconv.ParseUint(name, 10, 64); err == nil {
+		r.Summary = runSeed(c, seed)
+	} else {
+		r.Summary = cases[name](c)
+	}
+	history := c.closeHistory()
+	final := c.finalState()
+	c.shutDown()
+
+	v := check(history, final, *patience)
+	for _, problem := range v.problems {
+		c.fail("%s", problem)
+	}
+	for _, key := range v.illegalKeys {
+		if !slices.Contains(c.staleKeys, key) {
+			c.fail("not linearizable: key %d", key)
+		}
+	}
+	for _, key := range c.staleKeys {
+		if !slices.Contains(v.illegalKeys, key) {
+			c.fail("the stale read of key %d was not caught", key)
+		}
+	}
+	if len(c.staleKeys) > 0 {
+		r.Summary += fmt.Sprint("; not linearizable: keys ", v.illegalKeys)
+	}
+	for _, op := range history {
+		r.Calls[string(op.outcome)]++
+		if len(v.problems) > 0 || slices.Contains(v.illegalKeys, op.key) {
+			c.logf("HISTORY %v", op)
+		}
+	}
+	r.Problems = c.problems
+	return r
+}

@@ -1,0 +1,32 @@
+//! The settings that the judge passes in environment variables.
+
+use std::env;
+use std::time::Duration;
+
+#[derive(Clone, Copy)]
+pub(crate) struct Settings {
+    pub(crate) log_bytes: Option<u64>,
+    pub(crate) timeout: Option<Duration>,
+    /// Snapshots are taken from a copy of the state, on another thread.
+    pub(crate) copy: bool,
+    /// Makes each snapshot larger by so many bytes.
+    pub(crate) snapshot_padding: usize,
+    /// Makes each restore slower by this time.
+    pub(crate) restore_delay: Duration,
+    /// A deliberate bug, which the judge must find: without a leader, a read returns the last result for its key.
+    pub(crate) stale_reads: bool,
+}
+
+impl Settings {
+    pub(crate) fn from_environment() -> Self {
+        let number = |name| env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
+        Self {
+            log_bytes: number("LOG_BYTES"),
+            timeout: number("TIMEOUT_MS").map(Duration::from_millis),
+            copy: number("COPY") == Some(1),
+            snapshot_padding: number("SNAPSHOT_PADDING").unwrap_or(0) as usize,
+            restore_delay: Duration::from_millis(number("RESTORE_DELAY_MS").unwrap_or(0)),
+            stale_reads: number("STALE_READS") == Some(1),
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! The state machine: lists of numbers by key. A register is a list of one number.
+
+use std::collections::BTreeMap;
+use std::io::{self, BufRead, Write};
+use std::thread;
+use std::time::UNIX_EPOCH;
+
+use raftring_member::{Entry, StateMachine};
+
+use crate::settings::Settings;
+
+/// This key has the index and the time of the last write, and a digest of all writes with their indexes and times.
+const SUMMARY: u64 = 0;
+
+/// The multiplier of the hash function FNV.
+const DIGEST_PRIME: u64 = 0x100_0000_01b3;
+
+#[derive(Clone)]
+pub(crate) struct State {
+    lists: BTreeMap<u64, Vec<u64>>,
+    settings: Settings,
+}
+
+impl State {
+    pub(crate) fn new(settings: Settings) -> Self {
+        Self { lists: BTreeMap::from([(SUMMARY, vec![0; 3])]), settings }
+    }
+
+    /// The last value of a list, or 0, and its length.
+    pub(crate) fn get(&self, key: u64) -> String {
+        let list = self.lists.get(&key).map_or(&[][..], Vec::as_slice);
+        format!("{} {}", list.last().unwrap_or(&0), list.len())
+    }
+
+    /// The key, the length and the values of each list, in one line.
+    pub(crate) fn dump(&self) -> String {
+        let mut numbers = Vec::new();
+        for (key, list) in &self.lists {
+            numbers.extend([*key, list.len() as u64]);
+            numbers.extend(list);
+        }
+        numbers.iter().map(u64::to_string).collect::<Vec<_>>().join(" ")
+    }
+
+    fn summarize(&mut self, write: Entry<'_>, arguments: &[u64]) {
+        let time = write.time.duration_since(UNIX_EPOCH).expect("a time after 1970").as_micros() as u64;
+        let summary = self.lists.entry(SUMMARY).or_default();
+        assert!(write.index > summary[0] && time >= summary[1], "the index or the time of writes goes back");
+        let mix = |digest: u64, number: &u64| (digest ^ number).wrapping_mul(DIGEST_PRIME);
+        let digest = arguments.iter().chain([&write.index, &time]).fold(summary[2], mix);
+        *summary = vec![write.index, time, digest];
+    }
+}
+
+impl StateMachine for State {
+    /// The new length of a list, or the former value of a register.
+    type Answer = u64;
+
+    /// A write is a line of text. Padding may follow it.
+    fn apply(&mut self, write: Entry<'_>) -> u64 {
+        let line = write.data.lines().next().and_then(Result::ok).expect("a line");
+        let (name, arguments) = line.split_once(' ').expect("arguments");
+        let arguments = numbers(arguments);
+        self.summarize(write, &arguments);
+        let list = self.lists.entry(arguments[0]).or_default();
+        let former = list.last().copied().unwrap_or(0);
+        match (name, &arguments[1..]) {
+            ("append", &[value]) => {
+                list.push(value);
+                return list.len() as u64;
+            }
+            ("put", &[value]) => *list = vec![value],
+            ("cas", &[value, expected]) if former == expected => *list = vec![value],
+            ("cas", _) => {}
+            _ => panic!("unknown write: {line}"),
+        }
+        former
+    }
+
+    fn save(&self, to: &mut dyn Write) -> io::Result<()> {
+        writeln!(to, "{}", self.dump())?;
+        to.write_all(&vec![0; self.settings.snapshot_padding])
+    }
+
+    fn restore(mut self, from: &mut dyn BufRead) -> io::Result<Self> {
+        thread::sleep(self.settings.restore_delay);
+        let mut dump = String::new();
+        from.read_line(&mut dump)?;
+        io::copy(from, &mut io::sink())?;
+        let mut numbers = numbers(&dump).into_iter();
+        self.lists.clear();
+        while let (Some(key), Some(length)) = (numbers.next(), numbers.next()) {
+            self.lists.insert(key, numbers.by_ref().take(length as usize).collect());
+        }
+        Ok(self)
+    }
+
+    fn copy(&self) -> Option<Self> {
+        self.settings.copy.then(|| self.clone())
+    }
+}
+
+pub(crate) fn numbers(text: &str) -> Vec<u64> {
+    text.split_ascii_whitespace().map(|word| word.parse().expect("a number")).collect()
+}
