@@ -8,9 +8,12 @@ use std::{io, mem};
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::inbox::WithMail;
-use super::member::{Held, Round, begin_round, end_held, end_round, hold, receive_saved};
+use super::member::{
+    AfterSync, Round, begin_round, end_round, receive_until_election, resume_round, suspend_round,
+};
 use super::meter::Meter;
-use super::sleep::{Rest, Sleeper, Sleepers};
+use super::quiesce::{Groups, Quiescence, Quiescer};
+use super::saves::send_commit_index;
 use super::{Inbox, Mail, Member, SaveThread, Ticker};
 use crate::id::GroupId;
 
@@ -24,13 +27,13 @@ const ELECTIONS_PER_TICK_MAX: usize = 1_024;
 /// Leaders that ask for their absent members in one tick. Each may wake its group.
 const ASKS_PER_TICK_MAX: usize = 256;
 
-/// Each member that sleeps is visited once in so many ticks, because its clients may wait.
+/// Each quiesced member is visited once in so many ticks, because its clients may wait.
 const TICKS_BETWEEN_VISITS: usize = 32;
 
 /// The members of many raft groups, which one thread runs: [`Members::turn`]. Each has an [`Inbox`] for other threads. A
 /// group has the same id in all processes.
 ///
-/// All of them save their entries before one `sync`. A group in which nothing has happened for an election timeout sleeps, if
+/// All of them append their entries before one `sync` (group commit). A group that is idle for an election timeout quiesces, if
 /// its members run in `Members`: its nodes get no ticks and send no heartbeats, and [`Member::ticked`] is called at every 32nd
 /// tick. It wakes when it is used, and when it loses its leader or its majority.
 #[derive(Debug)]
@@ -49,12 +52,12 @@ pub struct Members<M, T> {
     /// Members that wait for a visit, and how often all were visited.
     unvisited: Vec<GroupId>,
     visits: u64,
-    sleepers: Sleepers,
-    /// Members that wait for a sync in the background, each with its number.
+    groups: Groups,
+    /// Members that wait for an asynchronous fsync, each with the fsync's number.
     syncing: VecDeque<(u64, GroupId)>,
     /// Records the times of turns and syncs, in the metrics of the first member that has some.
     meter: Meter,
-    /// The syncs in the background, each with its number and its begin.
+    /// The fsyncs in flight, each with its number and its start time.
     syncs: VecDeque<(u64, Option<Instant>)>,
     /// The application may have used these nodes, or all.
     touched: FxHashSet<GroupId>,
@@ -68,37 +71,37 @@ pub struct Members<M, T> {
 struct Slot<M, T> {
     member: M,
     inbox: Arc<Inbox<T>>,
-    rest: Rest,
+    quiescence: Quiescence,
     meter: Meter,
-    /// Until it ends the member gets no mail and no tick, and no other round begins.
+    /// Until this round ends the member gets no mail and no tick, and no other round begins.
     unsynced: Option<Unsynced>,
-    /// What it gets after that.
+    /// The input that the member gets after that round.
     unread: Option<Box<Mail<T>>>,
     misses_tick: bool,
 }
 
-/// A round that waits for a sync.
+/// A round that waits for an fsync.
 #[derive(Debug)]
 enum Unsynced {
-    /// For the next one of this turn.
+    /// It waits for the next fsync of this turn.
     Open(Box<Round>),
-    /// For that of this number, in the background.
-    Held(u64, Box<Held>),
+    /// It waits for the asynchronous fsync with this number.
+    Suspended(u64, Box<AfterSync>),
 }
 
 /// The members that had to stop, each with its group and the reason.
 type Stopped<M> = Vec<(GroupId, M, <M as Member>::Error)>;
 
 impl<M: Member, T> Slot<M, T> {
-    fn tick(&mut self, id: GroupId, sleepers: &mut Sleepers) -> Result<(), M::Error> {
+    fn tick(&mut self, id: GroupId, groups: &mut Groups) -> Result<(), M::Error> {
         self.member.node().tick();
         self.member.try_ticked()?;
-        self.sleeper(id, sleepers).count_tick();
+        self.quiescer(id, groups).count_tick();
         Ok(())
     }
 
-    const fn sleeper<'a>(&'a mut self, id: GroupId, all: &'a mut Sleepers) -> Sleeper<'a, M> {
-        Sleeper { all, id, member: &mut self.member, rest: &mut self.rest }
+    const fn quiescer<'a>(&'a mut self, id: GroupId, all: &'a mut Groups) -> Quiescer<'a, M> {
+        Quiescer { all, id, member: &mut self.member, quiescence: &mut self.quiescence }
     }
 }
 
@@ -115,7 +118,7 @@ impl<M: Member, T> Members<M, T> {
             lost: VecDeque::new(),
             unvisited: Vec::new(),
             visits: 0,
-            sleepers: Sleepers::default(),
+            groups: Groups::default(),
             syncing: VecDeque::new(),
             meter: Meter::default(),
             syncs: VecDeque::new(),
@@ -134,7 +137,7 @@ impl<M: Member, T> Members<M, T> {
     /// Adds the member of a group, with its inbox from [`Members::inbox`]. Returns the one that it replaces, whose inbox is closed.
     pub fn insert(&mut self, id: GroupId, mut member: M, inbox: Arc<Inbox<T>>) -> Option<M> {
         let replaced = self.take(id, Some(&inbox));
-        self.sleepers.awake.insert(id);
+        self.groups.awake.insert(id);
         inbox.list_again();
         if !self.meter.is_on() {
             self.meter = Meter::of(&member);
@@ -146,7 +149,7 @@ impl<M: Member, T> Members<M, T> {
             Slot {
                 member,
                 inbox,
-                rest: Rest::default(),
+                quiescence: Quiescence::default(),
                 meter,
                 unsynced: None,
                 unread: None,
@@ -156,14 +159,14 @@ impl<M: Member, T> Members<M, T> {
         replaced
     }
 
-    /// Removes the member of a group, and closes its inbox. If the group sleeps, its other members wake.
+    /// Removes the member of a group, and closes its inbox. If the group is quiesced, its other members wake.
     pub fn remove(&mut self, id: GroupId) -> Option<M> {
         self.take(id, None)
     }
 
     fn take(&mut self, id: GroupId, next_inbox: Option<&Arc<Inbox<T>>>) -> Option<M> {
         let mut slot = self.members.remove(&id)?;
-        slot.sleeper(id, &mut self.sleepers).remove();
+        slot.quiescer(id, &mut self.groups).remove();
         if next_inbox.is_none_or(|next| !Arc::ptr_eq(next, &slot.inbox)) {
             slot.inbox.close();
             drop(slot.inbox.take());
@@ -174,7 +177,7 @@ impl<M: Member, T> Members<M, T> {
     /// The member of a group. What is done to its node is noticed at the next tick.
     pub fn get_mut(&mut self, id: GroupId) -> Option<&mut M> {
         let slot = self.members.get_mut(&id)?;
-        if slot.rest.is_asleep() {
+        if slot.quiescence.is_quiesced() {
             self.touched.insert(id);
         }
         Some(&mut slot.member)
@@ -186,15 +189,15 @@ impl<M: Member, T> Members<M, T> {
         self.members.iter_mut().map(|(id, slot)| (*id, &mut slot.member))
     }
 
-    /// How many members sleep.
+    /// How many members are quiesced.
     pub fn asleep(&self) -> usize {
-        self.members.len() - self.sleepers.awake.len()
+        self.members.len() - self.groups.awake.len()
     }
 
     /// Waits until there is mail or the next tick is due, and handles it, for 1,024 members at most. Each task is passed to
     /// `handle`.
     ///
-    /// [`Member::save`] is called without `sync`. Then `sync` is called once for all members: what they have saved must
+    /// [`Member::save`] is called without `sync`. Then `sync` is called once for all members: what they have written must
     /// survive a crash when it returns. Until then it can send what [`Member::send`] has gathered.
     ///
     /// Returns the members that had to stop, with the reason. They are removed.
@@ -203,7 +206,7 @@ impl<M: Member, T> Members<M, T> {
         self.turn_at(Instant::now(), sync, handle)
     }
 
-    /// [`Members::turn`] without waiting for the disk: `disk` syncs what the members have saved, for all of them at once. Only a
+    /// [`Members::turn`] without waiting for the disk: `disk` syncs what the members have written, for all of them at once. Only a
     /// member whose own round waits for that gets no mail meanwhile. Start `disk` with [`Members::waker`].
     ///
     /// # Errors
@@ -274,13 +277,16 @@ impl<M: Member, T> Members<M, T> {
         for id in mem::take(&mut turn.unsynced) {
             let Some(slot) = self.members.get_mut(&id) else { continue };
             let Some(Unsynced::Open(round)) = slot.unsynced.take() else { continue };
-            slot.unsynced = Some(Unsynced::Held(number, Box::new(hold(&mut slot.member, *round))));
+            slot.unsynced =
+                Some(Unsynced::Suspended(number, Box::new(suspend_round(&mut slot.member, *round))));
             self.syncing.push_back((number, id));
         }
         Ok(self.end_turn(turn))
     }
 
     fn end_turn(&self, turn: Turn<M>) -> Stopped<M> {
+        assert!(turn.unsynced.is_empty(), "a round waits for an fsync that was not started");
+        assert!(turn.failed.is_empty(), "a member that has failed was not stopped");
         self.meter.round_ended(turn.began);
         turn.stopped
     }
@@ -297,7 +303,7 @@ impl<M: Member, T> Members<M, T> {
         while let Some(&(number, id)) = self.syncing.front().filter(|(number, _)| *number <= synced) {
             self.syncing.pop_front();
             // The member may have been replaced by one with a later round.
-            let waits = |round: &Unsynced| matches!(round, Unsynced::Held(own, _) if *own == number);
+            let waits = |round: &Unsynced| matches!(round, Unsynced::Suspended(own, _) if *own == number);
             if self.members.get(&id).and_then(|slot| slot.unsynced.as_ref()).is_some_and(waits) {
                 self.end_round(id, &mut turn, handle);
             }
@@ -312,68 +318,68 @@ impl<M: Member, T> Members<M, T> {
         self.tick_members(&mut turn);
         for id in mem::take(&mut turn.open) {
             if let Some(slot) = self.members.get_mut(&id) {
-                turn.advance(id, slot, &mut self.sleepers, handle);
+                turn.advance(id, slot, &mut self.groups, handle);
             }
         }
         turn
     }
 
-    /// The sync for which a member has waited is over.
+    /// Ends a member's round after its fsync.
     fn end_round(&mut self, id: GroupId, turn: &mut Turn<M>, handle: &mut impl FnMut(&mut M, T)) {
         let Some(slot) = self.members.get_mut(&id) else { return };
         let Some(round) = slot.unsynced.take() else { return };
-        let is_held = matches!(round, Unsynced::Held(..));
+        let was_suspended = matches!(round, Unsynced::Suspended(..));
         let ended = match round {
             Unsynced::Open(round) => end_round(&mut slot.member, *round),
-            Unsynced::Held(_, held) => end_held(&mut slot.member, *held),
+            Unsynced::Suspended(_, round) => resume_round(&mut slot.member, *round),
         };
-        if turn.note(id, ended).is_none() {
+        if turn.check(id, ended).is_none() {
             return;
         }
-        if is_held && slot.unread.is_some() {
+        if was_suspended && slot.unread.is_some() {
             slot.inbox.list_again();
-        } else if is_held && !turn.receive(id, slot, slot.inbox.take(), &mut self.sleepers, handle) {
+        } else if was_suspended && !turn.receive(id, slot, slot.inbox.take(), &mut self.groups, handle) {
             return;
         }
-        if mem::take(&mut slot.misses_tick) && !slot.rest.is_asleep() {
-            turn.note(id, slot.tick(id, &mut self.sleepers));
+        if mem::take(&mut slot.misses_tick) && !slot.quiescence.is_quiesced() {
+            turn.check(id, slot.tick(id, &mut self.groups));
         }
-        turn.advance(id, slot, &mut self.sleepers, handle);
+        turn.advance(id, slot, &mut self.groups, handle);
     }
 
     fn read_mail(&mut self, turn: &mut Turn<M>, handle: &mut impl FnMut(&mut M, T)) {
         if self.unread.is_empty() {
             self.unread.extend(self.with_mail.take());
-            self.listed_at = self.sleepers.processes.now();
+            self.listed_at = self.groups.processes.now();
         }
         for id in self.unread.drain(..self.unread.len().min(MEMBERS_PER_TURN_MAX)) {
             let Some(slot) = self.members.get_mut(&id) else { continue };
-            // A round that is held takes the mail at its end.
-            if matches!(slot.unsynced, Some(Unsynced::Held(..))) || turn.has_failed(id) {
+            // A suspended round takes the mail at its end.
+            if matches!(slot.unsynced, Some(Unsynced::Suspended(..))) || turn.has_failed(id) {
                 continue;
             }
             if slot.unsynced.is_some() || slot.unread.is_some() {
                 slot.inbox.list_again();
-            } else if turn.receive(id, slot, slot.inbox.take(), &mut self.sleepers, handle) {
-                turn.open_or_advance(id, slot, &mut self.sleepers, handle);
+            } else if turn.receive(id, slot, slot.inbox.take(), &mut self.groups, handle) {
+                turn.open_or_advance(id, slot, &mut self.groups, handle);
             }
         }
         if self.unread.is_empty() {
             self.read_at = self.listed_at;
         }
-        for (id, process) in mem::take(&mut self.sleepers.woken) {
+        for (id, process) in mem::take(&mut self.groups.woken) {
             if let Some(slot) = self.members.get_mut(&id) {
-                slot.sleeper(id, &mut self.sleepers).wake_with(process);
+                slot.quiescer(id, &mut self.groups).wake_with(process);
             }
         }
     }
 
-    /// What concerns the whole process.
+    /// The part of a tick that concerns the whole process.
     fn tick(&mut self, turn: &mut Turn<M>) {
-        let due = self.sleepers.processes.tick(self.read_at);
-        for (id, to, beat) in due.beats {
+        let due = self.groups.processes.tick(self.read_at);
+        for (id, to, heartbeat) in due.heartbeats {
             if let Some(slot) = self.members.get_mut(&id) {
-                slot.sleeper(id, &mut self.sleepers).tell([to], beat);
+                slot.quiescer(id, &mut self.groups).send_note([to], heartbeat);
             }
         }
         self.wake_touched(turn);
@@ -381,21 +387,22 @@ impl<M: Member, T> Members<M, T> {
         self.stop(turn);
         self.lost.extend(due.lost);
         // A thread that cannot keep up leaves ticks out. Otherwise followers would miss heartbeats that wait in their inboxes.
-        let is_behind = !self.unticked.is_empty() || self.read_at + 2 < self.sleepers.processes.now();
+        let is_behind = !self.unticked.is_empty() || self.read_at + 2 < self.groups.processes.now();
         if !is_behind {
             self.wake_lost();
-            self.unticked.extend(&self.sleepers.awake);
+            self.unticked.extend(&self.groups.awake);
         }
     }
 
     fn wake_touched(&mut self, turn: &mut Turn<M>) {
         if mem::take(&mut self.are_all_touched) {
-            self.touched
-                .extend(self.members.iter().filter(|(_, slot)| slot.rest.is_asleep()).map(|(id, _)| *id));
+            self.touched.extend(
+                self.members.iter().filter(|(_, slot)| slot.quiescence.is_quiesced()).map(|(id, _)| *id),
+            );
         }
         for id in mem::take(&mut self.touched) {
             if let Some(slot) = self.members.get_mut(&id) {
-                turn.wake_if_used(id, slot, &mut self.sleepers);
+                turn.wake_if_used(id, slot, &mut self.groups);
             }
         }
     }
@@ -406,14 +413,14 @@ impl<M: Member, T> Members<M, T> {
             && let Some((id, process)) = self.lost.pop_front()
         {
             let Some(slot) = self.members.get_mut(&id) else { continue };
-            woken += usize::from(slot.sleeper(id, &mut self.sleepers).lose(process));
+            woken += usize::from(slot.quiescer(id, &mut self.groups).lose(process));
         }
     }
 
-    /// The next members that sleep, in a circle: their clients get a tick, and leaders ask for absent members.
+    /// Visits the next quiesced members, round-robin: their clients get a tick, and leaders ask for absent members.
     fn visit(&mut self, turn: &mut Turn<M>) {
         if self.unvisited.is_empty()
-            && self.sleepers.processes.now().is_multiple_of(TICKS_BETWEEN_VISITS as u64)
+            && self.groups.processes.now().is_multiple_of(TICKS_BETWEEN_VISITS as u64)
         {
             self.unvisited.extend(self.members.keys());
             self.visits += 1;
@@ -422,14 +429,16 @@ impl<M: Member, T> Members<M, T> {
             self.unvisited.len().saturating_sub(self.members.len().div_ceil(TICKS_BETWEEN_VISITS).max(1));
         let mut asks = 0;
         for id in self.unvisited.drain(left..) {
-            let Some(slot) = self.members.get_mut(&id).filter(|slot| slot.rest.is_asleep()) else { continue };
-            if turn.note(id, slot.member.try_ticked()).is_none() {
+            let Some(slot) = self.members.get_mut(&id).filter(|slot| slot.quiescence.is_quiesced()) else {
+                continue;
+            };
+            if turn.check(id, slot.member.try_ticked()).is_none() {
                 continue;
             }
-            turn.wake_if_used(id, slot, &mut self.sleepers);
-            let mut sleeper = slot.sleeper(id, &mut self.sleepers);
-            if asks < ASKS_PER_TICK_MAX && sleeper.misses_members(self.visits, asks == 0) {
-                sleeper.ask_absent();
+            turn.wake_if_used(id, slot, &mut self.groups);
+            let mut quiescer = slot.quiescer(id, &mut self.groups);
+            if asks < ASKS_PER_TICK_MAX && quiescer.misses_members(self.visits, asks == 0) {
+                quiescer.ask_absent();
                 asks += 1;
             }
         }
@@ -437,12 +446,12 @@ impl<M: Member, T> Members<M, T> {
 
     fn tick_members(&mut self, turn: &mut Turn<M>) {
         for id in self.unticked.drain(self.unticked.len().saturating_sub(MEMBERS_PER_TURN_MAX)..) {
-            let Some(slot) = self.members.get_mut(&id).filter(|slot| !slot.rest.is_asleep()) else {
+            let Some(slot) = self.members.get_mut(&id).filter(|slot| !slot.quiescence.is_quiesced()) else {
                 continue;
             };
             slot.misses_tick = slot.unsynced.is_some();
             if !slot.misses_tick {
-                turn.note(id, slot.tick(id, &mut self.sleepers));
+                turn.check(id, slot.tick(id, &mut self.groups));
                 turn.open.push(id);
             }
         }
@@ -467,7 +476,8 @@ struct Turn<M: Member> {
 }
 
 impl<M: Member> Turn<M> {
-    fn note<R>(&mut self, id: GroupId, result: Result<R, M::Error>) -> Option<R> {
+    /// Records the error of a member, which is stopped then.
+    fn check<R>(&mut self, id: GroupId, result: Result<R, M::Error>) -> Option<R> {
         result.map_err(|error| self.failed.push((id, error))).ok()
     }
 
@@ -481,40 +491,44 @@ impl<M: Member> Turn<M> {
         id: GroupId,
         slot: &mut Slot<M, T>,
         mut mail: Mail<T>,
-        sleepers: &mut Sleepers,
+        groups: &mut Groups,
         handle: &mut impl FnMut(&mut M, T),
     ) -> bool {
-        let mut opened = slot.sleeper(id, sleepers).open(&mut mail);
-        let received = receive_saved(&mut slot.member, &mut mail);
-        match self.note(id, received) {
+        let mut received = slot.quiescer(id, groups).take_notes(&mut mail);
+        let stepped = receive_until_election(&mut slot.member, &mut mail);
+        match self.check(id, stepped) {
             Some(true) if mail.tasks.is_empty() => {}
             Some(true) => {
                 mail.tasks.into_iter().for_each(|task| handle(&mut slot.member, task));
-                opened.is_used |= slot.member.node().has_ready();
+                received.is_used |= slot.member.node().has_ready();
             }
             Some(false) => slot.unread = Some(Box::new(mail)),
             None => return false,
         }
-        slot.sleeper(id, sleepers).settle(opened);
+        slot.quiescer(id, groups).after_step(received);
         true
     }
 
-    /// The application has had the member.
-    fn wake_if_used<T>(&mut self, id: GroupId, slot: &mut Slot<M, T>, sleepers: &mut Sleepers) {
-        if slot.rest.is_asleep() && slot.sleeper(id, sleepers).wake_if_used() {
+    /// Wakes a quiesced member if the application has used its node.
+    fn wake_if_used<T>(&mut self, id: GroupId, slot: &mut Slot<M, T>, groups: &mut Groups) {
+        if slot.quiescence.is_quiesced() && slot.quiescer(id, groups).wake_if_used() {
             self.open.push(id);
         }
     }
 
-    /// A member that is awake may get a tick first. What one that sleeps has ready must not look like the application's work.
+    /// A member that is awake may get a tick first. What a quiesced member has ready must not look like the application's work.
     fn open_or_advance<T>(
         &mut self,
         id: GroupId,
         slot: &mut Slot<M, T>,
-        sleepers: &mut Sleepers,
+        groups: &mut Groups,
         handle: &mut impl FnMut(&mut M, T),
     ) {
-        if slot.rest.is_asleep() { self.advance(id, slot, sleepers, handle) } else { self.open.push(id) }
+        if slot.quiescence.is_quiesced() {
+            self.advance(id, slot, groups, handle)
+        } else {
+            self.open.push(id)
+        }
     }
 
     /// Handles what a member has ready, and the mail that has waited for that, up to the first round that needs a sync.
@@ -522,23 +536,24 @@ impl<M: Member> Turn<M> {
         &mut self,
         id: GroupId,
         slot: &mut Slot<M, T>,
-        sleepers: &mut Sleepers,
+        groups: &mut Groups,
         handle: &mut impl FnMut(&mut M, T),
     ) {
         while slot.unsynced.is_none() && !self.has_failed(id) {
             slot.meter.report(&mut slot.member);
+            send_commit_index(&mut slot.member);
             if !slot.member.node().has_ready() {
                 let Some(mail) = slot.unread.take() else { return };
-                self.receive(id, slot, *mail, sleepers, handle);
+                self.receive(id, slot, *mail, groups, handle);
                 continue;
             }
-            let Some(round) = self.note(id, begin_round(&mut slot.member, false)) else { return };
+            let Some(round) = self.check(id, begin_round(&mut slot.member, false)) else { return };
             if !round.must_sync {
-                self.note(id, end_round(&mut slot.member, round));
+                self.check(id, end_round(&mut slot.member, round));
                 continue;
             }
-            if slot.rest.is_asleep() {
-                slot.sleeper(id, sleepers).wake();
+            if slot.quiescence.is_quiesced() {
+                slot.quiescer(id, groups).wake();
             }
             slot.unsynced = Some(Unsynced::Open(Box::new(round)));
             self.unsynced.push(id);

@@ -1,6 +1,6 @@
-//! What the [`Members`](super::Members) of two processes tell each other. `docs/groups.md` has the bytes.
+//! What the [`Members`](super::Members) of two processes send each other. `docs/groups.md` has the bytes.
 //!
-//! A note is the context of a heartbeat, or of its answer. A receiver that does not know notes takes it for just that.
+//! A note is the context of a heartbeat, or of its response. A receiver that does not know notes takes it for just that.
 
 use ::raft::eraftpb::{self, MessageType};
 use ::raft::{RawNode, Storage};
@@ -9,10 +9,10 @@ use super::codec::copied;
 use crate::id::GroupId;
 use crate::raftpb::Message;
 
-/// How the context begins. The kinds 0 to 3 behind it are those of release 0.2.0, and are ignored.
-const MARK: &[u8] = b"raftring";
+/// How the context begins. The kinds 0 to 3 after it are those of release 0.2.0, and are ignored.
+const PREFIX: &[u8] = b"raftring";
 
-/// Groups in each list of a [`Content::Beat`].
+/// Groups in each list of a [`Content::Heartbeat`].
 pub(super) const GROUPS_MAX: usize = 4_096;
 
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -29,13 +29,13 @@ pub(super) enum Content {
     Ask(u64),
     /// The member has nothing to do, and hears no heartbeats or was asked.
     Idle(u64),
-    /// The leader sleeps, and will say so when it wakes.
-    Sleep(u64),
+    /// The leader has quiesced, and will report when it wakes.
+    Quiesce(u64),
     /// The heartbeat of a process. It belongs to no group, whichever carries it.
-    Beat {
+    Heartbeat {
         /// Groups that must not rely on the sender any more.
         woken: Vec<GroupId>,
-        /// Those that the receiver has named.
+        /// The groups that the receiver has reported as woken.
         confirmed: Vec<GroupId>,
     },
 }
@@ -45,8 +45,10 @@ impl Note {
     pub(super) fn message<T: Storage>(&self, node: &RawNode<T>, to: u64) -> eraftpb::Message {
         let raft = &node.raft;
         let mut message = eraftpb::Message::default();
-        (message.from, message.to, message.term) = (raft.id, to, raft.term);
-        if matches!(self.content, Content::Ask(_) | Content::Sleep(_)) {
+        message.set_from(raft.id);
+        message.set_to(to);
+        message.set_term(raft.term);
+        if matches!(self.content, Content::Ask(_) | Content::Quiesce(_)) {
             message.set_msg_type(MessageType::MsgHeartbeat);
             message.commit = raft.prs().get(to).map_or(0, |known| known.matched.min(raft.raft_log.committed));
         } else {
@@ -60,26 +62,26 @@ impl Note {
         let (kind, number, lists): (u8, u64, [&[GroupId]; 2]) = match &self.content {
             Content::Ask(index) => (4, *index, [&[], &[]]),
             Content::Idle(index) => (5, *index, [&[], &[]]),
-            Content::Sleep(index) => (6, *index, [&[], &[]]),
-            Content::Beat { woken, confirmed } => (7, woken.len() as u64, [woken, confirmed]),
+            Content::Quiesce(index) => (6, *index, [&[], &[]]),
+            Content::Heartbeat { woken, confirmed } => (7, woken.len() as u64, [woken, confirmed]),
         };
         let numbers =
             [self.process, number].into_iter().chain(lists.into_iter().flatten().map(|group| group.0));
-        MARK.iter().copied().chain([kind]).chain(numbers.flat_map(u64::to_le_bytes)).collect()
+        PREFIX.iter().copied().chain([kind]).chain(numbers.flat_map(u64::to_le_bytes)).collect()
     }
 
-    /// The note in a heartbeat or its answer.
+    /// The note in a heartbeat or its response.
     pub(super) fn of(message: &Message) -> Option<Self> {
-        let (kind, numbers) = message.context.as_ref()?.strip_prefix(MARK)?.split_first()?;
+        let (kind, numbers) = message.context.as_ref()?.strip_prefix(PREFIX)?.split_first()?;
         let mut numbers = numbers.as_chunks().0.iter().map(|number| u64::from_le_bytes(*number));
         let (process, number) = (numbers.next()?, numbers.next()?);
         let content = match kind {
             4 => Content::Ask(number),
             5 => Content::Idle(number),
-            6 => Content::Sleep(number),
+            6 => Content::Quiesce(number),
             7 if number <= GROUPS_MAX as u64 => {
                 let woken = numbers.by_ref().take(number as usize).map(GroupId).collect();
-                Content::Beat { woken, confirmed: numbers.take(GROUPS_MAX).map(GroupId).collect() }
+                Content::Heartbeat { woken, confirmed: numbers.take(GROUPS_MAX).map(GroupId).collect() }
             }
             _ => return None,
         };
@@ -97,8 +99,8 @@ mod tests {
 
     #[test]
     fn notes_are_read_back_and_no_part_of_one_panics() {
-        let beat = Content::Beat { woken: vec![GroupId(3), GroupId(4)], confirmed: vec![GroupId(9)] };
-        for content in [Content::Ask(1), Content::Idle(2), Content::Sleep(u64::MAX), beat] {
+        let beat = Content::Heartbeat { woken: vec![GroupId(3), GroupId(4)], confirmed: vec![GroupId(9)] };
+        for content in [Content::Ask(1), Content::Idle(2), Content::Quiesce(u64::MAX), beat] {
             let note = Note { process: 77, content };
             let bytes = note.encode();
             assert_eq!(read(bytes.clone()).as_ref(), Some(&note));
@@ -108,6 +110,6 @@ mod tests {
 
     #[test]
     fn notes_of_the_last_release_are_plain_heartbeats() {
-        assert!((0..4).all(|kind| read([MARK, &[kind], &[1; 16]].concat()).is_none()));
+        assert!((0..4).all(|kind| read([PREFIX, &[kind], &[1; 16]].concat()).is_none()));
     }
 }

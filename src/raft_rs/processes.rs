@@ -1,4 +1,4 @@
-//! Which other processes are alive. One heartbeat between two of them stands for those of all groups that sleep there.
+//! Which other processes are alive. One heartbeat between two of them replaces the heartbeats of all their quiesced groups.
 //!
 //! Time is counted in ticks.
 
@@ -11,7 +11,7 @@ use rustc_hash::FxHashMap;
 use super::note::{Content, GROUPS_MAX};
 use crate::id::GroupId;
 
-/// Other processes at a time. No group sleeps with further ones.
+/// Other processes at a time. No group quiesces with further processes.
 const PROCESSES_MAX: usize = 4_096;
 
 /// How a process is reached: by a group, and its replica there.
@@ -35,18 +35,18 @@ pub(super) struct Processes {
 #[derive(Debug)]
 struct Process {
     heard_at: u64,
-    /// The groups that have slept with it, each with its replica there.
+    /// The groups that have quiesced with it, each with its replica there.
     groups: BTreeMap<GroupId, u64>,
-    /// The shortest of these groups.
+    /// The shortest heartbeat interval and election timeout of these groups.
     heartbeat_ticks: u64,
     election_ticks: u64,
     /// The group that has carried the last heartbeat, in either direction.
     carrier: GroupId,
     /// A heartbeat has arrived since our last one.
-    has_answered: bool,
+    has_responded: bool,
     /// Groups that it must not rely on any more, until it confirms them.
     woken: BTreeSet<GroupId>,
-    /// Those that its last heartbeat has named.
+    /// The groups that its last heartbeat has reported as woken.
     confirmed: Vec<GroupId>,
 }
 
@@ -54,7 +54,7 @@ struct Process {
 #[derive(Debug, Default)]
 pub(super) struct Due {
     /// The heartbeats, each with the group that carries it and the replica that gets it.
-    pub(super) beats: Vec<(GroupId, u64, Content)>,
+    pub(super) heartbeats: Vec<(GroupId, u64, Content)>,
     /// Groups that may rely on a process that has fallen silent, each with the process.
     pub(super) lost: Vec<(GroupId, u64)>,
 }
@@ -91,7 +91,7 @@ impl Processes {
     }
 
     /// That note was a heartbeat with these lists.
-    pub(super) fn hear_beat(
+    pub(super) fn hear_heartbeat(
         &mut self,
         process: u64,
         carrier: GroupId,
@@ -100,14 +100,14 @@ impl Processes {
     ) {
         let Some(known) = self.alive.get_mut(&process) else { return };
         known.carrier = carrier;
-        known.has_answered = true;
+        known.has_responded = true;
         known.confirmed = woken.to_vec();
         for group in confirmed {
             known.woken.remove(group);
         }
     }
 
-    /// Sets whether heartbeats tell `process` that a group has woken here.
+    /// Sets whether heartbeats report to `process` that a group has woken here.
     pub(super) fn set_woken(&mut self, process: u64, group: GroupId, is_woken: bool) {
         match self.alive.get_mut(&process) {
             Some(known) if is_woken => known.woken.insert(group),
@@ -123,7 +123,7 @@ impl Processes {
         }
     }
 
-    /// Counts a tick. All mail from before the tick `read_at` has been read: a heartbeat that waits in a long queue is
+    /// Counts a tick. All input from before the tick `read_at` has been read: a heartbeat that waits in a long queue is
     /// no silence.
     pub(super) fn tick(&mut self, read_at: u64) -> Due {
         self.now += 1;
@@ -133,12 +133,12 @@ impl Processes {
             if !is_alive {
                 due.lost.extend(known.groups.keys().map(|group| (*group, *process)));
             } else if self.now.is_multiple_of(known.heartbeat_ticks) {
-                due.beats.extend(known.beat());
+                due.heartbeats.extend(known.heartbeat());
             }
             is_alive
         });
         // The numbers of processes are random, and a simulation must be repeatable.
-        due.beats.sort_by_key(|(group, replica, _)| (*group, *replica));
+        due.heartbeats.sort_by_key(|(group, replica, _)| (*group, *replica));
         due.lost.sort_by_key(|(group, _)| *group);
         due
     }
@@ -152,20 +152,20 @@ impl Process {
             heartbeat_ticks: route.heartbeat_ticks,
             election_ticks: route.election_ticks,
             carrier: route.group,
-            has_answered: true,
+            has_responded: true,
             woken: BTreeSet::new(),
             confirmed: Vec::new(),
         }
     }
 
     /// The other process may have lost any group. One by which it has just spoken is there; otherwise the next is tried.
-    fn beat(&mut self) -> Option<(GroupId, u64, Content)> {
-        let from = if mem::take(&mut self.has_answered) { Bound::Included } else { Bound::Excluded };
+    fn heartbeat(&mut self) -> Option<(GroupId, u64, Content)> {
+        let from = if mem::take(&mut self.has_responded) { Bound::Included } else { Bound::Excluded };
         let mut next = self.groups.range((from(self.carrier), Bound::Unbounded)).chain(&self.groups);
         let (&group, &replica) = next.next()?;
         self.carrier = group;
         let woken = self.woken.iter().copied().take(GROUPS_MAX).collect();
-        Some((group, replica, Content::Beat { woken, confirmed: mem::take(&mut self.confirmed) }))
+        Some((group, replica, Content::Heartbeat { woken, confirmed: mem::take(&mut self.confirmed) }))
     }
 }
 
@@ -186,7 +186,7 @@ mod tests {
     #[test]
     fn unanswered_heartbeats_try_each_group_until_the_process_is_lost() {
         let mut processes = with_groups(3);
-        let carriers: Vec<_> = (0..5).map(|now| processes.tick(now).beats[0].0.0).collect();
+        let carriers: Vec<_> = (0..5).map(|now| processes.tick(now).heartbeats[0].0.0).collect();
         assert_eq!(carriers, [1, 2, 3, 1, 2]);
         assert_eq!(processes.tick(5).lost, [1, 2, 3].map(|group| (GroupId(group), OTHER)));
         assert_eq!(processes.silence(OTHER), None);
@@ -201,10 +201,11 @@ mod tests {
     #[test]
     fn a_group_that_has_woken_is_named_until_it_is_confirmed() {
         let mut processes = with_groups(2);
-        let beat = |woken: &[GroupId]| Content::Beat { woken: woken.to_vec(), confirmed: Vec::new() };
+        let heartbeat =
+            |woken: &[GroupId]| Content::Heartbeat { woken: woken.to_vec(), confirmed: Vec::new() };
         processes.set_woken(OTHER, GroupId(2), true);
-        assert!((0..3).all(|_| processes.tick(0).beats[0].2 == beat(&[GroupId(2)])));
-        processes.hear_beat(OTHER, GroupId(1), &[], &[GroupId(2)]);
-        assert_eq!(processes.tick(0).beats, [(GroupId(1), 2, beat(&[]))]);
+        assert!((0..3).all(|_| processes.tick(0).heartbeats[0].2 == heartbeat(&[GroupId(2)])));
+        processes.hear_heartbeat(OTHER, GroupId(1), &[], &[GroupId(2)]);
+        assert_eq!(processes.tick(0).heartbeats, [(GroupId(1), 2, heartbeat(&[]))]);
     }
 }

@@ -15,7 +15,7 @@ pub const PROPOSALS_MAX: usize = 65_536;
 /// Bytes that [`Proposals::propose_retrying`] keeps, or one proposal of any size. More are refused.
 pub const RETRY_BYTES_MAX: usize = 64 << 20;
 
-/// In the context of an entry that only the leader of one term may append. The id is before it, and the term behind it.
+/// In the context of an entry that only the leader of one term may append. The id is before it, and the term after it.
 const TERM_MARK: &[u8] = b"\0in term";
 
 /// Finds the client of an entry when it is applied, by the context that [`Proposals::propose`] gives to the entry.
@@ -31,12 +31,12 @@ pub struct Proposals<W> {
     /// The last id. Its upper half is random, and differs from that of other members and of earlier starts.
     last: u128,
     timeout: Duration,
-    /// Of the last applied entry.
+    /// The term and the index of the last applied entry.
     term: u64,
     index: u64,
     /// No entry from this index on was skipped by a snapshot.
     seen_from: u64,
-    /// Proposals that no leader has.
+    /// The ids of the proposals that no leader has.
     lost: Vec<u128>,
     kept_bytes: usize,
 }
@@ -104,7 +104,7 @@ impl<W> Proposals<W> {
     /// [`Proposals::propose`] for a write that outlasts a change of leader, and is still applied at most once.
     ///
     /// Only the leader of the present term appends the entry. When this member applies an entry of a later term first, the write is
-    /// certainly lost, and [`Proposals::retry`] gives it to the next leader, behind those that were proposed meanwhile. The waiter
+    /// certainly lost, and [`Proposals::retry`] gives it to the next leader, after the writes that were proposed meanwhile. The waiter
     /// is dropped only after the timeout, or if a snapshot may contain the entry.
     ///
     /// **Every member must pass messages to [`step`](super::step) of a release that has this method.** Any other leader appends an

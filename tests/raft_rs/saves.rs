@@ -1,8 +1,15 @@
-//! The rules of saves in the background, each by its smallest case. The test decides when a save ends.
+//! The rules of asynchronous log writes, each by its smallest case. The test decides when a write completes.
+
+use std::env;
+use std::process::Command;
+use std::time::{Duration, Instant};
 
 use raft::eraftpb::{Entry, HardState, Message, MessageType, Snapshot};
 use raft::{Config, RawNode, StateRole};
-use raftring::raft_rs::{Mail, Member, Saves, StepError, from_raft_rs, propose, receive, round, tick};
+use raftring::GroupId;
+use raftring::raft_rs::{
+    Mail, Member, Members, Saves, StepError, from_raft_rs, propose, receive, round, tick,
+};
 
 use crate::groups::replica::{Change, Log};
 
@@ -10,7 +17,7 @@ use crate::groups::replica::{Change, Log};
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum Did {
     Begin,
-    /// It has waited for all saves that were under way.
+    /// It has waited for all writes in flight.
     Wait,
     Sync,
     Send(MessageType, u64),
@@ -24,12 +31,14 @@ use MessageType::{
 
 const ELECTION: usize = 10;
 
-/// Member 1, whose log begins behind entry 1 of term 1.
+/// Member 1, whose log begins after entry 1 of term 1.
 struct One {
     node: RawNode<Log>,
     saves: Saves,
     begun: u64,
     saved: u64,
+    /// Changes the result of `Member::saved`.
+    miscount: fn(u64) -> u64,
     did: Vec<Did>,
 }
 
@@ -79,7 +88,7 @@ impl Member for One {
             self.saved = self.begun;
             self.did.push(Wait);
         }
-        Ok(self.saved)
+        Ok((self.miscount)(self.saved))
     }
 
     fn apply(&mut self, entries: Vec<Entry>) -> Result<(), StepError> {
@@ -92,7 +101,7 @@ fn message(kind: MessageType, from: u64, term: u64, index: u64) -> Message {
     Message { msg_type: kind as i32, from, to: 1, term, index, ..Message::default() }
 }
 
-/// From member 2: so many entries of a term, behind the entry with this index and term.
+/// From member 2: so many entries of a term, after the entry with this index and term.
 fn append(term: u64, (index, log_term): (u64, u64), count: u64) -> Message {
     let entries = (1..=count).map(|nth| Entry { term, index: index + nth, ..Entry::default() }).collect();
     Message { log_term, entries, ..message(MsgAppend, 2, term, index) }
@@ -100,7 +109,7 @@ fn append(term: u64, (index, log_term): (u64, u64), count: u64) -> Message {
 
 impl One {
     fn start(voters: &[u64], learners: &[u64]) -> Self {
-        let mut log = Log::founded(voters.to_vec());
+        let mut log = Log::bootstrapped(voters.to_vec());
         log.snapshot.mut_metadata().mut_conf_state().learners = learners.to_vec();
         let config = Config {
             election_tick: ELECTION,
@@ -112,10 +121,10 @@ impl One {
         };
         let node =
             RawNode::new(&config, log, &slog::Logger::root(slog::Discard, slog::o!())).expect("a valid log");
-        Self { node, saves: Saves::new(), begun: 0, saved: 0, did: Vec::new() }
+        Self { node, saves: Saves::new(), begun: 0, saved: 0, miscount: |saved| saved, did: Vec::new() }
     }
 
-    /// Follows member 2 in term 2. Entry 2 is saved, 3 and 4 are under way.
+    /// Follows member 2 in term 2. Entry 2 is durable, 3 and 4 are in flight.
     fn follower(voters: &[u64], learners: &[u64]) -> Self {
         let mut one = Self::start(voters, learners);
         assert_eq!(one.get([append(2, (1, 1), 1)]), [Sync, Send(MsgAppendResponse, 2)]);
@@ -192,7 +201,7 @@ fn a_new_term_a_vote_and_a_snapshot_wait_for_everything() {
         One::follower(&[1, 2, 3], &[]).get([request]),
         [Wait, ack, Sync, Send(MsgRequestVoteResponse, 3)]
     );
-    let mut snapshot = Log::founded(vec![1, 2, 3]).snapshot;
+    let mut snapshot = Log::bootstrapped(vec![1, 2, 3]).snapshot;
     (snapshot.mut_metadata().index, snapshot.mut_metadata().term) = (9, 2);
     let sent = Message { snapshot: Some(snapshot), ..message(MessageType::MsgSnapshot, 2, 2, 0) };
     assert_eq!(One::follower(&[1, 2, 3], &[]).get([sent])[..3], [Wait, ack, Sync]);
@@ -200,8 +209,8 @@ fn a_new_term_a_vote_and_a_snapshot_wait_for_everything() {
 
 /// The power may fail between the two.
 #[test]
-fn a_snapshot_is_not_saved_with_the_commit_index_of_entries_behind_it() {
-    let mut snapshot = Log::founded(vec![1, 2, 3]).snapshot;
+fn a_snapshot_is_not_saved_with_the_commit_index_of_entries_after_it() {
+    let mut snapshot = Log::bootstrapped(vec![1, 2, 3]).snapshot;
     (snapshot.mut_metadata().index, snapshot.mut_metadata().term) = (9, 2);
     let sent = Message { snapshot: Some(snapshot), ..message(MessageType::MsgSnapshot, 2, 2, 0) };
     let did = One::start(&[1, 2, 3], &[]).get([sent, Message { commit: 11, ..append(2, (9, 2), 2) }]);
@@ -210,7 +219,7 @@ fn a_snapshot_is_not_saved_with_the_commit_index_of_entries_behind_it() {
 
 /// The leader of term 3 has only sent a heartbeat before.
 #[test]
-fn entries_that_replace_others_are_not_saved_in_the_background() {
+fn entries_that_replace_others_are_not_written_asynchronously() {
     let mut one = One::follower(&[1, 2, 3], &[]);
     one.get([message(MsgHeartbeat, 2, 3, 0)]);
     assert_eq!(one.get([append(3, (2, 2), 2)]), [Sync, Send(MsgAppendResponse, 2)]);
@@ -255,7 +264,7 @@ fn committed_entries_are_applied_when_they_are_saved_here() {
 }
 
 #[test]
-fn a_lone_write_syncs_where_it_is() {
+fn a_single_pending_entry_is_fsynced_on_the_raft_thread() {
     assert_eq!(One::leader().write(1), [APPENDS[0], APPENDS[1], Sync]);
 }
 
@@ -278,4 +287,100 @@ fn a_commit_index_goes_alone_only_to_a_member_whose_client_waits() {
     assert_eq!(one.get([message(MsgAppendResponse, 2, 2, 3)]), [Send(MsgAppend, 3), Apply(3)]);
     one.write(1);
     assert_eq!(one.get([message(MsgAppendResponse, 2, 2, 4)]), [Apply(4)]);
+}
+
+#[test]
+fn a_count_that_cannot_be_right_stops_the_member_before_it_acks() {
+    // It also counts other writes; or it does not count those of the default `begin_save`, or ignores `all`.
+    let miscounts: [fn(u64) -> u64; 2] = [|saved| saved + 2, |_| 0];
+    for miscount in miscounts {
+        let mut one = One { miscount, ..One::follower(&[1, 2, 3], &[]) };
+        let mut mail = Mail::<()>::default();
+        mail.messages.push(from_raft_rs(message(MsgTimeoutNow, 2, 2, 0)).expect("etcd has it"));
+        let error = receive(&mut one, &mut mail).expect_err("one write was begun");
+        assert!(
+            matches!(error, StepError::SavedCount { saved, begun: 1 } if saved == miscount(0)),
+            "{error}"
+        );
+        assert!(error.is_fatal() && !one.did.contains(&Send(MsgAppendResponse, 2)));
+    }
+}
+
+#[test]
+fn a_count_may_decrease_and_the_largest_number_stands_for_all_writes() {
+    let mut one = One::follower(&[1, 2, 3], &[]);
+    assert_eq!(one.end_saves(), [Send(MsgAppendResponse, 2)]);
+    one.miscount = |_| 0;
+    assert_eq!(one.get([append(2, (4, 2), 2)]), [Begin]);
+    one.miscount = |_| u64::MAX;
+    assert_eq!(one.end_saves(), [Send(MsgAppendResponse, 2)]);
+}
+
+/// Implements `saves` and `begin_save`, but not `saved`.
+struct Forgetful(One);
+
+impl Member for Forgetful {
+    type Storage = Log;
+    type Error = StepError;
+
+    fn node(&mut self) -> &mut RawNode<Log> {
+        self.0.node()
+    }
+
+    fn send(&mut self, messages: Vec<Message>) {
+        self.0.send(messages);
+    }
+
+    fn install(&mut self, snapshot: &Snapshot, state: Option<&HardState>) -> Result<(), StepError> {
+        self.0.install(snapshot, state)
+    }
+
+    fn save(&mut self, entries: &[Entry], state: Option<&HardState>, sync: bool) -> Result<(), StepError> {
+        self.0.save(entries, state, sync)
+    }
+
+    fn saves(&mut self) -> Option<&mut Saves> {
+        self.0.saves()
+    }
+
+    fn begin_save(&mut self, entries: &[Entry], state: Option<&HardState>) -> Result<(), StepError> {
+        self.0.begin_save(entries, state)
+    }
+
+    fn apply(&mut self, entries: Vec<Entry>) -> Result<(), StepError> {
+        self.0.apply(entries)
+    }
+}
+
+#[test]
+fn a_member_without_saved_acks_after_its_fsync() {
+    let mut member = Forgetful(One::start(&[1, 2, 3], &[]));
+    for message in [append(2, (1, 1), 1), append(2, (2, 2), 2)] {
+        member.0.node.step(message).expect("of its leader");
+        round(&mut member).expect("no error");
+    }
+    assert_eq!(member.0.did, [Sync, Send(MsgAppendResponse, 2)].repeat(2));
+}
+
+#[test]
+fn a_member_without_saved_is_warned_once() {
+    let mut test = Command::new(env::current_exe().expect("this program"));
+    let output = test.args(["--exact", "saves::a_member_without_saved_acks_after_its_fsync"]).output();
+    let printed = String::from_utf8(output.expect("it starts").stderr).expect("UTF-8");
+    assert_eq!(printed.matches("`Member::saved` is missing").count(), 1, "{printed}");
+}
+
+#[test]
+fn a_member_of_many_groups_also_sends_the_commit_index_to_a_member_whose_client_waits() {
+    let mut one = One::leader();
+    one.get([Message { entries: vec![Entry::default()], ..message(MsgPropose, 3, 0, 0) }]);
+    one.node.step(message(MsgAppendResponse, 2, 2, 3)).expect("of a follower");
+    let tick = Duration::from_secs(3_600);
+    let mut members = Members::<One, ()>::new(tick);
+    members.insert(GroupId(1), one, members.inbox(GroupId(1)));
+    for now in [Instant::now(), Instant::now() + 2 * tick] {
+        assert!(members.turn_at(now, || (), |_, ()| ()).is_empty());
+    }
+    let did = &members.get_mut(GroupId(1)).expect("it runs").did;
+    assert!(did.contains(&Send(MsgAppend, 3)) && !did.contains(&Send(MsgAppend, 2)), "{did:?}");
 }

@@ -9,15 +9,15 @@ use super::random::Random;
 /// What a disk writes whole or not at all. Real ones have 512 bytes; with fewer, small records are torn, too.
 const SECTOR_BYTES: usize = 32;
 
-/// The folder of one member in a simulation. Clones are the same folder.
+/// The directory of one member in a simulation. Clones are the same directory.
 ///
 /// As on Linux, [`Disk::sync`] keeps the bytes of a file, and [`Disk::sync_folder`] the names of files. Of all other changes a
 /// power cut keeps any sectors of each file, and the first few changes of names.
 #[derive(Clone, Debug, Default)]
-pub struct Disk(Rc<RefCell<Folder>>);
+pub struct Disk(Rc<RefCell<Directory>>);
 
 #[derive(Clone, Debug, Default)]
-struct Folder {
+struct Directory {
     names: Names,
     /// The names on disk, and as they were after each change since.
     durable_names: Names,
@@ -47,8 +47,8 @@ struct File {
 impl Disk {
     /// The bytes of a file; `None` if there is none.
     pub fn read(&self, name: &str) -> Option<Vec<u8>> {
-        let folder = self.0.borrow();
-        Some(folder.files[*folder.names.get(name)?].bytes.clone())
+        let directory = self.0.borrow();
+        Some(directory.files[*directory.names.get(name)?].bytes.clone())
     }
 
     /// The names of all files, in order.
@@ -89,61 +89,61 @@ impl Disk {
 
     /// `fdatasync`: waits until the bytes of a file survive a power cut, and those of all syncs in the background.
     pub fn sync(&self, name: &str) {
-        let mut folder = self.0.borrow_mut();
-        folder.wait_for_a_sync();
-        if let Some(&file) = folder.names.get(name) {
-            folder.files[file].durable = folder.files[file].bytes.clone();
+        let mut directory = self.0.borrow_mut();
+        directory.wait_for_a_sync();
+        if let Some(&file) = directory.names.get(name) {
+            directory.files[file].durable = directory.files[file].bytes.clone();
         }
     }
 
-    /// `fsync` of the folder: waits until the names of all files survive a power cut.
+    /// `fsync` of the directory: waits until the names of all files survive a power cut.
     pub fn sync_folder(&self) {
-        let mut folder = self.0.borrow_mut();
-        folder.wait_for_a_sync();
-        folder.durable_names = folder.names.clone();
-        folder.changed_names.clear();
+        let mut directory = self.0.borrow_mut();
+        directory.wait_for_a_sync();
+        directory.durable_names = directory.names.clone();
+        directory.changed_names.clear();
     }
 
     /// Begins [`Disk::sync`] without waiting, as a thread of its own would.
     pub fn begin_sync(&self, name: &str) {
-        let mut folder = self.0.borrow_mut();
-        let Some(&file) = folder.names.get(name) else { return };
+        let mut directory = self.0.borrow_mut();
+        let Some(&file) = directory.names.get(name) else { return };
         // What arrives during a sync shares the next one.
-        let is_next_begun = folder.busy_until > folder.now + folder.sync_time;
+        let is_next_begun = directory.busy_until > directory.now + directory.sync_time;
         if !is_next_begun {
-            folder.busy_until = folder.busy_until.max(folder.now) + folder.sync_time;
+            directory.busy_until = directory.busy_until.max(directory.now) + directory.sync_time;
         }
-        let sync = (folder.busy_until, file, folder.files[file].bytes.clone());
-        folder.syncing.push_back(sync);
+        let sync = (directory.busy_until, file, directory.files[file].bytes.clone());
+        directory.syncing.push_back(sync);
     }
 
     /// How many of these syncs have ended since the member has started. With `all`, waits until all have.
     pub fn synced(&self, all: bool) -> u64 {
-        let mut folder = self.0.borrow_mut();
-        if let Some(&(end, ..)) = folder.syncing.back().filter(|_| all) {
-            folder.count_change();
-            folder.pass_to(end);
+        let mut directory = self.0.borrow_mut();
+        if let Some(&(end, ..)) = directory.syncing.back().filter(|_| all) {
+            directory.count_change();
+            directory.pass_to(end);
         }
-        folder.synced
+        directory.synced
     }
 
     fn change(&self, name: &str, change: impl FnOnce(&mut Vec<u8>)) {
-        let mut folder = self.0.borrow_mut();
-        if !folder.names.contains_key(name) {
-            let file = folder.files.len();
-            folder.files.push(File::default());
-            folder.change_names(|names| _ = names.insert(name.to_owned(), file));
+        let mut directory = self.0.borrow_mut();
+        if !directory.names.contains_key(name) {
+            let file = directory.files.len();
+            directory.files.push(File::default());
+            directory.change_names(|names| _ = names.insert(name.to_owned(), file));
         }
-        let file = folder.names[name];
-        change(&mut folder.files[file].bytes);
-        folder.count_change();
+        let file = directory.names[name];
+        change(&mut directory.files[file].bytes);
+        directory.count_change();
     }
 
     /// The time of the member, which is ahead of `now` if it has waited for the disk.
     pub(super) fn pass_to(&self, now: u64) -> u64 {
-        let mut folder = self.0.borrow_mut();
-        folder.pass_to(now);
-        folder.now
+        let mut directory = self.0.borrow_mut();
+        directory.pass_to(now);
+        directory.now
     }
 
     pub(super) fn next_sync_end(&self) -> Option<u64> {
@@ -156,8 +156,8 @@ impl Disk {
 
     /// No sync that begins from now on ends before this time.
     pub(super) fn hang_until(&self, time: u64) {
-        let mut folder = self.0.borrow_mut();
-        folder.busy_until = folder.busy_until.max(time);
+        let mut directory = self.0.borrow_mut();
+        directory.busy_until = directory.busy_until.max(time);
     }
 
     /// The power fails within so many changes and syncs. What the member does after that has no effect. This
@@ -179,31 +179,32 @@ impl Disk {
 
     /// What a power cut leaves; without `random`, only what was synced.
     pub(super) fn after_cut(&self, mut random: Option<&mut Random>) -> Self {
-        let folder = self.0.borrow();
-        let folder = folder.at_cut.as_deref().unwrap_or(&folder);
-        let changes = random.as_mut().map_or(0, |random| random.below(folder.changed_names.len() as u64 + 1));
+        let directory = self.0.borrow();
+        let directory = directory.at_cut.as_deref().unwrap_or(&directory);
+        let changes =
+            random.as_mut().map_or(0, |random| random.below(directory.changed_names.len() as u64 + 1));
         let names = (changes as usize)
             .checked_sub(1)
-            .map_or(&folder.durable_names, |last| &folder.changed_names[last]);
+            .map_or(&directory.durable_names, |last| &directory.changed_names[last]);
         let keep = |file: &usize| {
-            let file = &folder.files[*file];
+            let file = &directory.files[*file];
             let bytes = random.as_mut().map_or_else(|| file.durable.clone(), |random| file.torn(random));
             File { durable: bytes.clone(), bytes }
         };
         let files = names.values().map(keep).collect();
         let names: Names = names.keys().cloned().zip(0..).collect();
-        let sync_time = folder.sync_time;
-        Self(Rc::new(RefCell::new(Folder {
+        let sync_time = directory.sync_time;
+        Self(Rc::new(RefCell::new(Directory {
             durable_names: names.clone(),
             names,
             files,
             sync_time,
-            ..Folder::default()
+            ..Directory::default()
         })))
     }
 }
 
-impl Folder {
+impl Directory {
     fn change_names(&mut self, change: impl FnOnce(&mut Names)) {
         change(&mut self.names);
         self.changed_names.push(self.names.clone());

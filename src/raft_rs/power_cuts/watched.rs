@@ -31,16 +31,16 @@ pub(super) struct Watched<S> {
     config: Config,
     history: Rc<RefCell<History>>,
     pub(super) applied: u64,
-    /// Each with the time at which it has left.
+    /// The sent messages, each with the time at which it left.
     pub(super) sent: Vec<(u64, raftpb::Message)>,
     /// What a start from the synced part of the disk has found lately.
-    kept: Kept,
+    durable: Durable,
     /// Its election timeout for each term follows from this.
     seed: u64,
 }
 
 #[derive(Clone, Copy, Default)]
-struct Kept {
+struct Durable {
     term: u64,
     vote: u64,
     /// The index and the term of the last entry.
@@ -58,8 +58,16 @@ impl<S: Subject> Watched<S> {
             S::open(config.clone(), disk.clone()).map_err(|error| Broken::Member(format!("{error:?}")))?;
         let applied = subject.node().raft.raft_log.applied;
         let history = Rc::clone(history);
-        let watched =
-            Self { subject, disk, config, history, applied, sent: Vec::new(), kept: Kept::default(), seed };
+        let watched = Self {
+            subject,
+            disk,
+            config,
+            history,
+            applied,
+            sent: Vec::new(),
+            durable: Durable::default(),
+            seed,
+        };
         watched.check_state();
         Ok(watched)
     }
@@ -77,24 +85,24 @@ impl<S: Subject> Watched<S> {
         }
     }
 
-    /// A lost vote shows nowhere else, unless two leaders happen to be elected.
+    /// A lost vote is visible nowhere else, unless two leaders happen to be elected.
     fn check_promise(&mut self, message: &Message) {
         let log = &self.subject.node().raft.raft_log;
         let entry_term = log.term(message.index).unwrap_or(0).min(message.term);
-        if self.kept.has(message, entry_term) {
+        if self.durable.has(message, entry_term) {
             return;
         }
         match S::open(self.config.clone(), self.disk.after_cut(None)) {
             Ok(mut survivor) => {
                 let raft = &survivor.node().raft;
                 let last = (raft.raft_log.last_index(), raft.raft_log.last_term());
-                self.kept = Kept { term: raft.term, vote: raft.vote, last };
+                self.durable = Durable { term: raft.term, vote: raft.vote, last };
             }
             Err(error) => self.fail(Broken::Member(format!("{error:?}"))),
         }
         // The entry may be replaced in memory by now, by a later leader.
         let entry_term = if self.subject.node().raft.term > message.term { 0 } else { entry_term };
-        if !self.kept.has(message, entry_term) {
+        if !self.durable.has(message, entry_term) {
             let Message { from, term, index, .. } = message;
             self.fail(Broken::Promise(format!(
                 "{:?} of member {from}, term {term}, index {index}",
@@ -104,7 +112,7 @@ impl<S: Subject> Watched<S> {
     }
 }
 
-impl Kept {
+impl Durable {
     /// `entry_term` is that of the entry which an ack names.
     fn has(&self, message: &Message, entry_term: u64) -> bool {
         let has_vote =

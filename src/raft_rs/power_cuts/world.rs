@@ -198,7 +198,7 @@ impl<S: Subject> World<S> {
         self.soon(2 * self.write_interval, at, Event::Write);
     }
 
-    /// A leader adds the fourth member as a learner, lets it vote, removes a member, or hands its leadership on.
+    /// A leader adds the fourth member as a learner, lets it vote, removes a member, or transfers its leadership.
     fn change(&mut self, at: usize) {
         if !self.has_faults() {
             return;

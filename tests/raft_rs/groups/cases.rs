@@ -37,7 +37,7 @@ impl Options {
 /// One process with one replica, whose voters have the ids 11, 12 and 13.
 fn alone() -> (World, Arc<Inbox<Task>>) {
     let mut world = World::new(0, Options { groups: 0, ..Options::calm() });
-    world.processes[0].host.disk.borrow_mut().insert(11, Log::founded(vec![11, 12, 13]));
+    world.processes[0].host.disk.borrow_mut().insert(11, Log::bootstrapped(vec![11, 12, 13]));
     let (process, history) = (&mut world.processes[0], &world.history);
     process.start(GroupId(1), 11, history);
     let inbox = Arc::clone(&process.replicas[&GroupId(1)].1);
@@ -72,7 +72,7 @@ fn receive(inbox: &Inbox<Task>, mut messages: Vec<raftpb::Message>) {
 fn a_member_gets_mail_that_came_before_it() {
     let (mut world, _) = alone();
     let process = &mut world.processes[0];
-    process.host.disk.borrow_mut().insert(21, Log::founded(vec![21, 22, 23]));
+    process.host.disk.borrow_mut().insert(21, Log::bootstrapped(vec![21, 22, 23]));
     let inbox = process.members.inbox(GroupId(2));
     let push = |number| assert!(inbox.push(Task::Read(number, 0), 0).is_ok());
     push(1);
@@ -136,7 +136,7 @@ fn the_inbox_of_a_replaced_member_takes_no_more_tasks() {
     let inbox = process.members.inbox(GroupId(1));
     let replica = Replica::start(GroupId(1), 11, &process.host, &world.history);
     assert!(process.members.insert(GroupId(1), replica, inbox).is_some());
-    assert!(old.push(Task::Shorten, 0).is_err(), "nobody reads it any more");
+    assert!(old.push(Task::Compact, 0).is_err(), "nobody reads it any more");
 }
 
 /// A follower that sleeps forwards a write, which is lost.
@@ -268,7 +268,7 @@ fn a_broken_link_wakes_no_group() {
 fn only_a_member_whose_round_waits_for_the_disk_is_held_up_by_a_sync_in_the_background() {
     let (mut world, inbox) = alone();
     let process = &mut world.processes[0];
-    process.host.disk.borrow_mut().insert(21, Log::founded(vec![21, 22, 23]));
+    process.host.disk.borrow_mut().insert(21, Log::bootstrapped(vec![21, 22, 23]));
     process.start(GroupId(2), 21, &world.history);
     let mut turn = |synced: u64, messages: [Option<raftpb::Message>; 2]| {
         let [first, second] = messages.map(Vec::from_iter);

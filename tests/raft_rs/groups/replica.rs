@@ -52,18 +52,20 @@ pub(crate) struct Log {
 pub(crate) enum Change {
     Save(Vec<Entry>, Option<HardState>),
     Install(Snapshot, Option<HardState>),
-    /// The state machine is saved, and the log begins behind this index.
-    Shorten(Snapshot, u64),
+    /// A snapshot is taken, and the log begins after this index.
+    Compact(Snapshot, u64),
 }
 
 impl Log {
-    /// That of a new group, which begins with a snapshot at index 1, as `MemStorage` has it.
-    pub(crate) fn founded(voters: Vec<u64>) -> Self {
+    /// The log of a new group, which begins with a snapshot at index 1, as `MemStorage` has it.
+    pub(crate) fn bootstrapped(voters: Vec<u64>) -> Self {
         let mut log = Self::default();
         let meta = log.snapshot.mut_metadata();
         (meta.index, meta.term) = (1, 1);
         meta.mut_conf_state().voters = voters;
-        (log.state.term, log.state.commit, log.before) = (1, 1, (1, 1));
+        log.state.term = 1;
+        log.state.commit = 1;
+        log.before = (1, 1);
         log
     }
 
@@ -89,7 +91,7 @@ impl Log {
                 self.state.commit = self.before.0;
                 self.entries.clear();
             }
-            Change::Shorten(snapshot, first) => {
+            Change::Compact(snapshot, first) => {
                 self.snapshot = snapshot.clone();
                 let gone = first.saturating_sub(self.before.0) as usize;
                 if let Some(last) = self.entries.drain(..gone).next_back() {
@@ -221,7 +223,7 @@ pub(crate) enum Task {
     Change(ConfChangeV2, u64),
     AddLearner(u64, u64),
     Transfer(u64),
-    Shorten,
+    Compact,
 }
 
 pub(crate) struct Replica {
@@ -294,12 +296,12 @@ impl Replica {
                 let _ = propose_conf_change(node, change);
             }
             Task::Transfer(to) => node.transfer_leader(to),
-            Task::Shorten => self.shorten(),
+            Task::Compact => self.compact(),
         }
     }
 
-    /// Saves the state machine, and drops most of the log.
-    pub(crate) fn shorten(&mut self) {
+    /// Takes a snapshot, and compacts most of the log.
+    pub(crate) fn compact(&mut self) {
         let log = self.node.store();
         if self.applied <= log.snapshot.get_metadata().index {
             return;
@@ -309,7 +311,7 @@ impl Replica {
         (meta.index, meta.term) = (self.applied, log.term(self.applied).expect("it is in the log"));
         *meta.mut_conf_state() = self.conf.clone();
         let first = log.before.0.max(self.applied.saturating_sub(roll(&[self.host.seed, self.applied]) % 8));
-        self.write(Change::Shorten(snapshot, first));
+        self.write(Change::Compact(snapshot, first));
     }
 
     pub(crate) fn write(&mut self, change: Change) {
@@ -403,7 +405,8 @@ impl Member for Replica {
         if self.host.lives() {
             self.host.sync(|replica| replica == id);
         }
-        (self.applied, self.list) = (snapshot.get_metadata().index, decode(&snapshot.data));
+        self.applied = snapshot.get_metadata().index;
+        self.list = decode(&snapshot.data);
         self.conf = snapshot.get_metadata().get_conf_state().clone();
         Ok(())
     }
@@ -449,7 +452,7 @@ impl Member for Replica {
         let now = self.host.now.get();
         self.writes.retain(|_, until| *until > now);
         if self.node.store().wants_snapshot.take() {
-            self.shorten();
+            self.compact();
         }
     }
 

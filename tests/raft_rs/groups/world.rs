@@ -129,7 +129,7 @@ impl World {
             world.history.borrow_mut().insert(group, history);
             for id in voters.iter().copied() {
                 let process = &mut world.processes[home(id) as usize - 1];
-                process.host.disk.borrow_mut().insert(id, Log::founded(voters.clone()));
+                process.host.disk.borrow_mut().insert(id, Log::bootstrapped(voters.clone()));
                 process.start(group, id, &world.history);
             }
         }
@@ -430,7 +430,7 @@ impl World {
                     }
                 }
             }
-            8 => self.tell(group, at, Task::Shorten),
+            8 => self.tell(group, at, Task::Compact),
             9 if self.options.moves => self.reconfigure(group),
             10 => {
                 let voters = self.history.borrow()[&group].conf.1.voters.clone();

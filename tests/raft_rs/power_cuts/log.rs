@@ -123,7 +123,7 @@ impl<const FLAW: u8> Replica<FLAW> {
         metadata.index = self.applied;
         metadata.term = log.term(self.applied).expect("it is in the log");
         metadata.set_conf_state(self.members.clone());
-        self.node.mut_store().change(&Change::Shorten(snapshot, self.applied.saturating_sub(3)));
+        self.node.mut_store().change(&Change::Compact(snapshot, self.applied.saturating_sub(3)));
         Self::rewrite(&self.disk, self.node.store());
     }
 }
@@ -140,7 +140,7 @@ impl<const FLAW: u8> Subject for Replica<FLAW> {
             }
             None => {
                 let is_first = FIRST_MEMBERS.contains(&config.id);
-                let log = if is_first { Log::founded(FIRST_MEMBERS.to_vec()) } else { Log::default() };
+                let log = if is_first { Log::bootstrapped(FIRST_MEMBERS.to_vec()) } else { Log::default() };
                 Self::rewrite(&disk, &log);
                 log
             }
