@@ -5,17 +5,15 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use raft::eraftpb::{Entry, HardState, Message, Snapshot};
+use raft::eraftpb::{Entry, Message};
 use raft::storage::MemStorage;
 use raft::{RawNode, StateRole};
-use raftring::raft_rs::{
-    Inbox, Member, PROPOSALS_MAX, Proposals, Refused, StepError, apply_conf_change, from_raft_rs,
-    propose_conf_change, run,
-};
+use raftring::raft_rs::{Inbox, PROPOSALS_MAX, Proposals, Refused, StepError, propose_conf_change, run};
 use raftring::raftpb::ConfChange;
 use raftring::{MemberId, Origin, Raft, Via};
 
 use crate::nodes::{member, node_in, started};
+use crate::replica::{self, Hooks, converted};
 
 const LONG: Duration = Duration::from_secs(3_600);
 
@@ -73,46 +71,18 @@ fn clients_are_bounded() {
     assert!(matches!(proposals.propose(&mut node, Vec::new(), ()), Err(StepError::Busy)));
 }
 
-/// A member whose messages go into the inboxes of the others.
-struct Replica {
-    node: RawNode<MemStorage>,
-    inboxes: Arc<Vec<Inbox<Task>>>,
-}
+/// Messages go into the inboxes of the other members.
+struct Network(Arc<Vec<Inbox<Task>>>);
 
+type Replica = replica::Replica<Network>;
 type Task = Box<dyn FnOnce(&mut Replica) + Send>;
 
-impl Member for Replica {
-    type Storage = MemStorage;
-    type Error = StepError;
-
-    fn node(&mut self) -> &mut RawNode<MemStorage> {
-        &mut self.node
-    }
-
-    fn send(&mut self, messages: Vec<Message>) {
+impl Hooks for Network {
+    fn send(replica: &mut Replica, messages: Vec<Message>) {
+        let from = Origin { peer: MemberId(replica.node.raft.id), via: Via::Message, proposals: false };
         for message in messages {
-            let to = message.to as usize - 1;
-            let message = from_raft_rs(message).expect("etcd has such a message");
-            let from = Origin { peer: MemberId(self.node.raft.id), via: Via::Message, proposals: false };
-            self.inboxes[to].process(from, &mut vec![message]);
+            replica.hooks.0[message.to as usize - 1].process(from, &mut vec![converted(message)]);
         }
-    }
-
-    fn install(&mut self, _: &Snapshot, _: Option<&HardState>) -> Result<(), StepError> {
-        unreachable!("no log is compacted")
-    }
-
-    fn save(&mut self, entries: &[Entry], state: Option<&HardState>, _: bool) -> Result<(), StepError> {
-        self.node.store().wl().append(entries).map_err(StepError::Raft)?;
-        state.into_iter().for_each(|state| self.node.store().wl().set_hardstate(state.clone()));
-        Ok(())
-    }
-
-    fn apply(&mut self, entries: Vec<Entry>) -> Result<(), StepError> {
-        for entry in entries {
-            apply_conf_change(&mut self.node, &entry)?;
-        }
-        Ok(())
     }
 }
 
@@ -122,7 +92,7 @@ fn start(node: RawNode<MemStorage>, inboxes: &Arc<Vec<Inbox<Task>>>, tick: Durat
     let inboxes = Arc::clone(inboxes);
     thread::spawn(move || {
         let own = node.raft.id as usize - 1;
-        let mut replica = Replica { node, inboxes: Arc::clone(&inboxes) };
+        let mut replica = Replica::new(node, Network(Arc::clone(&inboxes)));
         run(&mut replica, &inboxes[own], tick, |replica, task| task(replica))?;
         Ok(replica.node.raft.state)
     })

@@ -201,7 +201,8 @@ proptest! {
     ) {
         let mut theirs = append(&contexts.iter().map(Vec::as_slice).collect::<Vec<_>>());
         if is_proposal && !contexts.is_empty() {
-            (theirs.msg_type, theirs.term) = (MessageType::MsgProp as i32, 0);
+            theirs.msg_type = MessageType::MsgProp as i32;
+            theirs.term = 0;
         }
         prop_assert_eq!(to_raft_rs(from_raft_rs(theirs.clone()).expect("it can be sent")), Ok(theirs));
     }

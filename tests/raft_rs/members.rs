@@ -6,11 +6,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use raft::eraftpb::{Entry, HardState, Message, MessageType, Snapshot};
-use raft::storage::MemStorage;
-use raft::{Config, RawNode, StateRole};
-use raftring::raft_rs::{Inbox, Member, Members, StepError, from_raft_rs, propose};
+use raft::eraftpb::{Entry, Message, MessageType};
+use raft::{Config, StateRole};
+use raftring::raft_rs::{Inbox, Members, StepError, propose};
 use raftring::{GroupId, MemberId, Origin, Raft, Via, raftpb};
+
+use crate::nodes::member;
+use crate::replica::{self, FULL, Hooks, converted};
 
 const HOSTS: u64 = 3;
 const GROUPS: u64 = 20;
@@ -24,66 +26,36 @@ const TICKS_MAX: u32 = 2_000;
 
 type Sent = Rc<RefCell<Vec<(GroupId, raftpb::Message)>>>;
 
-struct Replica {
-    group: GroupId,
-    node: RawNode<MemStorage>,
+/// What the member of a group shares with its host.
+struct Group {
+    id: GroupId,
     sent: Sent,
     /// Groups of this host whose entries are not synced.
     unsynced: Rc<Cell<u64>>,
     has_unsynced: bool,
-    applied: Vec<Vec<u8>>,
-    disk_is_full: bool,
+    is_disk_full: bool,
 }
 
-#[derive(Debug)]
-enum Stop {
-    Disk,
-    Raft,
-}
+type Replica = replica::Replica<Group>;
 
-impl From<StepError> for Stop {
-    fn from(_: StepError) -> Self {
-        Self::Raft
-    }
-}
-
-impl Member for Replica {
-    type Storage = MemStorage;
-    type Error = Stop;
-
-    fn node(&mut self) -> &mut RawNode<MemStorage> {
-        &mut self.node
-    }
-
-    fn send(&mut self, messages: Vec<Message>) {
+impl Hooks for Group {
+    fn send(replica: &mut Replica, messages: Vec<Message>) {
+        let group = &replica.hooks;
         for message in messages {
             let promises = message.get_msg_type() == MessageType::MsgAppendResponse && !message.reject;
-            let is_synced = !self.has_unsynced || self.unsynced.get() == 0;
+            let is_synced = !group.has_unsynced || group.unsynced.get() == 0;
             assert!(!promises || is_synced, "{message:?} promises what may be lost");
-            self.sent.borrow_mut().push((self.group, from_raft_rs(message).expect("etcd has it")));
+            group.sent.borrow_mut().push((group.id, converted(message)));
         }
     }
 
-    fn install(&mut self, _: &Snapshot, _: Option<&HardState>) -> Result<(), Stop> {
-        unreachable!("no log is compacted")
-    }
-
-    fn save(&mut self, entries: &[Entry], state: Option<&HardState>, sync: bool) -> Result<(), Stop> {
+    fn before_save(&mut self, entries: &[Entry], sync: bool) -> Result<(), StepError> {
         assert!(!sync, "all are synced together");
-        if self.disk_is_full {
-            return Err(Stop::Disk);
+        if self.is_disk_full {
+            return Err(FULL);
         }
         self.has_unsynced = !entries.is_empty();
         self.unsynced.set(self.unsynced.get() + u64::from(self.has_unsynced));
-        let mut log = self.node.store().wl();
-        state.into_iter().for_each(|state| log.set_hardstate(state.clone()));
-        log.append(entries).expect("they follow");
-        Ok(())
-    }
-
-    fn apply(&mut self, entries: Vec<Entry>) -> Result<(), Stop> {
-        self.applied
-            .extend(entries.into_iter().map(|entry| entry.data.to_vec()).filter(|data| !data.is_empty()));
         Ok(())
     }
 }
@@ -108,18 +80,22 @@ impl Host {
     }
 
     fn with_tick(id: u64, tick: Duration) -> Self {
-        let (sent, unsynced) = (Sent::default(), Rc::<Cell<u64>>::default());
-        let (mut members, mut inboxes) = (Members::new(tick), BTreeMap::new());
+        let sent = Sent::default();
+        let unsynced = Rc::<Cell<u64>>::default();
+        let mut members = Members::new(tick);
+        let mut inboxes = BTreeMap::new();
         for group in (1..=GROUPS).map(GroupId) {
-            let log = MemStorage::new_with_conf_state(((1..=HOSTS).collect::<Vec<_>>(), vec![]));
-            let logger = slog::Logger::root(slog::Discard, slog::o!());
-            let config = Config { pre_vote: true, check_quorum: true, ..Config::new(id) };
-            let node = RawNode::new(&config, log, &logger).expect("a valid config");
+            let node = member(id, &Vec::from_iter(1..=HOSTS), 0);
             let inbox = members.inbox(group);
             inboxes.insert(group, Arc::clone(&inbox));
-            let (sent, unsynced) = (Rc::clone(&sent), Rc::clone(&unsynced));
-            let (has_unsynced, applied, disk_is_full) = Default::default();
-            let replica = Replica { group, node, sent, unsynced, has_unsynced, applied, disk_is_full };
+            let hooks = Group {
+                id: group,
+                sent: Rc::clone(&sent),
+                unsynced: Rc::clone(&unsynced),
+                has_unsynced: false,
+                is_disk_full: false,
+            };
+            let replica = Replica::new(node, hooks);
             assert!(members.insert(group, replica, inbox).is_none());
         }
         Self { id, members, inboxes, sent, unsynced, syncs: 0, synced: 0, now: Instant::now(), passed: 0 }
@@ -140,7 +116,7 @@ impl Host {
         stopped
             .into_iter()
             .map(|(group, _, error)| {
-                assert!(matches!(error, Stop::Disk), "{error:?}");
+                assert_eq!(error.to_string(), FULL.to_string());
                 group
             })
             .collect()
@@ -185,19 +161,19 @@ fn leaders(hosts: &mut [Host]) -> usize {
 }
 
 #[test]
-fn members_of_many_groups_save_together_and_fail_alone() {
+fn members_of_many_groups_share_an_fsync_and_fail_alone() {
     let mut hosts: Vec<_> = (1..=HOSTS).map(Host::start).collect();
     run(&mut hosts, |hosts| leaders(hosts) == GROUPS as usize);
     for host in &mut hosts {
-        (host.syncs, host.synced) = (0, 0);
+        host.syncs = 0;
+        host.synced = 0;
         for number in 1..=10 {
             // Only that of the leader has an effect, or is forwarded to it.
             host.inboxes.values().for_each(|inbox| inbox.push(number, 0).expect("there is room"));
         }
     }
-    let applied = |host: &mut Host, group| {
-        host.members.get_mut(group).map_or(usize::MAX, |member| member.applied.len())
-    };
+    let applied =
+        |host: &mut Host, group| host.members.get_mut(group).map_or(usize::MAX, |member| member.writes.len());
     let all = |hosts: &mut [Host]| {
         hosts.iter_mut().all(|host| (1..=GROUPS).all(|group| applied(host, GroupId(group)) >= 10))
     };
@@ -206,7 +182,7 @@ fn members_of_many_groups_save_together_and_fail_alone() {
         assert!(host.syncs < host.synced, "{} syncs for {} saves", host.syncs, host.synced);
     }
     let failing = GroupId(7);
-    hosts[0].members.get_mut(failing).expect("it runs").disk_is_full = true;
+    hosts[0].members.get_mut(failing).expect("it runs").hooks.is_disk_full = true;
     hosts.iter().for_each(|host| host.inboxes[&failing].push(11, 0).expect("there is room"));
     let stops = run(&mut hosts, |hosts| hosts[0].members.get_mut(failing).is_none());
     assert_eq!(stops, [failing]);
@@ -226,7 +202,7 @@ fn a_turn_waits_for_mail_or_for_the_next_tick() {
         inbox.push(7, 0)
     });
     while tasks.is_empty() {
-        assert!(host.members.turn(|| (), |member, task| tasks.push((member.group, task))).is_empty());
+        assert!(host.members.turn(|| (), |member, task| tasks.push((member.hooks.id, task))).is_empty());
     }
     assert_eq!((pushes.join().expect("no panic"), tasks), (Ok(()), vec![(GroupId(3), 7)]));
 
@@ -252,7 +228,7 @@ fn idle_groups_sleep_and_only_the_one_that_is_used_wakes() {
     let used = GroupId(5);
     hosts.iter().for_each(|host| host.inboxes[&used].push(1, 0).expect("there is room"));
     let applied =
-        |host: &mut Host| host.members.get_mut(used).is_some_and(|member| !member.applied.is_empty());
+        |host: &mut Host| host.members.get_mut(used).is_some_and(|member| !member.writes.is_empty());
     let mut fewest = GROUPS as usize;
     run(&mut hosts, |hosts| {
         fewest = hosts.iter().map(|host| host.members.asleep()).min().unwrap_or(0).min(fewest);

@@ -4,76 +4,51 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use raft::RawNode;
-use raft::eraftpb::{Entry, HardState, Message, Snapshot};
-use raft::storage::MemStorage;
+use raft::eraftpb::Entry;
 use raftring::metrics::{MemberMetrics, MemberState};
-use raftring::raft_rs::{
-    Inbox, Mail, Member, Members, Saves, StepError, propose_all, receive, round, run, tick,
-};
+use raftring::raft_rs::{Inbox, Mail, Members, Saves, StepError, propose_all, receive, round, run, tick};
 use raftring::{Config, Cores, CoresConfig, GroupId, StopOnDrop, Transport};
 
 use crate::nodes::node;
+use crate::replica::{self, Hooks};
 
 const SYNC: Duration = Duration::from_millis(2);
 
-struct Replica {
-    node: RawNode<MemStorage>,
+/// Exports the metrics by a transport.
+struct Metered {
     transport: Transport,
-    saves: Option<Saves>,
-    saved: u64,
+    applied_index: Option<u64>,
 }
 
-impl Replica {
-    /// Member 1 of `voters` in term 1. Of its 3 entries 2 are committed.
-    fn new(transport: &Transport, voters: &[u64]) -> Self {
-        Self { node: node(voters, 3), transport: transport.clone(), saves: None, saved: 0 }
-    }
+type Replica = replica::Replica<Metered>;
 
-    fn rounds(&mut self) -> u32 {
-        let mut count = 0;
-        while self.node.has_ready() {
-            round(self).expect("no error");
-            count += 1;
-        }
-        count
-    }
-}
-
-impl Member for Replica {
-    type Storage = MemStorage;
-    type Error = StepError;
-
-    fn node(&mut self) -> &mut RawNode<MemStorage> {
-        &mut self.node
-    }
-
+impl Hooks for Metered {
     fn metrics(&self) -> Option<&MemberMetrics> {
         Some(&self.transport.metrics().member)
     }
 
-    fn save(&mut self, entries: &[Entry], _: Option<&HardState>, sync: bool) -> Result<(), StepError> {
+    fn applied_index(&self) -> Option<u64> {
+        self.applied_index
+    }
+
+    fn before_save(&mut self, _: &[Entry], sync: bool) -> Result<(), StepError> {
         thread::sleep(SYNC * u32::from(sync));
-        self.node.store().wl().append(entries).map_err(StepError::Raft)
-    }
-
-    fn saves(&mut self) -> Option<&mut Saves> {
-        self.saves.as_mut()
-    }
-
-    fn saved(&mut self, _: bool) -> Result<u64, StepError> {
-        Ok(self.saved)
-    }
-
-    fn send(&mut self, _: Vec<Message>) {}
-
-    fn install(&mut self, _: &Snapshot, _: Option<&HardState>) -> Result<(), StepError> {
-        unreachable!("no message arrives")
-    }
-
-    fn apply(&mut self, _: Vec<Entry>) -> Result<(), StepError> {
         Ok(())
     }
+}
+
+/// Member 1 of `voters` in term 1. Of its 3 entries 2 are committed.
+fn start(transport: &Transport, voters: &[u64]) -> Replica {
+    Replica::new(node(voters, 3), Metered { transport: transport.clone(), applied_index: None })
+}
+
+fn count_rounds(replica: &mut Replica) -> u32 {
+    let mut count = 0;
+    while replica.node.has_ready() {
+        round(replica).expect("no error");
+        count += 1;
+    }
+    count
 }
 
 fn transport() -> StopOnDrop {
@@ -97,14 +72,14 @@ fn state(transport: &Transport) -> [Option<f64>; 6] {
 fn rounds_and_ticks_record_the_state_and_the_times() {
     let transport = transport();
     assert!(!transport.metrics_text().contains("raftring_member_"));
-    let mut replica = Replica::new(&transport, &[1]);
+    let mut replica = start(&transport, &[1]);
     tick(&mut replica).expect("no error");
     assert_eq!(state(&transport), [1.0, 0.0, 0.0, 2.0, 0.0, 0.0].map(Some));
 
-    let mut rounds = replica.rounds();
+    let mut rounds = count_rounds(&mut replica);
     assert_eq!(value(&transport, "sync_seconds_count"), None);
     replica.node.campaign().expect("it is alone");
-    rounds += replica.rounds();
+    rounds += count_rounds(&mut replica);
     assert_eq!(state(&transport), [2.0, 1.0, 1.0, 4.0, 4.0, 1.0].map(Some));
     assert_eq!(value(&transport, "round_seconds_count"), Some(rounds.into()));
     assert_eq!(value(&transport, "sync_seconds_count"), Some(1.0));
@@ -118,9 +93,9 @@ fn rounds_and_ticks_record_the_state_and_the_times() {
 }
 
 #[test]
-fn a_save_in_the_background_is_recorded_when_it_ends() {
+fn an_asynchronous_write_is_recorded_when_it_completes() {
     let transport = transport();
-    let mut replica = Replica { saves: Some(Saves::new()), ..Replica::new(&transport, &[1]) };
+    let mut replica = Replica { saves: Some(Saves::new()), ..start(&transport, &[1]) };
     replica.node.campaign().expect("it is alone");
     replica.rounds();
     propose_all(&mut replica.node, [vec![1], vec![2]]).expect("it leads");
@@ -133,13 +108,27 @@ fn a_save_in_the_background_is_recorded_when_it_ends() {
 }
 
 #[test]
+fn a_state_machine_on_another_thread_reports_its_own_applied_index() {
+    let transport = transport();
+    let mut replica = start(&transport, &[1]);
+    replica.hooks.applied_index = Some(1);
+    replica.node.campaign().expect("it is alone");
+    replica.rounds();
+    let indexes = || ["commit_index", "applied_index"].map(|name| value(&transport, name));
+    assert_eq!(indexes(), [Some(4.0), Some(1.0)]);
+    replica.hooks.applied_index = Some(4);
+    tick(&mut replica).expect("no error");
+    assert_eq!(indexes(), [Some(4.0), Some(4.0)]);
+}
+
+#[test]
 fn many_groups_share_one_series_of_each_metric() {
     for in_background in [false, true] {
         let transport = transport();
         let mut members = Members::<Replica, ()>::new(Duration::from_secs(1));
         // Three of four groups have a leader.
         for id in (1..=100).map(GroupId) {
-            let mut replica = Replica::new(&transport, if id.0 > 25 { &[1] } else { &[1, 2] });
+            let mut replica = start(&transport, if id.0 > 25 { &[1] } else { &[1, 2] });
             replica.node.campaign().expect("it votes");
             members.insert(id, replica, members.inbox(id));
         }

@@ -27,8 +27,10 @@ fn meaning(message: &Message) -> Message {
     message.reject.get_or_insert(false);
     message.context.get_or_insert_default();
     for entry in &mut message.entries {
-        (entry.r#type, entry.term) = (Some(entry.r#type.unwrap_or(0)), Some(entry.term()));
-        (entry.index, entry.data) = (Some(entry.index()), Some(entry.data.clone().unwrap_or_default()));
+        entry.r#type.get_or_insert(0);
+        entry.term.get_or_insert(0);
+        entry.index.get_or_insert(0);
+        entry.data.get_or_insert_default();
     }
     message.snapshot = message.snapshot.take().map(|snapshot| Box::new(snapshot_meaning(*snapshot)));
     message

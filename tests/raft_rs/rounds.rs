@@ -1,69 +1,42 @@
 //! The order of the steps of a round, and what a member may do in them.
 
-use raft::eraftpb::{ConfChange, ConfChangeType, Entry, HardState, Message, MessageType, Snapshot};
+use raft::eraftpb::{ConfChange, ConfChangeType, Message, MessageType};
 use raft::storage::MemStorage;
 use raft::{RawNode, SoftState, StateRole, Storage};
-use raftring::raft_rs::{Mail, Member, StepError, receive, round, step};
+use raftring::raft_rs::{Mail, receive, step};
 use raftring::raftpb;
 
 use crate::nodes::{node, started};
+use crate::replica::{self, Hooks};
 
-/// A member that proposes an entry and asks for a read index whenever its role or its leader changes.
-struct Replica {
-    node: RawNode<MemStorage>,
-    sent: Vec<Message>,
-    /// Of these, how many had entries that it had not saved.
+/// Proposes an entry and asks for a read index whenever the member's role or leader changes.
+#[derive(Default)]
+struct Eager {
+    /// The number of messages with entries that the member had not persisted.
     sent_early: usize,
-    applied: Vec<Entry>,
 }
 
-impl Replica {
-    fn new(node: RawNode<MemStorage>) -> Self {
-        let mut replica = Self { node, sent: Vec::new(), sent_early: 0, applied: Vec::new() };
-        replica.rounds();
-        replica
+type Replica = replica::Replica<Eager>;
+
+impl Hooks for Eager {
+    fn send(replica: &mut Replica, messages: Vec<Message>) {
+        let persisted = replica.node.store().last_index().expect("it has a log");
+        let is_early =
+            |message: &&Message| message.entries.last().is_some_and(|entry| entry.index > persisted);
+        replica.hooks.sent_early += messages.iter().filter(is_early).count();
+        replica.sent.extend(messages);
     }
 
-    fn rounds(&mut self) {
-        while self.node.has_ready() {
-            round(self).expect("no error");
-        }
+    fn leadership_changed(replica: &mut Replica, _: &SoftState) {
+        let _ = replica.node.propose(Vec::new(), b"changed".to_vec());
+        replica.node.read_index(b"read".to_vec());
     }
 }
 
-impl Member for Replica {
-    type Storage = MemStorage;
-    type Error = StepError;
-
-    fn node(&mut self) -> &mut RawNode<MemStorage> {
-        &mut self.node
-    }
-
-    fn send(&mut self, mut messages: Vec<Message>) {
-        let saved = self.node.store().last_index().expect("it has a log");
-        let is_early = |message: &&Message| message.entries.last().is_some_and(|entry| entry.index > saved);
-        self.sent_early += messages.iter().filter(is_early).count();
-        self.sent.append(&mut messages);
-    }
-
-    fn install(&mut self, _: &Snapshot, _: Option<&HardState>) -> Result<(), StepError> {
-        unreachable!("no log is compacted")
-    }
-
-    fn save(&mut self, entries: &[Entry], state: Option<&HardState>, _: bool) -> Result<(), StepError> {
-        state.into_iter().for_each(|state| self.node.store().wl().set_hardstate(state.clone()));
-        self.node.store().wl().append(entries).map_err(StepError::Raft)
-    }
-
-    fn apply(&mut self, mut entries: Vec<Entry>) -> Result<(), StepError> {
-        self.applied.append(&mut entries);
-        Ok(())
-    }
-
-    fn leadership_changed(&mut self, _: &SoftState) {
-        let _ = self.node.propose(Vec::new(), b"changed".to_vec());
-        self.node.read_index(b"read".to_vec());
-    }
+fn start(node: RawNode<MemStorage>) -> Replica {
+    let mut replica = Replica::new(node, Eager::default());
+    replica.rounds();
+    replica
 }
 
 /// A message of member 2, which leads term 2.
@@ -74,26 +47,26 @@ fn of_leader(kind: raftpb::MessageType) -> raftpb::Message {
 
 #[test]
 fn a_member_can_use_its_node_when_the_leadership_changes() {
-    let mut leader = Replica::new(node(&[1], 3));
+    let mut leader = start(node(&[1], 3));
     leader.node.campaign().expect("it is alone");
     leader.rounds();
-    assert_eq!(leader.applied.last().expect("its proposal").data, b"changed");
+    assert_eq!(leader.writes, [b"changed"]);
 
-    let mut follower = Replica::new(node(&[1, 2, 3], 6));
+    let mut follower = start(node(&[1, 2, 3], 6));
     step(&mut follower.node, of_leader(raftpb::MessageType::MsgHeartbeat)).expect("of its leader");
-    follower.rounds();
-    let forwarded = |kind| follower.sent.iter().any(|message| message.get_msg_type() == kind);
+    let sent = follower.rounds();
+    let forwarded = |kind| sent.iter().any(|message| message.get_msg_type() == kind);
     assert!(forwarded(MessageType::MsgPropose) && forwarded(MessageType::MsgReadIndex));
 }
 
 /// The only voter leads as soon as its election begins.
 #[test]
-fn a_leader_sends_entries_before_it_saves_them_once_its_vote_is_saved() {
+fn a_leader_sends_entries_before_it_persists_them_once_its_vote_is_persisted() {
     let storage = MemStorage::new_with_conf_state((vec![1], vec![2]));
-    let mut leader = Replica::new(started(1, storage));
+    let mut leader = start(started(1, storage));
     leader.node.campaign().expect("it is the only voter");
-    leader.rounds();
-    assert_eq!((leader.sent.len(), leader.sent_early), (1, 0), "{:?}", leader.sent);
+    let sent = leader.rounds();
+    assert_eq!((sent.len(), leader.hooks.sent_early), (1, 0), "{sent:?}");
 
     let (r#type, term) = (Some(raftpb::MessageType::MsgAppResp as i32), Some(leader.node.raft.term));
     let index = Some(leader.node.raft.raft_log.last_index());
@@ -103,12 +76,12 @@ fn a_leader_sends_entries_before_it_saves_them_once_its_vote_is_saved() {
     leader.rounds();
     leader.node.propose(Vec::new(), b"data".to_vec()).expect("it leads");
     leader.rounds();
-    assert_eq!(leader.sent_early, 1);
+    assert_eq!(leader.hooks.sent_early, 1);
 }
 
 /// The last messages of a leader that was removed from a cluster of two, and the member that gets them.
 fn last_of_two() -> (Replica, [raftpb::Message; 2]) {
-    let mut last = Replica::new(node(&[1, 2], 6));
+    let mut last = start(node(&[1, 2], 6));
     let mut removal = ConfChange { node_id: 2, ..ConfChange::default() };
     removal.set_change_type(ConfChangeType::RemoveNode);
     last.node.apply_conf_change(&removal).expect("one voter is left");
@@ -123,18 +96,18 @@ fn last_of_two() -> (Replica, [raftpb::Message; 2]) {
 }
 
 #[test]
-fn the_last_voter_saves_received_entries_before_it_leads() {
+fn the_last_voter_persists_received_entries_before_it_leads() {
     let (mut last, messages) = last_of_two();
     let mut mail = Mail::<()>::default();
     mail.messages.extend(messages);
     receive(&mut last, &mut mail).expect("no error");
     assert_eq!(last.node.raft.state, StateRole::Leader);
     last.rounds();
-    assert!(last.applied.iter().any(|entry| entry.index == 7));
+    assert!(last.node.raft.raft_log.applied >= 7);
 }
 
 #[test]
-fn the_last_voter_does_not_lead_with_entries_that_are_not_saved() {
+fn the_last_voter_does_not_lead_with_entries_that_are_not_persisted() {
     let (mut last, messages) = last_of_two();
     for message in messages.clone() {
         step(&mut last.node, message).expect("it is ignored at most");
@@ -142,6 +115,6 @@ fn the_last_voter_does_not_lead_with_entries_that_are_not_saved() {
     assert_eq!(last.node.raft.state, StateRole::Follower);
     last.rounds();
     let [_, timeout_now] = messages;
-    step(&mut last.node, timeout_now).expect("all is saved");
+    step(&mut last.node, timeout_now).expect("all is persisted");
     assert_eq!(last.node.raft.state, StateRole::Leader);
 }

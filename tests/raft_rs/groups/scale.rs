@@ -7,11 +7,14 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use raft::eraftpb::{Entry, HardState, Message, Snapshot};
+use raft::eraftpb::Message;
 use raft::storage::MemStorage;
 use raft::{Config, RawNode, SoftState, StateRole};
-use raftring::raft_rs::{Inbox, Member, Members, StepError, from_raft_rs};
+use raftring::raft_rs::{Inbox, Members};
 use raftring::{GroupId, MemberId, Origin, Raft, Via};
+
+use crate::replica::{Hooks, Replica, converted};
+use crate::seeds::number;
 
 const TICK: Duration = Duration::from_millis(100);
 const PROCESSES: u64 = 3;
@@ -29,71 +32,41 @@ struct Network {
     ends: [AtomicBool; PROCESSES as usize],
 }
 
-struct Replica {
-    group: GroupId,
-    node: RawNode<MemStorage>,
+struct Group {
+    id: GroupId,
     network: Arc<Network>,
 }
 
-#[derive(Debug)]
-struct Stop;
-
-impl From<StepError> for Stop {
-    fn from(_: StepError) -> Self {
-        Self
-    }
-}
-
-impl Member for Replica {
-    type Storage = MemStorage;
-    type Error = Stop;
-
-    fn node(&mut self) -> &mut RawNode<MemStorage> {
-        &mut self.node
-    }
-
-    fn send(&mut self, messages: Vec<Message>) {
-        for message in messages {
-            let (to, message) = (message.to as usize - 1, from_raft_rs(message).expect("etcd has it"));
-            if self.network.ends[to].load(Ordering::Relaxed) {
+impl Hooks for Group {
+    fn send(replica: &mut Replica<Self>, messages: Vec<Message>) {
+        let Self { id, network } = &replica.hooks;
+        for message in messages.into_iter().map(converted) {
+            let to = message.to() as usize - 1;
+            if network.ends[to].load(Ordering::Relaxed) {
                 // As a transport without links to it does.
-                let own = self.network.inboxes[self.node.raft.id as usize - 1].get().expect("it runs");
-                own[&self.group].report_unreachable(MemberId(message.to()));
+                let own = network.inboxes[replica.node.raft.id as usize - 1].get().expect("it runs");
+                own[id].report_unreachable(MemberId(message.to()));
                 continue;
             }
             let origin = Origin { peer: MemberId(message.from()), via: Via::Message, proposals: false };
-            if let Some(inboxes) = self.network.inboxes[to].get() {
-                inboxes[&self.group].process(origin, &mut vec![message]);
+            if let Some(inboxes) = network.inboxes[to].get() {
+                inboxes[id].process(origin, &mut vec![message]);
             }
         }
     }
 
-    fn install(&mut self, _: &Snapshot, _: Option<&HardState>) -> Result<(), Stop> {
-        Err(Stop)
-    }
-
-    fn save(&mut self, entries: &[Entry], state: Option<&HardState>, _: bool) -> Result<(), Stop> {
-        let mut log = self.node.store().wl();
-        state.into_iter().for_each(|state| log.set_hardstate(state.clone()));
-        log.append(entries).map_err(|_| Stop)
-    }
-
-    fn apply(&mut self, _: Vec<Entry>) -> Result<(), Stop> {
-        Ok(())
-    }
-
-    fn leadership_changed(&mut self, state: &SoftState) {
-        let leader = &self.network.leaders[self.group.0 as usize - 1];
+    fn leadership_changed(replica: &mut Replica<Self>, state: &SoftState) {
+        let leader = &replica.hooks.network.leaders[replica.hooks.id.0 as usize - 1];
         if state.raft_state == StateRole::Leader {
-            leader.store(self.node.raft.id, Ordering::Relaxed);
+            leader.store(replica.node.raft.id, Ordering::Relaxed);
         } else {
-            let _ = leader.compare_exchange(self.node.raft.id, 0, Ordering::Relaxed, Ordering::Relaxed);
+            let _ = leader.compare_exchange(replica.node.raft.id, 0, Ordering::Relaxed, Ordering::Relaxed);
         }
     }
 }
 
 fn run(id: u64, network: &Arc<Network>) {
-    let mut members = Members::<Replica, ()>::new(TICK);
+    let mut members = Members::<Replica<Group>, ()>::new(TICK);
     let groups = (1..=network.groups).map(GroupId);
     let inboxes: HashMap<_, _> = groups.map(|group| (group, members.inbox(group))).collect();
     for (group, inbox) in &inboxes {
@@ -112,7 +85,7 @@ fn run(id: u64, network: &Arc<Network>) {
         }
         members.insert(
             *group,
-            Replica { group: *group, node, network: Arc::clone(network) },
+            Replica::new(node, Group { id: *group, network: Arc::clone(network) }),
             Arc::clone(inbox),
         );
     }
@@ -135,7 +108,7 @@ fn run(id: u64, network: &Arc<Network>) {
 #[test]
 #[ignore = "long"]
 fn every_group_has_a_leader_again_after_a_process_has_ended() {
-    let groups = super::number("RAFTRING_GROUPS").unwrap_or(1_500);
+    let groups = number("RAFTRING_GROUPS").unwrap_or(1_500);
     let network = Arc::new(Network {
         groups,
         inboxes: Default::default(),

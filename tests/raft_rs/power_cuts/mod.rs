@@ -1,17 +1,19 @@
 //! `raft_rs::power_cuts` with a log that is right, and with logs that have a flaw.
 //!
-//! `RAFTRING_SIM_SEED` runs one seed, and `RAFTRING_SIM_SEEDS` sets how many, from that one on.
+//! `seeds.rs` selects the seeds.
 
 mod log;
 
+use std::ops::Range;
+
 use raftring::raft_rs::power_cuts::{Broken, Summary, check};
 
-use crate::groups::number;
+use crate::seeds::seeds;
 use log::Replica;
 
-fn survives<const FLAW: u8>(first: u64, count: u64) -> Summary {
-    let summary = check::<Replica<FLAW>>(first..first + count).unwrap_or_else(|failure| panic!("{failure}"));
-    println!("{count} seeds: {summary:?}");
+fn survives<const FLAW: u8>(seeds: Range<u64>) -> Summary {
+    let summary = check::<Replica<FLAW>>(seeds.clone()).unwrap_or_else(|failure| panic!("{failure}"));
+    println!("seeds {seeds:?}: {summary:?}");
     summary
 }
 
@@ -23,16 +25,17 @@ fn finding<const FLAW: u8>() -> Broken {
 
 #[test]
 fn saves_in_the_background_survive_power_cuts() {
-    let first = number("RAFTRING_SIM_SEED");
-    let count = number("RAFTRING_SIM_SEEDS").or_else(|| first.and(Some(1))).unwrap_or(20);
-    let Summary { entries, power_cuts, snapshots, changes, .. } =
-        survives::<{ log::HONEST }>(first.unwrap_or(0), count);
-    assert!(first.is_some() || entries.min(power_cuts).min(snapshots).min(changes) > count / 2);
+    let seeds = seeds(20);
+    let Summary { entries, power_cuts, snapshots, changes, .. } = survives::<{ log::HONEST }>(seeds.clone());
+    assert!(
+        seeds.end < seeds.start + 20
+            || entries.min(power_cuts).min(snapshots).min(changes) > (seeds.end - seeds.start) / 2
+    );
 }
 
 #[test]
 fn a_member_that_waits_for_its_saves_survives_them_too_and_a_seed_can_be_repeated() {
-    assert_eq!(survives::<{ log::WAITS }>(0, 10), survives::<{ log::WAITS }>(0, 10));
+    assert_eq!(survives::<{ log::WAITS }>(0..10), survives::<{ log::WAITS }>(0..10));
 }
 
 #[test]
