@@ -28,7 +28,11 @@ pub fn to_raft_rs(message: Message) -> Result<eraftpb::Message, Refused> {
     converted.set_index(message.index());
     converted.set_commit(message.commit());
     converted.set_reject(message.reject());
-    converted.set_reject_hint(message.reject_hint());
+    if carries_commit_term(kind, message.commit()) {
+        converted.set_commit_term(message.reject_hint());
+    } else {
+        converted.set_reject_hint(message.reject_hint());
+    }
     if let Some(snapshot) = message.snapshot.filter(|_| kind == MessageType::MsgSnapshot) {
         converted.set_snapshot((*snapshot).into());
     }
@@ -42,7 +46,7 @@ pub fn to_raft_rs(message: Message) -> Result<eraftpb::Message, Refused> {
 /// Converts a message of raft-rs for `Transport::send`; [`send`](super::send) does both. Payloads are moved.
 ///
 /// Zero numbers and empty bytes are omitted, which etcd's decoders read as the same values. The contexts of
-/// entries are collected in the `context` of the message.
+/// entries are collected in the `context` of the message. The `commit_term` of a vote is sent as its `reject_hint`.
 ///
 /// # Errors
 /// If etcd's members do not support the message. raft-rs creates such messages only if the application has
@@ -59,6 +63,7 @@ pub fn from_raft_rs(mut message: eraftpb::Message) -> Result<Message, Refused> {
     let context = message.take_context().into();
     let context = gather(kind, context, message.mut_entries())?;
     let entries = message.take_entries().into_iter().map(entry_from_raft_rs).collect::<Result<_, _>>()?;
+    let has_commit_term = carries_commit_term(kind, message.commit);
     Ok(Message {
         r#type: Some(number),
         to: Some(message.to),
@@ -70,11 +75,22 @@ pub fn from_raft_rs(mut message: eraftpb::Message) -> Result<Message, Refused> {
         commit: set(message.commit),
         snapshot: message.has_snapshot().then(|| Box::new(message.take_snapshot().into())),
         reject: message.reject.then_some(true),
-        reject_hint: set(message.reject_hint),
+        reject_hint: set(if has_commit_term { message.commit_term } else { message.reject_hint }),
         context: moved(context),
         vote: None,
         responses: Vec::new(),
     })
+}
+
+/// True if `reject_hint` carries raft-rs's `commit_term`, by which a voter learns that a membership change is committed while
+/// there is no leader. etcd and raft-rs read `reject_hint` only in the response to an append, and etcd's votes have no `commit`.
+fn carries_commit_term(kind: MessageType, commit: u64) -> bool {
+    use MessageType::{MsgRequestPreVote, MsgRequestPreVoteResponse, MsgRequestVote, MsgRequestVoteResponse};
+    commit != 0
+        && matches!(
+            kind,
+            MsgRequestVote | MsgRequestVoteResponse | MsgRequestPreVote | MsgRequestPreVoteResponse
+        )
 }
 
 /// Converts an entry for raft-rs. Its data is copied without being interpreted. A context would be in the

@@ -41,6 +41,18 @@ fn a_vote_has_etcds_bytes() {
 }
 
 #[test]
+fn the_commit_term_of_a_vote_is_in_etcds_field_reject_hint() {
+    let vote = Message {
+        log_term: 2,
+        index: 4,
+        commit: 3,
+        commit_term: 1,
+        ..of(MessageType::MsgRequestVote, 2, 1, 3)
+    };
+    assert_eq!(encoded(vote)[1], "0805100218012003280230044003500058016800");
+}
+
+#[test]
 fn an_append_has_etcds_bytes() {
     let entry = |index, data: &[u8]| Entry { term: 3, index, data: data.to_vec(), ..Entry::default() };
     let message = Message {
