@@ -13,6 +13,23 @@ groups:
         annotations:
           summary: "Member {{ $labels.Local }} knows no leader: check that a majority runs and can reach it."
 
+      # A member that stops leaves the gauges, and so does a process that is not scraped. The alert lasts for an hour, also
+      # for a member that was removed on purpose.
+      - alert: RaftringMemberStopped
+        expr: max_over_time(raftring_member_has_leader[1h]) unless on (job, Local) raftring_member_has_leader
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Member {{ $labels.Local }} has stopped or cannot be scraped: see its log, and check its disk space."
+
+      # The gauges of a blocked member keep their values. Needs two samples a minute.
+      - alert: RaftringMemberHangs
+        expr: rate(raftring_member_ticks_total[1m]) == 0 and raftring_member_has_leader
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The raft loop of member {{ $labels.Local }} is blocked: check its disk and its state machine."
+
       # With many groups the counter is their sum: multiply the 3 by their number.
       - alert: RaftringFrequentElections
         expr: increase(raftring_member_leader_changes_total[15m]) > 3
@@ -27,6 +44,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Member {{ $labels.Local }} applies entries more slowly than they are committed: check its state machine."
+
+      - alert: RaftringApplyStalled
+        expr: >-
+          raftring_member_commit_index offset 2m > raftring_member_applied_index
+          and changes(raftring_member_applied_index[2m]) == 0
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "Member {{ $labels.Local }} has applied no committed entry for 5 minutes: its state machine hangs."
 
       - alert: RaftringSlowSyncs
         expr: histogram_quantile(0.99, rate(raftring_member_sync_seconds_bucket[5m])) > 0.5

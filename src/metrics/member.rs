@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::family::{Families, Kind, Value};
-use super::number::{Histogram, ROUND_TRIP_SECONDS};
+use super::number::{Counter, Histogram, ROUND_TRIP_SECONDS};
 use crate::id::MemberId;
 use crate::sync::Mutex;
 
@@ -20,7 +20,7 @@ pub struct MemberState {
     pub is_leader: bool,
     /// The last entry that it knows to be committed.
     pub commit_index: u64,
-    /// The last entry that it has applied.
+    /// The last entry that its state machine has applied.
     pub applied_index: u64,
 }
 
@@ -46,6 +46,7 @@ struct Last {
 #[derive(Debug)]
 struct Totals {
     sums: Mutex<Sums>,
+    ticks: Counter,
     syncs: Histogram<16>,
     rounds: Histogram<16>,
 }
@@ -73,6 +74,11 @@ impl MemberMetrics {
         self.0.replace(None);
     }
 
+    /// Counts a tick of the loop. An idle member may have no rounds, so only ticks show that the loop is not blocked.
+    pub fn count_tick(&self) {
+        self.0.totals.ticks.add(1);
+    }
+
     /// Records how long the member has waited until its log was on disk.
     pub fn observe_sync(&self, took: Duration) {
         self.0.totals.syncs.observe(took);
@@ -91,7 +97,7 @@ impl MemberMetrics {
     }
 
     pub(super) fn export(&self, families: &mut Families, local: MemberId) {
-        let Totals { sums, syncs, rounds } = &*self.0.totals;
+        let Totals { sums, ticks, syncs, rounds } = &*self.0.totals;
         let sums = *sums.lock();
         let mut export = |kind, name, help, value: Option<Value>| {
             families.begin(kind, name, &["Local"], help);
@@ -127,10 +133,12 @@ impl MemberMetrics {
             "Terms whose leader was seen.",
             changes,
         );
+        let ticks = ticks.value().filter(|_| ticks.get() > 0);
+        export(Kind::Counter, "raftring_member_ticks_total", "Ticks of the raft loop.", ticks);
         export(
             Kind::Histogram,
             "raftring_member_sync_seconds",
-            "Time until a save is on disk.",
+            "Time until a log write is durable.",
             syncs.value(),
         );
         export(
@@ -179,6 +187,6 @@ impl Sums {
 impl Default for Totals {
     fn default() -> Self {
         let seconds = || Histogram::new(&ROUND_TRIP_SECONDS);
-        Self { sums: Mutex::default(), syncs: seconds(), rounds: seconds() }
+        Self { sums: Mutex::default(), ticks: Counter::new(), syncs: seconds(), rounds: seconds() }
     }
 }

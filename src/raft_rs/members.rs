@@ -376,6 +376,7 @@ impl<M: Member, T> Members<M, T> {
 
     /// The part of a tick that concerns the whole process.
     fn tick(&mut self, turn: &mut Turn<M>) {
+        self.meter.count_tick();
         let due = self.groups.processes.tick(self.read_at);
         for (id, to, heartbeat) in due.heartbeats {
             if let Some(slot) = self.members.get_mut(&id) {

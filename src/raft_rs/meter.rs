@@ -40,7 +40,7 @@ impl Meter {
         false
     }
 
-    /// The begin of a sync or a round.
+    /// The start time of a sync or a round.
     pub(super) fn now(&self) -> Option<Instant> {
         self.is_on().then(Instant::now)
     }
@@ -72,6 +72,11 @@ impl Meter {
                 applied_index: applied_index.unwrap_or(raft.raft_log.applied),
             });
         }
+    }
+
+    pub(super) fn count_tick(&self) {
+        #[cfg(feature = "io")]
+        self.metrics.iter().for_each(MemberMetrics::count_tick);
     }
 
     pub(super) fn clear(&self) {

@@ -75,6 +75,7 @@ fn rounds_and_ticks_record_the_state_and_the_times() {
     let mut replica = start(&transport, &[1]);
     tick(&mut replica).expect("no error");
     assert_eq!(state(&transport), [1.0, 0.0, 0.0, 2.0, 0.0, 0.0].map(Some));
+    assert_eq!(value(&transport, "ticks_total"), Some(1.0));
 
     let mut rounds = count_rounds(&mut replica);
     assert_eq!(value(&transport, "sync_seconds_count"), None);
@@ -144,9 +145,10 @@ fn many_groups_share_one_series_of_each_metric() {
         assert_eq!(state(&transport), [175.0, 0.75, 75.0, 350.0, 350.0, 75.0].map(Some));
         assert_eq!(value(&transport, "sync_seconds_count"), Some(1.0));
         assert_eq!(value(&transport, "round_seconds_count"), Some(3.0));
+        assert_eq!(value(&transport, "ticks_total"), Some(1.0));
         let families = transport.families();
         let own = families.iter().filter(|family| family.name.starts_with("raftring_member_"));
-        assert_eq!(own.map(|family| family.samples.len()).collect::<Vec<_>>(), [1; 8]);
+        assert_eq!(own.map(|family| family.samples.len()).collect::<Vec<_>>(), [1; 9]);
 
         (1..=26).for_each(|id| drop(members.remove(GroupId(id))));
         assert_eq!(state(&transport), [148.0, 1.0, 74.0, 296.0, 296.0, 75.0].map(Some));

@@ -102,3 +102,50 @@ tests:
           - {labels: '{alertname="RaftringApplyBehind",Local="1"}', value: 1}
           - {labels: '{alertname="RaftringSlowSyncs",Local="1"}', value: 1}
           - {labels: '{alertname="RaftringSlowRounds",Local="1"}', value: 1}
+
+  - name: a member that has stopped, but not one that has restarted or moved
+    interval: 15s
+    input_series:
+      - {series: 'raftring_member_has_leader{job="a",instance="one",Local="1"}', values: 1x20 stale}
+      - {series: 'raftring_member_ticks_total{job="a",instance="one",Local="1"}', values: 0+150x20 3000x280}
+      - {series: 'raftring_member_has_leader{job="b",instance="other",Local="1"}', values: 1x300}
+      - {series: 'raftring_member_has_leader{job="a",instance="two",Local="2"}', values: 1x37 stale _ 1x260}
+      - {series: 'raftring_member_has_leader{job="a",instance="three",Local="3"}', values: 1x20 stale}
+      - {series: 'raftring_member_has_leader{job="a",instance="four",Local="3"}', values: _x22 1x280}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="RaftringMemberStopped",Local="1"}', value: 1}
+      - {expr: *firing, eval_time: 70m, exp_samples: []}
+
+  - name: a loop that is blocked, but not one without rounds, after a pause, or after a restart
+    interval: 15s
+    input_series:
+      - {series: 'raftring_member_has_leader{Local="1"}', values: 1x40}
+      - {series: 'raftring_member_ticks_total{Local="1"}', values: 0+150x20 3000x20}
+      - {series: 'raftring_member_has_leader{Local="2"}', values: 1x40}
+      - {series: 'raftring_member_ticks_total{Local="2"}', values: 0+150x35 5250x4}
+      - {series: 'raftring_member_has_leader{Local="3"}', values: 1x40}
+      - {series: 'raftring_member_ticks_total{Local="3"}', values: 0+150x33 1+150x6}
+      - {series: 'raftring_member_round_seconds_count{Local="3"}', values: 5x40}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="RaftringMemberHangs",Local="1"}', value: 1}
+
+  - name: a state machine that hangs with one entry to apply, but not one that is idle or busy
+    interval: 1m
+    input_series:
+      - {series: 'raftring_member_commit_index{Local="1"}', values: 7x3 8x7}
+      - {series: 'raftring_member_applied_index{Local="1"}', values: 7x11}
+      - {series: 'raftring_member_commit_index{Local="2"}', values: 7x11}
+      - {series: 'raftring_member_applied_index{Local="2"}', values: 7x11}
+      - {series: 'raftring_member_commit_index{Local="3"}', values: 100+10x11}
+      - {series: 'raftring_member_applied_index{Local="3"}', values: 0+10x11}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="RaftringApplyStalled",Local="1"}', value: 1}

@@ -13,7 +13,7 @@ use crate::common::skip::{Need, skip};
 const ALERTS: &str = include_str!("../../../docs/alerts.yml");
 const DASHBOARD: &str = include_str!("../../../docs/dashboard.json");
 
-/// The text behind each `start`, up to the next `end`.
+/// The text after each `start`, up to the next `end`.
 fn between<'a>(text: &'a str, start: &'a str, end: &'a str) -> impl Iterator<Item = &'a str> {
     text.split(start).skip(1).map(move |rest| rest.split(end).next().unwrap_or(rest))
 }
@@ -55,12 +55,35 @@ fn unknown_names(query: &str, families: &Families) -> Vec<String> {
         .collect()
 }
 
+/// The gauges in `rate` or `increase`, which take every decrease for a restart of a counter.
+fn gauges_as_counters<'a>(query: &'a str, families: &Families) -> Vec<&'a str> {
+    let arguments = ["rate(", "increase("].into_iter().flat_map(|function| between(query, function, "["));
+    let is_gauge =
+        |name: &&str| families.iter().any(|family| family.name == *name && family.kind == Kind::Gauge);
+    arguments.filter_map(|argument| argument.split('{').next()).filter(is_gauge).collect()
+}
+
+/// The dashboard's queries as recording rules, with values for their variables. A JSON string is valid YAML.
+fn dashboard_rules() -> String {
+    let mut rules = "groups:\n- name: dashboard\n  rules:\n".to_owned();
+    for (number, line) in dashboard_lines("\"expr\"").enumerate() {
+        let (_, query) = line.split_once("\"expr\"").expect("it was selected for that");
+        let query = query.trim_end_matches([',', '}']).replace("$__rate_interval", "1m");
+        let query = query.replace("$job", "a").replace("$instance", ".*");
+        let is_commit_rate = query.contains("raftring_member_commit_index") && query.contains("[1m]");
+        let name = if is_commit_rate { "commits".to_owned() } else { format!("query_{number}") };
+        rules += &format!("  - {{record: {name}, expr{query}}}\n");
+    }
+    rules
+}
+
 #[test]
 fn alerts_and_dashboard_name_only_metrics_labels_and_reasons_that_are_exported() {
     let families = Pair::start().one.transport().families();
     let wrong =
         r#"raftring_stage_seconds + raftring_dropped_messages_total{From="1", Reason=~"paused|full"}"#;
     assert_eq!(unknown_names(wrong, &families), ["raftring_stage_seconds", "From", "full"]);
+    assert_eq!(gauges_as_counters("rate(raftring_member_term[1m])", &families), ["raftring_member_term"]);
 
     assert_eq!(alert_queries().count(), ALERTS.matches("- alert:").count());
     let panels = dashboard_lines("\"expr\"");
@@ -69,28 +92,25 @@ fn alerts_and_dashboard_name_only_metrics_labels_and_reasons_that_are_exported()
         assert!(query.contains("raftring_") || query.contains("etcd_"), "no metric in {query}");
         let unknown = unknown_names(&query, &families);
         assert!(unknown.is_empty(), "{unknown:?} in {query}");
+        assert_eq!(gauges_as_counters(&query, &families), [""; 0], "use `deriv` in {query}");
     }
 }
 
 #[test]
 #[ignore = "long"]
 fn promtool_accepts_all_queries_and_the_alerts_fire_when_they_should() {
-    // The queries of the dashboard as recording rules. A JSON string is valid YAML.
-    let mut rules = "groups:\n- name: dashboard\n  rules:\n".to_owned();
-    for (number, line) in dashboard_lines("\"expr\"").enumerate() {
-        let (_, query) = line.split_once("\"expr\"").expect("it was selected for that");
-        let query = query.trim_end_matches([',', '}']).replace("$__rate_interval", "1m");
-        rules += &format!("  - {{record: query_{number}, expr{query}}}\n");
-    }
-    let panels = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("dashboard-{}.yml", std::process::id()));
-    std::fs::write(&panels, rules).expect("a file");
+    let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("dashboard-{}", std::process::id()));
+    let panel_cases = directory.join("panels.yml");
+    std::fs::create_dir_all(&directory).expect("a directory");
+    std::fs::write(directory.join("dashboard.yml"), dashboard_rules()).expect("a file");
+    std::fs::write(&panel_cases, include_str!("panels.yml")).expect("a file");
     let commands = [
-        ["check", "rules", panels.to_str().expect("UTF-8")],
+        ["test", "rules", panel_cases.to_str().expect("UTF-8")],
         ["check", "rules", "docs/alerts.yml"],
         ["test", "rules", "tests/transport/alerts/cases.yml"],
     ];
     let outputs = commands.map(|arguments| Command::new("promtool").args(arguments).output());
-    std::fs::remove_file(&panels).expect("it was written");
+    std::fs::remove_dir_all(&directory).expect("it was written");
     for output in outputs {
         if output.as_ref().is_err_and(|error| error.kind() == ErrorKind::NotFound) {
             return skip(
