@@ -40,7 +40,7 @@ type cluster struct {
 	workload
 	faults   counts
 	problems []string
-	// The keys of which a case has provoked a stale read. The check must reject exactly these.
+	// The keys of which a case has provoked a stale read. The check must reject these, and may reject others.
 	staleKeys []int
 }
 

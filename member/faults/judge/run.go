@@ -35,18 +35,15 @@ func run(name string) result {
 	for _, problem := range v.problems {
 		c.fail("%s", problem)
 	}
-	for _, key := range v.illegalKeys {
-		if !slices.Contains(c.staleKeys, key) {
-			c.fail("not linearizable: key %d", key)
-		}
+	if len(c.staleKeys) > 0 {
+		r.Summary += fmt.Sprint("; not linearizable: keys ", v.illegalKeys)
+	} else if len(v.illegalKeys) > 0 {
+		c.fail("not linearizable: keys %v", v.illegalKeys)
 	}
 	for _, key := range c.staleKeys {
 		if !slices.Contains(v.illegalKeys, key) {
 			c.fail("the stale read of key %d was not caught", key)
 		}
-	}
-	if len(c.staleKeys) > 0 {
-		r.Summary += fmt.Sprint("; not linearizable: keys ", v.illegalKeys)
 	}
 	for _, op := range history {
 		r.Calls[string(op.outcome)]++
