@@ -2,7 +2,11 @@
 
 #![cfg_attr(
     not(feature = "io"),
-    allow(unused_variables, reason = "there are no metrics without a transport")
+    allow(
+        unused_variables,
+        clippy::needless_pass_by_ref_mut,
+        reason = "there are no metrics without a transport"
+    )
 )]
 
 use std::time::Instant;

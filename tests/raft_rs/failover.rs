@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raft::eraftpb::{ConfState, Entry, HardState, Message, Snapshot};
+use raft::eraftpb::ConfState;
 use raft::storage::MemStorage;
 use raft::{Config, RawNode, ReadOnlyOption, StateRole};
-use raftring::raft_rs::{Inbox, Member, StepError, forget_leader, run};
+use raftring::raft_rs::{Inbox, forget_leader, run};
 use raftring::{MemberId, Raft};
 
 use crate::nodes::round;
+use crate::replica::{Hooks, Replica};
 
 const LEADER: u64 = 3;
 
@@ -160,42 +161,21 @@ fn nothing_changes_for_another_member_or_with_unsafe_settings() {
     }
 }
 
-/// A member for `run` that persists and sends nothing.
-struct Follower(RawNode<MemStorage>);
+/// Forgets a leader that refuses connections.
+struct Failover;
 
-impl Member for Follower {
-    type Storage = MemStorage;
-    type Error = StepError;
-
-    fn node(&mut self) -> &mut RawNode<MemStorage> {
-        &mut self.0
-    }
-
-    fn send(&mut self, _: Vec<Message>) {}
-
-    fn install(&mut self, _: &Snapshot, _: Option<&HardState>) -> Result<(), StepError> {
-        unreachable!("no log is compacted")
-    }
-
-    fn save(&mut self, _: &[Entry], _: Option<&HardState>, _: bool) -> Result<(), StepError> {
-        Ok(())
-    }
-
-    fn apply(&mut self, _: Vec<Entry>) -> Result<(), StepError> {
-        Ok(())
-    }
-
-    fn peer_refused(&mut self, peer: u64) {
-        forget_leader(&mut self.0, peer);
+impl Hooks for Failover {
+    fn peer_refused(replica: &mut Replica<Self>, peer: u64) {
+        forget_leader(&mut replica.node, peer);
     }
 }
 
 #[test]
 fn run_passes_a_report_of_the_transport_to_the_member() {
-    let mut follower = Follower(Cluster::new(3).0.remove(&1).expect("it runs"));
+    let mut follower = Replica::new(Cluster::new(3).0.remove(&1).expect("it runs"), Failover);
     let inbox = Inbox::<()>::new();
     inbox.report_refused(MemberId(LEADER));
     inbox.close();
     run(&mut follower, &inbox, Duration::from_secs(3_600), |_, ()| ()).expect("no error");
-    assert_eq!(follower.0.raft.state, StateRole::PreCandidate);
+    assert_eq!(follower.node.raft.state, StateRole::PreCandidate);
 }

@@ -48,6 +48,8 @@ pub(crate) trait Hooks: Sized {
 
     fn leadership_changed(_: &mut Replica<Self>, _: &SoftState) {}
 
+    fn peer_refused(_: &mut Replica<Self>, _peer: u64) {}
+
     fn applied_index(&self) -> Option<u64> {
         None
     }
@@ -166,6 +168,10 @@ impl<H: Hooks> Member for Replica<H> {
 
     fn leadership_changed(&mut self, state: &SoftState) {
         H::leadership_changed(self, state);
+    }
+
+    fn peer_refused(&mut self, peer: u64) {
+        H::peer_refused(self, peer);
     }
 
     #[cfg(feature = "io")]
