@@ -3,6 +3,8 @@
 #[path = "../../tests/raft_rs/crashes.rs"]
 mod crashes;
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
 use bytes::Bytes;
@@ -53,10 +55,31 @@ fn a_snapshot_survives_both_conversions() {
     assert_eq!(from_raft_rs(theirs), Ok(message));
 }
 
+/// Counts the errors of protobuf's parser in the log of raft-rs, which parses the membership changes that a leader gets.
+#[derive(Clone, Default)]
+struct ParseErrors(Arc<AtomicUsize>);
+
+impl ParseErrors {
+    fn count(&self) -> usize {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+impl slog::Drain for ParseErrors {
+    type Ok = ();
+    type Err = slog::Never;
+
+    fn log(&self, record: &slog::Record<'_>, _: &slog::OwnedKVList) -> Result<(), slog::Never> {
+        let is_parse_error = record.msg().to_string().starts_with("invalid confchange");
+        self.0.fetch_add(is_parse_error.into(), Ordering::Relaxed);
+        Ok(())
+    }
+}
+
 /// Member 1 of three, in term 1.
-fn node_as(role: StateRole) -> RawNode<MemStorage> {
+fn node_as(role: StateRole, errors: &ParseErrors) -> RawNode<MemStorage> {
     let storage = MemStorage::new_with_conf_state((vec![1, 2, 3], vec![]));
-    let logger = slog::Logger::root(slog::Discard, slog::o!());
+    let logger = slog::Logger::root(errors.clone(), slog::o!());
     let mut node = RawNode::new(&Config::new(1), storage, &logger).expect("a valid configuration");
     node.raft.become_candidate();
     match role {
@@ -67,9 +90,8 @@ fn node_as(role: StateRole) -> RawNode<MemStorage> {
     node
 }
 
-/// Persists and applies all that is ready. Returns the number of applied entries.
-fn run_rounds(node: &mut RawNode<MemStorage>) -> usize {
-    let mut applied = 0;
+/// Persists and applies all that is ready.
+fn run_rounds(node: &mut RawNode<MemStorage>) {
     while node.has_ready() {
         let mut ready = node.ready();
         if !ready.snapshot().is_empty() {
@@ -79,16 +101,20 @@ fn run_rounds(node: &mut RawNode<MemStorage>) -> usize {
         let mut entries = ready.take_committed_entries();
         entries.extend(node.advance_append(ready).take_committed_entries());
         entries.iter().for_each(|entry| _ = apply_conf_change(node, entry));
-        applied += entries.len();
         node.advance_apply();
     }
-    applied
 }
 
 /// A message of every type for each list of entries, with `bytes` in all its other fields of bytes.
 fn messages_with(bytes: &Bytes) -> Vec<Message> {
-    let entry = |kind, index, data: &Bytes| Entry { r#type: Some(kind), term: Some(2), index: Some(index), data: Some(data.clone()) };
-    let valid = Bytes::from(prost::Message::encode_to_vec(&ConfChange { node_id: Some(4), ..ConfChange::default() }));
+    let entry = |kind, index, data: &Bytes| Entry {
+        r#type: Some(kind),
+        term: Some(2),
+        index: Some(index),
+        data: Some(data.clone()),
+    };
+    let valid =
+        Bytes::from(prost::Message::encode_to_vec(&ConfChange { node_id: Some(4), ..ConfChange::default() }));
     let mut lists = Vec::new();
     for kind in 0..3 {
         lists.push(vec![entry(kind, 1, bytes)]);
@@ -112,26 +138,43 @@ fn messages_with(bytes: &Bytes) -> Vec<Message> {
     (0..24).flat_map(|kind| lists.iter().map(move |entries| message(kind, entries))).collect()
 }
 
-/// protobuf 2 skips unknown groups by recursion without a limit (RUSTSEC-2024-0437). If these bytes reached its parser, the
-/// stack would overflow and abort this test. raft-rs parses the membership changes that are proposed to a leader.
+/// Unknown protobuf groups that are nested to this depth.
+fn nested_groups(depth: usize) -> Vec<u8> {
+    const START_OF_GROUP_15: u8 = 15 << 3 | 3;
+    const END_OF_GROUP_15: u8 = 15 << 3 | 4;
+    [vec![START_OF_GROUP_15; depth], vec![END_OF_GROUP_15; depth]].concat()
+}
+
+/// RUSTSEC-2024-0437 is about nested groups. protobuf 2.28 rejects them at any depth, and raft-rs logs that: so its log
+/// shows whether these bytes have reached the parser. prost accepts the shallow groups. The small stack would reveal a
+/// recursion without a limit in any parser.
 #[test]
 fn no_bytes_of_a_peer_reach_the_parser_of_protobuf() {
-    const START_OF_GROUP_15: u8 = 15 << 3 | 3;
-    let groups = vec![START_OF_GROUP_15; 50_000];
-    // The same inside the field `changes` of a `ConfChangeV2`.
-    let mut nested = Vec::new();
-    prost::encoding::bytes::encode(2, &groups, &mut nested);
-    let test = move || {
-        let mut applied = 0;
-        for message in [groups, nested].into_iter().flat_map(|bytes| messages_with(&bytes.into())) {
-            for role in [StateRole::Leader, StateRole::Candidate, StateRole::Follower] {
-                let mut node = node_as(role);
-                let _ = step(&mut node, message.clone());
-                applied += run_rounds(&mut node);
-            }
+    let test = || {
+        let mut payloads = Vec::from([2, 50_000].map(nested_groups));
+        // The same inside the field `changes` of a `ConfChangeV2`.
+        for groups in payloads.clone() {
+            let mut change = Vec::new();
+            prost::encoding::bytes::encode(2, &groups, &mut change);
+            payloads.push(change);
         }
-        applied
+        let with_step = ParseErrors::default();
+        for payload in payloads {
+            let without_step = ParseErrors::default();
+            for message in messages_with(&payload.into()) {
+                for role in [StateRole::Leader, StateRole::Candidate, StateRole::Follower] {
+                    let mut node = node_as(role, &with_step);
+                    let _ = step(&mut node, message.clone());
+                    run_rounds(&mut node);
+                }
+                if message.is(MessageType::MsgProp) {
+                    let proposal = to_raft_rs(message).expect("only its entries are invalid");
+                    let _ = node_as(StateRole::Leader, &without_step).step(proposal);
+                }
+            }
+            assert!(without_step.count() > 0, "`RawNode::step` parses these bytes, and the log shows it");
+        }
+        assert_eq!(with_step.count(), 0);
     };
-    let thread = thread::Builder::new().stack_size(256 << 10).spawn(test).expect("a thread");
-    assert!(thread.join().expect("no panic") > 0, "no message was accepted");
+    thread::Builder::new().stack_size(256 << 10).spawn(test).expect("a thread").join().expect("no panic");
 }
