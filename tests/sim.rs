@@ -13,12 +13,14 @@
 //! frames with the flipped bit on, deliveries of that connection are not checked. What is checked: no panic,
 //! memory in proportion to received bytes, the messages before it are a prefix, and other connections work.
 //!
-//! Links, which carry both directions, have a smaller simulation with the same faults: `sim/links.rs`.
+//! Links, which carry both directions, have a smaller simulation with the same faults: `sim/links/`.
 //!
-//! `RAFTRING_SIM_SEED` runs one seed, `RAFTRING_SIM_SEEDS` sets how many, from that one on.
+//! `RAFTRING_SIM_SEED` runs one seed, `RAFTRING_SIM_SEEDS` sets how many, from that one on, or a range such as `17..20`.
 
 #[path = "sim/mod.rs"]
 mod sim;
+
+use std::ops::Range;
 
 use sim::{Bug, LinkTally, Tally, run_links, run_many, run_seed};
 
@@ -34,18 +36,23 @@ const LINK_SEEDS: u64 = SEEDS / 4;
 /// Enough to detect every planted bug many times.
 const SEEDS_PER_BUG: u64 = 300;
 
-fn number(name: &str) -> Option<u64> {
-    let text = std::env::var(name).ok()?;
-    Some(text.parse().unwrap_or_else(|_| panic!("{name} is not a number: {text}")))
+/// The seeds that the environment selects, or else the first `count`.
+fn seeds(count: u64) -> Range<u64> {
+    let number =
+        |text: &str| text.parse().unwrap_or_else(|_| panic!("{text:?} is not a seed or a count of seeds"));
+    let first: Option<u64> = std::env::var("RAFTRING_SIM_SEED").ok().map(|text| number(&text));
+    let text = std::env::var("RAFTRING_SIM_SEEDS").ok();
+    if let Some((start, end)) = text.as_ref().and_then(|text| text.split_once("..")) {
+        return number(start)..number(end);
+    }
+    let count = text.map_or_else(|| first.map_or(count, |_| 1), |text| number(&text));
+    first.unwrap_or(0)..first.unwrap_or(0) + count
 }
 
 #[test]
 fn streams_survive_every_fault_of_the_wire() {
-    let first = number("RAFTRING_SIM_SEED");
-    let count = number("RAFTRING_SIM_SEEDS").unwrap_or_else(|| first.map_or(SEEDS, |_| 1));
-    let first = first.unwrap_or(0);
-    let seeds = first..first + count;
-    let is_full = count >= SEEDS_THAT_COVER_ALL;
+    let seeds = seeds(SEEDS);
+    let is_full = seeds.end >= seeds.start + SEEDS_THAT_COVER_ALL;
     let start = std::time::Instant::now();
     let tally = run_many(seeds, None).unwrap_or_else(|failure| panic!("{failure}"));
     println!("{tally}in {:?}", start.elapsed());
@@ -56,18 +63,20 @@ fn streams_survive_every_fault_of_the_wire() {
 
 #[test]
 fn links_survive_every_fault_of_the_wire() {
-    let first = number("RAFTRING_SIM_SEED");
-    let count = number("RAFTRING_SIM_SEEDS").unwrap_or_else(|| first.map_or(LINK_SEEDS, |_| 1));
-    let first = first.unwrap_or(0);
+    let seeds = seeds(LINK_SEEDS);
+    let is_full = seeds.end >= seeds.start + SEEDS_THAT_COVER_ALL;
     let mut tally = LinkTally::default();
-    for seed in first..first + count {
-        run_links(seed, &mut tally).unwrap_or_else(|what| panic!("seed {seed}: {what}"));
+    for seed in seeds {
+        run_links(seed, true, &mut tally).unwrap_or_else(|what| panic!("seed {seed}: {what}"));
     }
     println!("{tally:#?}");
-    assert!(
-        count < SEEDS_THAT_COVER_ALL || !format!("{tally:?}").contains(": 0"),
-        "not all was covered: {tally:#?}"
-    );
+    assert!(!is_full || !format!("{tally:?}").contains(": 0"), "not all was covered: {tally:#?}");
+}
+
+#[test]
+fn the_simulator_catches_members_that_keep_their_streams() {
+    let failure = (0..SEEDS_PER_BUG).find_map(|seed| run_links(seed, false, &mut LinkTally::default()).err());
+    assert!(failure.as_ref().is_some_and(|what| what.starts_with("no common link")), "{failure:?}");
 }
 
 #[test]

@@ -21,6 +21,7 @@ use thiserror::Error;
 use crate::id::{ClusterId, MemberId};
 use crate::proto::codec::{Implausible, StreamKind};
 use crate::proto::handshake::{DialRefusal, Refusal};
+use crate::proto::link::NoLinkReason;
 use crate::proto::pipeline::PostRefusal;
 use crate::proto::probe::{RoundTripper, Warning};
 use crate::proto::snapshot::{NoSlot, SinkFailure, SizeMismatch};
@@ -416,6 +417,9 @@ pub enum Event {
     },
     /// A follower that was reported as slow has kept up with the others for 10 s.
     FollowerRecovered { peer: MemberId },
+    /// One of etcd's streams has been up for 5 s instead of a link, so requests and groups cannot use it. Reported once, until
+    /// the reason changes or a link was up. [`NoLinkReason::NotConfirmed`] is reported only with `Config::requests` or groups.
+    NoLink { peer: MemberId, kind: StreamKind, reason: NoLinkReason },
 }
 
 /// The transport that an event is from.

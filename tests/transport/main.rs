@@ -19,6 +19,7 @@ mod groups;
 mod handover;
 mod hostile;
 mod lending;
+mod link_retries;
 mod links;
 mod loopback;
 mod metrics;

@@ -2,7 +2,18 @@
 
 /// `S` is the handle of a socket, `L` a link that waits to be read.
 #[derive(Debug)]
-pub struct Inbound<S, L>(State<S, L>);
+pub struct Inbound<S, L> {
+    state: State<S, L>,
+    retry: Retry<S>,
+}
+
+/// A dial that offers a link while a stream is read. It may outlast the stream.
+#[derive(Debug)]
+enum Retry<S> {
+    None,
+    Connecting,
+    Dialling(S),
+}
 
 #[derive(Debug)]
 enum State<S, L> {
@@ -12,64 +23,94 @@ enum State<S, L> {
         socket: S,
         is_link: bool,
     },
-    /// The peer has dialled a link. It is read as soon as the reader has released the last connection.
+    /// The peer or a retry has dialled a link. It is read as soon as the reader has released the last connection.
     Arrived(L),
 }
 
 impl<S, L> Default for Inbound<S, L> {
     fn default() -> Self {
-        Self(State::Down)
+        Self { state: State::Down, retry: Retry::None }
     }
 }
 
 impl<S, L> Inbound<S, L> {
     /// The socket that is dialled or read.
     pub const fn socket(&self) -> Option<&S> {
-        match &self.0 {
+        match &self.state {
             State::Dialling(socket) | State::Up { socket, .. } => Some(socket),
             State::Down | State::Arrived(_) => None,
         }
     }
 
     pub const fn is_down(&self) -> bool {
-        matches!(self.0, State::Down)
+        matches!(self.state, State::Down)
     }
 
     pub const fn is_link(&self) -> bool {
-        matches!(self.0, State::Up { is_link: true, .. })
+        matches!(self.state, State::Up { is_link: true, .. })
+    }
+
+    pub const fn is_stream(&self) -> bool {
+        matches!(self.state, State::Up { is_link: false, .. })
     }
 
     pub const fn has_arrived(&self) -> bool {
-        matches!(self.0, State::Arrived(_))
+        matches!(self.state, State::Arrived(_))
     }
 
-    /// A dial has connected.
+    /// No other dial may begin meanwhile.
+    pub const fn is_retrying(&self) -> bool {
+        !matches!(self.retry, Retry::None)
+    }
+
+    /// The socket of the retry, which a link of the peer makes useless.
+    pub const fn retry_socket(&self) -> Option<&S> {
+        match &self.retry {
+            Retry::Dialling(socket) => Some(socket),
+            Retry::None | Retry::Connecting => None,
+        }
+    }
+
+    pub fn begin_retry(&mut self) {
+        debug_assert!(self.is_stream() && !self.is_retrying(), "one retry at a time, beside a stream");
+        self.retry = Retry::Connecting;
+    }
+
+    pub fn end_retry(&mut self) {
+        self.retry = Retry::None;
+    }
+
+    /// A dial or a retry has connected.
     ///
     /// # Errors
     /// The socket, to be shut down, if a link has arrived meanwhile.
     pub fn begin_dial(&mut self, socket: S) -> Result<(), S> {
-        if self.has_arrived() {
+        if self.has_arrived() || self.is_link() {
             return Err(socket);
         }
+        if self.is_retrying() {
+            self.retry = Retry::Dialling(socket);
+            return Ok(());
+        }
         debug_assert!(self.is_down(), "a stream dials only while it has no connection");
-        self.0 = State::Dialling(socket);
+        self.state = State::Dialling(socket);
         Ok(())
     }
 
-    /// The peer has dialled a link, which replaces any other connection. Returns the socket to shut down.
+    /// The peer or a retry has dialled a link, which replaces any other connection. Returns the socket to shut down.
     #[must_use]
     pub fn handle_link(&mut self, link: L) -> Option<S> {
-        match std::mem::replace(&mut self.0, State::Arrived(link)) {
+        match std::mem::replace(&mut self.state, State::Arrived(link)) {
             State::Dialling(socket) | State::Up { socket, .. } => Some(socket),
             State::Down | State::Arrived(_) => None,
         }
     }
 
     pub fn take_arrived(&mut self) -> Option<L> {
-        match std::mem::replace(&mut self.0, State::Down) {
+        match std::mem::replace(&mut self.state, State::Down) {
             State::Arrived(link) => Some(link),
             other => {
-                self.0 = other;
+                self.state = other;
                 None
             }
         }
@@ -78,14 +119,14 @@ impl<S, L> Inbound<S, L> {
     /// The connection is read from now on.
     pub fn begin(&mut self, socket: S, is_link: bool) {
         debug_assert!(!self.has_arrived(), "a link that has arrived is read first");
-        debug_assert!(!matches!(self.0, State::Up { .. }), "one connection is read at a time");
-        self.0 = State::Up { socket, is_link };
+        debug_assert!(!matches!(self.state, State::Up { .. }), "one connection is read at a time");
+        self.state = State::Up { socket, is_link };
     }
 
     /// The dial has failed, or the connection is not read any more. A link that has arrived stays.
     pub fn end(&mut self) {
         if !self.has_arrived() {
-            self.0 = State::Down;
+            self.state = State::Down;
         }
     }
 }

@@ -8,7 +8,8 @@ use crate::proto::stream::Echoes;
 /// dial follows its first immediately.
 const REPLACE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Above this rate the next replacement waits for [`REPLACE_PENALTY`].
+/// Above this rate the next stream waits for [`REPLACE_PENALTY`]. A link does not: a few seconds of resets reach the rate,
+/// and requests and groups have no other way.
 const REPLACEMENTS_A_MINUTE_MAX: u32 = 60;
 
 const REPLACE_PENALTY: Duration = Duration::from_secs(30);
@@ -18,9 +19,9 @@ const REPLACE_PENALTY: Duration = Duration::from_secs(30);
 pub struct Outbound<S> {
     connection: Option<Connection<S>>,
     /// The connection that arrived last. Only that one waits, so that a member that dials too often cannot pile them up.
-    newest: Ticket,
-    /// When a replacement is next admitted without delay.
-    replace_at: Option<Instant>,
+    newest: u64,
+    /// When the last connection began, and whether it exceeded the rate.
+    began: Option<(Instant, bool)>,
     /// When the current minute began, and the replacements in it.
     minute: Option<(Instant, u32)>,
 }
@@ -47,7 +48,10 @@ enum Phase {
 
 /// Identifies a connection that waits to replace the current one.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct Ticket(u64);
+pub struct Ticket {
+    number: u64,
+    is_link: bool,
+}
 
 /// Whether a connection may replace the current one.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -61,7 +65,7 @@ pub enum Admission {
 
 impl<S> Default for Outbound<S> {
     fn default() -> Self {
-        Self { connection: None, newest: Ticket(0), replace_at: None, minute: None }
+        Self { connection: None, newest: 0, began: None, minute: None }
     }
 }
 
@@ -77,16 +81,19 @@ impl<S> Outbound<S> {
     }
 
     /// The peer has dialled a connection, which supersedes those that wait.
-    pub const fn arrive(&mut self) -> Ticket {
-        self.newest.0 += 1;
-        self.newest
+    pub const fn arrive(&mut self, is_link: bool) -> Ticket {
+        self.newest += 1;
+        Ticket { number: self.newest, is_link }
     }
 
     pub fn admit(&self, ticket: Ticket, now: Instant) -> Admission {
-        if ticket != self.newest {
+        if ticket.number != self.newest {
             return Admission::Superseded;
         }
-        self.replace_at.filter(|&at| at > now).map_or(Admission::Now, Admission::At)
+        let pause =
+            |is_flapping| if is_flapping && !ticket.is_link { REPLACE_PENALTY } else { REPLACE_INTERVAL };
+        let replace_at = self.began.map(|(at, is_flapping)| at + pause(is_flapping));
+        replace_at.filter(|&at| at > now).map_or(Admission::Now, Admission::At)
     }
 
     /// Makes a connection the current one, and decides when it may be replaced.
@@ -98,7 +105,7 @@ impl<S> Outbound<S> {
         let (since, before) = minute.unwrap_or((now, 0));
         let is_flapping = before >= REPLACEMENTS_A_MINUTE_MAX;
         self.minute = (!is_flapping).then_some((since, before + 1));
-        self.replace_at = Some(now + if is_flapping { REPLACE_PENALTY } else { REPLACE_INTERVAL });
+        self.began = Some((now, is_flapping));
     }
 
     /// The handshake is written, and messages may follow. `echoes` if the reader answers heartbeats.
@@ -159,10 +166,10 @@ mod tests {
     fn only_the_newest_connection_waits_for_its_turn() {
         let mut outbound = Outbound::default();
         let now = Instant::now();
-        let first = outbound.arrive();
+        let first = outbound.arrive(false);
         assert_eq!(outbound.admit(first, now), Admission::Now);
         outbound.begin(1, now);
-        let [second, third] = [(); 2].map(|()| outbound.arrive());
+        let [second, third] = [(); 2].map(|()| outbound.arrive(false));
         assert_eq!(outbound.admit(second, now), Admission::Superseded);
         assert_eq!(outbound.admit(third, now), Admission::At(now + REPLACE_INTERVAL));
         assert_eq!(outbound.admit(third, now + REPLACE_INTERVAL), Admission::Now);
@@ -175,7 +182,9 @@ mod tests {
         let mut replace = || {
             outbound.close();
             outbound.begin((), now);
-            let ticket = outbound.arrive();
+            let link = outbound.arrive(true);
+            assert_eq!(outbound.admit(link, now), Admission::At(now + REPLACE_INTERVAL));
+            let ticket = outbound.arrive(false);
             outbound.admit(ticket, now)
         };
         for _ in 0..REPLACEMENTS_A_MINUTE_MAX {

@@ -6,20 +6,19 @@
 //!   chooses one connection                   uses the one that was chosen
 //! ```
 
+mod fallback;
 mod part;
 
+pub use fallback::{Fallback, NoLinkReason};
 pub use part::Part;
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use super::codec::link::{GROUPS, Hello};
 use crate::id::MemberId;
 
 /// An option of `Connection`: offered by the client, confirmed by the server. etcd ignores it.
 pub const LINK_OPTION: &str = "raftring-link";
-
-/// For how long etcd's streams are requested after a confirmed link has failed.
-const OFFER_PAUSE: Duration = Duration::from_secs(60);
 
 /// The links of one kind between the local member and one peer.
 #[derive(Debug)]
@@ -33,7 +32,8 @@ pub struct Negotiation {
     current: Option<Hello>,
     /// A hello was sent, and the server's has not arrived.
     is_dialling: bool,
-    offers_from: Option<Instant>,
+    /// Starts again with each link.
+    pub fallback: Fallback,
 }
 
 impl Negotiation {
@@ -45,12 +45,8 @@ impl Negotiation {
             links: 0,
             current: None,
             is_dialling: false,
-            offers_from: None,
+            fallback: Fallback::default(),
         }
-    }
-
-    pub fn offers(&self, now: Instant) -> bool {
-        self.offers_from.is_none_or(|from| now >= from)
     }
 
     /// The hello of a client whose offer was confirmed; `None` if a link is up already.
@@ -73,7 +69,7 @@ impl Negotiation {
     pub fn handle_failure(&mut self, is_declined: bool, now: Instant) {
         self.is_dialling = false;
         if !is_declined && self.current.is_none() {
-            self.offers_from = Some(now + OFFER_PAUSE);
+            self.fallback.handle_failure(NoLinkReason::HelloFailed, now);
         }
     }
 
@@ -110,7 +106,7 @@ impl Negotiation {
 
     fn begin(&mut self, theirs: &Hello) {
         self.links += 1;
-        self.offers_from = None;
+        self.fallback = Fallback::default();
         self.current = Some(*theirs);
     }
 

@@ -6,8 +6,6 @@ use rand::{Rng, SeedableRng};
 
 use super::*;
 
-const MS: Duration = Duration::from_millis(1);
-
 /// What has not arrived yet.
 #[derive(Clone, Copy, Debug)]
 enum News {
@@ -49,7 +47,7 @@ impl Network {
 
     fn dial(&mut self, from: usize) {
         let member = &mut self.members[from];
-        if member.dialling.is_some() || member.current.is_some() || !member.negotiation.offers(self.now) {
+        if member.dialling.is_some() || member.current.is_some() {
             return;
         }
         if let Some(hello) = member.negotiation.begin_dial() {
@@ -154,8 +152,6 @@ fn both_members_use_the_same_connection() {
             }
         }
         network.deliver_all(&mut random);
-        // Failed dials are followed by a pause.
-        network.now += OFFER_PAUSE;
         for _ in 0..3 {
             network.dial(random.random_range(0..2));
             network.dial(0);
@@ -186,14 +182,14 @@ fn the_lower_id_declines_while_it_dials_and_the_higher_one_accepts() {
 }
 
 #[test]
-fn a_failure_pauses_the_offers_and_a_decline_does_not() {
+fn a_failure_leads_to_a_stream_and_a_decline_does_not() {
     let (mut negotiation, now) = (member(1, 2, 10).negotiation, Instant::now());
     negotiation.begin_dial();
     negotiation.handle_failure(true, now);
-    assert!(negotiation.offers(now));
+    assert!(negotiation.fallback.offers());
     negotiation.begin_dial();
     negotiation.handle_failure(false, now);
-    assert!(!negotiation.offers(now + OFFER_PAUSE - MS) && negotiation.offers(now + OFFER_PAUSE));
+    assert!(!negotiation.fallback.offers());
     assert!(negotiation.accept(&hello(20, 0)).is_ok());
-    assert!(negotiation.offers(now), "links work");
+    assert!(negotiation.fallback.offers(), "links work");
 }

@@ -1,18 +1,19 @@
 //! Links: two members that both dial each other, and use one connection for both directions.
 //!
-//! The handshake before the hellos is one byte each way, because `World` simulates HTTP. Where a member would use
-//! etcd's streams after a link has failed, it waits. Faults are those of [`Plan`]; a restart resets the connections,
+//! The handshake before the hellos is one byte each way, because `World` simulates HTTP. etcd's streams, which follow
+//! a failed link, carry nothing here. Faults are those of [`Plan`], and hellos that break; a restart resets the connections,
 //! leaves them half-open, or ends them in order.
 //!
 //! Checked: each direction of a connection delivers a prefix of what was encoded for it; an orderly end comes last;
-//! and after the last fault both members use the same connection, for good.
+//! and within seconds of the last fault both members use the same link, for good.
+
+mod handshake;
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use raftring::buf::{Chain, Pool};
-use raftring::proto::codec::link::{Greeting, Hello, parse_greeting, write_end};
-use raftring::proto::connection::{Admission, Inbound, Outbound, Ticket};
+use raftring::proto::connection::{Inbound, Outbound};
 use raftring::proto::link::Negotiation;
 use raftring::proto::stream::{
     Echo, Echoes, ReadError, StreamFormat, StreamReader, StreamReaderConfig, StreamWriter, StreamWriterConfig,
@@ -22,18 +23,15 @@ use raftring::{Dialect, FrameLimits, StreamKind};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-use super::dial::DIAL_TIMEOUT;
+use self::handshake::{Dial, Served};
 use super::ledger::Ledger;
 use super::load::Application;
 use super::node::{HEARTBEAT_INTERVAL, READ_TIMEOUT, STALL_TIMEOUT, member};
 use super::plan::{Plan, ms};
 use super::wire::Pipe;
 
-/// Between two dials.
-const PACE: Duration = ms(100);
-
-/// A member whose confirmed link failed offers none for a minute; before that a silent cut is noticed.
-const HEAL_BOUND: Duration = ms(60_000 + 3 * 5_000);
+/// A silent cut is noticed after 5 s. Or a dial hangs for 2 s, and the next retry follows within 4 s.
+const HEAL_BOUND: Duration = ms(7_000);
 
 /// How long the members keep their link once they have one.
 const SETTLE: Duration = ms(8_000);
@@ -48,6 +46,8 @@ pub(crate) struct LinkTally {
     pub(crate) declined: usize,
     pub(crate) replaced: usize,
     pub(crate) failed_hellos: usize,
+    pub(crate) retries: usize,
+    pub(crate) replaced_streams: usize,
     pub(crate) superseded: usize,
     pub(crate) orderly_ends: usize,
     pub(crate) silences: usize,
@@ -74,25 +74,8 @@ struct Conn {
     has_ended: [bool; 2],
     is_reset: bool,
     is_corrupt: bool,
+    breaks_at_hello: bool,
     faults: Vec<(Duration, Fault)>,
-}
-
-#[derive(Debug)]
-struct Dial {
-    conn: usize,
-    bytes: Vec<u8>,
-    is_confirmed: bool,
-    deadline: Duration,
-}
-
-#[derive(Debug)]
-struct Served {
-    conn: usize,
-    bytes: Vec<u8>,
-    hello: Option<(Hello, Ticket)>,
-    /// The hello was accepted; its answer is written at this time, as this link.
-    answered: Option<(Duration, u64)>,
-    deadline: Duration,
 }
 
 #[derive(Debug)]
@@ -122,6 +105,10 @@ struct Node {
 
 struct Links<'t> {
     plan: Plan,
+    /// Chance that a connection breaks when its client sends the hello.
+    broken_hellos: f64,
+    /// Whether each member retries the link while it has a stream. Earlier releases do not.
+    retries: [bool; 2],
     rng: SmallRng,
     base: Instant,
     now: Duration,
@@ -144,14 +131,22 @@ fn in_group(message: Message, group: u64) -> Message {
     }
 }
 
-/// Runs one seed.
-pub(crate) fn run_links(seed: u64, tally: &mut LinkTally) -> Result<(), String> {
+/// Runs one seed. Without `retries` both members keep their streams, which is a bug; otherwise at most one does.
+pub(crate) fn run_links(seed: u64, retries: bool, tally: &mut LinkTally) -> Result<(), String> {
     let mut rng = SmallRng::seed_from_u64(seed);
-    let plan = Plan::draw(&mut rng);
+    let mut plan = Plan::draw(&mut rng);
+    let broken_hellos = [0.0, 0.0, 0.5, 1.0][rng.random_range(0..4)];
+    if broken_hellos > 0.0 && rng.random_bool(0.2) {
+        // Long enough for the longest pause, and for the limit on replacements.
+        plan.calm_at *= 6;
+    }
+    let retries = [[true, true], [true, true], [true, false], [false, true]][rng.random_range(0..4)]
+        .map(|it| it && retries);
     let base = Instant::now();
     let nodes = [0, 1].map(|at| node(at, 0, &mut rng, base, ms(0)));
     let restarts = rng.random_range(0..3);
-    let mut world = Links { plan, rng, base, now: ms(0), nodes, conns: Vec::new(), tally };
+    let mut world =
+        Links { plan, broken_hellos, retries, rng, base, now: ms(0), nodes, conns: Vec::new(), tally };
     let calm_at = world.plan.calm_at;
     while world.now < calm_at {
         if world.rng.random_bool(f64::from(restarts) / 2_000.0) {
@@ -270,6 +265,7 @@ impl Links<'_> {
             if self.now < self.plan.calm_at && self.rng.random_bool(0.04) {
                 self.send(at, 1);
             }
+            self.end_broken_streams(at);
             self.dial(at);
             self.serve(at);
             self.read(at)?;
@@ -284,7 +280,11 @@ impl Links<'_> {
         let node = &self.nodes[at];
         let link = node.link.as_ref().map(|link| &link.conn);
         let dial = node.dial.as_ref().map(|dial| &dial.conn);
-        let are_same = node.inbound.socket() == link.or(dial) && node.outbound.socket() == link;
+        let are_same = match link {
+            Some(_) => [node.inbound.socket(), node.outbound.socket(), dial] == [link, link, None],
+            None if node.inbound.is_retrying() => node.inbound.retry_socket() == dial,
+            None => node.inbound.socket().filter(|_| !node.inbound.is_stream()) == dial,
+        };
         let are_up = [node.inbound.is_link(), node.outbound.is_up(), node.writer.is_working()];
         if !are_same || are_up != [link.is_some(); 3] {
             return Err(format!("link {link:?}, dial {dial:?}: {:?}, {:?}", node.inbound, node.outbound));
@@ -377,155 +377,7 @@ impl Links<'_> {
         self.nodes[at] = node(at, epoch, &mut self.rng, self.base, self.now);
     }
 
-    // ---- the handshake, as in `src/peer/dial.rs` ------------------------------------------------
-
-    fn dial(&mut self, at: usize) {
-        let instant = self.instant();
-        let node = &mut self.nodes[at];
-        let Some(mut dial) = node.dial.take() else {
-            if node.inbound.is_down() && self.now >= node.dial_at && node.negotiation.offers(instant) {
-                self.connect(at);
-            }
-            return;
-        };
-        let conn = dial.conn;
-        let arrived = self.take(at, conn).filter(|_| self.now < dial.deadline);
-        dial.bytes.extend(arrived.iter().flatten());
-        let node = &mut self.nodes[at];
-        if !dial.is_confirmed && !dial.bytes.is_empty() {
-            dial.bytes.remove(0);
-            let Some(hello) = node.negotiation.begin_dial() else { return self.hang_up(at, conn) };
-            dial.is_confirmed = true;
-            let mut bytes = Vec::new();
-            hello.write(&mut bytes);
-            self.put(conn, 1 - at, bytes);
-        }
-        let negotiation = &mut self.nodes[at].negotiation;
-        match parse_greeting(&dial.bytes) {
-            Ok(Some((Greeting::Hello(theirs), len))) if dial.is_confirmed => {
-                let number = negotiation.handle_answer(&theirs);
-                self.begin(at, conn, number, &dial.bytes[len..]);
-            }
-            Ok(None) if arrived.is_some() => self.nodes[at].dial = Some(dial),
-            result => {
-                let is_declined = matches!(result, Ok(Some((Greeting::End(_), _))));
-                if dial.is_confirmed {
-                    negotiation.handle_failure(is_declined, instant);
-                    *if is_declined { &mut self.tally.declined } else { &mut self.tally.failed_hellos } += 1;
-                }
-                self.hang_up(at, conn);
-            }
-        }
-    }
-
-    fn connect(&mut self, at: usize) {
-        let conn = self.conns.len();
-        self.conns.push(Conn::default());
-        let plan = &self.plan;
-        for (fault, chance) in [
-            (Fault::Reset, plan.rst),
-            (Fault::Close, plan.fin),
-            (Fault::Vanish, plan.half_open.max(plan.vanish)),
-            (Fault::Corrupt, plan.corrupt),
-        ] {
-            if self.rng.random_bool(chance) {
-                let within = ms([1, 10, 100, 1_000][self.rng.random_range(0..4)]);
-                let after = self.rng.random_range(ms(0)..within);
-                self.conns[conn].faults.push((self.now + after, fault));
-            }
-        }
-        let deadline = self.now + DIAL_TIMEOUT;
-        self.put(conn, 1 - at, vec![b'?']);
-        self.nodes[at].inbound.begin_dial(conn).expect("a link that arrives is read at once");
-        self.nodes[at].dial = Some(Dial { conn, bytes: Vec::new(), is_confirmed: false, deadline });
-        let served = Served { conn, bytes: Vec::new(), hello: None, answered: None, deadline };
-        self.nodes[1 - at].served.push(served);
-    }
-
-    fn hang_up(&mut self, at: usize, conn: usize) {
-        self.close(at, conn);
-        self.nodes[at].inbound.end();
-        self.nodes[at].dial_at = self.now + PACE;
-    }
-
-    fn serve(&mut self, at: usize) {
-        for mut served in std::mem::take(&mut self.nodes[at].served) {
-            let conn = served.conn;
-            if let Some((written_at, number)) = served.answered {
-                if self.now < written_at {
-                    self.nodes[at].served.push(served);
-                } else if self.nodes[at].negotiation.is_current(number) && !self.conns[conn].is_reset {
-                    self.arrive(at, conn, number);
-                } else {
-                    self.tally.superseded += 1;
-                    self.nodes[at].negotiation.end(number);
-                    self.close(at, conn);
-                }
-                continue;
-            }
-            let Some(bytes) = self.take(at, conn).filter(|_| self.now < served.deadline) else {
-                self.close(at, conn);
-                continue;
-            };
-            let is_silent = bytes.is_empty();
-            served.bytes.extend(bytes);
-            if served.bytes.first() == Some(&b'?') {
-                served.bytes.remove(0);
-                self.put(conn, 1 - at, vec![b'!']);
-            }
-            match parse_greeting(&served.bytes) {
-                Ok(None) => {}
-                Ok(Some((Greeting::Hello(hello), _))) if served.hello.is_none() || is_silent => {
-                    served.hello.get_or_insert_with(|| (hello, self.nodes[at].outbound.arrive()));
-                }
-                _ => {
-                    self.close(at, conn);
-                    continue;
-                }
-            }
-            let admission =
-                served.hello.map(|(_, ticket)| self.nodes[at].outbound.admit(ticket, self.instant()));
-            if admission == Some(Admission::Superseded) {
-                self.close(at, conn);
-                continue;
-            }
-            if let Some((hello, _)) = served.hello.filter(|_| admission == Some(Admission::Now)) {
-                let mut answer = Vec::new();
-                match self.nodes[at].negotiation.accept(&hello) {
-                    Ok(own) => {
-                        own.write(&mut answer);
-                        let written_at = self.now + self.rng.random_range(ms(0)..ms(50));
-                        served.answered = Some((written_at, own.links));
-                    }
-                    Err(reason) => write_end(&mut answer, reason),
-                }
-                self.put(conn, 1 - at, answer);
-                if served.answered.is_none() {
-                    self.close(at, conn);
-                    continue;
-                }
-            }
-            self.nodes[at].served.push(served);
-        }
-    }
-
-    /// The other member has dialled this link, which ends the dial or the link of this one.
-    fn arrive(&mut self, at: usize, conn: usize, number: u64) {
-        if let Some(replaced) = self.nodes[at].inbound.handle_link(conn) {
-            self.close(at, replaced);
-        }
-        let instant = self.instant();
-        let node = &mut self.nodes[at];
-        if let Some(old) = node.link.take() {
-            node.negotiation.end(old.number);
-        }
-        if node.dial.take().is_some_and(|dial| dial.is_confirmed) {
-            node.negotiation.handle_failure(false, instant);
-        }
-        node.inbound.end();
-        let conn = node.inbound.take_arrived().expect("it outlasts what it replaces");
-        self.begin(at, conn, number, &[]);
-    }
+    // ---- the link ------------------------------------------------------------------------------
 
     /// Reads from this connection and writes to it.
     fn begin(&mut self, at: usize, conn: usize, number: u64, rest: &[u8]) {
@@ -566,8 +418,6 @@ impl Links<'_> {
         self.nodes[at].queue.clear();
         self.hang_up(at, link.conn);
     }
-
-    // ---- the link ------------------------------------------------------------------------------
 
     fn read(&mut self, at: usize) -> Result<(), String> {
         let Some(mut link) = self.nodes[at].link.take() else { return Ok(()) };
