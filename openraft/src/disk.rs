@@ -26,7 +26,7 @@ use serde::{Serialize, de::DeserializeOwned};
 pub struct Disk(Store);
 
 impl Disk {
-    /// Opens the file, or creates it in an existing folder. Blocks while it checks the file after a crash.
+    /// Opens the file, or creates it in an existing folder. Blocks while it rewrites and checks the file after a crash.
     ///
     /// # Errors
     /// If the file is in use, cannot be read or written, or is not such a log.

@@ -95,7 +95,7 @@ impl<V: Version, S> Pipeline<V, S> {
 
 impl<V: Version, S: Stream<Item = Append<V>> + Unpin> Pipeline<V, S> {
     /// What the member has stored, until `input` ends or an error arrives. The parts of the first append are reported
-    /// together.
+    /// together, and so are appends that end at the same entry.
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Stored<V>, Failure>>> {
         loop {
             while self.bytes < PIPELINE_BYTES_MAX {
@@ -137,6 +137,9 @@ impl<V: Version, S: Stream<Item = Append<V>> + Unpin> Pipeline<V, S> {
                     self.unreported = last;
                     continue;
                 }
+                // openraft credits a success to the last request that ends at this entry, such as one that only carries a
+                // commit index, and confirms reads and leases by the time of that request. So its response must count.
+                (Ok(Ok(last)), _) if self.sent.front().is_some_and(|next| next.last == last) => continue,
                 // openraft continues behind what the member has, and learns of an error that persists then.
                 (Err(_), Some(last)) => {
                     self.end();
@@ -159,7 +162,7 @@ impl<V: Version, S: Stream<Item = Append<V>> + Unpin> Pipeline<V, S> {
     fn cut(&mut self, request: &Append<V>) {
         match wire::encode_append(request, self.client.request_bytes_max()) {
             Ok(parts) => self.parts = parts.into(),
-            Err(error) => self.fail(self.client.unreachable(&error)),
+            Err(error) => self.fail(self.client.unreachable(&error), request.last()),
         }
     }
 
@@ -174,7 +177,7 @@ impl<V: Version, S: Stream<Item = Append<V>> + Unpin> Pipeline<V, S> {
                 self.bytes += bytes;
                 self.sent.push_back(Sent { response: Ok(response), bytes, timeout, prev, last, is_reported });
             }
-            Err(error) => self.fail(self.client.failed(error, self.timeout)),
+            Err(error) => self.fail(self.client.failed(error, self.timeout), last),
         }
     }
 
@@ -184,8 +187,8 @@ impl<V: Version, S: Stream<Item = Append<V>> + Unpin> Pipeline<V, S> {
         self.sent.clear();
     }
 
-    /// Reports an error behind the answers to what was sent before.
-    fn fail(&mut self, error: Failure) {
+    /// Reports the error of an append that ends at `last`, after the responses to the earlier appends.
+    fn fail(&mut self, error: Failure, last: Option<V::LogId>) {
         self.input = None;
         self.parts.clear();
         self.sent.push_back(Sent {
@@ -193,7 +196,7 @@ impl<V: Version, S: Stream<Item = Append<V>> + Unpin> Pipeline<V, S> {
             bytes: 0,
             timeout: self.timeout,
             prev: None,
-            last: None,
+            last,
             is_reported: true,
         });
     }

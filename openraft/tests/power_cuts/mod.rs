@@ -24,6 +24,7 @@ struct Contents {
     bytes: Vec<u8>,
     journal: Vec<Operation>,
     flush_time: Duration,
+    fails_next_flush: bool,
 }
 
 /// A file in memory that records what is done to it. Clones share it.
@@ -32,7 +33,7 @@ pub(crate) struct SimulatedFile(Arc<Mutex<Contents>>);
 
 /// Which of the operations behind the last flush reach the disk.
 #[derive(Clone, Copy, Debug)]
-enum Survivors {
+pub(crate) enum Survivors {
     None,
     All,
     /// All but changes of the length, which a file system writes separately.
@@ -57,12 +58,17 @@ impl SimulatedFile {
         self.lock().flush_time = flush_time;
     }
 
-    fn operations(&self) -> usize {
+    /// As on Linux, the data of the failed flush stays readable, and no later flush writes it.
+    pub(crate) fn fail_next_flush(&self) {
+        self.lock().fails_next_flush = true;
+    }
+
+    pub(crate) fn operations(&self) -> usize {
         self.lock().journal.len()
     }
 
     /// The file after a power cut behind this many operations.
-    fn after_cut(&self, operations: usize, survivors: Survivors) -> Self {
+    pub(crate) fn after_cut(&self, operations: usize, survivors: Survivors) -> Self {
         let journal = &self.lock().journal[..operations];
         let flushed = journal.iter().rposition(|done| matches!(done, Operation::Flush)).unwrap_or(0);
         let mut random = 0_u64;
@@ -116,8 +122,13 @@ impl StorageBackend for SimulatedFile {
     fn sync_data(&self, eventual: bool) -> io::Result<()> {
         let flush_time = self.lock().flush_time;
         std::thread::sleep(flush_time);
+        let Contents { journal, fails_next_flush, .. } = &mut *self.lock();
+        if std::mem::take(fails_next_flush) {
+            while journal.pop_if(|done| matches!(done, Operation::Write(..))).is_some() {}
+            return Err(io::Error::other("the flush has failed"));
+        }
         if !eventual {
-            self.lock().journal.push(Operation::Flush);
+            journal.push(Operation::Flush);
         }
         Ok(())
     }
@@ -163,7 +174,7 @@ struct Promise {
     entries: usize,
 }
 
-fn entry(term: u64, index: u64) -> Entry {
+pub(crate) fn entry(term: u64, index: u64) -> Entry {
     // The last entry makes the file grow.
     let len = if index == 15 { 600_000 } else { 700 };
     Entry { term, index, value: term.to_string().repeat(len) }

@@ -1,13 +1,10 @@
 //! The requests to one member.
 
 use std::fmt;
-use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
 
 use futures_util::future::{Either, select};
-use futures_util::stream::{self, Iter};
 use openraft::error::{
     Fatal, InstallSnapshotError, NetworkError, RPCError, RaftError, ReplicationClosed, StreamingError,
     Timeout, Unreachable,
@@ -18,16 +15,15 @@ use openraft::raft::{
     SnapshotResponse, VoteRequest, VoteResponse,
 };
 use openraft::{
-    AnyError, ErrorSubject, ErrorVerb, LogId, OptionalSend, RaftNetwork, RaftTypeConfig, Snapshot,
-    StorageIOError, Vote,
+    AnyError, ErrorSubject, ErrorVerb, OptionalSend, RaftNetwork, RaftTypeConfig, Snapshot, StorageIOError,
+    Vote,
 };
 use raftring::{MemberId, StreamKind};
 use raftring_openraft_shared::wire::{self, Append};
-use raftring_openraft_shared::{
-    Client, Failure, Network, Pipeline, Rejected, SnapshotFailure, Stored, timeout,
-};
+use raftring_openraft_shared::{Client, Failure, Network, Rejected, SnapshotFailure};
 use tokio::io::{AsyncRead, AsyncSeek, AsyncWrite};
 
+use crate::appends::Appends;
 use crate::network::V09;
 
 type Error<C, E = RaftError<<C as RaftTypeConfig>::NodeId>> =
@@ -36,11 +32,9 @@ type Error<C, E = RaftError<<C as RaftTypeConfig>::NodeId>> =
 /// The requests to one member, for openraft.
 pub struct Connection<C: RaftTypeConfig> {
     entries: Arc<Client<V09<C>>>,
-    /// Heartbeats do not wait behind entries.
-    heartbeats: Arc<Client<V09<C>>>,
+    appends: Appends<C>,
     /// The id of this member, once its raft is served.
     own_id: Arc<OnceLock<C::NodeId>>,
-    unfinished: Option<Unfinished<C>>,
 }
 
 impl<C: RaftTypeConfig> fmt::Debug for Connection<C> {
@@ -48,18 +42,6 @@ impl<C: RaftTypeConfig> fmt::Debug for Connection<C> {
         f.debug_struct("Connection").field("target", self.entries.target()).finish_non_exhaustive()
     }
 }
-
-/// An append that has no answer yet. openraft drops each call after a heartbeat interval, in which a disk may not have
-/// written the entries, and repeats it.
-struct Unfinished<C: RaftTypeConfig> {
-    vote: Vote<C::NodeId>,
-    /// The last entry that openraft knows to be stored.
-    prev: Option<LogId<C::NodeId>>,
-    pipeline: Pipeline<V09<C>, One<Append<V09<C>>>>,
-}
-
-/// A stream of one item.
-type One<T> = Iter<std::array::IntoIter<T, 1>>;
 
 impl<C: RaftTypeConfig> Connection<C> {
     pub(crate) fn new(
@@ -73,7 +55,7 @@ impl<C: RaftTypeConfig> Connection<C> {
     {
         let client = |kind| Arc::new(Client::new(network, target.clone(), address, kind));
         let (entries, heartbeats) = (client(StreamKind::Msgapp), client(StreamKind::Message));
-        Self { entries, heartbeats, own_id, unfinished: None }
+        Self { appends: Appends::new(Arc::clone(&entries), heartbeats), entries, own_id }
     }
 
     fn error<E: std::error::Error>(&self, failure: Failure, action: RPCTypes) -> Error<C, E> {
@@ -87,33 +69,6 @@ impl<C: RaftTypeConfig> Connection<C> {
             (Failure::Network(reason), _) => NetworkError::from(AnyError::error(reason)).into(),
             (Failure::Unreachable(reason), _) => Unreachable::from(AnyError::error(reason)).into(),
         }
-    }
-
-    /// Sends entries, or waits for those that are on their way.
-    async fn append(&mut self, append: Append<V09<C>>, soft: Duration) -> Result<Stored<V09<C>>, Failure> {
-        let is_heartbeat = append.entries.is_empty();
-        let (vote, prev) = (append.vote.clone(), append.prev.clone());
-        let client = if is_heartbeat { &self.heartbeats } else { &self.entries };
-        let deadline = Instant::now() + soft;
-        if is_heartbeat {
-            let mut pipeline = client.append(stream::iter([append]), soft).await?;
-            return poll_fn(|cx| pipeline.poll_next(cx)).await.unwrap_or(Err(Failure::Timeout(soft)));
-        }
-        let is_same = |earlier: &Unfinished<C>| earlier.vote == vote && earlier.prev == prev;
-        if !self.unfinished.as_ref().is_some_and(is_same) {
-            self.unfinished = None;
-            let pipeline = client.append(stream::iter([append]), soft).await?;
-            self.unfinished = Some(Unfinished { vote, prev, pipeline });
-        }
-        let Some(unfinished) = &mut self.unfinished else { return Err(Failure::Timeout(soft)) };
-        let next = poll_fn(|cx| unfinished.pipeline.poll_next(cx));
-        let Some(result) = timeout::<V09<C>, _>(deadline, next).await else {
-            let last = unfinished.pipeline.progress().ok_or(Failure::Timeout(soft))?;
-            unfinished.prev = Some(last.clone());
-            return Ok(Ok(Some(last)));
-        };
-        self.unfinished = None;
-        result.unwrap_or(Err(Failure::Timeout(soft)))
     }
 }
 
@@ -130,7 +85,7 @@ where
         let AppendEntriesRequest { vote, prev_log_id: prev, entries, leader_commit: commit } = rpc;
         let append = Append { vote, prev: prev.clone(), entries, commit };
         let last = append.last();
-        let stored = self.append(append, option.soft_ttl()).await;
+        let stored = self.appends.send(append, option.soft_ttl()).await;
         match stored.map_err(|failure| self.error(failure, RPCTypes::AppendEntries))? {
             Ok(stored) if stored >= last => Ok(AppendEntriesResponse::Success),
             Ok(stored) => Ok(AppendEntriesResponse::PartialSuccess(stored)),

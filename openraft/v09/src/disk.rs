@@ -12,7 +12,7 @@ use openraft::{
     StoredMembership, Vote,
 };
 use raftring_openraft_shared::disk::redb::StorageBackend;
-use raftring_openraft_shared::disk::{self, COMMITTED, DiskError, Entries, PURGED, Store, VOTE};
+use raftring_openraft_shared::disk::{self, COMMITTED, DiskError, Entries, PURGED, Purge, Store, VOTE};
 use serde::{Serialize, de::DeserializeOwned};
 
 type Id<C> = LogId<<C as RaftTypeConfig>::NodeId>;
@@ -31,16 +31,24 @@ fn unwritten<N: NodeId>(error: DiskError) -> StorageError<N> {
 ///
 /// Each change is atomic, and is flushed to the disk before openraft learns that it is done. The file is the same with
 /// openraft 0.9 and 0.10. The state machine may be a [`Machine`], or one of the application.
+///
+/// With a state machine of the application, the purge for a snapshot from the leader is persisted only after
+/// `install_snapshot` has returned. The snapshot must be durable by then.
 #[derive(Clone, Debug)]
-pub struct Disk(Store);
+pub struct Disk {
+    store: Store,
+    /// A purge that openraft regards as done, and that the next change persists. The clones that the application has kept
+    /// do not share it: a raft that is restarted with one of them needs the log as it is in the file.
+    deferred: Option<Purge>,
+}
 
 impl Disk {
-    /// Opens the file, or creates it in an existing folder. Blocks while it checks the file after a crash.
+    /// Opens the file, or creates it in an existing folder. Blocks while it rewrites and checks the file after a crash.
     ///
     /// # Errors
     /// If the file is in use, cannot be read or written, or is not such a log.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, DiskError> {
-        Store::open(path.as_ref()).map(Self)
+        Store::open(path.as_ref()).map(Self::new)
     }
 
     /// Uses other storage than a file, such as [`InMemoryBackend`](crate::redb::backends::InMemoryBackend) in tests.
@@ -48,7 +56,35 @@ impl Disk {
     /// # Errors
     /// As for [`Disk::open`].
     pub fn with_backend(backend: impl StorageBackend) -> Result<Self, DiskError> {
-        Store::with_backend(backend).map(Self)
+        Store::with_backend(backend).map(Self::new)
+    }
+
+    fn new(store: Store) -> Self {
+        Self { store, deferred: None }
+    }
+
+    /// The store for a change, after the deferred purge. openraft changes nothing more until a snapshot is installed: its
+    /// commands run in order, and the response to the leader, which follows the purge, waits for the state machine.
+    async fn writable<N: NodeId>(&mut self) -> Result<&Store, StorageError<N>> {
+        if let Some(purge) = &self.deferred {
+            self.store.persist_purge(purge.clone()).await.map_err(unwritten)?;
+            self.deferred = None;
+        }
+        Ok(&self.store)
+    }
+
+    fn is_purged(&self, index: u64) -> bool {
+        self.deferred.as_ref().is_some_and(|purge| index <= purge.last())
+    }
+
+    /// The last entry that is known to be committed. All purged entries are.
+    fn committed<N: NodeId>(&self) -> Result<Option<LogId<N>>, DiskError> {
+        let committed: Option<LogId<N>> = self.store.load(COMMITTED)?.flatten();
+        if self.store.load::<Vote<N>>(VOTE)?.is_none() {
+            // No raft has run here. openraft's storage test suite purges such a log beyond its state machine.
+            return Ok(committed);
+        }
+        Ok(committed.max(self.store.load(PURGED)?))
     }
 }
 
@@ -57,7 +93,9 @@ impl<C: RaftTypeConfig> RaftLogReader<C> for Disk {
     where
         R: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        self.0.entries(range).map_err(unread)
+        let mut entries: Vec<C::Entry> = self.store.entries(range).map_err(unread)?;
+        entries.retain(|entry| !self.is_purged(entry.get_log_id().index));
+        Ok(entries)
     }
 }
 
@@ -69,27 +107,32 @@ impl<C: RaftTypeConfig> RaftLogStorage<C> for Disk {
     }
 
     async fn get_log_state(&mut self) -> Stored<C, LogState<C>> {
-        let last_purged_log_id: Option<Id<C>> = self.0.load(PURGED).map_err(unread)?;
-        let last: Option<C::Entry> = self.0.last_entry().map_err(unread)?;
+        let last_purged_log_id: Option<Id<C>> = match &self.deferred {
+            Some(purge) => Some(purge.id().map_err(unread)?),
+            None => self.store.load(PURGED).map_err(unread)?,
+        };
+        let last: Option<C::Entry> = self.store.last_entry().map_err(unread)?;
+        let last = last.filter(|entry| !self.is_purged(entry.get_log_id().index));
         let last_log_id = last.map(|entry| entry.get_log_id().clone()).or_else(|| last_purged_log_id.clone());
         Ok(LogState { last_purged_log_id, last_log_id })
     }
 
     async fn save_vote(&mut self, vote: &Vote<C::NodeId>) -> Stored<C, ()> {
-        self.0.save(VOTE, vote).await.map_err(unwritten)
+        self.writable().await?.save(VOTE, vote).await.map_err(unwritten)
     }
 
     async fn read_vote(&mut self) -> Stored<C, Option<Vote<C::NodeId>>> {
-        self.0.load(VOTE).map_err(unread)
+        self.store.load(VOTE).map_err(unread)
     }
 
     /// A member that restarts applies the log up to here, so that it reads nothing older than before, even alone.
     async fn save_committed(&mut self, committed: Option<Id<C>>) -> Stored<C, ()> {
-        self.0.save(COMMITTED, &committed).await.map_err(unwritten)
+        self.writable().await?.save(COMMITTED, &committed).await.map_err(unwritten)
     }
 
+    /// `Raft::new` fails with a state machine that is behind the purged log, because it cannot read the entries up to here.
     async fn read_committed(&mut self) -> Stored<C, Option<Id<C>>> {
-        Ok(self.0.load(COMMITTED).map_err(unread)?.flatten())
+        self.committed().map_err(unread)
     }
 
     async fn append<I>(&mut self, entries: I, callback: LogFlushed<C>) -> Stored<C, ()>
@@ -98,19 +141,26 @@ impl<C: RaftTypeConfig> RaftLogStorage<C> for Disk {
         I::IntoIter: OptionalSend,
     {
         let entries = Entries::new(entries, |entry| entry.get_log_id().index).map_err(unwritten)?;
-        self.0.append(entries).await.map_err(unwritten)?;
+        self.writable().await?.append(entries).await.map_err(unwritten)?;
         callback.log_io_completed(Ok(()));
         Ok(())
     }
 
     async fn truncate(&mut self, first: Id<C>) -> Stored<C, ()> {
-        self.0.truncate(first.index).await.map_err(unwritten)
+        self.writable().await?.truncate(first.index).await.map_err(unwritten)
     }
 
     /// openraft 0.9 purges the log while it installs a snapshot. A crash must not leave the member with neither.
     async fn purge(&mut self, last: Id<C>) -> Stored<C, ()> {
-        self.0.until_replaced(last.index).await.map_err(unwritten)?;
-        self.0.purge(last.index, &last).await.map_err(unwritten)
+        let store = self.writable().await?;
+        if store.has_machine() {
+            store.until_replaced(last.index).await.map_err(unwritten)?;
+        } else if self.committed().map_err(unread)?.as_ref() < Some(&last) {
+            // Only a snapshot from the leader reaches beyond the commit index.
+            self.deferred = Some(Purge::new(last.index, &last).map_err(unwritten)?);
+            return Ok(());
+        }
+        self.store.purge(last.index, &last).await.map_err(unwritten)
     }
 }
 
@@ -132,7 +182,7 @@ impl<C: RaftTypeConfig, T: State<C>> Machine<C, T> {
     /// # Errors
     /// If the snapshot cannot be read.
     pub fn open(disk: Disk) -> Result<Self, DiskError> {
-        disk::Machine::open(disk.0, |id: &Id<C>| id.index).map(Self)
+        disk::Machine::open(disk.store, |id: &Id<C>| id.index).map(Self)
     }
 
     /// Reads the state of this member, which may be behind that of the leader: see

@@ -4,8 +4,11 @@
 mod both_versions;
 #[path = "../examples/map/mod.rs"]
 mod map;
+mod own_machine;
 #[path = "../../tests/power_cuts/mod.rs"]
 mod power_cuts;
+#[path = "../../tests/scripted/mod.rs"]
+mod scripted;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,12 +18,17 @@ use both_versions::{PATIENCE, TIMEOUT, config, cut_power, empty_disk};
 use futures_util::future::join_all;
 use map::{Map, Set, Types};
 use openraft::error::{Fatal, RaftError};
-use openraft::raft::AppendEntriesResponse;
+use openraft::network::RPCOption;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
-use openraft::{BasicNode, CommittedLeaderId, EntryPayload, LogId, Raft, SnapshotPolicy, Vote};
+use openraft::{
+    BasicNode, CommittedLeaderId, EntryPayload, LogId, Raft, RaftNetwork, RaftNetworkFactory, SnapshotPolicy,
+    Vote,
+};
 use power_cuts::{Cuts, Entry, Follower, SimulatedFile};
 use raftring::{Cores, CoresConfig, Fault, Injection, Side};
 use raftring_openraft_09::{Disk, ForwardError, Machine, Network, redb, stopped};
+use scripted::{SUCCESS, Scripted};
 
 /// Also the time limit of openraft for an append.
 const HEARTBEAT: Duration = Duration::from_millis(100);
@@ -43,6 +51,16 @@ impl Member {
 
     async fn on(network: Network<Types>, id: u64, address: String, disk: Disk) -> Self {
         let map = Machine::open(disk.clone()).expect("a map");
+        Self::with(network, id, address, disk, map).await.expect("it starts")
+    }
+
+    async fn with(
+        network: Network<Types>,
+        id: u64,
+        address: String,
+        disk: Disk,
+        map: Machine<Types, Map>,
+    ) -> Result<Self, Fatal<u64>> {
         // Longer than any wait of a test, so no member starts an election by itself.
         let settings = openraft::Config {
             heartbeat_interval: HEARTBEAT.as_millis() as u64,
@@ -53,10 +71,9 @@ impl Member {
             ..openraft::Config::default()
         };
         let settings = Arc::new(settings.validate().expect("valid settings"));
-        let raft = Raft::new(id, settings, network.clone(), disk, map.clone());
-        let raft = raft.await.expect("it starts");
+        let raft = Raft::new(id, settings, network.clone(), disk, map.clone()).await?;
         network.serve(raft.clone());
-        Self { id, address, network, raft, map }
+        Ok(Self { id, address, network, raft, map })
     }
 }
 
@@ -106,6 +123,55 @@ async fn long_appends_and_snapshots_reach_a_slow_disk_over_a_slow_network() {
     for member in slow.into_iter().chain([leader]) {
         member.stop().await;
     }
+}
+
+/// openraft credits a success or a conflict to the time of the call that returns it: see `millis_since_quorum_ack`.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_response_to_an_earlier_call_counts_only_if_the_follower_still_follows() {
+    const CONFLICT: &[u8] = &[0, 2];
+    /// For member 3 in term 9.
+    const HIGHER_VOTE: &[u8] = &[0, 3, 9, 3, 1];
+    let cores = Cores::start(&CoresConfig::unpinned(1)).expect("a core");
+    let (leader, address) = config(1);
+    let mut network = Network::<Types>::start(leader, &cores).expect("valid settings");
+    let mut follower = Scripted::start(&cores, &address);
+    let cases = [
+        (SUCCESS, None, None),
+        (CONFLICT, None, None),
+        (SUCCESS, Some(HIGHER_VOTE), Some(AppendEntriesResponse::HigherVote(Vote::new_committed(9, 3)))),
+        (SUCCESS, Some(SUCCESS), Some(AppendEntriesResponse::Success)),
+        (CONFLICT, Some(SUCCESS), Some(AppendEntriesResponse::Conflict)),
+    ];
+    for (late, to_heartbeat, expected) in cases {
+        let mut connection = network.new_client(2, &BasicNode::new(&follower.address)).await;
+        let mut call = async || {
+            let [prev, entry] = [0, 1].map(|index| convert(&power_cuts::entry(1, index)));
+            let (vote, prev_log_id) = (Vote::new_committed(1, 1), Some(prev.log_id));
+            let request =
+                AppendEntriesRequest { vote, prev_log_id, entries: vec![entry], leader_commit: None };
+            connection.append_entries(request, RPCOption::new(TIMEOUT)).await.ok()
+        };
+        // openraft drops the first call.
+        let append = tokio::select! {
+            early = call() => panic!("{early:?} without a response"),
+            append = follower.request() => append,
+        };
+        append.respond(late);
+        let respond = async {
+            let heartbeat = follower.request().await;
+            match to_heartbeat {
+                Some(response) => heartbeat.respond(response),
+                None => drop(heartbeat),
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            result = call() => assert_eq!(result, expected),
+            () = respond => {}
+        }
+    }
+    network.transport().stop().await;
+    follower.transport.stop().await;
 }
 
 /// openraft 0.9 never answers a write whose entry a snapshot has replaced.

@@ -7,19 +7,25 @@ use std::path::{Path, PathBuf};
 use redb::backends::FileBackend;
 use redb::{Database, StorageBackend};
 
-use super::{DiskError, failed};
+use super::{DiskError, failed, recovery};
 
 /// The pages of the file that redb keeps in memory.
 const CACHE_BYTES_MAX: usize = 64 << 20;
 
 /// Opens a file. A new one gets its name when it is complete, because redb refuses one that is half initialised.
 pub(super) fn open(path: &Path) -> Result<Database, DiskError> {
-    let database = if has_data(path)? { database(lock(path)?)? } else { create(path)? };
+    let database = if has_data(path)? { reopen(path)? } else { create(path)? };
     // Also for an existing file: the process that has named it may have been killed before this.
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
     let folder = File::open(folder.unwrap_or_else(|| Path::new(".")));
     folder.and_then(|folder| folder.sync_all()).map_err(DiskError::Io)?;
     Ok(database)
+}
+
+fn reopen(path: &Path) -> Result<Database, DiskError> {
+    let locked = lock(path)?;
+    File::open(path).and_then(|file| recovery::rewrite_file(&file, &locked)).map_err(DiskError::Io)?;
+    database(locked)
 }
 
 fn create(path: &Path) -> Result<Database, DiskError> {
@@ -54,7 +60,14 @@ fn lock(path: &Path) -> Result<FileBackend, DiskError> {
     FileBackend::new(file.map_err(DiskError::Io)?).map_err(failed)
 }
 
-pub(super) fn database(backend: impl StorageBackend) -> Result<Database, DiskError> {
+/// Opens the application's storage.
+pub(super) fn with_backend(backend: impl StorageBackend) -> Result<Database, DiskError> {
+    recovery::rewrite_backend(&backend).map_err(DiskError::Io)?;
+    database(backend)
+}
+
+fn database(backend: impl StorageBackend) -> Result<Database, DiskError> {
+    recovery::replace_torn_slot(&backend).map_err(DiskError::Io)?;
     let mut builder = Database::builder();
     builder.set_cache_size(CACHE_BYTES_MAX).create_with_file_format_v3(true);
     builder.create_with_backend(DurableLength(backend)).map_err(failed)

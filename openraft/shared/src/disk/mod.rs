@@ -5,6 +5,7 @@
 
 mod file;
 mod machine;
+mod recovery;
 
 use std::ops::RangeBounds;
 use std::path::Path;
@@ -123,6 +124,31 @@ impl Entries {
     }
 }
 
+/// A purge with the encoded id of its last entry.
+#[derive(Clone, Debug)]
+pub struct Purge {
+    last: u64,
+    id: Vec<u8>,
+}
+
+impl Purge {
+    /// The purge up to the entry with this index and id.
+    pub fn new(last: u64, id: &impl Serialize) -> Result<Self, DiskError> {
+        Ok(Self { last, id: encode(id)? })
+    }
+
+    /// The index of the last purged entry.
+    #[must_use]
+    pub fn last(&self) -> u64 {
+        self.last
+    }
+
+    /// The id of the last purged entry.
+    pub fn id<L: DeserializeOwned>(&self) -> Result<L, DiskError> {
+        decode(&self.id)
+    }
+}
+
 /// An open file. Each change is atomic, and is on the disk when its method returns.
 #[derive(Clone)]
 pub struct Store {
@@ -144,7 +170,7 @@ impl Store {
 
     /// Uses other storage than a file.
     pub fn with_backend(backend: impl StorageBackend) -> Result<Self, DiskError> {
-        Self::new(file::database(backend)?)
+        Self::new(file::with_backend(backend)?)
     }
 
     fn new(database: Database) -> Result<Self, DiskError> {
@@ -208,12 +234,22 @@ impl Store {
 
     /// Removes the entries up to the one with this index and id.
     pub async fn purge(&self, last: u64, id: &(impl Serialize + Sync)) -> Result<(), DiskError> {
-        let id = encode(id)?;
+        self.persist_purge(Purge::new(last, id)?).await
+    }
+
+    /// Removes the entries of a purge.
+    pub async fn persist_purge(&self, Purge { last, id }: Purge) -> Result<(), DiskError> {
         self.write(move |change| {
             put(change, PURGED, &id)?;
             remove(&mut change.open_table(LOG)?, 0, last)
         })
         .await
+    }
+
+    /// Whether the snapshots of the state machine are in this file.
+    #[must_use]
+    pub fn has_machine(&self) -> bool {
+        !matches!(*self.replaced.borrow(), Replaced::Unknown)
     }
 
     /// Waits until the [`Machine`] of this file, if it has one, has saved a snapshot that includes this entry.
