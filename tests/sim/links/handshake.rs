@@ -114,6 +114,9 @@ impl Links<'_> {
                 self.conns[conn].faults.push((self.now + after, fault));
             }
         }
+        if self.is_storm {
+            self.conns[conn].faults.push((self.now + self.rng.random_range(ms(0)..ms(150)), Fault::Reset));
+        }
         let deadline = self.now + DIAL_TIMEOUT;
         self.put(conn, 1 - at, vec![if offers { LINK } else { STREAM }]);
         self.nodes[at].inbound.begin_dial(conn).expect("a link that arrives is read at once");

@@ -105,6 +105,8 @@ struct Node {
 
 struct Links<'t> {
     plan: Plan,
+    /// Every connection is reset within 150 ms.
+    is_storm: bool,
     /// Chance that a connection breaks when its client sends the hello.
     broken_hellos: f64,
     /// Whether each member retries the link while it has a stream. Earlier releases do not.
@@ -136,17 +138,29 @@ pub(crate) fn run_links(seed: u64, retries: bool, tally: &mut LinkTally) -> Resu
     let mut rng = SmallRng::seed_from_u64(seed);
     let mut plan = Plan::draw(&mut rng);
     let broken_hellos = [0.0, 0.0, 0.5, 1.0][rng.random_range(0..4)];
-    if broken_hellos > 0.0 && rng.random_bool(0.2) {
+    let is_storm = rng.random_bool(0.15);
+    if is_storm {
         // Long enough for the longest pause, and for the limit on replacements.
         plan.calm_at *= 6;
+        (plan.half_open, plan.vanish, plan.corrupt) = (0.0, 0.0, 0.0);
     }
     let retries = [[true, true], [true, true], [true, false], [false, true]][rng.random_range(0..4)]
         .map(|it| it && retries);
     let base = Instant::now();
     let nodes = [0, 1].map(|at| node(at, 0, &mut rng, base, ms(0)));
     let restarts = rng.random_range(0..3);
-    let mut world =
-        Links { plan, broken_hellos, retries, rng, base, now: ms(0), nodes, conns: Vec::new(), tally };
+    let mut world = Links {
+        plan,
+        is_storm,
+        broken_hellos,
+        retries,
+        rng,
+        base,
+        now: ms(0),
+        nodes,
+        conns: Vec::new(),
+        tally,
+    };
     let calm_at = world.plan.calm_at;
     while world.now < calm_at {
         if world.rng.random_bool(f64::from(restarts) / 2_000.0) {

@@ -204,10 +204,9 @@ fn the_sender_learns_which_end_has_failed_and_why() {
         two.send(1, bits).wait(PATIENCE).expect("an outcome").expect_err("it fails")
     };
     let unsupported = SinkFailure::Open(raftring::SinkError::Unsupported.to_string());
-    // More often than a client may fail its handshakes.
-    for _ in 0..100 {
-        assert_eq!(fail(Saves::Nothing, Bits::new(10)).sink_failure().as_ref(), Some(&unsupported));
-    }
+    assert_eq!(fail(Saves::Nothing, Bits::new(10)).sink_failure(), Some(unsupported));
+    let is_blamed = |event: &Event| matches!(event, Event::SnapshotReceiveEnded { refusal: Some(refusal), .. } if refusal.is_clients_fault());
+    assert_eq!(two.receiver.count(is_blamed), 0, "it is no failed handshake");
     assert_eq!(fail(Saves::FullAt(0), Bits::new(10)).sink_failure(), Some(SinkFailure::Space));
     let not_committed = fail(Saves::NotCommitted, Bits::new(10));
     assert_eq!(not_committed.sink_failure(), Some(SinkFailure::Write("planted".to_owned())));
