@@ -36,7 +36,7 @@ fn main() {
 
 fn cases() -> impl Iterator<Item = Case> {
     let kinds = [Kind::Raftring, Kind::Tonic, Kind::Tcp, Kind::Memory];
-    [2, 15].into_iter().flat_map(move |followers| kinds.map(|kind| Case { followers, kind }))
+    [2, 15, 63].into_iter().flat_map(move |followers| kinds.map(|kind| Case { followers, kind }))
 }
 
 #[divan::bench(args = cases(), min_time = 1, max_time = 2)]

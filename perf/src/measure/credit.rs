@@ -57,7 +57,7 @@ impl Credits {
     /// The number after the last message that `follower` processed.
     #[must_use]
     pub fn processed(&self, follower: usize) -> u64 {
-        self.followers[follower].processed.load(Ordering::Acquire)
+        self.followers[follower].processed.load(Ordering::SeqCst)
     }
 
     /// Called by the follower: everything below `frontier` is processed or lost. A late message that arrived

@@ -20,7 +20,7 @@ use crate::measure::certificate;
 use crate::measure::clock::cpu_ns;
 use crate::measure::inbox::Inbox;
 use crate::measure::message::{Messages, member_id};
-use crate::measure::plan::{Host, Mode, Receive};
+use crate::measure::plan::{Host, Receive};
 use crate::measure::raftring_player::{CLUSTER, STOP_MAX};
 use crate::measure::remote::{Reply, Request, Run, receive_line, send_line};
 use crate::measure::scratch::Scratch;
@@ -120,7 +120,6 @@ fn follow(
         (config.listen_tls, config.tls) = (true, Some(certificate::save(files.path(), pem)?));
     }
     let follower = Arc::new(Follower {
-        mode: run.mode,
         lends: run.receive == Receive::Lent && run.host == Host::Core,
         messages: Messages::of(0, run.entries_per_message),
         transport: OnceLock::new(),
@@ -173,7 +172,6 @@ fn wait_for_end(mut control: &TcpStream) -> Result<()> {
 
 /// Answers a leader.
 struct Follower {
-    mode: Mode,
     /// Messages are read in place.
     lends: bool,
     messages: Messages,
@@ -186,7 +184,7 @@ struct Follower {
 impl Follower {
     fn take(&self, messages: &[Message]) {
         if let Some(transport) = self.transport.get() {
-            transport.send(self.messages.answers(messages, self.mode == Mode::Push));
+            transport.send(self.messages.answers(messages));
         }
         self.received.fetch_add(messages.len() as u64, Ordering::Relaxed);
     }

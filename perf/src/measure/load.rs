@@ -8,7 +8,8 @@
 //! - on a schedule: each burst that is due goes to every follower, late ones together.
 //!
 //! `load` is an open loop: its latencies count from the time at which a burst was due, and bursts that were due within
-//! the measured window are sent even if the load has fallen behind at its end.
+//! the measured window are sent even if the load has fallen behind at its end. While too many proposals wait for a
+//! quorum ([`Plan::uncommitted_max`](crate::measure::plan::Plan::uncommitted_max)), further ones are sent late.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use std::sync::Arc;
 use crate::measure::batch::Batch;
 use crate::measure::meter::Meter;
 use crate::measure::plan::{Mode, Pace, Plan};
+use crate::measure::quorum;
 
 /// Maximum number of late bursts in one `send`, so that a delayed load does not send its whole backlog at
 /// once.
@@ -58,6 +60,12 @@ impl Schedule {
         self.start + self.pace.due(n)
     }
 
+    /// The number of bursts that are due before `time` on the run's clock.
+    #[must_use]
+    pub fn bursts_before(&self, time: u64) -> u64 {
+        self.pace.bursts_before(time.saturating_sub(self.start))
+    }
+
     /// The bursts from `first` on that are due at `now` and go in one `send`.
     #[must_use]
     pub fn due_by(&self, now: u64, first: u64) -> Range<u64> {
@@ -74,6 +82,9 @@ pub struct Load {
     meter: Arc<Meter>,
     batch: u64,
     in_flight_max: u64,
+    uncommitted_max: u64,
+    /// The CPUs of the plan without the leader's.
+    other_cpus: Vec<usize>,
     schedule: Option<Schedule>,
     is_open_loop: bool,
     bursts: u64,
@@ -89,6 +100,8 @@ impl Load {
             meter: Arc::clone(meter),
             batch: plan.batch() as u64,
             in_flight_max: plan.in_flight_max() as u64,
+            uncommitted_max: plan.uncommitted_max() as u64,
+            other_cpus: plan.cores[1..].to_vec(),
             schedule: plan.pace.map(|pace| Schedule::new(pace, meter.clock.now())),
             is_open_loop: plan.mode == Mode::Load,
             bursts: 0,
@@ -106,6 +119,12 @@ impl Load {
     #[must_use]
     pub fn is_open_loop(&self) -> bool {
         self.is_open_loop
+    }
+
+    /// The CPUs of the plan without the leader's.
+    #[must_use]
+    pub fn other_cpus(&self) -> &[usize] {
+        &self.other_cpus
     }
 
     /// The meter of its run.
@@ -133,6 +152,9 @@ impl Load {
         let now = self.meter.clock.now();
         loop {
             for burst in schedule.due_by(now, self.bursts) {
+                if !self.may_propose() {
+                    break;
+                }
                 let due = schedule.due(burst);
                 self.meter.late(due, now);
                 let stamp = if self.is_open_loop { due } else { now };
@@ -149,22 +171,37 @@ impl Load {
             if next > now {
                 return Turn::WaitUntil(next);
             }
+            if !self.may_propose() && self.may_wait_for_quorum() {
+                return Turn::Wait;
+            }
         }
+    }
+
+    /// False while too many proposals of an open loop wait for a quorum.
+    fn may_propose(&self) -> bool {
+        let keeping_up = (0..self.next.len()).filter(|&to| self.in_flight(to) < self.uncommitted_max);
+        !self.is_open_loop || keeping_up.count() >= quorum::needed(self.next.len())
+    }
+
+    /// Declares for each follower the frontier that allows the next proposal.
+    fn may_wait_for_quorum(&self) -> bool {
+        for (follower, &next) in self.next.iter().enumerate() {
+            // The frontiers are read again below, after all declarations.
+            _ = self.meter.credits.declare(follower, (next + 1).saturating_sub(self.uncommitted_max));
+        }
+        !self.may_propose()
     }
 
     /// Sends what was due before the end.
     fn catch_up(&mut self, schedule: Schedule, batch: &mut Batch) -> Turn {
         let end = self.meter.closed_at();
-        while schedule.due(self.bursts) < end {
-            if self.meter.clock.now() < end + CATCH_UP_MAX {
-                if self.turn_scheduled(schedule, batch) == Turn::Send {
-                    return Turn::Send;
-                }
-            } else {
-                self.bursts += 1;
-                (0..self.next.len()).for_each(|follower| self.meter.skipped(follower, self.batch));
-            }
+        let (due, has_time) = (schedule.bursts_before(end), self.meter.clock.now() < end + CATCH_UP_MAX);
+        if self.bursts < due && has_time && self.turn_scheduled(schedule, batch) == Turn::Send {
+            return Turn::Send;
         }
+        let left = due.saturating_sub(self.bursts);
+        self.bursts += left;
+        (0..self.next.len()).for_each(|follower| self.meter.skipped(follower, left * self.batch));
         Turn::Over
     }
 
@@ -204,8 +241,11 @@ impl Load {
 
     /// How many more messages may be in flight to `follower`.
     fn room(&self, follower: usize) -> u64 {
-        let in_flight = self.next[follower].saturating_sub(self.meter.credits.processed(follower));
-        self.in_flight_max.saturating_sub(in_flight)
+        self.in_flight_max.saturating_sub(self.in_flight(follower))
+    }
+
+    fn in_flight(&self, follower: usize) -> u64 {
+        self.next[follower].saturating_sub(self.meter.credits.processed(follower))
     }
 
     fn append(&mut self, follower: usize, stamp: u64, batch: &mut Batch) {
@@ -305,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn an_overloaded_follower_gets_a_burst_for_each_that_it_answers() {
+    fn proposals_wait_for_a_quorum_and_skip_a_follower_that_is_too_far_behind() {
         // Messages of 64 MiB, of which two may be in flight to each of three followers.
         let (mode, pace) = (Mode::Load, Some(Pace { rate: 1_000, burst: 1 }));
         let plan = Plan { mode, pace, followers: 3, entry_size: 1 << 20, entries_per_message: 64, ..push() };
@@ -324,15 +364,18 @@ mod tests {
         let message = |follower: usize, number: u64| (Some(member_id(follower + 1)), Some(number));
         assert_eq!(after_ten_bursts().len(), 3 * 2);
         meter.arrived(0, 0..2);
-        assert_eq!(after_ten_bursts(), [message(0, 2), message(0, 3)]);
-        meter.arrived(0, 2..4);
+        assert_eq!(after_ten_bursts(), [], "one of three followers is no quorum");
         meter.arrived(1, 0..2);
-        assert_eq!(after_ten_bursts(), [message(0, 4), message(1, 2), message(0, 5), message(1, 3)]);
-        meter.arrived(1, 2..4);
+        assert_eq!(after_ten_bursts(), [message(0, 2), message(1, 2), message(0, 3), message(1, 3)]);
+        meter.arrived(0, 2..4);
+        meter.arrived(2, 0..2);
+        assert_eq!(after_ten_bursts(), [message(0, 4), message(2, 2), message(0, 5), message(2, 3)]);
+        meter.arrived(2, 2..4);
         meter.close();
+        assert_eq!(load.turn(&mut Batch::default()), Turn::Over);
         let outcome = meter.outcome();
-        assert!(outcome.dropped >= 3 * 30 - 12, "{} of 90 messages", outcome.dropped);
-        // Both followers have answered only the first two proposals. Their later messages are of different ones.
+        assert!(outcome.dropped >= 3 * 40 - 10, "{} of 120 messages", outcome.dropped);
+        // Only the first two proposals have two acks. Messages 2 and 3 are different proposals for followers 0 and 2.
         assert_eq!(outcome.answers.expect("it is an open loop").proposals, 2);
     }
 

@@ -102,24 +102,17 @@ impl Messages {
         }
     }
 
-    /// The responses of a follower in another process to received appends and hellos: one for each, or `together` one
-    /// for consecutive messages. `commit` is the index of the first message that is answered.
-    pub fn answers<'a>(
-        &'a self,
-        received: &'a [Message],
-        together: bool,
-    ) -> impl Iterator<Item = Message> + 'a {
+    /// The responses of a follower to received appends and hellos. Consecutive appends get one ack, as raft's acks are
+    /// cumulative; its `commit` is the index of the first of them, so that lost appends are not counted.
+    pub fn answers<'a>(&'a self, received: &'a [Message]) -> impl Iterator<Item = Message> + 'a {
         let mut rest = received;
         std::iter::from_fn(move || {
             let is_append = |message: &Message| message.r#type == Some(MessageType::MsgApp as i32);
             rest = &rest[rest.iter().position(is_append)?..];
-            let count = match self.number(&rest[0]) {
-                Some(number) if together => self.count_from(number, rest).max(1),
-                _ => 1,
-            };
+            let count = self.number(&rest[0]).map_or(1, |number| self.count_from(number, rest).max(1));
             let (run, behind) = rest.split_at(count);
             rest = behind;
-            Some(Message { commit: run[0].index, ..self.answer(&run[count - 1]) })
+            Some(Message { commit: run[0].index.filter(|_| count > 1), ..self.answer(&run[count - 1]) })
         })
     }
 
@@ -220,12 +213,8 @@ mod tests {
         assert_eq!(messages.answered(&messages.answer(&second)), Some(1..2));
         assert_eq!(messages.answered(&messages.hello_back(1)), None);
         let received = [messages.hello(1), first.clone(), second.clone(), messages.append(1, 3)];
-        let numbers = |together| {
-            let answers = messages.answers(&received, together);
-            answers.map(|answer| messages.answered(&answer)).collect::<Vec<_>>()
-        };
-        assert_eq!(numbers(true), [None, Some(0..2), Some(3..4)]);
-        assert_eq!(numbers(false), [None, Some(0..1), Some(1..2), Some(3..4)]);
+        let numbers: Vec<_> = messages.answers(&received).map(|answer| messages.answered(&answer)).collect();
+        assert_eq!(numbers, [None, Some(0..2), Some(3..4)]);
         let all = [first, second.clone(), messages.hello(1), second];
         assert_eq!([0, 1, 7].map(|number| messages.count_from(number, &all)), [2, 0, 0]);
         assert_eq!(messages.count_from(1, &all[1..]), 1);

@@ -28,6 +28,11 @@ const PROPOSALS_MAX: usize = 1 << 18;
 /// All followers together.
 const PROPOSED_BYTES_MAX: usize = 512 << 20;
 
+/// Limits of the proposals of `load` that a quorum has not acked. Further ones wait, as they do in a raft leader, so an
+/// overloaded transport goes on at its highest rate. Both are within the default limits of raftring's queues.
+const UNCOMMITTED_MAX: usize = 2048;
+const UNCOMMITTED_BYTES_MAX: usize = 16 << 20;
+
 /// More followers would need more descriptors and memory than a laptop has.
 const FOLLOWERS_MAX: usize = 1024;
 /// Frames stay below the size limits of both ends.
@@ -86,6 +91,12 @@ impl Pace {
     pub fn due(&self, n: u64) -> u64 {
         let messages = u128::from(n) * self.burst as u128;
         (messages * 1_000_000_000 / u128::from(self.rate)) as u64
+    }
+
+    /// The number of bursts that are due less than `nanos` after the first.
+    #[must_use]
+    pub fn bursts_before(&self, nanos: u64) -> u64 {
+        (u128::from(nanos) * u128::from(self.rate)).div_ceil(self.burst as u128 * 1_000_000_000) as u64
     }
 }
 
@@ -180,6 +191,13 @@ impl Plan {
             (_, Some(pace)) => pace.burst * RATED_BURSTS_MAX,
             (_, None) => self.window,
         }
+    }
+
+    /// Proposals of `load` that may wait for a quorum at the same time.
+    #[must_use]
+    pub fn uncommitted_max(&self) -> usize {
+        let bytes = self.entry_size * self.entries_per_message;
+        (UNCOMMITTED_BYTES_MAX / bytes.max(1)).clamp(2, UNCOMMITTED_MAX).min(self.in_flight_max())
     }
 
     /// The core of a member (0 is the leader), as an index into [`Plan::cores`].
@@ -367,6 +385,7 @@ pub(crate) mod tests {
         assert_eq!(pace.due(0), 0);
         assert_eq!(pace.due(1), 320_000);
         assert_eq!(pace.due(3_125 * 3600), 3_600_000_000_000);
+        assert_eq!([0, 1, 320_000, 320_001].map(|nanos| pace.bursts_before(nanos)), [0, 1, 1, 2]);
     }
 
     #[test]

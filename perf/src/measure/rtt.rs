@@ -129,9 +129,8 @@ impl Circle {
 }
 
 /// The follower's side: the responses to `messages`, which its `process` received.
-pub fn answers(meter: &Meter, messages: &[Message]) -> impl Iterator<Item = Message> {
-    let appends = messages.iter().filter(|message| meter.messages.number(message).is_some());
-    appends.map(|append| meter.messages.answer(append))
+pub fn answers<'a>(meter: &'a Meter, messages: &'a [Message]) -> impl Iterator<Item = Message> {
+    meter.messages.answers(messages).filter(|answer| !meter.messages.is_hello_back(answer))
 }
 
 #[cfg(test)]
@@ -153,6 +152,7 @@ mod tests {
             let appends = [0, 1].map(|number| meter.messages.append(follower, number));
             answers(&meter, &appends).collect::<Vec<_>>()
         };
+        assert_eq!(answers_of(0).len(), 1, "one ack for both appends");
         assert!(leader.process(&answers_of(0)).is_empty());
         let both = [answers_of(1), answers_of(2)].concat();
         assert!(leader.process(&both).is_empty());

@@ -18,6 +18,10 @@ use tokio::sync::Notify;
 
 use crate::{Incoming, Member, Outbox, READ_BYTES, Share};
 
+/// Tasks that run between two polls of the sockets. With tokio's default of 61, a leader writes to as many followers
+/// before it sees an ack or a proposal.
+pub const EVENT_INTERVAL: u32 = 16;
+
 /// Serves what is on this core until every connection is closed.
 ///
 /// # Errors
@@ -25,7 +29,7 @@ use crate::{Incoming, Member, Outbox, READ_BYTES, Share};
 pub fn serve(share: Share) -> Result<()> {
     #[cfg(feature = "tls")]
     let security = share.tls.as_ref().map(tls::Security::load).transpose()?.map(Arc::new);
-    Builder::new_current_thread().enable_io().build()?.block_on(async {
+    Builder::new_current_thread().event_interval(EVENT_INTERVAL).enable_io().build()?.block_on(async {
         let mut readers = Vec::new();
         for end in share.ends {
             end.socket.set_nonblocking(true)?;

@@ -46,24 +46,26 @@ const FRAME_BYTES: u32 = 1 << 20;
 /// # Errors
 /// If a connection cannot be set up, or receives what is no message.
 pub fn serve(share: Share) -> Result<()> {
-    Builder::new_current_thread().enable_all().build()?.block_on(async {
-        let mut connections = Vec::new();
-        for end in share.ends {
-            end.socket.set_nonblocking(true)?;
-            connections.push(if end.is_leaders {
-                tokio::spawn(call(end))
-            } else {
-                tokio::spawn(answer(end))
-            });
-        }
-        if let Some((load, leader)) = share.load {
-            on_tokio::run_load(load, &leader).await;
-        }
-        for connection in connections {
-            connection.await??;
-        }
-        Ok(())
-    })
+    Builder::new_current_thread().event_interval(on_tokio::EVENT_INTERVAL).enable_all().build()?.block_on(
+        async {
+            let mut connections = Vec::new();
+            for end in share.ends {
+                end.socket.set_nonblocking(true)?;
+                connections.push(if end.is_leaders {
+                    tokio::spawn(call(end))
+                } else {
+                    tokio::spawn(answer(end))
+                });
+            }
+            if let Some((load, leader)) = share.load {
+                on_tokio::run_load(load, &leader).await;
+            }
+            for connection in connections {
+                connection.await??;
+            }
+            Ok(())
+        },
+    )
 }
 
 /// The client's end.
