@@ -42,6 +42,11 @@ test_member() {
     RUST_TEST_THREADS=${RUST_TEST_THREADS:-4} cargo test "${member[@]}" --features tls-ring --no-fail-fast "$@"
 }
 
+# Tests start them, and `cargo test` builds them only if it is given no target.
+build_member_examples() {
+    step "raftring-member: examples" cargo build "${member[@]}" --features tls-ring --examples
+}
+
 step_member() {
     step "raftring-member: build and lints" without_warnings test_member --no-run
     step "raftring-member" with RAFTRING_SIM_SEEDS=0..4 test_member -- --skip each_rule_that_is_switched_off
@@ -49,11 +54,12 @@ step_member() {
 
 step_long_member() {
     step "raftring-member: simulator" test_member --lib sim::
-    step "raftring-member: long tests" test_member --tests --examples -- --ignored
+    build_member_examples
+    step "raftring-member: long tests" with_release test_member --tests -- --ignored
 }
 
 step_long_tests() {
-    step "long tests" with RUST_TEST_THREADS="${RUST_TEST_THREADS:-4}" test_all --lib --bins --tests -- --ignored
+    step "long tests" with RUST_TEST_THREADS="${RUST_TEST_THREADS:-4}" with_release test_all --lib --bins --tests -- --ignored
     step "more random messages for raft-rs" with PROPTEST_CASES=20000 test_all --test raft_rs -- properties:: nodes::
 }
 

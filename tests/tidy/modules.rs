@@ -51,6 +51,7 @@ fn is_root(path: &str) -> bool {
             | ["tests" | "benches" | "examples", _, "main.rs"]
             | ["tests", "fuzz", "fuzz_targets", _]
             | ["tests", "tools", _]
+            | ["tests", "upgrade", "server.rs"]
     )
 }
 

@@ -1,6 +1,9 @@
 //! Members of the first release (commit 3fb1af7), which do not know links, beside today's. `raft_server` tests
 //! the same with whole members, `tests/run.sh --all`.
 
+mod echo;
+mod links;
+
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::thread;
