@@ -33,7 +33,7 @@ use crate::buf::Pool;
 use crate::primitives::atomic::Weakness::{NoFence, Torn};
 use crate::primitives::atomic::{AtomicBool, Ordering, Weakness, weakened};
 use crate::sync::{
-    Doorbell, Mailbox, OwnerLock, QueueBudget, QueueLimits, SHARED_BYTES_MIN, SendQueue, WakeFd, WakeTimer,
+    Doorbell, Mailbox, OwnerLock, QueueBudget, QueueLimits, SHARED_BYTES_MIN, SendQueue, WakeTimer,
 };
 
 /// How a model deviates from the real code.

@@ -2,7 +2,10 @@
 //!
 //! The thread that pushes the first message into a queue puts a notification into the core's mailbox, and rings its
 //! doorbell. The core takes all notifications at once, and then all messages of each queue.
-#![cfg_attr(all(test, loom), allow(dead_code, unused_imports, reason = "models do not use everything"))]
+#![cfg_attr(
+    all(test, loom),
+    allow(dead_code, unreachable_pub, unused_imports, reason = "models do not use everything")
+)]
 
 mod completion;
 mod load;

@@ -12,26 +12,33 @@ use axum::serve::ListenerExt as _;
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Runtime};
 
+/// A result with any error.
 pub type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 
 /// A member of a replicated map.
 pub trait Server: Clone + Send + Sync + 'static {
     /// Returns when the write is on the disks of a majority, and applied here.
     fn set(&self, key: String, value: String) -> impl Future<Output = Outcome> + Send;
+    /// The load generator looks for the leader.
     fn is_leader(&self) -> bool;
 }
 
+/// The flags of etcd that these servers use.
 pub struct Flags {
+    /// The data directory.
     pub folder: String,
+    /// The peer URL of this member.
     pub url: String,
-    /// Of all members, in the same order at each.
+    /// The peer URLs of all members, in the same order at each.
     pub urls: Vec<String>,
     client_url: String,
 }
 
 impl Flags {
+    /// Reads them from the command line.
     pub fn read() -> Outcome<Self> {
-        let flag = |name| env::args().skip_while(|flag| flag != name).nth(1).ok_or(format!("give {name}"));
+        let flag =
+            |name| env::args().skip_while(|flag| flag != name).nth(1).ok_or_else(|| format!("give {name}"));
         let members = flag("--initial-cluster")?;
         Ok(Self {
             folder: flag("--data-dir")?,
@@ -42,6 +49,7 @@ impl Flags {
     }
 }
 
+/// A runtime with two threads.
 pub fn runtime() -> Outcome<Runtime> {
     Ok(Builder::new_multi_thread().worker_threads(2).enable_all().build()?)
 }
