@@ -10,13 +10,17 @@ const PROGRAMS: [(&str, &str); 2] =
 /// Runs both programs, until each has moved something: nothing flows while others have the processors, or before the
 /// handshakes of TLS are done. So each run is longer than the last one.
 fn run(load: &str) {
+    run_until(load, |rate| rate > 0.0);
+}
+
+/// Runs both programs, until each reports messages a second that fit.
+fn run_until(load: &str, fits: impl Fn(f64) -> bool) {
     for (name, path) in
         PROGRAMS.into_iter().filter(|(name, _)| *name == "tcp-tokio" || !load.contains("--tls"))
     {
-        assert!(
-            (1..=10).any(|run| run_once(name, path, load, 200 * run) > 0.0),
-            "{name} {load}: nothing ever arrives"
-        );
+        let rates = (1..=10).map(|run| run_once(name, path, load, 200 * run));
+        let unfit: Vec<_> = rates.take_while(|rate| !fits(*rate)).collect();
+        assert!(unfit.len() < 10, "{name} {load}: messages a second: {unfit:?}");
     }
 }
 
@@ -52,8 +56,10 @@ fn a_message_larger_than_a_read_arrives() {
 
 #[test]
 fn a_rate_is_kept_from_a_core_and_from_a_thread() {
-    run("push --followers 2 --rate 2000 --burst 4");
-    run("push --followers 2 --rate 2000 --burst 4 --host thread");
+    // The rate is that of each follower.
+    let is_kept = |rate| (3_600.0..=4_400.0).contains(&rate);
+    run_until("push --followers 2 --rate 2000 --burst 4", is_kept);
+    run_until("push --followers 2 --rate 2000 --burst 4 --host thread", is_kept);
 }
 
 #[test]
