@@ -2,9 +2,10 @@
 # Runs the tests. On Debian missing tools are installed if permissions allow it.
 #
 #   tests/run.sh           what every change must pass: format, lints, and the tests of every crate
-#   tests/run.sh --long    what CI runs after that: tests marked `ignore`, more seeds, examples, other features, and short tests
-#                          without io_uring, over TLS, without links, with etcd 3.7
-#   tests/run.sh --all     both, the loom models, and every combination: all tests and a short benchmark without io_uring, all
+#   tests/run.sh --long    what CI runs after that: tests marked `ignore`, more seeds, examples, rolling upgrades from the
+#                          last release, and short tests without io_uring, over TLS, without links, with etcd 3.7. It compiles
+#                          all other code, and builds each published crate from its package
+#   tests/run.sh --all     both, a run of the loom models, and every combination: all tests and a short benchmark without io_uring, all
 #                          tests of transports over TLS, rolling upgrades from the first release, the newest etcd 3.5 and 3.6,
 #                          and the simulator with 10,000 seeds
 #   tests/run.sh STEP...   only these steps, such as `member` or `fuzz`: the functions `step_*` in tests/steps/
@@ -30,9 +31,9 @@ short_steps() {
 }
 
 long_steps() {
-    in_background build_etcd
-    run examples features simulations
+    run examples simulations build_release
     [ "$all" = 0 ] || run exhaustive build_first_release
+    in_background features member_features rustdoc models fuzz_targets packages go build_etcd
     run long_tests long_member variants
     finish_background
     run etcd dependencies
@@ -66,7 +67,7 @@ skip() {
     echo "SKIPPED: $1" | tee -a "$logs/output" >&2
 }
 
-# in_background <steps...>: runs steps that only compile at the lowest priority, beside tests that mostly wait.
+# in_background <steps...>: runs steps that compile at the lowest priority, beside tests that mostly wait.
 in_background() {
     (
         renice -n 19 -p "$BASHPID" >/dev/null
