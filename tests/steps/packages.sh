@@ -5,7 +5,7 @@ unpack() {
     local archive licence
     rm -f "$target/package/$3"-[0-9]*.[0-9]*.crate
     # Without a lock file, because cargo would look for raftring in the registry.
-    cargo package --manifest-path "$2" --package "$3" --no-verify --exclude-lockfile --allow-dirty || return
+    cargo package --manifest-path "$2" --package "$3" --no-verify --exclude-lockfile --allow-dirty --quiet || return
     archive=("$target/package/$3"-[0-9]*.[0-9]*.crate)
     # With the times in the archive, which never change, cargo would take an earlier build for this one.
     mkdir -p "$1/$3" && tar -xz --touch --strip-components 1 -f "${archive[0]}" -C "$1/$3" || return
