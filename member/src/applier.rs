@@ -1,5 +1,5 @@
-//! Runs the state machine. It gets writes, reads and saves through one queue, so it needs no lock: a read sees all writes
-//! before it, and a saved state is that of its index.
+//! Runs the state machine. It gets writes, reads and snapshot requests through one queue, so it needs no lock: a read sees all writes
+//! before it, and a snapshot is that of its index.
 
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -7,9 +7,9 @@ use std::time::{Duration, UNIX_EPOCH};
 use crate::clients::Clients;
 use crate::command::{Caller, Command, Kind};
 use crate::rules::Rule;
-use crate::store::Folder;
+use crate::store::Dir;
 use crate::store::record::Snapshot;
-use crate::store::state_file::{self, Head};
+use crate::store::snapshot_file::{self, Head};
 use crate::{Entry, Error, Failure, StateMachine};
 
 /// Answers a read from the state, or with an error.
@@ -19,14 +19,14 @@ pub(crate) enum Work<S: StateMachine> {
     /// The command of the entry at an index.
     Apply(u64, Command, Option<Caller<S::Answer>>),
     Read(Read<S>),
-    Save(Snapshot),
+    Snapshot(Snapshot),
     /// Replaces the state by that in the file of this index.
     Restore(u64),
 }
 
-/// Tells the node that a `Save` or a `Restore` has ended.
+/// Reports to the node that a `Snapshot` or a `Restore` has finished.
 pub(crate) enum Report {
-    Saved(Snapshot),
+    SnapshotTaken(Snapshot),
     Restored,
 }
 
@@ -43,9 +43,9 @@ pub(crate) struct StateCopy<S> {
 }
 
 impl<S: StateMachine> StateCopy<S> {
-    pub(crate) fn save(self, folder: &impl Folder) -> Result<Report, Failure> {
-        state_file::write(folder, &self.head, |to| self.state.save(to))?;
-        Ok(Report::Saved(self.snapshot))
+    pub(crate) fn save(self, dir: &impl Dir) -> Result<Report, Failure> {
+        snapshot_file::write(dir, &self.head, |to| self.state.save(to))?;
+        Ok(Report::SnapshotTaken(self.snapshot))
     }
 }
 
@@ -59,14 +59,14 @@ pub(crate) struct Applier<S> {
 }
 
 impl<S: StateMachine> Applier<S> {
-    /// For a member without a state file.
+    /// For a member without a snapshot file.
     pub(crate) fn new(state: S) -> Self {
         Self { state, skipped: 0, last_write: 0, time: 0, clients: Clients::default() }
     }
 
-    /// Goes on from the state file at `index`.
-    pub(crate) fn restore(mut state: S, folder: &impl Folder, index: u64) -> Result<Self, Failure> {
-        let (head, mut rest) = state_file::read(folder, index)?;
+    /// Goes on from the snapshot file at `index`.
+    pub(crate) fn restore(mut state: S, dir: &impl Dir, index: u64) -> Result<Self, Failure> {
+        let (head, mut rest) = snapshot_file::read(dir, index)?;
         let mut skipped = state.applied();
         if skipped == 0 || skipped < head.last_write {
             state = state.restore(&mut rest).map_err(|error| Failure::Restore(Arc::new(error)))?;
@@ -79,19 +79,19 @@ impl<S: StateMachine> Applier<S> {
     pub(crate) fn run(
         mut self,
         mut work: Vec<Work<S>>,
-        folder: &impl Folder,
+        dir: &impl Dir,
         mut done: impl FnMut(Outcome<S>),
     ) -> Result<Self, Failure> {
         if !Rule::WorkIsInOrder.holds() {
-            work.sort_by_key(|work| !matches!(work, Work::Save(_)));
+            work.sort_by_key(|work| !matches!(work, Work::Snapshot(_)));
         }
         for work in work {
             match work {
                 Work::Apply(index, command, caller) => self.apply(index, &command, caller),
                 Work::Read(read) => read(Ok(&self.state)),
-                Work::Save(snapshot) => done(self.save(snapshot, folder)?),
+                Work::Snapshot(snapshot) => done(self.take_snapshot(snapshot, dir)?),
                 Work::Restore(index) => {
-                    self = Self::restore(self.state, folder, index)?;
+                    self = Self::restore(self.state, dir, index)?;
                     done(Outcome::Report(Report::Restored));
                 }
             }
@@ -112,7 +112,9 @@ impl<S: StateMachine> Applier<S> {
         {
             return caller.map_or((), |caller| caller.fail(error));
         }
-        (self.last_write, self.time) = (index, self.time.max(command.time));
+        assert!(index > self.last_write, "write {index} follows write {}", self.last_write);
+        self.last_write = index;
+        self.time = self.time.max(command.time);
         if index > self.skipped {
             let time = UNIX_EPOCH + Duration::from_micros(self.time);
             let answer = self.state.apply(Entry::new(&command.data, index, time));
@@ -122,13 +124,13 @@ impl<S: StateMachine> Applier<S> {
         }
     }
 
-    fn save(&self, snapshot: Snapshot, folder: &impl Folder) -> Result<Outcome<S>, Failure> {
-        let clients = if Rule::ClientsAreSaved.holds() { self.clients.to_list() } else { Vec::new() };
+    fn take_snapshot(&self, snapshot: Snapshot, dir: &impl Dir) -> Result<Outcome<S>, Failure> {
+        let clients = if Rule::ClientsAreInSnapshot.holds() { self.clients.to_list() } else { Vec::new() };
         let head = Head { index: snapshot.index, last_write: self.last_write, time: self.time, clients };
         if let Some(state) = self.state.copy() {
             return Ok(Outcome::Copy(StateCopy { state, head, snapshot }));
         }
-        state_file::write(folder, &head, |to| self.state.save(to))?;
-        Ok(Outcome::Report(Report::Saved(snapshot)))
+        snapshot_file::write(dir, &head, |to| self.state.save(to))?;
+        Ok(Outcome::Report(Report::SnapshotTaken(snapshot)))
     }
 }

@@ -13,7 +13,7 @@ pub const WRITE_BYTES_MAX: usize = 8 << 20;
 pub(crate) const BATCH_COMMANDS_MAX: usize = 1_024;
 pub(crate) const BATCH_BYTES_MAX: usize = 1 << 20;
 
-/// Of a whole batch, with 128 bytes for the other fields of each command.
+/// Limits a whole batch, with 128 bytes for the other fields of each command.
 pub(crate) const REQUEST_BYTES_MAX: usize = BATCH_BYTES_MAX + WRITE_BYTES_MAX + 128 * BATCH_COMMANDS_MAX;
 
 /// The first byte of a batch.

@@ -1,19 +1,19 @@
-//! How a member with an empty folder finds its cluster. It asks all others of its list who they are.
+//! How a member with an empty data directory finds its cluster. It asks all others of its list who they are.
 //!
 //! | the others | this member |
 //! |---|---|
 //! | one has a cluster | joins it |
-//! | all are new, and have the same list | founds a cluster if its URL is the lowest, and waits otherwise |
+//! | all are new, and have the same list | bootstraps a cluster if its URL is the lowest, and waits otherwise |
 //! | some do not answer | waits |
 //!
-//! So a member that has lost its disk never founds a second cluster beside the members of its list. A member that lists no
+//! So a member that has lost its disk never bootstraps a second cluster beside the members of its list. A member that lists no
 //! other cannot ask, so its cluster must not grow.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use crate::membership::Membership;
 use crate::protocol::PROTOCOL;
-use crate::roster::Roster;
 use crate::rules::Rule;
 use crate::store::record::Identity;
 use crate::{Config, Failure, MEMBERS_MAX, url};
@@ -21,7 +21,7 @@ use crate::{Config, Failure, MEMBERS_MAX, url};
 /// Returns a member's [`Hello`]. A member that wants to join posts a form there.
 pub(crate) const HELLO_PATH: &str = "/member";
 
-/// Of the text. It has two URLs for each member at most.
+/// Limits the text of a hello. It has two URLs for each member at most.
 pub(crate) const HELLO_BYTES_MAX: usize = 64 << 10;
 
 /// What a member says about itself. As text it is a line for each fact; lines of later releases are ignored.
@@ -39,10 +39,10 @@ pub(crate) struct Hello {
     pub(crate) members: BTreeMap<u64, String>,
 }
 
-/// The next step of a member with an empty folder.
+/// The next step of a member with an empty data directory.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Step {
-    Found,
+    Bootstrap,
     /// The cluster of this member.
     Join(Hello),
     /// Has the reason.
@@ -61,8 +61,8 @@ impl Hello {
         }
     }
 
-    pub(crate) fn of_member(config: &Config, identity: &Identity, roster: &Roster) -> Self {
-        let members = roster.members.iter().map(|(id, seat)| (*id, seat.url.clone())).collect();
+    pub(crate) fn of_member(config: &Config, identity: &Identity, membership: &Membership) -> Self {
+        let members = membership.members.iter().map(|(id, member)| (*id, member.url.clone())).collect();
         Self { cluster: identity.cluster, members, ..Self::of_new(config) }
     }
 
@@ -136,7 +136,7 @@ pub(crate) fn decide(config: &Config, answers: &[(String, Result<Hello, String>)
         }
         if hello.listed == [&*hello.url] {
             let advice = format!(
-                "the member at {asked} lists no other, and would found a second cluster if it lost its disk: add {} \
+                "the member at {asked} lists no other, and would bootstrap a second cluster if it lost its disk: add {} \
                  to its list, and restart both",
                 config.url
             );
@@ -158,12 +158,14 @@ pub(crate) fn decide(config: &Config, answers: &[(String, Result<Hello, String>)
             "{asked} is joining a cluster whose members do not answer: start these, or restart it"
         )),
         Ok(hello) if hello.listed != config.members && Rule::ListsAreEqual.holds() => {
-            Some(format!("{asked} has the list {:?}: give all first members the same one", hello.listed))
+            Some(format!("{asked} has the list {:?}: give all initial members the same one", hello.listed))
         }
-        Ok(_) if *asked < config.url => Some(format!("{asked} has not founded the cluster yet: see its log")),
+        Ok(_) if *asked < config.url => {
+            Some(format!("{asked} has not bootstrapped the cluster yet: see its log"))
+        }
         _ => None,
     });
-    Ok(obstacle.map_or(Step::Found, Step::Wait))
+    Ok(obstacle.map_or(Step::Bootstrap, Step::Wait))
 }
 
 #[cfg(test)]
@@ -190,7 +192,7 @@ mod tests {
     fn each_obstacle_is_named() {
         let later = Hello::from_text("protocol 3\nneeds 2\nurl in another form\n").expect("a hello");
         for (decided, expected) in [
-            (decide_at_a(new(1), Some(new(2))), "Found"),
+            (decide_at_a(new(1), Some(new(2))), "Bootstrap"),
             (decide_at_a(member(1, 5), None), "Join"),
             (decide_at_a(new(1), None), "http://c:1 does not answer (refused)"),
             (decide_at_a(member(1, 5), Some(member(2, 6))), "different clusters"),

@@ -19,14 +19,14 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Writes the whole state. The member adds a checksum, and makes the file durable.
     ///
     /// # Errors
-    /// End the member.
+    /// Any error stops the member with [`Failure::Disk`](crate::Failure::Disk).
     fn save(&self, to: &mut dyn Write) -> io::Result<()>;
 
     /// Returns the state that [`save`](Self::save) has written, at this member or another one. Keep nothing of `self` but
     /// what is not replicated, such as the handle of a database or a list of watchers.
     ///
     /// # Errors
-    /// End the member.
+    /// Any error stops the member with [`Failure::Restore`](crate::Failure::Restore).
     fn restore(self, from: &mut dyn BufRead) -> io::Result<Self>;
 
     /// Returns a copy, which another thread saves while writes and reads go on. Without one they wait for `save`.

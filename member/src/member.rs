@@ -37,16 +37,16 @@ pub struct Status {
 }
 
 impl<S: StateMachine> Member<S> {
-    /// Starts the member whose files are in `folder`. With an empty folder it founds a cluster if all members of its list
-    /// are new, and joins theirs otherwise. `state` is the state of a new cluster; a saved state replaces it.
+    /// Starts the member whose files are in `directory`. With an empty data directory it bootstraps a cluster if all members of its list
+    /// are new, and joins theirs otherwise. `state` is the state of a new cluster; a snapshot replaces it.
     ///
-    /// Blocks until this member votes, and in a new cluster until all first members do. So start those at the same time,
+    /// Blocks until this member votes, and in a new cluster until all initial members do. So start those at the same time,
     /// and in async code call it by `spawn_blocking`. A member that voted before waits for no other.
     ///
     /// # Errors
-    /// If a setting, the folder or the URL cannot be used, or after two minutes without progress.
-    pub fn open(folder: impl AsRef<Path>, config: Config, state: S) -> Result<Self, Failure> {
-        catching(|| Ok(Self(Arc::new(Running::open(folder.as_ref(), config.checked()?, state)?))))
+    /// If a setting, the directory or the URL cannot be used, or after two minutes without progress.
+    pub fn open(dir: impl AsRef<Path>, config: Config, state: S) -> Result<Self, Failure> {
+        catching(|| Ok(Self(Arc::new(Running::open(dir.as_ref(), config.checked()?, state)?))))
     }
 
     /// Applies a write at all members, once. The answer comes when it is on the disks of a majority and applied here.
@@ -80,7 +80,7 @@ impl<S: StateMachine> Member<S> {
         self.propose(command, Caller::Write)
     }
 
-    /// Lets one member with an empty folder join at this URL, in a cluster with [`Config::require_allow`].
+    /// Lets one member with an empty data directory join at this URL, in a cluster with [`Config::require_allow`].
     pub fn allow(&self, url: &str) -> Pending<()> {
         self.order(Kind::Allow, url)
     }
@@ -97,15 +97,15 @@ impl<S: StateMachine> Member<S> {
     /// The members and their leader.
     pub fn status(&self) -> Status {
         let view = self.0.view();
-        let urls = |votes: bool| {
-            let seats = view.roster.members.values().filter(|seat| seat.votes == votes);
-            let mut urls: Vec<_> = seats.map(|seat| seat.url.clone()).collect();
+        let urls = |is_voter: bool| {
+            let members = view.membership.members.values().filter(|member| member.is_voter == is_voter);
+            let mut urls: Vec<_> = members.map(|member| member.url.clone()).collect();
             urls.sort();
             urls
         };
         Status {
             url: self.0.url().to_owned(),
-            leader: view.roster.members.get(&view.leader).map(|seat| seat.url.clone()),
+            leader: view.membership.members.get(&view.leader).map(|member| member.url.clone()),
             voters: urls(true),
             learners: urls(false),
             term: view.term,
@@ -124,7 +124,7 @@ impl<S: StateMachine> Member<S> {
         self.ended()
     }
 
-    /// Completes when the member has ended and released its folder and its port: with `Ok` after [`Member::stop`], and
+    /// Completes when the member has ended and released its directory and its port: with `Ok` after [`Member::stop`], and
     /// otherwise with the cause, such as a full disk or its removal.
     pub fn ended(&self) -> Pending<(), Failure> {
         self.0.ended()

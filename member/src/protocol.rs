@@ -1,23 +1,23 @@
-//! The version of everything that members exchange: hellos, requests to join, batches, commands and rosters.
+//! The version of everything that members exchange: hellos, requests to join, batches, commands and memberships.
 //!
-//! A member states the highest version that it speaks, and a roster has the version that its cluster needs. A later
-//! release must speak version 1 until all members state more, and raise the roster's number before it uses anything new.
+//! A member states the highest version that it speaks, and a membership has the version that its cluster needs. A later
+//! release must speak version 1 until all members state more, and raise the membership's number before it uses anything new.
 
 use prost::Message as _;
 
 /// The only version that this release speaks.
 pub(crate) const PROTOCOL: u32 = 1;
 
-/// The field of a roster that every release can read.
+/// The field of a membership that every release can read.
 #[derive(prost::Message)]
 struct Needs {
     #[prost(uint32, tag = "5")]
     needs: u32,
 }
 
-/// True for an encoded roster that this release must not use.
-pub(crate) fn is_later_roster(data: &[u8]) -> bool {
-    Needs::decode(data).is_ok_and(|roster| roster.needs > PROTOCOL)
+/// True for an encoded membership that this release must not use.
+pub(crate) fn is_later_membership(data: &[u8]) -> bool {
+    Needs::decode(data).is_ok_and(|membership| membership.needs > PROTOCOL)
 }
 
 /// The response to a batch that the leader cannot read. That to a batch in its log is empty.
@@ -35,8 +35,8 @@ mod tests {
     use crate::Config;
     use crate::command::{Batch, BatchId, Command, Kind};
     use crate::hello::{self, Hello};
+    use crate::membership::Membership;
     use crate::node::change_of;
-    use crate::roster::Roster;
     use crate::store::record::Identity;
 
     fn identity() -> Identity {
@@ -47,8 +47,8 @@ mod tests {
         Config::new("shop", "http://a:1", ["http://a:1", "http://b:1"])
     }
 
-    fn roster() -> Roster {
-        Roster::founded_by(0x1d, "http://a:1", &config().members)
+    fn membership() -> Membership {
+        Membership::bootstrap(0x1d, "http://a:1", &config().members)
     }
 
     #[test]
@@ -58,7 +58,7 @@ mod tests {
         for (hello, text) in [
             (Hello::of_new(&config()), format!("{head}cluster 0\n{listed}")),
             (
-                Hello::of_member(&config(), &identity(), &roster()),
+                Hello::of_member(&config(), &identity(), &membership()),
                 format!("{head}cluster c1\n{listed}member 1d http://a:1\n"),
             ),
         ] {
@@ -109,14 +109,14 @@ mod tests {
     }
 
     #[test]
-    fn the_roster_in_a_snapshot() {
-        let mut roster = roster();
-        roster.remove(0x1e);
-        roster.members.values_mut().for_each(|seat| seat.leaves = true);
+    fn the_membership_in_a_snapshot() {
+        let mut membership = membership();
+        membership.remove(0x1e);
+        membership.members.values_mut().for_each(|member| member.is_leaving = true);
         let members = b"\x0a\x1b\x09\x1d\0\0\0\0\0\0\0\x12\x10\x0a\x0ahttp://a:1\x10\x01\x18\x01";
         let bytes = [&members[..], b"\x12\x08\x1e\0\0\0\0\0\0\0\x1a\x0ahttp://b:1\x20\x02\x28\x01"].concat();
-        assert_eq!(roster.encode_to_vec(), bytes);
-        assert_eq!(Roster::read(&bytes), Some(roster));
-        assert!(!is_later_roster(&bytes) && is_later_roster(b"\x28\x02"));
+        assert_eq!(membership.encode_to_vec(), bytes);
+        assert_eq!(Membership::read(&bytes), Some(membership));
+        assert!(!is_later_membership(&bytes) && is_later_membership(b"\x28\x02"));
     }
 }

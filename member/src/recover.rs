@@ -1,12 +1,12 @@
-//! Turns the folder of a surviving member into a new cluster of one.
+//! Turns the directory of a surviving member into a new cluster of one.
 
 use std::fmt;
 use std::path::Path;
 
 use crate::command::Command;
-use crate::roster::Roster;
+use crate::membership::Membership;
 use crate::store::log_file::LogFile;
-use crate::store::state_file;
+use crate::store::snapshot_file;
 use crate::system::{Directory, random_id};
 use crate::{Failure, url};
 
@@ -19,30 +19,30 @@ pub struct Recovered {
     pub name: String,
     /// The URL of its only member.
     pub url: String,
-    /// The index of the last entry that the folder has. Later writes are lost, even if they were acknowledged.
+    /// The index of the last entry that the directory has. Later writes are lost, even if they were acknowledged.
     pub last_index: u64,
     /// How many of the entries were not known to be committed. They are now, even if their
     /// callers got [`Unknown`](crate::Error::Unknown).
     pub uncommitted: u64,
 }
 
-/// Turns the folder of a stopped member into a new cluster, whose only member is at `url`. This is for a cluster that has
+/// Turns the directory of a stopped member into a new cluster, whose only member is at `url`. This is for a cluster that has
 /// lost its majority for good, or whose machines all have new addresses.
 ///
-/// **Writes that this member had not received are lost.** Stop all members first, recover one folder, and delete the
-/// others. Then start all members as always: those with an empty folder join.
+/// **Writes that this member had not received are lost.** Stop all members first, recover one directory, and delete the
+/// others. Then start all members as always: those with an empty data directory join.
 ///
 /// # Errors
-/// If the URL is invalid, or the folder is in use, empty or damaged. It has not been converted then.
-pub fn recover(folder: impl AsRef<Path>, url: &str) -> Result<Recovered, Failure> {
+/// If the URL is invalid, or the directory is in use, empty or damaged. It has not been converted then.
+pub fn recover(dir: impl AsRef<Path>, url: &str) -> Result<Recovered, Failure> {
     let url = url::normalize(url).map_err(|advice| Failure::Config { setting: "url", advice })?;
-    if !folder.as_ref().is_dir() {
+    if !dir.as_ref().is_dir() {
         return Err(Failure::NoData);
     }
-    let folder = Directory::lock(folder.as_ref())?;
-    let log = LogFile::open(&folder)?.filter(|(_, contents)| contents.base.snapshot.index > 0);
+    let dir = Directory::lock(dir.as_ref())?;
+    let log = LogFile::open(&dir)?.filter(|(_, contents)| contents.base.snapshot.index > 0);
     let (_, mut contents) = log.ok_or(Failure::NoData)?;
-    let _ = state_file::read(&folder, contents.base.snapshot.index)?;
+    let _ = snapshot_file::read(&dir, contents.base.snapshot.index)?;
 
     // Entries about members become empty ones, so that all writes keep their indexes.
     for entry in contents.entries.iter_mut().filter(|entry| !entry.data.is_empty()) {
@@ -52,25 +52,28 @@ pub fn recover(folder: impl AsRef<Path>, url: &str) -> Result<Recovered, Failure
         }
     }
     let last_index = contents.last_index();
-    let uncommitted = last_index - contents.marks.commit;
-    (contents.marks.commit, contents.marks.vote) = (last_index, 0);
+    let uncommitted = last_index - contents.hard_state.commit;
+    contents.hard_state.commit = last_index;
+    contents.hard_state.vote = 0;
     // With a new cluster id, members of the former cluster are rejected.
     let identity = &mut contents.base.identity;
-    (identity.cluster, identity.id, identity.url) = (random_id(), random_id(), url.clone());
-    contents.base.snapshot.roster = Roster::founded_by(identity.id, &url, &[]);
-    LogFile::create(&folder, &contents)?;
+    identity.cluster = random_id();
+    identity.id = random_id();
+    identity.url = url.clone();
+    contents.base.snapshot.membership = Membership::bootstrap(identity.id, &url, &[]);
+    LogFile::create(&dir, &contents)?;
     Ok(Recovered { name: contents.base.identity.name, url, last_index, uncommitted })
 }
 
 impl fmt::Display for Recovered {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { name, url, last_index, uncommitted } = self;
-        writeln!(f, "The folder is now the only member of cluster {name:?}, at {url}.")?;
+        writeln!(f, "The directory is now the only member of cluster {name:?}, at {url}.")?;
         writeln!(f, "Warning: writes after entry {last_index} are lost, even if they were acknowledged.")?;
         writeln!(f, "Entries that were not known to be committed and now are: {uncommitted}.")?;
         write!(
             f,
-            "Until others have joined, writes are on one disk. Delete their folders, then start all members."
+            "Until others have joined, writes are on one disk. Delete their directories, then start all members."
         )
     }
 }

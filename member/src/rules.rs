@@ -4,13 +4,13 @@
 pub(crate) enum Rule {
     /// Every log begins with a snapshot that names the members.
     LogBeginsWithSnapshot,
-    /// No write is taken until all first members vote.
-    FirstMembersAreCounted,
-    /// A cluster is founded only if all members of the list answer that they are new.
+    /// No write is taken until all initial members vote.
+    InitialMembersAreCounted,
+    /// A cluster is bootstrapped only if all members of the list answer that they are new.
     AllAreNew,
-    /// A cluster is founded only if they all have the same list.
+    /// A cluster is bootstrapped only if they all have the same list.
     ListsAreEqual,
-    /// A member with an empty folder has a new id.
+    /// A member with an empty data directory has a new id.
     IdsAreNew,
     /// A member votes only after it has caught up.
     LearnerCatchesUp,
@@ -18,9 +18,9 @@ pub(crate) enum Rule {
     OnlySilentIsReplaced,
     /// A snapshot is sent only to a member that it names.
     SnapshotNamesReceiver,
-    /// A leader takes a batch of writes once.
-    BatchIsTakenOnce,
-    /// A leader takes only batches of its own term.
+    /// A leader accepts a batch of writes once.
+    BatchIsAcceptedOnce,
+    /// A leader accepts only batches of its own term.
     BatchBelongsToTerm,
     /// A write is sent to another leader only after an entry of a later term was applied.
     LossIsCertain,
@@ -30,22 +30,22 @@ pub(crate) enum Rule {
     ReadHasLaterRequest,
     /// A read waits for the entry at its read index.
     ReadWaitsForIndex,
-    /// The state machine gets writes, reads and saves in one order.
+    /// The state machine gets writes, reads and snapshot requests in one order.
     WorkIsInOrder,
-    /// The last write of each client is saved with the state.
-    ClientsAreSaved,
+    /// The last write of each client is in the snapshot.
+    ClientsAreInSnapshot,
     /// A write to the log is synced.
     LogIsSynced,
     /// A new file is synced before it gets its name.
     FileIsSynced,
-    /// The folder is synced after that.
-    FolderIsSynced,
-    /// Older state files are removed only after the log refers to a newer one.
+    /// The directory is synced after that.
+    DirectoryIsSynced,
+    /// Older snapshot files are removed only after the log refers to a newer one.
     OldFilesGoLast,
-    /// A state file that the log does not name is not used.
+    /// A snapshot file that the log does not name is not used.
     OnlyNamedFileCounts,
-    /// A member ends after an error of its disk.
-    ErrorEndsMember,
+    /// A member stops after a disk error.
+    ErrorStopsMember,
     /// The next start writes the last frame of the log again, because its sync may have failed.
     LastFrameIsRewritten,
     /// A member whose state machine is far behind takes no more entries.

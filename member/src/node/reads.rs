@@ -16,9 +16,9 @@ pub(super) struct Reads<S> {
     last_request: u64,
     /// When to repeat the last request, until it is answered.
     retry_at: Option<Duration>,
-    /// Each with the first request that can confirm it.
+    /// Each read with the first request that can confirm it.
     unconfirmed: VecDeque<(u64, Waiting<S>)>,
-    /// Each with the index that must be applied before it.
+    /// Each read with the index that must be applied before it.
     confirmed: VecDeque<(u64, Waiting<S>)>,
 }
 

@@ -3,7 +3,7 @@
 use raft::StateRole;
 use raftring::raft_rs::Member as _;
 
-use super::SimFolder;
+use super::SimDir;
 use super::world::{Event, MACHINES, MS, World};
 use crate::command::Kind;
 
@@ -27,8 +27,8 @@ impl World<'_> {
             0 => self.end(at, End::Kill),
             1 => self.end(at, End::PowerCut),
             2 => (0..MACHINES).for_each(|at| self.end(at, End::PowerCut)),
-            3..=5 => machine.folder.disk.fail_after(Some(changes)),
-            6 => machine.folder.is_full.set(true),
+            3..=5 => machine.dir.disk.fail_after(Some(changes)),
+            6 => machine.dir.is_full.set(true),
             7 => (machine.deaf_until, machine.mute_until) = (until, until),
             8 => machine.deaf_until = until,
             9 => machine.mute_until = until,
@@ -39,7 +39,7 @@ impl World<'_> {
                 machine.process.iter_mut().for_each(|process| process.mail.closed = true);
                 self.wake(at, Event::Turn, 0);
             }
-            14 => machine.folder.fails_sync.set(true),
+            14 => machine.dir.fails_sync.set(true),
             15 | 16 if self.settled_voters() >= 3 => self.end(at, End::LostDisk),
             17 if self.removed.is_none() && self.settled_voters() == MACHINES => {
                 self.removed = Some(at);
@@ -65,9 +65,11 @@ impl World<'_> {
     pub(super) fn settled_voters(&self) -> usize {
         let count = self.processes().count();
         let agree = self.processes().all(|(_, process)| {
-            let roster = &process.view().roster;
-            let are_voters = self.processes().all(|(_, other)| roster.votes(other.identity.id));
-            are_voters && roster.members.len() == count && roster.members.values().all(|seat| !seat.leaves)
+            let membership = &process.view().membership;
+            let are_voters = self.processes().all(|(_, other)| membership.is_voter(other.identity.id));
+            are_voters
+                && membership.members.len() == count
+                && membership.members.values().all(|member| !member.is_leaving)
         });
         if agree { count } else { 0 }
     }
@@ -79,7 +81,7 @@ impl World<'_> {
         if !machine.was_started {
             return;
         }
-        let end = if end == End::Kill && machine.folder.disk.has_failed() { End::PowerCut } else { end };
+        let end = if end == End::Kill && machine.dir.disk.has_failed() { End::PowerCut } else { end };
         let state = machine.process.take().and_then(|process| process.applier).map(|applier| applier.state);
         if let Some(state) = state.filter(|state| state.has_own_disk && keeps_state) {
             machine.state = state;
@@ -87,18 +89,20 @@ impl World<'_> {
         match end {
             End::Kill => {}
             End::PowerCut => {
-                machine.folder.disk = machine.folder.disk.after_power_cut(seed);
-                machine.folder.only_cached.take();
+                machine.dir.disk = machine.dir.disk.after_power_cut(seed);
+                machine.dir.only_cached.take();
                 self.counts.power_cuts += 1;
             }
             End::LostDisk => {
-                machine.folder = SimFolder::default();
+                machine.dir = SimDir::default();
                 machine.state.writes.clear();
                 self.counts.lost_disks += 1;
             }
         }
         machine.calls.clear();
-        (machine.life, machine.is_new, machine.due) = (life, false, [false; 3]);
+        machine.life = life;
+        machine.is_new = false;
+        machine.due = [false; 3];
         self.print(format_args!("{end:?} at {at}"));
         let delay = [20 * MS, 200 * MS, 2_000 * MS][self.random(3) as usize];
         self.soon(delay, at, Event::Start);

@@ -1,13 +1,13 @@
 //! Runs whole members in simulated time, on disks that lose their power. Everything follows from a seed.
 //!
-//! Three members found a cluster and a fourth joins, while clients write, repeat writes and read at all of them. Messages
+//! Three members bootstrap a cluster and a fourth joins, while clients write, repeat writes and read at all of them. Messages
 //! are lost, late and repeated. Members pause, stop, crash, lose their disks and are removed. `history` has what must hold.
 //!
 //! `RAFTRING_SIM_SEEDS=0..10000` selects the seeds, and `RAFTRING_SIM_PRINT=1` prints what happens.
 
 mod clients;
+mod dir;
 mod faults;
-mod folder;
 mod history;
 mod process;
 mod steps;
@@ -15,7 +15,7 @@ mod world;
 
 use std::env;
 
-pub(crate) use self::folder::SimFolder;
+pub(crate) use self::dir::SimDir;
 use self::history::Counts;
 use self::world::World;
 use crate::rules::{Rule, SWITCHED_OFF};
@@ -56,27 +56,27 @@ fn a_seed_repeats_its_run() {
 /// Each rule with a seed that notices it. After a change of the member or the simulator, later seeds are searched.
 const RULES: [(Rule, u64); 24] = [
     (Rule::LogBeginsWithSnapshot, 0),
-    (Rule::FirstMembersAreCounted, 3),
+    (Rule::InitialMembersAreCounted, 3),
     (Rule::AllAreNew, 0),
     (Rule::ListsAreEqual, 11),
     (Rule::IdsAreNew, 2),
     (Rule::LearnerCatchesUp, 0),
     (Rule::OnlySilentIsReplaced, 1),
     (Rule::SnapshotNamesReceiver, 0),
-    (Rule::BatchIsTakenOnce, 0),
+    (Rule::BatchIsAcceptedOnce, 0),
     (Rule::BatchBelongsToTerm, 47),
     (Rule::LossIsCertain, 0),
     (Rule::SkippedIsUnknown, 32),
     (Rule::ReadHasLaterRequest, 33),
     (Rule::ReadWaitsForIndex, 0),
     (Rule::WorkIsInOrder, 0),
-    (Rule::ClientsAreSaved, 0),
+    (Rule::ClientsAreInSnapshot, 0),
     (Rule::LogIsSynced, 0),
     (Rule::FileIsSynced, 0),
-    (Rule::FolderIsSynced, 1),
+    (Rule::DirectoryIsSynced, 1),
     (Rule::OldFilesGoLast, 4),
     (Rule::OnlyNamedFileCounts, 6),
-    (Rule::ErrorEndsMember, 42),
+    (Rule::ErrorStopsMember, 42),
     (Rule::LastFrameIsRewritten, 4),
     (Rule::LogIsBounded, 3),
 ];

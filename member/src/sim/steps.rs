@@ -10,7 +10,7 @@ use raftring::Message;
 use raftring::raft_rs::Member as _;
 use raftring::raftpb::{MessageType, Snapshot};
 
-use super::SimFolder;
+use super::SimDir;
 use super::clients::begin;
 use super::history::List;
 use super::process::Process;
@@ -27,7 +27,7 @@ const LOG_BYTES: u64 = 4 << 10;
 
 struct Leader {
     process: Process,
-    folder: SimFolder,
+    dir: SimDir,
     now: Now,
 }
 
@@ -42,12 +42,12 @@ fn write() -> Command {
 }
 
 impl Leader {
-    /// Has founded a cluster of one, runs with this list, and was asked to let member 2 in.
+    /// Has bootstrapped a cluster of one, runs with this list, and was asked to let member 2 in.
     fn asked_to_admit(listed: &[&str]) -> Self {
-        let folder = SimFolder::default();
-        let start = Start::found(&folder, &config(&[]), 1, 1, List::default()).expect("a cluster");
-        let process = Process::start(&config(listed), &folder, start).expect("a member");
-        let mut leader = Self { process, folder, now: Now::default() };
+        let dir = SimDir::default();
+        let start = Start::bootstrap(&dir, &config(&[]), 1, 1, List::default()).expect("a cluster");
+        let process = Process::start(&config(listed), &dir, start).expect("a member");
+        let mut leader = Self { process, dir, now: Now::default() };
         leader.turn().expect("it leads");
         leader.input(Input::Join { id: 2, url: URLS[1].to_owned() });
         leader
@@ -83,7 +83,7 @@ impl Leader {
     }
 
     /// Returns how many entries are in memory after so many writes.
-    fn write_and_save(&mut self, count: u64) -> u64 {
+    fn write_and_snapshot(&mut self, count: u64) -> u64 {
         for _ in 0..count {
             self.input(Input::Command(write(), Caller::Write(begin().0)));
             let (applier, work) = (self.process.applier.take().expect("it runs"), self.work());
@@ -91,7 +91,7 @@ impl Leader {
                 Outcome::Report(report) => self.process.mail.tasks.push(Input::Applier(Ok(report))),
                 Outcome::Copy(_) => unreachable!("the list makes no copies"),
             };
-            self.process.applier = Some(applier.run(work, &self.folder, done).expect("no failure"));
+            self.process.applier = Some(applier.run(work, &self.dir, done).expect("no failure"));
         }
         let log = self.process.node.node().store();
         log.last_index().expect("an index") + 1 - log.first_index().expect("an index")
@@ -100,17 +100,17 @@ impl Leader {
 
 #[test]
 fn a_member_that_is_alone_on_its_list_admits_no_other() {
-    assert_eq!(Leader::asked_to_admit(&[]).process.view().roster.members.len(), 1);
-    assert_eq!(Leader::asked_to_admit(&URLS).process.view().roster.members.len(), 2);
+    assert_eq!(Leader::asked_to_admit(&[]).process.view().membership.members.len(), 1);
+    assert_eq!(Leader::asked_to_admit(&URLS).process.view().membership.members.len(), 2);
 }
 
 #[test]
 fn the_leader_keeps_more_entries_for_a_member_that_catches_up() {
     let usual = LOG_BYTES / 128;
     let mut leader = Leader::asked_to_admit(&URLS);
-    assert!(leader.write_and_save(3 * usual) < 2 * usual, "the learner has never answered");
+    assert!(leader.write_and_snapshot(3 * usual) < 2 * usual, "the learner has never answered");
     leader.receive(MessageType::MsgHeartbeatResp, Message::default()).expect("no failure");
-    assert!((3 * usual..(BEHIND_FACTOR + 1) * usual).contains(&leader.write_and_save(8 * usual)));
+    assert!((3 * usual..(BEHIND_FACTOR + 1) * usual).contains(&leader.write_and_snapshot(8 * usual)));
 }
 
 #[test]
@@ -123,14 +123,14 @@ fn what_a_later_release_sends_is_refused_with_the_cure() {
     assert!(asks_to_upgrade(leader.turn()));
 
     let mut leader = Leader::asked_to_admit(&URLS);
-    let mut roster = leader.process.view().roster.clone();
-    roster.needs = PROTOCOL + 1;
-    let snapshot = Snapshot { data: Some(roster.encode_to_vec().into()), ..Snapshot::default() };
+    let mut membership = leader.process.view().membership.clone();
+    membership.needs = PROTOCOL + 1;
+    let snapshot = Snapshot { data: Some(membership.encode_to_vec().into()), ..Snapshot::default() };
     let message = Message { snapshot: Some(Box::new(snapshot)), ..Message::default() };
     assert!(asks_to_upgrade(leader.receive(MessageType::MsgSnap, message)));
 
-    let (_, mut contents) = LogFile::open(&leader.folder).ok().flatten().expect("a log");
-    contents.base.snapshot.roster = roster;
-    LogFile::create(&leader.folder, &contents).expect("a log");
-    assert!(asks_to_upgrade(start::open_log(&leader.folder, &config(&URLS), 0).map(drop)));
+    let (_, mut contents) = LogFile::open(&leader.dir).ok().flatten().expect("a log");
+    contents.base.snapshot.membership = membership;
+    LogFile::create(&leader.dir, &contents).expect("a log");
+    assert!(asks_to_upgrade(start::open_log(&leader.dir, &config(&URLS), 0).map(drop)));
 }

@@ -6,12 +6,12 @@
 //!   *.part                       is being written
 //! ```
 //!
-//! A file gets its name when it is whole and durable. A state file counts once the log names it; older ones are removed
+//! A file gets its name when it is whole and durable. A snapshot file counts once the log names it; older ones are removed
 //! after that. Files of other names are left alone.
 
 pub(crate) mod log_file;
 pub(crate) mod record;
-pub(crate) mod state_file;
+pub(crate) mod snapshot_file;
 
 use std::io;
 
@@ -25,7 +25,7 @@ const FORMAT: u32 = 1;
 const HEADER_BYTES: usize = 12;
 
 /// A directory, real or simulated.
-pub(crate) trait Folder: Clone {
+pub(crate) trait Dir: Clone {
     type File: File;
 
     fn names(&self) -> io::Result<Vec<String>>;
@@ -52,19 +52,19 @@ pub(crate) trait File {
 }
 
 /// Writes the file `part` and renames it. After a crash `name` is the former file or the whole new one.
-fn replace<F: Folder>(
-    folder: &F,
+fn replace<F: Dir>(
+    dir: &F,
     part: &str,
     name: &str,
     write: impl FnOnce(&F::File) -> io::Result<()>,
 ) -> io::Result<()> {
-    let file = folder.create(part)?;
+    let file = dir.create(part)?;
     write(&file)?;
     if Rule::FileIsSynced.holds() {
         file.sync()?;
     }
-    folder.rename(part, name)?;
-    if Rule::FolderIsSynced.holds() { folder.sync() } else { Ok(()) }
+    dir.rename(part, name)?;
+    if Rule::DirectoryIsSynced.holds() { dir.sync() } else { Ok(()) }
 }
 
 fn header(magic: &[u8; 8]) -> Vec<u8> {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use raft::eraftpb::{Entry, EntryType};
 
-use crate::roster::Roster;
+use crate::membership::Membership;
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Record {
@@ -11,7 +11,7 @@ pub(crate) struct Record {
     #[prost(message, optional, tag = "1")]
     pub(crate) base: Option<Base>,
     #[prost(message, required, tag = "2")]
-    pub(crate) marks: Marks,
+    pub(crate) hard_state: HardState,
     /// They replace earlier entries from the same index on.
     #[prost(message, repeated, tag = "3")]
     pub(crate) entries: Vec<StoredEntry>,
@@ -38,7 +38,7 @@ pub(crate) struct Identity {
     pub(crate) id: u64,
 }
 
-/// Describes a state file. A member that is joining has none yet: index 0, and no members.
+/// Describes a snapshot file. A member that is joining has none yet: index 0, and no members.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Snapshot {
     #[prost(uint64, tag = "1")]
@@ -46,12 +46,12 @@ pub(crate) struct Snapshot {
     #[prost(uint64, tag = "2")]
     pub(crate) term: u64,
     #[prost(message, required, tag = "3")]
-    pub(crate) roster: Roster,
+    pub(crate) membership: Membership,
 }
 
 /// raft's hard state, and how often the member was started.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
-pub(crate) struct Marks {
+pub(crate) struct HardState {
     #[prost(uint64, tag = "1")]
     pub(crate) term: u64,
     #[prost(fixed64, tag = "2")]
@@ -87,7 +87,7 @@ impl Record {
             self.entries.truncate(self.entries.partition_point(|entry| entry.index < first.index));
         }
         self.entries.extend(later.entries);
-        self.marks = later.marks;
+        self.hard_state = later.hard_state;
     }
 }
 
@@ -108,7 +108,9 @@ impl StoredEntry {
         } else {
             EntryType::EntryNormal
         });
-        (entry.index, entry.term, entry.data) = (self.index, self.term, self.data.clone().into());
+        entry.index = self.index;
+        entry.term = self.term;
+        entry.data = self.data.clone().into();
         entry
     }
 

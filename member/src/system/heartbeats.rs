@@ -33,10 +33,10 @@ impl Heartbeats {
     pub(super) fn start(transport: Transport) -> Result<Self, Failure> {
         let last = Arc::<Mutex<Last>>::default();
         let (runs, ended) = channel();
-        let of_thread = Arc::clone(&last);
+        let shared_last = Arc::clone(&last);
         spawn("raft-heartbeat", move || {
             while ended.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
-                let due = lock(&of_thread).tick();
+                let due = lock(&shared_last).tick();
                 let _ = transport.send(due.into_iter().filter_map(|message| from_raft_rs(message).ok()));
             }
         })?;

@@ -1,4 +1,4 @@
-//! A member's folder on a simulated disk.
+//! A member's directory on a simulated disk.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -6,10 +6,10 @@ use std::rc::Rc;
 
 use raftring::raft_rs::power_cuts::Disk;
 
-use crate::store::{File, Folder, log_file};
+use crate::store::{Dir, File, log_file};
 
 #[derive(Clone, Default)]
-pub(crate) struct SimFolder {
+pub(crate) struct SimDir {
     pub(crate) disk: Disk,
     /// The next write fails.
     pub(crate) is_full: Rc<Cell<bool>>,
@@ -23,11 +23,11 @@ type Cached = (usize, Vec<u8>);
 
 /// A member does not use a file after it has been renamed, so its name is enough.
 pub(crate) struct SimFile {
-    folder: SimFolder,
+    dir: SimDir,
     name: String,
 }
 
-impl Folder for SimFolder {
+impl Dir for SimDir {
     type File = SimFile;
 
     fn names(&self) -> io::Result<Vec<String>> {
@@ -40,7 +40,7 @@ impl Folder for SimFolder {
     }
 
     fn open(&self, name: &str) -> io::Result<SimFile> {
-        let file = SimFile { folder: self.clone(), name: name.to_owned() };
+        let file = SimFile { dir: self.clone(), name: name.to_owned() };
         if self.has(name)? { Ok(file) } else { Err(io::ErrorKind::NotFound.into()) }
     }
 
@@ -63,8 +63,8 @@ impl Folder for SimFolder {
 
 impl SimFile {
     fn bytes(&self) -> io::Result<Vec<u8>> {
-        let mut bytes = self.folder.disk.read(&self.name).ok_or(io::ErrorKind::NotFound)?;
-        if let Some((offset, cached)) = self.folder.only_cached.borrow().as_ref().filter(|_| self.is_log()) {
+        let mut bytes = self.dir.disk.read(&self.name).ok_or(io::ErrorKind::NotFound)?;
+        if let Some((offset, cached)) = self.dir.only_cached.borrow().as_ref().filter(|_| self.is_log()) {
             bytes.resize(bytes.len().max(offset + cached.len()), 0);
             bytes[*offset..][..cached.len()].copy_from_slice(cached);
         }
@@ -86,31 +86,31 @@ impl File for SimFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let mut cached = self.folder.only_cached.borrow_mut();
-        if self.is_log() && self.folder.fails_sync.get() {
+        let mut cached = self.dir.only_cached.borrow_mut();
+        if self.is_log() && self.dir.fails_sync.get() {
             *cached = Some((offset as usize, bytes.to_vec()));
             return Ok(());
         }
-        let is_full = self.folder.is_full.take();
+        let is_full = self.dir.is_full.take();
         let written = if is_full { &bytes[..bytes.len().min(9)] } else { bytes };
-        self.folder.disk.write_at(&self.name, offset as usize, written);
+        self.dir.disk.write_at(&self.name, offset as usize, written);
         cached.take_if(|(at, _)| self.is_log() && *at == offset as usize && !is_full);
         if is_full { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
     fn truncate(&self, size: u64) -> io::Result<()> {
-        self.folder.disk.set_len(&self.name, size as usize);
-        if let Some((offset, cached)) = self.folder.only_cached.borrow_mut().as_mut() {
+        self.dir.disk.set_len(&self.name, size as usize);
+        if let Some((offset, cached)) = self.dir.only_cached.borrow_mut().as_mut() {
             cached.truncate((size as usize).saturating_sub(*offset));
         }
         Ok(())
     }
 
     fn sync(&self) -> io::Result<()> {
-        if self.is_log() && self.folder.fails_sync.take() {
+        if self.is_log() && self.dir.fails_sync.take() {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        self.folder.disk.sync(&self.name);
+        self.dir.disk.sync(&self.name);
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! Changes of the members. The leader takes one step at a time, and reads the next one from the roster, so a crash or a
+//! Membership changes. The leader takes one step at a time, and reads the next one from the membership, so a crash or a
 //! new leader only delays a change.
 
 use std::time::Duration;
@@ -34,36 +34,38 @@ impl<S: StateMachine> Node<S> {
         id != self.id() && self.peers.get(&id).is_none_or(|peer| peer.silent_ticks > ELECTION_TICKS)
     }
 
-    /// Unlike `!is_silent`, false for a member of which a new leader knows nothing yet.
-    fn answers(&self, id: u64) -> bool {
+    /// True if a member was heard recently. Unlike `!is_silent`, false if a new leader has not heard from it yet.
+    fn responds(&self, id: u64) -> bool {
         id == self.id() || self.peers.get(&id).is_some_and(|peer| peer.was_heard) && !self.is_silent(id)
     }
 
-    /// At the leader, true if a member that answers lacks the entry at `index`.
+    /// At the leader, true if a responsive member lacks the entry at `index`.
     pub(super) fn is_catching_up_to(&self, index: u64) -> bool {
-        self.raft.raft.prs().iter().any(|(id, progress)| progress.matched < index && self.answers(*id))
+        self.raft.raft.prs().iter().any(|(id, progress)| progress.matched < index && self.responds(*id))
     }
 
     /// The other voter that should lead next.
     pub(super) fn successor(&self) -> Option<u64> {
-        let stays = |id: &u64| *id != self.id() && self.answers(*id) && !self.roster.members[id].leaves;
+        let stays =
+            |id: &u64| *id != self.id() && self.responds(*id) && !self.membership.members[id].is_leaving;
         let matched = |id: &u64| self.raft.raft.prs().get(*id).map(|progress| progress.matched);
-        self.roster.voters().filter(stays).max_by_key(matched)
+        self.membership.voters().filter(stays).max_by_key(matched)
     }
 
-    /// A member with an empty folder asks for this until it has a snapshot.
+    /// A member with an empty data directory asks for this until it has a snapshot.
     pub(super) fn admit(&mut self, id: u64, url: &str) {
-        let is_known = id == 0 || self.roster.members.contains_key(&id) || self.roster.removed.contains(&id);
-        let is_allowed = !self.lists_no_other && (!self.require_allow || self.roster.is_allowed(url));
+        let is_known =
+            id == 0 || self.membership.members.contains_key(&id) || self.membership.removed.contains(&id);
+        let is_allowed = !self.lists_no_other && (!self.require_allow || self.membership.is_allowed(url));
         if !self.is_leader() || is_known || !is_allowed || !url::is_normal(url) {
             return;
         }
-        match self.roster.id_at(url) {
+        match self.membership.id_at(url) {
             // It has lost its data, because another member has its URL.
             Some(former) if self.is_silent(former) || !Rule::OnlySilentIsReplaced.holds() => {
                 self.propose_change(ConfChangeType::ConfChangeRemoveNode, former, "");
             }
-            None if self.roster.members.len() < MEMBERS_MAX => {
+            None if self.membership.members.len() < MEMBERS_MAX => {
                 self.propose_change(ConfChangeType::ConfChangeAddLearnerNode, id, url);
             }
             _ => {}
@@ -71,20 +73,21 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// At the leader, promotes a learner that has caught up, or removes a member that leaves.
-    pub(super) fn take_next_step(&mut self) {
+    pub(super) fn propose_next_change(&mut self) {
         if !self.is_leader() {
             return;
         }
-        let members = || self.roster.members.iter();
-        let learner = members().find(|(id, seat)| !seat.votes && !seat.leaves && self.has_caught_up(**id));
-        let leaver = members().find(|(id, seat)| seat.leaves && self.has_quorum_without(**id));
+        let members = || self.membership.members.iter();
+        let learner =
+            members().find(|(id, member)| !member.is_voter && !member.is_leaving && self.has_caught_up(**id));
+        let leaver = members().find(|(id, member)| member.is_leaving && self.has_quorum_without(**id));
         match (learner.map(|(id, _)| *id), leaver.map(|(id, _)| *id)) {
             (Some(id), _) => self.propose_change(ConfChangeType::ConfChangeAddNode, id, ""),
             (None, Some(id)) if id != self.id() => {
                 self.propose_change(ConfChangeType::ConfChangeRemoveNode, id, "")
             }
             // The next leader removes this one, and so knows that the removal is committed.
-            (None, Some(_)) => self.hand_over(),
+            (None, Some(_)) => self.transfer_to_successor(),
             (None, None) => {}
         }
     }
@@ -93,12 +96,12 @@ impl<S: StateMachine> Node<S> {
         // A member that matches any entry has a snapshot. Its state may still be `Probe`, while nothing is written.
         let matched = self.raft.raft.prs().get(id).map_or(0, |progress| progress.matched);
         let is_near = matched > 0 && matched + LAG_MAX >= self.committed_at_tick;
-        is_near && self.answers(id) || !Rule::LearnerCatchesUp.holds()
+        is_near && self.responds(id) || !Rule::LearnerCatchesUp.holds()
     }
 
     fn has_quorum_without(&self, id: u64) -> bool {
-        let others = || self.roster.voters().filter(|other| *other != id);
-        others().filter(|other| self.answers(*other)).count() > others().count() / 2
+        let others = || self.membership.voters().filter(|other| *other != id);
+        others().filter(|other| self.responds(*other)).count() > others().count() / 2
     }
 
     fn propose_change(&mut self, kind: ConfChangeType, id: u64, url: &str) {
@@ -114,31 +117,31 @@ impl<S: StateMachine> Node<S> {
             apply_conf_change(&mut self.raft, entry).map_err(|error| Failure::Damaged(error.to_string()))?;
         let (id, url) = (step.node_id, str::from_utf8(change.get_context()).map_err(|_| unknown())?);
         match step.get_change_type() {
-            Step::AddLearnerNode => self.roster.add(id, url),
-            Step::AddNode => self.roster.promote(id),
+            Step::AddLearnerNode => self.membership.add(id, url),
+            Step::AddNode => self.membership.promote(id),
             Step::RemoveNode if now.voters.contains(&id) => {}
-            Step::RemoveNode => self.roster.remove(id),
+            Step::RemoveNode => self.membership.remove(id),
         }
         // A removed member stops once it learns of its removal. This member must then not restart with the old
         // membership, because that quorum may need the removed member.
         if entry.index > self.committed_at_start {
             let log = self.raft.mut_store();
-            log.marks.commit = log.marks.commit.max(entry.index);
+            log.commit_to(entry.index);
             let record = log.append(&[], None);
-            self.write(&record)?;
+            self.persist(&record)?;
         }
-        self.roster_changed();
+        self.membership_changed();
         Ok(())
     }
 
     /// Applies an `Allow` or a `Remove`.
-    pub(super) fn apply_order(&mut self, command: &Command, caller: Option<Caller<S::Answer>>) {
-        let ordered = match command.kind() {
-            Kind::Allow => self.roster.allow(command.url()).map(|()| None),
-            _ => self.roster.order_removal(command.url()),
+    pub(super) fn apply_request(&mut self, command: &Command, caller: Option<Caller<S::Answer>>) {
+        let requested = match command.kind() {
+            Kind::Allow => self.membership.allow(command.url()).map(|()| None),
+            _ => self.membership.request_removal(command.url()),
         };
         let Some(Caller::Members(reply)) = caller else { return };
-        match ordered {
+        match requested {
             Ok(Some(id)) => {
                 self.removals.push(Removal { id, reply, deadline: self.now.elapsed + self.timeout })
             }
@@ -147,15 +150,15 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    pub(super) fn roster_changed(&mut self) {
-        self.peers.retain(|id, _| self.roster.members.contains_key(id));
-        self.roster.members.keys().for_each(|id| _ = self.peers.entry(*id).or_default());
-        self.show();
+    pub(super) fn membership_changed(&mut self) {
+        self.peers.retain(|id, _| self.membership.members.contains_key(id));
+        self.membership.members.keys().for_each(|id| _ = self.peers.entry(*id).or_default());
+        self.publish();
         self.answer_removals();
     }
 
     pub(super) fn answer_removals(&mut self) {
-        let is_removed = |removal: &Removal| !self.roster.members.contains_key(&removal.id);
+        let is_removed = |removal: &Removal| !self.membership.members.contains_key(&removal.id);
         let is_over = |removal: &mut Removal| is_removed(removal) || removal.deadline <= self.now.elapsed;
         for removal in self.removals.extract_if(.., is_over) {
             let answer = if is_removed(&removal) { Ok(()) } else { Err(Error::Unknown) };

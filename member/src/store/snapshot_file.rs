@@ -1,4 +1,4 @@
-//! A saved state. The same file is sent to members that need a snapshot.
+//! A snapshot on disk. The same file is sent to members that need a snapshot.
 //!
 //! ```text
 //!   header | length of the head (4) | head | what `StateMachine::save` wrote | CRC-32 of everything before (4)
@@ -8,7 +8,7 @@ use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 
 use prost::Message as _;
 
-use super::{File, Folder, HEADER_BYTES, check_header, header, replace};
+use super::{Dir, File, HEADER_BYTES, check_header, header, replace};
 use crate::Failure;
 use crate::clients::Client;
 
@@ -45,34 +45,34 @@ pub(crate) fn name(index: u64) -> String {
     format!("{index:016x}{EXTENSION}")
 }
 
-/// Those of all state files.
-pub(crate) fn indexes(folder: &impl Folder) -> io::Result<Vec<u64>> {
+/// The indexes of all snapshot files.
+pub(crate) fn indexes(dir: &impl Dir) -> io::Result<Vec<u64>> {
     let index = |file: String| {
         u64::from_str_radix(file.strip_suffix(EXTENSION)?, 16).ok().filter(|index| name(*index) == file)
     };
-    Ok(folder.names()?.into_iter().filter_map(index).collect())
+    Ok(dir.names()?.into_iter().filter_map(index).collect())
 }
 
-pub(crate) fn remove_where(folder: &impl Folder, is_removed: impl Fn(u64) -> bool) -> io::Result<()> {
-    let mut removed = indexes(folder)?.into_iter().filter(|index| is_removed(*index));
-    removed.try_for_each(|index| folder.remove(&name(index)))
+pub(crate) fn remove_where(dir: &impl Dir, is_removed: impl Fn(u64) -> bool) -> io::Result<()> {
+    let mut removed = indexes(dir)?.into_iter().filter(|index| is_removed(*index));
+    removed.try_for_each(|index| dir.remove(&name(index)))
 }
 
-/// Removes what a crash has left: a part, and all states but the one at `index`.
-pub(crate) fn keep_only(folder: &impl Folder, index: u64) -> io::Result<()> {
-    if folder.has(PART)? {
-        folder.remove(PART)?;
+/// Removes what a crash has left: a part, and all snapshots but the one at `index`.
+pub(crate) fn keep_only(dir: &impl Dir, index: u64) -> io::Result<()> {
+    if dir.has(PART)? {
+        dir.remove(PART)?;
     }
-    remove_where(folder, |other| other != index)
+    remove_where(dir, |other| other != index)
 }
 
 /// Returns when the file survives a crash.
 pub(crate) fn write(
-    folder: &impl Folder,
+    dir: &impl Dir,
     head: &Head,
     save: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> io::Result<()> {
-    replace(folder, PART, &name(head.index), |file| {
+    replace(dir, PART, &name(head.index), |file| {
         let writer = Writer { file, offset: 0, checksum: Checksum::default() };
         let mut writer = BufWriter::with_capacity(BUFFER_BYTES, writer);
         let head = head.encode_to_vec();
@@ -84,13 +84,13 @@ pub(crate) fn write(
 }
 
 /// Checks the whole file first, so that a state machine never reads damaged bytes. Returns its head and the rest.
-pub(crate) fn read<F: Folder>(folder: &F, index: u64) -> Result<(Head, impl BufRead + use<F>), Failure> {
+pub(crate) fn read<F: Dir>(dir: &F, index: u64) -> Result<(Head, impl BufRead + use<F>), Failure> {
     let name = name(index);
     let damaged = || Failure::Damaged(format!("{name} is missing or damaged"));
-    if !folder.has(&name)? {
+    if !dir.has(&name)? {
         return Err(damaged());
     }
-    let file = folder.open(&name)?;
+    let file = dir.open(&name)?;
     let size = file.size()?;
     let mut start = [0; HEADER_BYTES + 4];
     let rest = size.checked_sub(start.len() as u64 + 4).ok_or_else(damaged)?;
@@ -104,14 +104,18 @@ pub(crate) fn read<F: Folder>(folder: &F, index: u64) -> Result<(Head, impl BufR
     if !checksum.is_whole() || head_bytes > rest.min(HEAD_BYTES_MAX) {
         return Err(damaged());
     }
-    (reader.get_mut().offset, reader.get_mut().end) = (start.len() as u64, size - 4);
+    reader.get_mut().offset = start.len() as u64;
+    reader.get_mut().end = size - 4;
     let mut head = vec![0; head_bytes as usize];
     reader.read_exact(&mut head)?;
-    let head = Head::decode(&*head).ok().filter(|head| head.index == index).ok_or_else(damaged)?;
+    let head = Head::decode(&*head)
+        .ok()
+        .filter(|head| head.index == index && head.last_write <= index)
+        .ok_or_else(damaged)?;
     Ok((head, reader))
 }
 
-/// Of the bytes of a state file, in order.
+/// The CRC-32 of a snapshot file.
 #[derive(Default)]
 pub(crate) struct Checksum(crc32fast::Hasher);
 
@@ -179,25 +183,25 @@ impl<F: File> Read for Reader<F> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::SimFolder;
+    use crate::sim::SimDir;
 
     #[test]
     fn a_state_is_read_as_it_was_written_and_every_change_is_found() {
-        let (folder, state) = (SimFolder::default(), "state ".repeat(100));
+        let (dir, state) = (SimDir::default(), "state ".repeat(100));
         let head = Head { index: 7, last_write: 5, time: 3, clients: Vec::new() };
-        write(&folder, &head, |to| to.write_all(state.as_bytes())).expect("a file");
-        let (found, rest) = read(&folder, 7).expect("it is whole");
+        write(&dir, &head, |to| to.write_all(state.as_bytes())).expect("a file");
+        let (found, rest) = read(&dir, 7).expect("it is whole");
         assert_eq!((found, io::read_to_string(rest).ok()), (head, Some(state)));
 
-        let bytes = folder.disk.read(&name(7)).expect("a file");
+        let bytes = dir.disk.read(&name(7)).expect("a file");
         for at in 0..bytes.len() {
-            folder.disk.write_at(&name(7), at, &[bytes[at] ^ 2]);
-            assert!(read(&folder, 7).is_err(), "changed at {at}");
-            folder.disk.set_len(&name(7), at);
-            assert!(matches!(read(&folder, 7), Err(Failure::Damaged(_))), "cut at {at}");
-            folder.disk.write_at(&name(7), 0, &bytes);
+            dir.disk.write_at(&name(7), at, &[bytes[at] ^ 2]);
+            assert!(read(&dir, 7).is_err(), "changed at {at}");
+            dir.disk.set_len(&name(7), at);
+            assert!(matches!(read(&dir, 7), Err(Failure::Damaged(_))), "cut at {at}");
+            dir.disk.write_at(&name(7), 0, &bytes);
         }
-        folder.disk.rename(&name(7), &name(8));
-        assert!(read(&folder, 7).is_err() && read(&folder, 8).is_err());
+        dir.disk.rename(&name(7), &name(8));
+        assert!(read(&dir, 7).is_err() && read(&dir, 8).is_err());
     }
 }

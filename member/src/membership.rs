@@ -1,0 +1,161 @@
+//! The members of a cluster, and the changes that were requested. It is replicated, and part of each snapshot.
+
+use std::collections::BTreeMap;
+
+use prost::Message as _;
+use raft::eraftpb::ConfState;
+
+use crate::protocol::PROTOCOL;
+use crate::rules::Rule;
+use crate::{Refusal, url};
+
+/// Members of one cluster.
+pub const MEMBERS_MAX: usize = 64;
+
+/// Removed members that are remembered, so that they learn of their removal.
+const REMOVED_MAX: usize = 1_024;
+
+/// A membership at all its limits has less than 48 KiB.
+const BYTES_MAX: usize = 64 << 10;
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Membership {
+    #[prost(btree_map = "fixed64, message", tag = "1")]
+    pub(crate) members: BTreeMap<u64, MemberInfo>,
+    /// The oldest first.
+    #[prost(fixed64, repeated, tag = "2")]
+    pub(crate) removed: Vec<u64>,
+    /// URLs at which a member may join once.
+    #[prost(string, repeated, tag = "3")]
+    pub(crate) allowed: Vec<String>,
+    /// The number of initial members, until so many vote; then 0.
+    #[prost(uint64, tag = "4")]
+    initial_members: u64,
+    /// The version of the [protocol](crate::protocol) that all members must speak. 0 means 1.
+    #[prost(uint32, tag = "5")]
+    pub(crate) needs: u32,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct MemberInfo {
+    #[prost(string, tag = "1")]
+    pub(crate) url: String,
+    #[prost(bool, tag = "2")]
+    pub(crate) is_voter: bool,
+    /// Its removal was requested.
+    #[prost(bool, tag = "3")]
+    pub(crate) is_leaving: bool,
+}
+
+impl Membership {
+    /// The membership of a new cluster, which has one member and waits for the others of `first`.
+    pub(crate) fn bootstrap(id: u64, url: &str, first: &[String]) -> Self {
+        let initial_members = if Rule::InitialMembersAreCounted.holds() { first.len() as u64 } else { 0 };
+        let mut membership =
+            Self { allowed: first.to_vec(), initial_members, needs: PROTOCOL, ..Self::default() };
+        membership.add(id, url);
+        membership.promote(id);
+        membership
+    }
+
+    /// Reads the data of a received snapshot.
+    pub(crate) fn read(data: &[u8]) -> Option<Self> {
+        let membership = Self::decode(Some(data).filter(|data| data.len() <= BYTES_MAX)?).ok()?;
+        let fits = membership.members.len().max(membership.allowed.len()) <= MEMBERS_MAX;
+        (fits && membership.members.values().all(|member| url::is_normal(&member.url))).then_some(membership)
+    }
+
+    pub(crate) const fn is_bootstrapped(&self) -> bool {
+        self.initial_members == 0
+    }
+
+    pub(crate) fn is_voter(&self, id: u64) -> bool {
+        self.members.get(&id).is_some_and(|member| member.is_voter)
+    }
+
+    pub(crate) fn voters(&self) -> impl Iterator<Item = u64> {
+        self.members.iter().filter(|(_, member)| member.is_voter).map(|(id, _)| *id)
+    }
+
+    pub(crate) fn id_at(&self, url: &str) -> Option<u64> {
+        self.members.iter().find(|(_, member)| member.url == url).map(|(id, _)| *id)
+    }
+
+    pub(crate) fn is_allowed(&self, url: &str) -> bool {
+        self.allowed.iter().any(|allowed| allowed == url)
+    }
+
+    pub(crate) fn conf_state(&self) -> ConfState {
+        let learners = self.members.keys().copied().filter(|id| !self.is_voter(*id));
+        ConfState::from((self.voters(), learners))
+    }
+
+    /// Adds a learner.
+    pub(crate) fn add(&mut self, id: u64, url: &str) {
+        self.members.entry(id).or_insert_with(|| MemberInfo {
+            url: url.to_owned(),
+            is_voter: false,
+            is_leaving: false,
+        });
+    }
+
+    pub(crate) fn promote(&mut self, id: u64) {
+        let Some(member) = self.members.get_mut(&id) else { return };
+        member.is_voter = true;
+        self.allowed.retain(|url| *url != member.url);
+        if self.voters().count() as u64 >= self.initial_members {
+            self.initial_members = 0;
+        }
+    }
+
+    pub(crate) fn remove(&mut self, id: u64) {
+        self.members.remove(&id);
+        self.removed.push(id);
+        self.removed.drain(..self.removed.len().saturating_sub(REMOVED_MAX));
+    }
+
+    pub(crate) fn allow(&mut self, url: &str) -> Result<(), Refusal> {
+        if self.is_allowed(url) {
+            return Ok(());
+        }
+        if self.allowed.len() >= MEMBERS_MAX {
+            return Err(Refusal::TooManyAllowed);
+        }
+        self.allowed.push(url.to_owned());
+        Ok(())
+    }
+
+    /// Takes back that a URL is allowed, and marks its member for removal. Returns that member, if there is one.
+    pub(crate) fn request_removal(&mut self, url: &str) -> Result<Option<u64>, Refusal> {
+        if !self.members.values().any(|member| member.is_voter && !member.is_leaving && member.url != url) {
+            return Err(Refusal::LastVoter);
+        }
+        let id = self.id_at(url);
+        if id.is_none() && !self.is_allowed(url) {
+            return Err(Refusal::NotAMember);
+        }
+        self.allowed.retain(|allowed| allowed != url);
+        self.members.values_mut().for_each(|member| member.is_leaving |= member.url == url);
+        Ok(id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_membership_stays_within_its_limits_and_can_be_read() {
+        let long_url = |number: u64| format!("https://{}:{}", vec!["a".repeat(62); 4].join("."), number + 1);
+        let mut membership = Membership::bootstrap(1, "http://a:1", &[]);
+        (0..2 * REMOVED_MAX as u64).for_each(|id| membership.remove(id + 100));
+        (1..MEMBERS_MAX as u64).for_each(|id| membership.add(id + 1, &long_url(id)));
+        assert!((0..MEMBERS_MAX as u64).all(|number| membership.allow(&long_url(number + 100)).is_ok()));
+        assert_eq!(membership.allow("http://b:1"), Err(Refusal::TooManyAllowed));
+        assert_eq!(membership.request_removal(&long_url(100)), Ok(None));
+        assert_eq!((membership.allow("http://b:1"), membership.removed.len()), (Ok(()), REMOVED_MAX));
+        assert_eq!(Membership::read(&membership.encode_to_vec()).as_ref(), Some(&membership));
+        membership.add(99, "http://c:1");
+        assert_eq!(Membership::read(&membership.encode_to_vec()), None);
+    }
+}
