@@ -113,9 +113,22 @@ pub(crate) fn join_form(identity: &Identity) -> String {
 
 /// Returns the id and the URL of a member that wants to join this cluster. Fields of later releases are ignored.
 pub(crate) fn read_join_form(form: &str, cluster: u64) -> Option<(u64, &str)> {
-    let field = |name| form.split('&').find_map(|field| field.strip_prefix(name));
-    let number = |name| u64::from_str_radix(field(name)?, 16).ok();
-    Some((number("id=")?, field("url=")?)).filter(|_| number("join=") == Some(cluster))
+    let number = |name| u64::from_str_radix(field(form, name)?, 16).ok();
+    Some((number("id=")?, field(form, "url=")?)).filter(|_| number("join=") == Some(cluster))
+}
+
+/// What a recovered member posts to the URLs of the former members.
+pub(crate) fn announcement(config: &Config) -> String {
+    format!("name={}&recovered={}", config.name, config.url)
+}
+
+/// Returns the URL of a recovered member of the cluster with this name.
+pub(crate) fn read_announcement<'a>(form: &'a str, name: &str) -> Option<&'a str> {
+    field(form, "recovered=").filter(|url| url::is_normal(url) && field(form, "name=") == Some(name))
+}
+
+fn field<'a>(form: &'a str, name: &str) -> Option<&'a str> {
+    form.split('&').find_map(|field| field.strip_prefix(name))
 }
 
 /// Decides by the answer, or the error, of each other member of the list.

@@ -29,7 +29,20 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Any error stops the member with [`Failure::Restore`](crate::Failure::Restore).
     fn restore(self, from: &mut dyn BufRead) -> io::Result<Self>;
 
-    /// Returns a copy, which another thread saves while writes and reads go on. Without one they wait for `save`.
+    /// Returns a frozen copy, which another thread saves while writes and reads go on. Without a copy they wait for `save`.
+    ///
+    /// **Later writes must not change what the copy saves.** A clone of a `BTreeMap` is frozen. A clone of an `Arc<Mutex<_>>`,
+    /// of a database handle or of a connection pool is not: its snapshot would contain writes that the members which restore
+    /// it apply again. For a database, open a read transaction or a checkpoint here, and let `save` read from that:
+    ///
+    /// ```ignore
+    /// fn copy(&self) -> Option<Self> {
+    ///     Some(Self { database: Arc::clone(&self.database), frozen: Some(self.database.begin_read().ok()?) })
+    /// }
+    /// ```
+    ///
+    /// If the copy's [`applied`](Self::applied) shows a later write, the member discards the snapshot, logs a warning, and
+    /// stops using copies. Without `applied` it cannot detect the mistake.
     fn copy(&self) -> Option<Self> {
         None
     }

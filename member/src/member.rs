@@ -8,9 +8,10 @@ use std::sync::Arc;
 use raftring::Transport;
 
 use crate::command::{Caller, Command, Kind};
+use crate::error::catching;
 use crate::node::Input;
 use crate::pending::Reply;
-use crate::system::{Running, catching};
+use crate::system::Running;
 use crate::{ClientId, Config, Error, Failure, Pending, Refusal, StateMachine, WRITE_BYTES_MAX, url};
 
 /// A member of a cluster. Clones are the same member. Dropping the last one stops it, and waits for that.
@@ -38,7 +39,10 @@ pub struct Status {
 
 impl<S: StateMachine> Member<S> {
     /// Starts the member whose files are in `directory`. With an empty data directory it bootstraps a cluster if all members of its list
-    /// are new, and joins theirs otherwise. `state` is the state of a new cluster; a snapshot replaces it.
+    /// are new, and joins theirs otherwise.
+    ///
+    /// `state` counts only at the member that bootstraps the cluster, which is the initial member with the lowest URL. At
+    /// all other members a snapshot replaces it, with a warning if it differs from the cluster's initial state.
     ///
     /// Blocks until this member votes, and in a new cluster until all initial members do. So start those at the same time,
     /// and in async code call it by `spawn_blocking`. A member that voted before waits for no other.

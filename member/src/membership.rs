@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use prost::Message as _;
 use raft::eraftpb::ConfState;
+use raftring::raftpb::ConfChangeType;
 
 use crate::protocol::PROTOCOL;
 use crate::rules::Rule;
@@ -34,6 +35,9 @@ pub(crate) struct Membership {
     /// The version of the [protocol](crate::protocol) that all members must speak. 0 means 1.
     #[prost(uint32, tag = "5")]
     pub(crate) needs: u32,
+    /// The checksum of the state with which the cluster was bootstrapped. Members of earlier releases drop it.
+    #[prost(fixed32, optional, tag = "6")]
+    pub(crate) initial_state: Option<u32>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -88,6 +92,16 @@ impl Membership {
     pub(crate) fn conf_state(&self) -> ConfState {
         let learners = self.members.keys().copied().filter(|id| !self.is_voter(*id));
         ConfState::from((self.voters(), learners))
+    }
+
+    /// Applies a change that raft has accepted.
+    pub(crate) fn apply(&mut self, kind: ConfChangeType, id: u64, url: &str) {
+        match kind {
+            ConfChangeType::ConfChangeAddLearnerNode => self.add(id, url),
+            ConfChangeType::ConfChangeAddNode => self.promote(id),
+            ConfChangeType::ConfChangeRemoveNode => self.remove(id),
+            ConfChangeType::ConfChangeUpdateNode => {}
+        }
     }
 
     /// Adds a learner.

@@ -1,16 +1,36 @@
-//! Turns the directory of a surviving member into a new cluster of one.
+//! Finds the data directory with the latest writes, and turns it into a new cluster of one.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
 
+use prost::Message as _;
+use raftring::raftpb::ConfChange;
+
 use crate::command::Command;
 use crate::membership::Membership;
-use crate::store::log_file::LogFile;
+use crate::store::log_file::{self, Contents, LogFile};
 use crate::store::snapshot_file;
 use crate::system::{Directory, random_id};
-use crate::{Failure, url};
+use crate::{Failure, MEMBERS_MAX, url};
 
-/// What [`recover`] has done. `Display` prints the warning for an operator.
+/// What [`inspect`] has found in a data directory.
+#[derive(Clone, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct Inspected {
+    /// The name of the cluster.
+    pub name: String,
+    /// The id of the cluster, which [`recover`] changes. The logs of different clusters cannot be compared.
+    pub cluster: u64,
+    /// The URL of the member.
+    pub url: String,
+    /// The term of the last entry. Of two logs, the one with the higher `(last_term, last_index)` is more up to date.
+    pub last_term: u64,
+    /// The index of the last entry. It says nothing by itself: a deposed leader may have the longest log.
+    pub last_index: u64,
+}
+
+/// What [`recover`] has done. `Display` prints the warning and the next steps for an operator.
 #[must_use = "it says what may be lost"]
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[non_exhaustive]
@@ -19,30 +39,42 @@ pub struct Recovered {
     pub name: String,
     /// The URL of its only member.
     pub url: String,
-    /// The index of the last entry that the directory has. Later writes are lost, even if they were acknowledged.
+    /// The term of the last entry in the directory.
+    pub last_term: u64,
+    /// The index of that entry. Writes that the directory does not have are lost, even if they were acknowledged.
     pub last_index: u64,
     /// How many of the entries were not known to be committed. They are now, even if their
     /// callers got [`Unknown`](crate::Error::Unknown).
     pub uncommitted: u64,
 }
 
-/// Turns the directory of a stopped member into a new cluster, whose only member is at `url`. This is for a cluster that has
-/// lost its majority for good, or whose machines all have new addresses.
+/// Reads and verifies the data directory of a stopped member, without changing it. Pass the directory with the highest
+/// `(last_term, last_index)` to [`recover`].
 ///
-/// **Writes that this member had not received are lost.** Stop all members first, recover one directory, and delete the
-/// others. Then start all members as always: those with an empty data directory join.
+/// # Errors
+/// If the directory is in use, empty or damaged.
+pub fn inspect(dir: impl AsRef<Path>) -> Result<Inspected, Failure> {
+    let contents = read(&Directory::lock_to_read(existing(dir.as_ref())?)?)?;
+    let (last_term, last_index) = (contents.last_term(), contents.last_index());
+    let identity = contents.base.identity;
+    Ok(Inspected { name: identity.name, cluster: identity.cluster, url: identity.url, last_term, last_index })
+}
+
+/// Turns the data directory of a stopped member into a new cluster, whose only member is at `url`. This is for a cluster
+/// that has lost its majority for good, or whose machines all have new addresses.
+///
+/// **Writes that this member had not received are lost.** Stop all members, choose a directory by [`inspect`], and recover
+/// it. Start that member first. Then start the others with empty directories and with `url` in their lists. The URLs of
+/// the former members are [allowed](crate::Member::allow) to join.
 ///
 /// # Errors
 /// If the URL is invalid, or the directory is in use, empty or damaged. It has not been converted then.
 pub fn recover(dir: impl AsRef<Path>, url: &str) -> Result<Recovered, Failure> {
     let url = url::normalize(url).map_err(|advice| Failure::Config { setting: "url", advice })?;
-    if !dir.as_ref().is_dir() {
-        return Err(Failure::NoData);
-    }
-    let dir = Directory::lock(dir.as_ref())?;
-    let log = LogFile::open(&dir)?.filter(|(_, contents)| contents.base.snapshot.index > 0);
-    let (_, mut contents) = log.ok_or(Failure::NoData)?;
-    let _ = snapshot_file::read(&dir, contents.base.snapshot.index)?;
+    let dir = Directory::lock(existing(dir.as_ref())?)?;
+    let mut contents = read(&dir)?;
+    let (last_term, last_index) = (contents.last_term(), contents.last_index());
+    let former = former_urls(&contents);
 
     // Entries about members become empty ones, so that all writes keep their indexes.
     for entry in contents.entries.iter_mut().filter(|entry| !entry.data.is_empty()) {
@@ -51,29 +83,60 @@ pub fn recover(dir: impl AsRef<Path>, url: &str) -> Result<Recovered, Failure> {
             entry.data.clear();
         }
     }
-    let last_index = contents.last_index();
     let uncommitted = last_index - contents.hard_state.commit;
     contents.hard_state.commit = last_index;
-    contents.hard_state.vote = 0;
+    contents.hard_state.vote = raft::INVALID_ID;
     // With a new cluster id, members of the former cluster are rejected.
     let identity = &mut contents.base.identity;
     identity.cluster = random_id();
     identity.id = random_id();
     identity.url = url.clone();
-    contents.base.snapshot.membership = Membership::bootstrap(identity.id, &url, &[]);
+    let mut membership = Membership::bootstrap(identity.id, &url, &[]);
+    membership.allowed = former.into_iter().filter(|former| *former != url).take(MEMBERS_MAX).collect();
+    contents.base.snapshot.membership = membership;
     LogFile::create(&dir, &contents)?;
-    Ok(Recovered { name: contents.base.identity.name, url, last_index, uncommitted })
+    Ok(Recovered { name: contents.base.identity.name, url, last_term, last_index, uncommitted })
+}
+
+fn existing(dir: &Path) -> Result<&Path, Failure> {
+    if dir.is_dir() { Ok(dir) } else { Err(Failure::NoData) }
+}
+
+/// Returns the log, if it and its snapshot are whole.
+fn read(dir: &Directory) -> Result<Contents, Failure> {
+    let contents = log_file::read(dir)?.filter(|contents| contents.base.snapshot.index > 0);
+    let contents = contents.ok_or(Failure::NoData)?;
+    let _ = snapshot_file::read(dir, contents.base.snapshot.index)?;
+    Ok(contents)
+}
+
+/// The URLs of the members after all changes in the log, and the URLs that an earlier recovery still waits for.
+fn former_urls(contents: &Contents) -> BTreeSet<String> {
+    let mut membership = contents.base.snapshot.membership.clone();
+    let changes = contents.entries.iter().filter(|entry| entry.is_change);
+    for change in changes.filter_map(|entry| ConfChange::decode(entry.data.clone()).ok()) {
+        membership.apply(
+            change.r#type(),
+            change.node_id(),
+            str::from_utf8(change.context()).unwrap_or_default(),
+        );
+    }
+    let awaited = membership.allowed.into_iter().filter(|_| membership.members.len() == 1);
+    awaited.chain(membership.members.values().map(|member| member.url.clone())).collect()
 }
 
 impl fmt::Display for Recovered {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { name, url, last_index, uncommitted } = self;
-        writeln!(f, "The directory is now the only member of cluster {name:?}, at {url}.")?;
-        writeln!(f, "Warning: writes after entry {last_index} are lost, even if they were acknowledged.")?;
-        writeln!(f, "Entries that were not known to be committed and now are: {uncommitted}.")?;
+        let Self { name, url, last_term, last_index, uncommitted } = self;
         write!(
             f,
-            "Until others have joined, writes are on one disk. Delete their directories, then start all members."
+            "The directory is now the only member of cluster {name:?}, at {url}.
+Its log ends with entry {last_index} of term {last_term}. Entries that were not known to be committed and now are: {uncommitted}.
+Warning: writes that it does not have are lost, even if they were acknowledged. Until others have joined, writes are on one disk.
+Next:
+1. Start this member, with the URLs of the others in its list, and check its data.
+2. Add {url} to the list of every other member. Otherwise they can bootstrap a second, empty cluster.
+3. Start the others with empty data directories. With `require_allow`, call `allow` for each URL that was no member before."
         )
     }
 }

@@ -32,6 +32,8 @@ pub(crate) enum Rule {
     ReadWaitsForIndex,
     /// The state machine gets writes, reads and snapshot requests in one order.
     WorkIsInOrder,
+    /// A copy that has changed is no snapshot, and writes that a restored state has are not applied again.
+    NoWriteIsInSnapshotTwice,
     /// The last write of each client is in the snapshot.
     ClientsAreInSnapshot,
     /// A write to the log is synced.

@@ -1,27 +1,64 @@
-//! Calls `raftring_member::recover`. It works for the directory of any application.
+//! Calls `raftring_member::inspect` and `recover`. It works for the data directory of any application.
 
 use std::env;
+use std::error::Error;
+use std::ffi::OsString;
+use std::path::Path;
 use std::process::ExitCode;
 
-const USAGE: &str = "usage: raftring-recover FOLDER URL
+use raftring_member::{Inspected, inspect, recover};
 
-Turns the dir of a stopped member into a new cluster, whose only member is at URL. Writes that this member had not
-received are lost. Stop all members first, and keep a copy of the directory.";
+const USAGE: &str = "usage: raftring-recover --compare DIRECTORY...
+       raftring-recover DIRECTORY URL
+
+The first form names the data directory with the latest writes, and changes nothing.
+
+The second form turns that directory into a new cluster, whose only member is at URL. Writes that this member had not
+received are lost. Stop all members first, and keep copies of their directories.";
 
 fn main() -> ExitCode {
     let arguments: Vec<_> = env::args_os().skip(1).collect();
-    let [dir, url] = &arguments[..] else {
-        eprintln!("{USAGE}");
-        return ExitCode::from(2);
-    };
-    match raftring_member::recover(dir, &url.to_string_lossy()) {
-        Ok(recovered) => {
-            println!("{recovered}");
-            ExitCode::SUCCESS
+    let result = match &arguments[..] {
+        [flag, dirs @ ..] if flag == "--compare" && !dirs.is_empty() => compare(dirs),
+        [dir, url] => recover(dir, &url.to_string_lossy()).map(|done| println!("{done}")).map_err(Into::into),
+        _ => {
+            eprintln!("{USAGE}");
+            return ExitCode::from(2);
         }
-        Err(failure) => {
-            eprintln!("raftring-recover: {failure}");
-            ExitCode::FAILURE
+    };
+    result
+        .inspect_err(|error| eprintln!("raftring-recover: {error}"))
+        .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
+
+fn compare(dirs: &[OsString]) -> Result<(), Box<dyn Error>> {
+    let mut usable = Vec::new();
+    for dir in dirs.iter().map(Path::new) {
+        match inspect(dir) {
+            Ok(found) => {
+                let Inspected { name, url, last_term, last_index, .. } = &found;
+                println!(
+                    "{}: last term {last_term}, last index {last_index} ({url} of {name:?})",
+                    dir.display()
+                );
+                usable.push((dir, found));
+            }
+            Err(failure) => println!("{}: cannot be used: {failure}", dir.display()),
         }
     }
+    let best = usable.iter().max_by_key(|(_, found)| (found.last_term, found.last_index));
+    let (best, latest) = best.ok_or("none of the directories can be used")?;
+    if let Some((other, _)) = usable.iter().find(|(_, found)| found.cluster != latest.cluster) {
+        let (best, other) = (best.display(), other.display());
+        return Err(format!(
+            "{best} and {other} are of different clusters, or one is already recovered: leave one out"
+        )
+        .into());
+    }
+    println!(
+        "Recover {}: it has the latest writes of the {} that can be used.",
+        best.display(),
+        usable.len()
+    );
+    Ok(())
 }

@@ -116,12 +116,15 @@ impl<S: StateMachine> Node<S> {
         let now =
             apply_conf_change(&mut self.raft, entry).map_err(|error| Failure::Damaged(error.to_string()))?;
         let (id, url) = (step.node_id, str::from_utf8(change.get_context()).map_err(|_| unknown())?);
-        match step.get_change_type() {
-            Step::AddLearnerNode => self.membership.add(id, url),
-            Step::AddNode => self.membership.promote(id),
-            Step::RemoveNode if now.voters.contains(&id) => {}
-            Step::RemoveNode => self.membership.remove(id),
-        }
+        let kind = match step.get_change_type() {
+            Step::AddLearnerNode => Some(ConfChangeType::ConfChangeAddLearnerNode),
+            Step::AddNode => Some(ConfChangeType::ConfChangeAddNode),
+            // raft keeps its last voter.
+            Step::RemoveNode => {
+                Some(ConfChangeType::ConfChangeRemoveNode).filter(|_| !now.voters.contains(&id))
+            }
+        };
+        kind.into_iter().for_each(|kind| self.membership.apply(kind, id, url));
         // A removed member stops once it learns of its removal. This member must then not restart with the old
         // membership, because that quorum may need the removed member.
         if entry.index > self.committed_at_start {

@@ -34,6 +34,10 @@ impl Dir for SimDir {
         Ok(self.disk.names())
     }
 
+    fn has(&self, name: &str) -> io::Result<bool> {
+        Ok(self.disk.names().iter().any(|other| other == name))
+    }
+
     fn create(&self, name: &str) -> io::Result<SimFile> {
         self.disk.set_len(name, 0);
         self.open(name)

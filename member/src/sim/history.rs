@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, Write};
+use std::sync::{Arc, Mutex};
 use std::time::UNIX_EPOCH;
 
 use super::Broken;
@@ -24,12 +25,37 @@ pub(super) struct Counts {
 type Applied = [u64; 3];
 
 /// Remembers all writes.
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub(super) struct List {
     pub(super) writes: Vec<Applied>,
-    pub(super) can_copy: bool,
+    can_copy: bool,
     /// It survives a crash.
     pub(super) has_own_disk: bool,
+    /// The writes once more, if copies are handles of the same database and so not frozen.
+    shared: Option<Arc<Mutex<Vec<Applied>>>>,
+}
+
+impl List {
+    pub(super) fn new(can_copy: bool, has_own_disk: bool, shares_with_copies: bool) -> Self {
+        let shared = (has_own_disk && shares_with_copies).then(Arc::default);
+        Self { writes: Vec::new(), can_copy, has_own_disk, shared }
+    }
+
+    /// The same state in a new process.
+    pub(super) fn reopen(&self) -> Self {
+        let shared = self.shared.as_ref().map(|_| Arc::new(Mutex::new(self.writes.clone())));
+        Self { writes: self.writes.clone(), shared, ..*self }
+    }
+
+    fn visible(&self) -> Vec<Applied> {
+        self.shared
+            .as_ref()
+            .map_or_else(|| self.writes.clone(), |shared| shared.lock().expect("no panic").clone())
+    }
+
+    fn share(&self) {
+        self.shared.iter().for_each(|shared| shared.lock().expect("no panic").clone_from(&self.writes));
+    }
 }
 
 impl StateMachine for List {
@@ -40,26 +66,29 @@ impl StateMachine for List {
         let id = u64::from_le_bytes(write.data.try_into().expect("an id"));
         let time = write.time.duration_since(UNIX_EPOCH).expect("after 1970").as_micros() as u64;
         self.writes.push([id, write.index, time]);
+        self.share();
         self.writes.len() - 1
     }
 
     fn save(&self, to: &mut dyn Write) -> io::Result<()> {
-        self.writes.as_flattened().iter().try_for_each(|number| to.write_all(&number.to_le_bytes()))
+        self.visible().as_flattened().iter().try_for_each(|number| to.write_all(&number.to_le_bytes()))
     }
 
-    fn restore(self, from: &mut dyn BufRead) -> io::Result<Self> {
+    fn restore(mut self, from: &mut dyn BufRead) -> io::Result<Self> {
         let mut bytes = Vec::new();
         from.read_to_end(&mut bytes)?;
         let numbers: Vec<_> = bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect();
-        Ok(Self { writes: numbers.as_chunks().0.to_vec(), ..self })
+        self.writes = numbers.as_chunks().0.to_vec();
+        self.share();
+        Ok(self)
     }
 
     fn copy(&self) -> Option<Self> {
-        self.can_copy.then(|| self.clone())
+        self.can_copy.then(|| Self { shared: self.shared.clone(), ..self.reopen() })
     }
 
     fn applied(&self) -> u64 {
-        self.writes.last().filter(|_| self.has_own_disk).map_or(0, |[_, index, _]| *index)
+        self.visible().last().filter(|_| self.has_own_disk).map_or(0, |[_, index, _]| *index)
     }
 }
 

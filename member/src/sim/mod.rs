@@ -18,8 +18,8 @@ use std::env;
 pub(crate) use self::dir::SimDir;
 use self::history::Counts;
 use self::world::World;
+use crate::error::catching;
 use crate::rules::{Rule, SWITCHED_OFF};
-use crate::system::catching;
 
 /// What must not happen.
 type Broken = String;
@@ -54,7 +54,7 @@ fn a_seed_repeats_its_run() {
 }
 
 /// Each rule with a seed that notices it. After a change of the member or the simulator, later seeds are searched.
-const RULES: [(Rule, u64); 24] = [
+const RULES: [(Rule, u64); 25] = [
     (Rule::LogBeginsWithSnapshot, 0),
     (Rule::InitialMembersAreCounted, 3),
     (Rule::AllAreNew, 0),
@@ -70,6 +70,7 @@ const RULES: [(Rule, u64); 24] = [
     (Rule::ReadHasLaterRequest, 33),
     (Rule::ReadWaitsForIndex, 0),
     (Rule::WorkIsInOrder, 0),
+    (Rule::NoWriteIsInSnapshotTwice, 0),
     (Rule::ClientsAreInSnapshot, 0),
     (Rule::LogIsSynced, 0),
     (Rule::FileIsSynced, 0),

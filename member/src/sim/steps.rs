@@ -14,13 +14,14 @@ use super::SimDir;
 use super::clients::begin;
 use super::history::List;
 use super::process::Process;
-use crate::applier::{Outcome, Work};
+use crate::applier::{Applier, Outcome, Work};
 use crate::command::{Batch, BatchId, Caller, Command, Kind};
 use crate::node::{BEHIND_FACTOR, Input, Now};
 use crate::protocol::{PROTOCOL, unreadable_batch};
 use crate::start::{self, Start};
 use crate::store::log_file::LogFile;
-use crate::{Config, Failure};
+use crate::store::snapshot_file::{self, Head};
+use crate::{Config, Failure, StateMachine};
 
 const URLS: [&str; 2] = ["http://a:1", "http://b:1"];
 const LOG_BYTES: u64 = 4 << 10;
@@ -34,6 +35,7 @@ struct Leader {
 fn config(listed: &[&str]) -> Config {
     let mut config = Config::new("steps", URLS[0], listed);
     config.log_bytes = LOG_BYTES;
+    config.logger = slog::Logger::root(slog::Discard, slog::o!());
     config.checked().expect("valid settings")
 }
 
@@ -133,4 +135,17 @@ fn what_a_later_release_sends_is_refused_with_the_cure() {
     contents.base.snapshot.membership = membership;
     LogFile::create(&leader.dir, &contents).expect("a log");
     assert!(asks_to_upgrade(start::open_log(&leader.dir, &config(&URLS), 0).map(drop)));
+}
+
+/// Earlier releases wrote such snapshots from a copy that was not frozen.
+#[test]
+fn writes_that_a_snapshot_has_beyond_its_index_are_not_applied_again() {
+    let (dir, mut ahead) = (SimDir::default(), List::default());
+    ahead.writes = vec![[0, 5, 0], [0, 6, 0]];
+    let head = Head { index: 5, last_write: 5, ..Head::default() };
+    snapshot_file::write(&dir, &head, |to| ahead.save(to)).expect("a file");
+    let applier = Applier::new(List::new(false, true, false), 0, config(&[]).logger);
+    let work = vec![Work::Restore(5), Work::Apply(6, write(), None), Work::Apply(7, write(), None)];
+    let state = applier.run(work, &dir, drop).expect("no failure").state;
+    assert_eq!(state.writes, [[0, 5, 0], [0, 6, 0], [0, 7, 0]]);
 }

@@ -29,6 +29,7 @@ pub(crate) trait Dir: Clone {
     type File: File;
 
     fn names(&self) -> io::Result<Vec<String>>;
+    fn has(&self, name: &str) -> io::Result<bool>;
     /// Creates an empty file, or empties an existing one.
     fn create(&self, name: &str) -> io::Result<Self::File>;
     fn open(&self, name: &str) -> io::Result<Self::File>;
@@ -36,10 +37,6 @@ pub(crate) trait Dir: Clone {
     fn remove(&self, name: &str) -> io::Result<()>;
     /// Makes the names of all files durable.
     fn sync(&self) -> io::Result<()>;
-
-    fn has(&self, name: &str) -> io::Result<bool> {
-        Ok(self.names()?.iter().any(|other| other == name))
-    }
 }
 
 pub(crate) trait File {

@@ -73,13 +73,13 @@ pub(crate) fn write(
     save: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> io::Result<()> {
     replace(dir, PART, &name(head.index), |file| {
-        let writer = Writer { file, offset: 0, checksum: Checksum::default() };
+        let writer = Summed { to: Writer { file, offset: 0 }, checksum: Checksum::default() };
         let mut writer = BufWriter::with_capacity(BUFFER_BYTES, writer);
         let head = head.encode_to_vec();
         writer.write_all(&[&header(MAGIC)[..], &(head.len() as u32).to_le_bytes(), &head].concat())?;
         save(&mut writer)?;
-        let Writer { offset, checksum, .. } = writer.into_inner().map_err(io::IntoInnerError::into_error)?;
-        file.write_at(offset, &checksum.0.finalize().to_le_bytes())
+        let Summed { to, checksum } = writer.into_inner().map_err(io::IntoInnerError::into_error)?;
+        file.write_at(to.offset, &checksum.0.finalize().to_le_bytes())
     })
 }
 
@@ -98,10 +98,10 @@ pub(crate) fn read<F: Dir>(dir: &F, index: u64) -> Result<(Head, impl BufRead + 
     check_header(&name, MAGIC, &start)?;
 
     let mut reader = BufReader::with_capacity(BUFFER_BYTES, Reader { file, offset: 0, end: size });
-    let mut checksum = Checksum::default();
-    io::copy(&mut reader, &mut checksum)?;
+    let mut summed = Summed { to: io::sink(), checksum: Checksum::default() };
+    io::copy(&mut reader, &mut summed)?;
     let head_bytes = start.last_chunk().map_or(0, |length| u32::from_le_bytes(*length).into());
-    if !checksum.is_whole() || head_bytes > rest.min(HEAD_BYTES_MAX) {
+    if !summed.checksum.is_whole() || head_bytes > rest.min(HEAD_BYTES_MAX) {
         return Err(damaged());
     }
     reader.get_mut().offset = start.len() as u64;
@@ -113,6 +113,16 @@ pub(crate) fn read<F: Dir>(dir: &F, index: u64) -> Result<(Head, impl BufRead + 
         .filter(|head| head.index == index && head.last_write <= index)
         .ok_or_else(damaged)?;
     Ok((head, reader))
+}
+
+/// Returns the CRC-32 of what `save` writes, which is also written to `to`.
+pub(crate) fn checksum_of(
+    to: impl Write,
+    save: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+) -> io::Result<u32> {
+    let mut writer = Summed { to, checksum: Checksum::default() };
+    save(&mut writer)?;
+    Ok(writer.checksum.0.finalize())
 }
 
 /// The CRC-32 of a snapshot file.
@@ -130,21 +140,27 @@ impl Checksum {
     }
 }
 
-impl Write for Checksum {
+/// Passes bytes on, and computes their checksum.
+struct Summed<W> {
+    to: W,
+    checksum: Checksum,
+}
+
+impl<W: Write> Write for Summed<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.add(bytes);
-        Ok(bytes.len())
+        let written = self.to.write(bytes)?;
+        self.checksum.add(&bytes[..written]);
+        Ok(written)
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        Ok(())
+        self.to.flush()
     }
 }
 
 struct Writer<'a, F> {
     file: &'a F,
     offset: u64,
-    checksum: Checksum,
 }
 
 impl<F: File> Write for Writer<'_, F> {
@@ -155,7 +171,6 @@ impl<F: File> Write for Writer<'_, F> {
         if end / SYNC_BYTES > self.offset / SYNC_BYTES {
             self.file.sync()?;
         }
-        self.checksum.add(bytes);
         self.offset = end;
         Ok(bytes.len())
     }

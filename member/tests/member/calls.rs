@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftring_member::{ClientId, Error, Failure, Refusal, WRITE_BYTES_MAX};
 
-use crate::cluster::{Site, eventually, together, words};
+use crate::cluster::{Site, eventually, leader, together, words};
 
 #[test]
 fn every_member_writes_in_order_and_reads_all_writes() {
@@ -65,10 +65,8 @@ fn without_a_majority_calls_are_refused_and_have_no_effect() {
 fn a_leader_that_stops_is_replaced_and_refuses_calls() {
     let site = Site::new(3);
     let members = together::<_, 3>(|at| site.open(at));
-    let leads = |at: &usize| members[*at].status().leader == Some(site.url(*at));
-    let mut leader = None;
-    eventually(|| (0..3).find(leads).inspect(|at| leader = Some(*at)).is_some());
-    let (leader, other) = leader.map(|at| (&members[at], &members[(at + 1) % 3])).expect("found");
+    let at = leader(&members);
+    let (leader, other) = (&members[at], &members[(at + 1) % 3]);
     let shows_a_leader = || leader.transport().metrics_text().contains("raftring_member_has_leader 1");
     eventually(shows_a_leader);
     leader.stop().wait().expect("no failure");
@@ -85,7 +83,9 @@ fn a_panic_ends_the_member_in_a_write_but_not_in_a_read() {
     assert_eq!(member.read(|words| words.0[0].len()).wait(), Err(Refusal::Panicked.into()));
     assert_eq!(member.write("fine").wait(), Ok(1));
     assert_eq!(member.write("panic").wait(), Err(Error::Unknown));
-    assert!(matches!(member.ended().wait(), Err(Failure::Panicked(text)) if text.contains("as it was told")));
+    assert!(
+        matches!(member.ended().wait(), Err(Failure::Panicked(text)) if text.contains("as it was told") && text.ends_with("of write 4)"))
+    );
 }
 
 #[test]

@@ -3,9 +3,11 @@
 use std::io::{self, BufRead, Write};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use std::{process, thread};
 
+use raftring_member::slog::{self, Drain, Logger, Never, OwnedKVList, Record};
 use raftring_member::{Config, Entry, Failure, Member, StateMachine};
 use tempfile::TempDir;
 
@@ -84,6 +86,46 @@ impl Site {
         drop(member);
         std::fs::remove_dir_all(self.folder(at)).expect("its folder");
     }
+}
+
+/// The log lines of a member.
+#[derive(Clone, Default)]
+pub(crate) struct Log(Arc<Mutex<Vec<String>>>);
+
+impl Log {
+    pub(crate) fn of(config: &mut Config) -> Self {
+        let log = Self::default();
+        config.logger = Logger::root(log.clone(), slog::o!());
+        log
+    }
+
+    pub(crate) fn has(&self, text: &str) -> bool {
+        self.0.lock().expect("no panic").iter().any(|line| line.contains(text))
+    }
+
+    #[track_caller]
+    pub(crate) fn wait_for(&self, text: &str) {
+        eventually(|| self.has(text));
+    }
+}
+
+impl Drain for Log {
+    type Ok = ();
+    type Err = Never;
+
+    fn log(&self, record: &Record<'_>, _: &OwnedKVList) -> Result<(), Never> {
+        self.0.lock().expect("no panic").push(record.msg().to_string());
+        Ok(())
+    }
+}
+
+/// Waits until one of the members leads, and returns its position.
+pub(crate) fn leader<S: StateMachine>(members: &[Member<S>]) -> usize {
+    let leads =
+        |member: &Member<S>| Some(member.status()).is_some_and(|status| status.leader == Some(status.url));
+    let mut leader = None;
+    eventually(|| members.iter().position(leads).inspect(|at| leader = Some(*at)).is_some());
+    leader.expect("it was found")
 }
 
 pub(crate) fn together<T: Send, const N: usize>(start: impl Fn(usize) -> T + Sync) -> [T; N] {

@@ -4,15 +4,22 @@ use std::io::{self, BufRead, Write};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Waker};
+use std::thread;
 use std::time::{Duration, SystemTime};
 
-use raftring_member::{Entry, Failure, Member, Refusal, StateMachine};
+use raftring_member::{Config, Entry, Failure, Member, Refusal, StateMachine};
 
-use crate::cluster::{Site, eventually, together};
+use crate::cluster::{Log, Site, eventually, together};
 
 /// Stands for a database: it outlives its member, and blocks it while it is locked.
 #[derive(Clone, Default)]
-struct Database(Arc<Mutex<Tables>>);
+struct Database {
+    tables: Arc<Mutex<Tables>>,
+    /// `copy` makes the mistake of cloning the handle.
+    copies_handle: bool,
+    /// A copy is saved only after a later write than this has reached it.
+    copied_at: Option<u64>,
+}
 
 #[derive(Default)]
 struct Tables {
@@ -25,7 +32,7 @@ struct Tables {
 
 impl Database {
     fn tables(&self) -> std::sync::MutexGuard<'_, Tables> {
-        self.0.lock().expect("no panic")
+        self.tables.lock().expect("no panic")
     }
 }
 
@@ -39,6 +46,9 @@ impl StateMachine for Database {
     }
 
     fn save(&self, to: &mut dyn Write) -> io::Result<()> {
+        if let Some(applied) = self.copied_at {
+            eventually(|| self.tables().applied > applied);
+        }
         let tables = self.tables();
         write!(to, "{} {}", tables.applied, tables.count)
     }
@@ -51,6 +61,10 @@ impl StateMachine for Database {
         tables.restores += 1;
         drop(tables);
         Ok(self)
+    }
+
+    fn copy(&self) -> Option<Self> {
+        self.copies_handle.then(|| Self { copied_at: Some(self.applied()), ..self.clone() })
     }
 
     fn applied(&self) -> u64 {
@@ -83,8 +97,35 @@ fn a_state_on_its_own_disk_gets_only_the_writes_that_it_lacks() {
 fn a_panic_of_the_state_machine_during_a_start_is_a_failure() {
     let (site, database) = (Site::new(1), Database::default());
     let poisons = database.clone();
-    assert!(std::thread::spawn(move || assert_eq!(poisons.tables().count, 1)).join().is_err());
+    assert!(thread::spawn(move || assert_eq!(poisons.tables().count, 1)).join().is_err());
     assert!(matches!(Member::open(site.folder(0), site.config(0), database), Err(Failure::Panicked(_))));
+}
+
+fn metric(member: &Member<Database>, name: &str) -> u64 {
+    let (text, name) = (member.transport().metrics_text(), format!("raftring_member_{name} "));
+    text.lines().find_map(|line| line.strip_prefix(&name)?.parse().ok()).expect("a metric")
+}
+
+#[test]
+fn a_copy_that_is_not_frozen_is_not_used() {
+    let site = Site::new(2);
+    let database = Database { copies_handle: true, ..Database::default() };
+    let count = |member: &Member<Database>| member.read(|database| database.tables().count).wait();
+    // A member is admitted only after a restart with its URL.
+    drop(
+        Member::open(site.folder(0), Config::new("words", site.url(0), [""; 0]), database.clone())
+            .expect("a member"),
+    );
+    let mut config = site.config(0);
+    let log = Log::of(&mut config);
+    let one = Member::open(site.folder(0), config, database).expect("a member");
+    thread::scope(|scope| {
+        let joins = scope.spawn(|| Member::open(site.folder(1), site.config(1), Database::default()));
+        eventually(|| one.write("").wait().is_ok() && joins.is_finished());
+        let two = joins.join().expect("no panic").expect("a member");
+        assert_eq!(count(&two), count(&one));
+    });
+    assert!(log.has("let `StateMachine::copy` return a frozen view"));
 }
 
 #[test]
@@ -107,6 +148,7 @@ fn a_state_machine_that_hangs_stops_writes_but_not_the_member() {
             .retain_mut(|write| Pin::new(write).poll(&mut context).map(|it| answers.push(it)).is_pending());
         answers.contains(&Err(Refusal::Behind.into()))
     });
+    assert!(metric(&one, "applied_index") < one.status().committed, "the metric counts no queued write");
     // A read needs a heartbeat that both members have handled.
     eventually(|| two.read(|_| ()).wait().is_ok());
     drop(hangs);

@@ -3,11 +3,13 @@
 
 mod calls;
 mod cluster;
+mod database;
+mod directories;
 mod disks;
-mod folders;
 mod machines;
 mod membership;
 mod processes;
+mod recovery;
 #[path = "../../../tests/common/skip.rs"]
 mod skip;
 #[cfg(any(feature = "tls", feature = "tls-ring"))]

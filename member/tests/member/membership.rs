@@ -1,27 +1,15 @@
 //! Members that join, leave and lose their disks.
 
 use std::sync::Arc;
-use std::sync::mpsc::{Sender, channel};
+use std::sync::mpsc::channel;
 use std::thread;
 use std::time::Duration;
 
 use raftring_member::raftring::Event;
-use raftring_member::slog::{self, Drain, Logger, Never, OwnedKVList, Record};
-use raftring_member::{Config, Error, Failure, Refusal};
 
-use crate::cluster::{LONG, Site, eventually, together, words};
+use raftring_member::{Config, Error, Failure, Member, Refusal};
 
-struct Lines(Sender<String>);
-
-impl Drain for Lines {
-    type Ok = ();
-    type Err = Never;
-
-    fn log(&self, record: &Record<'_>, _: &OwnedKVList) -> Result<(), Never> {
-        let _ = self.0.send(record.msg().to_string());
-        Ok(())
-    }
-}
+use crate::cluster::{LONG, Log, Site, Words, eventually, together, words};
 
 #[test]
 fn a_member_joins_loses_its_disk_comes_back_and_is_removed() {
@@ -90,17 +78,17 @@ fn a_member_waits_until_it_is_allowed_and_says_so() {
         config
     };
     let [one, _two] = together(|at| site.try_open(at, config(at)).expect("first members are allowed"));
-    let (mut config, (sender, lines)) = (config(2), channel());
-    config.logger = Logger::root(Lines(sender), slog::o!());
+    let mut config = config(2);
+    let log = Log::of(&mut config);
     thread::scope(|scope| {
         let joins = scope.spawn(|| site.try_open(2, config));
-        while !lines.recv_timeout(LONG).expect("a line").contains("Member::allow") {}
+        log.wait_for("Member::allow");
         assert_eq!((one.status().voters.len(), one.status().learners.len()), (2, 0));
         assert_eq!(one.allow(&site.url(2)).wait(), Ok(()));
         let _three = joins.join().expect("no panic").expect("a member");
         eventually(|| one.status().voters == site.urls(0..3));
     });
-    assert!(lines.try_iter().any(|line| line.contains("restored snapshot")), "raft-rs logs there, too");
+    assert!(log.has("restored snapshot"), "raft-rs logs there, too");
 }
 
 #[test]
@@ -125,8 +113,8 @@ fn first_members_that_all_lose_their_disks_found_no_second_cluster_beside_a_late
     let first = together::<_, 2>(|at| site.open(at));
     let later = site.open(2);
     first.into_iter().enumerate().for_each(|(at, member)| site.lose(at, member));
-    let (mut config, (sender, lines)) = (site.config(0), channel());
-    config.logger = Logger::root(Lines(sender), slog::o!());
+    let mut config = site.config(0);
+    let log = Log::of(&mut config);
     let (dialled, dials) = channel();
     config.observer = Arc::new(move |event: &Event| {
         if matches!(event, Event::RequestRefused { .. }) {
@@ -137,7 +125,7 @@ fn first_members_that_all_lose_their_disks_found_no_second_cluster_beside_a_late
         let founds = scope.spawn(|| site.try_open(0, config));
         dials.recv_timeout(LONG).expect("the later member connects");
         let _joins = scope.spawn(|| site.open(1));
-        while !lines.recv_timeout(LONG).expect("a line").contains("members of an existing cluster connect") {}
+        log.wait_for("members of an existing cluster connect");
         drop(later);
         assert_eq!(founds.join().expect("no panic").expect("a member").status().voters, site.urls(0..2));
     });
@@ -152,4 +140,17 @@ fn a_process_of_another_cluster_is_refused_with_both_names() {
     let expected = format!("for cluster \"test\", but {} belongs to \"words\"", site.url(0));
     assert!(failure.to_string().contains(&expected), "{failure}");
     assert_eq!((member.status().voters.len(), member.status().learners.len()), (1, 0));
+}
+
+#[test]
+fn a_member_warns_when_it_discards_another_initial_state() {
+    let site = Site::new(3);
+    let [_one, (_two, same), (three, backup)] = together(|at| {
+        let mut config = site.config(at);
+        let log = Log::of(&mut config);
+        let state = Words(vec![if at == 2 { "backup" } else { "initial" }.to_owned()]);
+        (Member::open(site.folder(at), config, state).expect("a member"), log)
+    });
+    assert_eq!(words(&three), ["initial"]);
+    assert!(backup.has("is discarded") && !same.has("is discarded"));
 }

@@ -1,12 +1,11 @@
-//! Folders that are old, damaged, in use, or all that is left of a cluster.
+//! Data directories that are old, damaged, deleted or in use.
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use raftring_member::{ClientId, Config, Error, Failure, recover};
 
-use crate::cluster::{LONG, Site, together, words};
+use crate::cluster::{LONG, Site, words};
 
 /// `tests/released/` has a folder for each format. None of them may ever change.
 #[test]
@@ -72,27 +71,23 @@ fn a_member_with_a_damaged_or_newer_file_does_not_start() {
 }
 
 #[test]
-fn one_folder_becomes_a_new_cluster_at_new_addresses() {
-    let (old, new) = (Site::new(3), Site::new(3));
-    let members = together::<_, 3>(|at| old.open(at));
-    assert_eq!(members[0].allow("http://former:1").wait(), Ok(()));
-    let client = members[1].new_client().wait().expect("an id");
-    assert_eq!(members[1].write_once(client, 1, "kept").wait(), Ok(1));
-    drop(members);
+fn a_cluster_of_one_that_has_lost_its_log_does_not_start_empty() {
+    let site = Site::new(1);
+    assert_eq!(site.open(0).write("only in the log").wait(), Ok(1));
+    fs::remove_file(site.folder(0).join("member.wal")).expect("a log");
+    let failure = site.try_open(0, site.config(0)).expect_err("its snapshot is left");
+    assert!(matches!(&failure, Failure::Damaged(text) if text == "member.wal is missing"), "{failure}");
+}
 
-    fs::rename(old.folder(1), new.folder(2)).expect("the folder moves");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_raftring-recover"));
-    assert_eq!(command.output().expect("it runs").status.code(), Some(2));
-    let output = command.arg(new.folder(2)).arg(new.url(2)).output().expect("it runs");
-    assert!(
-        output.status.success() && String::from_utf8_lossy(&output.stdout).contains("are lost"),
-        "{output:?}"
-    );
-
-    let members = together::<_, 3>(|at| new.open(at));
-    assert_eq!(members[0].write_once(client, 1, "kept").wait(), Err(Error::AppliedBefore));
-    assert_eq!(members[0].write("new").wait(), Ok(2));
-    assert_eq!(words(&members[1]), ["kept", "new"]);
-    assert_eq!(members[1].status().voters, new.urls(0..3));
-    assert!(members[1].remove("http://former:1").wait().is_err());
+#[test]
+fn a_member_whose_directory_is_deleted_acknowledges_nothing_and_fails() {
+    for writes in [true, false] {
+        let site = Site::new(1);
+        let member = site.open(0);
+        assert_eq!(member.write("before").wait(), Ok(1));
+        fs::remove_dir_all(site.folder(0)).expect("a directory");
+        assert!(!writes || member.write("after").wait().is_err());
+        let failure = member.stop().wait().expect_err("its log is gone").to_string();
+        assert!(failure.contains("from deleting files in the data directory"), "{failure}");
+    }
 }
