@@ -54,12 +54,18 @@ pub(crate) enum Outcome<S> {
 #[derive(Default)]
 pub(crate) struct Progress {
     index: AtomicU64,
+    restored_time: AtomicU64,
 }
 
 impl Progress {
     /// The last entry that is applied.
     pub(crate) fn index(&self) -> u64 {
         self.index.load(Relaxed)
+    }
+
+    /// The time of the last write in the last snapshot that was restored.
+    pub(crate) fn restored_time(&self) -> u64 {
+        self.restored_time.load(Relaxed)
     }
 }
 
@@ -106,7 +112,7 @@ pub(crate) struct Applier<S> {
 impl<S: StateMachine> Applier<S> {
     /// For a state without writes, which is that of the entry at `index`.
     pub(crate) fn new(state: S, index: u64, logger: slog::Logger) -> Self {
-        let progress = Arc::new(Progress { index: index.into() });
+        let progress = Arc::new(Progress { index: index.into(), ..Progress::default() });
         Self { state, progress, skipped: 0, last_write: 0, time: 0, clients: Clients::default(), logger }
     }
 
@@ -129,6 +135,7 @@ impl<S: StateMachine> Applier<S> {
         }
         self.last_write = head.last_write;
         self.time = head.time;
+        self.progress.restored_time.store(head.time, Relaxed);
         self.clients = Clients::from_list(head.clients);
         self.advance(index);
         Ok(self)

@@ -142,7 +142,8 @@ pub(crate) fn decide(config: &Config, answers: &[(String, Result<Hello, String>)
             let (own, other) = (config.name.clone(), hello.name.clone());
             return Err(Failure::OtherCluster { own, other, place: asked.clone() });
         }
-        if hello.url == config.url {
+        // A new member with this URL is this member itself, behind a load balancer or another name.
+        if hello.url == config.url && hello.cluster != 0 {
             let advice =
                 format!("the member at {asked} calls itself {}, too: give each member one URL", hello.url);
             return Err(Failure::Config { setting: "members", advice });
@@ -167,6 +168,9 @@ pub(crate) fn decide(config: &Config, answers: &[(String, Result<Hello, String>)
     }
     let obstacle = answers.iter().find_map(|(asked, answer)| match answer {
         Err(error) if Rule::AllAreNew.holds() => Some(format!("{asked} does not answer ({error}): start it")),
+        Ok(hello) if hello.url == config.url => Some(format!(
+            "{asked} leads to this member itself: list each initial member by its own URL, once"
+        )),
         Ok(hello) if hello.cluster != 0 => Some(format!(
             "{asked} is joining a cluster whose members do not answer: start these, or restart it"
         )),
@@ -214,7 +218,9 @@ mod tests {
             (decide_at_a(Hello { listed: vec![URLS[1].into()], ..member(1, 5) }, None), "lists no other"),
             (decide_at_a(Hello { protocol: 2, ..member(1, 5) }, None), "Join"),
             (decide_at_a(later, None), "http://b:1, with protocol 2, has a format"),
-            (decide_at_a(new(0), None), "give each member one URL"),
+            (decide_at_a(member(0, 5), None), "give each member one URL"),
+            (decide_at_a(new(0), Some(new(2))), "http://b:1 leads to this member itself"),
+            (decide_at_a(new(0), Some(member(2, 5))), "Join"),
         ] {
             assert!(decided.contains(expected), "{decided}");
         }

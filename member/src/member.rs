@@ -44,7 +44,7 @@ impl<S: StateMachine> Member<S> {
     /// `state` counts only at the member that bootstraps the cluster, which is the initial member with the lowest URL. At
     /// all other members a snapshot replaces it, with a warning if it differs from the cluster's initial state.
     ///
-    /// Blocks until this member votes, and in a new cluster until all initial members do. So start those at the same time,
+    /// Blocks until this member votes, which needs its state machine to catch up, and in a new cluster until all initial members do. So start those at the same time,
     /// and in async code call it by `spawn_blocking`. A member that voted before waits for no other.
     ///
     /// # Errors
@@ -135,7 +135,7 @@ impl<S: StateMachine> Member<S> {
     }
 
     fn order(&self, kind: Kind, url: &str) -> Pending<()> {
-        match url::normalize(url) {
+        match if kind == Kind::Allow { url::normalize_new(url) } else { url::normalize(url) } {
             Ok(url) => self.propose(Command::new(kind, url), Caller::Members),
             Err(cause) => refused(Refusal::Url(cause)),
         }

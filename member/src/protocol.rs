@@ -4,6 +4,8 @@
 //! release must speak version 1 until all members state more, and raise the membership's number before it uses anything new.
 
 use prost::Message as _;
+use raft::eraftpb;
+use raftring::raftpb;
 
 /// The only version that this release speaks.
 pub(crate) const PROTOCOL: u32 = 1;
@@ -23,6 +25,43 @@ pub(crate) fn is_later_membership(data: &[u8]) -> bool {
 /// The response to a batch that the leader cannot read. That to a batch in its log is empty.
 pub(crate) fn unreadable_batch() -> String {
     format!("the leader speaks protocol {PROTOCOL}, and cannot read this batch: upgrade it")
+}
+
+/// The response to a batch that the leader rejects for good because of its state machine. Only members that report their
+/// [`Health`] get it.
+pub(crate) const LEADER_IS_BEHIND: &str = "the leader's state machine is too far behind its log";
+
+/// What a member adds to each response to a heartbeat. It travels in fields that raft does not use there, and that earlier
+/// releases leave empty and ignore.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Health {
+    /// The last entry that its state machine has applied.
+    pub(crate) applied: u64,
+    /// It takes no more entries.
+    pub(crate) is_behind: bool,
+    /// Microseconds since 1970.
+    pub(crate) clock: u64,
+}
+
+/// The flags of a `Health`.
+const IS_PRESENT: u64 = 1;
+const IS_BEHIND: u64 = 2;
+
+impl Health {
+    pub(crate) const fn write(&self, response: &mut eraftpb::Message) {
+        response.index = self.applied;
+        response.log_term = self.clock;
+        response.reject_hint = if self.is_behind { IS_PRESENT | IS_BEHIND } else { IS_PRESENT };
+    }
+
+    pub(crate) fn read(response: &raftpb::Message) -> Option<Self> {
+        let has = |flag| response.reject_hint() & flag != 0;
+        has(IS_PRESENT).then(|| Self {
+            applied: response.index(),
+            is_behind: has(IS_BEHIND),
+            clock: response.log_term(),
+        })
+    }
 }
 
 /// The bytes of version 1, as members of the first release send them. Change these tests only by adding.
@@ -99,6 +138,19 @@ mod tests {
         }
         assert_eq!(batch.encode(), body);
         assert_eq!(Batch::decode(body.into()), Some(batch));
+    }
+
+    #[test]
+    fn the_health_in_a_response_to_a_heartbeat() {
+        let (health, mut response) =
+            (Health { applied: 5, is_behind: true, clock: 9 }, eraftpb::Message::default());
+        response.set_msg_type(eraftpb::MessageType::MsgHeartbeatResponse);
+        let convert = |response| raftring::raft_rs::from_raft_rs(response).expect("a valid message");
+        assert_eq!(Health::read(&convert(response.clone())), None);
+        health.write(&mut response);
+        let sent = convert(response);
+        assert_eq!((sent.index(), sent.log_term(), sent.reject_hint()), (5, 9, 3));
+        assert_eq!(Health::read(&sent), Some(health));
     }
 
     #[test]

@@ -70,7 +70,7 @@ pub fn inspect(dir: impl AsRef<Path>) -> Result<Inspected, Failure> {
 /// # Errors
 /// If the URL is invalid, or the directory is in use, empty or damaged. It has not been converted then.
 pub fn recover(dir: impl AsRef<Path>, url: &str) -> Result<Recovered, Failure> {
-    let url = url::normalize(url).map_err(|advice| Failure::Config { setting: "url", advice })?;
+    let url = url::normalize_new(url).map_err(|advice| Failure::Config { setting: "url", advice })?;
     let dir = Directory::lock(existing(dir.as_ref())?)?;
     let mut contents = read(&dir)?;
     let (last_term, last_index) = (contents.last_term(), contents.last_index());

@@ -1,4 +1,4 @@
-//! The rules that make a member safe. The simulator switches each one off, and must notice that.
+//! The rules that keep a member safe and serving. The simulator switches each one off, and must notice that.
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Rule {
@@ -20,6 +20,8 @@ pub(crate) enum Rule {
     SnapshotNamesReceiver,
     /// A leader accepts a batch of writes once.
     BatchIsAcceptedOnce,
+    /// A batch that a leader has rejected for good is not accepted later.
+    RejectionIsFinal,
     /// A leader accepts only batches of its own term.
     BatchBelongsToTerm,
     /// A write is sent to another leader only after an entry of a later term was applied.
@@ -52,6 +54,22 @@ pub(crate) enum Rule {
     LastFrameIsRewritten,
     /// A member whose state machine is far behind takes no more entries.
     LogIsBounded,
+    /// A learner becomes a voter only after its state machine has caught up.
+    LearnerHasApplied,
+    /// A batch that is still on its way to the leader is not sent again.
+    SlowBatchIsNotResent,
+    /// Neither is an append that is still on its way to a follower.
+    SlowAppendIsNotResent,
+    /// A leader whose state machine is far slower than another voter's transfers its leadership.
+    StalledLeaderTransfers,
+    /// A leader keeps the entries that a member needs after its snapshot.
+    LogIsKeptForCatchUp,
+    /// A snapshot whose file is missing or damaged is taken again.
+    LostSnapshotIsReplaced,
+    /// A leader does not stamp writes with a clock that is far from the majority's.
+    ClockIsChecked,
+    /// The stamps go on after the clocks have stepped back.
+    TimeAdvances,
 }
 
 #[cfg(test)]

@@ -13,7 +13,8 @@ use crate::pending::Reply;
 use crate::rules::Rule;
 use crate::{Error, Failure, MEMBERS_MAX, StateMachine, url};
 
-/// A learner becomes a voter when it lacks at most so many of the entries that were committed a tick ago.
+/// A learner becomes a voter when it lacks at most so many of the entries that were committed a tick ago, and
+/// its state machine is at most an election timeout behind the leader's.
 const LAG_MAX: u64 = 100;
 
 /// A caller that waits until a member is removed.
@@ -29,29 +30,6 @@ pub(crate) fn change_of(kind: ConfChangeType, id: u64, url: &str) -> ConfChange 
 }
 
 impl<S: StateMachine> Node<S> {
-    /// True if nothing has arrived from a member for an election timeout, counted from when this one began to lead.
-    fn is_silent(&self, id: u64) -> bool {
-        id != self.id() && self.peers.get(&id).is_none_or(|peer| peer.silent_ticks > ELECTION_TICKS)
-    }
-
-    /// True if a member was heard recently. Unlike `!is_silent`, false if a new leader has not heard from it yet.
-    fn responds(&self, id: u64) -> bool {
-        id == self.id() || self.peers.get(&id).is_some_and(|peer| peer.was_heard) && !self.is_silent(id)
-    }
-
-    /// At the leader, true if a responsive member lacks the entry at `index`.
-    pub(super) fn is_catching_up_to(&self, index: u64) -> bool {
-        self.raft.raft.prs().iter().any(|(id, progress)| progress.matched < index && self.responds(*id))
-    }
-
-    /// The other voter that should lead next.
-    pub(super) fn successor(&self) -> Option<u64> {
-        let stays =
-            |id: &u64| *id != self.id() && self.responds(*id) && !self.membership.members[id].is_leaving;
-        let matched = |id: &u64| self.raft.raft.prs().get(*id).map(|progress| progress.matched);
-        self.membership.voters().filter(stays).max_by_key(matched)
-    }
-
     /// A member with an empty data directory asks for this until it has a snapshot.
     pub(super) fn admit(&mut self, id: u64, url: &str) {
         let is_known =
@@ -94,9 +72,12 @@ impl<S: StateMachine> Node<S> {
 
     fn has_caught_up(&self, id: u64) -> bool {
         // A member that matches any entry has a snapshot. Its state may still be `Probe`, while nothing is written.
-        let matched = self.raft.raft.prs().get(id).map_or(0, |progress| progress.matched);
-        let is_near = matched > 0 && matched + LAG_MAX >= self.committed_at_tick;
-        is_near && self.responds(id) || !Rule::LearnerCatchesUp.holds()
+        let matched = self.matched(id);
+        let is_near = matched > 0 && matched + LAG_MAX >= self.indexes_ago(1).committed;
+        // A voter whose state machine fails would cost the cluster its majority.
+        let has_state = self.has_applied(id, self.indexes_ago(ELECTION_TICKS).applied.max(1));
+        is_near && self.responds(id) && (has_state || !Rule::LearnerHasApplied.holds())
+            || !Rule::LearnerCatchesUp.holds()
     }
 
     fn has_quorum_without(&self, id: u64) -> bool {

@@ -78,7 +78,9 @@ impl<S> Reads<S> {
 
     /// Fails the reads whose time is over.
     pub(super) fn tick(&mut self, now: Duration, refusal: &Refusal) {
-        for queue in [&mut self.confirmed, &mut self.unconfirmed] {
+        // The leader has confirmed these, and this member lacks their entries.
+        let lacks = if *refusal == Refusal::Behind { refusal } else { &Refusal::CatchingUp };
+        for (queue, refusal) in [(&mut self.confirmed, lacks), (&mut self.unconfirmed, refusal)] {
             let count = queue.partition_point(|(_, waiting)| waiting.deadline <= now);
             queue.drain(..count).for_each(|(_, waiting)| (waiting.read)(Err(refusal.clone().into())));
         }

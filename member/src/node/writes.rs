@@ -3,8 +3,12 @@
 //! Commands are proposed to the leader of the term of the last applied entry. Only that leader accepts them, and it accepts
 //! each batch once. When this member applies an entry of a later term, it has applied all that the earlier one will ever
 //! commit. So the commands that still wait were lost, and are proposed to the next leader.
+//!
+//! A batch may take any time on a slow link. So a request that times out is followed by a probe, which is the batch without
+//! its commands. The link keeps them in order, so the response to the probe says whether the batch must be sent again.
 
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +16,24 @@ use bytes::Bytes;
 use crate::command::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, Batch, BatchId, Caller, Command};
 use crate::rules::Rule;
 use crate::{Error, Refusal};
+
+/// The pause after a batch was refused begins at one tick, and doubles so often.
+const PAUSE_DOUBLINGS_MAX: u32 = 3;
+
+/// What became of a request to the leader.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Forwarded {
+    /// The batch is in the leader's log.
+    Accepted,
+    /// The leader cannot accept the batch now, or has not received it.
+    Refused,
+    /// The leader rejects the batch for good, because of its state machine.
+    LeaderIsBehind,
+    /// The request was not sent.
+    NoLink,
+    LinkLost,
+    TimedOut,
+}
 
 pub(super) struct Writes<A> {
     member: u64,
@@ -24,6 +46,11 @@ pub(super) struct Writes<A> {
     last_batch: BatchId,
     /// The last batch, until the leader has confirmed it. There is one at a time, so that batches stay in order.
     unconfirmed: Option<Unconfirmed>,
+    /// The outcome of the last request, and the ticks until the next request.
+    outcome: Forwarded,
+    pause_ticks: u32,
+    /// Requests that have failed since the last batch was accepted.
+    failures: u32,
 }
 
 struct Waiting<A> {
@@ -34,21 +61,33 @@ struct Waiting<A> {
 
 struct Unconfirmed {
     body: Bytes,
-    state: Sending,
+    calls: RangeInclusive<u64>,
+    next: Next,
 }
 
-#[derive(PartialEq)]
-enum Sending {
-    Due,
-    Sent,
-    /// It is due again at the next tick.
-    Failed,
+#[derive(Clone, Copy, PartialEq)]
+enum Next {
+    /// No earlier request had this batch.
+    FirstResponse,
+    Response,
+    Resend,
+    Probe,
 }
 
 impl<A> Writes<A> {
     pub(super) const fn new(member: u64, start: u64, term: u64) -> Self {
         let last_batch = BatchId { term, start, number: 0 };
-        Self { member, last_call: 0, waiting: VecDeque::new(), proposed: 0, last_batch, unconfirmed: None }
+        Self {
+            member,
+            last_call: 0,
+            waiting: VecDeque::new(),
+            proposed: 0,
+            last_batch,
+            unconfirmed: None,
+            outcome: Forwarded::Accepted,
+            pause_ticks: 0,
+            failures: 0,
+        }
     }
 
     pub(super) const fn term(&self) -> u64 {
@@ -81,26 +120,84 @@ impl<A> Writes<A> {
         assert!(self.proposed <= self.waiting.len(), "only waiting commands are appended");
     }
 
-    /// The batch to send to the leader now, and its number.
-    pub(super) fn next_batch(&mut self) -> Option<(u64, Bytes)> {
-        if self.unconfirmed.is_none() && self.proposed < self.waiting.len() {
-            self.last_batch.number += 1;
-            let batch = Batch { id: self.last_batch, commands: self.next_commands() };
-            self.proposed += batch.commands.len();
-            self.unconfirmed = Some(Unconfirmed { body: batch.encode(), state: Sending::Due });
+    /// The request to send to the leader now, and the number of its batch.
+    pub(super) fn next_request(&mut self) -> Option<(u64, Bytes)> {
+        if self.pause_ticks > 0 {
+            return None;
         }
-        let batch = self.unconfirmed.as_mut().filter(|batch| batch.state == Sending::Due)?;
-        batch.state = Sending::Sent;
-        Some((self.last_batch.number, batch.body.clone()))
+        let first_call = self.waiting.front().map_or(u64::MAX, |first| first.command.call);
+        let is_abandoned =
+            |batch: &mut Unconfirmed| batch.next == Next::Resend && first_call > *batch.calls.end();
+        self.unconfirmed.take_if(|batch| is_abandoned(batch) && Rule::SlowBatchIsNotResent.holds());
+        let body = match &mut self.unconfirmed {
+            None => self.begin_batch()?,
+            Some(batch) => {
+                let body = match batch.next {
+                    Next::FirstResponse | Next::Response => return None,
+                    Next::Resend => batch.body.clone(),
+                    Next::Probe => Batch { id: self.last_batch, commands: Vec::new() }.encode(),
+                };
+                batch.next = Next::Response;
+                body
+            }
+        };
+        Some((self.last_batch.number, body))
     }
 
-    /// The leader has responded to a batch, or the request has failed.
-    pub(super) fn responded(&mut self, number: u64, is_accepted: bool) {
-        match &mut self.unconfirmed {
-            Some(_) if number != self.last_batch.number => {}
-            Some(batch) if !is_accepted => batch.state = Sending::Failed,
-            _ => self.unconfirmed = None,
+    fn begin_batch(&mut self) -> Option<Bytes> {
+        let commands = self.next_commands();
+        let calls = commands.first()?.call..=commands.last()?.call;
+        self.proposed += commands.len();
+        self.last_batch.number += 1;
+        let body = Batch { id: self.last_batch, commands }.encode();
+        self.unconfirmed = Some(Unconfirmed { body: body.clone(), calls, next: Next::FirstResponse });
+        Some(body)
+    }
+
+    pub(super) fn responded(&mut self, number: u64, outcome: Forwarded) {
+        let Some(batch) = self.unconfirmed.as_mut().filter(|_| number == self.last_batch.number) else {
+            return;
+        };
+        self.outcome = outcome;
+        match outcome {
+            Forwarded::Accepted => return self.forget_batch(),
+            Forwarded::TimedOut if Rule::SlowBatchIsNotResent.holds() => {
+                batch.next = Next::Probe;
+                return;
+            }
+            Forwarded::LeaderIsBehind => self.withdraw_batch(),
+            Forwarded::NoLink if batch.next == Next::FirstResponse => self.withdraw_batch(),
+            _ => batch.next = Next::Resend,
         }
+        // Without a link an attempt costs no bandwidth.
+        self.pause_ticks =
+            if outcome == Forwarded::NoLink { 1 } else { 1 << self.failures.min(PAUSE_DOUBLINGS_MAX) };
+        self.failures = self.failures.saturating_add((outcome != Forwarded::NoLink).into());
+    }
+
+    /// No leader has the commands of the batch, so their callers can still get a refusal.
+    fn withdraw_batch(&mut self) {
+        if let Some(batch) = self.unconfirmed.take() {
+            self.proposed =
+                self.waiting.partition_point(|waiting| waiting.command.call < *batch.calls.start());
+        }
+    }
+
+    /// What keeps this follower from forwarding further commands, if it is not the leader's log.
+    pub(super) fn obstacle(&self) -> Option<Refusal> {
+        match self.outcome {
+            Forwarded::NoLink | Forwarded::LinkLost => Some(Refusal::NoLink),
+            Forwarded::LeaderIsBehind => Some(Refusal::LeaderBehind),
+            Forwarded::Refused => None,
+            Forwarded::Accepted | Forwarded::TimedOut => self.unconfirmed.as_ref().map(|_| Refusal::SlowLink),
+        }
+    }
+
+    fn forget_batch(&mut self) {
+        self.unconfirmed = None;
+        self.outcome = Forwarded::Accepted;
+        self.pause_ticks = 0;
+        self.failures = 0;
     }
 
     /// An entry of this term is applied. Returns true for the first one.
@@ -109,15 +206,22 @@ impl<A> Writes<A> {
         if is_later {
             self.last_batch.term = term;
             self.proposed = 0;
-            self.unconfirmed = None;
+            self.forget_batch();
         }
         is_later
     }
 
     /// A command is applied. Returns its caller, if that waits here.
     pub(super) fn take_caller(&mut self, applied: &Command) -> Option<Caller<A>> {
-        let origin = |command: &Command| (command.member, command.start, command.call);
-        self.waiting.front().filter(|first| origin(&first.command) == origin(applied))?;
+        if (applied.member, applied.start) != (self.member, self.last_batch.start) {
+            return None;
+        }
+        // The response to the batch may be lost or late.
+        let confirms = self.unconfirmed.as_ref().is_some_and(|batch| batch.calls.contains(&applied.call));
+        if confirms && Rule::SlowBatchIsNotResent.holds() {
+            self.forget_batch();
+        }
+        self.waiting.front().filter(|first| first.command.call == applied.call)?;
         self.pop()
     }
 
@@ -129,14 +233,12 @@ impl<A> Writes<A> {
         self.reach_term(term);
     }
 
-    /// Fails the commands whose time is over, and makes a batch that has failed due.
-    pub(super) fn tick(&mut self, now: Duration, refusal: &Refusal) {
-        while self.waiting.front().is_some_and(|first| first.deadline <= now) {
-            self.fail_first(refusal);
-        }
-        if let Some(batch) = self.unconfirmed.as_mut().filter(|batch| batch.state == Sending::Failed) {
-            batch.state = Sending::Due;
-        }
+    /// Fails the commands whose time is over. Returns true if there were any.
+    pub(super) fn tick(&mut self, now: Duration, refusal: &Refusal) -> bool {
+        self.pause_ticks = self.pause_ticks.saturating_sub(1);
+        let expired = self.waiting.partition_point(|waiting| waiting.deadline <= now);
+        (0..expired).for_each(|_| self.fail_first(refusal));
+        expired > 0
     }
 
     /// The refusal is used only if no leader can have the command.

@@ -1,11 +1,15 @@
 //! What goes wrong. Faults never destroy a majority, so the cluster must recover when they end.
 
 use raft::StateRole;
+use raftring::MemberId;
 use raftring::raft_rs::Member as _;
 
 use super::SimDir;
 use super::world::{Event, MACHINES, MS, World};
 use crate::command::Kind;
+
+const HOUR: i64 = 3_600_000_000;
+const YEAR: i64 = 8_760 * HOUR;
 
 /// How a process ends.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -20,7 +24,11 @@ impl World<'_> {
         let leader = self.leader().filter(|_| self.random(3) == 0);
         let at = leader.unwrap_or_else(|| self.random(MACHINES as u64) as usize);
         let (kind, until, changes) =
-            (self.random(20), self.now + self.random(3_000 * MS), 1 + self.random(30));
+            (self.random(27), self.now + self.random(3_000 * MS), 1 + self.random(30));
+        if self.is_broken(at) {
+            return;
+        }
+        let may_leave = self.lasting.is_none();
         self.print(format_args!("fault {kind} at {at} until {until}"));
         let machine = &mut self.machines[at];
         match kind {
@@ -40,17 +48,47 @@ impl World<'_> {
                 self.wake(at, Event::Turn, 0);
             }
             14 => machine.dir.fails_sync.set(true),
-            15 | 16 if self.settled_voters() >= 3 => self.end(at, End::LostDisk),
-            17 if self.removed.is_none() && self.settled_voters() == MACHINES => {
-                self.removed = Some(at);
+            15 | 16 if may_leave && self.settled_voters() >= 3 => self.end(at, End::LostDisk),
+            17 if may_leave && self.removed.is_none() && self.settled_voters() == MACHINES => {
+                self.removed = Some((at, self.now));
                 let operator = self.random(MACHINES as u64) as usize;
                 self.order(operator, Kind::Remove, at);
             }
+            18 => self.machines[at].no_link_until = until,
+            19 | 20 => self.jump_clock(),
+            21 | 22 => self.break_for_good(),
+            23 if self.slow_link.is_some() => self.write_large(at),
+            24 => self.refuse_dial(at),
             _ => self.transfer_leadership(at),
         }
     }
 
-    fn leader(&self) -> Option<usize> {
+    /// The faults that have a duration still run out.
+    pub(super) fn stop_faults(&mut self) {
+        for machine in &mut self.machines {
+            machine.dir.disk.fail_after(None);
+            machine.dir.is_full.set(false);
+            machine.dir.fails_sync.set(false);
+            machine.clock_jump = 0;
+        }
+    }
+
+    fn jump_clock(&mut self) {
+        let jump = [YEAR, HOUR, 0, -HOUR][self.random(4) as usize];
+        for at in (0..MACHINES).filter(|at| self.bad_clock.is_none_or(|bad| bad == *at)) {
+            self.machines[at].clock_jump = jump;
+        }
+    }
+
+    /// A firewall refuses a dial to the leader, which runs.
+    fn refuse_dial(&mut self, at: usize) {
+        if let Some(leader) = self.leader() {
+            let id = MemberId(self.process(leader).identity.id);
+            self.soon(MS, at, Event::DialRefused(id));
+        }
+    }
+
+    pub(super) fn leader(&self) -> Option<usize> {
         self.processes().find(|(_, process)| process.view().role == StateRole::Leader).map(|(at, _)| at)
     }
 
@@ -82,6 +120,7 @@ impl World<'_> {
             return;
         }
         let end = if end == End::Kill && machine.dir.disk.has_failed() { End::PowerCut } else { end };
+        let id = machine.process.as_ref().map(|process| MemberId(process.identity.id));
         let state = machine.process.take().and_then(|process| process.applier).map(|applier| applier.state);
         if let Some(state) = state.filter(|state| state.has_own_disk && keeps_state) {
             machine.state = state;
@@ -100,10 +139,16 @@ impl World<'_> {
             }
         }
         machine.calls.clear();
+        machine.request = None;
         machine.life = life;
         machine.is_new = false;
         machine.due = [false; 3];
         self.print(format_args!("{end:?} at {at}"));
+        for other in (0..MACHINES).filter(|other| *other != at) {
+            if let Some(id) = id.filter(|_| end == End::Kill && self.passes(at, other)) {
+                self.soon(self.latency, other, Event::DialRefused(id));
+            }
+        }
         let delay = [20 * MS, 200 * MS, 2_000 * MS][self.random(3) as usize];
         self.soon(delay, at, Event::Start);
     }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, Write};
+use std::panic;
 use std::sync::{Arc, Mutex};
 use std::time::UNIX_EPOCH;
 
@@ -19,15 +20,27 @@ pub(super) struct Counts {
     pub(super) snapshots: u64,
     pub(super) lost_disks: u64,
     pub(super) removals: u64,
+    /// Snapshots that a leader has tried to send.
+    pub(super) transfers: u64,
+    pub(super) damaged_files: u64,
 }
 
 /// The id, the index and the time of a write.
 type Applied = [u64; 3];
 
+/// A method of the state machine.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Step {
+    Apply,
+    Save,
+    Restore,
+}
+
 /// Remembers all writes.
 #[derive(Default)]
 pub(super) struct List {
     pub(super) writes: Vec<Applied>,
+    pub(super) fails: Option<Step>,
     can_copy: bool,
     /// It survives a crash.
     pub(super) has_own_disk: bool,
@@ -36,15 +49,21 @@ pub(super) struct List {
 }
 
 impl List {
+    pub(super) const FAILURE: &str = "the state machine fails as it was told";
+
     pub(super) fn new(can_copy: bool, has_own_disk: bool, shares_with_copies: bool) -> Self {
         let shared = (has_own_disk && shares_with_copies).then(Arc::default);
-        Self { writes: Vec::new(), can_copy, has_own_disk, shared }
+        Self { writes: Vec::new(), fails: None, can_copy, has_own_disk, shared }
     }
 
     /// The same state in a new process.
     pub(super) fn reopen(&self) -> Self {
         let shared = self.shared.as_ref().map(|_| Arc::new(Mutex::new(self.writes.clone())));
         Self { writes: self.writes.clone(), shared, ..*self }
+    }
+
+    fn try_step(&self, step: Step) -> io::Result<()> {
+        if self.fails == Some(step) { Err(io::Error::other(Self::FAILURE)) } else { Ok(()) }
     }
 
     fn visible(&self) -> Vec<Applied> {
@@ -63,7 +82,11 @@ impl StateMachine for List {
     type Answer = usize;
 
     fn apply(&mut self, write: Entry<'_>) -> usize {
-        let id = u64::from_le_bytes(write.data.try_into().expect("an id"));
+        if self.fails == Some(Step::Apply) {
+            // Unlike `panic!`, this prints nothing.
+            panic::resume_unwind(Box::new(Self::FAILURE));
+        }
+        let id = u64::from_le_bytes(*write.data.first_chunk().expect("an id"));
         let time = write.time.duration_since(UNIX_EPOCH).expect("after 1970").as_micros() as u64;
         self.writes.push([id, write.index, time]);
         self.share();
@@ -71,10 +94,12 @@ impl StateMachine for List {
     }
 
     fn save(&self, to: &mut dyn Write) -> io::Result<()> {
+        self.try_step(Step::Save)?;
         self.visible().as_flattened().iter().try_for_each(|number| to.write_all(&number.to_le_bytes()))
     }
 
     fn restore(mut self, from: &mut dyn BufRead) -> io::Result<Self> {
+        self.try_step(Step::Restore)?;
         let mut bytes = Vec::new();
         from.read_to_end(&mut bytes)?;
         let numbers: Vec<_> = bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect();
@@ -126,6 +151,10 @@ impl History {
             self.writes.push([id, index, time]);
         }
         Ok(())
+    }
+
+    pub(super) fn last_time(&self) -> u64 {
+        self.writes.last().map_or(0, |[_, _, time]| *time)
     }
 
     /// Returns the index of the write.

@@ -1,15 +1,19 @@
 //! Runs whole members in simulated time, on disks that lose their power. Everything follows from a seed.
 //!
 //! Three members bootstrap a cluster and a fourth joins, while clients write, repeat writes and read at all of them. Messages
-//! are lost, late and repeated. Members pause, stop, crash, lose their disks and are removed. `history` has what must hold.
+//! are lost, late and repeated. Members pause, stop, crash, lose their disks and are removed. Clocks jump, links are slow or lost, and state
+//! machines hang and fail. `history` has what must always hold, and `liveness` who must serve.
 //!
-//! `RAFTRING_SIM_SEEDS=0..10000` selects the seeds, and `RAFTRING_SIM_PRINT=1` prints what happens.
+//! `RAFTRING_SIM_SEEDS=100` or `17..18` selects the seeds, and `RAFTRING_SIM_PRINT=1` prints what happens.
 
 mod clients;
 mod dir;
 mod faults;
 mod history;
+mod liveness;
+mod network;
 mod process;
+mod scenarios;
 mod steps;
 mod world;
 
@@ -31,7 +35,7 @@ fn run(seed: u64, counts: &mut Counts) -> Result<(), Broken> {
 #[test]
 fn no_write_is_lost_or_applied_twice_and_no_read_is_old() {
     let seeds = env::var("RAFTRING_SIM_SEEDS").unwrap_or_else(|_| "0..40".to_owned());
-    let (first, end) = seeds.split_once("..").expect("seeds like 0..100");
+    let (first, end) = seeds.split_once("..").unwrap_or(("0", &seeds));
     let seeds = first.parse().expect("a number")..end.parse().expect("a number");
     let mut counts = Counts::default();
     let broken =
@@ -39,8 +43,19 @@ fn no_write_is_lost_or_applied_twice_and_no_read_is_old() {
     let broken: Vec<_> = broken.take(5).collect();
     println!("{counts:?}");
     assert!(broken.is_empty(), "{broken:#?}");
-    let Counts { writes, repetitions, reads, power_cuts, snapshots, lost_disks, removals } = counts;
-    let all = [writes, repetitions, reads, power_cuts, snapshots, lost_disks, removals];
+    let Counts {
+        writes,
+        repetitions,
+        reads,
+        power_cuts,
+        snapshots,
+        lost_disks,
+        removals,
+        transfers,
+        damaged_files,
+    } = counts;
+    let all =
+        [writes, repetitions, reads, power_cuts, snapshots, lost_disks, removals, transfers, damaged_files];
     assert!(seeds.count() < 40 || !all.contains(&0), "a part of the member was not used");
 }
 
@@ -54,7 +69,7 @@ fn a_seed_repeats_its_run() {
 }
 
 /// Each rule with a seed that notices it. After a change of the member or the simulator, later seeds are searched.
-const RULES: [(Rule, u64); 25] = [
+const RULES: [(Rule, u64); 34] = [
     (Rule::LogBeginsWithSnapshot, 0),
     (Rule::InitialMembersAreCounted, 3),
     (Rule::AllAreNew, 0),
@@ -80,6 +95,15 @@ const RULES: [(Rule, u64); 25] = [
     (Rule::ErrorStopsMember, 42),
     (Rule::LastFrameIsRewritten, 4),
     (Rule::LogIsBounded, 3),
+    (Rule::LogIsKeptForCatchUp, 0),
+    (Rule::RejectionIsFinal, 0),
+    (Rule::LearnerHasApplied, 0),
+    (Rule::SlowBatchIsNotResent, 0),
+    (Rule::SlowAppendIsNotResent, 0),
+    (Rule::StalledLeaderTransfers, 0),
+    (Rule::LostSnapshotIsReplaced, 0),
+    (Rule::ClockIsChecked, 0),
+    (Rule::TimeAdvances, 0),
 ];
 
 #[test]

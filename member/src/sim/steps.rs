@@ -16,7 +16,7 @@ use super::history::List;
 use super::process::Process;
 use crate::applier::{Applier, Outcome, Work};
 use crate::command::{Batch, BatchId, Caller, Command, Kind};
-use crate::node::{BEHIND_FACTOR, Input, Now};
+use crate::node::{CATCH_UP_BYTES_MIN, Input, Now};
 use crate::protocol::{PROTOCOL, unreadable_batch};
 use crate::start::{self, Start};
 use crate::store::log_file::LogFile;
@@ -48,7 +48,7 @@ impl Leader {
     fn asked_to_admit(listed: &[&str]) -> Self {
         let dir = SimDir::default();
         let start = Start::bootstrap(&dir, &config(&[]), 1, 1, List::default()).expect("a cluster");
-        let process = Process::start(&config(listed), &dir, start).expect("a member");
+        let process = Process::start(&config(listed), &dir, start, Now::default()).expect("a member");
         let mut leader = Self { process, dir, now: Now::default() };
         leader.turn().expect("it leads");
         leader.input(Input::Join { id: 2, url: URLS[1].to_owned() });
@@ -108,11 +108,11 @@ fn a_member_that_is_alone_on_its_list_admits_no_other() {
 
 #[test]
 fn the_leader_keeps_more_entries_for_a_member_that_catches_up() {
-    let usual = LOG_BYTES / 128;
+    let (usual, kept) = (LOG_BYTES / 128, CATCH_UP_BYTES_MIN / 150);
     let mut leader = Leader::asked_to_admit(&URLS);
     assert!(leader.write_and_snapshot(3 * usual) < 2 * usual, "the learner has never answered");
     leader.receive(MessageType::MsgHeartbeatResp, Message::default()).expect("no failure");
-    assert!((3 * usual..(BEHIND_FACTOR + 1) * usual).contains(&leader.write_and_snapshot(8 * usual)));
+    assert!((kept - usual..kept + usual).contains(&leader.write_and_snapshot(2 * kept)));
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftring_member::{ClientId, Error, Failure, Refusal, WRITE_BYTES_MAX};
 
-use crate::cluster::{Site, eventually, leader, together, words};
+use crate::cluster::{Site, eventually, leader, metric, together, words};
 
 #[test]
 fn every_member_writes_in_order_and_reads_all_writes() {
@@ -67,7 +67,7 @@ fn a_leader_that_stops_is_replaced_and_refuses_calls() {
     let members = together::<_, 3>(|at| site.open(at));
     let at = leader(&members);
     let (leader, other) = (&members[at], &members[(at + 1) % 3]);
-    let shows_a_leader = || leader.transport().metrics_text().contains("raftring_member_has_leader 1");
+    let shows_a_leader = || metric(leader, "has_leader") == Some(1);
     eventually(shows_a_leader);
     leader.stop().wait().expect("no failure");
     assert!(!shows_a_leader());

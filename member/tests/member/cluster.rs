@@ -128,6 +128,11 @@ pub(crate) fn leader<S: StateMachine>(members: &[Member<S>]) -> usize {
     leader.expect("it was found")
 }
 
+pub(crate) fn metric<S: StateMachine>(member: &Member<S>, name: &str) -> Option<u64> {
+    let (text, name) = (member.transport().metrics_text(), format!("raftring_member_{name}{{"));
+    text.lines().find_map(|line| line.strip_prefix(&name)?.rsplit(' ').next()?.parse().ok())
+}
+
 pub(crate) fn together<T: Send, const N: usize>(start: impl Fn(usize) -> T + Sync) -> [T; N] {
     let start = &start;
     thread::scope(|scope| {

@@ -4,7 +4,9 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::cluster::{Site, eventually};
+use raftring_member::{Config, Member};
+
+use crate::cluster::{Site, Words, eventually, together};
 use crate::processes::Process;
 use crate::skip::{Need, skip};
 
@@ -20,9 +22,13 @@ fn succeeds(command: &mut Command) -> bool {
 
 impl Image {
     fn new(site: &Site) -> Option<Self> {
+        Self::of_size(site, 512 << 20)
+    }
+
+    fn of_size(site: &Site, bytes: u64) -> Option<Self> {
         let image = Self { file: site.root.path().join("image"), mounted: site.root.path().join("disk") };
         fs::create_dir(&image.mounted).expect("a folder");
-        File::create(&image.file).and_then(|file| file.set_len(512 << 20)).expect("an image");
+        File::create(&image.file).and_then(|file| file.set_len(bytes)).expect("an image");
         if succeeds(Command::new("mkfs.ext4").args(["-q", "-F", "-m", "0"]).arg(&image.file)) && image.mount()
         {
             return Some(image);
@@ -118,4 +124,20 @@ fn a_leader_whose_disk_hangs_is_replaced() {
     eventually(|| !members[1].ask("status").contains(&hanging));
     drop(frozen);
     assert_eq!(members[0].ask("get while"), "hang");
+}
+
+#[test]
+fn a_cluster_bootstraps_on_a_small_volume_and_a_member_without_room_says_so() {
+    let site = Site::new(2);
+    let Some(image) = Image::of_size(&site, 40 << 20) else { return };
+    let open = |at: usize| {
+        let config = Config::new("words", site.url(at), site.urls(0..2));
+        Member::open(image.mounted.join(at.to_string()), config, Words::default())
+    };
+    let _members = together::<_, 2>(|at| open(at).expect("a member"));
+    let volume = rustix::fs::statvfs(&image.mounted).expect("a volume");
+    let filler = vec![1; (volume.f_bavail * volume.f_frsize) as usize - (2 << 20)];
+    fs::write(image.mounted.join("filler"), filler).expect("room");
+    let failure = open(2).expect_err("too little room").to_string();
+    assert!(failure.contains("KiB must stay free for the log: make room"), "{failure}");
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use raftring_member::{Config, Entry, Failure, Member, Refusal, StateMachine};
 
-use crate::cluster::{Log, Site, eventually, together};
+use crate::cluster::{Log, Site, eventually, metric, together};
 
 /// Stands for a database: it outlives its member, and blocks it while it is locked.
 #[derive(Clone, Default)]
@@ -101,10 +101,7 @@ fn a_panic_of_the_state_machine_during_a_start_is_a_failure() {
     assert!(matches!(Member::open(site.folder(0), site.config(0), database), Err(Failure::Panicked(_))));
 }
 
-fn metric(member: &Member<Database>, name: &str) -> u64 {
-    let (text, name) = (member.transport().metrics_text(), format!("raftring_member_{name} "));
-    text.lines().find_map(|line| line.strip_prefix(&name)?.parse().ok()).expect("a metric")
-}
+
 
 #[test]
 fn a_copy_that_is_not_frozen_is_not_used() {
@@ -148,7 +145,10 @@ fn a_state_machine_that_hangs_stops_writes_but_not_the_member() {
             .retain_mut(|write| Pin::new(write).poll(&mut context).map(|it| answers.push(it)).is_pending());
         answers.contains(&Err(Refusal::Behind.into()))
     });
-    assert!(metric(&one, "applied_index") < one.status().committed, "the metric counts no queued write");
+    assert!(
+        metric(&one, "applied_index").expect("a gauge") < one.status().committed,
+        "the metric counts no queued write"
+    );
     // A read needs a heartbeat that both members have handled.
     eventually(|| two.read(|_| ()).wait().is_ok());
     drop(hangs);

@@ -1,6 +1,8 @@
 //! Members with real threads, files and sockets. Tests of processes start the examples, which `cargo test` builds unless it
 //! is given a target.
 
+mod addresses;
+mod availability;
 mod calls;
 mod cluster;
 mod database;

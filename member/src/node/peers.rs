@@ -1,0 +1,125 @@
+//! What a member knows about each of the others.
+
+use raft::ProgressState;
+use raft::eraftpb::{Message, MessageType};
+use raftring::raftpb;
+
+use super::clock::Reading;
+use super::{ELECTION_TICKS, Node};
+use crate::StateMachine;
+use crate::command::BatchId;
+use crate::protocol::Health;
+use crate::rules::Rule;
+
+#[derive(Default)]
+pub(super) struct Peer {
+    /// The last batch that this member has accepted from the peer.
+    pub(super) accepted: BatchId,
+    /// The last batch that this member has rejected for good.
+    pub(super) rejected: BatchId,
+    pub(super) contact: Contact,
+}
+
+/// It is reset when the leader changes, because followers do not hear from each other.
+#[derive(Default)]
+pub(super) struct Contact {
+    pub(super) was_heard: bool,
+    pub(super) silent_ticks: usize,
+    pub(super) status: Status,
+    /// For how many ticks in a row the peer has kept up, while this leader has not.
+    pub(super) ahead_ticks: usize,
+    /// Transfers of snapshots that have failed in a row, and the ticks until the next transfer.
+    pub(super) snapshot_failures: u32,
+    pub(super) snapshot_pause: usize,
+    /// The peer has not responded to an append that probes its log.
+    is_probed: bool,
+}
+
+/// What the peer has put into its last response to a heartbeat.
+#[derive(Clone, Copy, Default)]
+pub(super) enum Status {
+    #[default]
+    Unknown,
+    /// Earlier releases report nothing.
+    NotReported,
+    Reported {
+        applied: u64,
+        is_behind: bool,
+        clock: Reading,
+    },
+}
+
+impl<S: StateMachine> Node<S> {
+    pub(super) fn contact(&self, id: u64) -> Option<&Contact> {
+        self.peers.get(&id).map(|peer| &peer.contact)
+    }
+
+    /// True if nothing has arrived from a member for an election timeout, counted from when this one began to lead.
+    pub(super) fn is_silent(&self, id: u64) -> bool {
+        id != self.id() && self.contact(id).is_none_or(|contact| contact.silent_ticks > ELECTION_TICKS)
+    }
+
+    /// Unlike `!is_silent`, false if a new leader has not heard from the member yet.
+    pub(super) fn responds(&self, id: u64) -> bool {
+        self.was_heard_within(id, ELECTION_TICKS)
+    }
+
+    pub(super) fn was_heard_within(&self, id: u64, ticks: usize) -> bool {
+        id == self.id()
+            || self.contact(id).is_some_and(|contact| contact.was_heard && contact.silent_ticks <= ticks)
+    }
+
+    /// At the leader, the last entry that a member is known to have.
+    pub(super) fn matched(&self, id: u64) -> u64 {
+        self.raft.raft.prs().get(id).map_or(0, |progress| progress.matched)
+    }
+
+    /// At the leader, true if the state machine of a member has applied this entry, and has room for more.
+    pub(super) fn has_applied(&self, id: u64, index: u64) -> bool {
+        match self.contact(id).map(|contact| contact.status) {
+            Some(Status::Reported { applied, is_behind, .. }) => applied >= index && !is_behind,
+            Some(Status::NotReported) => self.matched(id) >= index,
+            Some(Status::Unknown) | None => false,
+        }
+    }
+
+    pub(super) fn note_received(&mut self, message: &raftpb::Message) {
+        let Some(Peer { contact, .. }) = self.peers.get_mut(&message.from()) else { return };
+        contact.was_heard = true;
+        contact.silent_ticks = 0;
+        match message.r#type() {
+            raftpb::MessageType::MsgAppResp => contact.is_probed = false,
+            raftpb::MessageType::MsgHeartbeatResp => {
+                contact.status = Health::read(message).map_or(Status::NotReported, |health| {
+                    let Health { applied, is_behind, clock } = health;
+                    Status::Reported { applied, is_behind, clock: Reading::new(clock, self.now) }
+                });
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn prepare_to_send(&mut self, message: &mut Message) {
+        match message.get_msg_type() {
+            MessageType::MsgHeartbeatResponse => {
+                Health { applied: self.progress.index(), is_behind: self.is_behind(), clock: self.now.wall }
+                    .write(message);
+            }
+            MessageType::MsgAppend if !message.entries.is_empty() => self.limit_probe(message),
+            _ => {}
+        }
+    }
+
+    /// While raft-rs probes a log, it repeats the whole append at each heartbeat, which fills a slow link. The repetitions
+    /// are sent without entries. If the first append was lost, the response to one of them lets the next append through.
+    fn limit_probe(&mut self, append: &mut Message) {
+        let progress = self.raft.raft.prs().get(append.to);
+        if progress.is_some_and(|progress| progress.state == ProgressState::Probe)
+            && let Some(peer) = self.peers.get_mut(&append.to)
+            && std::mem::replace(&mut peer.contact.is_probed, true)
+            && Rule::SlowAppendIsNotResent.holds()
+        {
+            append.clear_entries();
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! How commands get into the leader's log, and why they do not.
+
+use prost::Message as _;
+use raft::INVALID_ID;
+use raftring::raft_rs;
+
+use super::Node;
+use super::clock::{SKEW_MAX, majority_time};
+use super::peers::Status;
+use super::warnings::Warning;
+use crate::command::{Batch, Command};
+use crate::protocol::LEADER_IS_BEHIND;
+use crate::rules::Rule;
+use crate::{Refusal, StateMachine};
+
+/// For the cause of a refusal, a member counts as reachable if it was heard within so many ticks.
+const RECENT_TICKS: usize = 3;
+
+impl<S: StateMachine> Node<S> {
+    /// Appends the commands that no leader has, or forwards them to the leader.
+    pub(super) fn propose_writes(&mut self) {
+        let (term, leader) = (self.raft.raft.term, self.raft.raft.leader_id);
+        if !Rule::LossIsCertain.holds() {
+            self.writes.reach_term(term);
+        }
+        if leader == INVALID_ID || term != self.writes.term() || self.is_behind() {
+            return;
+        }
+        if !self.is_leader() {
+            if let Some((number, batch)) = self.writes.next_request() {
+                self.network.forward(leader, number, batch);
+            }
+            return;
+        }
+        loop {
+            let commands = self.writes.next_commands();
+            let count = commands.len();
+            if count == 0 || !self.append(commands) {
+                return;
+            }
+            self.writes.appended(count);
+        }
+    }
+
+    /// Returns the response, which is empty if this leader has the batch in its log, from this request or an earlier one.
+    pub(super) fn accept_batch(&mut self, from: u64, batch: Batch) -> Option<&'static str> {
+        let is_for_this_term = batch.id.term == self.raft.raft.term || !Rule::BatchBelongsToTerm.holds();
+        let peer = self.peers.get(&from).filter(|_| self.is_leader() && is_for_this_term)?;
+        if batch.id <= peer.accepted && Rule::BatchIsAcceptedOnce.holds() {
+            return Some("");
+        }
+        if batch.id <= peer.rejected && Rule::RejectionIsFinal.holds() {
+            return Some(LEADER_IS_BEHIND);
+        }
+        // Earlier releases would send the same batch again.
+        if self.is_behind() && matches!(peer.contact.status, Status::Reported { .. }) {
+            self.peers.entry(from).or_default().rejected = batch.id;
+            return Some(LEADER_IS_BEHIND);
+        }
+        if batch.commands.is_empty() || !self.append(batch.commands) {
+            return None;
+        }
+        self.peers.entry(from).or_default().accepted = batch.id;
+        self.saves.tell_when_committed(from, self.raft.raft.raft_log.last_index());
+        Some("")
+    }
+
+    /// Appends all commands to the log of this leader, or none.
+    fn append(&mut self, commands: Vec<Command>) -> bool {
+        let is_open = self.membership.is_bootstrapped()
+            && !self.is_behind()
+            && self.raft.raft.lead_transferee.is_none();
+        let Some(time) = is_open.then(|| self.stamp()).flatten() else { return false };
+        let entries = commands.into_iter().map(|command| Command { time, ..command }.encode_to_vec());
+        raft_rs::propose_all(&mut self.raft, entries).is_ok()
+    }
+
+    /// `None` until a majority has responded to a heartbeat of this leader.
+    fn stamp(&mut self) -> Option<u64> {
+        let now = self.now;
+        let clock_of = |id| match self.contact(id).filter(|_| id != self.id()).map(|contact| contact.status) {
+            Some(Status::Reported { clock, .. }) if Rule::ClockIsChecked.holds() => Some(clock.at(now)),
+            Some(Status::Unknown) => None,
+            _ => Some(now.wall),
+        };
+        let voters = || self.membership.voters();
+        let mut time = majority_time(voters().filter_map(clock_of).collect(), voters().count())?;
+        let seconds = |micros| micros / 1_000_000;
+        match now.wall.abs_diff(time) {
+            ..=SKEW_MAX => time = now.wall,
+            skew => self.warnings.log(Warning::ClockDiffers, now, || {
+                format!(
+                    "this leader's clock is {} s from the majority's, and is not used: set the clocks",
+                    seconds(skew)
+                )
+            }),
+        }
+        self.clock.observe(self.progress.restored_time(), now);
+        let stamp = self.clock.stamp(time, now);
+        if stamp > time.saturating_add(SKEW_MAX) {
+            self.warnings.log(Warning::TimeIsAhead, now, || {
+                format!(
+                    "`Entry::time` is {} s ahead of the clocks, which have stepped back",
+                    seconds(stamp - time)
+                )
+            });
+        }
+        Some(stamp)
+    }
+
+    /// Why a call that the leader has not got, or a read that it has not confirmed, has waited in vain.
+    pub(super) fn obstacle(&self) -> Refusal {
+        let raft = &self.raft.raft;
+        let is_reachable = |id: &u64| self.was_heard_within(*id, RECENT_TICKS);
+        let has_leader = match self.is_leader() {
+            true => {
+                self.membership.voters().filter(is_reachable).count() > self.membership.voters().count() / 2
+            }
+            false => is_reachable(&raft.leader_id),
+        };
+        if self.is_behind() {
+            Refusal::Behind
+        } else if !has_leader {
+            Refusal::NoLeader
+        } else if raft.raft_log.last_term() < raft.term {
+            Refusal::CatchingUp
+        } else {
+            Refusal::NoCommit
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! One trouble at a time in a cluster that is otherwise well: what callers are told, and how often the leader changes.
+
+use raftring::MemberId;
+
+use super::faults::End;
+use super::history::Counts;
+use super::liveness::{FOR_EVER, SLOW_APPLY};
+use super::world::{Event, MACHINES, MS, World};
+use crate::Refusal;
+
+const SECOND: u64 = 1_000 * MS;
+
+/// Runs a scenario with the leader and a follower, for some seeds.
+fn with_cluster(log_bytes: u64, scenario: impl Fn(&mut World<'_>, usize, usize)) {
+    for seed in 0..3 {
+        let mut counts = Counts::default();
+        let mut world = World::calm(seed, log_bytes, &mut counts);
+        world.run_until(|world| world.settled_voters() == MACHINES).expect("a cluster");
+        world.pass(SECOND);
+        world.machines.iter_mut().for_each(|machine| machine.refusals.clear());
+        let leader = world.leader().expect("a leader");
+        scenario(&mut world, leader, (leader + 1) % MACHINES);
+    }
+}
+
+impl World<'_> {
+    fn pass(&mut self, time: u64) {
+        self.run_for(time).expect("nothing breaks");
+    }
+
+    fn term(&self) -> u64 {
+        self.processes().map(|(_, process)| process.view().term).max().expect("a process")
+    }
+
+    /// Lets calls time out, and returns their causes.
+    fn refusals(&mut self, at: usize) -> Vec<Refusal> {
+        self.pass(8 * SECOND);
+        self.machines[at].refusals.clear();
+        self.pass(4 * SECOND);
+        self.machines[at].refusals.dedup();
+        self.machines[at].refusals.clone()
+    }
+}
+
+#[test]
+fn a_leader_whose_process_dies_is_replaced_within_a_few_ticks() {
+    with_cluster(1 << 20, |world, leader, _| {
+        let term = world.term();
+        world.machines[leader].is_off = true;
+        world.end(leader, End::Kill);
+        world.pass(400 * MS);
+        assert!(world.leader().is_some() && world.term() == term + 1);
+    });
+}
+
+#[test]
+fn refused_dials_of_one_follower_do_not_depose_the_leader() {
+    with_cluster(1 << 20, |world, leader, _| {
+        let (term, id) = (world.term(), world.process(leader).identity.id);
+        for follower in (0..40).map(|round| round % MACHINES).filter(|at| *at != leader) {
+            world.schedule(world.now, follower, Event::DialRefused(MemberId(id)));
+            world.pass(250 * MS);
+        }
+        assert_eq!((world.leader(), world.term()), (Some(leader), term));
+    });
+}
+
+#[test]
+fn a_leader_whose_state_machine_hangs_is_replaced_before_a_write_fails() {
+    with_cluster(1 << 10, |world, leader, follower| {
+        let term = world.term();
+        world.machines[leader].applier_until = FOR_EVER;
+        world.pass(10 * SECOND);
+        assert_eq!((world.term(), &world.machines[follower].refusals[..]), (term + 1, &[][..]));
+        assert_eq!(world.refusals(leader), [Refusal::Behind]);
+    });
+}
+
+#[test]
+fn members_that_are_all_slow_keep_their_leader_most_of_the_time() {
+    with_cluster(1 << 10, |world, _, _| {
+        let term = world.term();
+        (0..MACHINES).for_each(|at| world.machines[at].apply_time = SLOW_APPLY + at as u64 * 10 * MS);
+        world.pass(60 * SECOND);
+        assert!(world.term() <= term + MACHINES as u64, "{} elections", world.term() - term);
+    });
+}
+
+#[test]
+fn failed_transfers_of_a_snapshot_back_off() {
+    with_cluster(1 << 10, |world, _, follower| {
+        // It misses entries, gets a snapshot, and refuses further ones while it restores that.
+        world.machines[follower].deaf_until = world.now + 5 * SECOND;
+        world.machines[follower].applier_until = FOR_EVER;
+        world.pass(40 * SECOND);
+        let before = world.counts.transfers;
+        world.pass(20 * SECOND);
+        assert!((1..8).contains(&(world.counts.transfers - before)), "{}", world.counts.transfers - before);
+    });
+}
+
+#[test]
+fn a_refusal_names_its_cause() {
+    with_cluster(1 << 20, |world, _, follower| {
+        world.machines[follower].no_link_until = FOR_EVER;
+        assert_eq!(world.refusals(follower), [Refusal::NoLink]);
+    });
+    with_cluster(1 << 20, |world, leader, follower| {
+        world.slow_link = Some(follower);
+        world.busy_until[follower][leader] = FOR_EVER;
+        assert_eq!(world.refusals(follower), [Refusal::SlowLink]);
+    });
+    with_cluster(1 << 20, |world, leader, follower| {
+        world.slow_link = Some(follower);
+        world.busy_until[leader][follower] = FOR_EVER;
+        let refusals = world.refusals(follower);
+        assert!(
+            refusals.contains(&Refusal::CatchingUp) && !refusals.contains(&Refusal::NoLeader),
+            "{refusals:?}"
+        );
+    });
+    with_cluster(1 << 20, |world, _, follower| {
+        world.machines[follower].deaf_until = FOR_EVER;
+        assert_eq!(world.refusals(follower), [Refusal::NoLeader]);
+    });
+    with_cluster(1 << 10, |world, leader, follower| {
+        // Only the follower has room, and it is not known to keep up.
+        (0..MACHINES).for_each(|at| world.machines[at].applier_until = FOR_EVER);
+        world.machines[follower].config.log_bytes = 1 << 20;
+        world.end(follower, End::Kill);
+        assert_eq!(world.refusals(leader), [Refusal::Behind]);
+        assert_eq!(world.refusals(follower), [Refusal::LeaderBehind]);
+    });
+}

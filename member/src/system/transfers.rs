@@ -1,0 +1,151 @@
+//! Snapshot files on their way between members. Both ends verify the checksum.
+
+use std::io;
+use std::sync::Arc;
+
+use raftring::{FileSink, FileSource, SinkError, SnapshotFolder, SnapshotSink, SnapshotSource};
+use rustix::io::Errno;
+
+use super::{Directory, Shared, lock};
+use crate::node::Input;
+use crate::store::snapshot_file::Checksum;
+use crate::{Config, StateMachine};
+
+/// At most this share of a volume stays free for the log when a snapshot is received.
+const RESERVE_DIVISOR: u64 = 10;
+
+pub(super) struct Transfers<S: StateMachine> {
+    files: SnapshotFolder,
+    shared: Arc<Shared<S>>,
+}
+
+impl<S: StateMachine> Transfers<S> {
+    /// Lets the inbox receive snapshots.
+    pub(super) fn start(dir: &Directory, config: &Config, shared: &Arc<Shared<S>>) -> io::Result<Self> {
+        let reserve = config.log_bytes.min(dir.volume_bytes()? / RESERVE_DIVISOR);
+        let files = SnapshotFolder::open(dir.path())?.with_reserve(reserve, 0);
+        let no_room = format!(
+            "a snapshot does not fit into {}, where {} KiB must stay free for the log",
+            dir.path().display(),
+            reserve >> 10
+        );
+        let (sinks, logger) = (files.clone(), config.logger.clone());
+        // The inbox owns these functions.
+        let weak = Arc::downgrade(shared);
+        let report: Report = Arc::new(move |error| {
+            if let Some(shared) = weak.upgrade().filter(|_| *error == SinkError::Space)
+                && shared.no_room.set(no_room.clone()).is_ok()
+            {
+                slog::warn!(logger, "{}: make room on the disk", no_room);
+            }
+        });
+        let weak = Arc::downgrade(shared);
+        shared.inbox.set_snapshot_sinks(move |index| {
+            if weak.upgrade().is_some_and(|shared| lock(&shared.view).is_restoring) {
+                return Err(SinkError::Failed("the member is still restoring the last snapshot".to_owned()));
+            }
+            let file = Box::new(sinks.sink(index).inspect_err(&*report)?);
+            Ok(CheckedSink { file, checksum: Checksum::default(), report: Arc::clone(&report) })
+        });
+        Ok(Self { files, shared: Arc::clone(shared) })
+    }
+
+    /// Opens a snapshot to send it. The node is notified if the file is missing, or turns out to be damaged.
+    pub(super) fn source(&self, index: u64) -> io::Result<impl SnapshotSource + use<S>> {
+        let inbox = Arc::clone(&self.shared.inbox);
+        let report_loss = move || inbox.push_report(Input::SnapshotIsLost(index));
+        let file = FileSource::open(self.files.file(index)).inspect_err(|error| {
+            // A new snapshot would fail for the same reason.
+            if !matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM)) {
+                report_loss();
+            }
+        })?;
+        if file.size() == 0 {
+            report_loss();
+        }
+        Ok(CheckedSource { file, checksum: Checksum::default(), checked: 0, report_loss })
+    }
+}
+
+/// Receives the errors of sinks.
+type Report = Arc<dyn Fn(&SinkError) + Send + Sync>;
+
+/// Refuses a damaged snapshot before the log is replaced by it.
+struct CheckedSink {
+    file: Box<FileSink>,
+    checksum: Checksum,
+    report: Report,
+}
+
+impl SnapshotSink for CheckedSink {
+    fn write(&mut self, bytes: &[u8]) -> Result<(), SinkError> {
+        self.checksum.add(bytes);
+        self.file.write(bytes).inspect_err(&*self.report)
+    }
+
+    fn commit(self: Box<Self>) -> Result<(), SinkError> {
+        if !self.checksum.is_whole() {
+            return Err(SinkError::Failed(
+                "the snapshot has a wrong checksum: check the sender's disk".to_owned(),
+            ));
+        }
+        self.file.commit().inspect_err(&*self.report)
+    }
+}
+
+/// A transfer that resumes is not checked here. If its receiver finds damage, the next transfer begins at the start.
+struct CheckedSource<F> {
+    file: FileSource,
+    /// The checksum of the first `checked` bytes.
+    checksum: Checksum,
+    checked: u64,
+    report_loss: F,
+}
+
+impl<F> CheckedSource<F> {
+    fn read_and_check(&mut self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = self.file.read_at(offset, buffer)?;
+        if offset == self.checked {
+            self.checksum.add(&buffer[..length]);
+            self.checked += length as u64;
+        }
+        if self.checked == self.file.size() && !self.checksum.is_whole() {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "the snapshot has a wrong checksum"));
+        }
+        Ok(length)
+    }
+}
+
+impl<F: Fn() + Send + 'static> SnapshotSource for CheckedSource<F> {
+    fn size(&self) -> u64 {
+        self.file.size()
+    }
+
+    fn read_at(&mut self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        self.read_and_check(offset, buffer).inspect_err(|_| (self.report_loss)())
+    }
+
+    fn tag(&self) -> Option<Vec<u8>> {
+        self.file.tag()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_snapshot_with_its_checksum_gets_a_name() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let files = SnapshotFolder::open(&dir).expect("it is there").with_reserve(0, 0);
+        for (index, checked) in [(1, "other"), (2, "state")] {
+            let file = Box::new(files.sink(index).expect("a file"));
+            let mut sink =
+                Box::new(CheckedSink { file, checksum: Checksum::default(), report: Arc::new(|_| ()) });
+            sink.write(b"state").expect("room");
+            sink.write(&crc32fast::hash(checked.as_bytes()).to_le_bytes()).expect("room");
+            assert_eq!(sink.commit().is_ok(), index == 2);
+            assert_eq!(dir.path().join(crate::store::snapshot_file::name(index)).exists(), index == 2);
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Members behind mapped ports, host names and load balancers.
+
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::mpsc::channel;
+use std::{io, thread};
+
+use raftring_member::{Config, Failure};
+
+use crate::cluster::{LONG, Site, together, words};
+use crate::skip::{Need, skip};
+
+fn address(site: &Site, at: usize) -> SocketAddr {
+    site.url(at)["http://".len()..].parse().expect("an address")
+}
+
+/// Passes each connection to the address that `choose` returns, until the process exits.
+fn proxy(from: SocketAddr, mut choose: impl FnMut() -> SocketAddr + Send + 'static) {
+    let listener = TcpListener::bind(from).expect("a free port");
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            let Ok(server) = TcpStream::connect(choose()) else { continue };
+            let clones = client.try_clone().ok().zip(server.try_clone().ok()).expect("descriptors");
+            for (mut from, mut to) in [clones, (server, client)] {
+                thread::spawn(move || {
+                    let _ = io::copy(&mut from, &mut to);
+                    to.shutdown(Shutdown::Both)
+                });
+            }
+        }
+    });
+}
+
+#[test]
+fn members_listen_behind_mapped_ports() {
+    let site = Site::new(2);
+    let [one, two] = together(|at| {
+        let inner = address(&site, at + 10);
+        proxy(address(&site, at), move || inner);
+        let mut config = site.config(at);
+        config.listen = Some(inner);
+        site.try_open(at, config).expect("a member")
+    });
+    assert_eq!((one.write("a").wait(), two.write("b").wait()), (Ok(1), Ok(2)));
+}
+
+#[test]
+fn a_url_with_the_address_of_another_machine_names_the_setting() {
+    let site = Site::new(1);
+    let failure = site
+        .try_open(0, Config::new("words", "http://192.0.2.1:2380", [""; 0]))
+        .expect_err("no such address");
+    assert!(matches!(&failure, Failure::Start(text) if text.contains("set `listen`")), "{failure}");
+}
+
+#[test]
+fn a_member_whose_name_does_not_resolve_yet_listens_on_both_families() {
+    let Ok(free) = TcpListener::bind("[::1]:0") else { return skip(Need::Ipv6, "there is no address ::1") };
+    drop(free);
+    // Below the ports that the system gives to connections.
+    let is_free = |port: &u16| TcpListener::bind(("::", *port)).is_ok();
+    let port = (18_000 + (std::process::id() % 2_000) as u16..).find(is_free).expect("a port");
+    let site = Site::new(1);
+    let _member = site
+        .try_open(0, Config::new("words", format!("http://later.invalid:{port}"), [""; 0]))
+        .expect("a member");
+    assert!(["::1", "127.0.0.1"].into_iter().all(|host| TcpStream::connect((host, port)).is_ok()));
+}
+
+#[test]
+fn a_member_joins_by_a_load_balancer_that_first_picks_the_member_itself() {
+    let site = Site::new(2);
+    let [one, _two] = together(|at| site.open(at));
+    assert_eq!(one.write("before").wait(), Ok(1));
+    let (picked, picks) = channel();
+    let mut backends = [2, 2, 0].map(|at| address(&site, at)).into_iter().cycle();
+    proxy(address(&site, 9), move || backends.next().inspect(|to| _ = picked.send(*to)).expect("a cycle"));
+    let mut config = site.config(2);
+    config.members = site.urls([9]);
+    assert_eq!(words(&site.try_open(2, config).expect("a member")), ["before"]);
+    assert_eq!(picks.recv_timeout(LONG), Ok(address(&site, 2)));
+}
