@@ -31,8 +31,8 @@ pub(super) struct Contact {
     /// Transfers of snapshots that have failed in a row, and the ticks until the next transfer.
     pub(super) snapshot_failures: u32,
     pub(super) snapshot_pause: usize,
-    /// The peer has not responded to an append that probes its log.
-    is_probed: bool,
+    /// The index after which an append probes the peer's log, until the peer responds to that.
+ probe: Option<u64>,
 }
 
 /// What the peer has put into its last response to a heartbeat.
@@ -88,7 +88,10 @@ impl<S: StateMachine> Node<S> {
         contact.was_heard = true;
         contact.silent_ticks = 0;
         match message.r#type() {
-            raftpb::MessageType::MsgAppResp => contact.is_probed = false,
+            raftpb::MessageType::MsgAppResp => {
+                let index = message.index();
+                contact.probe.take_if(|probe| if message.reject() { index == *probe } else { index >= *probe });
+            }
             raftpb::MessageType::MsgHeartbeatResp => {
                 contact.status = Health::read(message).map_or(Status::NotReported, |health| {
                     let Health { applied, is_behind, clock } = health;
@@ -116,7 +119,7 @@ impl<S: StateMachine> Node<S> {
         let progress = self.raft.raft.prs().get(append.to);
         if progress.is_some_and(|progress| progress.state == ProgressState::Probe)
             && let Some(peer) = self.peers.get_mut(&append.to)
-            && std::mem::replace(&mut peer.contact.is_probed, true)
+            && peer.contact.probe.replace(append.index) == Some(append.index)
             && Rule::SlowAppendIsNotResent.holds()
         {
             append.clear_entries();

@@ -101,8 +101,6 @@ fn a_panic_of_the_state_machine_during_a_start_is_a_failure() {
     assert!(matches!(Member::open(site.folder(0), site.config(0), database), Err(Failure::Panicked(_))));
 }
 
-
-
 #[test]
 fn a_copy_that_is_not_frozen_is_not_used() {
     let site = Site::new(2);
