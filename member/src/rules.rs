@@ -20,8 +20,7 @@ pub(crate) enum Rule {
     SnapshotNamesReceiver,
     /// A leader accepts a batch of writes once.
     BatchIsAcceptedOnce,
-    /// A batch that a leader has rejected for good is not accepted later.
-    RejectionIsFinal,
+
     /// A leader accepts only batches of its own term.
     BatchBelongsToTerm,
     /// A write is sent to another leader only after an entry of a later term was applied.
@@ -62,8 +61,7 @@ pub(crate) enum Rule {
     SlowAppendIsNotResent,
     /// A leader whose state machine is far slower than another voter's transfers its leadership.
     StalledLeaderTransfers,
-    /// A leader keeps the entries that a member needs after its snapshot.
-    LogIsKeptForCatchUp,
+
     /// A snapshot whose file is missing or damaged is taken again.
     LostSnapshotIsReplaced,
     /// A leader does not stamp writes with a clock that is far from the majority's.

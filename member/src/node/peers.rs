@@ -32,7 +32,7 @@ pub(super) struct Contact {
     pub(super) snapshot_failures: u32,
     pub(super) snapshot_pause: usize,
     /// The index after which an append probes the peer's log, until the peer responds to that.
- probe: Option<u64>,
+    probe: Option<u64>,
 }
 
 /// What the peer has put into its last response to a heartbeat.
@@ -90,7 +90,9 @@ impl<S: StateMachine> Node<S> {
         match message.r#type() {
             raftpb::MessageType::MsgAppResp => {
                 let index = message.index();
-                contact.probe.take_if(|probe| if message.reject() { index == *probe } else { index >= *probe });
+                contact
+                    .probe
+                    .take_if(|probe| if message.reject() { index == *probe } else { index >= *probe });
             }
             raftpb::MessageType::MsgHeartbeatResp => {
                 contact.status = Health::read(message).map_or(Status::NotReported, |health| {

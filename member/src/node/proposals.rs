@@ -49,7 +49,7 @@ impl<S: StateMachine> Node<S> {
         if batch.id <= peer.accepted && Rule::BatchIsAcceptedOnce.holds() {
             return Some("");
         }
-        if batch.id <= peer.rejected && Rule::RejectionIsFinal.holds() {
+        if batch.id <= peer.rejected {
             return Some(LEADER_IS_BEHIND);
         }
         // Earlier releases would send the same batch again.

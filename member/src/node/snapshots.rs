@@ -53,7 +53,7 @@ impl<S: StateMachine> Node<S> {
             // A member that is receiving a large state would otherwise need another one afterwards, again and again.
             let lags = |id: &u64| self.matched(*id) < snapshot.index && self.responds(*id);
             let is_needed = self.is_leader() && self.peers.keys().any(lags);
-            let kept_bytes = match is_needed && Rule::LogIsKeptForCatchUp.holds() {
+            let kept_bytes = match is_needed {
                 true => CATCH_UP_BYTES_MIN.max(BEHIND_FACTOR * self.log_bytes),
                 false => self.log_bytes / 4,
             };

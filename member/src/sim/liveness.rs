@@ -69,7 +69,11 @@ impl World<'_> {
     /// Call it after the other faults have ended.
     pub(super) fn check_liveness(&mut self) -> Result<(), Broken> {
         while self.lasting.is_none() {
-            self.run_for(100 * MS)?;
+            // A member that needs a snapshot may be needed for the majority.
+            let lags = self.random(MACHINES as u64) as usize;
+            let time = if self.settled_voters() >= 3 { 3_000 * MS } else { 100 * MS };
+            self.machines[lags].deaf_until = self.now + time - 100 * MS;
+            self.run_for(time - 50 * MS)?;
             self.break_for_good();
         }
         let healthy = self.lasting.as_ref().map(|lasting| lasting.healthy.clone()).unwrap_or_default();

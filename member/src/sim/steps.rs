@@ -17,7 +17,7 @@ use super::process::Process;
 use crate::applier::{Applier, Outcome, Work};
 use crate::command::{Batch, BatchId, Caller, Command, Kind};
 use crate::node::{CATCH_UP_BYTES_MIN, Input, Now};
-use crate::protocol::{PROTOCOL, unreadable_batch};
+use crate::protocol::{LEADER_IS_BEHIND, PROTOCOL, unreadable_batch};
 use crate::start::{self, Start};
 use crate::store::log_file::LogFile;
 use crate::store::snapshot_file::{self, Head};
@@ -113,6 +113,19 @@ fn the_leader_keeps_more_entries_for_a_member_that_catches_up() {
     assert!(leader.write_and_snapshot(3 * usual) < 2 * usual, "the learner has never answered");
     leader.receive(MessageType::MsgHeartbeatResp, Message::default()).expect("no failure");
     assert!((kept - usual..kept + usual).contains(&leader.write_and_snapshot(2 * kept)));
+}
+
+#[test]
+fn a_batch_that_was_rejected_is_never_accepted() {
+    let mut leader = Leader::asked_to_admit(&URLS);
+    let health = Message { reject_hint: Some(1), ..Message::default() };
+    leader.receive(MessageType::MsgHeartbeatResp, health).expect("no failure");
+    let large = Command::new(Kind::Write, vec![0; 8 * LOG_BYTES as usize]);
+    assert_eq!(leader.forward(1, large), Some(Bytes::new()));
+    assert_eq!(leader.forward(2, write()), Some(LEADER_IS_BEHIND.into()));
+    leader.write_and_snapshot(2);
+    assert_eq!(leader.forward(2, write()), Some(LEADER_IS_BEHIND.into()));
+    assert_eq!(leader.forward(3, write()), Some(Bytes::new()));
 }
 
 #[test]
