@@ -108,7 +108,8 @@ fn code_in_documents_is_that_of_an_example() {
     };
     let programs = either(["examples/two_members.rs", "member/examples/notes/program.rs"]);
     assert_tidy(&documents::excerpts(readme, &programs));
-    assert_tidy(&documents::excerpts(of("docs/member.md"), of("member/examples/map.rs")));
+    let machines = either(["member/examples/map.rs", "member/tests/member/database.rs"]);
+    assert_tidy(&documents::excerpts(of("docs/member.md"), &machines));
     assert_tidy(&documents::long_excerpts(readme));
     assert_tidy(&documents::excerpts(integration, three_nodes));
     assert_tidy(&documents::long_example(three_nodes));
