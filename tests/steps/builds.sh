@@ -17,6 +17,7 @@ step_features() {
     check "tests without a runtime" --locked --no-default-features --features test-support --all-targets
     check "protocol without a runtime" --locked --no-default-features
     check "default features" --locked
+    check "tests with default features" --locked --test transport --test process
 }
 
 step_member_features() {

@@ -15,9 +15,9 @@ use super::follower::Follower;
 use super::kv;
 use super::member::{Application, Member, Who};
 use super::server::{self, Etcd};
-use crate::common::wait_until;
 #[cfg(feature = "tls")]
-use crate::common::{PATIENCE, tls};
+use crate::common::tls;
+use crate::common::{PATIENCE, wait_until};
 
 /// The default of etcd's `--initial-cluster-token`.
 const TOKEN: &str = "etcd-cluster";

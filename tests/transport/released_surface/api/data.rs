@@ -179,7 +179,7 @@ function!(fn ConfChangeV2::context(this: &ConfChangeV2) -> &[u8]);
 
 fields!(ConfState { voters: Vec<u64>, learners: Vec<u64>, voters_outgoing: Vec<u64>, learners_next: Vec<u64>,
     auto_leave: Option<bool> });
-implements!(impl for ConfState: Clone + Debug + Default + Eq + From<raft::eraftpb::ConfState> + Hash + Send
+implements!(impl for ConfState: Clone + Debug + Default + Eq + Hash + Send
     + Sync + Unpin);
 function!(fn ConfState::auto_leave(this: &ConfState) -> bool);
 
@@ -238,7 +238,7 @@ function!(const fn MessageType::as_str_name(this: &MessageType) -> &'static str)
 function!(fn MessageType::from_str_name(name: &str) -> Option<MessageType>);
 
 fields!(Snapshot { data: Option<Bytes>, metadata: Option<SnapshotMetadata> });
-implements!(impl for Snapshot: Clone + Debug + Default + Eq + From<raft::eraftpb::Snapshot> + Hash + Send
+implements!(impl for Snapshot: Clone + Debug + Default + Eq + Hash + Send
     + Sync + Unpin);
 function!(fn Snapshot::is_blank(this: &Snapshot) -> bool);
 function!(fn Snapshot::data(this: &Snapshot) -> &[u8]);

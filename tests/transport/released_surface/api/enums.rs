@@ -9,7 +9,6 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use raft::StateRole;
 use raftring::raftpb::MessageType;
 use raftring::{
     BadAnswer, BodyError, ConfigError, CongestionControl, DecodeError, DialError, DialRefusal, Dialect,
@@ -186,7 +185,7 @@ implements!(impl for Precondition: Clone + Eq + Send + Sync + Unpin + std::error
 function!(fn Precondition::of_text(body: &[u8]) -> Precondition);
 
 variants!(RaftState { Follower, Candidate, Leader, PreCandidate });
-implements!(impl for RaftState: Copy + Debug + Default + Eq + From<StateRole> + Hash + Send + Sync + Unpin);
+implements!(impl for RaftState: Copy + Debug + Default + Eq + Hash + Send + Sync + Unpin);
 function!(const fn RaftState::name(this: RaftState) -> &'static str);
 
 variants!(ReadError { Eof, UnexpectedEof, Connection { 0: ErrorKind }, Body { 0: BodyError },

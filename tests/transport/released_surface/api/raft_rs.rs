@@ -28,6 +28,10 @@ use raftring::{
     SnapshotStatus, Transport,
 };
 
+implements!(impl for raftring::RaftState: From<raft::StateRole>);
+implements!(impl for raftring::raftpb::ConfState: From<ConfState>);
+implements!(impl for raftring::raftpb::Snapshot: From<raft::eraftpb::Snapshot>);
+
 const _: usize = INBOX_MESSAGES_MAX;
 const _: usize = INBOX_MESSAGE_BYTES_MAX;
 const _: usize = INBOX_TASKS_MAX;

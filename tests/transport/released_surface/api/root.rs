@@ -7,7 +7,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Deref;
 use std::os::fd::AsFd;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -358,9 +358,12 @@ fields!(Tls { cert_file: PathBuf, key_file: PathBuf, client_cert_file: Option<Pa
     cipher_suites: Vec<String>, handshake_timeout: Duration, watch_interval: Option<Duration>, insecure: bool,
     verifier: Option<Arc<dyn VerifyMember>> } ..);
 implements!(impl for Tls: Clone + Debug + Send + Sync + Unpin);
+#[cfg(feature = "rustls")]
 function!(fn Tls::validate(this: &Tls) -> Result<(), TlsFileError>);
+#[cfg(feature = "rustls")]
 function!(fn Tls::pem_text(contents: &[u8]) -> String);
-function!(fn Tls::self_signed[H: Into<String>](directory: impl AsRef<Path>,
+#[cfg(feature = "rustls")]
+function!(fn Tls::self_signed[H: Into<String>](directory: impl AsRef<std::path::Path>,
     hosts: impl IntoIterator<Item = H>) -> Result<Tls, TlsFileError>);
 function!(fn Tls::new(cert_file: impl Into<PathBuf>, key_file: impl Into<PathBuf>,
     trusted_ca_file: impl Into<PathBuf>) -> Tls);
