@@ -58,6 +58,17 @@ step_long_member() {
     step "raftring-member: long tests" with_release test_member --tests -- --ignored
 }
 
+# Real processes under faults. The script exits with 77 if this machine cannot run them, and says why.
+step_faults() {
+    [ "$(id -u)" != 0 ] || need nft nftables
+    step "raftring-member: real processes under faults" run_faults
+}
+
+run_faults() {
+    member/faults/run.sh ci && return
+    [ $? = 77 ] && skip "real processes under faults: member/faults/run.sh names what this machine lacks"
+}
+
 step_long_tests() {
     step "long tests" with RUST_TEST_THREADS="${RUST_TEST_THREADS:-4}" with_release test_all --lib --bins --tests -- --ignored
     step "more random messages for raft-rs" with PROPTEST_CASES=20000 test_all --test raft_rs -- properties:: nodes::
