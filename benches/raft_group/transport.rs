@@ -11,7 +11,7 @@ use anyhow::{Result, anyhow, ensure};
 use raft::RawNode;
 use raft::eraftpb::Message as RaftMessage;
 use raft::storage::MemStorage;
-use raftring::raft_rs::{from_raft_rs, send};
+use raftring::raft_rs::{drop_superseded_acks, from_raft_rs, send};
 use raftring::raftpb::Message;
 use raftring::{
     Config, Cores, CoresConfig, Listen, MemberId, Origin, Placement, Raft, SnapshotStatus, Transport,
@@ -180,7 +180,11 @@ fn end(socket: TcpStream, member: &Arc<Member>, outbox: Arc<Outbox>) -> End {
 }
 
 impl Sender {
-    pub(crate) fn send(&self, node: &mut RawNode<MemStorage>, messages: Vec<RaftMessage>) {
+    pub(crate) fn send(&self, node: &mut RawNode<MemStorage>, mut messages: Vec<RaftMessage>) {
+        // `send` does this for raftring, and the others get the same advantage.
+        if !matches!(self, Self::Raftring(_)) {
+            drop_superseded_acks(&mut messages);
+        }
         match self {
             Self::Raftring(transport) => {
                 send(node, transport, messages).expect("settings that etcd has");

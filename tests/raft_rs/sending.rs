@@ -13,6 +13,7 @@ use raftring::{
     SnapshotStatus, StreamKind, Transport, raftpb,
 };
 
+use crate::acks::ack;
 use crate::nodes::{node, node_in, round};
 
 /// An application that discards everything.
@@ -110,6 +111,9 @@ fn refused_messages_are_counted_and_reported_and_the_others_are_sent() {
     assert!(appends > 0);
     let state = |leader: &raft::RawNode<_>, id| leader.raft.prs().get(id).expect("a voter").state;
     assert_eq!(state(&leader, 2), ProgressState::Replicate);
+
+    let acks = [7, 8, 9].map(|index| Message { from: 1, to: 2, ..ack(index) });
+    assert_eq!(send(&mut leader, &transport, acks.to_vec()), Ok(Sent { accepted: 1, dropped: 0 }));
 
     let kind =
         |kind: MessageType, to| Message { msg_type: kind as i32, to, from: 1, term: 3, ..Message::default() };

@@ -9,7 +9,9 @@ use raft::{
     Config, GetEntriesContext, RaftState, RawNode, ReadState, SoftState, StateRole, Storage, StorageError,
 };
 use raftring::GroupId;
-use raftring::raft_rs::{Member, StepError, apply_conf_change, from_raft_rs, propose, propose_conf_change};
+use raftring::raft_rs::{
+    Member, StepError, apply_conf_change, drop_superseded_acks, from_raft_rs, propose, propose_conf_change,
+};
 use raftring::raftpb;
 
 pub(crate) const HEARTBEAT: u64 = 4;
@@ -390,7 +392,8 @@ impl Member for Replica {
         &mut self.node
     }
 
-    fn send(&mut self, messages: Vec<Message>) {
+    fn send(&mut self, mut messages: Vec<Message>) {
+        drop_superseded_acks(&mut messages);
         for message in messages {
             if self.host.lives() {
                 let message = from_raft_rs(message).expect("etcd has it");
