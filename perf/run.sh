@@ -8,6 +8,7 @@
 #                                      on monoio: five rounds
 #   perf/run.sh --rival tonic ...      only this rival, in any comparison: go-rafthttp, tcp-tokio, tcp-monoio or tonic
 #   perf/run.sh quorum                 the time until a quorum has answered, beside plain TCP and tonic (4 minutes)
+#   perf/run.sh sweep                  quorum latency and the highest rate with 3 to 127 followers, as an SVG (5 minutes)
 #   perf/run.sh --tls                  TLS compared with plain TCP, and with tokio-rustls: five rounds
 #   perf/run.sh --driver epoll         without io_uring; also behind --quick, --rivals and single runs
 #   perf/run.sh --report page.html     another place for the page of plots; also behind --quick and --rivals
@@ -165,7 +166,7 @@ if [ -z "$rivals" ]; then
     case ${1-} in
     --quick) rivals=go-rafthttp ;;
     --rivals | figures | goals) rivals=go-rafthttp${IFS}tcp-tokio${IFS}tcp-monoio${IFS}tonic ;;
-    quorum) rivals=tcp-tokio${IFS}tonic ;;
+    quorum | sweep) rivals=tcp-tokio${IFS}tonic ;;
     --tls) rivals=tcp-tokio ;;
     -h | --help | -V | --version | [!-]*) ;;
     *) has --suite || has -- || has --rival || rivals=tcp-tokio ;;
@@ -194,10 +195,11 @@ case ${1-} in
     # shellcheck disable=SC2086
     exec "$program" compare $rival_flags "$@"
     ;;
-quorum)
+quorum | sweep)
+    suite=$1
     shift
     # shellcheck disable=SC2086
-    exec "$program" compare $rival_flags --suite quorum "$@"
+    exec "$program" compare $rival_flags --suite "$suite" "$@"
     ;;
 --tls)
     shift

@@ -328,6 +328,8 @@ pub enum Suite {
     Figures,
     /// The time until a quorum has answered: 3 and 15 followers at 2,000 and 20,000 proposals/s, also with `--spin never`.
     Quorum,
+    /// Quorum latency and the highest sustained rate with 3 to 127 followers, plotted as `sweep.svg`.
+    Sweep,
 }
 
 /// The flags of report.

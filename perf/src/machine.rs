@@ -31,14 +31,15 @@ pub struct Machine {
     own: u64,
     unused: Option<u64>,
     used: Option<u64>,
+    stolen: Option<u64>,
 }
 
 impl Machine {
     /// Starts to watch these CPUs.
     #[must_use]
     pub fn watch(cores: &[usize]) -> Self {
-        let (used, unused) = (used(cores), cpus_ns(cores, UNUSED));
-        Self { cores: cores.to_vec(), clock: Clock::start(), own: own_ns(), unused, used }
+        let (used, unused, stolen) = (used(cores), cpus_ns(cores, UNUSED), cpus_ns(cores, STOLEN));
+        Self { cores: cores.to_vec(), clock: Clock::start(), own: own_ns(), unused, used, stolen }
     }
 
     /// The origin of a run that ends now.
@@ -77,7 +78,10 @@ impl Machine {
         let own = own_ns().saturating_sub(self.own);
         let by_cpus = all.saturating_sub(cpus_ns(&self.cores, UNUSED)?.saturating_sub(self.unused?));
         let by_processes = used(&self.cores).zip(self.used).map(|(now, before)| now.saturating_sub(before));
-        Some(100.0 * by_cpus.min(by_processes.unwrap_or(all)).saturating_sub(own) as f64 / all as f64)
+        // Some kernels charge steal time to the process that was running.
+        let stolen = cpus_ns(&self.cores, STOLEN)?.saturating_sub(self.stolen?);
+        let others = by_cpus.min(by_processes.unwrap_or(all)).saturating_sub(own).max(stolen);
+        Some(100.0 * others as f64 / all as f64)
     }
 }
 

@@ -5,7 +5,7 @@ use std::io::Write;
 use anyhow::{Result, anyhow, bail};
 
 use super::child::{Program, RAFTHTTP};
-use super::stolen::Runs;
+use super::repeat::Runs;
 use super::suite::Case;
 use crate::cli::TurnsArgs;
 use crate::machine::Machine;

@@ -8,8 +8,9 @@ pub mod diff;
 pub mod goals;
 pub mod overview;
 pub mod page;
-pub mod stolen;
+pub mod repeat;
 pub mod suite;
+pub mod sweep;
 pub mod table;
 pub mod tls;
 
@@ -17,18 +18,22 @@ use std::io::{IsTerminal, Write, stdout};
 use std::path::PathBuf;
 use std::time::Instant;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 
 use crate::cli::{CompareArgs, Suite};
 use crate::output::Output;
 use crate::progress::Progress;
-use crate::results::report::{Report, RunName};
+use crate::results::report::{self, Report, RunName};
 use crate::results::{rates, saved};
 use child::Program;
+use repeat::Runs;
 use suite::Case;
 
 /// The page of an overview, in the folder of results.
 const OVERVIEW_PAGE: &str = "overview.html";
+
+/// The plot of a sweep, in the same place.
+const SWEEP_PLOT: &str = "sweep.svg";
 
 /// Runs everything and prints the results; fails if any run failed.
 pub fn run(args: &CompareArgs, progress: &Progress) -> Result<()> {
@@ -118,12 +123,14 @@ impl<'a> Comparison<'a> {
 
     fn measure(&mut self) {
         let turns = self.turns();
-        let began = Instant::now();
+        let (began, mut runs) = (Instant::now(), Runs::default());
         for (done, &(round, case, program)) in turns.iter().enumerate() {
             let name = if program == 0 { "floor" } else { &self.programs[program].name };
             let case = &self.cases[case];
             self.progress.step(done, turns.len(), began.elapsed(), &format!("{name}: {}", case.name));
-            match self.programs[program].run(case, &self.args.turns.folder(round), &self.args.turns.cores) {
+            let (folder, cores) = (self.args.turns.folder(round), &self.args.turns.cores);
+            let run = |case: Case| runs.undisturbed(|| self.programs[program].run(&case, &folder, cores));
+            match self.with_rate(case).and_then(run) {
                 Ok(reports) => {
                     if self.is_overview() && (round, program) == (0, 1) {
                         self.progress.keep(&overview::first_figures(&case.name, &reports));
@@ -146,6 +153,31 @@ impl<'a> Comparison<'a> {
         }
     }
 
+    /// Replaces a share by a rate, from the baseline's saturated run of this round. The speed of a shared machine
+    /// changes, and with it the load that a fixed rate is.
+    fn with_rate(&self, case: &Case) -> Result<Case> {
+        let Some((share, saturated)) = case.share() else { return Ok(case.clone()) };
+        let run =
+            self.reports.iter().rfind(|run| run.load() == saturated && run.program() == self.baseline());
+        let highest =
+            run.and_then(|run| run.result.proposals).context("the highest rate was not measured")?;
+        Ok(case.at_rate(&format!("{:.0}", (share * highest.proposals_per_s).ceil())))
+    }
+
+    /// The first competitor that has `load`, or else raftring.
+    fn baseline(&self) -> &str {
+        let rival = self.programs[2..].iter().find(|program| program.name != child::RAFTHTTP);
+        &rival.unwrap_or(&self.programs[1]).name
+    }
+
+    fn names(&self) -> Vec<&str> {
+        self.programs[1..].iter().map(|program| program.name.as_str()).collect()
+    }
+
+    fn sweep_plot(&self) -> Option<PathBuf> {
+        (self.args.suite == Suite::Sweep).then(|| self.args.turns.results.join(SWEEP_PLOT))
+    }
+
     fn is_overview(&self) -> bool {
         self.args.suite == Suite::Overview
     }
@@ -162,6 +194,9 @@ impl<'a> Comparison<'a> {
     /// Writes the page and the other files, if they were asked for.
     fn publish(&self) -> Result<()> {
         self.page().map_or(Ok(()), |file| page::write(&self.reports, None, &file))?;
+        if let Some(file) = self.sweep_plot() {
+            report::write(&file, sweep::svg(&self.reports, &self.names(), self.baseline()).as_bytes())?;
+        }
         self.args.files.write(&self.reports)
     }
 
@@ -169,7 +204,7 @@ impl<'a> Comparison<'a> {
         let reports = &self.reports;
         let has_rates = !self.args.load.is_empty() && self.cases.len() > 1;
         let has_one_table = has_rates || self.args.suite == Suite::Quorum;
-        if !(self.is_overview() || has_one_table) || self.args.details {
+        if !(self.is_overview() || has_one_table || self.args.suite == Suite::Sweep) || self.args.details {
             table::print(out, reports)?;
             writeln!(out)?;
         }
@@ -180,6 +215,12 @@ impl<'a> Comparison<'a> {
         overview::print_origin(out, reports)?;
         if self.is_overview() {
             overview::print(out, reports)?;
+        }
+        if let Some(file) = self.sweep_plot() {
+            sweep::print(out, reports, &self.names(), self.baseline())?;
+            if is_saved {
+                page::print_place(out, &file)?;
+            }
         }
         if has_one_table {
             rates::print_table(out, reports)?;

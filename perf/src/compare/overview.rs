@@ -12,7 +12,7 @@ use crate::results::saved;
 const COLUMNS: usize = 80;
 
 /// Rows of the histogram. Each has twice the latency of the one before.
-const BARS: usize = 6;
+const BARS: usize = 5;
 
 /// Figures that differ by less are called equal: so do runs of one program.
 const NOISE: f64 = 1.1;
@@ -25,11 +25,12 @@ const PUSH_4_KIB: &str = "push --entry-size 4096";
 const RTT: &str = "rtt";
 const QUORUM_3: &str = "load --followers 3 --rate 2000";
 const QUORUM_15: &str = "load --followers 15 --rate 2000";
+const QUORUM_63: &str = "load --followers 63 --rate 2000";
 
 type Figure = fn(&ResultLine) -> Option<f64>;
 
 /// What a row asks, the load that answers it, and the figure. Those with a unit are times.
-const ROWS: [(&str, &str, Figure, &str); 7] = [
+const ROWS: [(&str, &str, Figure, &str); 9] = [
     ("messages/s, 64 bytes each", PUSH, |r| Some(r.msgs_per_s), ""),
     ("bytes/s, 4 KiB a message", PUSH_4_KIB, |r| Some(r.bytes_per_s), ""),
     ("round trip, p50", RTT, |r| r.p50_us, " us"),
@@ -37,21 +38,23 @@ const ROWS: [(&str, &str, Figure, &str); 7] = [
     ("                     p99", QUORUM_3, |r| r.p99_us, " us"),
     ("quorum, 15 followers, p50", QUORUM_15, |r| r.p50_us, " us"),
     ("                      p99", QUORUM_15, |r| r.p99_us, " us"),
+    ("quorum, 63 followers, p50", QUORUM_63, |r| r.p50_us, " us"),
+    ("                      p99", QUORUM_63, |r| r.p99_us, " us"),
 ];
 
 /// The loads for raftring and its competitors.
 #[must_use]
-pub fn loads() -> [&'static str; 5] {
-    [PUSH, PUSH_4_KIB, RTT, QUORUM_3, QUORUM_15]
+pub fn loads() -> [&'static str; 6] {
+    [PUSH, PUSH_4_KIB, RTT, QUORUM_3, QUORUM_15, QUORUM_63]
 }
 
 /// The baselines of these loads on so many cores.
 #[must_use]
-pub fn floors(cores: usize) -> [String; 4] {
+pub fn floors(cores: usize) -> [String; 5] {
     let wait = if cores > 1 { "spin" } else { "park" };
     let quorum = |load: &str| load.replace("load", "floor --quorum");
     let plain = format!("floor --wait {wait}");
-    [plain.clone(), plain + " --entry-size 4096", quorum(QUORUM_3), quorum(QUORUM_15)]
+    [plain.clone(), plain + " --entry-size 4096", quorum(QUORUM_3), quorum(QUORUM_15), quorum(QUORUM_63)]
 }
 
 /// Prints where the results are from, and whether other programs have disturbed them.
@@ -68,10 +71,10 @@ pub fn print(out: &mut impl Write, reports: &[Report]) -> Result<()> {
     let rivals = reports.iter().filter(is_rival).map(Report::program);
     let rival = rivals.min_by_key(|name| *name != PLAIN_TCP).unwrap_or(PLAIN_TCP);
     let (title, note) = match rival {
-        PLAIN_TCP => ("plain TCP", " Plain TCP: prost on tokio, no limits or metrics."),
+        PLAIN_TCP => ("plain TCP", "Plain TCP: prost on tokio. "),
         other => (other, ""),
     };
-    writeln!(out, "\n{OWN_NAME:>36} {title:>10}{:>9}   raftring is", "limit")?;
+    writeln!(out, "{OWN_NAME:>36} {title:>10}{:>9}   raftring is", "limit")?;
     for (question, load, figure, unit) in ROWS {
         let own = runs(reports, load, OWN_NAME);
         let runs = [&own, &runs(reports, load, rival), &baseline(reports, own.first().copied())];
@@ -86,8 +89,8 @@ pub fn print(out: &mut impl Write, reports: &[Report]) -> Result<()> {
             format!("{question:<26}{own:>10} {rival:>10} {limit:>8}   {verdict}").trim_end()
         )?;
     }
-    writeln!(out, "Quorums at 2,000 proposals/s.{note}")?;
-    writeln!(out, "Limit: bare sockets with the same bytes, on CPUs that never sleep.\n")?;
+    writeln!(out, "All members run in one process over loopback. Quorums at 2,000 proposals/s.")?;
+    writeln!(out, "{note}Limit: bare sockets on CPUs that never sleep.\n")?;
     print_histogram(out, &runs(reports, QUORUM_3, OWN_NAME))
 }
 
@@ -109,15 +112,17 @@ fn cell(figure: Option<f64>, unit: &str) -> String {
 }
 
 fn runs<'a>(reports: &'a [Report], load: &str, program: &str) -> Vec<&'a Report> {
-    reports.iter().filter(|report| report.load() == load && report.program() == program).collect()
+    let loads = saved::by_load(reports);
+    loads.iter().find(|it| it.name == load).map_or(Vec::new(), |load| load.runs(program).to_vec())
 }
 
 /// The runs of plain sockets that have moved the same messages as `own`.
 fn baseline<'a>(reports: &'a [Report], own: Option<&Report>) -> Vec<&'a Report> {
     let load = |r: &ResultLine| (r.mode.clone(), r.followers, r.entry_size);
     let own = own.map(|own| load(&own.result));
-    reports
-        .iter()
+    let programs = saved::by_load(reports).into_iter().flat_map(|load| load.programs);
+    programs
+        .flat_map(|(_, runs)| runs)
         .filter(|run| run.result.implementation == "floor" && own == Some(load(&run.result)))
         .collect()
 }
@@ -182,11 +187,11 @@ mod tests {
         let text = String::from_utf8(out).expect("it is text");
         assert!(text.lines().count() < 23 && text.lines().all(|line| line.len() <= COLUMNS), "{text}");
         let expected = [
-            "took 60 % of the CPU time: measure again",
+            "took up to 60 % of the CPUs in 24 of 24 runs: measure again",
             "21 M        5 M        -   4.2 times as fast",
             "300 us     200 us        -   1.5 times as slow",
             "up to     64 us  20.0 % ##########\n",
-            "above   1024 us   1.0 % #\n",
+            "above    512 us   1.0 % #\n",
         ];
         assert!(expected.iter().all(|part| text.contains(part)), "{text}");
     }

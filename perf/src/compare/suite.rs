@@ -1,8 +1,11 @@
 //! The loads of a comparison.
 
-use super::overview;
+use super::{overview, sweep};
 use crate::cli::{CompareArgs, Suite};
 use crate::results::saved::short_name;
+
+/// More than any program sustains, so that `load` measures the highest rate that it does.
+pub const SATURATING_RATE: &str = "100M";
 
 /// One load: a subcommand with its flags.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -19,6 +22,24 @@ impl Case {
     pub fn new(load: &str, time: &str) -> Self {
         let flags = load.split(' ').chain(time.split(' ')).map(str::to_owned).collect();
         Self { name: load.to_owned(), flags }
+    }
+
+    /// If the rate is a share, as in `--rate 5%`: that share, and the name of the load whose result it is a share of.
+    #[must_use]
+    pub fn share(&self) -> Option<(f64, String)> {
+        let (_, _, rate) = rate_of(&self.flags)?;
+        let percent: f64 = rate.strip_suffix('%')?.parse().ok()?;
+        Some((percent / 100.0, self.name.replace(rate, SATURATING_RATE)))
+    }
+
+    /// The same load at another rate, under the same name.
+    #[must_use]
+    pub fn at_rate(&self, rate: &str) -> Self {
+        let mut case = self.clone();
+        if let Some((at, flag, _)) = rate_of(&self.flags) {
+            case.flags[at] = format!("{flag}{rate}");
+        }
+        case
     }
 
     /// The `--cores` flag, unless the load has its own.
@@ -109,6 +130,9 @@ pub fn cases(args: &CompareArgs) -> Vec<Case> {
     if args.suite == Suite::Quorum {
         return QUORUM.iter().map(|load| Case::new(load, time)).collect();
     }
+    if args.suite == Suite::Sweep {
+        return sweep::loads().map(|load| Case::new(&load, time)).collect();
+    }
     if args.suite == Suite::Overview {
         return overview::loads().into_iter().map(|load| Case::new(load, time)).collect();
     }
@@ -120,24 +144,28 @@ pub fn cases(args: &CompareArgs) -> Vec<Case> {
     QUICK.iter().chain(more).map(|load| Case::new(&load.replace("LAST", &last), time)).collect()
 }
 
-/// The flags for each rate of `load --rate A,B`, so that the programs take turns at each.
+/// The flags for each rate of `load --rate A,B`, so that the programs take turns at each. Shares need the highest rate first.
 fn by_rate(flags: &[String]) -> Vec<Vec<String>> {
+    let Some((at, name, rates)) = rate_of(flags) else { return vec![flags.to_vec()] };
+    let highest = rates.contains('%').then_some(SATURATING_RATE);
+    let rates = highest.into_iter().chain(rates.split(','));
+    rates.map(|rate| [&flags[..at], &[format!("{name}{rate}")], &flags[at + 1..]].concat()).collect()
+}
+
+/// The argument of a `load` that has its rate: its position, what precedes the rate in it, and the rate.
+fn rate_of(flags: &[String]) -> Option<(usize, &'static str, &str)> {
     let value = flags.iter().enumerate().find_map(|(at, flag)| match flag.strip_prefix("--rate")? {
         "" => Some((at + 1, "", flags.get(at + 1)?.as_str())),
         rest => Some((at, "--rate=", rest.strip_prefix('=')?)),
     });
-    let Some((at, name, rates)) = value.filter(|_| flags[0] == "load") else { return vec![flags.to_vec()] };
-    rates
-        .split(',')
-        .map(|rate| [&flags[..at], &[format!("{name}{rate}")], &flags[at + 1..]].concat())
-        .collect()
+    value.filter(|_| flags[0] == "load")
 }
 
 /// The baselines for these loads.
 #[must_use]
 pub fn floors(args: &CompareArgs) -> Vec<Case> {
     let floor = |load: &str| Case::new(load, time(args.suite));
-    if !args.load.is_empty() || args.suite == Suite::Quorum {
+    if !args.load.is_empty() || matches!(args.suite, Suite::Quorum | Suite::Sweep) {
         return Vec::new();
     }
     if args.suite == Suite::Overview {
@@ -149,7 +177,7 @@ pub fn floors(args: &CompareArgs) -> Vec<Case> {
 fn time(suite: Suite) -> &'static str {
     match suite {
         Suite::Quick | Suite::Followers => "--duration 1500ms --warmup 500ms",
-        Suite::Overview => "--duration 1s --warmup 250ms",
+        Suite::Overview | Suite::Sweep => "--duration 1s --warmup 250ms",
         Suite::Figures => "--duration 500ms --warmup 250ms",
         Suite::Quorum => "--duration 2s --warmup 500ms",
         Suite::Standard | Suite::Full => "--duration 4s --warmup 1s",
@@ -182,6 +210,15 @@ mod tests {
         );
         assert_eq!(loads("load --rate=1,2"), ["load --rate=1", "load --rate=2"]);
         assert_eq!(loads("load --rate"), ["load --rate"]);
+        assert_eq!(loads("load --rate 1,5%"), ["load --rate 100M", "load --rate 1", "load --rate 5%"]);
+    }
+
+    #[test]
+    fn a_share_refers_to_the_saturated_load() {
+        let case = Case::new("load --followers 5 --rate=5%", "--warmup 0");
+        assert_eq!(case.share(), Some((0.05, "load --followers 5 --rate=100M".to_owned())));
+        assert_eq!(case.at_rate("700").flags.join(" "), "load --followers 5 --rate=700 --warmup 0");
+        assert_eq!(case.at_rate("700").share(), None);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 
 use super::child::Program;
 use super::goals::Wanted::{self, AtLeast, AtMost};
-use super::stolen::Runs;
+use super::repeat::Runs;
 use super::suite::Case;
 use crate::cli::TurnsArgs;
 use crate::machine::Machine;

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 /// From this share of the CPU time on, other programs change the figures.
-const OTHERS_PERCENT_MAX: f64 = 10.0;
+pub const OTHERS_PERCENT_MAX: f64 = 10.0;
 
 /// What a reader needs to know to compare a result with another one.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]

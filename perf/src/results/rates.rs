@@ -38,10 +38,11 @@ pub fn print_table(out: &mut impl Write, reports: &[Report]) -> Result<()> {
         let head: String = programs.iter().map(|name| format!("{name:>0$}", width(name))).collect();
         writeln!(out, "\n{title:<26}{head}")?;
         for load in &loads {
-            let first = &load.programs[0].1[0].result;
-            let Some(proposals) = first.proposals else { continue };
+            let runs = &load.programs[0].1;
+            let Some(rate) = saved::median(runs, |r| Some(r.proposals?.rate)) else { continue };
+            let first = &runs[0].result;
             let followers = if first.followers == 1 { "follower" } else { "followers" };
-            let name = format!("{} {followers}, {:.0}/s", first.followers, proposals.rate);
+            let name = format!("{} {followers}, {rate:.0}/s", first.followers);
             let cells = programs.iter().map(|name| format!("{:>1$}", cell(load.runs(name)), width(name)));
             writeln!(out, "{name:<26}{}", cells.collect::<String>())?;
         }
@@ -57,7 +58,7 @@ pub fn print_knees(out: &mut impl Write, reports: &[Report]) -> Result<()> {
         let step = |load: &Load<'_>| {
             let runs = load.runs(program);
             Some(Step {
-                rate: runs.first()?.result.proposals?.rate,
+                rate: saved::median(runs, |r| Some(r.proposals?.rate))?,
                 answered: saved::median(runs, |r| Some(r.proposals?.proposals_per_s))?,
                 p50_us: saved::median(runs, |r| r.p50_us),
             })

@@ -114,6 +114,12 @@ impl Report {
         self.origin.as_ref()?.others_percent
     }
 
+    /// True if other programs took enough CPU time to change the figures.
+    #[must_use]
+    pub fn is_disturbed(&self) -> bool {
+        self.others_percent().is_some_and(|percent| percent >= origin::OTHERS_PERCENT_MAX)
+    }
+
     /// The subcommand and its flags, as far as they are known.
     #[must_use]
     pub fn load(&self) -> String {

@@ -54,17 +54,19 @@ pub fn origin(reports: &[Report]) -> Vec<String> {
             }
         }
     }
-    let others: Vec<f64> = by_load(reports).iter().filter_map(Load::others_percent).collect();
-    let disturbed = others.iter().filter_map(|percent| origin::warning(Some(*percent))).count();
-    if let Some(Spread { median, max, .. }) = Spread::of(others.clone()) {
-        lines.push(match disturbed {
-            1.. if disturbed < others.len() => format!(
-                "Other programs took up to {max:.0} % of the CPU time in {disturbed} of {} loads: measure again.",
-                others.len()
+    let most = reports.iter().filter_map(Report::others_percent).reduce(f64::max);
+    lines.extend(most.map(|most| {
+        let disturbed = reports.iter().filter(|run| run.is_disturbed()).count();
+        let counts = by_load(reports).iter().any(|load| origin::warning(load.others_percent()).is_some());
+        let advice = if counts { "measure again" } else { "left out" };
+        match disturbed {
+            0 => origin::disturbance(most),
+            _ => format!(
+                "Other programs took up to {most:.0} % of the CPUs in {disturbed} of {} runs: {advice}.",
+                reports.len()
             ),
-            _ => origin::disturbance(median),
-        });
-    }
+        }
+    }));
     lines
 }
 
@@ -137,7 +139,7 @@ fn parse(text: &str) -> Result<Vec<Report>> {
     Ok(reports)
 }
 
-/// Groups reports by load, in the order of their first runs.
+/// Groups reports by load, in the order of their first runs. Disturbed runs are left out, unless a program has no others.
 #[must_use]
 pub fn by_load(reports: &[Report]) -> Vec<Load<'_>> {
     let mut loads: Vec<Load<'_>> = Vec::new();
@@ -154,6 +156,11 @@ pub fn by_load(reports: &[Report]) -> Vec<Load<'_>> {
         }
     }
     for load in &mut loads {
+        for (_, runs) in
+            load.programs.iter_mut().filter(|(_, runs)| runs.iter().any(|run| !run.is_disturbed()))
+        {
+            runs.retain(|run| !run.is_disturbed());
+        }
         load.programs.sort_by(|(a, _), (b, _)| (a != OWN_NAME, a).cmp(&(b != OWN_NAME, b)));
     }
     loads
@@ -209,7 +216,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_disturbance_is_reported_if_it_changes_a_median() {
+    fn every_disturbed_run_is_reported() {
         let sentence = |percents: [f64; 4]| {
             let mut all = [runs("raftring", "push", &[1, 2, 3]), runs("raftring", "rtt", &[4])].concat();
             for (run, percent) in all.iter_mut().zip(percents) {
@@ -217,11 +224,11 @@ pub(crate) mod tests {
             }
             origin(&all).swap_remove(2)
         };
-        assert!(sentence([2.0, 90.0, 2.0, 2.0]).ends_with("2 % of the CPU time: the machine was quiet."));
+        assert!(sentence([0.0, 3.0, 0.0, 0.0]).ends_with("3 % of the CPU time: the machine was quiet."));
         assert!(
-            sentence([0.0, 0.0, 0.0, 12.0]).ends_with("12 % of the CPU time in 1 of 2 loads: measure again.")
+            sentence([0.0, 91.0, 0.0, 0.0]).ends_with("up to 91 % of the CPUs in 1 of 4 runs: left out.")
         );
-        assert_eq!(sentence([60.0; 4]), "Other programs took 60 % of the CPU time: measure again.");
+        assert!(sentence([0.0, 0.0, 0.0, 12.0]).ends_with("12 % of the CPUs in 1 of 4 runs: measure again."));
     }
 
     #[test]

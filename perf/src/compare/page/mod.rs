@@ -89,7 +89,7 @@ fn render(reports: &[Report], title: &str) -> String {
     let origin = hosts.iter().map(|host| format!("Host: {host}")).chain(saved::origin(reports));
     page += &format!(
         "<p>{}</p>\n<p class=\"note\">Medians of all runs of a load; the line on a bar is their range. Histograms have all \
-         runs, plots over time the one with the median p50. CPU time is that of the whole process.</p>\n",
+         undisturbed runs, plots over time the one with the median p50. CPU time is that of the whole process.</p>\n",
         origin.map(|line| escape(&line)).collect::<Vec<_>>().join("<br>")
     );
     for family in FAMILIES {
@@ -245,9 +245,10 @@ fn nines(name: &str) -> Option<f64> {
     (percentile < 100.0).then(|| -(1.0 - percentile / 100.0).log10())
 }
 
-/// A figure in the middle of each interval of the median run; nothing if the run is one interval.
+/// A figure in the middle of each interval of the median run; nothing if the run is one interval, or was disturbed.
 fn over_time(runs: &[&Report], figure: fn(&Interval) -> Option<f64>) -> Points {
-    let intervals = &median_run(runs).intervals;
+    let run = median_run(runs);
+    let intervals = if run.is_disturbed() { &[][..] } else { &run.intervals };
     let starts = [0.0].into_iter().chain(intervals.iter().map(|interval| interval.end_s));
     let point =
         |(interval, start): (&Interval, f64)| Some((interval.end_s.midpoint(start), figure(interval)?));

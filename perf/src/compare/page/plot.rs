@@ -79,7 +79,8 @@ pub struct Axis {
     from: f64,
     to: f64,
     is_log: bool,
-    ticks: Vec<(f64, String)>,
+    /// Values and their labels.
+    pub ticks: Vec<(f64, String)>,
 }
 
 impl Axis {
@@ -137,7 +138,8 @@ impl Axis {
     }
 
     /// The place of a value, from 0 to 1.
-    fn place(&self, value: f64) -> f64 {
+    #[must_use]
+    pub fn place(&self, value: f64) -> f64 {
         let scale = |value: f64| if self.is_log { value.max(self.from).log10() } else { value };
         ((scale(value) - scale(self.from)) / (scale(self.to) - scale(self.from))).clamp(0.0, 1.0)
     }

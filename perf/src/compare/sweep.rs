@@ -1,0 +1,160 @@
+//! Quorum latency and the highest sustained rate against the number of followers, as a table and as an SVG.
+
+use std::io::Write;
+
+use anyhow::Result;
+
+use super::page::plot::{self, Axis, Points, TIME, escape};
+use super::suite::SATURATING_RATE;
+use crate::results::report::Report;
+use crate::results::result_line::ResultLine;
+use crate::results::saved::{self, Load};
+
+const FOLLOWERS: [usize; 6] = [3, 7, 15, 31, 63, 127];
+
+/// The rate at which latency is measured, as a share of the highest that the baseline sustains.
+const SHARE: &str = "5%";
+
+/// A figure: its title, its unit, the rate of the runs that have it, and its value.
+type Panel = (&'static str, &'static str, &'static str, fn(&ResultLine) -> Option<f64>);
+
+const PANELS: [Panel; 3] = [
+    ("Quorum latency, p50", TIME, SHARE, |r| Some(r.p50_us? * 1e3)),
+    ("Quorum latency, p99", TIME, SHARE, |r| Some(r.p99_us? * 1e3)),
+    ("Highest sustained proposals/s", "", SATURATING_RATE, |r| Some(r.proposals?.proposals_per_s)),
+];
+
+const COLOURS: [&str; 4] = ["#0067b0", "#c44e00", "#00805a", "#a8457f"];
+
+/// The size of a plot without its labels, and the distance from one to the next, in pixels.
+const WIDTH: f64 = 230.0;
+const HEIGHT: f64 = 240.0;
+const STEP: f64 = 305.0;
+
+/// The loads of a sweep.
+pub fn loads() -> impl Iterator<Item = String> {
+    FOLLOWERS.into_iter().flat_map(|followers| [SATURATING_RATE, SHARE].map(|rate| load(followers, rate)))
+}
+
+fn load(followers: usize, rate: &str) -> String {
+    format!("load --followers {followers} --rate {rate}")
+}
+
+/// The medians of a program by the number of followers. A point with only disturbed runs is left out.
+fn points(loads: &[Load<'_>], program: &str, (_, _, rate, figure): Panel) -> Points {
+    let point = |followers| {
+        let runs = loads.iter().find(|it| it.name == load(followers, rate))?.runs(program);
+        let median = saved::median(runs, figure).filter(|_| !runs.iter().any(|run| run.is_disturbed()))?;
+        Some((followers as f64, median))
+    };
+    FOLLOWERS.into_iter().filter_map(point).collect()
+}
+
+fn note(baseline: &str) -> String {
+    format!(
+        "Latency at {SHARE} of the highest rate of {baseline}. All members run in one process over loopback."
+    )
+}
+
+/// Prints a block of rows for each figure, and the rates at which the latencies were measured.
+pub fn print(out: &mut impl Write, reports: &[Report], programs: &[&str], baseline: &str) -> Result<()> {
+    let loads = saved::by_load(reports);
+    let head: String = FOLLOWERS.iter().map(|followers| format!("{followers:>10}")).collect();
+    writeln!(out, "\n{:<16}{head}", "followers")?;
+    let offered: Panel = ("Proposals/s of the latencies", "", SHARE, |r| Some(r.proposals?.rate));
+    for (panel, programs) in
+        PANELS.map(|panel| (panel, programs)).into_iter().chain([(offered, &[baseline][..])])
+    {
+        writeln!(out, "{}", panel.0)?;
+        for program in programs {
+            let points = points(&loads, program, panel);
+            let cells = FOLLOWERS.map(|followers| {
+                let point = points.iter().find(|(x, _)| *x == followers as f64);
+                format!(
+                    "{:>10}",
+                    point.map_or_else(|| "-".to_owned(), |(_, y)| plot::value(*y, panel.1 == TIME))
+                )
+            });
+            writeln!(out, "  {program:<14}{}", cells.concat())?;
+        }
+    }
+    Ok(writeln!(out, "{}", note(baseline))?)
+}
+
+/// The plots as an SVG file without a style sheet, which any viewer can show.
+#[must_use]
+pub fn svg(reports: &[Report], programs: &[&str], baseline: &str) -> String {
+    let loads = saved::by_load(reports);
+    let mut svg =
+        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 920 390\" font-family=\"sans-serif\" \
+                   font-size=\"13\" fill=\"#333\">\n<rect width=\"920\" height=\"390\" fill=\"#fff\"/>\n"
+            .to_owned();
+    for (number, panel) in PANELS.into_iter().enumerate() {
+        let lines: Vec<Points> = programs.iter().map(|program| points(&loads, program, panel)).collect();
+        let left = 62.0 + STEP * number as f64;
+        svg += &format!("<g transform=\"translate({left} 40)\">\n{}</g>\n", draw(panel, &lines));
+    }
+    for (number, (program, colour)) in programs.iter().zip(COLOURS.iter().cycle()).enumerate() {
+        let left = 62 + 130 * number;
+        svg += &format!("<path d=\"M{left} 346h22\" stroke=\"{colour}\" stroke-width=\"3\"/>");
+        svg += &text(left as f64 + 28.0, 350.0, "start", program);
+    }
+    svg + &text(62.0, 374.0, "start", &note(baseline)) + "</svg>\n"
+}
+
+fn draw((title, unit, ..): Panel, lines: &[Points]) -> String {
+    let followers = FOLLOWERS.into_iter().map(|followers| followers as f64);
+    let x = Axis::log("", followers.clone()).at(followers);
+    let y = Axis::log(unit, lines.iter().flatten().map(|(_, y)| *y));
+    let (across, down) = (|value| WIDTH * x.place(value), |value| HEIGHT * (1.0 - y.place(value)));
+    let mut svg = format!("<text y=\"-16\" font-size=\"14\" font-weight=\"bold\">{title}</text>\n");
+    for (value, label) in &x.ticks {
+        svg += &format!("<path d=\"M{:.1} 0v{HEIGHT}\" stroke=\"#e3e5e8\"/>", across(*value));
+        svg += &text(across(*value), HEIGHT + 18.0, "middle", label);
+    }
+    for (value, label) in &y.ticks {
+        svg += &format!("<path d=\"M0 {:.1}h{WIDTH}\" stroke=\"#e3e5e8\"/>", down(*value));
+        svg += &text(-8.0, down(*value) + 4.0, "end", label);
+    }
+    for (points, colour) in lines.iter().zip(COLOURS.iter().cycle()) {
+        let places = points.iter().map(|(x, y)| (across(*x), down(*y)));
+        let path: String = places.clone().map(|(x, y)| format!("{x:.1},{y:.1} ")).collect();
+        svg +=
+            &format!("<polyline points=\"{path}\" fill=\"none\" stroke=\"{colour}\" stroke-width=\"2\"/>\n");
+        svg.extend(
+            places.map(|(x, y)| format!("<circle cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"3\" fill=\"{colour}\"/>\n")),
+        );
+    }
+    svg + &text(WIDTH / 2.0, HEIGHT + 38.0, "middle", "followers")
+}
+
+fn text(x: f64, y: f64, anchor: &str, text: &str) -> String {
+    format!("<text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"{anchor}\">{}</text>\n", escape(text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::results::origin::Origin;
+    use crate::results::saved::tests::runs;
+
+    #[test]
+    fn a_point_is_the_median_of_the_runs_that_were_not_disturbed() {
+        let run = |followers, p50_us, others_percent| {
+            let mut run = runs("<a>", &load(followers, SHARE), &[1]).remove(0);
+            (run.result.p50_us, run.result.p99_us) = (Some(p50_us), None);
+            Report {
+                origin: Some(Origin { others_percent: Some(others_percent), ..Origin::default() }),
+                ..run
+            }
+        };
+        let reports = [run(3, 100.0, 0.0), run(3, 9e3, 52.0), run(7, 9e3, 91.0), run(63, 1500.0, 1.0)];
+        let mut out = Vec::new();
+        print(&mut out, &reports, &["<a>"], "<a>").expect("it fits into memory");
+        let table = String::from_utf8(out).expect("it is text");
+        let row: Vec<&str> = table.lines().nth(3).expect("the first row").split_whitespace().collect();
+        assert_eq!(row.join(" "), "<a> 100 us - - - 1.50 ms -");
+        let svg = svg(&reports, &["<a>"], "<a>");
+        assert!(svg.matches("<circle").count() == 2 && !svg.contains("<a>") && !svg.contains("NaN"), "{svg}");
+    }
+}
