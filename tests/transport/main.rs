@@ -13,6 +13,7 @@ mod backpressure;
 mod drop_policy;
 mod etcd;
 mod events;
+mod fan_out;
 mod faults;
 mod get;
 mod groups;

@@ -18,7 +18,7 @@ mod outbox;
 mod reader;
 mod released;
 #[cfg(feature = "io")]
-pub(crate) mod spare_time;
+pub(crate) mod round_robin;
 mod writer;
 
 pub use backpressure::{
