@@ -43,9 +43,12 @@ fn count_streams(member: &Member) -> usize {
     member.application.count(|event| matches!(event, Event::StreamUp { .. }))
 }
 
+fn appends(index: u64) -> impl Iterator<Item = Message> {
+    (2..2 + FOLLOWERS).map(move |to| Message { to: Some(to), ..app(index, 1) })
+}
+
 fn propose(leader: &Transport, index: u64) {
-    let appends = (2..2 + FOLLOWERS).map(|to| Message { to: Some(to), ..app(index, 1) });
-    assert_eq!(leader.send(appends).dropped, 0);
+    assert_eq!(leader.send(appends(index)).dropped, 0);
 }
 
 async fn yield_now() {
@@ -93,6 +96,19 @@ fn a_task_that_never_pauses_reaches_every_follower_in_order() {
         let stream = peer_stats(leader.transport(), follower.id).msgapp;
         assert!(stream.direct_writes > 0, "slices write directly: {stream:?}");
     }
+    stop(&leader, &followers);
+}
+
+#[test]
+fn a_slice_of_proposals_for_all_followers_keeps_the_order_of_each() {
+    let cores = Cores::start(&CoresConfig::default()).expect("cores start");
+    let (leader, followers) = start(&cores);
+    // Messages to member 0 are skipped.
+    let skipped = |index| Message { to: Some(0), ..app(index, 1) };
+    let batch: Vec<_> = (1..=PROPOSALS).flat_map(|index| appends(index).chain([skipped(index)])).collect();
+    let sent = leader.transport().send_slice(&batch);
+    assert_eq!((sent.accepted as u64, sent.dropped), (PROPOSALS * FOLLOWERS, 0));
+    expect_all(&followers);
     stop(&leader, &followers);
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Between two slices the core reads responses and takes new proposals. A stream keeps its place meanwhile, and its write
 //! carries all that it has by then. So a new append has left for a majority after half a round, wherever the round stands.
-//! No stream waits for a timer: the core does not sleep until [`RoundRobin::is_empty`].
+//! No stream waits for a timer: the core does not sleep while [`RoundRobin::is_active`].
 
 use std::collections::VecDeque;
 use std::mem::replace;
@@ -29,14 +29,15 @@ pub(crate) struct RoundRobin {
 }
 
 impl RoundRobin {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.waiting.is_empty()
+    /// True if a stream waits, or a slice has not ended.
+    pub(crate) fn is_active(&self) -> bool {
+        !self.waiting.is_empty() || self.slice_end.is_some()
     }
 
     /// Counts a batch. The first one of a turn is written at once, unless it would overtake a stream that waits.
     pub(crate) fn admits_at_once(&mut self) -> bool {
         self.batches += 1;
-        self.batches == 1 && self.is_empty()
+        self.batches == 1 && self.waiting.is_empty()
     }
 
     pub(crate) const fn end_turn(&mut self) {
@@ -57,15 +58,12 @@ impl RoundRobin {
     pub(crate) fn next(&mut self, now: Instant) -> Option<usize> {
         let pause = self.paused_at.take().map_or(Duration::ZERO, |at| now.saturating_duration_since(at));
         let end = *self.slice_end.get_or_insert_with(|| now + SLICE_MIN.max(pause / PAUSE_PER_SLICE));
-        if now < end
-            && let Some(stream) = self.waiting.pop_front()
-        {
-            self.is_waiting[stream] = false;
-            return Some(stream);
-        }
-        self.slice_end = None;
-        self.paused_at = (!self.is_empty()).then_some(now);
-        None
+        let Some(stream) = (now < end).then(|| self.waiting.pop_front()).flatten() else {
+            (self.slice_end, self.paused_at) = (None, (!self.waiting.is_empty()).then_some(now));
+            return None;
+        };
+        self.is_waiting[stream] = false;
+        Some(stream)
     }
 }
 
@@ -165,8 +163,8 @@ mod tests {
                         waiting[stream] = Some((pushes.next(), writes));
                     }
                 }
-                prop_assert_eq!(streams.is_empty(), waiting == [None; STREAMS]);
-                prop_assert!(streams.is_empty() || now - began >= SLICE_MIN, "a stream is held back");
+                prop_assert_eq!(!streams.is_active(), waiting == [None; STREAMS]);
+                prop_assert!(!streams.is_active() || now - began >= SLICE_MIN, "a stream is held back");
             }
         }
     }
