@@ -1,19 +1,26 @@
 //! Runs the state machine. It gets writes, reads and snapshot requests through one queue, so it needs no lock: a read sees
 //! all writes before it, and a snapshot has the state of its index.
 
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, UNIX_EPOCH};
+use std::{io, mem};
+
+use bytes::Bytes;
 
 use crate::clients::Clients;
 use crate::command::{Caller, Command, Kind};
 use crate::error::catching;
+use crate::pending::Reply;
 use crate::rules::Rule;
 use crate::store::Dir;
-use crate::store::record::Snapshot;
+use crate::store::record::{Checkpoint, Snapshot};
 use crate::store::snapshot_file::{self, Head};
-use crate::{Entry, Error, Failure, StateMachine};
+use crate::{Entry, Error, Failure, FrozenView, StateMachine};
+
+/// One call of `StateMachine::apply_all` ends with the write that reaches one of these.
+const BATCH_WRITES_MAX: usize = if cfg!(test) { 8 } else { 1_024 };
+const BATCH_BYTES_MAX: usize = 4 << 20;
 
 /// The cure for a snapshot that is newer than its index.
 pub(crate) const FREEZE_COPY: &str =
@@ -25,36 +32,46 @@ pub(crate) type Read<S> = Box<dyn FnOnce(Result<&S, Error>) + Send>;
 pub(crate) enum Work<S: StateMachine> {
     /// The command of the entry at an index.
     Apply(u64, Command, Option<Caller<S::Answer>>),
-    /// Follows the work of all entries up to this index. Some entries have none.
-    Advance(u64),
+    /// Follows the work of all entries up to this index, some of which have none. Has their bytes since the start.
+    Advance {
+        index: u64,
+        bytes: u64,
+    },
     Read(Read<S>),
-    Snapshot {
+    /// Makes the state durable: by a sync if the state machine can, and otherwise in a snapshot file.
+    Checkpoint {
         snapshot: Snapshot,
+        needs_file: bool,
         may_copy: bool,
     },
-    /// Replaces the state by the snapshot of this index.
-    Restore(u64),
+    /// Replaces the state by a received snapshot.
+    Restore(Checkpoint),
+    /// The node waits until the work so far is done.
+    Notify,
 }
 
-/// Reports to the node that a `Snapshot` or a `Restore` has finished.
+/// Reports to the node that work has finished.
 pub(crate) enum Report {
-    SnapshotTaken(Snapshot),
+    Checkpoint(Checkpoint),
     /// Writes have reached the copy while it was saved, so the snapshot was discarded.
     CopyIsNotFrozen,
     Restored,
+    Notified,
 }
 
-pub(crate) enum Outcome<S> {
+pub(crate) enum Outcome {
     Report(Report),
     /// Another thread must save this.
-    Copy(StateCopy<S>),
+    View(StateView),
 }
 
 /// How far the state machine is. Other threads read it while the state machine is busy or hangs.
 #[derive(Default)]
 pub(crate) struct Progress {
     index: AtomicU64,
-    restored_time: AtomicU64,
+    bytes: AtomicU64,
+    time: AtomicU64,
+    unrestored: Arc<AtomicU64>,
 }
 
 impl Progress {
@@ -63,42 +80,58 @@ impl Progress {
         self.index.load(Relaxed)
     }
 
-    /// The time of the last write in the last snapshot that was restored.
-    pub(crate) fn restored_time(&self) -> u64 {
-        self.restored_time.load(Relaxed)
+    /// The bytes of the entries that were applied since the start.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes.load(Relaxed)
+    }
+
+    /// The time of the last write.
+    pub(crate) fn time(&self) -> u64 {
+        self.time.load(Relaxed)
+    }
+
+    /// The bytes of a snapshot that `StateMachine::restore` has still to read.
+    pub(crate) fn unrestored_bytes(&self) -> u64 {
+        self.unrestored.load(Relaxed)
+    }
+
+    fn advance(&self, index: u64) {
+        assert!(index >= self.index(), "the state goes back to entry {index}");
+        self.index.store(index, Relaxed);
     }
 }
 
-pub(crate) struct StateCopy<S> {
-    state: S,
-    /// What `StateMachine::applied` returned when the copy was made.
-    applied: u64,
-    head: Head,
-    snapshot: Snapshot,
+/// The error of a copy that writes have reached.
+#[derive(Debug, thiserror::Error)]
+#[error("{FREEZE_COPY}")]
+struct NotFrozen;
+
+pub(crate) struct StateView {
+    save: FrozenView,
+    checkpoint: Checkpoint,
 }
 
-impl<S: StateMachine> StateCopy<S> {
+impl StateView {
     pub(crate) fn save(self, dir: &impl Dir) -> Result<Report, Failure> {
-        let mut is_frozen = true;
-        let written = snapshot_file::write(dir, &self.head, |to| {
-            self.state.save(to)?;
-            is_frozen = !self.has_changed() || !Rule::NoWriteIsInSnapshotTwice.holds();
-            if is_frozen { Ok(()) } else { Err(io::Error::other(FREEZE_COPY)) }
-        });
-        if !is_frozen {
-            return Ok(Report::CopyIsNotFrozen);
+        match snapshot_file::write(dir, &self.checkpoint.head, self.save) {
+            Ok(bytes) => Ok(Report::Checkpoint(Checkpoint { file_bytes: Some(bytes), ..self.checkpoint })),
+            Err(error) if error.get_ref().is_some_and(|error| error.is::<NotFrozen>()) => {
+                Ok(Report::CopyIsNotFrozen)
+            }
+            Err(error) => Err(error.into()),
         }
-        written?;
-        Ok(Report::SnapshotTaken(self.snapshot))
-    }
-
-    /// A frozen view may implement nothing but `save`, and panic in `applied`.
-    fn has_changed(&self) -> bool {
-        catching(|| Ok(self.state.applied())).is_ok_and(|now| now > self.applied)
     }
 }
 
-pub(crate) struct Applier<S> {
+/// A write that waits for the others of its batch.
+struct Write<A> {
+    index: u64,
+    time: u64,
+    data: Bytes,
+    reply: Option<Reply<A>>,
+}
+
+pub(crate) struct Applier<S: StateMachine> {
     pub(crate) state: S,
     pub(crate) progress: Arc<Progress>,
     /// The state has the writes up to this index already.
@@ -106,121 +139,198 @@ pub(crate) struct Applier<S> {
     last_write: u64,
     time: u64,
     clients: Clients,
+    batch: Vec<Write<S::Answer>>,
+    batch_bytes: usize,
+    /// The index and the bytes of the last `Work::Advance`, which count once the batch is applied.
+    reached: (u64, u64),
     logger: slog::Logger,
 }
 
 impl<S: StateMachine> Applier<S> {
     /// For a state without writes, which is that of the entry at `index`.
     pub(crate) fn new(state: S, index: u64, logger: slog::Logger) -> Self {
-        let progress = Arc::new(Progress { index: index.into(), ..Progress::default() });
-        Self { state, progress, skipped: 0, last_write: 0, time: 0, clients: Clients::default(), logger }
+        Self {
+            state,
+            progress: Arc::new(Progress { index: index.into(), ..Progress::default() }),
+            skipped: 0,
+            last_write: 0,
+            time: 0,
+            clients: Clients::default(),
+            batch: Vec::new(),
+            batch_bytes: 0,
+            reached: (0, 0),
+            logger,
+        }
     }
 
-    /// Continues from the snapshot at `index`.
-    pub(crate) fn restore(mut self, dir: &impl Dir, index: u64) -> Result<Self, Failure> {
-        let (head, mut rest) = snapshot_file::read(dir, index)?;
+    /// Continues from a checkpoint. Its file is read only if the state machine lacks some of its writes.
+    pub(crate) fn restore(mut self, dir: &impl Dir, checkpoint: Checkpoint) -> Result<Self, Failure> {
+        let Head { index, last_write, time, clients } = checkpoint.head;
         self.skipped = self.state.applied();
-        if self.skipped == 0 || self.skipped < head.last_write {
-            self.state = self.state.restore(&mut rest).map_err(|error| Failure::Restore(Arc::new(error)))?;
+        if self.skipped == 0 || self.skipped < last_write {
+            if checkpoint.file_bytes.is_none() {
+                let lost = format!(
+                    "the state machine has write {}, but had synced write {last_write}",
+                    self.skipped
+                );
+                return Err(Failure::Damaged(lost));
+            }
+            let mut file = snapshot_file::read(dir, index, Arc::clone(&self.progress.unrestored))?;
+            self.state = self.state.restore(&mut file).map_err(|error| Failure::Restore(Arc::new(error)))?;
+            self.progress.unrestored.store(0, Relaxed);
             self.skipped = if Rule::NoWriteIsInSnapshotTwice.holds() { self.state.applied() } else { 0 };
             if self.skipped > index {
-                slog::warn!(
-                    self.logger,
-                    "snapshot {} has writes up to {}, which are not applied again: {}",
-                    index,
-                    self.skipped,
-                    FREEZE_COPY
+                let ahead = format!(
+                    "snapshot {index} has writes up to {}, which are not applied again",
+                    self.skipped
                 );
+                slog::warn!(self.logger, "{}: {}", ahead, FREEZE_COPY);
             }
         }
-        self.last_write = head.last_write;
-        self.time = head.time;
-        self.progress.restored_time.store(head.time, Relaxed);
-        self.clients = Clients::from_list(head.clients);
-        self.advance(index);
+        self.last_write = last_write;
+        self.time = time;
+        self.clients = Clients::from_list(clients);
+        self.progress.time.store(time, Relaxed);
+        self.progress.advance(index);
         Ok(self)
     }
 
     pub(crate) fn run(
         mut self,
-        mut work: Vec<Work<S>>,
+        work: impl IntoIterator<Item = Work<S>>,
         dir: &impl Dir,
-        mut done: impl FnMut(Outcome<S>),
+        mut done: impl FnMut(Outcome),
     ) -> Result<Self, Failure> {
-        if !Rule::WorkIsInOrder.holds() {
-            work.sort_by_key(|work| !matches!(work, Work::Snapshot { .. }));
-        }
         for work in work {
+            let is_full = self.batch.len() >= BATCH_WRITES_MAX || self.batch_bytes >= BATCH_BYTES_MAX;
+            let joins_batch = match work {
+                Work::Apply(..) | Work::Advance { .. } => !is_full,
+                Work::Checkpoint { .. } => !Rule::WorkIsInOrder.holds(),
+                _ => false,
+            };
+            if !joins_batch {
+                self.apply_batch()?;
+            }
             match work {
-                Work::Apply(index, command, caller) => {
-                    self.apply(index, &command, caller)?;
-                    self.advance(index);
-                }
-                Work::Advance(index) => self.advance(index),
+                Work::Apply(index, command, caller) => self.add(index, command, caller),
+                Work::Advance { index, bytes } => self.reached = (index, bytes),
                 Work::Read(read) => read(Ok(&self.state)),
-                Work::Snapshot { snapshot, may_copy } => done(self.take_snapshot(snapshot, may_copy, dir)?),
-                Work::Restore(index) => {
-                    self = self.restore(dir, index)?;
+                Work::Checkpoint { snapshot, needs_file, may_copy } => {
+                    done(self.checkpoint(snapshot, needs_file, may_copy, dir)?);
+                }
+                Work::Restore(checkpoint) => {
+                    self = self.restore(dir, checkpoint)?;
                     done(Outcome::Report(Report::Restored));
                 }
+                Work::Notify => done(Outcome::Report(Report::Notified)),
             }
         }
+        self.apply_batch()?;
         Ok(self)
     }
 
-    fn advance(&self, index: u64) {
-        assert!(index >= self.progress.index(), "the state goes back to entry {index}");
-        self.progress.index.store(index, Relaxed);
-    }
-
-    fn apply(
-        &mut self,
-        index: u64,
-        command: &Command,
-        caller: Option<Caller<S::Answer>>,
-    ) -> Result<(), Failure> {
+    /// Adds a command to the batch, if it is a write that the state machine must get.
+    fn add(&mut self, index: u64, command: Command, caller: Option<Caller<S::Answer>>) {
         if command.kind() == Kind::NewClient {
             let id = self.clients.create(index);
             if let Some(Caller::NewClient(reply)) = caller {
                 reply.send(Ok(id));
             }
-            return Ok(());
+            return;
         }
         if command.kind() == Kind::WriteOnce
             && let Err(error) = self.clients.admit(command.client, command.number, index)
         {
-            caller.into_iter().for_each(|caller| caller.fail(error.clone()));
-            return Ok(());
+            return caller.map_or((), |caller| caller.fail(error));
         }
         assert!(index > self.last_write, "write {index} follows write {}", self.last_write);
         self.last_write = index;
         self.time = self.time.max(command.time);
         if index > self.skipped {
-            let write = Entry::new(&command.data, index, UNIX_EPOCH + Duration::from_micros(self.time));
-            let answer = catching(|| Ok(self.state.apply(write))).map_err(|panic| match panic {
-                Failure::Panicked(text) => Failure::Panicked(format!("{text} (in `apply` of write {index})")),
-                other => other,
-            })?;
-            if let Some(Caller::Write(reply)) = caller {
-                reply.send(Ok(answer));
-            }
+            let reply = if let Some(Caller::Write(reply)) = caller { Some(reply) } else { None };
+            self.batch_bytes += command.data.len();
+            self.batch.push(Write { index, time: self.time, data: command.data, reply });
         }
+    }
+
+    fn apply_batch(&mut self) -> Result<(), Failure> {
+        if let Some(last) = self.batch.last().map(|last| last.index) {
+            let mut answered = 0;
+            catching(|| self.answer_batch(&mut answered)).map_err(|failure| {
+                let Failure::Panicked(text) = failure else { return failure };
+                let index = self.batch.get(answered).map_or(last, |write| write.index);
+                Failure::Panicked(format!("{text} (before the answer to write {index})"))
+            })?;
+            self.batch.clear();
+            self.batch_bytes = 0;
+        }
+        let (index, bytes) = self.reached;
+        self.progress.advance(index.max(self.progress.index()));
+        self.progress.bytes.store(bytes, Relaxed);
+        self.progress.time.store(self.time, Relaxed);
         Ok(())
     }
 
-    fn take_snapshot(
-        &self,
+    /// The default of `apply_all` is lazy, so a slow write does not hold back the answers before it.
+    fn answer_batch(&mut self, answered: &mut usize) -> Result<(), Failure> {
+        let (entries, replies): (Vec<_>, Vec<_>) = (self.batch.iter_mut())
+            .map(|Write { index, time, data, reply }| {
+                (Entry::new(data, *index, UNIX_EPOCH + Duration::from_micros(*time)), reply)
+            })
+            .unzip();
+        let mut answers = self.state.apply_all(&entries);
+        for (entry, reply) in entries.iter().zip(replies) {
+            let answer = answers
+                .next()
+                .ok_or_else(|| Failure::Panicked("`apply_all` has too few answers".to_owned()))?;
+            self.progress.advance(entry.index);
+            *answered += 1;
+            if let Some(reply) = mem::take(reply) {
+                reply.send(Ok(answer));
+            }
+        }
+        // An iterator may have work left after its last answer.
+        drop(answers.next());
+        Ok(())
+    }
+
+    fn checkpoint(
+        &mut self,
         snapshot: Snapshot,
+        needs_file: bool,
         may_copy: bool,
         dir: &impl Dir,
-    ) -> Result<Outcome<S>, Failure> {
+    ) -> Result<Outcome, Failure> {
         let clients = if Rule::ClientsAreInSnapshot.holds() { self.clients.to_list() } else { Vec::new() };
         let head = Head { index: snapshot.index, last_write: self.last_write, time: self.time, clients };
-        if may_copy && let Some(state) = self.state.copy() {
-            let applied = self.state.applied();
-            return Ok(Outcome::Copy(StateCopy { state, applied, head, snapshot }));
+        let checkpoint = Checkpoint { snapshot, head, file_bytes: None };
+        if !needs_file && self.sync()? {
+            return Ok(Outcome::Report(Report::Checkpoint(checkpoint)));
         }
-        snapshot_file::write(dir, &head, |to| self.state.save(to))?;
-        Ok(Outcome::Report(Report::SnapshotTaken(snapshot)))
+        if let Some(save) = self.state.frozen_view().or_else(|| self.view_of_copy(may_copy)) {
+            return Ok(Outcome::View(StateView { save, checkpoint }));
+        }
+        let file_bytes = Some(snapshot_file::write(dir, &checkpoint.head, |to| self.state.save(to))?);
+        Ok(Outcome::Report(Report::Checkpoint(Checkpoint { file_bytes, ..checkpoint })))
+    }
+
+    /// True if the state is durable, and the next start can tell that it is whole.
+    fn sync(&mut self) -> io::Result<bool> {
+        let is_marked = self.last_write > 0 && self.state.applied() >= self.last_write;
+        Ok(is_marked && (!Rule::StateIsSynced.holds() || self.state.sync_applied()?))
+    }
+
+    fn view_of_copy(&self, may_copy: bool) -> Option<FrozenView> {
+        let (copy, applied) = (may_copy.then(|| self.state.copy())??, self.state.applied());
+        Some(Box::new(move |to| {
+            copy.save(to)?;
+            // A copy may implement nothing but `save`, and panic in `applied`.
+            let has_changed = catching(|| Ok(copy.applied())).is_ok_and(|now| now > applied);
+            if has_changed && Rule::NoWriteIsInSnapshotTwice.holds() {
+                Err(io::Error::other(NotFrozen))
+            } else {
+                Ok(())
+            }
+        }))
     }
 }

@@ -16,6 +16,12 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Answer an invalid write with an error of your own. A panic would end every member, at every start.
     fn apply(&mut self, write: Entry<'_>) -> Self::Answer;
 
+    /// Applies several writes in order, and returns one answer for each. A database overrides it to commit one transaction for
+    /// all of them. The member passes the writes that are waiting, up to 1,024 or 4 MiB, and never waits for more.
+    fn apply_all(&mut self, writes: &[Entry<'_>]) -> impl Iterator<Item = Self::Answer> {
+        writes.iter().map(|write| self.apply(*write))
+    }
+
     /// Writes the whole state. The member adds a checksum, and makes the file durable.
     ///
     /// # Errors
@@ -33,11 +39,13 @@ pub trait StateMachine: Sized + Send + 'static {
     ///
     /// **Later writes must not change what the copy saves.** A clone of a `BTreeMap` is frozen. A clone of an `Arc<Mutex<_>>`,
     /// of a database handle or of a connection pool is not: its snapshot would contain writes that the members which restore
-    /// it apply again. For a database, open a read transaction or a checkpoint here, and let `save` read from that:
+    /// it apply again. For a database, return a read transaction or a checkpoint from
+    /// [`frozen_view`](Self::frozen_view):
     ///
     /// ```ignore
-    /// fn copy(&self) -> Option<Self> {
-    ///     Some(Self { database: Arc::clone(&self.database), frozen: Some(self.database.begin_read().ok()?) })
+    /// fn frozen_view(&self) -> Option<FrozenView> {
+    ///     let transaction = self.database.begin_read().ok()?;
+    ///     Some(Box::new(move |to| write_rows(&transaction, to)))
     /// }
     /// ```
     ///
@@ -47,7 +55,25 @@ pub trait StateMachine: Sized + Send + 'static {
         None
     }
 
-    /// For a state on a disk of its own: the [index](Entry::index) of the last write that it has. A start then applies
+    /// Like [`copy`](Self::copy), for a view of another type than `Self`, such as a read transaction. It writes what
+    /// [`save`](Self::save) would write now. With a view the member calls neither `copy` nor `save` for a snapshot.
+    fn frozen_view(&self) -> Option<FrozenView> {
+        None
+    }
+
+    /// For a state with its own storage: makes all applied writes durable, and returns `true`. The member then truncates
+    /// its log without a snapshot, and takes one only for another member that needs it. It needs [`applied`](Self::applied).
+    ///
+    /// It is called after each [`log_bytes`](crate::Config::log_bytes) of writes. From then on the storage is the only copy of
+    /// those writes at this member.
+    ///
+    /// # Errors
+    /// Any error stops the member with [`Failure::Disk`](crate::Failure::Disk).
+    fn sync_applied(&mut self) -> io::Result<bool> {
+        Ok(false)
+    }
+
+    /// For a state with its own storage: the [index](Entry::index) of the last write that it has. A start then applies
     /// only later writes, instead of restoring the state.
     ///
     /// Store the index in the transaction of its write, and include it in `save` and `restore`. Transactions need no
@@ -56,6 +82,9 @@ pub trait StateMachine: Sized + Send + 'static {
         0
     }
 }
+
+/// Writes a state as it was when [`StateMachine::frozen_view`] returned. It runs on another thread.
+pub type FrozenView = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
 
 /// A committed write. All fields are the same at all members.
 #[derive(Clone, Copy, Debug)]

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 
 use prost::Message as _;
 use raft::eraftpb::ConfState;
-use raftring::raftpb::ConfChangeType;
+use raftring::raftpb::{ConfChange, ConfChangeType};
 
+use crate::command::{Command, Kind};
 use crate::protocol::PROTOCOL;
 use crate::rules::Rule;
-use crate::{Refusal, url};
+use crate::store::record::StoredEntry;
+use crate::{Failure, Refusal, url};
 
 /// Members of one cluster.
 pub const MEMBERS_MAX: usize = 64;
@@ -94,11 +96,42 @@ impl Membership {
         ConfState::from((self.voters(), learners))
     }
 
-    /// Applies a change that raft has accepted.
+    /// Applies an entry without raft. Returns its command, if that is for the state machine.
+    pub(crate) fn replay(&mut self, entry: &StoredEntry) -> Result<Option<Command>, Failure> {
+        if entry.is_change {
+            let unknown = || Failure::Format(format!("entry {}", entry.index));
+            let change = ConfChange::decode(entry.data.clone()).map_err(|_| unknown())?;
+            self.apply(
+                change.r#type(),
+                change.node_id(),
+                str::from_utf8(change.context()).map_err(|_| unknown())?,
+            );
+        } else if !entry.data.is_empty() {
+            let command = Command::read(entry.index, entry.data.clone())?;
+            if !command.is_about_members() {
+                return Ok(Some(command));
+            }
+            // Only the caller was interested in a refusal.
+            let _ = self.apply_request(&command);
+        }
+        Ok(None)
+    }
+
+    /// Applies an `Allow` or a `Remove`. Returns the member that must now be removed.
+    pub(crate) fn apply_request(&mut self, command: &Command) -> Result<Option<u64>, Refusal> {
+        match command.kind() {
+            Kind::Allow => self.allow(command.url()).map(|()| None),
+            _ => self.request_removal(command.url()),
+        }
+    }
+
+    /// Applies a change of raft's configuration.
     pub(crate) fn apply(&mut self, kind: ConfChangeType, id: u64, url: &str) {
         match kind {
             ConfChangeType::ConfChangeAddLearnerNode => self.add(id, url),
             ConfChangeType::ConfChangeAddNode => self.promote(id),
+            // raft keeps its last voter.
+            ConfChangeType::ConfChangeRemoveNode if self.voters().eq([id]) => {}
             ConfChangeType::ConfChangeRemoveNode => self.remove(id),
             ConfChangeType::ConfChangeUpdateNode => {}
         }

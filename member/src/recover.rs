@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
 
-use prost::Message as _;
-use raftring::raftpb::ConfChange;
-
-use crate::command::Command;
+use crate::config::LOG_BYTES;
 use crate::membership::Membership;
-use crate::store::log_file::{self, Contents, LogFile};
+use crate::store::manifest::Manifest;
+use crate::store::record::{HardState, Identity};
+use crate::store::scan::{Contents, Scanned, scan};
 use crate::store::snapshot_file;
+use crate::store::writer::Writer;
 use crate::system::{Directory, random_id};
 use crate::{Failure, MEMBERS_MAX, url};
 
@@ -54,9 +54,9 @@ pub struct Recovered {
 /// # Errors
 /// If the directory is in use, empty or damaged.
 pub fn inspect(dir: impl AsRef<Path>) -> Result<Inspected, Failure> {
-    let contents = read(&Directory::lock_to_read(existing(dir.as_ref())?)?)?;
-    let (last_term, last_index) = (contents.last_term(), contents.last_index());
-    let identity = contents.base.identity;
+    let contents = read(&Directory::lock_to_read(existing(dir.as_ref())?)?)?.contents;
+    let (last_term, last_index) = last_entry(&contents);
+    let identity = contents.manifest.identity;
     Ok(Inspected { name: identity.name, cluster: identity.cluster, url: identity.url, last_term, last_index })
 }
 
@@ -72,30 +72,35 @@ pub fn inspect(dir: impl AsRef<Path>) -> Result<Inspected, Failure> {
 pub fn recover(dir: impl AsRef<Path>, url: &str) -> Result<Recovered, Failure> {
     let url = url::normalize_new(url).map_err(|advice| Failure::Config { setting: "url", advice })?;
     let dir = Directory::lock(existing(dir.as_ref())?)?;
-    let mut contents = read(&dir)?;
-    let (last_term, last_index) = (contents.last_term(), contents.last_index());
-    let former = former_urls(&contents);
-
-    // Entries about members become empty ones, so that all writes keep their indexes.
-    for entry in contents.entries.iter_mut().filter(|entry| !entry.data.is_empty()) {
-        if entry.is_change || Command::read(entry.index, entry.data.clone())?.is_about_members() {
-            entry.is_change = false;
-            entry.data.clear();
-        }
+    let (old, contents) = read(&dir)?.open(&dir, LOG_BYTES)?;
+    let (last_term, last_index) = last_entry(&contents);
+    let Manifest { identity, mut checkpoint, hard_state, .. } = contents.manifest;
+    let chunks = || old.segments.read_all(checkpoint.snapshot.index + 1, last_index + 1);
+    let mut former = checkpoint.snapshot.membership.clone();
+    for chunk in chunks() {
+        chunk?.iter().try_for_each(|entry| former.replay(entry).map(drop))?;
     }
-    let uncommitted = last_index - contents.hard_state.commit;
-    contents.hard_state.commit = last_index;
-    contents.hard_state.vote = raft::INVALID_ID;
+    // Entries about members become empty ones, so that all writes keep their indexes.
+    let chunks = chunks().map(|chunk| {
+        let mut entries = chunk?;
+        for entry in &mut entries {
+            if Membership::default().replay(entry)?.is_none() {
+                entry.is_change = false;
+                entry.data.clear();
+            }
+        }
+        Ok(entries)
+    });
+
     // With a new cluster id, members of the former cluster are rejected.
-    let identity = &mut contents.base.identity;
-    identity.cluster = random_id();
-    identity.id = random_id();
-    identity.url = url.clone();
+    let identity = Identity { url: url.clone(), cluster: random_id(), id: random_id(), ..identity };
     let mut membership = Membership::bootstrap(identity.id, &url, &[]);
-    membership.allowed = former.into_iter().filter(|former| *former != url).take(MEMBERS_MAX).collect();
-    contents.base.snapshot.membership = membership;
-    LogFile::create(&dir, &contents)?;
-    Ok(Recovered { name: contents.base.identity.name, url, last_term, last_index, uncommitted })
+    membership.allowed = urls(former).into_iter().filter(|former| *former != url).take(MEMBERS_MAX).collect();
+    checkpoint.snapshot.membership = membership;
+    let (name, uncommitted) = (identity.name.clone(), last_index - hard_state.commit);
+    let hard_state = HardState { commit: last_index, vote: raft::INVALID_ID, ..hard_state };
+    Writer::create(&dir, Manifest::new(identity, checkpoint, hard_state), chunks, LOG_BYTES)?;
+    Ok(Recovered { name, url, last_term, last_index, uncommitted })
 }
 
 fn existing(dir: &Path) -> Result<&Path, Failure> {
@@ -103,24 +108,23 @@ fn existing(dir: &Path) -> Result<&Path, Failure> {
 }
 
 /// Returns the log, if it and its snapshot are whole.
-fn read(dir: &Directory) -> Result<Contents, Failure> {
-    let contents = log_file::read(dir)?.filter(|contents| contents.base.snapshot.index > 0);
-    let contents = contents.ok_or(Failure::NoData)?;
-    let _ = snapshot_file::read(dir, contents.base.snapshot.index)?;
-    Ok(contents)
+fn read(dir: &Directory) -> Result<Scanned, Failure> {
+    let log = scan(dir, LOG_BYTES)?.filter(|log| log.contents.manifest.checkpoint.snapshot.index > 0);
+    let log = log.ok_or(Failure::NoData)?;
+    let checkpoint = &log.contents.manifest.checkpoint;
+    if checkpoint.file_bytes.is_some() {
+        snapshot_file::verify(dir, checkpoint.snapshot.index)?;
+    }
+    Ok(log)
 }
 
-/// The URLs of the members after all changes in the log, and the URLs that an earlier recovery still waits for.
-fn former_urls(contents: &Contents) -> BTreeSet<String> {
-    let mut membership = contents.base.snapshot.membership.clone();
-    let changes = contents.entries.iter().filter(|entry| entry.is_change);
-    for change in changes.filter_map(|entry| ConfChange::decode(entry.data.clone()).ok()) {
-        membership.apply(
-            change.r#type(),
-            change.node_id(),
-            str::from_utf8(change.context()).unwrap_or_default(),
-        );
-    }
+/// Its term and its index.
+fn last_entry(Contents { entries, .. }: &Contents) -> (u64, u64) {
+    (entries.term(entries.last()).expect("a log knows its last term"), entries.last())
+}
+
+/// The URLs of the members, and those that an earlier recovery still waits for.
+fn urls(membership: Membership) -> BTreeSet<String> {
     let awaited = membership.allowed.into_iter().filter(|_| membership.members.len() == 1);
     awaited.chain(membership.members.values().map(|member| member.url.clone())).collect()
 }

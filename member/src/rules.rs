@@ -39,11 +39,17 @@ pub(crate) enum Rule {
     ClientsAreInSnapshot,
     /// A write to the log is synced.
     LogIsSynced,
+    /// A write to the log shares no block with an earlier one.
+    FrameOwnsItsBlocks,
+    /// The name of a segment is synced before the log goes on in it.
+    SegmentHasItsName,
+    /// The log is truncated without a snapshot only after the state machine has synced.
+    StateIsSynced,
     /// A new file is synced before it gets its name.
     FileIsSynced,
     /// The directory is synced after that.
     DirectoryIsSynced,
-    /// Older snapshot files are removed only after the log refers to a newer one.
+    /// Old snapshots and segments are removed only after the manifest no longer refers to them.
     OldFilesGoLast,
     /// A snapshot file that the log does not name is not used.
     OnlyNamedFileCounts,

@@ -24,6 +24,18 @@ pub struct MemberState {
     pub applied_index: u64,
 }
 
+/// The files of a raft member, for [`MemberMetrics::report_storage`].
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct MemberStorage {
+    /// The size of its log on disk.
+    pub log_bytes: u64,
+    /// What is left of the snapshots that it is sending.
+    pub unsent_bytes: u64,
+    /// What is left of the snapshot that it is restoring.
+    pub unrestored_bytes: u64,
+}
+
 /// Where the loop of a raft member records its state and its times: `transport.metrics().member`. The module `raft_rs` does
 /// that for a `Member` that returns it. Clones refer to the same member.
 #[derive(Clone, Debug, Default)]
@@ -46,9 +58,19 @@ struct Last {
 #[derive(Debug)]
 struct Totals {
     sums: Mutex<Sums>,
+    /// `None` until a member reports it.
+    storage: Mutex<Option<Storage>>,
     ticks: Counter,
     syncs: Histogram<16>,
     rounds: Histogram<16>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Storage {
+    now: MemberStorage,
+    snapshots: u64,
+    snapshot_bytes: u64,
+    last_snapshot_time: Duration,
 }
 
 /// Over all members that have a state. They wrap, because a peer can name any term.
@@ -89,6 +111,20 @@ impl MemberMetrics {
         self.0.totals.rounds.observe(took);
     }
 
+    /// Sets the gauges of the log and of snapshots. Groups on one transport report their sum, because they share a disk.
+    pub fn report_storage(&self, storage: MemberStorage) {
+        self.0.totals.storage.lock().get_or_insert_default().now = storage;
+    }
+
+    /// Records a snapshot that the member has taken.
+    pub fn observe_snapshot(&self, took: Duration, bytes: u64) {
+        let mut storage = self.0.totals.storage.lock();
+        let storage = storage.get_or_insert_default();
+        storage.snapshots += 1;
+        storage.snapshot_bytes = storage.snapshot_bytes.wrapping_add(bytes);
+        storage.last_snapshot_time = took;
+    }
+
     /// Returns the metrics for the member of a further group on the same transport. Its state is added to that of the
     /// others until it is dropped.
     #[must_use]
@@ -97,7 +133,7 @@ impl MemberMetrics {
     }
 
     pub(super) fn export(&self, families: &mut Families, local: MemberId) {
-        let Totals { sums, ticks, syncs, rounds } = &*self.0.totals;
+        let Totals { sums, storage, ticks, syncs, rounds } = &*self.0.totals;
         let sums = *sums.lock();
         let mut export = |kind, name, help, value: Option<Value>| {
             families.begin(kind, name, &["Local"], help);
@@ -124,6 +160,36 @@ impl MemberMetrics {
             ),
         ] {
             export(Kind::Gauge, name, help, (sums.members > 0).then_some(Value::Level(level)));
+        }
+        let storage = *storage.lock();
+        let Storage { now, snapshots, snapshot_bytes, last_snapshot_time } = storage.unwrap_or_default();
+        let level = |bytes: u64| (Kind::Gauge, Value::Level(bytes as f64));
+        let count = |count| (Kind::Counter, Value::Count(count));
+        for (name, help, (kind, value)) in [
+            ("raftring_member_log_bytes", "The size of the log on disk.", level(now.log_bytes)),
+            (
+                "raftring_member_snapshot_unsent_bytes",
+                "What is left of the snapshots being sent.",
+                level(now.unsent_bytes),
+            ),
+            (
+                "raftring_member_snapshot_unrestored_bytes",
+                "What is left of the snapshot being restored.",
+                level(now.unrestored_bytes),
+            ),
+            ("raftring_member_snapshots_total", "Snapshots that were taken.", count(snapshots)),
+            (
+                "raftring_member_snapshot_bytes_total",
+                "The bytes of the snapshots that were taken.",
+                count(snapshot_bytes),
+            ),
+            (
+                "raftring_member_last_snapshot_seconds",
+                "The time that the last snapshot took.",
+                (Kind::Gauge, Value::Level(last_snapshot_time.as_secs_f64())),
+            ),
+        ] {
+            export(kind, name, help, storage.map(|_| value));
         }
         let changes =
             (sums.members > 0 || sums.leader_changes > 0).then_some(Value::Count(sums.leader_changes));
@@ -187,6 +253,12 @@ impl Sums {
 impl Default for Totals {
     fn default() -> Self {
         let seconds = || Histogram::new(&ROUND_TRIP_SECONDS);
-        Self { sums: Mutex::default(), ticks: Counter::new(), syncs: seconds(), rounds: seconds() }
+        Self {
+            sums: Mutex::default(),
+            storage: Mutex::default(),
+            ticks: Counter::new(),
+            syncs: seconds(),
+            rounds: seconds(),
+        }
     }
 }

@@ -19,7 +19,7 @@ mod stage;
 mod traffic;
 
 pub use family::{Families, Family, Kind, Sample, TEXT_CONTENT_TYPE, Value};
-pub use member::{MemberMetrics, MemberState};
+pub use member::{MemberMetrics, MemberState, MemberStorage};
 pub use number::{Counter, Gauge, Histogram, ROUND_TRIP_SECONDS, SNAPSHOT_SECONDS};
 pub use peer::{ByReason, Dropped, PeerMetrics, Rejected};
 pub use registry::{FOREIGN_IDS_MAX, MEMBERS_MAX, Metrics};

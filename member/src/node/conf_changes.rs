@@ -8,7 +8,7 @@ use raftring::raft_rs::{apply_conf_change, conf_change, propose_conf_change};
 use raftring::raftpb::{ConfChange, ConfChangeType};
 
 use super::{ELECTION_TICKS, Node};
-use crate::command::{Caller, Command, Kind};
+use crate::command::{Caller, Command};
 use crate::pending::Reply;
 use crate::rules::Rule;
 use crate::{Error, Failure, MEMBERS_MAX, StateMachine, url};
@@ -94,18 +94,14 @@ impl<S: StateMachine> Node<S> {
         let unknown = || Failure::Format(format!("entry {}", entry.index));
         let change = conf_change(entry).ok().flatten().ok_or_else(unknown)?;
         let [step] = change.get_changes() else { return Err(unknown()) };
-        let now =
-            apply_conf_change(&mut self.raft, entry).map_err(|error| Failure::Damaged(error.to_string()))?;
+        apply_conf_change(&mut self.raft, entry).map_err(|error| Failure::Damaged(error.to_string()))?;
         let (id, url) = (step.node_id, str::from_utf8(change.get_context()).map_err(|_| unknown())?);
         let kind = match step.get_change_type() {
-            Step::AddLearnerNode => Some(ConfChangeType::ConfChangeAddLearnerNode),
-            Step::AddNode => Some(ConfChangeType::ConfChangeAddNode),
-            // raft keeps its last voter.
-            Step::RemoveNode => {
-                Some(ConfChangeType::ConfChangeRemoveNode).filter(|_| !now.voters.contains(&id))
-            }
+            Step::AddLearnerNode => ConfChangeType::ConfChangeAddLearnerNode,
+            Step::AddNode => ConfChangeType::ConfChangeAddNode,
+            Step::RemoveNode => ConfChangeType::ConfChangeRemoveNode,
         };
-        kind.into_iter().for_each(|kind| self.membership.apply(kind, id, url));
+        self.membership.apply(kind, id, url);
         // A removed member stops once it learns of its removal. This member must then not restart with the old
         // membership, because that quorum may need the removed member.
         if entry.index > self.committed_at_start {
@@ -120,10 +116,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Applies an `Allow` or a `Remove`.
     pub(super) fn apply_request(&mut self, command: &Command, caller: Option<Caller<S::Answer>>) {
-        let requested = match command.kind() {
-            Kind::Allow => self.membership.allow(command.url()).map(|()| None),
-            _ => self.membership.request_removal(command.url()),
-        };
+        let requested = self.membership.apply_request(command);
         let Some(Caller::Members(reply)) = caller else { return };
         match requested {
             Ok(Some(id)) => {

@@ -95,7 +95,7 @@ impl<S: StateMachine> Node<S> {
                 )
             }),
         }
-        self.clock.observe(self.progress.restored_time(), now);
+        self.clock.observe(self.progress.time(), now);
         let stamp = self.clock.stamp(time, now);
         if stamp > time.saturating_add(SKEW_MAX) {
             self.warnings.log(Warning::TimeIsAhead, now, || {

@@ -20,7 +20,7 @@ pub(super) enum Warning {
 }
 
 pub(super) struct Warnings {
-    logger: slog::Logger,
+    pub(super) logger: slog::Logger,
     last: BTreeMap<Warning, Duration>,
 }
 

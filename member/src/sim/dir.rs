@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use raftring::raft_rs::power_cuts::Disk;
 
-use crate::store::{Dir, File, log_file};
+use crate::store::{Dir, File, manifest};
 
 #[derive(Clone, Default)]
 pub(crate) struct SimDir {
@@ -18,8 +18,12 @@ pub(crate) struct SimDir {
     pub(crate) only_cached: Rc<RefCell<Option<Cached>>>,
 }
 
-/// The offset and the bytes of a write to the log that no later sync brings to the disk.
-type Cached = (usize, Vec<u8>);
+/// A write to the log that no later sync brings to the disk.
+pub(crate) struct Cached {
+    name: String,
+    offset: usize,
+    bytes: Vec<u8>,
+}
 
 /// A member does not use a file after it has been renamed, so its name is enough.
 pub(crate) struct SimFile {
@@ -50,12 +54,13 @@ impl Dir for SimDir {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.disk.rename(from, to);
-        self.only_cached.borrow_mut().take_if(|_| to == log_file::NAME);
+        self.only_cached.borrow_mut().take_if(|cached| cached.name == from);
         Ok(())
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
         self.disk.remove(name);
+        self.only_cached.borrow_mut().take_if(|cached| cached.name == name);
         Ok(())
     }
 
@@ -68,7 +73,9 @@ impl Dir for SimDir {
 impl SimFile {
     fn bytes(&self) -> io::Result<Vec<u8>> {
         let mut bytes = self.dir.disk.read(&self.name).ok_or(io::ErrorKind::NotFound)?;
-        if let Some((offset, cached)) = self.dir.only_cached.borrow().as_ref().filter(|_| self.is_log()) {
+        if let Some(Cached { name, offset, bytes: cached }) = &*self.dir.only_cached.borrow()
+            && *name == self.name
+        {
             bytes.resize(bytes.len().max(offset + cached.len()), 0);
             bytes[*offset..][..cached.len()].copy_from_slice(cached);
         }
@@ -76,7 +83,7 @@ impl SimFile {
     }
 
     fn is_log(&self) -> bool {
-        self.name == log_file::NAME
+        self.name.ends_with(".wal") && self.name != manifest::NAME
     }
 }
 
@@ -92,22 +99,15 @@ impl File for SimFile {
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let mut cached = self.dir.only_cached.borrow_mut();
         if self.is_log() && self.dir.fails_sync.get() {
-            *cached = Some((offset as usize, bytes.to_vec()));
+            *cached =
+                Some(Cached { name: self.name.clone(), offset: offset as usize, bytes: bytes.to_vec() });
             return Ok(());
         }
         let is_full = self.dir.is_full.take();
         let written = if is_full { &bytes[..bytes.len().min(9)] } else { bytes };
         self.dir.disk.write_at(&self.name, offset as usize, written);
-        cached.take_if(|(at, _)| self.is_log() && *at == offset as usize && !is_full);
+        cached.take_if(|cached| cached.name == self.name && cached.offset == offset as usize && !is_full);
         if is_full { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
-    }
-
-    fn truncate(&self, size: u64) -> io::Result<()> {
-        self.dir.disk.set_len(&self.name, size as usize);
-        if let Some((offset, cached)) = self.dir.only_cached.borrow_mut().as_mut() {
-            cached.truncate((size as usize).saturating_sub(*offset));
-        }
-        Ok(())
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -5,6 +5,7 @@ use raftring::MemberId;
 use raftring::raft_rs::Member as _;
 
 use super::SimDir;
+use super::history::List;
 use super::world::{Event, MACHINES, MS, World};
 use crate::command::Kind;
 
@@ -24,7 +25,7 @@ impl World<'_> {
         let leader = self.leader().filter(|_| self.random(3) == 0);
         let at = leader.unwrap_or_else(|| self.random(MACHINES as u64) as usize);
         let (kind, until, changes) =
-            (self.random(27), self.now + self.random(3_000 * MS), 1 + self.random(30));
+            (self.random(30), self.now + self.random(3_000 * MS), 1 + self.random(30));
         if self.is_broken(at) {
             return;
         }
@@ -59,6 +60,8 @@ impl World<'_> {
             21 | 22 => self.break_for_good(),
             23 if self.slow_link.is_some() => self.write_large(at),
             24 => self.refuse_dial(at),
+            25 => self.damage_block(at, may_leave && self.settled_voters() >= 3),
+            26 | 27 => self.downgrade(at),
             _ => self.transfer_leadership(at),
         }
     }
@@ -122,8 +125,12 @@ impl World<'_> {
         let end = if end == End::Kill && machine.dir.disk.has_failed() { End::PowerCut } else { end };
         let id = machine.process.as_ref().map(|process| MemberId(process.identity.id));
         let state = machine.process.take().and_then(|process| process.applier).map(|applier| applier.state);
-        if let Some(state) = state.filter(|state| state.has_own_disk && keeps_state) {
+        if let Some(state) = state.filter(|state| state.kinds.has_own_disk && keeps_state) {
             machine.state = state;
+        }
+        let synced = machine.state.synced.lock().expect("no panic").clone();
+        if synced.len() > machine.state.writes.len() {
+            machine.state.writes = synced;
         }
         match end {
             End::Kill => {}
@@ -134,7 +141,7 @@ impl World<'_> {
             }
             End::LostDisk => {
                 machine.dir = SimDir::default();
-                machine.state.writes.clear();
+                machine.state = List::new(machine.state.kinds);
                 self.counts.lost_disks += 1;
             }
         }
@@ -142,7 +149,7 @@ impl World<'_> {
         machine.request = None;
         machine.life = life;
         machine.is_new = false;
-        machine.due = [false; 3];
+        machine.due = [false; 4];
         self.print(format_args!("{end:?} at {at}"));
         for other in (0..MACHINES).filter(|other| *other != at) {
             if let Some(id) = id.filter(|_| end == End::Kill && self.passes(at, other)) {

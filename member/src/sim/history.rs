@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::UNIX_EPOCH;
 
 use super::Broken;
-use crate::{Entry, StateMachine};
+use crate::{Entry, FrozenView, StateMachine};
 
 /// What all seeds have done.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -23,6 +23,11 @@ pub(super) struct Counts {
     /// Snapshots that a leader has tried to send.
     pub(super) transfers: u64,
     pub(super) damaged_files: u64,
+    pub(super) damaged_blocks: u64,
+    pub(super) migrations: u64,
+    /// Reads of entries from the disk, and checkpoints without a snapshot.
+    pub(super) fetches: u64,
+    pub(super) syncs: u64,
 }
 
 /// The id, the index and the time of a write.
@@ -36,30 +41,54 @@ pub(super) enum Step {
     Restore,
 }
 
+/// Which of the optional methods a state machine has.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Kinds {
+    pub(super) has_copy: bool,
+    pub(super) has_view: bool,
+    /// It survives a crash.
+    pub(super) has_own_disk: bool,
+    pub(super) syncs: bool,
+    /// Its copies are handles of the same database, and so not frozen.
+    pub(super) shares_with_copies: bool,
+}
+
+impl Kinds {
+    pub(super) fn pick(mut random: impl FnMut(u64) -> u64) -> Self {
+        let has_own_disk = random(2) == 0;
+        Self {
+            has_copy: random(2) == 0,
+            has_view: random(4) == 0,
+            has_own_disk,
+            syncs: has_own_disk && random(2) == 0,
+            shares_with_copies: has_own_disk && random(2) == 0,
+        }
+    }
+}
+
 /// Remembers all writes.
 #[derive(Default)]
 pub(super) struct List {
     pub(super) writes: Vec<Applied>,
     pub(super) fails: Option<Step>,
-    can_copy: bool,
-    /// It survives a crash.
-    pub(super) has_own_disk: bool,
-    /// The writes once more, if copies are handles of the same database and so not frozen.
+    pub(super) kinds: Kinds,
+    /// What no crash loses.
+    pub(super) synced: Arc<Mutex<Vec<Applied>>>,
+    /// The writes once more, if copies share them.
     shared: Option<Arc<Mutex<Vec<Applied>>>>,
 }
 
 impl List {
     pub(super) const FAILURE: &str = "the state machine fails as it was told";
 
-    pub(super) fn new(can_copy: bool, has_own_disk: bool, shares_with_copies: bool) -> Self {
-        let shared = (has_own_disk && shares_with_copies).then(Arc::default);
-        Self { writes: Vec::new(), fails: None, can_copy, has_own_disk, shared }
+    pub(super) fn new(kinds: Kinds) -> Self {
+        Self { kinds, shared: kinds.shares_with_copies.then(Arc::default), ..Self::default() }
     }
 
     /// The same state in a new process.
     pub(super) fn reopen(&self) -> Self {
         let shared = self.shared.as_ref().map(|_| Arc::new(Mutex::new(self.writes.clone())));
-        Self { writes: self.writes.clone(), shared, ..*self }
+        Self { writes: self.writes.clone(), synced: Arc::clone(&self.synced), shared, ..*self }
     }
 
     fn try_step(&self, step: Step) -> io::Result<()> {
@@ -109,11 +138,29 @@ impl StateMachine for List {
     }
 
     fn copy(&self) -> Option<Self> {
-        self.can_copy.then(|| Self { shared: self.shared.clone(), ..self.reopen() })
+        self.kinds.has_copy.then(|| Self { shared: self.shared.clone(), ..self.reopen() })
+    }
+
+    fn frozen_view(&self) -> Option<FrozenView> {
+        let frozen = self.kinds.has_view.then(|| self.reopen())?;
+        Some(Box::new(move |to| frozen.save(to)))
+    }
+
+    fn sync_applied(&mut self) -> io::Result<bool> {
+        if self.kinds.syncs {
+            self.try_step(Step::Save)?;
+            self.synced.lock().expect("no panic").clone_from(&self.writes);
+        }
+        Ok(self.kinds.syncs)
     }
 
     fn applied(&self) -> u64 {
-        self.visible().last().filter(|_| self.has_own_disk).map_or(0, |[_, index, _]| *index)
+        let last = |writes: &[Applied]| {
+            writes.last().filter(|_| self.kinds.has_own_disk).map_or(0, |[_, index, _]| *index)
+        };
+        self.shared
+            .as_ref()
+            .map_or_else(|| last(&self.writes), |shared| last(&shared.lock().expect("no panic")))
     }
 }
 

@@ -9,6 +9,7 @@
 mod clients;
 mod dir;
 mod faults;
+mod files;
 mod history;
 mod liveness;
 mod network;
@@ -43,20 +44,11 @@ fn no_write_is_lost_or_applied_twice_and_no_read_is_old() {
     let broken: Vec<_> = broken.take(5).collect();
     println!("{counts:?}");
     assert!(broken.is_empty(), "{broken:#?}");
-    let Counts {
-        writes,
-        repetitions,
-        reads,
-        power_cuts,
-        snapshots,
-        lost_disks,
-        removals,
-        transfers,
-        damaged_files,
-    } = counts;
-    let all =
-        [writes, repetitions, reads, power_cuts, snapshots, lost_disks, removals, transfers, damaged_files];
-    assert!(seeds.count() < 40 || !all.contains(&0), "a part of the member was not used");
+
+    assert!(
+        seeds.count() < 40 || !format!("{counts:?}").contains(": 0"),
+        "a part of the member was not used"
+    );
 }
 
 #[test]
@@ -69,39 +61,42 @@ fn a_seed_repeats_its_run() {
 }
 
 /// Each rule with a seed that notices it. After a change of the member or the simulator, later seeds are searched.
-const RULES: [(Rule, u64); 32] = [
+const RULES: [(Rule, u64); 35] = [
     (Rule::LogBeginsWithSnapshot, 0),
     (Rule::InitialMembersAreCounted, 2),
-    (Rule::AllAreNew, 3),
+    (Rule::AllAreNew, 17),
     (Rule::ListsAreEqual, 12),
-    (Rule::IdsAreNew, 1),
+    (Rule::IdsAreNew, 0),
     (Rule::LearnerCatchesUp, 0),
     (Rule::OnlySilentIsReplaced, 0),
     (Rule::SnapshotNamesReceiver, 0),
-    (Rule::BatchIsAcceptedOnce, 0),
-    (Rule::BatchBelongsToTerm, 19),
+    (Rule::BatchIsAcceptedOnce, 1),
+    (Rule::BatchBelongsToTerm, 0),
     (Rule::LossIsCertain, 0),
-    (Rule::SkippedIsUnknown, 17),
+    (Rule::SkippedIsUnknown, 10),
     (Rule::ReadHasLaterRequest, 13),
     (Rule::ReadWaitsForIndex, 0),
     (Rule::WorkIsInOrder, 1),
-    (Rule::NoWriteIsInSnapshotTwice, 11),
+    (Rule::NoWriteIsInSnapshotTwice, 63),
     (Rule::ClientsAreInSnapshot, 0),
-    (Rule::LogIsSynced, 1),
-    (Rule::FileIsSynced, 1),
-    (Rule::DirectoryIsSynced, 2),
-    (Rule::OldFilesGoLast, 3),
-    (Rule::OnlyNamedFileCounts, 3),
-    (Rule::ErrorStopsMember, 2),
+    (Rule::LogIsSynced, 0),
+    (Rule::FrameOwnsItsBlocks, 31),
+    (Rule::SegmentHasItsName, 1),
+    (Rule::StateIsSynced, 1),
+    (Rule::FileIsSynced, 0),
+    (Rule::DirectoryIsSynced, 21),
+    (Rule::OldFilesGoLast, 15),
+    (Rule::OnlyNamedFileCounts, 0),
+    (Rule::ErrorStopsMember, 13),
     (Rule::LastFrameIsRewritten, 8),
-    (Rule::LogIsBounded, 3),
-    (Rule::LearnerHasApplied, 3),
-    (Rule::SlowBatchIsNotResent, 0),
-    (Rule::SlowAppendIsNotResent, 13),
-    (Rule::StalledLeaderTransfers, 6),
-    (Rule::LostSnapshotIsReplaced, 61),
-    (Rule::ClockIsChecked, 1),
-    (Rule::TimeAdvances, 7),
+    (Rule::LogIsBounded, 1),
+    (Rule::LearnerHasApplied, 4),
+    (Rule::SlowBatchIsNotResent, 5),
+    (Rule::SlowAppendIsNotResent, 21),
+    (Rule::StalledLeaderTransfers, 9),
+    (Rule::LostSnapshotIsReplaced, 51),
+    (Rule::ClockIsChecked, 3),
+    (Rule::TimeAdvances, 4),
 ];
 
 #[test]

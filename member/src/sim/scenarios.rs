@@ -5,6 +5,7 @@ use raftring::MemberId;
 use super::faults::End;
 use super::history::Counts;
 use super::liveness::{FOR_EVER, SLOW_APPLY};
+use super::process::VOLUME_BYTES;
 use super::world::{Event, MACHINES, MS, World};
 use crate::Refusal;
 
@@ -92,10 +93,39 @@ fn failed_transfers_of_a_snapshot_back_off() {
         // It misses entries, gets a snapshot, and refuses further ones while it restores that.
         world.machines[follower].deaf_until = world.now + 5 * SECOND;
         world.machines[follower].applier_until = FOR_EVER;
-        world.pass(40 * SECOND);
+        world.pass(80 * SECOND);
         let before = world.counts.transfers;
         world.pass(20 * SECOND);
         assert!((1..8).contains(&(world.counts.transfers - before)), "{}", world.counts.transfers - before);
+    });
+}
+
+#[test]
+fn one_snapshot_is_enough_for_a_member_whose_restore_takes_many_checkpoints() {
+    with_cluster(1 << 10, |world, _, follower| {
+        let Counts { snapshots, fetches, .. } = *world.counts;
+        world.restore_time = 4 * SECOND;
+        world.end(follower, End::LostDisk);
+        world.pass(SECOND);
+        world.run_until(|world| world.settled_voters() == MACHINES).expect("it joins");
+        assert!(
+            world.counts.snapshots == snapshots + 1 && world.counts.fetches > fetches,
+            "{:?}",
+            world.counts
+        );
+    });
+}
+
+#[test]
+fn a_leader_keeps_a_limited_log_for_a_member_that_hangs() {
+    with_cluster(1 << 10, |world, leader, follower| {
+        world.machines[follower].applier_until = FOR_EVER;
+        let kept = (0..90).map(|_| {
+            world.pass(SECOND);
+            world.process(leader).view().log_bytes
+        });
+        let kept = kept.max().expect("a size");
+        assert!((VOLUME_BYTES / 8..VOLUME_BYTES / 3).contains(&kept), "{kept}");
     });
 }
 

@@ -5,22 +5,24 @@ use std::sync::mpsc::channel;
 
 use bytes::Bytes;
 use prost::Message as _;
-use raft::Storage as _;
+
 use raftring::Message;
 use raftring::raft_rs::Member as _;
 use raftring::raftpb::{MessageType, Snapshot};
 
 use super::SimDir;
 use super::clients::begin;
-use super::history::List;
+use super::history::{Kinds, List};
 use super::process::Process;
 use crate::applier::{Applier, Outcome, Work};
 use crate::command::{Batch, BatchId, Caller, Command, Kind};
-use crate::node::{CATCH_UP_BYTES_MIN, Input, Now};
+use crate::node::{Input, Now};
 use crate::protocol::{LEADER_IS_BEHIND, PROTOCOL, unreadable_batch};
 use crate::start::{self, Start};
-use crate::store::log_file::LogFile;
+use crate::store::record::{Checkpoint, Snapshot as Position};
+use crate::store::scan::scan;
 use crate::store::snapshot_file::{self, Head};
+use crate::store::writer::Writer;
 use crate::{Config, Failure, StateMachine};
 
 const URLS: [&str; 2] = ["http://a:1", "http://b:1"];
@@ -57,7 +59,11 @@ impl Leader {
 
     fn turn(&mut self) -> Result<(), Failure> {
         self.process.node.turn(mem::take(&mut self.process.mail), self.now)?;
-        self.process.io.0.borrow_mut().write_waiting();
+        let mut devices = self.process.io.0.borrow_mut();
+        devices.write_waiting();
+        devices.run_job();
+        self.process.mail.tasks.extend(devices.done.drain(..).map(Input::Store));
+        drop(devices);
         self.process.node.turn(mem::take(&mut self.process.mail), self.now)
     }
 
@@ -84,19 +90,16 @@ impl Leader {
         self.process.queue.try_iter().flatten().collect()
     }
 
-    /// Returns how many entries are in memory after so many writes.
-    fn write_and_snapshot(&mut self, count: u64) -> u64 {
+    fn write_and_apply(&mut self, count: u64) {
         for _ in 0..count {
             self.input(Input::Command(write(), Caller::Write(begin().0)));
             let (applier, work) = (self.process.applier.take().expect("it runs"), self.work());
             let done = |outcome| match outcome {
                 Outcome::Report(report) => self.process.mail.tasks.push(Input::Applier(Ok(report))),
-                Outcome::Copy(_) => unreachable!("the list makes no copies"),
+                Outcome::View(_) => unreachable!("the list makes no copies"),
             };
             self.process.applier = Some(applier.run(work, &self.dir, done).expect("no failure"));
         }
-        let log = self.process.node.node().store();
-        log.last_index().expect("an index") + 1 - log.first_index().expect("an index")
     }
 }
 
@@ -107,15 +110,6 @@ fn a_member_that_is_alone_on_its_list_admits_no_other() {
 }
 
 #[test]
-fn the_leader_keeps_more_entries_for_a_member_that_catches_up() {
-    let (usual, kept) = (LOG_BYTES / 128, CATCH_UP_BYTES_MIN / 150);
-    let mut leader = Leader::asked_to_admit(&URLS);
-    assert!(leader.write_and_snapshot(3 * usual) < 2 * usual, "the learner has never answered");
-    leader.receive(MessageType::MsgHeartbeatResp, Message::default()).expect("no failure");
-    assert!((kept - usual..kept + usual).contains(&leader.write_and_snapshot(2 * kept)));
-}
-
-#[test]
 fn a_batch_that_was_rejected_is_never_accepted() {
     let mut leader = Leader::asked_to_admit(&URLS);
     let health = Message { reject_hint: Some(1), ..Message::default() };
@@ -123,7 +117,7 @@ fn a_batch_that_was_rejected_is_never_accepted() {
     let large = Command::new(Kind::Write, vec![0; 8 * LOG_BYTES as usize]);
     assert_eq!(leader.forward(1, large), Some(Bytes::new()));
     assert_eq!(leader.forward(2, write()), Some(LEADER_IS_BEHIND.into()));
-    leader.write_and_snapshot(2);
+    leader.write_and_apply(2);
     assert_eq!(leader.forward(2, write()), Some(LEADER_IS_BEHIND.into()));
     assert_eq!(leader.forward(3, write()), Some(Bytes::new()));
 }
@@ -144,10 +138,10 @@ fn what_a_later_release_sends_is_refused_with_the_cure() {
     let message = Message { snapshot: Some(Box::new(snapshot)), ..Message::default() };
     assert!(asks_to_upgrade(leader.receive(MessageType::MsgSnap, message)));
 
-    let (_, mut contents) = LogFile::open(&leader.dir).ok().flatten().expect("a log");
-    contents.base.snapshot.membership = membership;
-    LogFile::create(&leader.dir, &contents).expect("a log");
-    assert!(asks_to_upgrade(start::open_log(&leader.dir, &config(&URLS), 0).map(drop)));
+    let mut manifest = scan(&leader.dir, LOG_BYTES).ok().flatten().expect("a log").contents.manifest;
+    manifest.checkpoint.snapshot.membership = membership;
+    Writer::create(&leader.dir, manifest, [], LOG_BYTES).expect("a log");
+    assert!(asks_to_upgrade(start::read_log(&leader.dir, &config(&URLS), 0).map(drop)));
 }
 
 /// Earlier releases wrote such snapshots from a copy that was not frozen.
@@ -156,9 +150,11 @@ fn writes_that_a_snapshot_has_beyond_its_index_are_not_applied_again() {
     let (dir, mut ahead) = (SimDir::default(), List::default());
     ahead.writes = vec![[0, 5, 0], [0, 6, 0]];
     let head = Head { index: 5, last_write: 5, ..Head::default() };
-    snapshot_file::write(&dir, &head, |to| ahead.save(to)).expect("a file");
-    let applier = Applier::new(List::new(false, true, false), 0, config(&[]).logger);
-    let work = vec![Work::Restore(5), Work::Apply(6, write(), None), Work::Apply(7, write(), None)];
+    let file_bytes = snapshot_file::write(&dir, &head, |to| ahead.save(to)).ok();
+    let checkpoint = Checkpoint { snapshot: Position::default(), head, file_bytes };
+    let applier =
+        Applier::new(List::new(Kinds { has_own_disk: true, ..Kinds::default() }), 0, config(&[]).logger);
+    let work = vec![Work::Restore(checkpoint), Work::Apply(6, write(), None), Work::Apply(7, write(), None)];
     let state = applier.run(work, &dir, drop).expect("no failure").state;
     assert_eq!(state.writes, [[0, 5, 0], [0, 6, 0], [0, 7, 0]]);
 }

@@ -1,25 +1,29 @@
 //! The files of a member.
 //!
 //! ```text
-//!   member.wal                   who this member is, its snapshot's index and members, its vote, and later entries
-//!   0000000000000064.snap.db     the state after entry 0x64, saved here or received
-//!   *.part                       is being written
+//!   member.wal                    the manifest: who this member is, its checkpoint, and the first segment of its log
+//!   member-0000000000000007.wal   a segment of the log, or a spare one
+//!   0000000000000064.snap.db      the state after entry 0x64, written here or received
+//!   *.part                        is being written
 //! ```
 //!
-//! A file gets its name when it is whole and durable. A snapshot file counts once the log names it; older ones are removed
-//! after that. Files of other names are left alone.
+//! The manifest and a snapshot get their names when they are whole and durable. A snapshot or a segment counts once the
+//! manifest refers to it; older ones are removed after that. Files of other names are left alone.
 
-pub(crate) mod log_file;
+pub(crate) mod entries;
+pub(crate) mod format1;
+pub(crate) mod frame;
+pub(crate) mod manifest;
 pub(crate) mod record;
+pub(crate) mod scan;
+pub(crate) mod segments;
 pub(crate) mod snapshot_file;
+pub(crate) mod writer;
 
 use std::io;
 
 use crate::Failure;
 use crate::rules::Rule;
-
-/// The format of the files that this release writes, and the highest one that it reads.
-const FORMAT: u32 = 1;
 
 /// Each file begins with eight bytes that name its kind, and its format.
 const HEADER_BYTES: usize = 12;
@@ -44,7 +48,9 @@ pub(crate) trait File {
     /// Fills the whole buffer.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
-    fn truncate(&self, size: u64) -> io::Result<()>;
+    /// Takes the synced pages of the file out of the page cache, because they are seldom read.
+    fn uncache(&self) {}
+
     fn sync(&self) -> io::Result<()>;
 }
 
@@ -64,14 +70,26 @@ fn replace<F: Dir>(
     if Rule::DirectoryIsSynced.holds() { dir.sync() } else { Ok(()) }
 }
 
-fn header(magic: &[u8; 8]) -> Vec<u8> {
-    [&magic[..], &FORMAT.to_le_bytes()].concat()
+fn header(magic: &[u8; 8], format: u32) -> Vec<u8> {
+    [&magic[..], &format.to_le_bytes()].concat()
 }
 
-fn check_header(name: &str, magic: &[u8; 8], bytes: &[u8]) -> Result<(), Failure> {
+/// Returns the format of a file, if it is one that this release reads.
+fn read_header(name: &str, magic: &[u8; 8], format_max: u32, bytes: &[u8]) -> Result<u32, Failure> {
     match bytes.strip_prefix(magic).and_then(<[u8]>::first_chunk).copied().map(u32::from_le_bytes) {
-        Some(FORMAT) => Ok(()),
-        Some(format) if format > FORMAT => Err(Failure::Format(name.to_owned())),
+        Some(format) if format > format_max => Err(Failure::Format(name.to_owned())),
+        Some(format @ 1..) => Ok(format),
         _ => Err(Failure::Damaged(format!("{name} does not begin like a file of a member"))),
     }
+}
+
+/// The numbers of the files that `name` can produce, in order.
+fn numbered(dir: &impl Dir, prefix: &str, suffix: &str, name: fn(u64) -> String) -> io::Result<Vec<u64>> {
+    let number = |file: String| {
+        let digits = file.strip_prefix(prefix)?.strip_suffix(suffix)?;
+        u64::from_str_radix(digits, 16).ok().filter(|number| name(*number) == file)
+    };
+    let mut numbers: Vec<_> = dir.names()?.into_iter().filter_map(number).collect();
+    numbers.sort_unstable();
+    Ok(numbers)
 }

@@ -1,15 +1,14 @@
-//! One write to the log. All records of a log, merged, are a record again: what a member starts from.
+//! What the files of the log contain.
 
 use bytes::Bytes;
 use raft::eraftpb::{Entry, EntryType};
 
+use super::snapshot_file::Head;
 use crate::membership::Membership;
 
+/// One write to the log.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Record {
-    /// With a base, the record replaces all earlier ones.
-    #[prost(message, optional, tag = "1")]
-    pub(crate) base: Option<Base>,
     #[prost(message, required, tag = "2")]
     pub(crate) hard_state: HardState,
     /// They replace earlier entries from the same index on.
@@ -17,13 +16,16 @@ pub(crate) struct Record {
     pub(crate) entries: Vec<StoredEntry>,
 }
 
-/// What a log begins with.
+/// An entry up to which the state is durable: in a snapshot file, or in the state machine's own storage.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct Base {
+pub(crate) struct Checkpoint {
     #[prost(message, required, tag = "1")]
-    pub(crate) identity: Identity,
-    #[prost(message, required, tag = "2")]
     pub(crate) snapshot: Snapshot,
+    #[prost(message, required, tag = "2")]
+    pub(crate) head: Head,
+    /// The size of the snapshot file, if there is one.
+    #[prost(uint64, optional, tag = "3")]
+    pub(crate) file_bytes: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -38,7 +40,7 @@ pub(crate) struct Identity {
     pub(crate) id: u64,
 }
 
-/// Describes a snapshot file. A member that is joining has none yet: index 0, and no members.
+/// An entry, and the members after it. A member that is joining has index 0, and no members.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Snapshot {
     #[prost(uint64, tag = "1")]
@@ -79,10 +81,6 @@ pub(crate) struct StoredEntry {
 impl Record {
     /// Adds a later record.
     pub(crate) fn extend(&mut self, later: Self) {
-        if later.base.is_some() {
-            *self = later;
-            return;
-        }
         if let Some(first) = later.entries.first() {
             self.entries.truncate(self.entries.partition_point(|entry| entry.index < first.index));
         }

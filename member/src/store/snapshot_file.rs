@@ -5,15 +5,23 @@
 //! ```
 
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use prost::Message as _;
 
-use super::{Dir, File, HEADER_BYTES, check_header, header, replace};
+use super::record::{Checkpoint, Snapshot};
+use super::{Dir, File, HEADER_BYTES, header, numbered, read_header, replace};
 use crate::Failure;
 use crate::clients::Client;
 
 const PART: &str = "state.part";
 const MAGIC: &[u8; 8] = b"RAFTRSTA";
+const FORMAT: u32 = 1;
+
+/// The header, and the length of the head.
+const START_BYTES: u64 = HEADER_BYTES as u64 + 4;
+const CHECKSUM_BYTES: u64 = 4;
 
 /// As `raftring::SnapshotFolder` names the files that it receives.
 const EXTENSION: &str = ".snap.db";
@@ -47,10 +55,7 @@ pub(crate) fn name(index: u64) -> String {
 
 /// The indexes of all snapshot files.
 pub(crate) fn indexes(dir: &impl Dir) -> io::Result<Vec<u64>> {
-    let index = |file: String| {
-        u64::from_str_radix(file.strip_suffix(EXTENSION)?, 16).ok().filter(|index| name(*index) == file)
-    };
-    Ok(dir.names()?.into_iter().filter_map(index).collect())
+    numbered(dir, "", EXTENSION, name)
 }
 
 pub(crate) fn remove_where(dir: &impl Dir, is_removed: impl Fn(u64) -> bool) -> io::Result<()> {
@@ -66,53 +71,81 @@ pub(crate) fn keep_only(dir: &impl Dir, index: u64) -> io::Result<()> {
     remove_where(dir, |other| other != index)
 }
 
-/// Returns when the file survives a crash.
+/// Returns the size of the file, once it survives a crash.
 pub(crate) fn write(
     dir: &impl Dir,
     head: &Head,
     save: impl FnOnce(&mut dyn Write) -> io::Result<()>,
-) -> io::Result<()> {
+) -> io::Result<u64> {
+    let mut size = 0;
     replace(dir, PART, &name(head.index), |file| {
         let writer = Summed { to: Writer { file, offset: 0 }, checksum: Checksum::default() };
         let mut writer = BufWriter::with_capacity(BUFFER_BYTES, writer);
         let head = head.encode_to_vec();
-        writer.write_all(&[&header(MAGIC)[..], &(head.len() as u32).to_le_bytes(), &head].concat())?;
+        writer
+            .write_all(&[&header(MAGIC, FORMAT)[..], &(head.len() as u32).to_le_bytes(), &head].concat())?;
         save(&mut writer)?;
         let Summed { to, checksum } = writer.into_inner().map_err(io::IntoInnerError::into_error)?;
+        size = to.offset + CHECKSUM_BYTES;
         file.write_at(to.offset, &checksum.0.finalize().to_le_bytes())
-    })
+    })?;
+    Ok(size)
 }
 
-/// Checks the whole file first, so that a state machine never reads damaged bytes. Returns its head and the rest.
-pub(crate) fn read<F: Dir>(dir: &F, index: u64) -> Result<(Head, impl BufRead + use<F>), Failure> {
-    let name = name(index);
-    let damaged = || Failure::Damaged(format!("{name} is missing or damaged"));
-    if !dir.has(&name)? {
-        return Err(damaged());
-    }
-    let file = dir.open(&name)?;
-    let size = file.size()?;
-    let mut start = [0; HEADER_BYTES + 4];
-    let rest = size.checked_sub(start.len() as u64 + 4).ok_or_else(damaged)?;
-    file.read_at(0, &mut start)?;
-    check_header(&name, MAGIC, &start)?;
+fn damaged(index: u64) -> Failure {
+    Failure::Damaged(format!("{} is missing or damaged", name(index)))
+}
 
-    let mut reader = BufReader::with_capacity(BUFFER_BYTES, Reader { file, offset: 0, end: size });
-    let mut summed = Summed { to: io::sink(), checksum: Checksum::default() };
-    io::copy(&mut reader, &mut summed)?;
-    let head_bytes = start.last_chunk().map_or(0, |length| u32::from_le_bytes(*length).into());
-    if !summed.checksum.is_whole() || head_bytes > rest.min(HEAD_BYTES_MAX) {
-        return Err(damaged());
+/// Returns the head, and a reader of the rest. It does not verify the checksum.
+fn open<F: Dir>(dir: &F, index: u64) -> Result<(Head, Reader<F::File>), Failure> {
+    if !dir.has(&name(index))? {
+        return Err(damaged(index));
     }
-    reader.get_mut().offset = start.len() as u64;
-    reader.get_mut().end = size - 4;
+    let file = dir.open(&name(index))?;
+    let end = file
+        .size()?
+        .checked_sub(CHECKSUM_BYTES)
+        .filter(|end| *end >= START_BYTES)
+        .ok_or_else(|| damaged(index))?;
+    let mut start = [0; START_BYTES as usize];
+    file.read_at(0, &mut start)?;
+    read_header(&name(index), MAGIC, FORMAT, &start)?;
+    let head_bytes = start.last_chunk().map_or(0, |length| u32::from_le_bytes(*length).into());
+    if head_bytes > HEAD_BYTES_MAX.min(end - START_BYTES) {
+        return Err(damaged(index));
+    }
     let mut head = vec![0; head_bytes as usize];
-    reader.read_exact(&mut head)?;
-    let head = Head::decode(&*head)
-        .ok()
-        .filter(|head| head.index == index && head.last_write <= index)
-        .ok_or_else(damaged)?;
-    Ok((head, reader))
+    file.read_at(START_BYTES, &mut head)?;
+    let head = Head::decode(&*head).ok().filter(|head| head.index == index && head.last_write <= index);
+    let reader = Reader { file, offset: START_BYTES + head_bytes, end, remaining: Arc::default() };
+    Ok((head.ok_or_else(|| damaged(index))?, reader))
+}
+
+/// Describes a file whose checksum is known to be right.
+pub(crate) fn checkpoint(dir: &impl Dir, snapshot: Snapshot) -> Result<Checkpoint, Failure> {
+    let (head, reader) = open(dir, snapshot.index)?;
+    Ok(Checkpoint { snapshot, head, file_bytes: Some(reader.end + CHECKSUM_BYTES) })
+}
+
+pub(crate) fn verify(dir: &impl Dir, index: u64) -> Result<(), Failure> {
+    let (_, reader) = open(dir, index)?;
+    let whole = Reader { offset: 0, end: reader.end + CHECKSUM_BYTES, ..reader };
+    let mut summed = Summed { to: io::sink(), checksum: Checksum::default() };
+    io::copy(&mut BufReader::with_capacity(BUFFER_BYTES, whole), &mut summed)?;
+    if summed.checksum.is_whole() { Ok(()) } else { Err(damaged(index)) }
+}
+
+/// Returns what `StateMachine::save` wrote, and keeps in `remaining` how much of it is not read yet. The whole file is verified
+/// first, so that a state machine never reads damaged bytes.
+pub(crate) fn read<F: Dir>(
+    dir: &F,
+    index: u64,
+    remaining: Arc<AtomicU64>,
+) -> Result<impl BufRead + use<F>, Failure> {
+    let (_, reader) = open(dir, index)?;
+    remaining.store(reader.end - reader.offset, Relaxed);
+    verify(dir, index)?;
+    Ok(BufReader::with_capacity(BUFFER_BYTES, Reader { remaining, ..reader }))
 }
 
 /// Returns the CRC-32 of what `save` writes, which is also written to `to`.
@@ -170,6 +203,7 @@ impl<F: File> Write for Writer<'_, F> {
         let end = self.offset + bytes.len() as u64;
         if end / SYNC_BYTES > self.offset / SYNC_BYTES {
             self.file.sync()?;
+            self.file.uncache();
         }
         self.offset = end;
         Ok(bytes.len())
@@ -184,6 +218,7 @@ struct Reader<F> {
     file: F,
     offset: u64,
     end: u64,
+    remaining: Arc<AtomicU64>,
 }
 
 impl<F: File> Read for Reader<F> {
@@ -191,6 +226,7 @@ impl<F: File> Read for Reader<F> {
         let length = (self.end - self.offset).min(buffer.len() as u64) as usize;
         self.file.read_at(self.offset, &mut buffer[..length])?;
         self.offset += length as u64;
+        self.remaining.store(self.end - self.offset, Relaxed);
         Ok(length)
     }
 }
@@ -205,7 +241,8 @@ mod tests {
         let (dir, state) = (SimDir::default(), "state ".repeat(100));
         let head = Head { index: 7, last_write: 5, time: 3, clients: Vec::new() };
         write(&dir, &head, |to| to.write_all(state.as_bytes())).expect("a file");
-        let (found, rest) = read(&dir, 7).expect("it is whole");
+        let read = |dir: &SimDir, index| read(dir, index, Arc::default());
+        let (found, rest) = (open(&dir, 7).expect("a head").0, read(&dir, 7).expect("it is whole"));
         assert_eq!((found, io::read_to_string(rest).ok()), (head, Some(state)));
 
         let bytes = dir.disk.read(&name(7)).expect("a file");

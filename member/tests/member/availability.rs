@@ -8,7 +8,7 @@ use std::{fs, thread};
 use raftring_member::raftring::{Cores, CoresConfig, Event, GetOptions, get};
 use raftring_member::{Entry, Failure, Member, StateMachine};
 
-use crate::cluster::{LONG, Log, Site, Words, eventually, leader, together, words};
+use crate::cluster::{LONG, Log, Site, Words, eventually, leader, metric, together, words};
 
 /// Words that wait for the test.
 #[derive(Default)]
@@ -108,7 +108,8 @@ fn a_member_that_restores_refuses_the_next_snapshot_before_its_transfer() {
         eventually(|| {
             one.transport().cut_peer(id);
             (0..2).for_each(|_| pass_ticks(&one));
-            one.write(vec![b'x'; 32 << 10]).wait().expect("a write");
+            // As much as the state has, so that it is due for a snapshot.
+            one.write(words(&one).concat() + &"x".repeat(64 << 10)).wait().expect("a write");
             one.transport().mend_peer(id);
             pass_ticks(&one);
             refusals.try_recv().is_ok()
@@ -129,9 +130,9 @@ fn a_leader_whose_state_machine_hangs_transfers_its_leadership() {
     });
     let at = leader(&members);
     let _hangs = gates[at].lock();
-    // The leader has room for a fifth of these.
+    // The leader has room for a fifth of these writes.
     let other = &members[(at + 1) % 3];
-    (1..=40).for_each(|count| assert_eq!(other.write(vec![b'x'; 8 << 10]).wait(), Ok(count)));
+    (1..=40).for_each(|count| assert_eq!(other.write(vec![b'x'; 128 << 10]).wait(), Ok(count)));
     assert_ne!(other.status().leader, Some(site.url(at)));
 }
 
@@ -145,17 +146,19 @@ fn a_leader_replaces_a_snapshot_file_that_is_deleted_or_damaged() {
             site.try_open(at, if at == 0 { config.clone() } else { site.config(at) }).expect("a member")
         });
         drop(three);
-        let snapshots = || {
-            let paths =
-                fs::read_dir(site.folder(0)).expect("a directory").map(|file| file.expect("a file").path());
-            Vec::from_iter(paths.filter(|path| path.extension().is_some_and(|end| end == "db")))
-        };
+        let snapshots = || site.snapshots(0);
         (0..2).for_each(|_| pass_ticks(&one));
         drop(one);
         let one = site.try_open(0, config.clone()).expect("a member");
         let before = snapshots();
-        one.write(vec![b'x'; 32 << 10]).wait().expect("a write");
-        eventually(|| matches!(&snapshots()[..], [file] if !before.contains(file)));
+        let mut count = 20;
+        // Until the segment with the third member's next entry is gone.
+        eventually(|| {
+            let has_new = matches!(&snapshots()[..], [file] if !before.contains(file));
+            let is_truncated = has_new && metric(&one, "snapshots_total") >= Some(3);
+            count += usize::from(!is_truncated && one.write(vec![b'x'; 32 << 10]).wait().is_ok());
+            is_truncated
+        });
         drop(two);
 
         let file = snapshots().remove(0);
@@ -163,7 +166,7 @@ fn a_leader_replaces_a_snapshot_file_that_is_deleted_or_damaged() {
         bytes[1_000] ^= 1;
         if is_deleted { fs::remove_file(&file) } else { fs::write(&file, bytes) }.expect("a change");
         // No entry is committed until this member has a snapshot.
-        assert_eq!(words(&site.open(2)).len(), 21);
+        assert_eq!(words(&site.open(2)).len(), count);
         assert!(log.has("is missing or damaged, so a new one is taken"));
     }
 }

@@ -84,7 +84,7 @@ fn a_panic_ends_the_member_in_a_write_but_not_in_a_read() {
     assert_eq!(member.write("fine").wait(), Ok(1));
     assert_eq!(member.write("panic").wait(), Err(Error::Unknown));
     assert!(
-        matches!(member.ended().wait(), Err(Failure::Panicked(text)) if text.contains("as it was told") && text.ends_with("of write 4)"))
+        matches!(member.ended().wait(), Err(Failure::Panicked(text)) if text.contains("as it was told") && text.ends_with("to write 4)"))
     );
 }
 

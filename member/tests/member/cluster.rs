@@ -68,6 +68,17 @@ impl Site {
         self.root.path().join(at.to_string())
     }
 
+    pub(crate) fn files(&self, at: usize) -> Vec<PathBuf> {
+        let files = std::fs::read_dir(self.folder(at)).expect("a directory");
+        let mut files: Vec<_> = files.map(|file| file.expect("a file").path()).collect();
+        files.sort();
+        files
+    }
+
+    pub(crate) fn snapshots(&self, at: usize) -> Vec<PathBuf> {
+        self.files(at).into_iter().filter(|path| path.extension().is_some_and(|end| end == "db")).collect()
+    }
+
     pub(crate) fn config(&self, at: usize) -> Config {
         let mut config = Config::new("words", self.url(at), self.urls(0..self.first));
         (config.timeout, config.log_bytes) = (LONG, 16 << 10);

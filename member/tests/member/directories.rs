@@ -2,22 +2,46 @@
 
 use std::fs;
 use std::path::Path;
+use std::sync::Mutex;
 
-use raftring_member::{ClientId, Config, Error, Failure, recover};
+use raftring_member::{ClientId, Config, Error, Failure, inspect, recover};
 
-use crate::cluster::{LONG, Site, words};
+use crate::cluster::{LONG, Site, together, words};
 
 /// `tests/released/` has a folder for each format. None of them may ever change.
 #[test]
-fn a_folder_of_the_first_release_opens() {
+fn a_directory_of_format_1_opens_and_is_migrated() {
+    let site = released("1");
+    // The second start reads what the first has migrated.
+    (0..2).for_each(|_| check_released(&site));
+    assert!(
+        fs::read(site.folder(0).join("member.wal")).expect("a manifest").starts_with(b"RAFTRWAL\x02\0\0\0")
+    );
+}
+
+#[test]
+fn a_directory_of_format_2_opens() {
+    let site = released("2");
+    check_released(&site);
+}
+
+/// Both are at one URL, so they take turns.
+static RELEASED_URL: Mutex<()> = Mutex::new(());
+
+fn released(format: &str) -> Site {
     let site = Site::new(1);
-    fs::create_dir(site.folder(0)).expect("a folder");
-    for file in
-        fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released/1")).expect("a folder")
+    fs::create_dir(site.folder(0)).expect("a directory");
+    for file in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released").join(format))
+        .expect("a directory")
     {
         let file = file.expect("a file");
         fs::copy(file.path(), site.folder(0).join(file.file_name())).expect("a copy");
     }
+    site
+}
+
+fn check_released(site: &Site) {
+    let _alone = RELEASED_URL.lock();
     let mut config = Config::new("words", "http://127.0.59.1:23800", [""; 0]);
     config.timeout = LONG;
     let member = site.try_open(0, config).expect("a member");
@@ -26,6 +50,7 @@ fn a_folder_of_the_first_release_opens() {
     assert_eq!(member.write_once(ClientId(9), 1, "again").wait(), Err(Error::AppliedBefore));
     assert_eq!(member.status().voters, ["http://127.0.59.1:23800"]);
     assert_eq!(member.remove("http://allowed:1").wait(), Ok(()));
+    assert_eq!(member.allow("http://allowed:1").wait(), Ok(()));
 }
 
 #[test]
@@ -50,10 +75,7 @@ fn a_member_with_a_damaged_or_newer_file_does_not_start() {
     drop(member);
     // This start removes a state that the log does not name.
     drop(site.open(0));
-    let files: Vec<_> =
-        fs::read_dir(site.folder(0)).expect("a folder").map(|it| it.expect("a file").path()).collect();
-    assert_eq!(files.len(), 2, "the log and one state");
-    for path in files {
+    for path in [site.snapshots(0), vec![site.folder(0).join("member.wal")]].concat() {
         let (bytes, name) =
             (fs::read(&path).expect("bytes"), path.file_name().expect("a name").to_string_lossy());
         for (at, expected) in
@@ -68,6 +90,54 @@ fn a_member_with_a_damaged_or_newer_file_does_not_start() {
         fs::write(&path, bytes).expect("repaired");
     }
     assert_eq!(words(&site.open(0)).len(), 150);
+}
+
+#[test]
+fn a_damaged_block_of_the_log_costs_at_most_the_last_write() {
+    const BLOCK: usize = 4 << 10;
+    let site = Site::new(1);
+    let mut config = site.config(0);
+    config.log_bytes = 256 << 10;
+    let member = site.try_open(0, config).expect("a member");
+    (0..20).for_each(|_| _ = member.write("word").wait().expect("a write"));
+    drop(member);
+    let whole = inspect(site.folder(0)).expect("a log").last_index;
+    let (mut refused, mut cut) = (0, 0);
+    for path in site.files(0).iter().filter(|path| path.to_string_lossy().contains("/member-")) {
+        let bytes = fs::read(path).expect("a segment");
+        for (block, byte) in (0..bytes.len() / BLOCK).flat_map(|block| [(block, 0), (block, 0xa5)]) {
+            let mut damaged = bytes.clone();
+            damaged[block * BLOCK..][..BLOCK].fill(byte);
+            fs::write(path, damaged).expect("a change");
+            match inspect(site.folder(0)) {
+                Ok(found) => cut += whole - found.last_index,
+                Err(failure) => refused += usize::from(matches!(failure, Failure::Damaged(_))),
+            }
+        }
+        fs::write(path, bytes).expect("repaired");
+    }
+    assert!(cut == 2 && refused >= 2 * 19, "{cut} writes were cut off, {refused} starts refused");
+}
+
+#[test]
+fn a_log_that_is_longer_than_its_tail_in_memory_is_applied_from_the_disk() {
+    let site = Site::new(2);
+    let open = |at| {
+        let mut config = site.config(at);
+        config.log_bytes = 4 << 20;
+        site.try_open(at, config).expect("a member")
+    };
+    let [one, two] = together(open);
+    assert_eq!(one.allow("http://allowed:1").wait(), Ok(()));
+    let three = open(2);
+    drop(two);
+    let written: Vec<_> = (0..300).map(|number| format!("{number:8000}")).collect();
+    written.iter().for_each(|word| _ = one.write(&**word).wait().expect("a write"));
+    drop((one, three));
+    // The first replays its log, and reads it again for the second.
+    let [one, two] = together(open);
+    assert!(words(&two) == written && words(&one) == written);
+    assert_eq!((one.status().voters, one.remove("http://allowed:1").wait()), (site.urls(0..3), Ok(())));
 }
 
 #[test]

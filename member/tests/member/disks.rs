@@ -104,7 +104,7 @@ fn a_member_whose_disk_is_full_ends_and_comes_back() {
         members[0].has_failed()
     });
     let errors = fs::read_to_string(site.folder(0).with_extension("errors")).expect("a file");
-    assert!(errors.contains("member.wal") && errors.contains("make room"), "{errors}");
+    assert!(errors.contains("/disk/0/") && errors.contains("make room"), "{errors}");
     members[1].ask("set while full");
     fs::remove_file(filler).expect("room");
     members[0] = start(&site, &image, 0);

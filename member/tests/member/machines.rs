@@ -90,6 +90,9 @@ fn a_state_on_its_own_disk_gets_only_the_writes_that_it_lacks() {
         let tables = database.tables();
         assert!(applies.contains(&tables.applies) && tables.restores == restores, "{lost} lost");
     }
+    // It has all writes, so the snapshot is not read.
+    site.snapshots(0).iter().for_each(|file| std::fs::write(file, "damaged").expect("a file"));
+    assert_eq!(open(0).expect("a member").read(|database| database.tables().count).wait(), Ok(150));
     assert!(matches!(open(1), Err(Failure::StateAhead(index)) if index == answers[149].0));
 }
 
@@ -136,7 +139,7 @@ fn a_state_machine_that_hangs_stops_writes_but_not_the_member() {
     // Committed writes wait for the state machine, so the others are found by polling all.
     let mut pending = Vec::new();
     eventually(|| {
-        pending.push(one.write(vec![0; 8 << 10]));
+        pending.push(one.write(vec![0; 128 << 10]));
         let mut answers = Vec::new();
         let mut context = Context::from_waker(Waker::noop());
         pending

@@ -84,6 +84,19 @@ impl Cluster {
         assert!(self.members[at].replace(process).is_none(), "member {at} runs already");
     }
 
+    /// Runs a program that must refuse to start, and returns its message.
+    pub(crate) fn failure(&self, at: usize, program: &Path) -> String {
+        let output = Command::new(program)
+            .arg("0")
+            .arg(self.directory(at))
+            .arg(&self.urls[at])
+            .args(&self.urls)
+            .output();
+        let output = output.expect("it starts");
+        assert!(!output.status.success());
+        String::from_utf8_lossy(&output.stderr).into_owned()
+    }
+
     pub(crate) fn stop(&mut self, at: usize) {
         let mut process = self.members[at].take().expect("it runs");
         drop(process.child.stdin.take());

@@ -77,6 +77,20 @@ fn all_members_of_the_release_are_killed_and_start_as_todays() {
 
 #[test]
 #[ignore = "long"]
+fn the_release_refuses_a_migrated_directory() {
+    let Some((old, new)) = programs() else { return };
+    let mut cluster = Cluster::start([&old, &old, &old]);
+    cluster.stop(0);
+    cluster.launch(0, &new);
+    cluster.check();
+    cluster.stop(0);
+    assert!(cluster.failure(0, &old).contains("member.wal has a format that this release does not know"));
+    cluster.launch(0, &new);
+    cluster.check();
+}
+
+#[test]
+#[ignore = "long"]
 fn members_of_both_releases_bootstrap_a_cluster() {
     let Some((old, new)) = programs() else { return };
     Cluster::start([&old, &new, &new]).check();

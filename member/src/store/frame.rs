@@ -1,0 +1,147 @@
+//! One write to a segment.
+//!
+//! ```text
+//!   length of the record (8) | its CRC-32 (4) | CRC-32 of these two, the place and the salt (4) | record | zeros
+//! ```
+//!
+//! A frame fills whole blocks, so a write never touches a block that an earlier write has made durable. The top bit of the
+//! length marks the last frame of a segment. The place and the salt keep the frames in a recycled file, and data that looks
+//! like a frame, from being taken for one.
+
+use std::io;
+
+use bytes::Bytes;
+use prost::Message as _;
+
+use super::File;
+use super::record::Record;
+use crate::rules::Rule;
+
+/// What a file system writes at once, and what a disk loses at once.
+pub(crate) const BLOCK_BYTES: u64 = if cfg!(test) { 64 } else { 4 << 10 };
+
+const HEAD_BYTES: usize = 16;
+const CLOSES_SEGMENT: u64 = 1 << 63;
+
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(crate) struct Place {
+    pub(crate) segment: u64,
+    pub(crate) offset: u64,
+}
+
+/// It differs between any two logs.
+#[derive(Clone, Copy)]
+pub(super) struct Salt {
+    pub(super) member: u64,
+    pub(super) generation: u64,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Head {
+    length: u64,
+    checksum: u32,
+    pub(super) closes_segment: bool,
+}
+
+/// Frames begin at multiples of this.
+pub(super) fn alignment() -> u64 {
+    if Rule::FrameOwnsItsBlocks.holds() { BLOCK_BYTES } else { 1 }
+}
+
+impl Head {
+    /// The size of the whole frame.
+    pub(super) fn frame_bytes(self) -> u64 {
+        (HEAD_BYTES as u64 + self.length).next_multiple_of(alignment())
+    }
+
+    /// Where the frame after the one at `place` begins.
+    pub(super) fn next(self, place: Place) -> Place {
+        match self.closes_segment {
+            true => Place { segment: place.segment + 1, offset: 0 },
+            false => Place { offset: place.offset + self.frame_bytes(), ..place },
+        }
+    }
+
+    fn encode(self, place: Place, salt: Salt) -> [u8; HEAD_BYTES] {
+        let mut bytes = [0; HEAD_BYTES];
+        let flag = if self.closes_segment { CLOSES_SEGMENT } else { 0 };
+        bytes[..8].copy_from_slice(&(self.length | flag).to_le_bytes());
+        bytes[8..12].copy_from_slice(&self.checksum.to_le_bytes());
+        let mut hasher = crc32fast::Hasher::new();
+        hasher.update(&bytes[..12]);
+        hasher.update(
+            [place.segment, place.offset, salt.member, salt.generation].map(u64::to_le_bytes).as_flattened(),
+        );
+        bytes[12..].copy_from_slice(&hasher.finalize().to_le_bytes());
+        bytes
+    }
+}
+
+/// Fills `bytes` with a frame, which closes its segment if it reaches `segment_bytes`.
+pub(super) fn encode(
+    record: &Record,
+    place: Place,
+    salt: Salt,
+    segment_bytes: u64,
+    bytes: &mut Vec<u8>,
+) -> Head {
+    bytes.clear();
+    bytes.resize(HEAD_BYTES, 0);
+    record.encode(bytes).expect("a vector grows");
+    let body = &bytes[HEAD_BYTES..];
+    let mut head = Head { length: body.len() as u64, checksum: crc32fast::hash(body), closes_segment: false };
+    head.closes_segment = place.offset + head.frame_bytes() >= segment_bytes;
+    bytes[..HEAD_BYTES].copy_from_slice(&head.encode(place, salt));
+    bytes.resize(head.frame_bytes() as usize, 0);
+    head
+}
+
+/// A segment that is open for reading.
+pub(super) struct Reader<F> {
+    file: F,
+    size: u64,
+    salt: Salt,
+}
+
+impl<F: File> Reader<F> {
+    pub(super) fn new(file: F, salt: Salt) -> io::Result<Self> {
+        Ok(Self { size: file.size()?, file, salt })
+    }
+
+    /// Returns the frame at `place`, if a whole one is there.
+    pub(super) fn frame(&self, place: Place) -> io::Result<Option<(Head, Record)>> {
+        let start = place.offset + HEAD_BYTES as u64;
+        let Some(head) = self.head(place)?.filter(|head| head.length <= self.size - start) else {
+            return Ok(None);
+        };
+        let mut body = vec![0; head.length as usize];
+        self.file.read_at(start, &mut body)?;
+        let body = Some(Bytes::from(body)).filter(|body| crc32fast::hash(body) == head.checksum);
+        Ok(body.and_then(|body| Record::decode(body).ok()).map(|record| (head, record)))
+    }
+
+    /// True if the write of a frame has begun at `place` or later in the segment.
+    pub(super) fn has_head_from(&self, place: Place) -> io::Result<bool> {
+        for offset in (place.offset..self.size).step_by(alignment() as usize) {
+            if self.head(Place { offset, ..place })?.is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn head(&self, place: Place) -> io::Result<Option<Head>> {
+        let mut bytes = [0; HEAD_BYTES];
+        if place.offset + HEAD_BYTES as u64 > self.size {
+            return Ok(None);
+        }
+        self.file.read_at(place.offset, &mut bytes)?;
+        let fields = u128::from_le_bytes(bytes);
+        let head = Head {
+            length: fields as u64 & !CLOSES_SEGMENT,
+            checksum: (fields >> 64) as u32,
+            closes_segment: fields as u64 & CLOSES_SEGMENT != 0,
+        };
+        Ok(Some(head).filter(|head| head.length > 0 && head.encode(place, self.salt) == bytes))
+    }
+}

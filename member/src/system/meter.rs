@@ -1,0 +1,54 @@
+//! Reports the size of the log, and the progress of transfers and restores, as metrics and log lines.
+
+use std::time::{Duration, Instant};
+
+use raftring::metrics::MemberStorage;
+use raftring::{SnapshotHandle, Transport};
+
+use crate::applier::Progress;
+use crate::node::View;
+
+/// Between two log lines about work that takes long.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+pub(super) struct Meter {
+    /// The snapshots that are being sent.
+    pub(super) transfers: Vec<SnapshotHandle>,
+    logger: slog::Logger,
+    next_line: Instant,
+}
+
+impl Meter {
+    pub(super) fn new(logger: slog::Logger) -> Self {
+        Self { transfers: Vec::new(), logger, next_line: Instant::now() }
+    }
+
+    pub(super) fn report(&mut self, transport: &Transport, view: &View, progress: &Progress) {
+        self.transfers.retain(|transfer| transfer.outcome().is_none());
+        let unsent =
+            self.transfers.iter().map(|transfer| transfer.size().saturating_sub(transfer.sent())).sum();
+        let mut storage = MemberStorage::default();
+        storage.log_bytes = view.log_bytes;
+        storage.unsent_bytes = unsent;
+        storage.unrestored_bytes = progress.unrestored_bytes();
+        transport.metrics().member.report_storage(storage);
+
+        let is_busy = view.is_restoring || !self.transfers.is_empty();
+        if !is_busy || Instant::now() < self.next_line {
+            return;
+        }
+        self.next_line = Instant::now() + LOG_INTERVAL;
+        for transfer in &self.transfers {
+            let url = view
+                .membership
+                .members
+                .get(&transfer.peer().0)
+                .map_or("a removed member", |member| &member.url);
+            let (index, sent, size) = (transfer.index(), transfer.sent(), transfer.size());
+            slog::info!(self.logger, "sending snapshot {} to {}: {} of {} bytes", index, url, sent, size);
+        }
+        if view.is_restoring {
+            slog::info!(self.logger, "restoring a snapshot: {} bytes are left", storage.unrestored_bytes);
+        }
+    }
+}
