@@ -71,6 +71,7 @@ pub(crate) struct Progress {
     index: AtomicU64,
     bytes: AtomicU64,
     time: AtomicU64,
+    saved: Arc<AtomicU64>,
     unrestored: Arc<AtomicU64>,
 }
 
@@ -88,6 +89,11 @@ impl Progress {
     /// The time of the last write.
     pub(crate) fn time(&self) -> u64 {
         self.time.load(Relaxed)
+    }
+
+    /// The bytes of the snapshot that another thread writes, or has written last.
+    pub(crate) fn saved_bytes(&self) -> u64 {
+        self.saved.load(Relaxed)
     }
 
     /// The bytes of a snapshot that `StateMachine::restore` has still to read.
@@ -109,11 +115,12 @@ struct NotFrozen;
 pub(crate) struct StateView {
     save: FrozenView,
     checkpoint: Checkpoint,
+    saved: Arc<AtomicU64>,
 }
 
 impl StateView {
     pub(crate) fn save(self, dir: &impl Dir) -> Result<Report, Failure> {
-        match snapshot_file::write(dir, &self.checkpoint.head, self.save) {
+        match snapshot_file::write_counted(dir, &self.checkpoint.head, &self.saved, self.save) {
             Ok(bytes) => Ok(Report::Checkpoint(Checkpoint { file_bytes: Some(bytes), ..self.checkpoint })),
             Err(error) if error.get_ref().is_some_and(|error| error.is::<NotFrozen>()) => {
                 Ok(Report::CopyIsNotFrozen)
@@ -308,7 +315,11 @@ impl<S: StateMachine> Applier<S> {
             return Ok(Outcome::Report(Report::Checkpoint(checkpoint)));
         }
         if let Some(save) = self.state.frozen_view().or_else(|| self.view_of_copy(may_copy)) {
-            return Ok(Outcome::View(StateView { save, checkpoint }));
+            return Ok(Outcome::View(StateView {
+                save,
+                checkpoint,
+                saved: Arc::clone(&self.progress.saved),
+            }));
         }
         let file_bytes = Some(snapshot_file::write(dir, &checkpoint.head, |to| self.state.save(to))?);
         Ok(Outcome::Report(Report::Checkpoint(Checkpoint { file_bytes, ..checkpoint })))

@@ -1,5 +1,6 @@
 //! When the node makes its state durable, how much of the log it keeps then, and when it takes no more entries.
 
+use std::mem;
 use std::time::Duration;
 
 use raft::ProgressState;
@@ -27,6 +28,10 @@ const DISK_INTERVAL_MIN: u64 = 4 << 20;
 /// The log is kept for a silent member for an election timeout, and a tick more for so many bytes of the last snapshot.
 const BYTES_PER_TICK: u64 = 1 << 20;
 
+/// A snapshot hangs if it has not grown for so many ticks. That doubles with each leadership transfer that it causes, because
+/// a large state may take long before its first byte, at every member.
+const HANG_TICKS: u64 = 100;
+
 #[derive(Default)]
 pub(super) struct Checkpoints {
     /// `Applied::bytes`, and the bytes that were written to the disk, at the last checkpoint.
@@ -36,6 +41,10 @@ pub(super) struct Checkpoints {
     pending: Option<(u64, u64, Duration)>,
     /// One is due however little was written.
     pub(super) is_due: bool,
+    /// The size of that snapshot at the last tick, and for how many ticks it has not grown.
+    saved_bytes: u64,
+    idle_ticks: u64,
+    pub(super) hangs: u32,
     has_unfrozen_copy: bool,
     /// The size of the last snapshot, even if later checkpoints have none.
     state_bytes: u64,
@@ -83,7 +92,19 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// True if a follower waits for a snapshot that makes no progress.
+    pub(super) fn snapshot_hangs(&self) -> bool {
+        let first = self.raft.store().entries.first();
+        self.checkpoints.idle_ticks >> self.checkpoints.hangs.min(u64::BITS - 1) >= HANG_TICKS
+            && self.followers().any(|(id, next)| next < first && self.responds(id))
+    }
+
     pub(super) fn tick_checkpoints(&mut self) {
+        let (checkpoints, saved) = (&mut self.checkpoints, self.progress.saved_bytes());
+        let is_idle =
+            mem::replace(&mut checkpoints.saved_bytes, saved) == saved && checkpoints.pending.is_some();
+        checkpoints.idle_ticks = if is_idle { checkpoints.idle_ticks + 1 } else { 0 };
+
         let written = self.store.usage().written.saturating_sub(self.checkpoints.written);
         self.checkpoints.is_due |= written >= DISK_INTERVAL_MIN.max(self.interval())
             && self.applied.index > self.raft.store().snapshot_index();

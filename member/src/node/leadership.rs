@@ -30,10 +30,12 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// A leader whose state machine hangs would soon accept no writes, although the others could apply them.
+    /// A leader whose state machine hangs would soon accept no writes, or let no member catch up, although the others could.
     pub(super) fn transfer_if_stalled(&mut self) {
-        let is_stalled =
-            self.is_behind() || self.progress.index() < self.indexes_ago(ELECTION_TICKS).committed;
+        let snapshot_hangs = self.snapshot_hangs();
+        let is_stalled = snapshot_hangs
+            || self.is_behind()
+            || self.progress.index() < self.indexes_ago(ELECTION_TICKS).committed;
         self.transfers.calm_ticks = if is_stalled { 0 } else { self.transfers.calm_ticks + 1 };
         if self.transfers.calm_ticks == CALM_TICKS {
             self.transfers.recent = 0;
@@ -51,6 +53,7 @@ impl<S: StateMachine> Node<S> {
             self.warnings.log(Warning::Stalled, self.now, text);
             self.peers.values_mut().for_each(|peer| peer.contact.ahead_ticks = 0);
             self.transfers.recent += 1;
+            self.checkpoints.hangs += u32::from(snapshot_hangs);
             self.raft.transfer_leader(next);
         }
     }

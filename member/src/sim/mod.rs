@@ -77,7 +77,7 @@ const RULES: [(Rule, u64); 35] = [
     (Rule::ReadHasLaterRequest, 13),
     (Rule::ReadWaitsForIndex, 0),
     (Rule::WorkIsInOrder, 1),
-    (Rule::NoWriteIsInSnapshotTwice, 63),
+    (Rule::NoWriteIsInSnapshotTwice, 6),
     (Rule::ClientsAreInSnapshot, 0),
     (Rule::LogIsSynced, 0),
     (Rule::FrameOwnsItsBlocks, 31),

@@ -78,6 +78,17 @@ fn a_leader_whose_state_machine_hangs_is_replaced_before_a_write_fails() {
 }
 
 #[test]
+fn a_leader_whose_snapshot_hangs_lets_another_one_send_it() {
+    with_cluster(1 << 20, |world, leader, follower| {
+        world.machines[leader].copy_until = FOR_EVER;
+        world.process(leader).applier.iter_mut().for_each(|applier| applier.state.kinds.has_view = true);
+        world.end(follower, End::LostDisk);
+        world.pass(20 * SECOND);
+        assert!(world.settled_voters() == MACHINES && world.leader() != Some(leader));
+    });
+}
+
+#[test]
 fn members_that_are_all_slow_keep_their_leader_most_of_the_time() {
     with_cluster(1 << 10, |world, _, _| {
         let term = world.term();

@@ -77,9 +77,19 @@ pub(crate) fn write(
     head: &Head,
     save: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> io::Result<u64> {
+    write_counted(dir, head, &AtomicU64::new(0), save)
+}
+
+/// Like `write`, and keeps in `written` how large the file is.
+pub(crate) fn write_counted(
+    dir: &impl Dir,
+    head: &Head,
+    written: &AtomicU64,
+    save: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+) -> io::Result<u64> {
     let mut size = 0;
     replace(dir, PART, &name(head.index), |file| {
-        let writer = Summed { to: Writer { file, offset: 0 }, checksum: Checksum::default() };
+        let writer = Summed { to: Writer { file, offset: 0, written }, checksum: Checksum::default() };
         let mut writer = BufWriter::with_capacity(BUFFER_BYTES, writer);
         let head = head.encode_to_vec();
         writer
@@ -194,6 +204,7 @@ impl<W: Write> Write for Summed<W> {
 struct Writer<'a, F> {
     file: &'a F,
     offset: u64,
+    written: &'a AtomicU64,
 }
 
 impl<F: File> Write for Writer<'_, F> {
@@ -206,6 +217,7 @@ impl<F: File> Write for Writer<'_, F> {
             self.file.uncache();
         }
         self.offset = end;
+        self.written.store(end, Relaxed);
         Ok(bytes.len())
     }
 
