@@ -194,7 +194,12 @@ fn a_proxy_that_prevents_links_is_reported_and_keeps_its_streams() {
             wait_until("links are retried", || pair.proxies.offered.load(Ordering::SeqCst) > 8);
         }
         assert_eq!(pair.closed_streams(), 0, "{offers:?}");
-        assert_eq!(pair.count(|event| matches!(event, Event::PeerInactive { .. })), 0, "{offers:?}");
+        // The first hello, which fails before there is a stream, counts as a failed dial. The retries must not.
+        for member in &pair.members {
+            let events = member.application.events.lock().expect("no panic");
+            let mut later = events.iter().rev().take_while(|event| !matches!(event, Event::StreamUp { .. }));
+            assert!(!later.any(|event| matches!(event, Event::PeerInactive { .. })), "{offers:?}");
+        }
     }
 }
 
