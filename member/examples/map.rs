@@ -4,7 +4,7 @@
 //! cargo run --example map -- data-1 http://localhost:9001 http://localhost:9002 http://localhost:9003
 //! ```
 //!
-//! Start the others likewise, each with its folder and its own URL first. A fourth needs the URL of one member.
+//! Start the others likewise, each with its data directory and its own URL first. A fourth needs the URL of one member.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, Write};
@@ -63,14 +63,14 @@ fn run(member: &Member<Map>, command: &str) -> Result<Option<String>, Error> {
 
 fn main() -> Result<(), Failure> {
     let arguments: Vec<_> = env::args().skip(1).collect();
-    let [folder, url, others @ ..] = &arguments[..] else {
-        eprintln!("give a folder, the URL of this member, and those of others");
+    let [dir, url, others @ ..] = &arguments[..] else {
+        eprintln!("give a data directory, the URL of this member, and those of others");
         process::exit(2);
     };
     let mut config = Config::new("map", url, others);
     config.observer =
         Arc::new(LogObserver::spawn(Level::Warn, |line| eprintln!("{line}")).expect("a thread"));
-    let member = Member::open(folder, config, Map::default())?;
+    let member = Member::open(dir, config, Map::default())?;
     println!("ready");
 
     let ended = member.ended();

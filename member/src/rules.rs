@@ -20,7 +20,6 @@ pub(crate) enum Rule {
     SnapshotNamesReceiver,
     /// A leader accepts a batch of writes once.
     BatchIsAcceptedOnce,
-
     /// A leader accepts only batches of its own term.
     BatchBelongsToTerm,
     /// A write is sent to another leader only after an entry of a later term was applied.
@@ -67,7 +66,6 @@ pub(crate) enum Rule {
     SlowAppendIsNotResent,
     /// A leader whose state machine is far slower than another voter's transfers its leadership.
     StalledLeaderTransfers,
-
     /// A snapshot whose file is missing or damaged is taken again.
     LostSnapshotIsReplaced,
     /// A leader does not stamp writes with a clock that is far from the majority's.

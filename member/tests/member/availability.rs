@@ -1,5 +1,6 @@
 //! A healthy majority takes writes, whatever happens to the state machines and the snapshot files of the others.
 
+use std::collections::BTreeSet;
 use std::io::{self, BufRead, Write};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
@@ -57,6 +58,15 @@ fn pass_ticks(member: &Member<Words>) {
     }
 }
 
+/// The nice values of this process's threads with this name.
+fn priorities(name: &str) -> BTreeSet<String> {
+    let threads = fs::read_dir("/proc/self/task").expect("threads").flatten();
+    let stats = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
+    stats
+        .filter_map(|stat| Some(stat.split_once(&format!("({name}) "))?.1.split(' ').nth(16)?.to_owned()))
+        .collect()
+}
+
 /// The id of the member at `url`, from the hello of `member`.
 fn member_id(member: &Member<Words>, url: &str) -> u64 {
     let cores = Cores::start(&CoresConfig::unpinned(1)).expect("cores");
@@ -74,7 +84,7 @@ fn a_member_whose_restore_fails_has_never_voted() {
     drop(three);
     let (state, begun, result) = Gated::with_slow_restore();
     thread::scope(|scope| {
-        let joins = scope.spawn(|| Member::open(site.folder(3), site.config(3), state));
+        let joins = scope.spawn(|| Member::open(site.dir(3), site.config(3), state));
         begun.recv_timeout(LONG).expect("a snapshot");
         pass_ticks(&one);
         result.send(Err(io::ErrorKind::OutOfMemory.into())).expect("it waits");
@@ -101,8 +111,10 @@ fn a_member_that_restores_refuses_the_next_snapshot_before_its_transfer() {
     let one = site.try_open(0, of_leader).expect("a member");
     let (state, begun, result) = Gated::with_slow_restore();
     thread::scope(|scope| {
-        let joins = scope.spawn(|| Member::open(site.folder(1), config(1), state));
+        let joins = scope.spawn(|| Member::open(site.dir(1), config(1), state));
         begun.recv_timeout(LONG).expect("a snapshot");
+        // The threads of that transfer wait for the next one.
+        assert!(priorities("raftring-files").is_subset(&priorities("raft")));
         // The leader keeps its log only for a member that responds.
         let id = member_id(&one, &site.url(1));
         eventually(|| {
@@ -126,7 +138,7 @@ fn a_leader_whose_state_machine_hangs_transfers_its_leadership() {
     let gates: [Arc<Mutex<()>>; 3] = Default::default();
     let members = together::<_, 3>(|at| {
         let state = Gated { gate: Arc::clone(&gates[at]), ..Gated::default() };
-        Member::open(site.folder(at), site.config(at), state).expect("a member")
+        Member::open(site.dir(at), site.config(at), state).expect("a member")
     });
     let at = leader(&members);
     let _hangs = gates[at].lock();

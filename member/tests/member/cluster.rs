@@ -40,11 +40,11 @@ impl StateMachine for Words {
     }
 }
 
-/// The folders and URLs of one test. It has a loopback address of its own, so no port is ever in use.
+/// The directories and URLs of one test. It has a loopback address of its own, so no port is ever in use.
 pub(crate) struct Site {
     pub(crate) root: TempDir,
     pub(crate) host: String,
-    /// How many first members there are.
+    /// How many initial members there are.
     first: usize,
 }
 
@@ -53,7 +53,7 @@ impl Site {
         static NEXT: AtomicU32 = AtomicU32::new(1);
         let [low, high, ..] = process::id().to_le_bytes();
         let host = format!("127.{}.{low}.{}", high | 128, NEXT.fetch_add(1, Ordering::Relaxed));
-        Self { root: TempDir::new().expect("a folder"), host, first }
+        Self { root: TempDir::new().expect("a directory"), host, first }
     }
 
     pub(crate) fn url(&self, at: usize) -> String {
@@ -64,12 +64,12 @@ impl Site {
         members.into_iter().map(|at| self.url(at)).collect()
     }
 
-    pub(crate) fn folder(&self, at: usize) -> PathBuf {
+    pub(crate) fn dir(&self, at: usize) -> PathBuf {
         self.root.path().join(at.to_string())
     }
 
     pub(crate) fn files(&self, at: usize) -> Vec<PathBuf> {
-        let files = std::fs::read_dir(self.folder(at)).expect("a directory");
+        let files = std::fs::read_dir(self.dir(at)).expect("a directory");
         let mut files: Vec<_> = files.map(|file| file.expect("a file").path()).collect();
         files.sort();
         files
@@ -86,7 +86,7 @@ impl Site {
     }
 
     pub(crate) fn try_open(&self, at: usize, config: Config) -> Result<Member<Words>, Failure> {
-        Member::open(self.folder(at), config, Words::default())
+        Member::open(self.dir(at), config, Words::default())
     }
 
     pub(crate) fn open(&self, at: usize) -> Member<Words> {
@@ -95,7 +95,7 @@ impl Site {
 
     pub(crate) fn lose(&self, at: usize, member: Member<Words>) {
         drop(member);
-        std::fs::remove_dir_all(self.folder(at)).expect("its folder");
+        std::fs::remove_dir_all(self.dir(at)).expect("its directory");
     }
 }
 

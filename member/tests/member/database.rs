@@ -18,8 +18,8 @@ struct Counter(Database);
 
 impl Counter {
     fn open(site: &Site, at: usize) -> Self {
-        std::fs::create_dir_all(site.folder(at)).expect("a directory");
-        let database = Database::create(site.folder(at).join("counter.redb")).expect("a database");
+        std::fs::create_dir_all(site.dir(at)).expect("a directory");
+        let database = Database::create(site.dir(at).join("counter.redb")).expect("a database");
         let counter = Self(database);
         counter.update(|row| row).expect("a row");
         counter
@@ -96,7 +96,7 @@ fn a_member_that_joins_under_load_has_the_same_database() {
     let open = |at| {
         let mut config = site.config(at);
         let log = Log::of(&mut config);
-        (Member::open(site.folder(at), config, Counter::open(&site, at)).expect("a member"), log)
+        (Member::open(site.dir(at), config, Counter::open(&site, at)).expect("a member"), log)
     };
     let row = |member: &Member<Counter>| member.read(|counter| counter.row().ok()).wait().expect("a read");
     let [(one, log_one), (_two, log_two)] = together(open);
@@ -115,7 +115,7 @@ fn a_member_that_joins_under_load_has_the_same_database() {
 #[test]
 fn a_database_that_syncs_needs_no_snapshot_and_must_keep_its_writes() {
     let site = Site::new(1);
-    let open = || Member::open(site.folder(0), site.config(0), Counter::open(&site, 0));
+    let open = || Member::open(site.dir(0), site.config(0), Counter::open(&site, 0));
     let member = open().expect("a member");
     (0..100).for_each(|_| member.write(vec![0; 8 << 10]).wait().expect("a write"));
     eventually(|| metric(&member, "log_bytes").is_some_and(|bytes| bytes < 200 << 10));
@@ -124,7 +124,7 @@ fn a_database_that_syncs_needs_no_snapshot_and_must_keep_its_writes() {
     assert!(site.snapshots(0).is_empty());
     assert_eq!(open().expect("a member").read(|counter| counter.row().expect("a row").1).wait(), Ok(100));
 
-    std::fs::remove_file(site.folder(0).join("counter.redb")).expect("a database");
+    std::fs::remove_file(site.dir(0).join("counter.redb")).expect("a database");
     assert!(
         matches!(open(), Err(Failure::Damaged(text)) if text.contains("has write 0, but had synced write"))
     );

@@ -14,9 +14,7 @@ fn a_directory_of_format_1_opens_and_is_migrated() {
     let site = released("1");
     // The second start reads what the first has migrated.
     (0..2).for_each(|_| check_released(&site));
-    assert!(
-        fs::read(site.folder(0).join("member.wal")).expect("a manifest").starts_with(b"RAFTRWAL\x02\0\0\0")
-    );
+    assert!(fs::read(site.dir(0).join("member.wal")).expect("a manifest").starts_with(b"RAFTRWAL\x02\0\0\0"));
 }
 
 #[test]
@@ -30,12 +28,12 @@ static RELEASED_URL: Mutex<()> = Mutex::new(());
 
 fn released(format: &str) -> Site {
     let site = Site::new(1);
-    fs::create_dir(site.folder(0)).expect("a directory");
+    fs::create_dir(site.dir(0)).expect("a directory");
     for file in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released").join(format))
         .expect("a directory")
     {
         let file = file.expect("a file");
-        fs::copy(file.path(), site.folder(0).join(file.file_name())).expect("a copy");
+        fs::copy(file.path(), site.dir(0).join(file.file_name())).expect("a copy");
     }
     site
 }
@@ -54,17 +52,17 @@ fn check_released(site: &Site) {
 }
 
 #[test]
-fn a_folder_that_is_not_this_members_is_refused() {
+fn a_directory_that_is_not_this_members_is_refused() {
     let site = Site::new(1);
     let member = site.open(0);
     assert!(matches!(site.try_open(0, site.config(0)), Err(Failure::Locked)));
-    assert!(matches!(recover(site.folder(0), &site.url(0)), Err(Failure::Locked)));
+    assert!(matches!(recover(site.dir(0), &site.url(0)), Err(Failure::Locked)));
     assert!(matches!(site.try_open(1, site.config(0)), Err(Failure::Start(_))), "the port is in use");
     member.stop().wait().expect("no failure");
     assert!(matches!(site.try_open(0, site.config(1)), Err(Failure::OtherUrl(url)) if url == site.url(0)));
     let failure = site.try_open(0, Config::new("test", site.url(0), [""; 0])).expect_err("another name");
     assert!(failure.to_string().contains("\"test\", but its folder belongs to \"words\""), "{failure}");
-    assert!([1, 2].iter().all(|at| matches!(recover(site.folder(*at), &site.url(0)), Err(Failure::NoData))));
+    assert!([1, 2].iter().all(|at| matches!(recover(site.dir(*at), &site.url(0)), Err(Failure::NoData))));
 }
 
 #[test]
@@ -75,7 +73,7 @@ fn a_member_with_a_damaged_or_newer_file_does_not_start() {
     drop(member);
     // This start removes a state that the log does not name.
     drop(site.open(0));
-    for path in [site.snapshots(0), vec![site.folder(0).join("member.wal")]].concat() {
+    for path in [site.snapshots(0), vec![site.dir(0).join("member.wal")]].concat() {
         let (bytes, name) =
             (fs::read(&path).expect("bytes"), path.file_name().expect("a name").to_string_lossy());
         for (at, expected) in
@@ -101,7 +99,7 @@ fn a_damaged_block_of_the_log_costs_at_most_the_last_write() {
     let member = site.try_open(0, config).expect("a member");
     (0..20).for_each(|_| _ = member.write("word").wait().expect("a write"));
     drop(member);
-    let whole = inspect(site.folder(0)).expect("a log").last_index;
+    let whole = inspect(site.dir(0)).expect("a log").last_index;
     let (mut refused, mut cut) = (0, 0);
     for path in site.files(0).iter().filter(|path| path.to_string_lossy().contains("/member-")) {
         let bytes = fs::read(path).expect("a segment");
@@ -109,7 +107,7 @@ fn a_damaged_block_of_the_log_costs_at_most_the_last_write() {
             let mut damaged = bytes.clone();
             damaged[block * BLOCK..][..BLOCK].fill(byte);
             fs::write(path, damaged).expect("a change");
-            match inspect(site.folder(0)) {
+            match inspect(site.dir(0)) {
                 Ok(found) => cut += whole - found.last_index,
                 Err(failure) => refused += usize::from(matches!(failure, Failure::Damaged(_))),
             }
@@ -144,7 +142,7 @@ fn a_log_that_is_longer_than_its_tail_in_memory_is_applied_from_the_disk() {
 fn a_cluster_of_one_that_has_lost_its_log_does_not_start_empty() {
     let site = Site::new(1);
     assert_eq!(site.open(0).write("only in the log").wait(), Ok(1));
-    fs::remove_file(site.folder(0).join("member.wal")).expect("a log");
+    fs::remove_file(site.dir(0).join("member.wal")).expect("a log");
     let failure = site.try_open(0, site.config(0)).expect_err("its snapshot is left");
     assert!(matches!(&failure, Failure::Damaged(text) if text == "member.wal is missing"), "{failure}");
 }
@@ -155,7 +153,7 @@ fn a_member_whose_directory_is_deleted_acknowledges_nothing_and_fails() {
         let site = Site::new(1);
         let member = site.open(0);
         assert_eq!(member.write("before").wait(), Ok(1));
-        fs::remove_dir_all(site.folder(0)).expect("a directory");
+        fs::remove_dir_all(site.dir(0)).expect("a directory");
         assert!(!writes || member.write("after").wait().is_err());
         let failure = member.stop().wait().expect_err("its log is gone").to_string();
         assert!(failure.contains("from deleting files in the data directory"), "{failure}");

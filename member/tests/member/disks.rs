@@ -27,7 +27,7 @@ impl Image {
 
     fn of_size(site: &Site, bytes: u64) -> Option<Self> {
         let image = Self { file: site.root.path().join("image"), mounted: site.root.path().join("disk") };
-        fs::create_dir(&image.mounted).expect("a folder");
+        fs::create_dir(&image.mounted).expect("a directory");
         File::create(&image.file).and_then(|file| file.set_len(bytes)).expect("an image");
         if succeeds(Command::new("mkfs.ext4").args(["-q", "-F", "-m", "0"]).arg(&image.file)) && image.mount()
         {
@@ -72,9 +72,9 @@ impl Drop for Frozen<'_> {
     }
 }
 
-/// The first member, which founds the cluster and leads it, is on the image.
+/// The first member, which bootstraps the cluster and leads it, is on the image.
 fn start(site: &Site, image: &Image, at: usize) -> Process {
-    Process::map(site, at, &if at == 0 { image.mounted.join("0") } else { site.folder(at) })
+    Process::map(site, at, &if at == 0 { image.mounted.join("0") } else { site.dir(at) })
 }
 
 #[test]
@@ -103,7 +103,7 @@ fn a_member_whose_disk_is_full_ends_and_comes_back() {
         members[1].ask(&format!("set large {}", "x".repeat(1 << 20)));
         members[0].has_failed()
     });
-    let errors = fs::read_to_string(site.folder(0).with_extension("errors")).expect("a file");
+    let errors = fs::read_to_string(site.dir(0).with_extension("errors")).expect("a file");
     assert!(errors.contains("/disk/0/") && errors.contains("make room"), "{errors}");
     members[1].ask("set while full");
     fs::remove_file(filler).expect("room");

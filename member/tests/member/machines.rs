@@ -75,7 +75,7 @@ impl StateMachine for Database {
 #[test]
 fn a_state_on_its_own_disk_gets_only_the_writes_that_it_lacks() {
     let (site, database) = (Site::new(1), Database::default());
-    let open = |at| Member::open(site.folder(at), site.config(0), database.clone());
+    let open = |at| Member::open(site.dir(at), site.config(0), database.clone());
     let (member, before) = (open(0).expect("a member"), SystemTime::now() - Duration::from_secs(1));
     let answers: Vec<_> = (0..150).map(|_| member.write("").wait().expect("a write")).collect();
     assert!(answers.is_sorted_by(|one, next| one.0 < next.0 && one.1 <= next.1) && answers[0].1 > before);
@@ -101,7 +101,7 @@ fn a_panic_of_the_state_machine_during_a_start_is_a_failure() {
     let (site, database) = (Site::new(1), Database::default());
     let poisons = database.clone();
     assert!(thread::spawn(move || assert_eq!(poisons.tables().count, 1)).join().is_err());
-    assert!(matches!(Member::open(site.folder(0), site.config(0), database), Err(Failure::Panicked(_))));
+    assert!(matches!(Member::open(site.dir(0), site.config(0), database), Err(Failure::Panicked(_))));
 }
 
 #[test]
@@ -111,14 +111,14 @@ fn a_copy_that_is_not_frozen_is_not_used() {
     let count = |member: &Member<Database>| member.read(|database| database.tables().count).wait();
     // A member is admitted only after a restart with its URL.
     drop(
-        Member::open(site.folder(0), Config::new("words", site.url(0), [""; 0]), database.clone())
+        Member::open(site.dir(0), Config::new("words", site.url(0), [""; 0]), database.clone())
             .expect("a member"),
     );
     let mut config = site.config(0);
     let log = Log::of(&mut config);
-    let one = Member::open(site.folder(0), config, database).expect("a member");
+    let one = Member::open(site.dir(0), config, database).expect("a member");
     thread::scope(|scope| {
-        let joins = scope.spawn(|| Member::open(site.folder(1), site.config(1), Database::default()));
+        let joins = scope.spawn(|| Member::open(site.dir(1), site.config(1), Database::default()));
         eventually(|| one.write("").wait().is_ok() && joins.is_finished());
         let two = joins.join().expect("no panic").expect("a member");
         assert_eq!(count(&two), count(&one));
@@ -133,7 +133,7 @@ fn a_state_machine_that_hangs_stops_writes_but_not_the_member() {
     let [one, two] = together(|at| {
         let mut config = site.config(at);
         config.timeout = Duration::from_secs(1);
-        Member::open(site.folder(at), config, databases[at].clone()).expect("a member")
+        Member::open(site.dir(at), config, databases[at].clone()).expect("a member")
     });
     let hangs = databases[0].tables();
     // Committed writes wait for the state machine, so the others are found by polling all.

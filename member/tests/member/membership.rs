@@ -77,7 +77,7 @@ fn a_member_waits_until_it_is_allowed_and_says_so() {
         config.require_allow = true;
         config
     };
-    let [one, _two] = together(|at| site.try_open(at, config(at)).expect("first members are allowed"));
+    let [one, _two] = together(|at| site.try_open(at, config(at)).expect("initial members are allowed"));
     let mut config = config(2);
     let log = Log::of(&mut config);
     thread::scope(|scope| {
@@ -108,7 +108,7 @@ fn a_member_that_lists_no_other_is_the_only_one() {
 }
 
 #[test]
-fn first_members_that_all_lose_their_disks_found_no_second_cluster_beside_a_later_one() {
+fn initial_members_that_all_lose_their_disks_bootstrap_no_second_cluster_beside_a_later_one() {
     let site = Site::new(2);
     let first = together::<_, 2>(|at| site.open(at));
     let later = site.open(2);
@@ -122,12 +122,12 @@ fn first_members_that_all_lose_their_disks_found_no_second_cluster_beside_a_late
         }
     });
     thread::scope(|scope| {
-        let founds = scope.spawn(|| site.try_open(0, config));
+        let bootstraps = scope.spawn(|| site.try_open(0, config));
         dials.recv_timeout(LONG).expect("the later member connects");
         let _joins = scope.spawn(|| site.open(1));
         log.wait_for("members of an existing cluster connect");
         drop(later);
-        assert_eq!(founds.join().expect("no panic").expect("a member").status().voters, site.urls(0..2));
+        assert_eq!(bootstraps.join().expect("no panic").expect("a member").status().voters, site.urls(0..2));
     });
 }
 
@@ -149,7 +149,7 @@ fn a_member_warns_when_it_discards_another_initial_state() {
         let mut config = site.config(at);
         let log = Log::of(&mut config);
         let state = Words(vec![if at == 2 { "backup" } else { "initial" }.to_owned()]);
-        (Member::open(site.folder(at), config, state).expect("a member"), log)
+        (Member::open(site.dir(at), config, state).expect("a member"), log)
     });
     assert_eq!(words(&three), ["initial"]);
     assert!(backup.has("is discarded") && !same.has("is discarded"));

@@ -17,7 +17,7 @@ pub(crate) struct Process {
 
 fn example(name: &str) -> Command {
     let test = env::current_exe().expect("a path");
-    let path = test.ancestors().nth(2).expect("cargo's folder").join("examples").join(name);
+    let path = test.ancestors().nth(2).expect("cargo's directory").join("examples").join(name);
     assert!(path.exists(), "run `cargo test` without a target, so that it builds the examples");
     Command::new(path)
 }
@@ -30,10 +30,10 @@ impl Process {
         Self { child, lines }
     }
 
-    /// One of three members of the example `map`. Its errors go to a file beside the site's folders.
-    pub(crate) fn map(site: &Site, at: usize, folder: &Path) -> Self {
-        let errors = fs::File::create(site.folder(at).with_extension("errors")).expect("a file");
-        Self::start(example("map").arg(folder).arg(site.url(at)).args(site.urls(0..3)).stderr(errors))
+    /// One of three members of the example `map`. Its errors go to a file beside the site's directories.
+    pub(crate) fn map(site: &Site, at: usize, dir: &Path) -> Self {
+        let errors = fs::File::create(site.dir(at).with_extension("errors")).expect("a file");
+        Self::start(example("map").arg(dir).arg(site.url(at)).args(site.urls(0..3)).stderr(errors))
     }
 
     pub(crate) fn tell(&mut self, line: &str) {
@@ -78,13 +78,13 @@ fn the_program_of_the_readme_keeps_its_notes_through_kills_and_gets_a_fourth_mem
         fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../README.md")).expect("a file");
     assert!(readme.contains(&format!("\n{program}```")), "the README prints another program");
 
-    let folder = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     // Below the ports that the system gives to connections, which could take one between two starts.
     let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
     let first = 10_000 + (std::process::id() % 2_000) as u16 * 4;
     let ports: Vec<_> = (first..).filter(is_free).take(4).map(|port| port.to_string()).collect();
     let start =
-        |at: usize| Process::start(example("notes").arg(&ports[at]).args(&ports[..3]).current_dir(&folder));
+        |at: usize| Process::start(example("notes").arg(&ports[at]).args(&ports[..3]).current_dir(&dir));
     let note = |member: &mut Process, line: &str| {
         member.tell(line);
         member.answer().expect("it runs")
@@ -103,7 +103,7 @@ fn the_program_of_the_readme_keeps_its_notes_through_kills_and_gets_a_fourth_mem
 #[test]
 fn no_acknowledged_write_is_lost_when_members_are_killed_under_load() {
     let site = Site::new(3);
-    let start = |at| Process::map(&site, at, &site.folder(at));
+    let start = |at| Process::map(&site, at, &site.dir(at));
     let mut members = Vec::from([0, 1, 2].map(start));
     let mut acknowledged = Vec::new();
     for round in 0..4 {

@@ -23,10 +23,10 @@ fn one_directory_becomes_a_new_cluster_at_new_addresses() {
     assert_eq!(members[1].write_once(client, 1, "kept").wait(), Ok(1));
     drop(members);
 
-    fs::rename(old.folder(1), new.folder(2)).expect("the folder moves");
+    fs::rename(old.dir(1), new.dir(2)).expect("the directory moves");
     let mut command = Command::new(env!("CARGO_BIN_EXE_raftring-recover"));
     assert_eq!(command.output().expect("it runs").status.code(), Some(2));
-    let output = command.arg(new.folder(2)).arg(new.url(2)).output().expect("it runs");
+    let output = command.arg(new.dir(2)).arg(new.url(2)).output().expect("it runs");
     assert!(
         output.status.success() && String::from_utf8_lossy(&output.stdout).contains("are lost"),
         "{output:?}"
@@ -74,7 +74,7 @@ fn the_longer_log_of_a_deposed_leader_is_not_chosen() {
         (0..50).for_each(|_| drop(alone.write("lost")));
         eventually(|| alone.status().leader != Some(site.url(at)));
         drop(alone);
-        if inspect(site.folder(at)).expect("a log").last_index > members[0].status().committed + 40 {
+        if inspect(site.dir(at)).expect("a log").last_index > members[0].status().committed + 40 {
             break at;
         }
         members.insert(at, site.open(at));
@@ -83,7 +83,7 @@ fn the_longer_log_of_a_deposed_leader_is_not_chosen() {
     assert_eq!(words(&members[0]), words(&members[1]));
     drop(members);
 
-    let dirs = [0, 1, 2, 3].map(|at| site.folder(at));
+    let dirs = [0, 1, 2, 3].map(|at| site.dir(at));
     let before: Vec<_> = dirs[..3].iter().map(|dir| files(dir)).collect();
     let compare = || {
         let output =
@@ -112,7 +112,7 @@ fn former_members_that_do_not_list_the_recovered_one_bootstrap_no_second_cluster
     assert_eq!(later.write("kept").wait(), Ok(1));
     drop(later);
     initial.into_iter().enumerate().for_each(|(at, member)| site.lose(at, member));
-    let steps = recover(site.folder(2), &site.url(2)).expect("a cluster").to_string();
+    let steps = recover(site.dir(2), &site.url(2)).expect("a cluster").to_string();
     assert!(steps.contains(&format!("Add {} to the list of every other member", site.url(2))), "{steps}");
 
     let mut config = site.config(2);
