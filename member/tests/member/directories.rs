@@ -8,7 +8,7 @@ use raftring_member::{ClientId, Config, Error, Failure, inspect, recover};
 
 use crate::cluster::{LONG, Site, together, words};
 
-/// `tests/released/` has a folder for each format. None of them may ever change.
+/// `tests/released/` has a directory for each format. None of them may ever change.
 #[test]
 fn a_directory_of_format_1_opens_and_is_migrated() {
     let site = released("1");
