@@ -25,12 +25,12 @@ const VOLUME_DIVISOR: u64 = 4;
 /// Single writes take a block each. A checkpoint is also due when they have filled an interval, and at least this, on disk.
 const DISK_INTERVAL_MIN: u64 = 4 << 20;
 
-/// The log is kept for a silent member for an election timeout, and a tick more for so many bytes of the last snapshot.
-const BYTES_PER_TICK: u64 = 1 << 20;
+/// The log is kept for a silent member for an election timeout, and a second more for so many bytes of the last snapshot.
+const BYTES_PER_SECOND: u64 = 10 << 20;
 
-/// A snapshot hangs if it has not grown for so many ticks. That doubles with each leadership transfer that it causes, because
+/// A snapshot hangs if it has not grown for so long. That doubles with each leadership transfer that it causes, because
 /// a large state may take long before its first byte, at every member.
-const HANG_TICKS: u64 = 100;
+const HANG_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct Checkpoints {
@@ -95,7 +95,8 @@ impl<S: StateMachine> Node<S> {
     /// True if a follower waits for a snapshot that makes no progress.
     pub(super) fn snapshot_hangs(&self) -> bool {
         let first = self.raft.store().entries.first();
-        self.checkpoints.idle_ticks >> self.checkpoints.hangs.min(u64::BITS - 1) >= HANG_TICKS
+        self.checkpoints.idle_ticks >> self.checkpoints.hangs.min(u64::BITS - 1)
+            >= self.ticks_in(HANG_TIME) as u64
             && self.followers().any(|(id, next)| next < first && self.responds(id))
     }
 
@@ -150,7 +151,7 @@ impl<S: StateMachine> Node<S> {
         self.checkpoints =
             Checkpoints { applied_bytes, written, is_due: false, state_bytes, ..self.checkpoints };
         // A member that is receiving a large snapshot would otherwise need another one afterwards, again and again.
-        let ticks = ELECTION_TICKS + (state_bytes / BYTES_PER_TICK) as usize;
+        let ticks = ELECTION_TICKS + self.ticks_in(Duration::from_secs(state_bytes / BYTES_PER_SECOND));
         let first = self.raft.store().entries.first();
         let needed =
             self.followers().filter(|(id, next)| *next >= first && self.was_heard_within(*id, ticks));

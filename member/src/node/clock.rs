@@ -4,14 +4,16 @@
 //! therefore checks its clock against those of the voters, and continues from the last stamp when the clocks are before it.
 //! All times are microseconds since 1970.
 
+use std::time::Duration;
+
 use super::Now;
 use crate::rules::Rule;
 
 /// A leader uses its own clock if that is so close to the clock of the majority, which arrives with the network's delay.
 pub(super) const SKEW_MAX: u64 = 2_000_000;
 
-/// Stamps that are ahead of the clocks lose so much each tick. It is 0.05 %, the rate at which NTP slews a clock.
-const SLEW: u64 = 50;
+/// Stamps that are ahead of the clocks lose one part in so many, which is the rate at which NTP slews a clock.
+const SLEW_DIVISOR: u64 = 2_000;
 
 /// A reading of a clock, which is continued by this member's monotonic clock.
 #[derive(Clone, Copy, Default, Eq, Ord, PartialEq, PartialOrd)]
@@ -40,8 +42,9 @@ impl Clock {
         self.last_stamp = self.last_stamp.max(Reading::new(stamp, now));
     }
 
-    pub(super) const fn tick(&mut self) {
-        self.last_stamp.at_zero = self.last_stamp.at_zero.saturating_sub(SLEW);
+    pub(super) const fn tick(&mut self, tick: Duration) {
+        self.last_stamp.at_zero =
+            self.last_stamp.at_zero.saturating_sub(tick.as_micros() as u64 / SLEW_DIVISOR);
     }
 
     /// Returns `time`, or the continuation of the earlier stamps if that is later.
@@ -59,7 +62,6 @@ pub(super) fn majority_time(mut known: Vec<u64>, voters: usize) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
 
     use super::*;
 
@@ -74,7 +76,7 @@ mod tests {
         let mut clock = Clock::default();
         assert_eq!(clock.stamp(1_001 * SECOND, at(0)), 1_001 * SECOND);
         assert_eq!(clock.stamp(1_005 * SECOND, at(5)), 1_006 * SECOND);
-        (0..30_000).for_each(|_| clock.tick());
+        (0..30_000).for_each(|_| clock.tick(Duration::from_millis(100)));
         assert_eq!(clock.stamp(4_000 * SECOND, at(3_000)), 4_000 * SECOND);
     }
 

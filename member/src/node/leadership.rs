@@ -1,15 +1,20 @@
 //! When a leader transfers its leadership, and to which member.
 
+use std::time::Duration;
+
 use super::warnings::Warning;
 use super::{ELECTION_TICKS, Node};
 use crate::StateMachine;
 use crate::rules::Rule;
 
-/// The wait before a transfer doubles so often, so that members that are slow by turns do not pass the leadership around.
+/// A leader transfers its leadership when another voter has been ahead for so long.
+const WAIT: Duration = Duration::from_secs(1);
+
+/// That wait doubles so often, so that members that are slow by turns do not pass the leadership around.
 const DOUBLINGS_MAX: u32 = 5;
 
-/// The wait is short again after a minute in which the state machine has kept up.
-const CALM_TICKS: usize = 600;
+/// The wait is short again when the state machine has kept up for so long.
+const CALM_TIME: Duration = Duration::from_secs(60);
 
 /// A report of a follower has at least the entries that were committed so many ticks ago, if its state machine keeps up.
 const REPORT_TICKS: usize = 3;
@@ -37,7 +42,7 @@ impl<S: StateMachine> Node<S> {
             || self.is_behind()
             || self.progress.index() < self.indexes_ago(ELECTION_TICKS).committed;
         self.transfers.calm_ticks = if is_stalled { 0 } else { self.transfers.calm_ticks + 1 };
-        if self.transfers.calm_ticks == CALM_TICKS {
+        if self.transfers.calm_ticks == self.ticks_in(CALM_TIME) {
             self.transfers.recent = 0;
         }
         let may_transfer = is_stalled && self.is_leader() && Rule::StalledLeaderTransfers.holds();
@@ -45,7 +50,7 @@ impl<S: StateMachine> Node<S> {
         for (id, peer) in &mut self.peers {
             peer.contact.ahead_ticks = if ahead.contains(id) { peer.contact.ahead_ticks + 1 } else { 0 };
         }
-        let wait = ELECTION_TICKS << self.transfers.recent.min(DOUBLINGS_MAX);
+        let wait = self.ticks_in(WAIT) << self.transfers.recent.min(DOUBLINGS_MAX);
         if let Some(next) = ahead.into_iter().find(|id| self.peers[id].contact.ahead_ticks >= wait) {
             let url = &self.membership.members[&next].url;
             let text =

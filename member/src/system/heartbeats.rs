@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use raft::eraftpb::{Message, MessageType};
 use raftring::Transport;
@@ -14,7 +15,7 @@ use raftring::raft_rs::from_raft_rs;
 
 use super::{lock, spawn};
 use crate::Failure;
-use crate::node::{ELECTION_TICKS, TICK};
+use crate::node::ELECTION_TICKS;
 
 /// Its thread ends when it is dropped.
 pub(super) struct Heartbeats {
@@ -30,12 +31,12 @@ struct Last {
 }
 
 impl Heartbeats {
-    pub(super) fn start(transport: Transport) -> Result<Self, Failure> {
+    pub(super) fn start(transport: Transport, tick: Duration) -> Result<Self, Failure> {
         let last = Arc::<Mutex<Last>>::default();
         let (runs, ended) = channel();
         let shared_last = Arc::clone(&last);
         spawn("raft-heartbeat", move || {
-            while ended.recv_timeout(TICK) == Err(RecvTimeoutError::Timeout) {
+            while ended.recv_timeout(tick) == Err(RecvTimeoutError::Timeout) {
                 let due = lock(&shared_last).tick();
                 let _ = transport.send(due.into_iter().filter_map(|message| from_raft_rs(message).ok()));
             }
@@ -81,7 +82,6 @@ impl Last {
 #[cfg(test)]
 mod tests {
     use std::sync::mpsc::sync_channel;
-    use std::time::Duration;
 
     use raftring::{Config, Cores, CoresConfig, Listen};
 
@@ -123,7 +123,8 @@ mod tests {
         }
         let long = Duration::from_secs(90);
         leader.until_active(follower.id()).wait(long).expect("a connection");
-        let heartbeats = Heartbeats::start(Transport::clone(&leader)).expect("a thread");
+        let heartbeats =
+            Heartbeats::start(Transport::clone(&leader), Duration::from_millis(100)).expect("a thread");
         heartbeats.note_sent(&[message(MessageType::MsgHeartbeat, 2, 5)]);
         heartbeats.note_running(false);
         assert_eq!(received.recv_timeout(long).expect("a heartbeat").commit(), 5);
