@@ -8,16 +8,15 @@ use std::sync::Arc;
 use raftring::Transport;
 
 use crate::command::{Caller, Command, Kind};
-use crate::error::catching;
 use crate::node::Input;
 use crate::pending::Reply;
-use crate::system::Running;
+use crate::system::{Running, Startup};
 use crate::{ClientId, Config, Error, Failure, Pending, Refusal, StateMachine, WRITE_BYTES_MAX, url};
 
 /// A member of a cluster. Clones are the same member. Dropping the last one stops it, and waits for that.
 ///
 /// Every call works at every member and returns at once, with a [`Pending`] answer.
-pub struct Member<S: StateMachine>(Arc<Running<S>>);
+pub struct Member<S: StateMachine>(pub(crate) Arc<Running<S>>);
 
 /// The cluster as one member sees it. It may be out of date, and the indexes are updated ten times a second.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -45,12 +44,12 @@ impl<S: StateMachine> Member<S> {
     /// all other members a snapshot replaces it, with a warning if it differs from the cluster's initial state.
     ///
     /// Blocks until this member votes, which needs its state machine to catch up, and in a new cluster until all initial members do. So start those at the same time,
-    /// and in async code call it by `spawn_blocking`. A member that voted before waits for no other.
+    /// and in async code use [`Member::start`]. A member that voted before waits for no other.
     ///
     /// # Errors
     /// If a setting, the directory or the URL cannot be used, or after two minutes without progress.
     pub fn open(dir: impl AsRef<Path>, config: Config, state: S) -> Result<Self, Failure> {
-        catching(|| Ok(Self(Arc::new(Running::open(dir.as_ref(), config.checked()?, state)?))))
+        Self::open_with(dir.as_ref(), config, state, &Startup::default())
     }
 
     /// Applies a write at all members, once. The answer comes when it is on the disks of a majority and applied here.

@@ -14,5 +14,6 @@ mod processes;
 mod recovery;
 #[path = "../../../tests/common/skip.rs"]
 mod skip;
+mod starting;
 #[cfg(any(feature = "tls", feature = "tls-ring"))]
 mod tls;
