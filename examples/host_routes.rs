@@ -12,7 +12,6 @@
 
 use std::error::Error;
 use std::io::{Read, stdin};
-use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -54,13 +53,7 @@ fn serve(transport: &OnceLock<Transport>, request: Request, reply: Reply) {
     }
 }
 
-fn main() -> ExitCode {
-    let Err(error) = run() else { return ExitCode::SUCCESS };
-    eprintln!("{error}");
-    ExitCode::FAILURE
-}
-
-fn run() -> Result<(), Box<dyn Error>> {
+fn main() -> Result<(), Box<dyn Error>> {
     let address = std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:0".to_owned());
     let cores = Cores::start(&CoresConfig::here(1))?;
     let log = Arc::new(LogObserver::spawn(Level::Info, |line| eprintln!("{}: {line}", line.level))?);

@@ -11,7 +11,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{BufRead, BufReader, Write, stdin};
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::{Child, ChildStdin, ChildStdout, Command, ExitCode, Stdio};
+use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc::channel;
@@ -233,14 +233,8 @@ fn wait(processes: &mut [Process], writes: u64, words: &str) -> Result<(), Failu
     }
 }
 
-fn main() -> ExitCode {
-    let Err(error) = start() else { return ExitCode::SUCCESS };
-    eprintln!("{error}");
-    ExitCode::FAILURE
-}
-
 /// Starts the three processes, or is one of them.
-fn start() -> Result<(), Failure> {
+fn main() -> Result<(), Failure> {
     let arguments: Vec<_> = std::env::args().skip(1).collect();
     if let [process, folder, ports @ ..] = &arguments[..] {
         return run(process.parse()?, Path::new(folder), ports);

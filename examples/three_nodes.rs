@@ -156,13 +156,7 @@ fn add(member: &Running, id: u64, url: &str) {
     }
 }
 
-fn main() -> std::process::ExitCode {
-    let Err(error) = run_cluster() else { return std::process::ExitCode::SUCCESS };
-    eprintln!("{error}");
-    std::process::ExitCode::FAILURE
-}
-
-fn run_cluster() -> Result<(), Failure> {
+fn main() -> Result<(), Failure> {
     let cores = Cores::start(&CoresConfig::default())?;
     let ports: [_; 4] = array::from_fn(|_| TcpListener::bind("127.0.0.1:0").expect("a free port"));
     let urls = ports.each_ref().map(|port| format!("http://{}", port.local_addr().expect("it is bound")));

@@ -2,7 +2,7 @@
 //!
 //!     cargo run --example tokio_server
 
-use std::{error::Error, io, io::Read, process::ExitCode, sync::Arc, time::Duration};
+use std::{error::Error, io, io::Read, sync::Arc, time::Duration};
 
 use raftring::raftpb::{Message, MessageType, Snapshot, SnapshotMetadata};
 use raftring::{
@@ -69,13 +69,7 @@ fn message(kind: MessageType) -> Message {
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> ExitCode {
-    let Err(error) = run().await else { return ExitCode::SUCCESS };
-    eprintln!("{error}");
-    ExitCode::FAILURE
-}
-
-async fn run() -> Result<(), Box<dyn Error>> {
+async fn main() -> Result<(), Box<dyn Error>> {
     let cores = Cores::start(&CoresConfig::here(1))?;
     let (sender, mut inbox) = mpsc::channel(1024);
     let (one, two) = (start(1, &cores, sender.clone())?, start(2, &cores, sender)?);
@@ -114,13 +108,13 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
         let _guard = runtime.enter();
         let _listener = signal(SignalKind::interrupt()).expect("a listener");
-        let program = thread::spawn(super::main);
+        let program = thread::spawn(|| super::main().map_err(|error| error.to_string()));
         let start = Instant::now();
         while !program.is_finished() {
             assert!(start.elapsed() < Duration::from_secs(60), "it goes on");
             kill_process(getpid(), Signal::INT).expect("this process");
             thread::sleep(Duration::from_millis(10));
         }
-        assert_eq!(program.join().expect("no panic"), super::ExitCode::SUCCESS);
+        assert_eq!(program.join().expect("no panic"), Ok(()));
     }
 }

@@ -2,16 +2,12 @@
 //!
 //!     cargo run --example two_members
 
-use std::{error::Error, process::ExitCode, sync::Arc, sync::mpsc::sync_channel, time::Duration};
+use std::{error::Error, sync::Arc, sync::mpsc::sync_channel, time::Duration};
 
 use raftring::raftpb::{Message, MessageType};
 use raftring::{Config, Cores, CoresConfig, Level, Listen, LogObserver, Transport};
 
-fn main() -> ExitCode {
-    run().inspect_err(|error| eprintln!("{error}")).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
-}
-
-fn run() -> Result<(), Box<dyn Error>> {
+fn main() -> Result<(), Box<dyn Error>> {
     let cores = Cores::start(&CoresConfig::here(1))?;
     let (inbox, received) = sync_channel(1_000);
     let log = Arc::new(LogObserver::spawn(Level::Warn, |line| eprintln!("{line}"))?);

@@ -11,8 +11,8 @@ use crate::id::MemberId;
 use crate::sync::PinError;
 use crate::tls::TlsFileError;
 
-/// A setting is invalid.
-#[derive(Clone, Debug, Eq, Error, PartialEq)]
+/// A setting is invalid. `Debug` prints the message, so that `main` can return it.
+#[derive(Clone, Eq, Error, PartialEq)]
 #[error("{setting}: {advice}")]
 pub struct ConfigError {
     /// The name of the field of `Config` or `CoresConfig`.
@@ -21,8 +21,14 @@ pub struct ConfigError {
     pub advice: String,
 }
 
-/// `Cores::start` or `Transport::start` failed.
-#[derive(Debug, Error)]
+impl fmt::Debug for ConfigError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+/// `Cores::start` or `Transport::start` failed. `Debug` prints the message, so that `main` can return it.
+#[derive(Error)]
 #[non_exhaustive]
 pub enum StartError {
     /// A setting is invalid.
@@ -68,6 +74,12 @@ pub enum StartError {
     /// The cores were already stopped.
     #[error("these cores were stopped: start new ones")]
     CoresStopped,
+}
+
+impl fmt::Debug for StartError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
 }
 
 const BIND_UNIX_ADVICE: &str = "choose a path of at most 107 bytes in a directory that is writable, with no other \

@@ -4,9 +4,7 @@
 
 mod map;
 
-use std::{
-    collections::BTreeMap, error::Error, net::TcpListener, process::ExitCode, sync::Arc, time::Duration,
-};
+use std::{collections::BTreeMap, error::Error, net::TcpListener, sync::Arc, time::Duration};
 
 use openraft::{BasicNode, Raft};
 use raftring::{Config, Cores, CoresConfig, Level, Listen, LogObserver};
@@ -51,12 +49,8 @@ async fn lead(raft: &Raft<Types, Machine<Types, Map>>) {
     leads.expect("raft runs");
 }
 
-fn main() -> ExitCode {
-    run().inspect_err(|error| eprintln!("{error}")).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
-}
-
 #[tokio::main]
-async fn run() -> Result<(), Box<dyn Error>> {
+async fn main() -> Result<(), Box<dyn Error>> {
     let cores = Cores::start(&CoresConfig::here(1))?;
     let mut members = Vec::new();
     for id in 1..=3 {

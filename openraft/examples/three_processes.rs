@@ -9,11 +9,12 @@
 mod map;
 mod server;
 
-use std::io;
-use std::process::{Child, Command, ExitCode};
+use std::process::{Child, Command};
+
+use server::Failure;
 
 /// Starts three members, and waits until they end.
-fn start_all(host: &str) -> io::Result<ExitCode> {
+fn start_all(host: &str) -> Result<(), Failure> {
     let folder = std::env::temp_dir().join(format!("three_processes-{}", std::process::id()));
     std::fs::create_dir(&folder)?;
     let start = |id: u16| {
@@ -32,22 +33,19 @@ fn start_all(host: &str) -> io::Result<ExitCode> {
         members[1].id(),
         members[2].id()
     );
-    let mut code = ExitCode::SUCCESS;
+    let mut has_failed = false;
     for mut member in members {
-        // A member that a signal has ended has no code.
-        if member.wait()?.code().is_some() {
-            code = ExitCode::FAILURE;
-        }
+        // A member that was killed by a signal has no exit code.
+        has_failed |= member.wait()?.code().is_some();
     }
     std::fs::remove_dir_all(folder)?;
-    Ok(code)
+    if has_failed { Err("a member has failed".into()) } else { Ok(()) }
 }
 
-fn main() -> ExitCode {
-    let ended = match &std::env::args().skip(1).collect::<Vec<_>>()[..] {
+fn main() -> Result<(), Failure> {
+    match &std::env::args().skip(1).collect::<Vec<_>>()[..] {
         [] => start_all("127.0.0.1"),
         [host] => start_all(host),
-        _ => Ok(server::main()),
-    };
-    ended.inspect_err(|error| eprintln!("{error}")).unwrap_or(ExitCode::FAILURE)
+        arguments => server::run(arguments),
+    }
 }

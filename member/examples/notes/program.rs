@@ -1,5 +1,4 @@
-use std::{env, error::Error, io, process::ExitCode, sync::Arc};
-use raftring_member::raftring::{Level, LogObserver};
+use std::{env, error::Error, io};
 use raftring_member::{Config, Entry, Member, StateMachine};
 
 struct Notes(String);
@@ -10,18 +9,13 @@ impl StateMachine for Notes {
     fn restore(self, from: &mut dyn io::BufRead) -> io::Result<Self> { io::read_to_string(from).map(Self) }
 }
 
-fn main() -> ExitCode {
-    run().inspect_err(|error| eprintln!("{error}")).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
-}
-
-fn run() -> Result<(), Box<dyn Error>> {
-    let port = env::args().nth(1).ok_or("give this member's port, then those of the others")?;
+fn main() -> Result<(), Box<dyn Error>> {
+    let port = env::args().nth(1).ok_or("usage: notes PORT [OTHER_PORTS...]")?;
     let url = |port: String| format!("http://localhost:{port}");
-    let mut config = Config::new("notes", url(port.clone()), env::args().skip(2).map(url));
-    config.observer = Arc::new(LogObserver::spawn(Level::Warn, |line| eprintln!("{line}"))?);
-    let member = Member::open(format!("notes-{port}"), config, Notes(String::new()))?; // at every start
+    let config = Config::new("notes", url(port.clone()), env::args().skip(2).map(url));
+    let member = Member::open(format!("notes-{port}"), config, Notes(String::new()))?; // bootstraps, joins or restarts
     for line in io::stdin().lines() {
-        member.write(line? + ";").wait()?; // or `.await`; then it is on the disks of a majority
+        member.write(line? + ";").wait()?; // or `.await`: persisted on a majority, and applied here
         println!("{}", member.read(|notes| notes.0.clone()).wait()?); // linearizable, at any member
     }
     Ok(())

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use raftring_openraft::{Disk, Machine, Network, stopped};
 
 use super::map::{Map, Set, Types};
 
-type Failure = Box<dyn Error + Send + Sync>;
+pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 
 /// How long a client waits for a leader and its response.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -23,12 +22,6 @@ struct Member {
     network: Network<Types>,
     raft: Raft<Types, Machine<Types, Map>>,
     map: Machine<Types, Map>,
-}
-
-pub(crate) fn main() -> ExitCode {
-    let Err(error) = run(&std::env::args().skip(1).collect::<Vec<_>>()) else { return ExitCode::SUCCESS };
-    eprintln!("{error}");
-    ExitCode::FAILURE
 }
 
 /// Runs a member until its raft ends.

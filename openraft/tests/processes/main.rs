@@ -5,7 +5,6 @@ mod commands;
 #[path = "../../examples/map/mod.rs"]
 mod map;
 #[path = "../../examples/server/mod.rs"]
-#[expect(dead_code, reason = "`main` is that of the example")]
 mod server;
 #[path = "../../../tests/common/skip.rs"]
 mod skip;

@@ -8,7 +8,6 @@ mod map;
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -30,10 +29,8 @@ struct Member {
     map: Machine<Types, Map>,
 }
 
-fn main() -> ExitCode {
-    let Err(error) = run(&std::env::args().skip(1).collect::<Vec<_>>()) else { return ExitCode::SUCCESS };
-    eprintln!("{error}");
-    ExitCode::FAILURE
+fn main() -> Result<(), Failure> {
+    run(&std::env::args().skip(1).collect::<Vec<_>>())
 }
 
 /// Runs a member until its raft ends.

@@ -37,7 +37,9 @@ const SNAPSHOT: &str = "snapshot";
 const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(600);
 
 /// Why a member's file cannot be opened, read or written.
-#[derive(Debug, thiserror::Error)]
+///
+/// `Debug` prints the message, so that `main` can return it.
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum DiskError {
     /// The file is open already.
@@ -60,6 +62,12 @@ pub enum DiskError {
     /// The state machine has panicked, or has not saved a snapshot.
     #[error("the state machine has failed: look for its error or panic, and restart the member")]
     Machine,
+}
+
+impl fmt::Debug for DiskError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
 }
 
 impl From<DiskError> for io::Error {
