@@ -37,11 +37,11 @@ check_openraft_packages() {
         --features raftring/prometheus,raftring/tracing,raftring-openraft/disk,raftring-openraft-09/disk)
 }
 
-# readme_program <text>: prints the README's whole program that contains this text.
+# readme_program <text>: prints the complete program of the README or the integration guide that contains this text.
 readme_program() {
     awk -v text="$1" '
         /^```/ { if (block ~ /fn main/ && index(block, text)) printf "%s", block; block = ""; next }
-        { block = block $0 "\n" }' README.md
+        { block = block $0 "\n" }' README.md docs/integration.md
 }
 
 run_readme_programs() {

@@ -106,12 +106,12 @@ fn code_in_documents_is_that_of_an_example() {
         path: paths.join(" or "),
         text: paths.map(|path| &*of(path).text).concat(),
     };
-    let programs = either(["examples/two_members.rs", "member/examples/notes/program.rs"]);
-    assert_tidy(&documents::excerpts(readme, &programs));
+    assert_tidy(&documents::excerpts(readme, of("member/examples/notes/program.rs")));
     let machines = either(["member/examples/map.rs", "member/tests/member/database.rs"]);
     assert_tidy(&documents::excerpts(of("docs/member.md"), &machines));
     assert_tidy(&documents::long_excerpts(readme));
-    assert_tidy(&documents::excerpts(integration, three_nodes));
+    let programs = either(["examples/two_members.rs", "examples/three_nodes.rs"]);
+    assert_tidy(&documents::excerpts(integration, &programs));
     assert_tidy(&documents::long_example(three_nodes));
     let openraft = either(["openraft/examples/server/mod.rs", "openraft/examples/map/mod.rs"]);
     assert_tidy(&documents::excerpts(of("docs/openraft.md"), &openraft));

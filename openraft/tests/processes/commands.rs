@@ -67,7 +67,7 @@ fn those_of_the_page_work() {
     let blocks = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
     let script: String = blocks.filter(|block| block.contains("# prints ")).collect();
     let host = new_host();
-    // The example has the modules that the page prints.
+    // The example has the modules that the page copies.
     let program = example("three_processes").display().to_string();
     let script = script.replace("target/debug/map", &program).replace("127.0.0.1", &host);
     let expected: Vec<_> = script.lines().filter_map(|line| line.split("# prints ").nth(1)).collect();
