@@ -1,7 +1,7 @@
-//! Golden bytes: every worked example of the protocol reference (6.4 and 7.5) in both directions, and the
-//! rows of rafthttp's codec tests (section 18).
+//! Golden bytes: the examples of the protocol reference (6.4 and 7.5) and other messages in both directions, and the
+//! rows of rafthttp's codec tests.
 //!
-//! The bytes were copied from the reference, which took them from etcd; none were produced by the encoders
+//! The bytes were taken from etcd; none were produced by the encoders
 //! under test. `A`, `B` and `C` are the dialect names of the reference.
 
 use Dialect::{V3_4 as A, V3_6 as B, V3_7 as C};
@@ -42,7 +42,7 @@ fn append(term: u64, log_term: u64, index: u64, entries: Vec<Entry>, commit: u64
     }
 }
 
-/// The example of 6.4 and 7.5.3.
+/// The example of 6.4.
 fn two_entry_append() -> Message {
     append(3, 3, 10, vec![entry(3, 11, Some("hi")), entry(3, 12, None)], 9)
 }
@@ -170,7 +170,7 @@ fn check_small<M: prost::Message + Default + PartialEq + std::fmt::Debug>(name: 
     assert_eq!(M::decode(&*hex(bytes)), Ok(value), "{name}");
 }
 
-/// The small values of 7.5, encoded by the generated types.
+/// Small values, encoded by the generated types.
 #[test]
 fn small_values_encode_and_decode_as_the_reference_bytes() {
     let zero = Entry { r#type: Some(0), ..entry(0, 0, None) };
@@ -191,7 +191,7 @@ fn small_values_encode_and_decode_as_the_reference_bytes() {
     check_small("conf change v2, all zero", change, "0800");
 }
 
-/// The entries of 7.5, extracted from an AppEntries frame (17 bytes before them, 8 after).
+/// Entries, extracted from an AppEntries frame (17 bytes before them, 8 after).
 #[test]
 fn small_entries_encode_to_the_reference_bytes() {
     let empty = Entry { data: Some(Bytes::new()), ..Entry::default() };
