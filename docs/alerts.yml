@@ -1,7 +1,7 @@
 # Alerting rules for Prometheus: add this file to `rule_files`. See "Alerts and dashboard" in metrics-and-events.md.
 #
-# The times suit an election timeout of 1 s. A counter by member has no series before its first event, which `increase`
-# does not see: `m unless m offset ...` finds it.
+# The thresholds assume an election timeout of 1 s. A per-member counter has no series before its first increment, which
+# `increase` misses: `m unless m offset ...` catches it.
 groups:
   # For members that export raftring_member_*: see "Metrics" in raft-rs.md.
   - name: raftring-member
@@ -11,10 +11,10 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Member {{ $labels.Local }} knows no leader: check that a majority runs and can reach it."
+          summary: "Member {{ $labels.Local }} has no leader: check that a majority is running and reachable."
 
-      # A member that stops leaves the gauges, and so does a process that is not scraped. The alert lasts for an hour, also
-      # for a member that was removed on purpose.
+      # The gauge disappears when a member stops or is not scraped. The alert lasts for an hour, even if the member was
+      # removed on purpose.
       - alert: RaftringMemberStopped
         expr: max_over_time(raftring_member_has_leader[1h]) unless on (job, Local) raftring_member_has_leader
         for: 1m
@@ -30,13 +30,13 @@ groups:
         annotations:
           summary: "The raft loop of member {{ $labels.Local }} is blocked: check its disk and its state machine."
 
-      # With many groups the counter is their sum: multiply the 3 by their number.
+      # With multi-raft the counter is the sum of all groups: multiply the 3 by their number.
       - alert: RaftringFrequentElections
         expr: increase(raftring_member_leader_changes_total[15m]) > 3
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Member {{ $labels.Local }} sees frequent changes of leader: check sync times and round trips."
+          summary: "Member {{ $labels.Local }} sees frequent leader changes: check fsync latency and round trips."
 
       - alert: RaftringApplyBehind
         expr: raftring_member_commit_index - raftring_member_applied_index > 5000
@@ -59,18 +59,18 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "1 % of the syncs of member {{ $labels.Local }} take over 0.5 s: check its disk."
+          summary: "The p99 fsync latency of member {{ $labels.Local }} is above 0.5 s: check its disk."
 
       - alert: RaftringSlowRounds
         expr: histogram_quantile(0.99, rate(raftring_member_round_seconds_bucket[5m])) > 0.5
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "1 % of the raft rounds of member {{ $labels.Local }} take over 0.5 s: check its CPU, disk and state machine."
+          summary: "The p99 raft loop round of member {{ $labels.Local }} is above 0.5 s: check its CPU, disk and state machine."
 
   - name: raftring-transport
     rules:
-      # `etcd_network_active_peers == 0` would miss peers that were never active, and go on after a peer was removed.
+      # `etcd_network_active_peers == 0` would miss peers that were never active, and keep firing for removed peers.
       - alert: RaftringPeerUnreachable
         expr: >-
           label_replace(raftring_lane_messages{Lane="msgapp"}, "Remote", "$1", "To", "(.+)")
@@ -78,7 +78,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Member {{ $labels.Local }} cannot reach peer {{ $labels.To }}: check that it runs, and its URL."
+          summary: "Member {{ $labels.Local }} cannot reach peer {{ $labels.To }}: check the peer's process and URL."
 
       - alert: RaftringSlowFollower
         expr: >-
@@ -88,7 +88,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Follower {{ $labels.To }} answers ten times slower than the fastest: check its disk, CPU and network."
+          summary: "Follower {{ $labels.To }} acks appends ten times slower than the fastest follower: check its disk, CPU and network."
 
       - alert: RaftringSlowRoundTrips
         expr: >-
@@ -134,7 +134,7 @@ groups:
         annotations:
           summary: "A snapshot to peer {{ $labels.To }} has failed: the log of {{ $labels.instance }} has the cause."
 
-      # The gauge is the maximum since the start, so this finds each new maximum.
+      # The gauge is the maximum since startup, so this fires on each new maximum.
       - alert: RaftringCoreBlocked
         expr: raftring_core_late_seconds_max > 0.1 and delta(raftring_core_late_seconds_max[5m]) > 0
         labels: {severity: warning}
