@@ -55,7 +55,7 @@ pub trait Raft: Send + Sync + 'static {
     /// after 1 ms, then at growing intervals of at most 100 ms. Meanwhile a `msgapp` stream is not read, so that its
     /// sender waits and nothing is lost. After 3 s at most it is read again, because the sender would close it. What then
     /// exceeds 4,096 waiting messages or 64 MiB is dropped and reported as `RejectReason::HostFull`, appends first. The
-    /// `message` stream is always read, because it carries heartbeats. `docs/drop-policy.md` has the details.
+    /// `message` stream is always read, because it carries heartbeats. `docs/limits.md` has the details.
     ///
     /// A message from `POST /raft` or of a snapshot that is not taken is answered with status 500.
     ///

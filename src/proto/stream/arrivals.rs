@@ -1,5 +1,5 @@
 //! Received messages that wait because the application has not taken them. They are offered again in order, in front of newer
-//! ones, and are bounded: "Received messages" in `docs/drop-policy.md`.
+//! ones, and are bounded: "Backpressure" in `docs/limits.md`.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
