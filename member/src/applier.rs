@@ -1,10 +1,11 @@
 //! Runs the state machine. It gets writes, reads and snapshot requests through one queue, so it needs no lock: a read sees
 //! all writes before it, and a snapshot has the state of its index.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, UNIX_EPOCH};
-use std::{io, mem};
+use std::{io, iter};
 
 use bytes::Bytes;
 
@@ -14,9 +15,9 @@ use crate::error::catching;
 use crate::pending::Reply;
 use crate::rules::Rule;
 use crate::store::Dir;
-use crate::store::record::{Checkpoint, Snapshot};
+use crate::store::record::{Checkpoint, Snapshot, StoredEntry};
 use crate::store::snapshot_file::{self, Head};
-use crate::{Entry, Error, Failure, FrozenView, StateMachine};
+use crate::{Entry, Error, Failure, FrozenView, StateMachine, pack};
 
 /// One call of `StateMachine::apply_all` ends with the write that reaches one of these.
 const BATCH_WRITES_MAX: usize = if cfg!(test) { 8 } else { 1_024 };
@@ -29,14 +30,45 @@ pub(crate) const FREEZE_COPY: &str =
 /// Answers a read from the state, or with an error.
 pub(crate) type Read<S> = Box<dyn FnOnce(Result<&S, Error>) + Send>;
 
+/// How far a member has applied its log.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Position {
+    /// The last entry.
+    pub(crate) index: u64,
+    pub(crate) term: u64,
+    /// What the application's indexes are ahead of raft's: each pack adds its writes after the first.
+    pub(crate) shift: u64,
+    /// The bytes of the entries since the checkpoint from which this member started.
+    pub(crate) bytes: u64,
+}
+
+impl Position {
+    pub(crate) const fn of(checkpoint: &Checkpoint, bytes: u64) -> Self {
+        Self {
+            index: checkpoint.snapshot.index,
+            term: checkpoint.snapshot.term,
+            shift: checkpoint.head.shift,
+            bytes,
+        }
+    }
+
+    pub(crate) fn advance(&mut self, entry: &StoredEntry, command: Option<&Command>) {
+        assert_eq!(entry.index, self.index + 1, "entries are applied in order, and once");
+        let shift = self.shift + command.map_or(0, |command| command.count() - 1);
+        *self = Self { index: entry.index, term: entry.term, shift, bytes: self.bytes + entry.bytes() };
+    }
+
+    /// The application's index of the entry, or of its last write.
+    pub(crate) const fn write_index(&self) -> u64 {
+        self.index + self.shift
+    }
+}
+
 pub(crate) enum Work<S: StateMachine> {
-    /// The command of the entry at an index.
-    Apply(u64, Command, Option<Caller<S::Answer>>),
-    /// Follows the work of all entries up to this index, some of which have none. Has their bytes since the start.
-    Advance {
-        index: u64,
-        bytes: u64,
-    },
+    /// The command of an entry, with the callers of its last calls. The others have timed out, or wait at another member.
+    Apply(Position, Command, Vec<Caller<S::Answer>>),
+    /// Follows the work of all entries up to this one, some of which have none.
+    Advance(Position),
     Read(Read<S>),
     /// Makes the state durable: by a sync if the state machine can, and otherwise in a snapshot file.
     Checkpoint {
@@ -69,6 +101,7 @@ pub(crate) enum Outcome {
 #[derive(Default)]
 pub(crate) struct Progress {
     index: AtomicU64,
+    write_index: AtomicU64,
     bytes: AtomicU64,
     time: AtomicU64,
     saved: Arc<AtomicU64>,
@@ -79,6 +112,11 @@ impl Progress {
     /// The last entry that is applied.
     pub(crate) fn index(&self) -> u64 {
         self.index.load(Relaxed)
+    }
+
+    /// The same as the application counts. It may be within a pack.
+    pub(crate) fn write_index(&self) -> u64 {
+        self.write_index.load(Relaxed)
     }
 
     /// The bytes of the entries that were applied since the start.
@@ -101,9 +139,13 @@ impl Progress {
         self.unrestored.load(Relaxed)
     }
 
-    fn advance(&self, index: u64) {
-        assert!(index >= self.index(), "the state goes back to entry {index}");
+    fn advance(&self, index: u64, write_index: u64) {
+        assert!(
+            index >= self.index() && write_index >= self.write_index(),
+            "the state goes back to entry {index}"
+        );
         self.index.store(index, Relaxed);
+        self.write_index.store(write_index, Relaxed);
     }
 }
 
@@ -133,8 +175,13 @@ impl StateView {
 /// A write that waits for the others of its batch.
 struct Write<A> {
     index: u64,
+    /// The last entry that is complete with this write.
+    completes: u64,
+    term: u64,
     time: u64,
-    data: Bytes,
+    /// Which of the batch's buffers has its data, and where.
+    buffer: usize,
+    range: Range<usize>,
     reply: Option<Reply<A>>,
 }
 
@@ -147,9 +194,10 @@ pub(crate) struct Applier<S: StateMachine> {
     time: u64,
     clients: Clients,
     batch: Vec<Write<S::Answer>>,
+    buffers: Vec<Bytes>,
     batch_bytes: usize,
-    /// The index and the bytes of the last `Work::Advance`, which count once the batch is applied.
-    reached: (u64, u64),
+    /// The last `Work::Advance`, which counts once the batch is applied.
+    reached: Position,
     logger: slog::Logger,
 }
 
@@ -158,21 +206,27 @@ impl<S: StateMachine> Applier<S> {
     pub(crate) fn new(state: S, index: u64, logger: slog::Logger) -> Self {
         Self {
             state,
-            progress: Arc::new(Progress { index: index.into(), ..Progress::default() }),
+            progress: Arc::new(Progress {
+                index: index.into(),
+                write_index: index.into(),
+                ..Progress::default()
+            }),
             skipped: 0,
             last_write: 0,
             time: 0,
             clients: Clients::default(),
             batch: Vec::new(),
             batch_bytes: 0,
-            reached: (0, 0),
+            buffers: Vec::new(),
+            reached: Position { index, ..Position::default() },
             logger,
         }
     }
 
     /// Continues from a checkpoint. Its file is read only if the state machine lacks some of its writes.
     pub(crate) fn restore(mut self, dir: &impl Dir, checkpoint: Checkpoint) -> Result<Self, Failure> {
-        let Head { index, last_write, time, clients } = checkpoint.head;
+        self.reached = Position::of(&checkpoint, self.reached.bytes);
+        let Head { index, last_write, time, clients, .. } = checkpoint.head;
         self.skipped = self.state.applied();
         if self.skipped == 0 || self.skipped < last_write {
             if checkpoint.file_bytes.is_none() {
@@ -186,7 +240,7 @@ impl<S: StateMachine> Applier<S> {
             self.state = self.state.restore(&mut file).map_err(|error| Failure::Restore(Arc::new(error)))?;
             self.progress.unrestored.store(0, Relaxed);
             self.skipped = if Rule::NoWriteIsInSnapshotTwice.holds() { self.state.applied() } else { 0 };
-            if self.skipped > index {
+            if self.skipped > self.reached.write_index() {
                 let ahead = format!(
                     "snapshot {index} has writes up to {}, which are not applied again",
                     self.skipped
@@ -198,7 +252,7 @@ impl<S: StateMachine> Applier<S> {
         self.time = time;
         self.clients = Clients::from_list(clients);
         self.progress.time.store(time, Relaxed);
-        self.progress.advance(index);
+        self.progress.advance(index, self.reached.write_index());
         Ok(self)
     }
 
@@ -209,9 +263,8 @@ impl<S: StateMachine> Applier<S> {
         mut done: impl FnMut(Outcome),
     ) -> Result<Self, Failure> {
         for work in work {
-            let is_full = self.batch.len() >= BATCH_WRITES_MAX || self.batch_bytes >= BATCH_BYTES_MAX;
             let joins_batch = match work {
-                Work::Apply(..) | Work::Advance { .. } => !is_full,
+                Work::Apply(..) | Work::Advance(_) => true,
                 Work::Checkpoint { .. } => !Rule::WorkIsInOrder.holds(),
                 _ => false,
             };
@@ -219,8 +272,8 @@ impl<S: StateMachine> Applier<S> {
                 self.apply_batch()?;
             }
             match work {
-                Work::Apply(index, command, caller) => self.add(index, command, caller),
-                Work::Advance { index, bytes } => self.reached = (index, bytes),
+                Work::Apply(position, command, callers) => self.add(position, &command, callers)?,
+                Work::Advance(position) => self.reached = position,
                 Work::Read(read) => read(Ok(&self.state)),
                 Work::Checkpoint { snapshot, needs_file, may_copy } => {
                     done(self.checkpoint(snapshot, needs_file, may_copy, dir)?);
@@ -236,28 +289,78 @@ impl<S: StateMachine> Applier<S> {
         Ok(self)
     }
 
-    /// Adds a command to the batch, if it is a write that the state machine must get.
-    fn add(&mut self, index: u64, command: Command, caller: Option<Caller<S::Answer>>) {
-        if command.kind() == Kind::NewClient {
-            let id = self.clients.create(index);
-            if let Some(Caller::NewClient(reply)) = caller {
-                reply.send(Ok(id));
+    /// Adds the writes of a command to the batch.
+    fn add(
+        &mut self,
+        at: Position,
+        command: &Command,
+        callers: Vec<Caller<S::Answer>>,
+    ) -> Result<(), Failure> {
+        let without_caller = command.count() as usize - callers.len();
+        let mut callers =
+            iter::repeat_with(|| None).take(without_caller).chain(callers.into_iter().map(Some));
+        let mut caller = || callers.next().flatten();
+        let last = at.write_index();
+        match command.kind() {
+            Kind::NewClient => {
+                let id = self.clients.create(last);
+                if let Some(Caller::NewClient(reply)) = caller() {
+                    reply.send(Ok(id));
+                }
+                Ok(())
             }
-            return;
+            Kind::Pack => (pack::unpack(&command.data).zip(last + 1 - command.count()..))
+                .try_for_each(|(write, index)| self.add_write(at, command, index, write, caller())),
+            kind => {
+                let once = (kind == Kind::WriteOnce).then_some((command.client, command.number));
+                self.add_write(
+                    at,
+                    command,
+                    last,
+                    pack::Write { range: 0..command.data.len(), once },
+                    caller(),
+                )
+            }
         }
-        if command.kind() == Kind::WriteOnce
-            && let Err(error) = self.clients.admit(command.client, command.number, index)
+    }
+
+    /// Adds a write to the batch, if the state machine must get it.
+    fn add_write(
+        &mut self,
+        at: Position,
+        command: &Command,
+        index: u64,
+        write: pack::Write,
+        caller: Option<Caller<S::Answer>>,
+    ) -> Result<(), Failure> {
+        if let Some(Err(error)) = write.once.map(|(client, number)| self.clients.admit(client, number, index))
         {
-            return caller.map_or((), |caller| caller.fail(error));
+            caller.into_iter().for_each(|caller| caller.fail(error.clone()));
+            return Ok(());
+        }
+        if self.batch.len() >= BATCH_WRITES_MAX || self.batch_bytes >= BATCH_BYTES_MAX {
+            self.apply_batch()?;
         }
         assert!(index > self.last_write, "write {index} follows write {}", self.last_write);
         self.last_write = index;
         self.time = self.time.max(command.time);
-        if index > self.skipped {
-            let reply = if let Some(Caller::Write(reply)) = caller { Some(reply) } else { None };
-            self.batch_bytes += command.data.len();
-            self.batch.push(Write { index, time: self.time, data: command.data, reply });
+        if index <= self.skipped {
+            return Ok(());
         }
+        if self.batch.last().is_none_or(|last| last.index + command.count() <= at.write_index()) {
+            self.buffers.push(command.data.clone());
+        }
+        self.batch_bytes += write.range.len();
+        self.batch.push(Write {
+            index,
+            completes: at.index - u64::from(index < at.write_index()),
+            term: at.term,
+            time: self.time,
+            buffer: self.buffers.len() - 1,
+            range: write.range,
+            reply: if let Some(Caller::Write(reply)) = caller { Some(reply) } else { None },
+        });
+        Ok(())
     }
 
     fn apply_batch(&mut self) -> Result<(), Failure> {
@@ -269,30 +372,34 @@ impl<S: StateMachine> Applier<S> {
                 Failure::Panicked(format!("{text} (before the answer to write {index})"))
             })?;
             self.batch.clear();
+            self.buffers.clear();
             self.batch_bytes = 0;
         }
-        let (index, bytes) = self.reached;
-        self.progress.advance(index.max(self.progress.index()));
-        self.progress.bytes.store(bytes, Relaxed);
+        if self.reached.write_index() >= self.progress.write_index() {
+            self.progress.advance(self.reached.index, self.reached.write_index());
+        }
+        self.progress.bytes.store(self.reached.bytes, Relaxed);
         self.progress.time.store(self.time, Relaxed);
         Ok(())
     }
 
     /// The default of `apply_all` is lazy, so a slow write does not hold back the answers before it.
     fn answer_batch(&mut self, answered: &mut usize) -> Result<(), Failure> {
-        let (entries, replies): (Vec<_>, Vec<_>) = (self.batch.iter_mut())
-            .map(|Write { index, time, data, reply }| {
-                (Entry::new(data, *index, UNIX_EPOCH + Duration::from_micros(*time)), reply)
-            })
-            .unzip();
+        let entry = |write: &Write<_>| Entry {
+            data: &self.buffers[write.buffer][write.range.clone()],
+            index: write.index,
+            time: UNIX_EPOCH + Duration::from_micros(write.time),
+            term: write.term,
+        };
+        let entries: Vec<_> = self.batch.iter().map(entry).collect();
         let mut answers = self.state.apply_all(&entries);
-        for (entry, reply) in entries.iter().zip(replies) {
+        for write in &mut self.batch {
             let answer = answers
                 .next()
                 .ok_or_else(|| Failure::Panicked("`apply_all` has too few answers".to_owned()))?;
-            self.progress.advance(entry.index);
+            self.progress.advance(write.completes, write.index);
             *answered += 1;
-            if let Some(reply) = mem::take(reply) {
+            if let Some(reply) = write.reply.take() {
                 reply.send(Ok(answer));
             }
         }
@@ -309,7 +416,13 @@ impl<S: StateMachine> Applier<S> {
         dir: &impl Dir,
     ) -> Result<Outcome, Failure> {
         let clients = if Rule::ClientsAreInSnapshot.holds() { self.clients.to_list() } else { Vec::new() };
-        let head = Head { index: snapshot.index, last_write: self.last_write, time: self.time, clients };
+        let head = Head {
+            index: snapshot.index,
+            last_write: self.last_write,
+            time: self.time,
+            clients,
+            shift: self.reached.shift,
+        };
         let checkpoint = Checkpoint { snapshot, head, file_bytes: None };
         if !needs_file && self.sync()? {
             return Ok(Outcome::Report(Report::Checkpoint(checkpoint)));

@@ -1,10 +1,13 @@
 //! What the entries of the log contain, and how commands travel to the leader.
 
+use std::ops::Range;
+
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message as _;
 
 use crate::pending::Reply;
-use crate::{ClientId, Error, Failure, url};
+use crate::protocol::PROTOCOL;
+use crate::{ClientId, Error, Failure, pack, url};
 
 /// The size of one write.
 pub const WRITE_BYTES_MAX: usize = 8 << 20;
@@ -28,9 +31,13 @@ pub(crate) enum Kind {
     NewClient = 3,
     Allow = 4,
     Remove = 5,
+    /// From here on the cluster uses the protocol in `number`, which all its members speak.
+    Upgrade = 6,
+    /// As many writes as `number` says: see [`pack`]. Needs protocol 2.
+    Pack = 7,
 }
 
-/// The data of an entry. A member ends at a kind that it does not know, so a new meaning needs a new kind.
+/// The data of an entry. A member stops at a kind that it does not know, so a new meaning needs a new kind.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Command {
     #[prost(enumeration = "Kind", tag = "1")]
@@ -48,7 +55,7 @@ pub(crate) struct Command {
     pub(crate) start: u64,
     #[prost(uint64, tag = "6")]
     pub(crate) call: u64,
-    /// For `WriteOnce`.
+    /// The client of a `WriteOnce`.
     #[prost(uint64, tag = "7")]
     pub(crate) client: u64,
     #[prost(uint64, tag = "8")]
@@ -73,11 +80,26 @@ impl Command {
     }
 
     pub(crate) fn is_about_members(&self) -> bool {
-        matches!(self.kind(), Kind::Allow | Kind::Remove)
+        matches!(self.kind(), Kind::Allow | Kind::Remove | Kind::Upgrade)
+    }
+
+    /// How many calls it has, and how many indexes it takes.
+    pub(crate) fn count(&self) -> u64 {
+        if self.kind() == Kind::Pack { self.number } else { 1 }
+    }
+
+    pub(crate) fn calls(&self) -> Range<u64> {
+        self.call..self.call.saturating_add(self.count())
     }
 
     fn is_valid(&self) -> bool {
-        self.kind() != Kind::Invalid && self.data.len() <= WRITE_BYTES_MAX
+        self.data.len() <= WRITE_BYTES_MAX
+            && match self.kind() {
+                Kind::Invalid => false,
+                Kind::Upgrade => self.number <= PROTOCOL.into(),
+                Kind::Pack => pack::is_valid(self),
+                _ => true,
+            }
     }
 }
 
@@ -132,7 +154,9 @@ impl Batch {
         let mut commands = Vec::new();
         while body.has_remaining() && commands.len() < BATCH_COMMANDS_MAX {
             let command = Command::decode_length_delimited(&mut body).ok().filter(Command::is_valid)?;
-            if command.is_about_members() && !url::is_normal(command.url()) {
+            // Only a leader proposes an upgrade.
+            if command.kind() == Kind::Upgrade || command.is_about_members() && !url::is_normal(command.url())
+            {
                 return None;
             }
             commands.push(command);
@@ -169,6 +193,8 @@ mod tests {
             vec![Command::new(Kind::Write, ""); BATCH_COMMANDS_MAX + 1],
             vec![Command::new(Kind::Write, vec![0; WRITE_BYTES_MAX + 1])],
             vec![Command::new(Kind::Remove, "no URL")],
+            vec![Command::new(Kind::Upgrade, "http://a:1")],
+            vec![Command::new(Kind::Pack, "")],
             vec![Command { kind: 99, ..Command::default() }],
         ] {
             assert!(Batch::decode(batch(commands).encode()).is_none());

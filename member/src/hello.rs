@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use crate::membership::Membership;
-use crate::protocol::PROTOCOL;
+use crate::protocol::{FIRST_PROTOCOL, PROTOCOL};
 use crate::rules::Rule;
 use crate::store::record::Identity;
 use crate::{Config, Failure, MEMBERS_MAX, url};
@@ -52,8 +52,8 @@ pub(crate) enum Step {
 impl Hello {
     pub(crate) fn of_new(config: &Config) -> Self {
         Self {
-            protocol: PROTOCOL,
-            needs: PROTOCOL,
+            protocol: config.protocol,
+            needs: FIRST_PROTOCOL,
             name: config.name.clone(),
             url: config.url.clone(),
             listed: config.members.clone(),
@@ -63,7 +63,7 @@ impl Hello {
 
     pub(crate) fn of_member(config: &Config, identity: &Identity, membership: &Membership) -> Self {
         let members = membership.members.iter().map(|(id, member)| (*id, member.url.clone())).collect();
-        Self { cluster: identity.cluster, members, ..Self::of_new(config) }
+        Self { cluster: identity.cluster, needs: membership.protocol(), members, ..Self::of_new(config) }
     }
 
     pub(crate) fn to_text(&self) -> String {
@@ -105,16 +105,32 @@ impl Hello {
     }
 }
 
-/// What a member posts until it has a snapshot.
-pub(crate) fn join_form(identity: &Identity) -> String {
-    let Identity { cluster, id, url, .. } = identity;
-    format!("join={cluster:x}&protocol={PROTOCOL}&id={id:x}&url={url}")
+/// A member that asks to join.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Joiner {
+    pub(crate) id: u64,
+    pub(crate) url: String,
+    pub(crate) protocol: u32,
 }
 
-/// Returns the id and the URL of a member that wants to join this cluster. Fields of later releases are ignored.
-pub(crate) fn read_join_form(form: &str, cluster: u64) -> Option<(u64, &str)> {
+impl Joiner {
+    pub(crate) fn new(config: &Config, id: u64) -> Self {
+        Self { id, url: config.url.clone(), protocol: config.protocol }
+    }
+}
+
+/// What a member posts until it has a snapshot.
+pub(crate) fn join_form(config: &Config, identity: &Identity) -> String {
+    let Joiner { id, url, protocol } = Joiner::new(config, identity.id);
+    format!("join={:x}&protocol={protocol}&id={id:x}&url={url}", identity.cluster)
+}
+
+/// Returns the member that wants to join this cluster. Fields of later releases are ignored.
+pub(crate) fn read_join_form(form: &str, cluster: u64) -> Option<Joiner> {
     let number = |name| u64::from_str_radix(field(form, name)?, 16).ok();
-    Some((number("id=")?, field(form, "url=")?)).filter(|_| number("join=") == Some(cluster))
+    let protocol = field(form, "protocol=").map_or(Some(FIRST_PROTOCOL), |version| version.parse().ok())?;
+    let joiner = Joiner { id: number("id=")?, url: field(form, "url=")?.to_owned(), protocol };
+    (number("join=") == Some(cluster)).then_some(joiner)
 }
 
 /// What a recovered member posts to the URLs of the former members.
@@ -135,7 +151,7 @@ fn field<'a>(form: &'a str, name: &str) -> Option<&'a str> {
 pub(crate) fn decide(config: &Config, answers: &[(String, Result<Hello, String>)]) -> Result<Step, Failure> {
     let hellos = || answers.iter().filter_map(|(asked, answer)| Some((asked, answer.as_ref().ok()?)));
     for (asked, hello) in hellos() {
-        if hello.needs > PROTOCOL {
+        if hello.needs > config.protocol {
             return Err(Failure::Format(format!("the member at {asked}, with protocol {},", hello.needs)));
         }
         if hello.name != config.name {
@@ -207,7 +223,7 @@ mod tests {
 
     #[test]
     fn each_obstacle_is_named() {
-        let later = Hello::from_text("protocol 3\nneeds 2\nurl in another form\n").expect("a hello");
+        let later = Hello::from_text("protocol 4\nneeds 3\nurl in another form\n").expect("a hello");
         for (decided, expected) in [
             (decide_at_a(new(1), Some(new(2))), "Bootstrap"),
             (decide_at_a(member(1, 5), None), "Join"),
@@ -216,8 +232,8 @@ mod tests {
             (decide_at_a(Hello { cluster: 5, ..new(1) }, Some(new(2))), "http://b:1 is joining"),
             (decide_at_a(Hello { listed: Vec::new(), ..new(1) }, Some(new(2))), "http://b:1 has the list"),
             (decide_at_a(Hello { listed: vec![URLS[1].into()], ..member(1, 5) }, None), "lists no other"),
-            (decide_at_a(Hello { protocol: 2, ..member(1, 5) }, None), "Join"),
-            (decide_at_a(later, None), "http://b:1, with protocol 2, has a format"),
+            (decide_at_a(Hello { protocol: 3, ..member(1, 5) }, None), "Join"),
+            (decide_at_a(later, None), "http://b:1, with protocol 3, has a format"),
             (decide_at_a(member(0, 5), None), "give each member one URL"),
             (decide_at_a(new(0), Some(new(2))), "http://b:1 leads to this member itself"),
             (decide_at_a(new(0), Some(member(2, 5))), "Join"),
@@ -228,7 +244,8 @@ mod tests {
 
     #[test]
     fn only_a_form_for_this_cluster_is_a_request_to_join() {
-        assert_eq!(read_join_form("join=1f&id=a&url=http://a:1&zone=north", 0x1f), Some((10, "http://a:1")));
+        let joiner = read_join_form("join=1f&id=a&url=http://a:1&zone=north", 0x1f).expect("a request");
+        assert_eq!((joiner.id, &*joiner.url, joiner.protocol), (10, "http://a:1", 1));
         for form in ["", "join=2f&id=a&url=http://a:1", "join=1f&id=&url=", "join=1f&id=a"] {
             assert_eq!(read_join_form(form, 0x1f), None);
         }

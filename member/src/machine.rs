@@ -92,15 +92,18 @@ pub type FrozenView = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
 pub struct Entry<'a> {
     /// What was passed to [`Member::write`](crate::Member::write).
     pub data: &'a [u8],
-    /// Its position in the log. Indexes increase, with gaps.
+    /// Its position in the log. Indexes increase, with gaps. Writes that share an entry of raft count as if each had its own.
     pub index: u64,
     /// The clock of the leader that took the write, in whole microseconds. It is never before that of an earlier write.
     pub time: SystemTime,
+    /// The term of the leader that took the write. It is higher after each election, when clients may have been unable to write for
+    /// a while: a lease can then get a grace period.
+    pub term: u64,
 }
 
 impl<'a> Entry<'a> {
-    /// For the tests of a state machine.
+    /// For the tests of a state machine. The term is 0, and can be set.
     pub const fn new(data: &'a [u8], index: u64, time: SystemTime) -> Self {
-        Self { data, index, time }
+        Self { data, index, time, term: 0 }
     }
 }

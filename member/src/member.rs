@@ -32,7 +32,7 @@ pub struct Status {
     pub learners: Vec<String>,
     /// raft's term. It grows with each election.
     pub term: u64,
-    /// The index of the last committed entry.
+    /// The last committed index, counted like [`Entry::index`](crate::Entry::index).
     pub committed: u64,
 }
 
@@ -112,7 +112,7 @@ impl<S: StateMachine> Member<S> {
             voters: urls(true),
             learners: urls(false),
             term: view.term,
-            committed: view.committed,
+            committed: view.committed + view.shift,
         }
     }
 

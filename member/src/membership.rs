@@ -7,7 +7,7 @@ use raft::eraftpb::ConfState;
 use raftring::raftpb::{ConfChange, ConfChangeType};
 
 use crate::command::{Command, Kind};
-use crate::protocol::PROTOCOL;
+use crate::protocol::FIRST_PROTOCOL;
 use crate::rules::Rule;
 use crate::store::record::StoredEntry;
 use crate::{Failure, Refusal, url};
@@ -58,7 +58,7 @@ impl Membership {
     pub(crate) fn bootstrap(id: u64, url: &str, first: &[String]) -> Self {
         let initial_members = if Rule::InitialMembersAreCounted.holds() { first.len() as u64 } else { 0 };
         let mut membership =
-            Self { allowed: first.to_vec(), initial_members, needs: PROTOCOL, ..Self::default() };
+            Self { allowed: first.to_vec(), initial_members, needs: FIRST_PROTOCOL, ..Self::default() };
         membership.add(id, url);
         membership.promote(id);
         membership
@@ -69,6 +69,11 @@ impl Membership {
         let membership = Self::decode(Some(data).filter(|data| data.len() <= BYTES_MAX)?).ok()?;
         let fits = membership.members.len().max(membership.allowed.len()) <= MEMBERS_MAX;
         (fits && membership.members.values().all(|member| url::is_normal(&member.url))).then_some(membership)
+    }
+
+    /// The version that the cluster uses.
+    pub(crate) fn protocol(&self) -> u32 {
+        self.needs.max(FIRST_PROTOCOL)
     }
 
     pub(crate) const fn is_bootstrapped(&self) -> bool {
@@ -106,8 +111,7 @@ impl Membership {
                 change.node_id(),
                 str::from_utf8(change.context()).map_err(|_| unknown())?,
             );
-        } else if !entry.data.is_empty() {
-            let command = Command::read(entry.index, entry.data.clone())?;
+        } else if let Some(command) = entry.command()? {
             if !command.is_about_members() {
                 return Ok(Some(command));
             }
@@ -117,10 +121,14 @@ impl Membership {
         Ok(None)
     }
 
-    /// Applies an `Allow` or a `Remove`. Returns the member that must now be removed.
+    /// Applies an `Allow`, a `Remove` or an `Upgrade`. Returns the member that must now be removed.
     pub(crate) fn apply_request(&mut self, command: &Command) -> Result<Option<u64>, Refusal> {
         match command.kind() {
             Kind::Allow => self.allow(command.url()).map(|()| None),
+            Kind::Upgrade => {
+                self.needs = self.needs.max(command.number as u32);
+                Ok(None)
+            }
             _ => self.request_removal(command.url()),
         }
     }

@@ -1,14 +1,21 @@
 //! The version of everything that members exchange: hellos, requests to join, batches, commands and memberships.
 //!
-//! A member states the highest version that it speaks, and a membership has the version that its cluster needs. A later
-//! release must speak version 1 until all members state more, and raise the membership's number before it uses anything new.
+//! A member states the highest version that it speaks, and a membership has the version that its cluster needs. Members speak
+//! that version, and the leader raises it when all of them state more.
+//!
+//! | version | adds |
+//! |---|---|
+//! | 2 | packs of writes; read replicas |
 
 use prost::Message as _;
 use raft::eraftpb;
 use raftring::raftpb;
 
-/// The only version that this release speaks.
-pub(crate) const PROTOCOL: u32 = 1;
+/// A new cluster begins with this version, because its initial members may be of any release.
+pub(crate) const FIRST_PROTOCOL: u32 = 1;
+
+/// The highest version that this release speaks.
+pub(crate) const PROTOCOL: u32 = 2;
 
 /// The field of a membership that every release can read.
 #[derive(prost::Message)]
@@ -41,9 +48,11 @@ pub(crate) struct Health {
     pub(crate) is_behind: bool,
     /// Microseconds since 1970.
     pub(crate) clock: u64,
+    /// The highest version that it speaks.
+    pub(crate) protocol: u32,
 }
 
-/// The flags of a `Health`.
+/// The flags of a `Health`. The version is in the upper half of the same field.
 const IS_PRESENT: u64 = 1;
 const IS_BEHIND: u64 = 2;
 
@@ -51,7 +60,8 @@ impl Health {
     pub(crate) const fn write(&self, response: &mut eraftpb::Message) {
         response.index = self.applied;
         response.log_term = self.clock;
-        response.reject_hint = if self.is_behind { IS_PRESENT | IS_BEHIND } else { IS_PRESENT };
+        let flags = if self.is_behind { IS_PRESENT | IS_BEHIND } else { IS_PRESENT };
+        response.reject_hint = (self.protocol as u64) << u32::BITS | flags;
     }
 
     pub(crate) fn read(response: &raftpb::Message) -> Option<Self> {
@@ -60,11 +70,12 @@ impl Health {
             applied: response.index(),
             is_behind: has(IS_BEHIND),
             clock: response.log_term(),
+            protocol: (response.reject_hint() >> u32::BITS) as u32,
         })
     }
 }
 
-/// The bytes of version 1, as members of the first release send them. Change these tests only by adding.
+/// The bytes of each version, as released members send them. Change these tests only by adding.
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
@@ -73,7 +84,7 @@ mod tests {
     use super::*;
     use crate::Config;
     use crate::command::{Batch, BatchId, Command, Kind};
-    use crate::hello::{self, Hello};
+    use crate::hello::{self, Hello, Joiner};
     use crate::membership::Membership;
     use crate::node::change_of;
     use crate::store::record::Identity;
@@ -83,7 +94,7 @@ mod tests {
     }
 
     fn config() -> Config {
-        Config::new("shop", "http://a:1", ["http://a:1", "http://b:1"])
+        Config { protocol: 1, ..Config::new("shop", "http://a:1", ["http://a:1", "http://b:1"]) }
     }
 
     fn membership() -> Membership {
@@ -109,8 +120,29 @@ mod tests {
     #[test]
     fn a_request_to_join() {
         let form = "join=c1&protocol=1&id=1d&url=http://a:1";
-        assert_eq!((hello::HELLO_PATH, &*hello::join_form(&identity())), ("/member", form));
-        assert_eq!(hello::read_join_form(form, 0xc1), Some((0x1d, "http://a:1")));
+        assert_eq!((hello::HELLO_PATH, &*hello::join_form(&config(), &identity())), ("/member", form));
+        assert_eq!(hello::read_join_form(form, 0xc1), Some(Joiner::new(&config(), 0x1d)));
+    }
+
+    #[test]
+    fn version_2() {
+        let config = Config { protocol: 2, ..config() };
+        assert_eq!(hello::join_form(&config, &identity()), "join=c1&protocol=2&id=1d&url=http://a:1");
+        assert!(Hello::of_new(&config).to_text().starts_with("protocol 2\nneeds 1\n"));
+        let (upgrade, mut membership) =
+            (Command { number: 2, ..Command::new(Kind::Upgrade, "") }, membership());
+        assert_eq!(upgrade.encode_to_vec(), b"\x08\x06\x40\x02");
+        assert_eq!(membership.apply_request(&upgrade), Ok(None));
+        assert!(
+            Hello::of_member(&config, &identity(), &membership)
+                .to_text()
+                .starts_with("protocol 2\nneeds 2\n")
+        );
+
+        let write = Command { call: 3, ..Command::new(Kind::Write, "w") };
+        let once = Command { call: 4, client: 5, number: 6, ..Command::new(Kind::WriteOnce, "xy") };
+        let pack = crate::pack::pack([write, once].iter()).expect("a pack");
+        assert_eq!(pack.encode_to_vec(), b"\x08\x07\x12\x07\x02w\x05\x05\x06xy\x30\x03\x40\x02");
     }
 
     #[test]
@@ -143,13 +175,13 @@ mod tests {
     #[test]
     fn the_health_in_a_response_to_a_heartbeat() {
         let (health, mut response) =
-            (Health { applied: 5, is_behind: true, clock: 9 }, eraftpb::Message::default());
+            (Health { applied: 5, is_behind: true, clock: 9, protocol: 2 }, eraftpb::Message::default());
         response.set_msg_type(eraftpb::MessageType::MsgHeartbeatResponse);
         let convert = |response| raftring::raft_rs::from_raft_rs(response).expect("a valid message");
         assert_eq!(Health::read(&convert(response.clone())), None);
         health.write(&mut response);
         let sent = convert(response);
-        assert_eq!((sent.index(), sent.log_term(), sent.reject_hint()), (5, 9, 3));
+        assert_eq!((sent.index(), sent.log_term(), sent.reject_hint()), (5, 9, 2 << 32 | 3));
         assert_eq!(Health::read(&sent), Some(health));
     }
 
@@ -169,6 +201,6 @@ mod tests {
         let bytes = [&members[..], b"\x12\x08\x1e\0\0\0\0\0\0\0\x1a\x0ahttp://b:1\x20\x02\x28\x01"].concat();
         assert_eq!(membership.encode_to_vec(), bytes);
         assert_eq!(Membership::read(&bytes), Some(membership));
-        assert!(!is_later_membership(&bytes) && is_later_membership(b"\x28\x02"));
+        assert!(!is_later_membership(&bytes) && is_later_membership(b"\x28\x03"));
     }
 }

@@ -95,6 +95,7 @@ pub fn recover(dir: impl AsRef<Path>, url: &str) -> Result<Recovered, Failure> {
     // With a new cluster id, members of the former cluster are rejected.
     let identity = Identity { url: url.clone(), cluster: random_id(), id: random_id(), ..identity };
     let mut membership = Membership::bootstrap(identity.id, &url, &[]);
+    membership.needs = former.needs;
     membership.allowed = urls(former).into_iter().filter(|former| *former != url).take(MEMBERS_MAX).collect();
     checkpoint.snapshot.membership = membership;
     let (name, uncommitted) = (identity.name.clone(), last_index - hard_state.commit);

@@ -72,6 +72,10 @@ pub(crate) enum Rule {
     ClockIsChecked,
     /// The stamps go on after the clocks have stepped back.
     TimeAdvances,
+    /// A cluster switches to a protocol only when all its members speak it.
+    AllSpeakProtocol,
+    /// A member that does not speak the cluster's protocol is not admitted.
+    JoinerSpeaksProtocol,
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use raftring::raftpb::{ConfChange, ConfChangeType};
 
 use super::{ELECTION_TICKS, Node};
 use crate::command::{Caller, Command};
+use crate::hello::Joiner;
 use crate::pending::Reply;
 use crate::rules::Rule;
 use crate::{Error, Failure, MEMBERS_MAX, StateMachine, url};
@@ -31,11 +32,13 @@ pub(crate) fn change_of(kind: ConfChangeType, id: u64, url: &str) -> ConfChange 
 
 impl<S: StateMachine> Node<S> {
     /// A member with an empty data directory asks for this until it has a snapshot.
-    pub(super) fn admit(&mut self, id: u64, url: &str) {
+    pub(super) fn admit(&mut self, joiner: &Joiner) {
+        let (id, url) = (joiner.id, &*joiner.url);
         let is_known =
             id == 0 || self.membership.members.contains_key(&id) || self.membership.removed.contains(&id);
         let is_allowed = !self.lists_no_other && (!self.require_allow || self.membership.is_allowed(url));
-        if !self.is_leader() || is_known || !is_allowed || !url::is_normal(url) {
+        if is_known || !is_allowed || !url::is_normal(url) || !self.is_compatible(joiner) || !self.is_leader()
+        {
             return;
         }
         match self.membership.id_at(url) {
@@ -114,7 +117,7 @@ impl<S: StateMachine> Node<S> {
         Ok(())
     }
 
-    /// Applies an `Allow` or a `Remove`.
+    /// Applies an `Allow`, a `Remove` or an `Upgrade`.
     pub(super) fn apply_request(&mut self, command: &Command, caller: Option<Caller<S::Answer>>) {
         let requested = self.membership.apply_request(command);
         let Some(Caller::Members(reply)) = caller else { return };

@@ -46,6 +46,7 @@ pub(super) enum Status {
         applied: u64,
         is_behind: bool,
         clock: Reading,
+        protocol: u32,
     },
 }
 
@@ -96,8 +97,8 @@ impl<S: StateMachine> Node<S> {
             }
             raftpb::MessageType::MsgHeartbeatResp => {
                 contact.status = Health::read(message).map_or(Status::NotReported, |health| {
-                    let Health { applied, is_behind, clock } = health;
-                    Status::Reported { applied, is_behind, clock: Reading::new(clock, self.now) }
+                    let Health { applied, is_behind, clock, protocol } = health;
+                    Status::Reported { applied, is_behind, clock: Reading::new(clock, self.now), protocol }
                 });
             }
             _ => {}
@@ -107,8 +108,8 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn prepare_to_send(&mut self, message: &mut Message) {
         match message.get_msg_type() {
             MessageType::MsgHeartbeatResponse => {
-                Health { applied: self.progress.index(), is_behind: self.is_behind(), clock: self.now.wall }
-                    .write(message);
+                let (applied, is_behind) = (self.progress.index(), self.is_behind());
+                Health { applied, is_behind, clock: self.now.wall, protocol: self.protocol }.write(message);
             }
             MessageType::MsgAppend if !message.entries.is_empty() => self.limit_probe(message),
             _ => {}

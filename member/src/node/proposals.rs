@@ -26,15 +26,16 @@ impl<S: StateMachine> Node<S> {
         if leader == INVALID_ID || term != self.writes.term() || self.is_behind() {
             return;
         }
+        let may_pack = self.membership.protocol() >= 2;
         if !self.is_leader() {
-            if let Some((number, batch)) = self.writes.next_request() {
+            if let Some((number, batch)) = self.writes.next_request(may_pack) {
                 self.network.forward(leader, number, batch);
             }
             return;
         }
-        loop {
-            let commands = self.writes.next_commands();
-            let count = commands.len();
+        while self.is_open() {
+            let commands = self.writes.next_commands(may_pack);
+            let count = commands.iter().map(Command::count).sum::<u64>() as usize;
             if count == 0 || !self.append(commands) {
                 return;
             }
@@ -65,12 +66,13 @@ impl<S: StateMachine> Node<S> {
         Some("")
     }
 
+    fn is_open(&self) -> bool {
+        self.membership.is_bootstrapped() && !self.is_behind() && self.raft.raft.lead_transferee.is_none()
+    }
+
     /// Appends all commands to the log of this leader, or none.
     fn append(&mut self, commands: Vec<Command>) -> bool {
-        let is_open = self.membership.is_bootstrapped()
-            && !self.is_behind()
-            && self.raft.raft.lead_transferee.is_none();
-        let Some(time) = is_open.then(|| self.stamp()).flatten() else { return false };
+        let Some(time) = self.is_open().then(|| self.stamp()).flatten() else { return false };
         let entries = commands.into_iter().map(|command| Command { time, ..command }.encode_to_vec());
         raft_rs::propose_all(&mut self.raft, entries).is_ok()
     }

@@ -12,6 +12,7 @@ pub(super) enum Warning {
     Behind,
     ClockDiffers,
     CopyIsNotFrozen,
+    JoinerIsOutdated,
     NoLink,
     SnapshotIsLost,
     SnapshotIsNotSent,

@@ -8,12 +8,13 @@
 //! its commands. The link keeps them in order, so the response to the probe says whether the batch must be sent again.
 
 use std::collections::VecDeque;
-use std::ops::RangeInclusive;
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use crate::command::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, Batch, BatchId, Caller, Command};
+use crate::pack::pack;
 use crate::rules::Rule;
 use crate::{Error, Refusal};
 
@@ -61,7 +62,7 @@ struct Waiting<A> {
 
 struct Unconfirmed {
     body: Bytes,
-    calls: RangeInclusive<u64>,
+    calls: Range<u64>,
     next: Next,
 }
 
@@ -101,36 +102,37 @@ impl<A> Writes<A> {
         self.waiting.push_back(Waiting { command, caller, deadline });
     }
 
-    /// The next commands that no leader has.
-    pub(super) fn next_commands(&self) -> Vec<Command> {
-        let (mut commands, mut bytes) = (Vec::new(), 0);
-        for waiting in self.waiting.range(self.proposed..).take(BATCH_COMMANDS_MAX) {
-            commands.push(waiting.command.clone());
-            bytes += waiting.command.data.len();
-            if bytes >= BATCH_BYTES_MAX {
-                break;
-            }
+    /// The next commands that no leader has. Only writes that are waiting already share a pack.
+    pub(super) fn next_commands(&self, may_pack: bool) -> Vec<Command> {
+        let (mut commands, mut bytes, mut next) = (Vec::new(), 0, self.proposed);
+        while next < self.waiting.len() && commands.len() < BATCH_COMMANDS_MAX && bytes < BATCH_BYTES_MAX {
+            let rest = self.waiting.range(next..).map(|waiting| &waiting.command);
+            let command =
+                may_pack.then(|| pack(rest)).flatten().unwrap_or_else(|| self.waiting[next].command.clone());
+            next += command.count() as usize;
+            bytes += command.data.len();
+            commands.push(command);
         }
         commands
     }
 
-    /// This member leads, and has appended the first `count` of the next commands.
+    /// This member leads, and has appended the next `count` calls.
     pub(super) fn appended(&mut self, count: usize) {
         self.proposed += count;
         assert!(self.proposed <= self.waiting.len(), "only waiting commands are appended");
     }
 
     /// The request to send to the leader now, and the number of its batch.
-    pub(super) fn next_request(&mut self) -> Option<(u64, Bytes)> {
+    pub(super) fn next_request(&mut self, may_pack: bool) -> Option<(u64, Bytes)> {
         if self.pause_ticks > 0 {
             return None;
         }
         let first_call = self.waiting.front().map_or(u64::MAX, |first| first.command.call);
         let is_abandoned =
-            |batch: &mut Unconfirmed| batch.next == Next::Resend && first_call > *batch.calls.end();
+            |batch: &mut Unconfirmed| batch.next == Next::Resend && first_call >= batch.calls.end;
         self.unconfirmed.take_if(|batch| is_abandoned(batch) && Rule::SlowBatchIsNotResent.holds());
         let body = match &mut self.unconfirmed {
-            None => self.begin_batch()?,
+            None => self.begin_batch(may_pack)?,
             Some(batch) => {
                 let body = match batch.next {
                     Next::FirstResponse | Next::Response => return None,
@@ -144,10 +146,10 @@ impl<A> Writes<A> {
         Some((self.last_batch.number, body))
     }
 
-    fn begin_batch(&mut self) -> Option<Bytes> {
-        let commands = self.next_commands();
-        let calls = commands.first()?.call..=commands.last()?.call;
-        self.proposed += commands.len();
+    fn begin_batch(&mut self, may_pack: bool) -> Option<Bytes> {
+        let commands = self.next_commands(may_pack);
+        let calls = commands.first()?.call..commands.last()?.calls().end;
+        self.proposed += commands.iter().map(Command::count).sum::<u64>() as usize;
         self.last_batch.number += 1;
         let body = Batch { id: self.last_batch, commands }.encode();
         self.unconfirmed = Some(Unconfirmed { body: body.clone(), calls, next: Next::FirstResponse });
@@ -178,8 +180,7 @@ impl<A> Writes<A> {
     /// No leader has the commands of the batch, so their callers can still get a refusal.
     fn withdraw_batch(&mut self) {
         if let Some(batch) = self.unconfirmed.take() {
-            self.proposed =
-                self.waiting.partition_point(|waiting| waiting.command.call < *batch.calls.start());
+            self.proposed = self.waiting.partition_point(|waiting| waiting.command.call < batch.calls.start);
         }
     }
 
@@ -211,18 +212,20 @@ impl<A> Writes<A> {
         is_later
     }
 
-    /// A command is applied. Returns its caller, if that waits here.
-    pub(super) fn take_caller(&mut self, applied: &Command) -> Option<Caller<A>> {
+    /// A command is applied. Returns the callers that wait for it here.
+    pub(super) fn take_callers(&mut self, applied: &Command) -> Vec<Caller<A>> {
         if (applied.member, applied.start) != (self.member, self.last_batch.start) {
-            return None;
+            return Vec::new();
         }
         // The response to the batch may be lost or late.
         let confirms = self.unconfirmed.as_ref().is_some_and(|batch| batch.calls.contains(&applied.call));
         if confirms && Rule::SlowBatchIsNotResent.holds() {
             self.forget_batch();
         }
-        self.waiting.front().filter(|first| first.command.call == applied.call)?;
-        self.pop()
+        let calls = applied.calls();
+        let count = self.waiting.iter().take_while(|waiting| calls.contains(&waiting.command.call)).count();
+        self.proposed = self.proposed.saturating_sub(count);
+        self.waiting.drain(..count).map(|waiting| waiting.caller).collect()
     }
 
     /// A snapshot was installed. It may contain commands that a leader had, and does not say which.
@@ -244,14 +247,10 @@ impl<A> Writes<A> {
     /// The refusal is used only if no leader can have the command.
     fn fail_first(&mut self, refusal: &Refusal) {
         let error = if self.proposed > 0 { Error::Unknown } else { refusal.clone().into() };
-        if let Some(caller) = self.pop() {
-            caller.fail(error);
-        }
-    }
-
-    fn pop(&mut self) -> Option<Caller<A>> {
         self.proposed = self.proposed.saturating_sub(1);
-        Some(self.waiting.pop_front()?.caller)
+        if let Some(first) = self.waiting.pop_front() {
+            first.caller.fail(error);
+        }
     }
 }
 

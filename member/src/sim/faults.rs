@@ -8,6 +8,7 @@ use super::SimDir;
 use super::history::List;
 use super::world::{Event, MACHINES, MS, World};
 use crate::command::Kind;
+use crate::protocol::{FIRST_PROTOCOL, PROTOCOL};
 
 const HOUR: i64 = 3_600_000_000;
 const YEAR: i64 = 8_760 * HOUR;
@@ -25,7 +26,7 @@ impl World<'_> {
         let leader = self.leader().filter(|_| self.random(3) == 0);
         let at = leader.unwrap_or_else(|| self.random(MACHINES as u64) as usize);
         let (kind, until, changes) =
-            (self.random(30), self.now + self.random(3_000 * MS), 1 + self.random(30));
+            (self.random(33), self.now + self.random(3_000 * MS), 1 + self.random(30));
         if self.is_broken(at) {
             return;
         }
@@ -62,6 +63,9 @@ impl World<'_> {
             24 => self.refuse_dial(at),
             25 => self.damage_block(at, may_leave && self.settled_voters() >= 3),
             26 | 27 => self.downgrade(at),
+            28..=30 => {
+                (0..MACHINES).filter(|other| *other != at || changes < 10).for_each(|at| self.upgrade(at))
+            }
             _ => self.transfer_leadership(at),
         }
     }
@@ -73,6 +77,15 @@ impl World<'_> {
             machine.dir.is_full.set(false);
             machine.dir.fails_sync.set(false);
             machine.clock_jump = 0;
+        }
+    }
+
+    /// Restarts a member of the first release as one of this release.
+    pub(super) fn upgrade(&mut self, at: usize) {
+        if self.machines[at].config.protocol < PROTOCOL && !self.is_broken(at) {
+            self.end(at, End::Kill);
+            self.machines[at].config.protocol = PROTOCOL;
+            self.counts.upgrades += 1;
         }
     }
 
@@ -143,6 +156,10 @@ impl World<'_> {
                 machine.dir = SimDir::default();
                 machine.state = List::new(machine.state.kinds);
                 self.counts.lost_disks += 1;
+                // The operator may roll the member back, or try to.
+                if seed.is_multiple_of(3) && self.may_roll_back {
+                    machine.config.protocol = FIRST_PROTOCOL;
+                }
             }
         }
         machine.calls.clear();

@@ -52,7 +52,7 @@ impl World<'_> {
     pub(super) fn downgrade(&mut self, at: usize) {
         let Some((dir, Scanned { contents, .. })) = self.kill_and_read(at) else { return };
         let (manifest, entries) = (contents.manifest, contents.entries);
-        if manifest.checkpoint.file_bytes.is_none() {
+        if manifest.checkpoint.file_bytes.is_none() || manifest.checkpoint.head.shift > 0 {
             return;
         }
         let entries = entries.tail_from(manifest.checkpoint.snapshot.index + 1).cloned().collect();

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::UNIX_EPOCH;
 
 use super::Broken;
+use crate::applier::Position;
 use crate::{Entry, FrozenView, StateMachine};
 
 /// What all seeds have done.
@@ -16,6 +17,8 @@ pub(super) struct Counts {
     /// Those that were answered with "applied before".
     pub(super) repetitions: u64,
     pub(super) reads: u64,
+    pub(super) packs: u64,
+    pub(super) upgrades: u64,
     pub(super) power_cuts: u64,
     pub(super) snapshots: u64,
     pub(super) lost_disks: u64,
@@ -168,6 +171,8 @@ impl StateMachine for List {
 pub(super) struct History {
     /// The longest list that a member has had.
     pub(super) writes: Vec<Applied>,
+    /// The entry of raft for each index of the application.
+    entries: BTreeMap<u64, u64>,
     applied: BTreeSet<u64>,
     refused: BTreeSet<u64>,
     /// Which process has made a plain write, and the last one of each process that was applied.
@@ -200,15 +205,25 @@ impl History {
         Ok(())
     }
 
+    /// An entry has the same indexes at all members, and no other entry has them. Returns true for a new entry.
+    pub(super) fn entry(&mut self, at: Position, count: u64) -> Result<bool, Broken> {
+        let is_new = self.entries.last_key_value().is_none_or(|(_, last)| *last < at.index);
+        for index in at.write_index() + 1 - count..=at.write_index() {
+            let known = self.entries.insert(index, at.index);
+            check(known.is_none_or(|entry| entry == at.index), || format!("two entries have index {index}"))?;
+        }
+        Ok(is_new)
+    }
+
     pub(super) fn last_time(&self) -> u64 {
         self.writes.last().map_or(0, |[_, _, time]| *time)
     }
 
-    /// Returns the index of the write.
+    /// Returns the index of the write's entry.
     pub(super) fn answered(&mut self, id: u64, position: usize) -> Result<u64, Broken> {
         let found = self.writes.get(position).filter(|write| write[0] == id);
         self.seen = self.seen.max(position + 1);
-        Ok(found.ok_or_else(|| format!("write {id} has the answer of another one"))?[1])
+        Ok(self.entries[&found.ok_or_else(|| format!("write {id} has the answer of another one"))?[1]])
     }
 
     pub(super) fn applied_before(&self, id: u64) -> Result<(), Broken> {

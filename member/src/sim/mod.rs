@@ -61,7 +61,7 @@ fn a_seed_repeats_its_run() {
 }
 
 /// Each rule with a seed that notices it. After a change of the member or the simulator, later seeds are searched.
-const RULES: [(Rule, u64); 35] = [
+const RULES: [(Rule, u64); 37] = [
     (Rule::LogBeginsWithSnapshot, 0),
     (Rule::InitialMembersAreCounted, 2),
     (Rule::AllAreNew, 17),
@@ -97,6 +97,8 @@ const RULES: [(Rule, u64); 35] = [
     (Rule::LostSnapshotIsReplaced, 51),
     (Rule::ClockIsChecked, 3),
     (Rule::TimeAdvances, 4),
+    (Rule::AllSpeakProtocol, 0),
+    (Rule::JoinerSpeaksProtocol, 0),
 ];
 
 #[test]

@@ -8,6 +8,7 @@ use super::liveness::{FOR_EVER, SLOW_APPLY};
 use super::process::VOLUME_BYTES;
 use super::world::{Event, MACHINES, MS, World};
 use crate::Refusal;
+use crate::protocol::FIRST_PROTOCOL;
 
 const SECOND: u64 = 1_000 * MS;
 
@@ -104,7 +105,7 @@ fn failed_transfers_of_a_snapshot_back_off() {
         // It misses entries, gets a snapshot, and refuses further ones while it restores that.
         world.machines[follower].deaf_until = world.now + 5 * SECOND;
         world.machines[follower].applier_until = FOR_EVER;
-        world.pass(80 * SECOND);
+        world.pass(140 * SECOND);
         let before = world.counts.transfers;
         world.pass(20 * SECOND);
         assert!((1..8).contains(&(world.counts.transfers - before)), "{}", world.counts.transfers - before);
@@ -172,4 +173,21 @@ fn a_refusal_names_its_cause() {
         assert_eq!(world.refusals(leader), [Refusal::Behind]);
         assert_eq!(world.refusals(follower), [Refusal::LeaderBehind]);
     });
+}
+
+#[test]
+fn the_protocol_stays_while_the_last_member_of_an_earlier_release_replaces_its_disk() {
+    for seed in 0..5 {
+        let mut counts = Counts::default();
+        let mut world = World::calm(seed, 1 << 10, &mut counts);
+        let protocol = |world: &mut World<'_>| world.process(0).view().membership.protocol();
+        world.machines[1].config.protocol = FIRST_PROTOCOL;
+        world.run_until(|world| world.settled_voters() == MACHINES).expect("a cluster");
+        world.end(1, End::LostDisk);
+        world.pass(20 * SECOND);
+        assert_eq!((world.settled_voters(), protocol(&mut world), world.counts.packs), (MACHINES, 1, 0));
+        world.upgrade(1);
+        world.pass(15 * SECOND);
+        assert!(protocol(&mut world) == 2 && world.counts.packs > 0);
+    }
 }

@@ -14,12 +14,13 @@ use super::SimDir;
 use super::clients::begin;
 use super::history::{Kinds, List};
 use super::process::Process;
-use crate::applier::{Applier, Outcome, Work};
+use crate::applier::{Applier, Outcome, Position, Work};
 use crate::command::{Batch, BatchId, Caller, Command, Kind};
+use crate::hello::Joiner;
 use crate::node::{Input, Now};
 use crate::protocol::{LEADER_IS_BEHIND, PROTOCOL, unreadable_batch};
 use crate::start::{self, Start};
-use crate::store::record::{Checkpoint, Snapshot as Position};
+use crate::store::record::{Checkpoint, Snapshot as Members};
 use crate::store::scan::scan;
 use crate::store::snapshot_file::{self, Head};
 use crate::store::writer::Writer;
@@ -53,7 +54,7 @@ impl Leader {
         let process = Process::start(&config(listed), &dir, start, Now::default()).expect("a member");
         let mut leader = Self { process, dir, now: Now::default() };
         leader.turn().expect("it leads");
-        leader.input(Input::Join { id: 2, url: URLS[1].to_owned() });
+        leader.input(Input::Join(Joiner::new(&Config::new("steps", URLS[1], URLS), 2)));
         leader
     }
 
@@ -151,10 +152,11 @@ fn writes_that_a_snapshot_has_beyond_its_index_are_not_applied_again() {
     ahead.writes = vec![[0, 5, 0], [0, 6, 0]];
     let head = Head { index: 5, last_write: 5, ..Head::default() };
     let file_bytes = snapshot_file::write(&dir, &head, |to| ahead.save(to)).ok();
-    let checkpoint = Checkpoint { snapshot: Position::default(), head, file_bytes };
+    let checkpoint = Checkpoint { snapshot: Members { index: 5, ..Members::default() }, head, file_bytes };
     let applier =
         Applier::new(List::new(Kinds { has_own_disk: true, ..Kinds::default() }), 0, config(&[]).logger);
-    let work = vec![Work::Restore(checkpoint), Work::Apply(6, write(), None), Work::Apply(7, write(), None)];
+    let apply = |index| Work::Apply(Position { index, ..Position::default() }, write(), Vec::new());
+    let work = vec![Work::Restore(checkpoint), apply(6), apply(7)];
     let state = applier.run(work, &dir, drop).expect("no failure").state;
     assert_eq!(state.writes, [[0, 5, 0], [0, 6, 0], [0, 7, 0]]);
 }

@@ -4,6 +4,8 @@ use bytes::Bytes;
 use raft::eraftpb::{Entry, EntryType};
 
 use super::snapshot_file::Head;
+use crate::Failure;
+use crate::command::Command;
 use crate::membership::Membership;
 
 /// One write to the log.
@@ -110,6 +112,13 @@ impl StoredEntry {
         entry.term = self.term;
         entry.data = self.data.clone().into();
         entry
+    }
+
+    /// `None` for a change of members, and for the first entry of a leader.
+    pub(crate) fn command(&self) -> Result<Option<Command>, Failure> {
+        (!self.is_change && !self.data.is_empty())
+            .then(|| Command::read(self.index, self.data.clone()))
+            .transpose()
     }
 
     /// About what it takes in memory.

@@ -47,6 +47,9 @@ pub(crate) struct Head {
     pub(crate) time: u64,
     #[prost(message, repeated, tag = "4")]
     pub(crate) clients: Vec<Client>,
+    /// [`Position::shift`](crate::applier::Position::shift) after the entry at `index`.
+    #[prost(uint64, tag = "5")]
+    pub(crate) shift: u64,
 }
 
 pub(crate) fn name(index: u64) -> String {
@@ -126,7 +129,9 @@ fn open<F: Dir>(dir: &F, index: u64) -> Result<(Head, Reader<F::File>), Failure>
     }
     let mut head = vec![0; head_bytes as usize];
     file.read_at(START_BYTES, &mut head)?;
-    let head = Head::decode(&*head).ok().filter(|head| head.index == index && head.last_write <= index);
+    let head = Head::decode(&*head)
+        .ok()
+        .filter(|head| head.index == index && index.checked_add(head.shift) >= Some(head.last_write));
     let reader = Reader { file, offset: START_BYTES + head_bytes, end, remaining: Arc::default() };
     Ok((head.ok_or_else(|| damaged(index))?, reader))
 }
@@ -251,7 +256,7 @@ mod tests {
     #[test]
     fn a_state_is_read_as_it_was_written_and_every_change_is_found() {
         let (dir, state) = (SimDir::default(), "state ".repeat(100));
-        let head = Head { index: 7, last_write: 5, time: 3, clients: Vec::new() };
+        let head = Head { index: 7, last_write: 5, time: 3, clients: Vec::new(), shift: 2 };
         write(&dir, &head, |to| to.write_all(state.as_bytes())).expect("a file");
         let read = |dir: &SimDir, index| read(dir, index, Arc::default());
         let (found, rest) = (open(&dir, 7).expect("a head").0, read(&dir, 7).expect("it is whole"));
