@@ -36,6 +36,7 @@ pub(crate) struct Hello {
     pub(crate) cluster: u64,
     /// The list in its settings.
     listed: Vec<String>,
+    is_replica: bool,
     pub(crate) members: BTreeMap<u64, String>,
 }
 
@@ -57,6 +58,7 @@ impl Hello {
             name: config.name.clone(),
             url: config.url.clone(),
             listed: config.members.clone(),
+            is_replica: !config.votes,
             ..Self::default()
         }
     }
@@ -70,6 +72,9 @@ impl Hello {
         let Self { protocol, needs, name, url, cluster, .. } = self;
         let mut text =
             format!("protocol {protocol}\nneeds {needs}\nname {name}\nurl {url}\ncluster {cluster:x}\n");
+        if self.is_replica {
+            text += "votes no\n";
+        }
         self.listed.iter().for_each(|url| _ = writeln!(text, "listed {url}"));
         self.members.iter().for_each(|(id, url)| _ = writeln!(text, "member {id:x} {url}"));
         text
@@ -91,6 +96,7 @@ impl Hello {
                 }
                 Some(("name", name)) => hello.name = name.to_owned(),
                 Some(("url", url)) => hello.url = normal(url)?,
+                Some(("votes", "no")) => hello.is_replica = true,
                 Some(("cluster", id)) => cluster = number(id),
                 Some(("listed", url)) => hello.listed.push(normal(url)?),
                 Some(("member", member)) => {
@@ -111,26 +117,30 @@ pub(crate) struct Joiner {
     pub(crate) id: u64,
     pub(crate) url: String,
     pub(crate) protocol: u32,
+    pub(crate) votes: bool,
 }
 
 impl Joiner {
     pub(crate) fn new(config: &Config, id: u64) -> Self {
-        Self { id, url: config.url.clone(), protocol: config.protocol }
+        Self { id, url: config.url.clone(), protocol: config.protocol, votes: config.votes }
     }
 }
 
 /// What a member posts until it has a snapshot.
 pub(crate) fn join_form(config: &Config, identity: &Identity) -> String {
-    let Joiner { id, url, protocol } = Joiner::new(config, identity.id);
-    format!("join={:x}&protocol={protocol}&id={id:x}&url={url}", identity.cluster)
+    let Joiner { id, url, protocol, votes } = Joiner::new(config, identity.id);
+    // Members of protocol 1 ignore the form of a read replica.
+    let key = if votes { "join" } else { "replica" };
+    format!("{key}={:x}&protocol={protocol}&id={id:x}&url={url}", identity.cluster)
 }
 
 /// Returns the member that wants to join this cluster. Fields of later releases are ignored.
 pub(crate) fn read_join_form(form: &str, cluster: u64) -> Option<Joiner> {
     let number = |name| u64::from_str_radix(field(form, name)?, 16).ok();
     let protocol = field(form, "protocol=").map_or(Some(FIRST_PROTOCOL), |version| version.parse().ok())?;
-    let joiner = Joiner { id: number("id=")?, url: field(form, "url=")?.to_owned(), protocol };
-    (number("join=") == Some(cluster)).then_some(joiner)
+    let votes = number("join=") == Some(cluster);
+    let joiner = Joiner { id: number("id=")?, url: field(form, "url=")?.to_owned(), protocol, votes };
+    (votes || number("replica=") == Some(cluster)).then_some(joiner)
 }
 
 /// What a recovered member posts to the URLs of the former members.
@@ -182,11 +192,19 @@ pub(crate) fn decide(config: &Config, answers: &[(String, Result<Hello, String>)
             }
         });
     }
+    if !config.votes {
+        return Ok(Step::Wait(
+            "it is a read replica, and no member of its list has a cluster: start the voters".to_owned(),
+        ));
+    }
     let obstacle = answers.iter().find_map(|(asked, answer)| match answer {
         Err(error) if Rule::AllAreNew.holds() => Some(format!("{asked} does not answer ({error}): start it")),
         Ok(hello) if hello.url == config.url => Some(format!(
             "{asked} leads to this member itself: list each initial member by its own URL, once"
         )),
+        Ok(hello) if hello.is_replica => {
+            Some(format!("{asked} is a read replica: take it out of the list of initial members"))
+        }
         Ok(hello) if hello.cluster != 0 => Some(format!(
             "{asked} is joining a cluster whose members do not answer: start these, or restart it"
         )),
@@ -234,6 +252,7 @@ mod tests {
             (decide_at_a(Hello { listed: vec![URLS[1].into()], ..member(1, 5) }, None), "lists no other"),
             (decide_at_a(Hello { protocol: 3, ..member(1, 5) }, None), "Join"),
             (decide_at_a(later, None), "http://b:1, with protocol 3, has a format"),
+            (decide_at_a(Hello { is_replica: true, ..new(1) }, Some(new(2))), "http://b:1 is a read replica"),
             (decide_at_a(member(0, 5), None), "give each member one URL"),
             (decide_at_a(new(0), Some(new(2))), "http://b:1 leads to this member itself"),
             (decide_at_a(new(0), Some(member(2, 5))), "Join"),

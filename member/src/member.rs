@@ -7,34 +7,19 @@ use std::sync::Arc;
 
 use raftring::Transport;
 
+use crate::applier::Read;
 use crate::command::{Caller, Command, Kind};
-use crate::node::Input;
+use crate::node::{Input, Reader, Wait};
 use crate::pending::Reply;
 use crate::system::{Running, Startup};
-use crate::{ClientId, Config, Error, Failure, Pending, Refusal, StateMachine, WRITE_BYTES_MAX, url};
+use crate::{
+    Backup, ClientId, Config, Error, Failure, Pending, Refusal, StateMachine, Status, WRITE_BYTES_MAX, url,
+};
 
 /// A member of a cluster. Clones are the same member. Dropping the last one stops it, and waits for that.
 ///
 /// Every call works at every member and returns at once, with a [`Pending`] answer.
 pub struct Member<S: StateMachine>(pub(crate) Arc<Running<S>>);
-
-/// The cluster as one member sees it. It may be out of date, and the indexes are updated ten times a second.
-#[derive(Clone, Debug, Eq, PartialEq)]
-#[non_exhaustive]
-pub struct Status {
-    /// The URL of this member, spelled like the others here.
-    pub url: String,
-    /// The URL of the leader, if this member knows one.
-    pub leader: Option<String>,
-    /// The URLs of the members that vote, sorted.
-    pub voters: Vec<String>,
-    /// The URLs of the members that are joining, sorted.
-    pub learners: Vec<String>,
-    /// raft's term. It grows with each election.
-    pub term: u64,
-    /// The last committed index, counted like [`Entry::index`](crate::Entry::index).
-    pub committed: u64,
-}
 
 impl<S: StateMachine> Member<S> {
     /// Starts the member whose files are in `directory`. With an empty data directory it bootstraps a cluster if all members of its list
@@ -55,23 +40,24 @@ impl<S: StateMachine> Member<S> {
     /// Applies a write at all members, once. The answer comes when it is on the disks of a majority and applied here.
     /// Writes at one member are applied in the order of the calls.
     pub fn write(&self, data: impl Into<Vec<u8>>) -> Pending<S::Answer> {
-        self.propose(Command::new(Kind::Write, data.into()), Caller::Write)
+        self.propose(Command::new(Kind::Write, data.into()), None, Caller::Write)
     }
 
     /// Reads the state, with all writes that any member has answered before this call. `read` runs on the thread of the
     /// state machine, so writes wait for it.
     pub fn read<R: Send + 'static>(&self, read: impl FnOnce(&S) -> R + Send + 'static) -> Pending<R> {
-        self.0.call(0, Refusal::Ended.into(), |reply: Reply<R>| {
-            let read = |state: &S| {
-                catch_unwind(AssertUnwindSafe(|| read(state))).map_err(|_| Refusal::Panicked.into())
-            };
-            Input::Read(Box::new(move |state| reply.send(state.and_then(read))))
-        })
+        self.ask(|reply| Input::Read(Reader::State(answering(reply, read))))
+    }
+
+    /// Reads this member's state without asking any other member, so it also works without a majority. The state has the writes that this
+    /// member has answered since it started, but **may lack any others**, however old.
+    pub fn read_stale<R: Send + 'static>(&self, read: impl FnOnce(&S) -> R + Send + 'static) -> Pending<R> {
+        self.ask(|reply| Input::StaleRead(answering(reply, read)))
     }
 
     /// Creates a client for [`Member::write_once`].
     pub fn new_client(&self) -> Pending<ClientId> {
-        self.propose(Command::new(Kind::NewClient, ""), Caller::NewClient)
+        self.propose(Command::new(Kind::NewClient, ""), None, Caller::NewClient)
     }
 
     /// A write that can be repeated, at any member, after [`Error::Unknown`] or a crash. It is applied once; a repetition
@@ -80,7 +66,61 @@ impl<S: StateMachine> Member<S> {
     /// A client makes one write at a time, and gives each a higher `number`, beginning with 1.
     pub fn write_once(&self, client: ClientId, number: u64, data: impl Into<Vec<u8>>) -> Pending<S::Answer> {
         let command = Command { client: client.0, number, ..Command::new(Kind::WriteOnce, data.into()) };
-        self.propose(command, Caller::Write)
+        self.propose(command, None, Caller::Write)
+    }
+
+    /// Waits, without a timeout, until this member leads and has applied all writes of earlier terms. Returns the term, for
+    /// [`Member::write_in`] and [`Member::deposed`]. It fails when the member stops.
+    ///
+    /// ```no_run
+    /// # async fn job(member: raftring_member::Member<impl raftring_member::StateMachine>, next_second: impl AsyncFn()) {
+    /// while let Ok(term) = member.leading().await {
+    ///     while member.write_in(term, "expire leases").await.is_ok() {
+    ///         next_second().await;
+    ///     }
+    /// }
+    /// # }
+    /// ```
+    pub fn leading(&self) -> Pending<u64> {
+        self.ask(|reply| Input::Wait(Wait::Leading(reply)))
+    }
+
+    /// Waits, without a timeout, until this member does not lead in `term`. It fails when the member stops, which ends its leadership, too.
+    ///
+    /// A leader that is cut off or paused learns late that it was deposed. Only [`Member::write_in`] is safe against that.
+    pub fn deposed(&self, term: u64) -> Pending<()> {
+        self.ask(|reply| Input::Wait(Wait::Deposed(term, reply)))
+    }
+
+    /// A fenced write: it is applied with this [`Entry::term`](crate::Entry::term), or never. After an election it is refused with
+    /// [`Refusal::Deposed`], where [`Member::write`] would go to the next leader.
+    pub fn write_in(&self, term: u64, data: impl Into<Vec<u8>>) -> Pending<S::Answer> {
+        self.propose(Command::new(Kind::Write, data.into()), Some(term), Caller::Write)
+    }
+
+    /// Makes the voter at this URL the leader. Writes wait meanwhile, usually for a few round trips.
+    ///
+    /// While that voter is silent or lags, the transfer is put off, and the call returns [`Error::Unknown`].
+    pub fn transfer_leadership(&self, url: &str) -> Pending<()> {
+        match url::normalize(url) {
+            Ok(url) => self.0.call(0, Error::Unknown, |reply| Input::Transfer(url, reply)),
+            Err(cause) => refused(Refusal::Url(cause)),
+        }
+    }
+
+    /// Takes a snapshot with all writes that any member has answered before this call, and returns it as a backup for
+    /// [`restore`](crate::restore). Like a read, it needs a majority. Like any snapshot, it holds up this member's calls unless the state
+    /// machine has a [`copy`](StateMachine::copy) or a [`frozen_view`](StateMachine::frozen_view).
+    ///
+    /// ```no_run
+    /// # fn job(member: raftring_member::Member<impl raftring_member::StateMachine>) -> Result<(), Box<dyn std::error::Error>> {
+    /// let mut file = std::fs::File::create("shop.backup")?;
+    /// std::io::copy(&mut member.backup().wait()?, &mut file)?;
+    /// file.sync_all()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn backup(&self) -> Pending<Backup> {
+        self.ask(|reply| Input::Read(Reader::Backup(reply)))
     }
 
     /// Lets one member with an empty data directory join at this URL, in a cluster with [`Config::require_allow`].
@@ -88,7 +128,7 @@ impl<S: StateMachine> Member<S> {
         self.order(Kind::Allow, url)
     }
 
-    /// Removes the member at this URL, which need not run, and takes [`Member::allow`] back. That member ends with
+    /// Removes the member at this URL, which need not run, and takes [`Member::allow`] back. That member stops with
     /// [`Failure::Removed`].
     ///
     /// While the members that answer would be no majority without it, the removal is put off, and the call returns
@@ -97,23 +137,9 @@ impl<S: StateMachine> Member<S> {
         self.order(Kind::Remove, url)
     }
 
-    /// The members and their leader.
+    /// The members, their leader and their health. It never waits.
     pub fn status(&self) -> Status {
-        let view = self.0.view();
-        let urls = |is_voter: bool| {
-            let members = view.membership.members.values().filter(|member| member.is_voter == is_voter);
-            let mut urls: Vec<_> = members.map(|member| member.url.clone()).collect();
-            urls.sort();
-            urls
-        };
-        Status {
-            url: self.0.url().to_owned(),
-            leader: view.membership.members.get(&view.leader).map(|member| member.url.clone()),
-            voters: urls(true),
-            learners: urls(false),
-            term: view.term,
-            committed: view.committed + view.shift,
-        }
+        Status::new(self.0.url(), self.0.view())
     }
 
     /// For its metrics, to reload certificates, and to inject faults in tests. Leave its peers to the member.
@@ -121,13 +147,14 @@ impl<S: StateMachine> Member<S> {
         self.0.transport()
     }
 
-    /// Hands the leadership to another member, and ends this one. Returns [`Member::ended`].
+    /// Refuses new calls, finishes the others within [`Config::timeout`], transfers the leadership, and stops this member. Returns
+    /// [`Member::ended`].
     pub fn stop(&self) -> Pending<(), Failure> {
         self.0.stop();
         self.ended()
     }
 
-    /// Completes when the member has ended and released its directory and its port: with `Ok` after [`Member::stop`], and
+    /// Completes when the member has stopped and released its directory and its port: with `Ok` after [`Member::stop`], and
     /// otherwise with the cause, such as a full disk or its removal.
     pub fn ended(&self) -> Pending<(), Failure> {
         self.0.ended()
@@ -135,17 +162,33 @@ impl<S: StateMachine> Member<S> {
 
     fn order(&self, kind: Kind, url: &str) -> Pending<()> {
         match if kind == Kind::Allow { url::normalize_new(url) } else { url::normalize(url) } {
-            Ok(url) => self.propose(Command::new(kind, url), Caller::Members),
+            Ok(url) => self.propose(Command::new(kind, url), None, Caller::Members),
             Err(cause) => refused(Refusal::Url(cause)),
         }
     }
 
-    fn propose<T>(&self, command: Command, caller: fn(Reply<T>) -> Caller<S::Answer>) -> Pending<T> {
+    /// Begins a call that changes nothing.
+    fn ask<T>(&self, input: impl FnOnce(Reply<T>) -> Input<S>) -> Pending<T> {
+        self.0.call(0, Refusal::Ended.into(), input)
+    }
+
+    fn propose<T>(
+        &self,
+        command: Command,
+        term: Option<u64>,
+        caller: fn(Reply<T>) -> Caller<S::Answer>,
+    ) -> Pending<T> {
         match command.data.len() {
             bytes if bytes > WRITE_BYTES_MAX => refused(Refusal::TooLarge),
-            bytes => self.0.call(bytes, Error::Unknown, |reply| Input::Command(command, caller(reply))),
+            bytes => self.0.call(bytes, Error::Unknown, |reply| Input::Command(command, term, caller(reply))),
         }
     }
+}
+
+fn answering<S, R: Send + 'static>(reply: Reply<R>, read: impl FnOnce(&S) -> R + Send + 'static) -> Read<S> {
+    let read =
+        |state: &S| catch_unwind(AssertUnwindSafe(|| read(state))).map_err(|_| Refusal::Panicked.into());
+    Box::new(move |state| reply.send(state.and_then(read)))
 }
 
 fn refused<T>(refusal: Refusal) -> Pending<T> {

@@ -15,6 +15,9 @@ use crate::{Failure, Refusal, url};
 /// Members of one cluster.
 pub const MEMBERS_MAX: usize = 64;
 
+/// Ends the context of the change that adds a read replica. Needs protocol 2.
+pub(crate) const REPLICA: &str = " replica";
+
 /// Removed members that are remembered, so that they learn of their removal.
 const REMOVED_MAX: usize = 1_024;
 
@@ -51,6 +54,9 @@ pub(crate) struct MemberInfo {
     /// Its removal was requested.
     #[prost(bool, tag = "3")]
     pub(crate) is_leaving: bool,
+    /// It stays a learner.
+    #[prost(bool, tag = "4")]
+    pub(crate) is_replica: bool,
 }
 
 impl Membership {
@@ -82,6 +88,11 @@ impl Membership {
 
     pub(crate) fn is_voter(&self, id: u64) -> bool {
         self.members.get(&id).is_some_and(|member| member.is_voter)
+    }
+
+    /// True for a voter, and for a read replica.
+    pub(crate) fn has_joined(&self, id: u64) -> bool {
+        self.members.get(&id).is_some_and(|member| member.is_voter || member.is_replica)
     }
 
     pub(crate) fn voters(&self) -> impl Iterator<Item = u64> {
@@ -145,12 +156,14 @@ impl Membership {
         }
     }
 
-    /// Adds a learner.
-    pub(crate) fn add(&mut self, id: u64, url: &str) {
+    /// Adds a learner. The context of that change is its URL, and [`REPLICA`] for a read replica.
+    pub(crate) fn add(&mut self, id: u64, context: &str) {
+        let (url, is_replica) = context.strip_suffix(REPLICA).map_or((context, false), |url| (url, true));
+        self.allowed.retain(|allowed| !is_replica || allowed != url);
         self.members.entry(id).or_insert_with(|| MemberInfo {
             url: url.to_owned(),
-            is_voter: false,
-            is_leaving: false,
+            is_replica,
+            ..MemberInfo::default()
         });
     }
 

@@ -38,6 +38,9 @@ pub(crate) fn unreadable_batch() -> String {
 /// [`Health`] get it.
 pub(crate) const LEADER_IS_BEHIND: &str = "the leader's state machine is too far behind its log";
 
+/// A flag in `reject_hint` of a heartbeat, where earlier releases ignore it: see [`Status::can_lose_voter`](crate::Status::can_lose_voter).
+pub(crate) const CAN_LOSE_VOTER: u64 = 1;
+
 /// What a member adds to each response to a heartbeat. It travels in fields that raft does not use there, and that earlier
 /// releases leave empty and ignore.
 #[derive(Debug, PartialEq)]
@@ -138,6 +141,12 @@ mod tests {
                 .to_text()
                 .starts_with("protocol 2\nneeds 2\n")
         );
+
+        let replica = Config { votes: false, ..config };
+        assert_eq!(hello::join_form(&replica, &identity()), "replica=c1&protocol=2&id=1d&url=http://a:1");
+        assert!(Hello::of_new(&replica).to_text().contains("\nvotes no\n"));
+        membership.add(0x1e, "http://b:1 replica");
+        assert_eq!(membership.members[&0x1e].encode_to_vec(), b"\x0a\x0ahttp://b:1\x20\x01");
 
         let write = Command { call: 3, ..Command::new(Kind::Write, "w") };
         let once = Command { call: 4, client: 5, number: 6, ..Command::new(Kind::WriteOnce, "xy") };

@@ -76,6 +76,12 @@ pub(crate) enum Rule {
     AllSpeakProtocol,
     /// A member that does not speak the cluster's protocol is not admitted.
     JoinerSpeaksProtocol,
+    /// A fenced write is not proposed to the leader of a later term.
+    FencedWriteKeepsItsTerm,
+    /// A read replica never becomes a voter.
+    ReplicaIsNotPromoted,
+    /// A member that is asked to stop first answers its calls.
+    StopFinishesCalls,
 }
 
 #[cfg(test)]

@@ -77,11 +77,13 @@ impl<S: StateMachine> Node<S> {
         }
         let log = self.raft.store();
         let needs_file = log.is_snapshot_wanted.take()
-            && (self.applied.index > log.snapshot_index() || log.file_bytes.is_none());
+            && (self.applied.index > log.snapshot_index() || log.file_bytes.is_none())
+            || !self.backups.waiting.is_empty();
         let has_grown = self.applied.bytes - self.checkpoints.applied_bytes >= self.interval();
         if (needs_file || has_grown || self.checkpoints.is_due) && self.checkpoints.pending.is_none() {
             self.checkpoints.pending =
                 Some((self.applied.bytes, self.store.usage().written, self.now.elapsed));
+            self.backups.begin();
             let membership = self.membership.clone();
             let snapshot = Snapshot { index: self.applied.index, term: self.applied.term, membership };
             self.work.push(Work::Checkpoint {
@@ -116,6 +118,7 @@ impl<S: StateMachine> Node<S> {
         self.warnings.log(Warning::CopyIsNotFrozen, self.now, || format!("{problem}: {FREEZE_COPY}"));
         self.checkpoints.has_unfrozen_copy = true;
         self.checkpoints.pending = None;
+        self.backups.retry();
     }
 
     /// The applier has finished a checkpoint. It counts unless a later snapshot was installed meanwhile.
@@ -135,8 +138,9 @@ impl<S: StateMachine> Node<S> {
             self.network.metrics().into_iter().for_each(|metrics| metrics.observe_snapshot(took, bytes));
         }
         if index < self.raft.store().snapshot_index() {
-            return;
+            return self.backups.retry();
         }
+        self.answer_backups(&checkpoint);
         self.raft.mut_store().set_checkpoint(&checkpoint);
         self.truncate_log(checkpoint, applied_bytes, written);
         // The file must be open for its transfer before the next checkpoint can remove it.

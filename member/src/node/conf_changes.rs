@@ -10,6 +10,7 @@ use raftring::raftpb::{ConfChange, ConfChangeType};
 use super::{ELECTION_TICKS, Node};
 use crate::command::{Caller, Command};
 use crate::hello::Joiner;
+use crate::membership::REPLICA;
 use crate::pending::Reply;
 use crate::rules::Rule;
 use crate::{Error, Failure, MEMBERS_MAX, StateMachine, url};
@@ -47,7 +48,8 @@ impl<S: StateMachine> Node<S> {
                 self.propose_change(ConfChangeType::ConfChangeRemoveNode, former, "");
             }
             None if self.membership.members.len() < MEMBERS_MAX => {
-                self.propose_change(ConfChangeType::ConfChangeAddLearnerNode, id, url);
+                let context = [url, if joiner.votes { "" } else { REPLICA }].concat();
+                self.propose_change(ConfChangeType::ConfChangeAddLearnerNode, id, &context);
             }
             _ => {}
         }
@@ -59,8 +61,11 @@ impl<S: StateMachine> Node<S> {
             return;
         }
         let members = || self.membership.members.iter();
-        let learner =
-            members().find(|(id, member)| !member.is_voter && !member.is_leaving && self.has_caught_up(**id));
+        let learner = members().find(|(id, member)| {
+            let is_candidate =
+                !member.is_voter && (!member.is_replica || !Rule::ReplicaIsNotPromoted.holds());
+            is_candidate && !member.is_leaving && self.has_caught_up(**id)
+        });
         let leaver = members().find(|(id, member)| member.is_leaving && self.has_quorum_without(**id));
         match (learner.map(|(id, _)| *id), leaver.map(|(id, _)| *id)) {
             (Some(id), _) => self.propose_change(ConfChangeType::ConfChangeAddNode, id, ""),

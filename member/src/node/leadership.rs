@@ -35,6 +35,13 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    /// A follower forwards the request. Writes wait for a transfer, so the leader begins none that would take long.
+    pub(super) fn transfer_to(&mut self, id: u64) {
+        if !self.is_leader() || self.successors().any(|other| other == id) && self.keeps_up(id) {
+            self.raft.transfer_leader(id);
+        }
+    }
+
     /// A leader whose state machine hangs would soon accept no writes, or let no member catch up, although the others could.
     pub(super) fn transfer_if_stalled(&mut self) {
         let snapshot_hangs = self.snapshot_hangs();

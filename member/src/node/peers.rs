@@ -8,7 +8,7 @@ use super::clock::Reading;
 use super::{ELECTION_TICKS, Node};
 use crate::StateMachine;
 use crate::command::BatchId;
-use crate::protocol::Health;
+use crate::protocol::{CAN_LOSE_VOTER, Health};
 use crate::rules::Rule;
 
 #[derive(Default)]
@@ -26,6 +26,8 @@ pub(super) struct Contact {
     pub(super) was_heard: bool,
     pub(super) silent_ticks: usize,
     pub(super) status: Status,
+    /// What the peer has said in its last heartbeat.
+    pub(super) can_lose_voter: bool,
     /// For how many ticks in a row the peer has kept up, while this leader has not.
     pub(super) ahead_ticks: usize,
     /// Transfers of snapshots that have failed in a row, and the ticks until the next transfer.
@@ -95,6 +97,9 @@ impl<S: StateMachine> Node<S> {
                     .probe
                     .take_if(|probe| if message.reject() { index == *probe } else { index >= *probe });
             }
+            raftpb::MessageType::MsgHeartbeat => {
+                contact.can_lose_voter = message.reject_hint() & CAN_LOSE_VOTER != 0
+            }
             raftpb::MessageType::MsgHeartbeatResp => {
                 contact.status = Health::read(message).map_or(Status::NotReported, |health| {
                     let Health { applied, is_behind, clock, protocol } = health;
@@ -107,6 +112,7 @@ impl<S: StateMachine> Node<S> {
 
     pub(super) fn prepare_to_send(&mut self, message: &mut Message) {
         match message.get_msg_type() {
+            MessageType::MsgHeartbeat if self.can_lose_voter => message.reject_hint = CAN_LOSE_VOTER,
             MessageType::MsgHeartbeatResponse => {
                 let (applied, is_behind) = (self.progress.index(), self.is_behind());
                 Health { applied, is_behind, clock: self.now.wall, protocol: self.protocol }.write(message);

@@ -4,17 +4,14 @@ use prost::Message as _;
 use raft::INVALID_ID;
 use raftring::raft_rs;
 
-use super::Node;
 use super::clock::{SKEW_MAX, majority_time};
 use super::peers::Status;
 use super::warnings::Warning;
+use super::{Node, RECENT_TICKS};
 use crate::command::{Batch, Command};
 use crate::protocol::LEADER_IS_BEHIND;
 use crate::rules::Rule;
 use crate::{Refusal, StateMachine};
-
-/// For the cause of a refusal, a member counts as reachable if it was heard within so many ticks.
-const RECENT_TICKS: usize = 3;
 
 impl<S: StateMachine> Node<S> {
     /// Appends the commands that no leader has, or forwards them to the leader.

@@ -3,12 +3,27 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::Refusal;
 use crate::applier::Read;
+use crate::pending::Reply;
 use crate::rules::Rule;
+use crate::{Backup, Refusal};
 
 /// A request without an answer is repeated after this time, because raft-rs drops it while there is no leader.
 const RETRY: Duration = Duration::from_millis(200);
+
+pub(crate) enum Reader<S> {
+    State(Read<S>),
+    Backup(Reply<Backup>),
+}
+
+impl<S> Reader<S> {
+    pub(super) fn fail(self, refusal: Refusal) {
+        match self {
+            Self::State(read) => read(Err(refusal.into())),
+            Self::Backup(reply) => reply.send(Err(refusal.into())),
+        }
+    }
+}
 
 pub(super) struct Reads<S> {
     /// What the contexts of requests begin with. It differs from that of other members and of earlier starts.
@@ -23,7 +38,7 @@ pub(super) struct Reads<S> {
 }
 
 struct Waiting<S> {
-    read: Read<S>,
+    read: Reader<S>,
     deadline: Duration,
 }
 
@@ -39,9 +54,13 @@ impl<S> Reads<S> {
         }
     }
 
-    pub(super) fn add(&mut self, read: Read<S>, deadline: Duration) {
+    pub(super) fn add(&mut self, read: Reader<S>, deadline: Duration) {
         let request = self.last_request + u64::from(Rule::ReadHasLaterRequest.holds());
         self.unconfirmed.push_back((request, Waiting { read, deadline }));
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.unconfirmed.is_empty() && self.confirmed.is_empty()
     }
 
     /// The context of the request to send now.
@@ -70,7 +89,7 @@ impl<S> Reads<S> {
     }
 
     /// The reads that can follow the entry at `applied`.
-    pub(super) fn take_ready(&mut self, applied: u64) -> impl Iterator<Item = Read<S>> {
+    pub(super) fn take_ready(&mut self, applied: u64) -> impl Iterator<Item = Reader<S>> {
         let is_ready = |(index, _): &&(u64, _)| *index <= applied || !Rule::ReadWaitsForIndex.holds();
         let count = self.confirmed.iter().take_while(is_ready).count();
         self.confirmed.drain(..count).map(|(_, waiting)| waiting.read)
@@ -82,7 +101,7 @@ impl<S> Reads<S> {
         let lacks = if *refusal == Refusal::Behind { refusal } else { &Refusal::CatchingUp };
         for (queue, refusal) in [(&mut self.confirmed, lacks), (&mut self.unconfirmed, refusal)] {
             let count = queue.partition_point(|(_, waiting)| waiting.deadline <= now);
-            queue.drain(..count).for_each(|(_, waiting)| (waiting.read)(Err(refusal.clone().into())));
+            queue.drain(..count).for_each(|(_, waiting)| waiting.read.fail(refusal.clone()));
         }
     }
 }

@@ -52,6 +52,7 @@ impl<S: StateMachine> Node<S> {
             };
             self.warnings.log(Warning::JoinerIsOutdated, self.now, text);
         }
-        speaks >= needs || !Rule::JoinerSpeaksProtocol.holds()
+        // A leader of protocol 1 would promote a read replica.
+        speaks >= needs && (joiner.votes || needs >= 2) || !Rule::JoinerSpeaksProtocol.holds()
     }
 }

@@ -8,6 +8,7 @@
 //! its commands. The link keeps them in order, so the response to the probe says whether the batch must be sent again.
 
 use std::collections::VecDeque;
+use std::mem;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -56,6 +57,8 @@ pub(super) struct Writes<A> {
 
 struct Waiting<A> {
     command: Command,
+    /// It must not be proposed to the leader of another term.
+    term: Option<u64>,
     caller: Caller<A>,
     deadline: Duration,
 }
@@ -95,11 +98,15 @@ impl<A> Writes<A> {
         self.last_batch.term
     }
 
-    pub(super) fn add(&mut self, command: Command, caller: Caller<A>, deadline: Duration) {
+    pub(super) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    pub(super) fn add(&mut self, command: Command, term: Option<u64>, caller: Caller<A>, deadline: Duration) {
         self.last_call += 1;
         let command =
             Command { member: self.member, start: self.last_batch.start, call: self.last_call, ..command };
-        self.waiting.push_back(Waiting { command, caller, deadline });
+        self.waiting.push_back(Waiting { command, term, caller, deadline });
     }
 
     /// The next commands that no leader has. Only writes that are waiting already share a pack.
@@ -208,6 +215,14 @@ impl<A> Writes<A> {
             self.last_batch.term = term;
             self.proposed = 0;
             self.forget_batch();
+            for waiting in mem::take(&mut self.waiting) {
+                match waiting.term {
+                    Some(fence) if fence < term && Rule::FencedWriteKeepsItsTerm.holds() => {
+                        waiting.caller.fail(Refusal::Deposed.into())
+                    }
+                    _ => self.waiting.push_back(waiting),
+                }
+            }
         }
         is_later
     }

@@ -2,12 +2,13 @@
 
 use raft::StateRole;
 use raftring::MemberId;
-use raftring::raft_rs::Member as _;
 
 use super::SimDir;
+use super::clients::begin;
 use super::history::List;
 use super::world::{Event, MACHINES, MS, World};
 use crate::command::Kind;
+use crate::node::Input;
 use crate::protocol::{FIRST_PROTOCOL, PROTOCOL};
 
 const HOUR: i64 = 3_600_000_000;
@@ -51,7 +52,10 @@ impl World<'_> {
             }
             14 => machine.dir.fails_sync.set(true),
             15 | 16 if may_leave && self.settled_voters() >= 3 => self.end(at, End::LostDisk),
-            17 if may_leave && self.removed.is_none() && self.settled_voters() == MACHINES => {
+            17 if may_leave
+                && self.removed.is_none()
+                && self.settled_voters() >= 3 + usize::from(self.machines[at].config.votes) =>
+            {
                 self.removed = Some((at, self.now));
                 let operator = self.random(MACHINES as u64) as usize;
                 self.order(operator, Kind::Remove, at);
@@ -109,23 +113,21 @@ impl World<'_> {
     }
 
     fn transfer_leadership(&mut self, to: usize) {
-        let id = self.machines[to].process.as_ref().map(|process| process.identity.id);
-        let Some((leader, id)) = self.leader().zip(id) else { return };
-        self.machines[leader].process.iter_mut().for_each(|process| process.node.node().transfer_leader(id));
-        self.wake(leader, Event::Turn, 0);
+        let operator = self.random(MACHINES as u64) as usize;
+        self.input(operator, Input::Transfer(self.machines[to].config.url.clone(), begin().0));
     }
 
-    /// How many members run, if all of them know that these are the voters and that there is no other member; otherwise 0.
+    /// How many voters run, if all members that run know that they have joined and that there is no other member; otherwise 0.
     pub(super) fn settled_voters(&self) -> usize {
         let count = self.processes().count();
         let agree = self.processes().all(|(_, process)| {
             let membership = &process.view().membership;
-            let are_voters = self.processes().all(|(_, other)| membership.is_voter(other.identity.id));
-            are_voters
+            let have_joined = self.processes().all(|(_, other)| membership.has_joined(other.identity.id));
+            have_joined
                 && membership.members.len() == count
                 && membership.members.values().all(|member| !member.is_leaving)
         });
-        if agree { count } else { 0 }
+        if agree { self.processes().filter(|(at, _)| self.machines[*at].config.votes).count() } else { 0 }
     }
 
     /// Ends a process, and starts it again later.

@@ -19,6 +19,11 @@ pub(super) struct Counts {
     pub(super) reads: u64,
     pub(super) packs: u64,
     pub(super) upgrades: u64,
+    /// Writes that were refused because their term was over.
+    pub(super) fenced: u64,
+    pub(super) stops: u64,
+    pub(super) backups: u64,
+    pub(super) restores: u64,
     pub(super) power_cuts: u64,
     pub(super) snapshots: u64,
     pub(super) lost_disks: u64,
@@ -33,8 +38,8 @@ pub(super) struct Counts {
     pub(super) syncs: u64,
 }
 
-/// The id, the index and the time of a write.
-type Applied = [u64; 3];
+/// The id, the index, the time and the term of a write.
+pub(super) type Applied = [u64; 4];
 
 /// A method of the state machine.
 #[derive(Clone, Copy, PartialEq)]
@@ -120,7 +125,13 @@ impl StateMachine for List {
         }
         let id = u64::from_le_bytes(*write.data.first_chunk().expect("an id"));
         let time = write.time.duration_since(UNIX_EPOCH).expect("after 1970").as_micros() as u64;
-        self.writes.push([id, write.index, time]);
+        let fence = write.data[8..].first_chunk().map_or(0, |term| u64::from_le_bytes(*term));
+        assert!(
+            fence == 0 || fence == write.term,
+            "a write for term {fence} is applied in term {}",
+            write.term
+        );
+        self.writes.push([id, write.index, time, write.term]);
         self.share();
         self.writes.len() - 1
     }
@@ -159,7 +170,7 @@ impl StateMachine for List {
 
     fn applied(&self) -> u64 {
         let last = |writes: &[Applied]| {
-            writes.last().filter(|_| self.kinds.has_own_disk).map_or(0, |[_, index, _]| *index)
+            writes.last().filter(|_| self.kinds.has_own_disk).map_or(0, |[_, index, ..]| *index)
         };
         self.shared
             .as_ref()
@@ -193,14 +204,15 @@ impl History {
     pub(super) fn state(&mut self, list: &List) -> Result<(), Broken> {
         let known = self.writes.len().min(list.writes.len());
         check(self.writes[..known] == list.writes[..known], || "two members have different writes".into())?;
-        for &[id, index, time] in &list.writes[known..] {
+        for &[id, index, time, term] in &list.writes[known..] {
             check(self.applied.insert(id), || format!("write {id} is applied twice"))?;
             check(!self.refused.contains(&id), || format!("write {id} was refused, and is applied"))?;
-            let is_later = self.writes.last().is_none_or(|last| last[1] < index && last[2] <= time);
-            check(is_later, || format!("index or time of write {id} go back"))?;
+            let is_later =
+                self.writes.last().is_none_or(|last| last[1] < index && last[2] <= time && last[3] <= term);
+            check(is_later, || format!("index, time or term of write {id} go back"))?;
             let last = self.origins.get(&id).and_then(|origin| self.last_of_origin.insert(*origin, id));
             check(last < Some(id), || format!("write {id} is applied after a later one of its member"))?;
-            self.writes.push([id, index, time]);
+            self.writes.push([id, index, time, term]);
         }
         Ok(())
     }
@@ -216,7 +228,7 @@ impl History {
     }
 
     pub(super) fn last_time(&self) -> u64 {
-        self.writes.last().map_or(0, |[_, _, time]| *time)
+        self.writes.last().map_or(0, |[_, _, time, _]| *time)
     }
 
     /// Returns the index of the write's entry.
@@ -242,6 +254,24 @@ impl History {
 
     pub(super) fn leader(&mut self, term: u64, id: u64) -> Result<(), Broken> {
         check(*self.leaders.entry(term).or_insert(id) == id, || format!("term {term} has two leaders"))
+    }
+
+    /// A member that is told that it leads has applied all writes of earlier terms.
+    pub(super) fn leading(&mut self, term: u64, id: u64, applied: usize) -> Result<(), Broken> {
+        let has_all = self.writes.get(applied).is_none_or(|[.., next]| *next >= term);
+        check(has_all, || format!("the job of term {term} begins before earlier writes are applied"))?;
+        self.leader(term, id)
+    }
+
+    /// The history of a new cluster, whose backup has so many writes.
+    pub(super) fn restored(mut self, count: usize) -> Self {
+        self.writes.truncate(count);
+        Self {
+            applied: self.writes.iter().map(|[id, ..]| *id).collect(),
+            writes: self.writes,
+            seen: count,
+            ..Self::default()
+        }
     }
 
     pub(super) fn cluster(&mut self, id: u64) -> Result<(), Broken> {

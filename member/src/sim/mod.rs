@@ -1,11 +1,13 @@
 //! Runs whole members in simulated time, on disks that lose their power. Everything follows from a seed.
 //!
-//! Three members bootstrap a cluster and a fourth joins, while clients write, repeat writes and read at all of them. Messages
-//! are lost, late and repeated. Members pause, stop, crash, lose their disks and are removed. Clocks jump, links are slow or lost, and state
-//! machines hang and fail. `history` has what must always hold, and `liveness` who must serve.
+//! Three members bootstrap a cluster and a fourth joins, as a voter or as a read replica. Clients write, repeat and fence writes,
+//! read and take backups at all of them. Messages are lost, late and repeated. Members pause, stop, crash, lose their disks, and are
+//! removed, upgraded and rolled back. Clocks jump, links are slow or lost, and state machines hang and fail. Some runs end with a
+//! new cluster from a backup. `history` has what must always hold, and `liveness` who must serve.
 //!
 //! `RAFTRING_SIM_SEEDS=100` or `17..18` selects the seeds, and `RAFTRING_SIM_PRINT=1` prints what happens.
 
+mod backups;
 mod clients;
 mod dir;
 mod faults;
@@ -61,7 +63,7 @@ fn a_seed_repeats_its_run() {
 }
 
 /// Each rule with a seed that notices it. After a change of the member or the simulator, later seeds are searched.
-const RULES: [(Rule, u64); 37] = [
+const RULES: [(Rule, u64); 40] = [
     (Rule::LogBeginsWithSnapshot, 0),
     (Rule::InitialMembersAreCounted, 2),
     (Rule::AllAreNew, 17),
@@ -99,6 +101,9 @@ const RULES: [(Rule, u64); 37] = [
     (Rule::TimeAdvances, 4),
     (Rule::AllSpeakProtocol, 0),
     (Rule::JoinerSpeaksProtocol, 0),
+    (Rule::FencedWriteKeepsItsTerm, 0),
+    (Rule::ReplicaIsNotPromoted, 0),
+    (Rule::StopFinishesCalls, 0),
 ];
 
 #[test]

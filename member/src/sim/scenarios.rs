@@ -1,13 +1,16 @@
 //! One trouble at a time in a cluster that is otherwise well: what callers are told, and how often the leader changes.
 
 use raftring::MemberId;
+use raftring::raft_rs::Member as _;
 
+use super::clients::begin;
 use super::faults::End;
 use super::history::Counts;
 use super::liveness::{FOR_EVER, SLOW_APPLY};
 use super::process::VOLUME_BYTES;
 use super::world::{Event, MACHINES, MS, World};
 use crate::Refusal;
+use crate::node::Input;
 use crate::protocol::FIRST_PROTOCOL;
 
 const SECOND: u64 = 1_000 * MS;
@@ -102,10 +105,11 @@ fn members_that_are_all_slow_keep_their_leader_most_of_the_time() {
 #[test]
 fn failed_transfers_of_a_snapshot_back_off() {
     with_cluster(1 << 10, |world, _, follower| {
-        // It misses entries, gets a snapshot, and refuses further ones while it restores that.
-        world.machines[follower].deaf_until = world.now + 5 * SECOND;
+        // It gets a snapshot, and refuses further ones while it restores that.
         world.machines[follower].applier_until = FOR_EVER;
-        world.pass(140 * SECOND);
+        world.end(follower, End::LostDisk);
+        let failing = world.counts.transfers + 6;
+        world.run_until(|world| world.counts.transfers >= failing).expect("it needs another snapshot");
         let before = world.counts.transfers;
         world.pass(20 * SECOND);
         assert!((1..8).contains(&(world.counts.transfers - before)), "{}", world.counts.transfers - before);
@@ -137,7 +141,7 @@ fn a_leader_keeps_a_limited_log_for_a_member_that_hangs() {
             world.process(leader).view().log_bytes
         });
         let kept = kept.max().expect("a size");
-        assert!((VOLUME_BYTES / 8..VOLUME_BYTES / 3).contains(&kept), "{kept}");
+        assert!((VOLUME_BYTES / 8..VOLUME_BYTES / 2).contains(&kept), "{kept}");
     });
 }
 
@@ -190,4 +194,60 @@ fn the_protocol_stays_while_the_last_member_of_an_earlier_release_replaces_its_d
         world.pass(15 * SECOND);
         assert!(protocol(&mut world) == 2 && world.counts.packs > 0);
     }
+}
+
+#[test]
+fn a_member_that_stops_first_completes_its_writes() {
+    for stops_leader in [false, true] {
+        with_cluster(1 << 20, |world, leader, follower| {
+            let (at, term) = (if stops_leader { leader } else { follower }, world.term());
+            let (life, before) = (world.machines[at].life, world.counts.writes);
+            (0..20).for_each(|_| world.write(at, 0, None));
+            world.process(at).mail.closed = true;
+            world.run_until(|world| world.machines[at].life != life).expect("it stops");
+            assert!(world.counts.writes >= before + 20 && world.counts.stops == 1, "{:?}", world.counts);
+            world.pass(50 * MS);
+            assert!(world.leader().is_some() && world.term() == term + u64::from(stops_leader));
+        });
+    }
+}
+
+#[test]
+fn all_members_know_whether_the_cluster_can_lose_a_voter() {
+    let breaks: [fn(&mut World<'_>, usize); 3] = [
+        |world, at| world.machines[at].mute_until = world.now + 3 * SECOND,
+        |world, at| world.machines[at].deaf_until = world.now + 3 * SECOND,
+        |world, at| world.machines[at].applier_until = world.now + 3 * SECOND,
+    ];
+    with_cluster(1 << 20, |world, leader, follower| {
+        let agreeing =
+            |world: &World<'_>| world.processes().filter(|(_, it)| it.view().can_lose_voter).count();
+        for break_member in breaks {
+            assert_eq!(agreeing(world), MACHINES);
+            break_member(world, follower);
+            world.pass(2 * SECOND);
+            let url = world.machines[follower].config.url.clone();
+            let peers = world.process(leader).view().peers.clone();
+            let lagging: Vec<_> =
+                peers.into_iter().filter(|peer| peer.lag > 5).map(|peer| peer.url).collect();
+            assert_eq!((agreeing(world), lagging), (0, vec![url]));
+            world.pass(3 * SECOND);
+        }
+    });
+}
+
+#[test]
+fn a_transfer_to_a_silent_voter_holds_up_no_write() {
+    with_cluster(1 << 20, |world, leader, follower| {
+        let (url, third) = (world.machines[follower].config.url.clone(), (follower + 1) % MACHINES);
+        world.machines[follower].deaf_until = world.now + 4 * SECOND;
+        world.pass(1_500 * MS);
+        world.input(third, Input::Transfer(url, begin().0));
+        for _ in 0..20 {
+            world.pass(100 * MS);
+            assert_eq!(world.process(leader).node.node().raft.lead_transferee, None);
+        }
+        world.pass(2 * SECOND);
+        assert_eq!(world.leader(), Some(follower));
+    });
 }

@@ -93,7 +93,7 @@ impl Leader {
 
     fn write_and_apply(&mut self, count: u64) {
         for _ in 0..count {
-            self.input(Input::Command(write(), Caller::Write(begin().0)));
+            self.input(Input::Command(write(), None, Caller::Write(begin().0)));
             let (applier, work) = (self.process.applier.take().expect("it runs"), self.work());
             let done = |outcome| match outcome {
                 Outcome::Report(report) => self.process.mail.tasks.push(Input::Applier(Ok(report))),
@@ -149,7 +149,7 @@ fn what_a_later_release_sends_is_refused_with_the_cure() {
 #[test]
 fn writes_that_a_snapshot_has_beyond_its_index_are_not_applied_again() {
     let (dir, mut ahead) = (SimDir::default(), List::default());
-    ahead.writes = vec![[0, 5, 0], [0, 6, 0]];
+    ahead.writes = vec![[0, 5, 0, 0], [0, 6, 0, 0]];
     let head = Head { index: 5, last_write: 5, ..Head::default() };
     let file_bytes = snapshot_file::write(&dir, &head, |to| ahead.save(to)).ok();
     let checkpoint = Checkpoint { snapshot: Members { index: 5, ..Members::default() }, head, file_bytes };
@@ -158,5 +158,5 @@ fn writes_that_a_snapshot_has_beyond_its_index_are_not_applied_again() {
     let apply = |index| Work::Apply(Position { index, ..Position::default() }, write(), Vec::new());
     let work = vec![Work::Restore(checkpoint), apply(6), apply(7)];
     let state = applier.run(work, &dir, drop).expect("no failure").state;
-    assert_eq!(state.writes, [[0, 5, 0], [0, 6, 0], [0, 7, 0]]);
+    assert_eq!(state.writes, [[0, 5, 0, 0], [0, 6, 0, 0], [0, 7, 0, 0]]);
 }

@@ -26,7 +26,7 @@ use crate::Failure;
 use crate::rules::Rule;
 
 /// Each file begins with eight bytes that name its kind, and its format.
-const HEADER_BYTES: usize = 12;
+pub(crate) const HEADER_BYTES: usize = 12;
 
 /// A directory, real or simulated.
 pub(crate) trait Dir: Clone {
@@ -55,27 +55,35 @@ pub(crate) trait File {
 }
 
 /// Writes the file `part` and renames it. After a crash `name` is the former file or the whole new one.
-fn replace<F: Dir>(
+fn replace<F: Dir, E: From<io::Error>>(
     dir: &F,
     part: &str,
     name: &str,
-    write: impl FnOnce(&F::File) -> io::Result<()>,
-) -> io::Result<()> {
+    write: impl FnOnce(&F::File) -> Result<(), E>,
+) -> Result<(), E> {
     let file = dir.create(part)?;
     write(&file)?;
     if Rule::FileIsSynced.holds() {
         file.sync()?;
     }
     dir.rename(part, name)?;
-    if Rule::DirectoryIsSynced.holds() { dir.sync() } else { Ok(()) }
+    if Rule::DirectoryIsSynced.holds() {
+        dir.sync()?;
+    }
+    Ok(())
 }
 
-fn header(magic: &[u8; 8], format: u32) -> Vec<u8> {
+pub(crate) fn header(magic: &[u8; 8], format: u32) -> Vec<u8> {
     [&magic[..], &format.to_le_bytes()].concat()
 }
 
 /// Returns the format of a file, if it is one that this release reads.
-fn read_header(name: &str, magic: &[u8; 8], format_max: u32, bytes: &[u8]) -> Result<u32, Failure> {
+pub(crate) fn read_header(
+    name: &str,
+    magic: &[u8; 8],
+    format_max: u32,
+    bytes: &[u8],
+) -> Result<u32, Failure> {
     match bytes.strip_prefix(magic).and_then(<[u8]>::first_chunk).copied().map(u32::from_le_bytes) {
         Some(format) if format > format_max => Err(Failure::Format(name.to_owned())),
         Some(format @ 1..) => Ok(format),

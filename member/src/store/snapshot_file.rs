@@ -105,6 +105,34 @@ pub(crate) fn write_counted(
     Ok(size)
 }
 
+pub(crate) enum CopyError {
+    Read(io::Error),
+    Write(io::Error),
+}
+
+impl From<io::Error> for CopyError {
+    fn from(error: io::Error) -> Self {
+        Self::Write(error)
+    }
+}
+
+/// Stores a whole snapshot file.
+pub(crate) fn copy(dir: &impl Dir, index: u64, from: impl Read) -> Result<(), CopyError> {
+    replace(dir, PART, &name(index), |file| {
+        let mut from = BufReader::with_capacity(BUFFER_BYTES, from);
+        let mut to = Writer { file, offset: 0, written: &AtomicU64::new(0) };
+        loop {
+            let length = match from.fill_buf() {
+                Ok([]) => return Ok(()),
+                Ok(bytes) => to.write(bytes)?,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => 0,
+                Err(error) => return Err(CopyError::Read(error)),
+            };
+            from.consume(length);
+        }
+    })
+}
+
 fn damaged(index: u64) -> Failure {
     Failure::Damaged(format!("{} is missing or damaged", name(index)))
 }

@@ -88,6 +88,10 @@ impl<S: StateMachine> Store for DiskStore<S> {
         self.dir.has(&snapshot_file::name(index))
     }
 
+    fn open_snapshot(&self, index: u64) -> io::Result<Box<dyn io::Read + Send>> {
+        Ok(Box::new(self.dir.open(&snapshot_file::name(index))?))
+    }
+
     fn remove_snapshot(&mut self, index: u64) -> io::Result<()> {
         self.dir.remove(&snapshot_file::name(index))
     }

@@ -58,6 +58,8 @@ fn without_a_majority_calls_are_refused_and_have_no_effect() {
     let alone = site.try_open(0, config).expect("it waits for no other");
     assert_eq!(alone.write("late").wait(), Err(Refusal::NoLeader.into()));
     assert_eq!(alone.read(|_| ()).wait(), Err(Refusal::NoLeader.into()));
+    assert_eq!(alone.backup().wait().err(), Some(Refusal::NoLeader.into()));
+    assert_eq!(alone.read_stale(|words| words.0.len()).wait(), Ok(0));
     assert_eq!(words(&site.open(1)), [""; 0]);
 }
 
@@ -71,6 +73,8 @@ fn a_leader_that_stops_is_replaced_and_refuses_calls() {
     eventually(shows_a_leader);
     leader.stop().wait().expect("no failure");
     assert!(!shows_a_leader());
+    let status = leader.status();
+    assert_eq!((status.is_running, status.leader, status.can_lose_voter), (false, None, false));
     assert_eq!(other.write("next").wait(), Ok(1));
     assert_eq!(leader.write("late").wait(), Err(Refusal::Ended.into()));
     assert_eq!(leader.read(|_| ()).wait(), Err(Refusal::Ended.into()));
@@ -84,7 +88,7 @@ fn a_panic_ends_the_member_in_a_write_but_not_in_a_read() {
     assert_eq!(member.write("fine").wait(), Ok(1));
     assert_eq!(member.write("panic").wait(), Err(Error::Unknown));
     assert!(
-        matches!(member.ended().wait(), Err(Failure::Panicked(text)) if text.contains("as it was told") && text.ends_with("to write 4)"))
+        matches!(member.ended().wait(), Err(Failure::Panicked(text)) if text.contains("as it was told") && text.contains("before the answer to write"))
     );
 }
 
@@ -97,4 +101,19 @@ fn a_read_may_hold_the_last_handle() {
     let read = member.read(move |_| drop((released.recv(), last)));
     drop((member, release));
     assert!(read.wait().is_ok() && ended.wait().is_ok());
+}
+
+#[test]
+fn a_stop_finishes_the_calls_that_wait_and_refuses_later_ones() {
+    let site = Site::new(3);
+    let members = together::<_, 3>(|at| site.open(at));
+    let at = leader(&members);
+    for (round, at) in [at, (at + 1) % 3].into_iter().enumerate() {
+        let writes: Vec<_> = (0..20).map(|_| members[at].write("word")).collect();
+        let (read, stopped) = (members[at].read(|_| ()), members[at].stop());
+        assert_eq!(members[at].write("late").wait(), Err(Refusal::Ended.into()));
+        let answers: Result<Vec<_>, _> = writes.into_iter().map(|write| write.wait()).collect();
+        assert_eq!(answers, Ok((1..=20).map(|count| 20 * round + count).collect()));
+        assert!(read.wait().is_ok() && stopped.wait().is_ok());
+    }
 }

@@ -61,7 +61,10 @@ fn a_directory_that_is_not_this_members_is_refused() {
     member.stop().wait().expect("no failure");
     assert!(matches!(site.try_open(0, site.config(1)), Err(Failure::OtherUrl(url)) if url == site.url(0)));
     let failure = site.try_open(0, Config::new("test", site.url(0), [""; 0])).expect_err("another name");
-    assert!(failure.to_string().contains("\"test\", but its folder belongs to \"words\""), "{failure}");
+    assert!(
+        failure.to_string().contains("\"test\", but its data directory belongs to \"words\""),
+        "{failure}"
+    );
     assert!([1, 2].iter().all(|at| matches!(recover(site.dir(*at), &site.url(0)), Err(Failure::NoData))));
 }
 

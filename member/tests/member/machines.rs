@@ -155,3 +155,36 @@ fn a_state_machine_that_hangs_stops_writes_but_not_the_member() {
     drop(hangs);
     eventually(|| one.write("").wait().is_ok());
 }
+
+#[test]
+fn packed_writes_have_consecutive_indexes_and_a_database_resumes_within_a_pack() {
+    let (site, database) = (Site::new(1), Database::default());
+    let open = || {
+        let mut config = site.config(0);
+        config.log_bytes = 64 << 20;
+        Member::open(site.dir(0), config, database.clone()).expect("a member")
+    };
+    let member = open();
+    let mut indexes = Vec::new();
+    eventually(|| {
+        let writes: Vec<_> = (0..2_000).map(|_| member.write("")).collect();
+        indexes = writes.into_iter().map(|write| write.wait().expect("a write").0).collect();
+        metric(&member, "commit_index").is_some_and(|entries| entries + 2_000 < indexes[0])
+    });
+    assert!(indexes.iter().copied().eq(indexes[0]..indexes[0] + 2_000));
+    assert_eq!((member.status().applied, member.status().committed), (indexes[1_999], indexes[1_999]));
+    drop(member);
+
+    // A crash has cost the database its last writes.
+    let count = database.tables().count;
+    let mut tables = database.tables();
+    (tables.applied, tables.count, tables.applies) = (indexes[1_992], count - 7, 0);
+    drop(tables);
+    let member = open();
+    let found = member.read(|database| database.tables().count).wait();
+    assert_eq!((found, database.tables().applies), (Ok(count), 7));
+    drop(member);
+    database.tables().applied = indexes[1_999] + 100;
+    let ahead = Member::open(site.dir(0), site.config(0), database.clone());
+    assert!(matches!(ahead, Err(Failure::StateAhead(_))));
+}

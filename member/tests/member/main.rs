@@ -3,11 +3,13 @@
 
 mod addresses;
 mod availability;
+mod backups;
 mod calls;
 mod cluster;
 mod database;
 mod directories;
 mod disks;
+mod leadership;
 mod machines;
 mod membership;
 mod processes;

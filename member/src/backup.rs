@@ -1,0 +1,201 @@
+//! Backups, and new clusters from them.
+//!
+//! ```text
+//!   header | length of the label (4) | label | CRC-32 of everything before (4) | a snapshot file, with its own checksum
+//! ```
+
+use std::fmt;
+use std::io::{self, Cursor, Read};
+use std::path::Path;
+
+use prost::Message as _;
+
+use crate::membership::Membership;
+use crate::protocol::PROTOCOL;
+use crate::store::record::{Checkpoint, Identity, Snapshot};
+use crate::store::snapshot_file::{self, Checksum, CopyError};
+use crate::store::{Dir, HEADER_BYTES, header, read_header};
+use crate::system::{Directory, random_id};
+use crate::{Config, Failure, start};
+
+const MAGIC: &[u8; 8] = b"RAFTRBAK";
+const FORMAT: u32 = 1;
+
+/// A label has less than 128 bytes.
+const LABEL_BYTES_MAX: u32 = 4 << 10;
+
+#[derive(prost::Message)]
+struct Label {
+    /// The name of the cluster.
+    #[prost(string, tag = "1")]
+    name: String,
+    /// The last entry in the snapshot.
+    #[prost(uint64, tag = "2")]
+    index: u64,
+    #[prost(uint64, tag = "3")]
+    term: u64,
+    #[prost(uint32, tag = "4")]
+    protocol: u32,
+    #[prost(uint64, tag = "5")]
+    file_bytes: u64,
+}
+
+/// The bytes of a backup, from [`Member::backup`](crate::Member::backup). Copy them anywhere, at any pace: the member does not
+/// wait for the reader, and may even stop.
+///
+/// They are read from a snapshot file, whose disk space is in use until this is dropped. Reading blocks, and fails if that file is damaged.
+pub struct Backup {
+    label: Cursor<Vec<u8>>,
+    file: Checked<Box<dyn Read + Send>>,
+    index: u64,
+    size: u64,
+}
+
+impl Backup {
+    pub(crate) fn new(name: &str, checkpoint: &Checkpoint, file: Box<dyn Read + Send>) -> Self {
+        let Snapshot { index, term, ref membership } = checkpoint.snapshot;
+        let file_bytes = checkpoint.file_bytes.expect("a backup has a snapshot");
+        let label = Label { name: name.to_owned(), index, term, protocol: membership.protocol(), file_bytes };
+        let label = label.encode_to_vec();
+        let mut start = [&header(MAGIC, FORMAT)[..], &(label.len() as u32).to_le_bytes(), &label].concat();
+        start.extend(crc32fast::hash(&start).to_le_bytes());
+        Self {
+            index: index + checkpoint.head.shift,
+            size: start.len() as u64 + file_bytes,
+            label: Cursor::new(start),
+            file: Checked::new(file, file_bytes),
+        }
+    }
+
+    /// The backup has all writes up to this [index](crate::Entry::index), and no later one.
+    pub const fn index(&self) -> u64 {
+        self.index
+    }
+
+    /// The number of its bytes.
+    pub const fn size(&self) -> u64 {
+        self.size
+    }
+}
+
+impl Read for Backup {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.label.by_ref().chain(&mut self.file).read(buffer)
+    }
+}
+
+impl fmt::Debug for Backup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Backup").field("index", &self.index).field("size", &self.size).finish_non_exhaustive()
+    }
+}
+
+/// Reads a snapshot file of a known size, and withholds its last bytes unless it is whole.
+struct Checked<R> {
+    from: R,
+    remaining: u64,
+    checksum: Checksum,
+}
+
+impl<R> Checked<R> {
+    fn new(from: R, size: u64) -> Self {
+        Self { from, remaining: size, checksum: Checksum::default() }
+    }
+}
+
+impl<R: Read> Read for Checked<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = self.from.by_ref().take(self.remaining).read(buffer)?;
+        self.checksum.add(&buffer[..length]);
+        self.remaining -= length as u64;
+        match self.remaining {
+            0 if !self.checksum.is_whole() => {
+                Err(io::Error::new(io::ErrorKind::InvalidData, "its checksum is wrong"))
+            }
+            1.. if length == 0 && !buffer.is_empty() => Err(io::ErrorKind::UnexpectedEof.into()),
+            _ => Ok(length),
+        }
+    }
+}
+
+/// Prepares the data directory of one initial member of a new cluster from a [`Backup`], and returns the backup's index.
+///
+/// `config` is that member's, with the name of the cluster that was backed up. Then start all initial members as usual, the
+/// others with empty directories: they receive the state from this one. The URLs and the number of members may be new. Stop
+/// the old cluster first if it has any of the same URLs.
+///
+/// Indexes, terms, times and clients go on from the backup. The cluster gets a new id, so members of the old one are refused.
+///
+/// # Errors
+/// [`Failure::NotEmpty`] if the directory has a member, [`Failure::OtherCluster`] for the backup of another cluster, and
+/// [`Failure::Backup`] unless `backup` is a whole backup. The directory has no member then, and the call can be repeated.
+pub fn restore(dir: impl AsRef<Path>, config: &Config, backup: impl Read) -> Result<u64, Failure> {
+    let config = config.clone().checked_without_tls()?;
+    restore_in(&Directory::lock(dir.as_ref())?, &config, random_id(), random_id(), backup)
+}
+
+pub(crate) fn restore_in(
+    dir: &impl Dir,
+    config: &Config,
+    cluster: u64,
+    id: u64,
+    mut backup: impl Read,
+) -> Result<u64, Failure> {
+    if !config.votes {
+        let advice = "a read replica cannot begin a cluster: restore the backup at a voter".to_owned();
+        return Err(Failure::Config { setting: "votes", advice });
+    }
+    if start::find_log(dir, config)?.is_some() {
+        return Err(Failure::NotEmpty);
+    }
+    let Label { name, index, term, protocol, file_bytes } = read_label(&mut backup)?;
+    if name != config.name {
+        return Err(Failure::OtherCluster {
+            own: config.name.clone(),
+            other: name,
+            place: "the backup".to_owned(),
+        });
+    }
+    let identity = Identity { name, url: config.url.clone(), cluster, id };
+    // As at a bootstrap, the member counts as new until its log names the snapshot.
+    snapshot_file::keep_only(dir, 0)?;
+    start::create_log(dir, config, identity.clone(), Checkpoint::default())?;
+    snapshot_file::copy(dir, index, Checked::new(&mut backup, file_bytes)).map_err(|error| match error {
+        CopyError::Read(error) => unreadable(&error),
+        CopyError::Write(error) => error.into(),
+    })?;
+    if io::copy(&mut backup.take(1), &mut io::sink()).map_err(|error| unreadable(&error))? > 0 {
+        return Err(Failure::Backup("other bytes follow it".to_owned()));
+    }
+    let mut membership = Membership::bootstrap(id, &config.url, &config.members);
+    membership.needs = protocol;
+    let checkpoint = snapshot_file::checkpoint(dir, Snapshot { index, term, membership })?;
+    let write_index = index + checkpoint.head.shift;
+    start::create_log(dir, config, identity, checkpoint)?;
+    Ok(write_index)
+}
+
+fn read_label(backup: &mut impl Read) -> Result<Label, Failure> {
+    let mut bytes = vec![0; HEADER_BYTES + 4];
+    backup.read_exact(&mut bytes).map_err(|error| unreadable(&error))?;
+    match read_header("the backup", MAGIC, FORMAT, &bytes) {
+        Err(Failure::Damaged(_)) => return Err(Failure::Backup("it does not begin like one".to_owned())),
+        result => result?,
+    };
+    let length = bytes.last_chunk().map_or(0, |length| u32::from_le_bytes(*length)).min(LABEL_BYTES_MAX);
+    let place = bytes.len()..bytes.len() + length as usize;
+    bytes.resize(place.end + 4, 0);
+    backup.read_exact(&mut bytes[place.start..]).map_err(|error| unreadable(&error))?;
+    let mut checksum = Checksum::default();
+    checksum.add(&bytes);
+    match Label::decode(&bytes[place]).ok().filter(|_| checksum.is_whole()) {
+        None => Err(Failure::Backup("its checksum is wrong".to_owned())),
+        Some(label) if label.protocol > PROTOCOL => Err(Failure::Format("the backup".to_owned())),
+        Some(label) => Ok(label),
+    }
+}
+
+fn unreadable(error: &io::Error) -> Failure {
+    let is_cut = error.kind() == io::ErrorKind::UnexpectedEof;
+    Failure::Backup(if is_cut { "it is truncated".to_owned() } else { error.to_string() })
+}

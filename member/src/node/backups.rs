@@ -1,0 +1,41 @@
+//! A backup is a read that waits for the next snapshot.
+
+use std::mem;
+
+use super::Node;
+use crate::pending::Reply;
+use crate::store::record::Checkpoint;
+use crate::{Backup, Refusal, StateMachine};
+
+#[derive(Default)]
+pub(super) struct Backups {
+    /// Their reads are confirmed. They share the next snapshot.
+    pub(super) waiting: Vec<Reply<Backup>>,
+    /// Their snapshot is being taken.
+    begun: Vec<Reply<Backup>>,
+}
+
+impl Backups {
+    /// A checkpoint is requested.
+    pub(super) fn begin(&mut self) {
+        self.begun.append(&mut self.waiting);
+    }
+
+    /// The snapshot was discarded.
+    pub(super) fn retry(&mut self) {
+        self.waiting.append(&mut self.begun);
+    }
+}
+
+impl<S: StateMachine> Node<S> {
+    /// Opens the file before a later checkpoint can remove it.
+    pub(super) fn answer_backups(&mut self, checkpoint: &Checkpoint) {
+        for reply in mem::take(&mut self.backups.begun) {
+            let backup = match self.store.open_snapshot(checkpoint.snapshot.index) {
+                Ok(file) => Ok(Backup::new(&self.name, checkpoint, file)),
+                Err(error) => Err(Refusal::Snapshot(error.to_string()).into()),
+            };
+            reply.send(backup);
+        }
+    }
+}

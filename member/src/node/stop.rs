@@ -1,0 +1,43 @@
+//! A graceful stop: first the calls that wait, then the leadership.
+
+use super::Node;
+use crate::StateMachine;
+use crate::rules::Rule;
+
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(super) enum Stop {
+    #[default]
+    NotAsked,
+    /// Each call has a deadline, so this ends within the timeout.
+    FinishingCalls,
+    /// raft-rs gives a transfer up after an election timeout.
+    Transferring,
+}
+
+impl Stop {
+    pub(super) fn has_begun(self) -> bool {
+        self != Self::NotAsked
+    }
+}
+
+impl<S: StateMachine> Node<S> {
+    /// The applier may still have writes and reads to answer.
+    pub(crate) fn has_stopped(&self) -> bool {
+        self.stop == Stop::Transferring && self.raft.raft.lead_transferee.is_none()
+    }
+
+    pub(super) fn begin_stop(&mut self) {
+        if !self.stop.has_begun() {
+            self.stop = Stop::FinishingCalls;
+            self.waits.is_due = true;
+        }
+    }
+
+    pub(super) fn continue_stop(&mut self) {
+        let is_idle = || self.writes.is_empty() && self.reads.is_empty() && self.removals.is_empty();
+        if self.stop == Stop::FinishingCalls && (is_idle() || !Rule::StopFinishesCalls.holds()) {
+            self.stop = Stop::Transferring;
+            self.transfer_to_successor();
+        }
+    }
+}

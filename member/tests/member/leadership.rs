@@ -1,0 +1,81 @@
+//! Health, the job of a leader, transfers of the leadership, and read replicas.
+
+use std::time::Duration;
+
+use raftring_member::{Failure, Member, Refusal};
+
+use crate::cluster::{Site, Words, eventually, leader, together, words};
+
+/// Returns the term.
+fn make_leader(asked: &Member<Words>, next: &Member<Words>) -> u64 {
+    asked.transfer_leadership(&next.status().url).wait().expect("a transfer");
+    next.leading().wait().expect("it runs")
+}
+
+#[test]
+fn a_job_follows_the_leadership_and_a_deposed_leader_cannot_write() {
+    let site = Site::new(3);
+    let [one, two, three] = together(|at| site.open(at));
+    let term = make_leader(&one, &one);
+    assert_eq!(one.write_in(term, "of one").wait(), Ok(1));
+    let deposed = one.deposed(term).wait_timeout(Duration::from_millis(1)).expect_err("it leads");
+
+    // Neither the leader nor its successor is asked.
+    let next_term = make_leader(&three, &two);
+    assert!(next_term > term && deposed.wait().is_ok());
+    assert_eq!(one.write_in(term, "too late").wait(), Err(Refusal::Deposed.into()));
+    assert_eq!(two.write_in(next_term, "of two").wait(), Ok(2));
+    assert_eq!(words(&one), ["of one", "of two"]);
+
+    assert_eq!(one.transfer_leadership(&site.url(9)).wait(), Err(Refusal::NotAMember.into()));
+    let leading = one.leading();
+    drop(one);
+    assert_eq!(leading.wait(), Err(Refusal::Ended.into()));
+}
+
+#[test]
+fn the_status_shows_a_voter_that_is_down() {
+    let site = Site::new(3);
+    let mut members = Vec::from(together::<_, 3>(|at| site.open(at)));
+    eventually(|| members.iter().all(|member| member.status().can_lose_voter));
+    let down = (leader(&members) + 1) % 3;
+    drop(members.remove(down));
+    (0..5).for_each(|_| _ = members[0].write("word").wait().expect("a write"));
+    eventually(|| {
+        let peers = members[leader(&members)].status().peers;
+        let lagging = peers.iter().filter(|peer| peer.lag >= 5 && peer.silence >= Duration::from_secs(1));
+        peers.len() == 2 && lagging.map(|peer| peer.url.clone()).eq([site.url(down)])
+    });
+    eventually(|| members.iter().all(|member| !member.status().can_lose_voter));
+
+    members.push(site.open(down));
+    eventually(|| members.iter().all(|member| member.status().can_lose_voter));
+    eventually(|| members[2].status().applied == members[0].status().committed);
+}
+
+#[test]
+fn a_read_replica_serves_calls_and_never_counts() {
+    let site = Site::new(1);
+    let config = |at, votes| {
+        let mut config = site.config(at);
+        config.members = site.urls(0..2);
+        config.votes = votes;
+        config
+    };
+    // It bootstraps alone, and then lists the replica.
+    drop(site.open(0));
+    let voter = site.try_open(0, config(0, true)).expect("a voter");
+    let replica = site.try_open(1, config(1, false)).expect("a replica");
+    assert_eq!((replica.write("at the replica").wait(), words(&replica).len()), (Ok(1), 1));
+    assert_eq!(voter.transfer_leadership(&site.url(1)).wait(), Err(Refusal::NotAVoter.into()));
+
+    drop(replica);
+    assert_eq!(voter.write("without it").wait(), Ok(2));
+    assert!(matches!(site.try_open(1, config(1, true)), Err(Failure::Config { setting: "votes", .. })));
+    let replica = site.try_open(1, config(1, false)).expect("a replica");
+    assert_eq!(words(&replica).len(), 2);
+    let status = replica.status();
+    assert_eq!((status.voters, status.learners, status.replicas), (site.urls([0]), vec![], site.urls([1])));
+    assert_eq!(voter.remove(&site.url(1)).wait(), Ok(()));
+    assert!(matches!(replica.ended().wait(), Err(Failure::Removed)));
+}
