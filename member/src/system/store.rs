@@ -89,7 +89,7 @@ impl<S: StateMachine> Store for DiskStore<S> {
     }
 
     fn open_snapshot(&self, index: u64) -> io::Result<Box<dyn io::Read + Send>> {
-        Ok(Box::new(self.dir.open(&snapshot_file::name(index))?))
+        Ok(Box::new(fs_err::File::open(self.dir.path().join(snapshot_file::name(index)))?))
     }
 
     fn remove_snapshot(&mut self, index: u64) -> io::Result<()> {

@@ -49,12 +49,12 @@ impl StateMachine for Gated {
     }
 }
 
-/// Lets the leader of `member` tick several times: a commit index reaches `status` only at a tick.
+/// Writes at ten ticks of `member`.
 fn pass_ticks(member: &Member<Words>) {
     for _ in 0..10 {
-        let before = member.status().committed;
+        let before = metric(member, "ticks_total");
         member.write("tick").wait().expect("a write");
-        eventually(|| member.status().committed > before);
+        eventually(|| metric(member, "ticks_total") > before);
     }
 }
 

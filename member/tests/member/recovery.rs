@@ -6,13 +6,14 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, channel};
+use std::time::Duration;
 use std::{fs, thread};
 
 use raftring::{Answer, Cores, CoresConfig, Listen, Reply, Request, RouteServer};
 
 use raftring_member::{Error, inspect, recover};
 
-use crate::cluster::{LONG, Log, Site, eventually, leader, together, words};
+use crate::cluster::{LONG, Log, Site, eventually, leader, metric, together, words};
 
 #[test]
 fn one_directory_becomes_a_new_cluster_at_new_addresses() {
@@ -64,21 +65,32 @@ fn files(dir: &Path) -> BTreeMap<OsString, Vec<u8>> {
 #[test]
 fn the_longer_log_of_a_deposed_leader_is_not_chosen() {
     let site = Site::new(3);
-    let mut members = Vec::from(together::<_, 3>(|at| site.open(at)));
+    let open = |at| {
+        let mut config = site.config(at);
+        // A stop waits so long for the lost writes.
+        config.timeout = Duration::from_secs(3);
+        site.try_open(at, config).expect("a member")
+    };
+    let mut members = Vec::from(together::<_, 3>(open));
     // On a slow machine the leader may resign before it has appended the writes.
     let deposed = loop {
-        members[0].write("shared").wait().expect("a write");
+        eventually(|| members[0].write("shared").wait().is_ok());
         let at = leader(&members);
         let alone = members.remove(at);
         members.iter().for_each(|other| alone.transport().cut_peer(other.transport().id()));
-        (0..50).for_each(|_| drop(alone.write("lost")));
+        // They are too large to share entries.
+        (0..50).for_each(|_| drop(alone.write("lost".repeat(1_000))));
         eventually(|| alone.status().leader != Some(site.url(at)));
         drop(alone);
-        if inspect(site.dir(at)).expect("a log").last_index > members[0].status().committed + 40 {
+        if inspect(site.dir(at)).expect("a log").last_index
+            > metric(&members[0], "commit_index").unwrap_or(0) + 40
+        {
             break at;
         }
-        members.insert(at, site.open(at));
+        members.insert(at, open(at));
     };
+    drop(members);
+    let members = together::<_, 2>(|at| site.open((deposed + 1 + at) % 3));
     (0..10).for_each(|_| _ = members[0].write("kept").wait().expect("a write"));
     assert_eq!(words(&members[0]), words(&members[1]));
     drop(members);

@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
+use raftring_member::raftring::{Cores, CoresConfig, GetOptions, get};
 use tempfile::TempDir;
 
 /// Only a failing test waits so long.
@@ -117,6 +118,17 @@ impl Cluster {
     pub(crate) fn leader(&mut self, asked: usize) -> Option<usize> {
         let url = self.ask(asked, "leader");
         self.urls.iter().position(|known| *known == url)
+    }
+
+    /// The protocol that the cluster uses, as a member states it.
+    pub(crate) fn protocol(&self, at: usize) -> u32 {
+        let cores = Cores::start(&CoresConfig::unpinned(1)).expect("cores");
+        let hello =
+            get(&cores, &GetOptions::within(PATIENCE), &self.urls[at], "/member").expect("a hello").body;
+        let needs = String::from_utf8_lossy(&hello)
+            .lines()
+            .find_map(|line| line.strip_prefix("needs ")?.parse().ok());
+        needs.expect("a version")
     }
 
     /// The length of the state at a member, by a linearizable read.

@@ -58,7 +58,21 @@ fn members_of_the_release_are_replaced_one_by_one_under_writes() {
     cluster.check();
     follow_the_other_release(&mut cluster, 2, &old);
 
+    assert_eq!([0, 1, 2].map(|at| cluster.protocol(at)), [1; 3]);
+
     cluster.stop(2);
+    cluster.launch(2, &new);
+    cluster.check();
+    wait_until("the cluster switches its protocol", || (0..3).all(|at| cluster.protocol(at) == 2));
+    cluster.wait_for_writes(WRITES_BEYOND_LOG);
+    cluster.check();
+
+    cluster.lose_disk(2);
+    assert!(
+        cluster
+            .failure(2, &old)
+            .contains("with protocol 2, has a format that this release does not know: upgrade")
+    );
     cluster.launch(2, &new);
     cluster.check();
 }
@@ -77,16 +91,23 @@ fn all_members_of_the_release_are_killed_and_start_as_todays() {
 
 #[test]
 #[ignore = "long"]
-fn the_release_refuses_a_migrated_directory() {
+fn before_the_switch_members_are_rolled_back_with_empty_directories() {
     let Some((old, new)) = programs() else { return };
     let mut cluster = Cluster::start([&old, &old, &old]);
-    cluster.stop(0);
-    cluster.launch(0, &new);
-    cluster.check();
+    for at in 0..2 {
+        cluster.stop(at);
+        cluster.launch(at, &new);
+        cluster.check();
+    }
     cluster.stop(0);
     assert!(cluster.failure(0, &old).contains("member.wal has a format that this release does not know"));
     cluster.launch(0, &new);
     cluster.check();
+    for at in 0..2 {
+        cluster.lose_disk(at);
+        cluster.launch(at, &old);
+        cluster.check();
+    }
 }
 
 #[test]

@@ -26,7 +26,7 @@ impl StateMachine for Words {
     type Answer = ();
 
     fn apply(&mut self, write: Entry<'_>) {
-        self.0.push(String::from_utf8_lossy(write.data).trim_end().to_owned());
+        self.0.extend(String::from_utf8_lossy(write.data).split_whitespace().map(str::to_owned));
     }
 
     fn save(&self, to: &mut dyn Write) -> io::Result<()> {
@@ -60,6 +60,8 @@ fn write_until_stopped(member: &Member<Words>, prefix: &str) -> Option<()> {
     let client = retry(|| member.new_client().wait())?;
     (1..).try_for_each(|number| {
         let word = format!("{prefix}-{number}");
+        // With protocol 2 these share an entry with the next write.
+        (0..3).for_each(|_| drop(member.write("")));
         retry(|| match member.write_once(client, number, format!("{word:WRITE_BYTES$}")).wait() {
             Err(Error::AppliedBefore) => Ok(()),
             outcome => outcome,
