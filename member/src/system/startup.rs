@@ -13,9 +13,15 @@ pub(crate) struct Startup {
     pub(super) reads: Arc<Reads>,
     pub(super) transport: OnceLock<Transport>,
     progress: Mutex<StartProgress>,
+    pub(super) is_local: bool,
 }
 
 impl Startup {
+    /// For a member of a `LocalCluster`. No earlier cluster had its URL, and all members start at the same time.
+    pub(crate) fn local() -> Self {
+        Self { is_local: true, ..Self::default() }
+    }
+
     /// From now on reads of the data directory fail, and the threads of the member exit without finishing their work.
     pub(crate) fn cancel(&self) {
         self.reads.is_cancelled.store(true, Relaxed);

@@ -10,6 +10,7 @@ mod database;
 mod directories;
 mod disks;
 mod leadership;
+mod local;
 mod machines;
 mod membership;
 mod processes;
