@@ -21,14 +21,14 @@ step_features() {
 }
 
 step_member_features() {
-    check "raftring-member and its benchmark" "${member[@]}" --workspace --features tls-ring
+    check "raftring-member and its benchmark" "${member[@]}" --workspace --features tls-ring,tracing
     ! has_raft_rs || check "raftring-member with prost and aws-lc" "${member[@]}" --no-default-features --features prost-codec,tls
 }
 
 step_rustdoc() {
     local doc=(with RUSTDOCFLAGS="-D warnings" cargo doc --no-deps)
     step "rustdoc" "${doc[@]}" "${everything[@]}" --locked
-    step "rustdoc of raftring-member" "${doc[@]}" "${member[@]}" --workspace --features tls-ring
+    step "rustdoc of raftring-member" "${doc[@]}" "${member[@]}" --workspace --features tls-ring,tracing
 }
 
 # With `--target` the flag is not passed to build scripts and macros, which are therefore not built again.

@@ -39,12 +39,12 @@ step_tests() {
 
 # test_member <cargo's arguments...>
 test_member() {
-    RUST_TEST_THREADS=${RUST_TEST_THREADS:-4} cargo test "${member[@]}" --features tls-ring --no-fail-fast "$@"
+    RUST_TEST_THREADS=${RUST_TEST_THREADS:-4} cargo test "${member[@]}" --features tls-ring,tracing --no-fail-fast "$@"
 }
 
 # Tests start them, and `cargo test` builds them only if it is given no target.
 build_member_examples() {
-    step "raftring-member: examples" cargo build "${member[@]}" --features tls-ring --examples
+    step "raftring-member: examples" cargo build "${member[@]}" --features tls-ring,tracing --examples
 }
 
 step_member() {

@@ -11,6 +11,8 @@ mod directories;
 mod disks;
 mod leadership;
 mod local;
+#[cfg(feature = "tracing")]
+mod logging;
 mod machines;
 mod membership;
 mod processes;
