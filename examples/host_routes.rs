@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Its only peer is another member in the same process, so that there are messages to count. It runs until
-//! its standard input ends.
+//! stdin is closed.
 
 use std::error::Error;
 use std::io::{Read, stdin};
@@ -38,7 +38,7 @@ impl Raft for Application {
     fn report_snapshot(&self, _id: MemberId, _status: SnapshotStatus) {}
 }
 
-/// Runs on a core, so slow answers come from another thread.
+/// Runs on a core, so slow responses are sent from another thread.
 fn serve(transport: &OnceLock<Transport>, request: Request, reply: Reply) {
     match (request.path.as_str(), transport.get()) {
         ("/version", _) => reply.answer(Answer::version(&request, "3.5.0", "3.5.0")),
@@ -57,7 +57,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let address = std::env::args().nth(1).unwrap_or_else(|| "127.0.0.1:0".to_owned());
     let cores = Cores::start(&CoresConfig::here(1))?;
     let log = Arc::new(LogObserver::spawn(Level::Info, |line| eprintln!("{}: {line}", line.level))?);
-    // The routes are configured before the transport exists whose metrics they serve.
+    // The routes are configured before the transport whose metrics they serve exists.
     let served: Arc<OnceLock<Transport>> = Arc::default();
     let of_routes = Arc::clone(&served);
     let mut config = Config::new(1, 0x1000);

@@ -1,5 +1,6 @@
-//! A thousand raft groups on three processes, which share their links, their thread and their disk. One process is killed
-//! and comes back. An application with `raft = "0.7"` takes the feature `raft-rs-any-codec`; here it is:
+//! Multi-raft: a thousand raft groups on three processes. The groups of a process share its links, one thread
+//! and one log file. One process is killed and restarted. An application with `raft = "0.7"` uses the feature
+//! `raft-rs-any-codec`; in this repository run:
 //!
 //!     cargo run --release --example many_groups --features raft-rs
 
@@ -61,7 +62,7 @@ impl Member for Replica {
         keep(self.node.store(), entries, state)
     }
     fn install(&mut self, _: &Snapshot, _: Option<&HardState>) -> Result<(), Failure> {
-        Err("a snapshot, although no replica of this example shortens its log".into())
+        Err("a snapshot, although no replica of this example compacts its log".into())
     }
     fn apply(&mut self, entries: Vec<Entry>) -> Result<(), Failure> {
         for entry in entries {
@@ -79,7 +80,7 @@ fn keep(log: &MemStorage, entries: &[Entry], state: Option<&HardState>) -> Resul
     Ok(log.append(entries)?)
 }
 
-/// One file with the logs of all groups. Each record has what one of them has saved.
+/// One file with the logs of all groups. Each record holds one write of one group.
 struct Disk(File);
 
 impl Disk {
@@ -95,7 +96,8 @@ impl Disk {
         Ok(self.0.write_all(&record.encode_length_delimited_to_vec())?)
     }
 
-    /// Opens the file, and fills the logs of the groups. The last record may be incomplete after a crash. It was not synced, so no message depends on it.
+    /// Opens the file, and recovers the logs of the groups. The last record may be torn after a crash. It was
+    /// not fsynced, so no message depends on it.
     fn open(path: &Path, logs: &HashMap<GroupId, MemStorage>) -> Result<Self, Failure> {
         let bytes = if path.exists() { std::fs::read(path)? } else { Vec::new() };
         let mut rest = &bytes[..];
@@ -117,8 +119,8 @@ impl Disk {
     }
 }
 
-/// Runs one process until its standard input ends. It answers each line with the number of groups that it leads, the number
-/// of writes that it has applied, and a hash of all maps. After `quiet` its leaders write no more.
+/// Runs one process until stdin is closed. For each input line it prints the number of groups that it leads,
+/// the number of writes that it has applied, and a hash of all maps. After `quiet` its leaders stop writing.
 fn run(process: u64, folder: &Path, ports: &[String]) -> Result<(), Failure> {
     let cores = Cores::start(&CoresConfig::here(1))?;
     let mut config = Config::new(process, 0x1000);
@@ -196,7 +198,7 @@ fn report(members: &mut Members<Replica, ()>) {
     println!("{leads} {applied} {}", hash.finish());
 }
 
-/// A process, as the first one sees it.
+/// A child process, as seen from the parent.
 struct Process(Child, ChildStdin, BufReader<ChildStdout>);
 
 impl Process {
@@ -208,13 +210,13 @@ impl Process {
         Ok(Self(child, input, BufReader::new(output)))
     }
 
-    /// The groups that it leads, the writes that it has applied, and the hash of its maps.
+    /// Returns the number of groups that the process leads, its applied writes, and the hash of its maps.
     fn ask(&mut self, command: &str) -> Result<[u64; 3], Failure> {
         writeln!(self.1, "{command}")?;
         let mut answer = String::new();
         self.2.read_line(&mut answer)?;
         let numbers = answer.split_whitespace().map(str::parse).collect::<Result<Vec<_>, _>>()?;
-        numbers.try_into().map_err(|_| "it has ended".into())
+        numbers.try_into().map_err(|_| "the process has exited".into())
     }
 }
 
@@ -233,7 +235,7 @@ fn wait(processes: &mut [Process], writes: u64, words: &str) -> Result<(), Failu
     }
 }
 
-/// Starts the three processes, or is one of them.
+/// Starts the three processes, or runs as one of them.
 fn main() -> Result<(), Failure> {
     let arguments: Vec<_> = std::env::args().skip(1).collect();
     if let [process, folder, ports @ ..] = &arguments[..] {

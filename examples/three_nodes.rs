@@ -1,5 +1,6 @@
-//! A map on three raft-rs members in one process, over sockets: writes, adds a fourth member, stops the leader, and
-//! continues with three. An application with `raft = "0.7"` takes the feature `raft-rs-any-codec`; here it is:
+//! A map on three raft-rs members in one process, over sockets: writes, adds a fourth member, stops the
+//! leader, and continues with three. An application with `raft = "0.7"` uses the feature `raft-rs-any-codec`;
+//! in this repository run:
 //!
 //!     cargo run --example three_nodes --features raft-rs
 

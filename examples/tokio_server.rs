@@ -1,4 +1,4 @@
-//! Two members in async code: a peer, a snapshot and the stop are awaited, and ctrl-c ends the program.
+//! Two members in async code: awaits a peer, a snapshot and the shutdown. Ctrl-C stops the program.
 //!
 //!     cargo run --example tokio_server
 
@@ -16,7 +16,7 @@ struct Application(mpsc::Sender<Message>);
 
 impl Raft for Application {
     fn process(&self, _: Origin, messages: &mut Vec<Message>) {
-        // What stays in `messages` is offered again.
+        // Messages that stay in `messages` are offered again.
         let free = self.0.capacity().min(messages.len());
         if let Ok(places) = self.0.try_reserve_many(free) {
             places.zip(messages.drain(..free)).for_each(|(place, message)| place.send(message));
@@ -32,7 +32,7 @@ impl Raft for Application {
     }
 }
 
-/// Where a received state goes. A server uses a `SnapshotFolder`.
+/// A sink that discards a received snapshot. A real server uses a `SnapshotFolder`.
 struct Discard;
 
 impl SnapshotSink for Discard {
@@ -44,7 +44,7 @@ impl SnapshotSink for Discard {
     }
 }
 
-/// A state to send. A server uses a `FileSource`.
+/// A snapshot to send. A real server uses a `FileSource`.
 struct State(&'static [u8]);
 
 impl SnapshotSource for State {

@@ -1,4 +1,4 @@
-//! Three members of a replicated map in one process. Their leader is stopped, and the others go on.
+//! Three members of a replicated map in one process. Their leader is stopped, and the others continue.
 //!
 //!     cargo run -p raftring-openraft --example three_members
 
@@ -60,7 +60,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     members[0].raft.initialize(nodes.collect::<BTreeMap<_, _>>()).await?; // once in the life of the cluster
 
     for value in ["blue", "grey"] {
-        // The leader can write as soon as the others have answered it.
+        // The leader can write as soon as the others have responded to it.
         let leading = members.iter().map(|member| Box::pin(lead(&member.raft)));
         let (_, at, _) = futures_util::future::select_all(leading).await;
         let leader = members.remove(at);

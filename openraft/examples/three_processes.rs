@@ -13,7 +13,7 @@ use std::process::{Child, Command};
 
 use server::Failure;
 
-/// Starts three members, and waits until they end.
+/// Starts three members, and waits until they exit.
 fn start_all(host: &str) -> Result<(), Failure> {
     let folder = std::env::temp_dir().join(format!("three_processes-{}", std::process::id()));
     std::fs::create_dir(&folder)?;

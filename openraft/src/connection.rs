@@ -1,4 +1,4 @@
-//! The requests to one member.
+//! The RPC client for one member.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -26,10 +26,10 @@ use tokio::io::{AsyncRead, AsyncSeek};
 use crate::names::Names;
 use crate::network::V010;
 
-/// What openraft learns of each append in a stream.
+/// The result that openraft gets for each append in a stream.
 type StreamResult<C> = Result<Option<LogIdOf<C>>, <C as Names>::AppendError>;
 
-/// The requests to one member, for openraft.
+/// openraft's RPC client for one member.
 pub struct Connection<C: RaftTypeConfig, D> {
     client: Arc<Client<V010<C>>>,
     /// The id of this member, once its raft is served.
@@ -63,7 +63,7 @@ impl<C: RaftTypeConfig, D> Connection<C, D> {
                 Timeout { action, id: id.clone(), target: self.client.target().clone(), timeout }.into()
             }
             (Failure::Timeout(timeout), None) => {
-                NetworkError::from_string(format!("no answer in {timeout:?}")).into()
+                NetworkError::from_string(format!("no response in {timeout:?}")).into()
             }
             (Failure::Network(reason), _) => NetworkError::from_string(reason).into(),
             (Failure::Unreachable(reason), _) => Unreachable::from_string(reason).into(),

@@ -20,13 +20,14 @@ use serde::{Serialize, de::DeserializeOwned};
 
 /// The durable log of a member, in one file. Clones share it. It needs tokio.
 ///
-/// Each change is atomic, and is flushed to the disk before openraft learns that it is done. The file is the same with
-/// openraft 0.9 and 0.10. The state machine may be a [`Machine`], or one of the application.
+/// Each change is atomic, and is fsynced before openraft learns that it is done. The file format is the same
+/// for openraft 0.9 and 0.10. The state machine may be a [`Machine`], or the application's own.
 #[derive(Clone, Debug)]
 pub struct Disk(Store);
 
 impl Disk {
-    /// Opens the file, or creates it in an existing folder. Blocks while it rewrites and checks the file after a crash.
+    /// Opens the file, or creates it in an existing directory. After a crash it blocks while it rewrites and
+    /// checks the file.
     ///
     /// # Errors
     /// If the file is in use, cannot be read or written, or is not such a log.
@@ -34,7 +35,8 @@ impl Disk {
         Store::open(path.as_ref()).map(Self)
     }
 
-    /// Uses other storage than a file, such as [`InMemoryBackend`](crate::redb::backends::InMemoryBackend) in tests.
+    /// Uses a storage backend instead of a file, such as
+    /// [`InMemoryBackend`](crate::redb::backends::InMemoryBackend) in tests.
     ///
     /// # Errors
     /// As for [`Disk::open`].
@@ -74,7 +76,8 @@ impl<C: RaftTypeConfig> RaftLogStorage<C> for Disk {
         Ok(self.0.save(VOTE, vote).await?)
     }
 
-    /// A member that restarts applies the log up to here, so that it reads nothing older than before, even alone.
+    /// After a restart the member applies the log up to this entry, so that its reads do not go back in time,
+    /// even without a quorum.
     async fn save_committed(&mut self, committed: Option<LogIdOf<C>>) -> io::Result<()> {
         Ok(self.0.save(COMMITTED, &committed).await?)
     }
@@ -103,7 +106,7 @@ impl<C: RaftTypeConfig> RaftLogStorage<C> for Disk {
     }
 }
 
-/// What the members replicate. A snapshot is a clone of it, encoded with postcard.
+/// The replicated state. A snapshot is a clone of the state, encoded with postcard.
 pub trait State<C: RaftTypeConfig>:
     Clone + Default + DeserializeOwned + Serialize + Send + Sync + 'static
 {
@@ -111,12 +114,12 @@ pub trait State<C: RaftTypeConfig>:
     fn apply(&mut self, write: C::D) -> C::R;
 }
 
-/// A state machine in memory, with its last snapshot in the file of a [`Disk`]. Clones share the state.
+/// An in-memory state machine, with its last snapshot in the file of a [`Disk`]. Clones share the state.
 #[derive(Clone, Debug)]
 pub struct Machine<C: RaftTypeConfig, T>(disk::Machine<LogIdOf<C>, StoredMembershipOf<C>, T>);
 
 impl<C: RaftTypeConfig, T: State<C>> Machine<C, T> {
-    /// Loads the last snapshot. `Raft::new` applies the committed entries behind it.
+    /// Loads the last snapshot. `Raft::new` applies the committed entries after it.
     ///
     /// # Errors
     /// If the snapshot cannot be read.
@@ -124,8 +127,9 @@ impl<C: RaftTypeConfig, T: State<C>> Machine<C, T> {
         disk::Machine::open(disk.0, |id: &LogIdOf<C>| id.index).map(Self)
     }
 
-    /// Reads the state of this member, which may be behind that of the leader: see
-    /// [`Network::ensure_linearizable`](crate::Network::ensure_linearizable). Writes wait meanwhile.
+    /// Reads this member's state, which may be stale: see
+    /// [`Network::ensure_linearizable`](crate::Network::ensure_linearizable). Writes are not applied during
+    /// the read.
     pub fn read<R>(&self, read: impl FnOnce(&T) -> R) -> R {
         self.0.read(read)
     }

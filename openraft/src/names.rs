@@ -1,4 +1,4 @@
-//! What the preview and the releases of openraft 0.10 name differently.
+//! Bridges the names that differ between the preview and the releases of openraft 0.10.
 
 use openraft::RaftTypeConfig;
 use openraft::alias::{LogIdOf, StoredMembershipOf};
@@ -10,19 +10,19 @@ type AppendResult<C> = openraft::raft::AppendEntriesResponse<C>;
 #[allow(dead_code, reason = "as above")]
 type AppendError<C> = StreamAppendError<C>;
 
-/// The types that a network answers with.
+/// The response types of a network.
 #[allow(unreachable_pub, reason = "openraft's traits are public")]
 pub trait Names: RaftTypeConfig {
-    /// Of one append.
+    /// The result of one append.
     type AppendResult;
-    /// Of an append in a stream that failed.
+    /// The error of a failed append in a stream.
     type AppendError;
 
-    /// The entries up to this one are stored, and not all.
+    /// A partial success: only the entries up to `stored` are stored.
     fn partial(stored: Option<LogIdOf<Self>>) -> Self::AppendResult;
 }
 
-/// The answer of the releases, with the name that it has in the preview.
+/// Gives the releases' response the name that it has in the preview.
 #[allow(dead_code, non_snake_case, reason = "the preview has a variant of this name, which is used instead")]
 trait Partial<T> {
     fn PartialSuccess(stored: T) -> Self;
@@ -35,7 +35,7 @@ impl<T, E> Partial<T> for Result<T, E> {
 }
 
 const _: () = {
-    // The names above are those of this block, unless openraft has them.
+    // The names above are defined by this block, unless openraft has them.
     #[allow(unused_imports)]
     use openraft::raft::*;
 
@@ -70,7 +70,7 @@ pub(crate) fn nodes<C: RaftTypeConfig>(stored: &StoredMembershipOf<C>) -> Vec<(C
     ids.filter_map(|id: C::NodeId| stored.get_node(&id).map(|node| (id.clone(), node))).collect()
 }
 
-/// The preview's answers have this method. Those of the releases get it here.
+/// The preview's responses have this method. This trait adds it to the responses of the releases.
 #[allow(dead_code, reason = "the preview does not need it")]
 pub(crate) trait IntoStreamResult<C: RaftTypeConfig> {
     fn into_stream_result(self, prev: Option<LogIdOf<C>>, last: Option<LogIdOf<C>>) -> StreamAppendResult<C>;

@@ -1,4 +1,4 @@
-//! A raft as the requests of clients use it.
+//! The local raft, as client requests use it.
 
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -8,10 +8,10 @@ use openraft::{Raft, RaftTypeConfig, ReadPolicy};
 use raftring::MemberId;
 use raftring_openraft_shared::{ForwardError, Outcome, Replica};
 
-/// Waits until this raft has ended, and returns why: a storage error, a panic, or `Raft::shutdown`.
+/// Waits until this raft has stopped, and returns why: a storage error, a panic, or `Raft::shutdown`.
 ///
-/// A raft that has ended never resumes, and its metrics and state machine keep their last values. A server should exit
-/// with the error, so that its supervisor restarts it.
+/// A stopped raft never resumes, and its metrics and state machine keep their last values. A server should
+/// exit with the error, so that its supervisor restarts it.
 pub async fn stopped<C: RaftTypeConfig, SM: RaftStateMachine<C>>(raft: &Raft<C, SM>) -> Fatal<C> {
     // These metrics do not change with each write.
     let mut metrics = raft.server_metrics();

@@ -1,4 +1,5 @@
-//! openraft without a network: each request is a call of the other member's raft. No network can be faster.
+//! openraft without a network: each request is a direct call of the other member's raft. No network can be
+//! faster.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

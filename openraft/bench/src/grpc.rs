@@ -1,6 +1,6 @@
-//! openraft on tonic, built as openraft's own example: appends go through one bidirectional stream. Tuned beyond it: one
-//! connection per member is kept, small packets are sent at once, and values are encoded as raftring-openraft encodes
-//! them, without a conversion to other types.
+//! openraft on tonic, built like openraft's own example: appends go through one bidirectional stream. Tuned
+//! beyond that example: one connection per member is kept, `TCP_NODELAY` is set, and values are encoded as
+//! raftring-openraft encodes them, without a conversion to other types.
 
 use std::convert::Infallible;
 use std::io;
@@ -86,7 +86,7 @@ impl<E, D: DeserializeOwned> Decoder for Postcard<E, D> {
     }
 }
 
-/// Answers the requests of the other members.
+/// Serves the requests of the other members.
 #[derive(Clone)]
 struct Service(Raft<Types, Counter>);
 
@@ -143,7 +143,7 @@ impl tower_service::Service<http::Request<Body>> for Service {
     }
 }
 
-/// The connections of a listener, which send small packets at once.
+/// The connections of a listener, with `TCP_NODELAY`.
 pub(crate) fn incoming(listener: TcpListener) -> io::Result<impl Stream<Item = io::Result<TcpStream>>> {
     listener.set_nonblocking(true)?;
     let listener = tokio::net::TcpListener::from_std(listener)?;

@@ -1,4 +1,4 @@
-//! The log and the state machine of both clusters, in memory: what is measured is the way between the members.
+//! An in-memory log and state machine, so that the benchmark measures the network.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

@@ -1,5 +1,5 @@
-//! openraft on plain tokio TCP: one connection for each pair of members, whose task reads and answers. The least that a
-//! network with requests and responses can do: it has no time limits, and never connects again.
+//! openraft on plain tokio TCP: one connection for each pair of members, whose task reads and responds. This
+//! is the minimum for a network with requests and responses: it has no timeouts, and never reconnects.
 //!
 //! ```text
 //!   | size: u32 | number: u64 | kind: u8 | body in postcard |
@@ -38,7 +38,7 @@ const APPEND: u8 = 1;
 const VOTE: u8 = 2;
 const RESPONSE: u8 = 3;
 
-/// Appends on their way, as many as on raftring.
+/// Appends in flight, as many as on raftring.
 const PIPELINE_MAX: usize = 4;
 
 /// The connections of three members, each with the id of the member at its other end.
@@ -62,14 +62,14 @@ struct Sender {
     waiting: Mutex<Waiting>,
 }
 
-/// The number of the last request, and where to send the response to each open one.
+/// The number of the last request, and where to send the response to each pending request.
 type Waiting = (u64, HashMap<u64, oneshot::Sender<Vec<u8>>>);
 
-/// What the socket did not take.
+/// The bytes that the socket did not accept.
 #[derive(Default)]
 struct Unsent {
     bytes: Vec<u8>,
-    /// A task writes it.
+    /// A task is writing these bytes.
     has_task: bool,
 }
 
@@ -176,7 +176,7 @@ fn take_frames(buffer: &mut Vec<u8>, filled: &mut usize, mut handle: impl FnMut(
 }
 
 impl Connection {
-    /// Answers requests, and completes those of this member, until the connection ends.
+    /// Serves requests, and completes this member's requests, until the connection closes.
     pub(crate) async fn read(self, raft: Raft<Types, Counter>) {
         let Self { sender, mut readable } = self;
         let (mut buffer, mut filled) = (vec![0; 64 << 10], 0);
@@ -203,7 +203,7 @@ impl Connection {
                         return;
                     }
                     running.push(answer(&raft, number, kind, body));
-                    // Begins with it, so that raft gets the requests in order.
+                    // Polls the new request now, so that raft gets the requests in order.
                     while let Poll::Ready(Some(response)) = running.poll_next_unpin(cx) {
                         out.extend_from_slice(&response);
                     }

@@ -1,4 +1,4 @@
-//! Where nodes are reached, as people write it.
+//! Parses node addresses.
 
 /// The peer URLs in an address: `host:port` or URLs, separated by commas.
 #[must_use]

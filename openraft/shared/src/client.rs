@@ -1,4 +1,4 @@
-//! The requests to one member.
+//! The RPC client for one member.
 
 use std::fmt;
 use std::io::{self, SeekFrom};
@@ -16,18 +16,18 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeek, AsyncSeekExt};
 use crate::wire::{self, Unsendable};
 use crate::{Network, Pipeline, Version, urls};
 
-/// The shortest time limit for the answer to an append. openraft's is a heartbeat interval, in which a disk may not have
-/// written the entries. Whether the member is there is decided by heartbeats.
+/// The minimum timeout for the response to an append. openraft's timeout is a heartbeat interval, in which a
+/// disk may not have persisted the entries. Heartbeats decide whether the member is alive.
 const APPEND_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
-/// The shortest time limit for a part of a snapshot, and for installing it after the last part.
+/// The minimum timeouts for a part of a snapshot, and for installing the snapshot after the last part.
 const PART_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 const INSTALL_TIMEOUT_MIN: Duration = Duration::from_secs(60);
 
 /// The size of a part of a snapshot if openraft gives none.
 const PART_BYTES: usize = 1 << 20;
 
-/// The requests to one member.
+/// The RPC client for one member.
 pub struct Client<V: Version> {
     pub(crate) network: Network,
     target: V::NodeId,
@@ -36,7 +36,7 @@ pub struct Client<V: Version> {
     pub(crate) appends: StreamKind,
     /// Why the member was not added.
     not_added: Option<PeerError>,
-    /// Bytes of abandoned appends that may still be on their way.
+    /// Bytes of abandoned appends that may still be in flight.
     pub(crate) left: AtomicUsize,
 }
 
@@ -46,23 +46,23 @@ impl<V: Version> fmt::Debug for Client<V> {
     }
 }
 
-/// Why a request has no answer.
+/// Why a request got no response.
 #[derive(Debug)]
 pub enum Failure {
     /// openraft should wait before the next request.
     Unreachable(String),
-    /// The link was lost before the answer.
+    /// The link was lost before the response.
     Network(String),
-    /// There was no answer in this time.
+    /// There was no response within this time.
     Timeout(Duration),
 }
 
 /// Why a snapshot was not installed.
 #[derive(Debug)]
 pub enum SnapshotFailure {
-    /// Its data cannot be read.
+    /// The snapshot's data cannot be read.
     Unreadable(io::Error),
-    /// A part was not answered.
+    /// A part got no response.
     Unanswered(Failure),
 }
 
@@ -73,8 +73,8 @@ impl From<Failure> for SnapshotFailure {
 }
 
 impl<V: Version> Client<V> {
-    /// Connects to the member at this address. Its appends travel over this link: those on [`StreamKind::Message`] are
-    /// heartbeats, and do not wait behind entries.
+    /// Connects to the member at this address. Appends travel over the link `appends`. Appends on
+    /// [`StreamKind::Message`] are heartbeats, and do not queue behind entries.
     #[must_use]
     pub fn new(network: &Network, target: V::NodeId, address: &str, appends: StreamKind) -> Self
     where
@@ -105,7 +105,7 @@ impl<V: Version> Client<V> {
             RequestError::Timeout => Failure::Timeout(timeout),
             RequestError::LinkLost => Failure::Network(format!("member {}: {error}", self.target)),
             RequestError::Refused => {
-                self.unreachable(&"no answer: its raft is not started, or has too many requests")
+                self.unreachable(&"no response: its raft is not started, or has too many requests")
             }
             _ => self.unreachable(&error),
         }
@@ -126,7 +126,7 @@ impl<V: Version> Client<V> {
         }
     }
 
-    /// Sends the request of a candidate or for a transfer, as [`wire`] encodes them.
+    /// Sends a vote or leadership transfer request, as [`wire`] encodes them.
     pub async fn ask<T: DeserializeOwned>(
         &self,
         request: Result<Vec<u8>, Unsendable>,
@@ -135,7 +135,8 @@ impl<V: Version> Client<V> {
         self.call(StreamKind::Message, request, timeout).await
     }
 
-    /// Sends one request, and again if the link is lost before the answer: all of them may be repeated.
+    /// Sends one request, and retries it if the link is lost before the response: all requests are safe to
+    /// repeat.
     async fn call<T: DeserializeOwned>(
         &self,
         kind: StreamKind,
@@ -162,11 +163,11 @@ impl<V: Version> Client<V> {
         }
     }
 
-    /// Sends appends. The answers arrive in their order from [`Pipeline::poll_next`].
+    /// Sends appends. [`Pipeline::poll_next`] returns the responses in order.
     pub async fn append<S>(self: &Arc<Self>, input: S, soft: Duration) -> Result<Pipeline<V, S>, Failure> {
         self.linked(self.appends, Instant::now() + soft).await?;
         let timeout = match self.appends {
-            // openraft sends the next heartbeat when this one has ended.
+            // openraft sends the next heartbeat when this heartbeat has completed.
             StreamKind::Message => soft,
             _ => soft.max(APPEND_TIMEOUT_MIN),
         };
@@ -223,7 +224,7 @@ pub async fn timeout<V: Version, F: Future + Send>(deadline: Instant, work: F) -
     }
 }
 
-/// The time limit for a request with which this many bytes are on their way: a slow network needs longer for more.
+/// The timeout for a request while this many bytes are in flight: a slow network needs longer for more bytes.
 pub(crate) fn time_limit(shortest: Duration, bytes: usize) -> Duration {
     shortest.saturating_mul(u32::try_from(bytes >> 20).unwrap_or(u32::MAX).saturating_add(1))
 }

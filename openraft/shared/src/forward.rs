@@ -11,26 +11,27 @@ use tokio::sync::Semaphore;
 
 use crate::{Network, Version, timeout, wire};
 
-/// The pause before a request is repeated, as long as its time limit allows.
+/// The pause before a request is retried, as long as its timeout allows.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// How often a request that waits checks whether another member leads.
+/// How often a pending request checks whether the leader has changed.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A longer time limit is shortened to this one.
+/// The maximum timeout; longer timeouts are capped.
 const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The bytes of forwarded requests that a leader handles at once. A larger request is accepted while there is no other.
+/// Limit on the bytes of forwarded requests that a leader handles at once. A larger request is accepted while
+/// there is no other.
 const FORWARDED_BYTES_MAX: u32 = 64 << 20;
 
-/// Their number.
+/// Limit on the number of these requests.
 const FORWARDED_MAX: u32 = 4096;
 
 /// A write that is committed, and applied by the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Written<R> {
-    /// The index of its entry.
+    /// The log index of the write.
     pub index: u64,
     /// The response of the leader's state machine.
     pub data: R,
@@ -40,71 +41,74 @@ pub struct Written<R> {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ForwardError {
-    /// No leader has accepted the request in time. A write is not applied.
-    #[error("no leader has accepted the request in time: check that most members run, and repeat it")]
+    /// No leader accepted the request in time. A write was not applied.
+    #[error(
+        "no leader has accepted the request in time: check that a majority of the members is running, and retry"
+    )]
     NoLeader,
-    /// The leader or the link to it was overloaded until the time limit. A write is not applied.
+    /// The leader or the link to it was overloaded until the timeout. A write was not applied.
     #[error("the leader has too many requests: send more slowly")]
     Busy,
-    /// The write exceeds a frame. It is not applied.
+    /// The write exceeds the frame size limit. It was not applied.
     #[error("the write is too large: raise `frames.frame_bytes_max` of all members")]
     TooLarge,
-    /// A member cannot encode or decode the request. A write is not applied.
+    /// A member cannot encode or decode the request. A write was not applied.
     #[error(
         "the request is not supported ({0}): all members need the same types, and a release that forwards"
     )]
     Unsupported(String),
-    /// The leader has got the write, and no readable response has arrived. It may be applied, now or later.
-    #[error("the outcome of the write is unknown: repeat it only if it may be applied twice")]
+    /// The leader received the write, but no readable response arrived. The write may be applied, now or
+    /// later.
+    #[error("the outcome of the write is unknown: retry it only if it may be applied twice")]
     OutcomeUnknown,
     /// This member has not applied the leader's entries in time.
-    #[error("this member is behind the leader: repeat the read, or read at another member")]
+    #[error("this member is behind the leader: retry the read, or read at another member")]
     Behind,
-    /// The raft of this member has ended. A write is not applied.
-    #[error("the raft of this member has ended: restart the member")]
+    /// This member's raft has stopped. A write was not applied.
+    #[error("this member's raft has stopped: restart the member")]
     Stopped,
 }
 
-/// The leader's answer to a forwarded request.
+/// The leader's response to a forwarded request.
 #[derive(Debug, Deserialize, Serialize)]
 pub enum Outcome {
     /// A write has this index and this encoded response. A read must see the entries up to this index.
     Done(u64, Vec<u8>),
-    /// The member does not lead, and has not appended the write.
+    /// The member is not the leader, and has not appended the write.
     NotLeader,
     /// The member has too many requests, and has not appended the write.
     Busy,
     /// The member has appended the write, and does not know whether it is committed.
     Unknown,
-    /// The member cannot read the request.
+    /// The member cannot decode the request.
     Unsupported(String),
 }
 
 impl Outcome {
-    /// The answer to an applied write.
+    /// The response to an applied write.
     pub fn written(index: u64, response: &impl Serialize) -> Self {
         postcard::to_stdvec(response).map_or(Self::Unknown, |response| Self::Done(index, response))
     }
 
-    /// Decodes a write, or returns the answer to one that cannot be read.
+    /// Decodes a write, or returns the response to a write that cannot be decoded.
     pub fn decode<D: DeserializeOwned>(write: &[u8]) -> Result<D, Self> {
         postcard::from_bytes(write).map_err(|error| Self::Unsupported(error.to_string()))
     }
 }
 
-/// A raft as the requests of clients use it.
+/// The operations of a raft that client requests need.
 pub trait Replica: Send + Sync + 'static {
-    /// The leader that this member knows. Fails with [`ForwardError::Stopped`] if raft has ended.
+    /// The leader that this member knows. Fails with [`ForwardError::Stopped`] if raft has stopped.
     fn leader(&self) -> Result<Option<MemberId>, ForwardError>;
-    /// Replicates an encoded write, if this member leads.
+    /// Replicates an encoded write, if this member is the leader.
     fn write(&self, write: Bytes) -> impl Future<Output = Outcome> + Send;
-    /// Confirms with a quorum that this member leads.
+    /// ReadIndex: confirms with a quorum that this member is the leader.
     fn read_index(&self) -> impl Future<Output = Outcome> + Send;
-    /// Waits until this entry is applied. Returns false if raft ends before.
+    /// Waits until this entry is applied. Returns false if raft stops first.
     fn applied(&self, index: u64) -> impl Future<Output = bool> + Send;
 }
 
-/// What a member asks of its leader.
+/// A request that a member forwards to its leader.
 #[derive(Clone)]
 pub(crate) enum Forwarded {
     Write(Bytes),
@@ -128,8 +132,8 @@ impl Admission {
         Self(Arc::new(Semaphore::new(FORWARDED_BYTES_MAX as usize)))
     }
 
-    /// Answers in a task of its own. The request waits for the responses to appends, so it must not count towards the
-    /// limit at which their link is no longer read.
+    /// Responds from a separate task. The request waits for the responses to appends, so it must not count
+    /// towards the limit at which their link is no longer read.
     pub(crate) fn answer<V: Version>(&self, replica: impl Replica, request: Forwarded, responder: Responder) {
         let respond = |outcome| responder.respond(wire::response(Ok::<Outcome, ForwardError>(outcome)));
         let bytes = if let Forwarded::Write(write) = &request { write.len() } else { 0 };
@@ -148,8 +152,8 @@ fn cost(bytes: usize) -> u32 {
     u32::try_from(bytes).unwrap_or(u32::MAX).clamp(FORWARDED_BYTES_MAX / FORWARDED_MAX, FORWARDED_BYTES_MAX)
 }
 
-/// Awaits the answer of a leader until the deadline, or until another member leads. A former leader may never answer:
-/// openraft 0.9 forgets a write whose entry a snapshot has replaced.
+/// Awaits a leader's response until the deadline, or until the leader changes. A former leader may never
+/// respond: openraft 0.9 forgets a write whose entry a snapshot has replaced.
 async fn until_replaced<V: Version>(
     answer: impl Future<Output = Outcome> + Send,
     is_replaced: impl Fn() -> bool,
@@ -167,7 +171,7 @@ async fn until_replaced<V: Version>(
 }
 
 impl Network {
-    /// Writes at the leader. The write is repeated only if it certainly was not appended.
+    /// Writes at the leader. The write is retried only if it certainly was not appended.
     pub async fn write<V: Version, R: DeserializeOwned>(
         &self,
         replica: &impl Replica,
@@ -182,7 +186,7 @@ impl Network {
         Ok(Written { index, data: postcard::from_bytes(&data).map_err(|_| ForwardError::OutcomeUnknown)? })
     }
 
-    /// Waits until this member has applied all that was committed before the call.
+    /// Waits until this member has applied everything that was committed before the call.
     pub async fn ensure_linearizable<V: Version>(
         &self,
         replica: &impl Replica,
@@ -204,7 +208,7 @@ impl Network {
         deadline: Instant,
     ) -> Result<(u64, Vec<u8>), ForwardError> {
         let (is_write, kind) = match &request {
-            // An entry that cannot be replicated would block all later ones.
+            // An entry that cannot be replicated would block all later entries.
             Forwarded::Write(write)
                 if write.len() + wire::WRITE_OVERHEAD_MAX > self.transport.request_bytes_max() =>
             {

@@ -1,4 +1,4 @@
-//! Appends on their way to one member.
+//! Pipelined appends to one member.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -16,30 +16,31 @@ use crate::client::time_limit;
 use crate::wire::{self, Append, AppendPart, Appended};
 use crate::{Client, Failure, Version};
 
-/// Appends that are sent before the first one is answered. Meanwhile further entries gather for the next one: with more
-/// on their way each would hold fewer entries, and all together would cost more.
+/// Limit on the appends in flight. Meanwhile further entries are batched for the next append: with more in
+/// flight each append would hold fewer entries, and the total cost would be higher.
 const PIPELINE_MAX: usize = 4;
 
-/// Their bytes. A larger append is sent in parts as room appears, and a part of any size if there is no other.
+/// Limit on the bytes in flight. A larger append is sent in parts as room appears, and a part of any size is
+/// sent if no other is in flight.
 const PIPELINE_BYTES_MAX: usize = 8 << 20;
 
 /// Why a member did not store entries.
 pub enum Rejected<V: Version> {
-    /// It does not have this one, which precedes them.
+    /// The member does not have this entry, which precedes the appended entries.
     Conflict(V::LogId),
-    /// It follows another leader.
+    /// The member follows another leader.
     HigherVote(V::Vote),
 }
 
-/// The entries up to this one are stored, or none.
+/// The last entry that the member has stored, or why it rejected the append.
 pub type Stored<V> = Result<Option<<V as Version>::LogId>, Rejected<V>>;
 
-/// Appends on their way. The link keeps their order, so the next ones need not wait for the answers.
+/// The appends in flight. The link keeps their order, so the next appends need not wait for the responses.
 pub struct Pipeline<V: Version, S> {
     client: Arc<Client<V>>,
     /// Bytes of earlier appends that may still precede these.
     left: usize,
-    /// `None` when it has ended, or after an error.
+    /// `None` when the input has ended, or after an error.
     input: Option<S>,
     /// All other tasks that are ready have run before the next append is taken from `input`.
     has_yielded: bool,
@@ -61,8 +62,9 @@ struct Sent<V: Version> {
     timeout: Duration,
     prev: Option<V::LogId>,
     last: Option<V::LogId>,
-    /// False for all parts of the first append but its last one. With that append openraft may search for the end of
-    /// the member's log. It would take the success of one part for the result, and send the others again.
+    /// False for all parts of the first append except its last part. With that append openraft may be probing
+    /// for the end of the member's log. It would mistake the success of one part for the result, and send the
+    /// other parts again.
     is_reported: bool,
 }
 
@@ -76,7 +78,7 @@ impl<V: Version, S> fmt::Debug for Pipeline<V, S> {
 }
 
 impl<V: Version, S> Pipeline<V, S> {
-    /// `timeout` is the shortest time limit for an answer.
+    /// `timeout` is the minimum timeout for a response.
     pub(crate) fn new(client: Arc<Client<V>>, input: S, timeout: Duration) -> Self {
         Self {
             left: client.left.load(Ordering::Relaxed),
@@ -140,7 +142,8 @@ impl<V: Version, S: Stream<Item = Append<V>> + Unpin> Pipeline<V, S> {
                 // openraft credits a success to the last request that ends at this entry, such as one that only carries a
                 // commit index, and confirms reads and leases by the time of that request. So its response must count.
                 (Ok(Ok(last)), _) if self.sent.front().is_some_and(|next| next.last == last) => continue,
-                // openraft continues behind what the member has, and learns of an error that persists then.
+                // openraft continues after the member's last entry, and then learns of the error if it
+                // persists.
                 (Err(_), Some(last)) => {
                     self.end();
                     Ok(Ok(Some(last)))
@@ -154,7 +157,7 @@ impl<V: Version, S: Stream<Item = Append<V>> + Unpin> Pipeline<V, S> {
         }
     }
 
-    /// The last entry of the first append that the member has stored, if it was not told yet.
+    /// The last entry of the first append that the member has stored, if that was not reported yet.
     pub fn progress(&mut self) -> Option<V::LogId> {
         self.unreported.take()
     }
@@ -225,7 +228,7 @@ impl<V: Version, S: Stream<Item = Append<V>> + Unpin> Pipeline<V, S> {
 }
 
 impl<V: Version, S> Drop for Pipeline<V, S> {
-    /// What is on its way stays there. Limited, because its arrival is not reported.
+    /// Appends in flight stay in flight. Their count is capped, because their arrival is not reported.
     fn drop(&mut self) {
         self.client.left.store((self.left + self.bytes).min(2 * PIPELINE_BYTES_MAX), Ordering::Relaxed);
     }

@@ -1,4 +1,4 @@
-//! Answers the requests of other members.
+//! Serves the requests of other members.
 
 use std::collections::{HashMap, VecDeque};
 use std::future::poll_fn;
@@ -19,21 +19,21 @@ use crate::forward::Admission;
 use crate::wire::{self, Request, SnapshotPart};
 use crate::{Member, Version};
 
-/// Requests that raft has begun with. A link with so many is not read meanwhile. As many may wait from the cores, which
-/// cannot stop reading: further ones are refused.
+/// Limit on the requests that raft is handling. A link at this limit is not read meanwhile. The same number
+/// may be queued from the cores, which cannot stop reading: further requests are refused.
 const REQUESTS_MAX: usize = 1024;
 
-/// The bytes of these requests. One request of any size is accepted while there is no other.
+/// Limit on the bytes of these requests. One request of any size is accepted while there is no other.
 const REQUEST_BYTES_MAX: usize = 64 << 20;
 
-/// Requests with which raft begins before other tasks run.
+/// Limit on the requests that are started before other tasks run.
 const REQUESTS_PER_TURN: usize = 64;
 
-/// Brings links, and the requests of links that a core reads, to the async runtime.
+/// Passes links, and the requests of links that a core reads, to the async runtime.
 pub(crate) struct Inbox {
-    /// The channels to the tasks that answer, by their groups.
+    /// The channels to the serving tasks, by group.
     groups: RwLock<HashMap<GroupId, mpsc::Sender<Arrived>>>,
-    /// The bytes of requests from the cores, and of those for other groups.
+    /// The bytes of requests from the cores, and of requests for other groups.
     bytes: Arc<AtomicUsize>,
     /// Gets the requests that are not openraft's.
     application: Option<Arc<dyn PeerRequests>>,
@@ -41,7 +41,8 @@ pub(crate) struct Inbox {
     pub(crate) announced: Notify,
 }
 
-/// What arrives from a core. A link travels behind the requests that its core has read, so that raft gets all in order.
+/// Input from a core. A link is queued after the requests that its core has read, so that raft gets all
+/// requests in order.
 enum Arrived {
     Request(Incoming),
     Link(LinkReader),
@@ -80,7 +81,7 @@ impl Inbox {
         self.groups.write().unwrap_or_else(PoisonError::into_inner).remove(&group);
     }
 
-    /// Sends a request to the task that answers it. A responder that is dropped refuses the request.
+    /// Sends a request to the task that serves it. Dropping the responder refuses the request.
     fn pass_on(&self, group: GroupId, from: MemberId, body: Bytes, responder: Responder) {
         let before = self.bytes.load(Ordering::Relaxed);
         if before == 0 || before.saturating_add(body.len()) <= REQUEST_BYTES_MAX {
@@ -95,7 +96,8 @@ impl Inbox {
         }
     }
 
-    /// Returns a request of openraft for group 0. The other groups and the application get all others.
+    /// Returns the request if it is an openraft request for group 0. All other requests go to the other
+    /// groups or to the application.
     fn sort(&self, from: MemberId, body: Bytes, responder: Responder) -> Option<(Bytes, Responder)> {
         if wire::is_ours(&body) {
             let (group, body) = wire::group_of(&body);
@@ -125,7 +127,8 @@ impl PeerRequests for Inbox {
     }
 }
 
-/// Answers the requests for a group with this raft until the inbox is closed for it, or opened for another one.
+/// Serves the requests for a group with this raft until the inbox is closed for the group, or opened for
+/// another raft.
 pub(crate) fn serve<V: Version, M: Member<V>>(inbox: &Arc<Inbox>, group: GroupId, member: M) {
     let (sender, mut arrived) = mpsc::channel(REQUESTS_MAX);
     inbox.groups.write().unwrap_or_else(PoisonError::into_inner).insert(group, sender);
@@ -135,7 +138,7 @@ pub(crate) fn serve<V: Version, M: Member<V>>(inbox: &Arc<Inbox>, group: GroupId
         receiving: Mutex::new(None),
         is_closed: AtomicBool::new(false),
     });
-    // Sockets are read on tokio alone. Elsewhere links are dropped, and the cores read them.
+    // Sockets are read only on tokio. On other runtimes links are dropped, and the cores read them.
     let (inbox, is_tokio) = (Arc::clone(inbox), tokio::runtime::Handle::try_current().is_ok());
     V::spawn(async move {
         let next = |cx: &mut Context<'_>| loop {
@@ -153,7 +156,7 @@ pub(crate) fn serve<V: Version, M: Member<V>>(inbox: &Arc<Inbox>, group: GroupId
     });
 }
 
-/// Reads a link, and answers its requests in the same task. A thread that reads another one's sockets costs two wake-ups
+/// Reads a link, and serves its requests in the same task. Reading on another thread would cost two wake-ups
 /// for each request.
 async fn read_link<V: Version, M: Member<V>>(
     inbox: Arc<Inbox>,
@@ -161,7 +164,7 @@ async fn read_link<V: Version, M: Member<V>>(
     link: LinkReader,
 ) {
     #[allow(deprecated, reason = "its successor needs a newer tokio")]
-    // Panics if the runtime has no I/O. Then the cores go on reading.
+    // Panics if the runtime has no I/O driver. Then the cores keep reading.
     let Ok(link) = AsyncFd::with_interest(link, Interest::READABLE) else { return };
     let (from, bytes) = (link.get_ref().peer(), Arc::default());
     let (mut link, mut has_more, mut arrived) = (Some(link), true, VecDeque::new());
@@ -205,7 +208,7 @@ async fn read_link<V: Version, M: Member<V>>(
 struct Server<M, D> {
     member: M,
     forwarded: Admission,
-    /// The snapshot that arrives. Another one replaces it.
+    /// The snapshot that is being received. A new snapshot replaces it.
     receiving: Mutex<Option<Receiving<D>>>,
     /// This raft is no longer served.
     is_closed: AtomicBool,
@@ -220,8 +223,8 @@ struct Receiving<D> {
 }
 
 impl<M, D: AsyncWrite + AsyncSeek + Unpin> Server<M, D> {
-    /// Answers requests as long as `next` returns any, and ends with the last answer. `bytes` are those of requests that
-    /// are not answered yet.
+    /// Serves requests as long as `next` returns any, and returns after the last response. `bytes` counts the
+    /// requests that have no response yet.
     async fn answer_all<V: Version>(
         &self,
         bytes: &AtomicUsize,
@@ -230,8 +233,8 @@ impl<M, D: AsyncWrite + AsyncSeek + Unpin> Server<M, D> {
         M: Member<V, SnapshotData = D>,
     {
         let (mut running, mut is_over) = (FuturesUnordered::new(), false);
-        // Each request is polled before the next one is taken, so that raft gets them in order. tokio must not stop one of
-        // them because this task has done enough: it would wake the last one first.
+        // Each request is polled before the next is taken, so that raft gets them in order. tokio's
+        // cooperative budget must not interrupt a request: tokio would wake the last request first.
         let answered = tokio::task::unconstrained(poll_fn(|cx| {
             for _ in 0..REQUESTS_PER_TURN {
                 while let Poll::Ready(Some(())) = running.poll_next_unpin(cx) {}
@@ -275,7 +278,8 @@ impl<M, D: AsyncWrite + AsyncSeek + Unpin> Server<M, D> {
         responder.respond(answer);
     }
 
-    /// Saves a part of a snapshot, and installs the snapshot after the last one. The response holds the vote then.
+    /// Writes a part of a snapshot, and installs the snapshot after the last part. The response then holds
+    /// the vote.
     async fn receive<V: Version>(&self, from: MemberId, part: SnapshotPart<V>) -> io::Result<Vec<u8>>
     where
         M: Member<V, SnapshotData = D>,
@@ -295,7 +299,7 @@ impl<M, D: AsyncWrite + AsyncSeek + Unpin> Server<M, D> {
     }
 }
 
-/// Writes a part behind those that have arrived.
+/// Appends a part to the parts that have arrived.
 async fn write<V: Version, D: AsyncWrite + Unpin>(
     receiving: &mut Option<Receiving<D>>,
     from: MemberId,
@@ -307,7 +311,7 @@ async fn write<V: Version, D: AsyncWrite + Unpin>(
     };
     if *offset == snapshot.len {
         if let Err(error) = snapshot.data.write_all(data).await {
-            // Some bytes may be written. The part would follow them if it arrived again.
+            // Some bytes may have been written. If the part arrived again, it would be appended after them.
             *receiving = None;
             return Err(error);
         }

@@ -5,10 +5,10 @@
 //!   response   | 0 | value in postcard |   or   | 1 | reason as UTF-8 |
 //! ```
 //!
-//! In front of a request for another raft group than 0 are `0xf2` and the number of the group, in 8 bytes.
+//! A request for a raft group other than 0 is prefixed with `0xf2` and the id of the group, in 8 bytes.
 //!
-//! An append has its entries as data, one after the other; a part of a snapshot has the bytes of the snapshot; a
-//! forwarded write has the write.
+//! The data of an append is its entries, one after another. The data of a snapshot part is bytes of the
+//! snapshot, and the data of a forwarded write is the write.
 
 use std::fmt;
 
@@ -27,13 +27,14 @@ const VERSION: u8 = 1;
 /// The first byte of a request for a group, whose number and request follow. Earlier releases refuse it.
 const GROUPED: u8 = MARK | 2;
 
-/// The size of both.
+/// The size of that prefix.
 pub(crate) const GROUP_BYTES: usize = 1 + size_of::<u64>();
 
-/// An append is sent in several requests of about this size, so that the follower writes while the next one arrives.
+/// An append is split into requests of about this size, so that the follower writes while the next request
+/// arrives.
 const APPEND_BYTES: usize = 1 << 20;
 
-/// What an append of one entry needs beside the write in it: its group, a vote and three log ids.
+/// The overhead of an append with one entry, in addition to the write: its group, a vote and three log ids.
 pub(crate) const WRITE_OVERHEAD_MAX: usize = 1024;
 
 const APPEND: u8 = 1;
@@ -52,7 +53,7 @@ pub(crate) enum Request<V: Version> {
     Append(Append<V>),
     Vote(V::VoteRequest),
     PreVote(V::VoteRequest),
-    /// From this leader to this member, which needs the log up to this entry.
+    /// A leadership transfer from this leader to this member, which needs the log up to this entry.
     TransferLeader(V::Vote, V::NodeId, Option<V::LogId>),
     Snapshot(SnapshotPart<V>),
     Forwarded(Forwarded),
@@ -62,31 +63,31 @@ pub(crate) enum Request<V: Version> {
 pub struct Append<V: Version> {
     /// The vote of the leader.
     pub vote: V::Vote,
-    /// The entry before these.
+    /// The entry that precedes `entries`.
     pub prev: Option<V::LogId>,
-    /// They follow on each other.
+    /// Contiguous entries.
     pub entries: Vec<V::Entry>,
     /// The last entry that the leader has committed.
     pub commit: Option<V::LogId>,
 }
 
 impl<V: Version> Append<V> {
-    /// The last entry, or the one before if there is none.
+    /// The last entry, or `prev` if there are no entries.
     #[must_use]
     pub fn last(&self) -> Option<V::LogId> {
         self.entries.last().map_or_else(|| self.prev.clone(), |entry| Some(V::log_id(entry)))
     }
 }
 
-/// The answer to an append, with the encoding of the `AppendEntriesResponse` of openraft 0.9.
+/// The response to an append, with the encoding of the `AppendEntriesResponse` of openraft 0.9.
 #[derive(Deserialize, Serialize)]
 #[serde(bound = "")]
 pub enum Appended<V: Version> {
     /// All entries are stored.
     All,
-    /// The entries up to this one are stored.
+    /// The entries up to this entry are stored.
     Part(Option<V::LogId>),
-    /// The member has another entry, or none, where these begin.
+    /// The member has a different entry, or none, at `prev`.
     Conflict,
     /// The member follows another leader.
     HigherVote(V::Vote),
@@ -98,12 +99,12 @@ pub(crate) struct SnapshotPart<V: Version> {
     pub(crate) transfer: u64,
     /// Where in the snapshot `data` begins.
     pub(crate) offset: u64,
-    /// What the snapshot is installed with, in its last part.
+    /// The vote and the metadata for installing the snapshot; only in the last part.
     pub(crate) end: Option<(V::Vote, V::SnapshotMeta)>,
     pub(crate) data: Bytes,
 }
 
-/// One of the requests for an append: it holds the entries behind `prev`, up to `last`.
+/// One of the requests of an append: it holds the entries after `prev`, up to `last`.
 pub(crate) struct AppendPart<V: Version> {
     pub(crate) body: Vec<u8>,
     pub(crate) prev: Option<V::LogId>,
@@ -113,19 +114,19 @@ pub(crate) struct AppendPart<V: Version> {
 /// A value cannot be sent.
 #[derive(Debug)]
 pub enum Unsendable {
-    /// Its type cannot be encoded.
+    /// The value's type cannot be encoded.
     Encoding(postcard::Error),
     /// An entry of this size does not fit into a frame.
     TooLarge(usize),
 }
 
-/// The bytes are no valid request or response.
+/// The bytes are not a valid request or response.
 #[derive(Debug)]
 pub(crate) enum Invalid {
     Version(u8),
     Kind(u8),
     Encoding(postcard::Error),
-    /// The indexes of the entries do not follow on each other.
+    /// The indexes of the entries are not contiguous.
     Gap,
     /// An index that no log reaches.
     Index,
@@ -165,7 +166,8 @@ fn push(bytes: Vec<u8>, value: &impl Serialize) -> Result<Vec<u8>, Unsendable> {
     postcard::to_extend(value, bytes).map_err(Unsendable::Encoding)
 }
 
-/// Encodes the request of a candidate: its vote, the id of its last entry, and who asked it to stand.
+/// Encodes a vote request: the candidate's vote, the id of its last entry, and whether a leadership transfer
+/// triggered it.
 ///
 /// The last value is `None` or the vote of a leader. The preview 0.10.0-alpha.37 has a `bool` there, and openraft 0.9
 /// nothing: its crate adds `false`.
@@ -173,7 +175,7 @@ pub fn encode_vote(request: &impl Serialize) -> Result<Vec<u8>, Unsendable> {
     encode(VOTE, request)
 }
 
-/// Encodes a question for a vote.
+/// Encodes a pre-vote request.
 pub fn encode_pre_vote(request: &impl Serialize) -> Result<Vec<u8>, Unsendable> {
     encode(PRE_VOTE, request)
 }
@@ -190,7 +192,7 @@ pub(crate) fn encode_forwarded(request: &Forwarded) -> Vec<u8> {
     }
 }
 
-/// The beginning of a part of a snapshot. Its data follows.
+/// Encodes the header of a snapshot part. The part's data follows.
 pub(crate) fn encode_snapshot<V: Version>(
     transfer: u64,
     offset: u64,
@@ -199,7 +201,7 @@ pub(crate) fn encode_snapshot<V: Version>(
     encode(SNAPSHOT, &(transfer, offset, end))
 }
 
-/// Cuts an append into requests of at most `bytes_max` bytes.
+/// Splits an append into requests of at most `bytes_max` bytes.
 pub(crate) fn encode_append<V: Version>(
     request: &Append<V>,
     bytes_max: usize,
@@ -236,7 +238,7 @@ fn take<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> Result<T, Invalid> {
     Ok(value)
 }
 
-/// openraft computes the index behind a log id, which must not overflow.
+/// openraft computes the index after a log id, which must not overflow.
 fn check<V: Version>(id: Option<&V::LogId>) -> Result<(), Invalid> {
     if id.is_some_and(|id| V::index(id) == u64::MAX) { Err(Invalid::Index) } else { Ok(()) }
 }
@@ -272,8 +274,8 @@ impl<V: Version> Request<V> {
     }
 }
 
-/// What follows the first two values is read if it is as this version expects. Without it the vote is for a usual election,
-/// which a member may refuse while it hears from its leader.
+/// The rest after the first two values is decoded if it has the form that this version expects. Otherwise the
+/// request is for a regular election, which a member may refuse while it hears from its leader.
 fn decode_vote<V: Version>(rest: &[u8]) -> Result<V::VoteRequest, Invalid> {
     let (vote, last): (V::Vote, Option<V::LogId>) = take(&mut { rest })?;
     check::<V>(last.as_ref())?;
@@ -298,7 +300,7 @@ fn decode_append<V: Version>(rest: &mut &[u8]) -> Result<Append<V>, Invalid> {
     Ok(Append { vote, prev, entries, commit })
 }
 
-/// The response with raft's answer. It has none once it is shut down.
+/// Encodes raft's result as a response. A raft that is shut down returns an error.
 pub fn response<T: Serialize, E: fmt::Display>(answer: Result<T, E>) -> Vec<u8> {
     match answer {
         Ok(value) => push(vec![ANSWERED], &value).unwrap_or_else(|error| refuse(&error)),

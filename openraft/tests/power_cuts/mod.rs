@@ -31,7 +31,7 @@ struct Contents {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SimulatedFile(Arc<Mutex<Contents>>);
 
-/// Which of the operations behind the last flush reach the disk.
+/// Which of the operations after the last fsync reach the disk.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Survivors {
     None,
@@ -67,7 +67,7 @@ impl SimulatedFile {
         self.lock().journal.len()
     }
 
-    /// The file after a power cut behind this many operations.
+    /// The file after a power cut that follows this many operations.
     pub(crate) fn after_cut(&self, operations: usize, survivors: Survivors) -> Self {
         let journal = &self.lock().journal[..operations];
         let flushed = journal.iter().rposition(|done| matches!(done, Operation::Flush)).unwrap_or(0);
@@ -166,7 +166,7 @@ pub(crate) trait Follower: Sized {
     async fn stop(self);
 }
 
-/// What a follower must still have after a cut from this operation on.
+/// What a follower must still have after a power cut at or after this operation.
 struct Promise {
     operations: usize,
     term: u64,
@@ -180,7 +180,8 @@ pub(crate) fn entry(term: u64, index: u64) -> Entry {
     Entry { term, index, value: term.to_string().repeat(len) }
 }
 
-/// Appends, a conflict, a snapshot of its own, one of the leader, and an entry for which the file grows.
+/// Records appends, a conflict, a local snapshot, a snapshot from the leader, and an entry that grows the
+/// file.
 async fn record<F: Follower>(network: &F::Network, file: &SimulatedFile, log: &[Entry]) -> Vec<Promise> {
     let follower = F::start(network, file.clone()).await;
     let mut promises = Vec::new();
@@ -209,9 +210,9 @@ async fn record<F: Follower>(network: &F::Network, file: &SimulatedFile, log: &[
 /// Where the power is cut.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Cuts {
-    /// Before each flush and behind each acknowledgement.
+    /// Before each fsync and after each acknowledgement.
     AtFlushes,
-    /// Also behind each write.
+    /// Also after each write.
     #[allow(dead_code, reason = "one version is tested so")]
     AtAllWrites,
 }

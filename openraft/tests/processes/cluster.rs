@@ -1,4 +1,4 @@
-//! Members in processes of their own, and their clients.
+//! Members in separate processes, and their clients.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
@@ -32,7 +32,7 @@ pub(crate) fn new_host() -> String {
     format!("127.{}.{}.{}", 1 + process / 250 % 250, 1 + process % 250, 1 + test % 250)
 }
 
-/// An empty folder for the test on this host.
+/// An empty directory for the test on this host.
 pub(crate) fn new_folder(host: &str) -> PathBuf {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("processes-{host}"));
     let _ = std::fs::remove_dir_all(&folder);
@@ -102,7 +102,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Forms a cluster of the members 1 to 3.
+    /// Bootstraps a cluster of the members 1 to 3.
     pub(crate) fn new(version: Version) -> Self {
         let host = new_host();
         let mut cluster = Self { folder: new_folder(&host), client: Client(host), members: BTreeMap::new() };
@@ -136,7 +136,7 @@ impl Cluster {
         self.members.insert(id, (command.spawn().expect("it starts"), version));
     }
 
-    /// Ends a member without a warning. It must not have ended or panicked before.
+    /// Kills a member. It must not have exited or panicked before.
     pub(crate) fn kill(&mut self, id: u64) {
         let (mut member, version) = self.members.remove(&id).expect("it runs");
         member.kill().expect("it is a child");
@@ -233,7 +233,7 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    /// Writes are on their way at any time.
+    /// Writes are in flight at any time.
     pub(crate) fn heavy() -> Self {
         Self { step: 14, ..Self::default() }
     }
@@ -265,7 +265,7 @@ impl Drop for StopOnDrop<'_> {
     }
 }
 
-/// Acknowledged writes. Each has a key of its own, which is also its value.
+/// Acknowledged writes. Each has its own key, which is also its value.
 #[derive(Default)]
 pub(crate) struct Writes {
     pub(crate) keys: Vec<String>,

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use crate::cluster::{example, new_folder, new_host, wait_for};
 use crate::skip::{Need, skip};
 
-/// A process with those that it starts, and its folder.
+/// A process group, and its directory.
 struct Group(Child, PathBuf);
 
 impl Group {

@@ -83,7 +83,8 @@ fn upgrade(seed: u64) {
         cluster.start(4, if seed.is_multiple_of(2) { new } else { V09 });
         cluster.change("PUT /members/4", &cluster.client.address(4));
 
-        // One member goes back with its file. Writes go on if a leader with 0.10 hands over to it.
+        // One member is rolled back with its file. Writes continue if a leader with 0.10 transfers leadership
+        // to it.
         restart(cluster, second, V09);
         cluster.client.ask(cluster.leader(), &format!("POST /leader/{second}"), "");
         load.wait_for_writes();

@@ -1,12 +1,12 @@
-//! Where nodes are reached, as people write it.
+//! The addresses of nodes.
 
 use openraft::{BasicNode, EmptyNode};
 
-/// The address in a node of the cluster. Implement it for a `Node` type of your own.
+/// The address of a node of the cluster. Implement it for your own `Node` type.
 ///
 /// An address is `host:port`, or a URL that [`Transport::add_peer`](raftring::Transport::add_peer) accepts:
-/// `http://`, `https://`, `unix://` or `unixs://`. Several are separated by commas. A node without an address is left to
-/// the application, which calls `add_peer` itself.
+/// `http://`, `https://`, `unix://` or `unixs://`. Several addresses are separated by commas. For a node
+/// without an address the application calls `add_peer` itself.
 pub trait NodeAddress {
     /// Returns the address.
     fn address(&self) -> &str;

@@ -1,8 +1,9 @@
 //! Appends that outlive openraft's calls.
 //!
-//! openraft drops each call after a heartbeat interval, in which a disk may not have written the entries, and repeats it.
-//! The repeated call waits for the response to the first request. openraft credits a response to the time of the call that
-//! returns it (`millis_since_quorum_ack`), so a late response is held until the member has also acked a new heartbeat.
+//! openraft drops each call after a heartbeat interval, in which a disk may not have persisted the entries,
+//! and retries it. The retry waits for the response to the first request. openraft credits a response to the
+//! time of the call that returns it (`millis_since_quorum_ack`), so a late response is held until the member
+//! has also acked a new heartbeat.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -27,8 +28,8 @@ pub(crate) struct Appends<C: RaftTypeConfig> {
     /// Heartbeats do not wait behind entries.
     heartbeats: Arc<Client<V09<C>>>,
     unfinished: Option<Unfinished<C>>,
-    /// The last round trip, while the link is too slow for a response within one call. Waiting for one would stall
-    /// replication.
+    /// The last round trip, while the link is too slow for a response within one call. Waiting for such a
+    /// response would stall replication.
     slow_round_trip: Option<Duration>,
 }
 
@@ -155,7 +156,7 @@ impl<C: RaftTypeConfig> Unfinished<C> {
         Ok(confirmed.and(held))
     }
 
-    /// Sends heartbeats until the member acks a recent one, or rejects one.
+    /// Sends heartbeats until the member acks a recent heartbeat, or rejects a heartbeat.
     async fn confirm(
         &mut self,
         call: Call,
@@ -166,7 +167,7 @@ impl<C: RaftTypeConfig> Unfinished<C> {
             let heartbeat = match &mut self.heartbeat {
                 Some(earlier) => earlier,
                 none => {
-                    // It cannot conflict, and needs no write to the member's disk.
+                    // This heartbeat cannot conflict, and needs no write to the member's disk.
                     let empty =
                         Append { vote: self.vote.clone(), prev: None, entries: Vec::new(), commit: None };
                     none.insert(Request::start(heartbeats, empty, call.limit.max(CONFIRM_TIMEOUT_MIN)).await?)
@@ -175,7 +176,7 @@ impl<C: RaftTypeConfig> Unfinished<C> {
             let (sent, outcome) = (heartbeat.sent, heartbeat.response(call.limit).await);
             self.heartbeat = None;
             let acked = outcome?;
-            // By the round trip before this one: a single delayed response does not make a slow link.
+            // Judged by the previous round trip: a single delayed response does not make a slow link.
             let is_recent = call.is_recent(sent, *slow_round_trip);
             // After a shorter round trip, the next heartbeat fits into this call.
             *slow_round_trip = Some(sent.elapsed()).filter(|time| *time >= call.limit / 2);

@@ -1,4 +1,4 @@
-//! The requests to one member.
+//! The RPC client for one member.
 
 use std::fmt;
 use std::pin::pin;
@@ -29,7 +29,7 @@ use crate::network::V09;
 type Error<C, E = RaftError<<C as RaftTypeConfig>::NodeId>> =
     RPCError<<C as RaftTypeConfig>::NodeId, <C as RaftTypeConfig>::Node, E>;
 
-/// The requests to one member, for openraft.
+/// openraft's RPC client for one member.
 pub struct Connection<C: RaftTypeConfig> {
     entries: Arc<Client<V09<C>>>,
     appends: Appends<C>,
@@ -64,7 +64,7 @@ impl<C: RaftTypeConfig> Connection<C> {
                 Timeout { action, id: id.clone(), target: self.entries.target().clone(), timeout }.into()
             }
             (Failure::Timeout(timeout), None) => {
-                NetworkError::from(AnyError::error(format!("no answer in {timeout:?}"))).into()
+                NetworkError::from(AnyError::error(format!("no response in {timeout:?}"))).into()
             }
             (Failure::Network(reason), _) => NetworkError::from(AnyError::error(reason)).into(),
             (Failure::Unreachable(reason), _) => Unreachable::from(AnyError::error(reason)).into(),
@@ -112,7 +112,7 @@ where
         rpc: VoteRequest<C::NodeId>,
         option: RPCOption,
     ) -> Result<VoteResponse<C::NodeId>, Error<C>> {
-        // No leader has asked this member to stand: the end of the request in openraft 0.10.
+        // `false`: not a leadership transfer. This is the last field of the request in openraft 0.10.
         let answer = self.entries.ask(wire::encode_vote(&(rpc, false)), option.soft_ttl()).await;
         answer.map_err(|failure| self.error(failure, RPCTypes::Vote))
     }

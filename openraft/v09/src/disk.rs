@@ -29,10 +29,10 @@ fn unwritten<N: NodeId>(error: DiskError) -> StorageError<N> {
 
 /// The durable log of a member, in one file. Clones share it. It needs tokio.
 ///
-/// Each change is atomic, and is flushed to the disk before openraft learns that it is done. The file is the same with
-/// openraft 0.9 and 0.10. The state machine may be a [`Machine`], or one of the application.
+/// Each change is atomic, and is fsynced before openraft learns that it is done. The file format is the same
+/// for openraft 0.9 and 0.10. The state machine may be a [`Machine`], or the application's own.
 ///
-/// With a state machine of the application, the purge for a snapshot from the leader is persisted only after
+/// With the application's own state machine, the purge for a snapshot from the leader is persisted only after
 /// `install_snapshot` has returned. The snapshot must be durable by then.
 #[derive(Clone, Debug)]
 pub struct Disk {
@@ -43,7 +43,8 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Opens the file, or creates it in an existing folder. Blocks while it rewrites and checks the file after a crash.
+    /// Opens the file, or creates it in an existing directory. After a crash it blocks while it rewrites and
+    /// checks the file.
     ///
     /// # Errors
     /// If the file is in use, cannot be read or written, or is not such a log.
@@ -51,7 +52,8 @@ impl Disk {
         Store::open(path.as_ref()).map(Self::new)
     }
 
-    /// Uses other storage than a file, such as [`InMemoryBackend`](crate::redb::backends::InMemoryBackend) in tests.
+    /// Uses a storage backend instead of a file, such as
+    /// [`InMemoryBackend`](crate::redb::backends::InMemoryBackend) in tests.
     ///
     /// # Errors
     /// As for [`Disk::open`].
@@ -125,7 +127,8 @@ impl<C: RaftTypeConfig> RaftLogStorage<C> for Disk {
         self.store.load(VOTE).map_err(unread)
     }
 
-    /// A member that restarts applies the log up to here, so that it reads nothing older than before, even alone.
+    /// After a restart the member applies the log up to this entry, so that its reads do not go back in time,
+    /// even without a quorum.
     async fn save_committed(&mut self, committed: Option<Id<C>>) -> Stored<C, ()> {
         self.writable().await?.save(COMMITTED, &committed).await.map_err(unwritten)
     }
@@ -164,7 +167,7 @@ impl<C: RaftTypeConfig> RaftLogStorage<C> for Disk {
     }
 }
 
-/// What the members replicate. A snapshot is a clone of it, encoded with postcard.
+/// The replicated state. A snapshot is a clone of the state, encoded with postcard.
 pub trait State<C: RaftTypeConfig>:
     Clone + Default + DeserializeOwned + Serialize + Send + Sync + 'static
 {
@@ -172,12 +175,12 @@ pub trait State<C: RaftTypeConfig>:
     fn apply(&mut self, write: C::D) -> C::R;
 }
 
-/// A state machine in memory, with its last snapshot in the file of a [`Disk`]. Clones share the state.
+/// An in-memory state machine, with its last snapshot in the file of a [`Disk`]. Clones share the state.
 #[derive(Clone, Debug)]
 pub struct Machine<C: RaftTypeConfig, T>(disk::Machine<Id<C>, Members<C>, T>);
 
 impl<C: RaftTypeConfig, T: State<C>> Machine<C, T> {
-    /// Loads the last snapshot. `Raft::new` applies the committed entries behind it.
+    /// Loads the last snapshot. `Raft::new` applies the committed entries after it.
     ///
     /// # Errors
     /// If the snapshot cannot be read.
@@ -185,8 +188,9 @@ impl<C: RaftTypeConfig, T: State<C>> Machine<C, T> {
         disk::Machine::open(disk.store, |id: &Id<C>| id.index).map(Self)
     }
 
-    /// Reads the state of this member, which may be behind that of the leader: see
-    /// [`Network::ensure_linearizable`](crate::Network::ensure_linearizable). Writes wait meanwhile.
+    /// Reads this member's state, which may be stale: see
+    /// [`Network::ensure_linearizable`](crate::Network::ensure_linearizable). Writes are not applied during
+    /// the read.
     pub fn read<R>(&self, read: impl FnOnce(&T) -> R) -> R {
         self.0.read(read)
     }

@@ -1,5 +1,5 @@
-//! openraft 0.9 on tonic: one call for each request, because it sends one append at a time. Connections and encoding are
-//! those for 0.10.
+//! openraft 0.9 on tonic: one call for each request, because 0.9 sends one append at a time. Connections and
+//! encoding are the same as for 0.10.
 
 use std::convert::Infallible;
 use std::io;
@@ -25,7 +25,7 @@ use crate::grpc::{APPEND, Postcard, VOTE, incoming, status};
 
 type Failure<E = RaftError<u64>> = RPCError<u64, BasicNode, E>;
 
-/// Answers the requests of the other members.
+/// Serves the requests of the other members.
 #[derive(Clone)]
 struct Service(Raft<Types>);
 

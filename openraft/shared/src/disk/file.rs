@@ -9,13 +9,14 @@ use redb::{Database, StorageBackend};
 
 use super::{DiskError, failed, recovery};
 
-/// The pages of the file that redb keeps in memory.
+/// The size of redb's page cache.
 const CACHE_BYTES_MAX: usize = 64 << 20;
 
-/// Opens a file. A new one gets its name when it is complete, because redb refuses one that is half initialised.
+/// Opens a file. A new file is renamed into place when it is complete, because redb refuses a
+/// half-initialised file.
 pub(super) fn open(path: &Path) -> Result<Database, DiskError> {
     let database = if has_data(path)? { reopen(path)? } else { create(path)? };
-    // Also for an existing file: the process that has named it may have been killed before this.
+    // Also for an existing file: the process that renamed it may have been killed before this fsync.
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
     let folder = File::open(folder.unwrap_or_else(|| Path::new(".")));
     folder.and_then(|folder| folder.sync_all()).map_err(DiskError::Io)?;
@@ -73,8 +74,8 @@ fn database(backend: impl StorageBackend) -> Result<Database, DiskError> {
     builder.create_with_backend(DurableLength(backend)).map_err(failed)
 }
 
-/// Flushes each change of the file's length. redb writes a header with the new length before it flushes, and panics when
-/// it opens a file that is shorter than its header says.
+/// Fsyncs each change of the file's length. redb writes a header with the new length before it fsyncs, and
+/// panics when it opens a file that is shorter than its header says.
 #[derive(Debug)]
 struct DurableLength<B>(B);
 

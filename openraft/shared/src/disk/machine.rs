@@ -1,4 +1,4 @@
-//! A state machine in memory, with its last snapshot in the file. The log has what came later.
+//! An in-memory state machine, with its last snapshot in the file. The log has the later entries.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{DiskError, Replaced, SNAPSHOT, Store, blocking, commit, decode, encode, put};
 
-/// What a member has applied, with one version's types for the id of an entry and for a membership. Its encoding is the
-/// data of a snapshot.
+/// The applied state of a member, with one openraft version's types for a log id and a membership. Its
+/// encoding is the data of a snapshot.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Applied<L, M, T> {
-    /// The last entry.
+    /// The last applied entry.
     pub last: Option<L>,
     /// The last membership.
     pub membership: M,
@@ -19,12 +19,12 @@ pub struct Applied<L, M, T> {
     pub state: T,
 }
 
-/// A snapshot that is on the disk.
+/// A durable snapshot.
 #[derive(Debug)]
 pub struct Snapshot<L, M> {
-    /// The last entry in it.
+    /// The last entry in the snapshot.
     pub last: Option<L>,
-    /// The last membership in it.
+    /// The last membership in the snapshot.
     pub membership: M,
     /// An encoded [`Applied`].
     pub data: Vec<u8>,
@@ -35,8 +35,8 @@ pub struct Machine<L, M, T> {
     applied: Arc<Mutex<Applied<L, M, T>>>,
     store: Store,
     index: fn(&L) -> u64,
-    /// Locked while a snapshot is built or installed. openraft does both at once, and the older one must not be saved
-    /// last.
+    /// Locked while a snapshot is built or installed. openraft does both concurrently, and the older snapshot
+    /// must not be persisted last.
     snapshots: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -77,7 +77,7 @@ where
         self.applied.lock().map_err(|_| DiskError::Machine)
     }
 
-    /// Saves the present state.
+    /// Takes and persists a snapshot of the current state.
     pub async fn build_snapshot(&self) -> Result<Snapshot<L, M>, DiskError> {
         let _alone = self.snapshots.lock().await;
         let this = self.clone();
@@ -90,7 +90,7 @@ where
         .await
     }
 
-    /// Saves the snapshot of another member, and replaces the state by it.
+    /// Persists another member's snapshot, and replaces the state with it.
     pub async fn install_snapshot(&self, data: Vec<u8>) -> Result<(), DiskError> {
         let _alone = self.snapshots.lock().await;
         let this = self.clone();

@@ -22,14 +22,14 @@ use tokio::sync::watch;
 /// The entries by their index.
 const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
 
-/// Everything else by its name.
+/// All other values, by key.
 const STATE: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("state");
 
-/// The name of the member's vote.
+/// The key of the member's vote.
 pub const VOTE: &str = "vote";
-/// The name of the id of the last committed entry.
+/// The key of the id of the last committed entry.
 pub const COMMITTED: &str = "committed";
-/// The name of the id of the last purged entry.
+/// The key of the id of the last purged entry.
 pub const PURGED: &str = "purged";
 const SNAPSHOT: &str = "snapshot";
 
@@ -42,8 +42,8 @@ const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(600);
 #[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum DiskError {
-    /// The file is open already.
-    #[error("the file is in use: stop the other member, or give each member a file of its own")]
+    /// The file is already open.
+    #[error("the file is in use: stop the other member, or give each member its own file")]
     InUse,
     /// The operating system has reported an error. After a failed write, all further writes fail.
     #[error("{0}: check the path, the permissions and the free space, and restart the member")]
@@ -56,10 +56,10 @@ pub enum DiskError {
         "a value cannot be encoded or decoded ({0}): keep the types of the file, and use types that postcard can read"
     )]
     Encoding(String),
-    /// An entry or a snapshot of this size exceeds 3 GiB.
+    /// An entry or a snapshot exceeds 3 GiB. Holds its size in bytes.
     #[error("a value of {0} bytes exceeds 3 GiB: use a state machine with snapshots in files")]
     TooLarge(usize),
-    /// The state machine has panicked, or has not saved a snapshot.
+    /// The state machine panicked, or failed to persist a snapshot.
     #[error("the state machine has failed: look for its error or panic, and restart the member")]
     Machine,
 }
@@ -99,7 +99,7 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DiskError> {
     postcard::from_bytes(bytes).map_err(|error| DiskError::Encoding(error.to_string()))
 }
 
-/// Runs work that takes long outside of the async runtime's threads.
+/// Runs blocking work outside the async runtime's threads.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, DiskError> + Send + 'static,
 ) -> Result<T, DiskError> {
@@ -109,11 +109,11 @@ async fn blocking<T: Send + 'static>(
 /// Which entries the snapshot in the file replaces.
 #[derive(Clone, Copy)]
 enum Replaced {
-    /// The application has a state machine of its own.
+    /// The application has its own state machine.
     Unknown,
-    /// Those below this index.
+    /// The entries below this index.
     Below(u64),
-    /// A snapshot could not be saved.
+    /// A snapshot could not be persisted.
     Failed,
 }
 
@@ -157,7 +157,7 @@ impl Purge {
     }
 }
 
-/// An open file. Each change is atomic, and is on the disk when its method returns.
+/// An open file. Each change is atomic, and is durable when its method returns.
 #[derive(Clone)]
 pub struct Store {
     database: Arc<Database>,
@@ -176,7 +176,7 @@ impl Store {
         Self::new(file::open(path)?)
     }
 
-    /// Uses other storage than a file.
+    /// Uses a storage backend instead of a file.
     pub fn with_backend(backend: impl StorageBackend) -> Result<Self, DiskError> {
         Self::new(file::with_backend(backend)?)
     }
@@ -198,13 +198,13 @@ impl Store {
         blocking(move || commit(&database, change)).await
     }
 
-    /// Saves a value under its name.
+    /// Persists a value under its key.
     pub async fn save(&self, name: &'static str, value: &(impl Serialize + Sync)) -> Result<(), DiskError> {
         let value = encode(value)?;
         self.write(move |change| put(change, name, &value)).await
     }
 
-    /// Reads the value with this name.
+    /// Reads the value with this key.
     pub fn load<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, DiskError> {
         self.bytes(name)?.map(|bytes| decode(&bytes)).transpose()
     }
@@ -240,7 +240,7 @@ impl Store {
         self.write(move |change| remove(&mut change.open_table(LOG)?, first, u64::MAX)).await
     }
 
-    /// Removes the entries up to the one with this index and id.
+    /// Removes the entries up to and including the entry with this index and id.
     pub async fn purge(&self, last: u64, id: &(impl Serialize + Sync)) -> Result<(), DiskError> {
         self.persist_purge(Purge::new(last, id)?).await
     }
@@ -260,7 +260,8 @@ impl Store {
         !matches!(*self.replaced.borrow(), Replaced::Unknown)
     }
 
-    /// Waits until the [`Machine`] of this file, if it has one, has saved a snapshot that includes this entry.
+    /// Waits until the [`Machine`] of this file, if it has one, has persisted a snapshot that includes this
+    /// entry.
     pub async fn until_replaced(&self, index: u64) -> Result<(), DiskError> {
         let mut replaced = self.replaced.subscribe();
         let saved = replaced.wait_for(|now| !matches!(*now, Replaced::Below(end) if end <= index));

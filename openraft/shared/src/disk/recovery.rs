@@ -1,4 +1,4 @@
-//! Prepares the storage for redb's recovery, which trusts all that it reads.
+//! Prepares the storage for redb's recovery, which trusts everything that it reads.
 //!
 //! After a failed fsync Linux keeps the pages in its cache and marks them clean. redb would find their checksums valid, and
 //! build later commits on pages that a power cut loses.
@@ -27,7 +27,7 @@ const TWO_PHASE: u8 = 4;
 /// The bytes that are rewritten at a time.
 const REWRITE_BYTES_MAX: usize = 1 << 20;
 
-/// After a crash, makes all that can be read from a file durable. `storage` is the same file.
+/// After a crash, makes everything that can be read from a file durable. `storage` is the same file.
 pub(super) fn rewrite_file(file: &File, storage: &impl StorageBackend) -> io::Result<()> {
     if !has_crashed(storage)? {
         return Ok(());
@@ -43,11 +43,12 @@ pub(super) fn rewrite_file(file: &File, storage: &impl StorageBackend) -> io::Re
         rewrite(storage, start..end)?;
     }
     storage.sync_data(false)?;
-    // So redb checks what is on the disk. Evicting without the rewrite can leave pages that ext4 refuses to read.
+    // Evict the page cache, so that redb checks what is on disk. Evicting without the rewrite can leave pages
+    // that ext4 refuses to read.
     Ok(fadvise(file, 0, None, Advice::DontNeed)?)
 }
 
-/// After a crash, makes all that can be read from the application's storage durable.
+/// After a crash, makes everything that can be read from the application's storage durable.
 pub(super) fn rewrite_backend(storage: &impl StorageBackend) -> io::Result<()> {
     if !has_crashed(storage)? {
         return Ok(());
@@ -70,8 +71,9 @@ fn rewrite(storage: &impl StorageBackend, range: Range<u64>) -> io::Result<()> {
 
 /// Overwrites a commit slot that a power cut has torn with the other slot, which holds the last complete commit.
 ///
-/// Before 4.2, redb writes a torn slot back with a valid checksum when its repair begins. After a crash during the repair
-/// it takes that slot for the latest commit, and rolls back a durable one. A crash in here leaves the slot torn.
+/// Before 4.2, redb writes a torn slot back with a valid checksum when its repair begins. After a crash
+/// during the repair it mistakes that slot for the latest commit, and rolls back a durable commit. A crash in
+/// this function leaves the slot torn.
 pub(super) fn replace_torn_slot(storage: &impl StorageBackend) -> io::Result<()> {
     let Some(header) = header(storage)? else { return Ok(()) };
     let slots = SLOT_OFFSETS.map(|offset| &header[offset..][..SLOT_BYTES]);
@@ -89,7 +91,7 @@ pub(super) fn replace_torn_slot(storage: &impl StorageBackend) -> io::Result<()>
     storage.sync_data(false)
 }
 
-/// `None` if the storage is empty or of another program.
+/// `None` if the storage is empty or belongs to another program.
 fn header(storage: &impl StorageBackend) -> io::Result<Option<Vec<u8>>> {
     if storage.len()? < HEADER_BYTES as u64 {
         return Ok(None);
