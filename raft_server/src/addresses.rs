@@ -1,4 +1,5 @@
-//! Compares peer URLs by the addresses that their hosts have. Ids are computed from the text of URLs instead.
+//! Compares peer URLs by the addresses that their hosts resolve to. Ids are computed from the text of URLs
+//! instead.
 
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, ToSocketAddrs};

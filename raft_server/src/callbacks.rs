@@ -1,4 +1,4 @@
-//! What the transport calls on its cores: everything is passed to the raft loop or logged.
+//! The callbacks that the transport calls on its cores: everything is passed to the raft loop or logged.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::tls::{peer_flags, peer_problem};
 
 pub(crate) struct Callbacks {
     inbox: Arc<Inbox>,
-    /// Where received snapshots are saved.
+    /// Where received snapshots are stored.
     received: SnapshotFolder,
     log: LogObserver<fn(&LogLine<'_>)>,
     duplicates: Duplicates,
@@ -67,7 +67,7 @@ impl Observer for Callbacks {
     fn event(&self, event: &Event) {
         match event {
             Event::TlsReloaded { error: None } => {
-                logging::info("the certificates for members were read again");
+                logging::info("the certificates for members were reloaded");
             }
             Event::TlsReloaded { error: Some(error) } => {
                 logging::warn(format!(

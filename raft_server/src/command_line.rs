@@ -1,8 +1,8 @@
-//! Reads flags as etcd does: in Go's syntax, and from a variable `ETCD_...` each.
+//! Parses flags as etcd does: in Go's syntax, and from an environment variable `ETCD_...` for each.
 //!
 //! ```text
 //!   -name m1, --name m1, --name=m1     a flag may begin with one dash or two
-//!   --pre-vote, --pre-vote=t           a switch has its value behind `=`: Go's words for true and false
+//!   --pre-vote, --pre-vote=t           a switch has its value after `=`, as a Go boolean
 //!   ETCD_NAME=m1                       for flags that are not given
 //! ```
 
@@ -15,7 +15,8 @@ use crate::flags::Flags;
 
 const PREFIX: &str = "ETCD_";
 
-/// Variables of etcd that name the cluster in a way which this server does not know. It would form one of its own.
+/// etcd variables that configure the cluster in a way that this server does not support. It would bootstrap a
+/// separate cluster.
 const OTHER_CLUSTERS: [&str; 5] = [
     "ETCD_CONFIG_FILE",
     "ETCD_DISCOVERY",
@@ -32,7 +33,8 @@ pub(crate) fn is_quoted(value: &str) -> bool {
     ['"', '\''].into_iter().any(|quote| value.strip_prefix(quote).is_some_and(|rest| rest.ends_with(quote)))
 }
 
-/// The flags of this process, and warnings about its environment. Ends the process if the arguments are invalid.
+/// The flags of this process, and warnings about its environment. Exits the process if the arguments are
+/// invalid.
 ///
 /// # Errors
 /// What is wrong with a variable.
@@ -59,7 +61,7 @@ fn arguments(args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
         let is_switch = is_switch(flag);
         let follows = |next: &OsString| match next.to_str() {
             Some(next) if is_switch => go_bool(next).is_ok(),
-            // What begins with a dash may be a value, unless it is the next flag.
+            // An argument that begins with a dash may be a value, unless it is the next flag.
             Some(next) => self::flag(&command, next).is_none(),
             None => !is_switch,
         };
@@ -74,7 +76,7 @@ fn arguments(args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
     result
 }
 
-/// Such as `-version`; clap reads it as several flags of one letter.
+/// For arguments such as `-version`, which clap would read as several one-letter flags.
 fn with_two_dashes(arg: OsString) -> OsString {
     match arg.to_str() {
         Some(text) if text.len() > 2 && text.starts_with('-') && !text.starts_with("--") => {
@@ -84,7 +86,7 @@ fn with_two_dashes(arg: OsString) -> OsString {
     }
 }
 
-/// The flag that an argument names, and its value behind `=`.
+/// The flag that an argument names, and its value after `=`.
 fn flag<'a>(command: &'a Command, arg: &'a str) -> Option<(&'a Arg, Option<&'a str>)> {
     let text = arg.strip_prefix('-')?;
     let text = text.strip_prefix('-').unwrap_or(text);
@@ -141,13 +143,13 @@ fn from_environment(
                     "{variable}: this server does not support it; give the members by ETCD_INITIAL_CLUSTER"
                 );
             }
-            None => warnings.push(format!("{variable} is no variable of this server")),
+            None => warnings.push(format!("{variable} is not a variable of this server")),
         }
     }
     Ok((result, warnings))
 }
 
-/// Go's words for true and false.
+/// Parses a boolean as Go spells it.
 pub(crate) fn go_bool(text: &str) -> Result<bool, String> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),

@@ -11,13 +11,14 @@ use tokio::time::{Instant, timeout};
 
 use crate::failures::Failures;
 
-/// Connections of all listeners, if the limit of open files is at least twice as high. Each has one request at a time.
+/// Limit on the connections of all listeners, if the limit on open files is at least twice as high. Each
+/// connection has one request at a time.
 const CONNECTIONS_MAX: usize = 4_096;
 
-/// A connection that has been idle for less is not closed for a new one: its request may be on its way.
+/// A connection that has been idle for less is not closed for a new connection: its request may be in flight.
 const IDLE_MIN: Duration = Duration::from_millis(250);
 
-/// Raises the soft limit of open files to the hard one. Returns how many connections clients may have.
+/// Raises the soft limit on open files to the hard limit. Returns how many connections clients may have.
 pub(crate) fn raise_limit() -> usize {
     let limit = getrlimit(Resource::Nofile);
     // If this fails, clients get half of the old limit.
@@ -50,8 +51,8 @@ impl Connections {
         })
     }
 
-    /// A slot for a new connection. If none is free, closes the connection that has been idle for longest, or waits while
-    /// all have requests.
+    /// A slot for a new connection. If none is free, closes the connection that has been idle longest, or
+    /// waits while all connections have requests.
     pub(crate) async fn admit(self: &Arc<Self>) -> Slot {
         let mut permit = Arc::clone(&self.free).try_acquire_owned().ok();
         let permit = loop {

@@ -8,10 +8,10 @@ use anyhow::{Result, bail};
 use crate::flags::Flags;
 use crate::logging;
 
-/// The folder in which etcd keeps everything.
+/// The directory in which etcd keeps everything.
 const ETCD: &str = "member";
 
-/// This server's folders, and the extensions of their files.
+/// This server's directories, and the extensions of their files.
 const OWN: [(&str, &[&str]); 3] = [
     ("log", &["raftlog", "rewrite", "reserved"]),
     ("snapshots", &["state", "part"]),
@@ -21,7 +21,8 @@ const OWN: [(&str, &[&str]); 3] = [
 /// Extensions of certificates, keys, settings and logs, which are often kept beside the data.
 const HARMLESS: [&str; 10] = ["pem", "crt", "cer", "key", "csr", "crl", "env", "conf", "log", "pid"];
 
-/// Files and folders that are examined. A directory with more is taken for that of another program.
+/// Limit on the files and directories that are examined. A data directory with more is assumed to belong to
+/// another program.
 const ENTRIES_MAX: usize = 4_096;
 
 /// Whether this server has created a log there.
@@ -50,10 +51,10 @@ pub(crate) fn check_new(flags: &Flags) -> Result<()> {
     Ok(())
 }
 
-/// For a member that has already run there.
+/// Warns about etcd's data in a data directory where this member has already run.
 pub(crate) fn warn_of_etcd(folder: &Path) {
     if has_etcd_data(folder) {
-        logging::warn(format!("{} also has the data of an etcd, which are not used", folder.display()));
+        logging::warn(format!("{} also has the data of an etcd member, which is not used", folder.display()));
     }
 }
 
@@ -83,7 +84,7 @@ fn find_foreign(root: &Path) -> Option<PathBuf> {
     None
 }
 
-/// Nothing if the folder cannot be read.
+/// Yields nothing if the directory cannot be read.
 fn entries(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     folder.read_dir().into_iter().flatten().flatten().map(|entry| entry.path())
 }

@@ -1,4 +1,5 @@
-//! Notices two processes with the id of one member: each one's connections replace those of the other.
+//! Detects two processes with the same member id: the connections of each replace the connections of the
+//! other.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};

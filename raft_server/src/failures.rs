@@ -10,7 +10,7 @@ use crate::logging;
 /// A failure that still repeats after this time is logged again.
 const REPEAT_AFTER: Duration = Duration::from_secs(60 * 60);
 
-/// Different failures that are remembered.
+/// Limit on the distinct failures that are remembered.
 const FAILURES_MAX: usize = 1_024;
 
 /// When each failure was logged, by its origin and cause.
@@ -18,7 +18,7 @@ const FAILURES_MAX: usize = 1_024;
 pub(crate) struct Failures(Mutex<HashMap<(String, String), Instant>>);
 
 impl Failures {
-    /// Logs a warning, unless the same one was logged recently.
+    /// Logs a warning, unless the same warning was logged recently.
     pub(crate) fn warn(&self, from: impl Display, cause: &str) {
         if self.is_new(from.to_string(), cause, Instant::now()) {
             logging::warn(format!("{from}: {cause}"));

@@ -1,4 +1,4 @@
-//! Answers the probes of containers and notifies systemd, as etcd does.
+//! Serves the health probes of containers and notifies systemd, as etcd does.
 
 use std::ffi::OsStr;
 use std::io;
@@ -19,10 +19,10 @@ use crate::http::{Api, Refused};
 use crate::inbox::Task;
 use crate::logging;
 
-/// Between two reads that find out whether the member is ready.
+/// The pause between two reads that check whether the member is ready.
 const READY_PAUSE: Duration = Duration::from_millis(100);
 
-/// What the raft loop knows for probes.
+/// The raft loop's state, for probes.
 #[derive(Debug)]
 pub(crate) struct Health {
     pub(crate) has_leader: bool,

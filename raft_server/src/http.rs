@@ -1,4 +1,4 @@
-//! Serves clients. The README has the requests and answers.
+//! Serves clients. The README documents the requests and responses.
 
 use std::collections::BTreeSet;
 use std::future::poll_fn;
@@ -34,31 +34,31 @@ use crate::inbox::{Inbox, Refusal, Reply, Task};
 use crate::node::Status;
 use crate::tls::clients::ClientTls;
 
-/// In front of a key.
+/// The path prefix of a key.
 const KEYS: &str = "/kv/";
 
-/// As much as etcd accepts in a request by default.
+/// etcd's default limit on the size of a request.
 const VALUE_BYTES_MAX: usize = 3 << 19;
 
-/// Bytes of all values that are being received. Those that were received count in the inbox.
+/// Limit on the bytes of all values that are being received. Values that were received count in the inbox.
 const RECEIVED_BYTES_MAX: usize = 256 << 20;
 
-/// For a TLS handshake, for the head and for the body of each request, and for the client to read on in a response. An
-/// idle connection is closed after this time.
+/// The timeout for a TLS handshake, for the head and for the body of each request, and for the client to read
+/// more of a response. An idle connection is closed after this time.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(300);
 
 const NOT_FOUND: &str =
     "There is nothing here. Try GET /status, GET /metrics, or PUT, GET and DELETE /kv/<key>.\n";
 
-/// After a connection that could not be accepted, usually because too many files are open.
+/// The pause after a failed accept, usually because too many files are open.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// What requests are served from.
+/// The state that request handlers share.
 #[derive(Clone)]
 pub(crate) struct Api {
     inbox: Arc<Inbox>,
     transport: Transport,
-    /// Of [`RECEIVED_BYTES_MAX`].
+    /// The unused part of [`RECEIVED_BYTES_MAX`].
     free_bytes: Arc<Semaphore>,
     /// Members that `/faults/cut` has cut off.
     cut: Arc<Mutex<BTreeSet<u64>>>,
@@ -188,7 +188,7 @@ async fn serve_connection(stream: impl AsyncRead + AsyncWrite + Unpin, router: R
 
 // ---- requests ----------------------------------------------------------------------------------
 
-/// Any bytes, as in etcd.
+/// A key may be any bytes, as in etcd.
 fn key_of(uri: &Uri) -> Bytes {
     let key = uri.path().strip_prefix(KEYS).unwrap_or_default();
     percent_decode_str(key).collect()
@@ -202,7 +202,7 @@ async fn receive(request: Request, free_bytes: &Semaphore) -> axum::response::Re
         if let Ok(_reserved) = free_bytes.try_acquire_many(bytes) {
             return Ok(Bytes::from_request(request, &()).await?);
         }
-        // A client that is refused while it still writes may lose the answer.
+        // A client that is refused while it still writes may lose the response.
         let mut body = request.into_limited_body();
         while let Some(Ok(_)) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await {}
         Err(Refused { refusal: Refusal::Busy, is_write: true }.into())

@@ -11,44 +11,47 @@ use crate::log::Log;
 use crate::logging;
 use crate::member_client::MemberClient;
 
-/// For a member that has lost what it promised.
+/// The advice for a member that has lost its log or its vote.
 const ADVICE: &str = "remove it from the cluster and add it as a new one";
 
-/// Kept in the log, as JSON; from then on the flags for it have no effect, as with etcd.
+/// Stored in the log, as JSON. From then on the flags that chose it have no effect, as with etcd.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) struct Identity {
     pub(crate) id: u64,
     pub(crate) cluster: u64,
-    /// The members at that time, by their ids, which are contacted until the log has them.
+    /// The members at the first start, sorted by id. They are contacted until the log has the membership.
     pub(crate) members: Vec<Member>,
-    /// They are the first ones of a new cluster.
+    /// `members` are the initial members of a new cluster.
     #[serde(default)]
     pub(crate) is_founder: bool,
 }
 
 impl Identity {
-    /// Loads the identity from the log. A new member chooses one, which is written by [`begin`](Self::begin).
+    /// Loads the identity from the log. A new member chooses its identity, which [`begin`](Self::begin)
+    /// persists.
     pub(crate) fn load_or_choose(log: &Log, flags: &Flags, client: &MemberClient) -> Result<Self> {
         if let Some(bytes) = log.identity() {
-            logging::info("the data directory has a member: flags for a new one are without effect");
-            return serde_json::from_slice(&bytes).context("the log does not say whose it is");
+            logging::info(
+                "the data directory already has a member: the flags for a new member have no effect",
+            );
+            return serde_json::from_slice(&bytes).context("the log has no valid member identity");
         }
-        ensure!(log.is_new(), "the log does not say whose it is: the data directory is damaged; {ADVICE}");
+        ensure!(log.is_new(), "the log has no member identity: the data directory is damaged; {ADVICE}");
         match flags.initial_cluster_state {
             ClusterState::New => Self::found(flags, client),
             ClusterState::Existing => Self::join(flags, client),
         }
     }
 
-    /// One of the first members of a new cluster.
+    /// The identity of an initial member of a new cluster.
     fn found(flags: &Flags, client: &MemberClient) -> Result<Self> {
         let members = sorted_by_id(flags.members()?)?;
         let own = members.iter().find(|member| member.attributes.name == flags.name);
         let id = own.context("this member is not in --initial-cluster")?.id;
         let ids: Vec<_> = members.iter().map(|member| MemberId(member.id)).collect();
         let cluster = ClusterId::compute(&ids);
-        // A member that ran before and has lost its log would vote a second time. All others are asked, because one
-        // may not have applied the entry that says so yet.
+        // A member that ran before and has lost its log would vote a second time. All other members are
+        // asked, because some may not have applied the entry that says so yet.
         for other in members.iter().filter(|member| member.id != id) {
             if let Some((found, known)) = other.peer_urls.iter().find_map(|url| client.members(url).ok())
                 && found == cluster
@@ -60,7 +63,7 @@ impl Identity {
         Ok(Self { id, cluster: cluster.0, members, is_founder: true })
     }
 
-    /// One that was added to a cluster.
+    /// The identity of a member that was added to a cluster.
     fn join(flags: &Flags, client: &MemberClient) -> Result<Self> {
         let own = flags.advertised_peer_urls();
         let named = flags.members()?;
@@ -74,7 +77,7 @@ impl Identity {
                             "the cluster has no member at {own:?}: add it first, as with `etcdctl member add`"
                         )
                     })?;
-                    // Names of the first members are in the cluster's first entries.
+                    // The names of the initial members are in the cluster's first entries.
                     let first_id = MemberId::compute(&this.peer_urls, &flags.initial_cluster_token, None);
                     ensure!(first_id == MemberId(this.id) || !this.is_started(), lost(this));
                     check_has_not_run(this)?;
@@ -87,20 +90,21 @@ impl Identity {
         Err(failed.context("no member of the cluster answers"))
     }
 
-    /// Writes the identity into the log. Call it when everything else that may fail because of a flag has succeeded.
+    /// Persists the identity in the log. Call it when everything else that may fail because of a flag has
+    /// succeeded.
     pub(crate) fn begin(&self, log: &mut Log) -> Result<()> {
         log.begin(serde_json::to_vec(self)?)
     }
 }
 
-/// By the text of its URLs or, if no member has that, by their addresses.
+/// Finds a member by the text of its URLs or, failing that, by their addresses.
 fn find<'a>(members: &'a [Member], urls: &[String]) -> Option<&'a Member> {
     let by_text = members.iter().find(|member| member.peer_urls == urls);
     by_text.or_else(|| members.iter().find(|member| have_same_addresses(&member.peer_urls, urls)))
 }
 
-/// A member publishes its attributes as soon as it runs. One that did, and has lost its log, does not know any more for
-/// whom it voted and what it acknowledged.
+/// A member publishes its attributes as soon as it runs. A member that did so and has lost its log no longer
+/// knows its vote or what it acknowledged.
 fn check_has_not_run(this: &Member) -> Result<()> {
     ensure!(!this.has_run && this.attributes.client_urls.is_empty(), lost(this));
     Ok(())

@@ -19,21 +19,22 @@ use crate::member_client::Versions;
 use crate::node::Status;
 use crate::state::State;
 
-/// Payload bytes of received messages that wait for the raft loop, or one message of any size. The transport keeps the
-/// others. A round copies its entries several times on their way to the disk.
+/// Limit on the payload bytes of received messages that wait for the raft loop; a single message may have any
+/// size. The transport keeps further messages. A round copies its entries several times on their way to the
+/// disk.
 const RECEIVED_BYTES_MAX: usize = 8 << 20;
 
 /// The inbox of raftring, with a lower limit for received messages.
 #[derive(Default)]
 pub(crate) struct Inbox {
     inner: raft_rs::Inbox<Task>,
-    /// Of [`RECEIVED_BYTES_MAX`].
+    /// The used part of [`RECEIVED_BYTES_MAX`].
     received_bytes: Mutex<usize>,
     is_closed: AtomicBool,
 }
 
 impl Inbox {
-    /// Takes the first messages, as many as fit.
+    /// Accepts as many messages from the front as fit.
     pub(crate) fn process(&self, origin: Origin, messages: &mut Vec<Message>) {
         let mut received = self.received_bytes();
         let mut fitting = 0;
@@ -49,7 +50,7 @@ impl Inbox {
         messages.append(&mut rest);
     }
 
-    /// Takes everything. Waits until `deadline` if there is nothing.
+    /// Takes all input. Waits until `deadline` if there is none.
     pub(crate) fn wait(&self, deadline: Instant) -> Mail<Task> {
         let mail = self.inner.wait(deadline);
         *self.received_bytes() = 0;
@@ -79,12 +80,12 @@ impl Deref for Inbox {
     }
 }
 
-/// Answers a client. If it is dropped, the response says that this member ends.
+/// Responds to a client. If it is dropped, the response says that this member is shutting down.
 pub(crate) type Reply<T> = oneshot::Sender<Result<T, Refusal>>;
 
 /// A task for the raft loop.
 pub(crate) enum Task {
-    /// Sets the value of a key, or deletes the key if there is none.
+    /// Sets the value of a key, or deletes the key if there is no value.
     Write {
         key: Bytes,
         value: Option<Bytes>,
@@ -102,21 +103,21 @@ pub(crate) enum Task {
     },
     /// A request of another member on the peer URL.
     Peer(Question, raftring::routes::Reply),
-    /// A peer answers that this member was removed.
+    /// A peer reports that this member was removed.
     Removed,
     /// The state was written to a snapshot.
     SnapshotSaved(Result<SnapshotMetadata>),
     /// The snapshot of a received MsgSnap was read.
     SnapshotAccepted(Result<Box<(State, Message)>>),
     LogPurged(Result<()>),
-    /// Other members were asked for their versions.
+    /// The versions that other members have reported.
     Versions(Result<Versions>),
 }
 
 /// What a write did.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Written {
-    /// The revision after it.
+    /// The revision after the write.
     pub(crate) revision: i64,
     /// The number of deleted keys.
     pub(crate) deleted: u64,
@@ -125,17 +126,17 @@ pub(crate) struct Written {
 /// Why a request was not served.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Refusal {
-    /// Too many requests wait. Nothing was done.
+    /// Too many requests are pending. Nothing was done.
     Busy,
     /// Nothing was done.
     NoLeader,
     /// A write may still happen.
     Timeout,
-    /// Another member leads and may not have the entry. A write may still happen.
+    /// The leader changed, and the new leader may not have the entry. A write may still happen.
     Lost,
-    /// This member ends. A write may still happen.
+    /// This member is shutting down. A write may still happen.
     Stopping,
-    /// This member ends, and accepts no more requests. Nothing was done.
+    /// This member is shutting down, and accepts no more requests. Nothing was done.
     Closed,
     /// This member cannot do it now. Nothing was done.
     Rejected(&'static str),

@@ -1,5 +1,5 @@
-//! Writes the server's log to the standard error output, on a thread of its own: a pipe that is not read must not
-//! block the raft loop or a core.
+//! Writes the server's log to stderr, on a dedicated thread: a pipe that is not read must not block the raft
+//! loop or a core.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt::Write as _;
@@ -37,7 +37,7 @@ pub(crate) fn start() -> FlushGuard {
 
 /// Flushes the log when it is dropped.
 pub(crate) struct FlushGuard {
-    /// Without it the server does not start, because it lacks its other threads, too.
+    /// Without this thread the server does not start, because it cannot start its other threads either.
     has_thread: bool,
 }
 
@@ -70,7 +70,7 @@ struct Queue {
 
 struct Pending {
     lines: String,
-    /// Lines after these that did not fit.
+    /// The number of later lines that did not fit.
     dropped: u64,
     is_writing: bool,
 }
@@ -117,7 +117,7 @@ impl Queue {
             lines +=
                 &line("WARN", &format!("{dropped} lines were dropped, because the log was not read in time"));
         }
-        // One by one, so that they do not mix with those of other processes on the same pipe.
+        // Line by line, so that lines do not mix with the output of other processes on the same pipe.
         for line in lines.split_inclusive('\n') {
             // A log that cannot be written must not stop the server.
             let _ = output.write_all(line.as_bytes());

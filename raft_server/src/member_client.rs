@@ -1,4 +1,5 @@
-//! Asks other members over HTTP: `/version` tells their release, and whether they are raft servers of this kind.
+//! Queries other members over HTTP: `/version` reports their release, and whether they are raft_server
+//! members.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -10,28 +11,29 @@ use serde::{Deserialize, Serialize};
 use crate::etcd::member::Member;
 use crate::tls::peer_flags;
 
-/// For one answer. etcd itself has no limit here.
+/// The timeout for one response. etcd itself has no limit here.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The answer to `GET /version`.
+/// The response to `GET /version`.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq)]
 pub(crate) struct VersionAnswer {
-    /// The release, as `3.4.23`; `not_decided` of a raft server that does not know it yet.
+    /// The release, such as `3.4.23`; `not_decided` from a raft server that does not know it yet.
     pub(crate) etcdserver: String,
     /// Only raft servers send this.
     #[serde(default)]
     pub(crate) raft_server: Option<OwnKind>,
-    /// The answer to `GET /members`, if it was asked for.
+    /// The response to `GET /members`, if it was requested.
     #[serde(skip)]
     pub(crate) members: Option<Vec<Member>>,
 }
 
-/// What raft servers tell each other in `/version`.
+/// What raft servers report to each other in `/version`.
 #[derive(Clone, Debug, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) struct OwnKind {
-    /// Of a leader: entries beyond this index are needed by a member that cannot read raft servers' snapshots.
+    /// From a leader: entries beyond this index are needed by a member that cannot read raft servers'
+    /// snapshots.
     pub(crate) needed_beyond: Option<u64>,
-    /// It is a first member of a cluster that has not elected a leader yet.
+    /// The member is an initial member of a cluster that has not elected a leader yet.
     #[serde(default)]
     pub(crate) awaits_cluster: bool,
 }
@@ -42,7 +44,7 @@ impl VersionAnswer {
     }
 }
 
-/// The answers of the members that have answered.
+/// The responses of the members that responded.
 pub(crate) type Versions = HashMap<u64, VersionAnswer>;
 
 /// Uses the certificate of this member.
@@ -59,7 +61,8 @@ impl MemberClient {
         Self { cores, options }
     }
 
-    /// Asks each member at one URL after the other for its version and, if `with_members`, for the members it knows.
+    /// Asks each member, trying its URLs in order, for its version and, if `with_members`, for the members
+    /// that it knows.
     pub(crate) fn versions(&self, members: Vec<(u64, Vec<String>)>, with_members: bool) -> Versions {
         let ask = |url: &String| self.version(url, with_members).ok();
         members.into_iter().filter_map(|(id, urls)| Some((id, urls.iter().find_map(ask)?))).collect()
@@ -76,7 +79,7 @@ impl MemberClient {
     /// The cluster of a member, and the members that it knows.
     pub(crate) fn members(&self, url: &str) -> Result<(ClusterId, Vec<Member>)> {
         let reply = self.get(url, "/members")?;
-        let cluster = reply.cluster_id.with_context(|| format!("{url}/members does not tell the cluster"))?;
+        let cluster = reply.cluster_id.with_context(|| format!("{url}/members does not name the cluster"))?;
         let members = serde_json::from_slice(&reply.body).with_context(|| format!("{url}/members"))?;
         Ok((cluster, members))
     }
@@ -84,7 +87,7 @@ impl MemberClient {
     fn get(&self, url: &str, path: &str) -> Result<GetReply> {
         let reply = raftring::get(&self.cores, &self.options, url, path);
         let reply = reply.map_err(|error| anyhow!("{url}{path}: {}", peer_flags(&error.to_string())))?;
-        ensure!(reply.status == 200, "{url}{path} answers {}", reply.status);
+        ensure!(reply.status == 200, "{url}{path} responds with status {}", reply.status);
         Ok(reply)
     }
 }

@@ -1,25 +1,26 @@
-//! Linearizable reads: one request for a read index (`RawNode::read_index`) serves all reads that wait.
+//! Linearizable reads: one ReadIndex request (`RawNode::read_index`) serves all waiting reads.
 //!
-//! Reads that arrive after the request wait for the next one, because its index may be too old for them.
+//! Reads that arrive after a request wait for the next request, because the first index may be too old for
+//! them.
 
 use std::time::{Duration, Instant};
 
-/// A request without an answer is repeated: raft drops it when the leader changes, or when the leader has not
+/// A request without a result is retried: raft drops it when the leader changes, or when the leader has not
 /// committed an entry of its term yet.
 const RETRY: Duration = Duration::from_millis(200);
 
 pub(crate) struct Reads<R> {
     reads: Vec<Read<R>>,
-    /// The context of the request without an answer, and when it was sent.
+    /// The context of the pending request, and when it was sent.
     request: Option<(u64, Instant)>,
 }
 
 struct Read<R> {
     read: R,
     deadline: Instant,
-    /// Of the request that it belongs to.
+    /// The context of the request that the read belongs to.
     context: Option<u64>,
-    /// It can be served when this entry is applied.
+    /// The read can be served when this entry is applied.
     index: Option<u64>,
 }
 
@@ -45,7 +46,7 @@ impl<R> Reads<R> {
         true
     }
 
-    /// The answer to a request. One to an earlier request is ignored.
+    /// Handles the result of a request. The result of an earlier request is ignored.
     pub(crate) fn confirm(&mut self, context: u64, index: u64) {
         if self.request.take_if(|(sent, _)| *sent == context).is_some() {
             let confirmed = self.reads.iter_mut().filter(|read| read.context == Some(context));

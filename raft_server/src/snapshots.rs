@@ -6,8 +6,8 @@
 //!   <data-dir>/received/0000000000000064.snap.db     received with a MsgSnap: such a file, or etcd's database
 //! ```
 //!
-//! A file gets its name when it is complete and durable. It counts once the log refers to it; others are left over
-//! from a crash and are removed.
+//! A file gets its final name when it is complete and durable. It counts once the log refers to it; other
+//! files are left over from a crash and are removed.
 
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
@@ -22,15 +22,15 @@ use crate::state::State;
 
 const BUFFER_BYTES: usize = 1 << 20;
 
-/// Free space that a received snapshot must leave for the log and for its copy in `snapshots`. A share of the disk
-/// would be too much of a large one, and a member without a snapshot is of no use.
+/// Free space that a received snapshot must leave for the log and for its copy in `snapshots`. A percentage
+/// would be too much on a large disk, and a member without a snapshot is of no use.
 const RESERVED_BYTES: u64 = 256 << 20;
 
 /// Free space that a snapshot of this member must leave for the log. It is less, because without the snapshot the log
 /// cannot be compacted and takes ever more space.
 const LOG_RESERVED_BYTES: u64 = 64 << 20;
 
-/// Bytes of a snapshot that are written and synced at once.
+/// Bytes of a snapshot that are written and fsynced at once.
 const STEP_BYTES: usize = 8 << 20;
 
 const PART: &str = "new.part";
@@ -38,7 +38,7 @@ const PART: &str = "new.part";
 #[derive(Clone)]
 pub(crate) struct Snapshots {
     folder: PathBuf,
-    /// Where the transport saves what it receives.
+    /// Where the transport stores received snapshots.
     pub(crate) received: SnapshotFolder,
     /// See [`LOG_RESERVED_BYTES`].
     reserved_bytes: u64,
@@ -66,7 +66,7 @@ impl Snapshots {
         load().with_context(|| format!("the snapshot {}", path.display()))
     }
 
-    /// Makes a state durable. This may take long.
+    /// Persists a snapshot of a state. This may take long.
     ///
     /// # Errors
     /// Also if the disk has too little free space. Nothing is left of the snapshot then.
@@ -92,7 +92,7 @@ impl Snapshots {
         FileSource::open(self.file(index))
     }
 
-    /// Removes all complete files but that of `index`.
+    /// Removes all complete files except the file of `index`.
     pub(crate) fn keep_only(&self, index: u64) -> Result<()> {
         let kept = self.file(index);
         for entry in fs::read_dir(&self.folder)? {
@@ -104,11 +104,11 @@ impl Snapshots {
         Ok(())
     }
 
-    /// Reads the file of a received MsgSnap, and saves its state as a snapshot of this member.
+    /// Reads the file of a received MsgSnap, and persists its state as a snapshot of this member.
     pub(crate) fn accept(&self, message: &Message) -> Result<State> {
         let path = self.received.file(message.snapshot_index());
         let state = load_received(message, &path);
-        // Also if it is invalid: a file that is received again would not replace it.
+        // Even if the file is invalid: a file that is received again would not replace it.
         fs::remove_file(&path)?;
         let state = state?;
         self.save(&state)?;
@@ -140,7 +140,7 @@ impl Write for Part {
             return Err(io::Error::new(io::ErrorKind::StorageFull, advice));
         }
         self.file.write_all(bytes)?;
-        // Not all at the end, because the log's syncs would wait for it.
+        // Not one fsync at the end, because the log's fsyncs would wait for it.
         self.file.sync_data()?;
         Ok(bytes.len())
     }

@@ -12,10 +12,11 @@ use crate::inbox::{Inbox, Task};
 /// Starts a thread.
 pub(crate) fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> Result<()> {
     let thread = Builder::new().name(name.to_owned()).spawn(run);
-    thread.map(drop).with_context(|| format!("the thread `{name}` does not start"))
+    thread.map(drop).with_context(|| format!("cannot start the thread `{name}`"))
 }
 
-/// Starts so many threads for a moment. Where one is missing later, a library may panic or not name the cause.
+/// Briefly starts this many threads, to check the system's limit. If a thread cannot be started later, a
+/// library may panic or not name the cause.
 ///
 /// # Errors
 /// If the system does not allow so many.
@@ -34,7 +35,7 @@ pub(crate) fn check_threads(count: usize) -> Result<()> {
     })
 }
 
-/// A thread that runs one job after the other. It ends when this is dropped.
+/// A thread that runs one job after another. It exits when this is dropped.
 pub(crate) struct Worker(SyncSender<Job>);
 
 type Job = Box<dyn FnOnce() -> Task + Send>;

@@ -14,11 +14,12 @@ pub(crate) struct History {
     periods: Vec<(u64, Releases)>,
 }
 
-/// Periods that are kept. Each upgrade of a member makes two, and a snapshot of the state ends the need for older ones.
+/// Limit on the stored periods. Each upgrade of a member adds two, and a snapshot makes older periods
+/// unnecessary.
 const PERIODS_MAX: usize = 1_000;
 
 impl History {
-    /// The releases when an entry was committed; `None` if the members were never asked.
+    /// The releases when an entry was committed; `None` if the members were never queried.
     pub(crate) fn at(&self, index: u64) -> Option<&Releases> {
         let behind = self.periods.partition_point(|(from, _)| *from <= index);
         self.periods.get(behind.checked_sub(1)?).map(|(_, releases)| releases)
@@ -34,8 +35,9 @@ impl History {
         self.periods.last().is_some_and(|(_, last)| !last.is_earlier && last.members == *members)
     }
 
-    /// The members have told their releases. Entries from `next` on may have been committed before that, so they are
-    /// under the releases of before as well, until [`settle`](Self::settle). Returns whether anything has changed.
+    /// Records the releases that the members have reported. Entries from `next` on may have been committed
+    /// before the report, so the earlier releases apply to them as well, until [`settle`](Self::settle).
+    /// Returns whether anything has changed.
     pub(crate) fn add(&mut self, members: &BTreeSet<(u64, Release)>, next: u64) -> bool {
         let Some((_, last)) = self.periods.last() else {
             self.periods.push((0, Releases { members: members.clone(), is_earlier: true }));
@@ -50,12 +52,12 @@ impl History {
         true
     }
 
-    /// The members had told these releases before any entry behind `index` was committed.
+    /// Records that the members had reported these releases before any entry after `index` was committed.
     pub(crate) fn settle(&mut self, members: BTreeSet<(u64, Release)>, index: u64) {
         self.begin(index + 1, Releases { members, is_earlier: false });
     }
 
-    /// Forgets what is only about entries up to `index`.
+    /// Discards the periods that cover only entries up to `index`.
     pub(crate) fn forget(&mut self, index: u64) {
         let behind = self.periods.partition_point(|(from, _)| *from <= index + 1);
         self.periods.drain(..behind.saturating_sub(1));

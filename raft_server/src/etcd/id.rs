@@ -1,8 +1,8 @@
-//! Ids of requests.
+//! Request ids.
 
-/// Makes ids that no other member and no other run of this one makes, as etcd does: the member's
-/// last 16 bits, 40 bits of the milliseconds of its start, and a counter of 8 bits that runs over into
-/// them. There are far fewer requests than 256 a millisecond.
+/// Generates ids that are unique across members and restarts, as etcd does: the member's last 16 bits, 40
+/// bits of its start time in milliseconds, and an 8-bit counter that overflows into the time. There are far
+/// fewer than 256 requests a millisecond.
 #[derive(Debug)]
 pub(crate) struct RequestIds(u64);
 
@@ -11,13 +11,13 @@ const SUFFIX_BITS: u32 = 48;
 const COUNTER_BITS: u32 = 8;
 
 impl RequestIds {
-    /// `started_unix_ms`: now.
+    /// `started_unix_ms` is the current time.
     pub(crate) fn new(member: u64, started_unix_ms: u64) -> Self {
         let suffix = (started_unix_ms << COUNTER_BITS) & ((1 << SUFFIX_BITS) - 1);
         Self(member << SUFFIX_BITS | suffix)
     }
 
-    /// The next one, never 0.
+    /// The next id, never 0.
     pub(crate) fn next_id(&mut self) -> u64 {
         self.0 = self.0.checked_add(1).unwrap_or(1);
         self.0

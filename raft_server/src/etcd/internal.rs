@@ -1,9 +1,9 @@
 //! The data of normal entries (package `etcdserverpb`, `raft_internal.proto`), of etcd 3.4 to 3.7.
 //!
-//! An entry is an [`InternalRaftRequest`] or, from before etcd 3 and for the membership until 3.5, a bare
-//! [`v2::Request`]. Nothing in it says which: it is the second if it cannot be read as the first. The
-//! method is the second one's field 2, and `PUT` cannot be read as the first one's field 2, which is a message. Other
-//! methods change nothing here.
+//! An entry is an [`InternalRaftRequest`] or a bare [`v2::Request`], which predates etcd 3 and is used for
+//! the membership until 3.5. Nothing in the entry says which: it is a v2 request if it cannot be decoded as
+//! an `InternalRaftRequest`. Field 2 of a v2 request is its method, and `PUT` cannot be decoded as field 2 of
+//! an `InternalRaftRequest`, which is a message. Other methods change nothing here.
 
 use std::ops::RangeInclusive;
 
@@ -125,17 +125,17 @@ pub(crate) struct DowngradeInfoSetRequest {
     pub(crate) ver: String,
 }
 
-/// Reads the data of a normal entry. The result has no request if nothing is to be done, as for the empty entry of a
-/// new leader.
+/// Decodes the data of a normal entry. The result has no request if there is nothing to do, as for the empty
+/// entry of a new leader.
 ///
 /// # Errors
-/// What is wrong with the entry. An etcd member ends at it.
+/// What is wrong with the entry. An etcd member exits on such an entry.
 pub(crate) fn read(data: &[u8]) -> Result<InternalRaftRequest, &'static str> {
     let mut request = InternalRaftRequest::default();
     let v2 = if request.merge(data).is_ok() {
         request.v2.take()
     } else {
-        // Most requests of the third version can be read as one of the second, but without a method.
+        // Most v3 requests can be decoded as a v2 request, but without a method.
         let v2 = v2::Request::decode(data).ok().filter(|v2| v2.method.is_some());
         Some(v2.ok_or("cannot be read")?)
     };

@@ -19,13 +19,13 @@ pub(crate) struct Member {
     pub(crate) is_learner: bool,
     #[serde(flatten)]
     pub(crate) attributes: Attributes,
-    /// It has published its attributes, so it must not start without its log. etcd members do not know this field: there
-    /// only client URLs show it.
+    /// The member has published its attributes, so it must not start without its log. etcd members do not
+    /// know this field: for them only client URLs show it.
     #[serde(default, rename = "hasRun", skip_serializing_if = "is_false")]
     pub(crate) has_run: bool,
 }
 
-/// What a member publishes of itself once it runs, in JSON until etcd 3.5 and then as a message.
+/// What a member publishes about itself once it runs: as JSON until etcd 3.5, and then as a message.
 #[derive(Clone, Deserialize, Eq, PartialEq, prost::Message, Serialize)]
 pub(crate) struct Attributes {
     /// Empty until the member has started.
@@ -52,7 +52,7 @@ pub(crate) struct ConfigChangeContext {
 }
 
 impl Member {
-    /// One of the initial members, with the id that etcd gives it. `peer_urls`: sorted.
+    /// An initial member, with the id that etcd gives it. `peer_urls` must be sorted.
     pub(crate) fn initial(name: &str, peer_urls: Vec<String>, token: &str) -> Self {
         Self {
             id: raftring::MemberId::compute(&peer_urls, token, None).0,
@@ -62,19 +62,19 @@ impl Member {
         }
     }
 
-    /// It has published its name.
+    /// Whether the member has published its name.
     pub(crate) fn is_started(&self) -> bool {
         !self.attributes.name.is_empty()
     }
 }
 
-/// As Go writes it: what HTML knows is escaped.
+/// JSON as Go writes it, with HTML characters escaped.
 pub(crate) fn to_json(value: &impl Serialize) -> String {
     let text = serde_json::to_string(value).unwrap_or_else(|_| "null".to_owned());
     if !text.contains(['<', '>', '&', '\u{2028}', '\u{2029}']) {
         return text;
     }
-    // None of them stands outside of a string.
+    // These characters occur only inside strings.
     text.replace('<', "\\u003c")
         .replace('>', "\\u003e")
         .replace('&', "\\u0026")
@@ -86,7 +86,7 @@ fn null_is_empty<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Strin
     Ok(Option::<Vec<String>>::deserialize(deserializer)?.unwrap_or_default())
 }
 
-/// A list that was never set is `null` in Go, and none of ours was set to be empty.
+/// A list that was never set is `null` in Go, and none of our lists is explicitly set to empty.
 fn empty_is_null<S: serde::Serializer>(list: &Vec<String>, serializer: S) -> Result<S::Ok, S::Error> {
     if list.is_empty() { serializer.serialize_none() } else { list.serialize(serializer) }
 }

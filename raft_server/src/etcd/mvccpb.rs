@@ -1,27 +1,27 @@
-//! Keys with their values as etcd keeps them (package `mvccpb`), and leases (`leasepb`).
+//! Key-value pairs as etcd stores them (package `mvccpb`), and leases (`leasepb`).
 
 use bytes::Bytes;
 
 use super::rpc::{LeaseTimeToLiveRequest, LeaseTimeToLiveResponse};
 
-/// A key with all that is known of it.
+/// A key with its value and metadata.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct KeyValue {
     /// Never empty.
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) key: Bytes,
-    /// The revision in which it began to exist.
+    /// The revision in which the key was created.
     #[prost(int64, tag = "2")]
     pub(crate) create_revision: i64,
-    /// The revision in which it was written last.
+    /// The revision in which the key was last written.
     #[prost(int64, tag = "3")]
     pub(crate) mod_revision: i64,
-    /// Writes since it began to exist.
+    /// The number of writes since the key was created.
     #[prost(int64, tag = "4")]
     pub(crate) version: i64,
     #[prost(bytes = "bytes", tag = "5")]
     pub(crate) value: Bytes,
-    /// The lease whose end is the key's end; 0 for none.
+    /// The lease that the key is attached to; 0 for none.
     #[prost(int64, tag = "6")]
     pub(crate) lease: i64,
 }
@@ -46,7 +46,7 @@ pub(crate) struct LeaseInternalRequest {
     pub(crate) time_to_live: Option<LeaseTimeToLiveRequest>,
 }
 
-/// The answer to it.
+/// The response to `POST /leases/internal`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct LeaseInternalResponse {
     #[prost(message, optional, tag = "1")]

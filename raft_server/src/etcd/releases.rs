@@ -1,5 +1,5 @@
-//! What depends on the release of etcd. Some entries have another effect in other releases, patch releases too, and all
-//! members of a cluster must agree on it.
+//! Behaviour that depends on the etcd release. Some entries have a different effect in different releases,
+//! even patch releases, and all members of a cluster must agree on the effect.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,23 +11,23 @@ use super::version::ClusterVersion;
 /// What etcd does in some releases and not in others.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Behaviour {
-    /// Members propose what concerns themselves in the third version's form. Those of earlier releases use the second
-    /// version's, at which members of 3.7.0 to 3.7.3 end; members of 3.4 end at the other one.
+    /// Members propose their attributes and the cluster version as v3 requests. Earlier releases use v2
+    /// requests, on which members of 3.7.0 to 3.7.3 exit; members of 3.4 exit on the v3 requests.
     ProposesV3Membership,
-    /// A learner that is given other URLs stays a learner. Otherwise it is listed as a voter from then on, and cannot be
-    /// promoted.
+    /// A learner whose URLs are updated stays a learner. Otherwise it is listed as a voter from then on, and
+    /// cannot be promoted.
     KeepsLearners,
-    /// Every member refuses a transaction that reads a compacted or future revision. Otherwise only the member that a
-    /// client has asked does so, and the others leave outer reads out.
+    /// Every member refuses a transaction that reads a compacted or future revision. Otherwise only the
+    /// member that received the client's request does so, and the others skip top-level reads.
     ChecksOuterReads,
-    /// Puts in inner transactions are refused, too, while there is an alarm for space.
+    /// Puts in nested transactions are also refused during a NOSPACE alarm.
     CountsInnerPuts,
-    /// Alarms of both types are followed. Otherwise only the last one is, until the member starts again.
+    /// Alarms of both types are enforced. Otherwise only the last alarm is, until the member restarts.
     CombinesAlarms,
 }
 
 impl Behaviour {
-    /// The first patch release of 3.4, 3.5, 3.6 and 3.7 that does so.
+    /// The first patch release of 3.4, 3.5, 3.6 and 3.7 that has this behaviour.
     const fn since(self) -> [Option<u64>; 4] {
         match self {
             Self::ProposesV3Membership => [None, None, Some(0), Some(0)],
@@ -38,7 +38,7 @@ impl Behaviour {
         }
     }
 
-    /// Whether a release does so; `None` if this server does not know that release.
+    /// Whether a release has this behaviour; `None` if this server does not know that release.
     pub(crate) fn is_in(self, release: Release) -> Option<bool> {
         let ClusterVersion { major, minor } = release.version;
         let row = usize::try_from(minor.saturating_sub(ClusterVersion::OLDEST.minor)).ok()?;
@@ -60,7 +60,7 @@ impl Release {
         Self { version, patch: u64::MAX }
     }
 
-    /// `None` if the text is no release.
+    /// `None` if the text is not a release.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let version = ClusterVersion::parse(text)?;
         let patch = text.splitn(3, '.').nth(2)?.split(['-', '+']).next()?.parse().ok()?;
@@ -75,20 +75,22 @@ impl fmt::Display for Release {
     }
 }
 
-/// The etcd members that may have applied an entry, with their releases at that time. Empty: there was none.
+/// The etcd members that may have applied an entry, with their releases at that time. Empty if there were no
+/// etcd members.
 #[derive(Clone, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
 pub(crate) struct Releases {
-    /// A member that was upgraded about that time is there twice.
+    /// A member that was upgraded around that time is listed twice.
     pub(crate) members: BTreeSet<(u64, Release)>,
-    /// The entry was committed before the members were first asked. They may have had earlier releases then.
+    /// The entry was committed before the members were first queried. They may have run earlier releases
+    /// then.
     pub(crate) is_earlier: bool,
 }
 
 impl Releases {
-    /// Whether the members do so. `cluster`: the cluster's version at that entry.
+    /// Whether the members have the behaviour. `cluster` is the cluster version at that entry.
     ///
     /// # Errors
-    /// If some do and others do not.
+    /// If some members have it and others do not.
     pub(crate) fn have(
         &self,
         behaviour: Behaviour,
@@ -97,7 +99,7 @@ impl Releases {
         let cluster = cluster.filter(|version| *version >= ClusterVersion::OLDEST);
         let ids: BTreeSet<u64> = self.members.iter().map(|(id, _)| *id).collect();
         if behaviour == Behaviour::ChecksOuterReads && ids.len() == 1 {
-            // Clients have asked this one, because raft servers do not have etcd's API.
+            // The only etcd member got the client's request, because raft servers do not serve etcd's API.
             return Ok(true);
         }
         let mut releases: BTreeSet<Release> = self.members.iter().map(|(_, release)| *release).collect();
@@ -121,14 +123,15 @@ impl Releases {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct Undecided {
     behaviour: Behaviour,
-    /// A member's release that does so, one that does not, and one that this server does not know.
+    /// A member's release that has the behaviour, a release that lacks it, and a release that this server
+    /// does not know.
     does: Option<Release>,
     does_not: Option<Release>,
     unknown: Option<Release>,
 }
 
 impl Undecided {
-    /// No member has told its release.
+    /// No member has reported its release.
     pub(crate) const fn without_releases(behaviour: Behaviour) -> Self {
         Self { behaviour, does: None, does_not: None, unknown: None }
     }
@@ -157,10 +160,7 @@ impl fmt::Display for Undecided {
                 write!(f, "{what}: etcd {one} {does}, and etcd {other} {does_not}")?;
             }
             _ => {
-                return write!(
-                    f,
-                    "{what}, and no etcd member tells its release: start again while others run"
-                );
+                return write!(f, "{what}, and no etcd member reports its release: restart while others run");
             }
         }
         f.write_str("; give all etcd members the same release, and replace this member by a new one")

@@ -1,5 +1,5 @@
-//! What this server proposes: byte for byte what a member of etcd would. What only etcd's clients can ask for is formed
-//! for tests alone.
+//! The proposals of this server, byte for byte as an etcd member would make them. Requests that only etcd's
+//! clients can make are built only for tests.
 //!
 //! Each function takes the request's id ([`RequestIds`](super::id::RequestIds)), which is in `Applied::request_id`
 //! when the entry is applied.
@@ -38,7 +38,7 @@ pub(crate) fn put(id: u64, key: Bytes, value: Bytes) -> Vec<u8> {
     for_keys(id, KeyRequest::Put(PutRequest { key, value, ..PutRequest::default() }))
 }
 
-/// Deletes a key, or all from it until `range_end` if that is not empty.
+/// Deletes a key, or the range up to `range_end` if that is not empty.
 pub(crate) fn delete_range(id: u64, key: Bytes, range_end: Bytes) -> Vec<u8> {
     for_keys(id, KeyRequest::DeleteRange(DeleteRangeRequest { key, range_end }))
 }
@@ -49,25 +49,25 @@ pub(crate) fn lease_grant(id: u64, lease: i64, ttl_s: i64) -> Vec<u8> {
     for_keys(id, KeyRequest::LeaseGrant(LeaseGrantRequest { ttl: ttl_s, id: lease }))
 }
 
-/// Ends a lease.
+/// Revokes a lease.
 pub(crate) fn lease_revoke(id: u64, lease: i64) -> Vec<u8> {
     for_keys(id, KeyRequest::LeaseRevoke(LeaseRevokeRequest { id: lease }))
 }
 
-/// Says how much is left of a lease; 0 after it was renewed.
+/// Checkpoints the remaining TTL of a lease; 0 after a renewal.
 pub(crate) fn lease_checkpoint(id: u64, lease: i64, remaining_s: i64) -> Vec<u8> {
     let checkpoints = vec![LeaseCheckpoint { id: lease, remaining_ttl: remaining_s }];
     for_keys(id, KeyRequest::LeaseCheckpoint(LeaseCheckpointRequest { checkpoints }))
 }
 
-/// Raises or ends an alarm.
+/// Activates or deactivates an alarm.
 #[cfg(test)]
 pub(crate) fn alarm(id: u64, member: u64, action: AlarmAction, alarm: AlarmType) -> Vec<u8> {
     let alarm = AlarmRequest { action: action as i32, member_id: member, alarm: alarm as i32 };
     for_keys(id, KeyRequest::Alarm(alarm))
 }
 
-/// Publishes a member's name and client URLs, in the form of a release.
+/// Publishes a member's name and client URLs, in the format of `release`.
 pub(crate) fn publish(id: u64, member: u64, attributes: &Attributes, release: ClusterVersion) -> Vec<u8> {
     if !release.proposes_v3_membership() {
         return v2::put(id, v2::attributes_path(member), to_json(attributes).into_bytes());
@@ -76,7 +76,7 @@ pub(crate) fn publish(id: u64, member: u64, attributes: &Attributes, release: Cl
     for_cluster(id, ClusterRequest::MemberAttrSet(set))
 }
 
-/// Sets the cluster's version, in the form of a release.
+/// Sets the cluster version, in the format of `release`.
 pub(crate) fn cluster_version(id: u64, version: ClusterVersion, release: ClusterVersion) -> Vec<u8> {
     let ver = version.to_string();
     if !release.proposes_v3_membership() {
@@ -85,8 +85,8 @@ pub(crate) fn cluster_version(id: u64, version: ClusterVersion, release: Cluster
     for_cluster(id, ClusterRequest::VersionSet(ClusterVersionSetRequest { ver }))
 }
 
-/// Adds a member, as a learner if it is one. For `raftring::raft_rs::propose_conf_change`, as all that
-/// follow.
+/// Adds a member, as a learner if it is one. This and the following functions are for
+/// `raftring::raft_rs::propose_conf_change`.
 pub(crate) fn add_member(id: u64, member: &Member) -> ConfChange {
     let kind = if member.is_learner {
         ConfChangeType::ConfChangeAddLearnerNode
@@ -96,21 +96,21 @@ pub(crate) fn add_member(id: u64, member: &Member) -> ConfChange {
     conf_change(id, kind, member.id, Some(to_json(member)))
 }
 
-/// Makes a learner a voter.
+/// Promotes a learner to a voter.
 pub(crate) fn promote_member(id: u64, member: u64) -> ConfChange {
     let context =
         ConfigChangeContext { member: Member { id: member, ..Member::default() }, is_promote: true };
     conf_change(id, ConfChangeType::ConfChangeAddNode, member, Some(to_json(&context)))
 }
 
-/// Gives a member other peer URLs.
+/// Updates a member's peer URLs.
 #[cfg(test)]
 pub(crate) fn update_member(id: u64, member: u64, peer_urls: &[String]) -> ConfChange {
     let member = Member { id: member, peer_urls: peer_urls.to_vec(), ..Member::default() };
     conf_change(id, ConfChangeType::ConfChangeUpdateNode, member.id, Some(to_json(&member)))
 }
 
-/// Removes a member for good.
+/// Removes a member permanently.
 #[cfg(test)]
 pub(crate) fn remove_member(id: u64, member: u64) -> ConfChange {
     conf_change(id, ConfChangeType::ConfChangeRemoveNode, member, None)

@@ -1,5 +1,5 @@
-//! Requests of etcd's clients, as they stand in entries (package `etcdserverpb`, `rpc.proto`), and the few
-//! answers that members give each other.
+//! Requests of etcd's clients, as they appear in entries (package `etcdserverpb`, `rpc.proto`), and the few
+//! responses that members send each other.
 
 use bytes::Bytes;
 use prost::{Enumeration, Message, Oneof};
@@ -19,10 +19,10 @@ pub(crate) struct PutRequest {
     pub(crate) value: Bytes,
     #[prost(int64, tag = "3")]
     pub(crate) lease: i64,
-    /// Keep the value that is there.
+    /// Keep the current value.
     #[prost(bool, tag = "5")]
     pub(crate) ignore_value: bool,
-    /// Keep the lease that is there.
+    /// Keep the current lease.
     #[prost(bool, tag = "6")]
     pub(crate) ignore_lease: bool,
 }
@@ -174,7 +174,7 @@ pub(crate) struct LeaseTimeToLiveRequest {
 
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct LeaseTimeToLiveResponse {
-    /// Empty in etcd's answers, too.
+    /// Also empty in etcd's responses.
     #[prost(message, optional, tag = "1")]
     pub(crate) header: Option<()>,
     #[prost(int64, tag = "2")]

@@ -1,5 +1,5 @@
-//! Requests of etcd's second version (`etcdserver.proto`). Until 3.5 members use them for the cluster's version and
-//! their own attributes; what clients of that version write, nothing else reads.
+//! Requests of etcd's v2 API (`etcdserver.proto`). Until 3.5 members use them for the cluster version and
+//! their own attributes; nothing else reads what v2 clients write.
 
 use prost::Message;
 use raftring::MemberId;
@@ -22,7 +22,8 @@ pub(crate) struct Request {
 /// The path of the cluster's version.
 pub(crate) const CLUSTER_VERSION_PATH: &str = "/0/version";
 
-/// Fields 5 to 16 of a PUT, from `dir` to `stream`: members of 3.4 write them, but for one, although they are empty.
+/// Fields 5 to 16 of a PUT, from `dir` to `stream`: members of 3.4 write all but one of them, although they
+/// are empty.
 const EMPTY_FIELDS: &[u8] =
     b"\x28\x00\x32\x00\x38\x00\x48\x00\x50\x00\x58\x00\x60\x00\x68\x00\x70\x00\x78\x00\x80\x01\x00";
 
@@ -34,10 +35,10 @@ pub(crate) fn put(id: u64, path: String, val: Vec<u8>) -> Vec<u8> {
 }
 
 impl Request {
-    /// The same in the third version's form; `None` if it does not concern the cluster.
+    /// The equivalent v3 request; `None` if this request does not concern the cluster.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// What is wrong with the request.
     pub(crate) fn cluster_request(&self) -> Result<Option<ClusterRequest>, &'static str> {
         let path = str::from_utf8(self.path()).unwrap_or_default();
         if self.method() != b"PUT" {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::releases::{Behaviour, Release};
 
-/// A release without its last number: this is how clusters speak of versions.
+/// A major and minor version, without the patch number.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub(crate) struct ClusterVersion {
     pub(crate) major: u64,
@@ -14,7 +14,7 @@ pub(crate) struct ClusterVersion {
 }
 
 impl ClusterVersion {
-    /// That of a new cluster, until the releases of all its members are known.
+    /// The version of a new cluster, until the releases of all its members are known.
     pub(crate) const MIN: Self = Self::new(3, 0);
 
     /// The releases whose entries this server applies.
@@ -25,12 +25,12 @@ impl ClusterVersion {
         Self { major, minor }
     }
 
-    /// Whether members of this release propose what concerns themselves in the third version's form.
+    /// Whether members of this release propose their attributes and the cluster version as v3 requests.
     pub(crate) fn proposes_v3_membership(self) -> bool {
         Behaviour::ProposesV3Membership.is_in(Release::newest_of(self)) == Some(true)
     }
 
-    /// Of a full version, as `3.4.23` or `3.6.0-rc.1`; `None` if it is none.
+    /// Parses a full version, such as `3.4.23` or `3.6.0-rc.1`; `None` if it is invalid.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let mut parts = text.splitn(3, '.');
         let mut number = || -> Option<u64> { digits(parts.next()?) };

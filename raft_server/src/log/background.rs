@@ -1,4 +1,4 @@
-//! Writes entries on a thread of their own.
+//! Asynchronous log writes, on a dedicated thread.
 
 use std::io;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ pub(super) struct Batch {
     pub(super) hard_state: Vec<u8>,
 }
 
-/// Counts the writes that were synced, on any thread.
+/// Counts the fsynced writes, on any thread.
 #[derive(Default)]
 pub(crate) struct Syncs {
     count: AtomicU64,

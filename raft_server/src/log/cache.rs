@@ -5,16 +5,16 @@ use std::collections::VecDeque;
 use raft::eraftpb::Entry;
 use raftring::raft_rs::{UNSAVED_BYTES_MAX, UNSAVED_ENTRIES_MAX};
 
-/// A follower that is further behind is served from disk.
+/// Limit on the cached entries. A follower that is further behind is served from disk.
 const ENTRIES_MAX: usize = 16_384;
 
-/// The same in bytes; the newest entry is kept whatever its size.
+/// Limit on the cached bytes; the newest entry is kept whatever its size.
 const BYTES_MAX: usize = 32 << 20;
 
 // Entries that are not written yet can be read nowhere else.
 const _: () = assert!(ENTRIES_MAX >= UNSAVED_ENTRIES_MAX && BYTES_MAX >= UNSAVED_BYTES_MAX);
 
-/// Entries without a gap, up to the last of the log.
+/// Contiguous entries, up to the last entry of the log.
 #[derive(Default)]
 pub(super) struct Cache {
     entries: VecDeque<Entry>,
@@ -22,12 +22,12 @@ pub(super) struct Cache {
 }
 
 impl Cache {
-    /// The index of the first entry that is here.
+    /// The index of the first cached entry.
     pub(super) fn first(&self) -> Option<u64> {
         self.entries.front().map(|entry| entry.index)
     }
 
-    /// Adds entries at the end, in place of those with the same or higher indexes.
+    /// Appends entries, replacing any entries with the same or higher indexes.
     pub(super) fn append(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
         while let Some(last) = self.entries.back().filter(|last| last.index >= first.index) {
@@ -51,8 +51,8 @@ impl Cache {
         self.entries.get(usize::try_from(at).ok()?)
     }
 
-    /// Entries from `low` up to but without `high`: one at least, and no more than `bytes_max`. `None` if they are not
-    /// all here.
+    /// The entries in `low..high`: at least one, and no more than `bytes_max`. `None` if they are not all
+    /// cached.
     pub(super) fn range(&self, low: u64, high: u64, bytes_max: u64) -> Option<Vec<Entry>> {
         self.get(low)?;
         let mut bytes = 0;

@@ -1,4 +1,4 @@
-//! An entry as raft-engine keeps it.
+//! An entry as raft-engine stores it.
 
 use anyhow::{Context, Result};
 use protobuf::Message as _;
@@ -6,8 +6,8 @@ use protobuf::well_known_types::BytesValue;
 use raft::eraftpb::Entry;
 use raft_engine::MessageExt;
 
-/// The engine needs messages of the crate `protobuf`, and raft-rs's are of `prost`: so an entry is kept
-/// as bytes, after its index.
+/// The engine needs messages of the crate `protobuf`, and raft-rs's messages use `prost`. So an entry is
+/// stored as bytes, after its index.
 #[derive(Clone)]
 pub(super) struct Record;
 
@@ -32,6 +32,6 @@ pub(super) fn encode(entry: &Entry) -> Result<BytesValue> {
 pub(super) fn decode(record: &BytesValue) -> Result<Entry> {
     let bytes = record.value.get(INDEX_BYTES..).context("a record of the log is too short")?;
     let mut entry = Entry::default();
-    entry.merge_from_bytes(bytes).context("a record of the log is no entry")?;
+    entry.merge_from_bytes(bytes).context("a record of the log is not an entry")?;
     Ok(entry)
 }

@@ -1,38 +1,38 @@
-//! Tells an incomplete write at the end of the log, after a crash, from damage.
+//! Distinguishes a torn write at the end of the log, after a crash, from corruption.
 //!
 //! ```text
 //!   head │ record │ record │ half a record, zeros      torn: it was never synced, and is cut off
 //!   head │ record │ ????????? │ record │ record        damaged: these records were acknowledged
 //! ```
 //!
-//! raft-engine cuts its newest file off at the first record that it cannot read, whatever follows. Each of
-//! our writes is synced before the next begins, so a crash can only spoil the last one; where whole records
-//! follow, the disk has lost what this member had promised, and it must not vote again.
+//! raft-engine truncates its newest file at the first record that it cannot read, whatever follows. Each of
+//! our writes is fsynced before the next begins, so a crash can only tear the last write. If whole records
+//! follow, the disk has lost data that this member had acknowledged, and the member must not vote again.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use fs_err as fs;
 
-/// What a file begins with: a magic, and in eight bytes each its version and how records are aligned.
+/// The header of a file: a magic, then the version and the record alignment in eight bytes each.
 const FILE_HEAD: &[u8] =
     b"RAFT-LOG-FILE-HEADER-9986AB3E47F320B394C8E84916EB0ED5\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\0";
 
 /// A record's length and compression, and where its items begin.
 const HEAD_BYTES: usize = 16;
 
-/// At the end of a record, over its items.
+/// The size of the checksum over a record's items, at the end of the record.
 const CHECKSUM_BYTES: usize = 4;
 
-/// Reads the newest file in `folder`, before the engine opens it. Returns the length of an incomplete write at its
-/// end, which the engine will cut off.
+/// Reads the newest file in `folder`, before the engine opens it. Returns the length of a torn write at its
+/// end, which the engine will truncate.
 ///
 /// # Errors
-/// If it cannot be read, or whole records follow on one that is broken.
+/// If the file cannot be read, or whole records follow a broken record.
 pub(super) fn check(folder: &Path) -> Result<usize> {
     let Some((path, number)) = newest(folder)? else { return Ok(0) };
     let bytes = fs::read(&path)?;
-    // Files are allocated in advance.
+    // Files are preallocated.
     let written = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
     let mut end = if bytes.starts_with(FILE_HEAD) { FILE_HEAD.len() } else { 0 };
     let mut at = end;
@@ -59,12 +59,12 @@ fn newest(folder: &Path) -> Result<Option<(PathBuf, u32)>> {
     let logs = files.into_iter().filter(|path| path.extension().is_some_and(|end| end == "raftlog"));
     let Some(path) = logs.max() else { return Ok(None) };
     let number = path.file_stem().and_then(|name| name.to_str()?.parse::<u64>().ok());
-    let number = number.with_context(|| format!("{} is none of the log's files", path.display()))?;
+    let number = number.with_context(|| format!("{} is not a file of the log", path.display()))?;
     // The engine uses the lower half, too.
     Ok(Some((path, number as u32)))
 }
 
-/// The length of the record that `bytes` begin with; `None` if there is no whole one.
+/// The length of the record that `bytes` begin with; `None` if the record is incomplete.
 fn record_bytes(bytes: &[u8], file: u32) -> Option<usize> {
     let number = |at: usize| Some(u64::from_be_bytes(*bytes.get(at..)?.first_chunk()?));
     let length = usize::try_from(number(0)? >> 8).ok()?;

@@ -25,12 +25,12 @@ fn open(dir: &TempDir) -> Log {
 
 /// Opens a log that this process may have had open a moment ago.
 ///
-/// The engine's lock ends with the last descriptor of its file, and a process that another test has just
-/// forked has them all until it begins its own program.
+/// The engine's lock is released with the last descriptor of its file, and a process that another test has
+/// just forked holds all descriptors until it calls `exec`.
 pub(crate) fn reopen(folder: &Path) -> Result<Log> {
     let file = fs::File::create(folder.join("LOCK"))?;
     flock(&file, FlockOperation::LockExclusive)?;
-    // Said aloud: this descriptor may have been inherited, too.
+    // Unlock explicitly: this descriptor may have been inherited too.
     flock(&file, FlockOperation::Unlock)?;
     Log::open(folder)
 }
@@ -50,8 +50,8 @@ fn all(log: &mut Log) -> Vec<(u64, u64, String)> {
     read_all(log).expect("entries")
 }
 
-/// All entries, read on a thread of its own: the engine keeps what it read by thread and place in a file,
-/// and takes it for that of another engine.
+/// All entries, read on a separate thread: the engine caches reads by thread and file position, and would
+/// return another engine's data.
 fn read_all(log: &mut Log) -> Option<Vec<(u64, u64, String)>> {
     let (first, last) = (log.first_index().expect("first"), log.last_index().expect("last"));
     let read = move || log.entries(first, last + 1, None, GetEntriesContext::empty(false)).ok();
@@ -66,7 +66,7 @@ fn newest_file(dir: &TempDir) -> PathBuf {
     files.filter(|path| path.extension().is_some_and(|e| e == "raftlog")).max().expect("a log file")
 }
 
-/// Where the last byte is that is not room made in advance.
+/// The end of the written bytes, without the preallocated space.
 fn written_bytes(path: &PathBuf) -> u64 {
     let bytes = fs::read(path).expect("read");
     bytes.iter().rposition(|byte| *byte != 0).expect("not empty") as u64 + 1
@@ -164,10 +164,10 @@ fn break_tail(dir: &TempDir, whole: &[(u64, u64, String)]) {
     assert_eq!(&all(&mut log)[..3], whole);
 }
 
-/// Goal: no entry that was acknowledged is taken for a torn tail, wherever the disk has damaged the log.
+/// Goal: no acknowledged entry is mistaken for a torn tail, wherever the disk has damaged the log.
 ///
-/// Method: one bit of each byte in turn. Either the log is refused, and the file stays as it is; or only the
-/// last write is gone, which a crash could have torn; or reading an entry fails, at which the server ends.
+/// Method: flips one bit of each byte. Either the log is refused, and the file stays as it is; or only the
+/// last write is gone, which a crash could have torn; or reading an entry fails, on which the server exits.
 #[test]
 fn damage_is_refused_or_found_and_costs_no_entry_but_the_last() {
     let dir = TempDir::new().expect("a folder");
@@ -215,9 +215,9 @@ fn a_conflict_replaces_the_end_also_on_disk() {
     assert!(log.term(4).is_err());
 }
 
-/// Goal: a member whose disk was full for a moment is not refused for good.
+/// Goal: a member whose disk was full for a moment is not refused permanently.
 ///
-/// Method: where the engine would make its second file there is a folder, until the log is closed.
+/// Method: a directory blocks the path of the engine's second file, until the log is closed.
 #[test]
 fn a_write_that_failed_leaves_nothing_behind_when_the_log_is_closed() {
     let dir = TempDir::new().expect("a folder");
@@ -251,8 +251,8 @@ fn compaction_keeps_the_term_before_the_first_entry() {
 
 /// Goal: entries are found while another thread moves them to other files.
 ///
-/// Method: the log is larger than what is purged, and few entries are left in its first files, for those of
-/// many would stay. They are read again and again until the purge is over.
+/// Method: the log exceeds the purge threshold, and few entries are left in its first files, because files
+/// with many entries would stay. The entries are read repeatedly until the purge is over.
 #[test]
 fn entries_are_read_while_the_log_is_purged() {
     let dir = TempDir::new().expect("a folder");
@@ -275,7 +275,7 @@ fn entries_are_read_while_the_log_is_purged() {
     assert!(log.bytes() < before, "files were given back");
 }
 
-/// The log as a process finds it that starts while this one still has it.
+/// The log as a new process finds it while this process still has it open.
 fn open_after(dir: &TempDir) -> Log {
     let copy = TempDir::new().expect("a folder");
     for file in fs::read_dir(dir.path()).expect("a folder") {

@@ -1,4 +1,4 @@
-//! Applies committed entries, and answers who proposed them.
+//! Applies committed entries, and responds to the clients that proposed them.
 
 use std::time::Instant;
 

@@ -1,4 +1,4 @@
-//! Writes a snapshot of the state every so often, and compacts the log up to what other members may need.
+//! Takes periodic snapshots, and compacts the log up to what other members may need.
 
 use std::time::{Duration, Instant};
 
@@ -13,17 +13,17 @@ use crate::logging;
 /// Entries below a snapshot that are kept for members that lag behind a little: as many as in etcd.
 const CATCH_UP_ENTRIES: u64 = 5_000;
 
-/// A leader keeps entries that an etcd member lacks, because that member cannot read our snapshots. Beyond this number
-/// they are compacted, and the member waits until an etcd leads.
+/// A leader keeps entries that an etcd member lacks, because that member cannot read our snapshots. Beyond
+/// this number they are compacted, and the member waits until an etcd member is the leader.
 const KEPT_ENTRIES_MAX: u64 = 2_000_000;
 
-/// The same in bytes on disk.
+/// The same limit in bytes on disk.
 const KEPT_BYTES_MAX: u64 = 2 << 30;
 
-/// From this part of either limit on an etcd should lead.
+/// Beyond this fraction of either limit, leadership is transferred to an etcd member.
 const HAND_OVER_PART: u64 = 4;
 
-/// After a snapshot that could not be written.
+/// The pause after a snapshot could not be written.
 const RETRY: Duration = Duration::from_secs(10);
 
 impl Node {
@@ -46,16 +46,16 @@ impl Node {
         let metadata = match saved {
             Ok(metadata) => metadata,
             Err(error) => {
-                logging::warn(format!("the state could not be written: {error:#}"));
+                logging::warn(format!("the snapshot could not be written: {error:#}"));
                 self.save_after = now + RETRY;
                 return Ok(());
             }
         };
         let index = metadata.index;
-        // Otherwise a newer one of another member was installed meanwhile.
+        // Otherwise a newer snapshot from another member was installed meanwhile.
         if index > self.raft.store().snapshot_metadata().index {
             let compact = self.compact_to(index);
-            logging::info(format!("snapshot of the state at {index}; entries up to {compact} go"));
+            logging::info(format!("snapshot of the state at {index}; entries up to {compact} are compacted"));
             self.raft.mut_store().set_snapshot(metadata, compact)?;
             let purge = self.raft.store().purge();
             self.snapshot_worker.run(move || purge.run(), Task::LogPurged);
@@ -76,7 +76,9 @@ impl Node {
         let wanted = snapshot.saturating_sub(CATCH_UP_ENTRIES);
         let needed = self.needed();
         if needed < wanted && self.exceeds_part(1) {
-            logging::warn(format!("the log is too long: entries from {needed} on go, which a member lacks"));
+            logging::warn(format!(
+                "the log is too long: compacting entries from {needed} on, which a member lacks"
+            ));
             return wanted;
         }
         wanted.min(needed)
@@ -89,7 +91,7 @@ impl Node {
             return self.needed_beyond().unwrap_or(u64::MAX);
         }
         match self.kinds.get(&leader) {
-            // It makes snapshots for all members.
+            // An etcd leader makes snapshots for all members.
             Some(Kind::Etcd(_)) => u64::MAX,
             Some(Kind::Ours) => {
                 self.leader_needs.filter(|(id, _)| *id == leader).map_or(0, |(_, needed)| needed)
@@ -102,7 +104,7 @@ impl Node {
         self.needed_beyond().is_some() && self.exceeds_part(HAND_OVER_PART)
     }
 
-    /// Whether the log exceeds this part of its limits.
+    /// Whether the log exceeds this fraction of its limits.
     fn exceeds_part(&self, part: u64) -> bool {
         let store = self.raft.store();
         store.len() > KEPT_ENTRIES_MAX / part || store.bytes() as u64 > KEPT_BYTES_MAX / part

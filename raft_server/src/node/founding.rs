@@ -1,9 +1,10 @@
-//! The start of a new cluster.
+//! Bootstraps a new cluster.
 //!
-//! etcd members bring the first entries of the log with them, and raft servers could do the same. But the database of an
-//! etcd member may come from a backup (`etcdctl snapshot restore`), and its log does not say so: a raft server that has the
-//! first entries would go on without that data. So it starts without a log, and gets entries or a snapshot from the leader.
-//! Only where raft servers are the majority, and no etcd member is there, do they begin the cluster themselves.
+//! etcd members create the first entries of the log themselves, and raft servers could do the same. But the
+//! database of an etcd member may come from a backup (`etcdctl snapshot restore`), and its log does not say
+//! so: a raft server that has the first entries would continue without that data. So a raft server starts
+//! without a log, and gets entries or a snapshot from the leader. Raft servers bootstrap the cluster
+//! themselves only if they are the majority and no etcd member responds.
 
 use std::time::{Duration, Instant};
 
@@ -18,15 +19,15 @@ use crate::logging;
 use crate::member_client::Versions;
 use crate::state::State;
 
-/// Election timeouts that members are waited for that do not answer.
+/// How many election timeouts to wait for members that do not respond.
 const ELECTIONS: u32 = 3;
 
-/// Of a member of a new cluster that does not have an entry yet.
+/// The bootstrap state of a member of a new cluster that has no entry yet.
 pub(super) struct Founding {
-    /// All first members.
+    /// All initial members.
     pub(super) members: Vec<Member>,
     since: Instant,
-    /// The log says that this member waits.
+    /// The wait has been logged.
     is_logged: bool,
 }
 
@@ -43,14 +44,14 @@ impl Node {
         self.founding.as_ref().filter(|_| is_without_log)
     }
 
-    /// Whether this is a first member of a cluster that has not elected a leader yet.
+    /// Whether this is an initial member of a cluster that has not elected a leader yet.
     pub(super) fn awaits_cluster(&self) -> bool {
-        /// Of the first entries.
+        /// The term of the first entries.
         const FIRST_TERM: u64 = 1;
         self.founding.is_some() && self.raft.raft.term <= FIRST_TERM
     }
 
-    /// After members have told their kinds.
+    /// Called after members have reported their kinds.
     pub(super) fn begin_cluster_if_due(&mut self, versions: &Versions, now: Instant) -> Result<()> {
         let wait = self.election_timeout() * ELECTIONS;
         let kinds = self.others().map(|member| self.kinds.get(&member.id).copied());
@@ -69,11 +70,12 @@ impl Node {
             }
             return Ok(());
         }
-        logging::info("this member begins the cluster");
+        logging::info("this member bootstraps the cluster");
         let is_first = versions.iter().all(|(id, answer)| answer.awaits_cluster() && self.id < *id);
         self.receive_first_entries(&State::bootstrap(&founding.members))?;
         if is_first {
-            // There is no leader yet, and no other member does so: no member has to wait for an election timeout.
+            // There is no leader yet, and no other member campaigns now, so no member has to wait for an
+            // election timeout.
             self.raft.campaign()?;
             self.handle_ready()?;
         }
@@ -97,7 +99,7 @@ impl Node {
     }
 }
 
-/// `kinds`: of the other members, `None` for one that has not answered.
+/// `kinds` are the kinds of the other members, `None` for a member that has not responded.
 fn may_begin(kinds: &[Option<Kind>], waited: Duration, wait: Duration) -> bool {
     let ours = 1 + kinds.iter().filter(|kind| **kind == Some(Kind::Ours)).count();
     let unknown = kinds.iter().filter(|kind| kind.is_none()).count();

@@ -1,5 +1,5 @@
-//! Duties of a leader besides replication: it revokes leases, and hands leadership to an etcd member when that can help a
-//! member better.
+//! Duties of a leader besides replication: it revokes leases, and transfers leadership to an etcd member when
+//! only etcd can help another member.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ pub(super) struct Lead {
     next_search: Instant,
 }
 
-/// Between two searches for an etcd member that could lead.
+/// The interval between two searches for an etcd member that could lead.
 const SEARCH: Duration = Duration::from_secs(5);
 
 /// Entries that the next leader may lack. It receives them before it takes over.
@@ -41,13 +41,13 @@ impl Node {
         self.make_way_for_etcd(now);
     }
 
-    /// Transfers leadership to an etcd member if only an etcd can do what is needed.
+    /// Transfers leadership to an etcd member if only etcd can do what is needed.
     fn make_way_for_etcd(&mut self, now: Instant) {
         let stranded = self.raft.store().take_snapshot_requests();
         if self.lead.as_ref().is_none_or(|lead| now < lead.next_search) {
             return;
         }
-        // A member that has not answered yet may be a raft server.
+        // A member that has not responded yet may be a raft server.
         let is_etcd = |id: &u64| matches!(self.kinds.get(id), Some(Kind::Etcd(_)));
         let why = if let Some(id) = stranded.iter().find(|id| is_etcd(id)) {
             format!("member {id:x} needs a snapshot that only an etcd can make")
@@ -70,7 +70,7 @@ impl Node {
         }
     }
 
-    /// The other voter that has most of the log, if one is near its end.
+    /// The other voter with the longest log, if it has nearly caught up.
     pub(super) fn successor(&self, is_wanted: impl Fn(u64) -> bool) -> Option<u64> {
         let raft = &self.raft.raft;
         let last = raft.raft_log.last_index();
@@ -84,14 +84,14 @@ impl Node {
         able.map(|(id, progress)| (progress.matched, *id)).max().map(|(_, id)| id)
     }
 
-    /// The last entry that a member is known to have, if this one leads.
+    /// The match index of a member, if this member is the leader.
     pub(super) fn matched(&self, id: u64) -> Option<u64> {
         let progress = self.raft.raft.prs().get(id).filter(|_| self.is_leader());
         progress.map(|progress| progress.matched)
     }
 
-    /// Of a leader: entries beyond this index are needed by a member that cannot read our snapshots; `None` if there is no
-    /// such member.
+    /// At a leader: entries beyond this index are needed by a member that cannot read our snapshots; `None`
+    /// if there is no such member.
     pub(super) fn needed_beyond(&self) -> Option<u64> {
         let members = self.raft.raft.prs().iter();
         let readers = |id: &u64| *id == self.id || self.kinds.get(id) == Some(&Kind::Ours);

@@ -1,4 +1,4 @@
-//! The members of the cluster: their connections, their kinds and releases, and what this one publishes.
+//! The members of the cluster: their connections, their kinds and releases, and what this member publishes.
 
 use std::mem;
 use std::time::{Duration, Instant};
@@ -22,35 +22,35 @@ use crate::tls::peer_flags;
 pub(super) enum Kind {
     /// A raft server, which reads our snapshots.
     Ours,
-    /// An etcd of this release, which does not.
+    /// An etcd member of this release, which cannot read our snapshots.
     Etcd(Release),
 }
 
 /// A learner that this member has added or changed, or refused because of `--max-learners`. That limit is not in the log,
 /// and members that differ in their learners would count different quorums later.
 pub(super) struct Learner {
-    /// The entry that adds it.
+    /// The entry that adds the learner.
     entry: u64,
     since: Instant,
 }
 
-/// For another member to apply an entry that it knows to be committed.
+/// The time that another member gets to apply an entry that it knows to be committed.
 const APPLIED_WITHIN: Duration = Duration::from_secs(10);
 
-/// Between two requests for the versions of the other members, as in etcd.
+/// The interval between two requests for the versions of the other members, as in etcd.
 const VERSION_INTERVAL: Duration = Duration::from_secs(4);
 
-/// The same while the kind of a member is not known, or a learner is compared.
+/// That interval while the kind of a member is not known, or a learner is being compared.
 const VERSION_INTERVAL_MIN: Duration = Duration::from_millis(500);
 
-/// The kind of a member that has answered.
+/// The kind of a member that has responded.
 pub(super) fn kind(answer: &VersionAnswer) -> Kind {
     let release = Release::parse(&answer.etcdserver);
     let oldest = Release { version: ClusterVersion::OLDEST, patch: 0 };
     if answer.raft_server.is_some() { Kind::Ours } else { Kind::Etcd(release.unwrap_or(oldest)) }
 }
 
-/// `here` and `there`: a learner as this member and as another one have it.
+/// `here` and `there` are a learner as this member and as another member know it.
 fn disagreement(id: u64, here: Option<&Member>, there: Option<&Member>) -> String {
     let (has, lacks) = match (here, there) {
         (Some(here), Some(_)) => {
@@ -68,7 +68,7 @@ fn disagreement(id: u64, here: Option<&Member>, there: Option<&Member>) -> Strin
 }
 
 impl Node {
-    /// The other members; of a new cluster those that it is to have.
+    /// The other members; in a new cluster, the other initial members.
     pub(super) fn others(&self) -> impl Iterator<Item = &Member> {
         let first = self.founding().into_iter().flat_map(|founding| &founding.members);
         self.state.members().chain(first).filter(|member| member.id != self.id)
@@ -76,7 +76,7 @@ impl Node {
 
     // ---- connections ---------------------------------------------------------------------------
 
-    /// Tells the transport all members, at the start and after a snapshot.
+    /// Adds all members to the transport, at startup and after a snapshot.
     pub(super) fn set_peers(&mut self) {
         self.inbox.add_removed(self.state.removed().map(MemberId));
         if self.state.is_removed(self.id) {
@@ -101,7 +101,7 @@ impl Node {
         self.next_version_check = now;
         let learner = match &change {
             MembershipChange::Added(member) if member.is_learner => Some(member.id),
-            // Whether a learner stays one depends on the release.
+            // Whether a learner stays a learner depends on the release.
             MembershipChange::Updated(member) => Some(member.id),
             MembershipChange::TooManyLearners(id) => Some(*id),
             _ => None,
@@ -167,7 +167,7 @@ impl Node {
         self.raft.mut_store().set_readers(readers.collect());
         self.spare_messages();
         if let Some(release) = self.release().filter(|release| Some(*release) != before) {
-            logging::info(format!("this member stands for etcd {release}"));
+            logging::info(format!("this member emulates etcd {release}"));
         }
         self.releases_told(now)?;
         self.begin_cluster_if_due(versions, now)?;
@@ -175,8 +175,9 @@ impl Node {
         self.compare_learners(versions, now)
     }
 
-    /// The release of etcd that this member stands for, and whose form its entries have: `--etcd-version`, or the lowest
-    /// among the etcd members. `None` while a member that has not answered yet may have any release.
+    /// The etcd release that this member emulates, and whose format its entries have: `--etcd-version`, or
+    /// the lowest among the etcd members. `None` while a member that has not responded yet may have any
+    /// release.
     pub(super) fn release(&self) -> Option<ClusterVersion> {
         if self.flags.etcd_version.is_some() {
             return self.flags.etcd_version;
@@ -187,14 +188,16 @@ impl Node {
             Kind::Etcd(release) => Some(release.version),
             Kind::Ours => None,
         });
-        // Without an etcd member it is the version of the cluster, and in a new cluster the oldest.
+        // Without an etcd member this is the cluster version, and in a new cluster the oldest supported
+        // release.
         let decided = self.state.cluster_version();
         let decided = decided.filter(|decided| all_known || decided.proposes_v3_membership());
         let release = releases.min().or(decided).or_else(|| all_known.then_some(ClusterVersion::OLDEST))?;
         Some(release.clamp(ClusterVersion::OLDEST, ClusterVersion::NEWEST))
     }
 
-    /// Compares the learners with those of the etcd members or, if none has answered, of the others.
+    /// Compares our learners with the learners of the etcd members or, if none has responded, of the other
+    /// members.
     fn compare_learners(&mut self, versions: &Versions, now: Instant) -> Result<()> {
         let is_etcd = |id: &u64| matches!(self.kinds.get(id), Some(Kind::Etcd(_)));
         let answers = versions.iter().filter_map(|(id, answer)| Some((id, answer.members.as_ref()?)));
@@ -229,7 +232,7 @@ impl Node {
         Ok(())
     }
 
-    /// A leader raises the version of the cluster as far as all members can follow.
+    /// A leader raises the cluster version as far as all members support.
     fn propose_version(&mut self, versions: &Versions) {
         let Some(own) = self.release().filter(|_| self.lead.is_some()) else { return };
         let release = |id| ClusterVersion::parse(&versions.get(&id)?.etcdserver);

@@ -36,7 +36,7 @@ impl Node {
         }
     }
 
-    /// For answers about promotions.
+    /// The view for responses about promotions.
     pub(super) fn view(&self) -> View<'_> {
         let release = self.release();
         View { cluster: self.cluster, release, own: None, state: &self.state, founders: &[], leases: None }

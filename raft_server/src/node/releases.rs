@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   /version of all members ──▶ add        entries from now on: the old releases or the new ones
-//!   a read index after it   ──▶ settle     entries behind it: the new ones alone
+//!   a read index after it   ──▶ settle     entries after it: only the new releases
 //! ```
 
 use std::collections::BTreeSet;
@@ -17,19 +17,20 @@ use crate::etcd::releases::{Release, Releases};
 use crate::log::Log;
 use crate::logging;
 
-/// Members are asked again, before an entry is applied that depends on their releases, if they were not heard for so long.
+/// If the members have not reported their releases for this long, they are queried again before an entry that
+/// depends on the releases is applied.
 const FRESH: Duration = Duration::from_secs(15);
 
 /// The history, and how new it is.
 pub(super) struct ReleaseLog {
     history: History,
-    /// Entries up to this one were committed while this member ran before, and are in the history.
+    /// Entries up to this index were committed during an earlier run of this member, and are in the history.
     replayed: u64,
-    /// When members have told their releases last.
+    /// When members last reported their releases.
     told: Option<Instant>,
-    /// The context of a request for a read index, and the releases that were told before it.
+    /// The context of a ReadIndex request, and the releases that were reported before it.
     request: Option<(u64, BTreeSet<(u64, Release)>)>,
-    /// Releases that all entries behind an index are under. Not in the history yet.
+    /// Releases that apply to all entries after an index. Not in the history yet.
     confirmed: Option<(BTreeSet<(u64, Release)>, u64)>,
 }
 
@@ -42,7 +43,7 @@ impl ReleaseLog {
         Ok(Self { history, replayed: log.committed(), told: None, request: None, confirmed: None })
     }
 
-    /// Whether it can be relied on for an entry.
+    /// Whether the history is reliable for an entry.
     pub(super) fn are_known(&self, index: u64, now: Instant) -> bool {
         let is_fresh = || self.told.is_some_and(|told| now < told + FRESH);
         self.history.at(index).is_some() && (index <= self.replayed || is_fresh())
@@ -53,7 +54,7 @@ impl ReleaseLog {
         self.history.at(index).filter(|_| self.are_known(index, now))
     }
 
-    /// The answer to a request for a read index, which may be one for reads.
+    /// Handles the result of a ReadIndex request, which may instead belong to client reads.
     pub(super) fn confirm(&mut self, context: u64, index: u64) {
         if let Some((_, etcds)) = self.request.take_if(|(sent, _)| *sent == context) {
             self.confirmed = Some((etcds, index));
@@ -62,7 +63,7 @@ impl ReleaseLog {
 }
 
 impl Node {
-    /// Asks all members, and waits for their answers. This is rare: see [`FRESH`].
+    /// Queries all members, and waits for their responses. This is rare: see [`FRESH`].
     pub(super) fn ask_for_releases(&mut self) -> Result<()> {
         let members: Vec<_> = self.others().map(|member| (member.id, member.peer_urls.clone())).collect();
         logging::info("the next entry depends on the releases of the etcd members, which are asked");
@@ -72,7 +73,7 @@ impl Node {
         self.releases_told(Instant::now())
     }
 
-    /// After members have told their kinds.
+    /// Called after members have reported their kinds.
     pub(super) fn releases_told(&mut self, now: Instant) -> Result<()> {
         let kinds: Vec<_> =
             self.others().map(|member| (member.id, self.kinds.get(&member.id).copied())).collect();
@@ -90,7 +91,7 @@ impl Node {
         Ok(())
     }
 
-    /// Writes what a read index has confirmed.
+    /// Persists the releases that a read index has confirmed.
     pub(super) fn settle_releases(&mut self) -> Result<()> {
         let Some((etcds, index)) = self.releases.confirmed.take() else { return Ok(()) };
         self.releases.history.settle(etcds, index);
@@ -104,8 +105,9 @@ impl Node {
     }
 }
 
-/// The etcd members with their releases; `None` if there may be some and none has answered. A member that has not answered
-/// is what it was before (`last`) or else an etcd of the same release as another one.
+/// The etcd members with their releases; `None` if there may be some and none has responded. A member that
+/// has not responded is assumed to be unchanged (`last`), or else an etcd member of the same release as
+/// another.
 fn etcd_members(kinds: &[(u64, Option<Kind>)], last: Option<&Releases>) -> Option<BTreeSet<(u64, Release)>> {
     let release = kinds.iter().find_map(|(_, kind)| match kind {
         Some(Kind::Etcd(release)) => Some(*release),

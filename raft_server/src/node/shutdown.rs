@@ -1,4 +1,4 @@
-//! Ends the loop in order, after this member was stopped or removed.
+//! Graceful shutdown of the loop, after this member was stopped or removed.
 
 use std::time::Instant;
 
@@ -7,15 +7,16 @@ use crate::logging;
 
 impl Node {
     pub(super) fn begin_to_stop(&mut self, now: Instant) {
-        logging::info("ending: it was told to");
+        logging::info("shutting down on request");
         self.stopping = Some(now + self.election_timeout());
         self.give_leadership_away();
     }
 
-    /// This member was removed. It continues for a moment, so that the others and its clients learn of it.
+    /// This member was removed. It continues briefly, so that the other members and its clients learn of the
+    /// removal.
     pub(super) fn leave(&mut self, now: Instant) {
         if self.removed.is_none() {
-            logging::warn("this member was removed from the cluster, and ends");
+            logging::warn("this member was removed from the cluster, and shuts down");
             self.removed = Some(now + self.election_timeout());
             self.give_leadership_away();
         }
@@ -30,7 +31,7 @@ impl Node {
         }
     }
 
-    /// Whether the loop ends now.
+    /// Whether the loop stops now.
     pub(super) fn end(&self, now: Instant) -> Option<End> {
         if self.removed.is_some_and(|ends| now >= ends) {
             return Some(End::Removed);

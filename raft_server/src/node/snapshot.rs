@@ -1,4 +1,4 @@
-//! Sends snapshots to other members, and installs received ones.
+//! Sends snapshots to other members, and installs received snapshots.
 
 use anyhow::{Context, Result};
 use raft::eraftpb::{HardState, Snapshot};
@@ -27,12 +27,12 @@ impl Node {
     pub(super) fn snapshot_received(&mut self, message: Message) -> Result<()> {
         let index = message.snapshot_index();
         if index <= self.raft.raft.raft_log.committed {
-            // raft-rs only tells the sender which entries it has.
+            // raft-rs only reports to the sender which entries it has.
             self.snapshots.discard(&message);
             return self.step_raft(message);
         }
         if let Some(accepting) = self.accepting {
-            // The sender repeats it if it is still needed. A file of the same index is in use.
+            // The sender resends the snapshot if it is still needed. A file of the same index is in use.
             if accepting != index {
                 self.snapshots.discard(&message);
             }
@@ -56,14 +56,14 @@ impl Node {
                 if self.accepted.take().is_none() {
                     return Ok(());
                 }
-                logging::info("raft had no use for the snapshot");
+                logging::info("raft ignored the snapshot");
             }
-            Err(error) => logging::warn(format!("the snapshot at {index} is no good: {error:#}")),
+            Err(error) => logging::warn(format!("the snapshot at {index} is invalid: {error:#}")),
         }
         self.remove_old_snapshots()
     }
 
-    /// Replaces the state by the accepted one, as raft-rs asks for.
+    /// Replaces the state with the accepted snapshot, when raft-rs asks for that.
     pub(super) fn install_snapshot(
         &mut self,
         snapshot: &Snapshot,
@@ -76,7 +76,7 @@ impl Node {
         self.state.set_limits(super::lease_ttl_s_min(&self.flags), self.flags.max_learners);
         self.raft.mut_store().install(metadata, hard_state)?;
         self.snapshots.keep_only(index)?;
-        logging::info(format!("the state is that of the snapshot at {index} now"));
+        logging::info(format!("installed the snapshot at {index}"));
         self.state.check()?;
         self.set_peers();
         Ok(())

@@ -29,7 +29,7 @@ pub(crate) struct Status {
     cluster_version: String,
     log_digest: LogDigest,
     kv_digest: String,
-    /// Always 0, because the server ends at an entry that it cannot apply. For programs that read it.
+    /// Always 0, because the server exits on an entry that it cannot apply. Kept for programs that read it.
     not_understood: u64,
     removed: bool,
     log: LogStatus,
@@ -40,7 +40,7 @@ pub(crate) struct Status {
     pub(crate) health: Health,
 }
 
-/// Over the entries `from` to `to`.
+/// The digest of the entries `from` to `to`.
 #[derive(Debug, Serialize)]
 struct LogDigest {
     from: u64,
@@ -63,13 +63,13 @@ struct PeerStatus {
     name: String,
     urls: Vec<String>,
     learner: bool,
-    /// The last entry that it is known to have, if this member leads.
+    /// The peer's match index, if this member is the leader.
     #[serde(rename = "match", skip_serializing_if = "Option::is_none")]
     matched: Option<u64>,
     /// Measured on the streams between raftring members, and by probes otherwise.
     #[serde(skip_serializing_if = "Option::is_none")]
     round_trip_ms: Option<f64>,
-    /// `None` if it is not active.
+    /// `None` if the peer is not active.
     active_since_s: Option<f64>,
     /// Both streams use one connection, as between raftring members.
     link: bool,
@@ -153,7 +153,8 @@ impl Node {
 }
 
 impl Status {
-    /// Adds what the transport knows of the peers. Waits for its cores, so the raft loop must not call this.
+    /// Adds what the transport knows about the peers. This waits for the cores, so the raft loop must not
+    /// call it.
     pub(crate) fn add_connections(&mut self, transport: &Transport) {
         for peer in &mut self.peers {
             peer.active_since_s =
@@ -173,20 +174,20 @@ impl Status {
         let (has_leader, is_leader) = (self.leader != "0", self.leader == self.id);
         let metrics = [
             ("has_leader", "Whether a leader is known.", f64::from(has_leader)),
-            ("is_leader", "Whether this member leads.", f64::from(is_leader)),
-            ("term", "The term of raft.", self.term as f64),
-            ("committed_index", "The last entry that is committed.", self.commit as f64),
-            ("applied_index", "The last entry that is applied.", self.applied as f64),
-            ("log_entries", "Entries that are kept.", self.log.entries as f64),
-            ("log_bytes", "What the log takes on disk.", self.log.bytes as f64),
+            ("is_leader", "Whether this member is the leader.", f64::from(is_leader)),
+            ("term", "The current raft term.", self.term as f64),
+            ("committed_index", "The commit index.", self.commit as f64),
+            ("applied_index", "The applied index.", self.applied as f64),
+            ("log_entries", "Entries in the log.", self.log.entries as f64),
+            ("log_bytes", "The size of the log on disk.", self.log.bytes as f64),
             ("proposals_pending", "Proposals that wait to be applied.", meters.waiting as f64),
             ("rounds_total", "Rounds of the raft loop.", meters.rounds as f64),
-            ("syncs_total", "Writes of the log that were synced.", meters.syncs as f64),
+            ("syncs_total", "Log writes that were fsynced.", meters.syncs as f64),
             ("proposals_total", "Proposals that were made.", meters.proposed as f64),
-            ("messages_total", "Messages of other members.", meters.messages as f64),
-            ("messages_refused_total", "Those of them that cannot be understood.", meters.refused as f64),
-            ("entries_not_understood_total", "Always 0: the server ends at such an entry.", 0.0),
-            ("sync_seconds_total", "Time spent on them.", meters.sync_time.as_secs_f64()),
+            ("messages_total", "Messages received from other members.", meters.messages as f64),
+            ("messages_refused_total", "Received messages that were refused.", meters.refused as f64),
+            ("entries_not_understood_total", "Always 0: the server exits on such an entry.", 0.0),
+            ("sync_seconds_total", "Time spent on fsynced log writes.", meters.sync_time.as_secs_f64()),
         ];
         let mut text = String::new();
         for (name, help, value) in metrics {

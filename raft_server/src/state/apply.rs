@@ -11,9 +11,10 @@ use crate::etcd::rpc::{AlarmAction, AlarmRequest, AlarmType, LeaseGrantRequest, 
 use crate::etcd::version::ClusterVersion;
 
 impl State {
-    /// Applies a committed entry; they come in order. One that was applied already does nothing. After one
-    /// that cannot be applied as etcd does ([`Applied::obstacle`]) the state must not be used, unless the reason is
-    /// [`Obstacle::Releases`]. `releases`: of the etcd members at that entry; `None` if they are not known.
+    /// Applies a committed entry; entries must come in order. An entry that was already applied does nothing.
+    /// After an entry that cannot be applied as etcd does ([`Applied::obstacle`]) the state must not be used,
+    /// unless the reason is [`Obstacle::Releases`]. `releases` are the releases of the etcd members at that
+    /// entry; `None` if they are not known.
     pub(crate) fn apply(&mut self, entry: &Entry, releases: Option<&Releases>) -> Applied {
         let mut applied = Applied::default();
         if entry.index <= self.applied {
@@ -26,7 +27,7 @@ impl State {
         let outcome = match EntryType::from_i32(entry.entry_type) {
             Some(EntryType::EntryNormal) => self.apply_normal(&entry.data, releases, &mut applied),
             Some(EntryType::EntryConfChange) => self.apply_conf_change(entry, releases, &mut applied),
-            // etcd proposes none of its second form, and ends at one.
+            // etcd never proposes a ConfChangeV2, and exits on one.
             Some(EntryType::EntryConfChangeV2) | None => Err("has an unknown type".into()),
         };
         if let Err(obstacle) = outcome {
@@ -40,7 +41,7 @@ impl State {
         applied
     }
 
-    /// Like those that follow, fails if the entry cannot be applied as etcd does.
+    /// Like the following methods, this fails if the entry cannot be applied as etcd does.
     fn apply_normal(
         &mut self,
         data: &[u8],
@@ -148,7 +149,7 @@ impl State {
         Ok(Ok(plan.perform(&mut self.store, &mut self.leases, txn)))
     }
 
-    /// The keys end with the lease, in one revision.
+    /// Deletes the lease and its keys, in one revision.
     fn revoke(&mut self, id: i64) -> Result<Reply, Refusal> {
         let lease = self.leases.by_id.remove(&id).ok_or(Refusal::LeaseNotFound)?;
         let mut write = self.store.write(&mut self.leases);

@@ -1,13 +1,14 @@
-//! Reads databases of bbolt, etcd's store on disk, as etcd sends and saves them. There is a port of bbolt to Rust, but
-//! it opens none of etcd's: etcd on Linux keeps no list of free pages in the file, which the port does not support.
+//! Reads databases of bbolt, etcd's on-disk store, as etcd sends and stores them. There is a Rust port of
+//! bbolt, but it cannot open etcd's databases: etcd on Linux keeps no freelist in the file, which the port
+//! does not support.
 //!
 //! ```text
 //!   page:    id 8, flags 2, count 2, overflow 4; then its elements. It spans 1 + overflow pages.
 //!   meta:    page 0: magic 4, version 4, page size 4, flags 4, root bucket 16, free list 8, pages in use 8,
-//!            transaction 8, FNV-1a of these 8. Page 1 is a copy for crashes, which a file that was sent needs not.
+//!            transaction 8, FNV-1a of these 8. Page 1 is a copy for crashes, which a sent file does not need.
 //!   branch:  count times: position of the key 4, its length 4, page 8
 //!   leaf:    count times: flags 4, position of the key 4, its length 4, the value's length 4
-//!   bucket:  a leaf's value with flag 1: root page 8, sequence 8; root 0: a page of its own follows
+//!   bucket:  a leaf's value with flag 1: root page 8, sequence 8; root 0: an inline page follows
 //! ```
 //!
 //! Positions count from their element; all numbers are little-endian. The file comes from another machine,
@@ -36,8 +37,8 @@ const BUCKET_HEAD_BYTES: usize = 16;
 const MAGIC: u32 = 0xed0c_daed;
 const VERSION: u32 = 2;
 
-/// What one page may span with its overflow. It holds one value if it has any, and no request to etcd is
-/// as large.
+/// Limit on the size of one page with its overflow. An overflowing page holds one value, and no request to
+/// etcd is as large.
 const SPAN_BYTES_MAX: u64 = 512 << 20;
 
 /// Flags of pages.
@@ -47,17 +48,17 @@ const LEAF: u16 = 2;
 /// Flag of a leaf's element.
 const BUCKET: u32 = 1;
 
-/// A tree of pages of two elements each is not deeper, and no page of bbolt's has so few.
+/// A tree with two elements per page is not deeper than this, and no bbolt page has so few.
 const DEPTH_MAX: u32 = 40;
 
-/// Is given each key with its value, and their element's flags.
+/// Called with each key, its value, and their element's flags.
 type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8], u32) -> Result<()>;
 
 impl Bolt {
     /// Opens a file.
     ///
     /// # Errors
-    /// If it is no database, or is torn.
+    /// If the file is not a database, or is torn.
     pub(super) fn open(path: &Path) -> Result<Self> {
         let file = File::open(path)?;
         let file_bytes = file.metadata()?.len();
@@ -74,10 +75,10 @@ impl Bolt {
         Ok(Self { file, file_bytes, page_bytes, pages, root })
     }
 
-    /// Calls `visit` with each key of a bucket and its value, in order; whether there is such a bucket.
+    /// Calls `visit` with each key of a bucket and its value, in order. Returns whether the bucket exists.
     ///
     /// # Errors
-    /// Those of `visit`, and a database that is not sound.
+    /// The errors of `visit`, or a corrupt database.
     pub(super) fn for_each(
         &self,
         bucket: &str,
@@ -103,7 +104,7 @@ impl Bolt {
         Ok(true)
     }
 
-    /// `walked`: bytes so far. There are no more than the file has.
+    /// `walked` counts the bytes so far, which cannot exceed the file's size.
     fn walk(&self, id: u64, depth: u32, walked: &mut u64, visit: Visit<'_>) -> Result<()> {
         ensure!(depth > 0, "the pages go round in a circle");
         let page = self.page(id)?;
@@ -139,7 +140,7 @@ impl Bolt {
 }
 
 fn visit_leaf(page: &[u8], visit: Visit<'_>) -> Result<()> {
-    ensure!(u16_at(page, 8) == Some(LEAF), "a bucket's own page is no leaf");
+    ensure!(u16_at(page, 8) == Some(LEAF), "a bucket's inline page is not a leaf");
     for index in 0..count(page)? {
         let element = element(page, index)?;
         let field =

@@ -5,12 +5,12 @@ use sha1::{Digest as _, Sha1};
 
 use crate::etcd::mvccpb::KeyValue;
 
-/// Runs over the entries that were applied.
+/// A running digest of the applied entries.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) struct LogDigest {
-    /// The first entry in it.
+    /// The first entry in the digest.
     pub(crate) from: u64,
-    /// The last one; `from - 1` while there is none.
+    /// The last entry; `from - 1` while there is none.
     pub(crate) to: u64,
     pub(crate) hash: u64,
 }
@@ -31,7 +31,8 @@ impl LogDigest {
     }
 }
 
-/// Of one key; those of all keys are added up, so that one can change without the others being read.
+/// The digest of one key. The digests of all keys are summed, so that one key can change without reading the
+/// others.
 pub(super) fn of_key(kv: &KeyValue) -> u64 {
     first_eight(Sha1::new_with_prefix(kv.encode_to_vec()))
 }

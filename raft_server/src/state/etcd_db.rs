@@ -1,4 +1,5 @@
-//! The state in a snapshot of etcd: the MsgSnap's data has the members, and the database everything else.
+//! Loads the state from an etcd snapshot: the MsgSnap's data has the members, and the database everything
+//! else.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -21,19 +22,20 @@ use crate::etcd::mvccpb::{self, KeyValue};
 use crate::etcd::rpc::AlarmMember;
 use crate::etcd::version::ClusterVersion;
 
-/// Of a key in the bucket `key`: main revision 8, `_` 1, sub revision 8, and `t` if it was deleted.
+/// The size of a key in the bucket `key`: main revision 8, `_` 1, sub revision 8. A `t` follows if the key
+/// was deleted.
 const REVISION_BYTES: usize = 17;
 
-/// Entries that a database may have beyond its snapshot's index. etcd accepts any number; a larger one is a sign of
-/// damage, and of that many entries none would be applied.
+/// Limit on the entries by which a database may be ahead of its snapshot's index. etcd accepts any number; a
+/// larger number is a sign of corruption, and none of these entries would be applied.
 const AHEAD_MAX: u64 = 1;
 
 impl State {
-    /// The state at `index`, from a MsgSnap's data and its database. The digest of the log begins anew
-    /// behind it.
+    /// The state at `index`, from a MsgSnap's data and its database. The digest of the log starts again after
+    /// `index`.
     ///
     /// # Errors
-    /// If either cannot be read, or is of another time or another cluster than `index` and `conf_state`.
+    /// If either cannot be read, or does not match `index` and `conf_state`.
     pub(crate) fn load_etcd(
         message_data: &[u8],
         database: &Path,
@@ -125,7 +127,7 @@ fn read_keys(bolt: &Bolt, compacted: i64) -> Result<(Store, Leases)> {
     Ok((store, leases))
 }
 
-/// The members in a MsgSnap's data, which is the second version's store as JSON; `None` if it has none.
+/// The members in a MsgSnap's data, which is the v2 store as JSON; `None` if it has no members.
 pub(super) fn read_message(data: &[u8]) -> Result<Option<Membership>> {
     if data.is_empty() {
         return Ok(None);
@@ -153,7 +155,7 @@ pub(super) fn read_message(data: &[u8]) -> Result<Option<Membership>> {
     Ok(Some(membership))
 }
 
-/// The members in the database: after a restore those of etcd before 3.6 may be outdated.
+/// The members in the database. With etcd before 3.6 they may be outdated after a restore.
 fn read_members(bolt: &Bolt) -> Result<Membership> {
     let mut membership = Membership::default();
     bolt.for_each("members", |_, value| {
@@ -169,7 +171,7 @@ fn read_members(bolt: &Bolt) -> Result<Membership> {
         match key {
             b"clusterVersion" => membership.version = Some(version(text)?),
             b"downgrade" => {
-                // JSON, and only of whether operators have asked for one.
+                // The value is JSON; only whether a downgrade is enabled matters here.
                 let enabled = text.contains("\"enabled\":true");
                 membership.set_downgrade(DowngradeInfoSetRequest { enabled, ver: String::new() });
             }

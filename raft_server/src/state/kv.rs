@@ -1,5 +1,5 @@
-//! Keys with etcd's revisions. Only the newest revision of a key is kept, because this server has no reads of older
-//! ones.
+//! Keys with etcd's revisions. Only the newest revision of a key is kept, because this server does not read
+//! older revisions.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -11,7 +11,7 @@ use super::digest;
 use super::leases::Leases;
 use crate::etcd::mvccpb::KeyValue;
 
-/// The keys, and how often they were written.
+/// The keys, and the store's revision.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Store {
     pub(super) keys: BTreeMap<Bytes, KeyValue>,
@@ -22,18 +22,20 @@ pub(super) struct Store {
     pub(super) digest: u64,
 }
 
-/// etcd's first revision: the first write has the second.
+/// etcd's first revision: the first write has revision 2.
 const FIRST_REVISION: i64 = 1;
 
 impl Store {
-    /// Without keys.
+    /// An empty store.
     pub(super) fn new(revision: i64, compacted: i64) -> Self {
-        // A compaction does not need a write after it, but the revision is never below.
+        // A compaction does not need a write after it, but the revision is never below the compacted
+        // revision.
         let revision = revision.max(compacted).max(FIRST_REVISION);
         Self { keys: BTreeMap::new(), revision, compacted, digest: 0 }
     }
 
-    /// As in a request: without an end `key` alone, with the one byte 0 all from it on.
+    /// A range as in a request: an empty `end` selects only `key`, and a single zero byte all keys from `key`
+    /// on.
     pub(super) fn range(&self, key: &[u8], end: &[u8]) -> impl Iterator<Item = &KeyValue> {
         let end = match end {
             [] => Bound::Included(key),
@@ -64,13 +66,13 @@ impl Store {
         Ok(())
     }
 
-    /// Begins to write. All that is written until [`Write::end`] has one revision.
+    /// Begins a write. Everything that is written until [`Write::end`] has one revision.
     pub(super) fn write<'a>(&'a mut self, leases: &'a mut Leases) -> Write<'a> {
-        // It wraps, as in Go: a database may say anything.
+        // Wraps as in Go: a database may hold any revision.
         Write { revision: self.revision.wrapping_add(1), changed: false, store: self, leases }
     }
 
-    /// Adds a key that is not there.
+    /// Adds a key that does not exist yet.
     pub(super) fn insert(&mut self, kv: KeyValue) {
         self.digest = self.digest.wrapping_add(digest::of_key(&kv));
         self.keys.insert(kv.key.clone(), kv);
@@ -110,7 +112,7 @@ impl Write<'_> {
         keys.len() as u64
     }
 
-    /// The revision afterwards: the next one if anything was written.
+    /// Returns the revision after the write, which is incremented if anything was written.
     pub(super) fn end(self) -> i64 {
         if self.changed {
             self.store.revision = self.revision;

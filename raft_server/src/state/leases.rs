@@ -1,5 +1,5 @@
-//! Leases and the keys that end with them. The leader decides by its clock when they end
-//! (`crate::etcd::peer::leases`); here it is an entry.
+//! Leases and their attached keys. The leader decides by its clock when a lease expires
+//! (`crate::etcd::peer::leases`); here the expiry is an entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,11 +21,11 @@ pub(crate) struct Lease {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Leases {
     pub(super) by_id: BTreeMap<i64, Lease>,
-    /// Shorter ones are extended to it.
+    /// Shorter TTLs are extended to this.
     ttl_s_min: i64,
 }
 
-/// etcd's own bound, 285 years.
+/// etcd's limit, 285 years.
 const TTL_S_MAX: i64 = 9_000_000_000;
 
 /// With etcd's default election timeout: see `Settings::lease_ttl_s_min`.
@@ -38,7 +38,7 @@ impl Default for Leases {
 }
 
 impl Leases {
-    /// Extends the leases that are there, too, as an etcd member does at its start.
+    /// Also extends the existing leases, as an etcd member does at startup.
     pub(super) fn set_ttl_min(&mut self, ttl_s: i64) {
         self.ttl_s_min = ttl_s;
         self.by_id.values_mut().for_each(|lease| lease.ttl_s = lease.ttl_s.max(ttl_s));
@@ -60,7 +60,7 @@ impl Leases {
         Ok(ttl_s)
     }
 
-    /// From a snapshot.
+    /// Restores a lease from a snapshot.
     pub(super) fn restore(&mut self, lease: mvccpb::Lease) {
         let (ttl_s, remaining_s) = (lease.ttl, lease.remaining_ttl);
         self.by_id.insert(lease.id, Lease { ttl_s, remaining_s, keys: BTreeSet::new() });

@@ -16,13 +16,13 @@ pub(super) struct Membership {
     pub(super) members: BTreeMap<u64, Member>,
     pub(super) removed: BTreeSet<u64>,
     pub(super) version: Option<ClusterVersion>,
-    /// `None` unless it is enabled.
+    /// `None` unless a downgrade is enabled.
     pub(super) downgrade: Option<DowngradeInfoSetRequest>,
     /// Each member has its own limit, which is not in the log.
     pub(super) learners_max: usize,
 }
 
-/// In etcd 3.4 and, unless a member was told otherwise, later.
+/// The limit in etcd 3.4, and the default in later releases.
 pub(crate) const LEARNERS_MAX: usize = 1;
 
 impl Default for Membership {
@@ -58,7 +58,7 @@ impl Membership {
             && self.members.get(&change.node_id()).is_some_and(|member| member.is_learner)
     }
 
-    /// Does what a conf change says, if it is valid. `keeps_learners`: [`Behaviour::KeepsLearners`].
+    /// Applies a conf change, if it is valid. `keeps_learners` is [`Behaviour::KeepsLearners`].
     pub(super) fn change(
         &mut self,
         change: &ConfChange,
@@ -81,7 +81,7 @@ impl Membership {
         }
     }
 
-    /// Whether the members are already as this change makes them.
+    /// Whether the membership already reflects this change.
     pub(super) fn has(&self, change: &ConfChange) -> bool {
         let id = change.node_id();
         if change.r#type() == ConfChangeType::ConfChangeRemoveNode {

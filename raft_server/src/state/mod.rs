@@ -1,6 +1,5 @@
-//! The replicated state: keys, leases, members, the cluster's version. The same entries make the same
-//! state, on members of ours as on etcd's; it uses no clock, no socket and no file but those that a
-//! caller gives.
+//! The state machine: keys, leases, members, the cluster version. The same entries produce the same state on
+//! our members as on etcd's. It uses no clock, no socket, and only the files that a caller passes.
 //!
 //! ```text
 //!   committed entry -- State::apply --> Applied { reply, conf_change, membership, .. }
@@ -39,7 +38,7 @@ use self::leases::Leases;
 pub(crate) use self::members::LEARNERS_MAX;
 use self::members::Membership;
 
-/// For a member whose state differs from that of the etcd members.
+/// The advice for a member whose state differs from the state of the etcd members.
 pub(crate) const ADVICE: &str = "remove this member from the cluster";
 
 /// The user that must exist before etcd enables users.
@@ -50,8 +49,8 @@ const ROOT: &[u8] = b"root";
 pub(crate) struct State {
     applied: u64,
     term: u64,
-    /// Above `applied` if the database of an etcd was ahead of its snapshot's index: entries up to this one have
-    /// changed the keys already.
+    /// Above `applied` if an etcd database was ahead of its snapshot's index: entries up to this index have
+    /// already changed the keys.
     database_index: u64,
     store: Store,
     leases: Leases,
@@ -69,7 +68,7 @@ pub(crate) struct State {
 /// The effect of an entry.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Applied {
-    /// Of the request or the conf change; `None` if it has none.
+    /// The id of the request or the conf change; `None` if it has none.
     pub(crate) request_id: Option<u64>,
     pub(crate) reply: Reply,
     /// For `RawNode::apply_conf_change`; `None` if raft's configuration stays as it is.
@@ -83,10 +82,10 @@ pub(crate) struct Applied {
 /// Why an entry cannot be applied as etcd does.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Obstacle {
-    /// What is wrong with it, or which request of it is not supported.
+    /// What is wrong with the entry, or which of its requests is not supported.
     Entry(&'static str),
-    /// Its effect depends on the releases of the etcd members. Nothing was done, so that the entry can be applied once
-    /// they are known.
+    /// The entry's effect depends on the releases of the etcd members. Nothing was done, so the entry can be
+    /// applied once they are known.
     Releases(Undecided),
 }
 
@@ -111,7 +110,7 @@ impl std::fmt::Display for Obstacle {
     }
 }
 
-/// The answer to the request of an entry.
+/// The response to the request of an entry.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) enum Reply {
     #[default]
@@ -156,9 +155,9 @@ pub(crate) enum Refusal {
     MemberNotLearner,
     PeerUrlExists,
     TooManyLearners,
-    /// The cluster would have no voter; an etcd member would end.
+    /// The cluster would have no voter; an etcd member would exit.
     LastVoter,
-    /// It could not be read; an etcd member would end.
+    /// The entry could not be decoded; an etcd member would exit.
     NotUnderstood,
 }
 
@@ -191,12 +190,12 @@ pub(crate) enum MembershipChange {
     Added(Member),
     /// A learner became a voter.
     Promoted(u64),
-    /// It has other peer URLs.
+    /// A member's peer URLs were updated.
     Updated(Member),
     Removed(u64),
     /// A member has published its name and client URLs.
     Published(u64),
-    /// A learner was refused because there are others: members with another limit have added it.
+    /// A learner was refused because of this member's limit: members with a different limit have added it.
     TooManyLearners(u64),
 }
 
@@ -204,7 +203,7 @@ impl State {
     /// The first bytes of [`save`](Self::save).
     pub(crate) const MAGIC: &[u8; 8] = save::MAGIC;
 
-    /// Before the first entry.
+    /// The state before the first entry.
     pub(crate) fn new() -> Self {
         Self {
             applied: 0,
@@ -221,8 +220,8 @@ impl State {
         }
     }
 
-    /// The first entries of a new cluster, as etcd has them: a conf change for each member, with term 1 and indexes
-    /// from 1. They are committed, and not applied yet. `members`: sorted by their ids.
+    /// The first entries of a new cluster, as etcd has them: a conf change for each member, with term 1 and
+    /// indexes from 1. They are committed, and not applied yet. `members` must be sorted by id.
     pub(crate) fn bootstrap(members: &[Member]) -> Vec<Entry> {
         let entries = (1..).zip(members).map(|(index, member)| Entry {
             entry_type: EntryType::EntryConfChange as i32,
@@ -234,7 +233,7 @@ impl State {
         entries.collect()
     }
 
-    /// The index of the last entry that was applied; those up to it change nothing any more.
+    /// The applied index. Entries up to it have no effect any more.
     pub(crate) fn applied(&self) -> u64 {
         self.applied
     }
@@ -254,7 +253,7 @@ impl State {
         self.store.keys.values()
     }
 
-    /// Of the last write; 1 before the first, as in etcd.
+    /// The revision of the last write; 1 before the first, as in etcd.
     pub(crate) fn revision(&self) -> i64 {
         self.store.revision
     }
@@ -263,8 +262,8 @@ impl State {
         self.leases.by_id.get(&id)
     }
 
-    /// Seconds that a lease lasts at least, and how many learners there may be. Each member has its own limits, as in
-    /// etcd.
+    /// Sets the minimum lease TTL in seconds, and the maximum number of learners. Each member has its own
+    /// limits, as in etcd.
     pub(crate) fn set_limits(&mut self, lease_ttl_s_min: i64, learners_max: usize) {
         self.leases.set_ttl_min(lease_ttl_s_min);
         self.membership.learners_max = learners_max;
@@ -274,7 +273,7 @@ impl State {
         self.leases.by_id.iter().map(|(id, lease)| (*id, lease))
     }
 
-    /// By their ids.
+    /// The members, sorted by id.
     pub(crate) fn members(&self) -> impl Iterator<Item = &Member> {
         self.membership.members.values()
     }
@@ -283,7 +282,7 @@ impl State {
         self.membership.members.get(&id)
     }
 
-    /// Whether it was a member once; a removed id cannot be added again.
+    /// Whether this id was removed from the cluster; a removed id cannot be added again.
     pub(crate) fn is_removed(&self, id: u64) -> bool {
         self.membership.removed.contains(&id)
     }
@@ -298,7 +297,7 @@ impl State {
         self.membership.version
     }
 
-    /// A downgrade that was asked for by operators of 3.5 and later.
+    /// A downgrade that an operator has requested, with etcd 3.5 or later.
     pub(crate) fn downgrade(&self) -> Option<&DowngradeInfoSetRequest> {
         self.membership.downgrade.as_ref()
     }
@@ -322,12 +321,12 @@ impl State {
         Ok(())
     }
 
-    /// Over the log: equal on members with equal logs, if it begins at the same index.
+    /// The digest of the log: equal on members with equal logs, if it begins at the same index.
     pub(crate) fn log_digest(&self) -> &LogDigest {
         &self.log_digest
     }
 
-    /// Over all keys with their values, revisions, versions and leases.
+    /// The digest of all keys with their values, revisions, versions and leases.
     pub(crate) fn kv_digest(&self) -> u64 {
         self.store.digest
     }

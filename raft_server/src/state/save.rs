@@ -1,4 +1,4 @@
-//! Our own snapshots.
+//! The format of this server's snapshots.
 //!
 //! ```text
 //!   magic, 8 bytes; records; a record of length 0; SHA-1 of all before it, 20 bytes
@@ -25,12 +25,12 @@ use crate::etcd::version::ClusterVersion;
 /// The last byte is the format's version.
 pub(super) const MAGIC: &[u8; 8] = b"RAFTRST\x01";
 
-/// Larger than any request a member of etcd is likely to take (1.5 MiB, unless told otherwise).
+/// Larger than any request that an etcd member is likely to accept (1.5 MiB by default).
 const RECORD_BYTES_MAX: u32 = 256 << 20;
 
 const CHECKSUM_BYTES: usize = 20;
 
-/// All that is not a key or a lease.
+/// Everything except keys and leases.
 #[derive(Clone, PartialEq, Message)]
 struct Head {
     #[prost(uint64, tag = "1")]
@@ -73,7 +73,7 @@ struct Head {
     /// Not in files of the first releases.
     #[prost(uint64, tag = "18")]
     database_index: u64,
-    /// Likewise.
+    /// Not in files of the first releases.
     #[prost(bool, tag = "19")]
     lacks_root: bool,
 }
@@ -82,7 +82,7 @@ impl State {
     /// Writes the whole state.
     ///
     /// # Errors
-    /// Those of `output`, and a key that is too large.
+    /// The errors of `output`, or a key that is too large.
     pub(crate) fn save(&self, output: &mut impl Write) -> Result<()> {
         let mut output = Records { inner: output, hash: Sha1::new() };
         output.raw(MAGIC)?;
@@ -129,7 +129,7 @@ impl State {
     /// Reads what [`save`](Self::save) wrote, to the end of `input`.
     ///
     /// # Errors
-    /// Those of `input`, and whatever is not as it was written.
+    /// The errors of `input`, or corrupt data.
     pub(crate) fn load(input: &mut impl Read) -> Result<Self> {
         let mut input = Records { inner: input, hash: Sha1::new() };
         let magic = input.take_raw::<{ MAGIC.len() }>()?;
@@ -150,7 +150,7 @@ impl State {
         let expected = input.hash.clone().finalize();
         let checksum = input.take_raw::<CHECKSUM_BYTES>()?;
         ensure!(checksum == *expected, "the checksum is wrong");
-        ensure!(input.inner.read(&mut [0])? == 0, "there is something behind the snapshot");
+        ensure!(input.inner.read(&mut [0])? == 0, "there is data after the end of the snapshot");
         head.state(store, leases)
     }
 }
@@ -209,7 +209,7 @@ impl<T: Write> Records<'_, T> {
 impl<T: Read> Records<'_, T> {
     fn take_raw<const N: usize>(&mut self) -> Result<[u8; N]> {
         let mut bytes = [0; N];
-        self.inner.read_exact(&mut bytes).context("it ends too early")?;
+        self.inner.read_exact(&mut bytes).context("the snapshot is truncated")?;
         self.hash.update(bytes);
         Ok(bytes)
     }
@@ -221,7 +221,7 @@ impl<T: Read> Records<'_, T> {
         // Memory is allocated as the bytes arrive, so that a wrong length reserves none.
         let mut bytes = Vec::new();
         Read::take(&mut *self.inner, length.into()).read_to_end(&mut bytes)?;
-        ensure!(bytes.len() == length as usize, "it ends too early");
+        ensure!(bytes.len() == length as usize, "the snapshot is truncated");
         self.hash.update(&bytes);
         M::decode(&bytes[..]).context("a record that cannot be read")
     }

@@ -1,7 +1,8 @@
-//! Transactions: comparisons, and what is done if they hold or do not, in turn with transactions in it.
+//! Transactions: comparisons, and the operations for success and failure, which may be nested transactions.
 //!
-//! All comparisons, inner ones too, are of the state before. So a transaction is first checked, which decides the
-//! branch that it and each one in it takes, and then done. What is nested is at most as deep as prost decodes.
+//! All comparisons, including nested comparisons, see the state before the transaction. So a transaction is
+//! first checked, which decides the branch of each nested transaction too, and then executed. prost's
+//! recursion limit bounds the nesting.
 
 use std::cmp::Ordering;
 
@@ -26,18 +27,18 @@ pub(super) fn delete_range(store: &mut Store, leases: &mut Leases, request: &Del
     Reply::Deleted { revision: write.end(), deleted }
 }
 
-/// A transaction that was checked. Nothing is done yet.
+/// A transaction that was checked, but not executed yet.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
-    /// Whether the comparisons hold, of it and then of those in it.
+    /// Whether the comparisons hold, for the transaction and then for its nested transactions.
     branches: Vec<bool>,
-    /// Whether it changes keys.
+    /// Whether the transaction changes keys.
     pub(super) writes: bool,
-    /// Why an outer read of it fails: see `Behaviour::ChecksOuterReads`.
+    /// Why a top-level read of the transaction fails: see `Behaviour::ChecksOuterReads`.
     pub(super) outer_read: Option<Refusal>,
 }
 
-/// Whether a transaction can be done.
+/// Checks whether a transaction can be executed.
 pub(super) fn plan(store: &Store, leases: &Leases, request: &TxnRequest) -> Result<Plan, Refusal> {
     let mut plan = Plan::default();
     plan.check(store, leases, request)?;
@@ -69,7 +70,7 @@ impl Plan {
         Ok(())
     }
 
-    /// Does the transaction that was checked.
+    /// Executes the transaction that was checked.
     pub(super) fn perform(self, store: &mut Store, leases: &mut Leases, request: TxnRequest) -> Reply {
         let mut write = store.write(leases);
         perform(&mut write, request, &mut self.branches.iter().copied());
@@ -77,8 +78,8 @@ impl Plan {
     }
 }
 
-/// Whether one of its operations, on either side, is a put: what etcd counts as cost. `inner`: also those of inner
-/// transactions.
+/// Whether either branch has a put, which etcd counts as cost. With `inner`, puts of nested transactions
+/// count too.
 pub(super) fn has_put(request: &TxnRequest, inner: bool) -> bool {
     request.success.iter().chain(&request.failure).any(|operation| match &operation.request {
         Some(Op::Put(_)) => true,
@@ -121,8 +122,8 @@ fn write_put(write: &mut Write<'_>, mut put: PutRequest) {
     write.put(put.key, put.value, put.lease);
 }
 
-/// Whether it holds for all keys of its range; of none of them only what a key that does not exist has can
-/// be compared, and not a value.
+/// Whether the comparison holds for all keys of its range. For an empty range it compares the fields of a
+/// missing key, and a comparison of values fails.
 fn compare_range(store: &Store, compare: &Compare) -> bool {
     let mut range = store.range(&compare.key, &compare.range_end).peekable();
     if range.peek().is_none() {

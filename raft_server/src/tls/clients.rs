@@ -1,4 +1,4 @@
-//! TLS connections of clients. Files that have changed are read again for the next connection.
+//! TLS connections of clients. Files that have changed are reloaded for the next connection.
 
 use std::io;
 use std::net::SocketAddr;
@@ -47,7 +47,7 @@ impl ClientTls {
         Ok(Self { settings, loaded, failures: Failures::default() })
     }
 
-    /// Makes the handshake.
+    /// Performs the handshake.
     pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         self.acceptor().accept(stream).await
     }
@@ -68,9 +68,9 @@ impl ClientTls {
             match Loaded::new(&self.settings) {
                 Ok(new) => {
                     *loaded = new;
-                    logging::info("the certificate for clients was read again");
+                    logging::info("the certificate for clients was reloaded");
                 }
-                // The certificate may be there before its key.
+                // The new certificate may be written before its key.
                 Err(error) => {
                     self.failures.warn("the old certificate for clients stays in use", &format!("{error:#}"));
                 }
@@ -121,7 +121,7 @@ pub(super) fn config(settings: &Tls) -> Result<ServerConfig> {
     config.with_single_cert(chain, key).context("--cert-file and --key-file")
 }
 
-/// The sections of one kind in a file, one at least.
+/// The PEM sections of one kind in a file, at least one.
 fn sections<T: PemObject>(file: &Path) -> Result<Vec<T>> {
     let text = Tls::pem_text(&fs::read(file)?);
     let sections = T::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>()?;
@@ -139,7 +139,8 @@ fn authorities(settings: &Tls) -> Result<RootCertStore> {
     Ok(authorities)
 }
 
-/// Go's names for some suites are shorter than those of IANA, and rustls has a prefix of its own for those of TLS 1.3.
+/// Go's names for some suites are shorter than IANA's, and rustls has its own prefix for the suites of TLS
+/// 1.3.
 fn is_named(suite: &SupportedCipherSuite, names: &[String]) -> bool {
     let iana = format!("{:?}", suite.suite()).replace("TLS13_", "TLS_");
     names.iter().map(|name| name.to_ascii_uppercase()).any(|name| iana == name || iana == name + "_SHA256")

@@ -14,18 +14,18 @@ use crate::command_line::go_bool;
 /// How often the files for connections between members are checked for changes.
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Where etcd keeps the certificates that it makes, in the data directory.
+/// Where etcd keeps its self-signed certificates, in the data directory.
 const SELF_SIGNED: &str = "fixtures";
 
-/// Go always offers these: `--cipher-suites` chooses among those of TLS 1.2.
+/// Go always offers these suites: `--cipher-suites` selects only suites of TLS 1.2.
 const TLS_1_3_SUITES: [&str; 3] =
     ["TLS_AES_128_GCM_SHA256", "TLS_AES_256_GCM_SHA384", "TLS_CHACHA20_POLY1305_SHA256"];
 
-/// All files are in PEM format and are read again when they have changed.
+/// All files are in PEM format and are reloaded when they have changed.
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "TLS")]
 pub(crate) struct TlsFlags {
-    /// The certificate for clients, followed by the intermediate ones.
+    /// The server certificate for client connections, followed by any intermediate certificates.
     #[arg(long, value_name = "FILE")]
     cert_file: Option<String>,
     /// The private key of --cert-file.
@@ -34,19 +34,19 @@ pub(crate) struct TlsFlags {
     /// Requires a certificate from clients. --trusted-ca-file implies it.
     #[arg(long, num_args = 0..=1, default_value_t = false, default_missing_value = "true", value_parser = go_bool, action = ArgAction::Set)]
     client_cert_auth: bool,
-    /// The authorities that sign clients' certificates [default: those of the operating system].
+    /// The CA certificates that sign clients' certificates [default: the CAs of the operating system].
     #[arg(long, value_name = "FILE")]
     trusted_ca_file: Option<String>,
-    /// Makes a self-signed certificate for clients if there is no --cert-file.
+    /// Generates a self-signed certificate for client connections if there is no --cert-file.
     #[arg(long, num_args = 0..=1, default_value_t = false, default_missing_value = "true", value_parser = go_bool, action = ArgAction::Set)]
     auto_tls: bool,
-    /// The certificate of this member, for other members, followed by the intermediate ones.
+    /// This member's certificate for peer connections, followed by any intermediate certificates.
     #[arg(long, value_name = "FILE")]
     peer_cert_file: Option<String>,
     /// The private key of --peer-cert-file.
     #[arg(long, value_name = "FILE")]
     peer_key_file: Option<String>,
-    /// Another certificate for connections to other members.
+    /// A separate client certificate for outgoing peer connections.
     #[arg(long, value_name = "FILE")]
     peer_client_cert_file: Option<String>,
     /// The private key of --peer-client-cert-file.
@@ -55,13 +55,13 @@ pub(crate) struct TlsFlags {
     /// Requires a certificate from members that connect. --peer-trusted-ca-file implies it.
     #[arg(long, num_args = 0..=1, default_value_t = false, default_missing_value = "true", value_parser = go_bool, action = ArgAction::Set)]
     peer_client_cert_auth: bool,
-    /// The authorities that sign members' certificates [default: those of the operating system].
+    /// The CA certificates that sign members' certificates [default: the CAs of the operating system].
     #[arg(long, value_name = "FILE")]
     peer_trusted_ca_file: Option<String>,
-    /// Encrypts between members without checking who they are, if there is no --peer-cert-file.
+    /// Encrypts peer connections without authentication, if there is no --peer-cert-file.
     #[arg(long, num_args = 0..=1, default_value_t = false, default_missing_value = "true", value_parser = go_bool, action = ArgAction::Set)]
     peer_auto_tls: bool,
-    /// A list of revoked certificates of members.
+    /// A certificate revocation list for members' certificates.
     #[arg(long, value_name = "FILE")]
     peer_crl_file: Option<String>,
     /// Common names, separated by commas: members' certificates need one of them.
@@ -120,8 +120,8 @@ impl TlsFlags {
         self.auto_tls || path(&self.cert_file).is_some()
     }
 
-    /// Settings for connections between members; `None` without a certificate. For --peer-auto-tls one is made for
-    /// these hosts.
+    /// Settings for connections between members; `None` without a certificate. With --peer-auto-tls a
+    /// certificate is generated for these hosts.
     pub(crate) fn load_peers(&self, data: &Path, hosts: Vec<String>) -> Result<Option<Tls>> {
         match self.peers()? {
             None if self.peer_auto_tls => self.self_signed(data, "peer", hosts).map(Some),
@@ -129,7 +129,7 @@ impl TlsFlags {
         }
     }
 
-    /// The same for clients.
+    /// Settings for connections of clients; `None` without a certificate.
     pub(crate) fn load_clients(&self, data: &Path, hosts: Vec<String>) -> Result<Option<Tls>> {
         match self.clients()? {
             None if self.auto_tls => self.self_signed(data, "client", hosts).map(Some),
@@ -169,7 +169,7 @@ impl TlsFlags {
         let Some(mut tls) = certificate(pair, &others)? else { return Ok(None) };
         tls.trusted_ca_file = path(&self.trusted_ca_file);
         tls.client_cert_auth = self.client_cert_auth || tls.trusted_ca_file.is_some();
-        // Without a check of clients no authority is needed.
+        // Without client authentication no CA is needed.
         tls.insecure = !tls.client_cert_auth;
         Ok(Some(self.with_common_settings(tls)))
     }
@@ -237,7 +237,7 @@ const FLAGS: [(&str, &str); 12] = [
     ("min_version", "--tls-min-version"),
 ];
 
-/// A text of raftring about connections between members, with flags instead of settings.
+/// Rewrites a raftring message about connections between members, with flags instead of settings.
 pub(crate) fn peer_flags(text: &str) -> String {
     let without_tls = "it needs a certificate of this member: give --peer-cert-file and --peer-key-file";
     let text = text.replace(&NotDialable::Tls.to_string(), without_tls);

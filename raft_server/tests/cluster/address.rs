@@ -1,4 +1,4 @@
-//! Addresses that nobody else has.
+//! Addresses that no other test uses.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -10,7 +10,7 @@ pub(crate) fn own() -> IpAddr {
     Ipv4Addr::from_bits(0x7f00_0000 | (host & 0x00ff_ffff).max(2)).into()
 }
 
-/// Two ports on this address that nobody listens on: one for peers, one for clients.
+/// Two free ports on this address: one for peers, one for clients.
 pub(crate) fn two_free(address: IpAddr) -> (SocketAddr, SocketAddr) {
     let [peer, client] = [(); 2].map(|()| TcpListener::bind((address, 0)).expect("a free port"));
     let bound = |listener: &TcpListener| listener.local_addr().expect("it is bound");

@@ -1,4 +1,4 @@
-//! Three raft servers of ours under load, while they are killed.
+//! Three raft_server members under load, while they are killed.
 
 use std::time::{Duration, Instant};
 
@@ -20,7 +20,7 @@ fn soak() -> Option<Duration> {
     Some(Duration::from_secs(text.parse().expect("RAFTRING_SOAK_SECONDS is a number")))
 }
 
-/// Kills whoever leads; when the others have written without it, it comes back.
+/// Kills the leader, and restarts it once the others have committed writes without it.
 fn kill_leader(cluster: &mut Cluster, load: &Load) {
     let leader = cluster.wait_for_leader();
     cluster[leader].kill();
@@ -30,11 +30,11 @@ fn kill_leader(cluster: &mut Cluster, load: &Load) {
     cluster[leader].start();
 }
 
-/// Goal: what was acknowledged is never lost, whoever dies; all logs agree; reads are linearizable.
+/// Goal: acknowledged writes are never lost, whichever member dies; all logs agree; reads are linearizable.
 ///
-/// Method: 16 clients in closed loops, who go to another member when one fails them. Three of four writes
-/// go to keys that are never written again, so that none can be lost unseen behind a later one; the
-/// others, and all reads, to eight registers. The history, with a last read of every key, is checked.
+/// Method: 16 closed-loop clients, which switch to another member after a failure. Three of four writes go to
+/// keys that are never written again, so that no later write can hide a loss; the other writes, and all
+/// reads, go to eight registers. The history, with a last read of every key, is checked.
 #[test]
 #[ignore = "long"]
 fn twenty_thousand_writes_of_sixteen_clients_survive_five_kills_of_the_leader() {

@@ -62,7 +62,7 @@ impl Certificates {
         ]
     }
 
-    /// For a client, with a certificate of its own or without.
+    /// TLS settings for a client, with or without a client certificate.
     pub fn client(&self, is_certified: bool) -> TlsConfig {
         let read = |name| fs::read(self.folder.join(name)).expect("a file");
         let certificate = |name| Certificate::from_pem(&read(name)).expect("a certificate");

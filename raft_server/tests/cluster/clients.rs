@@ -34,7 +34,7 @@ fn check_requests(cluster: &Cluster, leader: usize) {
     assert_eq!((door.delete("plain"), door.delete("plain")), (Ok(1), Ok(0)));
     assert_eq!(door.get("plain"), Ok(None));
     assert!(door.page("/kv/").is_err() && door.page("/elsewhere").is_err());
-    // One byte too many: who is refused while it still writes may lose the answer.
+    // One byte too many: a client that is refused while it still writes may lose the response.
     assert_refused(door.put("large", &"x".repeat((3 << 19) + 1)), "413");
     assert_refused(door.post("/leader/nobody"), "hexadecimal");
     assert_refused(door.post("/leader/abc"), "Nothing was done: there is no voting member of that id");

@@ -21,12 +21,12 @@ use crate::wait::{until, until_so};
 /// A busy machine or a slow disk may delay a member for longer than a transfer lasts, but not often.
 const TRANSFERS_FAILED_MAX: u32 = 3;
 
-/// Flags where no election has to be quick: whoever leads goes on leading, even if the machine holds it up
-/// for a second or two.
+/// Flags for tests that need no quick election: the leader stays, even if the machine stalls it for a second
+/// or two.
 pub const PATIENT: [&str; 2] = ["--election-timeout", "3000"];
 
 pub struct Cluster {
-    // Members go before their folder, and before the next test's come.
+    // Dropped before their directory, and before the next test's members start.
     pub members: Vec<Member>,
     /// How often leadership has not moved when asked to.
     transfers_failed: u32,
@@ -35,7 +35,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Nobody is started yet. Every flag is given to every member. It has the machine for itself.
+    /// Creates the members without starting them. Every flag is given to every member. The cluster has the
+    /// machine to itself.
     pub fn new(kinds: &[Kind], flags: &[&str]) -> Self {
         Self::new_on(stage::alone(), kinds, flags)
     }
@@ -50,7 +51,7 @@ impl Cluster {
         cluster
     }
 
-    /// One more, which knows of no other yet.
+    /// Adds a member, which knows no other member yet.
     pub fn add(&mut self, kind: Kind, flags: &[&str]) -> &mut Member {
         let name = format!("m{}", self.members.len());
         let mut member = Member::new(&name, kind, address::two_free(address::own()), self.folder.path());
@@ -59,7 +60,7 @@ impl Cluster {
         self.members.last_mut().expect("just added")
     }
 
-    /// Tells all of all.
+    /// Gives every member the list of all members.
     pub fn introduce(&mut self) {
         let pairs: Vec<_> =
             self.members.iter().map(|member| format!("{}={}", member.name, member.peer_url())).collect();
@@ -77,7 +78,7 @@ impl Cluster {
         }
     }
 
-    /// All run, and all know the leader.
+    /// Starts all members, and waits until all know the leader.
     pub fn start(kinds: &[Kind], flags: &[&str]) -> Self {
         Self::start_on(stage::alone(), kinds, flags)
     }
@@ -94,7 +95,7 @@ impl Cluster {
         Certificates::new(self.folder(), self.members.iter().map(|member| member.peer.ip()))
     }
 
-    /// Where everything of it is.
+    /// The directory with all files of the cluster.
     pub fn folder(&self) -> &Path {
         self.folder.path()
     }
@@ -103,7 +104,7 @@ impl Cluster {
         self.members.iter_mut().for_each(Member::start);
     }
 
-    /// SIGKILL to all that run, before the first of them is gone.
+    /// Sends SIGKILL to all running members at once.
     pub fn kill_all(&mut self) {
         for member in self.running() {
             self[member].signal(Signal::KILL);
@@ -120,12 +121,12 @@ impl Cluster {
         (0..self.members.len()).filter(|&member| self[member].kind == kind).collect()
     }
 
-    /// Indices of those that run.
+    /// Indices of the running members.
     pub fn running(&mut self) -> Vec<usize> {
         (0..self.members.len()).filter(|&member| self[member].is_running()).collect()
     }
 
-    /// Of these members; `None` if one of them does not answer.
+    /// The statuses of these members; `None` if one of them does not respond.
     pub fn statuses(&self, members: &[usize]) -> Option<Vec<Status>> {
         members.iter().map(|&member| self[member].door().status().ok()).collect()
     }
@@ -134,8 +135,8 @@ impl Cluster {
         until("an id", || self[member].door().status().ok()).id
     }
 
-    /// Asks whoever leads, an etcd by `etcdctl move-leader` and one of ours by `POST /leader/<id>`, until
-    /// this one does and all that run know it.
+    /// Requests a leadership transfer, from etcd with `etcdctl move-leader` and from raft_server with
+    /// `POST /leader/<id>`, until member `to` is the leader and all running members know it.
     ///
     /// # Panics
     /// If that fails more than [`TRANSFERS_FAILED_MAX`] times in this cluster.
@@ -171,8 +172,8 @@ impl Cluster {
         });
     }
 
-    /// Until all that run say that this is the cluster's version, which is that of the lowest release among the etcd
-    /// members.
+    /// Waits until all running members report this cluster version, which is the lowest release among the
+    /// etcd members.
     pub fn wait_for_version(&mut self, version: &str) {
         let decided = format!("\"etcdcluster\":\"{version}\"");
         for member in self.running() {
@@ -185,7 +186,7 @@ impl Cluster {
 
     // ---- waiting -------------------------------------------------------------------------------
 
-    /// Until this member has applied the name and the client URLs of every member.
+    /// Waits until this member has applied the name and the client URLs of every member.
     pub fn wait_until_published(&self, member: usize) {
         let for_peers = Door::new(self[member].kind, self[member].peer);
         until_so("the names of all members", || {
@@ -194,13 +195,13 @@ impl Cluster {
         });
     }
 
-    /// The leader whom all running members agree on, and whom all of them follow.
+    /// Waits for a leader that all running members agree on and follow.
     pub fn wait_for_leader(&mut self) -> usize {
         let running = self.running();
         self.wait_for_leader_among(&running)
     }
 
-    /// Whom these agree on, and who is one of them; the others may believe what they like.
+    /// Waits for a leader among these members that they agree on, ignoring all other members.
     pub fn wait_for_leader_among(&self, members: &[usize]) -> usize {
         until("a leader whom all know", || self.leader_among(members))
     }
@@ -213,8 +214,8 @@ impl Cluster {
         Some(members[at])
     }
 
-    /// What all that run say at a moment when they have applied the same and nothing is in flight. Another entry may
-    /// follow at any time: a member that came back tells of itself by one.
+    /// The statuses of all running members at a moment when they have applied the same entries and nothing is
+    /// in flight. Another entry may follow at any time: a restarted member publishes its attributes.
     pub fn wait_until_level(&mut self) -> Vec<Status> {
         let running = self.running();
         until("members that applied the same", || {
@@ -228,7 +229,7 @@ impl Cluster {
     /// The index of the last entry.
     ///
     /// # Panics
-    /// If two of ours that run applied different entries, or hold different keys.
+    /// If two running raft_server members applied different entries, or hold different keys.
     pub fn assert_digests_agree(&mut self) -> u64 {
         let (running, level) = (self.running(), self.wait_until_level());
         let ours = running.iter().zip(&level).filter(|&(&member, _)| self[member].kind == Kind::Raftring);

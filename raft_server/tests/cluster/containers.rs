@@ -79,7 +79,7 @@ fn the_recipe_for_containers_starts_a_cluster() {
     write_and_restart_one(&mut cluster);
 }
 
-/// What the recipe gives the server with this number, whose volume is a folder here.
+/// The arguments that the recipe gives the server with this number, whose volume is a directory here.
 fn arguments(number: usize, folder: &Path) -> Vec<String> {
     const VOLUME: &str = "/data";
     let commands = PAGE.replace("\\\n", " ");

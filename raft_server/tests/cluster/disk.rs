@@ -1,4 +1,4 @@
-//! A file system in an image, which can stand still, lose its power or be almost full.
+//! A file system in an image, which can freeze, lose power or be almost full.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -11,18 +11,18 @@ use crate::skip::{Need, skip};
 /// More than all members write; the image only takes what is used.
 const BYTES: u64 = 1 << 30;
 
-/// Nothing is written because it waited for long, in seconds: only what was synced is on the disk.
+/// The journal's commit interval in seconds, so long that only fsynced data is on the disk.
 const COMMIT_S: u32 = 3_600;
 
 /// It is unmounted when it is dropped.
 pub struct Disk {
     folder: PathBuf,
-    /// How often its power was cut: each time it goes on in another image.
+    /// The number of power cuts: each continues in a new image.
     cuts: usize,
 }
 
 impl Disk {
-    /// Everything of it is in `folder`. `None` where none can be mounted: the test is skipped.
+    /// Creates the disk in `folder`. `None` if it cannot be mounted: the test is skipped.
     pub fn new(folder: &Path) -> Option<Self> {
         let disk = Self { folder: folder.to_owned(), cuts: 0 };
         match disk.build() {
@@ -37,12 +37,12 @@ impl Disk {
     fn build(&self) -> Result<(), String> {
         std::fs::create_dir_all(self.mounted()).expect("a folder");
         File::create(self.image()).and_then(|file| file.set_len(BYTES)).expect("an image");
-        // All of the space is for everybody.
+        // No blocks are reserved for root.
         run(Command::new("mkfs.ext4").args(["-q", "-F", "-m", "0"]).arg(self.image()))?;
         self.mount()
     }
 
-    /// Where its files are.
+    /// The mount point.
     pub fn mounted(&self) -> PathBuf {
         self.folder.join("disk")
     }
@@ -66,18 +66,18 @@ impl Disk {
         path
     }
 
-    /// Whoever writes to it waits until the answer is dropped.
+    /// Blocks all writers until the result is dropped.
     pub fn freeze(&self) -> Frozen {
         run(Command::new("fsfreeze").arg("--freeze").arg(self.mounted())).expect("it is mounted");
         Frozen(self.mounted())
     }
 
-    /// It goes on with what was written to it; what the system had in memory for it is lost. Nobody may have
-    /// a file of it open.
+    /// Continues with the data that reached the disk; the page cache is lost. No file on the disk may be
+    /// open.
     pub fn cut_power(&mut self) {
         let before = self.image();
         self.cuts += 1;
-        // Unmounting writes what was in memory, but into the image of before.
+        // Unmounting writes the page cache back, but into the previous image.
         run(Command::new("cp").arg("--sparse=always").args([&before, &self.image()])).expect("copied");
         run(Command::new("umount").arg(self.mounted())).expect("nobody uses it");
         std::fs::remove_file(before).expect("it is unmounted");
@@ -96,7 +96,7 @@ impl Drop for Frozen {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // Where a test has failed members may use it still: it is gone when they are.
+        // After a failed test members may still use the disk: it is unmounted when they exit.
         let _ = run(Command::new("umount").arg("-l").arg(self.mounted()));
     }
 }

@@ -1,4 +1,4 @@
-//! The way in for clients of one member: one set of questions for both kinds of members.
+//! The client of one member, with the same requests for etcd and raft_server.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -17,7 +17,7 @@ use crate::wait::{LOOK, PATIENCE};
 /// Much longer than a server waits for a request; then the outcome is unknown.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// No success. A write may have been done all the same.
+/// A failed request. A write may still have been applied.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Failed(pub String);
 
@@ -52,7 +52,7 @@ impl Door {
         Self { tls: Some(tls), agent, ..self }
     }
 
-    /// To the same member, with connections of its own.
+    /// Another client of the same member, with separate connections.
     pub fn another(&self) -> Self {
         Self { agent: agent(self.timeout, self.tls.clone()), tls: self.tls.clone(), ..*self }
     }
@@ -90,7 +90,7 @@ impl Door {
         }
     }
 
-    /// How many keys went.
+    /// Returns how many keys were deleted.
     pub fn delete(&self, key: &str) -> Result<u64, Failed> {
         match self.kind {
             Kind::Raftring => {
@@ -124,8 +124,8 @@ impl Door {
         self.despite_an_election(|| self.get(key))
     }
 
-    /// Asks again as long as it fails during an election: that costs requests, and a machine that holds the leader
-    /// up for a second or two is enough for one. A failure under one leader is returned.
+    /// Retries as long as the request fails during an election: an election loses requests, and a machine
+    /// that stalls the leader for a second or two causes one. A failure under a stable leader is returned.
     pub fn despite_an_election<T, E>(&self, ask: impl Fn() -> Result<T, E>) -> Result<T, E> {
         let belief = || self.status().map(|status| (status.leader, status.term));
         let began = Instant::now();

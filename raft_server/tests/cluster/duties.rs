@@ -1,4 +1,4 @@
-//! What a leader of ours does for etcd members and their clients beside raft: it keeps their leases, and
+//! What a raft_server leader does for etcd members and their clients besides raft: it keeps their leases, and
 //! promotes their learners.
 
 use std::time::{Duration, Instant};
@@ -13,17 +13,17 @@ use crate::stage;
 use crate::tell::tell;
 use crate::wait::{until, until_so};
 
-/// Seconds of a lease that is to end: more than a busy machine holds up who renews it.
+/// The TTL of a lease that is meant to expire: longer than a busy machine stalls its renewals.
 const TTL_S: u64 = 8;
 
-/// Seconds of one that is not.
+/// The TTL of a lease that is not meant to expire.
 const LONG_TTL_S: u64 = 600;
 
-/// Renewed for so many times as long as it would have lasted.
+/// A lease is renewed for this many times its TTL.
 const LIVES: u32 = 2;
 
-/// Goal: clients of an etcd member keep leases alive, look at them, and lose their keys with them, while
-/// ours leads: the etcd asks the leader for each.
+/// Goal: clients of an etcd member renew leases, inspect them, and lose their keys with them, while
+/// raft_server is the leader: the etcd member forwards each request to the leader.
 ///
 /// Method: leases that were granted under either leader. One is renewed for twice its time and then left
 /// alone; another one lives on under both leaders until it is revoked.
@@ -93,8 +93,8 @@ fn grant(cluster: &Cluster, ttl_s: u64, key: &str) -> String {
     lease
 }
 
-/// Goal: `etcdctl member promote` through an etcd member makes a voter of a learner, whatever kind it is,
-/// while ours leads: the etcd asks the leader, who looks whether the learner has most of the log.
+/// Goal: `etcdctl member promote` through an etcd member promotes a learner of either kind while raft_server
+/// is the leader: the etcd member asks the leader, which checks whether the learner has most of the log.
 #[test]
 #[ignore = "long"]
 fn a_leader_of_ours_promotes_learners_of_either_kind() {
@@ -185,7 +185,7 @@ fn add_learner(cluster: &mut Cluster, kind: Kind) -> usize {
     at
 }
 
-/// Until it has most of the log; how often that was asked for.
+/// Retries the promotion until the learner has most of the log. Returns the number of attempts.
 fn promote(cluster: &Cluster, id: &str) -> usize {
     let mut tries = 0;
     until("a learner in step", || {

@@ -36,7 +36,7 @@ fn a_member_without_space_for_a_snapshot_goes_on() {
     };
     // More writes before the snapshot has failed would fill the disk where that takes long.
     (0..SNAPSHOT_COUNT).for_each(|_| write());
-    until_so("a snapshot that fails", || cluster[0].log().contains("the state could not be written"));
+    until_so("a snapshot that fails", || cluster[0].log().contains("the snapshot could not be written"));
     (0..5).for_each(|_| write());
     tell(format!("{written} values were written, the last 5 without space for a snapshot"));
 

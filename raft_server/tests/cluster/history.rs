@@ -1,4 +1,4 @@
-//! What clients asked and were told, and whether one register per key explains it.
+//! The requests and responses of clients, and whether they are linearizable with one register per key.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -9,7 +9,7 @@ use todc_utils::linearizability::history::History as Actions;
 use todc_utils::specifications::register::RegisterOperation::{self, Read, Write};
 use todc_utils::specifications::register::RegisterSpecification;
 
-/// No two writes of a history write the same.
+/// No two writes of a history write the same value.
 pub type Value = String;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -25,7 +25,7 @@ pub struct Operation {
     pub key: String,
     pub what: What,
     pub called: Instant,
-    /// `None`: nobody knows whether it was done, or will be. Only a write can be such.
+    /// `None` if the outcome is unknown, which is possible only for a write.
     pub returned: Option<Instant>,
 }
 
@@ -43,9 +43,9 @@ impl History {
     /// The checker is that of Wing, Gong and Lowe. It decides exactly, and three steps before it
     /// keep its answer exact:
     /// - Linearizability is local: a history is linearizable if and only if that of each key is.
-    /// - A write of unknown outcome whose value nobody read is left out. Any order without it is an
-    ///   order with it, for it may be taken as never done; in any order with it no read comes
-    ///   between it and the next write, for that read would have found its value.
+    /// - A write of unknown outcome whose value was never read is left out. Any order without it is an order
+    ///   with it, because it may count as never applied; in any order with it no read comes between it and
+    ///   the next write, because that read would have found its value.
     /// - A write of unknown outcome whose value was read is one that returns after everything else:
     ///   it was done at some time after its call, and that is all that is known.
     ///
@@ -82,8 +82,8 @@ impl History {
 
 type Event = (usize, Action<RegisterOperation<Option<Value>>>);
 
-/// Calls and returns of one key in the order of time. Each operation is a process of its own, for a
-/// client goes on after an operation of unknown outcome.
+/// Calls and returns of one key in the order of time. Each operation is a separate process, because a client
+/// continues after an operation of unknown outcome.
 fn actions(operations: &[&Operation]) -> Vec<Event> {
     let read: BTreeSet<&Value> = operations.iter().filter_map(|operation| operation.found()).collect();
     // (never returned, when, is a return, ...) sorts returns that never came behind everything.

@@ -1,4 +1,4 @@
-//! Members of ours that are added to a running cluster and removed from it.
+//! raft_server members that are added to a running cluster and removed from it.
 
 use std::collections::BTreeSet;
 
@@ -13,8 +13,8 @@ use crate::wait::{until, until_so};
 /// Keys that are there before it joins.
 const KEYS: usize = 100;
 
-/// Goal: `etcdctl member add` and a raft server of ours with `--initial-cluster-state existing` make one
-/// member more; `etcdctl member remove` ends it: it says why, and by its exit status.
+/// Goal: `etcdctl member add` and a raft_server with `--initial-cluster-state existing` add a member; after
+/// `etcdctl member remove` it exits, and says why in its log and its exit status.
 ///
 /// Method: the first is removed while it leads, the second while it follows. The third is dead meanwhile,
 /// so that it can learn of its removal from others alone: they answer 410.
@@ -34,7 +34,7 @@ fn a_member_of_ours_joins_at_run_time_and_learns_that_it_was_removed() {
     }
 }
 
-/// What one does while it is removed.
+/// The state of a member while it is removed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Fate {
     Leads,
@@ -42,7 +42,7 @@ enum Fate {
     IsDead,
 }
 
-/// Adds one, starts it, and sees it follow and lead; its index.
+/// Adds a member, starts it, and checks that it follows and leads. Returns its index.
 pub fn join(cluster: &mut Cluster) -> usize {
     let joins = cluster.add(Raftring, &PATIENT);
     joins.state = "existing";
@@ -85,7 +85,7 @@ fn assert_listed(cluster: &Cluster, id: &str, name: &str) {
     });
 }
 
-/// Removes one that leads, and sees it end with a word and a status of its own.
+/// Removes a member, and checks that it exits with a log message and a distinct status.
 fn remove(cluster: &mut Cluster, member: usize, fate: Fate) {
     let id = format!("{:x}", cluster.id(member));
     if fate == Fate::Follows {

@@ -1,4 +1,4 @@
-//! Clients that write and read without a pause, through whichever member answers them.
+//! Clients that write and read without a pause, through whichever member responds.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Mutex;
@@ -68,7 +68,7 @@ impl Load {
         self.stopped.store(true, Ordering::Relaxed);
     }
 
-    /// One client's life, in a thread of its own. `number` tells it from the others.
+    /// Runs one client, on its own thread. `number` identifies the client.
     pub fn run_client(&self, number: usize, doors: &[Door]) {
         let mut client =
             Client { number, writes: 0, door: number % doors.len(), history: History::default() };
@@ -118,7 +118,7 @@ fn last_reads<'a>(door: &Door, keys: impl Iterator<Item = &'a String>) -> Result
 
 struct Client {
     number: usize,
-    /// That were begun.
+    /// The writes that were started.
     writes: usize,
     /// The member that it asks.
     door: usize,
@@ -126,7 +126,7 @@ struct Client {
 }
 
 impl Client {
-    /// Every fourth to a register, the others to a key of its own. True if it was acknowledged.
+    /// Every fourth write goes to a register, the others to a unique key. True if the write was acknowledged.
     fn write(&mut self, doors: &[Door]) -> bool {
         let key = match self.writes % 4 {
             0 => self.register(),
@@ -160,7 +160,7 @@ impl Client {
         format!("register-{}", (self.writes / 4 * 5 + self.number) % REGISTERS)
     }
 
-    /// Who failed is not asked next.
+    /// After a failure the client switches to another member.
     fn mind<T>(&mut self, outcome: &Result<T, Failed>, doors: usize) {
         if outcome.is_err() {
             self.door = (self.door + 1) % doors;
@@ -176,7 +176,7 @@ pub fn run<T>(load: &Load, clients: usize, doors: &[Door], meanwhile: impl FnOnc
             let doors: Vec<_> = doors.iter().map(Door::another).collect();
             scope.spawn(move || load.run_client(number, &doors));
         }
-        // Where a test fails, clients without a goal would go on for ever, and nobody would learn of it.
+        // If a test fails, clients without a goal would run forever, and the failure would never be reported.
         catch_unwind(AssertUnwindSafe(meanwhile)).unwrap_or_else(|panic| {
             load.stop();
             resume_unwind(panic)

@@ -1,4 +1,4 @@
-//! Members whose disk has lost what they had promised.
+//! Members whose disk has lost data that they had acknowledged.
 
 use std::fs;
 
@@ -14,9 +14,9 @@ use crate::torn;
 /// Goal: a member that would vote twice, or has lost entries which it had acknowledged, does not start; and
 /// what it advises helps.
 ///
-/// Method: a record in the middle of its log is damaged; then its folder is gone. It is removed, and a new one
-/// added in its place, which loses its folder, too. The etcd members know of the first by its client URL, and of the
-/// second by its name.
+/// Method: a record in the middle of a member's log is damaged; then its data directory is deleted. The
+/// member is removed, and a new member added in its place, which loses its data directory too. The etcd
+/// members recognise the first by its client URL, and the second by its name.
 #[test]
 #[ignore = "long"]
 fn a_member_that_lost_what_it_promised_does_not_start_and_is_replaced() {
@@ -42,7 +42,7 @@ fn a_member_that_lost_what_it_promised_does_not_start_and_is_replaced() {
         cluster[lost].state = state;
         assert_refuses_to_start(&mut cluster, lost, "its log is not here");
     }
-    // What an etcd hands on to a leader that is dead, it waits for in vain.
+    // An etcd member waits in vain for a request that it has forwarded to a dead leader.
     cluster.wait_for_leader();
     change_members(&cluster, 0, &["remove", &id]);
     let joined = join(&mut cluster);

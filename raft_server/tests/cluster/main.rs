@@ -1,4 +1,5 @@
-//! Members in processes of their own: raft servers of ours alone, and among real etcd members.
+//! Members in separate processes: raft_server members alone, and among real etcd members. In these tests
+//! "ours" means a raft_server member.
 //!
 //! | what | tests |
 //! |---|---|

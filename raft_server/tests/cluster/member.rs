@@ -13,7 +13,7 @@ use crate::process::Process;
 use crate::seccomp::without_io_uring;
 use crate::wait::until;
 
-/// Free, because each member has an address of its own.
+/// Always free, because each member has its own address.
 const SECOND_PORT: u16 = 2380;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -56,7 +56,7 @@ pub struct Member {
     pub io_uring_error: Option<i32>,
     /// A command of the shell that runs in its process first, such as `ulimit`.
     pub shell: Option<String>,
-    /// A folder for its data, if they are not where its log is.
+    /// A directory for its data, if that is not in the directory of its log.
     pub disk: Option<PathBuf>,
     folder: PathBuf,
     process: Option<Process>,
@@ -140,7 +140,7 @@ impl Member {
         self.folder.join(format!("{}.log", self.name))
     }
 
-    /// Everything it logged, in all its lives.
+    /// Everything that the member has logged, over all restarts.
     pub fn log(&self) -> String {
         String::from_utf8_lossy(&std::fs::read(self.log_path()).unwrap_or_default()).into_owned()
     }
@@ -150,7 +150,8 @@ impl Member {
     /// Starts it; the second time it finds the data that it left.
     pub fn start(&mut self) {
         assert!(self.process.is_none(), "{} runs", self.name);
-        // The kernel gives it back late after a kill; on a busy machine, later than a member waits for it.
+        // The kernel releases the address late after a kill; on a busy machine, later than a member waits for
+        // it.
         if self.namespace.is_none() {
             until(format_args!("the address of {}", self.name), || TcpListener::bind(self.peer).ok());
         }
@@ -225,13 +226,13 @@ impl Member {
         self.process.as_ref().expect("it runs").signal(signal);
     }
 
-    /// SIGTERM: it ends in order.
+    /// SIGTERM: a graceful shutdown.
     pub fn terminate(&mut self) -> ExitStatus {
         self.signal(Signal::TERM);
         self.wait()
     }
 
-    /// How it ended by itself.
+    /// Waits until the member exits by itself.
     pub fn wait(&mut self) -> ExitStatus {
         self.process.take().expect("it runs").wait()
     }

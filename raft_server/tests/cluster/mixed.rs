@@ -105,7 +105,7 @@ impl Scene {
         }
     }
 
-    /// Each of ours leads, moved to it by whoever leads, and gives leadership back by its endpoint.
+    /// Leadership is transferred to each raft_server member, which gives it back through its endpoint.
     fn lead_in_turn(&mut self) {
         let etcd = self.cluster.of(Etcd)[0];
         for ours in self.cluster.of(Raftring) {
@@ -128,7 +128,7 @@ impl Scene {
         }
     }
 
-    /// Two of three go on without each of them.
+    /// Kills each member in turn; the other two continue.
     fn kill_in_turn(&mut self) {
         for member in 0..self.cluster.members.len() {
             self.cluster[member].kill();
@@ -138,7 +138,7 @@ impl Scene {
         }
     }
 
-    /// Until one of ours is elected in its place.
+    /// Kills the leading etcd member until a raft_server member is elected in its place.
     fn kill_a_leading_etcd(&mut self) {
         let etcd = self.cluster.of(Etcd)[0];
         for kill in 1..=KILLS_MAX {
@@ -229,8 +229,8 @@ fn an_etcd_away_for_longer_than_the_snapshot_count_follows_a_leader_of_ours() {
     tell(format!("the etcd followed on over 2,000 writes; {keys} keys are on all"));
 }
 
-/// Goal: a leader of ours that an etcd follower needs a snapshot of, which it cannot make, hands leadership
-/// to an etcd member that can.
+/// Goal: a raft_server leader transfers leadership to an etcd member when an etcd follower needs a snapshot,
+/// which only etcd can make.
 ///
 /// Method: while an etcd leads and another one is away, both the leader and ours compact their logs past it.
 /// Then ours leads, and the one that was away comes back.

@@ -1,5 +1,5 @@
-//! A network of its own for each member: a namespace, one link to the bridge where peers meet, and one
-//! to the test, which is the members' client.
+//! A separate network for each member: a namespace, one link to the peers' bridge, and one link to the test,
+//! which is the members' client.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::{Command, Stdio};
@@ -63,7 +63,7 @@ impl Network {
         ip(&format!("link set {name} up"))
     }
 
-    /// Its packets reach no peer any more and none reach it; nobody is told. Its clients still reach it.
+    /// Silently drops all packets between this member and its peers. Its clients still reach it.
     pub fn cut(&self, member: usize) {
         ip(&format!("link set {} nomaster", self.peer_link(member))).expect("it was linked");
     }

@@ -20,13 +20,13 @@ const CUTS: [Duration; 2] = [Duration::from_millis(3_500), Duration::from_secs(8
 /// Requests at a time to the member that is cut off, of each kind.
 const ATTEMPTS: usize = 8;
 
-/// For them. The member has noticed long before that it leads nobody, and has elected nobody.
+/// The timeout of these requests. The member has noticed long before that it has no followers and no leader.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Writes to the majority meanwhile.
 const WRITES: usize = 200;
 
-/// What parts members.
+/// How members are partitioned.
 enum Knife {
     /// Packets vanish.
     Network(Network),
@@ -61,10 +61,10 @@ impl Knife {
     }
 }
 
-/// Goal: who is cut off accepts no write and answers no read, the majority goes on, and once the
-/// members reach each other again all are one cluster within two election timeouts.
+/// Goal: a partitioned member accepts no write and serves no read, the majority continues, and within two
+/// election timeouts after the partition heals all members are one cluster again.
 ///
-/// Method: a namespace a member, and its port taken from the bridge: packets vanish, nobody is told.
+/// Method: a namespace per member, whose port is removed from the bridge: packets are dropped silently.
 #[test]
 #[ignore = "long"]
 fn a_member_whose_packets_vanish_accepts_nothing_and_is_back_within_two_election_timeouts() {
@@ -103,9 +103,9 @@ fn part_and_mend(cluster: &mut Cluster, knife: &Knife) {
     assert!(median < 2 * ELECTION_TIMEOUT, "{healing:?}");
 }
 
-/// One partition: how long it took, after its end, until who was cut off served a read of what was
-/// written last, for which it must know the leader, reach it, and have caught up. The time that the majority needed for
-/// these writes is subtracted, because catching up takes as much longer on a slow machine as they do.
+/// One partition. Returns the time from its end until the partitioned member served a read of the last write,
+/// for which it must know the leader, reach it, and have caught up. The time that the majority needed for
+/// these writes is subtracted, because a slow machine delays catching up by as much.
 fn cut_off(cluster: &Cluster, knife: &Knife, member: usize, lasts: Duration, name: &str) -> Duration {
     let others: Vec<_> = (0..cluster.members.len()).filter(|&other| other != member).collect();
     knife.cut(cluster, member);

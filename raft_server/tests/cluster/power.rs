@@ -1,4 +1,5 @@
-//! What members promise is on their disks, which no kill shows: the system writes what a dead process left.
+//! What members acknowledge is durable. A kill cannot show that: the kernel writes back what a dead process
+//! left in the page cache.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -19,9 +20,9 @@ const CUTS: usize = 4;
 /// Goal: no member promises what is not on its disk: what was acknowledged is there after the power of all
 /// was cut at once.
 ///
-/// Method: the members' data are on a file system of their own, which writes nothing but what is synced. All
-/// members are killed while clients write, and go on with what that disk has. The history, with a last read
-/// of every key, is checked.
+/// Method: the members' data is on a separate file system, which writes only what is fsynced. All members are
+/// killed while clients write, and restart from what that disk has. The history, with a last read of every
+/// key, is checked.
 #[test]
 #[ignore = "long"]
 fn all_members_without_power_at_once_lose_nothing_that_was_acknowledged() {
@@ -64,10 +65,10 @@ fn followers_whose_disk_stands_still_acknowledge_nothing() {
     assert_eq!(acknowledged, 0);
 }
 
-/// Goal: a leader that cannot save does not keep the others from leading.
+/// Goal: a leader that cannot persist its log does not keep the others from leading.
 ///
-/// Method: its disk stands still while several clients write to it, so that it saves in the background. A write at
-/// another member must be acknowledged before the disk goes on.
+/// Method: the leader's disk freezes while several clients write to it, so that its log writes are
+/// asynchronous. A write at another member must be acknowledged before the disk thaws.
 #[test]
 #[ignore = "long"]
 fn a_leader_whose_disk_stands_still_is_replaced() {

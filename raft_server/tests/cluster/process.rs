@@ -1,4 +1,4 @@
-//! A program in a process of its own, and what it logged.
+//! A child process, and its log.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -47,7 +47,7 @@ impl Process {
         let _ = self.child.wait();
     }
 
-    /// How it ended by itself, or by a signal that it minds.
+    /// Waits until the process exits, by itself or on a signal that it handles.
     pub fn wait(&mut self) -> ExitStatus {
         until(format_args!("the end of {}", self.name), || self.child.try_wait().expect("our child"))
     }

@@ -1,4 +1,4 @@
-//! A data folder that the first release has written.
+//! A data directory that the first release has written.
 
 use std::fs;
 use std::path::Path;

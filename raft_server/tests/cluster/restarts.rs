@@ -1,4 +1,4 @@
-//! All members at once: killed in the middle of everything, or ended in order.
+//! All members at once: killed at any point, or shut down gracefully.
 
 use crate::alone::print_and_check;
 use crate::cluster::Cluster;
@@ -62,7 +62,7 @@ pub fn kill_all_under_load(
     cluster.assert_digests_agree()
 }
 
-/// Goal: SIGTERM ends a member in order, with status 0; all of them come back as they were.
+/// Goal: SIGTERM shuts a member down gracefully, with status 0; all members come back as they were.
 #[test]
 #[ignore = "long"]
 fn members_that_are_ended_in_order_come_back_as_they_were() {
@@ -77,7 +77,7 @@ fn members_that_are_ended_in_order_come_back_as_they_were() {
     }
     cluster.start_all();
     cluster.wait_for_leader();
-    // A new leader adds an entry of its own, which changes no key.
+    // A new leader appends an empty entry, which changes no key.
     until_so("the new leader's entry", || cluster.assert_digests_agree() > applied);
     let after = cluster.statuses(&[0]).expect("it runs").remove(0);
     assert_eq!((before.revision, &before.kv_digest), (after.revision, &after.kv_digest));
@@ -114,7 +114,7 @@ fn a_member_away_for_longer_than_the_log_comes_back_by_a_snapshot_of_ours() {
     let lines: Vec<_> = log.lines().filter(|line| line.to_lowercase().contains("snapshot")).collect();
     println!("the one that was away said: {lines:#?}");
     tell(format!("three logs of {applied} entries agree, of which one came by a snapshot"));
-    assert!(log.contains("the state is that of the snapshot"), "{lines:?}");
+    assert!(log.contains("installed the snapshot"), "{lines:?}");
 }
 
 /// A leader keeps its log for members of whom it does not know yet that they are ours.

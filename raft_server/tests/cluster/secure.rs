@@ -46,14 +46,14 @@ fn members_and_clients_check_each_others_certificates() {
 
     certificates.renew();
     until_so("the new certificate for members", || {
-        lines(&cluster, 1, "certificates for members were read again") > 0
+        lines(&cluster, 1, "certificates for members were reloaded") > 0
     });
     cluster[2].kill();
     cluster.wait_for_leader();
     cluster[2].start();
     cluster.wait_for_leader();
     write_through_all(&cluster, "renewed");
-    let renewals = || lines(&cluster, 1, "certificate for clients was read again");
+    let renewals = || lines(&cluster, 1, "certificate for clients was reloaded");
     until_so("the new certificate for clients", || cluster[1].door().status().is_ok() && renewals() > 0);
     assert_eq!(renewals(), 1);
     assert_eq!(lines(&cluster, 1, "sent no certificate"), 1);

@@ -1,4 +1,5 @@
-//! Who has the machine: a cluster that works has it alone, those that wait most of the time share it.
+//! Shares the machine between tests: a busy cluster has it exclusively, and clusters that mostly wait share
+//! it.
 
 use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 

@@ -1,4 +1,4 @@
-//! What a test has counted, for whoever runs it.
+//! Prints what a test has counted.
 
 use std::io::Write;
 
@@ -6,6 +6,6 @@ use std::io::Write;
 pub fn tell(counted: impl AsRef<str>) {
     let thread = std::thread::current();
     let line = format!("{}: {}\n", thread.name().unwrap_or("a test"), counted.as_ref());
-    // Nobody who reads it is missed.
+    // A closed stdout is not an error.
     let _ = std::io::stdout().write_all(line.as_bytes());
 }

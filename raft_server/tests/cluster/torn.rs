@@ -1,4 +1,4 @@
-//! What a disk holds of a write that the machine did not live to end.
+//! Torn and corrupt writes in a member's log.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -43,14 +43,14 @@ pub fn damage(data: &Path) {
     fs::write(path, bytes).expect("it can be written");
 }
 
-/// The first seven bytes of a record tell its length, and zeros lie behind the last.
+/// The first seven bytes of a record hold its length, and zeros follow the last record.
 fn record_bytes(rest: &[u8]) -> Option<usize> {
     let head = rest.first_chunk().map_or(0, |head| u64::from_be_bytes(*head));
     let bytes = usize::try_from(head >> 8).expect("64 bits");
     (bytes > 0 && bytes <= rest.len()).then_some(bytes)
 }
 
-/// All files below a folder.
+/// All files below a directory.
 pub fn files(folder: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(folder).expect("a folder").map(|entry| entry.expect("an entry").path());
     entries.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()

@@ -64,7 +64,7 @@ fn a_first_start_that_fails_because_of_an_address_can_be_corrected() {
     cluster[0].flags.clear();
     cluster[0].start();
     cluster.wait_for_leader();
-    assert!(!cluster[0].log().contains("flags for a new one are without effect"));
+    assert!(!cluster[0].log().contains("the flags for a new member have no effect"));
 }
 
 /// Goal: a member that has its data starts whatever `--initial-cluster` says, as an etcd does.

@@ -1,4 +1,4 @@
-//! Waiting for what must come, with a deadline.
+//! Waits for conditions, with a deadline.
 
 use std::fmt::Display;
 use std::time::{Duration, Instant};
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 /// follow on. A test that waits for so long fails.
 pub const PATIENCE: Duration = Duration::from_secs(180);
 
-/// Between two looks. It proves nothing; it leaves the processor to those who are waited for.
+/// The polling interval. No result depends on it; it leaves the CPU to the members.
 pub const LOOK: Duration = Duration::from_millis(5);
 
 /// What `look` finds, as soon as it finds something.
@@ -25,7 +25,7 @@ pub fn until<T>(what: impl Display, mut look: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// Until it is so.
+/// Waits until `is_so` returns true.
 pub fn until_so(what: impl Display, mut is_so: impl FnMut() -> bool) {
     until(what, || is_so().then_some(()));
 }

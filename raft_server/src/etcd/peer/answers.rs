@@ -1,4 +1,4 @@
-//! Answers to members, in etcd's form.
+//! Responses to other members, in etcd's format.
 
 use std::time::Instant;
 
@@ -15,24 +15,24 @@ use crate::etcd::rpc::{LeaseKeepAliveResponse, LeaseTimeToLiveResponse};
 use crate::etcd::version::ClusterVersion;
 use crate::state::{Refusal, Reply, State};
 
-/// The data for answers.
+/// The state that responses are built from.
 #[derive(Debug)]
 pub(crate) struct View<'a> {
     pub(crate) cluster: ClusterId,
-    /// The release that this member stands for; `None` while that is not known.
+    /// The etcd release that this member emulates; `None` while that is not known.
     pub(crate) release: Option<ClusterVersion>,
-    /// The field of `/version` that only members of our kind have.
+    /// The field of `/version` that only raft_server members have.
     pub(crate) own: Option<&'a serde_json::Value>,
     pub(crate) state: &'a State,
-    /// The first members of a new cluster, while the state has none.
+    /// The initial members of a new cluster, while the state has no members.
     pub(crate) founders: &'a [Member],
-    /// Of a leader that has applied an entry of its own term, and all that it knew to be committed when the
-    /// question came.
+    /// Set only at a leader that has applied an entry of its own term, and everything that it knew to be
+    /// committed when the request arrived.
     pub(crate) leases: Option<&'a mut LeaseClock>,
 }
 
-/// The answer to all but `Question::Promote`, which is 500 here. Also returns the id of a renewed lease whose last
-/// checkpoint is outdated: propose `request::lease_checkpoint` for it.
+/// The response to every request except `Question::Promote`, which gets 500 here. Also returns the id of a
+/// renewed lease whose last checkpoint is outdated: propose `request::lease_checkpoint` for it.
 pub(crate) fn answer(question: &Question, now: Instant, view: &mut View<'_>) -> (Answer, Option<i64>) {
     let answer = match *question {
         Question::Members => members(view),
@@ -49,7 +49,7 @@ pub(crate) fn answer(question: &Question, now: Instant, view: &mut View<'_>) -> 
 
 /// The body for `GET /version`.
 pub(crate) fn version_json(view: &View<'_>) -> String {
-    // A leader of etcd that cannot read a release waits with the cluster's version.
+    // An etcd leader that cannot parse a member's release postpones its decision on the cluster version.
     let text = |version: Option<ClusterVersion>| {
         version.map_or_else(|| "not_decided".to_owned(), |it| it.to_string())
     };
@@ -71,7 +71,7 @@ fn keep_alive(lease: i64, now: Instant, view: &mut View<'_>) -> (Answer, Option<
             (protobuf(response.encode_to_vec()), checkpointed.then_some(lease))
         }
         Renewal::NotFound => (text(404, "lease not found"), None),
-        // The client repeats the request, and then the lease is gone.
+        // The client retries the request, and then the lease is gone.
         Renewal::Expired => (not_primary(400), None),
     }
 }
@@ -89,11 +89,11 @@ fn time_to_live(id: i64, keys: bool, now: Instant, view: &View<'_>) -> Answer {
     protobuf(LeaseInternalResponse { time_to_live: Some(response) }.encode_to_vec())
 }
 
-/// Whether a leader may propose that this learner votes. `in_sync`: it has nine tenths of the leader's log;
-/// `None` if this member does not lead.
+/// Whether a leader may propose to promote this learner. `in_sync` says whether the learner has nine tenths
+/// of the leader's log; it is `None` if this member is not the leader.
 ///
 /// # Errors
-/// The answer.
+/// The error response.
 pub(crate) fn check_promotion(member: u64, in_sync: Option<bool>, view: &View<'_>) -> Result<(), Answer> {
     let Some(in_sync) = in_sync else { return Err(of_cluster(not_leader(), view.cluster)) };
     let refused = match view.state.member(member) {
@@ -108,7 +108,7 @@ pub(crate) fn check_promotion(member: u64, in_sync: Option<bool>, view: &View<'_
     Err(of_cluster(refused, view.cluster))
 }
 
-/// The answer to a promotion when its entry is applied.
+/// The response to a promotion when its entry is applied.
 pub(crate) fn promoted(reply: &Reply, view: &View<'_>) -> Answer {
     match reply {
         Reply::Refused(refusal) => of_cluster(refused(*refusal), view.cluster),
@@ -116,7 +116,7 @@ pub(crate) fn promoted(reply: &Reply, view: &View<'_>) -> Answer {
     }
 }
 
-/// etcd's condition for one more voter: most voters have published their names.
+/// etcd's condition for one more voter: a majority of the voters have published their names.
 fn most_are_started(state: &State) -> bool {
     let voters = state.members().filter(|member| !member.is_learner);
     let (count, started) = voters
@@ -137,7 +137,7 @@ fn not_leader() -> Answer {
     text(500, "etcdserver: not leader")
 }
 
-/// An etcd member repeats the request after this answer, at other members, too.
+/// After this response an etcd member retries the request, also at other members.
 fn not_primary(status: u16) -> Answer {
     text(status, "not a primary lessor")
 }

@@ -7,46 +7,47 @@ use crate::state::State;
 
 /// The deadlines of all leases, while this member leads.
 ///
-/// A new leader gives each lease its whole time again, and an election's on top: it cannot know when the
-/// last one was renewed.
+/// A new leader gives each lease its whole TTL again, plus an election timeout: it cannot know when a lease
+/// was last renewed.
 #[derive(Debug, Default)]
 pub(crate) struct LeaseClock {
     deadlines: HashMap<i64, Deadline>,
-    /// When each one is to be revoked.
+    /// When each lease is to be revoked.
     queue: BTreeSet<(Instant, i64)>,
 }
 
 #[derive(Debug)]
 struct Deadline {
     ends: Instant,
-    /// Its place in the queue: `ends`, or when its revocation is proposed again.
+    /// The lease's position in the queue: `ends`, or when its revocation is proposed again.
     queued: Instant,
 }
 
 /// The result of a renewal.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Renewal {
-    /// `checkpointed`: the log says how much was left, which the next leader would use.
+    /// `checkpointed` is true if the log has a remaining TTL, which the next leader would use.
     Renewed {
         ttl_s: i64,
         checkpointed: bool,
     },
     NotFound,
-    /// Too late: its revocation is proposed.
+    /// The lease has expired, and its revocation is proposed.
     Expired,
 }
 
-/// Revocations proposed at once; etcd's own bound for a second.
+/// Limit on the revocations proposed at once; etcd's limit per second.
 const REVOCATIONS_MAX: usize = 1_000;
 
-/// A proposal can get lost. etcd's own pause.
+/// The retry interval for a revocation, whose proposal can be lost. The same as etcd's.
 const REVOKE_AGAIN: Duration = Duration::from_secs(3);
 
 /// Short enough to be added to any `Instant`.
 const TTL_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
 
 impl LeaseClock {
-    /// This member leads, and has applied the first entry of its term. `extend`: an election timeout.
+    /// Call this when this member is the leader and has applied the first entry of its term. `extend` is an
+    /// election timeout.
     pub(crate) fn start(state: &State, extend: Duration, now: Instant) -> Self {
         let mut clock = Self::default();
         for (id, lease) in state.leases() {
@@ -78,7 +79,7 @@ impl LeaseClock {
         Renewal::Renewed { ttl_s: lease.ttl_s, checkpointed: lease.remaining_s > 0 }
     }
 
-    /// Seconds until it ends, below 0 after that; `None` if it is not known.
+    /// Seconds until the lease expires, negative afterwards; `None` if the lease is unknown.
     pub(crate) fn remaining_s(&self, id: i64, now: Instant) -> Option<i64> {
         let ends = self.deadlines.get(&id)?.ends;
         let whole = |duration: Duration| i64::try_from(duration.as_secs()).unwrap_or(i64::MAX);

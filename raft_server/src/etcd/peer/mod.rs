@@ -1,5 +1,5 @@
-//! HTTP requests between members beside raft, on the peer URL (protocol section 16), and the duties of a leader:
-//! to end leases, and to raise the cluster's version.
+//! HTTP requests between members other than raft's, on the peer URL (protocol section 16), and the duties of
+//! a leader: expiring leases, and raising the cluster version.
 //!
 //! ```text
 //!   any thread     read(request) -> Question, or the answer to an invalid request
@@ -8,8 +8,8 @@
 //!                  when its entry is applied: promoted(view, reply) -> Answer
 //! ```
 //!
-//! An etcd member sends requests for leases to the leader, and a 404 means "there is no such lease": a member that
-//! does not lead, or has not applied all it knows to be committed, must not answer that.
+//! An etcd member sends lease requests to the leader, and a 404 means "there is no such lease". A member that
+//! is not the leader, or has not applied everything that it knows to be committed, must not respond with 404.
 
 mod answers;
 pub(crate) mod leases;

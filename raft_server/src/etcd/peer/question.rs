@@ -1,4 +1,4 @@
-//! Requests on the peer URL, read.
+//! Parses requests on the peer URL.
 
 use prost::Message as _;
 use raftring::routes::{Answer, Request};
@@ -16,18 +16,18 @@ pub(crate) enum Question {
     Version,
     /// `GET /downgrade/enabled`
     DowngradeEnabled,
-    /// `POST /leases`: of a leader.
+    /// `POST /leases`, to the leader.
     KeepAlive { lease: i64 },
-    /// `POST /leases/internal`: of a leader.
+    /// `POST /leases/internal`, to the leader.
     TimeToLive { lease: i64, keys: bool },
-    /// `POST /members/promote/<id>`: of a leader.
+    /// `POST /members/promote/<id>`, to the leader.
     Promote { member: u64 },
 }
 
-/// Reads a request.
+/// Parses a request.
 ///
 /// # Errors
-/// The answer to one that cannot be read, or is for nothing that is served.
+/// The response to a request that cannot be parsed, or whose path is not served.
 pub(crate) fn read(request: &Request) -> Result<Question, Answer> {
     read_parts(&request.method, &request.path, &request.body)
 }

@@ -1,11 +1,11 @@
-//! A leader raises the cluster's version as far as all members can follow.
+//! A leader raises the cluster version as far as all members support.
 
 use crate::etcd::version::ClusterVersion;
 use crate::state::State;
 
-/// What to propose, given what the other members said, if anything: `request::cluster_version`.
-/// `release` is asked for the release of each; `None` of one is enough to wait with all but the first version of a new
-/// cluster. A downgrade is left to a leader of etcd.
+/// The version to propose with `request::cluster_version`, if any. `release` returns the release that each
+/// member reported. If any release is `None`, nothing is proposed except the first version of a new cluster.
+/// A downgrade is left to an etcd leader.
 pub(crate) fn to_propose(
     state: &State,
     this: u64,

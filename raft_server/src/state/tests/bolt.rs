@@ -1,4 +1,4 @@
-//! The reader of bbolt's files, on files that are made here: small, and every way wrong.
+//! The bbolt reader, on small generated files with every kind of corruption.
 
 use std::io::Write;
 use std::path::PathBuf;

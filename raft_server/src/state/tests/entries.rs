@@ -1,4 +1,4 @@
-//! Entries, made short.
+//! Helpers that build and apply entries.
 
 use bytes::Bytes;
 use prost::Message;

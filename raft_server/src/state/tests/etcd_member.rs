@@ -1,5 +1,4 @@
-//! Against a real member of etcd: what it wrote into its log makes the same state here, and so does its
-//! database.
+//! Against a real etcd member: its log produces the same state here, and so does its database.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
@@ -22,7 +21,7 @@ use crate::etcd::releases::{Release, Releases};
 use crate::etcd::request;
 use crate::state::State;
 
-/// One member alone, in a directory of its own.
+/// A single etcd member, in its own directory.
 struct Etcd {
     child: Child,
     dir: tempfile::TempDir,
@@ -236,7 +235,7 @@ impl Dice {
         }
     }
 
-    /// Mostly one that ends.
+    /// A random alarm request, mostly a deactivation.
     fn alarm(&mut self) -> Value {
         let action = if self.below(4) == 0 { "ACTIVATE" } else { "DEACTIVATE" };
         json!({"action": action, "memberID": 1, "alarm": "NOSPACE"})
@@ -328,7 +327,7 @@ fn leases_of(state: &State) -> BTreeMap<i64, (i64, Vec<Vec<u8>>)> {
     state.leases().map(|(id, lease)| (id, (lease.ttl_s, keys(lease)))).collect()
 }
 
-/// The newest of the files in which etcd keeps the second version's store: its index, and the store.
+/// The newest snapshot of etcd's v2 store: its index, and the store.
 fn newest_v2_store(member_dir: &Path) -> (u64, Vec<u8>) {
     #[derive(Clone, PartialEq, Message)]
     struct File {
@@ -346,7 +345,7 @@ fn newest_v2_store(member_dir: &Path) -> (u64, Vec<u8>) {
     (index, snapshot.data.unwrap_or_default().to_vec())
 }
 
-/// Its own members, version and digest apart, two states are the same.
+/// Asserts that two states are equal, apart from members, version and digest.
 fn assert_same(one: &State, other: &State) {
     assert_eq!(rows_of(one), rows_of(other));
     assert_eq!(leases_of(one), leases_of(other));
@@ -472,7 +471,8 @@ fn what_is_proposed_is_what_a_member_of_etcd_proposes() {
     let other_url = "http://127.0.0.1:2".to_owned();
     let hex = format!("{learner_id:x}");
     etcd.etcdctl(&["member", "update", &hex, "--peer-urls", &other_url]).expect("an update");
-    // Refused when it is proposed, for the learner is not in step: the form of a promotion is seen elsewhere.
+    // Refused when it is proposed, because the learner is not in sync: another test checks the format of a
+    // promotion.
     assert!(etcd.etcdctl(&["member", "promote", &hex]).is_err());
     etcd.etcdctl(&["member", "remove", &hex]).expect("a removal");
     let saved = etcd.dir.path().join("saved.db");

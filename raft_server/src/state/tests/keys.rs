@@ -131,7 +131,7 @@ fn a_transaction_compares_first_and_has_one_revision() {
     let mut state = State::new();
     apply(&mut state, put("a", "1").into());
     let inner = TxnRequest {
-        // Of before: the outer put does not count.
+        // Compares the state before the transaction: the outer put does not count.
         compare: vec![equal("a", CompareTarget::Value, TargetUnion::Value(bytes("1")))],
         success: vec![Op::Put(put("c", "inner")).into()],
         failure: vec![Op::Put(put("d", "inner")).into()],
@@ -162,7 +162,7 @@ fn a_transaction_that_cannot_be_done_is_not_begun() {
     let put_a = || Op::Put(put("a", "1")).into();
     let txn = TxnRequest { success: vec![put_a(), Op::Put(lease).into()], ..TxnRequest::default() };
     assert_eq!(apply(&mut state, txn.into()), Reply::Refused(Refusal::LeaseNotFound));
-    // Outer questions are dropped by members that were not asked, inner ones are not.
+    // Members that did not receive the request skip top-level reads, but not nested reads.
     let future = || Op::Range(RangeRequest { revision: 99 }).into();
     let inner = TxnRequest { success: vec![future()], ..TxnRequest::default() };
     let txn = TxnRequest { success: vec![put_a(), Op::Txn(inner).into()], ..TxnRequest::default() };

@@ -206,7 +206,7 @@ fn a_change_that_the_members_have_already_is_told_to_raft() {
     }
 }
 
-/// The second version's store, without what is not read.
+/// The v2 store, without the parts that are not read.
 #[test]
 fn the_members_in_the_message_of_an_etcds_snapshot_are_read() {
     let leaf = |value: &str| json!({"Value": value, "Children": null});

@@ -1,5 +1,5 @@
-//! Random requests, done by the state and by a model that is too simple to be wrong in the same way: it
-//! does a transaction to a copy and throws that away if something is not allowed.
+//! Random requests, applied to the state and to a model that is too simple to have the same bugs: the model
+//! applies a transaction to a copy, and discards the copy if an operation is not allowed.
 
 use std::collections::BTreeMap;
 
@@ -250,7 +250,7 @@ proptest! {
             let attached: Vec<_> = state.keys().filter(|kv| kv.lease == id).map(|kv| kv.key.clone()).collect();
             prop_assert_eq!(attached, lease.keys.iter().cloned().collect::<Vec<_>>());
         }
-        // What was added up and taken off on the way is what is there.
+        // The incrementally updated digest equals a digest computed from scratch.
         let mut saved = Vec::new();
         state.save(&mut saved).expect("into memory");
         let loaded = State::load(&mut &saved[..]).expect("what was saved");

@@ -1,4 +1,4 @@
-//! Snapshots of ours: whole, torn, and hostile.
+//! This server's snapshots: complete, torn, and hostile.
 
 use super::entries::{apply, apply_change, apply_data, put};
 use crate::etcd::member::Member;
@@ -7,7 +7,7 @@ use crate::etcd::rpc::{AlarmAction, AlarmType, LeaseGrantRequest, PutRequest};
 use crate::etcd::version::ClusterVersion;
 use crate::state::State;
 
-/// With something of everything.
+/// A state with every kind of content.
 fn full() -> State {
     let members: Vec<Member> = [("a", "http://a:1"), ("b", "http://b:1")]
         .map(|(name, url)| Member::initial(name, vec![url.to_owned()], "token"))
@@ -96,5 +96,5 @@ fn a_length_that_is_a_lie_reserves_nothing() {
     assert!(State::load(&mut &lie[..]).is_err());
     let lie = [&State::MAGIC[..], &(256_u32 << 20).to_le_bytes(), b"few"].concat();
     let error = State::load(&mut &lie[..]).expect_err("it ends too early");
-    assert!(error.to_string().contains("too early"), "{error}");
+    assert!(error.to_string().contains("truncated"), "{error}");
 }

@@ -1,7 +1,7 @@
 //! etcd's log on disk, for tests: the entries as etcd itself wrote them.
 //!
-//! A record is a length of 8 bytes, whose upper byte tells of padding, and a message: 1 type, 2 checksum, 3
-//! data. Type 2 is an entry.
+//! A record is a length of 8 bytes, whose upper byte encodes the padding, and a message: 1 type, 2 checksum,
+//! 3 data. Type 2 is an entry.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,7 +19,7 @@ struct Record {
 
 const ENTRY: i64 = 2;
 
-/// All entries in the log of a member that has ended, by index; what was written last counts.
+/// All entries in the log of a member that has exited, by index; the last write wins.
 pub(super) fn entries(member_dir: &Path) -> Vec<Entry> {
     let mut entries = BTreeMap::new();
     let files = std::fs::read_dir(member_dir.join("wal")).expect("a log");
