@@ -1,4 +1,4 @@
-//! The settings of a transport. They are checked before anything starts.
+//! The settings of a transport, validated before anything starts.
 
 use std::cmp::Ordering;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, ToSocketAddrs};
@@ -20,10 +20,10 @@ use crate::requests::{LinkRuntime, PeerRequests};
 use crate::routes::Routes;
 use crate::tls::Tls;
 
-/// Where the transport listens. It is set apart from the advertised URLs because they differ behind a NAT.
+/// Where the transport listens. This is separate from the advertised URLs, which differ behind a NAT.
 #[derive(Debug, Default)]
 pub enum Listen {
-    /// The transport does not listen: it dials other members, and none can dial it.
+    /// The transport does not listen: it dials other members, but they cannot dial it.
     #[default]
     Nowhere,
     /// Binds this address. Port 0 selects a free port, which `Transport::local_addr` returns. `[::]` accepts IPv4 too.
@@ -37,13 +37,13 @@ pub enum Listen {
 }
 
 impl Listen {
-    /// Listens where a peer URL says, like etcd's `--listen-peer-urls`:
+    /// Listens on the address of a peer URL, like etcd's `--listen-peer-urls`:
     ///
     /// - `http://` with an IP address, or with `localhost`, which is 127.0.0.1. Other names are rejected.
     ///   A link-local address needs a zone: `http://[fe80::1%25eth0]:2380`.
-    /// - `unix://` with the path of a socket: everything behind `unix://` is the path, also a `host:port`. An etcd
-    ///   member can only dial the form `unix://name:port`, and needs the same working directory, because etcd
-    ///   supports no directories there.
+    /// - `unix://` with the path of a socket: everything after `unix://` is the path, even a `host:port`. An
+    ///   etcd member can only dial the form `unix://name:port`, and needs the same working directory, because
+    ///   etcd does not support directories in such a URL.
     ///
     /// # Errors
     /// If `url` is not a peer URL, has another host name, or requires TLS.
@@ -56,7 +56,7 @@ impl Listen {
         Self::at(&url)
     }
 
-    /// Where a parsed URL says, with or without TLS.
+    /// The listen address of a parsed URL, with or without TLS.
     pub(crate) fn at(url: &PeerUrl) -> Result<Self, ConfigError> {
         let Some(port) = url.port() else { return Ok(Self::Unix(url.host().into())) };
         if url.host() == "localhost" {
@@ -65,7 +65,7 @@ impl Listen {
         let has_zone = url.host().contains('%');
         let address = match url.host().parse() {
             Ok(ip) => Some(SocketAddr::new(ip, port)),
-            // The system knows the number of the interface. This looks up no name.
+            // Only the system can map the zone to an interface index. This makes no DNS query.
             Err(_) if has_zone => {
                 (url.host(), port).to_socket_addrs().ok().and_then(|mut found| found.next())
             }
@@ -94,8 +94,9 @@ pub enum Placement {
 
 /// Settings of one transport. [`Config::new`] sets etcd's defaults, which suit most clusters.
 ///
-/// A member sets `listen` or `listen_urls`, usually `observer` and `tls`, and where they apply `server_version`, `routes`, `requests`,
-/// `peer_urls` and `placement`. The others are rarely needed: limits, times and formats that fit etcd's.
+/// Most applications set `listen` or `listen_urls`, `observer` and `tls`, and where needed `server_version`,
+/// `routes`, `requests`, `peer_urls` and `placement`. The other fields are limits, timeouts and formats that
+/// match etcd's and rarely need a change.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Config {
@@ -107,21 +108,22 @@ pub struct Config {
     pub name: String,
     /// The URLs of this member, advertised to other members in `X-PeerURLs`. May be empty.
     pub peer_urls: Vec<String>,
-    /// Where to listen. By default the transport does not.
+    /// Where to listen. Default: [`Listen::Nowhere`].
     pub listen: Listen,
-    /// `listen` accepts TLS connections, and not plain ones.
+    /// If true, `listen` accepts only TLS connections.
     pub listen_tls: bool,
-    /// More URLs to listen on, as in etcd's `--listen-peer-urls`, each with or without TLS: `http://`, `https://`,
-    /// `unix://` or `unixs://`. With both kinds a running cluster can change to TLS member by member.
+    /// More URLs to listen on, as in etcd's `--listen-peer-urls`, each with or without TLS: `http://`,
+    /// `https://`, `unix://` or `unixs://`. Listening on both kinds lets a running cluster migrate to TLS one
+    /// member at a time.
     pub listen_urls: Vec<String>,
     /// Certificates and rules for TLS connections. Without them `https://` and `unixs://` URLs are rejected.
     pub tls: Option<Tls>,
-    /// The source address for connections to other members, as etcd's `--experimental-set-member-localaddr` chooses
-    /// it. Default: the system chooses.
+    /// The source address for connections to other members, like etcd's
+    /// `--experimental-set-member-localaddr`. Default: the kernel chooses.
     pub local_address: Option<IpAddr>,
     /// Which cores serve this transport's connections.
     pub placement: Placement,
-    /// Which etcd release's encoding to write. Every encoding is read.
+    /// The etcd release whose encoding is sent. All encodings are accepted.
     pub dialect: Dialect,
     /// The release advertised in `X-Server-Version`: an existing etcd release, 3.0.0 or later. etcd members look
     /// up its minor version, and refuse releases before 3.0.
@@ -143,22 +145,22 @@ pub struct Config {
     /// Messages queued per peer and stream. Default: 4,096. On the `message` stream, which carries all types,
     /// appends may fill 3/4 of the queue, proposals 7/8, acks 15/16, and votes and heartbeats all of it.
     pub lane_messages_max: usize,
-    /// Bytes queued per peer and stream, divided in the same way. Default: 64 MiB. It bounds the memory that an
-    /// unreachable follower costs.
+    /// Bytes queued per peer and stream, with the same shares per message type. Default: 64 MiB. This bounds
+    /// the memory held for an unreachable follower.
     pub lane_bytes_max: usize,
     /// Messages queued for `POST /raft` per peer or remote, in addition to four in flight. Default: 64. Their
     /// bytes are bounded by `lane_bytes_max`.
     pub pipeline_messages_max: usize,
-    /// Time limit for the response to a `POST /raft`, once its body is written. Default: 10 s, because an etcd
-    /// member may wait 7 s for its own raft. etcd itself has no limit.
+    /// Time limit for the response to a `POST /raft`, once its body is written. Default: 10 s, because an
+    /// etcd member may wait 7 s for its raft node. etcd itself has no limit.
     pub post_timeout: Duration,
-    /// Incoming connections whose handshake is not complete. Default: 256, enough for fifty peers with four
-    /// connections each and some probes.
+    /// Limit on incoming connections whose handshake is not complete. Default: 256, enough for fifty peers
+    /// with four connections each and some probes.
     pub handshakes_max: usize,
-    /// Incoming connections from one address whose handshake is not complete. Default: 32.
+    /// Limit on incoming connections from one address whose handshake is not complete. Default: 32.
     pub handshakes_per_address_max: usize,
-    /// Largest snapshot database that is received, in bytes. Default: 16 GiB, twice the largest that etcd
-    /// recommends.
+    /// The largest snapshot database that is accepted, in bytes. Default: 16 GiB, twice the largest size that
+    /// etcd recommends.
     pub snapshot_bytes_max: u64,
     /// A snapshot transfer that stays below 1 KiB/s for this long is aborted. Default: 30 s.
     pub snapshot_stall_timeout: Duration,
@@ -169,30 +171,32 @@ pub struct Config {
     /// snapshots must be fast while the CPUs are busy.
     pub snapshot_low_priority: bool,
     /// Interval at which each of the two probers probes a peer. Default: 4 s, less than the 5 s for which a
-    /// member keeps an idle connection. With `None` no probes are sent; incoming ones are still answered.
+    /// member keeps an idle connection open. With `None` no probes are sent; incoming probes are still
+    /// answered.
     pub probe_interval: Option<Duration>,
-    /// Measures round trips on the streams themselves, for `PeerStats::round_trips`. Default: on. It works between
-    /// raftring members that both enable it, and costs one header per stream request, which etcd ignores, and
-    /// one byte per stream heartbeat.
+    /// Measures round-trip times on the streams themselves, for `PeerStats::round_trips`. Default: on. Both
+    /// ends must be raftring members that enable it. The cost is one header per stream request, which etcd
+    /// ignores, and one byte per stream heartbeat.
     pub stream_round_trips: bool,
-    /// Uses one connection for both directions of a stream, between raftring members that both enable it. Default: on.
-    /// Other members ignore the offer.
+    /// Uses links: one connection for both directions of a stream. Default: on. Both ends must be raftring
+    /// members that enable it; other members ignore the offer.
     pub links: bool,
-    /// Answers [requests](crate::Transport::request) of other members. Without it they fail.
+    /// Handles [requests](crate::Transport::request) from other members. Without a handler their requests
+    /// fail.
     pub requests: Option<Arc<dyn PeerRequests>>,
-    /// Reads the links on the application's own threads, where it uses the requests and responses: a request that reaches
-    /// them through a core wakes two more threads. Default: the cores read them.
+    /// Reads links on the application's threads, where requests and responses are consumed. That avoids two
+    /// thread wake-ups per request. Default: the cores read the links.
     pub link_runtime: Option<Arc<dyn LinkRuntime>>,
-    /// Serves the application's own HTTP paths on the transport's listener. Without it they are answered with 404.
+    /// Serves the application's HTTP paths on the transport's listener. Without it such paths return 404.
     ///
-    /// In a cluster with etcd members it must answer `GET /version`, with
-    /// [`Answer::version`](crate::Answer::version): as long as one member does not, a new cluster stays at version
-    /// 3.0, and an existing one at the version that it has. Before etcd 3.6 the leader waits for the answer without
-    /// a timeout.
+    /// In a cluster with etcd members it must serve `GET /version`, with
+    /// [`Answer::version`](crate::Answer::version). While any member does not, a new cluster stays at version
+    /// 3.0, and an existing cluster at its current version. Before etcd 3.6 the leader waits for that
+    /// response without a timeout.
     pub routes: Option<Arc<dyn Routes>>,
-    /// Time limit for the application's answer on its own paths. Default: 7 s, as etcd allows for `/version`.
+    /// Time limit for a response from `routes`. Default: 7 s, as etcd allows for `/version`.
     pub route_timeout: Duration,
-    /// Largest request body on the application's own paths, in bytes. Default: 1 MiB.
+    /// The largest request body for `routes`, in bytes. Default: 1 MiB.
     pub route_body_bytes_max: usize,
     /// Receives every [`Event`](crate::Event), for logs and alerts. Default: [`NoObserver`].
     pub observer: Arc<dyn Observer>,
@@ -248,7 +252,7 @@ impl Config {
         }
     }
 
-    /// Checks every setting. `Transport::start` does it too.
+    /// Checks every setting. `Transport::start` calls this too.
     ///
     /// # Errors
     /// Names the first setting that cannot work, and says what to set instead.
@@ -314,7 +318,7 @@ impl Config {
         }
     }
 
-    /// Where `listen_urls` say, and whether with TLS.
+    /// The addresses of `listen_urls`, each with whether it uses TLS.
     pub(crate) fn secure_listeners(&self) -> Result<Vec<(Listen, bool)>, ConfigError> {
         let listen = |text: &String| {
             let wrong = |advice| ConfigError { setting: "listen_urls", advice };

@@ -1,4 +1,4 @@
-//! The I/O threads of the process, shared by any number of transports.
+//! The thread-per-core runtime: the I/O threads of the process, shared by any number of transports.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -25,16 +25,18 @@ pub use crate::sync::*;
 use crate::sync::{CpuUsers, Mutex, available_cpus_from_here};
 use crate::transfer::Snapshots;
 
-/// More operations than a core starts in one turn, unless hundreds of connections become ready at once.
+/// More operations than a core starts in one loop iteration, unless hundreds of connections become ready at
+/// once.
 const RING_ENTRIES: u32 = 1024;
 
-/// Longer than a wake-up takes, so that two cores that exchange messages notice that polling pays for both.
+/// Longer than a wake-up takes, so that two cores that exchange messages both detect that busy polling pays
+/// off.
 const SPIN_DEFAULT: Duration = Duration::from_micros(50);
 
 /// Linux limits thread names to 15 bytes, of which a dash and the number take up to four.
 const NAME_BYTES_MAX: usize = 11;
 
-/// The longest time that a core may poll. A longer one would look like a hang.
+/// The longest time that a core may busy-poll. More would look like a hang.
 const SPIN_MAX: Duration = Duration::from_millis(100);
 
 /// Sixteen full queues. The queues to followers of one leader share their payloads.
@@ -49,41 +51,45 @@ const SNAPSHOTS_MAX_MAX: usize = 64;
 /// With a lower rate, receivers would treat the transfer as stalled.
 const SNAPSHOT_RATE_MIN: u64 = 64 << 10;
 
-/// Settings of the I/O threads, called cores. Most servers need one or two: [`CoresConfig::here`] if the process has
-/// the machine, or its cpuset, for itself, otherwise [`CoresConfig::unpinned`]. [`CoresConfig::default`] has one on
-/// each CPU.
+/// Settings of the thread-per-core runtime, whose I/O threads are called cores.
+///
+/// Most servers need one or two cores. Use [`CoresConfig::here`] if the process has the machine or its cpuset
+/// to itself, otherwise [`CoresConfig::unpinned`]. [`CoresConfig::default`] starts a core on every CPU.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct CoresConfig {
-    /// The CPUs to use, with one core each. Default: all CPUs that this process may use, beginning with the one it
-    /// runs on. Processes that share a machine and truncate this list are therefore spread over it.
+    /// The CPUs to use, with one core each. Default: all CPUs that this process may use, starting with the
+    /// current CPU. Processes that share a machine and truncate this list are therefore spread over its CPUs.
     pub cpus: Vec<usize>,
-    /// Whether each core is pinned to its CPU. Default: true, which is best if the process has the CPUs for itself. If
-    /// other processes compete for them, set `false`, so that the scheduler can move the threads to idle CPUs.
+    /// Whether each core is pinned to its CPU. Default: true, which is best if the process has the CPUs to
+    /// itself. If other processes compete for them, set `false`, so that the scheduler can move the threads
+    /// to idle CPUs.
     pub pinned: bool,
     /// The prefix of the threads' names, which is followed by a number: `raftring-0`. At most 11 bytes.
     pub name: String,
-    /// Whether and how long a core polls for new work before it sleeps. Polling lowers latency and uses the whole CPU.
-    /// Default: adaptive, up to 50 us. A core polls only if new work usually arrives within that time, and not while a
-    /// sending thread of the application, or another core, runs on the same CPU.
+    /// Whether and how long a core busy-polls for new work before it sleeps. Polling lowers latency and keeps
+    /// the CPU busy. Default: adaptive, up to 50 us. A core polls only if new work usually arrives within
+    /// that time, and not while a sending thread of the application, or another core, runs on the same CPU.
     pub spin: Spin,
-    /// How cores wait for sockets. Default: by io_uring if this process may use it, otherwise by epoll. [`Cores::driver`]
-    /// says which one it is, and transports report it by `Event::EpollInUse`.
+    /// How cores wait for sockets. Default: io_uring if this process may use it, otherwise epoll.
+    /// [`Cores::driver`] returns the driver in use, and transports report a fallback as `Event::EpollInUse`.
     pub driver: Driver,
     /// Entries of each core's io_uring submission queue; the completion queue has twice as many. Default: 1,024. It does
     /// not limit connections: a full queue is submitted immediately, and the kernel keeps completions that do not fit.
     /// Rings are smaller if the limit on locked memory requires it.
     pub ring_entries: u32,
-    /// Payload bytes in the queues of all peers of all transports on these cores. Default: 1 GiB. A payload of 1 KiB or
-    /// more that is queued for several peers counts once. Messages beyond the limit are dropped as if the queue were
-    /// full, but an empty queue accepts one message of any valid size.
+    /// Limit on the payload bytes in all send queues of all transports on these cores. Default: 1 GiB. A
+    /// payload of 1 KiB or more that is queued for several peers counts once. Messages beyond the limit are
+    /// dropped as if the queue were full, but an empty queue accepts one message of any valid size.
     pub queued_bytes_max: usize,
-    /// Snapshots that all transports on these cores send at once, and the same number that they receive, one per peer.
-    /// Default: 2, because each reads or writes a file of gigabytes, on its own thread.
+    /// Limit on the snapshots that all transports on these cores send concurrently. The same limit applies to
+    /// received snapshots, with one per peer. Default: 2, because each transfer reads or writes a file of
+    /// gigabytes on its own thread.
     pub snapshots_max: usize,
     /// Rate limit for sending snapshots, in bytes per second for all of them together. Default: none.
     pub snapshot_bytes_per_second_max: Option<u64>,
-    /// Congestion control of all sockets. It is set per socket, so the setting of the system does not change.
+    /// The TCP congestion control of all sockets. It is set per socket, so the system default does not
+    /// change.
     pub congestion_control: CongestionControl,
 }
 
@@ -111,7 +117,7 @@ impl CoresConfig {
         Self { cpus: cpus.into(), ..Self::default() }
     }
 
-    /// `count` cores, on the CPU that this process runs on and the following ones, or one per CPU if there are fewer.
+    /// `count` cores, on the current CPU and the following CPUs; one per CPU if there are fewer CPUs.
     #[must_use]
     pub fn here(count: usize) -> Self {
         let mut config = Self::default();
@@ -162,10 +168,11 @@ impl CoresConfig {
     }
 }
 
-/// The I/O threads of the process, called cores. Start them once, for any number of transports.
+/// The thread-per-core runtime: the I/O threads of the process, called cores. Start them once, for any number
+/// of transports.
 ///
-/// Clones refer to the same threads. They stop when the last clone is dropped, of which each running transport holds
-/// one, or by [`Cores::stop`].
+/// Clones refer to the same threads, and each running transport holds a clone. The threads stop when the last
+/// clone is dropped, or on [`Cores::stop`].
 #[derive(Clone)]
 pub struct Cores {
     inner: Arc<Inner>,
@@ -179,12 +186,13 @@ struct Inner {
     snapshots: Arc<Snapshots>,
     driver_advice: Option<String>,
     stopped: AtomicBool,
-    /// Completes when all threads have ended.
+    /// Completes when all threads have exited.
     ended: StopHandle,
 }
 
 impl Cores {
-    /// Starts the threads. Returns when each of them runs, with io_uring or epoll: [`CoresConfig::driver`].
+    /// Starts the threads, with io_uring or epoll ([`CoresConfig::driver`]). Returns when all of them are
+    /// running.
     ///
     /// # Errors
     /// If a setting is invalid, a CPU is not available, io_uring is required and not available, or the system refuses a
@@ -204,7 +212,7 @@ impl Cores {
         }
     }
 
-    /// Starts with smaller rings if memory is scarce. Some kernels count them against the limit on locked memory.
+    /// Retries with smaller rings if memory is scarce. Some kernels count rings against `RLIMIT_MEMLOCK`.
     fn start_with_rings(config: &CoresConfig) -> Result<Self, StartError> {
         let mut entries = config.ring_entries;
         loop {
@@ -268,7 +276,7 @@ impl Cores {
         self.inner.driver_advice.as_deref()
     }
 
-    /// Runs a task of the application on a core. It can send without switching threads, and must not block.
+    /// Runs an application task on a core. The task can send without a thread switch, and must not block.
     ///
     /// A task that is always ready does not starve the transports, which run in between. Whatever the task awaits, such as
     /// a channel, may wake it from any thread.
@@ -285,7 +293,8 @@ impl Cores {
         Ok(())
     }
 
-    /// Returns statistics of one core. All are zero if the core has stopped, or does not answer within 1 s.
+    /// Returns the statistics of one core. All are zero if the core has stopped, or does not respond within 1
+    /// s.
     ///
     /// Do not call it on that core, which would wait for itself.
     ///
@@ -308,24 +317,25 @@ impl Cores {
     }
 
     /// Returns the payload bytes in all queues, counted as for [`CoresConfig::queued_bytes_max`].
-    /// `Transport::queued` returns those of one peer.
+    /// `Transport::queued` reports the queues of one peer.
     #[must_use]
     pub fn queued_bytes(&self) -> usize {
         self.inner.cores[0].budget.bytes()
     }
 
-    /// Stops the cores when their tasks have ended, and waits for the threads. Stop all transports first. On a core's own
-    /// thread it does not wait.
+    /// Stops the cores once their tasks have finished, and joins the threads. Stop all transports first. When
+    /// called on a core, it does not wait.
     pub fn stop(&self) {
         self.inner.stop();
-        // An earlier call has the threads' handles. It may still wait for them, or not wait because it was on a core.
+        // An earlier call took the join handles. That call may still be waiting, or may not have waited
+        // because it ran on a core.
         if Core::current().is_none() {
             let _ = self.inner.ended.wait(Duration::MAX);
         }
     }
 
-    /// Like [`Cores::stop`], but does not wait: the returned handle completes when the threads have ended. It is a future
-    /// on any runtime.
+    /// Like [`Cores::stop`], but does not wait. The returned handle completes when the threads have exited,
+    /// and can be awaited on any async runtime.
     pub fn begin_stop(&self) -> StopHandle {
         self.inner.begin_stop();
         self.inner.ended.clone()
@@ -377,7 +387,7 @@ impl Inner {
         self.begin_stop();
         let threads = std::mem::take(&mut *self.threads.lock());
         for thread in threads {
-            // A core cannot wait for itself. It stops when its last task has ended.
+            // A core cannot join itself. It stops when its last task has finished.
             if thread.thread().id() != std::thread::current().id() && Core::current().is_none() {
                 let _ = thread.join();
             }

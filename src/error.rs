@@ -1,4 +1,4 @@
-//! Errors that calls return: of settings, of starting, and of adding peers.
+//! Errors of configuration, startup, and the management of peers and groups.
 
 use std::fmt;
 use std::io;
@@ -37,8 +37,8 @@ pub enum StartError {
     /// A core cannot be pinned to its CPU.
     #[error(transparent)]
     Pin(#[from] PinError),
-    /// io_uring is not available to this process, and `CoresConfig::driver` requires it. With `Driver::Auto`, the
-    /// default, epoll is used then.
+    /// io_uring is not available to this process, and `CoresConfig::driver` requires it. The default,
+    /// `Driver::Auto`, falls back to epoll instead.
     #[error("io_uring is not available ({error}): {advice}")]
     RingUnavailable {
         /// The error of the system call.
@@ -127,12 +127,12 @@ impl From<TlsFileError> for StartError {
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 #[non_exhaustive]
 pub enum PeerError {
-    /// The id is 0, or that of this member.
+    /// The id is 0, or this member's own id.
     #[error("peer id {id}: {advice}")]
     Id {
         /// The id that was given.
         id: MemberId,
-        /// What is wrong with it.
+        /// What is wrong with the id.
         advice: &'static str,
     },
     /// A URL is invalid or not supported.
@@ -158,10 +158,10 @@ pub enum GroupError {
     /// 0 is the transport's own group.
     #[error("0 is the group of the transport itself: choose another id")]
     Zero,
-    /// It is open already.
+    /// The group is already open.
     #[error("the group is open already: close it first")]
     Open,
-    /// So many groups are open.
+    /// The limit on open groups is reached.
     #[error("{max} groups are open: use another transport for more")]
     TooMany {
         /// The limit.
@@ -172,7 +172,7 @@ pub enum GroupError {
     Stopped,
 }
 
-/// There is no connection to a peer: `Transport::until_active`, `Transport::until_linked`.
+/// Waiting for a connection to a peer failed: `Transport::until_active`, `Transport::until_linked`.
 #[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
 #[non_exhaustive]
 pub enum WaitError {
@@ -185,7 +185,7 @@ pub enum WaitError {
     /// The transport was stopped.
     #[error("the transport was stopped")]
     Stopped,
-    /// There was none within the time given to `UntilUp::wait`.
+    /// The peer did not connect within the timeout of `UntilUp::wait`.
     #[error("the peer was not connected in time: an `observer` logs the reason")]
     Timeout,
 }

@@ -16,14 +16,15 @@ pub struct MemberId(pub u64);
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct ClusterId(pub u64);
 
-/// A text is not a valid id. "Identity: text form of IDs" in `docs/protocol.md` defines the format.
+/// A string is not a valid id. "Identity: text form of IDs" in `docs/protocol.md` defines the format.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, thiserror::Error)]
 #[error(
     "an id is a 64-bit number in hexadecimal digits (leading zeros allowed), without prefix, sign or space"
 )]
 pub struct ParseIdError;
 
-/// The id of a raft group that shares a transport with others: `Transport::open_group`. 0 is the transport's own group.
+/// The id of a raft group that shares a transport with other groups (multi-raft): `Transport::open_group`. 0
+/// is the transport's own group.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct GroupId(pub u64);
 

@@ -1,4 +1,4 @@
-//! Atomics and locks: those of the standard library, or loom's in the models of `src/models.rs`.
+//! Atomics and locks: from the standard library, or from loom in the models of `src/models.rs`.
 #![cfg_attr(not(feature = "io"), allow(dead_code, unused_imports, reason = "few are used then"))]
 
 use std::sync::{PoisonError, RwLockReadGuard, RwLockWriteGuard, TryLockError};
@@ -12,8 +12,8 @@ use std::sync;
 pub(crate) use std::sync::atomic;
 pub(crate) use sync::{Arc, Condvar, MutexGuard};
 
-/// A mutex that a panic leaves usable: the application may panic while a thread holds one, but only between two steps of the
-/// work, so the value is consistent.
+/// A mutex without poisoning: the application may panic while a thread holds the lock, but only between two
+/// steps of the work, so the value is consistent.
 #[derive(Debug, Default)]
 pub(crate) struct Mutex<T>(sync::Mutex<T>);
 
@@ -35,7 +35,7 @@ impl<T> Mutex<T> {
     }
 }
 
-/// A lock for many readers, as usable after a panic as [`Mutex`].
+/// A reader-writer lock without poisoning, like [`Mutex`].
 #[derive(Debug, Default)]
 pub(crate) struct RwLock<T>(std::sync::RwLock<T>);
 
@@ -56,7 +56,7 @@ impl<T> RwLock<T> {
 
 #[cfg(all(test, loom))]
 pub(crate) mod atomic {
-    //! loom's atomics, which a model can weaken for one call to check that it detects the fault.
+    //! loom's atomics, which a model can weaken for one call to check that it detects the bug.
 
     use std::cell::Cell;
     pub(crate) use std::sync::atomic::Ordering;

@@ -1,5 +1,6 @@
-//! HTTP paths of the application on the transport's listener, such as `/version`, `/members` and metrics ("Other endpoints
-//! on the peer URL" in `docs/protocol.md`). Paths that begin with `/raft` belong to the transport.
+//! The application's HTTP paths on the transport's listener, such as `/version`, `/members` and metrics
+//! ("Other endpoints on the peer URL" in `docs/protocol.md`). Paths that begin with `/raft` belong to the
+//! transport.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -7,15 +8,15 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use thiserror::Error;
 
-/// Serves HTTP paths of the application on the transport's listener: `Config::routes`.
+/// Serves the application's HTTP paths on the transport's listener: `Config::routes`.
 ///
 /// Any closure that takes a [`Request`] and a [`Reply`] implements it.
 pub trait Routes: Send + Sync + 'static {
     /// Handles a request for a path that is not the transport's. The client is not authenticated.
     ///
-    /// It is called on a core and must not block. To answer later, move `reply` to another thread. If no answer
-    /// is given within `Config::route_timeout` the client receives status 503, and if `reply` is dropped, 500. A
-    /// panic closes the connection.
+    /// It is called on a core and must not block. To respond later, move `reply` to another thread. The
+    /// client gets status 503 if there is no response within `Config::route_timeout`, and 500 if `reply` is
+    /// dropped. A panic closes the connection.
     fn serve(&self, request: Request, reply: Reply);
 }
 
@@ -31,7 +32,7 @@ impl<F: Fn(Request, Reply) + Send + Sync + 'static> Routes for F {
     }
 }
 
-/// A request for a path of the application. Its head has at most 8 KiB and 32 headers, its body at most
+/// A request for one of the application's paths. Its head has at most 8 KiB and 32 headers, its body at most
 /// `Config::route_body_bytes_max` bytes.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -75,13 +76,13 @@ pub enum BadAnswer {
     #[error("{0} is not a valid status: give 200 to 599")]
     Status(u16),
     /// The name of the header is not a token, or the transport sets this header itself.
-    #[error("\"{0}\" is not allowed as a header of an answer")]
+    #[error("\"{0}\" is not allowed as a response header")]
     HeaderName(String),
     /// The value of the header is not visible ASCII and spaces. A line feed would begin another header.
     #[error("the value of {0} must be one line of visible ASCII and spaces")]
     HeaderValue(String),
     /// There are more than [`ANSWER_HEADERS_MAX`] headers.
-    #[error("an answer has at most {ANSWER_HEADERS_MAX} headers")]
+    #[error("a response has at most {ANSWER_HEADERS_MAX} headers")]
     TooManyHeaders,
 }
 
@@ -93,10 +94,10 @@ const OWN_HEADERS: [&str; 7] =
     ["connection", "content-length", "date", "keep-alive", "trailer", "transfer-encoding", "upgrade"];
 
 impl Answer {
-    /// Creates an answer with this status, `Content-Type` and body.
+    /// Creates a response with this status, `Content-Type` and body.
     ///
     /// # Errors
-    /// [`BadAnswer::Status`], or [`BadAnswer::HeaderValue`] for the type.
+    /// [`BadAnswer::Status`], or [`BadAnswer::HeaderValue`] for the content type.
     pub fn new(status: u16, content_type: &str, body: impl Into<Bytes>) -> Result<Self, BadAnswer> {
         if !(200..=599).contains(&status) {
             return Err(BadAnswer::Status(status));
@@ -104,25 +105,25 @@ impl Answer {
         Self { status, headers: Vec::new(), body: body.into() }.header("Content-Type", content_type)
     }
 
-    /// Creates an answer with status 200 and plain text.
+    /// Creates a response with status 200 and plain text.
     #[must_use]
     pub fn text(body: impl Into<Bytes>) -> Self {
         Self::ok("text/plain; charset=utf-8", body.into())
     }
 
-    /// Creates an answer with status 200 and JSON.
+    /// Creates a response with status 200 and JSON.
     #[must_use]
     pub fn json(body: impl Into<Bytes>) -> Self {
         Self::ok("application/json", body.into())
     }
 
-    /// Creates an answer with status 404 and the text of Go's `http.NotFound`.
+    /// Creates a response with status 404 and the text of Go's `http.NotFound`.
     #[must_use]
     pub fn not_found() -> Self {
         Self { status: 404, ..Self::text(Bytes::from_static(b"404 page not found\n")) }
     }
 
-    /// Creates an answer with status 405, which names the one method that is allowed.
+    /// Creates a response with status 405, which names the one method that is allowed.
     #[must_use]
     pub fn method_not_allowed(allow: &'static str) -> Self {
         let body = Bytes::from_static(b"Method Not Allowed\n");
@@ -131,10 +132,10 @@ impl Answer {
         answer
     }
 
-    /// Creates etcd's answer to `GET /version` ("`/version`" in `docs/protocol.md`).
+    /// Creates etcd's response to `GET /version` ("`/version`" in `docs/protocol.md`).
     ///
-    /// `server` is a full release such as `3.4.23`. `cluster` is the version that the leader has decided on, such as
-    /// `3.4.0`, or `not_decided`. `Config::routes` says why members need the answer.
+    /// `server` is a full release such as `3.4.23`. `cluster` is the version that the leader has decided on,
+    /// such as `3.4.0`, or `not_decided`. `Config::routes` says why members need this response.
     #[must_use]
     pub fn version(request: &Request, server: &str, cluster: &str) -> Self {
         if request.method != "GET" {
@@ -187,17 +188,17 @@ impl Answer {
     }
 }
 
-/// Sends the [`Answer`] to one [`Request`], from any thread. Dropping it answers with status 500.
+/// Sends the [`Answer`] to one [`Request`], from any thread. Dropping it responds with status 500.
 #[must_use = "a reply that is dropped answers 500"]
 pub struct Reply(Box<dyn FnOnce(Answer) + Send>);
 
 impl Reply {
-    /// `complete` is called on any thread, or dropped if there is no answer.
+    /// `complete` is called on any thread, or dropped if there is no response.
     pub(crate) fn new(complete: impl FnOnce(Answer) + Send + 'static) -> Self {
         Self(Box::new(complete))
     }
 
-    /// Sends the answer. It is discarded if the connection is closed or the time limit has passed.
+    /// Sends the response. It is discarded if the connection is closed or the time limit has passed.
     pub fn answer(self, answer: Answer) {
         (self.0)(answer);
     }

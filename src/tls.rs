@@ -11,58 +11,57 @@ use thiserror::Error;
 
 use crate::id::MemberId;
 
-/// How members prove who they are to each other. Set as `Config::tls`; the names follow etcd's `--peer-...` flags.
+/// TLS and mutual authentication between members: `Config::tls`. The names follow etcd's `--peer-...` flags.
 /// All files are in PEM format.
 ///
-/// It applies to `https://` and `unixs://` URLs alone: `http://` ignores it, so that a cluster can change from one to
-/// the other member by member.
+/// These settings apply only to `https://` and `unixs://` URLs. `http://` ignores them, so that a cluster can
+/// migrate between the two one member at a time.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Tls {
-    /// The certificate of this member, followed by the intermediate ones. Presented to members that connect, and
-    /// also when this member connects unless `client_cert_file` is set.
+    /// The certificate of this member, followed by any intermediate certificates. It is the server
+    /// certificate, and also the client certificate unless `client_cert_file` is set.
     pub cert_file: PathBuf,
     /// The private key of `cert_file`.
     pub key_file: PathBuf,
-    /// Another certificate to present when this member connects to others.
+    /// A separate client certificate, presented when this member dials others.
     pub client_cert_file: Option<PathBuf>,
     /// The private key of `client_cert_file`.
     pub client_key_file: Option<PathBuf>,
-    /// The certificates of the authorities that sign members' certificates. Without it the authorities of the
-    /// operating system are trusted to identify members to which this one connects, and members that connect need
-    /// no certificate.
+    /// The CA certificates that sign members' certificates. Without this file, outgoing connections trust the
+    /// CAs of the operating system, and incoming connections need no client certificate.
     pub trusted_ca_file: Option<PathBuf>,
-    /// Requires a certificate from members that connect. As in etcd, `trusted_ca_file` implies it.
+    /// Requires a client certificate on incoming connections. As in etcd, `trusted_ca_file` implies it.
     pub client_cert_auth: bool,
-    /// A list of revoked certificates, in PEM or DER format.
+    /// A certificate revocation list (CRL), in PEM or DER format.
     pub crl_file: Option<PathBuf>,
     /// If not empty: a member's certificate needs one of these common names. Checked in both directions, as in etcd.
     pub allowed_cn: Vec<String>,
     /// If not empty: a member's certificate must be valid for one of these host names. Checked in both directions.
     pub allowed_hostname: Vec<String>,
-    /// Accepts connections from addresses that the certificate does not name, as behind NAT.
+    /// Accepts connections from addresses that are not among the SANs of the client certificate, for example
+    /// behind a NAT.
     pub skip_client_san_verification: bool,
-    /// The name that certificates of members are checked for when this member connects, instead of the host of their
-    /// URL.
+    /// The name that server certificates are verified against, instead of the host of the peer's URL.
     pub server_name: Option<String>,
     /// The oldest version of TLS that is accepted. Default: 1.2, as in etcd.
     pub min_version: TlsVersion,
     /// The cipher suites to use, by their IANA or Go names. Default: all that rustls considers secure.
     pub cipher_suites: Vec<String>,
-    /// Time limit for a whole handshake with a member that connects. Default: 10 s. A member that this one connects
-    /// to has `Config::dial_timeout`.
+    /// Time limit for the whole handshake of an incoming connection. Default: 10 s. Outgoing connections use
+    /// `Config::dial_timeout`.
     pub handshake_timeout: Duration,
-    /// If set, the files are checked for changes at this interval, and read again when they have changed.
-    /// `Transport::reload_tls` does that at once.
+    /// If set, the files are checked at this interval, and reloaded when they have changed.
+    /// `Transport::reload_tls` reloads them immediately.
     pub watch_interval: Option<Duration>,
-    /// Encrypts without checking who the other member is. Only for trying things out, with `Tls::self_signed`.
+    /// Encrypts without authenticating the other member. Only for experiments, with `Tls::self_signed`.
     pub insecure: bool,
-    /// A check of the application, after all others.
+    /// An additional check by the application, which runs after all other checks.
     pub verifier: Option<Arc<dyn VerifyMember>>,
 }
 
 impl Tls {
-    /// Uses this certificate and this key, and trusts the authorities in `trusted_ca_file` to identify other members.
+    /// Uses this certificate and key, and trusts the CAs in `trusted_ca_file` to identify other members.
     pub fn new(
         cert_file: impl Into<PathBuf>,
         key_file: impl Into<PathBuf>,
@@ -71,7 +70,7 @@ impl Tls {
         Self { trusted_ca_file: Some(trusted_ca_file.into()), ..Self::without_authority(cert_file, key_file) }
     }
 
-    /// Uses this certificate and this key, and trusts the authorities of the operating system.
+    /// Uses this certificate and key, and trusts the CAs of the operating system.
     pub fn without_authority(cert_file: impl Into<PathBuf>, key_file: impl Into<PathBuf>) -> Self {
         Self {
             cert_file: cert_file.into(),
@@ -112,8 +111,8 @@ pub enum TlsVersion {
     V1_3,
 }
 
-/// A check of other members' certificates by the application, for what a certificate authority cannot know: with
-/// etcd's rules any member with a valid certificate can claim the id of any other.
+/// The application's check of other members' certificates, for what a CA cannot know: under etcd's rules, any
+/// member with a valid certificate can claim the id of any other member.
 pub trait VerifyMember: Send + Sync + fmt::Debug {
     /// Called for each new connection, on the thread that serves it: it must return quickly.
     ///
@@ -122,20 +121,20 @@ pub trait VerifyMember: Send + Sync + fmt::Debug {
     fn verify(&self, member: &CertifiedMember<'_>) -> Result<(), String>;
 }
 
-/// What is known of the member at the other end of a connection.
+/// What is known about the member at the other end of a connection.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct CertifiedMember<'a> {
-    /// Its certificate in DER format; `None` if it has none, because none is required.
+    /// The member's certificate in DER format; `None` if it presented none because none is required.
     pub certificate: Option<&'a [u8]>,
-    /// The id that it claims, or the id of the member that this one connects to; `None` for clients that claim none,
-    /// such as probes.
+    /// The id that the client claims, or the id of the member that was dialled; `None` for clients that claim
+    /// no id, such as probes.
     pub id: Option<MemberId>,
-    /// Its address.
+    /// The member's address.
     pub address: SocketAddr,
 }
 
-/// Why there is no TLS connection.
+/// Why a TLS connection could not be established.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 #[non_exhaustive]
 pub enum TlsError {
@@ -151,27 +150,28 @@ pub enum TlsError {
     /// The other end speaks plain HTTP.
     #[error("TLS: the other end speaks plain HTTP: its URL begins with http://")]
     PlainText,
-    /// The other end accepts TLS alone, and this connection is plain.
-    #[error("TLS: the other end requires it: its URL begins with https://")]
+    /// The other end accepts only TLS, and this connection is plain text.
+    #[error("TLS: the other end requires TLS: its URL begins with https://")]
     Required,
-    /// This member refuses the certificate of the other one. The text names what was found and what was wanted.
+    /// This member rejected the other member's certificate. The text says what was found and what was
+    /// expected.
     #[error("TLS: the other member's certificate is refused: {0}")]
     Certificate(String),
-    /// The other member refuses the certificate of this one. The text is its reason, as far as TLS tells it.
+    /// The other member rejected this member's certificate. The text is the reason, as far as TLS conveys it.
     #[error("TLS: the other member refuses our certificate: {0}")]
     Refused(String),
-    /// The handshake was not complete in time.
-    #[error("TLS: the handshake was not complete in time")]
+    /// The handshake timed out.
+    #[error("TLS: the handshake timed out")]
     Timeout,
     /// The other end violates the protocol, or has no version or cipher suite in common.
     #[error("TLS: {0}")]
     Protocol(String),
-    /// The connection ended.
-    #[error("TLS: the connection ended: {0}")]
+    /// The connection closed.
+    #[error("TLS: the connection closed: {0}")]
     Closed(String),
 }
 
-/// A certificate, key or list cannot be used.
+/// A certificate, key or revocation list cannot be used.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 #[error(
     "{setting}{}: {advice}",
@@ -187,10 +187,10 @@ pub struct TlsFileError {
 }
 
 impl TlsError {
-    /// The body of the response to a plain request on a port that accepts TLS alone, as Go's server sends it.
+    /// The response body for a plain request on a TLS-only port, as Go's server sends it.
     pub(crate) const REQUIRED: &str = "Client sent an HTTP request to an HTTPS server.\n";
 
-    /// The error that an error of a connection stands for.
+    /// The TLS error inside an I/O error, if any.
     pub(crate) fn of(error: &io::Error) -> Option<&Self> {
         error.get_ref()?.downcast_ref()
     }

@@ -1,12 +1,12 @@
-//! How much of frames that are not whole yet the process holds.
+//! The process-wide memory budget for partially received frames.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-/// What one connection may hold of an unfinished frame like any other. Beyond, it needs the one
-/// place for a frame of any legal size.
+/// Limit on the bytes of a partial frame that one connection may hold. A larger frame needs the single
+/// large-frame slot, which admits any legal size.
 const CONNECTION_BYTES_MAX: usize = 64 << 20;
 
-/// What all connections may hold together, beside that one frame: four of them at their maximum.
+/// Limit for all connections together, not counting the large frame: four connections at their maximum.
 const PROCESS_BYTES_MAX: usize = 256 << 20;
 
 /// The budget for streams.
@@ -22,15 +22,15 @@ pub struct Budget {
     large_frame: AtomicBool,
 }
 
-/// There is no room now: the connection has to be closed, and may try again.
+/// The budget is exhausted: the connection must be closed, and the peer may retry.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct NoRoom;
 
-/// What one connection has taken of the budget; dropping it gives everything back.
+/// One connection's share of the budget, which is released on drop.
 ///
-/// One large frame at a time is admitted whatever its (legal) size, and no stream waits while holding
-/// memory: the one that has the place always finishes, the others are refused at once, so that no
-/// two can keep each other from finishing.
+/// One large frame of any legal size is admitted at a time, and no stream waits while holding memory. The
+/// stream that has the large-frame slot always finishes, and other streams are refused immediately, so
+/// streams cannot deadlock.
 #[derive(Debug)]
 pub struct Share {
     of: &'static Budget,
@@ -45,16 +45,16 @@ impl Budget {
 }
 
 impl Share {
-    /// Nothing yet of this budget.
+    /// An empty share of this budget.
     pub const fn of(budget: &'static Budget) -> Self {
         Self { of: budget, bytes: 0, large_frame: false }
     }
 
-    /// Makes the share `bytes` large.
+    /// Resizes the share to `bytes`.
     pub fn resize(&mut self, bytes: usize) -> Result<(), NoRoom> {
         if bytes > CONNECTION_BYTES_MAX {
             self.large_frame = self.large_frame || !self.of.large_frame.swap(true, Ordering::Acquire);
-            // What it held as one of many is free again.
+            // Release what the connection held in the common budget.
             self.of.bytes.fetch_sub(std::mem::take(&mut self.bytes), Ordering::Relaxed);
             return if self.large_frame { Ok(()) } else { Err(NoRoom) };
         }
@@ -68,18 +68,18 @@ impl Share {
                 self.leave_large_frame();
                 Ok(())
             }
-            // Less than it has is never refused: it stays in the one place for a while.
+            // Shrinking is never refused: the share keeps the large-frame slot for a while.
             Err(_) if self.large_frame => Ok(()),
             Err(_) => Err(NoRoom),
         }
     }
 
-    /// True if it has nothing.
+    /// True if the share holds nothing.
     pub const fn is_empty(&self) -> bool {
         self.bytes == 0 && !self.large_frame
     }
 
-    /// How large it is; 0 in the place for a large frame.
+    /// The size of the share; 0 while it has the large-frame slot.
     #[cfg(test)]
     pub const fn bytes(&self) -> usize {
         self.bytes

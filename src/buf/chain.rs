@@ -6,8 +6,8 @@
 //!   segments  { block 0, 0..40 } { payload by reference } { block 0, 40..57 } { block 1, 0..90 }
 //! ```
 //!
-//! A block holds what comes before *and* after a payload that is taken by reference, so segments
-//! name blocks by number. The last block is the one being filled.
+//! A block holds the bytes before *and* after a payload that is taken by reference, so segments refer to
+//! blocks by index. The last block is the one being filled.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -17,7 +17,7 @@ use super::pool::{BLOCK_BYTES, Block, Pool};
 /// Segments kept without an allocation: a flush with one payload by reference is three.
 const INLINE_SEGMENTS: usize = 4;
 
-/// Blocks kept without an allocation: a small one and the two that fill behind a write in flight.
+/// Blocks kept without an allocation: a small block, and the two that fill while a write is in flight.
 const INLINE_BLOCKS: usize = 3;
 
 /// The block an idle link fills: one message and its chunk header fit, and 1,000 idle links
@@ -45,10 +45,10 @@ pub struct Mark {
 pub struct Chain {
     /// Full blocks.
     blocks: SmallVec<[Block; INLINE_BLOCKS]>,
-    /// The block being filled; its number is that of the full ones.
+    /// The block being filled; its index is the number of full blocks.
     filling: Block,
     segments: SmallVec<[Segment; INLINE_SEGMENTS]>,
-    /// Fill mark of that block: everything behind it is free.
+    /// The fill level of `filling`: everything after it is free.
     at: usize,
     len: usize,
 }
@@ -62,8 +62,8 @@ impl From<Bytes> for Chain {
 }
 
 impl Chain {
-    /// At least `count` writable bytes at the end of the chain; the last block's, or a new one's.
-    /// `busy` chooses the size of the first block.
+    /// Returns at least `count` writable bytes at the end of the chain, in the last block or a new block.
+    /// `busy` selects the size of the first block.
     ///
     /// # Panics
     /// If `count` exceeds the smallest pooled block.
@@ -86,7 +86,7 @@ impl Chain {
         self.at = 0;
     }
 
-    /// Declares `count` bytes at the front of the last [`Chain::spare`] written.
+    /// Marks the first `count` bytes of the last [`Chain::spare`] as written.
     pub fn commit(&mut self, count: usize) {
         let block = self.blocks.len();
         let start = self.at;
@@ -132,7 +132,7 @@ impl Chain {
         self.len == 0
     }
 
-    /// The bytes, piece by piece; none is empty.
+    /// The bytes as slices, none of which is empty.
     pub fn slices(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         self.segments.iter().map(|segment| match segment {
             Segment::Inline { block, start, end } => {
@@ -142,8 +142,8 @@ impl Chain {
         })
     }
 
-    /// Removes `count` bytes that were written from the front. Blocks are kept until the chain is
-    /// dropped: a short write is rare, and the kernel may hold none of it then.
+    /// Removes `count` written bytes from the front. Blocks are kept until the chain is dropped, because
+    /// short writes are rare.
     ///
     /// # Panics
     /// If `count` exceeds [`Chain::len`].
@@ -164,7 +164,7 @@ impl Chain {
         self.segments.drain(..done);
     }
 
-    /// Forgets all bytes and keeps the last block, to be filled from its beginning.
+    /// Discards all bytes, and keeps the last block for reuse.
     pub fn clear(&mut self) {
         (self.at, self.len) = (0, 0);
         self.blocks.clear();
@@ -172,12 +172,12 @@ impl Chain {
         drop(self.segments.drain(..));
     }
 
-    /// True if it is filled from the beginning of a block of the size that `busy` asks for.
+    /// True if the block being filled has the size that `busy` selects for a first block.
     pub fn begins_with(&self, busy: bool) -> bool {
         self.filling.len() == if busy { NEXT_BLOCK_BYTES } else { FIRST_BLOCK_BYTES }
     }
 
-    /// All bytes in one piece, for tests and other cold paths.
+    /// All bytes in one vector, for tests and other cold paths.
     pub fn to_vec(&self) -> Vec<u8> {
         self.slices().flatten().copied().collect()
     }

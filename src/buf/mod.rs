@@ -19,8 +19,8 @@ pub use budget::{NoRoom, POSTED, STREAMED, Share};
 pub use chain::{Chain, Mark};
 pub use pool::{BLOCK_BYTES, Block, Pool, PoolStats};
 
-/// Drops a value whose payloads belong to the application, and catches a panic of their destructor so that the
-/// caller can go on. The panic's message is still printed.
+/// Drops a value whose payloads belong to the application, and catches a panic in their destructors so that
+/// the caller can continue. The panic's message is still printed.
 #[doc(hidden)]
 pub fn drop_catching_panics<T>(value: T) {
     let _ = catch_unwind(AssertUnwindSafe(|| drop(value)));

@@ -7,20 +7,21 @@ use bytes::Bytes;
 use crate::primitives::atomic::{AtomicUsize, Ordering};
 use crate::primitives::{Arc, Mutex};
 
-/// The sizes of pooled blocks, in bytes. Idle connections read into the smallest, busy ones into the largest, and
-/// encoders fill the middle one.
+/// The sizes of pooled blocks, in bytes. Idle connections read into the smallest size, busy connections into
+/// the largest, and encoders fill the middle size.
 pub const BLOCK_BYTES: [usize; 3] = [4 << 10, 64 << 10, 256 << 10];
 
-/// Bytes of idle blocks that a pool keeps per size. Blocks beyond that are freed. It is enough for 16 of the largest
-/// blocks, one for each connection of a core that is busy at the same time.
+/// Limit on the bytes of idle blocks that a pool keeps per size; further blocks are freed. It allows 16 of
+/// the largest blocks, one for each concurrently busy connection of a core.
 const KEPT_BYTES_MAX: usize = 4 << 20;
 
-/// Bytes of idle blocks above the largest size that a pool keeps, for streams of large frames: such memory would
-/// otherwise be mapped, zeroed and unmapped for each frame, which takes longer than to receive it.
+/// Limit on the bytes of idle oversized blocks that a pool keeps, for streams of large frames. Such memory
+/// would otherwise be mapped, zeroed and unmapped for each frame, which takes longer than receiving the
+/// frame.
 const KEPT_LARGE_BYTES_MAX: usize = 16 << 20;
 
-/// Every so many calls, [`Pool::free_unused`] frees a part of the blocks that were idle since the last time. Cores call it ten
-/// times a second, so blocks stay for loads that pause for a moment.
+/// Once in this many calls, [`Pool::free_unused`] frees some of the blocks that have been idle since it last
+/// did so. Cores call it ten times a second, so blocks survive a short pause in the load.
 const CALLS: usize = 10;
 const FREED_PART: usize = 2;
 
@@ -35,7 +36,7 @@ pub struct Pool {
 
 #[derive(Debug, Default)]
 struct Home {
-    /// One per size, and the last one for all larger blocks.
+    /// One shelf per size, and a last shelf for all oversized blocks.
     shelves: [Shelf; BLOCK_BYTES.len() + 1],
     calls: AtomicUsize,
 }
@@ -44,8 +45,8 @@ const LARGE: usize = BLOCK_BYTES.len();
 
 #[derive(Debug, Default)]
 struct Shelf {
-    // A lock and not a free list of atomics: it is taken twice a block, which is once per hundreds
-    // of messages, and only ever for a push or a pop.
+    // A lock rather than a lock-free list: it is taken twice per block, which is once in hundreds of
+    // messages, and only for a push or a pop.
     idle: Mutex<Idle>,
     out: AtomicUsize,
 }
@@ -54,7 +55,7 @@ struct Shelf {
 struct Idle {
     blocks: Vec<Box<[u8]>>,
     bytes: usize,
-    /// The smallest number of blocks since some were freed: these were not needed.
+    /// The lowest number of idle blocks since blocks were last freed: that many were not needed.
     unused: usize,
 }
 
@@ -67,8 +68,8 @@ pub struct Block {
 }
 
 impl Block {
-    /// Hands the whole block over to reference counting: slices of the result keep it alive, and
-    /// the last of them sends it home. One allocation (of the owner), however many slices follow.
+    /// Converts the block into reference-counted `Bytes`: slices keep the block alive, and dropping the last
+    /// slice returns it to its pool. This allocates once, however many slices follow.
     pub fn seal(self) -> Bytes {
         Bytes::from_owner(self)
     }
@@ -102,7 +103,7 @@ impl Drop for Block {
     }
 }
 
-/// The blocks of a core's memory pool: numbers for each size in [`BLOCK_BYTES`].
+/// The block counts of a core's memory pool, for each size in [`BLOCK_BYTES`].
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct PoolStats {
     /// Blocks in use.
@@ -131,7 +132,7 @@ impl Pool {
         self.take_from(class, bytes, &(bytes..=bytes))
     }
 
-    /// Takes a block for what is larger than the largest size: an idle one whose length `fits`, or a new one of `bytes`.
+    /// Takes an oversized block: an idle block whose length is in `fits`, or a new block of `bytes` bytes.
     pub fn take_large(&self, bytes: usize, fits: RangeInclusive<usize>) -> Block {
         self.take_from(LARGE, bytes, &fits)
     }
@@ -145,7 +146,7 @@ impl Pool {
     }
 
     #[doc(hidden)]
-    #[deprecated = "it is called `free_unused`"]
+    #[deprecated = "renamed to `free_unused`"]
     pub fn rest(&self) {
         self.free_unused();
     }
@@ -194,7 +195,7 @@ impl Idle {
     }
 
     fn free_unused(&mut self) -> Vec<Box<[u8]>> {
-        // Those at the front were idle for longest.
+        // The blocks at the front have been idle longest.
         let freed: Vec<_> = self.blocks.drain(..self.unused.div_ceil(FREED_PART)).collect();
         self.bytes -= freed.iter().map(|block| block.len()).sum::<usize>();
         self.unused = self.blocks.len();

@@ -1,4 +1,4 @@
-//! Lines on their way to the thread that writes a log.
+//! The queue of lines for the log thread.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::{Event, LogLine, TransportId};
 use crate::sync::Mutex;
 
-/// Lines that wait. The oldest is dropped for a new one, so that a log ends with the current state.
+/// Limit on queued lines. A new line displaces the oldest, so that the log ends with the current state.
 pub(super) const QUEUED_LINES_MAX: usize = 1024;
 
 #[derive(Default)]
@@ -48,7 +48,7 @@ impl LogQueue {
         self.state.lock().lost
     }
 
-    /// Waits until all lines are written. False after the timeout.
+    /// Waits until all lines are written. Returns false on timeout.
     pub(super) fn flush(&self, timeout: Duration) -> bool {
         let is_busy = |state: &mut State| state.is_writing || !state.lines.is_empty();
         let waited = self.changed.wait_timeout_while(self.state.lock(), timeout, is_busy);
@@ -67,7 +67,7 @@ impl LogQueue {
         while let Some((Queued { transport, event, left_out }, lost)) = self.next() {
             let line =
                 LogLine { level: event.level(), transport, event: &event, left_out, lost: lost - reported };
-            // `eprintln!` panics if the reader of a pipe has ended.
+            // `eprintln!` panics if the reader of a pipe has exited.
             match catch_unwind(AssertUnwindSafe(|| write(&line))) {
                 Ok(()) => reported = lost,
                 Err(_) => self.state.lock().lost += 1,

@@ -1,4 +1,4 @@
-//! Events of a transport, for logs and alerts, and the errors and reasons they name.
+//! Events of a transport, for logs and alerts, with their errors and reasons.
 
 mod log_observer;
 mod log_queue;
@@ -51,18 +51,18 @@ pub enum DropReason {
     StreamLost,
     /// The application has paused the transport or cut off the peer.
     Paused,
-    /// The message exceeds the limit for frames. Receivers would close the stream because of it.
+    /// The message exceeds the frame size limit. A receiver would close the stream because of it.
     TooLarge,
     /// `to` is neither a peer nor a remote.
     UnknownPeer,
     /// The transport or the peer was stopped.
     Stopped,
-    /// The queue was full, and a heartbeat already in it took over the content of this one: nothing is lost.
+    /// The queue was full, and this heartbeat was merged into a queued heartbeat: nothing is lost.
     Superseded,
     /// An injected fault dropped the message, or held it when the peer was stopped or moved.
     Injected,
-    /// The message is one of a [group](crate::GroupId), and there is no link to the member that carries groups: it is not
-    /// connected, or of an earlier release, or an etcd.
+    /// The message belongs to a [group](crate::GroupId), and the peer has no link that carries groups: it is
+    /// not connected, runs an earlier release, or is an etcd member.
     NoGroups,
 }
 
@@ -95,8 +95,8 @@ impl DropReason {
             Self::LaneFull(Refused::Bytes) => (1, "lane_bytes", "its queue is full"),
             Self::LaneFull(Refused::Process) => (2, "process_bytes", "the queues of all transports are full"),
             Self::PostFailed => (3, "post_failed", "no acknowledgement arrived"),
-            Self::StreamLost => (4, "stream_lost", "the stream ended"),
-            Self::Paused => (5, "paused", "it is paused"),
+            Self::StreamLost => (4, "stream_lost", "the stream closed"),
+            Self::Paused => (5, "paused", "the peer is paused"),
             Self::TooLarge => (
                 6,
                 "too_large",
@@ -106,7 +106,7 @@ impl DropReason {
             Self::UnknownPeer => {
                 (7, "unknown_peer", "there is no such peer; call `add_peer` if it is a member")
             }
-            Self::Stopped => (8, "stopped", "it was stopped"),
+            Self::Stopped => (8, "stopped", "the peer or the transport was stopped"),
             Self::Superseded => (9, "superseded", "a newer heartbeat replaces them"),
             Self::Injected => (10, "injected", "fault injection"),
             Self::NoGroups => (11, "no_groups", "it has no link that carries raft groups"),
@@ -130,11 +130,12 @@ impl DropReason {
 pub enum RejectReason {
     /// The message is invalid, or cannot occur on this stream.
     Implausible(Implausible),
-    /// The application did not take the messages in `Raft::process`, and the queue for them is full.
+    /// The application did not accept the messages in `Raft::process`, and the receive queue is full.
     HostFull,
     /// The application has paused the transport or cut off the peer.
     Paused,
-    /// The application had not taken the message when the peer was removed or moved, or the transport stopped.
+    /// The application had not accepted the message when the peer was removed or moved, or the transport
+    /// stopped.
     Stopped,
     /// An injected fault dropped the message, or held it when the peer was stopped or moved.
     Injected,
@@ -169,10 +170,10 @@ impl RejectReason {
                 (2, "gap_in_entries", "the indexes of the entries have gaps")
             }
             Self::HostFull => {
-                (3, "host_full", "the application takes no more; check its raft thread and its disk")
+                (3, "host_full", "the application accepts no more; check its raft thread and its disk")
             }
-            Self::Paused => (4, "paused", "it is paused"),
-            Self::Stopped => (5, "stopped", "it was stopped"),
+            Self::Paused => (4, "paused", "the peer is paused"),
+            Self::Stopped => (5, "stopped", "the peer or the transport was stopped"),
             Self::Injected => (6, "injected", "fault injection"),
             Self::Implausible(Implausible::Lacking) => (7, "lacking", "an entry is missing"),
             Self::UnknownGroup => (8, "unknown_group", "their raft groups are not open here"),
@@ -201,15 +202,15 @@ pub enum DialError {
     #[error("{0}")]
     Connect(String),
     /// No connection or no response within the time limit.
-    #[error("no connection or no answer in time")]
+    #[error("timed out waiting for a connection or a response")]
     Timeout,
     /// The response is not valid HTTP.
-    #[error("malformed answer: {0}")]
+    #[error("malformed response: {0}")]
     Malformed(String),
     /// The peer refused the stream, or its version is incompatible.
     #[error("{0}")]
     Refused(DialRefusal),
-    /// There is no TLS connection.
+    /// The TLS connection could not be established.
     #[error("{0}")]
     Tls(TlsError),
 }
@@ -225,19 +226,19 @@ pub enum PostError {
     #[error("{0}")]
     Connection(String),
     /// No connection, no progress, or no response within the time limit.
-    #[error("no connection, no progress or no answer in time")]
+    #[error("timed out waiting for a connection, progress or a response")]
     Timeout,
     /// The response is not valid HTTP.
-    #[error("malformed answer: {0}")]
+    #[error("malformed response: {0}")]
     Malformed(String),
     /// The peer refused the message.
     #[error("{0}")]
     Refused(PostRefusal),
-    /// There is no TLS connection.
+    /// The TLS connection could not be established.
     #[error("{0}")]
     Tls(TlsError),
     /// The sending task panicked: a bug in raftring.
-    #[error("the task that posted it panicked")]
+    #[error("the sending task panicked")]
     Panicked,
 }
 
@@ -257,7 +258,7 @@ pub enum SnapshotError {
     /// The limit for concurrent snapshots is reached.
     #[error("{0}")]
     Busy(NoSlot),
-    /// The message in front of the database is larger than receivers accept.
+    /// The MsgSnap that precedes the database is larger than receivers accept.
     #[error("the message of {bytes} bytes is larger than receivers accept")]
     MessageTooLarge {
         /// The size of the message.
@@ -273,7 +274,7 @@ pub enum SnapshotError {
     #[error("{0}")]
     Connection(String),
     /// The transfer was too slow for too long, or no response arrived.
-    #[error("it made no progress")]
+    #[error("the transfer made no progress")]
     Stalled,
     /// The peer reports that this member was removed from the cluster (403).
     #[error("the member has been permanently removed from the cluster")]
@@ -282,18 +283,18 @@ pub enum SnapshotError {
     #[error("{0}")]
     Refused(String),
     /// The application cancelled the transfer.
-    #[error("it was cancelled")]
+    #[error("the transfer was cancelled")]
     Cancelled,
     /// The peer was removed or moved, or the transport stopped.
     #[error("the peer or the transport was stopped")]
     Stopped,
     /// The sending task panicked: a bug in raftring, or in the application's source.
-    #[error("the task that sent it panicked")]
+    #[error("the sending task panicked")]
     Panicked,
 }
 
 impl SnapshotError {
-    /// What the receiver's [sink](crate::SnapshotSink) has reported, if that is why the snapshot was
+    /// The error of the receiver's [sink](crate::SnapshotSink), if that is why the snapshot was
     /// [refused](Self::Refused).
     #[must_use]
     pub fn sink_failure(&self) -> Option<SinkFailure> {
@@ -302,16 +303,16 @@ impl SnapshotError {
     }
 }
 
-/// How important an event is in a log. Greater levels are less important.
+/// The log level of an event. Greater levels are less important.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Level {
     /// This member does not work as it should: raise an alarm.
     Error,
-    /// Something is wrong that does not end by itself, here or at another member.
+    /// A problem that does not resolve itself, at this or another member.
     Warn,
     /// A change of state.
     Info,
-    /// What follows from other events, or may happen many times a second.
+    /// A consequence of other events, or an event that may occur many times a second.
     Debug,
 }
 
@@ -322,13 +323,13 @@ pub enum Level {
 #[non_exhaustive]
 #[allow(missing_docs, reason = "most fields are described by their event")]
 pub enum Event {
-    /// A peer or remote became active: a stream was opened, or a message was posted while no dials fail.
+    /// A peer or remote became active: a stream was opened, or a `POST` succeeded while no dials are failing.
     PeerActive { peer: MemberId },
     /// A peer or remote became inactive: a stream, heartbeat or post failed. The reason is
     /// `failed to <action> <peer> on <source> (<reason>)`, as etcd words it.
     PeerInactive { peer: MemberId, reason: String },
-    /// Dials of a peer have failed for 5 s, or fail because of a wrong URL, setting or release. Reported once a minute at
-    /// most, while each failed dial is an [`Event::DialFailed`].
+    /// Dials to a peer have failed for 5 s, or fail because of a wrong URL, setting or release. Reported at
+    /// most once a minute; each failed dial is also an [`Event::DialFailed`].
     PeerUnreachable {
         peer: MemberId,
         /// The URL that was dialled last.
@@ -343,15 +344,16 @@ pub enum Event {
     WriterDown { peer: MemberId, kind: StreamKind, reason: String },
     /// A stream on which this member receives was closed.
     ReaderDown { peer: MemberId, kind: StreamKind, reason: ReadError },
-    /// A stream could not be opened. It is tried again.
+    /// A stream could not be opened. The transport retries.
     DialFailed { peer: MemberId, kind: StreamKind, error: DialError },
-    /// A prober's first result for a peer, and each change. It has no influence on whether the peer is active.
+    /// A prober's first result for a peer, and each change. Probes do not affect whether the peer is active.
     ProbeHealth { peer: MemberId, prober: RoundTripper, healthy: bool },
-    /// A prober's warning: every 5 s while the peer does not answer, and every 30 s while its clock differs.
+    /// A prober's warning: every 5 s while the peer does not respond, and every 30 s while its clock is
+    /// skewed.
     ProbeWarning { peer: MemberId, prober: RoundTripper, warning: Warning },
     /// A `POST /raft` failed. Its message is also reported as [`Event::Dropped`].
     PostFailed { peer: MemberId, error: PostError },
-    /// The text of the response to a failed `POST /raft`, if its status alone does not say what is wrong. The next
+    /// The response body of a failed `POST /raft`, if the status alone does not explain the failure. The next
     /// [`Event::PostFailed`] of this peer has that status.
     PostAnswered {
         /// The peer. A proxy in between may have sent the response.
@@ -363,11 +365,14 @@ pub enum Event {
     },
     /// An unknown member announced itself and is a remote now. Its id is not verified.
     RemoteLearned { remote: MemberId },
-    /// A self-announced remote was removed, because it was not used, or because the application has added that member.
+    /// A self-announced remote was removed, because it was unused, or because the application has added that
+    /// member.
     RemoteForgotten { remote: MemberId },
-    /// A peer reported that this member was removed from the cluster; rafthttp's `ErrorC`. etcd shuts down then.
+    /// A peer reported that this member was removed from the cluster; rafthttp's `ErrorC`. etcd shuts down on
+    /// this error.
     MemberRemoved { by: MemberId },
-    /// The transport's cores use epoll, because io_uring is not available to this process. Everything works.
+    /// The transport's cores use epoll, because io_uring is not available to this process. All features still
+    /// work.
     EpollInUse {
         /// Why io_uring is not available, and how to change that.
         advice: String,
@@ -380,52 +385,54 @@ pub enum Event {
     ConnectionDropped { from: SocketAddr, reason: &'static str },
     /// The TLS handshake with a client failed.
     TlsFailed { from: SocketAddr, error: TlsError },
-    /// The certificates and keys were read again, because a file has changed.
+    /// The certificates and keys were reloaded, because a file has changed.
     TlsReloaded {
-        /// Why they cannot be used: the old ones are still in use.
+        /// Why the new files cannot be used. The old certificates and keys stay in use.
         error: Option<TlsFileError>,
     },
     /// Messages were dropped instead of sent.
     Dropped { peer: MemberId, class: MessageClass, messages: usize, reason: DropReason },
-    /// Received messages were not passed to the application. The peer is the one whose stream carried them.
+    /// Received messages were not passed to the application. `peer` is the member whose stream carried them.
     Rejected { peer: MemberId, class: MessageClass, messages: usize, reason: RejectReason },
-    /// Sending of a snapshot began.
+    /// An outgoing snapshot transfer started.
     SnapshotSendBegan {
         peer: MemberId,
         index: u64,
         /// The size of its database.
         bytes: u64,
-        /// Above 0 if the transfer resumes an interrupted one.
+        /// Above 0 if an interrupted transfer is resumed.
         offset: u64,
     },
-    /// Sending of a snapshot succeeded, or failed with an error, after so many bytes of the database.
+    /// An outgoing snapshot transfer succeeded, or failed with `error`, after `bytes` bytes of the database.
     SnapshotSendEnded { peer: MemberId, index: u64, bytes: u64, error: Option<SnapshotError> },
-    /// Receiving of a snapshot began, at an offset above 0 if it resumes an interrupted transfer.
+    /// An incoming snapshot transfer started. `offset` is above 0 if an interrupted transfer is resumed.
     SnapshotReceiveBegan { peer: MemberId, index: u64, offset: u64 },
-    /// Receiving of a snapshot ended, after so many bytes of the database: the application has it, or it was refused.
+    /// An incoming snapshot transfer ended after `bytes` bytes of the database. The application has the
+    /// snapshot, unless `refusal` is set.
     SnapshotReceiveEnded { peer: MemberId, index: u64, bytes: u64, refusal: Option<Refusal> },
     /// A callback of the application panicked. The connection of the task that called it was closed.
     Panicked { task: &'static str },
-    /// A follower has answered appends at least ten times slower than the others for 5 s. Reported once, until
-    /// [`Event::FollowerRecovered`].
+    /// For 5 s a follower has acked appends at least ten times slower than the other followers. Reported
+    /// once, until [`Event::FollowerRecovered`].
     FollowerSlow {
         peer: MemberId,
-        /// Its mean time from an append to the answer, in the last second.
+        /// The follower's mean time from an append to its ack, over the last second.
         mean: Duration,
         /// The median of all followers' means.
         median: Duration,
     },
     /// A follower that was reported as slow has kept up with the others for 10 s.
     FollowerRecovered { peer: MemberId },
-    /// One of etcd's streams has been up for 5 s instead of a link, so requests and groups cannot use it. Reported once, until
-    /// the reason changes or a link was up. [`NoLinkReason::NotConfirmed`] is reported only with `Config::requests` or groups.
+    /// An etcd stream has been up for 5 s instead of a link, so requests and groups cannot use it. Reported
+    /// once, until the reason changes or a link comes up. [`NoLinkReason::NotConfirmed`] is reported only
+    /// with `Config::requests` or groups.
     NoLink { peer: MemberId, kind: StreamKind, reason: NoLinkReason },
 }
 
-/// The transport that an event is from.
+/// Identifies the transport that reported an event.
 #[derive(Clone, Copy, Debug, Default, Eq, Hash, PartialEq)]
 pub struct TransportId {
-    /// Its member.
+    /// The id of the transport's member.
     pub member: MemberId,
     /// The member's cluster.
     pub cluster: ClusterId,
@@ -436,12 +443,13 @@ thread_local! {
 }
 
 impl TransportId {
-    /// The transport whose observer runs on this thread, for observers that another one calls by [`Observer::event`].
+    /// The transport whose observer runs on this thread, for observers that a wrapping observer calls through
+    /// [`Observer::event`].
     fn current() -> Self {
         CURRENT.get()
     }
 
-    /// Passes an event of this transport to its observer. False if that has panicked.
+    /// Passes an event of this transport to its observer. Returns false if the observer panicked.
     pub(crate) fn notify(self, observer: &dyn Observer, event: &Event) -> bool {
         let outer = CURRENT.replace(self);
         let result = catch_unwind(AssertUnwindSafe(|| observer.event_of(&self, event)));
@@ -450,7 +458,7 @@ impl TransportId {
     }
 }
 
-/// Receives every event of a transport: `Config::observer`. Any closure that takes `&Event` is one.
+/// Receives every event of a transport: `Config::observer`. Any closure that takes `&Event` implements it.
 ///
 /// It is called on the core where the event happened, and must not block. Drops of messages to an unknown or just
 /// removed peer are reported on the thread that sent them. A panic is caught and counted on any thread.
@@ -458,8 +466,8 @@ pub trait Observer: Send + Sync + 'static {
     /// Handles one event.
     fn event(&self, event: &Event);
 
-    /// Handles one event of this transport. Implement it as well to tell several transports apart: this is what they
-    /// call, and without an implementation it calls [`Observer::event`].
+    /// Handles one event, with the transport that reported it. Transports call this method, and by default it
+    /// calls [`Observer::event`]. Implement it to distinguish several transports.
     fn event_of(&self, transport: &TransportId, event: &Event) {
         let _ = transport;
         self.event(event);

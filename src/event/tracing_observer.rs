@@ -1,4 +1,4 @@
-//! A ready observer for the crate `tracing`.
+//! A ready-made observer for the crate `tracing`.
 
 use std::io;
 use std::time::Duration;
@@ -7,20 +7,22 @@ use tracing::field::display;
 
 use super::{Event, Level, LogLine, LogObserver, Observer, TransportId};
 
-/// Logs events by the crate `tracing`, as [`LogObserver`] does: with the target `raftring` and the fields `member` and
-/// `cluster` (of this member) and `peer`.
+/// Logs events through the crate `tracing`, as [`LogObserver`] does: with the target `raftring` and the
+/// fields `member` and `cluster` (of this member) and `peer`.
 #[derive(Debug)]
 pub struct TracingObserver(LogObserver<fn(&LogLine<'_>)>);
 
 impl TracingObserver {
-    /// Calls the subscriber on the core where an event happened, so that must not block. It selects the levels.
+    /// Calls the subscriber on the core where an event happened, so the subscriber must not block. The
+    /// subscriber filters by level.
     #[must_use]
     pub fn new() -> Self {
         Self(LogObserver::new(Level::Debug, write))
     }
 
-    /// Calls the global subscriber for events up to this level on a thread of its own, as [`LogObserver::spawn`] does. Use it if
-    /// the subscriber can block, as one does that writes to the standard output.
+    /// Calls the global subscriber for events up to this level on a dedicated thread, as
+    /// [`LogObserver::spawn`] does. Use this if the subscriber can block, for example because it writes to
+    /// stdout.
     ///
     /// # Errors
     /// If the thread cannot be started.

@@ -30,13 +30,13 @@ impl Kind {
 /// One metric with all its label values.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Family {
-    /// Its name.
+    /// The metric name.
     pub name: &'static str,
     /// The help text.
     pub help: &'static str,
-    /// Its type.
+    /// The metric type.
     pub kind: Kind,
-    /// The names of its labels.
+    /// The label names.
     pub labels: &'static [&'static str],
     /// One sample for each combination of label values.
     pub samples: Vec<Sample>,

@@ -1,4 +1,4 @@
-//! The metrics of raft itself, `raftring_member_*`. All members on a transport share one series of each.
+//! The metrics of raft itself, `raftring_member_*`. All members on a transport share one series per metric.
 
 use std::mem;
 use std::sync::Arc;
@@ -12,15 +12,15 @@ use crate::sync::Mutex;
 /// The state of a raft member, for [`MemberMetrics::report`].
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct MemberState {
-    /// Its term.
+    /// The current term.
     pub term: u64,
-    /// It knows the leader of this term, which may be itself.
+    /// Whether the member knows the leader of this term, which may be the member itself.
     pub has_leader: bool,
-    /// It leads.
+    /// Whether the member is the leader.
     pub is_leader: bool,
-    /// The last entry that it knows to be committed.
+    /// The index of the last entry that is known to be committed.
     pub commit_index: u64,
-    /// The last entry that its state machine has applied.
+    /// The index of the last entry that the state machine has applied.
     pub applied_index: u64,
 }
 
@@ -28,16 +28,16 @@ pub struct MemberState {
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 #[non_exhaustive]
 pub struct MemberStorage {
-    /// The size of its log on disk.
+    /// The size of the log on disk.
     pub log_bytes: u64,
-    /// What is left of the snapshots that it is sending.
+    /// The remaining bytes of the snapshots that are being sent.
     pub unsent_bytes: u64,
-    /// What is left of the snapshot that it is restoring.
+    /// The remaining bytes of the snapshot that is being restored.
     pub unrestored_bytes: u64,
 }
 
-/// Where the loop of a raft member records its state and its times: `transport.metrics().member`. The module `raft_rs` does
-/// that for a `Member` that returns it. Clones refer to the same member.
+/// Where a raft loop records its member's state and latencies: `transport.metrics().member`. The module
+/// `raft_rs` does that for a `Member` whose `metrics` returns this. Clones refer to the same member.
 #[derive(Clone, Debug, Default)]
 pub struct MemberMetrics(Arc<Share>);
 
@@ -73,7 +73,7 @@ struct Storage {
     last_snapshot_time: Duration,
 }
 
-/// Over all members that have a state. They wrap, because a peer can name any term.
+/// Sums over all members that have a state. They wrap, because a peer can claim any term.
 #[derive(Clone, Copy, Debug, Default)]
 struct Sums {
     members: u64,
@@ -86,12 +86,12 @@ struct Sums {
 }
 
 impl MemberMetrics {
-    /// Sets the gauges, and counts a change of leader if the member knows the leader of a new term.
+    /// Sets the gauges, and counts a leader change if the member knows the leader of a new term.
     pub fn report(&self, state: MemberState) {
         self.0.replace(Some(state));
     }
 
-    /// Takes the member out of the gauges, because it has stopped.
+    /// Removes the member from the gauges, because it has stopped.
     pub fn clear(&self) {
         self.0.replace(None);
     }
@@ -101,12 +101,12 @@ impl MemberMetrics {
         self.0.totals.ticks.add(1);
     }
 
-    /// Records how long the member has waited until its log was on disk.
+    /// Records how long the member waited until a log write was durable.
     pub fn observe_sync(&self, took: Duration) {
         self.0.totals.syncs.observe(took);
     }
 
-    /// Records the length of one round of the loop, without the wait for work.
+    /// Records the duration of one round of the loop, without the wait for work.
     pub fn observe_round(&self, took: Duration) {
         self.0.totals.rounds.observe(took);
     }
@@ -125,8 +125,8 @@ impl MemberMetrics {
         storage.last_snapshot_time = took;
     }
 
-    /// Returns the metrics for the member of a further group on the same transport. Its state is added to that of the
-    /// others until it is dropped.
+    /// Returns the metrics for the member of another group on the same transport. That member's state is
+    /// included in the sums until the result is dropped.
     #[must_use]
     pub fn for_group(&self) -> Self {
         Self(Arc::new(Share { totals: Arc::clone(&self.0.totals), last: Mutex::default() }))
@@ -141,11 +141,11 @@ impl MemberMetrics {
         };
         let with_leader = sums.has_leader as f64 / sums.members as f64;
         for (name, help, level) in [
-            ("raftring_member_term", "The term of raft, summed over groups.", sums.term as f64),
-            ("raftring_member_has_leader", "1 if a leader is known; the fraction of groups.", with_leader),
+            ("raftring_member_term", "The raft term, summed over groups.", sums.term as f64),
+            ("raftring_member_has_leader", "1 if a leader is known, averaged over groups.", with_leader),
             (
                 "raftring_member_is_leader",
-                "1 if this member leads, summed over groups.",
+                "1 if this member is the leader, summed over groups.",
                 sums.is_leader as f64,
             ),
             (
@@ -169,12 +169,12 @@ impl MemberMetrics {
             ("raftring_member_log_bytes", "The size of the log on disk.", level(now.log_bytes)),
             (
                 "raftring_member_snapshot_unsent_bytes",
-                "What is left of the snapshots being sent.",
+                "Remaining bytes of the snapshots being sent.",
                 level(now.unsent_bytes),
             ),
             (
                 "raftring_member_snapshot_unrestored_bytes",
-                "What is left of the snapshot being restored.",
+                "Remaining bytes of the snapshot being restored.",
                 level(now.unrestored_bytes),
             ),
             ("raftring_member_snapshots_total", "Snapshots that were taken.", count(snapshots)),
@@ -185,7 +185,7 @@ impl MemberMetrics {
             ),
             (
                 "raftring_member_last_snapshot_seconds",
-                "The time that the last snapshot took.",
+                "Time to take the last snapshot.",
                 (Kind::Gauge, Value::Level(last_snapshot_time.as_secs_f64())),
             ),
         ] {
@@ -196,7 +196,7 @@ impl MemberMetrics {
         export(
             Kind::Counter,
             "raftring_member_leader_changes_total",
-            "Terms whose leader was seen.",
+            "Leader changes seen: terms with a known leader.",
             changes,
         );
         let ticks = ticks.value().filter(|_| ticks.get() > 0);
@@ -210,7 +210,7 @@ impl MemberMetrics {
         export(
             Kind::Histogram,
             "raftring_member_round_seconds",
-            "Length of a round of the loop.",
+            "Duration of a round of the raft loop.",
             rounds.value(),
         );
     }

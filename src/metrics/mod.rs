@@ -8,7 +8,7 @@
 //!   when a peer starts: its counters are looked up once    --> Metrics::of
 //! ```
 //!
-//! Counting takes no lock and allocates nothing on the path of messages.
+//! Counting takes no lock and allocates nothing on the message path.
 
 mod family;
 mod member;

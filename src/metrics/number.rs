@@ -36,7 +36,7 @@ impl Counter {
 #[derive(Debug, Default)]
 pub struct Gauge {
     value: AtomicI64,
-    /// A gauge that was never set is not exported, unlike one that has returned to 0.
+    /// A gauge that was never set is not exported, unlike a gauge that has returned to 0.
     was_set: AtomicBool,
 }
 
@@ -121,7 +121,8 @@ impl<const N: usize> Histogram<N> {
     }
 
     pub(super) fn value(&self) -> Option<Value> {
-        // Read the buckets before the total, so that a concurrent observation cannot make the total the smaller one.
+        // Read the buckets before the total, so that a concurrent observation cannot make the total smaller
+        // than a bucket.
         let buckets = self.cumulative().collect();
         let count = self.count();
         (count > 0).then(|| Value::Histogram { buckets, sum: self.sum_seconds(), count })

@@ -20,8 +20,8 @@ macro_rules! peer_metrics {
         $(#[$note:meta])*
         $field:ident: $type:ty = $new:expr, $name:literal $labels:tt $help:literal;
     )*) => {
-        /// The metrics for one value of the labels `To`, `From` or `Remote`. Bytes are those of protobuf messages,
-        /// without frames. The metrics are kept when the peer is removed, as in etcd.
+        /// The metrics for one value of the labels `To`, `From` or `Remote`. Byte counts cover the protobuf
+        /// messages, without framing. The metrics are kept when the peer is removed, as in etcd.
         #[derive(Debug)]
         pub struct PeerMetrics {
             $(#[doc = concat!("`", $name, "`: ", $help)] $(#[$note])* pub $field: $type,)*
@@ -61,8 +61,8 @@ peer_metrics! {
         "etcd_network_peer_received_bytes_total" ["From"] "Bytes of raft messages received.";
     /// Full queues, and failed writes, stream heartbeats and POSTs.
     sent_failures: Counter = Counter::new(),
-        "etcd_network_peer_sent_failures_total" ["To"] "Messages, writes and posts that failed.";
-    /// The application had not taken earlier ones.
+        "etcd_network_peer_sent_failures_total" ["To"] "Messages, writes and POSTs that failed.";
+    /// Dropped because the application had not accepted earlier messages.
     received_failures: Counter = Counter::new(),
         "etcd_network_peer_received_failures_total" ["From"] "Received messages that were dropped.";
     snapshot_send_success: Counter = Counter::new(),
@@ -71,7 +71,7 @@ peer_metrics! {
         "etcd_network_snapshot_send_failures" ["To"] "Snapshots that could not be sent.";
     snapshot_send_inflights: Gauge = Gauge::new(),
         "etcd_network_snapshot_send_inflights_total" ["To"] "Snapshots being sent.";
-    /// Of successful transfers.
+    /// Only successful transfers are observed.
     snapshot_send_seconds: Histogram<10> = Histogram::new(&SNAPSHOT_SECONDS),
         "etcd_network_snapshot_send_total_duration_seconds" ["To"] "Time to send a snapshot.";
     snapshot_receive_success: Counter = Counter::new(),
@@ -81,15 +81,15 @@ peer_metrics! {
         "etcd_network_snapshot_receive_failures" ["From"] "Incoming snapshots that failed.";
     snapshot_receive_inflights: Gauge = Gauge::new(),
         "etcd_network_snapshot_receive_inflights_total" ["From"] "Snapshots being received.";
-    /// Of successful transfers.
+    /// Only successful transfers are observed.
     snapshot_receive_seconds: Histogram<10> = Histogram::new(&SNAPSHOT_SECONDS),
         "etcd_network_snapshot_receive_total_duration_seconds" ["From"] "Time to receive a snapshot.";
-    /// Of both probers, one observation per check of the monitor.
+    /// Covers both probers, with one observation per check of the monitor.
     round_trip_seconds: Histogram<16> = Histogram::new(&ROUND_TRIP_SECONDS),
         "etcd_network_peer_round_trip_time_seconds" ["To"] "Smoothed round-trip time of probes.";
-    /// Of at most ten appends a second.
+    /// Samples at most ten appends a second.
     append_answer_seconds: Histogram<16> = Histogram::new(&ROUND_TRIP_SECONDS),
-        "raftring_append_answer_seconds" ["Local", "To"] "Time from an append to the follower's answer.";
+        "raftring_append_answer_seconds" ["Local", "To"] "Time from an append to the follower's ack.";
 }
 
 impl Default for PeerMetrics {

@@ -1,5 +1,5 @@
-//! The metrics of a transport: finds those of a member, and exports all as [`Families`]. The number of label values is
-//! bounded ("Input that etcd does not survive" in `docs/protocol.md`).
+//! The metrics of a transport: looks up the metrics of a member, and exports all as [`Families`]. Label
+//! cardinality is bounded ("Input that etcd does not survive" in `docs/protocol.md`).
 
 use std::sync::Arc;
 
@@ -15,12 +15,13 @@ use crate::id::MemberId;
 use crate::proto::codec::StreamKind;
 use crate::sync::RwLock;
 
-/// The number of members, named by the application since the transport started, that have label values of their own. A
-/// typical cluster has up to seven, and the largest tested one a thousand.
+/// How many members get their own label values, among the members that the application has added since the
+/// transport started. A typical cluster has up to seven members, and the largest tested cluster a thousand.
 pub const MEMBERS_MAX: usize = 1024;
 
-/// The number of ids, named only by remote senders in `from` or `X-Server-From`, that have label values of their own.
-/// It is separate from [`MEMBERS_MAX`], so that unknown senders cannot use up the members' share.
+/// How many ids get their own label values, among the ids that only remote senders have named in `from` or
+/// `X-Server-From`. This is separate from [`MEMBERS_MAX`], so that unknown senders cannot use up the members'
+/// share.
 pub const FOREIGN_IDS_MAX: usize = 64;
 
 /// The metrics of a transport by member, behind [`Transport::metrics`](crate::Transport::metrics).
@@ -38,14 +39,14 @@ pub struct Metrics {
     pub(crate) tls_failures: Counter,
     /// Appends sent and received, for `Transport::server_stats`.
     pub server: Server,
-    /// Where the raft member on this transport records its term, indexes and times.
+    /// Where the raft member on this transport records its term, indexes and latencies.
     pub member: MemberMetrics,
 }
 
 #[derive(Debug, Default)]
 struct Known {
     metrics: Arc<PeerMetrics>,
-    /// The application has named it, and not only remote senders.
+    /// The application has added this id; it was not only named by remote senders.
     is_member: bool,
 }
 
@@ -67,7 +68,7 @@ impl Metrics {
         self.add(id, true)
     }
 
-    /// Gives an id label values of its own, unless too many of its kind have them.
+    /// Gives an id its own label values, unless the limit for its kind is reached.
     fn add(&self, id: MemberId, is_member: bool) -> Arc<PeerMetrics> {
         let mut ids = self.ids.write();
         let known = ids.get(&id);
@@ -88,7 +89,7 @@ impl Metrics {
     }
 
     /// The former name of [`Metrics::id_zero`].
-    #[deprecated = "it is called `id_zero`"]
+    #[deprecated = "renamed to `id_zero`"]
     #[doc(hidden)]
     pub const fn nobody(&self) -> &Arc<PeerMetrics> {
         &self.id_zero
@@ -116,7 +117,7 @@ impl Metrics {
         &self.flushes[kind as usize]
     }
 
-    /// Returns all metrics with their label values: first those of ids, in order, then the others.
+    /// Returns all metrics with their label values: first the ids, in order, then the special labels.
     fn labels(&self) -> Vec<(String, Arc<PeerMetrics>)> {
         let ids = self.ids.read();
         let mut named: Vec<_> = ids.iter().map(|(id, known)| (id, &known.metrics)).collect();
@@ -199,7 +200,7 @@ mod tests {
     use super::*;
 
     impl Metrics {
-        /// How many members and other ids have metrics of their own.
+        /// How many members and other ids have their own metrics.
         fn known(&self) -> (usize, usize) {
             let ids = self.ids.read();
             let members = ids.values().filter(|known| known.is_member).count();

@@ -22,7 +22,7 @@ pub enum Stage {
     Written,
     /// From the end of the read that completed the message until it is decoded.
     Received,
-    /// From decoding until the application has taken the message in `Raft::process`.
+    /// From decoding until the application has accepted the message in `Raft::process`.
     HandedOver,
 }
 
@@ -108,9 +108,9 @@ pub struct Latencies([Latency; Stage::ALL.len()]);
 #[derive(Clone, Debug, Default)]
 pub struct Latency(BTreeMap<Duration, u64>);
 
-/// Round-trip times of a peer's streams, measured on their own connections: from the encoding of a stream
-/// heartbeat to its echo by the peer's core. They are at most 1/16 too low. etcd sends no echoes, so there are none for
-/// etcd members.
+/// Round-trip times of a peer's streams, measured on the streams' own connections: from the encoding of a
+/// stream heartbeat to its echo by the peer's core. Rounding makes them up to 1/16 too low. etcd members send
+/// no echoes, so they have no round-trip times.
 pub type RoundTrips = Latency;
 
 impl Latencies {

@@ -1,5 +1,5 @@
-//! What streams carry: appends, for a server as a whole and for each follower, as in etcd's `v2stats`; and how many messages
-//! each write has, and why it was sent.
+//! Stream traffic: appends, per server and per follower, as in etcd's `v2stats`; and the size and reason of
+//! each flush.
 
 use std::time::{Duration, Instant};
 

@@ -34,14 +34,14 @@ pub(crate) struct Body {
 
 #[derive(Debug, Error)]
 pub(crate) enum NoAnswer {
-    #[error("the connection was closed before an answer")]
+    #[error("the connection was closed before a response")]
     Closed,
     #[error("{0}")]
     Broken(io::Error),
     /// We shut the connection down, because of a deadline or because the caller was stopped.
-    #[error("no answer in time")]
+    #[error("no response in time")]
     Timeout,
-    #[error("malformed answer: {0}")]
+    #[error("malformed response: {0}")]
     Malformed(String),
 }
 
@@ -80,8 +80,8 @@ impl Answer {
         &self.rest
     }
 
-    /// Reads at most `bytes_max` bytes, until `deadline` and for at most 1 s. `guard` must be that of `conn`: the
-    /// connection is shut down if the body is late.
+    /// Reads at most `bytes_max` bytes, until `deadline` and for at most 1 s. `guard` must belong to `conn`:
+    /// the connection is shut down if the body is late.
     pub(crate) async fn body(
         &self,
         conn: &mut Conn,
@@ -90,7 +90,7 @@ impl Answer {
         guard: &DeadlineGuard,
         deadline: Instant,
     ) -> Body {
-        // A response without a body must not shorten the time that the connection has.
+        // A response without a body must not shorten the connection's deadline.
         if framing != Framing::None {
             guard.set_deadline(deadline.min(Instant::now() + BODY_TIMEOUT));
         }
@@ -99,8 +99,8 @@ impl Answer {
         Body { text, is_whole }
     }
 
-    /// Appends the body to `text`, until that has `bytes_max` bytes. Memory follows what arrives. Returns true if
-    /// the body is complete and no bytes follow it.
+    /// Appends the body to `text`, until `text` has `bytes_max` bytes. Memory is allocated only as data
+    /// arrives. Returns true if the body is complete and no bytes follow it.
     pub(crate) async fn read_body(
         &self,
         conn: &mut Conn,

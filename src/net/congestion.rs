@@ -1,7 +1,6 @@
 //! Selects the congestion control of the sockets.
 //!
-//! BBR paces what it sends with timers, which only cost on loopback: 4 KiB entries go at 3.8 GB/s with `bbr` and at
-//! 8.4 GB/s with `cubic` (`perf/run.sh`).
+//! BBR paces its sends with timers, which only lowers throughput on loopback.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -14,9 +13,8 @@ use crate::error::ConfigError;
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 #[non_exhaustive]
 pub enum CongestionControl {
-    /// The system's default, except between processes on the same machine if that default is `bbr`:
-    /// its pacing only slows loopback down. Those connections use `cubic`, or `reno` if `cubic` is
-    /// not available.
+    /// The system default, except between processes on the same machine if that default is `bbr`, whose
+    /// pacing only slows loopback down. Such connections use `cubic`, or `reno` if `cubic` is not available.
     #[default]
     Auto,
     /// The system's default (`net.ipv4.tcp_congestion_control`) for all connections.

@@ -46,7 +46,7 @@ pub(crate) struct Network<'a> {
     pub(crate) member: Option<MemberId>,
 }
 
-/// What other tasks may do with a connection: shut it down (rule N3), and look at what has arrived.
+/// What other tasks may do with a connection: shut it down (rule N3), and inspect received data.
 pub(crate) struct SocketHandle {
     descriptor: Descriptor,
     is_shut_down: Cell<bool>,
@@ -83,7 +83,7 @@ impl SocketHandle {
         self.is_shut_down.get()
     }
 
-    /// Lends the receiving keys to another reader of the socket, or takes them back.
+    /// Passes the decryption state to another reader of the socket, or takes it back.
     pub(crate) fn replace_opener(&self, opener: Option<Box<Opener>>) -> Option<Box<Opener>> {
         self.opener.replace(opener)
     }
@@ -93,7 +93,7 @@ impl SocketHandle {
         let _ = self.descriptor.with(|socket| options::set_user_timeout(socket, timeout));
     }
 
-    /// Receives available data without waiting; 0 means the end of the connection.
+    /// Receives available data without blocking; 0 means EOF.
     pub(crate) fn receive_now(&self, to: &mut [u8]) -> io::Result<usize> {
         self.receive(to, false)
     }
@@ -109,7 +109,8 @@ impl SocketHandle {
     }
 }
 
-/// A connected socket. Each operation must be awaited; [`SocketHandle`] makes pending ones complete early.
+/// A connected socket. Each operation must be awaited; [`SocketHandle`] makes pending operations complete
+/// early.
 pub(crate) struct Conn {
     stream: Stream,
     core: Rc<Core>,
@@ -163,13 +164,13 @@ impl Conn {
         Some(Halves { sealer: self.take_sealer()?, opener: self.socket.replace_opener(None)? })
     }
 
-    /// Takes the sending half. What is written from then on has to be encrypted already.
+    /// Takes the sending half of TLS. From then on the caller must encrypt what it writes.
     pub(crate) const fn take_sealer(&mut self) -> Option<Sealer> {
         self.sealer.take()
     }
 
-    /// Returns the sending direction as a connection of its own, and the socket for direct sends. This one is then
-    /// only read.
+    /// Returns the sending direction as a separate connection, and the socket for direct sends. `self` is
+    /// then used only for reading.
     pub(crate) fn split(&mut self, network: &Network<'_>) -> io::Result<(Self, StreamSocket)> {
         let stream = self.duplicate()?;
         let direct = StreamSocket::new(self.duplicate()?, self.take_sealer());
@@ -190,13 +191,14 @@ impl Conn {
         self.socket.peek_now(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
     }
 
-    /// Reads into `range` of `block`; 0 bytes mean the end of the stream.
+    /// Reads into `range` of `block`; 0 bytes mean EOF.
     pub(crate) async fn read(&mut self, block: Block, range: Range<usize>) -> (io::Result<usize>, Block) {
         if self.socket.opener.borrow().is_some() {
             // Boxed, so that plain connections reserve no memory for it.
             return Box::pin(self.read_secure(block, range)).await;
         }
-        // Not `Core::operation`, which would double the size of this future: it waits in every idle connection.
+        // Not `Core::operation`, which would double the size of this future, and every idle connection holds
+        // one.
         let operation = self.core.begin_operation();
         let output = self.stream.read(block, range).await;
         operation.complete();
@@ -222,7 +224,7 @@ impl Conn {
         let (mut result, chain) = self.stream.write(chain).await;
         operation.complete();
         if matches!(result, Ok(0)) {
-            // It would be repeated for ever.
+            // Otherwise the write would be retried forever.
             result = Err(io::ErrorKind::WriteZero.into());
         }
         (result, chain)
@@ -254,8 +256,8 @@ impl Conn {
         self.write_chain(Bytes::from(bytes).into(), |_| ()).await
     }
 
-    /// Sends a byte without waiting. If the socket is full the byte is lost. A TLS connection ends then, because each
-    /// record depends on the one before it.
+    /// Sends a byte without blocking. If the socket buffer is full the byte is lost. A TLS connection then
+    /// closes, because each record depends on the previous record.
     pub(crate) fn send_byte(&mut self, byte: u8) {
         let byte = Chain::from(Bytes::copy_from_slice(&[byte]));
         let Some(sealer) = &mut self.sealer else {
@@ -269,8 +271,8 @@ impl Conn {
         }
     }
 
-    /// Ends the sending direction, then reads and discards what still arrives, so that closing does not reset the
-    /// connection before the other end has read the last message.
+    /// Shuts down the sending direction, then reads and discards what still arrives, so that closing does not
+    /// reset the connection before the other end has read the last message.
     pub(crate) async fn linger(&mut self) {
         if let Some(sealer) = &mut self.sealer {
             let mut sealed = Chain::default();

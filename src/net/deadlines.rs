@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use super::conn::SocketHandle;
 
-/// A pause moves no deadline further than this beyond its end, because the deadline may have been set after it.
+/// A pause moves a deadline at most this far beyond the end of the pause, because the deadline may have been
+/// set after the pause.
 const AFTER_PAUSE_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
@@ -20,14 +21,14 @@ pub(crate) struct Watched {
     deadline: Cell<Instant>,
 }
 
-/// Ends the deadline of one connection when dropped.
+/// Cancels the deadline of one connection on drop.
 pub(crate) struct DeadlineGuard(Rc<Watched>);
 
 /// Identifies a connection while its guard exists.
 pub(crate) type DeadlineId = *const Watched;
 
 impl Deadlines {
-    /// Shuts the connection down at `deadline`, unless the guard is dropped or given another one.
+    /// Shuts the connection down at `deadline`, unless the guard is dropped or given another deadline.
     pub(crate) fn watch(&self, socket: Rc<SocketHandle>, deadline: Instant) -> DeadlineGuard {
         if self.is_closed.get() {
             socket.shutdown();
@@ -54,7 +55,8 @@ impl Deadlines {
         self.shutdown_if(|watched| now >= watched.deadline.get());
     }
 
-    /// The core has not run for `pause`, until `now`. That time does not count, because the other ends may have paused too.
+    /// The core did not run for `pause`, until `now`. That time does not count towards deadlines, because the
+    /// peers may have paused too.
     pub(crate) fn handle_pause(&self, pause: Duration, now: Instant) {
         for watched in self.watched.borrow().iter().filter_map(Weak::upgrade) {
             let deadline = watched.deadline.get();
@@ -62,7 +64,7 @@ impl Deadlines {
         }
     }
 
-    /// Shuts down all connections, and those that are added later.
+    /// Shuts down all connections, including any that are added later.
     pub(crate) fn close(&self) {
         self.is_closed.set(true);
         self.shutdown_if(|_| true);

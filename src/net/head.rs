@@ -16,7 +16,7 @@ pub(crate) enum NoHead {
 }
 
 impl Conn {
-    /// Appends what arrives next to `received`; 0 bytes mean the end.
+    /// Appends the next received bytes to `received`; 0 bytes mean EOF.
     pub(crate) async fn read_more(&mut self, received: &mut Vec<u8>) -> io::Result<usize> {
         let block = self.pool().take(BLOCK_BYTES[0]);
         let range = 0..block.len();

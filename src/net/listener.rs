@@ -14,7 +14,7 @@ use crate::runtime::driver::until_released;
 
 const BACKLOG: i32 = 1024;
 
-/// Stands for clients of a unix socket, which have no address. No real client has this one.
+/// The placeholder address for clients of a unix socket. No real client has this address.
 pub(crate) const UNIX_REMOTE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
 /// A listening socket.

@@ -1,4 +1,4 @@
-//! What stands in for TLS in a build without it.
+//! Stand-ins for the TLS types in a build without TLS.
 #![expect(clippy::needless_pass_by_ref_mut, reason = "the signatures are those of the real types")]
 
 use std::convert::Infallible;
@@ -14,7 +14,7 @@ pub(crate) struct Halves {
     pub(crate) opener: Box<Opener>,
 }
 
-/// All types of TLS in one, which has no value.
+/// An uninhabited type that replaces all TLS types.
 pub(crate) struct Never(Infallible);
 
 pub(crate) type Credentials = Never;

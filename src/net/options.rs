@@ -1,4 +1,4 @@
-//! The socket options of connections: when the kernel gives up a silent one.
+//! Socket options that decide when the kernel drops a silent connection.
 
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -8,20 +8,20 @@ use socket2::{Domain, SockRef, TcpKeepalive};
 
 use super::sys;
 
-/// When idle connections are probed. The user timeout, not a count, limits the unanswered probes.
+/// TCP keepalive for idle connections. The user timeout, not a count, limits the unanswered probes.
 const KEEPALIVE: TcpKeepalive =
     TcpKeepalive::new().with_time(Duration::from_secs(5)).with_interval(Duration::from_secs(1));
 
-/// Packets are sent again after 200 and 400 ms. The connection has to survive the loss of two in a row.
+/// Packets are retransmitted after 200 and 400 ms. The connection must survive two consecutive losses.
 const USER_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
-/// Go closes a connection after about 150 s of silence, and then opens a new one.
+/// Go closes a connection after about 150 s of silence, and then reconnects.
 const OUTAGE_MAX: Duration = Duration::from_secs(180);
 
-/// Maximum time between two retransmissions, and the smallest that the kernel accepts. By default it doubles the time
-/// after each attempt: a connection would stay silent for 3 s after an outage of 3 s, long enough for an election. If
-/// the receiver's window is closed and it does not respond, the kernel still closes the connection after 15 attempts
-/// (`tcp_retries2`), whatever the user timeout is.
+/// The maximum retransmission timeout, and the smallest value that the kernel accepts. By default the kernel
+/// doubles the timeout after each attempt: a connection would stay silent for 3 s after an outage of 3 s,
+/// long enough for an election. If the receiver's window is closed and it does not respond, the kernel still
+/// closes the connection after 15 attempts (`tcp_retries2`), whatever the user timeout is.
 const RETRANSMISSION_MAX: Duration = Duration::from_secs(1);
 
 /// Sets the options of a new connection. Unix sockets do not need them: the kernel knows when the other process dies.
@@ -40,8 +40,9 @@ pub(super) fn set_user_timeout(socket: BorrowedFd<'_>, timeout: Duration) -> io:
     SockRef::from(&socket).set_tcp_user_timeout(Some(timeout.max(USER_TIMEOUT_MIN)))
 }
 
-/// Keeps a connection open during a network outage, for receivers without a read timeout such as etcd since 3.5: they
-/// would reconnect only after 165 s. If the kernel cannot limit its intervals, new messages are better sent by POST.
+/// Keeps a connection open during a network outage, for receivers without a read timeout such as etcd since
+/// 3.5: they would reconnect only after 165 s. If the kernel cannot cap the retransmission timeout, new
+/// messages are better sent by POST.
 pub(super) fn outlive_outage(socket: BorrowedFd<'_>, write_timeout: Duration) -> io::Result<()> {
     if sys::set_retransmission_max(socket, RETRANSMISSION_MAX) {
         set_user_timeout(socket, write_timeout.max(OUTAGE_MAX))?;

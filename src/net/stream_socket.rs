@@ -1,4 +1,4 @@
-//! Both ends of a stream's connection for threads of the application: sending, and receiving on a link.
+//! Direct socket access for application threads: sending on a stream, and receiving on a link.
 
 use std::fmt;
 use std::io::{self, IoSlice};
@@ -16,7 +16,7 @@ const SLICES_MAX: usize = 64;
 
 const SEND_FLAGS: SendFlags = SendFlags::DONTWAIT.union(SendFlags::NOSIGNAL);
 
-/// Sends without waiting. What it leaves unsent goes through the connection's core, in order.
+/// Sends without blocking. The connection's core sends any remainder, in order.
 pub(crate) struct StreamSocket {
     /// A duplicate, because the core owns the connection's descriptor.
     socket: TcpStream,
@@ -28,7 +28,7 @@ impl StreamSocket {
         Self { socket, sealer }
     }
 
-    /// Returns the encrypted form of a chain, which has to be sent; `None` if it is sent as it is.
+    /// Returns the encrypted form of a chain, which must then be sent; `None` without TLS.
     pub(crate) fn seal(&mut self, chain: &Chain) -> io::Result<Option<Chain>> {
         let Some(sealer) = &mut self.sealer else { return Ok(None) };
         let mut sealed = Chain::default();
@@ -53,7 +53,7 @@ pub(super) fn send_now(socket: impl AsFd, chain: &Chain) -> io::Result<usize> {
     }
 }
 
-/// Receives what has arrived, without waiting; 0 bytes mean the end. After a peek it can be received again.
+/// Receives available data without blocking; 0 bytes mean EOF. After a peek the data can be received again.
 pub(crate) fn receive_now(
     socket: impl AsFd,
     opener: Option<&mut Opener>,

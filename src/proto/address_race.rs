@@ -24,8 +24,8 @@ pub struct AddressRace {
 }
 
 impl AddressRace {
-    /// A race that ends after `timeout`. `addresses` are in the system's order; the one that worked last is
-    /// tried first.
+    /// A race that ends after `timeout`. `addresses` are in the system's order; the address that worked last
+    /// is tried first.
     pub fn new(
         addresses: &[SocketAddr],
         worked_last: Option<SocketAddr>,

@@ -54,7 +54,7 @@ impl IncomingBody {
     /// Returns the whole body when it is complete, and the data after it, which belongs to the next request.
     ///
     /// # Errors
-    /// [`Refusal::ReadMessage`] if the framing is invalid or the connection ended too early,
+    /// [`Refusal::ReadMessage`] if the framing is invalid or the connection closed too early, or
     /// [`Refusal::MessageTooLarge`].
     pub fn poll_whole(&mut self, bytes_max: usize) -> Result<Option<(Bytes, Vec<u8>)>, Refusal> {
         let state = self.advance().map_err(|_| Refusal::ReadMessage)?;
@@ -105,7 +105,7 @@ impl IncomingBody {
         self.inbox.lend()
     }
 
-    /// A read completed; 0 is the end of the connection.
+    /// A read completed; 0 means EOF.
     pub fn handle_read(&mut self, block: Block, count: usize, now: Instant) {
         self.is_cut |= count == 0;
         self.read_at = now;
@@ -123,7 +123,7 @@ impl IncomingBody {
         self.stall.deadline().min(self.read_at + self.read_timeout)
     }
 
-    /// True if the connection ended: the sender may resume.
+    /// True if the connection closed: the sender may resume.
     pub const fn is_cut(&self) -> bool {
         self.is_cut
     }

@@ -1,7 +1,7 @@
 //! Peer URLs: where a member listens. See `docs/protocol.md`, "Peer URLs".
 //!
-//! Member ids are computed from their text, so it is kept as configured, except for surrounding whitespace and
-//! the case of the scheme.
+//! Member ids are computed from the text of the URLs, so the text is kept as configured, except for
+//! surrounding whitespace and the case of the scheme.
 
 use std::fmt;
 use std::net::Ipv6Addr;
@@ -43,7 +43,8 @@ pub struct PeerUrl {
 #[derive(Clone, Debug, Eq, Hash, PartialEq)]
 pub struct PeerUrls(Box<[PeerUrl]>);
 
-/// Why a text is not a valid peer URL, or a list not valid for a member. Usually a configuration error.
+/// Why a string is not a valid peer URL, or a list of URLs is not valid for a member. Usually a configuration
+/// error.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum PeerUrlError {
@@ -125,7 +126,7 @@ impl PeerUrl {
         if self.port == 0 && authority.contains('/') { "localhost" } else { authority }
     }
 
-    /// Whether it can be connected to without further settings.
+    /// Whether the URL can be dialled without further settings.
     pub const fn dialable(&self) -> Result<(), NotDialable> {
         if self.scheme.is_secure() { Err(NotDialable::Tls) } else { Ok(()) }
     }

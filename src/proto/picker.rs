@@ -2,7 +2,7 @@
 
 use super::peer_url::{PeerUrl, PeerUrls};
 
-/// The URLs of one member and the current one. Shared by all connections to this member.
+/// The URLs of one member, and which of them is current. Shared by all connections to this member.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Picker {
     urls: PeerUrls,
@@ -22,14 +22,14 @@ impl Picker {
         *self = Self::new(urls);
     }
 
-    /// `url` did not work: selects the next one, unless an earlier failure has.
+    /// `url` did not work: selects the next URL, unless an earlier failure already has.
     pub fn unreachable(&mut self, url: &PeerUrl) {
         if url == self.pick() {
             self.index = (self.index + 1) % self.urls.as_slice().len();
         }
     }
 
-    /// An attempt to connect to `url` has ended.
+    /// An attempt to connect to `url` has finished.
     pub fn handle_connect(&mut self, url: &PeerUrl, is_refused: bool) {
         if !is_refused {
             self.refusing.clear();

@@ -1,4 +1,4 @@
-//! Reports that wait for a moment, because they may turn out to be needless.
+//! Reports that are delayed briefly, because they may turn out to be unnecessary.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

@@ -17,8 +17,8 @@ const LEARNED_TTL: Duration = Duration::from_secs(600);
 /// Minimum time between two announcements that are accepted.
 const LEARN_INTERVAL: Duration = Duration::from_secs(1);
 
-/// When all entries are used, one that was sent nothing for this long is replaced. Raft answers a leader's
-/// heartbeats ten times a second, so a remote in use stays, whatever unknown senders do.
+/// When the table is full, a remote that was sent nothing for this long is replaced. Raft responds to a
+/// leader's heartbeats ten times a second, so a remote in use stays, whatever unknown senders do.
 const SPARED_FOR: Duration = Duration::from_secs(10);
 
 /// All remotes of a transport, each with a value of the caller.
@@ -38,12 +38,12 @@ struct Remote<T> {
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Learned<T> {
     Known,
-    /// It is a remote now, possibly replacing another.
+    /// The member is a remote now, possibly replacing another remote.
     New {
-        /// The replaced one, to be stopped.
+        /// The replaced remote, to be stopped.
         evicted: Option<T>,
     },
-    /// Another one was learned less than a second ago.
+    /// Another remote was learned less than a second ago.
     TooSoon,
     /// All entries are in use.
     Full,
@@ -60,7 +60,7 @@ impl<T> Remotes<T> {
         self.remotes.get(&member).map(|remote| &remote.value)
     }
 
-    /// True if the application added it.
+    /// True if the application added this remote.
     pub fn is_of_host(&self, member: MemberId) -> bool {
         self.remotes.get(&member).is_some_and(|remote| remote.used_at.is_none())
     }
@@ -72,8 +72,8 @@ impl<T> Remotes<T> {
         Some(&remote.value)
     }
 
-    /// Adds a remote for the application; it stays. It replaces a self-announced one with the same id, whose
-    /// URLs may be false.
+    /// Adds a permanent remote for the application. It replaces a self-announced remote with the same id,
+    /// whose URLs may be false.
     pub fn add(&mut self, member: MemberId, value: impl FnOnce() -> T) -> Learned<T> {
         if self.is_of_host(member) {
             return Learned::Known;

@@ -1,5 +1,5 @@
-//! Selects the way that a message takes. See `docs/protocol.md`, "Which message goes where" and "Choice of the way", and
-//! etcd's `peer.pick`.
+//! Routes a message to a stream or the pipeline. See `docs/protocol.md`, "Which message goes where" and
+//! "Choice of the way", and etcd's `peer.pick`.
 
 use crate::raft::Via;
 use crate::raftpb::MessageType;
@@ -9,7 +9,7 @@ use crate::raftpb::MessageType;
 pub struct Working {
     pub msgapp: bool,
     pub message: bool,
-    /// The `msgapp` stream is a link, which carries answers to appends, too.
+    /// The `msgapp` stream is a link, which carries acks too.
     pub link: bool,
 }
 

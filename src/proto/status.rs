@@ -13,7 +13,8 @@ const GRACE: Duration = Duration::from_secs(5);
 /// Dials fail ten times a second, and a peer is reported at most once in this time.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The status of one peer, shared by all connections to it: the success or failure of any of them changes it.
+/// The status of one peer, shared by all connections to the peer: the success or failure of any connection
+/// changes the status.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Status {
     active_since: Option<Instant>,
@@ -21,7 +22,7 @@ pub struct Status {
     /// The first failed dial since the peer was active.
     failing_since: Option<Instant>,
     report_at: Option<Instant>,
-    /// A dial has failed since the last stream came up, so the next one would undo what a post achieves.
+    /// A dial has failed since the last stream came up, so the next dial would undo an activation by a post.
     needs_stream: bool,
 }
 
@@ -62,8 +63,8 @@ impl Status {
         !was_active
     }
 
-    /// An operation failed; a stream that ended cleanly is no failure, unless the redial fails. Returns true if the
-    /// peer was active.
+    /// An operation failed; a stream that closed cleanly is not a failure, unless the redial fails. Returns
+    /// true if the peer was active.
     #[must_use = "a change is counted and logged"]
     pub const fn deactivate(&mut self) -> bool {
         self.active_since.take().is_some()

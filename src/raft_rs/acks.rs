@@ -1,4 +1,4 @@
-//! One ack for a run of appends.
+//! Coalesces the acks of consecutive appends.
 
 use std::mem::swap;
 
@@ -6,11 +6,12 @@ use ::raft::eraftpb::{Message, MessageType};
 
 use super::codec::message_type;
 
-/// Removes each accepting MsgAppResp that the next message supersedes: an accepting one to the same leader, in the same
-/// term, with no lower index. `send` and `Outbox::add` call this; it is for applications that convert messages themselves.
+/// Removes each successful MsgAppResp that the next message supersedes: another successful MsgAppResp to the
+/// same leader, in the same term, with the same or a higher index. `send` and `Outbox::add` call this; it is
+/// public for applications that convert messages themselves.
 ///
-/// Leaders of raft-rs and of etcd free all appends in flight up to the index of an ack. Rejections and all other
-/// messages are kept, in their order, and so is the ack before each of them.
+/// raft-rs and etcd leaders free all appends in flight up to the index of an ack. Rejections and all other
+/// messages are kept in order, and so is the ack before each of them.
 pub fn drop_superseded_acks(messages: &mut Vec<Message>) {
     messages.dedup_by(|later, earlier| {
         let is_superseded = is_ack(earlier)
@@ -25,7 +26,7 @@ pub fn drop_superseded_acks(messages: &mut Vec<Message>) {
     });
 }
 
-/// raft-rs sets no context in an ack, so one that has a context carries data of the application.
+/// raft-rs sets no context in an ack, so an ack with a context carries application data.
 fn is_ack(message: &Message) -> bool {
     message_type(message) == MessageType::MsgAppendResponse as i32
         && !message.reject

@@ -6,8 +6,8 @@
 //!   '------- PREFIX -------' '---- the first one -------' '--- the next one ---------'
 //! ```
 //!
-//! `skipped` is the number of entries without a context before the one that has it; it and `length` are varints.
-//! If no entry has a context, the message has none either.
+//! `skipped` is the number of entries without a context that precede the entry with this context. `skipped`
+//! and `length` are varints. If no entry has a context, the message has none either.
 
 use ::raft::eraftpb::{Entry, MessageType};
 use bytes::Bytes;
@@ -16,10 +16,11 @@ use prost::encoding::{decode_varint, encode_varint};
 use super::Refused;
 use super::codec::copied;
 
-/// The beginning of such a `context`, with the version of the format. Others belong to the message itself.
+/// The prefix of such a `context`, with the format version. A context without it belongs to the message
+/// itself.
 const PREFIX: [u8; 8] = *b"\xffrftctx\x01";
 
-/// Whether messages of this type carry the contexts of their entries. Index reads have none.
+/// Whether messages of this type carry the contexts of their entries. ReadIndex messages do not.
 fn carries(kind: MessageType) -> bool {
     matches!(kind, MessageType::MsgAppend | MessageType::MsgPropose)
 }

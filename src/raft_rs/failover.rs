@@ -1,16 +1,17 @@
-//! Elects a new leader without the election timeout when the leader's process has exited.
+//! Fast failover: elects a new leader without the election timeout when the leader's process has exited.
 
 use ::raft::{INVALID_ID, RawNode, ReadOnlyOption, StateRole, Storage};
 
-/// Starts a failover if `node` follows `gone`, a member from [`Mail::refused`](super::Mail::refused). Call it after the
-/// messages of that mail were stepped. Returns true if the node has forgotten its leader.
+/// Starts a failover if `node` follows `gone`, a member from [`Mail::refused`](super::Mail::refused). Call it
+/// after stepping the messages of that `Mail`. Returns true if the node has forgotten its leader.
 ///
 /// The follower forgets the leader, as with etcd's `ForgetLeader`, so it grants pre-votes again. The remaining voters campaign
 /// in the order of their ids: the first at once, the others one tick apart, and then the first again. Learners only forget.
 ///
-/// A wrong report does no harm: the other members ignore the pre-vote while they hear from the leader, and the next heartbeat
-/// restores it here. That needs `Config::pre_vote` and `Config::check_quorum`. Without them, or with
-/// `ReadOnlyOption::LeaseBased`, whose reads rely on the timeout, this function does nothing.
+/// A false report is harmless: the other members ignore the pre-vote while they hear from the leader, and the
+/// next heartbeat restores the leader at this member. That needs `Config::pre_vote` and
+/// `Config::check_quorum`. Without them, or with `ReadOnlyOption::LeaseBased`, whose reads rely on the
+/// timeout, this function does nothing.
 pub fn forget_leader<T: Storage>(node: &mut RawNode<T>, gone: u64) -> bool {
     let raft = &mut node.raft;
     let is_safe = raft.pre_vote && raft.check_quorum && raft.read_only.option == ReadOnlyOption::Safe;
@@ -18,7 +19,7 @@ pub fn forget_leader<T: Storage>(node: &mut RawNode<T>, gone: u64) -> bool {
         return false;
     }
     raft.leader_id = INVALID_ID;
-    // A single voter would lead at once, and raft-rs panics if its log is not persisted by then.
+    // A single voter would become leader immediately, and raft-rs panics if its log is not persisted by then.
     if !raft.promotable() || raft.prs().is_singleton() {
         return true;
     }

@@ -1,4 +1,4 @@
-//! The members of many raft groups on one thread.
+//! Multi-raft: the members of many raft groups on one thread.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,49 +17,50 @@ use super::saves::send_commit_index;
 use super::{Inbox, Mail, Member, SaveThread, Ticker};
 use crate::id::GroupId;
 
-/// Members whose mail one turn reads, and those that it ticks. The next turn follows at once, and what this one has sent
-/// leaves before it: heartbeats never wait for all groups.
+/// Limit on the members whose input one turn reads, and on the members that it ticks. The next turn follows
+/// immediately, after this turn's messages have left: heartbeats never wait for all groups.
 const MEMBERS_PER_TURN_MAX: usize = 1_024;
 
-/// Members that one tick wakes because a process was lost.
+/// Limit on the members that one tick wakes because a process was lost.
 const ELECTIONS_PER_TICK_MAX: usize = 1_024;
 
-/// Leaders that ask for their absent members in one tick. Each may wake its group.
+/// Limit on the leaders that ask for their absent members in one tick. Each may wake its group.
 const ASKS_PER_TICK_MAX: usize = 256;
 
-/// Each quiesced member is visited once in so many ticks, because its clients may wait.
+/// Each quiesced member is visited once in this many ticks, because its clients may be waiting.
 const TICKS_BETWEEN_VISITS: usize = 32;
 
-/// The members of many raft groups, which one thread runs: [`Members::turn`]. Each has an [`Inbox`] for other threads. A
-/// group has the same id in all processes.
+/// Multi-raft: the members of many raft groups, which one thread runs with [`Members::turn`]. Each member has
+/// an [`Inbox`] for other threads. A group has the same id in all processes.
 ///
-/// All of them append their entries before one `sync` (group commit). A group that is idle for an election timeout quiesces, if
-/// its members run in `Members`: its nodes get no ticks and send no heartbeats, and [`Member::ticked`] is called at every 32nd
-/// tick. It wakes when it is used, and when it loses its leader or its majority.
+/// All members append their entries before one `sync` (group commit). A group that is idle for an election
+/// timeout quiesces, if its members run in `Members`: its nodes get no ticks and send no heartbeats, and
+/// [`Member::ticked`] is called at every 32nd tick. The group wakes when it is used, and when it loses its
+/// leader or its majority.
 #[derive(Debug)]
 pub struct Members<M, T> {
     members: FxHashMap<GroupId, Slot<M, T>>,
     with_mail: Arc<WithMail>,
-    /// Members that had mail at the tick `listed_at`, and wait for their turn.
+    /// Members that had input at the tick `listed_at`, and wait for their turn.
     unread: VecDeque<GroupId>,
     listed_at: u64,
-    /// All mail from before this tick was read.
+    /// All input from before this tick was read.
     read_at: u64,
     /// Members that wait for their tick.
     unticked: Vec<GroupId>,
     /// Members that may rely on a process that was lost, each with that process.
     lost: VecDeque<(GroupId, u64)>,
-    /// Members that wait for a visit, and how often all were visited.
+    /// Members that wait for a visit, and the number of passes over all members.
     unvisited: Vec<GroupId>,
     visits: u64,
     groups: Groups,
     /// Members that wait for an asynchronous fsync, each with the fsync's number.
     syncing: VecDeque<(u64, GroupId)>,
-    /// Records the times of turns and syncs, in the metrics of the first member that has some.
+    /// Records the durations of turns and fsyncs, in the metrics of the first member that has metrics.
     meter: Meter,
     /// The fsyncs in flight, each with its number and its start time.
     syncs: VecDeque<(u64, Option<Instant>)>,
-    /// The application may have used these nodes, or all.
+    /// The nodes that the application may have used, or all nodes.
     touched: FxHashSet<GroupId>,
     are_all_touched: bool,
     tick: Duration,
@@ -73,7 +74,7 @@ struct Slot<M, T> {
     inbox: Arc<Inbox<T>>,
     quiescence: Quiescence,
     meter: Meter,
-    /// Until this round ends the member gets no mail and no tick, and no other round begins.
+    /// Until this round ends the member gets no input and no tick, and no other round begins.
     unsynced: Option<Unsynced>,
     /// The input that the member gets after that round.
     unread: Option<Box<Mail<T>>>,
@@ -83,9 +84,9 @@ struct Slot<M, T> {
 /// A round that waits for an fsync.
 #[derive(Debug)]
 enum Unsynced {
-    /// It waits for the next fsync of this turn.
+    /// The round waits for the next fsync of this turn.
     Open(Box<Round>),
-    /// It waits for the asynchronous fsync with this number.
+    /// The round waits for the asynchronous fsync with this number.
     Suspended(u64, Box<AfterSync>),
 }
 
@@ -106,7 +107,7 @@ impl<M: Member, T> Slot<M, T> {
 }
 
 impl<M: Member, T> Members<M, T> {
-    /// No members yet. `tick` is the unit of `Config::election_tick` and `Config::heartbeat_tick`.
+    /// An empty set of members. `tick` is the unit of `Config::election_tick` and `Config::heartbeat_tick`.
     pub fn new(tick: Duration) -> Self {
         Self {
             members: FxHashMap::default(),
@@ -129,12 +130,13 @@ impl<M: Member, T> Members<M, T> {
         }
     }
 
-    /// Returns an inbox for the member of a group, which may get mail before the member is added.
+    /// Returns an inbox for the member of a group. The inbox may receive input before the member is added.
     pub fn inbox(&self, id: GroupId) -> Arc<Inbox<T>> {
         Arc::new(Inbox::in_list(&self.with_mail, id))
     }
 
-    /// Adds the member of a group, with its inbox from [`Members::inbox`]. Returns the one that it replaces, whose inbox is closed.
+    /// Adds the member of a group, with its inbox from [`Members::inbox`]. Returns the member that it
+    /// replaces, whose inbox is closed.
     pub fn insert(&mut self, id: GroupId, mut member: M, inbox: Arc<Inbox<T>>) -> Option<M> {
         let replaced = self.take(id, Some(&inbox));
         self.groups.awake.insert(id);
@@ -174,7 +176,7 @@ impl<M: Member, T> Members<M, T> {
         Some(slot.member)
     }
 
-    /// The member of a group. What is done to its node is noticed at the next tick.
+    /// The member of a group. Any use of its node is noticed at the next tick.
     pub fn get_mut(&mut self, id: GroupId) -> Option<&mut M> {
         let slot = self.members.get_mut(&id)?;
         if slot.quiescence.is_quiesced() {
@@ -183,7 +185,7 @@ impl<M: Member, T> Members<M, T> {
         Some(&mut slot.member)
     }
 
-    /// All members, as by [`Members::get_mut`].
+    /// All members, as with [`Members::get_mut`].
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (GroupId, &mut M)> {
         self.are_all_touched = true;
         self.members.iter_mut().map(|(id, slot)| (*id, &mut slot.member))
@@ -194,11 +196,12 @@ impl<M: Member, T> Members<M, T> {
         self.members.len() - self.groups.awake.len()
     }
 
-    /// Waits until there is mail or the next tick is due, and handles it, for 1,024 members at most. Each task is passed to
-    /// `handle`.
+    /// Runs one turn of the loop: waits for input or the next tick, and handles it for at most 1,024 members.
+    /// Each task is passed to `handle`.
     ///
-    /// [`Member::save`] is called without `sync`. Then `sync` is called once for all members: what they have written must
-    /// survive a crash when it returns. Until then it can send what [`Member::send`] has gathered.
+    /// [`Member::save`] is called without `sync`. Then the `sync` argument is called once for all members,
+    /// and their writes must be durable when it returns. Before its fsync it can send the messages that
+    /// [`Member::send`] has gathered.
     ///
     /// Returns the members that had to stop, with the reason. They are removed.
     pub fn turn(&mut self, sync: impl FnMut(), handle: impl FnMut(&mut M, T)) -> Stopped<M> {
@@ -206,11 +209,12 @@ impl<M: Member, T> Members<M, T> {
         self.turn_at(Instant::now(), sync, handle)
     }
 
-    /// [`Members::turn`] without waiting for the disk: `disk` syncs what the members have written, for all of them at once. Only a
-    /// member whose own round waits for that gets no mail meanwhile. Start `disk` with [`Members::waker`].
+    /// [`Members::turn`] with asynchronous fsyncs: `disk` fsyncs the writes of all members at once. Only a
+    /// member whose own round waits for the fsync gets no input meanwhile. Start `disk` with
+    /// [`Members::waker`].
     ///
     /// # Errors
-    /// That of a sync. All members must stop.
+    /// The error of an fsync. All members must stop.
     pub fn turn_with(
         &mut self,
         disk: &SaveThread<()>,
@@ -220,7 +224,7 @@ impl<M: Member, T> Members<M, T> {
         self.turn_with_at(Instant::now(), disk.saved(false)?, || disk.begin(0, 0, |()| Ok(())), handle)
     }
 
-    /// Ends the wait of a turn, from any thread.
+    /// Returns a function that wakes a waiting turn, from any thread.
     pub fn waker(&self) -> impl Fn() + Send + use<M, T> {
         let with_mail = Arc::clone(&self.with_mail);
         move || with_mail.add(GroupId(0))
@@ -233,7 +237,7 @@ impl<M: Member, T> Members<M, T> {
         }
     }
 
-    /// [`Members::turn`] for a simulation: does not wait, and takes `now` for the time.
+    /// [`Members::turn`] for a simulation: does not wait, and uses `now` as the time.
     pub fn turn_at(
         &mut self,
         now: Instant,
@@ -253,11 +257,11 @@ impl<M: Member, T> Members<M, T> {
         self.end_turn(turn)
     }
 
-    /// [`Members::turn_with`] for a simulation. The syncs up to the number `synced` have ended, and `begin_sync` returns that of
-    /// a new one.
+    /// [`Members::turn_with`] for a simulation. The fsyncs up to the number `synced` have completed, and
+    /// `begin_sync` starts a new fsync and returns its number.
     ///
     /// # Errors
-    /// That of `begin_sync`.
+    /// The error of `begin_sync`.
     pub fn turn_with_at(
         &mut self,
         now: Instant,
@@ -302,7 +306,7 @@ impl<M: Member, T> Members<M, T> {
         };
         while let Some(&(number, id)) = self.syncing.front().filter(|(number, _)| *number <= synced) {
             self.syncing.pop_front();
-            // The member may have been replaced by one with a later round.
+            // The member may have been replaced by a member with a later round.
             let waits = |round: &Unsynced| matches!(round, Unsynced::Suspended(own, _) if *own == number);
             if self.members.get(&id).and_then(|slot| slot.unsynced.as_ref()).is_some_and(waits) {
                 self.end_round(id, &mut turn, handle);
@@ -354,7 +358,7 @@ impl<M: Member, T> Members<M, T> {
         }
         for id in self.unread.drain(..self.unread.len().min(MEMBERS_PER_TURN_MAX)) {
             let Some(slot) = self.members.get_mut(&id) else { continue };
-            // A suspended round takes the mail at its end.
+            // A suspended round takes the input when it ends.
             if matches!(slot.unsynced, Some(Unsynced::Suspended(..))) || turn.has_failed(id) {
                 continue;
             }
@@ -387,7 +391,8 @@ impl<M: Member, T> Members<M, T> {
         self.visit(turn);
         self.stop(turn);
         self.lost.extend(due.lost);
-        // A thread that cannot keep up leaves ticks out. Otherwise followers would miss heartbeats that wait in their inboxes.
+        // A thread that cannot keep up skips ticks. Otherwise followers would miss heartbeats that wait in
+        // their inboxes.
         let is_behind = !self.unticked.is_empty() || self.read_at + 2 < self.groups.processes.now();
         if !is_behind {
             self.wake_lost();
@@ -470,14 +475,14 @@ struct Turn<M: Member> {
     began: Option<Instant>,
     /// Members that may have something ready.
     open: Vec<GroupId>,
-    /// Members that wait for a sync to end their round.
+    /// Members whose round waits for an fsync.
     unsynced: Vec<GroupId>,
     failed: Vec<(GroupId, M::Error)>,
     stopped: Stopped<M>,
 }
 
 impl<M: Member> Turn<M> {
-    /// Records the error of a member, which is stopped then.
+    /// Records the error of a member, which is then stopped.
     fn check<R>(&mut self, id: GroupId, result: Result<R, M::Error>) -> Option<R> {
         result.map_err(|error| self.failed.push((id, error))).ok()
     }
@@ -517,7 +522,8 @@ impl<M: Member> Turn<M> {
         }
     }
 
-    /// A member that is awake may get a tick first. What a quiesced member has ready must not look like the application's work.
+    /// A member that is awake may get a tick first. A quiesced member advances immediately, so that its
+    /// `Ready` is not mistaken for the application's work.
     fn open_or_advance<T>(
         &mut self,
         id: GroupId,
@@ -532,7 +538,8 @@ impl<M: Member> Turn<M> {
         }
     }
 
-    /// Handles what a member has ready, and the mail that has waited for that, up to the first round that needs a sync.
+    /// Handles a member's `Ready`, and the input that waited for it, up to the first round that needs an
+    /// fsync.
     fn advance<T>(
         &mut self,
         id: GroupId,

@@ -44,7 +44,7 @@ impl Meter {
         false
     }
 
-    /// The start time of a sync or a round.
+    /// The start time of an fsync or a round.
     pub(super) fn now(&self) -> Option<Instant> {
         self.is_on().then(Instant::now)
     }

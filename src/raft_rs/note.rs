@@ -1,6 +1,8 @@
-//! What the [`Members`](super::Members) of two processes send each other. `docs/groups.md` has the bytes.
+//! Notes: the quiescence messages between the [`Members`](super::Members) of two processes. `docs/groups.md`
+//! has the wire format.
 //!
-//! A note is the context of a heartbeat, or of its response. A receiver that does not know notes takes it for just that.
+//! A note is the context of a heartbeat, or of its response. A receiver that does not support notes sees an
+//! ordinary heartbeat or response.
 
 use ::raft::eraftpb::{self, MessageType};
 use ::raft::{RawNode, Storage};
@@ -9,29 +11,29 @@ use super::codec::copied;
 use crate::id::GroupId;
 use crate::raftpb::Message;
 
-/// How the context begins. The kinds 0 to 3 after it are those of release 0.2.0, and are ignored.
+/// The prefix of the context. The kinds 0 to 3 after it belong to release 0.2.0, and are ignored.
 const PREFIX: &[u8] = b"raftring";
 
-/// Groups in each list of a [`Content::Heartbeat`].
+/// Limit on the groups in each list of a [`Content::Heartbeat`].
 pub(super) const GROUPS_MAX: usize = 4_096;
 
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) struct Note {
-    /// The sender. It has another number after each start.
+    /// The sender's process id, which changes with each start.
     pub(super) process: u64,
     pub(super) content: Content,
 }
 
-/// Each index is where the log of the sender ends.
+/// Each index is the last index of the sender's log.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) enum Content {
-    /// A leader asks whether a member has nothing to do.
+    /// A leader asks whether a member is idle.
     Ask(u64),
-    /// The member has nothing to do, and hears no heartbeats or was asked.
+    /// The member is idle, and hears no heartbeats or was asked.
     Idle(u64),
     /// The leader has quiesced, and will report when it wakes.
     Quiesce(u64),
-    /// The heartbeat of a process. It belongs to no group, whichever carries it.
+    /// The heartbeat of a process. It belongs to no group, whichever group carries it.
     Heartbeat {
         /// Groups that must not rely on the sender any more.
         woken: Vec<GroupId>,
@@ -41,7 +43,7 @@ pub(super) enum Content {
 }
 
 impl Note {
-    /// The message from the member `node` to another one of its group.
+    /// The message that carries this note from `node` to another member of its group.
     pub(super) fn message<T: Storage>(&self, node: &RawNode<T>, to: u64) -> eraftpb::Message {
         let raft = &node.raft;
         let mut message = eraftpb::Message::default();

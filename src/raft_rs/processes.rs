@@ -1,4 +1,5 @@
-//! Which other processes are alive. One heartbeat between two of them replaces the heartbeats of all their quiesced groups.
+//! The liveness of other processes. One heartbeat between two processes replaces the heartbeats of all their
+//! quiesced groups.
 //!
 //! Time is counted in ticks.
 
@@ -11,10 +12,10 @@ use rustc_hash::FxHashMap;
 use super::note::{Content, GROUPS_MAX};
 use crate::id::GroupId;
 
-/// Other processes at a time. No group quiesces with further processes.
+/// Limit on the tracked processes. No group quiesces with further processes.
 const PROCESSES_MAX: usize = 4_096;
 
-/// How a process is reached: by a group, and its replica there.
+/// How a process is reached: through a group, and that group's replica in the process.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Route {
     pub(super) group: GroupId,
@@ -28,23 +29,23 @@ pub(super) struct Route {
 pub(super) struct Processes {
     alive: FxHashMap<u64, Process>,
     now: u64,
-    /// How often a process was heard that was not alive.
+    /// How often a message arrived from a process that was not considered alive.
     arrivals: u64,
 }
 
 #[derive(Debug)]
 struct Process {
     heard_at: u64,
-    /// The groups that have quiesced with it, each with its replica there.
+    /// The groups that have quiesced with this process, each with its replica there.
     groups: BTreeMap<GroupId, u64>,
     /// The shortest heartbeat interval and election timeout of these groups.
     heartbeat_ticks: u64,
     election_ticks: u64,
     /// The group that has carried the last heartbeat, in either direction.
     carrier: GroupId,
-    /// A heartbeat has arrived since our last one.
+    /// A heartbeat has arrived since we last sent a heartbeat.
     has_responded: bool,
-    /// Groups that it must not rely on any more, until it confirms them.
+    /// Groups that the process must not rely on any more, until it confirms them.
     woken: BTreeSet<GroupId>,
     /// The groups that its last heartbeat has reported as woken.
     confirmed: Vec<GroupId>,
@@ -70,7 +71,7 @@ impl Processes {
         self.arrivals
     }
 
-    /// The ticks since a process was heard; `None` if it is not alive.
+    /// The ticks since the last message from a process; `None` if it is not alive.
     pub(super) fn silence(&self, process: u64) -> Option<u64> {
         Some(self.now - self.alive.get(&process)?.heard_at)
     }
@@ -90,7 +91,7 @@ impl Processes {
         known.election_ticks = known.election_ticks.min(route.election_ticks);
     }
 
-    /// That note was a heartbeat with these lists.
+    /// The note that arrived was a heartbeat with these lists.
     pub(super) fn hear_heartbeat(
         &mut self,
         process: u64,
@@ -123,8 +124,8 @@ impl Processes {
         }
     }
 
-    /// Counts a tick. All input from before the tick `read_at` has been read: a heartbeat that waits in a long queue is
-    /// no silence.
+    /// Counts a tick. All input from before the tick `read_at` has been read: a heartbeat that waits in a
+    /// long queue does not count as silence.
     pub(super) fn tick(&mut self, read_at: u64) -> Due {
         self.now += 1;
         let mut due = Due::default();
@@ -137,7 +138,7 @@ impl Processes {
             }
             is_alive
         });
-        // The numbers of processes are random, and a simulation must be repeatable.
+        // Process ids are random, and a simulation must be repeatable.
         due.heartbeats.sort_by_key(|(group, replica, _)| (*group, *replica));
         due.lost.sort_by_key(|(group, _)| *group);
         due
@@ -158,7 +159,8 @@ impl Process {
         }
     }
 
-    /// The other process may have lost any group. One by which it has just spoken is there; otherwise the next is tried.
+    /// The other process may have lost any group. The group that carried its last heartbeat still exists
+    /// there; without a response the next group is tried.
     fn heartbeat(&mut self) -> Option<(GroupId, u64, Content)> {
         let from = if mem::take(&mut self.has_responded) { Bound::Included } else { Bound::Excluded };
         let mut next = self.groups.range((from(self.carrier), Bound::Unbounded)).chain(&self.groups);

@@ -1,4 +1,4 @@
-//! The clients that wait for their proposals.
+//! Tracks the clients that wait for their proposals.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -9,26 +9,30 @@ use ::raft::{RawNode, Storage};
 
 use super::{StepError, propose};
 
-/// Proposals that can wait in [`Proposals`]. More are refused.
+/// Limit on the pending proposals in [`Proposals`]. More are refused.
 pub const PROPOSALS_MAX: usize = 65_536;
 
-/// Bytes that [`Proposals::propose_retrying`] keeps, or one proposal of any size. More are refused.
+/// Limit on the bytes that [`Proposals::propose_retrying`] keeps. More are refused, but a single proposal may
+/// have any size.
 pub const RETRY_BYTES_MAX: usize = 64 << 20;
 
-/// In the context of an entry that only the leader of one term may append. The id is before it, and the term after it.
+/// Marks the context of an entry that only the leader of one term may append. The id precedes the mark, and
+/// the term follows it.
 const TERM_MARK: &[u8] = b"\0in term";
 
-/// Finds the client of an entry when it is applied, by the context that [`Proposals::propose`] gives to the entry.
+/// Matches applied entries to waiting clients, by the context that [`Proposals::propose`] sets in each entry.
 ///
-/// `W` answers the client: usually the sending half of a channel. It is dropped if the entry is not known to be applied
-/// in time, so that the receiving half learns of it. The entry may still be applied later.
+/// `W` is the waiter that responds to the client, usually the sending half of a channel. If the entry is not
+/// known to be applied in time, the waiter is dropped, which notifies the receiving half. The entry may still
+/// be applied later.
 ///
-/// Not for members among etcd's, which do not pass contexts on. They need an identifier in the data of the entry.
+/// Do not use this in a cluster with etcd members, which drop contexts. There the data of the entry must
+/// carry an identifier.
 #[derive(Debug)]
 pub struct Proposals<W> {
     /// By the id in the context of their entry.
     waiting: HashMap<u128, Waiting<W>>,
-    /// The last id. Its upper half is random, and differs from that of other members and of earlier starts.
+    /// The last id. Its upper half is random, so ids differ between members and restarts.
     last: u128,
     timeout: Duration,
     /// The term and the index of the last applied entry.
@@ -44,10 +48,10 @@ pub struct Proposals<W> {
 #[derive(Debug)]
 struct Waiting<W> {
     waiter: W,
-    /// When it was proposed; `None` while it is lost.
+    /// Where the log stood when the entry was proposed; `None` while the proposal is lost.
     at: Option<Position>,
     deadline: Instant,
-    /// Its data, if it is retried.
+    /// The proposal's data, if it is retried.
     kept: Option<Vec<u8>>,
 }
 
@@ -70,7 +74,7 @@ impl<W> Waiting<W> {
 }
 
 impl<W> Proposals<W> {
-    /// For proposals that wait for `timeout` at most.
+    /// An empty table, in which each proposal waits for at most `timeout`.
     pub fn new(timeout: Duration) -> Self {
         let last = u128::from(RandomState::new().hash_one(0)) << 64;
         Self {
@@ -85,7 +89,7 @@ impl<W> Proposals<W> {
         }
     }
 
-    /// Proposes an entry by [`propose`], and keeps `waiter` until it is applied.
+    /// Proposes an entry with [`propose`], and keeps `waiter` until the entry is applied.
     ///
     /// # Errors
     /// As [`propose`]. Also [`StepError::Busy`] if too many proposals wait. The waiter is dropped.
@@ -101,14 +105,15 @@ impl<W> Proposals<W> {
         Ok(())
     }
 
-    /// [`Proposals::propose`] for a write that outlasts a change of leader, and is still applied at most once.
+    /// [`Proposals::propose`] for a write that survives a leader change, and is still applied at most once.
     ///
-    /// Only the leader of the present term appends the entry. When this member applies an entry of a later term first, the write is
-    /// certainly lost, and [`Proposals::retry`] gives it to the next leader, after the writes that were proposed meanwhile. The waiter
-    /// is dropped only after the timeout, or if a snapshot may contain the entry.
+    /// Only the leader of the current term appends the entry. If this member first applies an entry of a
+    /// later term, the write is certainly lost, and [`Proposals::retry`] proposes it to the next leader,
+    /// after any writes that were proposed meanwhile. The waiter is dropped only after the timeout, or if a
+    /// snapshot may contain the entry.
     ///
-    /// **Every member must pass messages to [`step`](super::step) of a release that has this method.** Any other leader appends an
-    /// entry of an earlier term, which is then applied twice.
+    /// **Every member must pass messages to [`step`](super::step) of a release that has this method.** Any
+    /// other leader would append a proposal from an earlier term, which is then applied twice.
     ///
     /// # Errors
     /// As [`Proposals::propose`].
@@ -128,7 +133,7 @@ impl<W> Proposals<W> {
         Ok(())
     }
 
-    /// Proposes again what former leaders have lost of [`Proposals::propose_retrying`]. Call it in
+    /// Proposes the writes of [`Proposals::propose_retrying`] again that former leaders have lost. Call it in
     /// [`Member::ticked`](super::Member::ticked).
     pub fn retry<T: Storage>(&mut self, node: &mut RawNode<T>) {
         self.lost.sort_unstable();
@@ -139,8 +144,9 @@ impl<W> Proposals<W> {
         });
     }
 
-    /// The waiter of an entry that was just applied, if it was proposed here. Call it for every applied entry: the
-    /// first one of a new leader drops the waiters of entries that the old leader has probably lost, unless they are retried.
+    /// Returns the waiter of an entry that was just applied, if the entry was proposed here. Call it for
+    /// every applied entry: the first entry of a new leader drops the waiters of entries that the old leader
+    /// has probably lost, unless they are retried.
     pub fn applied(&mut self, entry: &Entry) -> Option<W> {
         let found = read_context(entry).and_then(|(id, _)| self.waiting.remove(&id));
         self.kept_bytes -= found.as_ref().map_or(0, Waiting::kept_bytes);
@@ -155,7 +161,7 @@ impl<W> Proposals<W> {
         found.map(|waiting| waiting.waiter)
     }
 
-    /// Drops the waiters that have waited too long. Call it in [`Member::ticked`](super::Member::ticked).
+    /// Drops the waiters that have timed out. Call it in [`Member::ticked`](super::Member::ticked).
     pub fn expire(&mut self) {
         let now = Instant::now();
         self.waiting.retain(|_, waiting| waiting.deadline > now);

@@ -1,6 +1,6 @@
 //! Idle groups quiesce: their nodes get no ticks, and the heartbeats of [`Processes`] replace the heartbeats of raft.
 //!
-//! Raft's rules still hold, because a quiesced member behaves like one whose heartbeats arrive in time.
+//! Raft's rules still hold, because a quiesced member behaves like a member whose heartbeats arrive in time.
 //!
 //! ```text
 //!   leader                        follower
@@ -25,10 +25,11 @@ use super::{Mail, Member};
 use crate::id::GroupId;
 use crate::raftpb::MessageType;
 
-/// A leader whose members do not all quiesce asks less and less often, but once in so many election timeouts.
+/// A leader whose members do not all quiesce backs off, but asks at least once in this many election
+/// timeouts.
 const TIMEOUTS_BETWEEN_ASKS_MAX: u64 = 32;
 
-/// A quiesced leader asks its absent members once in so many visits, even if no process has come back.
+/// A quiesced leader asks its absent members once in this many visits, even if no process has come back.
 const VISITS_BETWEEN_ASKS: u64 = 32;
 
 /// What a member must not change while it is quiesced.
@@ -57,11 +58,12 @@ impl IdleState {
 #[derive(Debug, Default)]
 pub(super) struct Quiescence {
     is_quiesced: bool,
-    /// Its state at the last tick, or when it quiesced.
+    /// The member's state at the last tick, or when it quiesced.
     idle: Option<IdleState>,
     /// For how many ticks that state has lasted.
     idle_ticks: u64,
-    /// The members that a leader knows to be idle, or the leader that has asked this one. Each with its process.
+    /// The members that a leader knows to be idle, or the leader that has asked this member. Each with its
+    /// process.
     others: Vec<(u64, u64)>,
     /// The idle tick at which a leader sent `Ask`, and the members that it has heard from since.
     asked: Option<(u64, Vec<u64>)>,
@@ -90,7 +92,7 @@ impl Quiescence {
 pub(super) struct Received {
     /// The notes, each with its sender and its term.
     notes: Vec<(u64, u64, Note)>,
-    /// The senders of pre-votes, each with the end of its log.
+    /// The senders of pre-votes, each with its last log index.
     candidates: Vec<(u64, u64)>,
     /// The senders of all other messages, if the member waits for some.
     senders: Vec<u64>,
@@ -145,7 +147,7 @@ impl<M: Member> Quiescer<'_, M> {
         members.filter(|replica| *replica != raft.id && !self.quiescence.has(*replica)).collect()
     }
 
-    /// Takes the notes out of the mail, before that is stepped.
+    /// Takes the notes out of `mail`, before its messages are stepped.
     pub(super) fn take_notes<T>(&mut self, mail: &mut Mail<T>) -> Received {
         use MessageType::{MsgAppResp, MsgHeartbeat, MsgHeartbeatResp, MsgPreVote};
         let quiescence = &*self.quiescence;
@@ -154,7 +156,7 @@ impl<M: Member> Quiescer<'_, M> {
         mail.messages.retain_mut(|message| {
             let kind = message.kind();
             let is_heartbeat = matches!(kind, Some(MsgHeartbeat | MsgHeartbeatResp));
-            // A member that does not know notes returns them in its responses.
+            // A member that does not support notes returns them in its responses.
             let note =
                 is_heartbeat.then(|| Note::of(message)).flatten().filter(|note| note.process != self.all.id);
             if let Some(note) = note {
@@ -173,13 +175,13 @@ impl<M: Member> Quiescer<'_, M> {
             true
         });
         if !received.candidates.is_empty() || received.is_used {
-            // The process of its leader may be lost, and the turn of this group still to come.
+            // The leader's process may be lost, although this group has not been told yet.
             self.forget_silent_leader();
         }
         received
     }
 
-    /// Wakes or quiesces the member, after it has handled its mail.
+    /// Wakes or quiesces the member, after it has handled its input.
     pub(super) fn after_step(&mut self, received: Received) {
         let has_changed =
             self.quiescence.is_quiesced && self.quiescence.idle != IdleState::of(self.member.node());
@@ -273,8 +275,8 @@ impl<M: Member> Quiescer<'_, M> {
         }
     }
 
-    /// A member hears no leader, as after its start. If it lacks entries, it is asked at the next visit: not all groups
-    /// of its process wake at once.
+    /// A member hears no leader, for example after a restart. If it lacks entries, it is asked at the next
+    /// visit, so that the groups of its process do not all wake at once.
     fn handle_pre_vote(&mut self, from: u64, index: u64) {
         self.quiescence.lost_leader.take_if(|lost| *lost == from);
         let Some(idle) = self.quiescence.idle.filter(|_| self.quiescence.is_quiesced) else { return };
@@ -373,8 +375,9 @@ impl<M: Member> Quiescer<'_, M> {
         !has_majority
     }
 
-    /// If the process of its leader is silent, the election timeout of a quiesced follower is over: it refuses no votes
-    /// any more, and one of the survivors begins the election. Otherwise they would ask each other at the same moment.
+    /// If the leader's process is silent, the election timeout of a quiesced follower has expired: the
+    /// follower no longer refuses votes, and one of the survivors starts the election. Otherwise all
+    /// survivors would campaign at the same moment.
     fn forget_silent_leader(&mut self) {
         let [(leader, process)] = self.quiescence.others[..] else { return };
         let node = self.member.node();
@@ -390,12 +393,13 @@ impl<M: Member> Quiescer<'_, M> {
         let mut survivors: Vec<u64> =
             node.raft.prs().conf().voters().ids().iter().filter(|id| *id != leader).collect();
         survivors.sort_unstable();
-        // Another one for each group, so that the leaders stay spread. The number of a group often decides on its leader.
+        // A different survivor for each group, so that the leaders stay spread. The id is hashed because it
+        // often decides the group's leader.
         let turn = (self.id.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as usize % survivors.len().max(1);
         if survivors.get(turn) == Some(&node.raft.id)
             && node.raft.raft_log.persisted == node.raft.raft_log.last_index()
         {
-            // It fails only while a membership change is not applied. Then the timeout begins the election.
+            // This fails only while a membership change is not applied. Then the timeout starts the election.
             let _ = node.campaign();
         }
         self.wake();
@@ -448,7 +452,8 @@ impl<M: Member> Quiescer<'_, M> {
         }
     }
 
-    /// True if a quiesced leader should ask its absent members at the visit of this number. With `anyway`, if it has some.
+    /// True if a quiesced leader should ask its absent members at the visit with this number. With `anyway`,
+    /// true whenever members are absent.
     pub(super) fn misses_members(&self, visit: u64, anyway: bool) -> bool {
         let is_turn = visit.wrapping_add(self.id.0).is_multiple_of(VISITS_BETWEEN_ASKS);
         self.quiescence

@@ -1,4 +1,4 @@
-//! Brings the response to a request to the thread that owns the raft node.
+//! Delivers the response to a request to the raft thread.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -11,8 +11,8 @@ use crate::primitives::Mutex;
 use crate::requests::{RequestError, Response};
 
 impl<T: Send + 'static> Inbox<T> {
-    /// Adds a task when the response to a [request](crate::Transport::request) has arrived, or its error. No thread waits
-    /// for it. Like a [report](Inbox::push_report), the task is never lost.
+    /// Adds a task when the response to a [request](crate::Transport::request), or its error, has arrived. No
+    /// thread blocks on the response. Like a [report](Inbox::push_report), the task is never lost.
     pub fn push_response(
         self: &Arc<Self>,
         response: Response,

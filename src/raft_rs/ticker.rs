@@ -25,7 +25,7 @@ impl<T: Copy + Ord + Add<Duration, Output = T>> Ticker<T> {
         self.deadline
     }
 
-    /// Returns true if a tick is due, and schedules the next tick then.
+    /// Returns true if a tick is due, and then schedules the next tick.
     #[must_use]
     pub fn take_tick(&mut self, now: T) -> bool {
         let is_due = now >= self.deadline;

@@ -11,7 +11,7 @@ pub enum MessageClass {
     Append,
     /// A proposal forwarded to the leader; its client retries.
     Proposal,
-    /// Responses to appends and heartbeats, and index reads, which wait for them.
+    /// Responses to appends and heartbeats, and ReadIndex messages, which wait for such responses.
     Ack,
     /// A leader's heartbeat.
     Heartbeat,
@@ -19,7 +19,7 @@ pub enum MessageClass {
     Vote,
     /// A snapshot, which has its own connection.
     Snapshot,
-    /// Types that are never sent to another member, and unknown ones.
+    /// Types that are never sent to another member, and unknown types.
     Other,
 }
 
@@ -48,9 +48,10 @@ impl MessageClass {
 
     pub(crate) const IMPORTANCE_MAX: usize = 3;
 
-    /// Which messages are dropped first when room runs out, beginning with 0. Appends, because raft sends them again; then
-    /// proposals, because clients retry them; then acks, without which a leader stalls for a while. Votes and heartbeats are
-    /// never dropped for any of these. Messages that the receiver has no use for are like appends.
+    /// The drop order when a queue is full, starting with 0. Appends go first, because raft resends them;
+    /// then proposals, because clients retry them; then acks, without which a leader stalls for a while.
+    /// Votes and heartbeats are never dropped in favour of these classes. Messages that the receiver has no
+    /// use for rank with appends.
     pub(crate) const fn importance(self) -> usize {
         match self {
             Self::Append | Self::Other => 0,

@@ -1,7 +1,7 @@
 //! Messages of raft groups that share a transport.
 //!
-//! Queues, limits, statistics and injected faults are those of members. So a message between two replicas of a group travels
-//! inside of one between the members where they live.
+//! Queues, limits, statistics and injected faults work per member. So a message between two replicas of a
+//! group is wrapped in a message between the members that host them.
 
 use super::{Message, MessageClass};
 
@@ -21,7 +21,7 @@ impl Message {
         }
     }
 
-    /// The number of the group, and the message of its replica; `None` if this is no message of a group.
+    /// The id of the group, and the replica's message; `None` if this is not a group's message.
     pub(crate) fn of_group(&self) -> Option<(u64, &Self)> {
         match &self.responses[..] {
             [message] if self.type_number() == IN_GROUP => Some((self.index(), message)),
@@ -29,7 +29,7 @@ impl Message {
         }
     }
 
-    /// Takes the message of the replica out, as the only one of a vector.
+    /// Takes the replica's message out, as a vector of one message.
     #[cfg(feature = "io")]
     pub(crate) fn take_from_group(&mut self) -> Option<(u64, Vec<Self>)> {
         self.of_group()?;

@@ -1,4 +1,4 @@
-//! Properties of messages, and appends of one list of entries to many followers.
+//! Properties of messages, and the fan-out of one list of entries to many followers.
 
 use bytes::Bytes;
 
@@ -61,7 +61,8 @@ impl Message {
         self.snapshot.as_ref()?.metadata.as_ref()
     }
 
-    /// All parts of variable size: entry data, context, snapshot data, and the same of the responses.
+    /// All parts of variable size: entry data, context and snapshot data, including those of nested
+    /// responses.
     pub fn payloads(&self) -> impl Iterator<Item = &Bytes> {
         let entries = self.entries.iter().filter_map(|entry| entry.data.as_ref());
         let snapshot = self.snapshot.iter().filter_map(|snapshot| snapshot.data.as_ref());
@@ -82,12 +83,12 @@ impl Message {
             && self.responses.is_empty()
     }
 
-    /// Size of all payloads, which limits in bytes refer to.
+    /// The size of all payloads. Byte limits refer to this size.
     ///
     /// It does not include the structures of the message and its entries, whose sizes are fixed by a test in
     /// this file.
     pub fn payload_bytes(&self) -> usize {
-        // Called for each message sent: plain sums take a third of the time of `payloads`.
+        // Called for each message sent: plain sums are cheaper than `payloads`.
         let entries: usize = self.entries.iter().map(Entry::payload_bytes).sum();
         let snapshot = self.snapshot.as_ref().map_or(0, |snapshot| snapshot.data().len());
         let responses: usize = self.responses.iter().map(Self::payload_bytes).sum();
@@ -96,8 +97,8 @@ impl Message {
 }
 
 impl Snapshot {
-    /// True if it is empty: no data, no members, all numbers zero. etcd 3.4 and 3.5 put such a snapshot into every message
-    /// ("Which fields are written" in `docs/protocol.md`).
+    /// True if the snapshot is empty: no data, no members, all numbers zero. etcd 3.4 and 3.5 put such a
+    /// snapshot into every message ("Which fields are written" in `docs/protocol.md`).
     pub fn is_blank(&self) -> bool {
         let is_blank = |state: &ConfState| {
             let ConfState { voters, learners, voters_outgoing, learners_next, .. } = state;
@@ -120,10 +121,10 @@ impl Entry {
     }
 }
 
-/// Creates an append from each head. A head is a MsgApp without entries that sets receiver, term, and the
-/// preceding entry (`index`, `log_term`); it gets the entries of the list that follow that one. This is for
-/// engines that would otherwise copy the entries for each follower: payloads are shared, and only 72 bytes
-/// per entry are copied.
+/// Creates an append from each head. A head is a MsgApp without entries that sets the receiver, the term, and
+/// the preceding entry (`index`, `log_term`); it gets all entries of the list after that preceding entry.
+/// This is for Raft libraries that would otherwise copy the entries for each follower: payloads are shared,
+/// and only 72 bytes per entry are copied.
 ///
 /// The indexes of `entries` must be contiguous. A head before the beginning of the list gets no entries and
 /// so becomes a probe, because that follower needs older entries first. A payload of 1 KiB or more counts

@@ -69,7 +69,7 @@ pub struct Message {
     pub responses: Vec<Self>,
 }
 
-/// What a member keeps of itself; never leaves it.
+/// The state that a member persists: term, vote and commit index. It is never sent.
 #[derive(Clone, Copy, Eq, Hash, PartialEq, prost::Message)]
 pub struct HardState {
     #[prost(uint64, optional, tag = "1")]

@@ -25,8 +25,8 @@ impl Drop for WaitGuard<'_> {
 }
 
 impl CancelScope {
-    /// Awaits `future`, but returns `None` as soon as `over` is true, which [`CancelScope::recheck`] checks again.
-    /// Only for sleeps and signals: an operation of the ring must not be dropped (rule N1).
+    /// Awaits `future`, but returns `None` as soon as `over` is true; [`CancelScope::recheck`] evaluates it
+    /// again. Only for sleeps and signals: an io_uring operation must not be dropped (rule N1).
     pub(crate) async fn unless<T>(
         &self,
         over: impl Fn() -> bool,

@@ -56,7 +56,7 @@ const SERIES: [Series; 18] = [
 /// Exponents of the bucket bounds: powers of four in nanoseconds. Buckets of `Stages` end there, so counts are exact.
 const STAGE_SHIFTS: [u32; 13] = [10, 12, 14, 16, 18, 20, 22, 24, 26, 28, 30, 32, 34];
 
-/// The metrics of cores that were started together. What cores count is up to 100 ms old.
+/// The metrics of cores that were started together. The cores' counters are up to 100 ms old.
 pub(crate) fn core_families(cores: &[Arc<CoreShared>]) -> Families {
     let mut families = Families::default();
     let stats: Vec<_> = cores.iter().map(|core| (core.index, core.stats())).collect();

@@ -1,4 +1,5 @@
-//! Helper threads for blocking work, such as files and names. They start on demand and end when they are idle.
+//! Helper threads for blocking work, such as file I/O and name lookups. They start on demand and exit when
+//! they are idle.
 
 use std::collections::VecDeque;
 use std::io;
@@ -42,7 +43,8 @@ struct State {
 }
 
 impl Helpers {
-    /// `nice` is the priority of the threads. The caller must not be pinned, because they get its affinity.
+    /// `nice` is the priority of the threads. The caller must not be pinned, because the threads inherit its
+    /// CPU affinity.
     pub(crate) fn new(name: &'static str, threads_max: usize, nice: i32) -> Self {
         let (state, work) = (Mutex::default(), Condvar::new());
         Self { shared: Arc::new(Shared { nice, state, work, cpus: available_cpus() }), name, threads_max }
@@ -97,7 +99,7 @@ impl Shared {
         }
     }
 
-    /// Waits for the next job. `None` if this thread has to end; it is no longer counted then.
+    /// Waits for the next job. `None` if this thread must exit; it is then no longer counted.
     fn next(&self) -> Option<Job> {
         let mut state = self.state.lock();
         state.idle += 1;

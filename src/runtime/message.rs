@@ -38,7 +38,7 @@ pub(crate) struct CoreShared {
     pub(crate) mailbox: Mailbox<CoreMessage>,
     pub(crate) doorbell: Doorbell,
     pub(crate) wake_timer: WakeTimer,
-    /// What the core itself counts, every 100 ms.
+    /// The core's own counters, published every 100 ms.
     pub(super) counted: Mutex<CoreStats>,
     /// Panics that were caught on threads of the application.
     foreign_panics: AtomicU64,

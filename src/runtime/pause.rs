@@ -13,7 +13,7 @@ impl LastTick {
         Self(Cell::new(now))
     }
 
-    /// Notes a call, and returns by how much it is late.
+    /// Records a call, and returns how late it is.
     pub(crate) fn advance(&self, now: Instant) -> Duration {
         now.saturating_duration_since(self.0.replace(now) + TICK)
     }

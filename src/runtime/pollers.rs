@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::future::{Future, poll_fn};
 use std::task::{Poll, Waker};
 
-/// Maximum number of sockets polled in one round, at about 200 ns each. Others wait in the ring.
+/// Maximum number of sockets polled in one round, with one system call each. Other sockets wait in io_uring.
 const POLLERS_MAX: usize = 8;
 
 /// Tasks that run once per round, such as readers that poll their socket.

@@ -85,7 +85,7 @@ impl<T> Place<T> {
         .await
     }
 
-    /// A later place may have the same key, and its task is then woken once for nothing.
+    /// A later `Place` may have the same key, and its task then gets one spurious wake-up.
     fn key(&self) -> usize {
         std::ptr::from_ref(self).addr()
     }

@@ -41,8 +41,7 @@ pub struct CoreStats {
     /// Messages from other threads to the core, such as notifications of non-empty queues. These
     /// are not raft messages.
     pub letters: u64,
-    /// Calls of `Raft::process` for messages of streams, and of `Raft::process_ref` if it accepted
-    /// any.
+    /// Calls of `Raft::process` for messages from streams, and of `Raft::process_ref` if it accepted any.
     pub process_calls: u64,
     /// Raft messages given to `Raft::process`, or accepted by `Raft::process_ref`, in these calls.
     pub processed: u64,
@@ -62,12 +61,12 @@ pub(crate) struct IdleTime {
 }
 
 impl IdleTime {
-    /// The core becomes idle, unless it is already.
+    /// Marks the core as idle, unless it is idle already.
     pub(crate) fn begin(&self, now: Instant) {
         self.since.set(self.since.get().or(Some(now)));
     }
 
-    /// The core becomes busy, unless it is already.
+    /// Marks the core as busy, unless it is busy already.
     pub(crate) fn end(&self, now: Instant) {
         if let Some(since) = self.since.take() {
             self.sum.set(self.sum.get() + now.saturating_duration_since(since));

@@ -1,4 +1,4 @@
-//! Orderly shutdown: counts running tasks and notifies when the last one has ended.
+//! Graceful shutdown: counts running tasks and notifies when the last task has finished.
 
 use std::cell::{Cell, RefCell};
 use std::pin::Pin;
@@ -9,13 +9,13 @@ use std::time::{Duration, Instant};
 
 use crate::sync::{Completion, Waiter};
 
-/// Reports when something has stopped: to a thread that calls [`StopHandle::wait`], or as a future on any runtime.
-/// Clones refer to the same stop.
+/// Completes when a transport, a peer or the cores have stopped. Block in [`StopHandle::wait`], or await it
+/// on any runtime. Clones refer to the same stop.
 #[derive(Clone, Debug)]
 pub struct StopHandle(Waiter<()>);
 
-/// Part of something that stops: its [`StopHandle`] completes when the last clone is dropped, also by a core that has
-/// ended and drops a message.
+/// Held by the parts that are stopping: the [`StopHandle`] completes when the last clone is dropped, which
+/// includes a stopped core dropping a message.
 pub(crate) type StopGuard = Arc<LastGuard>;
 
 pub(crate) struct LastGuard(Arc<Completion<()>>);
@@ -38,8 +38,8 @@ impl StopHandle {
         self.wait(Duration::ZERO)
     }
 
-    /// Waits until everything has stopped, for at most `timeout`; true if it has. Never call this
-    /// on a core, because what it waits for may need that core.
+    /// Waits for at most `timeout` until everything has stopped, and returns true if it has. Never call this
+    /// on a core, because the stop may need that core.
     #[must_use]
     pub fn wait(&self, timeout: Duration) -> bool {
         self.0.wait(Instant::now().checked_add(timeout)).is_some()
@@ -54,7 +54,7 @@ impl Future for StopHandle {
     }
 }
 
-/// Counts tasks. After [`TaskCount::close`], the stop handles complete when the last task ends.
+/// Counts tasks. After [`TaskCount::close`], the stop handles complete when the last task finishes.
 #[derive(Default)]
 pub(crate) struct TaskCount {
     alive: Cell<usize>,
@@ -71,12 +71,12 @@ impl TaskCount {
         TaskGuard(Rc::clone(self))
     }
 
-    /// Runs `f` when the last task has ended. Several functions run in the order of the calls.
+    /// Runs `f` when the last task has finished. Several functions run in the order of the calls.
     pub(crate) fn at_last(&self, f: impl FnOnce() + 'static) {
         self.at_last.borrow_mut().push(Box::new(f));
     }
 
-    /// No more tasks will start. `guard` is dropped when the last one has ended.
+    /// No more tasks will start. `guard` is dropped when the last task has finished.
     pub(crate) fn close(&self, guard: StopGuard) {
         self.closed.set(true);
         self.at_last(move || drop(guard));

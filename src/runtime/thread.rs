@@ -42,7 +42,7 @@ pub(crate) fn start(
         }
     };
     let thread = Builder::new().name(name).spawn(run).map_err(StartError::System)?;
-    let ended_early = || StartError::System(io::Error::other("the thread of a core ended during its start"));
+    let ended_early = || StartError::System(io::Error::other("the thread of a core exited during startup"));
     started.recv().unwrap_or_else(|_| Err(ended_early()))?;
     Ok(thread)
 }

@@ -1,4 +1,4 @@
-//! What tasks of one core wait for besides I/O: a deadline, or the end of their peer.
+//! The timers of one core.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ impl Timers {
     }
 }
 
-/// Waits for a deadline. It is not an operation of the ring, so it may be dropped at any time.
+/// Waits for a deadline. It is not an io_uring operation, so it may be dropped at any time.
 #[derive(Debug)]
 pub(crate) struct Sleep {
     timers: Rc<Timers>,

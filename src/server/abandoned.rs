@@ -1,5 +1,5 @@
-//! Connections that a member has closed during their handshake. It does so with its own dial when ours becomes the link, so
-//! they are reported only if it is not connected a moment later.
+//! Connections that a member closed during their handshake. A member closes its own dial when ours becomes
+//! the link, so such connections are reported only if the member is not connected a moment later.
 
 use std::net::SocketAddr;
 use std::time::Instant;

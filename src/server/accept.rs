@@ -24,8 +24,8 @@ const BACK_OFF: Duration = Duration::from_millis(100);
 
 /// Accepts connections until the endpoint stops.
 ///
-/// The ring waits until the listener is readable, then the standard library accepts. monoio's accept would leak its
-/// socket when it is cancelled, and keep the socket open across `exec`.
+/// The driver waits until the listener is readable, then the standard library accepts. monoio's accept would
+/// leak its socket when it is cancelled, and keep the socket open across `exec`.
 pub(super) fn start(endpoint: &Rc<Endpoint>, listener: Listener) {
     let of_task = Rc::clone(endpoint);
     endpoint.context.spawn("listener", async move {
@@ -42,8 +42,8 @@ async fn run(endpoint: &Rc<Endpoint>, listener: Listener) -> io::Result<()> {
     let socket = Stream::new(TcpStream::from(OwnedFd::from(socket)))?;
     // A stop shuts the listener down.
     endpoint.listeners.borrow_mut().push(SocketHandle::new(&socket));
-    // When descriptors run out, this one is closed to accept and close the connection that cannot be served, so that
-    // the client notices.
+    // A reserve descriptor. When descriptors run out it is closed, to accept and close the connection that
+    // cannot be served, so that the client notices.
     let duplicate = || socket.as_fd().try_clone_to_owned().ok();
     let mut reserve = duplicate();
     while !endpoint.is_stopping() {
@@ -53,7 +53,7 @@ async fn run(endpoint: &Rc<Endpoint>, listener: Listener) -> io::Result<()> {
                 Ok((stream, remote)) => serve::start(endpoint, stream, remote, is_secure),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Err(_) if endpoint.is_stopping() => return Ok(()),
-                // The application has shut the listener down. It would stay readable for ever.
+                // The application has shut the listener down. It would stay readable forever.
                 Err(error) if error.raw_os_error() == Some(libc::EINVAL) => return Err(error),
                 // The client closed the connection before it was accepted. Try the next one.
                 Err(error) if !is_scarcity(&error) => {}

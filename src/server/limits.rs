@@ -1,4 +1,5 @@
-//! Limits what clients cost before their identity is checked: connections, and requests that are served at once.
+//! Limits the resources that clients can use before their identity is checked: connections, and concurrent
+//! requests.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -23,7 +24,7 @@ const POSTS_PER_SENDER_MAX: usize = 8;
 /// The limit for requests to the application's paths that are served at once.
 const ROUTED_MAX: usize = 64;
 
-/// The same limit per address, so that one slow client cannot occupy all of them.
+/// The limit for such requests per address, so that one slow client cannot occupy all slots.
 const ROUTED_PER_ADDRESS_MAX: usize = 16;
 
 pub(super) struct Limits {

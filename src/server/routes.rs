@@ -15,14 +15,14 @@ use crate::routes::{Answer, Reply, Request, Routes};
 use crate::runtime::clock::now_unix_s;
 use crate::runtime::oneshot;
 
-/// The limit for answered probes per second. 128 members send 64.
+/// The limit on probes per second that get a response. 128 members send 64.
 const PROBES: u32 = 1_000;
 
-/// The largest body of a probe. Bodies are read and ignored, as in Go's handler, but there with no limit.
+/// The largest body of a probe. Bodies are read and ignored, as in Go's handler, which has no limit.
 const PROBE_BODY_BYTES_MAX: usize = 64 << 10;
 
 impl Served<'_> {
-    /// Answers a probe, with any method and headers ("Probing: the server" in `docs/protocol.md`).
+    /// Responds to a probe, with any method and headers ("Probing: the server" in `docs/protocol.md`).
     pub(super) async fn probe(&mut self, request: &RequestHead<'_>) -> Result<Response, Refusal> {
         if !self.endpoint.limits.probes.borrow_mut().take(PROBES, Instant::now()) {
             return Err(Refusal::Busy);
@@ -34,7 +34,7 @@ impl Served<'_> {
         Ok(Response { head, body: Bytes::new(), keep_alive })
     }
 
-    /// Lets the application answer a request for one of its own paths.
+    /// Lets the application handle a request for one of its own paths.
     pub(super) async fn route(
         &mut self,
         routes: &dyn Routes,

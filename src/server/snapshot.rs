@@ -1,5 +1,5 @@
-//! Serves `POST /raft/snapshot`: reads the message, saves the database to the application's sink, then passes the message
-//! to raft ("Snapshots: the receiver" in `docs/protocol.md`).
+//! Serves `POST /raft/snapshot`: reads the message, persists the database in the application's sink, then
+//! passes the message to raft ("Snapshots: the receiver" in `docs/protocol.md`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -28,7 +28,7 @@ use crate::transfer::{
 
 const UNKNOWN_SENDER: MemberId = MemberId(0);
 
-/// Time limit for looking up the names of a member. Its request has to be answered soon.
+/// Time limit for looking up the names of a member, whose request needs a prompt response.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Served<'_> {
@@ -41,7 +41,7 @@ impl Served<'_> {
         Ok(self.no_content(request, false))
     }
 
-    /// Answers how many bytes of an interrupted snapshot are kept.
+    /// Responds with how many bytes of an interrupted snapshot are kept.
     pub(super) fn partial(&self, request: &RequestHead<'_>) -> Result<Response, Refusal> {
         let identity = request.headers.snapshot.and_then(SnapshotIdentity::parse);
         let (from, identity) = member_of(request).zip(identity).ok_or(Refusal::NotFound)?;
@@ -103,8 +103,8 @@ impl Served<'_> {
         result
     }
 
-    /// Reserves a slot for an incoming snapshot. If there is none, the names in the URLs of the member are looked up:
-    /// it may connect from an address that they have by now.
+    /// Reserves a slot for an incoming snapshot. If there is none, the host names in the member's URLs are
+    /// resolved again: the member may be connecting from a new address of these names.
     async fn enter(&self, request: &RequestHead<'_>) -> Result<(Slot, Option<Slot>), NoSlot> {
         let refused = match self.try_enter(request) {
             Ok(slots) => return Ok(slots),
@@ -244,16 +244,16 @@ fn announced(request: &RequestHead<'_>, bytes_max: u64) -> Result<(Option<Snapsh
     }
 }
 
-/// Who gets a snapshot: the transport's own raft, or that of a group.
+/// The recipient of a snapshot: the transport's own raft, or a group's raft.
 struct Recipient {
     raft: Arc<dyn Raft>,
-    /// Its id in the group.
+    /// The recipient's id in the group.
     id: MemberId,
     is_group: bool,
 }
 
 impl Endpoint {
-    /// Leaves the message of the group, if it is for one.
+    /// Finds the recipient, and unwraps the message if it belongs to a group.
     fn recipient(&self, message: &mut Message) -> Result<Recipient, Refusal> {
         let shared = &self.shared;
         let Some((id, mut of_group)) = message.take_from_group() else {
@@ -278,12 +278,13 @@ struct Receipt<'a> {
     /// Where a resumed transfer began.
     offset: u64,
     began: Instant,
-    /// `None` if it succeeds.
+    /// `None` if the transfer succeeds.
     refusal: Option<Refusal>,
 }
 
 impl Receipt<'_> {
-    /// Opens a new sink of the application, or the one of an interrupted transfer, if the sender resumes exactly there.
+    /// Opens a new sink of the application, or reuses the sink of an interrupted transfer if the sender
+    /// resumes at exactly its offset.
     async fn open(&self, message: &Message, timeout: &StallTimeout<'_>) -> Result<WriteBehind, Refusal> {
         let shared = &self.endpoint.shared;
         let part = shared.incoming.take(self.receiving.peer, self.identity, self.offset);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::error::WaitError;
 use crate::sync::{Completion, Mutex, Waiter};
 
-/// What the application waits for.
+/// The connection events that the application can wait for.
 #[derive(Debug, Default)]
 pub(crate) struct Connected {
     pub(crate) active: Awaited,
@@ -13,7 +13,7 @@ pub(crate) struct Connected {
 }
 
 impl Connected {
-    /// Ends all waits, because the peer was removed.
+    /// Fails all waits, because the peer was removed.
     pub(crate) fn fail(&self, error: WaitError) {
         self.links.iter().chain([&self.active]).for_each(|awaited| awaited.complete(Err(error)));
     }
@@ -21,12 +21,12 @@ impl Connected {
 
 type Activation = Completion<Result<(), WaitError>>;
 
-/// The next time that something is up, if the application waits for it.
+/// The next time that a peer or link comes up, if the application waits for it.
 #[derive(Debug, Default)]
 pub(crate) struct Awaited(Mutex<Option<Arc<Activation>>>);
 
 impl Awaited {
-    /// `is_up` is called under the lock: what comes up after that finds the waiter.
+    /// `is_up` is called under the lock, so a connection that comes up later finds the waiter.
     pub(crate) fn wait(&self, is_up: impl FnOnce() -> bool) -> Waiter<Result<(), WaitError>> {
         let mut awaited = self.0.lock();
         if is_up() {
@@ -35,7 +35,7 @@ impl Awaited {
         Waiter::new(Arc::clone(awaited.get_or_insert_default()))
     }
 
-    /// Ends the wait. The caller must hold no lock, because this may wake a task of the application.
+    /// Completes the wait. The caller must hold no lock, because this may wake a task of the application.
     pub(crate) fn complete(&self, result: Result<(), WaitError>) {
         let activation = self.0.lock().take();
         if let Some(activation) = activation {

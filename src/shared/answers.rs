@@ -1,5 +1,5 @@
-//! Times the answers of a follower. Any thread sends appends, and the peer's core receives the answers; all messages but two of each
-//! round trip cost one relaxed load.
+//! Times the acks of a follower. Any thread sends appends, and the peer's core receives the acks; all but two
+//! messages of each round trip cost one relaxed load.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
@@ -17,7 +17,7 @@ pub(crate) struct Answers {
     /// A copy of the timer's [`Filter`], written under its lock.
     filter: AtomicU64,
     timer: Mutex<AppendTimer>,
-    /// `None` before the first answer.
+    /// `None` before the first ack.
     times: Mutex<Option<Latency>>,
 }
 
@@ -39,7 +39,7 @@ impl Answers {
         self.with_timer(|timer| timer.handle_tick(now));
     }
 
-    /// Call it before the message can leave, because its answer may arrive at once.
+    /// Call this before the message can be sent, because its ack may arrive immediately.
     #[inline]
     pub(crate) fn note_sent(&self, message: &Message) {
         if self.filter().passes_sent(message) {
@@ -53,7 +53,7 @@ impl Answers {
 }
 
 impl TransportShared {
-    /// Looks for the answer to the timed append. It may call the observer.
+    /// Checks for the ack of the timed append. This may call the observer.
     #[inline]
     pub(crate) fn note_received(&self, peer: &PeerShared, message: &Message) {
         if peer.answers.filter().passes_received(message) {

@@ -12,16 +12,16 @@ use crate::sync::Mutex;
 #[derive(Debug, Default)]
 pub(crate) struct Drops {
     unreported: Mutex<Unreported>,
-    /// Made for the first drop, since most peers lose nothing.
+    /// Allocated at the first drop, since most peers lose nothing.
     reported: OnceLock<Box<Dropped>>,
 }
 
-/// What senders have dropped on their threads. The core reports it.
+/// The messages that senders have dropped on their threads. The core reports them.
 #[derive(Debug, Default)]
 pub(crate) struct Unreported {
     pub(crate) own: Vec<(ClassCounts, DropReason)>,
     pub(crate) of_groups: Vec<(ClassCounts, DropReason)>,
-    /// The receivers of those that groups have lost.
+    /// The receivers of the dropped messages of groups.
     pub(crate) replicas: BTreeSet<(GroupId, MemberId)>,
 }
 
@@ -53,7 +53,7 @@ impl Drops {
         self.reported.get_or_init(Box::default).count(reason, class, messages);
     }
 
-    /// Reported drops, without those for reasons that are not reported to raft.
+    /// The number of reported drops, except drops whose reason is not reported to raft.
     pub(crate) fn lost(&self) -> u64 {
         let reported = self.snapshot();
         let losses = DropReason::ALL.into_iter().filter(|reason| reason.is_loss());

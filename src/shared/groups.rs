@@ -1,4 +1,4 @@
-//! The raft groups that share a transport: a table, and nothing else for an idle group.
+//! The table of the raft groups that share a transport. An idle group needs nothing else.
 
 use std::sync::{Arc, RwLockReadGuard};
 
@@ -9,7 +9,7 @@ use crate::id::{GroupId, MemberId};
 use crate::raft::Raft;
 use crate::sync::RwLock;
 
-/// Groups that may be open. Each takes about 250 bytes.
+/// Limit on the open groups. Each takes about 250 bytes.
 pub(crate) const GROUPS_MAX: usize = 1 << 20;
 
 #[derive(Default)]
@@ -20,7 +20,7 @@ pub(crate) struct OpenGroup {
     /// Our own replica.
     pub(crate) replica: MemberId,
     pub(crate) raft: Arc<dyn Raft>,
-    /// The others, and the members where they live.
+    /// The other replicas, each with the member that hosts it.
     homes: RwLock<Vec<(MemberId, MemberId)>>,
 }
 
@@ -73,12 +73,12 @@ impl OpenGroup {
         self.homes.read()
     }
 
-    /// The member where a replica lives.
+    /// The member that hosts a replica.
     pub(crate) fn home_of(&self, replica: MemberId) -> Option<MemberId> {
         self.homes().iter().find(|(other, _)| *other == replica).map(|(_, home)| *home)
     }
 
-    /// Sets where a replica lives, or removes it.
+    /// Sets the member that hosts a replica, or removes the replica.
     pub(crate) fn set_home(&self, replica: MemberId, home: Option<MemberId>) {
         let mut homes = self.homes.write();
         homes.retain(|(other, _)| *other != replica);

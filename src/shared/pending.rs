@@ -11,8 +11,8 @@ use crate::proto::codec::StreamKind;
 use crate::requests::{RequestError, Response, ResponseCompletion};
 use crate::sync::Mutex;
 
-/// Requests of one kind that may wait for one member, and unanswered ones that are taken from it: as many messages as
-/// one of its queues holds.
+/// Limit on the pending requests of one kind to one member, and on that member's requests that await our
+/// response: the capacity of one of its queues.
 pub(super) const REQUESTS_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
@@ -25,7 +25,7 @@ struct Waiting {
 }
 
 impl Default for Waiting {
-    /// Begins with a random number: late responses to the requests of a predecessor must not find another one.
+    /// Starts at a random number: a late response to a predecessor's request must not match a new request.
     fn default() -> Self {
         Self { next: RandomState::new().hash_one(()), requests: HashMap::new() }
     }
@@ -34,14 +34,14 @@ impl Default for Waiting {
 #[derive(Debug)]
 struct Request {
     kind: StreamKind,
-    /// `None` if the timeout is longer than the clock can tell.
+    /// `None` if the timeout overflows the clock.
     deadline: Option<Instant>,
     slot: Arc<ResponseCompletion>,
 }
 
 impl Pending {
-    /// Registers a request, before its link is checked: either that finds the link down, or the end of the link finds the
-    /// request. Returns its number.
+    /// Registers a request and returns its number. Call this before checking the link: either the check finds
+    /// the link down, or the closing link finds the request.
     pub(crate) fn begin(&self, kind: StreamKind, timeout: Duration) -> Result<(u64, Response), RequestError> {
         let slot: Arc<ResponseCompletion> = Arc::default();
         let mut waiting = self.0.lock();
@@ -55,7 +55,7 @@ impl Pending {
         Ok((number, Response::new(slot)))
     }
 
-    /// Ends one request; later responses to it are ignored.
+    /// Completes one request; later responses to it are ignored.
     pub(crate) fn complete(&self, number: u64, result: Result<Bytes, RequestError>) {
         let request = self.0.lock().requests.remove(&number);
         if let Some(request) = request {
@@ -74,7 +74,7 @@ impl Pending {
         self.fail(RequestError::Timeout, |request| request.deadline.is_some_and(|deadline| deadline <= now));
     }
 
-    /// The link of this kind has ended.
+    /// Fails all requests of this kind, because their link has closed.
     pub(crate) fn fail_all(&self, kind: StreamKind) {
         self.fail(RequestError::LinkLost, |request| request.kind == kind);
     }

@@ -1,4 +1,5 @@
-//! Databases in files: sends one, and keeps received ones in a directory that is laid out as etcd does.
+//! Snapshot databases as files: a source that sends a file, and a directory for received files with etcd's
+//! layout.
 //!
 //! ```text
 //!   0000000000000010.3.snap.db.part      is being written; removed if it fails, and at the start
@@ -16,24 +17,27 @@ use rustix::fs::statvfs;
 
 use crate::snapshot::{SinkError, SnapshotSink, SnapshotSource};
 
-/// Bytes that stay free on the disk: a member with a full disk fails, one that lacks a snapshot only waits.
+/// Bytes that stay free on the disk: a member with a full disk fails, while a member that lacks a snapshot
+/// only waits.
 const FREE_BYTES_MIN: u64 = 1 << 30;
 
-/// The same in percent of the disk. The greater of the two applies.
+/// The free space in percent of the disk. The greater of the two reserves applies.
 const FREE_PERCENT_MIN: u64 = 10;
 
-/// After this many bytes the file is synced and the free space checked again. Otherwise the kernel would delay the
-/// writes, and the final sync would take as long as all of them. A sync that takes 30 s counts as a hanging disk, so
-/// the amount is small enough for disks of 300 KB/s.
+/// After this many bytes the file is fsynced and the free space checked again. Otherwise the kernel would
+/// delay the writes, and the final fsync would take as long as all of them. An fsync that takes 30 s counts
+/// as a hung disk, so the amount is small enough for disks of 300 KB/s.
 const SYNC_BYTES: u64 = 8 << 20;
 
 const PART: &str = ".snap.db.part";
 
-/// Makes the names of partial files unique in a process. A sink may outlive its folder on a helper whose disk hangs;
-/// if a later sink had the same name, the old one would remove or rename the new file.
+/// Makes the names of partial files unique in a process. A sink may outlive its `SnapshotFolder` on a helper
+/// thread whose disk hangs; if a later sink had the same name, the old sink would remove or rename the new
+/// file.
 static NEXT_PART: AtomicU64 = AtomicU64::new(0);
 
-/// A directory that saves received databases. Clones share it. Each process needs its own.
+/// A directory that stores received snapshot databases. Clones share it. Each process needs its own
+/// directory.
 #[derive(Clone, Debug)]
 pub struct SnapshotFolder {
     path: Arc<Path>,
@@ -155,7 +159,7 @@ impl FileSource {
         if !meta.is_file() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "a snapshot is sent from a file"));
         }
-        // Any change of the file changes one of these.
+        // Any change to the file changes one of these values.
         let marks = [meta.dev(), meta.ino(), meta.size(), meta.mtime() as u64, meta.mtime_nsec() as u64];
         let changed = [meta.ctime() as u64, meta.ctime_nsec() as u64];
         let tag = marks.iter().chain(&changed).flat_map(|mark| mark.to_be_bytes()).collect();

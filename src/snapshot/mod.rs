@@ -1,4 +1,5 @@
-//! Snapshot databases: the sources from which an application sends them, and the sinks that save received ones.
+//! Snapshot databases: the sources from which an application sends them, and the sinks that persist them at
+//! the receiver.
 //!
 //! Calls of one source or sink never overlap, but may come from different threads.
 
@@ -35,7 +36,7 @@ pub trait SnapshotSource: Send + 'static {
     }
 }
 
-/// Saves a received database. [`FileSink`](crate::FileSink) writes a file.
+/// Persists a received database. [`FileSink`](crate::FileSink) writes a file.
 ///
 /// Methods are called on helper threads and may block. A sink that is dropped without [`SnapshotSink::commit`] must
 /// remove what it has written.
@@ -53,7 +54,7 @@ pub trait SnapshotSink: Send + 'static {
     fn commit(self: Box<Self>) -> Result<(), SinkError>;
 }
 
-/// A received database cannot be saved.
+/// A received database cannot be persisted.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 #[non_exhaustive]
 pub enum SinkError {

@@ -20,7 +20,7 @@ struct State<T> {
     /// One for each waiter that is polled, with its number.
     wakers: SmallVec<[(u64, Waker); 1]>,
     last_number: u64,
-    /// A thread has blocked. Waking one is a system call, even if there is none.
+    /// Whether a thread has blocked. Notifying is a system call, even without a waiter.
     has_blocked: bool,
 }
 

@@ -33,9 +33,9 @@ impl Load {
         self.busy.load(Ordering::Relaxed) as f64 / BUSY_WHOLE as f64
     }
 
-    /// The load with one more peer. The number of peers dominates, because a core gets busy only a while after its
-    /// peers were placed: of two cores with the same number the less busy one is chosen, and a core that is always
-    /// busy gets half as many.
+    /// The load with one more peer. The number of peers dominates, because a core gets busy only a while
+    /// after its peers were placed. Of two cores with the same number of peers the less busy core is chosen,
+    /// and a core that is always busy gets half as many peers.
     pub(crate) fn with_one_more(&self) -> usize {
         (self.peers() + 1) * (BUSY_WHOLE + self.busy.load(Ordering::Relaxed))
     }

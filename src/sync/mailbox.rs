@@ -6,7 +6,7 @@ use crate::primitives::atomic::{AtomicBool, Ordering};
 /// The messages to one core: at most one per queue with new messages, and one per call of a control method.
 #[derive(Debug)]
 pub struct Mailbox<T> {
-    /// `None` once it is closed.
+    /// `None` once the mailbox is closed.
     messages: Mutex<Option<Vec<T>>>,
     // Lets the core skip an empty mailbox without locking. `push` and `take` write it under the lock, or `take` could
     // hide a message that is pushed meanwhile. Relaxed is enough: the lock orders the messages, and the doorbell's
@@ -21,7 +21,7 @@ impl<T> Default for Mailbox<T> {
 }
 
 impl<T> Mailbox<T> {
-    /// Adds a message, or drops it if the core has ended. The caller rings the doorbell afterwards.
+    /// Adds a message, or drops it if the core has stopped. The caller rings the doorbell afterwards.
     pub fn push(&self, message: T) {
         let mut messages = self.messages.lock();
         if let Some(messages) = &mut *messages {
@@ -30,7 +30,7 @@ impl<T> Mailbox<T> {
         }
     }
 
-    /// Drops all messages, and those that are pushed later.
+    /// Drops all messages, including any that are pushed later.
     pub fn close(&self) {
         let remaining = self.messages.lock().take();
         // Drop them without the lock, because a destructor may push another message.

@@ -18,11 +18,11 @@ pub fn available_cpus() -> Vec<usize> {
     (0..CpuSet::MAX_CPU).filter(|&cpu| set.is_set(cpu)).collect()
 }
 
-/// The same, starting with the current one. The scheduler places new processes on idle CPUs, so programs that take the
-/// first of these take different ones.
+/// [`available_cpus`], starting with the current CPU. The scheduler places new processes on idle CPUs, so
+/// programs that take the first CPUs of this list take different CPUs.
 pub(crate) fn available_cpus_from_here() -> Vec<usize> {
     let (here, mut cpus) = (sched_getcpu(), available_cpus());
-    // It may be missing if the thread has moved since.
+    // The current CPU may be missing if the thread has moved since.
     let at = cpus.iter().position(|&cpu| cpu == here).unwrap_or_default();
     cpus.rotate_left(at);
     cpus
@@ -42,7 +42,8 @@ pub fn pin_current_thread(cpu: usize) -> Result<(), PinError> {
     sched_setaffinity(None, &set).map_err(|_| error())
 }
 
-/// Lets the current thread run on `cpus`, if possible. A thread inherits the affinity of the one that starts it.
+/// Lets the current thread run on `cpus`, if possible. A thread inherits the affinity of the thread that
+/// starts it.
 pub fn unpin_current_thread(cpus: &[usize]) {
     let mut set = CpuSet::new();
     cpus.iter().filter(|&&cpu| cpu < CpuSet::MAX_CPU).for_each(|&cpu| set.set(cpu));

@@ -1,5 +1,5 @@
-//! Limits the payload bytes in all send queues. A leader's queues refer to the same payloads: each counts from when
-//! it enters the first queue until it has left the last one.
+//! Limits the payload bytes in all send queues. A leader's queues refer to the same payloads: each payload
+//! counts from when it enters the first queue until it has left the last queue.
 
 use std::collections::hash_map::Entry;
 use std::hash::BuildHasher;
@@ -12,7 +12,7 @@ use crate::primitives::{Mutex, MutexGuard};
 
 /// An item of a send queue.
 pub trait Weighed {
-    /// Its variable-size parts. They must stay at the same address while the item is queued.
+    /// The item's variable-size parts. They must stay at the same address while the item is queued.
     fn payloads(&self) -> impl Iterator<Item = &[u8]>;
 
     /// Total bytes of the payloads.
@@ -20,12 +20,13 @@ pub trait Weighed {
         self.payloads().map(<[u8]>::len).sum()
     }
 
-    /// Its priority when space runs out.
+    /// The item's priority when space runs out.
     fn rank(&self) -> Rank {
         Rank::Vital
     }
 
-    /// Which of several users of the queue it belongs to. None but 0 may take more than half of the room that is left.
+    /// Which of several users of the queue the item belongs to. Only user 0 may take more than half of the
+    /// remaining space.
     fn user(&self) -> u64 {
         0
     }
@@ -35,14 +36,14 @@ pub trait Weighed {
         false
     }
 
-    /// Takes over the content of the `later` item; false if that is impossible. The payloads must not change.
+    /// Merges the `later` item into this item; false if that is impossible. The payloads must not change.
     fn absorb(&mut self, _later: &Self) -> bool {
         false
     }
 }
 
-/// Payloads of at least 1 KiB are counted once. For smaller ones a locked lookup would cost more than it saves: a
-/// queue of 4,096 of them has at most 4 MiB.
+/// Payloads of at least 1 KiB are counted once. For smaller payloads a locked lookup would cost more than it
+/// saves: a queue of 4,096 of them holds at most 4 MiB.
 pub const SHARED_BYTES_MIN: usize = 1 << 10;
 
 /// The number of tables of shared payloads. Each has its own lock, so threads rarely contend.
@@ -66,7 +67,8 @@ pub struct QueueBudget {
 }
 
 impl QueueBudget {
-    /// Of `bytes_max` bytes lower ranks may use a [share](Rank). Each queue may also hold one item of any size.
+    /// Lower ranks may use only a [share](Rank) of `bytes_max`. Each queue may also hold one item of any
+    /// size.
     pub fn new(bytes_max: usize) -> Self {
         let tables = std::array::from_fn(|_| Mutex::new(Table::default()));
         Self { bytes_max, bytes: AtomicUsize::new(0), tables }
@@ -77,7 +79,8 @@ impl QueueBudget {
         self.bytes.load(Ordering::Relaxed)
     }
 
-    /// Counts an item that is being queued; false if that would exceed the limit. With `regardless` there is none.
+    /// Counts an item that is being queued; false if that would exceed the limit. `regardless` disables the
+    /// limit.
     pub(crate) fn enter(&self, item: &impl Weighed, regardless: bool) -> bool {
         let bytes_max = if regardless { usize::MAX } else { item.rank().share(self.bytes_max) };
         let mut entered = 0;
@@ -93,7 +96,8 @@ impl QueueBudget {
         fits
     }
 
-    /// Stops counting an item's shared payloads. Returns the bytes of its small ones, for [`QueueBudget::release`].
+    /// Stops counting an item's shared payloads. Returns the bytes of its small payloads, for
+    /// [`QueueBudget::release`].
     pub(crate) fn leave(&self, item: &impl Weighed) -> usize {
         shared(item).for_each(|payload| self.leave_shared(payload));
         small_bytes(item)

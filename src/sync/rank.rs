@@ -1,7 +1,7 @@
 //! Which items are rejected first when space runs out.
 
-/// The priority of an item when space runs out. Each rank may fill only a [share](Rank::share) of a limit, so the
-/// least important items are rejected first, and a queued one is never removed.
+/// The priority of an item when space runs out. Each rank may fill only a [share](Rank::share) of a limit, so
+/// the least important items are rejected first, and a queued item is never removed.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum Rank {
     /// Sent again without being asked for, and possibly in large amounts.

@@ -9,9 +9,9 @@
 //!             if set: wake the consumer           if there is none: sleep
 //! ```
 //!
-//! One of the two sequentially consistent fences comes first, and what was written before it is visible to the read
-//! behind the other: either the producer sees the sleeping consumer, or the consumer sees the work. No other ordering
-//! is needed, so the accesses themselves are relaxed.
+//! One of the two sequentially consistent fences comes first, and what was written before it is visible to
+//! the read after the other: either the producer sees the sleeping consumer, or the consumer sees the work.
+//! No other ordering is needed, so the accesses themselves are relaxed.
 
 use std::io;
 use std::time::Instant;
@@ -70,7 +70,7 @@ impl Doorbell {
 #[derive(Debug)]
 pub(crate) struct WakeTimer {
     pub(crate) timer: WakeFd,
-    /// `None` if it is not set.
+    /// `None` if the timer is not set.
     fires_at: Mutex<Option<Instant>>,
 }
 

@@ -12,7 +12,7 @@ mod real {
         timerfd_settime,
     };
 
-    /// It can be read from the time at which it is signalled until it is cleared.
+    /// A descriptor that is readable from when it is signalled until it is cleared.
     #[derive(Debug)]
     pub(crate) struct WakeFd(OwnedFd);
 

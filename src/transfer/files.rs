@@ -1,4 +1,4 @@
-//! Files of snapshots, used on helper threads: a source is read ahead of the socket, and a sink is written behind it.
+//! Snapshot file I/O on helper threads: read-ahead from a source, and write-behind to a sink.
 
 use std::future::Future;
 use std::io;
@@ -110,7 +110,7 @@ const UNWRITTEN_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) struct WriteBehind {
     sink: HeldSink,
-    /// The end of the last call of the sink.
+    /// The result of the last call of the sink.
     called: Receiver<Result<(), SinkError>>,
     queue: Vec<Bytes>,
     queued_bytes: usize,
@@ -147,7 +147,7 @@ impl WriteBehind {
         Ok(is_full && !is_idle)
     }
 
-    /// Begins to write the queued pieces, as soon as the earlier ones are written.
+    /// Starts writing the queued pieces, as soon as the earlier pieces are written.
     async fn write(&mut self) -> Result<(), SinkError> {
         result(&self.called).await?;
         let pieces = std::mem::take(&mut self.queue);
@@ -181,8 +181,8 @@ async fn result(call: &Receiver<Result<(), SinkError>>) -> Result<(), SinkError>
     call.receive().await.unwrap_or_else(|| Err(SinkError::Failed(panicked.to_owned())))
 }
 
-/// Ends the waits of a transfer when it is over or makes no progress. The futures are dropped then, so they must not
-/// contain operations of the ring.
+/// Aborts the waits of a transfer when it is over or makes no progress. The futures are dropped then, so they
+/// must not contain io_uring operations.
 pub(crate) struct StallTimeout<'a> {
     pub(crate) core: &'a Rc<Core>,
     pub(crate) waits: &'a CancelScope,

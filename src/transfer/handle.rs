@@ -13,10 +13,11 @@ use crate::raft::{Raft, SnapshotStatus};
 use crate::runtime::core::Core;
 use crate::sync::{Completion, Waiter};
 
-/// A snapshot that is being sent to a peer: shows its progress and outcome, and can cancel it. Clones refer to the
-/// same snapshot. Dropping the handle does not cancel it.
+/// The handle of an outgoing snapshot: reports its progress and outcome, and can cancel it. Clones refer to
+/// the same snapshot. Dropping the handle does not cancel the transfer.
 ///
-/// It is a future of the outcome, for any runtime. To see the progress meanwhile, await `&mut handle`, or a clone.
+/// The handle is a future of the outcome, for any runtime. To read the progress meanwhile, await
+/// `&mut handle`, or a clone.
 #[derive(Clone)]
 pub struct SnapshotHandle {
     sending: Arc<Sending>,
@@ -53,8 +54,8 @@ impl SnapshotHandle {
         self.sending.size
     }
 
-    /// Returns how many bytes of the database were written to the connection. If the transfer resumed an interrupted
-    /// one, the bytes of that are included.
+    /// Returns how many bytes of the database were written to the connection. After a resume this includes
+    /// the bytes of the interrupted transfer.
     #[must_use]
     pub fn sent(&self) -> u64 {
         self.sending.sent.load(Ordering::Relaxed)
@@ -71,8 +72,8 @@ impl SnapshotHandle {
         self.wait(Duration::ZERO)
     }
 
-    /// Waits for the outcome, at most for `timeout`; `None` if it is still running then. Do not call it on a core: the
-    /// transfer needs the core to continue.
+    /// Waits for the outcome, for at most `timeout`; `None` if the transfer is still running then. Do not
+    /// call this on a core: the transfer needs the core to continue.
     #[must_use]
     pub fn wait(&self, timeout: Duration) -> Option<Result<(), SnapshotError>> {
         self.outcome.wait(Instant::now().checked_add(timeout))

@@ -1,4 +1,5 @@
-//! The snapshots that a transport is receiving, and the parts of interrupted ones that can be resumed.
+//! The snapshots that a transport is receiving, and the received parts of interrupted transfers that can be
+//! resumed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -63,13 +63,14 @@ pub(crate) struct Slot {
 /// each within a receiver's timeout of 5 s.
 const PIECES_PER_SECOND_MIN: u64 = 20;
 
-/// The smallest part of an interrupted snapshot that is worth to be kept and resumed.
+/// The smallest part of an interrupted snapshot that is worth keeping and resuming.
 pub(crate) const PART_BYTES_MIN: u64 = 1 << 20;
 
 /// The connection's deadline while this member waits for its own disk or rate limit: in effect none.
 pub(crate) const LOCAL_WAIT: Duration = Duration::from_secs(24 * 3600);
 
-/// The smallest write with a rate limit. Smaller ones would cost more CPU time than they improve the spacing.
+/// The smallest write with a rate limit. Smaller writes would cost more CPU time than the smoother pacing is
+/// worth.
 const PIECE_BYTES_MIN: usize = 4 << 10;
 
 /// The largest write, so that other connections are not delayed.

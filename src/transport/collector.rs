@@ -8,8 +8,8 @@ use prometheus::proto;
 use crate::metrics::{Families, Family, Kind, Sample, Value};
 use crate::transport::{Transport, metrics_of};
 
-/// The metrics of transports, for `prometheus::Registry::register`. A registry takes one collector for all
-/// transports: it refuses a second one, because the names are the same.
+/// The metrics of transports, for `prometheus::Registry::register`. Register one collector for all
+/// transports: a registry refuses a second collector, because the metric names are the same.
 #[derive(Debug)]
 pub struct MetricsCollector {
     transports: Vec<Transport>,
@@ -17,10 +17,10 @@ pub struct MetricsCollector {
 }
 
 impl MetricsCollector {
-    /// Collects these transports and their cores, added up as by [`metrics_of`].
+    /// Collects the metrics of these transports and their cores, summed as by [`metrics_of`].
     ///
     /// # Errors
-    /// If the crate refuses a name; its current release does not.
+    /// If the crate `prometheus` rejects a metric name; its current release does not.
     pub fn new(transports: impl IntoIterator<Item = Transport>) -> Result<Self, prometheus::Error> {
         let transports: Vec<_> = transports.into_iter().collect();
         let describe = |family: &Family| {

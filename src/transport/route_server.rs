@@ -10,11 +10,11 @@ use crate::error::StartError;
 use crate::id::{ClusterId, MemberId};
 use crate::raftpb::Message;
 
-/// Serves `Config::routes` for a process that is in no cluster yet. So new members can find each other by [`get`](crate::get) and
-/// [`post`](crate::post), at the URLs that their transports will have.
+/// Serves `Config::routes` for a process that is not in a cluster yet. New members can then discover each
+/// other with [`get`](crate::get) and [`post`](crate::post), at the URLs that their transports will have.
 ///
-/// Every request below `/raft` is refused with `Refusal::ClusterIdMismatch`, which the observer sees: a member of some cluster
-/// counts on this URL.
+/// Every request under `/raft` is refused with `Refusal::ClusterIdMismatch` and reported to the observer.
+/// Such a request shows that a member of an existing cluster expects a peer at this URL.
 ///
 /// ```
 /// use std::sync::Arc;
@@ -30,13 +30,13 @@ use crate::raftpb::Message;
 /// assert_eq!(post(&cores, &GetOptions::default(), &url, "/hello", b"new")?.body, b"new");
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-#[must_use = "it stops when it is dropped"]
+#[must_use = "the server stops when it is dropped"]
 #[derive(Debug)]
 pub struct RouteServer(StopOnDrop);
 
 impl RouteServer {
-    /// Listens as a transport with these settings would. Their ids are ignored, and may be 0. Dropping the server waits as a
-    /// [`StopOnDrop`] does; then a transport can listen at its address.
+    /// Listens like a transport with this configuration. The ids in `config` are ignored, and may be 0.
+    /// Dropping the server waits as a [`StopOnDrop`] does; then a transport can listen at the same address.
     ///
     /// # Errors
     /// As [`Transport::start`].
@@ -48,7 +48,7 @@ impl RouteServer {
         Ok(Self(Transport::start_valid(config, cores, no_raft)?.stop_on_drop()))
     }
 
-    /// The addresses that it listens on: [`Transport::local_addrs`].
+    /// The listen addresses, as for [`Transport::local_addrs`].
     #[must_use]
     pub fn local_addrs(&self) -> &[SocketAddr] {
         self.0.local_addrs()

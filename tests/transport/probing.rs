@@ -263,7 +263,7 @@ fn an_unresponsive_target_does_not_block_its_prober() {
     for by in RoundTripper::ALL {
         let found = stats(&prober.member, 2, by);
         assert_eq!((found.healthy, found.lost), (Some(false), found.total));
-        assert_eq!(found.last_error.as_deref(), Some("no answer in time"));
+        assert_eq!(found.last_error.as_deref(), Some("no response in time"));
     }
     wait_until("it is reported", || {
         prober.saw(|event| matches!(event, Event::ProbeHealth { healthy: false, .. }))
@@ -292,8 +292,8 @@ fn an_invalid_probe_response_is_reported_with_its_reason() {
         ("HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nyes", "not a JSON object"),
         ("HTTP/1.1 200 OK\r\nContent-Length: 12\r\n\r\n{\"OK\":false}", "is unhealthy"),
         ("HTTP/1.1 200 OK\r\nContent-Length: 11\r\n\r\n{\"OK\":true}", "is not a time"),
-        ("HTTP/1.1 200 OK\r\nContent-Length: 5\r\nContent-Length: 6\r\n\r\n", "malformed answer"),
-        ("\x16\x03\x01 something else", "malformed answer"),
+        ("HTTP/1.1 200 OK\r\nContent-Length: 5\r\nContent-Length: 6\r\n\r\n", "malformed response"),
+        ("\x16\x03\x01 something else", "malformed response"),
     ];
     let (prober, server) = (Prober::start(|_| ()), Server::start(Manner::Answer(0)));
     prober.add([server.url()]);
@@ -355,7 +355,7 @@ fn clock_drift_and_unhealthy_peers_are_reported() {
     warned(&probers[1], &differs(3));
     warned(
         &silent.0,
-        &|warning| matches!(warning, Warning::Unhealthy { error } if error == "no answer in time"),
+        &|warning| matches!(warning, Warning::Unhealthy { error } if error == "no response in time"),
     );
     let count = |prober: &Prober| {
         let events = prober.member.application.events.lock().expect("no panic");

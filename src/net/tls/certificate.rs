@@ -1,4 +1,4 @@
-//! What a certificate says, for checks that webpki does not have and for error texts.
+//! The fields of a certificate, for checks that webpki lacks and for error messages.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -22,7 +22,7 @@ impl<'a> Certificate<'a> {
         x509_parser::parse_x509_certificate(der).ok().map(|(_, x509)| Self { der, x509 })
     }
 
-    /// The host names and IP addresses that it is valid for; `None` if they cannot be read.
+    /// The host names and IP addresses that the certificate is valid for; `None` if they cannot be parsed.
     pub(super) fn hosts(&self) -> Option<(Vec<&str>, Vec<IpAddr>)> {
         let (mut names, mut addresses) = (Vec::new(), Vec::new());
         for name in
@@ -38,12 +38,12 @@ impl<'a> Certificate<'a> {
         Some((names, addresses))
     }
 
-    /// The last one, as in Go.
+    /// The last common name, as in Go.
     pub(super) fn common_name(&self) -> Option<&str> {
         self.x509.subject().iter_common_name().last()?.as_str().ok()
     }
 
-    /// Without leading zeros.
+    /// The serial number, without leading zeros.
     pub(super) fn serial(&self) -> Vec<u8> {
         self.x509.serial.to_bytes_be()
     }
@@ -52,7 +52,7 @@ impl<'a> Certificate<'a> {
         self.x509.subject().as_raw() == other.x509.issuer().as_raw()
     }
 
-    /// True if it is marked as an authority's, by Go's rules.
+    /// True if the certificate is marked as a CA, by Go's rules.
     pub(super) fn is_authority(&self) -> bool {
         match self.x509.basic_constraints() {
             Ok(Some(found)) => found.value.ca,
@@ -66,12 +66,12 @@ impl<'a> Certificate<'a> {
         self.x509.key_usage().is_ok_and(|found| found.is_none_or(|found| found.value.key_cert_sign()))
     }
 
-    /// How many authorities may be between it and a member.
+    /// How many intermediate CAs may lie between this certificate and a member's.
     pub(super) fn authorities_below_max(&self) -> Option<u32> {
         self.x509.basic_constraints().ok()??.value.path_len_constraint
     }
 
-    /// Checks that it may sign others now. webpki does not check that of trusted certificates.
+    /// Checks that this certificate may sign others now. webpki does not check that for trust anchors.
     pub(super) fn check_authority(&self, now: UnixTime) -> Result<(), webpki::Error> {
         let (not_before, not_after) = self.dates();
         match now {
@@ -89,7 +89,7 @@ impl<'a> Certificate<'a> {
         (unix_time(self.x509.validity().not_before), unix_time(self.x509.validity().not_after))
     }
 
-    /// The part that the authority has signed, and its signature.
+    /// The part that the CA has signed, and the signature.
     pub(super) fn signed(&self) -> (&[u8], &[u8]) {
         (self.x509.tbs_certificate.as_ref(), &self.x509.signature_value.data)
     }
@@ -108,8 +108,8 @@ impl<'a> Certificate<'a> {
             || self.has_short_wildcard(name)
     }
 
-    /// True if it names all hosts right below a name without dots, such as `*.local`. Go accepts that, and webpki does
-    /// not, because no public authority may sign it.
+    /// True if the certificate matches by a wildcard directly below a top-level name, such as `*.local`. Go
+    /// accepts that; webpki does not, because no public CA may sign it.
     fn has_short_wildcard(&self, name: &ServerName<'_>) -> bool {
         let ServerName::DnsName(name) = name else { return false };
         let Some((_, parent)) = name.as_ref().split_once('.') else { return false };
@@ -118,7 +118,7 @@ impl<'a> Certificate<'a> {
         !parent.contains('.') && self.hosts().is_some_and(|(names, _)| names.iter().any(is_parent))
     }
 
-    /// True if it has this IP address, but as a host name, which is valid for nothing.
+    /// True if the certificate lists this IP address as a DNS name, which matches nothing.
     pub(super) fn misplaces(&self, address: IpAddr) -> bool {
         let is_address = |name: &&str| name.trim_matches(['[', ']']).parse() == Ok(address);
         self.hosts().is_some_and(|(names, _)| names.iter().any(is_address))

@@ -1,4 +1,4 @@
-//! The certificates, keys and rules of this member, as configurations of rustls.
+//! This member's certificates, keys and rules, as rustls configurations.
 
 use std::collections::HashSet;
 use std::sync::{Arc, RwLockReadGuard};
@@ -43,7 +43,7 @@ impl Credentials {
         self.current.read()
     }
 
-    /// Reads all files again, for new connections. If one of them cannot be used, nothing changes.
+    /// Reloads all files, for new connections. If any file cannot be used, nothing changes.
     pub(crate) fn reload(&self) -> Result<(), TlsFileError> {
         let new = Current::load(&self.settings)?;
         *self.current.write() = new;
@@ -64,14 +64,14 @@ impl Credentials {
         Arc::clone(&self.current().server)
     }
 
-    /// The name that the certificate of the member at `host` must have. `host` is that of its URL.
+    /// The name that the certificate of the member at `host` must have. `host` comes from the member's URL.
     pub(crate) fn server_name(&self, host: &str) -> Result<ServerName<'static>, TlsError> {
         let name = match &self.settings.server_name {
             Some(name) => name,
-            // A unix socket. etcd's have names like `localhost:2380`, of which the port is ignored.
+            // A unix socket. etcd's sockets have names like `localhost:2380`, whose port is ignored.
             None if host.contains('/') => "localhost",
             None if host.matches(':').count() == 1 => host.split(':').next().unwrap_or(host),
-            // The zone of an IPv6 address means something on this machine alone.
+            // The zone of an IPv6 address is meaningful only on this machine.
             None => host.split('%').next().unwrap_or(host),
         };
         self::host("server_name", name).map_err(TlsError::File)
@@ -131,7 +131,7 @@ impl Tls {
     }
 }
 
-/// The cryptography: that of aws-lc-rs if both are built in.
+/// The crypto provider: aws-lc-rs if both are built in.
 pub(super) fn provider() -> CryptoProvider {
     #[cfg(feature = "tls")]
     return rustls::crypto::aws_lc_rs::default_provider();
@@ -146,7 +146,7 @@ fn refuse(setting: &'static str, advice: impl Into<String>) -> TlsFileError {
     TlsFileError { setting, file: None, advice: advice.into() }
 }
 
-/// As in etcd, a trusted authority implies that members need certificates.
+/// As in etcd, a trusted CA implies that client certificates are required.
 const fn requires_certificates(settings: &Tls) -> bool {
     !settings.insecure && (settings.client_cert_auth || settings.trusted_ca_file.is_some())
 }
@@ -172,7 +172,10 @@ fn check(settings: &Tls) -> Result<(), TlsFileError> {
 
 fn host(setting: &'static str, name: &str) -> Result<ServerName<'static>, TlsFileError> {
     ServerName::try_from(name.to_owned()).map_err(|_| {
-        refuse(setting, format!("`{name}` is no host name or IP address: write it without scheme and port"))
+        refuse(
+            setting,
+            format!("`{name}` is not a host name or IP address: write it without scheme and port"),
+        )
     })
 }
 
@@ -189,9 +192,8 @@ fn certified_key(
         Error::General(_) => key.error(format!(
             "not a supported key: use ECDSA with P-256, P-384 or {p521}, Ed25519, or RSA from 2048 bits"
         )),
-        Error::InconsistentKeys(_) => {
-            key.error("the key of another certificate: that of this member must be the first in its file")
-        }
+        Error::InconsistentKeys(_) => key
+            .error("the key of another certificate: this member's certificate must be the first in its file"),
         error => certificate.error(format!("the first certificate cannot be used: {error}")),
     })
 }
@@ -222,13 +224,13 @@ fn authorities(settings: &Tls, files: &Files) -> Result<Vec<CertificateDer<'stat
     let mut found = rustls_native_certs::load_native_certs().certs;
     found.retain(|one| check(one).is_ok());
     if found.is_empty() {
-        let advice = "not set, and the operating system has no certificates of authorities: set it";
+        let advice = "not set, and the operating system has no CA certificates: set it";
         return Err(refuse("trusted_ca_file", advice));
     }
     Ok(found)
 }
 
-/// The serial numbers in lists of revoked certificates.
+/// The serial numbers in the revocation lists.
 fn revoked(file: &File) -> Result<HashSet<Vec<u8>>, TlsFileError> {
     let mut serials = HashSet::new();
     for list in file.revocation_lists()? {
@@ -244,11 +246,11 @@ fn cipher_suites(
     names: &[String],
     known: &[SupportedCipherSuite],
 ) -> Result<Vec<SupportedCipherSuite>, TlsFileError> {
-    // rustls has a prefix of its own for those of TLS 1.3.
+    // rustls has its own prefix for the suites of TLS 1.3.
     let iana = |suite: &SupportedCipherSuite| format!("{:?}", suite.suite()).replace("TLS13_", "TLS_");
     let find = |name: &String| {
         let name = name.trim().to_ascii_uppercase();
-        // Go has shorter names for some of them.
+        // Go has shorter names for some suites.
         let names = [format!("{name}_SHA256"), name.clone()];
         known.iter().find(|suite| names.contains(&iana(suite))).copied().ok_or_else(|| {
             let known: Vec<_> = known.iter().map(iana).collect();

@@ -1,11 +1,12 @@
-//! Errors of rustls in plain words.
+//! Translates rustls errors into messages for operators.
 
 use rustls::{AlertDescription, Error, InvalidMessage, PeerIncompatible};
 
 use super::verifier::take_reason;
 use crate::tls::TlsError;
 
-/// Must be called on the thread where rustls returned the error, before it goes on with another connection.
+/// Must be called on the thread where rustls returned the error, before that thread handles another
+/// connection.
 pub(crate) fn explain(error: Error) -> TlsError {
     match error {
         Error::InvalidCertificate(error) => {
@@ -22,7 +23,7 @@ pub(crate) fn explain(error: Error) -> TlsError {
     }
 }
 
-/// What the other member has sent instead of going on.
+/// Explains the alert with which the other member aborted.
 fn explain_alert(alert: AlertDescription) -> TlsError {
     use AlertDescription as Alert;
     let reason = match alert {
@@ -37,7 +38,7 @@ fn explain_alert(alert: AlertDescription) -> TlsError {
         }
         Alert::AccessDenied => "its name is not among those that the other member allows",
         Alert::CertificateRequired | Alert::NoCertificate => "it requires one and got none",
-        // Go's answer to most problems.
+        // Go sends this alert for most problems.
         Alert::BadCertificate | Alert::CertificateUnknown => {
             "it does not say why: the certificate may have another host name, authority or use than it needs"
         }

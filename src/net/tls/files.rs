@@ -12,7 +12,7 @@ use crate::tls::{Tls, TlsFileError};
 
 #[derive(Hash)]
 pub(super) struct File {
-    /// The field of [`Tls`] that names it.
+    /// The field of [`Tls`] that names the file.
     setting: &'static str,
     path: PathBuf,
     contents: Vec<u8>,
@@ -38,7 +38,7 @@ impl Files {
         self.0.iter().find(|file| file.setting == setting)
     }
 
-    /// A number that changes with the contents, so that no copy of the private key is kept for comparison.
+    /// A hash of the contents, so that no copy of the private key is kept for comparison.
     pub(super) fn fingerprint(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         self.0.hash(&mut hasher);
@@ -74,7 +74,7 @@ impl File {
         self.sections("private key", "pkey").map(|mut keys| keys.swap_remove(0))
     }
 
-    /// Lists of revoked certificates, which etcd reads in DER format.
+    /// Certificate revocation lists, which etcd reads in DER format.
     pub(super) fn revocation_lists(
         &self,
     ) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsFileError> {
@@ -84,7 +84,7 @@ impl File {
         }
     }
 
-    /// All sections of one kind. `command` is that of openssl that converts them.
+    /// All PEM sections of one kind. `command` is the openssl command that converts them.
     fn sections<T: PemObject>(&self, wanted: &str, command: &str) -> Result<Vec<T>, TlsFileError> {
         let text = Tls::pem_text(&self.contents);
         if text.lines().any(continues_behind_begin) {
@@ -135,11 +135,12 @@ impl File {
 }
 
 impl Tls {
-    /// Returns the text of a PEM file as parsers want it, however the file was saved and copied, for applications that
-    /// read certificates themselves.
+    /// Normalizes the text of a PEM file for parsers, however the file was edited and copied. This is for
+    /// applications that read certificates themselves.
     ///
-    /// The file may have blanks around its lines, be encoded in UTF-16, or have a byte order mark. If it was appended to
-    /// another one, the mark is in the middle, and its first line may continue the last one of the other.
+    /// The file may have whitespace around its lines, be encoded in UTF-16, or have a byte order mark. In
+    /// concatenated files the mark may be in the middle, and the first line of one file may continue the last
+    /// line of the previous file.
     #[must_use]
     pub fn pem_text(contents: &[u8]) -> String {
         let utf16 = |unit: fn([u8; 2]) -> u16| {

@@ -22,7 +22,7 @@ use crate::tls::{CertifiedMember, TlsError};
 /// Maximum bytes of a handshake that are buffered: rustls accepts no longer message.
 const RECEIVED_BYTES_MAX: usize = 64 << 10;
 
-/// Makes a connection to `url` secure. The connection's deadline limits the time.
+/// Performs the client handshake on a connection to `url`. The connection's deadline limits the time.
 pub(crate) async fn connect(conn: &mut Conn, network: &Network<'_>, url: &PeerUrl) -> Result<(), TlsError> {
     let credentials = network.credentials.ok_or(TlsError::NotConfigured)?;
     let name = credentials.server_name(url.host())?;
@@ -32,7 +32,7 @@ pub(crate) async fn connect(conn: &mut Conn, network: &Network<'_>, url: &PeerUr
     credentials.settings.verify(&CertifiedMember { certificate, id, address })
 }
 
-/// Makes an accepted connection secure, and returns the certificate of the client, if it has sent one.
+/// Performs the server handshake, and returns the client certificate, if any.
 pub(crate) async fn accept(conn: &mut Conn, network: &Network<'_>) -> Result<Option<Vec<u8>>, TlsError> {
     let credentials = network.credentials.ok_or(TlsError::NotConfigured)?;
     let server = UnbufferedServerConnection::new(credentials.server()).map_err(explain)?;
@@ -44,7 +44,7 @@ pub(crate) async fn accept(conn: &mut Conn, network: &Network<'_>) -> Result<Opt
     checked.map(|()| certificate)
 }
 
-/// Tells the client of a secure connection that this member does not accept it, and ends the connection.
+/// Sends a TLS alert that rejects the client, and closes the connection.
 pub(crate) async fn deny(conn: &mut Conn) {
     let Some(mut sealer) = conn.take_sealer() else { return };
     let mut sealed = Chain::default();
@@ -100,7 +100,8 @@ impl Handshake {
         Self { side, received: Vec::new(), early: Vec::new() }
     }
 
-    /// Handles what has arrived. Returns what to send, also after an error, and true when the handshake is complete.
+    /// Handles received bytes. Returns the bytes to send, even after an error, and true when the handshake is
+    /// complete.
     pub(super) fn handle_bytes(&mut self, bytes: &[u8]) -> (Vec<u8>, Result<bool, TlsError>) {
         let Self { side, received, early } = self;
         received.extend_from_slice(bytes);
@@ -148,7 +149,8 @@ impl Handshake {
     }
 }
 
-/// Does what rustls asks for. Returns the number of bytes that it has used, and true if it needs more.
+/// Performs the action that rustls asks for. Returns the number of consumed bytes, and true if rustls needs
+/// more.
 fn handle<Data>(
     status: UnbufferedStatus<'_, '_, Data>,
     to_send: &mut Vec<u8>,
@@ -185,7 +187,7 @@ fn keys<Data: Send + 'static>(
     (secrets, Arc::new(Keys::new(suite, Box::new(next_secrets))))
 }
 
-/// Appends what `encode` writes, which first says how much room it needs.
+/// Appends the output of `encode`, which first reports how much space it needs.
 fn append(to: &mut Vec<u8>, mut encode: impl FnMut(&mut [u8]) -> Result<usize, EncodeError>) {
     let start = to.len();
     if let Err(EncodeError::InsufficientSize(needed)) = encode(&mut []) {

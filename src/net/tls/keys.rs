@@ -11,7 +11,7 @@ use crate::sync::Mutex;
 pub(super) struct Keys {
     suite: SupportedCipherSuite,
     next: Mutex<Box<NextSecrets>>,
-    /// The other end has asked for new keys in our direction, too.
+    /// The other end has requested a key update in our direction too.
     update_requested: AtomicBool,
 }
 

@@ -16,13 +16,13 @@ use crate::tls::TlsError;
 /// The size of a record's header: its type, a version, and its length.
 const HEADER_BYTES: usize = 5;
 
-/// The longest payload of a record that is accepted: that of TLS 1.2, in which more may be added to 16 KiB.
+/// The longest accepted record payload: the limit of TLS 1.2, which allows more overhead on top of 16 KiB.
 const RECORD_BYTES_MAX: usize = (16 << 10) + 2048;
 
-/// The longest session ticket. That of a Go server contains the chain of this member's certificate, up to 64 KiB.
+/// The longest session ticket. A Go server's ticket contains this member's certificate chain, up to 64 KiB.
 const TICKET_BYTES_MAX: usize = 128 << 10;
 
-/// Messages and empty records that may arrive in a row without any data.
+/// Limit on consecutive messages and empty records without any application data.
 const WITHOUT_DATA_MAX: u8 = 32;
 
 /// Types of handshake messages that may follow the handshake.
@@ -49,16 +49,17 @@ pub(crate) struct Opener {
     sealed: Range<usize>,
     /// The beginning of a handshake message whose end has not arrived.
     message: SmallVec<[u8; MESSAGE_HEADER_BYTES + 1]>,
-    /// What is left of a session ticket.
+    /// The remaining bytes of a session ticket.
     ticket_bytes: usize,
     without_data: u8,
     is_ended: bool,
-    /// The error behind the last data.
+    /// The error to return after the last data.
     failure: Option<TlsError>,
 }
 
 impl Opener {
-    /// `early` is data that was decrypted during the handshake, and `rest` what followed it and was not.
+    /// `early` is data that was decrypted during the handshake, and `rest` the encrypted bytes that followed
+    /// it.
     pub(super) fn new(
         keys: Arc<Keys>,
         (sequence, secrets): (u64, ConnectionTrafficSecrets),
@@ -87,8 +88,8 @@ impl Opener {
         }
     }
 
-    /// Copies decrypted bytes to `to`, and calls `receive` for records that are missing. 0 bytes mean the end. After a
-    /// peek the bytes can be received again.
+    /// Copies decrypted bytes to `to`, and calls `receive` when it needs more records. 0 bytes mean EOF.
+    /// After a peek the bytes can be received again.
     pub(crate) fn receive(
         &mut self,
         to: &mut [u8],
@@ -131,7 +132,8 @@ impl Opener {
         true
     }
 
-    /// Receives what follows the beginning of a record, into a buffer of at least `wanted` bytes or what the record needs.
+    /// Receives the rest of a record, into a buffer of at least `wanted` bytes or the size that the record
+    /// needs.
     fn fill(
         &mut self,
         wanted: usize,
@@ -257,7 +259,7 @@ fn unexpected() -> TlsError {
     TlsError::Protocol("the other end sent a message that is not allowed after the handshake".to_owned())
 }
 
-/// A block for at least `count` bytes: a pooled one, unless the handshake left more than fits.
+/// A block for at least `count` bytes: a pooled block, unless the handshake left more than fits.
 fn room(pool: &Pool, count: usize) -> Block {
     if count <= BLOCK_BYTES[BLOCK_BYTES.len() - 1] {
         pool.take(count)

@@ -24,8 +24,8 @@ pub enum Part<'a> {
     Raw(&'a [u8]),
 }
 
-/// Decrypts what arrives on a TLS 1.3 connection, in reads of at most `read_bytes`. Returns the data, and the error that
-/// has ended the connection.
+/// Decrypts the input of a TLS 1.3 connection, in reads of at most `read_bytes`. Returns the data, and the
+/// error that closed the connection.
 ///
 /// # Panics
 /// If the cipher fails.

@@ -1,4 +1,4 @@
-//! Says what is wrong with a chain of certificates that webpki has refused, and with which one.
+//! Explains why webpki rejected a certificate chain, and which certificate is the cause.
 
 use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -12,24 +12,24 @@ pub(super) type Refusal = (CertificateError, String);
 /// More than webpki accepts.
 const CHAIN_MAX: usize = 10;
 
-/// A member's certificate, and behind each one that of the authority that has signed it, as far as they are known.
+/// A member's certificate, followed by each issuer's certificate, as far as the issuers are known.
 pub(super) struct Chain<'a> {
     certificates: Vec<Certificate<'a>>,
     end: End,
 }
 
-/// What is behind the last certificate.
+/// What follows the last certificate.
 #[derive(Clone, Copy, Eq, PartialEq)]
 enum End {
-    /// Nothing: it is in `trusted_ca_file`.
+    /// Nothing: the last certificate is in `trusted_ca_file`.
     Trusted,
     Unknown,
-    /// An authority with the right name and another key.
+    /// A CA with the right name but another key.
     Namesake,
 }
 
 impl<'a> Chain<'a> {
-    /// `has_signed` tells whether the first certificate has signed the second one.
+    /// `has_signed` returns whether its first argument has signed its second.
     pub(super) fn new(
         member: &Certificate<'a>,
         intermediates: &'a [CertificateDer<'a>],

@@ -21,14 +21,14 @@ const KEY_UPDATE: [u8; 5] = [24, 0, 0, 1, 0];
 /// A `close_notify` alert: a warning, and its code.
 const CLOSE_NOTIFY: [u8; 2] = [1, 0];
 
-/// The level of alerts that end a connection with an error.
+/// The level of alerts that close a connection with an error.
 const FATAL: u8 = 2;
 
-/// The longest slice that is copied at once. glibc copies long ones with `rep movsb`, which was measured to slow down
-/// pushes of small messages on an AMD EPYC by a quarter or more.
+/// The longest slice that is copied at once. glibc copies longer slices with `rep movsb`, which slows down
+/// streams of small messages on AMD EPYC.
 const SLICE_BYTES_MAX: usize = 2 << 10;
 
-/// Slices kept without an allocation: those of a full write.
+/// Slices kept without an allocation: enough for a full write.
 const INLINE_SLICES: usize = 32;
 
 /// The sending half of a TLS connection. Its records must be sent in the order in which they were sealed.
@@ -36,7 +36,7 @@ pub(crate) struct Sealer {
     keys: Arc<Keys>,
     cipher: Box<dyn MessageEncrypter>,
     sequence: u64,
-    /// Records sealed with one key, including the one that announces the next key.
+    /// Limit on the records sealed with one key, including the record that announces the next key.
     records_max: u64,
 }
 
@@ -44,7 +44,8 @@ impl Sealer {
     pub(super) fn new(keys: Arc<Keys>, (sequence, secrets): (u64, ConnectionTrafficSecrets)) -> Self {
         let mut cipher = keys.encrypter(secrets);
         if sequence > 0 {
-            // With TLS 1.2 the handshake has used the key, but aws-lc wants record 0 first. This one is never sent.
+            // With TLS 1.2 the handshake has used the key, but aws-lc wants record 0 first. This record is
+            // never sent.
             let payload = OutboundChunks::Single(&[]);
             let (typ, version) = (ContentType::ApplicationData, ProtocolVersion::TLSv1_2);
             let _ = cipher.encrypt(OutboundPlainMessage { typ, version, payload }, 0);
@@ -52,8 +53,8 @@ impl Sealer {
         Self { records_max: keys.records_max(), keys, cipher, sequence }
     }
 
-    /// Appends a whole chain to `sealed`, encrypted into full records. Each byte is copied once. Fails when a key of
-    /// TLS 1.2 has encrypted as many records as is safe: the connection has to be replaced.
+    /// Appends a whole chain to `sealed`, encrypted into full records. Each byte is copied once. Fails when a
+    /// TLS 1.2 key has reached its safe record limit: the connection must then be replaced.
     pub(crate) fn seal(&mut self, plain: &Chain, sealed: &mut Chain) -> io::Result<()> {
         let slices: SmallVec<[&[u8]; INLINE_SLICES]> =
             plain.slices().flat_map(|slice| slice.chunks(SLICE_BYTES_MAX)).collect();
@@ -76,9 +77,9 @@ impl Sealer {
         Ok(())
     }
 
-    /// Appends the record that ends this direction.
+    /// Appends the `close_notify` record, which closes this direction.
     pub(crate) fn close(&mut self, sealed: &mut Chain) {
-        // Without it the connection ends all the same: HTTP says where a message ends.
+        // The connection also closes without this record: HTTP says where a message ends.
         let _ = self.push(sealed, ContentType::Alert, OutboundChunks::Single(&CLOSE_NOTIFY));
     }
 
@@ -87,12 +88,12 @@ impl Sealer {
         self.records_max = records;
     }
 
-    /// Appends the record that ends the connection with an error.
+    /// Appends a fatal alert.
     pub(super) fn alert(&mut self, code: u8, sealed: &mut Chain) {
         let _ = self.push(sealed, ContentType::Alert, OutboundChunks::Single(&[FATAL, code]));
     }
 
-    /// Changes the key when it is used up, or when the other end has asked for that.
+    /// Updates the key when it is used up, or when the other end has requested an update.
     fn refresh(&mut self, sealed: &mut Chain) -> Result<(), TlsError> {
         let is_used_up = self.sequence + 1 >= self.records_max;
         if !is_used_up && !self.keys.take_update_request() {

@@ -13,10 +13,11 @@ use crate::tls::{Tls, TlsFileError};
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 impl Tls {
-    /// Encrypts without checking who the other members are, like etcd's `--peer-auto-tls`: only for trying things out.
+    /// Encrypts without authenticating the other members, like etcd's `--peer-auto-tls`: only for
+    /// experiments.
     ///
-    /// Makes `cert.pem` and `key.pem` in `directory` for these host names and IP addresses, unless both are there. The
-    /// files of etcd can be used as well, but their keys (P-521) need the feature `tls`.
+    /// Creates `cert.pem` and `key.pem` in `directory` for these host names and IP addresses, unless both
+    /// exist. etcd's files can be used as well, but their keys (P-521) need the feature `tls`.
     ///
     /// # Errors
     /// If the files cannot be written, or only one of them exists.
@@ -47,7 +48,7 @@ impl Tls {
             let written = created.and_then(|()| write(&key, 0o600, &key_text));
             written.map_err(|error| unwritable("key_file", &key, error))?;
             write(&certificate, 0o644, &certificate_text).map_err(|error| {
-                // A key alone would be an error the next time.
+                // A key without its certificate would be an error at the next start.
                 let _ = fs::remove_file(&key);
                 unwritable("cert_file", &certificate, error)
             })?;

@@ -16,10 +16,10 @@ use super::refusal::{Chain, Refusal, wrong_purpose};
 /// The object identifier of the purpose "any", which Go accepts.
 const ANY_PURPOSE: [usize; 5] = [2, 5, 29, 37, 0];
 
-/// What certificates of other members need, in both directions.
+/// The requirements for other members' certificates, in both directions.
 #[derive(Debug)]
 pub(super) struct Verifier {
-    /// The certificates of trusted authorities, which webpki can use.
+    /// The trusted CA certificates that webpki can use.
     pub(super) authorities: Vec<CertificateDer<'static>>,
     /// The serial numbers of revoked certificates. As in etcd, their issuers do not matter.
     pub(super) revoked: HashSet<Vec<u8>>,
@@ -108,8 +108,8 @@ impl Verifier {
                 .map(drop)
         };
         match verify() {
-            // Go accepts two more kinds of certificates: those that are trusted themselves, and those that are marked as
-            // an authority's, as `openssl req -x509 -CA` makes them. webpki has checked their dates by now.
+            // Go accepts two more kinds of certificates: directly trusted certificates, and certificates
+            // marked as a CA, as `openssl req -x509 -CA` makes them. webpki has checked their dates by now.
             Err(UnknownIssuer | CaUsedAsEndEntity | EndEntityUsedAsCa)
                 if self.authorities.contains(certificate.der)
                     || self.has_authority_signed(certificate, now) =>
@@ -125,7 +125,7 @@ impl Verifier {
         }
     }
 
-    /// True if a trusted authority has signed the certificate, without others in between.
+    /// True if a trusted CA has signed the certificate directly, without intermediates.
     fn has_authority_signed(&self, certificate: &Certificate<'_>, now: UnixTime) -> bool {
         self.authorities.iter().any(|authority| {
             let anchor = webpki::anchor_from_trusted_cert(authority);
@@ -191,7 +191,7 @@ fn misplaced(certificate: &Certificate<'_>, name: &ServerName<'_>) -> Option<Str
     })
 }
 
-/// What both traits want in the same words.
+/// The methods that both verifier traits require.
 macro_rules! check_signatures {
     () => {
         fn verify_tls12_signature(

@@ -1,4 +1,4 @@
-//! How long followers take to answer appends, and which of them are much slower than the others. See "A slow follower" in
+//! How long followers take to ack appends, and which followers are much slower than the others. See
 //! `docs/metrics-and-events.md`.
 
 mod slow;

@@ -1,4 +1,4 @@
-//! Compares the answer times of a leader's followers.
+//! Compares the ack latencies of a leader's followers.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -6,19 +6,20 @@ use std::time::{Duration, Instant};
 use super::Answer;
 use crate::id::MemberId;
 
-/// The least time between two comparisons.
+/// The minimum time between two comparisons.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// A follower is slow if its mean time is this many times the median of all followers' means.
 const SLOW_FACTOR: u32 = 10;
 
-/// Shorter times are never slow: scheduling alone makes one of them ten times another.
+/// Shorter times never count as slow: scheduling alone can make them differ tenfold.
 const SLOW_TIME_MIN: Duration = Duration::from_millis(10);
 
-/// Comparisons in a row after which a follower is reported as slow, so that one pause is not.
+/// Consecutive comparisons after which a follower is reported as slow, so that a single pause is not
+/// reported.
 const SLOW_COMPARISONS: u32 = 5;
 
-/// Comparisons in a row, each below half of the threshold, after which it has recovered.
+/// Consecutive comparisons, each below half of the threshold, after which a follower has recovered.
 const RECOVERY_COMPARISONS: u32 = 10;
 
 /// What a comparison has found.
@@ -26,12 +27,12 @@ const RECOVERY_COMPARISONS: u32 = 10;
 pub enum Change {
     /// The follower has become slow.
     Slow {
-        /// Its mean time since the previous comparison.
+        /// The follower's mean time since the previous comparison.
         mean: Duration,
         /// The median of all followers' means.
         median: Duration,
     },
-    /// It is no longer slow.
+    /// The follower is no longer slow.
     Recovered,
 }
 
@@ -45,7 +46,7 @@ pub struct SlowFollowers {
 
 #[derive(Debug, Default)]
 struct Follower {
-    /// Its answers since it was last compared.
+    /// The sum of the follower's ack latencies since it was last compared.
     sum: Duration,
     answers: u32,
     is_slow: bool,
@@ -73,7 +74,8 @@ impl Follower {
 }
 
 impl SlowFollowers {
-    /// Counts an answer, and compares the followers if that is due. It forgets those that are no longer peers.
+    /// Counts an ack, and compares the followers if a comparison is due. Forgets followers that are no longer
+    /// peers.
     pub fn handle_answer(
         &mut self,
         now: Instant,
@@ -98,7 +100,8 @@ impl SlowFollowers {
         self.compare()
     }
 
-    /// Followers without a new answer are left out. The answers of a single one wait for those of a second.
+    /// Followers without a new ack are skipped. If only one follower has acks, they are kept until a second
+    /// follower has some.
     fn compare(&mut self) -> Vec<(MemberId, Change)> {
         let mut means: Vec<_> = self.followers.values().filter_map(Follower::mean).collect();
         if means.len() < 2 {

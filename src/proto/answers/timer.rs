@@ -1,26 +1,29 @@
-//! Times one append to a follower at a time, and returns the first time that ends after each tick.
+//! Times one append to a follower at a time, and reports the first measurement that completes after each
+//! tick.
 //!
-//! The next append is timed as soon as one is answered, because raft soon sends nothing more to a follower that stalls. Not all
-//! times are returned, because each stall would then be one among thousands of short times.
+//! The next append is timed as soon as the previous is acked, because raft soon stops sending to a stalled
+//! follower. Not all measurements are reported, because each stall would then be one among thousands of short
+//! times.
 
 use std::time::{Duration, Instant};
 
 use crate::raftpb::{Message, MessageType};
 
-/// An append that has no answer after this time is no longer timed.
+/// An append that is not acked within this time is no longer timed.
 pub(super) const ANSWER_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// The answer to a timed append.
+/// The ack of a timed append.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Answer {
-    /// The term of both.
+    /// The term of the append and its ack.
     pub term: u64,
-    /// The time from the append to its answer.
+    /// The time from the append to its ack.
     pub took: Duration,
 }
 
-/// Selects the few messages that an [`AppendTimer`] has to see. It is one number, so that threads can share it without a lock:
-/// the index that the timer waits for, the largest one while it is ready, and 0 while it is idle.
+/// Selects the few messages that an [`AppendTimer`] must see. It is a single number, so that threads can
+/// share it without a lock: the index that the timer waits for, the maximum while the timer is ready, and 0
+/// while it is idle.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Filter(pub u64);
 
@@ -28,13 +31,13 @@ impl Filter {
     const IDLE: Self = Self(0);
     const READY: Self = Self(u64::MAX);
 
-    /// True for an append that can be timed, or that repeats entries of the timed one.
+    /// True for an append that can be timed, or that repeats entries of the timed append.
     #[inline]
     pub fn passes_sent(self, message: &Message) -> bool {
         message.index() < self.0 && message.is(MessageType::MsgApp) && !message.entries.is_empty()
     }
 
-    /// True for the answer to the timed append, and for a rejection while one is timed.
+    /// True for the ack of the timed append, and for a rejection while an append is timed.
     #[inline]
     pub fn passes_received(self, message: &Message) -> bool {
         let is_timing = self != Self::IDLE && self != Self::READY;
@@ -46,7 +49,7 @@ impl Filter {
 #[derive(Debug, Default)]
 pub struct AppendTimer {
     state: State,
-    /// There was a tick since the last time was returned.
+    /// There was a tick since the last measurement was returned.
     is_due: bool,
 }
 
@@ -65,7 +68,7 @@ enum State {
 }
 
 impl AppendTimer {
-    /// The messages that can change its present state.
+    /// The messages that can change the timer's current state.
     pub const fn filter(&self) -> Filter {
         match self.state {
             State::Idle => Filter::IDLE,
@@ -74,7 +77,7 @@ impl AppendTimer {
         }
     }
 
-    /// Asks for the next time.
+    /// Requests the next measurement.
     pub fn handle_tick(&mut self, now: Instant) {
         self.is_due = true;
         match self.state {
@@ -93,12 +96,14 @@ impl AppendTimer {
                 let last_index = message.index().saturating_add(message.entries.len() as u64);
                 State::Timing { term: message.term(), last_index, since: now }
             }
-            // Raft repeats the entries, so the timed append may be lost, and an answer could belong to either.
+            // Raft resends the entries, so the timed append may be lost, and an ack could belong to either
+            // append.
             _ => State::Idle,
         };
     }
 
-    /// A message of the follower has arrived. Returns a time if one is due and it accepts the timed append.
+    /// Handles a message from the follower. Returns a measurement if one is due and the message acks the
+    /// timed append.
     pub fn handle_received(&mut self, now: Instant, message: &Message) -> Option<Answer> {
         let State::Timing { term, since, .. } = self.state else { return None };
         if !self.filter().passes_received(message) {

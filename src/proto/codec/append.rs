@@ -26,8 +26,8 @@ impl AppendHead {
         message.commit = Some(self.commit);
     }
 
-    /// The commit index of `message`, if all else is as after [`AppendHead::put`]. An explicit zero would be
-    /// equivalent to an unset field, but a busy leader does not send it.
+    /// The commit index of `message`, if all other fields are as after [`AppendHead::put`]. An explicit zero
+    /// would be equivalent to an unset field, but a busy leader does not send it.
     ///
     /// Several returns with a few conditions each, because a single combined condition would be evaluated
     /// completely.
@@ -55,8 +55,8 @@ impl AppendHead {
     }
 }
 
-/// Whether `message` is an append of this sender to this receiver without fields that [`AppendHead`] lacks, and its
-/// entries have the indexes that follow from its own.
+/// Whether `message` is an append from this sender to this receiver, has no fields that [`AppendHead`] lacks,
+/// and has entries that are contiguous with its index.
 pub(super) fn is_plain_append(message: &Message, from: MemberId, to: MemberId) -> bool {
     message.is(MessageType::MsgApp)
         && message.from() == from.0

@@ -16,11 +16,11 @@ const SPARE_LISTS_MAX: usize = 128;
 /// [`Batch::edit`].
 #[derive(Debug, Default)]
 pub struct Batch {
-    /// The messages of the batch, and behind them spare ones that are overwritten next. Spare messages have only the
-    /// fields of an [`AppendHead`], and entries.
+    /// The messages of the batch, followed by spare messages that are overwritten next. Spare messages have
+    /// only the fields of an [`AppendHead`], and entries.
     messages: Vec<Message>,
     len: usize,
-    /// Empty lists for entries: those of spare messages that were overwritten.
+    /// Empty entry lists, taken from spare messages that were overwritten.
     lists: Vec<Vec<Entry>>,
     /// How many spare messages at the front may still have entries with data.
     with_data: usize,
@@ -84,8 +84,8 @@ impl Batch {
         self.len = self.messages.len();
     }
 
-    /// Gives access to the messages as a vector, from which they may be taken. The remaining ones stay in the
-    /// batch.
+    /// Gives access to the messages as a vector, from which they may be taken. The remaining messages stay in
+    /// the batch.
     pub fn edit<T>(&mut self, f: impl FnOnce(&mut Vec<Message>) -> T) -> T {
         self.was_used |= self.len > 0;
         self.messages.truncate(self.len);
@@ -95,7 +95,7 @@ impl Batch {
         result
     }
 
-    /// The messages are no longer needed, and the next ones will overwrite them soon.
+    /// Marks the messages as no longer needed, when the next messages will overwrite them soon.
     pub fn reuse(&mut self) {
         self.was_used |= self.len > 0;
         if self.is_mixed {
@@ -106,8 +106,8 @@ impl Batch {
         self.len = 0;
     }
 
-    /// Like [`Batch::reuse`], if the next messages may take a while: drops the payloads, which would keep
-    /// whole receive blocks from being reused.
+    /// Like [`Batch::reuse`], for when the next messages may take a while: drops the payloads, which would
+    /// pin whole receive blocks.
     pub fn recycle(&mut self) {
         self.reuse();
         self.lists.retain(|list| list.capacity() <= SPARE_ENTRIES_MAX);
@@ -123,7 +123,7 @@ impl Batch {
     }
 
     #[doc(hidden)]
-    #[deprecated = "it is called `free_unused`"]
+    #[deprecated = "renamed to `free_unused`"]
     pub fn rest(&mut self) {
         self.free_unused();
     }

@@ -20,7 +20,7 @@ use crate::raftpb::{ConfState, Entry, Message, Snapshot, SnapshotMetadata};
 /// Decodes one message from all of `bytes`, the body of `POST /raft`. Payloads are slices of `bytes`.
 ///
 /// # Errors
-/// If it exceeds the limits or is not a message.
+/// If the input exceeds the limits or is not a message.
 pub fn decode_bare_message(bytes: &Bytes, limits: &FrameLimits) -> Result<Message, DecodeError> {
     limits.check_len(bytes.len() as u64)?;
     let mut message = Message::default();
@@ -30,8 +30,8 @@ pub fn decode_bare_message(bytes: &Bytes, limits: &FrameLimits) -> Result<Messag
 
 /// Decodes the message in `bytes[range]` into `message`, which must have default values.
 ///
-/// Messages and entries are decoded in place because moving them stalls: a result is stored word by word and
-/// loaded again as vectors before the stores have retired, which costs ten nanoseconds per move.
+/// Messages and entries are decoded in place, because moving them causes a store-forwarding stall: a result
+/// is stored word by word and loaded again as vectors before the stores have retired.
 pub(super) fn decode_message(
     message: &mut Message,
     bytes: &Bytes,

@@ -28,7 +28,7 @@ pub enum Dialect {
 }
 
 impl Dialect {
-    /// All of them, for tests.
+    /// All dialects, for tests.
     pub const ALL: [Self; 4] = [Self::V3_4, Self::V3_6, Self::V3_7, Self::Full];
 
     pub(super) const fn fills_message(self) -> bool {

@@ -45,7 +45,7 @@ pub(super) mod key {
 /// type, term, index, and key and length of the data.
 const ENTRY_PREFIX_MAX: usize = 5 * (1 + VARINT_BYTES_MAX);
 
-/// More than one entry's prefix and all fields of a message behind its entries.
+/// More than one entry's prefix and all fields of a message after its entries.
 const FIELDS_MAX: usize = 3 * ENTRY_PREFIX_MAX;
 
 /// Data up to this size is copied into the sink's current piece, together with the fields around it.
@@ -58,7 +58,7 @@ pub fn encode_bare_message(message: &Message, dialect: Dialect, sink: &mut impl 
     put_message(|_| [], message, dialect, sink)
 }
 
-/// Writes `message` behind the `front` for its size, and returns that size.
+/// Writes the `front` for the message's size, then `message`, and returns that size.
 pub(super) fn put_message<const N: usize, S: Sink>(
     front: impl Fn(usize) -> [u8; N],
     message: &Message,

@@ -12,7 +12,7 @@ pub struct FrameLimits {
     /// Maximum size of a message, or of an AppEntries frame's entries with their lengths, inclusive. 512 MiB, as
     /// rafthttp's `readBytesLimit` on the `message` stream.
     pub frame_bytes_max: usize,
-    /// Maximum number of entries in a frame, 2^20.
+    /// Maximum number of entries in a frame. Default: 2^20.
     pub entries_max: usize,
 }
 

@@ -96,13 +96,13 @@ impl MsgAppV2Encoder {
     }
 
     /// Always false.
-    #[deprecated = "runs are encoded by links alone"]
+    #[deprecated = "only links encode runs"]
     pub const fn may_begin_run<S: Sink>(_: &Message) -> bool {
         false
     }
 
     /// Encodes nothing: use [`MsgAppV2Encoder::encode`].
-    #[deprecated = "runs are encoded by links alone"]
+    #[deprecated = "only links encode runs"]
     pub fn encode_run<M: Borrow<Message>, S: Sink>(&mut self, _: &[M], _: &mut S) -> EncodedRun {
         EncodedRun::default()
     }

@@ -24,12 +24,12 @@ pub enum Implausible {
 }
 
 /// Checks a message from `peer` to `local`, received on any path. On a stream the decoder has already removed
-/// link heartbeats; a posted one is invalid.
+/// link heartbeats; a posted link heartbeat is invalid.
 ///
 /// # Errors
 /// The reason for dropping the message.
 pub fn screen(message: &Message, local: MemberId, peer: MemberId) -> Result<(), Implausible> {
-    // A message of a group is taken out before, on a link.
+    // On a link, messages of groups are unwrapped before this check.
     if message.to() != local.0 || message.of_group().is_some() {
         return Err(Implausible::To);
     }

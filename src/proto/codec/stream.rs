@@ -40,7 +40,7 @@ impl Encoder {
     }
 
     /// Encodes nothing: use [`Encoder::encode`].
-    #[deprecated = "runs are encoded by links alone"]
+    #[deprecated = "only links encode runs"]
     pub fn encode_run<M: Borrow<Message>>(&mut self, _: &[M], _: &mut impl Sink) -> EncodedRun {
         EncodedRun::default()
     }
@@ -80,7 +80,7 @@ impl<'a> Decoding<'a> {
         Self { bytes, out, done: Decoded::default() }
     }
 
-    /// The bytes behind the consumed ones.
+    /// The bytes after the consumed bytes.
     #[inline(always)]
     pub(super) fn front(&self) -> &'a [u8] {
         &self.bytes[self.done.consumed..]
@@ -109,7 +109,7 @@ impl<'a> Decoding<'a> {
         }
     }
 
-    /// Counts a link heartbeat that has a frame of its own; `bytes` is its size as a message.
+    /// Counts a link heartbeat that has its own frame; `bytes` is its size as a message.
     pub(super) fn count_link_heartbeat(&mut self, bytes: usize) {
         self.done.link_heartbeats += 1;
         self.done.message_bytes += bytes;
@@ -162,7 +162,7 @@ impl Decoder {
     /// Like [`Decoder::decode`], but overwrites the spare messages of `out`.
     ///
     /// # Errors
-    /// See there.
+    /// As for [`Decoder::decode`].
     pub fn decode_to(&mut self, bytes: &Bytes, out: &mut Batch) -> Result<Decoded, DecodeError> {
         match self {
             Self::Msgapp(decoder) => decoder.decode(bytes, out),

@@ -63,7 +63,7 @@ impl<S, L> Inbound<S, L> {
         !matches!(self.retry, Retry::None)
     }
 
-    /// The socket of the retry, which a link of the peer makes useless.
+    /// The socket of the retry, which a link from the peer makes useless.
     pub const fn retry_socket(&self) -> Option<&S> {
         match &self.retry {
             Retry::Dialling(socket) => Some(socket),
@@ -83,7 +83,7 @@ impl<S, L> Inbound<S, L> {
     /// A dial or a retry has connected.
     ///
     /// # Errors
-    /// The socket, to be shut down, if a link has arrived meanwhile.
+    /// Returns the socket, to be shut down, if a link has arrived meanwhile.
     pub fn begin_dial(&mut self, socket: S) -> Result<(), S> {
         if self.has_arrived() || self.is_link() {
             return Err(socket);

@@ -5,8 +5,8 @@
 //!   Outbound   Down --> Opening --> Up --> Ending      from any state: a failure, a newer connection --> Down
 //! ```
 //!
-//! Both are generic over the handle by which the caller shuts a connection down. Which of two links survives is agreed with the
-//! peer before: [`Negotiation`](super::link::Negotiation).
+//! Both are generic over the handle with which the caller shuts a connection down.
+//! [`Negotiation`](super::link::Negotiation) agrees with the peer beforehand on which of two links survives.
 
 mod inbound;
 mod outbound;

@@ -8,8 +8,8 @@ use crate::proto::stream::Echoes;
 /// dial follows its first immediately.
 const REPLACE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Above this rate the next stream waits for [`REPLACE_PENALTY`]. A link does not: a few seconds of resets reach the rate,
-/// and requests and groups have no other way.
+/// Above this rate the next stream waits for [`REPLACE_PENALTY`]. A link does not: a few seconds of resets
+/// reach the rate, and requests and groups have no fallback.
 const REPLACEMENTS_A_MINUTE_MAX: u32 = 60;
 
 const REPLACE_PENALTY: Duration = Duration::from_secs(30);
@@ -18,7 +18,8 @@ const REPLACE_PENALTY: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub struct Outbound<S> {
     connection: Option<Connection<S>>,
-    /// The connection that arrived last. Only that one waits, so that a member that dials too often cannot pile them up.
+    /// The connection that arrived last. Only that connection waits, so that a member that dials too often
+    /// cannot pile connections up.
     newest: u64,
     /// When the last connection began, and whether it exceeded the rate.
     began: Option<(Instant, bool)>,
@@ -33,7 +34,7 @@ struct Connection<S> {
     since: Instant,
     /// Heartbeats that wait for their echo, if the reader sends echoes.
     echoes: Option<Echoes>,
-    /// The answer to the heartbeats of a link, until it can be encoded.
+    /// The echo of a link's heartbeats, until it can be encoded.
     owed_echo: Option<u8>,
 }
 
@@ -75,12 +76,12 @@ impl<S> Outbound<S> {
         self.connection.as_ref().map(|connection| &connection.socket)
     }
 
-    /// True while the connection takes messages.
+    /// True while the connection accepts messages.
     pub fn is_up(&self) -> bool {
         self.connection.as_ref().is_some_and(|connection| connection.phase == Phase::Up)
     }
 
-    /// The peer has dialled a connection, which supersedes those that wait.
+    /// The peer has dialled a connection, which supersedes any waiting connections.
     pub const fn arrive(&mut self, is_link: bool) -> Ticket {
         self.newest += 1;
         Ticket { number: self.newest, is_link }
@@ -108,7 +109,7 @@ impl<S> Outbound<S> {
         self.began = Some((now, is_flapping));
     }
 
-    /// The handshake is written, and messages may follow. `echoes` if the reader answers heartbeats.
+    /// The handshake is written, and messages may follow. `echoes` is set if the reader echoes heartbeats.
     ///
     /// # Panics
     /// Unless the connection has just begun.
@@ -119,23 +120,26 @@ impl<S> Outbound<S> {
         connection.echoes = echoes;
     }
 
-    /// The peer is stopped: the connection takes no more messages, and stays until its last bytes are written.
+    /// The peer is stopped: the connection accepts no more messages, and stays open until its last bytes are
+    /// written.
     pub const fn finish(&mut self) {
         if let Some(connection) = &mut self.connection {
             connection.phase = Phase::Ending;
         }
     }
 
-    /// Ends the current connection. Returns its socket to one caller only, which reports what is lost with it.
+    /// Closes the current connection. Returns its socket to one caller only, which reports the messages lost
+    /// with it.
     pub fn close(&mut self) -> Option<S> {
         self.connection.take().map(|connection| connection.socket)
     }
 
-    /// Whether to close the connection because the peer has been silent for this long on the one that is read.
+    /// Whether to close the connection because the peer has been silent for this long on the inbound
+    /// connection.
     ///
-    /// etcd's reader has no read timeout: it dials again once it sees that its connection is closed. A reader that echoes
-    /// heartbeats needs no such help, nor does one that has dialled since: the member was restarted, and the silent
-    /// connection is that of its predecessor.
+    /// etcd's reader has no read timeout: it dials again once it sees that its connection is closed. A reader
+    /// that echoes heartbeats needs no such help. Nor does a reader that has dialled since: the member was
+    /// restarted, and the silent connection belongs to the previous process.
     pub fn ends_with_silence(&self, silence: Duration, now: Instant) -> bool {
         self.connection.as_ref().is_some_and(|connection| {
             connection.echoes.is_none() && now.saturating_duration_since(connection.since) >= silence
@@ -146,7 +150,8 @@ impl<S> Outbound<S> {
         self.connection.as_mut()?.echoes.as_mut()
     }
 
-    /// Keeps the answer to the heartbeats of a link. It ends with the connection, because the next one counts anew.
+    /// Stores the echo of a link's heartbeats. It is discarded with the connection, because the next
+    /// connection counts from the start.
     pub const fn owe_echo(&mut self, echo: u8) {
         if let Some(connection) = &mut self.connection {
             connection.owed_echo = Some(echo);

@@ -1,7 +1,8 @@
 //! When a stream is dialled again.
 //!
-//! etcd dials at a fixed rate for ever. For a dead peer that doubles the CPU time of an idle process, so a peer that accepts no
-//! connection is dialled less often while nothing needs it. A member that restarts dials first, so its return is not delayed.
+//! etcd dials at a fixed rate forever. For a dead peer that doubles the CPU time of an idle process, so a
+//! peer that accepts no connection is dialled less often while nothing needs it. A member that restarts dials
+//! first, so its return is not delayed.
 //!
 //! After a connection has closed, a few quick dials find out whether the peer's process has exited. The kernel closes its
 //! sockets in any order, so the listener may still accept a dial, and then reset it.
@@ -24,7 +25,7 @@ const QUICK_INTERVAL: Duration = Duration::from_secs(1);
 pub struct Redial {
     interval: Duration,
     dials: Bucket,
-    /// The first and the last of the dials in a row that could not connect.
+    /// The first and the last of the consecutive dials that could not connect.
     outage: Option<(Instant, Instant)>,
     /// The rest of [`QUICK_PAUSES_MS`].
     quick_pauses: &'static [u64],
@@ -59,7 +60,7 @@ impl Redial {
         self.dials.hold(now, pause);
     }
 
-    /// The earliest time of the next dial. Call it once for each.
+    /// The earliest time of the next dial. Call it once per dial.
     #[must_use = "wait until then"]
     pub fn reserve(&mut self, now: Instant) -> Instant {
         let Some((pause, rest)) = self.quick_pauses.split_first() else {
@@ -71,7 +72,7 @@ impl Redial {
         at
     }
 
-    /// The time until which the next dial waits in addition, if it does.
+    /// The end of the idle back-off, if the next dial must wait for it.
     pub fn idle_until(&self) -> Option<Instant> {
         let (first, last) = self.outage?;
         (last.saturating_duration_since(first) >= IDLE_INTERVAL).then(|| last + IDLE_INTERVAL)

@@ -62,7 +62,7 @@ pub enum Side {
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct InjectionId(pub(crate) u64);
 
-/// A fault and the messages it applies to: by default those of every peer, in both directions.
+/// A fault and the messages it applies to: by default the messages of every peer, in both directions.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Injection {
     pub(crate) fault: Fault,
@@ -118,7 +118,7 @@ impl Injection {
         self.fault
     }
 
-    /// True if it applies to messages of this peer in this direction.
+    /// True if the injection applies to messages of this peer in this direction.
     pub fn concerns(&self, peer: MemberId, side: Side) -> bool {
         self.peer.is_none_or(|id| id == peer) && self.side.is_none_or(|own| own == side)
     }

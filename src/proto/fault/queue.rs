@@ -38,12 +38,12 @@ pub struct Rule {
 struct Reordered {
     message: Message,
     delay: Duration,
-    /// When it no longer waits for others.
+    /// When the message stops waiting for others.
     flush_at: Instant,
     overtaken_by: usize,
 }
 
-/// Messages by due time, then by number, so that those of one class keep their order.
+/// Messages by due time, then by sequence number, so that messages of one class keep their order.
 type Scheduled = BTreeMap<(Instant, u64), Message>;
 
 #[derive(Debug, Default)]
@@ -188,7 +188,7 @@ impl FaultQueue {
         }
     }
 
-    /// Makes a message due after its delay, but not before earlier ones of its class.
+    /// Makes a message due after its delay, but not before earlier messages of its class.
     fn schedule(&mut self, now: Instant, message: Message, delay: Duration) {
         let last = &mut self.last_due[message.class().index()];
         let due = last.map_or(now + delay, |last| last.max(now + delay));
@@ -243,7 +243,7 @@ impl FaultQueue {
         std::mem::take(&mut self.dropped)
     }
 
-    /// Empties the queue when it is no longer polled: returns the messages held and those dropped.
+    /// Empties the queue when it is no longer polled: returns the held and the dropped messages.
     #[must_use]
     pub fn drain(&mut self) -> Vec<Message> {
         let mut lost = self.take_dropped();

@@ -60,7 +60,9 @@ pub enum DialRefusal {
     #[error("unhandled http status {0}")]
     UnexpectedStatus(u16),
     /// The response has neither a version nor a cluster id, which every member sends.
-    #[error("status {status}, and no member of etcd or raftring: a proxy, or another program? (\"{text}\")")]
+    #[error(
+        "status {status}, not from an etcd or raftring member: a proxy, or another program? (\"{text}\")"
+    )]
     NotAMember {
         /// The HTTP status.
         status: u16,
@@ -79,7 +81,7 @@ const fn is_of_member(head: &ResponseHead<'_>) -> bool {
 }
 
 /// Interprets the response to a stream request, in etcd's order: the version before the status. But a
-/// response without the headers of a member is reported with its status, where etcd takes it for one of release 2.0.
+/// response without the headers of a member is reported with its status, whereas etcd assumes release 2.0.
 ///
 /// `body` is the beginning of the body, without framing, if [`needs_body`]; otherwise it is ignored. A
 /// response from another cluster is an error, while etcd only logs it: neither frames nor a 410 of another
@@ -126,12 +128,13 @@ impl DialRefusal {
         matches!(self, Self::RemovedMember)
     }
 
-    /// Whether the server is a member with another id than the one that was dialled.
+    /// Whether the server is a member with a different id than was dialled.
     pub const fn is_other_member(&self) -> bool {
         matches!(self, Self::PreconditionFailed(text) if matches!(text.as_bytes(), b"to field mismatch"))
     }
 
-    /// Whether dials fail until a URL, a setting or a release is changed. A proxy answers 5xx while its member starts.
+    /// Whether dials fail until a URL, a setting or a release is changed. A proxy responds with 5xx while its
+    /// member starts.
     pub const fn is_lasting(&self) -> bool {
         self.is_other_member()
             || matches!(

@@ -43,7 +43,7 @@ pub struct Identity {
     pub cluster: ClusterId,
     /// Our release, and the oldest that it is compatible with.
     pub versions: Versions,
-    /// Our peer URLs. Without them a member that does not know this one yet cannot connect to it.
+    /// Our peer URLs. Without them a member that does not know us yet cannot connect to us.
     pub peer_urls: Option<PeerUrls>,
     /// Whether to offer echoing link heartbeats, and to request echoes from peers that offer them.
     pub echoes: bool,

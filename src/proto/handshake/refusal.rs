@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use crate::proto::http::head::HeadError;
 use crate::proto::version::Incompatible;
 
-/// Why a request is answered with an error. etcd's clients match the texts literally.
+/// Why a request gets an error response. etcd's clients match the texts literally.
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub enum Refusal {
@@ -13,7 +13,7 @@ pub enum Refusal {
     BadHead(HeadError),
     /// Unknown path.
     NotFound,
-    /// The method is not this one.
+    /// The method is not the allowed method, which this variant names.
     MethodNotAllowed(&'static str),
     /// A version header is invalid. Go's handler panics here and cuts the connection.
     BadVersionHeader,
@@ -21,7 +21,7 @@ pub enum Refusal {
     IncompatibleVersion(Incompatible),
     /// The request is from another cluster, or names none.
     ClusterIdMismatch,
-    /// The path is not that of a stream.
+    /// The path is not a stream's path.
     InvalidPath,
     /// The path does not end with a member id.
     InvalidFrom,
@@ -43,27 +43,27 @@ pub enum Refusal {
     MessageTooLarge,
     /// Too many concurrent requests.
     Busy,
-    /// The message in front of a snapshot is invalid, with the reason.
+    /// The message that precedes a snapshot's database is invalid, with the reason.
     SnapshotMessage(String),
-    /// The message in front of a snapshot has another type.
+    /// The message that precedes a snapshot's database is not a MsgSnap.
     SnapshotType,
-    /// The snapshot was not saved, with the reason.
+    /// The snapshot was not persisted, with the reason.
     SnapshotSave(String),
     /// Not enough disk space for the snapshot.
     SnapshotSpace,
     /// The database exceeds our limit.
     SnapshotTooLarge,
-    /// The sender wants to resume at another offset than ours: it starts again.
+    /// The sender wants to resume at a different offset than we have: it starts over.
     SnapshotOffset,
     /// The application did not accept the snapshot, with the reason.
     SnapshotProcess(String),
     /// The body of a probe, or of a request for the application, is incomplete.
     ReadBody,
-    /// Such a body exceeds its limit.
+    /// The body of a probe, or of a request for the application, exceeds its limit.
     BodyTooLarge,
     /// The application did not respond to a request for one of its own paths in time.
     HostTimeout,
-    /// The application dropped such a request without a response.
+    /// The application dropped a request for one of its paths without a response.
     HostSilent,
 }
 

@@ -1,4 +1,5 @@
-//! Writes the client's requests, byte for byte those of a Go member. See `docs/protocol.md`, "Requests byte for byte".
+//! Writes the client's requests, byte for byte as a Go member does. See `docs/protocol.md`, "Requests byte
+//! for byte".
 
 use std::fmt::Display;
 

@@ -105,8 +105,8 @@ pub enum BodyError {
     /// Too much framing in relation to the payload.
     #[error("the chunked body has too much framing in relation to its payload")]
     Overhead,
-    /// The connection ended before the body did.
-    #[error("the connection ended within the body")]
+    /// The connection closed before the end of the body.
+    #[error("the connection closed within the body")]
     Truncated,
 }
 
@@ -217,7 +217,7 @@ impl BodyDecoder {
         if matches!(self.at, At::Done) { BodyState::Ended } else { BodyState::Open }
     }
 
-    /// The connection ended.
+    /// Handles EOF on the connection.
     ///
     /// # Errors
     /// [`BodyError::Truncated`] if the body is incomplete.

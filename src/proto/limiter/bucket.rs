@@ -26,8 +26,8 @@ impl Bucket {
         self.full_at(now) + SECOND / per_second <= now + SECOND
     }
 
-    /// Takes what refills in `cost`, even if it is missing. Returns the time to wait for: `now`, unless the bucket lacks more
-    /// than what refills in `burst`.
+    /// Takes the tokens that refill in `cost`, even if that overdraws the bucket. Returns the time to wait
+    /// for: `now`, unless the bucket lacks more tokens than refill in `burst`.
     #[must_use = "wait until then"]
     pub fn reserve(&mut self, cost: Duration, burst: Duration, now: Instant) -> Instant {
         let full_at = self.full_at(now);

@@ -7,20 +7,21 @@ use std::time::Instant;
 use super::{Bucket, Sender};
 use crate::id::MemberId;
 
-/// Answered failures per second from one address: enough for one etcd member whose two streams are both
-/// rejected, each dialled ten times a second.
+/// Failures per second from one address that get a response: enough for one etcd member whose two streams are
+/// both rejected, each dialled ten times a second.
 const PER_ADDRESS: u32 = 20;
 
-/// The same from all addresses together.
+/// Failures per second from all addresses together that get a response.
 const TOTAL: u32 = 200;
 
-/// The same of one known member, from any address: twice what both its streams need. Members have separate
-/// limits because 128 of them may share one address, and unknown senders must not use up what members need.
+/// Failures per second of one known member, from any address, that get a response: twice what both its
+/// streams need. Members have separate limits because 128 of them may share one address, and unknown senders
+/// must not use up what members need.
 const PER_MEMBER: u32 = 40;
 
-/// Senders with a bucket. At most 400 buckets of addresses can be missing a token at any time (a burst of 200, and 200
-/// more in the second in which they refill), and a cluster has far fewer members than the rest, so removing the full ones
-/// always makes room.
+/// Limit on the senders with a bucket. At most 400 address buckets can be missing a token at any time (a
+/// burst of 200, and 200 more in the second in which they refill), and a cluster has far fewer members than
+/// the rest, so removing the full buckets always makes room.
 const SENDERS_MAX: usize = 2048;
 
 /// How the address of a connection relates to the known members.
@@ -44,7 +45,7 @@ pub enum Standing {
 #[derive(Clone, Debug, Default)]
 pub struct HandshakeLimiter {
     total: Bucket,
-    /// Without those that are full.
+    /// Full buckets may be omitted.
     senders: HashMap<Sender, Bucket>,
 }
 
@@ -52,8 +53,8 @@ impl HandshakeLimiter {
     /// Counts a failed handshake from `address`. If true, send a response; otherwise just close the
     /// connection.
     ///
-    /// `member` is the known peer that the request names, if any. `standing` tells whether `address` belongs
-    /// to that peer, or, without one, to any peer.
+    /// `member` is the known peer that the request names, if any. `standing` says whether `address` belongs
+    /// to that peer or, if none is named, to any peer.
     #[must_use = "a failure beyond the limits gets no response"]
     pub fn answers(
         &mut self,

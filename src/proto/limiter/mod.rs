@@ -1,5 +1,5 @@
-//! Limits how much happens at the same time, and how often: [`Slots`] and [`Bucket`]. Above all they limit the resources
-//! that unknown senders can use with handshakes:
+//! Concurrency and rate limits: [`Slots`] and [`Bucket`]. Above all they limit the resources that unknown
+//! senders can use with handshakes:
 //!
 //! ```text
 //!   accept(2) ──▶ Slots::displace ──▶ read the head ──▶ accepted: Slots::leave, served
@@ -28,8 +28,8 @@ pub enum Sender {
     /// A member that the application knows, according to the request. Any sender can claim to be a member, so requests from
     /// other addresses than the member's do not take its slots.
     Member(MemberId, Standing),
-    /// An unknown sender, identified only by its address: that of IPv4, or the /64 prefix of IPv6, because one machine usually
-    /// owns all of it.
+    /// An unknown sender, identified only by its address: the IPv4 address, or the /64 prefix for IPv6,
+    /// because one machine usually owns the whole prefix.
     Address(IpAddr),
 }
 

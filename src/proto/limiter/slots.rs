@@ -39,9 +39,9 @@ impl<K: Eq, H: Eq> Slots<K, H> {
         Ok(())
     }
 
-    /// Takes a slot in any case. Returns the holder that loses its own: the oldest of this key if that has too many,
-    /// otherwise the oldest of all. A flood of idle connections so displaces itself first, and a member that sends its
-    /// request at once has completed the handshake before its turn comes.
+    /// Takes a slot unconditionally. Returns the evicted holder: the oldest holder of this key if the key has
+    /// too many, otherwise the oldest of all. So a flood of idle connections evicts itself first, and a
+    /// member that sends its request immediately completes the handshake before it can be evicted.
     #[must_use = "this connection must be closed"]
     pub fn displace(&mut self, key: K, holder: H) -> Option<H> {
         let loser = if self.of_key(&key) >= self.key_max {

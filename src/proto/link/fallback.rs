@@ -1,13 +1,14 @@
 //! When a member that uses etcd's streams offers a link again, and when it reports that it has none.
 //!
-//! A failed hello may be a bad moment of the network, or a proxy that never passes one on. So the member requests a stream
-//! first, and retries the link on another connection. A retry that fails does not disturb the stream.
+//! A failed hello may be a transient network problem, or a proxy that never forwards a hello. So the member
+//! requests a stream first, and retries the link on another connection. A failed retry does not disturb the
+//! stream.
 
 use std::time::{Duration, Instant};
 
 use thiserror::Error;
 
-/// The pause before the first retry. It doubles with each one.
+/// The pause before the first retry. It doubles with each retry.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(4);
 
@@ -21,20 +22,20 @@ const REPORT_DELAY: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, Debug, Eq, Error, Hash, PartialEq)]
 #[non_exhaustive]
 pub enum NoLinkReason {
-    /// The response to the offer is that of an etcd stream. No link is offered until the stream closes.
-    #[error("it is etcd, does not use links, or is behind an HTTP proxy")]
+    /// The peer responded to the offer with an etcd stream. No link is offered until the stream closes.
+    #[error("the peer is etcd, does not use links, or is behind an HTTP proxy")]
     NotConfirmed,
     /// The peer has confirmed the offer, and a proxy has changed the response.
     #[error("an HTTP proxy is in between; let it forward TCP")]
     Proxied,
     /// The peer has confirmed the offer, and then the connection broke or timed out.
     #[error(
-        "the handshake of links fails; check the network, the load of the peer, and that proxies forward TCP"
+        "the link handshake fails; check the network, the load of the peer, and that proxies forward TCP"
     )]
     HelloFailed,
 }
 
-/// What has happened to the offers of one kind of link since the last one was up.
+/// The outcome of the offers for one kind of link since such a link was last up.
 #[derive(Debug, Default)]
 pub struct Fallback {
     reason: Option<NoLinkReason>,
@@ -64,7 +65,7 @@ impl Fallback {
         self.needs_stream = false;
     }
 
-    /// True if a retry begins now. Call it while a stream is up and no retry is under way.
+    /// True if a retry begins now. Call it while a stream is up and no retry is in progress.
     pub fn poll_retry(&mut self, now: Instant) -> bool {
         // A server that does not confirm the offer would replace the stream.
         let is_due =

@@ -26,13 +26,14 @@ pub struct Negotiation {
     /// The local member has the lower id.
     chooses: bool,
     start: u64,
-    /// Links that were up here.
+    /// The number of links that have been up here.
     links: u64,
-    /// The hello of the peer for the link that is up. A client that knows this link has at least as many.
+    /// The peer's hello for the link that is up. A client that knows this link has at least the same `links`
+    /// count.
     current: Option<Hello>,
-    /// A hello was sent, and the server's has not arrived.
+    /// A hello was sent, and the server's hello has not arrived.
     is_dialling: bool,
-    /// Starts again with each link.
+    /// Reset with each link.
     pub fallback: Fallback,
 }
 
@@ -58,14 +59,14 @@ impl Negotiation {
         Some(self.hello())
     }
 
-    /// The server has answered the client's hello: the link is up. Returns its number.
+    /// The server has responded to the client's hello: the link is up. Returns its number.
     pub fn handle_answer(&mut self, theirs: &Hello) -> u64 {
         self.is_dialling = false;
         self.begin(theirs);
         self.links
     }
 
-    /// There was no hello in return. That is no failure if the server has declined, or another link is up.
+    /// No hello came back. That is not a failure if the server has declined, or another link is up.
     pub fn handle_failure(&mut self, is_declined: bool, now: Instant) {
         self.is_dialling = false;
         if !is_declined && self.current.is_none() {
@@ -73,7 +74,8 @@ impl Negotiation {
         }
     }
 
-    /// The server's answer to a client's hello. Its `links` is the number of the link, which replaces the current one.
+    /// The server's response to a client's hello. Its `links` is the number of the new link, which replaces
+    /// the current link.
     ///
     /// # Errors
     /// The reason for an `end` frame, if the local member prefers another connection.

@@ -10,11 +10,11 @@ const FIRST_TYPE: i32 = 64;
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Part {
-    /// Opaque bytes that need a response.
+    /// An opaque request body, which needs a response.
     Request,
-    /// Opaque bytes in return.
+    /// An opaque response body.
     Response,
-    /// There is no response.
+    /// The request is refused: no response follows.
     Refusal,
 }
 

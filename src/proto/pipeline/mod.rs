@@ -32,7 +32,8 @@ pub const POST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum time between two reads of the body of a `POST /raft`: etcd's read deadline.
 pub const POST_READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Within any such time the average rate of the body must be 1 KiB/s, so that a trickle does not occupy memory for long.
+/// Within any window of this length the body must average 1 KiB/s, so that a trickle does not occupy memory
+/// for long.
 pub const POST_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How much of a response's body is read; etcd's bodies are single sentences.

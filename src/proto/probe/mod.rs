@@ -53,7 +53,7 @@ impl RoundTripper {
     }
 }
 
-/// etcd's name for it.
+/// etcd's name for the prober.
 impl fmt::Display for RoundTripper {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

@@ -40,7 +40,7 @@ pub struct Prober {
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 #[non_exhaustive]
 pub struct ProbeStats {
-    /// Whether the last probe succeeded; `None` before the first one completed.
+    /// Whether the last probe succeeded; `None` until the first probe has completed.
     pub healthy: Option<bool>,
     /// Completed probes.
     pub total: u64,
@@ -121,7 +121,7 @@ impl Prober {
         stats.healthy.replace(true) != Some(true)
     }
 
-    /// The probe failed: the next one goes to the next URL. Returns true if the member was not known to be
+    /// The probe failed: the next probe goes to the next URL. Returns true if the member was not known to be
     /// unhealthy.
     pub fn handle_failure(&mut self, error: &str, now: Instant) -> bool {
         self.end(now);

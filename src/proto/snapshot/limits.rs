@@ -10,11 +10,11 @@ use crate::proto::limiter::Bucket;
 const RATE_BYTES_MIN: u64 = 1 << 10;
 
 /// Rate for estimating how long the receiver needs from the last byte to its response, in addition to the
-/// stall timeout. etcd syncs the whole file in that time, at 8 MiB/s on a slow disk.
+/// stall timeout. etcd fsyncs the whole file in that time, at 8 MiB/s on a slow disk.
 const SYNC_BYTES_PER_SECOND: u64 = 8 << 20;
 
-/// Monitors the progress of one transfer. When `RATE_BYTES_MIN * timeout` were transferred, a new window begins; a
-/// window that expires ends the transfer.
+/// Monitors the progress of one transfer. When `RATE_BYTES_MIN * timeout` bytes were transferred, a new
+/// window begins; a window that expires aborts the transfer.
 #[derive(Clone, Debug)]
 pub struct Stall {
     timeout: Duration,
@@ -56,7 +56,7 @@ pub fn answer_timeout(stall_timeout: Duration, bytes: u64) -> Duration {
     stall_timeout + Duration::from_secs(bytes / SYNC_BYTES_PER_SECOND)
 }
 
-/// Time for which unused capacity is saved: enough to make up for a late wake-up.
+/// The time for which unused capacity accumulates: enough to make up for a late wake-up.
 const BURST: Duration = Duration::from_millis(20);
 
 /// A limit in bytes per second that all senders share. A sender takes the capacity first and waits afterwards, so a piece may

@@ -7,11 +7,12 @@ const NOT_OPENED: &str = "not opened: ";
 
 /// Why the receiver has not stored a snapshot: `SnapshotError::sink_failure`.
 ///
-/// A text is that of the receiver's `SinkError`, escaped as ASCII and cut after about 160 bytes.
+/// The string of a variant is the message of the receiver's `SinkError`, escaped as ASCII and truncated after
+/// about 160 bytes.
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub enum SinkFailure {
-    /// The receiver has opened no sink, and has not read the database.
+    /// The receiver could not open a sink, and has not read the database.
     Open(String),
     /// Writing or committing the database has failed. etcd and earlier releases report [`SinkFailure::Open`] this way, too.
     Write(String),

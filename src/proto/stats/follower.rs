@@ -53,7 +53,7 @@ impl FollowerStats {
         self.sum_of_squares += ms * ms * count as f64;
     }
 
-    /// Adds what was recorded elsewhere after this.
+    /// Merges statistics that were recorded elsewhere, later than these.
     pub const fn add(&mut self, later: &Self) {
         if later.success > 0 {
             self.success += later.success;
@@ -126,7 +126,7 @@ impl Default for FollowerStats {
 pub struct LeaderStats {
     /// The local member, whether or not it is the leader.
     pub leader: MemberId,
-    /// Its peers, sorted by id.
+    /// The leader's peers, sorted by id.
     pub followers: Vec<(MemberId, FollowerStats)>,
 }
 

@@ -23,7 +23,7 @@ pub enum RaftState {
 }
 
 impl RaftState {
-    /// etcd's name for it.
+    /// etcd's name for the role.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Follower => "StateFollower",
@@ -74,17 +74,17 @@ pub struct Appends {
 pub struct ServerStats {
     /// The member's name.
     pub name: String,
-    /// Its id.
+    /// The member's id.
     pub id: MemberId,
-    /// Start time of its transport.
+    /// The start time of the member's transport.
     pub start: WallTime,
-    /// Its role, as reported by the application.
+    /// The member's role, as reported by the application.
     pub state: RaftState,
     /// The leader, as reported by the application.
     pub leader: Option<MemberId>,
-    /// Since when it is the leader.
+    /// When the current leader was first reported.
     pub leader_start: WallTime,
-    /// How long it has been the leader.
+    /// The time since `leader_start`.
     pub leader_uptime: Duration,
     /// Received `MsgApp`s.
     pub received: Appends,

@@ -1,5 +1,5 @@
-//! Received messages that wait because the application has not taken them. They are offered again in order, in front of newer
-//! ones, and are bounded: "Backpressure" in `docs/limits.md`.
+//! Received messages that wait because the application has not accepted them. They are offered again in
+//! order, ahead of newer messages, and are bounded: "Backpressure" in `docs/limits.md`.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -9,10 +9,11 @@ use crate::id::{GroupId, MemberId};
 use crate::proto::codec::StreamKind;
 use crate::raftpb::{ClassCounts, Message, MessageClass};
 
-/// Received messages of one stream that wait for the application: as many as rafthttp's receive queue holds.
+/// Limit on the received messages of one stream that wait for the application: the size of rafthttp's receive
+/// queue.
 const WAITING_MESSAGES_MAX: usize = 4096;
 
-/// Their memory: as much as a send queue holds. A single message is kept whatever its size.
+/// Limit on their memory: the size of a send queue. A single message is kept whatever its size.
 const WAITING_BYTES_MAX: usize = 64 << 20;
 
 /// A number of messages, and their memory.
@@ -64,23 +65,23 @@ fn memory_of(message: &Message) -> usize {
     message.payload_bytes() + size_of_val(&message.entries[..])
 }
 
-/// What one raft has left of the messages that it was offered.
+/// The messages that were offered to one raft and not accepted.
 #[derive(Debug, Default)]
 pub struct Arrivals {
     waiting: Vec<Message>,
     size: Backlog,
-    /// When the first of them was first offered.
+    /// When the oldest waiting message was first offered.
     since: Option<Instant>,
 }
 
 /// Messages that are offered to the application, which takes them from the front.
 #[derive(Debug)]
 pub struct Offer {
-    /// Those that have waited, and new ones behind them.
+    /// The messages that have waited, followed by new messages.
     pub messages: Vec<Message>,
     count: usize,
     waited: Backlog,
-    /// When the first of them was first offered.
+    /// When the oldest of the messages was first offered.
     pub since: Instant,
 }
 
@@ -90,12 +91,12 @@ impl Arrivals {
         self.waiting.len()
     }
 
-    /// True if the application has taken all.
+    /// True if the application has accepted all messages.
     pub const fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
 
-    /// Takes all that waits, with `batch` behind it. Nothing waits until [`Arrivals::end_offer`].
+    /// Takes all waiting messages, followed by `batch`. Nothing waits until [`Arrivals::end_offer`].
     pub fn begin_offer(&mut self, now: Instant, batch: &mut Vec<Message>) -> Offer {
         let mut messages = std::mem::take(&mut self.waiting);
         if messages.is_empty() {
@@ -107,8 +108,8 @@ impl Arrivals {
         Offer { count: messages.len(), waited, since: self.since.take().unwrap_or(now), messages }
     }
 
-    /// Keeps what the application has left, and returns how many messages it has taken. If these were all, `batch` gets the
-    /// memory back.
+    /// Keeps the messages that the application has left, and returns how many it accepted. If it accepted
+    /// all, `batch` gets the memory back.
     pub fn end_offer(&mut self, offer: Offer, batch: &mut Vec<Message>) -> usize {
         let Offer { mut messages, count, waited, since } = offer;
         let taken = count.saturating_sub(messages.len());
@@ -116,7 +117,7 @@ impl Arrivals {
             std::mem::swap(&mut messages, batch);
             return taken;
         }
-        // Only new messages are measured as long as the application takes none.
+        // While the application accepts nothing, only new messages are measured.
         self.size = match messages.get(waited.messages..) {
             Some(new) if taken == 0 => waited.plus(Backlog::of(new)),
             _ => Backlog::of(&messages),
@@ -125,7 +126,7 @@ impl Arrivals {
         taken
     }
 
-    /// Adds messages behind those that wait, to be offered with them.
+    /// Adds messages after the waiting messages, to be offered with them.
     fn push(&mut self, now: Instant, mut messages: Vec<Message>) {
         self.size = self.size.plus(Backlog::of(&messages));
         self.since.get_or_insert(now);
@@ -177,7 +178,7 @@ impl Arrivals {
         self.waiting.retain(|_| kept.next().unwrap_or(true));
     }
 
-    /// Takes all that waits, because it will not be offered again.
+    /// Takes all waiting messages, because they will not be offered again.
     pub fn drain(&mut self) -> Vec<Message> {
         std::mem::take(self).waiting
     }
@@ -188,13 +189,14 @@ impl Arrivals {
 pub struct ReplicaStream {
     /// The group.
     pub group: GroupId,
-    /// Our replica. A later one of the same group gets nothing that was for its predecessor.
+    /// Our replica. A later replica of the same group gets no messages that were meant for its predecessor.
     pub replica: MemberId,
     /// Appends belong to `msgapp`, all others to `message`.
     pub kind: StreamKind,
 }
 
-/// What the raft groups of one peer have left. All of them together may leave as much as one stream.
+/// The messages from one peer that raft groups have not accepted. All groups together share the limit of one
+/// stream.
 #[derive(Debug, Default)]
 pub struct GroupArrivals {
     groups: BTreeMap<ReplicaStream, OfGroup>,
@@ -209,13 +211,13 @@ struct OfGroup {
 }
 
 impl GroupArrivals {
-    /// True if messages wait for this replica: later ones have to wait behind them.
+    /// True if messages wait for this replica: later messages must queue after them.
     pub fn is_waiting(&self, to: ReplicaStream) -> bool {
         self.groups.contains_key(&to)
     }
 
-    /// Keeps messages behind those that wait. A replica may use half of the room that the others leave, and keeps what it has.
-    /// Returns what is dropped.
+    /// Queues messages after the waiting messages. A replica may use half of the space that the other
+    /// replicas leave, and keeps what it has. Returns the counts of dropped messages.
     pub fn push(&mut self, now: Instant, to: ReplicaStream, messages: Vec<Message>) -> ClassCounts {
         let of_group = self.groups.entry(to).or_insert_with(|| OfGroup {
             arrivals: Arrivals::default(),
@@ -238,12 +240,13 @@ impl GroupArrivals {
         due.map(|(&to, _)| to).collect()
     }
 
-    /// Takes what waits for a replica, to offer it.
+    /// Takes the messages that wait for a replica, to offer them.
     pub fn begin_offer(&mut self, now: Instant, to: ReplicaStream) -> Option<Offer> {
         Some(self.groups.get_mut(&to)?.arrivals.begin_offer(now, &mut Vec::new()))
     }
 
-    /// Keeps what the replica has left. It is offered again at growing intervals as long as the replica takes none of it.
+    /// Keeps the messages that the replica has left. They are offered again at growing intervals while the
+    /// replica accepts none.
     pub fn end_offer(&mut self, now: Instant, to: ReplicaStream, offer: Offer) -> ClassCounts {
         // Drained meanwhile.
         let Some(of_group) = self.groups.get_mut(&to) else { return offer.messages.iter().collect() };
@@ -276,7 +279,7 @@ impl GroupArrivals {
         dropped
     }
 
-    /// Takes all that waits, because it will not be offered again.
+    /// Takes all waiting messages, because they will not be offered again.
     pub fn drain(&mut self) -> ClassCounts {
         let groups = std::mem::take(self).groups;
         groups.values().flat_map(|of_group| &of_group.arrivals.waiting).collect()

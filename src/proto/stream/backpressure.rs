@@ -35,11 +35,11 @@ pub const OFFER_INTERVAL_MAX: Duration = Duration::from_millis(50);
 /// What the reader of a stream does next.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Decision {
-    /// Read on; every message was accepted, or may wait.
+    /// Keep reading: every message was accepted, or may wait.
     Read,
     /// Do not read. Then offer the remaining messages again, and call again.
     WaitUntil(Instant),
-    /// Read on, and drop messages beyond the limits of what may wait.
+    /// Keep reading, and drop the waiting messages that exceed the limits.
     Drop,
 }
 
@@ -60,8 +60,8 @@ enum State {
     Flowing,
     /// Messages are left over, and the stream is not read.
     Holding { since: Instant, offer_at: Instant, interval: Duration },
-    /// Messages are left over, and the stream is read all the same. `taking` if the application accepted some
-    /// since.
+    /// Messages are left over, and the stream is read anyway. `taking` is true if the application has
+    /// accepted some since.
     Flooding { taking: bool },
 }
 
@@ -70,7 +70,7 @@ impl Backpressure {
     /// stream is never held because it carries raft's heartbeats.
     pub fn new(kind: StreamKind, write_timeout: Duration) -> Self {
         let hold_max = match kind {
-            // The same part of a shorter timeout than etcd's.
+            // Scaled in proportion for a timeout shorter than etcd's.
             StreamKind::Msgapp => HOLD_MAX.min(write_timeout * 3 / 5),
             StreamKind::Message => Duration::ZERO,
         };
@@ -100,7 +100,7 @@ impl Backpressure {
         };
     }
 
-    /// A read returned `count` bytes, which was `all` that had arrived or a part. If the application accepts
+    /// A read returned `count` bytes; `all` is true if it drained the socket. If the application accepts
     /// messages again, the stream may be held again once the sender's writes have made progress.
     pub fn handle_read(&mut self, now: Instant, count: usize, all: bool) {
         self.read_bytes += count;

@@ -1,8 +1,8 @@
 //! Measures the round trip of a stream: how long a link heartbeat takes to the other end, and its echo back.
 //!
-//! If both ends are raftring and have agreed on it, the reader answers each link heartbeat with one byte against the
-//! direction of the stream: the number of heartbeats on the connection, modulo 256. See `docs/protocol.md`, "Extensions
-//! between raftring members".
+//! If both ends are raftring and have agreed on it, the reader echoes each link heartbeat with one byte
+//! against the direction of the stream: the number of heartbeats on the connection, modulo 256. See
+//! `docs/protocol.md`, "Extensions between raftring members".
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -29,7 +29,7 @@ pub struct Echoes {
 pub struct TooManyEchoes;
 
 impl Echoes {
-    /// For a connection whose writer has encoded `heartbeats` on earlier ones.
+    /// For a connection whose writer has encoded `before` heartbeats on earlier connections.
     pub const fn new(before: u64) -> Self {
         Self { before, sent: 0, received: 0, pending: VecDeque::new() }
     }
@@ -48,11 +48,11 @@ impl Echoes {
         self.pending.push_back((self.sent, now));
     }
 
-    /// An echo arrived. Returns the round trips of its heartbeat and of those before it, which the reader
-    /// received in the same read. Leaving them out would hide the longest ones.
+    /// An echo arrived. Returns the round trips of its heartbeat and of the earlier heartbeats that the
+    /// reader received in the same read. Omitting them would hide the longest round trips.
     ///
     /// # Errors
-    /// There was no heartbeat for it: close the connection.
+    /// If no heartbeat matches the echo: close the connection.
     pub fn handle_echo(
         &mut self,
         echo: u8,
@@ -75,8 +75,8 @@ pub struct Echo {
 }
 
 impl Echo {
-    /// `heartbeats` link heartbeats have arrived on this connection: the byte to send back. If several
-    /// arrived at once, one echo answers all of them.
+    /// Returns the byte to send back after `heartbeats` link heartbeats have arrived on this connection. If
+    /// several arrived at once, one echo covers all of them.
     pub fn poll(&mut self, heartbeats: u64) -> Option<u8> {
         if heartbeats == self.answered {
             return None;

@@ -1,4 +1,4 @@
-//! The frames of a connection: those of etcd's streams, or those of a link between raftring members.
+//! The frame format of a connection: an etcd stream, or a link between raftring members.
 
 use std::borrow::Borrow;
 
@@ -60,7 +60,7 @@ impl FrameEncoder {
         }
     }
 
-    /// Ends what the connection carries, so that its reader knows that nothing is missing.
+    /// Encodes the end of the stream, so that the reader knows that nothing is missing.
     pub(super) fn encode_end(&mut self, outbox: &mut Outbox) {
         match self {
             Self::Etcd(_) => outbox.end_body(),

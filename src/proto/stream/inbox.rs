@@ -15,8 +15,8 @@ use crate::proto::http::body::Marks;
 /// times their own size. A smaller body is copied.
 const SEAL_PART: usize = 8;
 
-/// Bodies up to this size are copied one behind the other into memory that is reused once no slices of it
-/// remain. A larger copy gets its own allocation because an idle connection would otherwise keep that memory.
+/// Bodies up to this size are copied back to back into memory that is reused once no slices of it remain. A
+/// larger copy gets its own allocation because an idle connection would otherwise keep that memory.
 const COPIES_BYTES_MAX: usize = BLOCK_BYTES[0];
 
 /// With less free space than this at its end, the block is replaced.
@@ -56,7 +56,8 @@ impl Inbox {
         Self { pool, block: Some(block), marks, class: 0, small_reads: 0, share, copies: BytesMut::new() }
     }
 
-    /// A block of at least the class's size, or a larger one: of `bytes`, or one that `fits` and is used again.
+    /// A block of at least the class's size. If that is too small: an idle block whose length is in `fits`,
+    /// or a new block of `bytes`.
     fn block_for(pool: &Pool, class: usize, bytes: usize, fits: RangeInclusive<usize>) -> Block {
         let bytes = bytes.max(BLOCK_BYTES[class]);
         if bytes > READ_BYTES_MAX { pool.take_large(bytes, fits) } else { pool.take(bytes) }

@@ -66,7 +66,7 @@ impl Outbox {
         empty(&mut self.chain, self.busy);
     }
 
-    /// The same for a chain that was taken out.
+    /// Like `clear`, for a chain that was taken out.
     #[cfg(feature = "io")]
     pub(super) fn empty(&self, written: &mut Chain) {
         empty(written, self.busy);
@@ -114,8 +114,8 @@ impl Outbox {
     }
 }
 
-/// Keeps the last block of a chain that was written, if the next chain would take one of this size: so a stream of single
-/// messages does not use the pool.
+/// Keeps the last block of a written chain, if the next chain would take a block of this size. So a stream of
+/// single messages does not use the pool.
 fn empty(written: &mut Chain, busy: bool) {
     if written.begins_with(busy) {
         written.clear();
@@ -137,7 +137,7 @@ impl Sink for Outbox {
     }
 
     fn put_slice(&mut self, mut bytes: &[u8]) {
-        // Without bytes no chunk is begun, because an empty one would end the body.
+        // No chunk is begun without bytes, because an empty chunk would end the body.
         while !bytes.is_empty() {
             let spare = self.spare(1);
             let count = spare.len().min(bytes.len());

@@ -1,8 +1,9 @@
 //! The order in which a core writes a fan-out: round robin, in time slices.
 //!
-//! Between two slices the core reads responses and takes new proposals. A stream keeps its place meanwhile, and its write
-//! carries all that it has by then. So a new append has left for a majority after half a round, wherever the round stands.
-//! No stream waits for a timer: the core does not sleep while [`RoundRobin::is_active`].
+//! Between two slices the core reads responses and accepts new proposals. A stream keeps its place meanwhile,
+//! and its write carries everything that is encoded by then. So a new append has left for a majority after
+//! half a round, wherever the round stands. No stream waits for a timer: the core does not sleep while
+//! [`RoundRobin::is_active`].
 
 use std::collections::VecDeque;
 use std::mem::replace;
@@ -19,7 +20,7 @@ const PAUSE_PER_SLICE: u32 = 3;
 #[derive(Debug, Default)]
 pub(crate) struct RoundRobin {
     waiting: VecDeque<usize>,
-    /// By number. A stream waits only once, which bounds `waiting`.
+    /// Indexed by stream number. A stream is queued only once, which bounds `waiting`.
     is_waiting: Vec<bool>,
     /// The end of the last slice, if it has left streams waiting.
     paused_at: Option<Instant>,
@@ -34,7 +35,8 @@ impl RoundRobin {
         !self.waiting.is_empty() || self.slice_end.is_some()
     }
 
-    /// Counts a batch. The first one of a turn is written at once, unless it would overtake a stream that waits.
+    /// Counts a batch. The first batch of a turn is written immediately, unless it would overtake a waiting
+    /// stream.
     pub(crate) fn admits_at_once(&mut self) -> bool {
         self.batches += 1;
         self.batches == 1 && self.waiting.is_empty()

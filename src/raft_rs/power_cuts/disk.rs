@@ -1,4 +1,4 @@
-//! A disk in memory that loses, tears and reorders what was not synced.
+//! An in-memory disk that loses, tears and reorders writes that were not fsynced.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -6,32 +6,33 @@ use std::rc::Rc;
 
 use super::random::Random;
 
-/// What a disk writes whole or not at all. Real ones have 512 bytes; with fewer, small records are torn, too.
+/// The unit of atomic writes. Real sectors have 512 bytes; with fewer, small records are torn too.
 const SECTOR_BYTES: usize = 32;
 
-/// The directory of one member in a simulation. Clones are the same directory.
+/// The data directory of one member in a simulation. Clones refer to the same directory.
 ///
-/// As on Linux, [`Disk::sync`] keeps the bytes of a file, and [`Disk::sync_folder`] the names of files. Of all other changes a
-/// power cut keeps any sectors of each file, and the first few changes of names.
+/// As on Linux, [`Disk::sync`] makes the bytes of a file durable, and [`Disk::sync_folder`] the directory
+/// entries. Of all other changes, a power cut keeps an arbitrary set of sectors of each file, and a prefix of
+/// the directory changes.
 #[derive(Clone, Debug, Default)]
 pub struct Disk(Rc<RefCell<Directory>>);
 
 #[derive(Clone, Debug, Default)]
 struct Directory {
     names: Names,
-    /// The names on disk, and as they were after each change since.
+    /// The durable directory entries, and their state after each change since.
     durable_names: Names,
     changed_names: Vec<Names>,
     files: Vec<File>,
-    /// The time of the member in microseconds. It passes while the member waits for the disk.
+    /// The member's clock in microseconds. It advances while the member waits for the disk.
     now: u64,
-    /// How long a sync takes, and when the last one ends.
+    /// How long an fsync takes, and when the last fsync completes.
     sync_time: u64,
     busy_until: u64,
-    /// Syncs in the background: when each ends, its file, and what that had.
+    /// The asynchronous fsyncs: for each its completion time, its file, and the file's contents at its start.
     syncing: VecDeque<(u64, usize, Vec<u8>)>,
     synced: u64,
-    /// The power fails at this change, and the disk as it was then.
+    /// The number of changes until the power fails, and the disk as it was then.
     changes_left: Option<u64>,
     at_cut: Option<Box<Self>>,
 }
@@ -45,7 +46,7 @@ struct File {
 }
 
 impl Disk {
-    /// The bytes of a file; `None` if there is none.
+    /// The contents of a file; `None` if it does not exist.
     pub fn read(&self, name: &str) -> Option<Vec<u8>> {
         let directory = self.0.borrow();
         Some(directory.files[*directory.names.get(name)?].bytes.clone())
@@ -56,7 +57,7 @@ impl Disk {
         self.0.borrow().names.keys().cloned().collect()
     }
 
-    /// Writes at an offset. Makes the file if there is none.
+    /// Writes at an offset. Creates the file if it does not exist.
     pub fn write_at(&self, name: &str, offset: usize, bytes: &[u8]) {
         self.change(name, |file| {
             file.resize(file.len().max(offset + bytes.len()), 0);
@@ -64,17 +65,17 @@ impl Disk {
         });
     }
 
-    /// Writes at the end. Makes the file if there is none.
+    /// Appends to a file. Creates the file if it does not exist.
     pub fn append(&self, name: &str, bytes: &[u8]) {
         self.change(name, |file| file.extend_from_slice(bytes));
     }
 
-    /// Cuts a file off, or fills it up with zeros. Makes the file if there is none.
+    /// Truncates a file, or extends it with zeros. Creates the file if it does not exist.
     pub fn set_len(&self, name: &str, length: usize) {
         self.change(name, |file| file.resize(length, 0));
     }
 
-    /// Gives a file another name, and replaces the one that had it.
+    /// Renames a file, replacing any file that has the new name.
     pub fn rename(&self, from: &str, to: &str) {
         self.0.borrow_mut().change_names(|names| {
             let file = names.remove(from);
@@ -87,7 +88,8 @@ impl Disk {
         self.0.borrow_mut().change_names(|names| _ = names.remove(name));
     }
 
-    /// `fdatasync`: waits until the bytes of a file survive a power cut, and those of all syncs in the background.
+    /// `fdatasync`: waits until the bytes of a file are durable, and until all asynchronous fsyncs have
+    /// completed.
     pub fn sync(&self, name: &str) {
         let mut directory = self.0.borrow_mut();
         directory.wait_for_a_sync();
@@ -96,7 +98,7 @@ impl Disk {
         }
     }
 
-    /// `fsync` of the directory: waits until the names of all files survive a power cut.
+    /// `fsync` of the directory: waits until the names of all files are durable.
     pub fn sync_folder(&self) {
         let mut directory = self.0.borrow_mut();
         directory.wait_for_a_sync();
@@ -104,11 +106,11 @@ impl Disk {
         directory.changed_names.clear();
     }
 
-    /// Begins [`Disk::sync`] without waiting, as a thread of its own would.
+    /// Starts an asynchronous [`Disk::sync`], as a dedicated thread would.
     pub fn begin_sync(&self, name: &str) {
         let mut directory = self.0.borrow_mut();
         let Some(&file) = directory.names.get(name) else { return };
-        // What arrives during a sync shares the next one.
+        // Writes that arrive during an fsync share the next fsync (group commit).
         let is_next_begun = directory.busy_until > directory.now + directory.sync_time;
         if !is_next_begun {
             directory.busy_until = directory.busy_until.max(directory.now) + directory.sync_time;
@@ -117,7 +119,8 @@ impl Disk {
         directory.syncing.push_back(sync);
     }
 
-    /// How many of these syncs have ended since the member has started. With `all`, waits until all have.
+    /// How many asynchronous fsyncs have completed since the member started. With `all`, waits until all
+    /// have.
     pub fn synced(&self, all: bool) -> u64 {
         let mut directory = self.0.borrow_mut();
         if let Some(&(end, ..)) = directory.syncing.back().filter(|_| all) {
@@ -139,7 +142,7 @@ impl Disk {
         directory.count_change();
     }
 
-    /// The time of the member, which is ahead of `now` if it has waited for the disk.
+    /// The member's clock, which is ahead of `now` if the member has waited for the disk.
     pub(super) fn pass_to(&self, now: u64) -> u64 {
         let mut directory = self.0.borrow_mut();
         directory.pass_to(now);
@@ -154,14 +157,14 @@ impl Disk {
         self.0.borrow_mut().sync_time = time;
     }
 
-    /// No sync that begins from now on ends before this time.
+    /// No fsync that starts from now on completes before this time.
     pub(super) fn hang_until(&self, time: u64) {
         let mut directory = self.0.borrow_mut();
         directory.busy_until = directory.busy_until.max(time);
     }
 
-    /// The power fails within so many changes and syncs. What the member does after that has no effect. This
-    /// method and the next two are for a simulator of your own.
+    /// Makes the power fail within this many changes and fsyncs. What the member does after that has no
+    /// effect. This method and the next two are for writing your own simulator.
     pub fn fail_after(&self, changes: Option<u64>) {
         self.0.borrow_mut().changes_left = changes;
     }
@@ -171,13 +174,14 @@ impl Disk {
         self.0.borrow().at_cut.is_some()
     }
 
-    /// What a power cut leaves, now or when the power has failed. The seed selects which unsynced changes are kept.
+    /// The disk after a power cut, now or when the power failed. The seed selects which unsynced changes are
+    /// kept.
     #[must_use]
     pub fn after_power_cut(&self, seed: u64) -> Self {
         self.after_cut(Some(&mut Random::new(seed)))
     }
 
-    /// What a power cut leaves; without `random`, only what was synced.
+    /// The disk after a power cut; without `random`, only what was fsynced.
     pub(super) fn after_cut(&self, mut random: Option<&mut Random>) -> Self {
         let directory = self.0.borrow();
         let directory = directory.at_cut.as_deref().unwrap_or(&directory);
@@ -235,7 +239,8 @@ impl Directory {
 }
 
 impl File {
-    /// Any length between the old one and the new one, and of each sector the old or the new bytes.
+    /// A torn file: any length between the old and the new length, and for each sector the old or the new
+    /// bytes.
     fn torn(&self, random: &mut Random) -> Vec<u8> {
         let shorter = self.durable.len().min(self.bytes.len());
         let length =

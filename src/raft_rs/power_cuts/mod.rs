@@ -1,4 +1,5 @@
-//! Cuts the power of members in simulated time, and checks that their log and their state machine lose nothing.
+//! Crash testing: cuts the power of members in simulated time, and checks that their log and state machine
+//! lose nothing.
 //!
 //! Implement [`Subject`] for a member whose files are on a [`Disk`], and call [`check`] in a test:
 //!
@@ -6,17 +7,17 @@
 //! raftring::raft_rs::power_cuts::check::<MyMember>(0..200).unwrap();
 //! ```
 //!
-//! Each seed runs three members, and a fourth that joins, under writes. Messages are lost and late, members pause, disks
-//! hang, and the power fails for one member or for all, at any change of a file.
+//! Each seed runs three members, and a fourth that joins, under writes. Messages are lost and delayed,
+//! members pause, disks hang, and the power fails for one member or for all, at any change to a file.
 //!
-//! | must hold | or else |
+//! | invariant | error |
 //! |---|---|
-//! | the disk has what an ack, a vote or a leader's message promises | [`Broken::Promise`] |
-//! | all members apply the same entries, in order, also after a start | [`Broken::Entry`] |
-//! | they have the same state after the same entry | [`Broken::State`] |
+//! | state is durable before an ack, a vote or a leader's message depends on it | [`Broken::Promise`] |
+//! | all members apply the same entries, in order, also after a restart | [`Broken::Entry`] |
+//! | all members have the same state after the same entry | [`Broken::State`] |
 //! | a term has one leader | [`Broken::Leaders`] |
-//! | when the faults end, all members apply everything that any of them has, and new writes | [`Broken::Stuck`] |
-//! | a member starts from whatever a power cut leaves, and never fails | [`Broken::Member`] |
+//! | once the faults stop, all members apply every entry that any member has applied, and new writes | [`Broken::Stuck`] |
+//! | a member restarts from whatever a power cut leaves, and never fails | [`Broken::Member`] |
 
 mod disk;
 mod random;
@@ -33,33 +34,34 @@ pub use disk::Disk;
 
 use super::Member;
 
-/// The ids of the members with which a cluster begins.
+/// The ids of the initial members of the cluster.
 pub const FIRST_MEMBERS: [u64; 3] = [1, 2, 3];
 
-/// A member that [`check`] can run. Its [`Member::send`] is not called, so a snapshot has the state in its data. It should
-/// take a snapshot and shorten its log every few dozen entries.
+/// A member that [`check`] can run. Its [`Member::send`] is not called, so a snapshot must carry the state in
+/// its data. It should take a snapshot and compact its log every few dozen entries.
 pub trait Subject: Member<Error: Debug> + Sized {
-    /// Starts the member `config.id` from its disk, with `config.applied` set to what its state machine has. If the disk
-    /// has no log, one of the [`FIRST_MEMBERS`] begins it with a snapshot that names these, and any other member with nothing.
+    /// Starts the member `config.id` from its disk, with `config.applied` set to the applied index of its
+    /// state machine. If the disk has no log, one of the [`FIRST_MEMBERS`] bootstraps the log with a snapshot
+    /// that names these members, and any other member starts with an empty log.
     ///
     /// # Errors
-    /// If it cannot start from these files, which fails the check.
+    /// If the member cannot start from these files, which fails the check.
     fn open(config: Config, disk: Disk) -> Result<Self, Self::Error>;
 
-    /// The data of an entry that changes the state, another one for each number.
+    /// The data of an entry that changes the state, different for each number.
     fn write(number: u64) -> Vec<u8>;
 
     /// The state of the state machine, or a hash of it.
     fn state(&self) -> Vec<u8>;
 }
 
-/// What all seeds have done together.
+/// Totals over all seeds.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 #[non_exhaustive]
 pub struct Summary {
     /// Entries that were applied.
     pub entries: u64,
-    /// Starts after a power cut.
+    /// Restarts after a power cut.
     pub power_cuts: u64,
     /// Snapshots that members have installed.
     pub snapshots: u64,
@@ -78,25 +80,27 @@ pub struct Failure {
     pub broken: Broken,
 }
 
-/// What must not happen.
+/// A violated invariant.
 #[derive(Clone, Debug, Eq, PartialEq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Broken {
-    /// A message has left before its promise was on disk. Has its description.
+    /// A message was sent before the state that it acknowledges was durable. Holds a description of the
+    /// message.
     #[error("a power cut would break the promise of {0}: `save` and `saved` must return only after the sync")]
     Promise(String),
-    /// The entry of this index is another one than was applied before, or does not follow the last one.
+    /// The entry at this index differs from the entry that was applied there before, or does not follow the
+    /// last applied entry.
     #[error(
         "entry {0} is out of order, or differs from the one that was applied before: the log has lost entries"
     )]
     Entry(u64),
-    /// Two states after the entry of this index differ.
-    #[error("the states after entry {0} differ: save the applied index together with the state")]
+    /// Two states differ after the entry at this index.
+    #[error("the states after entry {0} differ: persist the applied index together with the state")]
     State(u64),
     /// This term had two leaders.
     #[error("term {0} had two leaders: a vote was lost")]
     Leaders(u64),
-    /// The cluster does not go on. Has the state of its members.
+    /// The cluster makes no progress. Holds the state of its members.
     #[error("the members do not apply all entries although the faults have ended: {0}")]
     Stuck(String),
     /// The error of a member, or a panic.
@@ -104,10 +108,11 @@ pub enum Broken {
     Member(String),
 }
 
-/// Runs a cluster of `S` for each seed. A hundred find a log that lies about its sync.
+/// Runs a cluster of `S` for each seed. A hundred seeds find a log that acknowledges writes before their
+/// fsync.
 ///
 /// # Errors
-/// The first seed that breaks a rule of [this module](self).
+/// The first seed that violates an invariant of [this module](self).
 pub fn check<S: Subject>(seeds: Range<u64>) -> Result<Summary, Failure> {
     let mut summary = Summary::default();
     for seed in seeds {

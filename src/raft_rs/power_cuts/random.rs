@@ -1,4 +1,4 @@
-//! Numbers that follow from a seed, the same in every release.
+//! Seeded random numbers, the same in every release.
 
 /// SplitMix64.
 #[derive(Debug)]

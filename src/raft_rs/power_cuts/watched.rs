@@ -1,4 +1,5 @@
-//! A subject between the loop and its disk: everything that it sends and applies is checked.
+//! A wrapper around the subject, between the loop and its disk, that checks everything the subject sends and
+//! applies.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -33,9 +34,9 @@ pub(super) struct Watched<S> {
     pub(super) applied: u64,
     /// The sent messages, each with the time at which it left.
     pub(super) sent: Vec<(u64, raftpb::Message)>,
-    /// What a start from the synced part of the disk has found lately.
+    /// The state that the most recent trial restart found in the fsynced part of the disk.
     durable: Durable,
-    /// Its election timeout for each term follows from this.
+    /// Determines the member's election timeout in each term.
     seed: u64,
 }
 
@@ -113,7 +114,7 @@ impl<S: Subject> Watched<S> {
 }
 
 impl Durable {
-    /// `entry_term` is that of the entry which an ack names.
+    /// `entry_term` is the term of the entry that an ack names.
     fn has(&self, message: &Message, entry_term: u64) -> bool {
         let has_vote =
             |candidate: u64| (self.term, self.vote) == (message.term, candidate) || self.term > message.term;
@@ -183,7 +184,7 @@ impl<S: Subject> Member for Watched<S> {
     }
 
     fn apply(&mut self, entries: Vec<Entry>) -> Result<(), S::Error> {
-        // It may have counted itself for entries that are not on its disk.
+        // The member may have counted itself for entries that are not on its disk.
         if self.disk.has_failed() {
             return Ok(());
         }

@@ -19,13 +19,13 @@ const MEMBERS: usize = 4;
 const TICK: u64 = 10_000;
 const TIMEOUT: u64 = TICK * ELECTION_TICKS as u64;
 
-/// How long there are faults, and how long the members may take after them.
+/// How long faults are injected, and how long the members may take to recover.
 const FAULTS_END: u64 = 15 * TIMEOUT;
 const END: u64 = FAULTS_END + 100 * TIMEOUT;
 
 enum Event {
     Message(Box<Message>),
-    /// A snapshot has arrived at a member, or not.
+    /// The outcome of sending a snapshot to a member.
     Report(MemberId, SnapshotStatus),
     Tick,
     Synced,
@@ -37,11 +37,11 @@ enum Event {
 struct World<S> {
     seed: u64,
     now: u64,
-    /// By their time and their number, each for the member at an index.
+    /// Ordered by time and sequence number, each with the index of its member.
     events: BTreeMap<(u64, u64), (usize, Event)>,
     count: u64,
     members: Vec<Watched<S>>,
-    /// Nothing reaches a member until then, and nothing leaves it.
+    /// Each member is partitioned until this time.
     cut_until: [u64; MEMBERS],
     history: Rc<RefCell<History>>,
     random: Random,
@@ -130,7 +130,7 @@ impl<S: Subject> World<S> {
         self.now < FAULTS_END
     }
 
-    /// Everything that has waited for a member is its mail, as in an inbox.
+    /// All events that have waited for a member are its input, as in an inbox.
     fn handle(&mut self, at: usize, event: Event) -> Result<(), Broken> {
         let busy_until = self.members[at].disk.pass_to(self.now);
         if busy_until > self.now {
@@ -192,13 +192,13 @@ impl<S: Subject> World<S> {
     fn write(&mut self, at: usize) {
         for _ in 0..=self.random.below(3) {
             self.count += 1;
-            // Without a leader it is refused.
+            // Without a leader the proposal is refused.
             let _ = propose(self.members[at].node(), Vec::new(), S::write(self.count));
         }
         self.soon(2 * self.write_interval, at, Event::Write);
     }
 
-    /// A leader adds the fourth member as a learner, lets it vote, removes a member, or transfers its leadership.
+    /// A leader adds the fourth member as a learner, promotes it, removes a member, or transfers leadership.
     fn change(&mut self, at: usize) {
         if !self.has_faults() {
             return;
@@ -216,7 +216,7 @@ impl<S: Subject> World<S> {
             None => (ConfChangeType::ConfChangeRemoveNode, other),
         };
         let change = ConfChange { r#type: Some(kind as i32), node_id: Some(id), ..ConfChange::default() };
-        // Another one may be under way.
+        // Another change may be in progress.
         let _ = propose_conf_change(node, change);
     }
 
@@ -237,7 +237,7 @@ impl<S: Subject> World<S> {
     fn cut_power(&mut self, at: usize) -> Result<(), Broken> {
         let disk = self.members[at].disk.after_cut(Some(&mut self.random));
         self.history.borrow_mut().summary.power_cuts += 1;
-        // Now and then it fails again while the member starts.
+        // Occasionally the power fails again while the member starts.
         disk.fail_after(self.random.one_in(8).then(|| 1 + self.random.below(4)));
         self.members[at] = self.open(at, disk)?;
         Ok(())

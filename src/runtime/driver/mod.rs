@@ -1,4 +1,4 @@
-//! The interface to the kernel by io_uring or epoll. Nothing above this module knows which.
+//! The interface to the kernel, through io_uring or epoll. Nothing above this module knows which.
 
 mod rent;
 mod ring;

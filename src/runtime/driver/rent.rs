@@ -41,7 +41,8 @@ unsafe impl IoBufMut for ReadSpace {
     unsafe fn set_init(&mut self, _count: usize) {}
 }
 
-/// The most that one write offers: the kernel would copy several MiB at once, which delays other connections by 1 ms.
+/// The largest single write: the kernel would otherwise copy several MiB at once, which delays other
+/// connections.
 const WRITE_BYTES_MAX: usize = 1 << 20;
 
 /// A chain of one slice, lent to the kernel for a `send`.

@@ -44,14 +44,15 @@ pub(super) fn build(entries: u32) -> Result<Runtime<IoUringDriver>, StartError> 
 
 /// Checks that this process may use io_uring.
 pub(crate) fn check() -> Result<(), StartError> {
-    // On a thread of its own: the end of a ring interrupts later system calls of the thread that used it.
+    // On a separate thread: tearing down a ring interrupts later system calls of the thread that used it.
     let checked = thread::Builder::new().spawn(|| until_released(sys::probe_ring, is_out_of_memory));
     let checked = checked.map_err(StartError::System)?.join();
     checked.unwrap_or_else(|_| Err(io::ErrorKind::Other.into())).map_err(unavailable)
 }
 
-/// Repeats `attempt` while something `is_held`, for up to 250 ms: the kernel releases the memory and the sockets of a
-/// closed ring, or of a killed process, some 10 ms later. What is held for longer belongs to another process.
+/// Retries `attempt` while a resource `is_held`, for up to 250 ms: the kernel releases the memory and the
+/// sockets of a closed ring, or of a killed process, asynchronously. A resource that is held for longer
+/// belongs to another process.
 pub(crate) fn until_released<T>(
     attempt: impl Fn() -> io::Result<T>,
     is_held: fn(&io::Error) -> bool,

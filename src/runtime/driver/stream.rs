@@ -25,8 +25,8 @@ pub(crate) struct Stream {
 impl Stream {
     /// `socket` must be connected and blocking. Any descriptor can be polled.
     pub(crate) fn new(socket: std::net::TcpStream) -> io::Result<Self> {
-        // With io_uring reads and writes wait only if the socket blocks. Descriptors that are just polled may
-        // belong to a socket that does not, such as a listener, and stay as they are.
+        // With io_uring, reads and writes wait only if the socket is blocking. Descriptors that are only
+        // polled may belong to a non-blocking socket, such as a listener, and stay as they are.
         if is_legacy() {
             socket.set_nonblocking(true)?;
         }
@@ -35,7 +35,7 @@ impl Stream {
         Ok(Self { descriptor, socket, iovecs: Vec::new() })
     }
 
-    /// A socket does not block while it connects.
+    /// Restores the blocking mode: a socket is non-blocking while it connects.
     pub(crate) fn end_connecting(&self) -> io::Result<()> {
         if is_legacy() { Ok(()) } else { SockRef::from(self).set_nonblocking(false) }
     }
@@ -59,7 +59,8 @@ impl Stream {
         (result, space.block)
     }
 
-    /// Writes as much of the chain as the kernel accepts. Each layer of futures would have room for an unboxed one.
+    /// Writes as much of the chain as the kernel accepts. The chain is boxed, because each layer of futures
+    /// would otherwise reserve space for it.
     pub(crate) async fn write(&mut self, chain: Box<Chain>) -> (io::Result<usize>, Box<Chain>) {
         if chain.slices().len() == 1 {
             let (result, single) = self.socket.write(Single(chain)).await;
@@ -80,7 +81,7 @@ impl AsFd for Stream {
 }
 
 impl Drop for Stream {
-    /// Runs before `socket` is closed. Its number may refer to another one afterwards.
+    /// Runs before `socket` is closed. Afterwards the descriptor number may refer to another socket.
     fn drop(&mut self) {
         self.descriptor.0.replace(None);
     }

@@ -1,5 +1,5 @@
-//! What one stream has sent. It is counted under the encoder's lock and added to the metrics by the peer's tick, because all
-//! cores share those.
+//! The send counters of one stream. They are updated under the encoder's lock, and the peer's tick adds them
+//! to the metrics, which all cores share.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -57,7 +57,7 @@ impl Meter {
         self.encoded_at.get_or_insert(now);
     }
 
-    /// A write of this begins.
+    /// A write of `flushed` begins.
     pub(super) fn leaves(&mut self, flushed: &Flushed, now: Instant) {
         let messages = flushed.messages.total();
         self.began = Some(now);
@@ -69,7 +69,7 @@ impl Meter {
         }
     }
 
-    /// The kernel has taken all of it.
+    /// The kernel has accepted all of `flushed`.
     pub(super) fn written(&mut self, flushed: &Flushed, now: Instant) {
         let messages = flushed.messages.total();
         if messages == 0 {

@@ -12,12 +12,13 @@ use crate::proto::codec::stream::Decoding;
 use crate::proto::codec::{Batch, DecodeError, Decoded, FrameLimits};
 use crate::raftpb::Entry;
 
-/// A frame may exceed `FrameLimits::frame_bytes_max` by what is around its messages.
+/// A frame may exceed `FrameLimits::frame_bytes_max` by the framing around its messages.
 const FRAME_OVERHEAD_MAX: usize = 64;
 
 /// Decodes the frames of a link.
 ///
-/// Units: a frame; of an append or a run its head, and then each entry or message; of a skipped frame any part.
+/// Units: a whole frame; for an append or a run, its head and then each entry or message; for a skipped
+/// frame, any part.
 #[derive(Clone, Debug)]
 pub struct LinkDecoder {
     local: MemberId,
@@ -26,13 +27,13 @@ pub struct LinkDecoder {
     pub(super) inside: Inside,
 }
 
-/// The frame that is partly decoded, with the number of bytes left of it.
+/// The partly decoded frame, with its remaining bytes.
 #[derive(Clone, Debug, Default)]
 pub(super) enum Inside {
     #[default]
     None,
     Append(Append),
-    /// The head is that of the next message, apart from its commit index.
+    /// The head of the next message, apart from its commit index.
     Run(usize, AppendHead),
     Skipped(usize),
 }
@@ -66,7 +67,7 @@ impl LinkDecoder {
     /// As [`Decoder::decode_to`](crate::proto::codec::Decoder::decode_to).
     ///
     /// # Errors
-    /// See there.
+    /// As for that method.
     pub fn decode(&mut self, bytes: &Bytes, out: &mut Batch) -> Result<LinkDecoded, DecodeError> {
         let mut step = Decoding::new(bytes, out);
         let mut result = LinkDecoded::default();
@@ -233,7 +234,7 @@ impl LinkDecoder {
             }
             self.limits.check_entries(entries.len() as u64 + 1)?;
             if entries.is_empty() {
-                // The exact number, if all have the same size.
+                // The exact number, if all entries have the same size.
                 entries.reserve_exact(append.left.min(front.len()) / unit);
             }
             let [head, term] = integers(front);

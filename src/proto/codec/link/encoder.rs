@@ -15,7 +15,7 @@ use crate::proto::codec::varint::FieldWriter;
 use crate::proto::codec::{Dialect, SPARE_MAX, Sink};
 use crate::raftpb::{Entry, Message};
 
-/// Maximum size of data in a run of appends: with everything around it, it fits the minimum space of a sink.
+/// Maximum size of data in a run of appends: with its framing, it fits the minimum space of a sink.
 const DATA_MAX: usize = SPARE_MAX - 128;
 
 /// The longest message of a run.
@@ -60,7 +60,7 @@ impl LinkEncoder {
         HEAD_BYTES + GROUP_BYTES + put_message(front, message, Dialect::V3_7, sink)
     }
 
-    /// Writes a heartbeat, which the receiver answers with an echo.
+    /// Writes a heartbeat, which the receiver echoes.
     pub fn encode_link_heartbeat(&self, sink: &mut impl Sink) -> usize {
         sink.put_slice(&frame_head(HEARTBEAT, 0, 0));
         HEAD_BYTES
@@ -72,7 +72,7 @@ impl LinkEncoder {
         HEAD_BYTES
     }
 
-    /// Writes the last frame; `reason` is empty for an orderly end.
+    /// Writes the last frame; `reason` is empty for a graceful close.
     pub fn encode_end(&self, reason: &str, sink: &mut impl Sink) -> usize {
         let mut frame = Vec::new();
         write_end(&mut frame, reason);
@@ -85,8 +85,9 @@ impl LinkEncoder {
         matches!(&message.entries[..], [entry] if is_small::<S>(entry))
     }
 
-    /// Encodes the appends at the front of `run` that continue the first one and have one entry with a few hundred
-    /// bytes of data at most. It may encode none; use [`LinkEncoder::encode`] for other messages.
+    /// Encodes the appends at the front of `run` that continue the first append and have a single entry with
+    /// at most a few hundred bytes of data. It may encode none; use [`LinkEncoder::encode`] for other
+    /// messages.
     pub fn encode_run<M: Borrow<Message>, S: Sink>(&self, run: &[M], sink: &mut S) -> EncodedRun {
         let mut done = EncodedRun::default();
         while let Some(frame) = self.put_run(&run[done.messages..], sink) {
@@ -96,7 +97,7 @@ impl LinkEncoder {
         done
     }
 
-    /// Writes one frame, as long as the sink's current piece at most.
+    /// Writes one frame, no longer than the sink's current piece.
     fn put_run<M: Borrow<Message>, S: Sink>(&self, run: &[M], sink: &mut S) -> Option<EncodedRun> {
         let first = run.first()?.borrow();
         let (term, first_index) = (first.term?, first.index?);
@@ -130,7 +131,7 @@ impl LinkEncoder {
     }
 }
 
-/// The data of `message`, and how far its commit index is behind its own, if a run can continue with it.
+/// The data of `message`, and how far its commit index lags its index, if a run can continue with it.
 #[inline(always)]
 fn next_of_run<'a, S: Sink>(message: &'a Message, head: &AppendHead) -> Option<(&'a Bytes, i32)> {
     let [entry] = &message.entries[..] else { return None };

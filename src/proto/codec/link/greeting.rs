@@ -1,25 +1,25 @@
-//! The first frame of each direction, and the last one.
+//! The first and the last frame of each direction.
 
 use super::{END, GREETING_BYTES_MAX, HEAD_BYTES, HELLO, frame_front, frame_head, integers, size_at};
 use crate::proto::codec::DecodeError;
 
-/// What the members tell each other before anything else.
+/// The first frame that each member sends on a link.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Hello {
-    /// A random number that the sender's transport has chosen when it started.
+    /// A random number that the sender's transport chose at startup.
     pub start: u64,
-    /// How many links of this kind were up at the sender with this receiver since then.
+    /// How many links of this kind the sender has had with this receiver since startup.
     pub links: u64,
-    /// Extensions that the sender has.
+    /// The extensions that the sender supports.
     pub features: u64,
 }
 
 /// The first frame of the other member.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum Greeting {
-    /// It agrees to the link.
+    /// The member agrees to the link.
     Hello(Hello),
-    /// It ends the link, with this reason.
+    /// The member closes the link, with this reason.
     End(String),
 }
 
@@ -43,7 +43,7 @@ pub fn write_end(out: &mut Vec<u8>, reason: &str) {
 /// The first frame of a connection and its size, when all of it has arrived.
 ///
 /// # Errors
-/// If it is neither a hello nor an `end`, or has an invalid size.
+/// If the frame is neither a hello nor an `end`, or has an invalid size.
 pub fn parse_greeting(front: &[u8]) -> Result<Option<(Greeting, usize)>, DecodeError> {
     let (Some(size), Some(&kind)) = (size_at(front), front.get(4)) else { return Ok(None) };
     let sizes = match kind {

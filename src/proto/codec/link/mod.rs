@@ -23,7 +23,7 @@ const GROUP_BYTES: usize = 8;
 const APPEND_BYTES: usize = GROUP_BYTES + 32;
 const RUN_BYTES: usize = GROUP_BYTES + 16;
 
-/// What precedes the data of an entry, and that of a message of a run.
+/// The prefix before an entry's data, and before the data of a message in a run.
 const ENTRY_BYTES: usize = 16;
 const RUN_MESSAGE_BYTES: usize = 8;
 
@@ -41,10 +41,10 @@ const END: u8 = 6;
 /// Frames of this and later types are skipped.
 const SKIPPED: u8 = 128;
 
-/// The feature of a hello: messages of groups other than 0 are received.
+/// A feature bit of a hello: the sender accepts messages of groups other than 0.
 pub const GROUPS: u64 = 1;
 
-/// In an entry of an append: it has data.
+/// A flag of an entry in an append: the entry has data.
 const HAS_DATA: u8 = 1;
 
 /// The head of a frame. A size that does not fit is larger than every receiver allows.

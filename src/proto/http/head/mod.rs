@@ -79,7 +79,8 @@ pub enum HeadError {
     /// `Transfer-Encoding` is not exactly `chunked`.
     #[error("Transfer-Encoding is not exactly chunked")]
     TransferEncoding,
-    /// Both of them: implementations could disagree on where the body ends and the next request begins.
+    /// Both `Content-Length` and `Transfer-Encoding` are set: implementations could disagree on where the
+    /// body ends and the next request begins.
     #[error("both Content-Length and Transfer-Encoding")]
     LengthAndChunked,
     /// An HTTP/1.0 request with a chunked body.
@@ -107,8 +108,8 @@ pub enum HeadError {
 }
 
 impl HeadError {
-    /// True if the other end does not speak HTTP: close the connection without a response. TLS clients get one, because
-    /// they recognise it.
+    /// True if the other end does not speak HTTP: close the connection without a response. TLS clients do get
+    /// a response, because they recognise it.
     pub const fn is_silent(self) -> bool {
         matches!(self, Self::NotHttp)
     }

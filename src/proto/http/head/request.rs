@@ -29,9 +29,9 @@ pub struct RequestHead<'a> {
 /// What a client expects of the connection, beyond the response.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub struct RequestOptions {
-    /// It may wait for `100 Continue` before it sends the body.
+    /// The client may wait for `100 Continue` before it sends the body.
     pub expects_continue: bool,
-    /// It offers a [link](crate::proto::link).
+    /// The client offers a [link](crate::proto::link).
     pub link: bool,
 }
 

@@ -21,10 +21,10 @@ pub struct ResponseHead<'a> {
     pub echoes: bool,
 }
 
-/// The server's answer to the offer of a [link](crate::proto::link).
+/// The server's response to the offer of a [link](crate::proto::link).
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum LinkAnswer {
-    /// None: the response is that of an etcd stream.
+    /// The offer was ignored: the response starts an etcd stream.
     Stream,
     /// Frames follow the head in both directions.
     Confirmed,
