@@ -18,6 +18,8 @@
 #   perf/run.sh push|rtt|load|floor    a single run, with flags of its own
 #   perf/run.sh snapshot               a snapshot of 4 GiB: speed, memory, latency of heartbeats
 #   perf/run.sh black-hole             the effect of one unresponsive follower on seven others
+#   perf/run.sh member                 raftring-member as a library beside dragonboat and hashicorp/raft, with 3, 5 and 9
+#                                      members (16 minutes); `--quick` takes a minute, `--commit 03b039b` adds that commit
 #   perf/run.sh servers                three raft servers compared with three etcd members
 #   perf/run.sh servers --member       raftring-member and openraft beside them, with all clients at the leader
 #   perf/run.sh servers --slow-disk    the same servers, with each sync 1 ms slower; also behind --member
@@ -141,6 +143,61 @@ compare_servers() {
     exec "$target/go-writes" "$@"
 }
 
+# Prints the values of this flag, one a line.
+values_of() {
+    printf '%s' "$arguments" | sed -n "s/^$1=//p; /^$1\$/{n;p;}"
+}
+
+# Builds today's load program with the raftring-member of this commit, and with today's dependencies and profiles.
+build_load_of() {
+    if ! hash=$(git -C "$root" rev-parse --quiet --verify --short "$1^{commit}"); then
+        say "this checkout has no commit $1: check the name, or run git fetch --unshallow"
+        exit 2
+    fi
+    source=$target/member-commits/$hash
+    mkdir -p "$source"
+    git -C "$root" archive "$hash" | tar -x -C "$source"
+    load=$source/member/bench/earlier-load
+    mkdir -p "$load"
+    ln -sfn "$root/member/bench/load/src" "$load/src"
+    cp "$root/member/Cargo.lock" "$load/"
+    {
+        sed "s/^name = .*/name = \"raftring-member-load-$hash\"/" "$root/member/bench/load/Cargo.toml"
+        echo '[workspace]'
+        sed -n '/^\[profile\./,$p' "$root/member/Cargo.toml"
+    } >"$load/Cargo.toml"
+    build --manifest-path "$load/Cargo.toml"
+}
+
+# Compares raftring-member with other libraries. Flags as in `perf/run.sh member --help`.
+compare_libraries() {
+    # The driver sleeps during a measurement, so it is not worth optimising.
+    (cd "$root" && cargo build --package raftring-perf --no-default-features)
+    program=$target/debug/raftring-perf
+    if has --help || has -h; then exec "$program" member --help; fi
+    build --manifest-path member/bench/load/Cargo.toml
+    set -- --program "member=$programs/raftring-member-load" --program "floor=$programs/raftring-member-load" "$@"
+    for commit in $(values_of --commit | tr , '\n'); do
+        build_load_of "$commit"
+        set -- --program "$commit=$programs/raftring-member-load-$hash" "$@"
+    done
+    if has --systems && ! values_of --systems | grep -qE 'dragonboat|hashicorp'; then
+        : # Nothing needs Go.
+    elif ! command -v go >/dev/null 2>&1; then
+        say "Go is not installed, so dragonboat and hashicorp/raft are SKIPPED: install Go to compare"
+    elif build_go go-libraries go-libraries .; then
+        set -- --program "dragonboat=$target/go-libraries" --program "hashicorp=$target/go-libraries" "$@"
+    else
+        say "go-libraries did not build, so dragonboat and hashicorp/raft are SKIPPED: see the error above"
+    fi
+    has --dir || set -- --dir "$target" "$@"
+    exec "$program" member --build "$profile" "$@"
+}
+
+if [ "${1-}" = member ]; then
+    shift
+    compare_libraries "$@"
+fi
 if [ "${1-}" = servers ]; then
     shift
     compare_servers "$@"

@@ -20,7 +20,7 @@ pub fn default_cores() -> &'static str {
 }
 
 /// The CPUs that this process may use, in their order.
-fn allowed() -> Result<Vec<usize>> {
+pub(crate) fn allowed() -> Result<Vec<usize>> {
     let allowed = sched_getaffinity(None).context("cannot ask which cores this process may use")?;
     Ok((0..CpuSet::MAX_CPU).filter(|&core| allowed.is_set(core)).collect())
 }

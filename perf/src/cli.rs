@@ -12,6 +12,7 @@ use raftring::{CoresConfig, Driver, Spin};
 use crate::affinity::{self, default_cores};
 use crate::measure::floor::link::Wait;
 use crate::measure::plan::{Host, Mode, Pace, Plan, Receive, Sending, WINDOW};
+use crate::member::MemberArgs;
 use crate::quantity::{count, duration, mebibytes, rate, size, size_in_memory};
 use crate::results::export::Files;
 use crate::results::report::OWN_NAME;
@@ -66,6 +67,8 @@ pub enum Command {
     Goals(TurnsArgs),
     /// Compares TLS with plain TCP, and with competitors over TLS.
     Tls(TurnsArgs),
+    /// Measures durable writes and linearizable reads of raftring-member beside dragonboat and hashicorp/raft.
+    Member(MemberArgs),
 }
 
 /// The flags of every load. Competitors take the same.

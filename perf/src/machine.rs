@@ -91,6 +91,11 @@ fn own_ns() -> u64 {
     cpu_ns() + process_ns(&stat, CHILDREN)
 }
 
+/// The CPU time of a running process and of its children that have ended, in nanoseconds.
+pub(crate) fn cpu_ns_of(pid: u32) -> u64 {
+    process_ns(&fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default(), WITH_CHILDREN)
+}
+
 /// The CPU time of all processes, and what other guests took of these CPUs. `None` where processes are hidden, as in a container.
 fn used(cores: &[usize]) -> Option<u64> {
     fs::read_to_string("/proc/2/comm").ok().filter(|name| name == "kthreadd\n")?;

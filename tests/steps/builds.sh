@@ -56,6 +56,8 @@ step_go() {
         return
     fi
     for module in perf/rivals/*/go.mod; do
+        # Compiling dragonboat takes two minutes of CPU time, so only `--all` vets it.
+        [[ $all = 1 || $module != */go-libraries/* ]] || continue
         step "${module%/go.mod}" test_go "${module%/go.mod}"
     done
 }

@@ -5,8 +5,9 @@ use std::collections::HashSet;
 use crate::source::{File, Tree};
 
 /// Folders of packages below the root.
-const PACKAGES: [&[&str]; 12] = [
+const PACKAGES: [&[&str]; 13] = [
     &["benches", "raft_group"],
+    &["member", "bench", "load"],
     &["member", "bench"],
     &["member", "faults"],
     &["member"],

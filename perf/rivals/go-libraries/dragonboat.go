@@ -1,0 +1,114 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log"
+	"os"
+	"runtime"
+	"syscall"
+
+	"github.com/lni/dragonboat/v4"
+	"github.com/lni/dragonboat/v4/client"
+	"github.com/lni/dragonboat/v4/config"
+	"github.com/lni/dragonboat/v4/plugin/tan"
+	sm "github.com/lni/dragonboat/v4/statemachine"
+)
+
+const shard = 1
+
+// The default queues refuse more than 2,048 writes in flight.
+const softSettings = `{"IncomingProposalQueueLength": 16384, "IncomingReadIndexQueueLength": 16384}`
+
+type dragonboatMember struct {
+	host    *dragonboat.NodeHost
+	session *client.Session
+	id      uint64
+}
+
+func startDragonboat(state *sum, number int, addresses []string) system {
+	// dragonboat reads this file before main starts, so the program writes it and starts again.
+	const settings = "dragonboat-soft-settings.json"
+	if _, err := os.Stat(settings); err != nil {
+		check(os.WriteFile(settings, []byte(softSettings), 0o600))
+		check(syscall.Exec(must(os.Executable()), os.Args, os.Environ()))
+	}
+	// The defaults are for many groups. One group needs one worker of each kind.
+	expert := config.GetDefaultExpertConfig()
+	expert.Engine = config.EngineConfig{ExecShards: 1, CommitShards: 1, ApplyShards: 1, SnapshotShards: 1, CloseShards: 1}
+	expert.LogDB.Shards = 1
+	expert.LogDBFactory = tan.Factory
+	host := must(dragonboat.NewNodeHost(config.NodeHostConfig{
+		NodeHostDir: "data", RTTMillisecond: 100, RaftAddress: addresses[number], Expert: expert,
+	}))
+	members, id := map[uint64]string{}, uint64(number+1)
+	for n, address := range addresses {
+		members[uint64(n+1)] = address
+	}
+	machine := func(_, _ uint64) sm.IConcurrentStateMachine { return dragonboatSum{state} }
+	check(host.StartConcurrentReplica(members, false, machine, config.Config{
+		ReplicaID: id, ShardID: shard, ElectionRTT: 10, HeartbeatRTT: 1, CheckQuorum: true, PreVote: true,
+	}))
+	return &dragonboatMember{host, host.GetNoOPSession(shard), id}
+}
+
+func (m *dragonboatMember) about() string {
+	return fmt.Sprintf("dragonboat %s with its log tan, %s, GOGC=%d",
+		version("github.com/lni/dragonboat/v4"), runtime.Version(), gcPercent)
+}
+
+func (m *dragonboatMember) leads() bool {
+	leader, _, isKnown, _ := m.host.GetLeaderID(shard)
+	return isKnown && leader == m.id
+}
+
+func (m *dragonboatMember) begin(data []byte) any {
+	if data == nil {
+		return must(m.host.ReadIndex(shard, callTimeout))
+	}
+	return must(m.host.Propose(m.session, data, callTimeout))
+}
+
+func (m *dragonboatMember) wait(call any, isRead bool) uint64 {
+	request := call.(*dragonboat.RequestState)
+	defer request.Release()
+	result := <-request.AppliedC()
+	if !result.Completed() {
+		log.Fatalf("a call failed: %+v", result)
+	}
+	if isRead {
+		return must(m.host.ReadLocalNode(request, nil)).(uint64)
+	}
+	return result.GetResult().Value
+}
+
+func (m *dragonboatMember) compact(keep uint64) error {
+	limit, cancel := context.WithTimeout(context.Background(), callTimeout)
+	defer cancel()
+	option := dragonboat.SnapshotOption{OverrideCompactionOverhead: true, CompactionOverhead: keep}
+	_, err := m.host.SyncRequestSnapshot(limit, shard, option)
+	return err
+}
+
+// dragonboatSum applies batches, and goes on during a snapshot.
+type dragonboatSum struct{ *sum }
+
+func (s dragonboatSum) Update(entries []sm.Entry) ([]sm.Entry, error) {
+	for n := range entries {
+		entries[n].Result.Value = s.add(entries[n].Cmd)
+	}
+	return entries, nil
+}
+
+func (s dragonboatSum) Lookup(any) (any, error)       { return s.bytes.Load(), nil }
+func (s dragonboatSum) PrepareSnapshot() (any, error) { return frozen(s.bytes.Load()), nil }
+func (s dragonboatSum) Close() error                  { return nil }
+
+func (s dragonboatSum) SaveSnapshot(state any, to io.Writer, _ sm.ISnapshotFileCollection, _ <-chan struct{}) error {
+	return state.(frozen).write(to)
+}
+
+func (s dragonboatSum) RecoverFromSnapshot(from io.Reader, _ []sm.SnapshotFile, _ <-chan struct{}) error {
+	return s.restore(from)
+}

@@ -1,0 +1,113 @@
+// go-libraries is one process of a cluster that `perf/run.sh member` measures:
+//
+//	go-libraries dragonboat|hashicorp NUMBER ADDRESS...
+//
+// perf/src/member/cluster.rs describes its requests and responses.
+package main
+
+import (
+	"bufio"
+	"fmt"
+	"log"
+	"os"
+	"runtime/debug"
+	"slices"
+	"strconv"
+	"time"
+
+	hdr "github.com/HdrHistogram/hdrhistogram-go"
+)
+
+const (
+	// A larger heap than with the default of 100, and less time in the garbage collector.
+	gcPercent   = 400
+	callTimeout = 10 * time.Second
+)
+
+// system is a library, as one process of the cluster sees it.
+type system interface {
+	about() string
+	leads() bool
+	// begin starts a write, or a linearizable read if data is nil.
+	begin(data []byte) (call any)
+	// wait returns the state after the call.
+	wait(call any, isRead bool) uint64
+	// compact takes a snapshot, and deletes all but the last entries of the log.
+	compact(keep uint64) error
+}
+
+func check(err error) {
+	if err != nil {
+		log.Fatal(err)
+	}
+}
+
+func must[T any](value T, err error) T {
+	check(err)
+	return value
+}
+
+// version returns the version of a module in this program.
+func version(path string) string {
+	info, _ := debug.ReadBuildInfo()
+	return info.Deps[slices.IndexFunc(info.Deps, func(m *debug.Module) bool { return m.Path == path })].Version
+}
+
+func main() {
+	starts := map[string]func(*sum, int, []string) system{"dragonboat": startDragonboat, "hashicorp": startHashicorp}
+	if len(os.Args) < 4 || starts[os.Args[1]] == nil {
+		log.Fatal("this program is started by `perf/run.sh member`")
+	}
+	debug.SetGCPercent(gcPercent)
+	state := newSum()
+	s := starts[os.Args[1]](state, must(strconv.Atoi(os.Args[2])), os.Args[3:])
+	go state.compactWhenDue(s)
+	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
+		if in.Text() == "status" {
+			fmt.Printf("leads=%t applied=%d about=%s\n", s.leads(), state.bytes.Load(), s.about())
+			continue
+		}
+		var mode string
+		var inFlight, size int
+		var warmup, duration time.Duration
+		must(fmt.Sscan(in.Text(), &mode, &inFlight, &size, &warmup, &duration))
+		var data []byte
+		if mode == "write" {
+			data = slices.Repeat([]byte{7}, size)
+		}
+		load(s, state, inFlight, data, warmup*time.Microsecond, duration*time.Microsecond)
+	}
+}
+
+// load keeps inFlight calls open, and measures as member/bench/load does.
+func load(s system, state *sum, inFlight int, data []byte, warmup, duration time.Duration) {
+	latencies, expected := hdr.New(1, int64(time.Minute), 3), state.bytes.Load()
+	calls, began, start := make([]any, inFlight), make([]time.Duration, inFlight), time.Now()
+	for n := range calls {
+		began[n], calls[n] = time.Since(start), s.begin(data)
+	}
+	var since time.Duration
+	var snapshots uint64
+	stopped := false
+	for n := 0; calls[n] != nil; n = (n + 1) % inFlight {
+		if expected += uint64(len(data)); s.wait(calls[n], data == nil) != expected {
+			log.Fatal("a write was lost, repeated or reordered")
+		}
+		now := time.Since(start)
+		switch {
+		case stopped || now < warmup:
+		case since == 0:
+			fmt.Println("measuring")
+			since, snapshots = now, state.snapshots.Load()
+		default:
+			check(latencies.RecordValue(int64(now - began[n])))
+			if stopped = now-since >= duration; stopped {
+				fmt.Printf("calls=%d elapsed_ns=%d p50_ns=%d p99_ns=%d snapshots=%d\n", latencies.TotalCount(), now-since,
+					latencies.ValueAtPercentile(50), latencies.ValueAtPercentile(99), state.snapshots.Load()-snapshots)
+			}
+		}
+		if calls[n] = nil; !stopped {
+			began[n], calls[n] = now, s.begin(data)
+		}
+	}
+}

@@ -1,0 +1,112 @@
+//! Measures raftring-member as a library, beside other libraries and the floor of the disk.
+//!
+//! Each round starts a cluster of every system, and runs each load on one after another while the others are idle.
+
+mod args;
+mod cluster;
+mod table;
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::time::Instant;
+
+use anyhow::{Result, ensure};
+
+pub use self::args::MemberArgs;
+use self::args::{FLOOR, System};
+use self::cluster::Cluster;
+use self::table::Case;
+use crate::affinity;
+use crate::machine::Machine;
+use crate::measure::scratch::Scratch;
+use crate::output::Output;
+use crate::progress::Progress;
+use crate::results::origin::Origin;
+
+/// `f_type` of tmpfs in statfs(2).
+const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
+
+/// Prints a `RESULT` line for each run, and then the medians.
+///
+/// # Errors
+/// If a cluster does not start. A failed run does not stop the others, and is an error at the end.
+pub fn run(args: &MemberArgs, progress: &Progress) -> Result<()> {
+    let (systems, cores, scratch) = (args.systems()?, affinity::allowed()?, Scratch::new(&args.dir)?);
+    let cases = cases(args, &systems);
+    ensure!(!cases.is_empty(), "the floor has no reads: add a system, or a load of writes");
+    let (mut out, began) = (Output::standard(), Instant::now());
+    let (mut runs, mut failed, mut abouts) = (Vec::new(), 0, BTreeMap::new());
+    for of_size in cases.chunk_by(|a, b| a.members == b.members) {
+        for round in 0..args.rounds() {
+            let start = |system: &System| {
+                let dir = scratch.path().join(system.name.replace('/', "-"));
+                anyhow::Ok((system.name.clone(), Cluster::start(system, of_size[0].members, dir)?))
+            };
+            let mut clusters: BTreeMap<_, _> = systems.iter().map(start).collect::<Result<_>>()?;
+            for (name, cluster) in &mut clusters {
+                cluster.settle().map_err(|error| error.context(format!("{name} does not start")))?;
+                abouts.extend(cluster.about.clone().map(|about| (name.clone(), about)));
+            }
+            for case in interleave(of_size, round) {
+                progress.step(
+                    runs.len() + failed,
+                    cases.len() * args.rounds(),
+                    began.elapsed(),
+                    &case.to_string(),
+                );
+                let cluster = clusters.get_mut(case.system).expect("every system has a cluster");
+                let outcome = cluster.measure(case.load, args.duration(), &cores);
+                progress.clear();
+                match outcome {
+                    Ok(run) => {
+                        table::print_result(&mut out, case, round + 1, run)?;
+                        runs.push((case, run));
+                    }
+                    Err(error) => {
+                        writeln!(out, "FAILED: {case}: {error:#}")?;
+                        failed += 1;
+                        clusters.remove(case.system);
+                        let system = systems.iter().find(|system| system.name == case.system);
+                        clusters.extend(system.map(start).transpose()?);
+                    }
+                }
+            }
+        }
+    }
+    table::print(&mut out, &cases, &runs)?;
+    let origin = Origin { build: args.build.clone(), ..Machine::watch(&cores).origin(None) };
+    writeln!(out, "Rounds: {} of {:?}, interleaved. {}", args.rounds(), args.duration(), origin.machine())?;
+    writeln!(out, "{}", origin.software())?;
+    abouts.values().try_for_each(|about| writeln!(out, "{about}"))?;
+    writeln!(out, "Each library takes a snapshot and compacts its log after 64 MiB of writes.")?;
+    if rustix::fs::statfs(scratch.path())?.f_type == TMPFS_MAGIC {
+        writeln!(out, "{} is in memory, so no write was durable: give --dir on a disk.", args.dir.display())?;
+    }
+    out.end()?;
+    ensure!(failed == 0, "{failed} of the runs failed: see the lines with FAILED");
+    Ok(())
+}
+
+/// The rows of the table.
+fn cases<'a>(args: &MemberArgs, systems: &'a [System]) -> Vec<Case<'a>> {
+    let mut cases = Vec::new();
+    for &members in args.members() {
+        for load in args.loads(members) {
+            let able = systems.iter().filter(|system| load.size.is_some() || system.name != FLOOR);
+            cases.extend(able.map(|system| Case { members, load, system: &system.name }));
+        }
+    }
+    cases
+}
+
+/// The order of a round. Another system is the first in each round, and they follow each other in alternating direction.
+fn interleave<'a>(cases: &[Case<'a>], round: usize) -> Vec<Case<'a>> {
+    let mut order = cases.to_vec();
+    for of_load in order.chunk_by_mut(|a, b| a.load == b.load) {
+        of_load.rotate_left(round % of_load.len());
+        if round % 2 == 1 {
+            of_load[1..].reverse();
+        }
+    }
+    order
+}

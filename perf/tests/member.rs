@@ -1,0 +1,76 @@
+//! `raftring-perf member`, with a script in place of the libraries. `tests/run.sh member_load` runs the real load program.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::process::Command;
+
+/// Process 1 leads. It reports 100 calls for each one in flight, or 50 as `slow`. As `broken` it fails at writes.
+const PROGRAM: &str = r#"#!/bin/sh
+while read -r mode in_flight rest; do
+    case $mode-$1-$2 in
+    status-*-1) echo "leads=true applied=0 about=$1 with $(($# - 2)) members" ;;
+    status-*) echo "leads=false applied=0 about=$1 with $(($# - 2)) members" ;;
+    write-broken-1) echo "the disk is full" >&2 && exit 1 ;;
+    *-1)
+        [ "$1" = slow ] && calls=$((in_flight * 50)) || calls=$((in_flight * 100))
+        printf 'measuring\ncalls=%d elapsed_ns=500000000 p50_ns=1500000 p99_ns=20000000 snapshots=1\n' $calls
+        ;;
+    *) exit 1 ;;
+    esac
+done
+"#;
+
+/// One test, because a script cannot be executed while a child of another thread has it open for writing.
+#[test]
+fn systems_are_interleaved_and_compared_and_failures_are_reported() {
+    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("member-{}", std::process::id()));
+    let program = dir.join("program");
+    fs::create_dir_all(&dir).expect("a directory");
+    fs::write(&program, PROGRAM).expect("a file");
+    fs::set_permissions(&program, fs::Permissions::from_mode(0o755)).expect("its own file");
+    let run = |flags: &str| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_raftring-perf"));
+        command.arg("member").args(flags.split(' ')).current_dir(&dir);
+        command.args(["floor", "slow", "broken", "member"].map(|name| format!("--program={name}=program")));
+        let output = command.output().expect("it starts");
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("it is text");
+        (
+            output.status.success(),
+            text.split(' ').filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" "),
+        )
+    };
+
+    let (is_ok, text) = run("--members 3 --loads 4x1KiB,2xread --rounds 2 --systems member,slow,floor");
+    assert!(is_ok, "{text}");
+    let order: Vec<_> =
+        text.lines().filter_map(|line| line.strip_prefix("RESULT impl=")?.split(' ').next()).collect();
+    assert_eq!(order.join(" "), "member slow floor member slow slow member floor slow member");
+    for expected in [
+        "RESULT impl=slow mode=write members=3 in_flight=4 size=1024 round=2 calls_per_s=400 p50_us=1500.0 p99_us=20000.0 ",
+        "3 members, 4 x 1 KiB writes/s",
+        "\n member 800 [800..800] 1.50 ~20.0 ",
+        "\n slow 200 [200..200] 1.50 ~20.0 ",
+        " 2.00 x\n",
+        "\nslow with 3 members\n",
+    ] {
+        assert!(text.contains(expected), "{expected}: {text}");
+    }
+
+    let (is_ok, text) = run("--quick --members 5 --loads 1x16,1xread --systems broken");
+    assert!(
+        !is_ok
+            && text.contains("FAILED: broken, 5 members, 1 x 16 B: a process has exited: the disk is full"),
+        "{text}"
+    );
+    assert!(text.contains("RESULT impl=broken mode=read members=5"), "{text}");
+
+    for (flags, cure) in
+        [("--systems etcd", "choose from member,"), ("--loads 128", "128x256"), ("--loads 0x1", "give 1 to")]
+    {
+        let (is_ok, text) = run(flags);
+        assert!(!is_ok && text.contains(cure), "{flags}: {text}");
+    }
+    assert_eq!(fs::read_dir(&dir).expect("it exists").count(), 1, "data directories are left");
+    fs::remove_dir_all(&dir).expect("its own directory");
+}
