@@ -36,7 +36,7 @@ long_steps() {
     in_background features member_features rustdoc models fuzz_targets packages go build_etcd
     run long_tests long_member variants
     finish_background
-    run member_load faults etcd dependencies
+    run member_load deployment faults etcd dependencies
     [ "${RAFTRING_FUZZ:-0}" != 1 ] || run fuzz
 }
 

@@ -33,9 +33,9 @@ unshare --net --mount --pid --fork --mount-proc true 2>/dev/null || missing "the
 unshare --net sh -c 'ip link add v0 type veth peer name v1 && tc qdisc add dev v0 root tbf rate 1mbit burst 16k limit 16k &&
     nft add table faults' 2>/dev/null || missing "a kernel with veth, tbf and nftables"
 
-# With an example selected, cargo resolves features as `cargo test` does, and reuses what that has built.
+# With an example and the service selected, cargo resolves features as `cargo test` does, and reuses what that has built.
 cargo build --quiet --locked --manifest-path "$here/../Cargo.toml" --target-dir "$target" --features tls-ring,tracing \
-    --package raftring-member --example map --package raftring-faults-server --bin raftring-faults-server
+    --package raftring-member --example map --package raftring-service --package raftring-faults-server --bin raftring-faults-server
 mkdir -p "$output"
 cp --remove-destination "$target/debug/raftring-faults-server" "$output/server"
 cc -O -Wall -shared -fPIC -o "$output/disk.so" "$here/disk.c"

@@ -37,14 +37,17 @@ step_tests() {
     variant "epoll" "$(refusing_io_uring EPERM)" -- loopback::
 }
 
+# Selected together, so that their dependencies are built once.
+with_service=(--package raftring-member --package raftring-service --features tls-ring,tracing)
+
 # test_member <cargo's arguments...>
 test_member() {
-    RUST_TEST_THREADS=${RUST_TEST_THREADS:-4} cargo test "${member[@]}" --features tls-ring,tracing --no-fail-fast "$@"
+    RUST_TEST_THREADS=${RUST_TEST_THREADS:-4} cargo test "${member[@]}" "${with_service[@]}" --no-fail-fast "$@"
 }
 
 # Tests start them, and `cargo test` builds them only if it is given no target.
 build_member_examples() {
-    step "raftring-member: examples" cargo build "${member[@]}" --features tls-ring,tracing --examples
+    step "raftring-member: examples" cargo build "${member[@]}" "${with_service[@]}" --examples --bins
 }
 
 step_member() {

@@ -5,11 +5,12 @@ use std::collections::HashSet;
 use crate::source::{File, Tree};
 
 /// Folders of packages below the root.
-const PACKAGES: [&[&str]; 13] = [
+const PACKAGES: [&[&str]; 14] = [
     &["benches", "raft_group"],
     &["member", "bench", "load"],
     &["member", "bench"],
     &["member", "faults"],
+    &["member", "service"],
     &["member"],
     &["perf", "rivals", "tcp"],
     &["perf", "rivals", "tonic"],

@@ -1,0 +1,97 @@
+//! An HTTP server with limits. `axum::serve` has none, and clients could use up the descriptors that the log needs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::{Json, Router, middleware};
+use hyper::server::conn::http1;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use raftring_member::Error;
+use serde_json::json;
+use tokio::net::TcpListener;
+use tokio::sync::{Semaphore, watch};
+use tokio::time::sleep;
+
+/// The time for the head of a request. It also closes idle connections.
+const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
+const HEAD_BYTES_MAX: usize = 16 << 10;
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Returns when `stopping` is set and all connections have closed. It interrupts no request: each connection closes
+/// after its next response, or when it is idle.
+pub(crate) async fn serve(
+    listener: TcpListener,
+    routes: Router,
+    connections_max: u32,
+    mut stopping: watch::Receiver<bool>,
+) {
+    let is_stopping = stopping.clone();
+    let routes = routes.layer(middleware::map_response(move |mut response: Response| {
+        if *is_stopping.borrow() {
+            response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        async { response }
+    }));
+    let mut server = http1::Builder::new();
+    server.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(HEAD_BYTES_MAX);
+    let slots = Arc::new(Semaphore::new(connections_max as usize));
+    loop {
+        let slot = Arc::clone(&slots).acquire_owned().await;
+        // Closing the listener resets the connections in its backlog, so they are accepted first.
+        let accepted = tokio::select! {
+            biased;
+            accepted = listener.accept() => accepted,
+            _ = stopping.wait_for(|stopping| *stopping) => break,
+        };
+        match accepted {
+            Ok((socket, _)) => {
+                let _ = socket.set_nodelay(true);
+                let service = TowerToHyperService::new(routes.clone());
+                let connection = server.serve_connection(TokioIo::new(socket), service);
+                tokio::spawn(async move {
+                    let _ = connection.await;
+                    drop(slot);
+                });
+            }
+            Err(error) => {
+                tracing::warn!("cannot accept a connection: {error}");
+                sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+    drop(listener);
+    let _ = slots.acquire_many(connections_max).await;
+}
+
+/// An error response.
+pub(crate) struct Problem(StatusCode, String);
+
+impl Problem {
+    pub(crate) fn new(status: StatusCode, text: impl ToString) -> Self {
+        Self(status, text.to_string())
+    }
+}
+
+impl IntoResponse for Problem {
+    fn into_response(self) -> Response {
+        (self.0, Json(json!({ "error": self.1 }))).into_response()
+    }
+}
+
+/// After 503 a client may repeat any request. After 504 it must check whether its write was applied.
+impl From<Error> for Problem {
+    fn from(error: Error) -> Self {
+        use raftring_member::Refusal::{LastVoter, NotAMember, Url};
+        match error {
+            Error::Refused(Url(_) | NotAMember | LastVoter) => Self::new(StatusCode::BAD_REQUEST, error),
+            Error::Refused(_) => Self::new(StatusCode::SERVICE_UNAVAILABLE, error),
+            _ => Self::new(
+                StatusCode::GATEWAY_TIMEOUT,
+                "the outcome is unknown: a write may be applied, now or later",
+            ),
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! A replicated key-value store on `raftring-member`, redb and axum. This file starts and stops it.
+
+mod admin;
+mod client;
+mod command;
+mod http;
+mod settings;
+mod store;
+mod tables;
+#[cfg(test)]
+mod tests;
+
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use std::{env, io};
+
+use axum::http::StatusCode;
+use raftring_member::{Member, StartWatch};
+use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+use tokio::task::block_in_place;
+use tokio::time::{sleep, timeout};
+
+use crate::command::Command;
+use crate::http::Problem;
+use crate::settings::{Settings, USAGE};
+use crate::store::Store;
+
+type Result<T, E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
+
+const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// What the routes share. They are served while the member starts, which takes long if it receives a large state.
+struct App {
+    settings: Settings,
+    start: OnceLock<StartWatch>,
+    member: OnceLock<Member<Store>>,
+    changed: watch::Sender<()>,
+    /// After SIGTERM, `/readyz` fails first, and the client port closes later.
+    is_draining: AtomicBool,
+    stopping: watch::Sender<bool>,
+}
+
+impl App {
+    fn member(&self) -> Result<&Member<Store>, Problem> {
+        self.member.get().ok_or_else(|| {
+            let progress = self.start.get().map(|start| start.progress().to_string());
+            let progress = progress.as_deref().unwrap_or("opening the database");
+            Problem::new(StatusCode::SERVICE_UNAVAILABLE, format!("starting: {progress}"))
+        })
+    }
+}
+
+fn main() -> ExitCode {
+    // A full pipe must not block the member's threads.
+    let (writer, _flush_at_exit) = tracing_appender::non_blocking(io::stderr());
+    tracing_subscriber::fmt().with_writer(writer).init();
+    let result = match &env::args_os().skip(1).collect::<Vec<_>>()[..] {
+        [] => Settings::from_environment().and_then(run),
+        [command] if command == "restore" => Settings::from_environment().and_then(restore),
+        _ => {
+            eprintln!("{USAGE}");
+            return ExitCode::from(2);
+        }
+    };
+    result.inspect_err(|error| tracing::error!("{error}")).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
+
+fn restore(Settings { dir, member, .. }: Settings) -> Result<()> {
+    if dir.join(store::FILE).exists() {
+        return Err(format!("{} has a database: restore into an empty directory", dir.display()).into());
+    }
+    let index = raftring_member::restore(&dir, &member, io::stdin().lock())?;
+    tracing::info!("restored the writes up to index {index}: start this member, and the others empty");
+    Ok(())
+}
+
+#[tokio::main]
+async fn run(settings: Settings) -> Result<()> {
+    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let mut signalled = pin!(async {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+    });
+    let (clients, admins) = (listen(settings.client_listen).await?, listen(settings.admin_listen).await?);
+    let app = Arc::new(App {
+        settings,
+        start: OnceLock::new(),
+        member: OnceLock::new(),
+        changed: watch::Sender::new(()),
+        is_draining: AtomicBool::new(false),
+        stopping: watch::Sender::new(false),
+    });
+    let (routes, never) = (admin::routes(Arc::clone(&app)), watch::Sender::new(false));
+    tokio::spawn(http::serve(admins, routes, admin::CONNECTIONS_MAX, never.subscribe()));
+    let routes = client::routes(Arc::clone(&app));
+    let clients =
+        tokio::spawn(http::serve(clients, routes, client::CONNECTIONS_MAX, app.stopping.subscribe()));
+
+    let (dir, changed) = (&app.settings.dir, app.changed.clone());
+    let store = block_in_place(|| Store::open(dir, changed))
+        .map_err(|error| format!("cannot open the database in {}: {error}", dir.display()))?;
+    let mut starting = Member::start(dir, app.settings.member.clone(), store);
+    app.start.get_or_init(|| starting.watch());
+    let member = tokio::select! {
+        member = &mut starting => member?,
+        () = &mut signalled => return Ok(starting.cancel().await?),
+    };
+    app.member.get_or_init(|| member.clone());
+    tracing::info!("serving clients at {}", app.settings.client_listen);
+    tokio::spawn(expire_leases(member.clone()));
+    tokio::select! {
+        // A full disk, for example, or the removal of this member.
+        ended = member.ended() => return Ok(ended?),
+        () = signalled => tracing::info!("stopping"),
+    }
+
+    app.is_draining.store(true, Relaxed);
+    sleep(app.settings.drain).await;
+    app.stopping.send_replace(true);
+    if timeout(app.settings.request_timeout(), clients).await.is_err() {
+        tracing::warn!("closing the connections of slow clients");
+    }
+    // This transfers the leadership, so the other members need no election timeout.
+    Ok(member.stop().await?)
+}
+
+async fn listen(address: SocketAddr) -> Result<TcpListener> {
+    Ok(TcpListener::bind(address).await.map_err(|error| format!("cannot listen on {address}: {error}"))?)
+}
+
+/// The leader's job. Time reaches the state machine only in writes, so the leader writes while there are leases.
+async fn expire_leases(member: Member<Store>) {
+    let expire = serde_json::to_vec(&Command::Expire).expect("a command is JSON");
+    while let Ok(term) = member.leading().await {
+        let mut deposed = member.deposed(term);
+        loop {
+            // `write_in` is refused in any other term, so a deposed leader's job has no effect.
+            if let Ok(Ok(true)) = member.read_stale(|store| store.view()?.has_leases()).await
+                && let Err(error) = member.write_in(term, expire.clone()).await
+            {
+                tracing::info!("no leases were expired in term {term}: {error}");
+            }
+            if timeout(EXPIRY_INTERVAL, &mut deposed).await.is_ok() {
+                break;
+            }
+        }
+    }
+}

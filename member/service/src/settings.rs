@@ -1,0 +1,94 @@
+//! The settings, from the environment.
+
+use std::env::{self, VarError};
+use std::fmt::Display;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::time::Duration;
+
+use raftring_member::Config;
+use raftring_member::raftring::Tls;
+
+use crate::Result;
+
+pub(crate) const USAGE: &str = "usage: raftring-service                    runs a member
+       raftring-service restore < BACKUP   fills the empty data directory of one member of a new cluster
+
+KV_CLUSTER               the name of the cluster
+KV_DIR                   the data directory
+KV_URL                   where the other members reach this one, such as http://10.0.0.1:2380
+KV_MEMBERS               the URLs of the members, separated by commas
+
+Optional:
+KV_CLIENT_LISTEN         the address for clients (127.0.0.1:8080)
+KV_ADMIN_LISTEN          the address for probes, metrics and administration (127.0.0.1:9090)
+KV_ADMIN_TOKEN           the bearer token for /admin/, of 16 characters or more (none: these routes are off)
+KV_TLS_DIR               a directory with tls.crt, tls.key and ca.crt, for https:// between members
+KV_VOTES                 false for a read replica (true)
+KV_DRAIN_MS              how long /readyz fails after SIGTERM before the client port closes (0)
+KV_TIMEOUT_MS            how long a request waits for the cluster (5000)
+KV_ELECTION_TIMEOUT_MS   the election timeout (1000)
+KV_LOG_BYTES             the bytes of writes between two checkpoints (67108864)";
+
+const TOKEN_BYTES_MIN: usize = 16;
+const TLS_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
+
+/// What a request may take beside its wait for the cluster.
+const REQUEST_SLACK: Duration = Duration::from_secs(15);
+
+pub(crate) struct Settings {
+    pub(crate) dir: PathBuf,
+    pub(crate) member: Config,
+    pub(crate) client_listen: SocketAddr,
+    pub(crate) admin_listen: SocketAddr,
+    pub(crate) admin_token: Option<String>,
+    pub(crate) drain: Duration,
+}
+
+impl Settings {
+    pub(crate) fn from_environment() -> Result<Self> {
+        let (name, url): (String, String) = (required("KV_CLUSTER")?, required("KV_URL")?);
+        let mut member = Config::new(name, url, [required::<String>("KV_MEMBERS")?]).log_to_tracing();
+        if let Some(dir) = optional::<PathBuf>("KV_TLS_DIR")? {
+            let tls =
+                member.tls.insert(Tls::new(dir.join("tls.crt"), dir.join("tls.key"), dir.join("ca.crt")));
+            tls.watch_interval = Some(TLS_RELOAD_INTERVAL);
+        }
+        member.votes = optional("KV_VOTES")?.unwrap_or(member.votes);
+        member.log_bytes = optional("KV_LOG_BYTES")?.unwrap_or(member.log_bytes);
+        member.timeout = optional("KV_TIMEOUT_MS")?.map_or(member.timeout, Duration::from_millis);
+        member.election_timeout =
+            optional("KV_ELECTION_TIMEOUT_MS")?.map_or(member.election_timeout, Duration::from_millis);
+        let admin_token = optional::<String>("KV_ADMIN_TOKEN")?;
+        if admin_token.as_ref().is_some_and(|token| token.len() < TOKEN_BYTES_MIN) {
+            return Err(format!("KV_ADMIN_TOKEN: give {TOKEN_BYTES_MIN} characters or more").into());
+        }
+        Ok(Self {
+            dir: required("KV_DIR")?,
+            member,
+            client_listen: optional("KV_CLIENT_LISTEN")?.unwrap_or_else(|| ([127, 0, 0, 1], 8080).into()),
+            admin_listen: optional("KV_ADMIN_LISTEN")?.unwrap_or_else(|| ([127, 0, 0, 1], 9090).into()),
+            admin_token,
+            drain: Duration::from_millis(optional("KV_DRAIN_MS")?.unwrap_or(0)),
+        })
+    }
+
+    /// The time for a request of a client, with its body.
+    pub(crate) const fn request_timeout(&self) -> Duration {
+        self.member.timeout.saturating_add(REQUEST_SLACK)
+    }
+}
+
+fn required<T: FromStr<Err: Display>>(name: &str) -> Result<T> {
+    optional(name)?.ok_or_else(|| format!("{name} is not set: --help lists the settings").into())
+}
+
+fn optional<T: FromStr<Err: Display>>(name: &str) -> Result<Option<T>> {
+    match env::var(name).as_deref().map(str::trim) {
+        Ok("") => Err(format!("{name} is empty").into()),
+        Ok(text) => Ok(Some(text.parse().map_err(|error| format!("{name}: {error}"))?)),
+        Err(VarError::NotPresent) => Ok(None),
+        Err(VarError::NotUnicode(_)) => Err(format!("{name} is not UTF-8").into()),
+    }
+}

@@ -1,0 +1,96 @@
+//! The state machine: what the member needs of a database.
+
+use std::fs;
+use std::io::{self, BufRead, Write};
+use std::path::Path;
+
+use raftring_member::{Entry, FrozenView, StateMachine};
+use redb::{Database, Durability};
+use tokio::sync::watch;
+
+use crate::Result;
+use crate::command::{self, Answer};
+use crate::tables::{Tables, View};
+
+/// The database is in the member's data directory, so that both are deleted together.
+pub(crate) const FILE: &str = "kv.redb";
+
+const CACHE_BYTES: usize = 128 << 20;
+
+/// The log makes writes durable, so commits need no fsync. But redb frees pages only in a durable commit.
+const UNSYNCED_WRITES_MAX: usize = 256;
+
+pub(crate) struct Store {
+    database: Database,
+    unsynced_writes: usize,
+    /// Wakes the watches at this member.
+    changed: watch::Sender<()>,
+}
+
+impl Store {
+    /// After a crash this reads the whole database.
+    pub(crate) fn open(dir: &Path, changed: watch::Sender<()>) -> Result<Self> {
+        fs::create_dir_all(dir)?;
+        let database = Database::builder().set_cache_size(CACHE_BYTES).create(dir.join(FILE))?;
+        fs::File::open(dir)?.sync_all()?;
+        Tables::update(database.begin_write()?, |_| Ok(()))?;
+        Ok(Self { database, unsynced_writes: 0, changed })
+    }
+
+    pub(crate) fn view(&self) -> Result<View> {
+        Ok(View(self.database.begin_read()?))
+    }
+
+    fn commit(&mut self, writes: &[Entry<'_>]) -> Result<Vec<Answer>> {
+        let mut transaction = self.database.begin_write()?;
+        self.unsynced_writes += writes.len();
+        if self.unsynced_writes < UNSYNCED_WRITES_MAX {
+            transaction.set_durability(Durability::None);
+        } else {
+            self.unsynced_writes = 0;
+        }
+        let answers = Tables::update(transaction, |tables| {
+            writes.iter().map(|write| command::apply(tables, write)).collect()
+        })?;
+        self.changed.send_replace(());
+        Ok(answers)
+    }
+}
+
+impl StateMachine for Store {
+    type Answer = Answer;
+
+    fn apply(&mut self, write: Entry<'_>) -> Answer {
+        self.apply_all(&[write]).next().expect("each write has an answer")
+    }
+
+    /// A panic stops this member, and the others go on.
+    fn apply_all(&mut self, writes: &[Entry<'_>]) -> impl Iterator<Item = Answer> {
+        self.commit(writes).expect("cannot apply").into_iter()
+    }
+
+    fn applied(&self) -> u64 {
+        self.view().and_then(|view| view.meta()).expect("cannot read the database").applied
+    }
+
+    fn sync_applied(&mut self) -> io::Result<bool> {
+        self.database.begin_write().map_err(io::Error::other)?.commit().map_err(io::Error::other)?;
+        Ok(true)
+    }
+
+    fn frozen_view(&self) -> Option<FrozenView> {
+        let view = self.view();
+        Some(Box::new(move |to| view.and_then(|view| view.save(to)).map_err(io::Error::other)))
+    }
+
+    fn save(&self, to: &mut dyn Write) -> io::Result<()> {
+        self.view().and_then(|view| view.save(to)).map_err(io::Error::other)
+    }
+
+    fn restore(self, from: &mut dyn BufRead) -> io::Result<Self> {
+        let transaction = self.database.begin_write().map_err(io::Error::other)?;
+        Tables::restore(transaction, from).map_err(io::Error::other)?;
+        self.changed.send_replace(());
+        Ok(self)
+    }
+}

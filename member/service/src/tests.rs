@@ -1,0 +1,191 @@
+//! The state machine without a member, under a clock that the test sets.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use raftring_member::{Entry, StateMachine};
+use tempfile::TempDir;
+use tokio::sync::watch;
+
+use crate::command::{Answer, Command, Done, Rejected};
+use crate::store::{FILE, Store};
+use crate::tables::{HISTORY_MAX, Page, View};
+
+struct Test {
+    store: Store,
+    changed: watch::Receiver<()>,
+    term: u64,
+    seconds: u64,
+    dir: TempDir,
+}
+
+impl Test {
+    fn new() -> Self {
+        let (dir, (sender, changed)) = (TempDir::new().expect("a directory"), watch::channel(()));
+        Self { store: Store::open(dir.path(), sender).expect("a store"), changed, term: 1, seconds: 0, dir }
+    }
+
+    fn run_all(&mut self, commands: impl IntoIterator<Item = Command>) -> Vec<Answer> {
+        let data: Vec<_> = commands.into_iter().map(|it| serde_json::to_vec(&it).expect("JSON")).collect();
+        let entry = |(data, index)| {
+            let mut entry = Entry::new(data, index, UNIX_EPOCH + Duration::from_secs(self.seconds));
+            entry.term = self.term;
+            entry
+        };
+        let entries: Vec<_> =
+            data.iter().map(Vec::as_slice).zip(self.store.applied() + 1..).map(entry).collect();
+        self.store.apply_all(&entries).collect()
+    }
+
+    fn run(&mut self, command: Command) -> Answer {
+        self.run_all([command]).remove(0)
+    }
+
+    /// Grants a lease, and attaches a key to it.
+    fn lease(&mut self, key: &str, ttl_seconds: u64) -> u64 {
+        let Ok(Done::Lease(lease)) = self.run(Command::Grant { ttl_ms: ttl_seconds * 1_000 }) else {
+            panic!()
+        };
+        self.run(put(key, None, Some(lease))).expect("the lease exists");
+        lease
+    }
+
+    /// The keys that are left after an `Expire` at this time.
+    fn keys_at(&mut self, seconds: u64) -> Vec<String> {
+        self.seconds = seconds;
+        self.run(Command::Expire).expect("it is never rejected");
+        keys(self.view().list("", "").expect("a page"))
+    }
+
+    fn view(&self) -> View {
+        self.store.view().expect("a view")
+    }
+}
+
+fn put(key: &str, if_revision: Option<u64>, lease: Option<u64>) -> Command {
+    Command::Put { key: key.to_owned(), value: "line\n\"two\"".to_owned(), if_revision, lease }
+}
+
+fn keys(page: Page) -> Vec<String> {
+    page.records.into_iter().map(|record| record.key).collect()
+}
+
+#[test]
+fn a_swap_needs_the_revision_of_the_key() {
+    let delete = |if_revision| Command::Delete { key: "a".to_owned(), if_revision };
+    let (commands, answers): (Vec<_>, Vec<_>) = [
+        (put("a", Some(1), None), Err(Rejected::Conflict(0))),
+        (put("a", Some(0), None), Ok(Done::Revision(1))),
+        (put("a", Some(0), None), Err(Rejected::Conflict(1))),
+        (put("a", Some(1), Some(99)), Err(Rejected::NoLease)),
+        (put("a", Some(1), None), Ok(Done::Revision(2))),
+        (delete(Some(1)), Err(Rejected::Conflict(2))),
+        (delete(Some(2)), Ok(Done::Revision(3))),
+        (delete(None), Err(Rejected::NoKey)),
+    ]
+    .into_iter()
+    .unzip();
+    assert_eq!(Test::new().run_all(commands), answers);
+}
+
+#[test]
+fn a_lease_expires_with_the_keys_that_it_still_has() {
+    let mut test = Test::new();
+    let (lease, renewed) = (test.lease("expires", 5), test.lease("renewed", 5));
+    test.run_all([put("detached", None, Some(lease)), put("detached", None, None)]);
+    assert_eq!(test.keys_at(4), ["detached", "expires", "renewed"]);
+    assert_eq!(test.run(Command::Renew { lease: renewed }), Ok(Done::Lease(renewed)));
+    assert_eq!(test.keys_at(5), ["detached", "renewed"]);
+    assert_eq!(test.run(Command::Renew { lease }), Err(Rejected::NoLease));
+    assert_eq!(test.keys_at(9), ["detached"]);
+    assert!(!test.view().has_leases().expect("it is read"));
+}
+
+#[test]
+fn leases_get_a_grace_period_after_an_election() {
+    let mut test = Test::new();
+    test.lease("short", 3);
+    test.lease("long", 60);
+    test.term = 2;
+    for (seconds, left) in [(100, 2), (102, 2), (103, 1), (109, 1), (110, 0)] {
+        assert_eq!(test.keys_at(seconds).len(), left, "at {seconds} s");
+    }
+}
+
+#[test]
+fn a_snapshot_replaces_everything_and_wakes_watches() {
+    let (mut source, mut target) = (Test::new(), Test::new());
+    target.lease("replaced", 1);
+    source.lease("leased", 5);
+    (source.term, source.seconds) = (2, 100);
+    source.run(put("kept", None, None)).expect("a write");
+    let (view, mut snapshot) = (source.store.frozen_view().expect("a view"), Vec::new());
+    source.run(put("later", None, None)).expect("a write");
+    view(&mut snapshot).expect("a snapshot");
+
+    target.changed.mark_unchanged();
+    target.store = target.store.restore(&mut &snapshot[..]).expect("it is restored");
+    assert!(target.changed.has_changed().expect("the store lives"));
+    assert_eq!(target.store.applied(), 3);
+    assert_eq!(keys(target.view().changes("", 0).expect("it is read").expect("a page")), ["leased", "kept"]);
+    target.term = 2;
+    assert_eq!(target.keys_at(104), ["kept", "leased"]);
+    assert_eq!(target.keys_at(105), ["kept"]);
+}
+
+#[test]
+fn pages_have_each_key_and_each_remembered_change_once() {
+    let mut test = Test::new();
+    let written: Vec<_> = (0..HISTORY_MAX).map(|number| format!("b{number:05}")).collect();
+    test.run_all(
+        ["a"]
+            .into_iter()
+            .chain(written.iter().map(|key| &**key))
+            .chain(["c"])
+            .map(|key| put(key, None, None)),
+    );
+    let view = test.view();
+    let (mut listed, mut more) = (Vec::<String>::new(), true);
+    while more {
+        let page = view.list("b", listed.last().map_or("", |key| key)).expect("a page");
+        assert!(page.records.len() < written.len());
+        more = page.more;
+        listed.extend(keys(page));
+    }
+    assert_eq!(listed, written);
+
+    let changes = |after| view.changes("b", after).expect("it is read");
+    assert!(changes(1).is_none() && changes(HISTORY_MAX + 3).is_none() && changes(u64::MAX).is_none());
+    let (mut watched, mut after) = (Vec::new(), 2);
+    while after < HISTORY_MAX + 2 {
+        let page = changes(after).expect("a page");
+        after = page.revision;
+        watched.extend(keys(page));
+    }
+    assert_eq!(watched, written[1..]);
+}
+
+#[test]
+fn leases_and_their_keys_are_limited() {
+    let mut test = Test::new();
+    let lease = test.lease("0", 1);
+    let answers = test.run_all((1..=1_000).chain([0]).map(|key| put(&key.to_string(), None, Some(lease))));
+    assert!(matches!(answers[998..], [Ok(_), Err(Rejected::LeaseIsFull), Ok(_)]));
+    let answers = test.run_all((0..10_000).map(|_| Command::Grant { ttl_ms: 1 }));
+    assert!(matches!(answers[9_998..], [Ok(_), Err(Rejected::TooManyLeases)]));
+}
+
+#[test]
+fn the_file_does_not_grow_with_the_number_of_commits() {
+    let mut test = Test::new();
+    for _ in 0..2_000 {
+        test.run(Command::Expire).expect("it is never rejected");
+    }
+    let bytes = test.dir.path().join(FILE).metadata().expect("the file").len();
+    assert!(bytes < 24 << 20, "{bytes} bytes");
+}
+
+#[test]
+#[should_panic(expected = "upgrade this member")]
+fn a_command_of_a_later_release_stops_the_member() {
+    let _ = Test::new().store.apply(Entry::new(br#"{"grant":{"ttl_ms":1,"owner":"a"}}"#, 1, UNIX_EPOCH));
+}

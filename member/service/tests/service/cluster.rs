@@ -1,0 +1,243 @@
+//! Processes of the service, and a client.
+
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::process::{self, Child, Command, ExitStatus};
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+use std::{fs, thread};
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+use tempfile::TempDir;
+
+pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_raftring-service");
+pub(crate) const TOKEN: &str = "the-token-of-the-tests";
+
+/// Only a test that fails waits so long.
+const LONG: Duration = Duration::from_secs(120);
+
+#[track_caller]
+pub(crate) fn wait_for<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
+    let began = Instant::now();
+    loop {
+        if let Some(found) = check() {
+            return found;
+        }
+        assert!(began.elapsed() < LONG, "waited in vain for {what}");
+        thread::sleep(Duration::from_millis(20));
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Response {
+    pub(crate) status: u16,
+    pub(crate) body: Vec<u8>,
+}
+
+impl Response {
+    pub(crate) fn text(&self) -> String {
+        String::from_utf8_lossy(&self.body).into_owned()
+    }
+
+    /// The JSON of a successful response.
+    #[track_caller]
+    pub(crate) fn ok(&self) -> Value {
+        assert_eq!(self.status, 200, "{}", self.text());
+        serde_json::from_slice(&self.body).unwrap_or_default()
+    }
+}
+
+/// `request` is a method and a path.
+pub(crate) fn send(mut socket: TcpStream, request: &str, token: &str, body: &str) -> io::Result<Response> {
+    socket.set_read_timeout(Some(LONG))?;
+    let headers =
+        format!("connection: close\r\nauthorization: Bearer {token}\r\ncontent-length: {}", body.len());
+    socket.write_all(format!("{request} HTTP/1.1\r\nhost: kv\r\n{headers}\r\n\r\n{body}").as_bytes())?;
+    let mut bytes = Vec::new();
+    // A reset follows the response to a request that the server has not read to its end.
+    let read = socket.read_to_end(&mut bytes);
+    let Some(end) = bytes.windows(4).position(|it| it == b"\r\n\r\n") else {
+        return Err(read.err().unwrap_or_else(|| io::ErrorKind::UnexpectedEof.into()));
+    };
+    let status = String::from_utf8_lossy(&bytes[9..12]).parse().expect("a status");
+    Ok(Response { status, body: bytes.split_off(end + 4) })
+}
+
+/// A loopback address for one cluster, so that no port is ever in use.
+#[derive(Clone)]
+pub(crate) struct Host(pub(crate) String);
+
+impl Host {
+    pub(crate) fn new() -> Self {
+        static NEXT: AtomicU32 = AtomicU32::new(1);
+        let [low, high, ..] = process::id().to_le_bytes();
+        Self(format!("127.{}.{low}.{}", high | 128, NEXT.fetch_add(1, Relaxed)))
+    }
+
+    pub(crate) fn connect(&self, at: usize) -> io::Result<TcpStream> {
+        TcpStream::connect(format!("{}:808{at}", self.0))
+    }
+
+    pub(crate) fn try_call(&self, at: usize, request: &str, body: &str) -> io::Result<Response> {
+        send(self.connect(at)?, request, "", body)
+    }
+
+    #[track_caller]
+    pub(crate) fn call(&self, at: usize, request: &str, body: &str) -> Response {
+        self.try_call(at, request, body).expect(request)
+    }
+
+    pub(crate) fn try_admin(&self, at: usize, request: &str, token: &str) -> io::Result<Response> {
+        send(TcpStream::connect(format!("{}:909{at}", self.0))?, request, token, "")
+    }
+
+    #[track_caller]
+    pub(crate) fn admin(&self, at: usize, request: &str) -> Response {
+        self.try_admin(at, request, TOKEN).expect(request)
+    }
+
+    /// All records that this member lists.
+    pub(crate) fn list(&self, at: usize) -> Vec<Value> {
+        let mut records = Vec::<Value>::new();
+        loop {
+            let after = records.last().and_then(|last| last["key"].as_str()).unwrap_or_default();
+            let page = self.call(at, &format!("GET /kv?after={after}"), "").ok();
+            records.extend_from_slice(page["records"].as_array().expect("records"));
+            if page["more"] == false {
+                return records;
+            }
+        }
+    }
+
+    /// Watches until it has `count` changes after a revision.
+    pub(crate) fn watch(&self, at: usize, mut after: u64, count: usize) -> Vec<Value> {
+        let mut records = Vec::new();
+        wait_for("changes", || {
+            let response = self.call(at, &format!("GET /watch?after={after}"), "");
+            let page = (response.status < 503).then(|| response.ok())?;
+            after = page["revision"].as_u64().expect("a revision");
+            records.extend_from_slice(page["records"].as_array().expect("records"));
+            (records.len() >= count).then_some(())
+        });
+        records
+    }
+}
+
+/// Kills its process when it is dropped.
+pub(crate) struct Process(pub(crate) Child);
+
+impl Process {
+    pub(crate) fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(&self.0), signal).expect("it has not been waited for");
+    }
+
+    pub(crate) fn wait(&mut self) -> ExitStatus {
+        wait_for("an exit", || self.0.try_wait().expect("a child"))
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = (self.0.kill(), self.0.wait());
+    }
+}
+
+/// Members 0, 1 and 2 are the initial ones.
+pub(crate) struct Cluster {
+    pub(crate) host: Host,
+    pub(crate) scheme: &'static str,
+    /// Variables for the members that start from now on.
+    pub(crate) environment: Vec<(&'static str, String)>,
+    pub(crate) processes: [Option<Process>; 4],
+    pub(crate) root: TempDir,
+}
+
+impl Cluster {
+    pub(crate) fn new() -> Self {
+        let environment = vec![("KV_ADMIN_TOKEN", TOKEN.to_owned())];
+        let root = TempDir::new().expect("a directory");
+        Self { host: Host::new(), scheme: "http", environment, processes: Default::default(), root }
+    }
+
+    pub(crate) fn started(mut self) -> Self {
+        self.start(&[0, 1, 2]);
+        self
+    }
+
+    pub(crate) fn url(&self, at: usize) -> String {
+        format!("{}://{}:238{at}", self.scheme, self.host.0)
+    }
+
+    pub(crate) fn dir(&self, at: usize) -> PathBuf {
+        self.root.path().join(at.to_string())
+    }
+
+    pub(crate) fn log(&self, at: usize) -> String {
+        fs::read_to_string(self.dir(at).with_extension("log")).unwrap_or_default()
+    }
+
+    pub(crate) fn command(&self, at: usize) -> Command {
+        let log = fs::File::options().create(true).append(true).open(self.dir(at).with_extension("log"));
+        let mut command = Command::new(PROGRAM);
+        (command.env_clear().stderr(log.expect("a log")))
+            .env("KV_CLUSTER", "kv")
+            .env("KV_DIR", self.dir(at))
+            .env("KV_URL", self.url(at))
+            .env("KV_MEMBERS", [0, 1, 2].map(|at| self.url(at)).join(","))
+            .env("KV_CLIENT_LISTEN", format!("{}:808{at}", self.host.0))
+            .env("KV_ADMIN_LISTEN", format!("{}:909{at}", self.host.0))
+            .env("KV_TIMEOUT_MS", "60000")
+            .envs(self.environment.clone());
+        command
+    }
+
+    pub(crate) fn spawn(&mut self, at: usize) {
+        self.processes[at] = Some(Process(self.command(at).spawn().expect("it starts")));
+    }
+
+    /// Starts members, and waits until they are ready.
+    pub(crate) fn start(&mut self, members: &[usize]) {
+        members.iter().for_each(|&at| self.spawn(at));
+        for &at in members {
+            wait_for("readiness", || {
+                assert_eq!(self.process(at).0.try_wait().expect("a child"), None, "member {at} has exited");
+                self.host.try_admin(at, "GET /readyz", "").ok().filter(|it| it.status == 200)
+            });
+        }
+    }
+
+    pub(crate) fn process(&mut self, at: usize) -> &mut Process {
+        self.processes[at].as_mut().expect("it was started")
+    }
+
+    pub(crate) fn stop(&mut self, at: usize) {
+        self.process(at).signal(Signal::TERM);
+        assert!(self.process(at).wait().success());
+    }
+
+    pub(crate) fn kill(&mut self, at: usize) {
+        self.processes[at] = None;
+    }
+
+    pub(crate) fn status(&self, at: usize) -> Value {
+        self.host.admin(at, "GET /status").ok()
+    }
+
+    /// The leader that this member knows.
+    pub(crate) fn leader(&self, at: usize) -> usize {
+        wait_for("a leader", || {
+            let status = self.status(at);
+            (0..4).find(|&at| status["leader"] == self.url(at))
+        })
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        for at in (0..4).filter(|_| thread::panicking()) {
+            eprintln!("-- member {at}\n{}", self.log(at));
+        }
+    }
+}

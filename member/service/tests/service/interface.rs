@@ -1,0 +1,163 @@
+//! Requests, settings and `run.sh`, with their limits and errors.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::process::{Command, Stdio};
+use std::{fs, thread};
+
+use rustix::process::Signal;
+
+use crate::cluster::{Cluster, Host, PROGRAM, Process, TOKEN, wait_for};
+use crate::skip::{Need, skip};
+
+fn alone() -> Cluster {
+    let mut cluster = Cluster::new();
+    cluster.environment.push(("KV_MEMBERS", cluster.url(0)));
+    cluster.start(&[0]);
+    cluster
+}
+
+#[test]
+fn invalid_requests_are_refused_and_change_nothing() {
+    let (cluster, largest) = (alone(), "x".repeat(64 << 10));
+    cluster.host.call(0, "PUT /kv/a/b%20c", &largest).ok();
+    for (request, body, status) in [
+        ("PUT /kv/a", &*format!("{largest}x"), 413),
+        (&format!("PUT /kv/{}", "k".repeat(513)), "", 400),
+        (&format!("GET /kv?prefix={}", "k".repeat(40_000)), "", 431),
+        ("PUT /kv/%ff", "", 400),
+        ("PUT /kv/a?if_revison=0", "", 400),
+        ("PUT /kv/a?if_revision=", "", 400),
+        ("PUT /kv/a?if_revision=-1", "", 400),
+        ("PUT /kv/a?if_revision=1", "", 409),
+        ("DELETE /kv/a/b%20c?if_revision=2", "", 409),
+        ("PUT /kv/a?lease=7", "", 404),
+        ("GET /kv/a", "", 404),
+        ("POST /leases?ttl_seconds=0", "", 400),
+        ("POST /leases?ttl_seconds=18446744073709551615", "", 400),
+        ("PUT /leases/7", "", 404),
+        ("GET /watch", "", 400),
+        ("GET /watch?after=2", "", 410),
+        ("GET /admin/backup", "", 404),
+    ] {
+        assert_eq!(cluster.host.call(0, request, body).status, status, "{request:.40}");
+    }
+    let page = cluster.host.call(0, "GET /kv", "").ok();
+    assert!(page["revision"] == 1 && page["records"][0]["key"] == "a/b c");
+}
+
+#[test]
+fn concurrent_swaps_lose_no_increment() {
+    let cluster = Cluster::new().started();
+    let host = &cluster.host;
+    host.call(0, "PUT /kv/count", "0").ok();
+    let increment = |at| loop {
+        let old = host.call(at, "GET /kv/count", "").ok();
+        let count: u64 = old["value"].as_str().and_then(|it| it.parse().ok()).expect("a number");
+        let request = format!("PUT /kv/count?if_revision={}", old["revision"]);
+        let response = host.call(at, &request, &(count + 1).to_string());
+        if response.status != 409 {
+            return response.ok();
+        }
+    };
+    thread::scope(|scope| {
+        for at in 0..3 {
+            scope.spawn(move || (0..10).map(|_| increment(at)).collect::<Vec<_>>());
+        }
+    });
+    assert_eq!(host.call(1, "GET /kv/count", "").ok()["value"], "30");
+}
+
+#[test]
+fn admin_routes_need_the_token_and_are_off_without_one() {
+    let mut cluster = alone();
+    let statuses = |host: &Host, token: &str| {
+        ["GET /admin/backup", "POST /admin/remove?url=x", "POST /admin/transfer-leadership?url=x"]
+            .map(|request| host.try_admin(0, request, token).expect("a response").status)
+    };
+    assert_eq!(statuses(&cluster.host, TOKEN), [200, 400, 400]);
+    for token in ["", &TOKEN[..16], &TOKEN.replace('s', "z")] {
+        assert_eq!(statuses(&cluster.host, token), [401; 3]);
+    }
+    cluster.stop(0);
+    cluster.environment.retain(|(name, _)| *name != "KV_ADMIN_TOKEN");
+    cluster.start(&[0]);
+    assert_eq!(statuses(&cluster.host, ""), [403; 3]);
+}
+
+#[test]
+#[ignore = "long"]
+fn stalled_clients_are_limited_and_dropped_and_probes_still_work() {
+    let mut cluster = Cluster::new();
+    cluster.environment.extend([("KV_MEMBERS", cluster.url(0)), ("KV_TIMEOUT_MS", "100".to_owned())]);
+    cluster.start(&[0]);
+    let mut sockets: Vec<_> = (0..600).map(|_| cluster.host.connect(0).expect("a connection")).collect();
+    sockets[0].write_all(b"PUT /kv/a HTTP/1.1\r\ncontent-length: 2\r\n\r\n1").expect("room");
+    cluster.host.admin(0, "GET /livez").ok();
+    let descriptors =
+        fs::read_dir(format!("/proc/{}/fd", cluster.process(0).0.id())).expect("it runs").count();
+    assert!(descriptors < 600, "{descriptors}");
+    let [without_body, without_head] = [0, 1].map(|at| {
+        let mut text = String::new();
+        sockets[at].read_to_string(&mut text).map(|_| text).expect("the server closes it")
+    });
+    assert!(without_body.starts_with("HTTP/1.1 504") && without_head.is_empty());
+    assert_eq!(cluster.host.call(0, "GET /kv/a?stale=true", "").status, 404);
+}
+
+#[test]
+fn a_member_that_waits_for_the_others_has_probes_and_metrics_and_can_be_stopped() {
+    let mut cluster = Cluster::new();
+    cluster.spawn(0);
+    let (host, missing) = (cluster.host.clone(), cluster.url(1));
+    let ready = wait_for("the reason", || {
+        host.try_admin(0, "GET /readyz", "").ok().filter(|response| response.text().contains(&missing))
+    });
+    assert_eq!(
+        [ready.status, host.admin(0, "GET /livez").status, host.call(0, "PUT /kv/a", "").status],
+        [503, 200, 503]
+    );
+    assert!(host.admin(0, "GET /metrics").text().contains("kv_started 0"));
+    cluster.stop(0);
+    cluster.start(&[0, 1, 2]);
+    assert!(host.admin(0, "GET /metrics").text().contains("raftring_member_log_bytes"));
+}
+
+#[test]
+fn an_invalid_setting_is_named() {
+    for (name, value, message) in [
+        ("KV_DIR", None, "KV_DIR is not set"),
+        ("KV_MEMBERS", Some(" "), "KV_MEMBERS is empty"),
+        ("KV_ADMIN_TOKEN", Some(""), "KV_ADMIN_TOKEN is empty"),
+        ("KV_ADMIN_TOKEN", Some("short"), "KV_ADMIN_TOKEN: give 16"),
+        ("KV_VOTES", Some("no"), "KV_VOTES: "),
+        ("KV_ELECTION_TIMEOUT_MS", Some("1"), "election_timeout: give"),
+    ] {
+        let cluster = Cluster::new();
+        let mut command = cluster.command(0);
+        command.env_remove(name).envs(value.map(|value| (name, value)));
+        assert_eq!(Process(command.spawn().expect("it starts")).wait().code(), Some(1));
+        assert!(cluster.log(0).contains(message), "{message}");
+    }
+}
+
+#[test]
+fn the_commands_that_run_sh_prints_work() {
+    if Command::new("curl").arg("--version").output().is_err() {
+        return skip(Need::Curl, "no curl");
+    }
+    let (host, dir) = (Host::new(), tempfile::tempdir().expect("a directory"));
+    let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/run.sh"));
+    script.arg(dir.path()).env("KV_PROGRAM", PROGRAM).env("KV_HOST", &host.0).env("KV_TIMEOUT_MS", "60000");
+    let mut script = Process(script.stdout(Stdio::piped()).spawn().expect("it starts"));
+    let lines = BufReader::new(script.0.stdout.take().expect("a pipe")).lines().map_while(Result::ok);
+    let commands = lines.take_while(|line| !line.starts_with("Ctrl-C")).filter(|line| line.starts_with("  "));
+    let commands = commands.collect::<Vec<_>>().join("\n").replace("curl ", "curl -fsS --noproxy '*' ");
+    let output = Command::new("bash").args(["-ec", &commands]).current_dir(&dir).output().expect("it starts");
+    script.signal(Signal::TERM);
+    assert!(script.wait().success() && host.connect(2).is_err());
+    assert!(output.status.success(), "{output:?}");
+    assert!(
+        output.stdout.ends_with(br#"{"key":"greeting","value":"hi","revision":2,"lease":null}"#),
+        "{output:?}"
+    );
+}

@@ -1,0 +1,8 @@
+//! The service in real processes.
+
+mod cluster;
+mod interface;
+mod load;
+mod operations;
+#[path = "../../../../tests/common/skip.rs"]
+mod skip;
