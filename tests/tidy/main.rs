@@ -7,6 +7,7 @@ mod documents;
 mod imports;
 mod modules;
 mod pins;
+mod prose;
 mod shape;
 mod source;
 mod words;
@@ -94,6 +95,11 @@ fn documents_and_settings_name_only_what_is_there() {
     let complaints: Vec<_> =
         tree.documents().flat_map(|file| documents::dead_headings(&tree, file)).collect();
     assert_tidy(&complaints);
+}
+
+#[test]
+fn the_manual_stays_short() {
+    assert_tidy(&prose::too_many_words(&Tree::read()));
 }
 
 #[test]
