@@ -41,6 +41,11 @@ impl StreamSocket {
     }
 }
 
+/// True if a direct send can write the whole chain.
+pub(crate) fn fits_direct_send(chain: &Chain) -> bool {
+    chain.slices().len() <= SLICES_MAX
+}
+
 pub(super) fn send_now(socket: impl AsFd, chain: &Chain) -> io::Result<usize> {
     let mut slices = chain.slices();
     match (slices.len(), slices.next()) {
