@@ -22,11 +22,12 @@ use raft::{Config as RaftConfig, RawNode, StateRole};
 use raftring::raft_rs::{Inbox, Member, Members, Outbox, StepError, from_raft_rs, propose};
 use raftring::raftpb::Message;
 use raftring::{Config, Cores, CoresConfig, Group, GroupId, Listen, MemberId, Origin, Raft, Transport, Via};
+use raftring_perf::results::spread::Spread;
 use raftring_perf_tcp::{End, Incoming, Outbox as TcpOutbox, Share};
 
 const PROCESSES: u64 = 3;
 const TICK: Duration = Duration::from_millis(100);
-const MEASURED: Duration = Duration::from_secs(5);
+const MEASURED: Duration = Duration::from_secs(2);
 
 /// A test only shows that everything works.
 const TESTED: Duration = Duration::from_millis(200);
@@ -72,6 +73,7 @@ fn main() -> Result<()> {
         });
     }
     let rounds = arguments.iter().find_map(|argument| argument.parse().ok()).unwrap_or(3);
+    println!("median [min..max] of {rounds} rounds");
     for case in CASES {
         println!("{case}");
         let mut results = KINDS.map(|_| Vec::new());
@@ -81,18 +83,18 @@ fn main() -> Result<()> {
             }
         }
         for (kind, results) in KINDS.iter().zip(results) {
-            let median = |value: fn(&Figures) -> f64| {
-                let mut values: Vec<_> = results.iter().map(value).collect();
-                values.sort_by(f64::total_cmp);
-                values[values.len() / 2]
+            let show = |digits: usize, value: fn(&Figures) -> f64| {
+                Spread::of(results.iter().map(value).collect()).map_or_else(String::new, |it| {
+                    format!("{:.digits$} [{:.digits$}..{:.digits$}]", it.median, it.min, it.max)
+                })
             };
             println!(
-                "  {kind:<9} {:>9.0} writes/s  p50 {:>6.0} us  p99 {:>6.0} us  {:>5.1} % of a CPU  {:>4.0} MiB  for each process",
-                median(|it| it.writes),
-                median(|it| it.p50),
-                median(|it| it.p99),
-                median(|it| it.cpu),
-                median(|it| it.memory),
+                "  {kind:<9} {} writes/s, p50 {} us, p99 {} us; each process: {} % of a CPU, {} MiB",
+                show(0, |it| it.writes),
+                show(0, |it| it.p50),
+                show(0, |it| it.p99),
+                show(1, |it| it.cpu),
+                show(0, |it| it.memory),
             );
         }
     }
