@@ -268,8 +268,6 @@ figures)
     mkdir -p "$RAFTRING_PERF_RESULTS"
     # shellcheck disable=SC2086
     "$program" compare $rival_flags --suite figures --report "$RAFTRING_PERF_RESULTS/figures.html" "$@"
-    say "the application keeps no messages: \`send\` and \`process\`"
-    "$program" push --host thread --send owned --receive owned
     "$program" tls --rival "$programs/tcp-tokio" --rounds 3
     "$program" black-hole
     exec "$program" snapshot --dir /dev/shm
@@ -296,7 +294,6 @@ push | rtt | load | floor)
     if has --suite || has --; then
         has --rounds || set -- --rounds 1 "$@"
     else
-        has --rounds || set -- --rounds 3 "$@"
         set -- --suite overview "$@"
     fi
     # shellcheck disable=SC2086

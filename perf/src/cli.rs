@@ -17,7 +17,7 @@ use crate::quantity::{count, duration, mebibytes, rate, size, size_in_memory};
 use crate::results::export::Files;
 use crate::results::report::OWN_NAME;
 
-/// Load generator and latency histograms for raftring, with baselines and competitors.
+/// Load generator and latency histograms for raftring, with baselines and other transports to compare.
 #[derive(Debug, Parser)]
 #[command(name = "raftring-perf", version)]
 pub struct Cli {
@@ -33,19 +33,19 @@ pub enum Command {
     Push(PushArgs),
     /// Measures round trips with one message in flight to each follower.
     Rtt(LoadArgs),
-    /// Proposes on a schedule and measures the time until a quorum, and each follower, has answered.
+    /// Proposes on a schedule and measures the time until a quorum, and each follower, has acked.
     ///
     /// Latencies count from the time at which a proposal was due: a delay of the load itself or of earlier proposals is
     /// part of them. The report also says how late the load was.
     Load(ProposeArgs),
-    /// Runs a follower in a process of its own, for leaders with `--followers HOST:PORT`.
+    /// Runs a follower in a separate process, for leaders with `--followers HOST:PORT`.
     ///
-    /// It serves one run after another, until `raftring-perf stop` or a signal ends it. It does what every client asks:
-    /// use it in networks that you trust.
+    /// It serves one run after another, until `raftring-perf stop` or a signal stops it. It has no authentication:
+    /// use it only in trusted networks.
     Follow(FollowArgs),
-    /// Ends followers that run elsewhere.
+    /// Stops followers that `raftring-perf follow` runs.
     Stop(StopArgs),
-    /// Says how cores wait for sockets on this machine: by io_uring or by epoll.
+    /// Prints the I/O driver that works on this machine: io_uring or epoll.
     Driver(DriverArgs),
     /// Measures plain sockets with the same bytes on the same cores or schedule, as a baseline.
     ///
@@ -56,25 +56,25 @@ pub enum Command {
     BlackHole(BlackHoleArgs),
     /// Sends a snapshot from one transport to another and measures heartbeats meanwhile.
     Snapshot(SnapshotArgs),
-    /// Runs the baseline, raftring and competitors in turns; prints medians, spreads and ratios.
+    /// Runs raftring, other transports and the baseline in interleaved rounds; prints medians, spreads and ratios.
     Compare(CompareArgs),
-    /// Makes a page of saved results: plots and tables in one HTML file.
+    /// Writes saved results as one HTML file with plots and tables.
     Report(ReportArgs),
     /// Compares two saved results and prints what differs beyond the noise.
     Diff(DiffArgs),
     /// Compares raftring with its performance goals: one line per goal with its figure, that of the
-    /// competitor or of plain sockets, and the ratio.
+    /// other transport or of plain sockets, and the ratio.
     Goals(TurnsArgs),
-    /// Compares TLS with plain TCP, and with competitors over TLS.
+    /// Compares TLS with plain TCP, and with other transports over TLS.
     Tls(TurnsArgs),
     /// Measures durable writes and linearizable reads of raftring-member beside dragonboat and hashicorp/raft.
     Member(MemberArgs),
 }
 
-/// The flags of every load. Competitors take the same.
+/// The flags of every load. The programs of other transports take the same flags.
 #[derive(Args, Clone, Debug)]
 pub struct LoadArgs {
-    /// Number of followers of the one leader, or the addresses of followers that `raftring-perf follow` runs:
+    /// Number of followers, or the addresses of followers that `raftring-perf follow` runs:
     /// HOST:PORT,HOST:PORT.
     #[arg(long, default_value = "1", value_parser = followers)]
     pub followers: Followers,
@@ -90,19 +90,19 @@ pub struct LoadArgs {
     /// Duration of the warm-up before the measurement.
     #[arg(long, default_value = "1s", value_parser = duration)]
     pub warmup: Duration,
-    /// How long an idle core spins before it parks: a time, never, or adaptive, the library's default.
+    /// How long an idle I/O thread polls before it sleeps: a time, never, or adaptive, the library's default.
     #[arg(long, default_value = "adaptive", value_parser = spin)]
     pub spin: Spin,
-    /// The cores to run on; the leader gets the first.
+    /// The CPUs to run on; the leader gets the first.
     #[arg(long, default_value = default_cores(), value_delimiter = ',', value_parser = core)]
     pub cores: Vec<usize>,
-    /// Where the application runs: on the transport's cores or on its own thread.
+    /// Where the application runs: on the transport's I/O threads or on a dedicated thread.
     #[arg(long, value_enum, ignore_case = true, default_value = "core")]
     pub host: Host,
-    /// Encrypt all connections with TLS 1.3. Members have a new certificate and check that of each other.
+    /// Encrypt all connections with TLS 1.3. Members verify each other with a generated certificate.
     #[arg(long)]
     pub tls: bool,
-    /// How cores wait for sockets: by io_uring if it is available and by epoll otherwise, or as given here.
+    /// The I/O driver; auto is io_uring if it is available, otherwise epoll.
     #[arg(long, value_enum, ignore_case = true, default_value = "auto")]
     pub driver: DriverName,
     /// Print a line each second, or at this interval: messages, p50, p99 and maximum.
@@ -111,7 +111,7 @@ pub struct LoadArgs {
     /// The files for the results.
     #[command(flatten)]
     pub files: Files,
-    /// Write the latencies to this folder, for HdrHistogram's tools: percentiles (.hgrm) and an interval log (.hlog).
+    /// Write the latencies to this directory, for HdrHistogram's tools: percentiles (.hgrm) and an interval log (.hlog).
     #[arg(long, value_name = "DIR")]
     pub hgrm: Option<PathBuf>,
 }
@@ -131,13 +131,13 @@ pub struct FollowArgs {
     /// The address and port to listen on; `:7000` listens on all addresses.
     #[arg(long, value_name = "ADDRESS", value_parser = listen_address)]
     pub listen: SocketAddr,
-    /// The cores to run on; by default the one on which the process starts.
+    /// The CPUs to run on; by default the one on which the process starts.
     #[arg(long, value_delimiter = ',', value_parser = core)]
     pub cores: Option<Vec<usize>>,
-    /// How long an idle core spins before it parks: a time, never, or adaptive, the library's default.
+    /// How long an idle I/O thread polls before it sleeps: a time, never, or adaptive, the library's default.
     #[arg(long, default_value = "adaptive", value_parser = spin)]
     pub spin: Spin,
-    /// How cores wait for sockets: by io_uring if it is available and by epoll otherwise, or as given here.
+    /// The I/O driver; auto is io_uring if it is available, otherwise epoll.
     #[arg(long, value_enum, ignore_case = true, default_value = "auto")]
     pub driver: DriverName,
 }
@@ -194,10 +194,10 @@ pub struct FloorArgs {
     /// kernel's buffers.
     #[arg(long, value_name = "W", value_parser = count, conflicts_with = "rate")]
     pub window: Option<usize>,
-    /// How both ends wait; by default every way is measured.
+    /// How both ends wait; by default all variants are measured.
     #[arg(long, value_enum, ignore_case = true, conflicts_with = "rate")]
     pub wait: Option<Wait>,
-    /// Measure the baseline of `load`: the time until a quorum of --followers has answered, at this --rate.
+    /// Measure the baseline of `load`: the time until a quorum of --followers has acked, at this --rate.
     #[arg(long, requires = "rate")]
     pub quorum: bool,
     /// The schedule.
@@ -234,13 +234,13 @@ pub struct SnapshotArgs {
     /// How long heartbeats are measured before the snapshot.
     #[arg(long, default_value = "5s", value_parser = duration)]
     pub alone: Duration,
-    /// The folder for both database files; it needs twice their size.
+    /// The directory for both database files; it needs twice their size.
     #[arg(long, value_name = "DIR", default_value_os_t = std::env::temp_dir())]
     pub dir: PathBuf,
-    /// The cores to run on; the sender gets the first, the receiver the last.
+    /// The CPUs to run on; the sender gets the first, the receiver the last.
     #[arg(long, default_value = default_cores(), value_delimiter = ',', value_parser = core)]
     pub cores: Vec<usize>,
-    /// How long an idle core spins before it parks: a time, never, or adaptive, the library's default.
+    /// How long an idle I/O thread polls before it sleeps: a time, never, or adaptive, the library's default.
     #[arg(long, default_value = "adaptive", value_parser = spin)]
     pub spin: Spin,
     /// Encrypt all connections between the members with TLS 1.3.
@@ -266,24 +266,24 @@ pub struct BlackHoleArgs {
     /// Duration of each measurement, longer than a writer waits for a stalled connection (5 s).
     #[arg(long, default_value = "7s", value_parser = duration)]
     pub duration: Duration,
-    /// The cores to run on; the leader gets the first.
+    /// The CPUs to run on; the leader gets the first.
     #[arg(long, default_value = default_cores(), value_delimiter = ',', value_parser = core)]
     pub cores: Vec<usize>,
 }
 
-/// The flags of all commands that compare programs in turns.
+/// The flags of all commands that compare programs in interleaved rounds.
 #[derive(Args, Clone, Debug)]
 pub struct TurnsArgs {
-    /// The program of a competitor; it takes the same flags and prints the same line. Can be repeated.
+    /// The program of another transport to compare with; it takes the same flags and prints the same line. Can be repeated.
     #[arg(long = "rival", value_name = "PATH")]
     pub rivals: Vec<PathBuf>,
     /// Number of rounds; all programs run once in each.
     #[arg(long, default_value_t = 5, value_parser = count)]
     pub rounds: usize,
-    /// The cores to run on.
+    /// The CPUs to run on.
     #[arg(long, default_value = default_cores(), value_delimiter = ',', value_parser = core)]
     pub cores: Vec<usize>,
-    /// The folder for the JSON, .hgrm and .hlog files.
+    /// The directory for the JSON, .hgrm and .hlog files.
     #[arg(long, value_name = "DIR", default_value_os_t = results())]
     pub results: PathBuf,
 }
@@ -297,7 +297,7 @@ pub struct CompareArgs {
     /// The set of loads.
     #[arg(long, value_enum, ignore_case = true, default_value = "standard", conflicts_with = "load")]
     pub suite: Suite,
-    /// How raftring's cores wait for sockets, in every load.
+    /// raftring's I/O driver, in every load.
     #[arg(long, value_enum, ignore_case = true, default_value = "auto")]
     pub driver: DriverName,
     /// Write plots and tables to this file as HTML; `-` is standard output.
@@ -321,7 +321,7 @@ pub enum Suite {
     Overview,
     /// The most important loads, briefly.
     Quick,
-    /// The loads of `quick`, long enough for steady figures.
+    /// The loads of `quick`, long enough for stable figures.
     Standard,
     /// Additional rates, sizes, application threads and many followers.
     Full,
@@ -329,7 +329,7 @@ pub enum Suite {
     Followers,
     /// The loads of `docs/benchmarks.md`.
     Figures,
-    /// The time until a quorum has answered: 3 and 15 followers at 2,000 and 20,000 proposals/s, also with `--spin never`.
+    /// Quorum latency: 3 and 15 followers at 2,000 and 20,000 proposals/s, also with `--spin never`.
     Quorum,
     /// Quorum latency and the highest sustained rate with 3 to 127 followers, plotted as `sweep.svg`.
     Sweep,
@@ -338,7 +338,7 @@ pub enum Suite {
 /// The flags of report.
 #[derive(Args, Clone, Debug)]
 pub struct ReportArgs {
-    /// Files that --json has written, folders of comparisons, or saved output with RESULT lines; `-` is standard input.
+    /// Files that --json has written, directories of comparisons, or saved output with RESULT lines; `-` is standard input.
     #[arg(default_values_os_t = [results()], value_name = "RESULTS")]
     pub results: Vec<PathBuf>,
     /// The page; `-` is standard output.
@@ -352,7 +352,7 @@ pub struct ReportArgs {
 /// The flags of diff.
 #[derive(Args, Clone, Debug)]
 pub struct DiffArgs {
-    /// The first results: a file or folder, as for report.
+    /// The first results: a file or directory, as for report.
     pub before: PathBuf,
     /// The second results.
     pub after: PathBuf,
@@ -508,7 +508,7 @@ impl BlackHoleArgs {
 }
 
 impl TurnsArgs {
-    /// The folder for the files of a round.
+    /// The directory for the files of a round.
     #[must_use]
     pub fn folder(&self, round: usize) -> PathBuf {
         self.results.join(format!("round-{}", round + 1))
@@ -527,13 +527,13 @@ impl TurnsArgs {
             // Tables and files identify the programs by name.
             let earlier = self.rivals[..at].iter().filter_map(|other| other.file_name());
             let is_taken = earlier.chain([OWN_NAME.as_ref()]).any(|name| rival.ends_with(name));
-            ensure!(!is_taken, "another program is also named as {} is: rename the file", rival.display());
+            ensure!(!is_taken, "another program has the same name as {}: rename the file", rival.display());
         }
         Ok(())
     }
 }
 
-/// The folder for results: that of the checkout, which `perf/run.sh` names, as it may be called from any folder.
+/// The directory for results: that of the checkout, which `perf/run.sh` names, as it may be called from any folder.
 fn results() -> PathBuf {
     env::var_os("RAFTRING_PERF_RESULTS").unwrap_or_else(|| "perf/results".into()).into()
 }
@@ -557,9 +557,7 @@ fn followers(text: &str) -> Result<Followers, String> {
             ));
         }
         if addresses.iter().any(|other| other == address) {
-            return Err(format!(
-                "{address:?} is there twice: start a follower on a port of its own for each"
-            ));
+            return Err(format!("{address:?} is there twice: start a follower on a separate port for each"));
         }
         addresses.push(address.to_owned());
     }

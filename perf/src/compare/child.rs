@@ -54,7 +54,8 @@ impl Program {
     /// Runs `case` and returns what it reported; its files go to `folder`.
     pub fn run(&self, case: &Case, folder: &Path, cores: &[usize]) -> Result<Vec<Report>> {
         let json = folder.join(format!("{}-{}.json", self.name, case.file_name()));
-        fs::create_dir_all(folder).with_context(|| format!("cannot make the folder {}", folder.display()))?;
+        fs::create_dir_all(folder)
+            .with_context(|| format!("cannot create the directory {}", folder.display()))?;
         // Delete a file left by an earlier comparison.
         if json.exists() {
             fs::remove_file(&json).with_context(|| format!("cannot replace {}", json.display()))?;

@@ -9,7 +9,7 @@ use crate::output::Output;
 use crate::results::report::Report;
 use crate::results::result_line::ResultLine;
 use crate::results::saved::{self, Load};
-use crate::results::spread::Spread;
+use crate::results::spread::{RUNS_MIN, Spread};
 
 type Figure = (&'static str, fn(&ResultLine) -> Option<f64>);
 
@@ -20,9 +20,6 @@ const FIGURES: [Figure; 5] = [
     ("p99 us", |r| r.p99_us),
     ("dropped", |r| Some(r.dropped as f64)),
 ];
-
-/// With fewer runs on a side, ranges that do not overlap say nothing.
-const RUNS_MIN: usize = 3;
 
 #[derive(Default)]
 struct Counts {
@@ -98,7 +95,7 @@ impl Counts {
             let [Some(before), Some(after)] = sides.map(|runs| saved::spread(runs, figure)) else { continue };
             if !is_judged {
                 self.unjudged += 1;
-            } else if before.max < after.min || after.max < before.min {
+            } else if before.is_apart_from(after) {
                 self.different += 1;
             } else {
                 self.same += 1;
@@ -118,7 +115,7 @@ impl Counts {
     }
 }
 
-fn show(Spread { median, min, max }: Spread) -> String {
+fn show(Spread { median, min, max, .. }: Spread) -> String {
     format!("{median:>10.1} [{min:.1}..{max:.1}]")
 }
 

@@ -120,7 +120,7 @@ pub fn run(args: &TurnsArgs, progress: &Progress) -> Result<()> {
     };
     let mut out = Output::standard();
     if turns.rivals.is_empty() {
-        writeln!(out, "no competitor given: only goals relative to plain sockets are measured")?;
+        writeln!(out, "no --rival given: only goals relative to plain sockets are measured")?;
     }
     let has_one_core = args.cores.len() == 1;
     if has_one_core {
@@ -215,7 +215,7 @@ fn print_ratio(
         Floor(..) => "plain sockets",
     };
     let is_goal = name == RAFTHTTP || matches!(goal.reference, Floor(..));
-    let verdict = if is_goal { wanted.judge(ratio.median) } else { String::new() };
+    let verdict = if is_goal { wanted.judge(ratio) } else { String::new() };
     writeln!(
         out,
         "  {unit:<13} {:>8.2}   {name:<13} {:>8.2}   ratio {:.2} [{:.2}..{:.2}]   {verdict}",
@@ -225,12 +225,15 @@ fn print_ratio(
 }
 
 impl Wanted {
-    pub(super) fn judge(self, ratio: f64) -> String {
-        let (is_reached, words) = match self {
-            AtLeast(goal) => (ratio >= goal, format!("at least {goal}")),
-            AtMost(goal) => (ratio <= goal, format!("at most {goal}")),
+    /// Judges the median of the rounds' ratios, and says if some rounds disagree with it.
+    pub(super) fn judge(self, ratio: Spread) -> String {
+        let ratios = [ratio.median, ratio.min, ratio.max];
+        let ([median, min, max], words) = match self {
+            AtLeast(goal) => (ratios.map(|ratio| ratio >= goal), format!("at least {goal}")),
+            AtMost(goal) => (ratios.map(|ratio| ratio <= goal), format!("at most {goal}")),
         };
-        format!("{words}: {}", if is_reached { "reached" } else { "MISSED" })
+        let doubt = if min == max { "" } else { ", but not in every round" };
+        format!("{words}: {}{doubt}", if median { "reached" } else { "MISSED" })
     }
 }
 
@@ -277,10 +280,14 @@ mod tests {
         let mut out = Vec::new();
         print(&mut out, &[(&GOALS[1], rounds)]).expect("memory takes everything");
         let text = String::from_utf8(out).expect("it is text");
-        assert!(text.contains("ratio 25.00 [4.00..25.00]   at least 10: reached"), "{text}");
+        assert!(
+            text.contains("ratio 25.00 [4.00..25.00]   at least 10: reached, but not in every round"),
+            "{text}"
+        );
         // Goals refer to rafthttp; ratios to other competitors are only shown.
         assert!(text.contains("ratio 2.50 [2.00..5.00]   \n"), "{text}");
-        assert_eq!(AtMost(0.8).judge(0.81), "at most 0.8: MISSED");
-        assert_eq!(AtLeast(0.8).judge(0.79), "at least 0.8: MISSED");
+        let ratio = |ratio| Spread::of(vec![ratio]).expect("one round");
+        assert_eq!(AtMost(0.8).judge(ratio(0.81)), "at most 0.8: MISSED");
+        assert_eq!(AtLeast(0.8).judge(ratio(0.79)), "at least 0.8: MISSED");
     }
 }

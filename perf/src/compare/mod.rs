@@ -40,7 +40,7 @@ pub fn run(args: &CompareArgs, progress: &Progress) -> Result<()> {
     args.turns.check()?;
     let mut out = args.files.output(args.report.as_deref())?;
     if args.turns.rivals.is_empty() {
-        writeln!(out, "no competitor given: no ratios are printed")?;
+        writeln!(out, "no --rival given: no ratios are printed")?;
     }
     let mut comparison = Comparison::new(args, progress)?;
     comparison.measure();
@@ -104,8 +104,8 @@ impl<'a> Comparison<'a> {
         })
     }
 
-    /// Each round of the loads starts with another program. The baselines follow it: each one in an overview, which
-    /// has their figures beside the others, otherwise the first.
+    /// Each round of the loads starts with another program. The baselines follow the first round, and in an
+    /// overview, which has their figures beside the others, every second one.
     fn turns(&self) -> Vec<Turn> {
         let players = self.programs.len() - 1;
         let mut turns: Vec<Turn> = Vec::new();
@@ -113,7 +113,7 @@ impl<'a> Comparison<'a> {
             for case in self.floors..self.cases.len() {
                 turns.extend((0..players).map(|turn| (round, case, 1 + (turn + round) % players)));
             }
-            if round == 0 || self.is_overview() {
+            if round == 0 || self.is_overview() && round % 2 == 0 {
                 turns.extend((0..self.floors).map(|case| (round, case, 0)));
             }
         }

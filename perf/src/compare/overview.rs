@@ -1,4 +1,4 @@
-//! One screen for who runs `perf/run.sh` for the first time: a row for each question, and one histogram.
+//! The screen of a plain `perf/run.sh`: a row for each question, and one histogram.
 
 use std::io::Write;
 
@@ -8,13 +8,14 @@ use super::page::plot::short;
 use crate::results::report::{OWN_NAME, Report};
 use crate::results::result_line::ResultLine;
 use crate::results::saved;
+use crate::results::spread::{RUNS_MIN, Spread};
 
 const COLUMNS: usize = 80;
 
 /// Rows of the histogram. Each has twice the latency of the one before.
 const BARS: usize = 5;
 
-/// Figures that differ by less are called equal: so do runs of one program.
+/// Medians that differ by less than this factor are not ranked: two series of one program differ as much.
 const NOISE: f64 = 1.1;
 
 /// The competitor of the overview, unless only others have run.
@@ -74,23 +75,24 @@ pub fn print(out: &mut impl Write, reports: &[Report]) -> Result<()> {
         PLAIN_TCP => ("plain TCP", "Plain TCP: prost on tokio. "),
         other => (other, ""),
     };
-    writeln!(out, "{OWN_NAME:>36} {title:>10}{:>9}   raftring is", "limit")?;
+    writeln!(out, "{OWN_NAME:>36} {title:>10}{:>9}   raftring is", "floor")?;
     for (question, load, figure, unit) in ROWS {
         let own = runs(reports, load, OWN_NAME);
         let runs = [&own, &runs(reports, load, rival), &baseline(reports, own.first().copied())];
-        let medians = runs.map(|runs| saved::median(runs, figure));
-        let [own, rival, limit] = medians.map(|median| cell(median, unit));
-        let verdict = medians[0].zip(medians[1]).map_or(String::new(), |(own, rival)| {
-            verdict(if unit.is_empty() { own / rival } else { rival / own })
+        let spreads = runs.map(|runs| saved::spread(runs, figure));
+        let [own, rival, floor] = spreads.map(|spread| cell(spread.map(|spread| spread.median), unit));
+        let verdict = spreads[0].zip(spreads[1]).map_or(String::new(), |(own, rival)| {
+            if unit.is_empty() { verdict(own, rival) } else { verdict(rival, own) }
         });
         writeln!(
             out,
             "{}",
-            format!("{question:<26}{own:>10} {rival:>10} {limit:>8}   {verdict}").trim_end()
+            format!("{question:<26}{own:>10} {rival:>10} {floor:>8}   {verdict}").trim_end()
         )?;
     }
     writeln!(out, "All members run in one process over loopback. Quorums at 2,000 proposals/s.")?;
-    writeln!(out, "{note}Limit: bare sockets on CPUs that never sleep.\n")?;
+    writeln!(out, "{note}Floor: bare sockets on CPUs that never sleep.")?;
+    writeln!(out, "Medians of interleaved rounds, ranked only if their ranges do not overlap.\n")?;
     print_histogram(out, &runs(reports, QUORUM_3, OWN_NAME))
 }
 
@@ -127,12 +129,14 @@ fn baseline<'a>(reports: &'a [Report], own: Option<&Report>) -> Vec<&'a Report> 
         .collect()
 }
 
-/// `speed` is raftring's, relative to the competitor.
-fn verdict(speed: f64) -> String {
-    match speed {
-        _ if speed >= NOISE => format!("{speed:.1} times as fast"),
-        _ if speed <= 1.0 / NOISE => format!("{:.1} times as slow", 1.0 / speed),
-        _ => "as fast".to_owned(),
+/// `dividend / divisor` is the speed of raftring, relative to the other program.
+fn verdict(dividend: Spread, divisor: Spread) -> String {
+    let is_apart = dividend.is_apart_from(divisor);
+    match dividend.median / divisor.median {
+        _ if dividend.runs.min(divisor.runs) < RUNS_MIN => "unranked: few rounds".to_owned(),
+        speed if is_apart && speed >= NOISE => format!("{speed:.1} times as fast"),
+        speed if is_apart && speed <= 1.0 / NOISE => format!("{:.1} times as slow", 1.0 / speed),
+        _ => "within the noise".to_owned(),
     }
 }
 
@@ -145,7 +149,7 @@ fn print_histogram(out: &mut impl Write, runs: &[&Report]) -> Result<()> {
         counts[(doublings(*us) - first).min(BARS - 1)] += count;
     }
     let all = counts.iter().sum::<u64>();
-    writeln!(out, "Time until a quorum of 3 followers has answered, {all} proposals over raftring:")?;
+    writeln!(out, "Quorum latency of raftring with 3 followers, {all} proposals:")?;
     for (bar, count) in counts.into_iter().enumerate() {
         let (word, doublings) =
             if bar + 1 < BARS { ("up to", first + bar) } else { ("above", first + bar - 1) };
@@ -172,7 +176,7 @@ mod tests {
         let mut reports = Vec::new();
         for load in loads() {
             reports.extend(runs(OWN_NAME, load, &[20_000_000, 21_000_000, 90_000_000]));
-            reports.extend(runs(PLAIN_TCP, load, &[5_000_000]));
+            reports.extend(runs(PLAIN_TCP, load, &[5_000_000; 3]));
         }
         for report in &mut reports {
             report.histogram_us = vec![(54.0, 10), (64.0, 10), (76.0, 79), (1e6, 1)];
@@ -185,14 +189,38 @@ mod tests {
             .and_then(|()| print(&mut out, &reports))
             .expect("it fits into memory");
         let text = String::from_utf8(out).expect("it is text");
-        assert!(text.lines().count() < 23 && text.lines().all(|line| line.len() <= COLUMNS), "{text}");
+        assert!(text.lines().count() < 24 && text.lines().all(|line| line.len() <= COLUMNS), "{text}");
         let expected = [
-            "took up to 60 % of the CPUs in 24 of 24 runs: measure again",
+            "took up to 60 % of the CPUs in 36 of 36 runs: measure again",
             "21 M        5 M        -   4.2 times as fast",
             "300 us     200 us        -   1.5 times as slow",
             "up to     64 us  20.0 % ##########\n",
             "above    512 us   1.0 % #\n",
         ];
         assert!(expected.iter().all(|part| text.contains(part)), "{text}");
+    }
+
+    #[test]
+    fn a_p99_is_ranked_only_if_all_rounds_agree() {
+        let verdict = |own: &[f64], rival: &[f64]| {
+            let mut reports = Vec::new();
+            for (program, p99s) in [(OWN_NAME, own), (PLAIN_TCP, rival)] {
+                for &p99 in p99s {
+                    let mut run = runs(program, QUORUM_3, &[1]).remove(0);
+                    run.result.p99_us = Some(p99);
+                    reports.push(run);
+                }
+            }
+            let mut out = Vec::new();
+            print(&mut out, &reports).expect("it fits into memory");
+            let text = String::from_utf8(out).expect("it is text");
+            let row = text.lines().find(|row| row.contains("p99")).expect("the row of 3 followers");
+            row.rsplit("   ").next().expect("a last column").to_owned()
+        };
+        assert_eq!(verdict(&[90.0, 100.0, 110.0], &[190.0, 200.0, 210.0]), "2.0 times as fast");
+        assert_eq!(verdict(&[90.0, 100.0, 195.0], &[190.0, 200.0, 210.0]), "within the noise");
+        assert_eq!(verdict(&[190.0, 200.0, 210.0], &[90.0, 100.0, 195.0]), "within the noise");
+        assert_eq!(verdict(&[100.0; 3], &[105.0; 3]), "within the noise");
+        assert_eq!(verdict(&[100.0; 3], &[200.0; 2]), "unranked: few rounds");
     }
 }

@@ -97,11 +97,12 @@ const MORE: [&str; 19] = [
 const FOLLOWERS: [usize; 7] = [1, 2, 4, 8, 16, 64, 127];
 
 /// The loads of `docs/benchmarks.md`.
-const FIGURES: [&str; 8] = [
+const FIGURES: [&str; 9] = [
     "push",
     "push --followers 16",
     "push --entry-size 4096",
     "push --host thread",
+    "push --host thread --send owned --receive owned",
     "push --host thread --followers 15",
     "rtt",
     "rtt --followers 16",

@@ -4,11 +4,12 @@ use std::io::Write;
 
 use anyhow::Result;
 
-use super::page::plot::{self, Axis, Points, TIME, escape};
+use super::page::plot::{self, Axis, TIME, escape};
 use super::suite::SATURATING_RATE;
 use crate::results::report::Report;
 use crate::results::result_line::ResultLine;
 use crate::results::saved::{self, Load};
+use crate::results::spread::Spread;
 
 const FOLLOWERS: [usize; 6] = [3, 7, 15, 31, 63, 127];
 
@@ -23,6 +24,9 @@ const PANELS: [Panel; 3] = [
     ("Quorum latency, p99", TIME, SHARE, |r| Some(r.p99_us? * 1e3)),
     ("Highest sustained proposals/s", "", SATURATING_RATE, |r| Some(r.proposals?.proposals_per_s)),
 ];
+
+/// The figures of a program, by the number of followers.
+type Points = Vec<(f64, Spread)>;
 
 const COLOURS: [&str; 4] = ["#0067b0", "#c44e00", "#00805a", "#a8457f"];
 
@@ -40,14 +44,20 @@ fn load(followers: usize, rate: &str) -> String {
     format!("load --followers {followers} --rate {rate}")
 }
 
-/// The medians of a program by the number of followers. A point with only disturbed runs is left out.
+/// A point with only disturbed runs is left out.
 fn points(loads: &[Load<'_>], program: &str, (_, _, rate, figure): Panel) -> Points {
     let point = |followers| {
         let runs = loads.iter().find(|it| it.name == load(followers, rate))?.runs(program);
-        let median = saved::median(runs, figure).filter(|_| !runs.iter().any(|run| run.is_disturbed()))?;
-        Some((followers as f64, median))
+        let spread = saved::spread(runs, figure).filter(|_| !runs.iter().any(|run| run.is_disturbed()))?;
+        Some((followers as f64, spread))
     };
     FOLLOWERS.into_iter().filter_map(point).collect()
+}
+
+/// True if the runs rank this point of a line against the same point of every other line.
+fn is_apart(lines: &[Points], line: usize, (x, spread): (f64, Spread)) -> bool {
+    let others = lines.iter().enumerate().filter(|(other, _)| *other != line).flat_map(|(_, points)| points);
+    others.filter(|(at, _)| *at == x).all(|(_, other)| spread.is_apart_from(*other))
 }
 
 fn note(baseline: &str) -> String {
@@ -66,18 +76,26 @@ pub fn print(out: &mut impl Write, reports: &[Report], programs: &[&str], baseli
         PANELS.map(|panel| (panel, programs)).into_iter().chain([(offered, &[baseline][..])])
     {
         writeln!(out, "{}", panel.0)?;
-        for program in programs {
-            let points = points(&loads, program, panel);
+        let lines: Vec<Points> = programs.iter().map(|program| points(&loads, program, panel)).collect();
+        for (line, program) in programs.iter().enumerate() {
             let cells = FOLLOWERS.map(|followers| {
-                let point = points.iter().find(|(x, _)| *x == followers as f64);
-                format!(
-                    "{:>10}",
-                    point.map_or_else(|| "-".to_owned(), |(_, y)| plot::value(*y, panel.1 == TIME))
-                )
+                let point = lines[line].iter().find(|(x, _)| *x == followers as f64);
+                let cell = point.map_or_else(
+                    || "-".to_owned(),
+                    |&point| {
+                        let mark = if is_apart(&lines, line, point) { "" } else { "~" };
+                        format!("{mark}{}", plot::value(point.1.median, panel.1 == TIME))
+                    },
+                );
+                format!("{cell:>10}")
             });
             writeln!(out, "  {program:<14}{}", cells.concat())?;
         }
     }
+    writeln!(
+        out,
+        "~ not ranked: the range of the rounds overlaps that of another program, or there are too few."
+    )?;
     Ok(writeln!(out, "{}", note(baseline))?)
 }
 
@@ -99,13 +117,14 @@ pub fn svg(reports: &[Report], programs: &[&str], baseline: &str) -> String {
         svg += &format!("<path d=\"M{left} 346h22\" stroke=\"{colour}\" stroke-width=\"3\"/>");
         svg += &text(left as f64 + 28.0, 350.0, "start", program);
     }
+    svg += &text(902.0, 350.0, "end", "Dots are medians, vertical lines the range of the rounds.");
     svg + &text(62.0, 374.0, "start", &note(baseline)) + "</svg>\n"
 }
 
 fn draw((title, unit, ..): Panel, lines: &[Points]) -> String {
     let followers = FOLLOWERS.into_iter().map(|followers| followers as f64);
     let x = Axis::log("", followers.clone()).at(followers);
-    let y = Axis::log(unit, lines.iter().flatten().map(|(_, y)| *y));
+    let y = Axis::log(unit, lines.iter().flatten().flat_map(|(_, y)| [y.min, y.max]));
     let (across, down) = (|value| WIDTH * x.place(value), |value| HEIGHT * (1.0 - y.place(value)));
     let mut svg = format!("<text y=\"-16\" font-size=\"14\" font-weight=\"bold\">{title}</text>\n");
     for (value, label) in &x.ticks {
@@ -116,8 +135,14 @@ fn draw((title, unit, ..): Panel, lines: &[Points]) -> String {
         svg += &format!("<path d=\"M0 {:.1}h{WIDTH}\" stroke=\"#e3e5e8\"/>", down(*value));
         svg += &text(-8.0, down(*value) + 4.0, "end", label);
     }
-    for (points, colour) in lines.iter().zip(COLOURS.iter().cycle()) {
-        let places = points.iter().map(|(x, y)| (across(*x), down(*y)));
+    for (number, (points, colour)) in lines.iter().zip(COLOURS.iter().cycle()).enumerate() {
+        // Side by side, so that ranges which overlap do not hide each other.
+        let shift = 3.0 * (number as f64 - (lines.len() - 1) as f64 / 2.0);
+        svg.extend(points.iter().map(|(x, y)| {
+            let (x, from, to) = (across(*x) + shift, down(y.min), down(y.max));
+            format!("<path d=\"M{x:.1} {from:.1}V{to:.1}\" stroke=\"{colour}\"/>\n")
+        }));
+        let places = points.iter().map(|(x, y)| (across(*x) + shift, down(y.median)));
         let path: String = places.clone().map(|(x, y)| format!("{x:.1},{y:.1} ")).collect();
         svg +=
             &format!("<polyline points=\"{path}\" fill=\"none\" stroke=\"{colour}\" stroke-width=\"2\"/>\n");
@@ -156,5 +181,23 @@ mod tests {
         assert_eq!(row.join(" "), "<a> 100 us - - - 1.50 ms -");
         let svg = svg(&reports, &["<a>"], "<a>");
         assert!(svg.matches("<circle").count() == 2 && !svg.contains("<a>") && !svg.contains("NaN"), "{svg}");
+    }
+
+    #[test]
+    fn a_point_whose_range_overlaps_another_is_marked() {
+        let mut reports = Vec::new();
+        for (program, p50s) in
+            [("a", [10.0, 20.0, 30.0]), ("b", [40.0, 50.0, 70.0]), ("c", [60.0, 80.0, 90.0])]
+        {
+            for (mut run, p50) in runs(program, &load(3, SHARE), &[1; 3]).into_iter().zip(p50s) {
+                run.result.p50_us = Some(p50);
+                reports.push(run);
+            }
+        }
+        let mut out = Vec::new();
+        print(&mut out, &reports, &["a", "b", "c"], "b").expect("it fits into memory");
+        let table = String::from_utf8(out).expect("it is text");
+        let marks: Vec<bool> = table.lines().skip(3).take(3).map(|row| row.contains('~')).collect();
+        assert_eq!(marks, [false, true, true], "{table}");
     }
 }

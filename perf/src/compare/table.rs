@@ -69,7 +69,7 @@ fn print_table(out: &mut impl Write, load: &Load<'_>) -> Result<()> {
         }
         for ((name, _), rival) in rivals.iter().zip(spreads.iter().skip(1)) {
             let ratio = match (spreads[0], rival) {
-                (Some(own), Some(rival)) => show_ratio(own.median, rival.median),
+                (Some(own), Some(rival)) => show_ratio(own, *rival),
                 _ => "-".to_owned(),
             };
             write!(out, " | {ratio:<width$}", width = "raftring / ".len() + name.len())?;
@@ -99,12 +99,14 @@ pub fn median_run<'a>(runs: &[&'a Report]) -> &'a Report {
 /// The median, and the range if there is one.
 #[must_use]
 pub fn show(spread: Spread) -> String {
-    let Spread { median, min, max } = spread;
+    let Spread { median, min, max, .. } = spread;
     if min == max { format!("{median:>10.1}") } else { format!("{median:>10.1} [{min:.1}..{max:.1}]") }
 }
 
-fn show_ratio(own: f64, rival: f64) -> String {
-    if rival == 0.0 { "-".to_owned() } else { format!("{:>6.2} x", own / rival) }
+/// The ratio of the medians, marked if the runs do not support it.
+fn show_ratio(own: Spread, rival: Spread) -> String {
+    let mark = if own.is_apart_from(rival) { "" } else { " unclear" };
+    if rival.median == 0.0 { "-".to_owned() } else { format!("{:>6.2} x{mark}", own.median / rival.median) }
 }
 
 #[cfg(test)]
@@ -126,8 +128,18 @@ mod tests {
         let text = String::from_utf8(out).expect("it is text");
         assert!(text.contains("4000.0  "), "{text}");
         assert!(text.contains("| raftring / go-rafthttp | raftring / tcp-tokio\n"), "{text}");
-        assert!(text.contains("|   8.00 x               |  40.00 x"), "{text}");
+        assert!(text.contains("|   8.00 x unclear       |  40.00 x unclear"), "{text}");
         // Missing measurements are marked.
         assert!(text.contains("p99.9 us       | -"), "{text}");
+    }
+
+    #[test]
+    fn a_ratio_is_unclear_unless_the_ranges_are_apart() {
+        let ratio = |rival: [f64; 3]| {
+            let [own, rival] =
+                [[4.0, 6.0, 8.0], rival].map(|runs| Spread::of(runs.to_vec()).expect("three runs"));
+            show_ratio(own, rival)
+        };
+        assert_eq!([ratio([1.0, 2.0, 3.0]), ratio([1.0, 2.0, 5.0])], ["  3.00 x", "  3.00 x unclear"]);
     }
 }

@@ -154,7 +154,7 @@ fn print_goal(
         (Goal::Longer(us), _) => ("TLS - plain", of_rounds(&|tls, plain| tls - plain), AtMost(*us)),
     };
     if let Some(found) = found {
-        writeln!(out, "  {what}: {:.2}, {}", found.median, wanted.judge(found.median))?;
+        writeln!(out, "  {what}: {:.2}, {}", found.median, wanted.judge(found))?;
     }
     Ok(())
 }

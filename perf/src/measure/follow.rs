@@ -57,7 +57,7 @@ pub fn run(args: &FollowArgs) -> Result<()> {
         };
         let reply = match receive_line(&control, REQUEST_MAX) {
             Ok(Request::Stop) => {
-                writeln!(Output::standard(), "{leader} asked to end")?;
+                writeln!(Output::standard(), "{leader} asked to stop")?;
                 return send_line(&control, &Reply::Ready);
             }
             Ok(Request::Run(run)) => {

@@ -52,7 +52,7 @@ pub enum Mode {
 /// Where the application (the raft server) runs.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize, clap::ValueEnum)]
 pub enum Host {
-    /// On the transport's cores.
+    /// On the transport's I/O threads (cores).
     Core,
     /// On an ordinary thread that is not pinned.
     Thread,
@@ -61,7 +61,7 @@ pub enum Host {
 /// How the leader sends its messages in push mode.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
 pub enum Sending {
-    /// By reference, with `Transport::send_slice`.
+    /// Zero-copy: by reference, with `Transport::send_slice`.
     Lent,
     /// As owned values, with `Transport::send`.
     Owned,
@@ -70,7 +70,7 @@ pub enum Sending {
 /// How a follower gets its messages in push mode.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize, clap::ValueEnum)]
 pub enum Receive {
-    /// By reference, through `Raft::process_ref`.
+    /// Zero-copy: by reference, through `Raft::process_ref`.
     Lent,
     /// As owned values, through `Raft::process`.
     Owned,

@@ -34,7 +34,7 @@ enum Command {
     Push(PushArgs),
     /// Measures round trips with one message in flight to each follower.
     Rtt(LoadArgs),
-    /// Proposes on a schedule and measures the time until a quorum, and each follower, has answered.
+    /// Proposes on a schedule and measures the time until a quorum, and each follower, has acked.
     Load(ProposeArgs),
 }
 
@@ -138,7 +138,7 @@ fn print(out: &mut Output, report: &Report, outcome: &Outcome) -> Result<()> {
     if outcome.answers.is_some() && outcome.dropped > 0 {
         writeln!(
             out,
-            "  not all proposals were answered, and the latencies are of those that were: try a lower --rate"
+            "  not all proposals were acked, and the latencies cover only the acked ones: try a lower --rate"
         )?;
     }
     Ok(())

@@ -84,7 +84,7 @@ const GAUGES: [Gauge; 9] = [
     ("info", "Where and when the run was measured.", info),
     ("messages_per_second", "Messages that followers processed.", |run| one(run, |r| Some(r.msgs_per_s))),
     ("payload_bytes_per_second", "Data of their entries.", |run| one(run, |r| Some(r.bytes_per_s))),
-    ("proposals_per_second", "Proposals that a quorum answered.", |run| {
+    ("proposals_per_second", "Proposals that a quorum acked.", |run| {
         one(run, |r| Some(r.proposals?.proposals_per_s))
     }),
     ("message_cpu_seconds", "CPU time for each message.", |run| one(run, |r| Some(r.cpu_ns_per_msg / 1e9))),

@@ -29,7 +29,7 @@ pub fn print_table(out: &mut impl Write, reports: &[Report]) -> Result<()> {
             format!("{} / {}", cell(runs, 0, |r| r.p50_us), cell(runs, 0, |r| r.p99_us))
         }),
         ("CPU time per message in us", |runs| cell(runs, 1, |r| Some(r.cpu_ns_per_msg / 1e3))),
-        ("proposals/s answered", |runs| cell(runs, 0, |r| Some(r.proposals?.proposals_per_s))),
+        ("proposals/s acked", |runs| cell(runs, 0, |r| Some(r.proposals?.proposals_per_s))),
     ];
     let loads = saved::by_load(reports);
     let programs = programs(&loads);
@@ -73,7 +73,7 @@ fn knee(mut steps: Vec<Step>) -> String {
     let (mut kept, mut best_us) = (None, f64::INFINITY);
     for Step { rate, answered, p50_us } in steps {
         let symptom = match p50_us {
-            _ if answered < ANSWERED_MIN * rate => format!("{:.0} % are answered", 100.0 * answered / rate),
+            _ if answered < ANSWERED_MIN * rate => format!("{:.0} % are acked", 100.0 * answered / rate),
             Some(us) if us > P50_GROWTH_MAX * best_us => {
                 format!("the p50 is {:.0} times its lowest", us / best_us)
             }
@@ -117,9 +117,6 @@ mod tests {
             of(&[(40.0, 40.0, 600.0), (10.0, 10.0, 90.0), (20.0, 20.0, 50.0), (80.0, 1.0, 1e6)]),
             "the knee is between 20/s and 40/s, where the p50 is 12 times its lowest"
         );
-        assert_eq!(
-            of(&[(10.0, 5.0, 90.0)]),
-            "the knee is below 10/s, where 50 % are answered: add lower rates"
-        );
+        assert_eq!(of(&[(10.0, 5.0, 90.0)]), "the knee is below 10/s, where 50 % are acked: add lower rates");
     }
 }

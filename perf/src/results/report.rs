@@ -170,7 +170,7 @@ impl Report {
         writeln!(out, "  messages   {:>14.0} /s", r.msgs_per_s)?;
         writeln!(out, "  entries    {:>14.0} /s", r.entries_per_s)?;
         writeln!(out, "  payload    {:>14.1} MB/s", r.bytes_per_s / 1e6)?;
-        writeln!(out, "  processor  {:>14.1} ns/message", r.cpu_ns_per_msg)?;
+        writeln!(out, "  CPU time   {:>14.1} ns/message", r.cpu_ns_per_msg)?;
         writeln!(out, "  dropped    {:>14}", r.dropped)?;
         if let Some((wait, share)) = r.wait_max_us.zip(r.share_min) {
             writeln!(
@@ -186,7 +186,7 @@ impl Report {
             return print_percentiles(out, "latency", &self.percentiles_us);
         };
         print_percentiles(out, "quorum", &self.percentiles_us)?;
-        print_percentiles(out, "answer", &answers.all_us)?;
+        print_percentiles(out, "ack", &answers.all_us)?;
         answers.print_followers(out)
     }
 }
@@ -268,5 +268,5 @@ pub fn print_percentiles(out: &mut impl Write, what: &str, percentiles: &[(Strin
 
 fn make_folder(path: &Path) -> Result<()> {
     let Some(folder) = path.parent() else { return Ok(()) };
-    fs::create_dir_all(folder).with_context(|| format!("cannot make the folder {}", folder.display()))
+    fs::create_dir_all(folder).with_context(|| format!("cannot create the directory {}", folder.display()))
 }

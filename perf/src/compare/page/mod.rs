@@ -30,7 +30,7 @@ const FAMILY_MIN: usize = 3;
 type Figure = (&'static str, &'static str, fn(&ResultLine) -> Option<f64>);
 
 const MESSAGES: Figure = ("Messages/s", "", |r| Some(r.msgs_per_s));
-const ANSWERED: Figure = ("Proposals/s answered", "", |r| Some(r.proposals?.proposals_per_s));
+const ANSWERED: Figure = ("Proposals/s acked", "", |r| Some(r.proposals?.proposals_per_s));
 const CPU: Figure = ("CPU time per message", TIME, |r| Some(r.cpu_ns_per_msg));
 const P50: Figure = ("Latency, p50", TIME, |r| r.p50_us.map(ns));
 const P99: Figure = ("Latency, p99", TIME, |r| r.p99_us.map(ns));
@@ -88,7 +88,8 @@ fn render(reports: &[Report], title: &str) -> String {
     let hosts: BTreeSet<&str> = reports.iter().filter_map(|run| Some(&*run.origin.as_ref()?.host)).collect();
     let origin = hosts.iter().map(|host| format!("Host: {host}")).chain(saved::origin(reports));
     page += &format!(
-        "<p>{}</p>\n<p class=\"note\">Medians of all runs of a load; the line on a bar is their range. Histograms have all \
+        "<p>{}</p>\n<p class=\"note\">Medians of all runs of a load; the line on a bar is their range. Where ranges \
+         overlap, the runs do not rank the programs: check them under \"Figures and flags\" before you compare two curves. Histograms have all \
          undisturbed runs, plots over time the one with the median p50. CPU time is that of the whole process.</p>\n",
         origin.map(|line| escape(&line)).collect::<Vec<_>>().join("<br>")
     );
@@ -141,7 +142,7 @@ impl Names {
 /// One load: its main figures, the distribution of its latencies, and what happened when.
 fn section(load: &Load<'_>, names: &Names) -> String {
     let (figures, latency) = match load.name.split(' ').next() {
-        Some("load") => ([P50, CPU], "until a quorum has answered"),
+        Some("load") => ([P50, CPU], "until a quorum has acked"),
         Some("rtt") => ([P50, MESSAGES], "of a round trip"),
         Some(FLOOR) => ([MESSAGES, P50], "over bare sockets"),
         _ => ([MESSAGES, CPU], "from sending to processing"),
@@ -199,7 +200,7 @@ fn draw(title: &str, x: &Axis, y: Axis, lines: &[Line]) -> String {
 
 fn bars(load: &Load<'_>, (title, unit, figure): Figure, names: &Names) -> String {
     let bar = |(program, runs): &(String, Vec<&Report>)| {
-        let Spread { median, min, max } = saved::spread(runs, figure)?;
+        let Spread { median, min, max, .. } = saved::spread(runs, figure)?;
         Some(Bar {
             program: names.number(program),
             text: format!("{program}: {}", plot::value(median, unit == TIME)),

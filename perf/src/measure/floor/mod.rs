@@ -165,7 +165,7 @@ fn print_sleep(out: &mut Output, report: &Report, plan: &Plan, slept: &Outcome) 
     let share = 100.0 * sleep / report.result.cpu_ns_per_msg;
     writeln!(
         out,
-        "  sleep      {sleep:>14.1} ns/message  ({share:.0} % of the processor time: the schedule, nothing sent)"
+        "  sleep      {sleep:>14.1} ns/message  ({share:.0} % of the CPU time: the schedule, nothing sent)"
     )?;
     Ok(())
 }
