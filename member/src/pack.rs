@@ -1,15 +1,16 @@
 //! Small writes that share one entry of the log, so that raft, the transport and the disk work once for all of them.
 //!
 //! ```text
-//!   for each write:  2 x length, plus 1 for `write_once` | client | number | data
+//!   length of the table | table | the data of all writes
+//!   the table, for each write:  2 x length, plus 1 for `write_once` | client | number
 //! ```
 //!
-//! The numbers are varints, and only `write_once` has a client and a number. The writes of a pack are consecutive calls at
-//! one member, and get consecutive indexes.
+//! The numbers are varints, and only `write_once` has a client and a number. The table is apart from the data, so reading it
+//! misses the cache seldom. The writes of a pack are consecutive calls at one member, and get consecutive indexes.
 
 use std::ops::Range;
 
-use prost::encoding::{decode_varint, encode_varint};
+use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
 
 use crate::command::{Command, Kind};
 
@@ -48,38 +49,44 @@ pub(crate) fn pack<'a>(commands: impl Iterator<Item = &'a Command> + Clone) -> O
     if count < 2 {
         return None;
     }
-    let mut data = Vec::with_capacity(bytes + 2 * count);
-    for command in commands.take(count) {
-        let is_once = command.kind() == Kind::WriteOnce;
-        encode_varint(2 * command.data.len() as u64 + u64::from(is_once), &mut data);
-        if is_once {
-            encode_varint(command.client, &mut data);
-            encode_varint(command.number, &mut data);
-        }
-        data.extend_from_slice(&command.data);
-    }
+    let mut table = Vec::with_capacity(2 * count);
+for command in commands.clone().take(count) {
+let is_once = command.kind() == Kind::WriteOnce;
+encode_varint(2 * command.data.len() as u64 + u64::from(is_once), &mut table);
+if is_once { encode_varint(command.client, &mut table); encode_varint(command.number, &mut table); }
+}
+let mut data = Vec::with_capacity(encoded_len_varint(table.len() as u64) + table.len() + bytes);
+encode_varint(table.len() as u64, &mut data);
+data.extend(table);
+commands.take(count).for_each(|command| data.extend_from_slice(&command.data));
     let Command { member, start, call, .. } = *first;
     Some(Command { member, start, call, number: count as u64, ..Command::new(Kind::Pack, data) })
 }
 
 /// The writes of a pack, up to the first invalid one.
 pub(crate) fn unpack(data: &[u8]) -> impl Iterator<Item = Write> {
-    let mut rest = data;
-    std::iter::from_fn(move || {
-        let mut number = || (!rest.is_empty()).then(|| decode_varint(&mut rest).ok())?;
-        let head = number()?;
-        let once = if head % 2 == 1 { Some((number()?, number()?)) } else { None };
-        let start = data.len() - rest.len();
-        rest = rest.get(usize::try_from(head / 2).ok()?..)?;
-        Some(Write { range: start..data.len() - rest.len(), once })
-    })
+    let (mut table, rest) = split(data).unwrap_or_default();
+let mut end = data.len() - rest.len();
+std::iter::from_fn(move || {
+let mut number = || (!table.is_empty()).then(|| decode_varint(&mut table).ok())?;
+let head = number()?;
+let once = if head % 2 == 1 { Some((number()?, number()?)) } else { None };
+let start = end;
+end += usize::try_from(head / 2).ok().filter(|length| *length <= data.len() - start)?;
+Some(Write { range: start..end, once })
+})
+}
+
+/// Returns the table, and the data of all writes.
+fn split(mut data: &[u8]) -> Option<(&[u8], &[u8])> {
+let length = usize::try_from(decode_varint(&mut data).ok()?).ok()?;
+data.split_at_checked(length)
 }
 
 /// True if the data is exactly as many writes as the command says.
 pub(crate) fn is_valid(pack: &Command) -> bool {
-    let writes = unpack(&pack.data).take(PACK_WRITES_MAX);
-    let (count, end) = writes.fold((0, 0), |(count, _), write| (count + 1, write.range.end));
-    count > 0 && (count, end) == (pack.number, pack.data.len()) && pack.call.checked_add(count).is_some()
+    let writes = unpack(&pack.data).take(PACK_WRITES_MAX + 1); let (count, end) = writes.fold((0, 0), |(count, _), write| (count + 1, write.range.end));
+    (1..=PACK_WRITES_MAX as u64).contains(&count) && (count, end) == (pack.number, pack.data.len()) && pack.call.checked_add(count).is_some()
 }
 
 #[cfg(test)]

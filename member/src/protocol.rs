@@ -151,7 +151,7 @@ mod tests {
         let write = Command { call: 3, ..Command::new(Kind::Write, "w") };
         let once = Command { call: 4, client: 5, number: 6, ..Command::new(Kind::WriteOnce, "xy") };
         let pack = crate::pack::pack([write, once].iter()).expect("a pack");
-        assert_eq!(pack.encode_to_vec(), b"\x08\x07\x12\x07\x02w\x05\x05\x06xy\x30\x03\x40\x02");
+        assert_eq!(pack.encode_to_vec(), b"\x08\x07\x12\x08\x04\x02\x05\x05\x06wxy\x30\x03\x40\x02");
     }
 
     #[test]
