@@ -3,9 +3,9 @@
 use std::io::{self, BufRead, Write};
 use std::time::SystemTime;
 
-/// The state that is replicated. It has a thread of its own, so its methods may take long.
+/// The state that is replicated. It has a dedicated thread, so its methods may take long.
 ///
-/// A panic in one of them ends the member with [`Failure::Panicked`](crate::Failure::Panicked).
+/// A panic in a method stops the member with [`Failure::Panicked`](crate::Failure::Panicked).
 pub trait StateMachine: Sized + Send + 'static {
     /// What a write returns. It is never serialized, because the member that was asked applies the write, too.
     type Answer: Send + 'static;
@@ -13,7 +13,7 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Applies a write. All members apply the same writes in the same order, so the result must depend on nothing but the
     /// state and `write`: not on a clock, a random number or the order of a `HashMap`.
     ///
-    /// Answer an invalid write with an error of your own. A panic would end every member, at every start.
+    /// Answer an invalid write with an error of your own. A panic would stop every member, at every start.
     fn apply(&mut self, write: Entry<'_>) -> Self::Answer;
 
     /// Applies several writes in order, and returns one answer for each. A database overrides it to commit one transaction for

@@ -37,13 +37,13 @@ impl<S: StateMachine> Member<S> {
         Self::open_with(dir.as_ref(), config, state, &Startup::default())
     }
 
-    /// Applies a write at all members, once. The answer comes when it is on the disks of a majority and applied here.
+    /// Applies a write at all members, once. The answer comes when a majority has persisted the write, and this member has applied it.
     /// Writes at one member are applied in the order of the calls.
     pub fn write(&self, data: impl Into<Vec<u8>>) -> Pending<S::Answer> {
         self.propose(Command::new(Kind::Write, data.into()), None, Caller::Write)
     }
 
-    /// Reads the state, with all writes that any member has answered before this call. `read` runs on the thread of the
+    /// A linearizable read: the state has all writes that any member has answered before this call. `read` runs on the thread of the
     /// state machine, so writes wait for it.
     pub fn read<R: Send + 'static>(&self, read: impl FnOnce(&S) -> R + Send + 'static) -> Pending<R> {
         self.ask(|reply| Input::Read(Reader::State(answering(reply, read))))
@@ -142,7 +142,7 @@ impl<S: StateMachine> Member<S> {
         Status::new(self.0.url(), self.0.view())
     }
 
-    /// For its metrics, to reload certificates, and to inject faults in tests. Leave its peers to the member.
+    /// The transport: for its metrics, to reload certificates, and to inject faults in tests. Leave its peers to the member.
     pub fn transport(&self) -> &Transport {
         self.0.transport()
     }

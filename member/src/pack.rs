@@ -50,15 +50,18 @@ pub(crate) fn pack<'a>(commands: impl Iterator<Item = &'a Command> + Clone) -> O
         return None;
     }
     let mut table = Vec::with_capacity(2 * count);
-for command in commands.clone().take(count) {
-let is_once = command.kind() == Kind::WriteOnce;
-encode_varint(2 * command.data.len() as u64 + u64::from(is_once), &mut table);
-if is_once { encode_varint(command.client, &mut table); encode_varint(command.number, &mut table); }
-}
-let mut data = Vec::with_capacity(encoded_len_varint(table.len() as u64) + table.len() + bytes);
-encode_varint(table.len() as u64, &mut data);
-data.extend(table);
-commands.take(count).for_each(|command| data.extend_from_slice(&command.data));
+    for command in commands.clone().take(count) {
+        let is_once = command.kind() == Kind::WriteOnce;
+        encode_varint(2 * command.data.len() as u64 + u64::from(is_once), &mut table);
+        if is_once {
+            encode_varint(command.client, &mut table);
+            encode_varint(command.number, &mut table);
+        }
+    }
+    let mut data = Vec::with_capacity(encoded_len_varint(table.len() as u64) + table.len() + bytes);
+    encode_varint(table.len() as u64, &mut data);
+    data.extend(table);
+    commands.take(count).for_each(|command| data.extend_from_slice(&command.data));
     let Command { member, start, call, .. } = *first;
     Some(Command { member, start, call, number: count as u64, ..Command::new(Kind::Pack, data) })
 }
@@ -66,27 +69,30 @@ commands.take(count).for_each(|command| data.extend_from_slice(&command.data));
 /// The writes of a pack, up to the first invalid one.
 pub(crate) fn unpack(data: &[u8]) -> impl Iterator<Item = Write> {
     let (mut table, rest) = split(data).unwrap_or_default();
-let mut end = data.len() - rest.len();
-std::iter::from_fn(move || {
-let mut number = || (!table.is_empty()).then(|| decode_varint(&mut table).ok())?;
-let head = number()?;
-let once = if head % 2 == 1 { Some((number()?, number()?)) } else { None };
-let start = end;
-end += usize::try_from(head / 2).ok().filter(|length| *length <= data.len() - start)?;
-Some(Write { range: start..end, once })
-})
+    let mut end = data.len() - rest.len();
+    std::iter::from_fn(move || {
+        let mut number = || (!table.is_empty()).then(|| decode_varint(&mut table).ok())?;
+        let head = number()?;
+        let once = if head % 2 == 1 { Some((number()?, number()?)) } else { None };
+        let start = end;
+        end += usize::try_from(head / 2).ok().filter(|length| *length <= data.len() - start)?;
+        Some(Write { range: start..end, once })
+    })
 }
 
 /// Returns the table, and the data of all writes.
 fn split(mut data: &[u8]) -> Option<(&[u8], &[u8])> {
-let length = usize::try_from(decode_varint(&mut data).ok()?).ok()?;
-data.split_at_checked(length)
+    let length = usize::try_from(decode_varint(&mut data).ok()?).ok()?;
+    data.split_at_checked(length)
 }
 
 /// True if the data is exactly as many writes as the command says.
 pub(crate) fn is_valid(pack: &Command) -> bool {
-    let writes = unpack(&pack.data).take(PACK_WRITES_MAX + 1); let (count, end) = writes.fold((0, 0), |(count, _), write| (count + 1, write.range.end));
-    (1..=PACK_WRITES_MAX as u64).contains(&count) && (count, end) == (pack.number, pack.data.len()) && pack.call.checked_add(count).is_some()
+    let writes = unpack(&pack.data).take(PACK_WRITES_MAX + 1);
+    let (count, end) = writes.fold((0, 0), |(count, _), write| (count + 1, write.range.end));
+    (1..=PACK_WRITES_MAX as u64).contains(&count)
+        && (count, end) == (pack.number, pack.data.len())
+        && pack.call.checked_add(count).is_some()
 }
 
 #[cfg(test)]

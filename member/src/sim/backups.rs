@@ -61,6 +61,7 @@ impl World<'_> {
 fn a_backup_that_is_cut_changed_or_extended_is_refused() {
     let mut counts = Default::default();
     let mut world = World::calm(0, 1 << 10, &mut counts);
+    world.takes_backups = true;
     world.run_until(|world| world.backup.as_ref().is_some_and(|(_, count)| *count > 0)).expect("a backup");
     let (bytes, _) = world.backup.take().expect("a backup");
     let (dir, config) = (SimDir::default(), &world.machines[0].config);

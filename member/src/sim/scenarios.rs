@@ -8,7 +8,7 @@ use super::faults::End;
 use super::history::Counts;
 use super::liveness::{FOR_EVER, SLOW_APPLY};
 use super::process::VOLUME_BYTES;
-use super::world::{Event, MACHINES, MS, World};
+use super::world::{Event, FAULTS_END, MACHINES, MS, World};
 use crate::Refusal;
 use crate::node::Input;
 use crate::protocol::FIRST_PROTOCOL;
@@ -222,6 +222,8 @@ fn all_members_know_whether_the_cluster_can_lose_a_voter() {
     with_cluster(1 << 20, |world, leader, follower| {
         let agreeing =
             |world: &World<'_>| world.processes().filter(|(_, it)| it.view().can_lose_voter).count();
+        // Until then the network repeats old heartbeats.
+        world.pass(FAULTS_END + 2 * SECOND);
         for break_member in breaks {
             assert_eq!(agreeing(world), MACHINES);
             break_member(world, follower);

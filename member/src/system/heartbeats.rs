@@ -1,6 +1,6 @@
 //! Repeats heartbeats, and a follower's response to them, while the raft thread waits for the disk.
 //!
-//! That thread syncs a lone write itself, because a second thread would add to its latency. To raft a repetition is a
+//! That thread fsyncs a single pending entry itself, because a second thread would add to its latency. To raft a repetition is a
 //! message that the network has duplicated. After an election timeout they end, so that a leader whose disk hangs is
 //! replaced.
 

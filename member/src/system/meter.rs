@@ -1,4 +1,4 @@
-//! Reports the size of the log, and the progress of transfers and restores, as metrics and log lines.
+//! Reports the cluster's health, the size of the log, and the progress of transfers and restores, as metrics and log lines.
 
 use std::time::{Duration, Instant};
 
@@ -32,6 +32,7 @@ impl Meter {
         storage.unsent_bytes = unsent;
         storage.unrestored_bytes = progress.unrestored_bytes();
         transport.metrics().member.report_storage(storage);
+        transport.metrics().member.report_can_lose_voter(view.can_lose_voter);
 
         let is_busy = view.is_restoring || !self.transfers.is_empty();
         if !is_busy || Instant::now() < self.next_line {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftring_member::{Failure, Member, Refusal};
 
-use crate::cluster::{Site, Words, eventually, leader, together, words};
+use crate::cluster::{Site, Words, eventually, leader, metric, together, words};
 
 /// Returns the term.
 fn make_leader(asked: &Member<Words>, next: &Member<Words>) -> u64 {
@@ -47,9 +47,11 @@ fn the_status_shows_a_voter_that_is_down() {
         peers.len() == 2 && lagging.map(|peer| peer.url.clone()).eq([site.url(down)])
     });
     eventually(|| members.iter().all(|member| !member.status().can_lose_voter));
+    assert_eq!(metric(&members[0], "can_lose_voter"), Some(0));
 
     members.push(site.open(down));
     eventually(|| members.iter().all(|member| member.status().can_lose_voter));
+    eventually(|| metric(&members[0], "can_lose_voter") == Some(1));
     eventually(|| members[2].status().applied == members[0].status().committed);
 }
 
