@@ -13,7 +13,8 @@ use crate::node::{Input, Reader, Wait};
 use crate::pending::Reply;
 use crate::system::{Running, Startup};
 use crate::{
-    Backup, ClientId, Config, Error, Failure, Pending, Refusal, StateMachine, Status, WRITE_BYTES_MAX, url,
+    Backup, ClientId, Config, Error, Failure, Pending, Refusal, StateMachine, Status, WRITE_BYTES_MAX, arena,
+    url,
 };
 
 /// A member of a cluster. Clones are the same member. Dropping the last one stops it, and waits for that.
@@ -40,7 +41,7 @@ impl<S: StateMachine> Member<S> {
     /// Applies a write at all members, once. The answer comes when a majority has persisted the write, and this member has applied it.
     /// Writes at one member are applied in the order of the calls.
     pub fn write(&self, data: impl Into<Vec<u8>>) -> Pending<S::Answer> {
-        self.propose(Command::new(Kind::Write, data.into()), None, Caller::Write)
+        self.propose(Command::new(Kind::Write, arena::keep(data.into())), None, Caller::Write)
     }
 
     /// A linearizable read: the state has all writes that any member has answered before this call. `read` runs on the thread of the
@@ -65,7 +66,8 @@ impl<S: StateMachine> Member<S> {
     ///
     /// A client makes one write at a time, and gives each a higher `number`, beginning with 1.
     pub fn write_once(&self, client: ClientId, number: u64, data: impl Into<Vec<u8>>) -> Pending<S::Answer> {
-        let command = Command { client: client.0, number, ..Command::new(Kind::WriteOnce, data.into()) };
+        let command =
+            Command { client: client.0, number, ..Command::new(Kind::WriteOnce, arena::keep(data.into())) };
         self.propose(command, None, Caller::Write)
     }
 
@@ -95,7 +97,7 @@ impl<S: StateMachine> Member<S> {
     /// A fenced write: it is applied with this [`Entry::term`](crate::Entry::term), or never. After an election it is refused with
     /// [`Refusal::Deposed`], where [`Member::write`] would go to the next leader.
     pub fn write_in(&self, term: u64, data: impl Into<Vec<u8>>) -> Pending<S::Answer> {
-        self.propose(Command::new(Kind::Write, data.into()), Some(term), Caller::Write)
+        self.propose(Command::new(Kind::Write, arena::keep(data.into())), Some(term), Caller::Write)
     }
 
     /// Makes the voter at this URL the leader. Writes wait meanwhile, usually for a few round trips.

@@ -59,7 +59,8 @@ struct Last {
 struct Totals {
     sums: Mutex<Sums>,
     /// `None` until a member reports it.
-    storage: Mutex<Option<Storage>>, can_lose_voter: Mutex<Option<bool>>,
+    storage: Mutex<Option<Storage>>,
+    can_lose_voter: Mutex<Option<bool>>,
     ticks: Counter,
     syncs: Histogram<16>,
     rounds: Histogram<16>,
@@ -117,9 +118,11 @@ impl MemberMetrics {
     }
 
     /// Sets the gauge that says whether a majority would still serve without any one voter. It is for a transport with one group.
-pub fn report_can_lose_voter(&self, can: bool) { *self.0.totals.can_lose_voter.lock() = Some(can); }
+    pub fn report_can_lose_voter(&self, can: bool) {
+        *self.0.totals.can_lose_voter.lock() = Some(can);
+    }
 
-/// Records a snapshot that the member has taken.
+    /// Records a snapshot that the member has taken.
     pub fn observe_snapshot(&self, took: Duration, bytes: u64) {
         let mut storage = self.0.totals.storage.lock();
         let storage = storage.get_or_insert_default();
@@ -194,9 +197,16 @@ pub fn report_can_lose_voter(&self, can: bool) { *self.0.totals.can_lose_voter.l
         ] {
             export(kind, name, help, storage.map(|_| value));
         }
-        let can_lose = can_lose_voter.lock().filter(|_| sums.members > 0).map(|can| Value::Level(u8::from(can).into()));
-export(Kind::Gauge, "raftring_member_can_lose_voter", "1 if the cluster would survive the loss of any one voter.", can_lose);
-let changes = (sums.members > 0 || sums.leader_changes > 0).then_some(Value::Count(sums.leader_changes));
+        let can_lose =
+            can_lose_voter.lock().filter(|_| sums.members > 0).map(|can| Value::Level(u8::from(can).into()));
+        export(
+            Kind::Gauge,
+            "raftring_member_can_lose_voter",
+            "1 if the cluster would survive the loss of any one voter.",
+            can_lose,
+        );
+        let changes =
+            (sums.members > 0 || sums.leader_changes > 0).then_some(Value::Count(sums.leader_changes));
         export(
             Kind::Counter,
             "raftring_member_leader_changes_total",
@@ -259,7 +269,8 @@ impl Default for Totals {
         let seconds = || Histogram::new(&ROUND_TRIP_SECONDS);
         Self {
             sums: Mutex::default(),
-            storage: Mutex::default(), can_lose_voter: Mutex::default(),
+            storage: Mutex::default(),
+            can_lose_voter: Mutex::default(),
             ticks: Counter::new(),
             syncs: seconds(),
             rounds: seconds(),
