@@ -64,8 +64,8 @@ step_long_member() {
 # The load program of `perf/run.sh member`, briefly. With an example selected, cargo reuses what `cargo test` has built.
 step_member_load() {
     local load=$target/debug/raftring-member-load
-    step "load program of raftring-member" without_warnings cargo build "${member[@]}" --features tls-ring \
-        --package raftring-member --package raftring-member-load --example map --bin raftring-member-load &&
+    step "load program of raftring-member" without_warnings cargo build "${member[@]}" "${with_service[@]}" \
+        --package raftring-member-load --example map --bin raftring-member-load &&
         step "driver of benchmarks" cargo build "${everything[@]}" --locked --example without_io_uring --bin raftring-perf &&
         step "benchmark of raftring-member, briefly" "$target/debug/raftring-perf" member --quick --duration 100ms \
             --loads 16x256,16xread --dir "$target" --program "member=$load" --program "floor=$load"

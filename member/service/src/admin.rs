@@ -60,10 +60,11 @@ async fn authorize(app: State<Arc<App>>, request: Request, next: Next) -> Result
 
 /// A linearizable read proves that a majority answers, and that this member has caught up.
 async fn readyz(app: State<Arc<App>>) -> Result<&'static str, Problem> {
-    if app.is_draining.load(Relaxed) {
-        return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "stopping"));
+    let member = app.member()?;
+    if !app.is_serving.load(Relaxed) {
+        return Err(Problem::new(StatusCode::SERVICE_UNAVAILABLE, "catching up, or stopping"));
     }
-    let read = timeout(READY_TIMEOUT, app.member()?.read(|_| ())).await;
+    let read = timeout(READY_TIMEOUT, member.read(|_| ())).await;
     read.map_err(|_| Problem::new(StatusCode::SERVICE_UNAVAILABLE, "no majority, or this member lags"))??;
     Ok("ok\n")
 }

@@ -1,5 +1,6 @@
 //! An HTTP server with limits. `axum::serve` has none, and clients could use up the descriptors that the log needs.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,13 +12,14 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use raftring_member::Error;
 use serde_json::json;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::sleep;
 
 /// The time for the head of a request. It also closes idle connections.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 const HEAD_BYTES_MAX: usize = 16 << 10;
+const BACKLOG_MAX: usize = 128;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Returns when `stopping` is set and all connections have closed. It interrupts no request: each connection closes
@@ -38,32 +40,44 @@ pub(crate) async fn serve(
     let mut server = http1::Builder::new();
     server.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).max_buf_size(HEAD_BYTES_MAX);
     let slots = Arc::new(Semaphore::new(connections_max as usize));
+    let spawn = |socket: TcpStream, slot| {
+        let _ = socket.set_nodelay(true);
+        let connection =
+            server.serve_connection(TokioIo::new(socket), TowerToHyperService::new(routes.clone()));
+        tokio::spawn(async move {
+            let _ = connection.await;
+            drop(slot);
+        });
+    };
     loop {
         let slot = Arc::clone(&slots).acquire_owned().await;
-        // Closing the listener resets the connections in its backlog, so they are accepted first.
         let accepted = tokio::select! {
-            biased;
             accepted = listener.accept() => accepted,
             _ = stopping.wait_for(|stopping| *stopping) => break,
         };
         match accepted {
-            Ok((socket, _)) => {
-                let _ = socket.set_nodelay(true);
-                let service = TowerToHyperService::new(routes.clone());
-                let connection = server.serve_connection(TokioIo::new(socket), service);
-                tokio::spawn(async move {
-                    let _ = connection.await;
-                    drop(slot);
-                });
-            }
+            Ok((socket, _)) => spawn(socket, slot),
             Err(error) => {
                 tracing::warn!("cannot accept a connection: {error}");
                 sleep(ACCEPT_PAUSE).await;
             }
         }
     }
-    drop(listener);
+    for socket in close(listener).unwrap_or_default() {
+        spawn(socket, Arc::clone(&slots).acquire_owned().await);
+    }
     let _ = slots.acquire_many(connections_max).await;
+}
+
+/// Returns the connections in the listener's backlog, which the kernel would reset.
+fn close(listener: TcpListener) -> io::Result<Vec<TcpStream>> {
+    let listener = listener.into_std()?;
+    let backlog: Vec<_> = listener.incoming().map_while(Result::ok).take(BACKLOG_MAX).collect();
+    drop(listener);
+    backlog
+        .into_iter()
+        .map(|socket| socket.set_nonblocking(true).and_then(|()| TcpStream::from_std(socket)))
+        .collect()
 }
 
 /// An error response.

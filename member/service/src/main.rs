@@ -19,7 +19,7 @@ use std::time::Duration;
 use std::{env, io};
 
 use axum::http::StatusCode;
-use raftring_member::{Member, StartWatch};
+use raftring_member::{Error, Member, Refusal, StartWatch};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -34,15 +34,16 @@ use crate::store::Store;
 type Result<T, E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
 
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
 
-/// What the routes share. They are served while the member starts, which takes long if it receives a large state.
+/// What the routes share. The admin routes are served while the member starts, which takes long if it receives a large state.
 struct App {
     settings: Settings,
     start: OnceLock<StartWatch>,
     member: OnceLock<Member<Store>>,
     changed: watch::Sender<()>,
-    /// After SIGTERM, `/readyz` fails first, and the client port closes later.
-    is_draining: AtomicBool,
+    /// False before the client port opens, and from SIGTERM on, which is before it closes.
+    is_serving: AtomicBool,
     stopping: watch::Sender<bool>,
 }
 
@@ -89,20 +90,17 @@ async fn run(settings: Settings) -> Result<()> {
             _ = interrupt.recv() => {}
         }
     });
-    let (clients, admins) = (listen(settings.client_listen).await?, listen(settings.admin_listen).await?);
+    let admins = listen(settings.admin_listen).await?;
     let app = Arc::new(App {
         settings,
         start: OnceLock::new(),
         member: OnceLock::new(),
         changed: watch::Sender::new(()),
-        is_draining: AtomicBool::new(false),
+        is_serving: AtomicBool::new(false),
         stopping: watch::Sender::new(false),
     });
     let (routes, never) = (admin::routes(Arc::clone(&app)), watch::Sender::new(false));
     tokio::spawn(http::serve(admins, routes, admin::CONNECTIONS_MAX, never.subscribe()));
-    let routes = client::routes(Arc::clone(&app));
-    let clients =
-        tokio::spawn(http::serve(clients, routes, client::CONNECTIONS_MAX, app.stopping.subscribe()));
 
     let (dir, changed) = (&app.settings.dir, app.changed.clone());
     let store = block_in_place(|| Store::open(dir, changed))
@@ -114,15 +112,24 @@ async fn run(settings: Settings) -> Result<()> {
         () = &mut signalled => return Ok(starting.cancel().await?),
     };
     app.member.get_or_init(|| member.clone());
-    tracing::info!("serving clients at {}", app.settings.client_listen);
     tokio::spawn(expire_leases(member.clone()));
+    tokio::select! {
+        () = catch_up(&member) => {}
+        () = &mut signalled => return Ok(member.stop().await?),
+    }
+
+    let (listener, routes) = (listen(app.settings.client_listen).await?, client::routes(Arc::clone(&app)));
+    let clients =
+        tokio::spawn(http::serve(listener, routes, client::CONNECTIONS_MAX, app.stopping.subscribe()));
+    app.is_serving.store(true, Relaxed);
+    tracing::info!("serving clients at {}", app.settings.client_listen);
     tokio::select! {
         // A full disk, for example, or the removal of this member.
         ended = member.ended() => return Ok(ended?),
         () = signalled => tracing::info!("stopping"),
     }
 
-    app.is_draining.store(true, Relaxed);
+    app.is_serving.store(false, Relaxed);
     sleep(app.settings.drain).await;
     app.stopping.send_replace(true);
     if timeout(app.settings.request_timeout(), clients).await.is_err() {
@@ -134,6 +141,14 @@ async fn run(settings: Settings) -> Result<()> {
 
 async fn listen(address: SocketAddr) -> Result<TcpListener> {
     Ok(TcpListener::bind(address).await.map_err(|error| format!("cannot listen on {address}: {error}"))?)
+}
+
+/// A restarted member may need a snapshot, which leaves the outcome of the writes that wait there unknown. So clients are
+/// refused until a linearizable read succeeds. If there is no majority they are let in, for stale reads.
+async fn catch_up(member: &Member<Store>) {
+    while let Err(Error::Refused(Refusal::CatchingUp | Refusal::Behind)) = member.read(|_| ()).await {
+        sleep(CATCH_UP_PAUSE).await;
+    }
 }
 
 /// The leader's job. Time reaches the state machine only in writes, so the leader writes while there are leases.

@@ -112,10 +112,8 @@ fn a_member_that_waits_for_the_others_has_probes_and_metrics_and_can_be_stopped(
     let ready = wait_for("the reason", || {
         host.try_admin(0, "GET /readyz", "").ok().filter(|response| response.text().contains(&missing))
     });
-    assert_eq!(
-        [ready.status, host.admin(0, "GET /livez").status, host.call(0, "PUT /kv/a", "").status],
-        [503, 200, 503]
-    );
+    assert_eq!([ready.status, host.admin(0, "GET /livez").status], [503, 200]);
+    assert!(host.connect(0).is_err(), "clients try another member");
     assert!(host.admin(0, "GET /metrics").text().contains("kv_started 0"));
     cluster.stop(0);
     cluster.start(&[0, 1, 2]);

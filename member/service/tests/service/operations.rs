@@ -137,9 +137,13 @@ fn a_lease_outlasts_an_outage_and_then_expires() {
         (0..3).for_each(|at| cluster.kill(at));
         (granted.elapsed() < TTL).then(|| put.ok()["revision"].as_u64().expect("a revision"))
     });
+    // The election must be much shorter than the TTL, or the test would pass without a grace period.
+    cluster.environment.push(("KV_ELECTION_TIMEOUT_MS", "300".to_owned()));
+    cluster.spawn(1);
     thread::sleep(TTL);
     let restarted = Instant::now();
-    cluster.start(&[1, 2]);
+    cluster.start(&[2]);
+    wait_for("the client port", || cluster.host.connect(1).ok());
     let change = &cluster.host.watch(1, revision, 1)[0];
     assert!(restarted.elapsed() >= TTL, "the client had no time to renew");
     assert!(change["key"] == "lock" && change["value"].is_null(), "{change}");
@@ -166,7 +170,11 @@ fn watches_and_leases_continue_at_a_member_that_receives_a_snapshot() {
             revision += 1;
             host.call(0, "PUT /kv/filler", &"x".repeat(1_000)).ok();
         }
-        cluster.start(&[2]);
+        // A write that arrives as soon as the port is open must not meet the snapshot.
+        cluster.spawn(2);
+        let socket = wait_for("the client port", || host.connect(2).ok());
+        send(socket, "PUT /kv/filler", "", "").expect("a response").ok();
+        revision += 1;
         let metrics = host.admin(2, "GET /metrics").text();
         let is_success =
             |line: &str| line.starts_with("etcd_network_snapshot_receive_success") && !line.ends_with(" 0");
@@ -201,6 +209,11 @@ fn members_are_added_and_removed_and_a_replica_reads_without_a_majority() {
     host.call(3, "PUT /kv/a", "2").ok();
     (0..3).for_each(|at| cluster.kill(at));
     assert_eq!(host.call(3, "GET /kv/a?stale=true", "").ok()["value"], "2");
+    cluster.environment.push(("KV_TIMEOUT_MS", "100".to_owned()));
+    cluster.stop(3);
+    cluster.spawn(3);
+    let read = wait_for("the client port", || host.try_call(3, "GET /kv/a?stale=true", "").ok());
+    assert_eq!(read.ok()["value"], "2");
     assert_eq!([host.admin(3, "GET /livez").status, host.admin(3, "GET /readyz").status], [200, 503]);
 }
 
