@@ -2,30 +2,30 @@
 # Builds and runs raftring-perf.
 #
 #   perf/run.sh                        an overview on one screen, beside plain TCP; `--details` adds all tables
-#   perf/run.sh --lto ...              any of these with link-time optimisation, as for docs/benchmarks.md
+#   perf/run.sh --lto ...              any of these with link-time optimisation
 #   perf/run.sh --quick                a short comparison, within three minutes after the build
 #   perf/run.sh --rivals               compared with etcd's rafthttp in Go, gRPC with tonic, and plain TCP on tokio and
 #                                      on monoio: five rounds
-#   perf/run.sh --rival tonic ...      only this rival, in any comparison: go-rafthttp, tcp-tokio, tcp-monoio or tonic
-#   perf/run.sh quorum                 the time until a quorum has answered, beside plain TCP and tonic (4 minutes)
+#   perf/run.sh --rival tonic ...      only this transport, in any comparison: go-rafthttp, tcp-tokio, tcp-monoio or tonic
+#   perf/run.sh quorum                 quorum latency, beside plain TCP and tonic (4 minutes)
 #   perf/run.sh sweep                  quorum latency and the highest rate with 3 to 127 followers, as an SVG (5 minutes)
 #   perf/run.sh --tls                  TLS compared with plain TCP, and with tokio-rustls: five rounds
-#   perf/run.sh --driver epoll         without io_uring; also behind --quick, --rivals and single runs
-#   perf/run.sh --report page.html     another place for the page of plots; also behind --quick and --rivals
-#   perf/run.sh figures                what docs/benchmarks.md says about messages, with a page of plots (15 minutes)
+#   perf/run.sh --driver epoll         without io_uring; also after --quick, --rivals and single runs
+#   perf/run.sh --report page.html     another place for the page of plots; also after --quick and --rivals
+#   perf/run.sh figures                messages, TLS, snapshots and a stalled follower, with a page of plots (10 minutes)
 #   perf/run.sh goals                  the performance goals, measured on this machine
 #   perf/run.sh compare --suite full   every load; flags as in `perf/run.sh compare --help`
-#   perf/run.sh push|rtt|load|floor    a single run, with flags of its own
+#   perf/run.sh push|rtt|load|floor    a single run, with its own flags
 #   perf/run.sh snapshot               a snapshot of 4 GiB: speed, memory, latency of heartbeats
 #   perf/run.sh black-hole             the effect of one unresponsive follower on seven others
 #   perf/run.sh member                 raftring-member as a library beside dragonboat and hashicorp/raft, with 3, 5 and 9
 #                                      members (16 minutes); `--quick` takes a minute, `--commit 03b039b` adds that commit
 #   perf/run.sh servers                three raft servers compared with three etcd members
 #   perf/run.sh servers --member       raftring-member and openraft beside them, with all clients at the leader
-#   perf/run.sh servers --slow-disk    the same servers, with each sync 1 ms slower; also behind --member
+#   perf/run.sh servers --slow-disk    the same servers, with each fsync 1 ms slower; also after --member
 #
 # Files (JSON, .hgrm, .hlog) go to perf/results of the checkout, which git ignores, unless a flag names another place. Paths
-# in flags are relative to the folder in which the script is called.
+# in flags are relative to the current directory.
 set -euf
 # Lists of flags are split at line breaks, because paths may have spaces.
 IFS='
@@ -33,9 +33,9 @@ IFS='
 # A closed output ends only the printing.
 trap '' PIPE
 
-# The folder of the caller stays the current one, because paths in its flags are relative to it.
+# The caller's directory stays the current one, because paths in its flags are relative to it.
 root=$(dirname "$(dirname "$(readlink -f "$0")")")
-# cargo and go run in other folders, so the path must be absolute.
+# cargo and go run in other directories, so the path must be absolute.
 target=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}")
 export CARGO_TARGET_DIR="$target" RAFTRING_PERF_RESULTS="$root/perf/results"
 RAFTRING_PERF_COMMIT=$(git -C "$root" describe --always --dirty --exclude '*' 2>/dev/null) || :
