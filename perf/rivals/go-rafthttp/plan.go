@@ -31,7 +31,8 @@ type plan struct {
 	duration, warmup  time.Duration
 	cores             []int
 	spin              string
-	driver, receive   string // ignored
+	driver            string // ignored
+	send, receive     string // ignored
 	json, hgrm        string
 }
 
@@ -47,16 +48,17 @@ func parsePlan(args []string) (*plan, error) {
 	durationVar(flags, &p.duration, "duration", 4*time.Second, "how long is measured")
 	durationVar(flags, &p.warmup, "warmup", time.Second, "how long the load runs before")
 	flags.StringVar(&p.json, "json", "", "write the report here as JSON; - is standard output")
-	flags.StringVar(&p.hgrm, "hgrm", "", "write the histogram into this folder")
+	flags.StringVar(&p.hgrm, "hgrm", "", "write the histogram into this directory")
 	cores := flags.String("cores", defaultCores(), "the cores to run on")
 	flags.StringVar(&p.host, "host", "core", "printed, otherwise ignored: Go has no cores of its own")
 	flags.StringVar(&p.spin, "spin", "adaptive", "ignored: Go's scheduler spins as it likes")
 	flags.StringVar(&p.driver, "driver", "auto", "ignored: Go waits for sockets by epoll")
-	p.window, p.receive, p.burst = windowDefault, "lent", 1
+	p.window, p.send, p.receive, p.burst = windowDefault, "lent", "lent", 1
 	if p.mode == push {
 		quantityVar(flags, &p.window, "window", windowDefault, countUnits,
 			"messages in flight to one follower, not yet processed")
-		flags.StringVar(&p.receive, "receive", p.receive, "ignored: rafthttp gives its messages away")
+		flags.StringVar(&p.send, "send", p.send, "ignored: rafthttp always takes owned messages")
+		flags.StringVar(&p.receive, "receive", p.receive, "ignored: rafthttp always delivers owned messages")
 		quantityVar(flags, &p.rate, "rate", 0, countUnits, "messages per second offered to each follower")
 		quantityVar(flags, &p.burst, "burst", 1, countUnits, "messages in one burst of the rate")
 	}
@@ -71,7 +73,7 @@ func parsePlan(args []string) (*plan, error) {
 		p.cores = append(p.cores, number)
 	}
 	p.host, p.driver, p.receive = strings.ToLower(p.host), strings.ToLower(p.driver), strings.ToLower(p.receive)
-	p.spin = spinName(p.spin)
+	p.send, p.spin = strings.ToLower(p.send), spinName(p.spin)
 	return p, p.check(flags)
 }
 
@@ -152,6 +154,7 @@ func (p *plan) name() string {
 		{"window", p.window, windowDefault},
 		{"rate", p.rate, uint64(0)},
 		{"burst", p.burst, uint64(1)},
+		{"send", p.send, "lent"},
 		{"receive", p.receive, "lent"},
 		{"spin", p.spin, "adaptive"},
 		{"driver", p.driver, "auto"},

@@ -7,7 +7,7 @@ import (
 )
 
 func TestFlagsAreThoseOfRaftringPerf(t *testing.T) {
-	line := "push --entry-size 4KiB --followers 3 --rate 1.5M --burst 1k --driver epoll --cores 0"
+	line := "push --entry-size 4KiB --followers 3 --rate 1.5M --burst 1k --send owned --driver epoll --cores 0"
 	plan, err := parsePlan(strings.Fields(line))
 	if err != nil {
 		t.Fatal(err)
@@ -15,7 +15,7 @@ func TestFlagsAreThoseOfRaftringPerf(t *testing.T) {
 	if plan.entrySize != 4096 || plan.rate != 1_500_000 || plan.burst != 1000 {
 		t.Errorf("%s: %+v", line, plan)
 	}
-	name := "push --followers 3 --entry-size 4096 --rate 1500000 --burst 1000 --driver epoll --cores 0"
+	name := "push --followers 3 --entry-size 4096 --rate 1500000 --burst 1000 --send owned --driver epoll --cores 0"
 	if plan.name() != name {
 		t.Error(plan.name())
 	}
