@@ -72,26 +72,29 @@ impl<S: StateMachine> Member<S> {
     }
 
     /// Waits, without a timeout, until this member leads and has applied all writes of earlier terms. Returns the term, for
-    /// [`Member::write_in`] and [`Member::deposed`]. It fails when the member stops.
+    /// [`Member::write_in`] and [`Member::deposed`]. It fails when the member stops, and not because other calls overload it.
     ///
     /// ```no_run
     /// # async fn job(member: raftring_member::Member<impl raftring_member::StateMachine>, next_second: impl AsyncFn()) {
     /// while let Ok(term) = member.leading().await {
-    ///     while member.write_in(term, "expire leases").await.is_ok() {
+    ///     loop {
     ///         next_second().await;
+    ///         if member.write_in(term, "expire leases").await.is_err() {
+    ///             break;
+    ///         }
     ///     }
     /// }
     /// # }
     /// ```
     pub fn leading(&self) -> Pending<u64> {
-        self.ask(|reply| Input::Wait(Wait::Leading(reply)))
+        self.0.wait_for(Wait::Leading)
     }
 
     /// Waits, without a timeout, until this member does not lead in `term`. It fails when the member stops, which ends its leadership, too.
     ///
     /// A leader that is cut off or paused learns late that it was deposed. Only [`Member::write_in`] is safe against that.
     pub fn deposed(&self, term: u64) -> Pending<()> {
-        self.ask(|reply| Input::Wait(Wait::Deposed(term, reply)))
+        self.0.wait_for(|reply| Wait::Deposed(term, reply))
     }
 
     /// A fenced write: it is applied with this [`Entry::term`](crate::Entry::term), or never. After an election it is refused with
@@ -102,7 +105,7 @@ impl<S: StateMachine> Member<S> {
 
     /// Makes the voter at this URL the leader. Writes wait meanwhile, usually for a few round trips.
     ///
-    /// While that voter is silent or lags, the transfer is put off, and the call returns [`Error::Unknown`].
+    /// While that voter is silent or lags, or the leader is of release 0.2, the transfer is put off, and the call returns [`Error::Unknown`].
     pub fn transfer_leadership(&self, url: &str) -> Pending<()> {
         match url::normalize(url) {
             Ok(url) => self.0.call(0, Error::Unknown, |reply| Input::Transfer(url, reply)),

@@ -38,8 +38,11 @@ pub(crate) fn unreadable_batch() -> String {
 /// [`Health`] get it.
 pub(crate) const LEADER_IS_BEHIND: &str = "the leader's state machine is too far behind its log";
 
-/// A flag in `reject_hint` of a heartbeat, where earlier releases ignore it: see [`Status::can_lose_voter`](crate::Status::can_lose_voter).
+/// Flags in `reject_hint` of a heartbeat, where earlier releases ignore them. The first is
+/// [`Status::can_lose_voter`](crate::Status::can_lose_voter).
 pub(crate) const CAN_LOSE_VOTER: u64 = 1;
+/// The leader transfers its leadership only to a voter that can take it.
+pub(crate) const CHECKS_TRANSFERS: u64 = 2;
 
 /// What a member adds to each response to a heartbeat. It travels in fields that raft does not use there, and that earlier
 /// releases leave empty and ignore.

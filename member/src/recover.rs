@@ -139,7 +139,7 @@ impl fmt::Display for Recovered {
 Its log ends with entry {last_index} of term {last_term}. Entries that were not known to be committed and now are: {uncommitted}.
 Warning: writes that it does not have are lost, even if they were acknowledged. Until others have joined, writes are on one disk.
 Next:
-1. Start this member, with the URLs of the others in its list, and check its data.
+1. Start this member as a voter, with the URLs of the others in its list, and check its data.
 2. Add {url} to the list of every other member. Otherwise they can bootstrap a second, empty cluster.
 3. Start the others with empty data directories. With `require_allow`, call `allow` for each URL that was no member before."
         )

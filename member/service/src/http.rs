@@ -98,9 +98,9 @@ impl IntoResponse for Problem {
 /// After 503 a client may repeat any request. After 504 it must check whether its write was applied.
 impl From<Error> for Problem {
     fn from(error: Error) -> Self {
-        use raftring_member::Refusal::{LastVoter, NotAMember, Url};
+        use raftring_member::Refusal::{LastVoter, NotAMember, NotAVoter, Url};
         match error {
-            Error::Refused(Url(_) | NotAMember | LastVoter) => Self::new(StatusCode::BAD_REQUEST, error),
+            Error::Refused(Url(_) | NotAMember | NotAVoter | LastVoter) => Self::new(StatusCode::BAD_REQUEST, error),
             Error::Refused(_) => Self::new(StatusCode::SERVICE_UNAVAILABLE, error),
             _ => Self::new(
                 StatusCode::GATEWAY_TIMEOUT,

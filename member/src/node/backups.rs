@@ -16,6 +16,10 @@ pub(super) struct Backups {
 }
 
 impl Backups {
+    pub(super) const fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && self.begun.is_empty()
+    }
+
     /// A checkpoint is requested.
     pub(super) fn begin(&mut self) {
         self.begun.append(&mut self.waiting);

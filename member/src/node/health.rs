@@ -2,6 +2,7 @@
 
 use super::peers::Status;
 use super::{ELECTION_TICKS, Node, RECENT_TICKS};
+use crate::protocol::CAN_LOSE_VOTER;
 use crate::{Peer, StateMachine};
 
 impl<S: StateMachine> Node<S> {
@@ -9,8 +10,9 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn can_lose_voter(&self) -> bool {
         let leader = self.raft.raft.leader_id;
         if !self.is_leader() {
-            let is_told = self.contact(leader).is_some_and(|contact| contact.can_lose_voter);
-            return is_told && self.was_heard_within(leader, RECENT_TICKS) && self.is_healthy(self.id());
+            return self.leader_says(CAN_LOSE_VOTER)
+                && self.was_heard_within(leader, RECENT_TICKS)
+                && self.is_healthy(self.id());
         }
         let healthy = self.membership.voters().filter(|id| self.is_healthy(*id)).count();
         healthy > self.membership.voters().count() / 2 + 1

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::warnings::Warning;
 use super::{ELECTION_TICKS, Node};
 use crate::StateMachine;
+use crate::protocol::CHECKS_TRANSFERS;
 use crate::rules::Rule;
 
 /// A leader transfers its leadership when another voter has been ahead for so long.
@@ -35,9 +36,14 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// A follower forwards the request. Writes wait for a transfer, so the leader begins none that would take long.
+    /// Writes wait for a transfer, so the leader begins none that would take long. A follower forwards the request, unless
+    /// the leader is of an earlier release, which would begin any.
     pub(super) fn transfer_to(&mut self, id: u64) {
-        if !self.is_leader() || self.successors().any(|other| other == id) && self.keeps_up(id) {
+        let may_begin = match self.is_leader() {
+            true => self.successors().any(|other| other == id) && self.keeps_up(id),
+            false => self.leader_says(CHECKS_TRANSFERS),
+        };
+        if may_begin {
             self.raft.transfer_leader(id);
         }
     }

@@ -8,7 +8,7 @@ use super::clock::Reading;
 use super::{ELECTION_TICKS, Node};
 use crate::StateMachine;
 use crate::command::BatchId;
-use crate::protocol::{CAN_LOSE_VOTER, Health};
+use crate::protocol::{CAN_LOSE_VOTER, CHECKS_TRANSFERS, Health};
 use crate::rules::Rule;
 
 #[derive(Default)]
@@ -26,8 +26,8 @@ pub(super) struct Contact {
     pub(super) was_heard: bool,
     pub(super) silent_ticks: usize,
     pub(super) status: Status,
-    /// What the peer has said in its last heartbeat.
-    pub(super) can_lose_voter: bool,
+    /// The flags of the peer's last heartbeat.
+    leader_flags: u64,
     /// For how many ticks in a row the peer has kept up, while this leader has not.
     pub(super) ahead_ticks: usize,
     /// Transfers of snapshots that have failed in a row, and the ticks until the next transfer.
@@ -72,6 +72,11 @@ impl<S: StateMachine> Node<S> {
             || self.contact(id).is_some_and(|contact| contact.was_heard && contact.silent_ticks <= ticks)
     }
 
+    /// At a follower, true if the last heartbeat had this flag.
+    pub(super) fn leader_says(&self, flag: u64) -> bool {
+        self.contact(self.raft.raft.leader_id).is_some_and(|contact| contact.leader_flags & flag != 0)
+    }
+
     /// At the leader, the last entry that a member is known to have.
     pub(super) fn matched(&self, id: u64) -> u64 {
         self.raft.raft.prs().get(id).map_or(0, |progress| progress.matched)
@@ -97,9 +102,7 @@ impl<S: StateMachine> Node<S> {
                     .probe
                     .take_if(|probe| if message.reject() { index == *probe } else { index >= *probe });
             }
-            raftpb::MessageType::MsgHeartbeat => {
-                contact.can_lose_voter = message.reject_hint() & CAN_LOSE_VOTER != 0
-            }
+            raftpb::MessageType::MsgHeartbeat => contact.leader_flags = message.reject_hint(),
             raftpb::MessageType::MsgHeartbeatResp => {
                 contact.status = Health::read(message).map_or(Status::NotReported, |health| {
                     let Health { applied, is_behind, clock, protocol } = health;
@@ -112,7 +115,9 @@ impl<S: StateMachine> Node<S> {
 
     pub(super) fn prepare_to_send(&mut self, message: &mut Message) {
         match message.get_msg_type() {
-            MessageType::MsgHeartbeat if self.can_lose_voter => message.reject_hint = CAN_LOSE_VOTER,
+            MessageType::MsgHeartbeat => {
+                message.reject_hint = CHECKS_TRANSFERS | if self.can_lose_voter { CAN_LOSE_VOTER } else { 0 }
+            }
             MessageType::MsgHeartbeatResponse => {
                 let (applied, is_behind) = (self.progress.index(), self.is_behind());
                 Health { applied, is_behind, clock: self.now.wall, protocol: self.protocol }.write(message);

@@ -1,5 +1,7 @@
 //! A graceful stop: first the calls that wait, then the leadership.
 
+use std::time::Duration;
+
 use super::Node;
 use crate::StateMachine;
 use crate::rules::Rule;
@@ -8,8 +10,8 @@ use crate::rules::Rule;
 pub(super) enum Stop {
     #[default]
     NotAsked,
-    /// Each call has a deadline, so this ends within the timeout.
-    FinishingCalls,
+    /// Backups are waited for until this time. Each other call has an earlier deadline.
+    FinishingCalls(Duration),
     /// raft-rs gives a transfer up after an election timeout.
     Transferring,
 }
@@ -28,14 +30,18 @@ impl<S: StateMachine> Node<S> {
 
     pub(super) fn begin_stop(&mut self) {
         if !self.stop.has_begun() {
-            self.stop = Stop::FinishingCalls;
+            self.stop = Stop::FinishingCalls(self.now.elapsed + self.timeout);
             self.waits.is_due = true;
         }
     }
 
     pub(super) fn continue_stop(&mut self) {
-        let is_idle = || self.writes.is_empty() && self.reads.is_empty() && self.removals.is_empty();
-        if self.stop == Stop::FinishingCalls && (is_idle() || !Rule::StopFinishesCalls.holds()) {
+        let Stop::FinishingCalls(deadline) = self.stop else { return };
+        let has_calls = !self.writes.is_empty()
+            || !self.reads.is_empty()
+            || !self.removals.is_empty()
+            || !self.backups.is_empty() && self.now.elapsed < deadline;
+        if !has_calls || !Rule::StopFinishesCalls.holds() {
             self.stop = Stop::Transferring;
             self.transfer_to_successor();
         }

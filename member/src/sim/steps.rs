@@ -5,6 +5,7 @@ use std::sync::mpsc::channel;
 
 use bytes::Bytes;
 use prost::Message as _;
+use raft::eraftpb::MessageType::MsgTransferLeader;
 
 use raftring::Message;
 use raftring::raft_rs::Member as _;
@@ -13,12 +14,12 @@ use raftring::raftpb::{MessageType, Snapshot};
 use super::SimDir;
 use super::clients::begin;
 use super::history::{Kinds, List};
-use super::process::Process;
+use super::process::{Output, Process};
 use crate::applier::{Applier, Outcome, Position, Work};
 use crate::command::{Batch, BatchId, Caller, Command, Kind};
 use crate::hello::Joiner;
 use crate::node::{Input, Now};
-use crate::protocol::{LEADER_IS_BEHIND, PROTOCOL, unreadable_batch};
+use crate::protocol::{CHECKS_TRANSFERS, LEADER_IS_BEHIND, PROTOCOL, unreadable_batch};
 use crate::start::{self, Start};
 use crate::store::record::{Checkpoint, Snapshot as Members};
 use crate::store::scan::scan;
@@ -159,4 +160,30 @@ fn writes_that_a_snapshot_has_beyond_its_index_are_not_applied_again() {
     let work = vec![Work::Restore(checkpoint), apply(6), apply(7)];
     let state = applier.run(work, &dir, drop).expect("no failure").state;
     assert_eq!(state.writes, [[0, 5, 0, 0], [0, 6, 0, 0], [0, 7, 0, 0]]);
+}
+
+/// A leader of 0.2 would hold up all writes for a transfer to a dead member.
+#[test]
+fn a_follower_forwards_a_transfer_only_to_a_leader_that_checks_it() {
+    for flags in [0, CHECKS_TRANSFERS] {
+        let mut member = Leader::asked_to_admit(&URLS);
+        let (r#type, term) = (Some(MessageType::MsgHeartbeat as i32), Some(member.process.view().term + 1));
+        let heartbeat = Message {
+            r#type,
+            term,
+            from: Some(2),
+            to: Some(1),
+            reject_hint: Some(flags),
+            ..Message::default()
+        };
+        // The first one changes the leader, which resets what is known of it.
+        for _ in 0..2 {
+            member.process.mail.messages.push(heartbeat.clone());
+            member.turn().expect("it follows");
+        }
+        member.input(Input::Transfer(URLS[0].to_owned(), begin().0));
+        let outputs = &member.process.io.0.borrow().outputs;
+        let is_request = |output: &Output| matches!(output, Output::Message(message, _) if message.get_msg_type() == MsgTransferLeader);
+        assert_eq!(outputs.iter().any(is_request), flags != 0);
+    }
 }

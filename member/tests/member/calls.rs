@@ -110,10 +110,10 @@ fn a_stop_finishes_the_calls_that_wait_and_refuses_later_ones() {
     let at = leader(&members);
     for (round, at) in [at, (at + 1) % 3].into_iter().enumerate() {
         let writes: Vec<_> = (0..20).map(|_| members[at].write("word")).collect();
-        let (read, stopped) = (members[at].read(|_| ()), members[at].stop());
+        let (read, backup, stopped) = (members[at].read(|_| ()), members[at].backup(), members[at].stop());
         assert_eq!(members[at].write("late").wait(), Err(Refusal::Ended.into()));
         let answers: Result<Vec<_>, _> = writes.into_iter().map(|write| write.wait()).collect();
         assert_eq!(answers, Ok((1..=20).map(|count| 20 * round + count).collect()));
-        assert!(read.wait().is_ok() && stopped.wait().is_ok());
+        assert!(read.wait().is_ok() && backup.wait().is_ok() && stopped.wait().is_ok());
     }
 }

@@ -1,8 +1,9 @@
 //! Health, the job of a leader, transfers of the leadership, and read replicas.
 
+use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use raftring_member::{Failure, Member, Refusal};
+use raftring_member::{CALLS_MAX, Failure, Member, Refusal, recover};
 
 use crate::cluster::{Site, Words, eventually, leader, metric, together, words};
 
@@ -80,4 +81,32 @@ fn a_read_replica_serves_calls_and_never_counts() {
     assert_eq!((status.voters, status.learners, status.replicas), (site.urls([0]), vec![], site.urls([1])));
     assert_eq!(voter.remove(&site.url(1)).wait(), Ok(()));
     assert!(matches!(replica.ended().wait(), Err(Failure::Removed)));
+}
+
+#[test]
+fn an_overload_does_not_end_the_job_of_a_leader() {
+    let site = Site::new(1);
+    let (member, (release, released)) = (site.open(0), channel::<()>());
+    let term = member.leading().wait().expect("it leads");
+    drop(member.read_stale(move |_| released.recv()));
+    (1..CALLS_MAX).for_each(|_| drop(member.read_stale(|_| ())));
+    assert_eq!(member.write_in(term, "refused").wait(), Err(Refusal::Busy.into()));
+    let leading = member.leading();
+    drop(release);
+    assert_eq!(leading.wait(), Ok(term));
+}
+
+#[test]
+fn a_recovered_replica_is_a_voter() {
+    let site = Site::new(2);
+    let voters = together::<_, 2>(|at| site.open(at));
+    let mut config = site.config(2);
+    config.votes = false;
+    let replica = site.try_open(2, config.clone()).expect("a replica");
+    assert_eq!(replica.write("kept").wait(), Ok(1));
+    drop((replica, voters));
+    assert!(recover(site.dir(2), &site.url(2)).expect("a cluster").to_string().contains("as a voter"));
+    let advice = site.try_open(2, config).expect_err("it votes").to_string();
+    assert!(advice.contains("set `true`") && !advice.contains("delete"), "{advice}");
+    assert_eq!(words(&site.open(2)), ["kept"]);
 }
