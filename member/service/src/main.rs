@@ -19,7 +19,7 @@ use std::time::Duration;
 use std::{env, io};
 
 use axum::http::StatusCode;
-use raftring_member::{Error, Member, Refusal, StartWatch};
+use raftring_member::{Member, StartWatch};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -34,7 +34,7 @@ use crate::store::Store;
 type Result<T, E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
 
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
-const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
+
 
 /// What the routes share. The admin routes are served while the member starts, which takes long if it receives a large state.
 struct App {
@@ -113,10 +113,7 @@ async fn run(settings: Settings) -> Result<()> {
     };
     app.member.get_or_init(|| member.clone());
     tokio::spawn(expire_leases(member.clone()));
-    tokio::select! {
-        () = catch_up(&member) => {}
-        () = &mut signalled => return Ok(member.stop().await?),
-    }
+    
 
     let (listener, routes) = (listen(app.settings.client_listen).await?, client::routes(Arc::clone(&app)));
     let clients =
@@ -143,13 +140,7 @@ async fn listen(address: SocketAddr) -> Result<TcpListener> {
     Ok(TcpListener::bind(address).await.map_err(|error| format!("cannot listen on {address}: {error}"))?)
 }
 
-/// A restarted member may need a snapshot, which leaves the outcome of the writes that wait there unknown. So clients are
-/// refused until a linearizable read succeeds. If there is no majority they are let in, for stale reads.
-async fn catch_up(member: &Member<Store>) {
-    while let Err(Error::Refused(Refusal::CatchingUp | Refusal::Behind)) = member.read(|_| ()).await {
-        sleep(CATCH_UP_PAUSE).await;
-    }
-}
+
 
 /// The leader's job. Time reaches the state machine only in writes, so the leader writes while there are leases.
 async fn expire_leases(member: Member<Store>) {

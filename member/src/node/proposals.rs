@@ -1,5 +1,7 @@
 //! How commands get into the leader's log, and why they do not.
 
+use std::time::Duration;
+
 use prost::Message as _;
 use raft::INVALID_ID;
 use raftring::raft_rs;
@@ -7,7 +9,7 @@ use raftring::raft_rs;
 use super::clock::{SKEW_MAX, majority_time};
 use super::peers::Status;
 use super::warnings::Warning;
-use super::{Node, RECENT_TICKS};
+use super::{Node, RECENT_TICKS, Reader};
 use crate::command::{Batch, Command};
 use crate::protocol::LEADER_IS_BEHIND;
 use crate::rules::Rule;
@@ -20,11 +22,17 @@ impl<S: StateMachine> Node<S> {
         if !Rule::LossIsCertain.holds() {
             self.writes.reach_term(term);
         }
+        if leader == INVALID_ID {
+            self.lagging = Some(Duration::ZERO);
+        }
         if leader == INVALID_ID || term != self.writes.term() || self.is_behind() {
             return;
         }
         let may_pack = self.membership.protocol() >= 2;
         if !self.is_leader() {
+            if !self.has_caught_up_with_leader() {
+                return;
+            }
             if let Some((number, batch)) = self.writes.next_request(may_pack) {
                 self.network.forward(leader, number, batch);
             }
@@ -38,6 +46,17 @@ impl<S: StateMachine> Node<S> {
             }
             self.writes.appended(count);
         }
+    }
+
+    /// A follower that was down or cut off may need a snapshot, which would leave the outcome of its forwarded writes unknown.
+    /// So they wait for a read.
+    fn has_caught_up_with_leader(&mut self) -> bool {
+        let Some(read_until) = &mut self.lagging else { return true };
+        if self.now.elapsed >= *read_until && !self.writes.is_empty() {
+            *read_until = self.now.elapsed + self.timeout;
+            self.reads.add(Reader::CatchUp, *read_until);
+        }
+        false
     }
 
     /// Returns the response, which is empty if this leader has the batch in its log, from this request or an earlier one.
@@ -121,7 +140,9 @@ impl<S: StateMachine> Node<S> {
             Refusal::Behind
         } else if !has_leader {
             Refusal::NoLeader
-        } else if raft.raft_log.last_term() < raft.term {
+        } else if raft.raft_log.last_term() < raft.term
+            || self.lagging.is_some() && self.writes.term() == raft.term
+        {
             Refusal::CatchingUp
         } else {
             Refusal::NoCommit

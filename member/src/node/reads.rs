@@ -14,6 +14,8 @@ const RETRY: Duration = Duration::from_millis(200);
 pub(crate) enum Reader<S> {
     State(Read<S>),
     Backup(Reply<Backup>),
+    /// The node's own read, after which it has caught up with the leader.
+    CatchUp,
 }
 
 impl<S> Reader<S> {
@@ -21,6 +23,7 @@ impl<S> Reader<S> {
         match self {
             Self::State(read) => read(Err(refusal.into())),
             Self::Backup(reply) => reply.send(Err(refusal.into())),
+            Self::CatchUp => {}
         }
     }
 }
@@ -59,8 +62,11 @@ impl<S> Reads<S> {
         self.unconfirmed.push_back((request, Waiting { read, deadline }));
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.unconfirmed.is_empty() && self.confirmed.is_empty()
+    pub(super) fn has_callers(&self) -> bool {
+        self.unconfirmed
+            .iter()
+            .chain(&self.confirmed)
+            .any(|(_, waiting)| !matches!(waiting.read, Reader::CatchUp))
     }
 
     /// The context of the request to send now.

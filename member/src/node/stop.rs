@@ -38,7 +38,7 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn continue_stop(&mut self) {
         let Stop::FinishingCalls(deadline) = self.stop else { return };
         let has_calls = !self.writes.is_empty()
-            || !self.reads.is_empty()
+            || self.reads.has_callers()
             || !self.removals.is_empty()
             || !self.backups.is_empty() && self.now.elapsed < deadline;
         if !has_calls || !Rule::StopFinishesCalls.holds() {

@@ -16,6 +16,7 @@ pub(super) struct Counts {
     pub(super) writes: u64,
     /// Those that were answered with "applied before".
     pub(super) repetitions: u64,
+    pub(super) unknown: u64,
     pub(super) reads: u64,
     pub(super) packs: u64,
     pub(super) upgrades: u64,

@@ -253,3 +253,24 @@ fn a_transfer_to_a_silent_voter_holds_up_no_write() {
         assert_eq!(world.leader(), Some(follower));
     });
 }
+
+#[test]
+fn writes_at_a_follower_that_returns_and_needs_a_snapshot_have_a_known_outcome() {
+    for restarts in [true, false] {
+        with_cluster(1 << 10, |world, _, follower| {
+            let (machine, back) = (&mut world.machines[follower], world.now + 15 * SECOND);
+            (machine.deaf_until, machine.mute_until) = (back, back);
+            world.pass(14 * SECOND);
+            if restarts {
+                world.end(follower, End::Kill);
+            }
+            let Counts { unknown, snapshots, .. } = *world.counts;
+            world.pass(8 * SECOND);
+            assert!(
+                world.counts.snapshots > snapshots && world.counts.unknown == unknown,
+                "{:?}",
+                world.counts
+            );
+        });
+    }
+}
