@@ -100,7 +100,9 @@ impl From<Error> for Problem {
     fn from(error: Error) -> Self {
         use raftring_member::Refusal::{LastVoter, NotAMember, NotAVoter, Url};
         match error {
-            Error::Refused(Url(_) | NotAMember | NotAVoter | LastVoter) => Self::new(StatusCode::BAD_REQUEST, error),
+            Error::Refused(Url(_) | NotAMember | NotAVoter | LastVoter) => {
+                Self::new(StatusCode::BAD_REQUEST, error)
+            }
             Error::Refused(_) => Self::new(StatusCode::SERVICE_UNAVAILABLE, error),
             _ => Self::new(
                 StatusCode::GATEWAY_TIMEOUT,

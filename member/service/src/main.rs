@@ -35,7 +35,6 @@ type Result<T, E = Box<dyn std::error::Error + Send + Sync>> = std::result::Resu
 
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
 
-
 /// What the routes share. The admin routes are served while the member starts, which takes long if it receives a large state.
 struct App {
     settings: Settings,
@@ -113,7 +112,6 @@ async fn run(settings: Settings) -> Result<()> {
     };
     app.member.get_or_init(|| member.clone());
     tokio::spawn(expire_leases(member.clone()));
-    
 
     let (listener, routes) = (listen(app.settings.client_listen).await?, client::routes(Arc::clone(&app)));
     let clients =
@@ -139,8 +137,6 @@ async fn run(settings: Settings) -> Result<()> {
 async fn listen(address: SocketAddr) -> Result<TcpListener> {
     Ok(TcpListener::bind(address).await.map_err(|error| format!("cannot listen on {address}: {error}"))?)
 }
-
-
 
 /// The leader's job. Time reaches the state machine only in writes, so the leader writes while there are leases.
 async fn expire_leases(member: Member<Store>) {
