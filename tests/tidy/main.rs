@@ -98,6 +98,11 @@ fn documents_and_settings_name_only_what_is_there() {
 }
 
 #[test]
+fn documents_use_the_terms_of_the_field() {
+    assert_tidy(&Tree::read().documents().flat_map(prose::banned_words).collect::<Vec<_>>());
+}
+
+#[test]
 fn the_manual_stays_short() {
     assert_tidy(&prose::too_many_words(&Tree::read()));
 }
