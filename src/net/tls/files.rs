@@ -139,21 +139,19 @@ impl Tls {
     /// applications that read certificates themselves.
     ///
     /// The file may have whitespace around its lines, be encoded in UTF-16, or have a byte order mark. In
-    /// concatenated files the mark may be in the middle, and the first line of one file may continue the last
-    /// line of the previous file.
+    /// concatenated files the encodings may differ, the mark may be in the middle, and the first line of one file
+    /// may continue the last line of the previous file.
     #[must_use]
     pub fn pem_text(contents: &[u8]) -> String {
-        let utf16 = |unit: fn([u8; 2]) -> u16| {
-            let units: Vec<_> = contents.chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
-            String::from_utf16_lossy(&units)
-        };
-        let text = match contents {
-            [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
-            [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
-            _ => String::from_utf8_lossy(contents).into_owned(),
-        };
+        // PEM is ASCII, so dropping the zeros decodes UTF-16 of either byte order, even in a part of the file. The bytes of its
+        // byte order mark never occur in UTF-8.
+        let bytes: Vec<_> =
+            contents.iter().copied().filter(|byte| !matches!(byte, 0 | 0xfe | 0xff)).collect();
+        let text = String::from_utf8_lossy(&bytes);
         let text = text.replace('\u{feff}', "").replace("----------BEGIN ", "-----\n-----BEGIN ");
-        text.split(['\n', '\r']).map(str::trim).collect::<Vec<_>>().join("\n")
+        // Of a no-break space in UTF-16 an invalid byte is left.
+        let is_padding = |c: char| c.is_whitespace() || c == char::REPLACEMENT_CHARACTER;
+        text.split(['\n', '\r']).map(|line| line.trim_matches(is_padding)).collect::<Vec<_>>().join("\n")
     }
 }
 
