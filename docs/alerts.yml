@@ -2,6 +2,8 @@
 #
 # The thresholds assume an election timeout of 1 s. A per-member counter has no series before its first increment, which
 # `increase` misses: `m unless m offset ...` catches it.
+#
+# Labels name members by raft id. The annotation `url` has the member's URL, if the cluster exports raftring_member_info.
 groups:
   # For members that export raftring_member_*: see "Metrics" in raft-rs.md.
   - name: raftring-member
@@ -12,15 +14,21 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Member {{ $labels.Local }} has no leader: check that a majority is running and reachable."
+          url: &url_of_local >-
+            {{ with printf "raftring_member_info{Member=%q}" $labels.Local | query }}{{ . | first | label "Url" }}{{ end }}
 
-      # The gauge disappears when a member stops or is not scraped. The alert lasts for an hour, even if the member was
-      # removed on purpose.
+      # The gauge disappears when a member stops or is not scraped. The alert lasts for an hour, or until the running members no
+      # longer list that id, as after a removal or the replacement of a disk.
       - alert: RaftringMemberStopped
-        expr: max_over_time(raftring_member_has_leader[1h]) unless on (job, Local) raftring_member_has_leader
+        expr: >-
+          max_over_time(raftring_member_has_leader[1h]) unless on (job, Local) raftring_member_has_leader
+          unless (max_over_time(raftring_member_has_leader[1h]) and on (job) raftring_member_info
+          unless on (job, Local) label_replace(max by (job, Member) (raftring_member_info), "Local", "$1", "Member", "(.+)"))
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "Member {{ $labels.Local }} has stopped or cannot be scraped: see its log, and check its disk space."
+          url: *url_of_local
 
       # The gauges of a blocked member keep their values. Needs two samples a minute.
       - alert: RaftringMemberHangs
@@ -29,6 +37,47 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The raft loop of member {{ $labels.Local }} is blocked: check its disk and its state machine."
+          url: *url_of_local
+
+      - alert: RaftringSuperseded
+        expr: raftring_member_superseded > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The cluster of member {{ $labels.Local }} was recovered or restored elsewhere, so two clusters may serve: see its log, and stop the outdated one."
+          url: *url_of_local
+
+      # A cluster of one voter is taken to be intended.
+      - alert: RaftringCannotLoseVoter
+        expr: >-
+          max by (job) (raftring_member_can_lose_voter) == 0
+          and on (job) count by (job, Local) (raftring_member_info{Role="voter"}) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Cluster {{ $labels.job }} would not survive the loss of a voter: stop none, and start, repair or add one."
+
+      # A learner lags until it has joined. The maximum keeps the alert through a change of the leader.
+      - alert: RaftringMemberLags
+        expr: max by (job, Member, Url) (raftring_member_lag_entries{Role!="learner"}) > 1000
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The member at {{ $labels.Url }} is over 1,000 entries behind: check its process, disk and network."
+
+      - alert: RaftringLittleSnapshotRoom
+        expr: raftring_member_snapshot_room_bytes < 1.5 * raftring_member_snapshot_size_bytes
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Member {{ $labels.Local }} has room for less than 1.5 snapshots, which backups and lagging members need: enlarge its volume."
+          url: *url_of_local
+
+      - alert: RaftringSnapshotNotTaken
+        expr: increase(raftring_member_snapshot_failures_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Member {{ $labels.Local }} could not take a snapshot: see its log, and check its disk space."
+          url: *url_of_local
 
       # With multi-raft the counter is the sum of all groups: multiply the 3 by their number.
       - alert: RaftringFrequentElections
@@ -37,6 +86,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Member {{ $labels.Local }} sees frequent leader changes: check fsync latency and round trips."
+          url: *url_of_local
 
       - alert: RaftringApplyBehind
         expr: raftring_member_commit_index - raftring_member_applied_index > 5000
@@ -44,6 +94,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Member {{ $labels.Local }} applies entries more slowly than they are committed: check its state machine."
+          url: *url_of_local
 
       - alert: RaftringApplyStalled
         expr: >-
@@ -53,6 +104,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Member {{ $labels.Local }} has applied no committed entry for 5 minutes: its state machine hangs."
+          url: *url_of_local
 
       - alert: RaftringSlowSyncs
         expr: histogram_quantile(0.99, rate(raftring_member_sync_seconds_bucket[5m])) > 0.5
@@ -60,6 +112,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The p99 fsync latency of member {{ $labels.Local }} is above 0.5 s: check its disk."
+          url: *url_of_local
 
       - alert: RaftringSlowRounds
         expr: histogram_quantile(0.99, rate(raftring_member_round_seconds_bucket[5m])) > 0.5
@@ -67,6 +120,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The p99 raft loop round of member {{ $labels.Local }} is above 0.5 s: check its CPU, disk and state machine."
+          url: *url_of_local
 
   - name: raftring-transport
     rules:
@@ -79,6 +133,8 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Member {{ $labels.Local }} cannot reach peer {{ $labels.To }}: check the peer's process and URL."
+          url: &url_of_to >-
+            {{ with printf "raftring_member_info{Member=%q}" $labels.To | query }}{{ . | first | label "Url" }}{{ end }}
 
       - alert: RaftringSlowFollower
         expr: >-
@@ -89,6 +145,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Follower {{ $labels.To }} acks appends ten times slower than the fastest follower: check its disk, CPU and network."
+          url: *url_of_to
 
       - alert: RaftringSlowRoundTrips
         expr: >-
@@ -98,6 +155,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Round trips to peer {{ $labels.To }} take over 0.1 s, which may cause elections: check the network."
+          url: *url_of_to
 
       - alert: RaftringQueuesOverflow
         expr: >-
@@ -107,6 +165,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Member {{ $labels.Local }} drops messages to peer {{ $labels.To }}: that peer or the network is too slow."
+          url: *url_of_to
 
       - alert: RaftringApplicationBehind
         expr: >-
@@ -117,14 +176,19 @@ groups:
         annotations:
           summary: "The raft thread of {{ $labels.instance }} does not keep up with received messages: check its disk."
 
+      # After the replacement of a disk, the new member briefly gets messages for the former id. So `wrong_to` must last.
       - alert: RaftringInvalidMessages
         expr: >-
-          increase(raftring_rejected_messages_total{Reason=~"wrong_to|wrong_from|gap_in_entries|lacking"}[10m]) > 0
-          or (raftring_rejected_messages_total{Reason=~"wrong_to|wrong_from|gap_in_entries|lacking"}
+          increase(raftring_rejected_messages_total{Reason=~"wrong_from|gap_in_entries|lacking"}[10m]) > 0
+          or (raftring_rejected_messages_total{Reason=~"wrong_from|gap_in_entries|lacking"}
           unless raftring_rejected_messages_total offset 10m)
+          or (increase(raftring_rejected_messages_total{Reason="wrong_to"}[3m]) > 0
+          and increase(raftring_rejected_messages_total[3m] offset 5m) > 0)
         labels: {severity: warning}
         annotations:
           summary: "Peer {{ $labels.From }} sends invalid messages ({{ $labels.Reason }}): check the URLs of all members."
+          url: &url_of_from >-
+            {{ with printf "raftring_member_info{Member=%q}" $labels.From | query }}{{ . | first | label "Url" }}{{ end }}
 
       - alert: RaftringSnapshotFailed
         expr: >-
@@ -133,6 +197,23 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A snapshot to peer {{ $labels.To }} has failed: the log of {{ $labels.instance }} has the cause."
+          url: *url_of_to
+
+      # Open connections outlast a certificate, so an expiry shows only at the next restart. Lower both times for short-lived
+      # certificates.
+      - alert: RaftringCertificateExpiresSoon
+        expr: raftring_tls_expiry_timestamp_seconds - time() < 14 * 86400 >= 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.File }} of member {{ $labels.Local }} expires within 14 days: rotate it."
+          url: *url_of_local
+
+      - alert: RaftringCertificateExpires
+        expr: raftring_tls_expiry_timestamp_seconds - time() < 86400
+        labels: {severity: critical}
+        annotations:
+          summary: "The {{ $labels.File }} of member {{ $labels.Local }} expires within a day, or has expired: rotate it before any restart."
+          url: *url_of_local
 
       # The gauge is the maximum since startup, so this fires on each new maximum.
       - alert: RaftringCoreBlocked

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::family::{Families, Kind, Value};
+use super::health::{Health, ListedMember};
 use super::number::{Counter, Histogram, ROUND_TRIP_SECONDS};
 use crate::id::MemberId;
 use crate::sync::Mutex;
@@ -60,7 +61,7 @@ struct Totals {
     sums: Mutex<Sums>,
     /// `None` until a member reports it.
     storage: Mutex<Option<Storage>>,
-    can_lose_voter: Mutex<Option<bool>>,
+    health: Mutex<Health>,
     ticks: Counter,
     syncs: Histogram<16>,
     rounds: Histogram<16>,
@@ -70,6 +71,7 @@ struct Totals {
 struct Storage {
     now: MemberStorage,
     snapshots: u64,
+    snapshot_failures: u64,
     snapshot_bytes: u64,
     last_snapshot_time: Duration,
 }
@@ -119,7 +121,29 @@ impl MemberMetrics {
 
     /// Sets the gauge that says whether a majority would still serve without any one voter. It is for a transport with one group.
     pub fn report_can_lose_voter(&self, can: bool) {
-        *self.0.totals.can_lose_voter.lock() = Some(can);
+        self.0.totals.health.lock().can_lose_voter = Some(can);
+    }
+
+    /// Replaces the members whose URLs and lags are exported. It is for a transport with one group.
+    pub fn report_members(&self, members: Vec<ListedMember>) {
+        self.0.totals.health.lock().members = members;
+    }
+
+    /// Sets the gauge that says whether this member has heard that its cluster was recovered or restored elsewhere, so that two
+    /// clusters may serve.
+    pub fn report_superseded(&self, is_superseded: bool) {
+        self.0.totals.health.lock().is_superseded = Some(is_superseded);
+    }
+
+    /// Sets the gauges of the volume's free bytes beyond its reserve, and of the estimated size of the next snapshot.
+    pub fn report_snapshot_room(&self, room_bytes: u64, size_bytes: u64) {
+        let mut health = self.0.totals.health.lock();
+        (health.snapshot_room_bytes, health.snapshot_size_bytes) = (Some(room_bytes), Some(size_bytes));
+    }
+
+    /// Counts a snapshot that the member could not take.
+    pub fn count_snapshot_failure(&self) {
+        self.0.totals.storage.lock().get_or_insert_default().snapshot_failures += 1;
     }
 
     /// Records a snapshot that the member has taken.
@@ -139,7 +163,7 @@ impl MemberMetrics {
     }
 
     pub(super) fn export(&self, families: &mut Families, local: MemberId) {
-        let Totals { sums, storage, can_lose_voter, ticks, syncs, rounds } = &*self.0.totals;
+        let Totals { sums, storage, health, ticks, syncs, rounds } = &*self.0.totals;
         let sums = *sums.lock();
         let mut export = |kind, name, help, value: Option<Value>| {
             families.begin(kind, name, &["Local"], help);
@@ -168,7 +192,8 @@ impl MemberMetrics {
             export(Kind::Gauge, name, help, (sums.members > 0).then_some(Value::Level(level)));
         }
         let storage = *storage.lock();
-        let Storage { now, snapshots, snapshot_bytes, last_snapshot_time } = storage.unwrap_or_default();
+        let Storage { now, snapshots, snapshot_failures, snapshot_bytes, last_snapshot_time } =
+            storage.unwrap_or_default();
         let level = |bytes: u64| (Kind::Gauge, Value::Level(bytes as f64));
         let count = |count| (Kind::Counter, Value::Count(count));
         for (name, help, (kind, value)) in [
@@ -185,6 +210,11 @@ impl MemberMetrics {
             ),
             ("raftring_member_snapshots_total", "Snapshots that were taken.", count(snapshots)),
             (
+                "raftring_member_snapshot_failures_total",
+                "Snapshots that could not be taken.",
+                count(snapshot_failures),
+            ),
+            (
                 "raftring_member_snapshot_bytes_total",
                 "The bytes of the snapshots that were taken.",
                 count(snapshot_bytes),
@@ -197,14 +227,6 @@ impl MemberMetrics {
         ] {
             export(kind, name, help, storage.map(|_| value));
         }
-        let can_lose =
-            can_lose_voter.lock().filter(|_| sums.members > 0).map(|can| Value::Level(u8::from(can).into()));
-        export(
-            Kind::Gauge,
-            "raftring_member_can_lose_voter",
-            "1 if the cluster would survive the loss of any one voter.",
-            can_lose,
-        );
         let changes =
             (sums.members > 0 || sums.leader_changes > 0).then_some(Value::Count(sums.leader_changes));
         export(
@@ -227,6 +249,11 @@ impl MemberMetrics {
             "Duration of a round of the raft loop.",
             rounds.value(),
         );
+        if sums.members > 0 {
+            health.lock().export(families, local);
+        } else {
+            Health::default().export(families, local);
+        }
     }
 }
 
@@ -270,7 +297,7 @@ impl Default for Totals {
         Self {
             sums: Mutex::default(),
             storage: Mutex::default(),
-            can_lose_voter: Mutex::default(),
+            health: Mutex::default(),
             ticks: Counter::new(),
             syncs: seconds(),
             rounds: seconds(),

@@ -11,6 +11,7 @@
 //! Counting takes no lock and allocates nothing on the message path.
 
 mod family;
+mod health;
 mod member;
 mod number;
 mod peer;
@@ -19,6 +20,7 @@ mod stage;
 mod traffic;
 
 pub use family::{Families, Family, Kind, Sample, TEXT_CONTENT_TYPE, Value};
+pub use health::ListedMember;
 pub use member::{MemberMetrics, MemberState, MemberStorage};
 pub use number::{Counter, Gauge, Histogram, ROUND_TRIP_SECONDS, SNAPSHOT_SECONDS};
 pub use peer::{ByReason, Dropped, PeerMetrics, Rejected};

@@ -31,6 +31,10 @@ impl Never {
         match self.0 {}
     }
 
+    pub(crate) fn expiries(&self) -> Vec<(&'static str, u64)> {
+        match self.0 {}
+    }
+
     pub(crate) fn reload(&self) -> Result<(), TlsFileError> {
         match self.0 {}
     }

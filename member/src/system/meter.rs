@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use raftring::metrics::MemberStorage;
-use raftring::{SnapshotHandle, Transport};
+use raftring::metrics::{ListedMember, MemberStorage};
+use raftring::{MemberId, SnapshotHandle, Transport};
 
 use crate::applier::Progress;
 use crate::node::View;
@@ -33,6 +33,7 @@ impl Meter {
         storage.unrestored_bytes = progress.unrestored_bytes();
         transport.metrics().member.report_storage(storage);
         transport.metrics().member.report_can_lose_voter(view.can_lose_voter);
+        transport.metrics().member.report_members(list_members(view));
 
         let is_busy = view.is_restoring || !self.transfers.is_empty();
         if !is_busy || Instant::now() < self.next_line {
@@ -52,4 +53,20 @@ impl Meter {
             slog::info!(self.logger, "restoring a snapshot: {} bytes are left", storage.unrestored_bytes);
         }
     }
+}
+
+fn list_members(view: &View) -> Vec<ListedMember> {
+    let members = view.membership.members.iter().map(|(id, member)| {
+        let mut listed = ListedMember::default();
+        listed.id = MemberId(*id);
+        listed.url.clone_from(&member.url);
+        listed.role = match (member.is_voter, member.is_replica) {
+            (true, _) => "voter",
+            (false, false) => "learner",
+            (false, true) => "replica",
+        };
+        listed.lag = view.peers.iter().find(|peer| peer.url == member.url).map(|peer| peer.lag);
+        listed
+    });
+    members.collect()
 }

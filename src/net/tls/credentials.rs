@@ -11,6 +11,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{Error, SupportedCipherSuite, SupportedProtocolVersion};
 
+use super::expiry::expiries;
 use super::files::{File, Files};
 use super::verifier::Verifier;
 use crate::net::resolve::{Resolver, look_up_name};
@@ -29,6 +30,7 @@ struct Current {
     client: Arc<ClientConfig>,
     server: Arc<ServerConfig>,
     fingerprint: u64,
+    expiries: Vec<(&'static str, u64)>,
 }
 
 impl Credentials {
@@ -54,6 +56,11 @@ impl Credentials {
     pub(crate) fn have_files_changed(&self) -> bool {
         let loaded = self.current().fingerprint;
         Files::read(&self.settings).map_or(true, |files| files.fingerprint() != loaded)
+    }
+
+    /// The settings with certificates in use, each with its expiry in seconds since 1970.
+    pub(crate) fn expiries(&self) -> Vec<(&'static str, u64)> {
+        self.current().expiries.clone()
     }
 
     pub(crate) fn client(&self) -> Arc<ClientConfig> {
@@ -86,6 +93,9 @@ impl Current {
             .ok_or_else(|| refuse("cert_file", "not set"))?;
         let other = certified_key(&files, "client_cert_file", "client_key_file", &provider)?;
         let verifier = Arc::new(verifier(settings, &files, &provider)?);
+        let mut chains = vec![("cert_file", &own.cert[..])];
+        chains.extend(other.as_ref().map(|other| ("client_cert_file", &other.cert[..])));
+        let expiries = expiries(&chains, &verifier);
         if !settings.cipher_suites.is_empty() {
             provider.cipher_suites = cipher_suites(&settings.cipher_suites, &provider.cipher_suites)?;
         }
@@ -117,7 +127,7 @@ impl Current {
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
 
-        Ok(Self { client: client.into(), server: server.into(), fingerprint: files.fingerprint() })
+        Ok(Self { client: client.into(), server: server.into(), fingerprint: files.fingerprint(), expiries })
     }
 }
 

@@ -3,6 +3,7 @@
 mod address;
 mod certificate;
 mod credentials;
+mod expiry;
 mod explain;
 mod files;
 mod handshake;

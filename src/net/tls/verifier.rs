@@ -138,7 +138,7 @@ impl Verifier {
         })
     }
 
-    fn has_signed(&self, issuer: &Certificate<'_>, certificate: &Certificate<'_>) -> bool {
+    pub(super) fn has_signed(&self, issuer: &Certificate<'_>, certificate: &Certificate<'_>) -> bool {
         let (message, signature) = certificate.signed();
         EndEntityCert::try_from(issuer.der).is_ok_and(|issuer| {
             self.algorithms.all.iter().any(|one| issuer.verify_signature(*one, message, signature).is_ok())

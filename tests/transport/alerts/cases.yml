@@ -45,7 +45,7 @@ tests:
     interval: 1m
     input_series:
       - {series: 'etcd_network_snapshot_send_failures{To="2"}', values: _x5 1x20}
-      - {series: 'raftring_rejected_messages_total{Local="1",From="2",Reason="wrong_to"}', values: _x5 1x20}
+      - {series: 'raftring_rejected_messages_total{Local="1",From="2",Reason="wrong_from"}', values: _x5 1x20}
       - {series: 'raftring_rejected_messages_total{Local="1",From="3",Reason="paused"}', values: _x5 1x20}
       - {series: 'raftring_core_panics_total{Core="0"}', values: 0x4 1x20}
       - {series: 'raftring_core_late_seconds_max{Core="0"}', values: 0x4 0.5x20}
@@ -149,3 +149,115 @@ tests:
         eval_time: 10m
         exp_samples:
           - {labels: '{alertname="RaftringApplyStalled",Local="1"}', value: 1}
+
+  - name: a stopped member with its URL, but not the former id of a replaced disk, or a removed member
+    interval: 15s
+    input_series:
+      - {series: 'raftring_member_has_leader{job="a",instance="one",Local="1"}', values: 1x80}
+      - {series: 'raftring_member_has_leader{job="a",instance="two",Local="2"}', values: 1x20 stale}
+      - {series: 'raftring_member_has_leader{job="a",instance="two",Local="22"}', values: _x22 1x58}
+      - {series: 'raftring_member_has_leader{job="a",instance="three",Local="3"}', values: 1x20 stale}
+      - {series: 'raftring_member_has_leader{job="a",instance="four",Local="4"}', values: 1x20 stale}
+      - {series: 'raftring_member_info{job="a",Local="1",Member="1",Url="http://one"}', values: 1x80}
+      - {series: 'raftring_member_info{job="a",Local="1",Member="2",Url="http://two"}', values: 1x22 stale}
+      - {series: 'raftring_member_info{job="a",Local="1",Member="22",Url="http://two"}', values: _x23 1x57}
+      - {series: 'raftring_member_info{job="a",Local="1",Member="3",Url="http://three"}', values: 1x20 stale}
+      - {series: 'raftring_member_info{job="a",Local="1",Member="4",Url="http://four"}', values: 1x80}
+      - {series: 'raftring_rejected_messages_total{job="a",Local="22",From="1",Reason="wrong_to"}', values: _x22 3 9x57}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 7m, exp_samples: &stopped [{labels: '{alertname="RaftringMemberStopped",Local="4"}', value: 1}]}
+      - {expr: *firing, eval_time: 12m, exp_samples: *stopped}
+    alert_rule_test:
+      - alertname: RaftringMemberStopped
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {job: a, instance: four, Local: "4", severity: critical}
+            exp_annotations:
+              summary: "Member 4 has stopped or cannot be scraped: see its log, and check its disk space."
+              url: http://four
+
+  - name: all members have stopped, so none lists the others
+    interval: 15s
+    input_series:
+      - {series: 'raftring_member_has_leader{job="a",Local="4"}', values: 1x20 stale}
+      - {series: 'raftring_member_info{job="a",Local="4",Member="4",Url="http://four"}', values: 1x20 stale}
+      - {series: 'raftring_member_info{job="b",Local="5",Member="5",Url="http://five"}', values: 1x80}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 12m, exp_samples: *stopped}
+
+  - name: messages for another member that keep coming
+    interval: 1m
+    input_series:
+      - {series: 'raftring_rejected_messages_total{Local="1",From="2",Reason="wrong_to"}', values: 1+600x10}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="RaftringInvalidMessages",Local="1",From="2"}', value: 1}
+
+  - name: a cluster that cannot lose a voter, but not in a rolling restart, or a single voter with a replica
+    interval: 1m
+    input_series:
+      - {series: 'raftring_member_can_lose_voter{job="degraded",Local="1"}', values: 1x4 0x16}
+      - {series: 'raftring_member_info{job="degraded",Local="1",Member="1",Role="voter"}', values: 1x20}
+      - {series: 'raftring_member_info{job="degraded",Local="1",Member="2",Role="voter"}', values: 1x20}
+      - {series: 'raftring_member_can_lose_voter{job="rolling",Local="1"}', values: 0x7 1 0x6 1 0x4}
+      - {series: 'raftring_member_can_lose_voter{job="rolling",Local="2"}', values: 0x20}
+      - {series: 'raftring_member_info{job="rolling",Local="1",Member="1",Role="voter"}', values: 1x20}
+      - {series: 'raftring_member_info{job="rolling",Local="1",Member="2",Role="voter"}', values: 1x20}
+      - {series: 'raftring_member_can_lose_voter{job="single",Local="1"}', values: 0x20}
+      - {series: 'raftring_member_info{job="single",Local="1",Member="1",Role="voter"}', values: 1x20}
+      - {series: 'raftring_member_info{job="single",Local="1",Member="2",Role="replica"}', values: 1x20}
+      - {series: 'raftring_member_info{job="single",Local="2",Member="1",Role="voter"}', values: 1x20}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RaftringCannotLoseVoter",job="degraded"}', value: 1}
+
+  - name: a member that lags under two leaders, but not one that catches up, or a learner
+    interval: 1m
+    input_series:
+      - {series: 'raftring_member_lag_entries{Local="1",Member="3",Role="voter"}', values: 0+500x14 stale}
+      - {series: 'raftring_member_lag_entries{Local="2",Member="3",Role="voter"}', values: _x15 8000x5}
+      - {series: 'raftring_member_lag_entries{Local="2",Member="4",Role="replica"}', values: 0x14 90000-9000x5}
+      - {series: 'raftring_member_lag_entries{Local="2",Member="5",Role="learner"}', values: 90000x20}
+    promql_expr_test:
+      - expr: count by (alertname, Member) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RaftringMemberLags",Member="3"}', value: 1}
+
+  - name: little room while a snapshot still fits, but not during a backup; a failed snapshot; a superseded cluster
+    interval: 1m
+    input_series:
+      - {series: 'raftring_member_snapshot_room_bytes{Local="1"}', values: 1400x20}
+      - {series: 'raftring_member_snapshot_size_bytes{Local="1"}', values: 1000x20}
+      - {series: 'raftring_member_snapshot_room_bytes{Local="2"}', values: 2000x12 1000x7}
+      - {series: 'raftring_member_snapshot_size_bytes{Local="2"}', values: 1000x20}
+      - {series: 'raftring_member_snapshot_failures_total{Local="2"}', values: 0 1x19}
+      - {series: 'raftring_member_snapshot_failures_total{Local="3"}', values: 0x15 1x4}
+      - {series: 'raftring_member_superseded{Local="2"}', values: 0x20}
+      - {series: 'raftring_member_superseded{Local="4"}', values: 0x19 1}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RaftringLittleSnapshotRoom",Local="1"}', value: 1}
+          - {labels: '{alertname="RaftringSnapshotNotTaken",Local="3"}', value: 1}
+          - {labels: '{alertname="RaftringSuperseded",Local="4"}', value: 1}
+
+  - name: certificates that expire in a week and in an hour, one that has expired, and one that was renewed
+    interval: 1m
+    input_series:
+      - {series: 'raftring_tls_expiry_timestamp_seconds{Local="1",File="trusted_ca_file"}', values: 604800x10}
+      - {series: 'raftring_tls_expiry_timestamp_seconds{Local="2",File="cert_file"}', values: 3600x10}
+      - {series: 'raftring_tls_expiry_timestamp_seconds{Local="3",File="cert_file"}', values: 60x10}
+      - {series: 'raftring_tls_expiry_timestamp_seconds{Local="4",File="cert_file"}', values: 3600x5 7776000x4}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="RaftringCertificateExpiresSoon",Local="1"}', value: 1}
+          - {labels: '{alertname="RaftringCertificateExpires",Local="2"}', value: 1}
+          - {labels: '{alertname="RaftringCertificateExpires",Local="3"}', value: 1}
