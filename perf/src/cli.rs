@@ -159,15 +159,23 @@ pub struct PushArgs {
     /// Maximum number of unprocessed messages in flight to one follower.
     #[arg(long, default_value_t = WINDOW, value_name = "W", value_parser = count, conflicts_with = "rate")]
     pub window: usize,
-    /// How the leader sends its messages: by reference or as owned values.
-    #[arg(long, value_enum, ignore_case = true, default_value = "lent")]
-    pub send: Sending,
-    /// How followers get their messages: by reference or as owned values.
-    #[arg(long, value_enum, ignore_case = true, default_value = "lent")]
-    pub receive: Receive,
+    /// The calls of the transport.
+    #[command(flatten)]
+    pub calls: CallArgs,
     /// The schedule.
     #[command(flatten)]
     pub pace: PaceArgs,
+}
+
+/// The flags that choose between the zero-copy calls and `Transport::send` with `Raft::process`.
+#[derive(Args, Clone, Copy, Debug)]
+pub struct CallArgs {
+    /// How the leader sends its messages: by reference or as owned values.
+    #[arg(long, value_enum, ignore_case = true, default_value = "lent")]
+    pub send: Sending,
+    /// How members get their messages: by reference or as owned values.
+    #[arg(long, value_enum, ignore_case = true, default_value = "lent")]
+    pub receive: Receive,
 }
 
 /// The flags of the `load` command.
@@ -182,6 +190,9 @@ pub struct ProposeArgs {
     /// Proposals that are due at the same time.
     #[arg(long, default_value_t = 1, value_name = "B", value_parser = count)]
     pub burst: usize,
+    /// The calls of the transport.
+    #[command(flatten)]
+    pub calls: CallArgs,
 }
 
 /// The flags of the `floor` command.
@@ -436,8 +447,8 @@ impl PushArgs {
         let plan = Plan {
             window: self.window,
             pace: self.pace.pace(),
-            send: self.send,
-            receive: self.receive,
+            send: self.calls.send,
+            receive: self.calls.receive,
             ..self.load.plan(Mode::Push)?
         };
         plan.check()?;
@@ -451,7 +462,8 @@ impl ProposeArgs {
         let plan = |&rate: &u64| {
             // Without the schedule, which every plan of this mode needs, the other flags are those of a push.
             let pace = Some(Pace { rate, burst: self.burst });
-            let plan = Plan { mode: Mode::Load, pace, ..self.load.plan(Mode::Push)? };
+            let CallArgs { send, receive } = self.calls;
+            let plan = Plan { mode: Mode::Load, pace, send, receive, ..self.load.plan(Mode::Push)? };
             plan.check().map(|()| plan)
         };
         self.rate.iter().map(plan).collect()
@@ -620,6 +632,16 @@ mod tests {
             error.contains("--entry-size") && error.contains("\"4 parsecs\"") && error.contains("4KiB"),
             "{error}"
         );
+    }
+
+    #[test]
+    fn load_takes_the_calls_of_push() {
+        let line = "raftring-perf load --send owned --receive owned --cores 0";
+        let Ok(Command::Load(load)) = Cli::try_parse_from(line.split(' ')).map(|cli| cli.command) else {
+            panic!("well formed")
+        };
+        let plan = load.plans().expect("it can be measured").remove(0);
+        assert_eq!((plan.send, plan.receive), (Sending::Owned, Receive::Owned));
     }
 
     #[test]
