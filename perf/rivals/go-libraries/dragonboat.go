@@ -7,6 +7,7 @@ import (
 	"log"
 	"os"
 	"runtime"
+	"runtime/debug"
 	"syscall"
 
 	"github.com/lni/dragonboat/v4"
@@ -16,7 +17,11 @@ import (
 	sm "github.com/lni/dragonboat/v4/statemachine"
 )
 
-const shard = 1
+const (
+	shard = 1
+	// 400 is no faster, and 1,600 is slower.
+	dragonboatGCPercent = 100
+)
 
 // The default queues refuse more than 2,048 writes in flight.
 const softSettings = `{"IncomingProposalQueueLength": 16384, "IncomingReadIndexQueueLength": 16384}`
@@ -34,10 +39,13 @@ func startDragonboat(state *sum, number int, addresses []string) system {
 		check(os.WriteFile(settings, []byte(softSettings), 0o600))
 		check(syscall.Exec(must(os.Executable()), os.Args, os.Environ()))
 	}
+	debug.SetGCPercent(dragonboatGCPercent)
 	// The defaults are for many groups. One group needs one worker of each kind.
 	expert := config.GetDefaultExpertConfig()
 	expert.Engine = config.EngineConfig{ExecShards: 1, CommitShards: 1, ApplyShards: 1, SnapshotShards: 1, CloseShards: 1}
 	expert.LogDB.Shards = 1
+	// tan allocates 16 of these buffers. With the default of 2 GiB in all, the collector never runs, and all garbage takes fresh pages.
+	expert.LogDB.KVWriteBufferSize = 4 << 20
 	expert.LogDBFactory = tan.Factory
 	host := must(dragonboat.NewNodeHost(config.NodeHostConfig{
 		NodeHostDir: "data", RTTMillisecond: 100, RaftAddress: addresses[number], Expert: expert,
@@ -54,8 +62,8 @@ func startDragonboat(state *sum, number int, addresses []string) system {
 }
 
 func (m *dragonboatMember) about() string {
-	return fmt.Sprintf("dragonboat %s with its log tan, %s, GOGC=%d",
-		version("github.com/lni/dragonboat/v4"), runtime.Version(), gcPercent)
+	return fmt.Sprintf("dragonboat %s with its log tan, write buffers of 4 MiB, %s, GOGC=%d",
+		version("github.com/lni/dragonboat/v4"), runtime.Version(), dragonboatGCPercent)
 }
 
 func (m *dragonboatMember) leads() bool {

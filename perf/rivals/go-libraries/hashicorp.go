@@ -7,6 +7,7 @@ import (
 	"math"
 	"os"
 	"runtime"
+	"runtime/debug"
 
 	"github.com/hashicorp/raft"
 	wal "github.com/hashicorp/raft-wal"
@@ -18,6 +19,8 @@ const (
 	// More than the writes in flight, so that replication does not read the log.
 	cachedEntries = 16384
 	connections   = 3
+	// 100 and 1,600 are slower.
+	hashicorpGCPercent = 400
 )
 
 type hashicorpMember struct {
@@ -26,6 +29,7 @@ type hashicorpMember struct {
 }
 
 func startHashicorp(state *sum, number int, addresses []string) system {
+	debug.SetGCPercent(hashicorpGCPercent)
 	c := raft.DefaultConfig()
 	c.LocalID, c.LogLevel = raft.ServerID(addresses[number]), "WARN"
 	c.MaxAppendEntries, c.BatchApplyCh = batchEntries, true
@@ -46,7 +50,7 @@ func startHashicorp(state *sum, number int, addresses []string) system {
 
 func (m *hashicorpMember) about() string {
 	return fmt.Sprintf("hashicorp/raft %s with raft-wal %s, a log cache and batches of %d, %s, GOGC=%d",
-		version("github.com/hashicorp/raft"), version("github.com/hashicorp/raft-wal"), batchEntries, runtime.Version(), gcPercent)
+		version("github.com/hashicorp/raft"), version("github.com/hashicorp/raft-wal"), batchEntries, runtime.Version(), hashicorpGCPercent)
 }
 
 func (m *hashicorpMember) leads() bool { return m.raft.State() == raft.Leader }

@@ -18,11 +18,7 @@ import (
 	hdr "github.com/HdrHistogram/hdrhistogram-go"
 )
 
-const (
-	// A larger heap than with the default of 100, and less time in the garbage collector.
-	gcPercent   = 400
-	callTimeout = 10 * time.Second
-)
+const callTimeout = 10 * time.Second
 
 // system is a library, as one process of the cluster sees it.
 type system interface {
@@ -58,7 +54,6 @@ func main() {
 	if len(os.Args) < 4 || starts[os.Args[1]] == nil {
 		log.Fatal("this program is started by `perf/run.sh member`")
 	}
-	debug.SetGCPercent(gcPercent)
 	state := newSum()
 	s := starts[os.Args[1]](state, must(strconv.Atoi(os.Args[2])), os.Args[3:])
 	go state.compactWhenDue(s)
