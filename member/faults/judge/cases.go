@@ -55,14 +55,12 @@ func writeOverSlowLink(c *cluster) (summary string) {
 		bytesMax = writeBytes * 3 / 2
 		// Responses to heartbeats, and probes.
 		idleBytesPerSecond = 8_000
-		// An election on a stalled machine is a valid reason to send the write again. A bug shows in every attempt.
-		attemptsMax = 3
 	)
 	c.startThree(fmt.Sprint("TIMEOUT_MS=", patience.Milliseconds()))
-	for attempt := 1; attempt <= attemptsMax; attempt++ {
-		leader, _ := c.awaitLeader()
+	attempts := c.conclude(func() (string, bool) {
+		leader, term := c.awaitLeader()
 		if leader == nil {
-			return summary
+			return "", false
 		}
 		follower := c.others(leader)[0]
 		c.note("slow-link", follower)
@@ -78,26 +76,25 @@ func writeOverSlowLink(c *cluster) (summary string) {
 		}
 		sent := follower.uplinkBytes()
 		heal()
-		summary = fmt.Sprintf("1 MB written in %.1f s, %.2f MB sent, attempt %d", took.Seconds(), float64(sent)/1e6, attempt)
-		if c.failed() || sent <= bytesMax+int((c.now()-began).Seconds()*idleBytesPerSecond) {
-			return summary
+		summary = fmt.Sprintf("1 MB written in %.1f s, %.2f MB sent", took.Seconds(), float64(sent)/1e6)
+		if sent <= bytesMax+int((c.now()-began).Seconds()*idleBytesPerSecond) {
+			return "", false
 		}
-	}
-	c.fail("the follower has sent much more than its write in each of %d attempts", attemptsMax)
-	return summary
+		// An election on a stalled machine is a valid reason to send the write again.
+		_, termAfter := c.awaitLeader()
+		return "the follower has sent much more than its write: " + summary, termAfter != term
+	})
+	return fmt.Sprint(summary, ", attempt ", attempts)
 }
 
 // disturbLiveLeader shows followers what they would see of a leader's crash. The term must not change.
-//
-// A machine that stalls for a second causes a valid election, so the case passes if one whole attempt has none.
 func disturbLiveLeader(c *cluster) string {
 	c.startThree()
-	attempts := 0
-	c.await("an attempt in which the leader is not deposed", func() bool {
-		attempts++
+	attempts := c.conclude(func() (string, bool) {
+		stopWatching := c.watchStalls()
 		leader, term := c.awaitLeader()
 		if leader == nil {
-			return false
+			return "", false
 		}
 		// Nothing is written during a fault, so each follower's log could win an election.
 		for _, follower := range c.others(leader) {
@@ -113,7 +110,11 @@ func disturbLiveLeader(c *cluster) string {
 		// As when a proxy in front of the leader restarts.
 		c.resetConnectionsOf(leader)
 		_, termAfter := c.awaitLeader()
-		return termAfter == term
+		stalls := stopWatching()
+		if c.failed() || termAfter == term {
+			return "", false
+		}
+		return fmt.Sprintf("the live leader %v was deposed, after stalls of %v", leader, stalls), stalls >= stallsMin
 	})
 	return fmt.Sprint("attempt ", attempts)
 }

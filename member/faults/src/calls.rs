@@ -10,6 +10,7 @@
 //! | `new-client` | an id for `append-once` |
 //! | `dump` | the whole state |
 //! | `status` | the term, the leader's URL or `-`, and the voters' URLs |
+//! | `ping` | nothing, from the state machine's thread by way of the raft thread |
 //! | `remove URL`, `stop`, `inject FAULT SIDE DELAY_MS`, `heal` | nothing |
 
 use std::collections::BTreeMap;
@@ -37,6 +38,7 @@ impl Service {
         let (name, arguments) = request.split_once(' ').unwrap_or((request, ""));
         match name {
             "status" => return format!("ok {}", self.status()),
+            "ping" => return response(self.member.read_stale(|_| "").wait()),
             "remove" => return response(self.member.remove(arguments).wait().map(|()| "")),
             "stop" => drop(self.member.stop()),
             "inject" => self.inject(arguments),
