@@ -38,8 +38,13 @@ fn write_get_stream(
     url: &PeerUrl,
     options: Option<impl Display>,
 ) {
-    let path = format_args!("{}{}/{}", Endpoint::STREAM_PREFIX, kind.path_element(), own.member);
-    let head = HeadWriter::request(out, "GET", path, url.authority()).header_if(name::CONNECTION, options);
+    let head = HeadWriter::request(
+        out,
+        "GET",
+        format_args!("{}{}/{}", Endpoint::STREAM_PREFIX, kind.path_element(), own.member),
+        url.authority(),
+    )
+    .header_if(name::CONNECTION, options);
     finish(head, own, Some(to));
 }
 
