@@ -103,8 +103,8 @@ fn documents_use_the_terms_of_the_field() {
 }
 
 #[test]
-fn the_manual_stays_short() {
-    assert_tidy(&prose::too_many_words(&Tree::read()));
+fn each_guide_stays_short() {
+    assert_tidy(&Tree::read().documents().flat_map(prose::too_many_words).collect::<Vec<_>>());
 }
 
 #[test]

@@ -1,9 +1,12 @@
 //! The wording and the size of the documents.
 
-use crate::source::{File, Tree, has_word};
+use crate::source::{File, has_word};
 
-/// The most words of all documents together, as `wc -w` counts them.
-const WORDS_MAX: usize = 45_000;
+/// The most words of one guide, as `wc -w` counts them.
+const WORDS_MAX: usize = 5_200;
+
+/// Documents for look-up, which grow with their subject.
+const REFERENCES: [&str; 2] = ["CHANGELOG.md", "docs/protocol.md"];
 
 /// Words that a reader would not search for, each with the term of the field. Plurals are banned too.
 const BANNED: [(&str, &str); 14] = [
@@ -36,11 +39,13 @@ pub(crate) fn banned_words(document: &File) -> Vec<String> {
     complaints
 }
 
-/// Limits the size of the manual.
-pub(crate) fn too_many_words(tree: &Tree) -> Vec<String> {
-    let words: usize = tree.documents().map(|document| document.text.split_whitespace().count()).sum();
-    let complaint = || format!("the documents have {words} words: shorten them to {WORDS_MAX}");
-    (words > WORDS_MAX).then(complaint).into_iter().collect()
+/// Limits the length of a guide.
+pub(crate) fn too_many_words(document: &File) -> Vec<String> {
+    let words = document.text.split_whitespace().count();
+    if words <= WORDS_MAX || REFERENCES.contains(&document.path.as_str()) {
+        return Vec::new();
+    }
+    vec![document.complain(1, format!("{words} words, over {WORDS_MAX}: move a topic to another page"))]
 }
 
 /// The numbered lines in lower case, without code blocks, code spans and link targets.
@@ -84,12 +89,10 @@ mod tests {
     }
 
     #[test]
-    fn words_of_all_documents_count_together() {
-        let count = |words| {
-            let files = [("a.md", WORDS_MAX - 1), ("b.md", words), ("c.rs", 9)];
-            let files = files.map(|(path, words)| File::new(path, &"word\n".repeat(words)));
-            too_many_words(&Tree { files: files.into() }).len()
-        };
-        assert_eq!((count(1), count(2)), (0, 1));
+    fn a_long_guide_is_found() {
+        let count = |path, words| too_many_words(&File::new(path, &"word\n".repeat(words))).len();
+        assert_eq!(count("docs/guide.md", WORDS_MAX), 0);
+        assert_eq!(count("docs/guide.md", WORDS_MAX + 1), 1);
+        assert_eq!(count("CHANGELOG.md", WORDS_MAX + 1), 0);
     }
 }
