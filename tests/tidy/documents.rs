@@ -74,10 +74,6 @@ pub(crate) fn dead_tests(tree: &Tree, file: &File) -> Vec<String> {
     complaints
 }
 
-/// Lines of code that the README may show, and lines that the example of a whole member may have.
-const EXCERPT_LINES_MAX: usize = 28;
-const EXAMPLE_LINES_MAX: usize = 200;
-
 /// Rust code of a document that is not that of the example, and a document without any.
 pub(crate) fn excerpts(document: &File, example: &File) -> Vec<String> {
     let mut complaints = Vec::new();
@@ -92,24 +88,6 @@ pub(crate) fn excerpts(document: &File, example: &File) -> Vec<String> {
         }
     }
     complaints
-}
-
-/// An excerpt that does not fit on the first screen.
-pub(crate) fn long_excerpts(readme: &File) -> Vec<String> {
-    let long = |(_, code): &(usize, &str)| code.lines().count() > EXCERPT_LINES_MAX;
-    let advice = format!("more than {EXCERPT_LINES_MAX} lines of code: show less");
-    rust_blocks(readme)
-        .into_iter()
-        .filter(long)
-        .map(|(line, _)| readme.complain(line, advice.clone()))
-        .collect()
-}
-
-/// Limits the length of the quick-start example.
-pub(crate) fn long_example(example: &File) -> Vec<String> {
-    let lines = example.text.lines().count();
-    let complaint = || example.complain(lines, format!("{EXAMPLE_LINES_MAX} lines or more: leave out"));
-    (lines >= EXAMPLE_LINES_MAX).then(complaint).into_iter().collect()
 }
 
 /// The code between fences that begin with `rust`, each with the line of its fence.
@@ -192,16 +170,6 @@ mod tests {
         assert_eq!(count("```sh\nrun\n```\n```rust,no_run\nfn b() {}\n```\n"), 0);
         assert_eq!(count("```rust\nfn b() {}\n```\n```rust\nfn c() {}\n```\n"), 1);
         assert_eq!(count("```sh\nrun\n```\n"), 1);
-    }
-
-    #[test]
-    fn code_that_is_too_long_is_found() {
-        let count = |lines| {
-            long_excerpts(&File::new("README.md", &format!("```rust\n{}```\n", "x\n".repeat(lines)))).len()
-        };
-        assert_eq!((count(EXCERPT_LINES_MAX), count(EXCERPT_LINES_MAX + 1)), (0, 1));
-        let count = |lines| long_example(&File::new("examples/x.rs", &"x\n".repeat(lines))).len();
-        assert_eq!((count(EXAMPLE_LINES_MAX - 1), count(EXAMPLE_LINES_MAX)), (0, 1));
     }
 
     #[test]

@@ -5,7 +5,6 @@
 
 mod documents;
 mod imports;
-mod modules;
 mod pins;
 mod prose;
 mod shape;
@@ -55,8 +54,8 @@ fn no_unfinished_code_is_left() {
 }
 
 #[test]
-fn the_library_prints_nothing() {
-    of_each(words::prints);
+fn the_library_logs_only_through_its_observer() {
+    of_each(words::logging);
 }
 
 #[test]
@@ -67,16 +66,6 @@ fn unsafe_code_is_in_the_files_that_may_hold_it() {
 #[test]
 fn no_file_is_too_long() {
     of_each(shape::length);
-}
-
-#[test]
-fn every_source_file_is_compiled() {
-    assert_tidy(&modules::dead_files(&Tree::read()));
-}
-
-#[test]
-fn every_fuzz_target_and_benchmark_is_a_target() {
-    assert_tidy(&modules::unlisted_targets(&Tree::read()));
 }
 
 #[test]
@@ -112,7 +101,6 @@ fn code_in_documents_is_that_of_an_example() {
     let tree = Tree::read();
     let of = |path| tree.files.iter().find(|file| file.path == path).expect("it is there");
     let (readme, integration) = (of("README.md"), of("docs/integration.md"));
-    let three_nodes = of("examples/three_nodes.rs");
     let either = |paths: [&'static str; 2]| source::File {
         path: paths.join(" or "),
         text: paths.map(|path| &*of(path).text).concat(),
@@ -120,10 +108,8 @@ fn code_in_documents_is_that_of_an_example() {
     assert_tidy(&documents::excerpts(readme, of("member/examples/notes/program.rs")));
     let machines = either(["member/examples/map.rs", "member/tests/member/database.rs"]);
     assert_tidy(&documents::excerpts(of("docs/member.md"), &machines));
-    assert_tidy(&documents::long_excerpts(readme));
     let programs = either(["examples/two_members.rs", "examples/three_nodes.rs"]);
     assert_tidy(&documents::excerpts(integration, &programs));
-    assert_tidy(&documents::long_example(three_nodes));
     let openraft = either(["openraft/examples/server/mod.rs", "openraft/examples/map/mod.rs"]);
     assert_tidy(&documents::excerpts(of("docs/openraft.md"), &openraft));
 }

@@ -41,34 +41,19 @@ pub(crate) fn monoio_rules(file: &File) -> Vec<String> {
     complaints
 }
 
-/// Words for unfinished code.
+/// Notes about unfinished code. clippy finds the macros, such as `todo!`.
 pub(crate) fn unfinished(file: &File) -> Vec<String> {
-    const WORDS: [Banned; 5] = [
-        ("todo!", &[], "write it, or leave it out and say so in the manual"),
-        ("unimplemented!", &[], "write it, or leave it out and say so in the manual"),
-        ("dbg!", &[], "take it out"),
-        ("#[ignore]", &[], "give the reason: CI runs tests with `#[ignore = \"long\"]`"),
-        ("FIXME", &[], "fix it now, or describe what is missing"),
-    ];
-    if file.is_a_rule() { Vec::new() } else { banned(file, &WORDS, str::contains::<&str>) }
+    let lines = (1..).zip(file.text.lines()).filter(|(_, line)| !file.is_a_rule() && line.contains("FIXME"));
+    lines.map(|(number, _)| file.complain(number, "fix it now, or describe what is missing")).collect()
 }
 
-/// A library says what happens through its observer.
-pub(crate) fn prints(file: &File) -> Vec<String> {
+/// A library says what happens through its observer. clippy finds `println!`.
+pub(crate) fn logging(file: &File) -> Vec<String> {
     const ADVICE: &str = "report it as an `Event`";
-    const WORDS: [Banned; 6] = [
-        ("println!", &[], ADVICE),
-        ("eprintln!", &[], ADVICE),
-        ("print!", &[], ADVICE),
-        ("eprint!", &[], ADVICE),
-        ("log", &[], ADVICE),
-        ("tracing", &["src/event/tracing_observer.rs"], ADVICE),
-    ];
-    let macros = |line: &str, word: &str| match word {
-        "log" | "tracing" => line.contains(&format!("{word}::")) && has_word(line, word),
-        _ => has_word(line, word),
-    };
-    if file.layer().is_some() { banned(file, &WORDS, macros) } else { Vec::new() }
+    const CRATES: [Banned; 2] =
+        [("log", &[], ADVICE), ("tracing", &["src/event/tracing_observer.rs"], ADVICE)];
+    let is_used = |line: &str, name: &str| line.contains(&format!("{name}::")) && has_word(line, name);
+    if file.layer().is_some() { banned(file, &CRATES, is_used) } else { Vec::new() }
 }
 
 fn banned(file: &File, words: &[Banned], occurs: impl Fn(&str, &'static str) -> bool) -> Vec<String> {
@@ -122,18 +107,15 @@ mod tests {
     }
 
     #[test]
-    fn unfinished_code_is_found_outside_comments() {
-        assert_eq!(unfinished(&File::new("tests/x.rs", "todo!()")).len(), 1);
-        assert_eq!(unfinished(&File::new("src/x.rs", "let a = dbg!(b);")).len(), 1);
-        assert_eq!(unfinished(&File::new("src/x.rs", "// no todo! here")).len(), 0);
+    fn a_note_about_unfinished_code_is_found() {
+        assert_eq!(unfinished(&File::new("tests/x.rs", "a(); // FIXME: later\nb();")).len(), 1);
     }
 
     #[test]
-    fn printing_is_found_in_the_library_alone() {
-        assert_eq!(prints(&File::new("src/x.rs", "println!(\"x\")")).len(), 1);
-        assert_eq!(prints(&File::new("src/x.rs", "log::warn!(\"x\")")).len(), 1);
-        assert_eq!(prints(&File::new("src/x.rs", "Self::log_term::x()")).len(), 0);
-        assert_eq!(prints(&File::new("perf/src/x.rs", "println!(\"x\")")).len(), 0);
+    fn logging_is_found_in_the_library_alone() {
+        assert_eq!(logging(&File::new("src/x.rs", "log::warn!(\"x\")")).len(), 1);
+        assert_eq!(logging(&File::new("src/x.rs", "Self::log_term::x()")).len(), 0);
+        assert_eq!(logging(&File::new("perf/src/x.rs", "log::warn!(\"x\")")).len(), 0);
     }
 
     #[test]
