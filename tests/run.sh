@@ -2,12 +2,13 @@
 # Runs the tests. On Debian missing tools are installed if permissions allow it.
 #
 #   tests/run.sh           what every change must pass: format, lints, and the tests of every crate
-#   tests/run.sh --long    what CI runs after that: tests marked `ignore`, more seeds, examples, rolling upgrades from the
-#                          last release, and short tests without io_uring, over TLS, without links, with etcd 3.7. It compiles
-#                          all other code, and builds each published crate from its package
+#   tests/run.sh --long    what CI runs after that: tests marked `ignore`, more seeds, examples, rolling upgrades from earlier
+#                          releases, and short tests without io_uring, over TLS, without links, with etcd 3.7. It compiles all
+#                          other code, builds each published crate from its package and with the oldest supported Rust, and
+#                          checks dependencies and scripts
 #   tests/run.sh --all     both, a run of the loom models, and every combination: all tests and a short benchmark without io_uring, all
-#                          tests of transports over TLS, rolling upgrades from the first release, the newest etcd 3.5 and 3.6,
-#                          and the simulator with 10,000 seeds
+#                          tests of transports over TLS, the newest etcd 3.5 and 3.6 and upgrades between them, the simulator
+#                          with 10,000 seeds, and the advisories of dependencies
 #   tests/run.sh STEP...   only these steps, such as `member` or `fuzz`: the functions `step_*` in tests/steps/
 #
 #   RAFTRING_FUZZ=1 tests/run.sh --long            also runs each fuzz target for 60 s
@@ -15,6 +16,7 @@
 #   RAFTRING_SOAK_SECONDS=600 tests/run.sh --long  runs the soak test for 600 s instead of 20 s
 #   RAFTRING_REQUIRE_ETCD=1 tests/run.sh           fails instead of skipping the tests against etcd; tests/common/skip.rs
 #                                                  lists the other needs
+#   RAFTRING_REQUIRE_ALL=1 tests/run.sh            fails instead of skipping any step or test, as CI does
 #
 # Skipped steps and tests are listed at the end. The last line sums up all tests; the exit status is 0 if every step passed.
 set -uo pipefail
@@ -31,12 +33,12 @@ short_steps() {
 }
 
 long_steps() {
-    run examples simulations build_release
-    [ "$all" = 0 ] || run exhaustive build_first_release
-    in_background features member_features rustdoc models fuzz_targets packages go build_etcd
+    run examples simulations member_simulator build_release build_first_release
+    [ "$all" = 0 ] || run exhaustive
+    in_background features member_features rustdoc models fuzz_targets packages go build_etcd rust_version dependencies scripts
     run long_tests long_member variants
     finish_background
-    run member_load deployment faults etcd dependencies
+    run member_load deployment faults etcd
     [ "${RAFTRING_FUZZ:-0}" != 1 ] || run fuzz
 }
 
@@ -64,6 +66,10 @@ step() {
 
 # Reports a skipped step as tests/common/skip.rs reports a test.
 skip() {
+    if [ "${RAFTRING_REQUIRE_ALL-}" = 1 ]; then
+        echo "FAILED: RAFTRING_REQUIRE_ALL is set, but this would be skipped: $1" | tee -a "$logs/failed" >&2
+        return 1
+    fi
     echo "SKIPPED: $1" | tee -a "$logs/output" >&2
 }
 

@@ -46,11 +46,12 @@ impl Need {
 /// Reports that the current test, or a part of it, does not run. The summary of `tests/run.sh` lists these reports.
 ///
 /// # Panics
-/// If the variable of the need, such as `RAFTRING_REQUIRE_ETCD`, is 1. `.ci/run` sets those that CI must meet.
+/// If the variable of the need, such as `RAFTRING_REQUIRE_ETCD`, or `RAFTRING_REQUIRE_ALL` is 1. `.ci/run` sets the latter.
 #[track_caller]
 pub fn skip(need: Need, why: impl Display) {
-    let variable = need.variable();
-    assert!(std::env::var(&variable).as_deref() != Ok("1"), "{variable} is set, but {why}");
+    for variable in [&*need.variable(), "RAFTRING_REQUIRE_ALL"] {
+        assert!(std::env::var(variable).as_deref() != Ok("1"), "{variable} is set, but {why}");
+    }
     let why = why.to_string().replace('\n', " ");
     let line = format!("\nSKIPPED: {}: {why}\n", std::thread::current().name().unwrap_or("a test"));
     // The test harness would hide `eprintln!`. One write keeps the line whole.

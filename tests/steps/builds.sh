@@ -56,19 +56,56 @@ step_go() {
         return
     fi
     for module in perf/rivals/*/go.mod; do
-        # Compiling dragonboat takes two minutes of CPU time, so only `--all` vets it.
-        [[ $all = 1 || $module != */go-libraries/* ]] || continue
         step "${module%/go.mod}" test_go "${module%/go.mod}"
     done
 }
 
-step_dependencies() {
-    if ! command -v cargo-deny >/dev/null; then
-        skip "cargo-deny: not installed; tests/tidy checks the pins of deny.toml anyway"
+# with_rust <version> <command...>: installs that toolchain first, if it is missing.
+with_rust() {
+    if command -v micromamba >/dev/null; then
+        from_conda_forge "rust-$1" "rust=$1" || return
+        PATH=$target/tools/rust-$1/bin:$PATH "${@:2}"
+    else
+        rustup run "$1" true 2>/dev/null || rustup toolchain install "$1" --profile minimal --no-self-update || return
+        rustup run "$1" "${@:2}"
+    fi
+}
+
+# check_rust_version <manifest> <cargo's arguments...>: compiles with the `rust-version` of that workspace.
+check_rust_version() {
+    local version
+    version=$(sed -n 's/^rust-version = "\(.*\)"$/\1.0/p' "$1")
+    if ! with_rust "$version" rustc --version; then
+        skip "Rust $version: neither micromamba nor rustup could install it"
         return
     fi
-    local workspace
-    for workspace in . member; do
-        step "dependencies of $workspace" cargo deny --manifest-path "$workspace/Cargo.toml" --workspace check --config deny.toml
-    done
+    step "Rust $version: $1" with RUSTC_WORKSPACE_WRAPPER= with_rust "$version" \
+        cargo check --manifest-path "$1" --locked --lib --bins --target-dir "$target/rust-version" "${@:2}"
 }
+
+# The published crates. Tests, examples and benchmarks may need a later compiler.
+step_rust_version() {
+    ! has_raft_rs || check_rust_version Cargo.toml --all-features \
+        --package raftring --package raftring-openraft --package raftring-openraft-09 --package raftring-openraft-shared
+    check_rust_version member/Cargo.toml --package raftring-member --features tls-ring,tracing
+}
+
+# deny <workspace> <checks...>
+deny() {
+    step "dependencies of $1" cargo deny --manifest-path "$1/Cargo.toml" --workspace --locked check --config deny.toml \
+        --allow unused-wrapper --allow license-not-encountered --allow license-exception-not-encountered "${@:2}"
+}
+
+step_dependencies() (
+    if ! conda_program cargo-deny 0.19.0 && ! command -v cargo-deny >/dev/null; then
+        skip "dependencies: no cargo-deny (cargo install --locked cargo-deny)"
+        return
+    fi
+    local checks=(bans licenses sources)
+    # A new advisory would fail a change that has nothing to do with it.
+    [ "$all" = 0 ] || checks+=(advisories)
+    deny . "${checks[@]}"
+    deny member "${checks[@]}"
+    # The fuzz targets are not distributed.
+    deny tests/fuzz bans sources
+)

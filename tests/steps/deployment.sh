@@ -25,12 +25,11 @@ verify_unit() {
 
 # The package has the OpenAPI schemas of Kubernetes' releases.
 install_schemas() {
-    python3 -c 'import ensurepip' 2>/dev/null || install python3-venv
-    python3 -m venv "$target/python" && "$target/python/bin/pip" install --quiet --disable-pip-version-check kubernetes-validate==1.37.0
+    from_pypi kubernetes kubernetes-validate==1.37.0
 }
 
 run_manifests() {
-    "$target/python/bin/python" member/service/tests/kubernetes.py "$target/debug/raftring-service" && return
+    "$target/tools/kubernetes/bin/python" member/service/tests/kubernetes.py "$target/debug/raftring-service" && return
     [ $? = 77 ] && [ "${RAFTRING_REQUIRE_NETWORK_NAMESPACES-}" != 1 ] &&
         skip "the pods of the Kubernetes manifests: no network namespaces here (they need root and iproute2)"
 }

@@ -7,6 +7,9 @@ etcd_releases=(3.7)
 with_etcd=(etcd_member duties)
 [ "$all" = 0 ] || with_etcd=(etcd_member mixed duties joining losses users)
 
+# Tests that need a later etcd than Debian 12's, and therefore run only in this file's steps.
+with_new_etcd=(duties::a_member_of_ours_with_another_limit_of_learners upgrades::etcd)
+
 # Without a network, the program of an earlier run is used.
 build_etcd() (
     mkdir -p "$2" && cd "$2" || exit
@@ -33,7 +36,9 @@ step_etcd() {
             skip "tests with etcd $release: Go is not installed, or its build failed: see $target/etcd/$release"
             return
         fi
-        step "etcd $release" with PATH="$target/etcd/$release:$PATH" "${cluster[@]}" -- --include-ignored "${with_etcd[@]}"
+        # `restored::` needs an etcd before 3.6, and runs with the installed one.
+        step "etcd $release" with PATH="$target/etcd/$release:$PATH" "${cluster[@]}" -- --include-ignored "${with_etcd[@]}" \
+            --skip restored:: --skip upgrades::etcd
     done
     [ "$all" = 0 ] ||
         step "upgrades of etcd" with RAFTRING_ETCD_RELEASES="$target/etcd" "${cluster[@]}" -- --include-ignored upgrades::etcd

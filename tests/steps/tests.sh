@@ -55,8 +55,24 @@ step_member() {
     step "raftring-member" with RAFTRING_SIM_SEEDS=0..4 test_member -- --skip each_rule_that_is_switched_off
 }
 
+# Only what the simulator spends its time in is optimised, and assertions stay on. Each half of the seeds gets a CPU.
+simulate_member() {
+    local package optimised=(with RUSTC_WORKSPACE_WRAPPER= test_member --lib)
+    for package in raftring-member raftring raft raft-proto crc32fast; do
+        optimised+=(--config "profile.dev.package.$package.opt-level=2")
+    done
+    "${optimised[@]}" --no-run || return
+    RAFTRING_SIM_SEEDS=0..$(($1 / 2)) "${optimised[@]}" sim:: &
+    local first_half=$! status=0
+    RAFTRING_SIM_SEEDS=$(($1 / 2))..$1 "${optimised[@]}" sim:: -- --skip each_rule_that_is_switched_off || status=1
+    wait "$first_half" && return $status
+}
+
+step_member_simulator() {
+    step "raftring-member: simulator and the test of its rules" simulate_member 2000
+}
+
 step_long_member() {
-    step "raftring-member: simulator" test_member --lib sim::
     build_member_examples
     step "raftring-member: long tests" with_release test_member --tests -- --ignored
 }
@@ -83,7 +99,8 @@ run_faults() {
 }
 
 step_long_tests() {
-    step "long tests" with RUST_TEST_THREADS="${RUST_TEST_THREADS:-4}" with_release test_all --lib --bins --tests -- --ignored
+    step "long tests" with RUST_TEST_THREADS="${RUST_TEST_THREADS:-4}" with_release test_all --lib --bins --tests -- --ignored \
+        "${with_new_etcd[@]/#/--skip=}"
     step "more random messages for raft-rs" with PROPTEST_CASES=20000 test_all --test raft_rs -- properties:: nodes::
 }
 
@@ -95,7 +112,8 @@ step_variants() {
     variant "links read by the application" RAFTRING_TEST_LINK_RUNTIME=1 -- "${brief[@]}" requests::
     if [ "$all" = 1 ]; then
         # The first release needs io_uring.
-        step "epoll" with RAFTRING_RELEASED_SERVER= RAFTRING_REQUIRE_IO_URING= "$epoll" test_all --lib --bins --tests -- --include-ignored
+        step "epoll" with RAFTRING_RELEASED_SERVER= RAFTRING_REQUIRE_{ALL,IO_URING}= "$epoll" \
+            test_all --lib --bins --tests -- --include-ignored
         variant "epoll, ENOSYS" "$(refusing_io_uring ENOSYS)" -- "${brief[@]}"
         step "epoll, benchmarks" "$target/debug/examples/without_io_uring" EPERM \
             perf/run.sh --quick

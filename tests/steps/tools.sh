@@ -69,3 +69,43 @@ component() {
     skip "$name: not in this toolchain, and 'rustup component add $name' did not help"
     return 1
 }
+
+# from_conda_forge <name> <packages...>: installs them into $target/tools/<name>. Fails without micromamba.
+from_conda_forge() {
+    local directory=$target/tools/$1 pause
+    command -v micromamba >/dev/null || return
+    [ "$(cat "$directory/installed" 2>/dev/null)" != "${*:2}" ] || return 0
+    echo "== installing ${*:2}"
+    for pause in 0 15 30; do
+        sleep "$pause"
+        rm -rf "$directory"
+        micromamba create --yes --quiet --prefix "$directory" --override-channels --channel conda-forge "${@:2}" &&
+            echo "${*:2}" >"$directory/installed" && return
+    done
+    return 1
+}
+
+# conda_program <package> <version>: puts the program of that package first in the PATH.
+conda_program() {
+    from_conda_forge "$1" "$1=$2" && PATH=$target/tools/$1/bin:$PATH
+}
+
+# from_pypi <name> <packages...>: installs them into the virtual environment $target/tools/<name>.
+from_pypi() {
+    local directory=$target/tools/$1
+    python3 -c 'import ensurepip' 2>/dev/null || install python3-venv
+    python3 -m venv "$directory" && "$directory/bin/pip" install --quiet --disable-pip-version-check "${@:2}"
+}
+
+# What the modules in perf/rivals and etcd 3.7 need.
+go_version=1.26
+
+# An older Go is enough if it can download that toolchain.
+has_go() {
+    (cd perf/rivals/go-rafthttp && go list iter) >/dev/null 2>&1
+}
+
+install_go() {
+    has_go || conda_program go-nocgo "$go_version" || install golang-go
+    has_go
+}

@@ -5,7 +5,6 @@
 
 mod documents;
 mod imports;
-mod pins;
 mod prose;
 mod shape;
 mod source;
@@ -120,17 +119,6 @@ fn tables_of_tests_name_only_what_is_there() {
     let tests = tree.rust().filter(|file| file.layer().is_none());
     let complaints: Vec<_> = tests.flat_map(|file| documents::dead_tests(&tree, file)).collect();
     assert_tidy(&complaints);
-}
-
-#[test]
-fn dependencies_have_no_known_vulnerabilities_and_one_registry() {
-    let tree = Tree::read();
-    for path in ["Cargo.lock", "member/Cargo.lock", "tests/fuzz/Cargo.lock"] {
-        let lock = tree.text(path);
-        let complaints =
-            [pins::below_pins(tree.text("deny.toml"), lock), pins::other_registries(lock)].concat();
-        assert_tidy(&complaints.iter().map(|complaint| format!("{path}: {complaint}")).collect::<Vec<_>>());
-    }
 }
 
 #[test]

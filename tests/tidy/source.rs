@@ -45,11 +45,6 @@ impl Tree {
     pub(crate) fn documents(&self) -> impl Iterator<Item = &File> {
         self.files.iter().filter(|file| file.path.ends_with(".md"))
     }
-
-    pub(crate) fn text(&self, path: &str) -> &str {
-        let file = self.files.iter().find(|file| file.path == path);
-        &file.unwrap_or_else(|| panic!("{path} is missing")).text
-    }
 }
 
 pub(crate) fn root() -> PathBuf {

@@ -1,5 +1,5 @@
 //! Members of the first release (commit 3fb1af7), which do not know links, beside today's. `raft_server` tests
-//! the same with whole members, `tests/run.sh --all`.
+//! the same with whole members, `tests/run.sh --long`.
 
 mod echo;
 mod links;

@@ -1,0 +1,70 @@
+# Lints of shell and Python files.
+
+# These are older than the lints, and are not checked. Add none.
+unchecked_scripts=(
+    .ci/run
+    member/faults/run.sh
+    member/service/run.sh
+    member/service/tests/kubernetes.py
+    perf/run.sh
+    tests/run.sh
+    tests/steps/{builds,deployment,etcd,packages,releases,tests,tools}.sh
+)
+
+# scripts <extension> <pattern>: prints the files with that extension, or whose `#!` line matches. Uncommitted files count.
+scripts() {
+    local file
+    git -c core.quotePath=false ls-files --cached --others --exclude-standard -- "${unchecked_scripts[@]/#/:!}" |
+        while read -r file; do
+            [ -f "$file" ] || continue
+            if [[ $file = *.$1 ]] || { [ -x "$file" ] && head -n 1 "$file" | grep -Eq "^#!.*[/ ]$2( |$)"; }; then
+                echo "$file"
+            fi
+        done
+}
+
+lint_shell() {
+    local file status=0
+    for file; do
+        case $file in
+        # tests/run.sh sources these, and they share its variables.
+        tests/steps/*) shellcheck --shell=bash --exclude=SC2034,SC2154 "$file" ;;
+        *) shellcheck --external-sources "$file" ;;
+        esac || status=1
+    done
+    return $status
+}
+
+lint_python() {
+    local programs=$target/tools/lints/bin file status=0
+    "$programs/ruff" check --no-cache "$@" || status=1
+    for file; do
+        case /$file in
+        */tests/* | */test_*.py | *_test.py) ;;
+        # One at a time, because two scripts may have the same name.
+        *) "$programs/mypy" --strict --ignore-missing-imports --cache-dir "$target/mypy" "$file" || status=1 ;;
+        esac
+    done
+    return $status
+}
+
+step_scripts() (
+    local shell python
+    if ! git rev-parse --is-inside-work-tree >/dev/null; then
+        skip "lints of scripts: this is not a git checkout"
+        return
+    fi
+    mapfile -t shell < <(scripts sh '(ba|da)?sh')
+    mapfile -t python < <(scripts py 'python[0-9.]*')
+    if conda_program shellcheck 0.11.0 || need shellcheck shellcheck; then
+        step "shellcheck" lint_shell "${shell[@]}"
+    else
+        skip "lints of shell files: no shellcheck (Debian: apt-get install shellcheck)"
+    fi
+    [ "${#python[@]}" != 0 ] || return 0
+    if from_pypi lints ruff==0.17.5 mypy==2.4.1; then
+        step "ruff and mypy" lint_python "${python[@]}"
+    else
+        skip "lints of Python files: ruff and mypy cannot be installed (Debian: apt-get install python3-venv)"
+    fi
+)
