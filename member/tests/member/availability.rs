@@ -112,9 +112,14 @@ fn a_member_that_restores_refuses_the_next_snapshot_before_its_transfer() {
     let (state, begun, result) = Gated::with_slow_restore();
     thread::scope(|scope| {
         let joins = scope.spawn(|| Member::open(site.dir(1), config(1), state));
-        begun.recv_timeout(LONG).expect("a snapshot");
-        // The threads of that transfer wait for the next one.
-        assert!(priorities("raftring-files").is_subset(&priorities("raft")));
+        // The threads of that transfer exit when they are idle, so they are watched from its start.
+        let mut of_files = BTreeSet::new();
+        eventually(|| {
+            let has_begun = begun.try_recv().is_ok();
+            of_files.extend(priorities("raftring-files"));
+            has_begun
+        });
+        assert!(!of_files.is_empty() && of_files.is_subset(&priorities("raft")), "nice values: {of_files:?}");
         // The leader keeps its log only for a member that responds.
         let id = member_id(&one, &site.url(1));
         eventually(|| {

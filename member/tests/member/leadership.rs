@@ -5,33 +5,54 @@ use std::time::Duration;
 
 use raftring_member::{CALLS_MAX, Failure, Member, Refusal, recover};
 
-use crate::cluster::{Site, Words, eventually, leader, metric, together, words};
+use crate::cluster::{LONG, Site, Words, eventually, leader, metric, together, words};
 
-/// Returns the term.
-fn make_leader(asked: &Member<Words>, next: &Member<Words>) -> u64 {
-    asked.transfer_leadership(&next.status().url).wait().expect("a transfer");
-    next.leading().wait().expect("it runs")
+/// Makes `next` the leader, and writes a word in its term. Returns the term, and the number of words.
+///
+/// A stall of the machine can cause an election at any time. Then the write is refused, and the transfer is repeated.
+fn lead_and_write(asked: &Member<Words>, next: &Member<Words>, word: &str) -> (u64, usize) {
+    let mut written = None;
+    eventually(|| {
+        asked.transfer_leadership(&next.status().url).wait().expect("a transfer");
+        let Ok(term) = next.leading().wait_timeout(Duration::from_secs(1)) else { return false };
+        let term = term.expect("it runs");
+        let deposed = next.deposed(term).wait_timeout(Duration::from_millis(1));
+        match next.write_in(term, word).wait() {
+            Ok(count) => {
+                assert!(deposed.is_err(), "it was deposed, and has written in that term");
+                written = Some((term, count));
+            }
+            Err(error) => {
+                assert_eq!(error, Refusal::Deposed.into());
+                assert_eq!(next.deposed(term).wait_timeout(LONG).ok(), Some(Ok(())), "it still leads");
+            }
+        }
+        written.is_some()
+    });
+    written.expect("it was written")
 }
 
 #[test]
 fn a_job_follows_the_leadership_and_a_deposed_leader_cannot_write() {
     let site = Site::new(3);
     let [one, two, three] = together(|at| site.open(at));
-    let term = make_leader(&one, &one);
-    assert_eq!(one.write_in(term, "of one").wait(), Ok(1));
-    let deposed = one.deposed(term).wait_timeout(Duration::from_millis(1)).expect_err("it leads");
+    let (term, count) = lead_and_write(&one, &one, "of one");
+    let deposed = one.deposed(term);
 
     // Neither the leader nor its successor is asked.
-    let next_term = make_leader(&three, &two);
+    let (next_term, next_count) = lead_and_write(&three, &two, "of two");
     assert!(next_term > term && deposed.wait().is_ok());
     assert_eq!(one.write_in(term, "too late").wait(), Err(Refusal::Deposed.into()));
-    assert_eq!(two.write_in(next_term, "of two").wait(), Ok(2));
+    assert_eq!((count, next_count), (1, 2));
     assert_eq!(words(&one), ["of one", "of two"]);
 
     assert_eq!(one.transfer_leadership(&site.url(9)).wait(), Err(Refusal::NotAMember.into()));
     let leading = one.leading();
     drop(one);
-    assert_eq!(leading.wait(), Err(Refusal::Ended.into()));
+    match leading.wait() {
+        Ok(later) => assert!(later > next_term, "it leads only after another election"),
+        Err(error) => assert_eq!(error, Refusal::Ended.into()),
+    }
 }
 
 #[test]
