@@ -1,6 +1,7 @@
 //! Whole runs of both programs: every message arrives, and the figures fit the flags.
 
 use std::process::Command;
+use std::time::Instant;
 
 use raftring_perf::result_line::ResultLine;
 
@@ -10,22 +11,31 @@ const PROGRAMS: [(&str, &str); 2] =
 /// Runs both programs, until each has moved something: nothing flows while others have the processors, or before the
 /// handshakes of TLS are done. So each run is longer than the last one.
 fn run(load: &str) {
-    run_until(load, |rate| rate > 0.0);
+    run_and_check(load, |_| ());
 }
 
-/// Runs both programs, until each reports messages a second that fit.
-fn run_until(load: &str, fits: impl Fn(f64) -> bool) {
+/// Like [`run`], and passes every run to `check`.
+fn run_and_check(load: &str, check: impl Fn(&Run)) {
     for (name, path) in
         PROGRAMS.into_iter().filter(|(name, _)| *name == "tcp-tokio" || !load.contains("--tls"))
     {
-        let rates = (1..=10).map(|run| run_once(name, path, load, 200 * run));
-        let unfit: Vec<_> = rates.take_while(|rate| !fits(*rate)).collect();
-        assert!(unfit.len() < 10, "{name} {load}: messages a second: {unfit:?}");
+        let runs = (1..=10).map(|run| run_once(name, path, load, 200 * run));
+        assert!(runs.inspect(&check).any(|run| run.result.msgs_per_s > 0.0), "{name} {load}: nothing flows");
     }
 }
 
-/// Checks the report of one run, which fails if a message is lost, and returns the messages a second.
-fn run_once(name: &str, path: &str, load: &str, milliseconds: u32) -> f64 {
+#[derive(Debug)]
+struct Run {
+    result: ResultLine,
+    /// The program has measured for at least this many seconds.
+    seconds_min: f64,
+    /// The lifetime of its process.
+    seconds_max: f64,
+}
+
+/// Checks the report of one run, which fails if a message is lost.
+fn run_once(name: &str, path: &str, load: &str, milliseconds: u32) -> Run {
+    let began = Instant::now();
     let duration = format!("{milliseconds}ms");
     let time = ["--duration", &duration, "--warmup", "20ms", "--cores", "0"];
     let output = Command::new(path).args(load.split(' ')).args(time).output().expect("it starts");
@@ -40,7 +50,7 @@ fn run_once(name: &str, path: &str, load: &str, milliseconds: u32) -> f64 {
     );
     assert!(load.starts_with(&result.mode) && load.contains(&format!("--followers {}", result.followers)));
     assert!(result.msgs_per_s == 0.0 || result.wait_max_us > Some(0.0), "{name} {load}: {line}");
-    result.msgs_per_s
+    Run { result, seconds_min: f64::from(milliseconds) / 1e3, seconds_max: began.elapsed().as_secs_f64() }
 }
 
 #[test]
@@ -54,12 +64,16 @@ fn a_message_larger_than_a_read_arrives() {
     run("push --followers 1 --entry-size 1000000 --window 4");
 }
 
+/// A slow machine sends less, so only the upper bound holds on any machine.
 #[test]
-fn a_rate_is_kept_from_a_core_and_from_a_thread() {
-    // The rate is that of each follower.
-    let is_kept = |rate| (3_600.0..=4_400.0).contains(&rate);
-    run_until("push --followers 2 --rate 2000 --burst 4", is_kept);
-    run_until("push --followers 2 --rate 2000 --burst 4 --host thread", is_kept);
+fn a_rate_limits_a_push_from_a_core_and_from_a_thread() {
+    let is_limited = |run: &Run| {
+        // The rate is that of each follower.
+        let due_max = 2.0 * (2_000.0 * run.seconds_max + 4.0);
+        assert!(run.result.samples.expect("a count") as f64 <= due_max, "{run:?}");
+    };
+    run_and_check("push --followers 2 --rate 2000 --burst 4", is_limited);
+    run_and_check("push --followers 2 --rate 2000 --burst 4 --host thread", is_limited);
 }
 
 #[test]
@@ -68,10 +82,16 @@ fn messages_circle_on_a_core_and_over_a_thread() {
     run("rtt --followers 16 --host thread");
 }
 
+/// A proposal counts when it was due, however late it is answered.
 #[test]
-fn proposals_are_answered() {
-    run("load --followers 3 --rate 200");
-    run("load --followers 3 --rate 200 --burst 4 --host thread");
+fn each_proposal_that_is_due_is_answered_or_counted_as_dropped() {
+    let keeps_rate = |run: &Run| {
+        let answered = run.result.samples.expect("a count") as f64;
+        assert!(answered + run.result.dropped as f64 >= 200.0 * run.seconds_min - 4.0, "{run:?}");
+        assert!(answered <= 200.0 * run.seconds_max + 4.0, "{run:?}");
+    };
+    run_and_check("load --followers 3 --rate 200", keeps_rate);
+    run_and_check("load --followers 3 --rate 200 --burst 4 --host thread", keeps_rate);
 }
 
 #[test]
