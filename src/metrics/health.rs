@@ -69,3 +69,39 @@ impl Health {
         );
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metrics::{MemberMetrics, MemberState, MemberStorage};
+
+    #[test]
+    fn health_is_exported_from_its_report_until_the_member_stops() {
+        let metrics = MemberMetrics::default();
+        let text = || {
+            let mut families = Families::default();
+            metrics.export(&mut families, MemberId(1));
+            families.to_text()
+        };
+        let lines = [
+            r#"raftring_member_superseded{Local="1"} 1"#,
+            r#"raftring_member_snapshot_room_bytes{Local="1"} 700"#,
+            r#"raftring_member_snapshot_size_bytes{Local="1"} 300"#,
+            r#"raftring_member_info{Local="1",Member="1a",Url="http://a:1",Role="voter"} 1"#,
+            r#"raftring_member_lag_entries{Local="1",Member="1a",Url="http://a:1",Role="voter"} 5"#,
+        ];
+        let exported = || lines.into_iter().filter(|line| text().lines().any(|it| it == *line)).count();
+        metrics.report(MemberState::default());
+        metrics.report_storage(MemberStorage::default());
+        assert!(!text().contains("room") && text().contains(r#"snapshot_failures_total{Local="1"} 0"#));
+
+        metrics.report_superseded(true);
+        metrics.report_snapshot_room(700, 300);
+        metrics.count_snapshot_failure();
+        let url = "http://a:1".to_owned();
+        metrics.report_members(vec![ListedMember { id: MemberId(26), url, role: "voter", lag: Some(5) }]);
+        assert_eq!(exported(), lines.len(), "{}", text());
+        metrics.clear();
+        assert!(exported() == 0 && text().contains(r#"snapshot_failures_total{Local="1"} 1"#));
+    }
+}

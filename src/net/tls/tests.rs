@@ -12,6 +12,7 @@ use rustls::{ClientConnection, ConnectionCommon, ServerConnection, SideData};
 
 use super::Credentials;
 use super::explain::explain;
+use super::files::Files;
 use crate::tls::{Tls, TlsError, TlsVersion};
 
 /// A directory that is removed at the end of a test.
@@ -496,7 +497,7 @@ fn files_are_read_however_they_were_saved_and_copied() {
         [0xfeff].into_iter().chain(text.encode_utf16()).flat_map(bytes).collect()
     };
     type Variant<'a> = &'a dyn Fn(&str) -> Vec<u8>;
-    let variants: [Variant<'_>; 8] = [
+    let variants: [Variant<'_>; 9] = [
         &|text| format!("\u{feff}{}", text.replace('\n', "\r\n")).into(),
         &|text| format!("Certificate:\n    Data:\n{text}").into(),
         &|text| text.replace('\n', "\t\n").into(),
@@ -505,6 +506,7 @@ fn files_are_read_however_they_were_saved_and_copied() {
         &|text| text.replace('\n', "\n\n").into(),
         &|text| utf16(text, u16::to_le_bytes),
         &|text| utf16(text, u16::to_be_bytes),
+        &|text| utf16(&text.replace('\n', "\u{a0}\n"), u16::to_le_bytes),
     ];
     for (n, variant) in variants.iter().enumerate() {
         let [cert_file, key_file] =
@@ -512,6 +514,35 @@ fn files_are_read_however_they_were_saved_and_copied() {
         let copied = Tls { cert_file, key_file, ..member.clone() };
         assert!(Credentials::load(&copied).is_ok(), "variant {n}");
     }
+
+    // `>>` of Windows PowerShell 5 appends UTF-16 to any file, without a byte order mark.
+    let other = Authority::new("other").pem;
+    for (n, first) in variants.iter().enumerate() {
+        let appended = variants.iter().map(|variant| variant(&authority.pem));
+        for second in appended.chain([utf16(&authority.pem, u16::to_le_bytes).split_off(2)]) {
+            let trusted_ca_file = Some(folder.write("both", [first(&other), second].concat()));
+            let files = Files::read(&Tls { trusted_ca_file, ..member.clone() }).expect("they exist");
+            let found = files.get("trusted_ca_file").expect("it is set").certificates();
+            assert_eq!(found.map(|found| found.len()), Ok(2), "after variant {n}");
+        }
+    }
+}
+
+#[test]
+fn expiries_are_those_of_the_chain_and_of_the_ca_that_has_signed_it() {
+    let until = |year| move |it: &mut CertificateParams| it.not_after = rcgen::date_time_ymd(year, 1, 1);
+    let seconds = |year| rcgen::date_time_ymd(year, 1, 1).unix_timestamp() as u64;
+    let (folder, root) = (Folder::new(), Authority::with("ca", until(2090)));
+    let intermediate = root.authority("intermediate", until(2070));
+    let (mut settings, client) =
+        (intermediate.member_with(&folder, "a", until(2080)), root.member_with(&folder, "b", until(2060)));
+    folder.write("a.pem", fs::read_to_string(&settings.cert_file).expect("PEM") + &intermediate.pem);
+    // CAs of the same name, as in a rotation.
+    let [former, next] = [2001, 2099].map(|year| Authority::with("ca", until(year)).pem);
+    folder.write("a-ca.pem", [former, root.pem, next].concat());
+    (settings.client_cert_file, settings.client_key_file) = (Some(client.cert_file), Some(client.key_file));
+    let expected = [("cert_file", 2070), ("client_cert_file", 2060), ("trusted_ca_file", 2090)];
+    assert_eq!(load(&settings).expiries(), expected.map(|(setting, year)| (setting, seconds(year))));
 }
 
 #[test]
