@@ -25,6 +25,8 @@ pub enum Need {
     /// Programs built from an earlier release, by `tests/run.sh`.
     Release,
     Root,
+    /// `strace`, and the permission to attach it to a process.
+    Strace,
     TwoCpus,
     UserNamespaces,
 }

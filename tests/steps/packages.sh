@@ -28,7 +28,7 @@ workspace() {
 }
 
 check_openraft_packages() {
-    local directory=$logs/openraft name names=(raftring raftring-openraft-shared raftring-openraft raftring-openraft-09)
+    local directory=$logs/openraft name names=(raftring raftring-redb raftring-openraft-shared raftring-openraft raftring-openraft-09)
     for name in "${names[@]}"; do
         unpack "$directory" Cargo.toml "$name" || return
     done

@@ -28,11 +28,10 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    /// After a crash this reads the whole database.
+    /// After a crash this rewrites and checks the whole database.
     pub(crate) fn open(dir: &Path, changed: watch::Sender<()>) -> Result<Self> {
         fs::create_dir_all(dir)?;
-        let database = Database::builder().set_cache_size(CACHE_BYTES).create(dir.join(FILE))?;
-        fs::File::open(dir)?.sync_all()?;
+        let database = raftring_redb::open(Database::builder().set_cache_size(CACHE_BYTES), &dir.join(FILE))?;
         Tables::update(database.begin_write()?, |_| Ok(()))?;
         Ok(Self { database, unsynced_writes: 0, changed })
     }

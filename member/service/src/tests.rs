@@ -1,5 +1,6 @@
 //! The state machine without a member, under a clock that the test sets.
 
+use std::fs;
 use std::time::{Duration, UNIX_EPOCH};
 
 use raftring_member::{Entry, StateMachine};
@@ -8,7 +9,7 @@ use tokio::sync::watch;
 
 use crate::command::{Answer, Command, Done, Rejected};
 use crate::store::{FILE, Store};
-use crate::tables::{HISTORY_MAX, Page, View};
+use crate::tables::{HISTORY_MAX, Page, Tables, View};
 
 struct Test {
     store: Store,
@@ -182,6 +183,22 @@ fn the_file_does_not_grow_with_the_number_of_commits() {
     }
     let bytes = test.dir.path().join(FILE).metadata().expect("the file").len();
     assert!(bytes < 24 << 20, "{bytes} bytes");
+}
+
+#[test]
+fn a_file_of_plain_redb_opens_whether_it_was_closed_or_not() {
+    let [closed, crashed] = [(); 2].map(|()| TempDir::new().expect("a directory"));
+    let database = redb::Database::create(closed.path().join(FILE)).expect("a database");
+    let apply = |tables: &mut Tables<'_>| {
+        tables.meta.applied = 7;
+        Ok(())
+    };
+    Tables::update(database.begin_write().expect("a transaction"), apply).expect("a commit");
+    fs::copy(closed.path().join(FILE), crashed.path().join(FILE)).expect("a copy");
+    drop(database);
+    for dir in [closed, crashed] {
+        assert_eq!(Store::open(dir.path(), watch::Sender::new(())).expect("a store").applied(), 7);
+    }
 }
 
 #[test]

@@ -161,6 +161,13 @@ impl Cluster {
         Self { host: Host::new(), scheme: "http", environment, processes: Default::default(), root }
     }
 
+    /// Member 0 lists no other.
+    pub(crate) fn of_one() -> Self {
+        let mut cluster = Self::new();
+        cluster.environment.push(("KV_MEMBERS", cluster.url(0)));
+        cluster
+    }
+
     pub(crate) fn started(mut self) -> Self {
         self.start(&[0, 1, 2]);
         self

@@ -10,8 +10,7 @@ use crate::cluster::{Cluster, Host, PROGRAM, Process, TOKEN, wait_for};
 use crate::skip::{Need, skip};
 
 fn alone() -> Cluster {
-    let mut cluster = Cluster::new();
-    cluster.environment.push(("KV_MEMBERS", cluster.url(0)));
+    let mut cluster = Cluster::of_one();
     cluster.start(&[0]);
     cluster
 }

@@ -1,6 +1,7 @@
 //! The service in real processes.
 
 mod cluster;
+mod crashes;
 mod interface;
 mod load;
 mod operations;

@@ -66,8 +66,7 @@ fn after_sigterm_readiness_fails_while_clients_are_served() {
 
 #[test]
 fn a_stop_answers_watches_and_waits_for_open_connections() {
-    let mut cluster = Cluster::new();
-    cluster.environment.push(("KV_MEMBERS", cluster.url(0)));
+    let mut cluster = Cluster::of_one();
     cluster.start(&[0]);
     let [watch, write] = [0, 0].map(|at| cluster.host.connect(at).expect("it listens"));
     cluster.process(0).signal(Signal::TERM);

@@ -5,7 +5,6 @@
 
 mod file;
 mod machine;
-mod recovery;
 
 use std::ops::RangeBounds;
 use std::path::Path;

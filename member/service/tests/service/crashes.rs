@@ -1,0 +1,67 @@
+//! Crashes at the moments at which redb alone would leave a file that it cannot open. strace kills the service in an fsync.
+
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
+
+use crate::cluster::{Cluster, PROGRAM, Process};
+use crate::load::assert_has;
+use crate::skip::{Need, skip};
+
+/// Kills its tracee in the `nth` fdatasync of a thread.
+fn strace(nth: usize) -> Command {
+    let mut strace = Command::new("strace");
+    strace.args(["-f", "-o", "/dev/null", "-e", "trace=fdatasync", "-e"]);
+    strace.arg(format!("inject=fdatasync:signal=KILL:when={nth}"));
+    strace
+}
+
+fn can_trace() -> bool {
+    strace(1).arg("true").output().is_ok_and(|output| output.status.success())
+}
+
+#[test]
+fn a_kill_while_the_database_is_created_does_no_harm() {
+    if !can_trace() {
+        return skip(Need::Strace, "strace is missing or may not trace");
+    }
+    for nth in 1..=3 {
+        let mut cluster = Cluster::of_one();
+        let service = cluster.command(0);
+        let variables = service.get_envs().filter_map(|(name, value)| Some((name, value?)));
+        let killed = strace(nth).arg(PROGRAM).envs(variables).stderr(Stdio::null()).spawn();
+        assert!(!Process(killed.expect("it starts")).wait().success());
+        assert!(fs::read_dir(cluster.dir(0)).expect("it has begun").count() > 0);
+        cluster.start(&[0]);
+        cluster.host.call(0, "PUT /kv/a", "").ok();
+    }
+}
+
+#[test]
+fn a_power_cut_after_the_database_has_grown_loses_no_write() {
+    if !can_trace() {
+        return skip(Need::Strace, "strace is missing or may not trace");
+    }
+    let mut cluster = Cluster::of_one();
+    cluster.start(&[0]);
+    let (path, id) = (cluster.dir(0).join("kv.redb"), cluster.process(0).0.id());
+    let bytes = || fs::metadata(&path).expect("the database").len();
+    let durable_bytes = bytes();
+    let tracer = strace(1).arg("-P").arg(&path).arg(format!("-p{id}")).stderr(Stdio::piped()).spawn();
+    let mut tracer = Process(tracer.expect("it starts"));
+    let mut lines = BufReader::new(tracer.0.stderr.take().expect("a pipe")).lines().map_while(Result::ok);
+    if !lines.any(|line| line.contains("attached")) {
+        return skip(Need::Strace, "strace may not attach to a process");
+    }
+
+    let is_acknowledged = |key: &String| {
+        cluster.host.try_call(0, &format!("PUT /kv/{key}"), key).is_ok_and(|response| response.status == 200)
+    };
+    let keys: Vec<_> = (0..1_000).map(|key| key.to_string()).take_while(is_acknowledged).collect();
+    assert!(!cluster.process(0).wait().success());
+    assert!(!keys.is_empty() && bytes() > durable_bytes, "the file has not grown before its fsync");
+    // ext4 and XFS may write the blocks that were overwritten, such as the header, before they commit the new size.
+    File::options().write(true).open(&path).and_then(|file| file.set_len(durable_bytes)).expect("it is ours");
+    cluster.start(&[0]);
+    assert_has(&cluster.host.list(0), &keys);
+}
