@@ -100,7 +100,9 @@ impl<S: StateMachine> Member<S> {
         state: S,
         startup: &Startup,
     ) -> Result<Self, Failure> {
-        catching(|| Ok(Self(Arc::new(Running::open(dir, config.checked()?, state, startup)?))))
+        catching(|| {
+            Ok(Self(Arc::new(Running::open(dir, config.checked()?.with_observer()?, state, startup)?)))
+        })
     }
 }
 

@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use slog::{Drain, Level, Never, OwnedKVList, Record};
 
-/// Prints the member's own warnings and errors, and nothing of raft-rs.
+/// Prints the member's warnings and errors, those of its transport included, and nothing of raft-rs.
 pub(crate) struct Warnings;
 
 impl Drain for Warnings {

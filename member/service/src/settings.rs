@@ -32,7 +32,6 @@ KV_ELECTION_TIMEOUT_MS   the election timeout (1000)
 KV_LOG_BYTES             the bytes of writes between two checkpoints (67108864)";
 
 const TOKEN_BYTES_MIN: usize = 16;
-const TLS_RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 
 /// What a request may take beside its wait for the cluster.
 const REQUEST_SLACK: Duration = Duration::from_secs(15);
@@ -51,9 +50,7 @@ impl Settings {
         let (name, url): (String, String) = (required("KV_CLUSTER")?, required("KV_URL")?);
         let mut member = Config::new(name, url, [required::<String>("KV_MEMBERS")?]).log_to_tracing();
         if let Some(dir) = optional::<PathBuf>("KV_TLS_DIR")? {
-            let tls =
-                member.tls.insert(Tls::new(dir.join("tls.crt"), dir.join("tls.key"), dir.join("ca.crt")));
-            tls.watch_interval = Some(TLS_RELOAD_INTERVAL);
+            member.tls = Some(Tls::new(dir.join("tls.crt"), dir.join("tls.key"), dir.join("ca.crt")));
         }
         member.votes = optional("KV_VOTES")?.unwrap_or(member.votes);
         member.log_bytes = optional("KV_LOG_BYTES")?.unwrap_or(member.log_bytes);

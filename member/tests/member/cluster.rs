@@ -101,7 +101,13 @@ impl Site {
 
 /// The log lines of a member.
 #[derive(Clone, Default)]
-pub(crate) struct Log(Arc<Mutex<Vec<String>>>);
+pub(crate) struct Log(Arc<Mutex<Vec<Line>>>);
+
+struct Line {
+    text: String,
+    /// The default logger would print it.
+    is_warning: bool,
+}
 
 impl Log {
     pub(crate) fn of(config: &mut Config) -> Self {
@@ -111,7 +117,12 @@ impl Log {
     }
 
     pub(crate) fn has(&self, text: &str) -> bool {
-        self.0.lock().expect("no panic").iter().any(|line| line.contains(text))
+        self.0.lock().expect("no panic").iter().any(|line| line.text.contains(text))
+    }
+
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let lines = self.0.lock().expect("no panic");
+        lines.iter().filter(|line| line.is_warning).map(|line| line.text.clone()).collect()
     }
 
     #[track_caller]
@@ -125,7 +136,9 @@ impl Drain for Log {
     type Err = Never;
 
     fn log(&self, record: &Record<'_>, _: &OwnedKVList) -> Result<(), Never> {
-        self.0.lock().expect("no panic").push(record.msg().to_string());
+        let is_warning = record.level().is_at_least(slog::Level::Warning)
+            && record.module().starts_with("raftring_member");
+        self.0.lock().expect("no panic").push(Line { text: record.msg().to_string(), is_warning });
         Ok(())
     }
 }

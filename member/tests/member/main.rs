@@ -15,6 +15,7 @@ mod local;
 mod logging;
 mod machines;
 mod membership;
+mod monitoring;
 mod processes;
 mod recovery;
 #[path = "../../../tests/common/skip.rs"]

@@ -1,58 +1,157 @@
-//! With TLS only a process with a certificate joins.
+//! With TLS only a process with a certificate joins, and certificates are rotated while the members run.
 
 use std::fs;
 use std::sync::Arc;
 use std::sync::mpsc::channel;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use raftring_member::Config;
 use raftring_member::raftring::{Cores, CoresConfig, Event, GetOptions, Tls, get};
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use raftring_member::{Config, Member};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
 
-use crate::cluster::{LONG, Site, together, words};
+use crate::cluster::{LONG, Log, Site, Words, eventually, together, words};
 
-/// A new authority, and a certificate of it for this site.
-fn certificate(site: &Site, name: &str) -> Tls {
-    let key = || KeyPair::generate().expect("a key");
-    let mut authority = CertificateParams::default();
-    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    authority.distinguished_name.push(DnType::CommonName, name);
-    let (authority, key) = (CertifiedIssuer::self_signed(authority, key()).expect("an authority"), key());
-    let hosts = CertificateParams::new([site.host.clone(), "127.0.0.1".to_owned()]).expect("addresses");
-    let certificate = hosts.signed_by(&key, &authority).expect("a certificate");
-    let file = |kind: &str, text: String| {
-        let path = site.root.path().join(format!("{name}.{kind}"));
-        fs::write(&path, text).map(|()| path).expect("a file")
-    };
-    Tls::new(file("pem", certificate.pem()), file("key", key.serialize_pem()), file("ca", authority.pem()))
+/// Times are in seconds since 1970.
+const YEAR_2100: u64 = 4_102_444_800;
+
+struct Authority(CertifiedIssuer<'static, KeyPair>);
+
+impl Authority {
+    fn new(expiry: u64) -> Self {
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.distinguished_name.push(DnType::CommonName, "raft authority");
+        params.not_after = date_time_ymd(1970, 1, 1) + Duration::from_secs(expiry);
+        Self(CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key")).expect("an authority"))
+    }
+
+    /// Writes a certificate for this site, and its key.
+    fn issue(&self, site: &Site, tls: &Tls, expiry: u64) {
+        let mut params =
+            CertificateParams::new([site.host.clone(), "127.0.0.1".to_owned()]).expect("addresses");
+        params.not_after = date_time_ymd(1970, 1, 1) + Duration::from_secs(expiry);
+        let key = KeyPair::generate().expect("a key");
+        let certificate = params.signed_by(&key, &self.0).expect("a certificate");
+        fs::write(&tls.cert_file, certificate.pem()).expect("a file");
+        fs::write(&tls.key_file, key.serialize_pem()).expect("a file");
+    }
+
+    /// The settings that `docs/member.md` prints, with new files.
+    fn settings(&self, site: &Site, name: &str) -> Tls {
+        let [certificate, key, authority] =
+            ["pem", "key", "ca"].map(|kind| site.root.path().join(format!("{name}.{kind}")));
+        let tls = Tls::new(certificate, key, authority);
+        self.issue(site, &tls, YEAR_2100);
+        trust(&tls, &[self]);
+        tls
+    }
+}
+
+fn trust(tls: &Tls, authorities: &[&Authority]) {
+    let text: String = authorities.iter().map(|authority| authority.0.pem()).collect();
+    fs::write(tls.trusted_ca_file.as_ref().expect("it is set"), text).expect("a file");
+}
+
+fn url(site: &Site, at: usize) -> String {
+    site.url(at).replace("http", "https")
+}
+
+/// Opens one of `count` members, without an observer.
+fn open(site: &Site, at: usize, count: usize, tls: &Tls) -> (Member<Words>, Log) {
+    let mut config = Config::new("words", url(site, at), (0..count).map(|at| url(site, at)));
+    (config.tls, config.timeout) = (Some(tls.clone()), LONG);
+    let log = Log::of(&mut config);
+    (site.try_open(at, config).expect("a member"), log)
+}
+
+fn expiry(member: &Member<Words>, file: &str) -> Option<u64> {
+    let (text, label) = (member.transport().metrics_text(), format!("File=\"{file}\"}} "));
+    let mut lines = text.lines().filter(|line| line.starts_with("raftring_tls_expiry_timestamp_seconds{"));
+    lines.find_map(|line| line.split_once(&label)?.1.parse().ok())
+}
+
+/// A member that joins asks for this path.
+fn responds(cores: &Cores, url: &str, tls: Option<&Tls>) -> bool {
+    let mut options = GetOptions::within(LONG);
+    options.tls = tls.cloned();
+    get(cores, &options, url, "/member").is_ok_and(|reply| reply.status == 200)
 }
 
 #[test]
 fn members_with_certificates_form_a_cluster_that_others_cannot_ask() {
-    let site = Site::new(2);
-    let (tls, cores) = (certificate(&site, "ours"), Cores::start(&CoresConfig::unpinned(1)).expect("cores"));
-    let (url, (failed, failures)) = (|at| site.url(at).replace("http", "https"), channel());
-    let [one, two] = together(|at| {
-        let (mut config, failed) = (Config::new("words", url(at), [url(0), url(1)]), failed.clone());
+    let (site, cores) = (Site::new(2), Cores::start(&CoresConfig::unpinned(1)).expect("cores"));
+    let (tls, (failed, failures)) = (Authority::new(YEAR_2100).settings(&site, "ours"), channel());
+    let [(one, log), (two, _)] = together(|at| {
+        let (mut config, failed) =
+            (Config::new("words", url(&site, at), [url(&site, 0), url(&site, 1)]), failed.clone());
         (config.tls, config.cores, config.timeout) = (Some(tls.clone()), Some(cores.clone()), LONG);
         config.observer = Arc::new(move |event: &Event| {
             if matches!(event, Event::TlsFailed { .. }) {
                 let _ = failed.send(());
             }
         });
-        site.try_open(at, config).expect("a member")
+        let log = Log::of(&mut config);
+        (site.try_open(at, config).expect("a member"), log)
     });
     assert_eq!(two.write("secret").wait(), Ok(1));
     assert_eq!(words(&one), ["secret"]);
 
-    // A member that joins asks for this path.
-    let ask = |url: &str, tls| {
-        let mut options = GetOptions::within(LONG);
-        options.tls = tls;
-        get(&cores, &options, url, "/member").is_ok_and(|reply| reply.status == 200)
-    };
-    let mut foreign = certificate(&site, "theirs");
+    let mut foreign = Authority::new(YEAR_2100).settings(&site, "theirs");
     foreign.trusted_ca_file = tls.trusted_ca_file.clone();
-    assert!(ask(&url(0), Some(tls)));
-    assert!(!ask(&url(0), Some(foreign)) && !ask(&site.url(0), None));
+    assert!(responds(&cores, &url(&site, 0), Some(&tls)));
+    assert!(!responds(&cores, &url(&site, 0), Some(&foreign)) && !responds(&cores, &site.url(0), None));
     failures.recv_timeout(LONG).expect("the observer gets the transport's events");
+    assert!(!log.has("is active") && !log.has("TLS"), "the observer replaces the log lines");
+}
+
+#[test]
+fn the_ca_is_rotated_in_the_steps_of_the_guide() {
+    let (site, cores) = (Site::new(3), Cores::start(&CoresConfig::unpinned(1)).expect("cores"));
+    let (old, new) = (Authority::new(YEAR_2100 + 1), Authority::new(YEAR_2100 + 2));
+    let files = ["0", "1", "2"].map(|name| old.settings(&site, name));
+    let clients = [old.settings(&site, "old"), new.settings(&site, "new")];
+    clients.iter().for_each(|client| trust(client, &[&old, &new]));
+    let admits = |at, client: usize| responds(&cores, &url(&site, at), Some(&clients[client]));
+    let mut members = Vec::from(together::<_, 3>(|at| open(&site, at, 3, &files[at]).0));
+    // Only new connections show whether the members still trust each other.
+    let restart = |members: &mut Vec<Member<Words>>, at| {
+        drop(members.remove(at));
+        members.insert(at, open(&site, at, 3, &files[at]).0);
+        assert_eq!(words(&members[at]).len(), at);
+        assert_eq!(members[at].write("word").wait(), Ok(at + 1));
+    };
+
+    files.iter().for_each(|tls| trust(tls, &[&old, &new]));
+    (0..3).for_each(|at| eventually(|| admits(at, 1)));
+    assert_eq!(expiry(&members[1], "trusted_ca_file"), Some(YEAR_2100 + 1));
+    restart(&mut members, 0);
+
+    files.iter().for_each(|tls| new.issue(&site, tls, YEAR_2100));
+    eventually(|| members.iter().all(|member| expiry(member, "trusted_ca_file") == Some(YEAR_2100 + 2)));
+    restart(&mut members, 1);
+
+    files.iter().for_each(|tls| trust(tls, &[&new]));
+    (0..3).for_each(|at| eventually(|| !admits(at, 0)));
+    restart(&mut members, 2);
+}
+
+#[test]
+fn an_expired_certificate_shows_in_a_gauge_and_in_the_logs_until_it_is_renewed() {
+    let (site, authority) = (Site::new(2), Authority::new(YEAR_2100));
+    let files = ["0", "1"].map(|name| authority.settings(&site, name));
+    let [(one, first_log), (two, _)] = together(|at| open(&site, at, 2, &files[at]));
+    assert_eq!(expiry(&one, "cert_file"), Some(YEAR_2100));
+
+    let yesterday = SystemTime::now().duration_since(UNIX_EPOCH).expect("it is later").as_secs() - 86_400;
+    authority.issue(&site, &files[0], yesterday);
+    eventually(|| expiry(&one, "cert_file") == Some(yesterday));
+    assert_eq!(two.write("open connections go on").wait(), Ok(1));
+
+    drop(two);
+    let (two, second_log) = open(&site, 1, 2, &files[1]);
+    for log in [first_log, second_log] {
+        eventually(|| log.warnings().iter().any(|line| line.contains("expired")));
+    }
+    authority.issue(&site, &files[0], YEAR_2100);
+    assert_eq!(two.write("without a restart").wait(), Ok(2));
 }
