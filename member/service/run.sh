@@ -30,6 +30,8 @@ trap 'exit 0' INT TERM
 
 mkdir -p "$dir"
 host=${KV_HOST:-127.0.0.1}
+# The service would warn that they are not its settings.
+unset KV_HOST KV_PROGRAM
 export KV_CLUSTER=kv KV_MEMBERS=http://$host:2381,http://$host:2382,http://$host:2383
 export KV_ADMIN_TOKEN=${KV_ADMIN_TOKEN:-$(od -An -N16 -tx1 /dev/urandom | tr -d ' \n')}
 pids=()

@@ -30,6 +30,7 @@ spec:
   replicas: 3
   # No member is ready alone, so by default the second pod would never be created.
   podManagementPolicy: Parallel
+  # Only a margin: some releases of Kubernetes ignore it with `Parallel`, and a ready pod has caught up already.
   minReadySeconds: 5
   selector:
     matchLabels: {app: kv}

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{DefaultBodyLimit, Path, Query, Request, State};
-use axum::http::StatusCode;
+use axum::http::{StatusCode, header};
 use axum::middleware::{self, Next};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post, put};
 use axum::{Json, Router};
 use raftring_member::Error;
@@ -14,12 +14,15 @@ use serde::Deserialize;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::command::{Command, Done, Rejected};
-use crate::http::Problem;
+use crate::http::{Problem, Seldom};
 use crate::store::Store;
 use crate::tables::{Page, Record, View};
 use crate::{App, Result};
 
 pub(crate) const CONNECTIONS_MAX: u32 = 512;
+
+/// A watch holds its connection, so watches must leave some for other requests.
+pub(crate) const WATCHES_MAX: usize = 384;
 
 /// A watch without changes returns an empty page after this time.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -34,7 +37,7 @@ pub(crate) fn routes(app: Arc<App>) -> Router {
     Router::new()
         .route("/kv", get(list))
         .route("/kv/{*key}", get(get_key).put(put_key).delete(delete_key))
-        .route("/watch", get(watch))
+        .route("/watch", get(watch).layer(middleware::from_fn_with_state(Arc::clone(&app), limit_watches)))
         .route("/leases", post(grant))
         .route("/leases/{lease}", put(renew).delete(revoke))
         .layer(DefaultBodyLimit::max(VALUE_BYTES_MAX))
@@ -44,6 +47,19 @@ pub(crate) fn routes(app: Arc<App>) -> Router {
 
 async fn limit_time(app: State<Arc<App>>, request: Request, next: Next) -> Result<Response, Problem> {
     timeout(app.settings.request_timeout(), next.run(request)).await.map_err(|_| Error::Unknown.into())
+}
+
+async fn limit_watches(app: State<Arc<App>>, request: Request, next: Next) -> Response {
+    static WARNING: Seldom = Seldom::new();
+    let Ok(_slot) = app.watches.try_acquire() else {
+        let text =
+            format!("this member serves {WATCHES_MAX} watches already: try another, or add read replicas");
+        WARNING.warn(&text);
+        let problem = Problem::new(StatusCode::SERVICE_UNAVAILABLE, text);
+        // An idle connection would keep its slot.
+        return ([(header::CONNECTION, "close")], problem).into_response();
+    };
+    next.run(request).await
 }
 
 async fn write(app: &App, command: Command) -> Reply<Done> {
@@ -140,7 +156,9 @@ async fn grant(app: State<Arc<App>>, grant: Query<Grant>) -> Reply<Done> {
             format!("ttl_seconds: give 1 to {TTL_SECONDS_MAX}"),
         ));
     }
-    write(&app, Command::Grant { ttl_ms: grant.ttl_seconds * 1_000 }).await
+    // A stall that is too short for an election gives no grace period, so a lease must outlast it.
+    let ttl_ms_min = 2 * app.settings.member.election_timeout.as_millis() as u64;
+    write(&app, Command::Grant { ttl_ms: ttl_ms_min.max(grant.ttl_seconds * 1_000) }).await
 }
 
 async fn renew(app: State<Arc<App>>, Path(lease): Path<u64>) -> Reply<Done> {
@@ -162,25 +180,26 @@ struct Watch {
 /// A long poll. The client repeats it, at any member, with the revision of the last page.
 async fn watch(app: State<Arc<App>>, Query(Watch { prefix, mut after }): Query<Watch>) -> Reply<Page> {
     // Subscribing before the read misses no change.
-    let (mut changed, mut stopping) = (app.changed.subscribe(), app.stopping.subscribe());
+    let (mut changes, mut stopping) = (app.changes.subscribe(), app.stopping.subscribe());
     let deadline = Instant::now() + WATCH_TIMEOUT;
     // The first read is linearizable, because `after` may come from a member that is ahead of this one.
     let mut stale = false;
     loop {
-        let prefix = prefix.clone();
-        let page = read(&app, stale, move |view| view.changes(&prefix, after)).await?.ok_or_else(|| {
-            Problem::new(StatusCode::GONE, "the history does not have this revision: list the keys again")
-        })?;
+        let wanted = prefix.clone();
+        let mut page =
+            read(&app, stale, move |view| view.changes(&wanted, after)).await?.ok_or_else(|| {
+                Problem::new(StatusCode::GONE, "the history does not have this revision: list the keys again")
+            })?;
         if !page.records.is_empty() || Instant::now() >= deadline {
             return Ok(Json(page));
         }
-        (after, stale) = (page.revision, true);
         if !page.more {
             tokio::select! {
-                _ = changed.changed() => {}
+                () = changes.changed(&prefix, &mut page.revision) => {}
                 _ = stopping.wait_for(|stopping| *stopping) => return Ok(Json(page)),
                 () = sleep_until(deadline) => return Ok(Json(page)),
             }
         }
+        (after, stale) = (page.revision, true);
     }
 }

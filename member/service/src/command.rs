@@ -15,7 +15,7 @@ const LEASES_MAX: u64 = 10_000;
 const LEASE_KEYS_MAX: u64 = 1_000;
 
 /// The leases that one `Expire` revokes.
-const EXPIRIES_MAX: usize = 100;
+pub(crate) const EXPIRIES_MAX: usize = 100;
 
 /// Clients cannot renew without a leader. So after an election every lease lasts its TTL again, up to this time.
 const GRACE_MS_MAX: u64 = 10_000;
@@ -52,6 +52,8 @@ pub(crate) enum Command {
 pub(crate) enum Done {
     Revision(u64),
     Lease(u64),
+    /// How many leases an `Expire` has revoked.
+    Expired(usize),
 }
 
 /// Why a command has changed no key and no lease.
@@ -98,10 +100,11 @@ pub(crate) fn apply(tables: &mut Tables<'_>, write: &Entry<'_>) -> Result<Answer
             let is_due = |lease: &Lease| {
                 now_ms >= (lease.renewed_ms + lease.ttl_ms).max(elected_ms + lease.ttl_ms.min(GRACE_MS_MAX))
             };
-            for lease in tables.all_leases()?.into_iter().filter(is_due).take(EXPIRIES_MAX) {
+            let due: Vec<_> = tables.all_leases()?.into_iter().filter(is_due).take(EXPIRIES_MAX).collect();
+            for lease in &due {
                 revoke(tables, lease.id)?.expect("the lease exists");
             }
-            Ok(Ok(Done::Revision(tables.meta.revision)))
+            Ok(Ok(Done::Expired(due.len())))
         }
     }
 }

@@ -1,8 +1,8 @@
 //! An HTTP server with limits. `axum::serve` has none, and clients could use up the descriptors that the log needs.
 
 use std::io;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -11,14 +11,22 @@ use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use raftring_member::Error;
+use rustix::net::sockopt::set_tcp_user_timeout;
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::sleep;
 
+use crate::wording;
+
 /// The time for the head of a request. It also closes idle connections.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 const HEAD_BYTES_MAX: usize = 16 << 10;
+
+/// The kernel closes the connection of a client that reads nothing of its response for this time.
+const RESPONSE_STALL_MS: u32 = 30_000;
+
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 const BACKLOG_MAX: usize = 128;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
@@ -42,6 +50,7 @@ pub(crate) async fn serve(
     let slots = Arc::new(Semaphore::new(connections_max as usize));
     let spawn = |socket: TcpStream, slot| {
         let _ = socket.set_nodelay(true);
+        let _ = set_tcp_user_timeout(&socket, RESPONSE_STALL_MS);
         let connection =
             server.serve_connection(TokioIo::new(socket), TowerToHyperService::new(routes.clone()));
         tokio::spawn(async move {
@@ -49,7 +58,12 @@ pub(crate) async fn serve(
             drop(slot);
         });
     };
+    let warning = Seldom::new();
     loop {
+        if slots.available_permits() == 0 {
+            warning
+                .warn(&format!("{connections_max} connections are open at one port: further clients wait"));
+        }
         let slot = Arc::clone(&slots).acquire_owned().await;
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -80,12 +94,29 @@ fn close(listener: TcpListener) -> io::Result<Vec<TcpStream>> {
         .collect()
 }
 
+/// Logs a warning at most once a minute.
+pub(crate) struct Seldom(Mutex<Option<Instant>>);
+
+impl Seldom {
+    pub(crate) const fn new() -> Self {
+        Self(Mutex::new(None))
+    }
+
+    pub(crate) fn warn(&self, text: &str) {
+        let Ok(mut last) = self.0.lock() else { return };
+        if last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
+            *last = Some(Instant::now());
+            tracing::warn!("{text}");
+        }
+    }
+}
+
 /// An error response.
 pub(crate) struct Problem(StatusCode, String);
 
 impl Problem {
     pub(crate) fn new(status: StatusCode, text: impl ToString) -> Self {
-        Self(status, text.to_string())
+        Self(status, wording::for_operators(&text.to_string()))
     }
 }
 

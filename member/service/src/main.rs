@@ -1,6 +1,7 @@
 //! A replicated key-value store on `raftring-member`, redb and axum. This file starts and stops it.
 
 mod admin;
+mod changes;
 mod client;
 mod command;
 mod http;
@@ -9,6 +10,7 @@ mod store;
 mod tables;
 #[cfg(test)]
 mod tests;
+mod wording;
 
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -22,11 +24,12 @@ use axum::http::StatusCode;
 use raftring_member::{Member, StartWatch};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::block_in_place;
 use tokio::time::{sleep, timeout};
 
-use crate::command::Command;
+use crate::changes::Changes;
+use crate::command::{Command, Done, EXPIRIES_MAX};
 use crate::http::Problem;
 use crate::settings::{Settings, USAGE};
 use crate::store::Store;
@@ -40,7 +43,8 @@ struct App {
     settings: Settings,
     start: OnceLock<StartWatch>,
     member: OnceLock<Member<Store>>,
-    changed: watch::Sender<()>,
+    changes: Changes,
+    watches: Semaphore,
     /// False before the client port opens, and from SIGTERM on, which is before it closes.
     is_serving: AtomicBool,
     stopping: watch::Sender<bool>,
@@ -58,17 +62,22 @@ impl App {
 
 fn main() -> ExitCode {
     // A full pipe must not block the member's threads.
-    let (writer, _flush_at_exit) = tracing_appender::non_blocking(io::stderr());
+    let (writer, _flush_at_exit) = tracing_appender::non_blocking(wording::Log);
     tracing_subscriber::fmt().with_writer(writer).init();
     let result = match &env::args_os().skip(1).collect::<Vec<_>>()[..] {
         [] => Settings::from_environment().and_then(run),
         [command] if command == "restore" => Settings::from_environment().and_then(restore),
+        [flag] if flag == "--version" => {
+            println!("raftring-service {}", env!("CARGO_PKG_VERSION"));
+            Ok(())
+        }
         _ => {
             eprintln!("{USAGE}");
             return ExitCode::from(2);
         }
     };
-    result.inspect_err(|error| tracing::error!("{error}")).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+    let result = result.inspect_err(|error| tracing::error!("{}", wording::of_error(&**error)));
+    result.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
 }
 
 fn restore(Settings { dir, member, .. }: Settings) -> Result<()> {
@@ -94,15 +103,16 @@ async fn run(settings: Settings) -> Result<()> {
         settings,
         start: OnceLock::new(),
         member: OnceLock::new(),
-        changed: watch::Sender::new(()),
+        changes: Changes::new(),
+        watches: Semaphore::new(client::WATCHES_MAX),
         is_serving: AtomicBool::new(false),
         stopping: watch::Sender::new(false),
     });
     let (routes, never) = (admin::routes(Arc::clone(&app)), watch::Sender::new(false));
     tokio::spawn(http::serve(admins, routes, admin::CONNECTIONS_MAX, never.subscribe()));
 
-    let (dir, changed) = (&app.settings.dir, app.changed.clone());
-    let store = block_in_place(|| Store::open(dir, changed))
+    let dir = &app.settings.dir;
+    let store = block_in_place(|| Store::open(dir, app.changes.clone()))
         .map_err(|error| format!("cannot open the database in {}: {error}", dir.display()))?;
     let mut starting = Member::start(dir, app.settings.member.clone(), store);
     app.start.get_or_init(|| starting.watch());
@@ -111,7 +121,7 @@ async fn run(settings: Settings) -> Result<()> {
         () = &mut signalled => return Ok(starting.cancel().await?),
     };
     app.member.get_or_init(|| member.clone());
-    tokio::spawn(expire_leases(member.clone()));
+    tokio::spawn(expire_leases(member.clone(), EXPIRY_INTERVAL));
 
     let (listener, routes) = (listen(app.settings.client_listen).await?, client::routes(Arc::clone(&app)));
     let clients =
@@ -139,18 +149,21 @@ async fn listen(address: SocketAddr) -> Result<TcpListener> {
 }
 
 /// The leader's job. Time reaches the state machine only in writes, so the leader writes while there are leases.
-async fn expire_leases(member: Member<Store>) {
+async fn expire_leases(member: Member<Store>, interval: Duration) {
     let expire = serde_json::to_vec(&Command::Expire).expect("a command is JSON");
     while let Ok(term) = member.leading().await {
         let mut deposed = member.deposed(term);
         loop {
             // `write_in` is refused in any other term, so a deposed leader's job has no effect.
-            if let Ok(Ok(true)) = member.read_stale(|store| store.view()?.has_leases()).await
-                && let Err(error) = member.write_in(term, expire.clone()).await
-            {
-                tracing::info!("no leases were expired in term {term}: {error}");
+            if let Ok(Ok(true)) = member.read_stale(|store| store.view()?.has_leases()).await {
+                match member.write_in(term, expire.clone()).await {
+                    // More may be due.
+                    Ok(Ok(Done::Expired(EXPIRIES_MAX))) => continue,
+                    Ok(_) => {}
+                    Err(error) => tracing::info!("no leases were expired in term {term}: {error}"),
+                }
             }
-            if timeout(EXPIRY_INTERVAL, &mut deposed).await.is_ok() {
+            if timeout(interval, &mut deposed).await.is_ok() {
                 break;
             }
         }

@@ -2,7 +2,7 @@
 
 use std::env::{self, VarError};
 use std::fmt::Display;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
@@ -14,6 +14,7 @@ use crate::Result;
 
 pub(crate) const USAGE: &str = "usage: raftring-service                    runs a member
        raftring-service restore < BACKUP   fills the empty data directory of one member of a new cluster
+       raftring-service --version
 
 KV_CLUSTER               the name of the cluster
 KV_DIR                   the data directory
@@ -23,6 +24,7 @@ KV_MEMBERS               the URLs of the members, separated by commas
 Optional:
 KV_CLIENT_LISTEN         the address for clients (127.0.0.1:8080)
 KV_ADMIN_LISTEN          the address for probes, metrics and administration (127.0.0.1:9090)
+KV_PEER_LISTEN           the address for the other members, behind a NAT or a mapped port (that of KV_URL)
 KV_ADMIN_TOKEN           the bearer token for /admin/, of 16 characters or more (none: these routes are off)
 KV_TLS_DIR               a directory with tls.crt, tls.key and ca.crt, for https:// between members
 KV_VOTES                 false for a read replica (true)
@@ -47,11 +49,16 @@ pub(crate) struct Settings {
 
 impl Settings {
     pub(crate) fn from_environment() -> Result<Self> {
+        let names = env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
+        for name in unknown(&names.collect::<Vec<_>>()) {
+            tracing::warn!("{name} is not a setting, and is ignored: --help lists the settings");
+        }
         let (name, url): (String, String) = (required("KV_CLUSTER")?, required("KV_URL")?);
         let mut member = Config::new(name, url, [required::<String>("KV_MEMBERS")?]).log_to_tracing();
         if let Some(dir) = optional::<PathBuf>("KV_TLS_DIR")? {
             member.tls = Some(Tls::new(dir.join("tls.crt"), dir.join("tls.key"), dir.join("ca.crt")));
         }
+        member.listen = address("KV_PEER_LISTEN")?;
         member.votes = optional("KV_VOTES")?.unwrap_or(member.votes);
         member.log_bytes = optional("KV_LOG_BYTES")?.unwrap_or(member.log_bytes);
         member.timeout = optional("KV_TIMEOUT_MS")?.map_or(member.timeout, Duration::from_millis);
@@ -64,8 +71,8 @@ impl Settings {
         Ok(Self {
             dir: required("KV_DIR")?,
             member,
-            client_listen: optional("KV_CLIENT_LISTEN")?.unwrap_or_else(|| ([127, 0, 0, 1], 8080).into()),
-            admin_listen: optional("KV_ADMIN_LISTEN")?.unwrap_or_else(|| ([127, 0, 0, 1], 9090).into()),
+            client_listen: address("KV_CLIENT_LISTEN")?.unwrap_or_else(|| ([127, 0, 0, 1], 8080).into()),
+            admin_listen: address("KV_ADMIN_LISTEN")?.unwrap_or_else(|| ([127, 0, 0, 1], 9090).into()),
             admin_token,
             drain: Duration::from_millis(optional("KV_DRAIN_MS")?.unwrap_or(0)),
         })
@@ -75,6 +82,26 @@ impl Settings {
     pub(crate) const fn request_timeout(&self) -> Duration {
         self.member.timeout.saturating_add(REQUEST_SLACK)
     }
+}
+
+/// The variables that begin like settings, and are not in [`USAGE`].
+fn unknown(names: &[String]) -> impl Iterator<Item = &String> {
+    // Kubernetes sets variables for each Service of the namespace, such as KV_SERVICE_HOST and KV_PORT_8080_TCP for `kv`.
+    let is_of_kubernetes = |name: &str| {
+        let services = names.iter().filter_map(|name| name.strip_suffix("SERVICE_HOST"));
+        let mut rests = services.filter_map(|service| name.strip_prefix(service));
+        rests.any(|rest| matches!(rest.split('_').next(), Some("SERVICE" | "PORT")))
+    };
+    let is_setting = |name: &str| USAGE.split_whitespace().any(|word| word == name);
+    names.iter().filter(move |name| name.starts_with("KV_") && !is_setting(name) && !is_of_kubernetes(name))
+}
+
+/// Of the addresses of a host name it prefers IPv4, as members do for `localhost`.
+fn address(name: &str) -> Result<Option<SocketAddr>> {
+    let Some(text) = optional::<String>(name)? else { return Ok(None) };
+    let advice = "give a host of this machine and a port, such as 127.0.0.1:8080";
+    let found = text.to_socket_addrs().map_err(|error| format!("{name}: {text}: {error}; {advice}"))?;
+    Ok(Some(found.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| format!("{name}: {advice}"))?))
 }
 
 fn required<T: FromStr<Err: Display>>(name: &str) -> Result<T> {

@@ -1,14 +1,14 @@
 //! The state machine: what the member needs of a database.
 
-use std::fs;
 use std::io::{self, BufRead, Write};
 use std::path::Path;
+use std::{fs, mem};
 
 use raftring_member::{Entry, FrozenView, StateMachine};
 use redb::{Database, Durability};
-use tokio::sync::watch;
 
 use crate::Result;
+use crate::changes::Changes;
 use crate::command::{self, Answer};
 use crate::tables::{Tables, View};
 
@@ -23,17 +23,16 @@ const UNSYNCED_WRITES_MAX: usize = 256;
 pub(crate) struct Store {
     database: Database,
     unsynced_writes: usize,
-    /// Wakes the watches at this member.
-    changed: watch::Sender<()>,
+    changes: Changes,
 }
 
 impl Store {
     /// After a crash this rewrites and checks the whole database.
-    pub(crate) fn open(dir: &Path, changed: watch::Sender<()>) -> Result<Self> {
+    pub(crate) fn open(dir: &Path, changes: Changes) -> Result<Self> {
         fs::create_dir_all(dir)?;
         let database = raftring_redb::open(Database::builder().set_cache_size(CACHE_BYTES), &dir.join(FILE))?;
         Tables::update(database.begin_write()?, |_| Ok(()))?;
-        Ok(Self { database, unsynced_writes: 0, changed })
+        Ok(Self { database, unsynced_writes: 0, changes })
     }
 
     pub(crate) fn view(&self) -> Result<View> {
@@ -48,10 +47,11 @@ impl Store {
         } else {
             self.unsynced_writes = 0;
         }
-        let answers = Tables::update(transaction, |tables| {
-            writes.iter().map(|write| command::apply(tables, write)).collect()
+        let (answers, revision, keys) = Tables::update(transaction, |tables| {
+            let answers = writes.iter().map(|write| command::apply(tables, write)).collect::<Result<_>>()?;
+            Ok((answers, tables.meta.revision, mem::take(&mut tables.changed)))
         })?;
-        self.changed.send_replace(());
+        self.changes.publish(revision, keys);
         Ok(answers)
     }
 }
@@ -89,7 +89,8 @@ impl StateMachine for Store {
     fn restore(self, from: &mut dyn BufRead) -> io::Result<Self> {
         let transaction = self.database.begin_write().map_err(io::Error::other)?;
         Tables::restore(transaction, from).map_err(io::Error::other)?;
-        self.changed.send_replace(());
+        let meta = self.view().and_then(|view| view.meta()).map_err(io::Error::other)?;
+        self.changes.publish(meta.revision, Vec::new());
         Ok(self)
     }
 }

@@ -9,7 +9,7 @@ use redb::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::Result;
+use crate::{Result, changes};
 
 const META: TableDefinition<'_, (), &str> = TableDefinition::new("meta");
 const KEYS: TableDefinition<'_, &str, &str> = TableDefinition::new("keys");
@@ -76,6 +76,8 @@ fn decode<T: DeserializeOwned>(row: AccessGuard<'_, &str>) -> Result<T> {
 /// The tables of a write transaction.
 pub(crate) struct Tables<'a> {
     pub(crate) meta: Meta,
+    /// The keys that this transaction has added to the history, up to a limit.
+    pub(crate) changed: Vec<String>,
     pub(crate) leases: Table<'a, u64, &'static str>,
     pub(crate) lease_keys: MultimapTable<'a, u64, &'static str>,
     keys: Table<'a, &'static str, &'static str>,
@@ -91,6 +93,7 @@ impl Tables<'_> {
         let mut meta = transaction.open_table(META)?;
         let mut tables = Tables {
             meta: meta.get(())?.map(decode).transpose()?.unwrap_or_default(),
+            changed: Vec::new(),
             leases: transaction.open_table(LEASES)?,
             lease_keys: transaction.open_multimap_table(LEASE_KEYS)?,
             keys: transaction.open_table(KEYS)?,
@@ -140,6 +143,9 @@ impl Tables<'_> {
     pub(crate) fn add_to_history(&mut self, record: &Record) -> Result<()> {
         self.history.insert(record.revision, &*serde_json::to_string(record)?)?;
         self.history.remove(record.revision.saturating_sub(HISTORY_MAX))?;
+        if self.changed.len() < changes::KEYS_MAX {
+            self.changed.push(record.key.clone());
+        }
         Ok(())
     }
 

@@ -3,17 +3,19 @@
 use std::fs;
 use std::time::{Duration, UNIX_EPOCH};
 
-use raftring_member::{Entry, StateMachine};
+use futures_util::FutureExt;
+use raftring_member::{Entry, LocalCluster, StateMachine};
 use tempfile::TempDir;
-use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
 
-use crate::command::{Answer, Command, Done, Rejected};
+use crate::changes::{Changes, KEYS_MAX, Subscription};
+use crate::command::{Answer, Command, Done, EXPIRIES_MAX, Rejected};
 use crate::store::{FILE, Store};
 use crate::tables::{HISTORY_MAX, Page, Tables, View};
 
 struct Test {
     store: Store,
-    changed: watch::Receiver<()>,
+    changes: Subscription,
     term: u64,
     seconds: u64,
     dir: TempDir,
@@ -21,8 +23,9 @@ struct Test {
 
 impl Test {
     fn new() -> Self {
-        let (dir, (sender, changed)) = (TempDir::new().expect("a directory"), watch::channel(()));
-        Self { store: Store::open(dir.path(), sender).expect("a store"), changed, term: 1, seconds: 0, dir }
+        let (dir, sender) = (TempDir::new().expect("a directory"), Changes::new());
+        let changes = sender.subscribe();
+        Self { store: Store::open(dir.path(), sender).expect("a store"), changes, term: 1, seconds: 0, dir }
     }
 
     fn run_all(&mut self, commands: impl IntoIterator<Item = Command>) -> Vec<Answer> {
@@ -55,6 +58,11 @@ impl Test {
         self.seconds = seconds;
         self.run(Command::Expire).expect("it is never rejected");
         keys(self.view().list("", "").expect("a page"))
+    }
+
+    /// Whether a watch would read the history now.
+    fn wakes(&mut self, prefix: &str, revision: &mut u64) -> bool {
+        self.changes.changed(prefix, revision).now_or_never().is_some()
     }
 
     fn view(&self) -> View {
@@ -112,6 +120,24 @@ fn leases_get_a_grace_period_after_an_election() {
     }
 }
 
+#[tokio::test]
+async fn all_leases_that_are_due_expire_without_a_pause() {
+    let cluster =
+        LocalCluster::start(1, |dir| Store::open(dir, Changes::new()).expect("a store")).expect("a cluster");
+    let (member, grant) =
+        (cluster.member(0), serde_json::to_vec(&Command::Grant { ttl_ms: 0 }).expect("JSON"));
+    for granted in Vec::from_iter((0..=2 * EXPIRIES_MAX).map(|_| member.write(grant.clone()))) {
+        granted.await.expect("a write").expect("a lease");
+    }
+    tokio::spawn(crate::expire_leases(member.clone(), Duration::from_secs(3_600)));
+    let expired = async {
+        while member.read(|store| store.view()?.has_leases()).await.expect("a read").expect("it is read") {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(Duration::from_secs(120), expired).await.expect("the job does not wait for its interval");
+}
+
 #[test]
 fn a_snapshot_replaces_everything_and_wakes_watches() {
     let (mut source, mut target) = (Test::new(), Test::new());
@@ -123,14 +149,33 @@ fn a_snapshot_replaces_everything_and_wakes_watches() {
     source.run(put("later", None, None)).expect("a write");
     view(&mut snapshot).expect("a snapshot");
 
-    target.changed.mark_unchanged();
+    assert!(!target.wakes("kept", &mut 1));
     target.store = target.store.restore(&mut &snapshot[..]).expect("it is restored");
-    assert!(target.changed.has_changed().expect("the store lives"));
+    assert!(target.wakes("kept", &mut 1));
     assert_eq!(target.store.applied(), 3);
     assert_eq!(keys(target.view().changes("", 0).expect("it is read").expect("a page")), ["leased", "kept"]);
     target.term = 2;
     assert_eq!(target.keys_at(104), ["kept", "leased"]);
     assert_eq!(target.keys_at(105), ["kept"]);
+}
+
+#[test]
+fn a_watch_wakes_only_if_one_of_its_keys_may_have_changed() {
+    let (mut test, mut revision) = (Test::new(), 0);
+    test.run_all([put("other", None, None), put("watched", Some(9), None), put("other", None, None)]);
+    assert!(!test.wakes("watched", &mut revision) && revision == 2);
+    test.lease("watched/lock", 1);
+    assert!(test.wakes("watched", &mut revision) && revision == 2);
+    test.keys_at(1);
+    assert!(test.wakes("watched", &mut 3), "the lease has expired");
+
+    test.run_all((0..KEYS_MAX).map(|_| put("other", None, None)).chain([put("watched", None, None)]));
+    assert!(test.wakes("watched", &mut 4), "its key is beyond the limit");
+    let mut revision = test.view().meta().expect("it is read").revision;
+    for key in ["watched"].into_iter().chain(["other"; 100]) {
+        test.run(put(key, None, None)).expect("a write");
+    }
+    assert!(test.wakes("watched", &mut revision), "it has missed commits");
 }
 
 #[test]
@@ -197,7 +242,7 @@ fn a_file_of_plain_redb_opens_whether_it_was_closed_or_not() {
     fs::copy(closed.path().join(FILE), crashed.path().join(FILE)).expect("a copy");
     drop(database);
     for dir in [closed, crashed] {
-        assert_eq!(Store::open(dir.path(), watch::Sender::new(())).expect("a store").applied(), 7);
+        assert_eq!(Store::open(dir.path(), Changes::new()).expect("a store").applied(), 7);
     }
 }
 

@@ -10,6 +10,7 @@ use raftring_member::{Inspected, inspect, recover};
 
 const USAGE: &str = "usage: raftring-recover --compare DIRECTORY...
        raftring-recover DIRECTORY URL
+       raftring-recover --version
 
 The first form names the data directory with the latest writes, and changes nothing.
 
@@ -18,6 +19,10 @@ received are lost. Stop all members first, and keep copies of their directories.
 
 fn main() -> ExitCode {
     let arguments: Vec<_> = env::args_os().skip(1).collect();
+    if arguments == ["--version"] {
+        println!("raftring-recover {}", env!("CARGO_PKG_VERSION"));
+        return ExitCode::SUCCESS;
+    }
     let result = match &arguments[..] {
         [flag, dirs @ ..] if flag == "--compare" && !dirs.is_empty() => compare(dirs),
         [dir, url] => recover(dir, &url.to_string_lossy()).map(|done| println!("{done}")).map_err(Into::into),

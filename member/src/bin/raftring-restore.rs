@@ -7,12 +7,17 @@ use std::process::ExitCode;
 use raftring_member::{Config, restore};
 
 const USAGE: &str = "usage: raftring-restore NAME DIRECTORY URL [OTHER_URL...] < BACKUP
+       raftring-restore --version
 
 Prepares the empty DIRECTORY for the member at URL of a new cluster, which has the state in BACKUP. NAME is that of the cluster
 that was backed up. The other URLs are those of the other initial members, which start with empty directories.";
 
 fn main() -> ExitCode {
     let arguments: Vec<_> = env::args_os().skip(1).collect();
+    if arguments == ["--version"] {
+        println!("raftring-restore {}", env!("CARGO_PKG_VERSION"));
+        return ExitCode::SUCCESS;
+    }
     let ([name, dir, url, others @ ..], false) = (&arguments[..], io::stdin().is_terminal()) else {
         eprintln!("{USAGE}");
         return ExitCode::from(2);

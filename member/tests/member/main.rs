@@ -23,3 +23,4 @@ mod skip;
 mod starting;
 #[cfg(any(feature = "tls", feature = "tls-ring"))]
 mod tls;
+mod tools;

@@ -1,6 +1,7 @@
 //! Requests, settings and `run.sh`, with their limits and errors.
 
 use std::io::{BufRead, BufReader, Read, Write};
+use std::net::ToSocketAddrs;
 use std::process::{Command, Stdio};
 use std::{fs, thread};
 
@@ -74,6 +75,8 @@ fn admin_routes_need_the_token_and_are_off_without_one() {
             .map(|request| host.try_admin(0, request, token).expect("a response").status)
     };
     assert_eq!(statuses(&cluster.host, TOKEN), [200, 400, 400]);
+    let refusal = cluster.host.admin(0, &format!("POST /admin/remove?url={}", cluster.url(1))).text();
+    assert!(refusal.contains("/status lists them"), "{refusal}");
     for token in ["", &TOKEN[..16], &TOKEN.replace('s', "z")] {
         assert_eq!(statuses(&cluster.host, token), [401; 3]);
     }
@@ -101,6 +104,7 @@ fn stalled_clients_are_limited_and_dropped_and_probes_still_work() {
     });
     assert!(without_body.starts_with("HTTP/1.1 504") && without_head.is_empty());
     assert_eq!(cluster.host.call(0, "GET /kv/a?stale=true", "").status, 404);
+    assert!(cluster.log(0).contains("512 connections are open"));
 }
 
 #[test]
@@ -127,7 +131,18 @@ fn an_invalid_setting_is_named() {
         ("KV_ADMIN_TOKEN", Some(""), "KV_ADMIN_TOKEN is empty"),
         ("KV_ADMIN_TOKEN", Some("short"), "KV_ADMIN_TOKEN: give 16"),
         ("KV_VOTES", Some("no"), "KV_VOTES: "),
-        ("KV_ELECTION_TIMEOUT_MS", Some("1"), "election_timeout: give"),
+        ("KV_ELECTION_TIMEOUT_MS", Some("1"), "KV_ELECTION_TIMEOUT_MS: give"),
+        ("KV_TIMEOUT_MS", Some("1"), "KV_TIMEOUT_MS: give"),
+        ("KV_LOG_BYTES", Some("1"), "KV_LOG_BYTES: give"),
+        ("KV_CLUSTER", Some("two words"), "KV_CLUSTER: give"),
+        ("KV_MEMBERS", Some("127.0.0.1:1"), "KV_MEMBERS: "),
+        (
+            "KV_URL",
+            Some("https://127.0.0.1:1"),
+            "KV_URL: https://127.0.0.1:1 needs a certificate: set KV_TLS_DIR",
+        ),
+        ("KV_PEER_LISTEN", Some("127.0.0.1:0"), "KV_PEER_LISTEN: give the port to which KV_URL leads"),
+        ("KV_CLIENT_LISTEN", Some("8080"), "such as 127.0.0.1:8080"),
     ] {
         let cluster = Cluster::new();
         let mut command = cluster.command(0);
@@ -135,6 +150,39 @@ fn an_invalid_setting_is_named() {
         assert_eq!(Process(command.spawn().expect("it starts")).wait().code(), Some(1));
         assert!(cluster.log(0).contains(message), "{message}");
     }
+}
+
+#[test]
+fn unknown_variables_get_a_warning_except_those_of_kubernetes() {
+    let mut cluster = Cluster::of_one();
+    let of_kubernetes =
+        "KV_SERVICE_HOST KV_SERVICE_PORT_CLIENT KV_PORT KV_PORT_8080_TCP_ADDR KV_LB_SERVICE_HOST KV_LB_PORT";
+    let names = of_kubernetes.split(' ').chain(["KV_VOTE", "KV_ADMIN_PORT", "KVM"]);
+    cluster.environment.extend(names.map(|name| (name, "secret".to_owned())));
+    cluster.start(&[0]);
+    cluster.stop(0);
+    let log = cluster.log(0);
+    let warned = log.lines().filter_map(|line| line.split_once(" is not a setting")?.0.rsplit(' ').next());
+    assert_eq!(warned.collect::<Vec<_>>(), ["KV_ADMIN_PORT", "KV_VOTE"]);
+    assert!(!log.contains("secret"));
+}
+
+#[test]
+fn an_address_may_have_a_host_name() {
+    if ("localhost", 0).to_socket_addrs().is_err() {
+        return skip(Need::Localhost, "localhost has no address");
+    }
+    let mut cluster = Cluster::of_one();
+    cluster.environment.push(("KV_CLIENT_LISTEN", "localhost:0".to_owned()));
+    cluster.start(&[0]);
+    cluster.stop(0);
+    assert!(cluster.log(0).contains("serving clients at 127.0.0.1:0"));
+}
+
+#[test]
+fn the_version_needs_no_settings() {
+    let output = Command::new(PROGRAM).arg("--version").output().expect("it starts");
+    assert_eq!(output.stdout, concat!("raftring-service ", env!("CARGO_PKG_VERSION"), "\n").as_bytes());
 }
 
 #[test]

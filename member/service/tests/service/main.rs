@@ -3,6 +3,7 @@
 mod cluster;
 mod crashes;
 mod interface;
+mod limits;
 mod load;
 mod operations;
 #[path = "../../../../tests/common/skip.rs"]
