@@ -1,4 +1,5 @@
-//! The public items of `raftring-member` in release 03b039b. This test passes if it compiles. Change it only by adding.
+//! The public items of `raftring-member` in releases 03b039b and 0.3.0. This test passes if it compiles.
+//! Change it only by adding.
 #![allow(dead_code, deprecated, reason = "nothing here runs, and released names keep working")]
 
 #[macro_use]
@@ -8,7 +9,8 @@ mod released;
 use std::fmt::{Debug, Display};
 use std::hash::Hash;
 use std::io;
-use std::io::BufRead;
+use std::io::{BufRead, Read};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -17,8 +19,9 @@ use raftring_member::raftring::raft_rs::StepError;
 use raftring_member::raftring::{Cores, Observer, StartError, Tls, Transport};
 use raftring_member::slog::Logger;
 use raftring_member::{
-    CALL_BYTES_MAX, CALLS_MAX, CLIENTS_MAX, ClientId, Config, Entry, Error, Failure, MEMBERS_MAX, Member,
-    Pending, Recovered, Refusal, StateMachine, Status, WRITE_BYTES_MAX, recover,
+    Backup, CALL_BYTES_MAX, CALLS_MAX, CLIENTS_MAX, ClientId, Config, Entry, Error, Failure, FrozenView,
+    Inspected, LocalCluster, MEMBERS_MAX, Member, Peer, Pending, Recovered, Refusal, StartProgress,
+    StartWatch, Starting, StateMachine, Status, WRITE_BYTES_MAX, inspect, recover, restore,
 };
 
 const _: usize = CALLS_MAX;
@@ -85,6 +88,82 @@ implements!(impl for Status: Clone + Debug + Eq + Send + Sync + Unpin);
 const _: usize = WRITE_BYTES_MAX;
 function!(fn recover(folder: impl AsRef<Path>, url: &str) -> Result<Recovered, Failure>);
 
+// Added in 0.3.0 (bc0ce962).
+
+implements!(impl for Backup: Debug + Read + Send + Unpin);
+function!(const fn Backup::index(this: &Backup) -> u64);
+function!(const fn Backup::size(this: &Backup) -> u64);
+
+fields!(Config { listen: Option<SocketAddr>, election_timeout: Duration, votes: bool } ..);
+#[cfg(feature = "tracing")]
+function!(fn Config::log_to_tracing(this: Config) -> Config);
+
+fields!(Entry<'a>['a] { term: u64 } ..);
+
+variants!(Failure { NotEmpty, Backup { 0: String } } ..);
+
+type Save = dyn FnOnce(&mut dyn io::Write) -> io::Result<()> + Send;
+const _: fn(Box<Save>) -> FrozenView = std::convert::identity;
+
+fields!(Inspected { name: String, cluster: u64, url: String, last_term: u64, last_index: u64 }..);
+implements!(impl for Inspected: Clone + Debug + Eq + Send + Sync + Unpin);
+
+implements!(impl[S: StateMachine] for LocalCluster<S>: Debug + Send + Sync);
+function!(fn LocalCluster::start[S: StateMachine](count: usize, state: impl FnMut(&Path) -> S + Send + 'static)
+    -> Result<LocalCluster<S>, Failure>);
+function!(fn LocalCluster::start_with[S: StateMachine](count: usize, configure: impl FnMut(usize, &mut Config),
+    state: impl FnMut(&Path) -> S + Send + 'static) -> Result<LocalCluster<S>, Failure>);
+function!(fn LocalCluster::member[S: StateMachine](this: &LocalCluster<S>, at: usize) -> &Member<S>);
+function!(fn LocalCluster::leader[S: StateMachine](this: &LocalCluster<S>) -> usize);
+function!(fn LocalCluster::stop[S: StateMachine](this: &mut LocalCluster<S>, at: usize) -> Result<(), Failure>);
+function!(fn LocalCluster::restart[S: StateMachine](this: &mut LocalCluster<S>, at: usize)
+    -> Result<(), Failure>);
+function!(fn LocalCluster::partition[S: StateMachine](this: &mut LocalCluster<S>, members: &[usize]));
+function!(fn LocalCluster::heal[S: StateMachine](this: &mut LocalCluster<S>));
+
+function!(fn Member::start[S: StateMachine](dir: impl AsRef<Path>, config: Config, state: S) -> Starting<S>);
+function!(fn Member::read_stale[S: StateMachine, R: Send + 'static](this: &Member<S>,
+    read: impl FnOnce(&S) -> R + Send + 'static) -> Pending<R>);
+function!(fn Member::leading[S: StateMachine](this: &Member<S>) -> Pending<u64>);
+function!(fn Member::deposed[S: StateMachine](this: &Member<S>, term: u64) -> Pending<()>);
+function!(fn Member::write_in[S: StateMachine](this: &Member<S>, term: u64, data: impl Into<Vec<u8>>)
+    -> Pending<S::Answer>);
+function!(fn Member::transfer_leadership[S: StateMachine](this: &Member<S>, url: &str) -> Pending<()>);
+function!(fn Member::backup[S: StateMachine](this: &Member<S>) -> Pending<Backup>);
+
+fields!(Peer { url: String, lag: u64, silence: Duration }..);
+implements!(impl for Peer: Clone + Debug + Eq + Send + Sync + Unpin);
+
+implements!(impl for Pending<u64>: Debug + Sync);
+function!(fn Pending::wait_timeout[T, E: Clone + Unpin](this: Pending<T, E>, timeout: Duration)
+    -> Result<Result<T, E>, Pending<T, E>>);
+
+fields!(Recovered { last_term: u64 }..);
+
+variants!(Refusal { NoCommit, CatchingUp, LeaderBehind, NoLink, SlowLink, Deposed, NotAVoter,
+    Snapshot { 0: String } } ..);
+
+variants!(StartProgress { ReadingLog { bytes: u64 }, Replaying { bytes: u64 }, FindingCluster { 0: String },
+    Joining { 0: String }, ReceivingSnapshot { bytes: u64, size: u64 }, Restoring { bytes_left: u64 },
+    CatchingUp { applied: u64, committed: u64 }, Started, Failed { 0: String }, Cancelled } ..);
+implements!(impl for StartProgress: Clone + Debug + Default + Display + Eq + Send + Sync + Unpin);
+
+implements!(impl for StartWatch: Clone + Debug + Send + Sync + Unpin);
+function!(fn StartWatch::progress(this: &StartWatch) -> StartProgress);
+function!(fn StartWatch::metrics_text(this: &StartWatch) -> String);
+
+implements!(impl[S: StateMachine] for Starting<S>: Debug + Send + Sync + Unpin);
+implements!(impl for Starting<Required>: Future<Output = Result<Member<Required>, Failure>>);
+function!(fn Starting::wait[S: StateMachine](this: Starting<S>) -> Result<Member<S>, Failure>);
+function!(fn Starting::watch[S: StateMachine](this: &Starting<S>) -> StartWatch);
+function!(fn Starting::cancel[S: StateMachine](this: Starting<S>) -> Pending<(), Failure>);
+
+fields!(Status { is_running: bool, replicas: Vec<String>, applied: u64, can_lose_voter: bool,
+    peers: Vec<Peer> } ..);
+
+function!(fn inspect(dir: impl AsRef<Path>) -> Result<Inspected, Failure>);
+function!(fn restore(dir: impl AsRef<Path>, config: &Config, backup: impl Read) -> Result<u64, Failure>);
+
 /// Implements only the required items of each trait.
 struct Required;
 
@@ -116,6 +195,15 @@ impl StateMachine for Complete {
         unreachable!()
     }
     fn copy(&self) -> Option<Self> {
+        unreachable!()
+    }
+    fn apply_all(&mut self, _: &[Entry<'_>]) -> impl Iterator<Item = Self::Answer> {
+        std::iter::empty()
+    }
+    fn frozen_view(&self) -> Option<FrozenView> {
+        unreachable!()
+    }
+    fn sync_applied(&mut self) -> io::Result<bool> {
         unreachable!()
     }
     fn applied(&self) -> u64 {

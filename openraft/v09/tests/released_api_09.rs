@@ -1,4 +1,5 @@
-//! The public items of `raftring-openraft-09` in release 03b039b. This test passes if it compiles. Change it only by adding.
+//! The public items of `raftring-openraft-09` in releases 03b039b and 0.3.0. This test passes if it compiles.
+//! Change it only by adding.
 #![allow(dead_code, deprecated, reason = "nothing here runs, and released names keep working")]
 
 #[macro_use]

@@ -43,6 +43,7 @@ fn each_setting_of_a_transport_has_its_name_its_type_and_its_default() {
         snapshot_bytes_max,
         snapshot_stall_timeout,
         snapshot_resume_time,
+        snapshot_low_priority,
         probe_interval,
         stream_round_trips,
         routes,
@@ -65,6 +66,7 @@ fn each_setting_of_a_transport_has_its_name_its_type_and_its_default() {
     assert_eq!((handshakes_max, handshakes_per_address_max), (256_usize, 32_usize));
     assert_eq!(snapshot_bytes_max, 16_u64 << 30);
     assert_eq!((snapshot_stall_timeout, snapshot_resume_time), (30 * SECOND, 120 * SECOND));
+    assert!(snapshot_low_priority);
     assert_eq!((probe_interval, stream_round_trips), (Some(4 * SECOND), true));
     assert!(routes.is_none());
     assert_eq!((route_timeout, route_body_bytes_max), (7 * SECOND, 1_usize << 20));

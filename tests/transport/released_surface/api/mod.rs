@@ -1,10 +1,11 @@
-//! The documented items of release 03b039b, but for the signatures that `handles.rs` has. This passes if it compiles.
+//! The documented items of releases 03b039b and 0.3.0, but for the signatures that `handles.rs` has. This passes if it compiles.
 #![allow(dead_code, reason = "nothing here runs")]
 
 #[macro_use]
 #[path = "../../../common/released.rs"]
 mod released;
 
+mod added_in_0_3;
 mod data;
 mod enums;
 mod proto;

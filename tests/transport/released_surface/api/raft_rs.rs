@@ -278,6 +278,12 @@ impl Member for Complete {
     fn try_ticked(&mut self) -> Result<(), Self::Error> {
         unreachable!()
     }
+    fn applied_index(&self) -> Option<u64> {
+        unreachable!()
+    }
+    fn peer_refused(&mut self, _: u64) {
+        unreachable!()
+    }
     fn metrics(&self) -> Option<&MemberMetrics> {
         unreachable!()
     }

@@ -495,6 +495,9 @@ impl Raft for Complete {
     fn report_snapshot(&self, _: MemberId, _: SnapshotStatus) {
         unreachable!()
     }
+    fn report_refused(&self, _: MemberId) {
+        unreachable!()
+    }
     fn unknown_group(&self, _: GroupId, _: &Message) {
         unreachable!()
     }
