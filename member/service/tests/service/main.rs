@@ -6,5 +6,6 @@ mod interface;
 mod limits;
 mod load;
 mod operations;
+mod released;
 #[path = "../../../../tests/common/skip.rs"]
 mod skip;
