@@ -19,27 +19,35 @@ step_build_first_release() {
     export RAFTRING_RELEASED_SERVER=$source/target/debug/raft_server
 }
 
-# Builds two of today's test programs against 03b039b, as examples of its raftring-member. With today's lock file and target
-# directory, the dependencies are those that were built for today's member.
+# Builds two of today's test programs against 03b039b and 0.3.0, as examples of their raftring-member.
 step_build_release() {
-    local source=$target/released/03b039b
-    rm -f "$target"/debug/examples/released_{echo,member}
-    unpack_release 03b039b || return
+    local status=0
+    rm -f "$target"/debug/examples/released_{echo,member}_*
+    build_programs_of 03b039b server.rs --features tls-ring || status=1
+    build_programs_of bc0ce962 server_0_3.rs "${with_service[@]}" || status=1
+    return $status
+}
+
+# build_programs_of <commit> <the member's main file> <cargo's arguments...>: with today's lock file and target
+# directory, cargo reuses each dependency that it has built with the same features for today's member.
+build_programs_of() {
+    local commit=$1 main=$2 source=$target/released/$1/member
+    shift 2
+    unpack_release "$commit" || return
     # Otherwise cargo takes it for a part of the checkout around it.
-    echo "[workspace]" >>"$source/member/Cargo.toml"
-    cp member/Cargo.lock "$source/member/"
-    cp tests/transport/rolling_upgrade/echo.rs "$source/member/examples/released_echo.rs"
-    cp member/tests/upgrade/server.rs "$source/member/examples/released_member.rs"
-    step "programs of 03b039b" with RUSTC_WORKSPACE_WRAPPER= cargo build --manifest-path "$source/member/Cargo.toml" \
-        --features tls-ring --example released_echo --example released_member
+    grep -qxF "[workspace]" "$source/Cargo.toml" || echo "[workspace]" >>"$source/Cargo.toml"
+    cp member/Cargo.lock "$source/"
+    cp tests/transport/rolling_upgrade/echo.rs "$source/examples/released_echo_$commit.rs"
+    mkdir -p "$source/examples/released_member_$commit"
+    cp member/tests/upgrade/server.rs "$source/examples/released_member_$commit/"
+    cp "member/tests/upgrade/$main" "$source/examples/released_member_$commit/main.rs"
+    step "programs of $commit" with RUSTC_WORKSPACE_WRAPPER= cargo build --manifest-path "$source/Cargo.toml" "$@" \
+        --example "released_echo_$commit" --example "released_member_$commit"
 }
 
 # with_release <command...>: the tests of upgrades are among the long ones. They skip without these programs.
 with_release() {
-    local programs=$target/debug/examples variables=()
-    [ ! -x "$programs/released_echo" ] ||
-        variables=(RAFTRING_RELEASED_ECHO="$programs/released_echo" RAFTRING_RELEASED_MEMBER="$programs/released_member")
-    with "${variables[@]}" "$@"
+    with RAFTRING_RELEASED_PROGRAMS="$target/debug/examples" "$@"
 }
 
 # Only the upgrades. `--long` does not need this step.

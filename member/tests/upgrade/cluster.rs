@@ -1,4 +1,4 @@
-//! Three processes of `server.rs`, each of either release.
+//! Three voters and at times a read replica: processes of `server.rs`, each of either release.
 
 use std::collections::HashSet;
 use std::io::{BufRead, BufReader, Write};
@@ -11,10 +11,20 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use raftring_member::raftring::{Cores, CoresConfig, GetOptions, get};
+use raftring_member::{Config, restore};
 use tempfile::TempDir;
 
 /// Only a failing test waits so long.
 const PATIENCE: Duration = Duration::from_secs(120);
+
+/// The position of the read replica, after the voters.
+pub(crate) const REPLICA: usize = 3;
+
+pub(crate) struct Backup {
+    path: PathBuf,
+    /// The writes that were acknowledged before it.
+    acked: Vec<String>,
+}
 
 /// It gets SIGKILL when it is dropped.
 struct Process {
@@ -37,9 +47,9 @@ impl Drop for Process {
 }
 
 pub(crate) struct Cluster {
-    members: [Option<Process>; 3],
+    members: [Option<Process>; 4],
     root: TempDir,
-    urls: [String; 3],
+    pub(crate) urls: [String; 4],
     starts: usize,
     /// The writes that any process has acknowledged.
     acked: Arc<Mutex<Vec<String>>>,
@@ -51,7 +61,7 @@ impl Cluster {
         static NEXT: AtomicU8 = AtomicU8::new(1);
         let [low, high, ..] = process::id().to_le_bytes();
         let host = format!("127.{}.{low}.{}", high | 128, NEXT.fetch_add(1, Ordering::Relaxed));
-        let urls = [0, 1, 2].map(|at| format!("http://{host}:{}", 23_900 + at));
+        let urls = [0, 1, 2, REPLICA].map(|at| format!("http://{host}:{}", 23_900 + at));
         let root = TempDir::new().expect("a directory");
         let mut cluster = Self { members: Default::default(), root, urls, starts: 0, acked: Arc::default() };
         programs.into_iter().enumerate().for_each(|(at, program)| cluster.launch(at, program));
@@ -60,8 +70,7 @@ impl Cluster {
 
     pub(crate) fn launch(&mut self, at: usize, program: &Path) {
         self.starts += 1;
-        let mut command = Command::new(program);
-        command.arg(self.starts.to_string()).arg(self.directory(at)).arg(&self.urls[at]).args(&self.urls);
+        let mut command = self.command(at, program);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it starts");
         let output = BufReader::new(child.stdout.take().expect("a pipe"));
         let (sender, replies) = channel();
@@ -87,13 +96,7 @@ impl Cluster {
 
     /// Runs a program that must refuse to start, and returns its message.
     pub(crate) fn failure(&self, at: usize, program: &Path) -> String {
-        let output = Command::new(program)
-            .arg("0")
-            .arg(self.directory(at))
-            .arg(&self.urls[at])
-            .args(&self.urls)
-            .output();
-        let output = output.expect("it starts");
+        let output = self.command(at, program).output().expect("it starts");
         assert!(!output.status.success());
         String::from_utf8_lossy(&output.stderr).into_owned()
     }
@@ -113,6 +116,35 @@ impl Cluster {
     pub(crate) fn lose_disk(&mut self, at: usize) {
         self.kill(at);
         fs::remove_dir_all(self.directory(at)).expect("its data directory");
+    }
+
+    /// Removes a member through another one, waits until it has exited, and deletes its data directory.
+    pub(crate) fn remove(&mut self, asked: usize, at: usize) {
+        assert_eq!(self.ask(asked, &format!("remove {}", self.urls[at])), "done");
+        let mut process = self.members[at].take().expect("it runs");
+        wait_until("it learns of its removal", || process.child.try_wait().expect("a status").is_some());
+        assert_eq!(process.child.wait().expect("a status").code(), Some(1), "`main` returns a failure");
+        fs::remove_dir_all(self.directory(at)).expect("its data directory");
+    }
+
+    pub(crate) fn transfer(&mut self, asked: usize, to: usize) {
+        assert_eq!(self.ask(asked, &format!("transfer {}", self.urls[to])), "done");
+    }
+
+    pub(crate) fn backup(&mut self, at: usize) -> Backup {
+        let acked = self.acked.lock().expect("no panic").clone();
+        let path = self.root.path().join(format!("{}.backup", acked.len()));
+        assert_eq!(self.ask(at, &format!("backup {}", path.display())), "done");
+        Backup { path, acked }
+    }
+
+    /// Replaces the cluster by one that today's crate has restored from a backup.
+    pub(crate) fn restore(&mut self, backup: Backup, program: &Path) {
+        (0..REPLICA).for_each(|at| self.lose_disk(at));
+        self.acked = Arc::new(Mutex::new(backup.acked));
+        let config = Config::new("upgrade", &self.urls[0], &self.urls[..REPLICA]);
+        restore(self.directory(0), &config, fs::File::open(backup.path).expect("a file")).expect("a backup");
+        (0..REPLICA).for_each(|at| self.launch(at, program));
     }
 
     pub(crate) fn leader(&mut self, asked: usize) -> Option<usize> {
@@ -158,7 +190,7 @@ impl Cluster {
     pub(crate) fn check(&mut self) {
         self.wait_for_writes(10);
         let mut earlier = String::new();
-        for at in 0..3 {
+        for at in 0..REPLICA + usize::from(self.members[REPLICA].is_some()) {
             let acked = self.acked.lock().expect("no panic").clone();
             let state = self.ask(at, "read") + " ";
             assert!(state.starts_with(&earlier), "member {at} has another history:\n{state}\n{earlier}");
@@ -172,10 +204,17 @@ impl Cluster {
         }
     }
 
-    fn ask(&mut self, at: usize, command: &str) -> String {
+    pub(crate) fn ask(&mut self, at: usize, command: &str) -> String {
         let process = self.members[at].as_mut().expect("it runs");
         writeln!(process.child.stdin.as_mut().expect("a pipe"), "{command}").expect("it reads");
         process.replies.recv_timeout(PATIENCE).expect("a reply")
+    }
+
+    fn command(&self, at: usize, program: &Path) -> Command {
+        let mut command = Command::new(program);
+        command.arg(self.starts.to_string()).arg(self.directory(at)).arg(&self.urls[at]);
+        command.args(&self.urls[..REPLICA]).envs((at == REPLICA).then_some(("READ_REPLICA", "1")));
+        command
     }
 
     fn directory(&self, at: usize) -> PathBuf {

@@ -1,26 +1,32 @@
-//! Members of release 03b039b and today's in one cluster, under writes at every member: `tests/run.sh upgrades`.
+//! Members of an earlier release and today's in one cluster, under writes at every member: `tests/run.sh upgrades`.
 
 mod cluster;
 #[path = "../../../tests/common/skip.rs"]
 mod skip;
 
-use std::env;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{env, thread};
 
-use cluster::{Cluster, wait_until};
+use cluster::{Backup, Cluster, REPLICA, wait_until};
 use skip::{Need, skip};
+
+/// The commits of 0.2.0 and 0.3.0.
+const RELEASES: [&str; 2] = ["03b039b", "bc0ce962"];
 
 /// Writes at each of two members, after which their logs have been compacted several times.
 const WRITES_BEYOND_LOG: usize = 100;
 
-/// `server.rs` built against the release, and against today's crate.
-fn programs() -> Option<(PathBuf, PathBuf)> {
-    let Some(old) = env::var_os("RAFTRING_RELEASED_MEMBER") else {
-        skip(Need::Release, "RAFTRING_RELEASED_MEMBER names no program; `tests/run.sh upgrades` builds it");
+/// The server built against a release, and against today's crate.
+fn programs(commit: &str) -> Option<(PathBuf, PathBuf)> {
+    let programs = env::var_os("RAFTRING_RELEASED_PROGRAMS").map(PathBuf::from);
+    let old = programs.map(|programs| programs.join(format!("released_member_{commit}")));
+    let Some(old) = old.filter(|old| old.exists()) else {
+        skip(Need::Release, format!("no program of {commit}; `tests/run.sh upgrades` builds it"));
         return None;
     };
     let test = env::current_exe().expect("a path");
-    Some((old.into(), test.ancestors().nth(2).expect("cargo's directory").join("examples/upgrade_server")))
+    Some((old, test.ancestors().nth(2).expect("cargo's directory").join("examples/upgrade_server")))
 }
 
 /// Member `at` is the only one of its release, so while it is down a member of the other release leads. That leader then
@@ -29,6 +35,8 @@ fn follow_the_other_release(cluster: &mut Cluster, at: usize, program: &Path) {
     let other = (at + 1) % 3;
     cluster.stop(at);
     let length = cluster.length(other);
+    // The leader keeps its log for a member that has been silent for less than an election timeout.
+    thread::sleep(Duration::from_secs(1));
     cluster.wait_for_writes(WRITES_BEYOND_LOG);
     assert_ne!(cluster.leader(other), Some(at));
     cluster.launch(at, program);
@@ -42,8 +50,8 @@ fn follow_the_other_release(cluster: &mut Cluster, at: usize, program: &Path) {
 
 #[test]
 #[ignore = "long"]
-fn members_of_the_release_are_replaced_one_by_one_under_writes() {
-    let Some((old, new)) = programs() else { return };
+fn members_of_03b039b_are_replaced_one_by_one_under_writes() {
+    let Some((old, new)) = programs("03b039b") else { return };
     let mut cluster = Cluster::start([&old, &old, &old]);
     // Each data directory gets snapshots, and a log after them.
     cluster.wait_for_writes(WRITES_BEYOND_LOG);
@@ -77,22 +85,10 @@ fn members_of_the_release_are_replaced_one_by_one_under_writes() {
     cluster.check();
 }
 
-/// Goal: no running member of the release can make up for what today's code fails to read from its data directory.
-#[test]
-#[ignore = "long"]
-fn all_members_of_the_release_are_killed_and_start_as_todays() {
-    let Some((old, new)) = programs() else { return };
-    let mut cluster = Cluster::start([&old, &old, &old]);
-    cluster.wait_for_writes(WRITES_BEYOND_LOG);
-    (0..3).for_each(|at| cluster.kill(at));
-    (0..3).for_each(|at| cluster.launch(at, &new));
-    cluster.check();
-}
-
 #[test]
 #[ignore = "long"]
 fn before_the_switch_members_are_rolled_back_with_empty_directories() {
-    let Some((old, new)) = programs() else { return };
+    let Some((old, new)) = programs("03b039b") else { return };
     let mut cluster = Cluster::start([&old, &old, &old]);
     for at in 0..2 {
         cluster.stop(at);
@@ -110,10 +106,76 @@ fn before_the_switch_members_are_rolled_back_with_empty_directories() {
     }
 }
 
+/// Member `at` is the only voter of its release, `own`. It uses what 0.3.0 has added, under a leader of each release.
+fn use_the_calls_of_0_3_0(cluster: &mut Cluster, at: usize, own: &Path, other: &Path) -> Backup {
+    cluster.transfer(at, 1);
+    cluster.launch(REPLICA, own);
+    for leader in [1, at] {
+        // A follower forwards this only if the heartbeats have the flag for it.
+        cluster.transfer(at, leader);
+        cluster.check();
+        for voter in 0..REPLICA {
+            wait_until("all voters are healthy", || cluster.ask(voter, "can_lose_voter") == "true");
+            assert_eq!(cluster.ask(voter, "replicas"), cluster.urls[REPLICA]);
+        }
+    }
+    cluster.remove(at, 1);
+    cluster.launch(1, other);
+    cluster.check();
+    cluster.transfer(1, 1);
+    cluster.remove(at, REPLICA);
+    assert_eq!(cluster.protocol(at), 2);
+    cluster.backup(at)
+}
+
 #[test]
 #[ignore = "long"]
-fn members_of_both_releases_bootstrap_a_cluster() {
-    let Some((old, new)) = programs() else { return };
-    Cluster::start([&old, &new, &new]).check();
-    Cluster::start([&new, &old, &old]).check();
+fn members_of_0_3_0_are_replaced_one_by_one_under_writes() {
+    let Some((old, new)) = programs("bc0ce962") else { return };
+    let mut cluster = Cluster::start([&old, &old, &old]);
+    cluster.check();
+    wait_until("the cluster packs writes", || (0..3).all(|at| cluster.protocol(at) == 2));
+    cluster.wait_for_writes(WRITES_BEYOND_LOG);
+
+    cluster.stop(0);
+    cluster.launch(0, &new);
+    cluster.check();
+    follow_the_other_release(&mut cluster, 0, &new);
+    let of_new = use_the_calls_of_0_3_0(&mut cluster, 0, &new, &old);
+
+    cluster.kill(1);
+    cluster.launch(1, &new);
+    cluster.check();
+    follow_the_other_release(&mut cluster, 2, &old);
+    let of_old = use_the_calls_of_0_3_0(&mut cluster, 2, &old, &new);
+
+    cluster.stop(2);
+    cluster.launch(2, &new);
+    cluster.check();
+    for backup in [of_old, of_new] {
+        cluster.restore(backup, &new);
+        cluster.check();
+    }
+}
+
+/// Goal: no running member of the release can make up for what today's code fails to read from its data directory.
+#[test]
+#[ignore = "long"]
+fn all_members_of_a_release_are_killed_and_start_as_todays() {
+    for (old, new) in RELEASES.into_iter().filter_map(programs) {
+        let mut cluster = Cluster::start([&old, &old, &old]);
+        cluster.wait_for_writes(WRITES_BEYOND_LOG);
+        (0..3).for_each(|at| cluster.kill(at));
+        (0..3).for_each(|at| cluster.launch(at, &new));
+        cluster.check();
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn members_of_a_release_and_todays_bootstrap_a_cluster() {
+    for (old, new) in RELEASES.into_iter().filter_map(programs) {
+        Cluster::start([&old, &new, &new]).check();
+        Cluster::start([&new, &old, &old]).check();
+    }
 }

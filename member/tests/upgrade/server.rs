@@ -20,7 +20,7 @@ const LOG_BYTES: u64 = 8 << 10;
 const WRITE_BYTES: usize = 512;
 
 #[derive(Clone, Default)]
-struct Words(Vec<String>);
+pub(crate) struct Words(Vec<String>);
 
 impl StateMachine for Words {
     type Answer = ();
@@ -45,7 +45,7 @@ impl StateMachine for Words {
 }
 
 /// Repeats a call until it succeeds. `None` once the member has stopped.
-fn retry<T>(call: impl Fn() -> Result<T, Error>) -> Option<T> {
+pub(crate) fn retry<T>(call: impl Fn() -> Result<T, Error>) -> Option<T> {
     loop {
         thread::sleep(Duration::from_millis(10));
         match call() {
@@ -71,11 +71,21 @@ fn write_until_stopped(member: &Member<Words>, prefix: &str) -> Option<()> {
     })
 }
 
+#[allow(dead_code, reason = "`server_0_3.rs` has its own")]
 fn main() -> Result<(), Failure> {
+    serve(|_| (), |_, unknown| panic!("unknown command {unknown}"))
+}
+
+/// `execute` replies to further commands.
+pub(crate) fn serve(
+    configure: fn(&mut Config),
+    execute: fn(&Member<Words>, &str) -> Option<String>,
+) -> Result<(), Failure> {
     let arguments: Vec<_> = env::args().collect();
     let [_, prefix, directory, url, members @ ..] = &arguments[..] else { panic!("too few arguments") };
     let mut config = Config::new("upgrade", url, members);
     config.log_bytes = LOG_BYTES;
+    configure(&mut config);
     let member = Member::open(directory, config, Words::default())?;
 
     let (writer, prefix) = (member.clone(), prefix.clone());
@@ -86,7 +96,7 @@ fn main() -> Result<(), Failure> {
             let reply = match &*command {
                 "leader" => member.status().leader,
                 "read" => retry(|| member.read(|words| words.0.join(" ")).wait()),
-                unknown => panic!("unknown command {unknown}"),
+                other => execute(&member, other),
             };
             println!("reply {}", reply.unwrap_or_default());
         }

@@ -1,4 +1,4 @@
-//! A real build of release 03b039b, which has links, beside today's transport.
+//! Real builds of 03b039b and 0.3.0, which have links, beside today's transport.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -110,19 +110,29 @@ fn assert_echoed(sent: &[Message], received: &mpsc::Receiver<Message>) {
     }
 }
 
-/// Goal: appends, other messages, groups, requests and snapshots pass in both directions between the release and today's
-/// transport, and again once that member is upgraded. Either release has the lower id once.
 #[test]
 #[ignore = "long"]
-fn a_member_with_links_is_upgraded_beside_todays() {
-    let Some(program) = env::var_os("RAFTRING_RELEASED_ECHO").map(PathBuf::from) else {
-        return skip(
-            Need::Release,
-            "RAFTRING_RELEASED_ECHO names no program; `tests/run.sh upgrades` builds it",
-        );
+fn a_member_of_03b039b_is_upgraded_beside_todays() {
+    upgrade_from("03b039b");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_member_of_0_3_0_is_upgraded_beside_todays() {
+    upgrade_from("bc0ce962");
+}
+
+/// Goal: appends, other messages, groups, requests and snapshots pass in both directions between the release and today's
+/// transport, and again once that member is upgraded. Either release has the lower id once.
+fn upgrade_from(commit: &str) {
+    let programs = env::var_os("RAFTRING_RELEASED_PROGRAMS").map(PathBuf::from);
+    let program = programs.map(|programs| programs.join(format!("released_echo_{commit}")));
+    let Some(program) = program.filter(|program| program.exists()) else {
+        return skip(Need::Release, format!("no program of {commit}; `tests/run.sh upgrades` builds it"));
     };
     for (id, peer) in [(1, 2), (2, 1)] {
-        let directory = env::temp_dir().join(format!("raftring-upgrade-{}-{id}", std::process::id()));
+        let directory =
+            env::temp_dir().join(format!("raftring-upgrade-{}-{commit}-{id}", std::process::id()));
         let checker = Checker::start(id, peer, &directory.join("checker"));
         let url = format!("http://{}", checker.transport.local_addrs()[0]);
         let mut command = Command::new(&program);
