@@ -35,6 +35,8 @@ pub(super) struct Contact {
     pub(super) snapshot_pause: usize,
     /// The index after which an append probes the peer's log, until the peer responds to that.
     probe: Option<u64>,
+    /// Before this tick no probe counts as lost.
+    next_loss_at: u64,
 }
 
 /// What the peer has put into its last response to a heartbeat.
@@ -100,7 +102,13 @@ impl<S: StateMachine> Node<S> {
                 let index = message.index();
                 contact
                     .probe
-                    .take_if(|probe| if message.reject() { index == *probe } else { index >= *probe });
+                    .take_if(|probe| if message.reject() { index == *probe } else { index > *probe });
+                // The probe was lost, or this is a late ack of an earlier append. There may be many of those.
+                if self.ticks >= contact.next_loss_at
+                    && contact.probe.take_if(|probe| index == *probe).is_some()
+                {
+                    contact.next_loss_at = self.ticks + ELECTION_TICKS as u64;
+                }
             }
             raftpb::MessageType::MsgHeartbeat => contact.leader_flags = message.reject_hint(),
             raftpb::MessageType::MsgHeartbeatResp => {
@@ -127,16 +135,16 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// While raft-rs probes a log, it repeats the whole append at each heartbeat, which fills a slow link. The repetitions
-    /// are sent without entries. If the first append was lost, the response to one of them lets the next append through.
+    /// While raft-rs probes a log, it repeats the whole append at each heartbeat, which fills a slow link. So a probe has one
+    /// entry, and its repetitions have none. If the probe was lost, the response to one of them lets the next probe through.
     fn limit_probe(&mut self, append: &mut Message) {
         let progress = self.raft.raft.prs().get(append.to);
         if progress.is_some_and(|progress| progress.state == ProgressState::Probe)
             && let Some(peer) = self.peers.get_mut(&append.to)
-            && peer.contact.probe.replace(append.index) == Some(append.index)
             && Rule::SlowAppendIsNotResent.holds()
         {
-            append.clear_entries();
+            let is_repeated = peer.contact.probe.replace(append.index) == Some(append.index);
+            append.entries.truncate(if is_repeated { 0 } else { 1 });
         }
     }
 }

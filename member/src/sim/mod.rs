@@ -15,6 +15,7 @@ mod files;
 mod history;
 mod liveness;
 mod network;
+mod probes;
 mod process;
 mod scenarios;
 mod steps;

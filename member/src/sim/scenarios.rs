@@ -152,6 +152,8 @@ fn a_refusal_names_its_cause() {
         assert_eq!(world.refusals(follower), [Refusal::NoLink]);
     });
     with_cluster(1 << 20, |world, leader, follower| {
+        // Until then a request may lose its link.
+        world.pass(FAULTS_END);
         world.slow_link = Some(follower);
         world.busy_until[follower][leader] = FOR_EVER;
         assert_eq!(world.refusals(follower), [Refusal::SlowLink]);
