@@ -14,7 +14,7 @@ use super::member::{
 use super::meter::Meter;
 use super::quiesce::{Groups, Quiescence, Quiescer};
 use super::saves::send_commit_index;
-use super::{Inbox, Mail, Member, SaveThread, Ticker};
+use super::{Failover, Inbox, Mail, Member, SaveThread, Ticker};
 use crate::id::GroupId;
 
 /// Limit on the members whose input one turn reads, and on the members that it ticks. The next turn follows
@@ -73,6 +73,7 @@ struct Slot<M, T> {
     member: M,
     inbox: Arc<Inbox<T>>,
     quiescence: Quiescence,
+    failover: Failover,
     meter: Meter,
     /// Until this round ends the member gets no input and no tick, and no other round begins.
     unsynced: Option<Unsynced>,
@@ -95,6 +96,7 @@ type Stopped<M> = Vec<(GroupId, M, <M as Member>::Error)>;
 
 impl<M: Member, T> Slot<M, T> {
     fn tick(&mut self, id: GroupId, groups: &mut Groups) -> Result<(), M::Error> {
+        self.failover.before_tick(self.member.node());
         self.member.node().tick();
         self.member.try_ticked()?;
         self.quiescer(id, groups).count_tick();
@@ -152,6 +154,7 @@ impl<M: Member, T> Members<M, T> {
                 member,
                 inbox,
                 quiescence: Quiescence::default(),
+                failover: Failover::default(),
                 meter,
                 unsynced: None,
                 unread: None,
@@ -502,6 +505,9 @@ impl<M: Member> Turn<M> {
     ) -> bool {
         let mut received = slot.quiescer(id, groups).take_notes(&mut mail);
         let stepped = receive_until_election(&mut slot.member, &mut mail);
+        if matches!(stepped, Ok(true)) {
+            slot.failover.report(&mut slot.member, &mail.refused);
+        }
         match self.check(id, stepped) {
             Some(true) if mail.tasks.is_empty() => {}
             Some(true) => {
