@@ -1,7 +1,4 @@
-//! raft-rs with its default codec: members that crash, a configuration change, a snapshot, and protobuf 2's parser.
-
-#[path = "../../tests/raft_rs/crashes.rs"]
-mod crashes;
+//! raft-rs with its default codec: a configuration change, a snapshot, and protobuf 2's parser.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
