@@ -71,7 +71,7 @@ func (m *member) probe() string {
 }
 
 // awaitLeader returns the leader that all members name, and its term. It returns nil if the run has failed.
-func (c *cluster) awaitLeader() (leader *member, term string) {
+func (c *cluster) awaitLeader() (leader *member, term int) {
 	agree := func() bool {
 		first := c.current()[0].status()
 		leader, term = nil, first.term
@@ -86,7 +86,7 @@ func (c *cluster) awaitLeader() (leader *member, term string) {
 		return leader != nil
 	}
 	if c.failed() || !c.await("a leader that all members name", agree) {
-		return nil, ""
+		return nil, 0
 	}
 	return leader, term
 }

@@ -97,8 +97,9 @@ func (m *member) closeIdleConnections() {
 
 // A status is the cluster as one member sees it. It is empty if the member does not respond.
 type status struct {
-	term, leader string
-	voters       []string
+	term   int
+	leader string
+	voters []string
 }
 
 func (m *member) status() status {
@@ -107,5 +108,7 @@ func (m *member) status() status {
 		return status{}
 	}
 	fields := strings.Fields(r.text)
-	return status{fields[0], fields[1], fields[2:]}
+	term, err := strconv.Atoi(fields[0])
+	must(err)
+	return status{term, fields[1], fields[2:]}
 }

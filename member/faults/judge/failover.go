@@ -3,6 +3,7 @@
 package main
 
 import (
+	"flag"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -10,14 +11,18 @@ import (
 	"time"
 )
 
+var kills = flag.Int("kills", 100, "how often the case failover kills the leader of 3 members, and then that of 5")
+
 const (
-	killsPerSize = 20
 	// Each member has one client that pauses so long between writes. A pause below 1.5 times this cannot be measured.
 	failoverPace = 15 * time.Millisecond
+	// A member that has returned is connected to all others within this time.
+	settlingTime = 250 * time.Millisecond
 )
 
 func measureFailover(c *cluster) string {
-	c.start(3)
+	// A short log makes each restart quick.
+	c.start(3, fmt.Sprint("LOG_BYTES=", 64<<10))
 	c.awaitRecovery()
 	var summaries []string
 	for _, size := range []int{3, 5} {
@@ -25,20 +30,21 @@ func measureFailover(c *cluster) string {
 			m.add()
 		}
 		c.awaitRecovery()
-		pauses := c.measurePauses()
+		pauses, repeated := c.measurePauses()
 		if c.failed() {
 			break
 		}
 		slices.Sort(pauses)
-		median := (pauses[(killsPerSize-1)/2] + pauses[killsPerSize/2]) / 2
-		summaries = append(summaries, fmt.Sprintf("%d members: median %.3f s (%.3f to %.3f)",
-			size, median.Seconds(), pauses[0].Seconds(), pauses[killsPerSize-1].Seconds()))
+		median := (pauses[(*kills-1)/2] + pauses[*kills/2]) / 2
+		summaries = append(summaries, fmt.Sprintf("%d members: median %.3f s (%.3f to %.3f), %d of %d with a second election",
+			size, median.Seconds(), pauses[0].Seconds(), pauses[*kills-1].Seconds(), repeated, *kills))
 	}
 	return strings.Join(summaries, "; ")
 }
 
-// measurePauses returns, for each kill, the longest time between two acknowledged writes at any surviving member.
-func (c *cluster) measurePauses() (pauses []time.Duration) {
+// measurePauses returns, for each kill, the longest time between two acknowledged writes at any surviving member, and
+// the number of kills that have cost more than one term.
+func (c *cluster) measurePauses() (pauses []time.Duration, repeated int) {
 	type writer struct{ lastCall, lastAck, longestGap time.Duration }
 	writers, measuring := map[*member]*writer{}, true
 	defer func() { measuring = false }()
@@ -53,10 +59,10 @@ func (c *cluster) measurePauses() (pauses []time.Duration) {
 			}
 		})
 	}
-	for range killsPerSize {
-		// Lets the restarted member settle, and spreads the kills over the heartbeat interval.
-		c.sleep(time.Second + rand.N(100*time.Millisecond))
-		leader, _ := c.awaitLeader()
+	for range *kills {
+		// Spreads the kills over the heartbeat interval.
+		c.sleep(settlingTime + rand.N(100*time.Millisecond))
+		leader, term := c.awaitLeader()
 		if leader == nil {
 			break
 		}
@@ -73,8 +79,11 @@ func (c *cluster) measurePauses() (pauses []time.Duration) {
 		}
 		c.logf("PAUSE %v", pause)
 		pauses = append(pauses, pause)
+		if c.others(leader)[0].status().term > term+1 {
+			repeated++
+		}
 		restart()
 		c.awaitRecovery()
 	}
-	return pauses
+	return pauses, repeated
 }

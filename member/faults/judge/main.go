@@ -42,7 +42,7 @@ func main() {
 		return
 	}
 	names, err := expand(flag.Args())
-	if err != nil || len(names) == 0 || *jobs < 1 {
+	if err != nil || len(names) == 0 || *jobs < 1 || *kills < 1 {
 		if err != nil {
 			fmt.Fprintln(os.Stderr, err)
 		}
@@ -110,7 +110,7 @@ func runAll(names []string) bool {
 // runIsolated gives a run its own network, mounts and processes. The kernel removes all of them when the run exits.
 func runIsolated(name string) result {
 	child := exec.Command("unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc",
-		"./judge", "-isolated", "-patience", patience.String(), name)
+		"./judge", "-isolated", "-patience", patience.String(), "-kills", fmt.Sprint(*kills), name)
 	child.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	var stderr bytes.Buffer
 	child.Stderr = &stderr

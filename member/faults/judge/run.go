@@ -15,7 +15,11 @@ func run(name string) result {
 	if os.Getpid() != 1 {
 		panic("-isolated needs its own namespaces")
 	}
-	time.AfterFunc(5*time.Minute+10**patience, func() { panic("the run hangs") })
+	limit := 5*time.Minute + 10**patience
+	if name == "failover" {
+		limit += time.Duration(*kills) * 5 * time.Second
+	}
+	time.AfterFunc(limit, func() { panic("the run hangs") })
 	log, err := os.Create("logs/" + name + ".log")
 	must(err)
 	c := newCluster(log)
