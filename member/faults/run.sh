@@ -47,8 +47,8 @@ if [ "$*" = ci ]; then
     "$(go env GOROOT)/bin/gofmt" -d . | (! grep .)
     go vet .
     go test .
-    # Between them, these seeds have every family of faults.
-    set -- 10 13 20 21 hello slow-link live-leader stale-read
+    # Between them, these seeds have every family of faults and every operation.
+    set -- 3 6 9 24 hello slow-link live-leader stale-read
 fi
 cd "$output"
 exec ./judge "$@"

@@ -13,8 +13,8 @@ import (
 // The time in which a run that has failed tries to read a final state.
 const lastReadLimit = 10 * time.Second
 
-// awaitRecovery waits until every member has served a read and a write and names the right voters, and until removed
-// members have exited. While the clients rest, it makes no write either.
+// awaitRecovery waits until every member has served a read and a write and names the right voters and replicas, and
+// until removed members have exited. While the clients rest, it makes no write either.
 func (c *cluster) awaitRecovery() time.Duration {
 	began, waiting := c.now(), true
 	// Why each member does not count as recovered.
@@ -63,9 +63,13 @@ func (m *member) probe() string {
 	if !c.resting && !m.append(randomList()) {
 		return "serves no write"
 	}
-	voters := m.status().voters
-	if !slices.EqualFunc(voters, c.current(), func(url string, m *member) bool { return url == m.url() }) {
-		return fmt.Sprint("names the voters ", voters)
+	s := m.status()
+	names := func(urls []string, areReplicas bool) bool {
+		members := c.where(func(m *member) bool { return m.current && m.isReplica == areReplicas })
+		return slices.EqualFunc(urls, members, func(url string, m *member) bool { return url == m.url() })
+	}
+	if !names(s.voters, false) || !names(s.replicas, true) {
+		return fmt.Sprint("names the voters ", s.voters, " and the replicas ", s.replicas)
 	}
 	return ""
 }
@@ -116,15 +120,20 @@ func (c *cluster) finalState() (final *dump) {
 }
 
 func (m *member) dump() *dump {
-	d := &dump{lists: map[int][]int{}, member: m.number, called: m.cluster.now()}
+	d := &dump{member: m.number, called: m.cluster.now()}
 	r := m.call("dump", writeLimit)
 	if r.outcome != ok {
 		return nil
 	}
-	d.returned = m.cluster.now()
-	for numbers := r.numbers(); len(numbers) > 0; {
-		key, length := numbers[0], numbers[1]
-		d.lists[key], numbers = numbers[2:2+length], numbers[2+length:]
-	}
+	d.returned, d.lists = m.cluster.now(), parseLists(r)
 	return d
+}
+
+func parseLists(dump response) map[int][]int {
+	lists := map[int][]int{}
+	for numbers := dump.numbers(); len(numbers) > 0; {
+		key, length := numbers[0], numbers[1]
+		lists[key], numbers = numbers[2:2+length], numbers[2+length:]
+	}
+	return lists
 }

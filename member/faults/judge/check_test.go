@@ -1,7 +1,10 @@
 package main
 
 import (
+	"os"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -102,6 +105,47 @@ func TestVerdicts(t *testing.T) {
 		}
 		if !strings.Contains(got, test.want) || test.want == legal && got != legal {
 			t.Errorf("%s: got %q, want %q", test.name, got, test.want)
+		}
+	}
+}
+
+func TestABackupHasEveryAcknowledgedWrite(t *testing.T) {
+	history := inSequence(appended(1, 1), appended(2, 2), put(3, 0))
+	final := finally(list, 1, 2)
+	final.lists[register] = []int{3}
+	for _, test := range []struct {
+		lists   map[int][]int
+		isWhole bool
+	}{
+		{map[int][]int{list: {1, 2}, register: {3}}, true},
+		{map[int][]int{list: {1}, register: {3}}, false},
+		{map[int][]int{list: {7, 2}, register: {3}}, false},
+		{map[int][]int{list: {1, 2}}, false},
+	} {
+		b := backup{dump: dump{lists: test.lists, called: time.Second, returned: 2 * time.Second}, lastKey: register}
+		v := check(slices.Concat(history, b.reads()), final, time.Minute)
+		if passes := len(v.problems)+len(v.illegalKeys) == 0 && b.precedes(final); passes != test.isWhole {
+			t.Errorf("%v: got %+v", test.lists, v)
+		}
+	}
+}
+
+func TestTheSeedsOfCIHaveEveryFamily(t *testing.T) {
+	script, err := os.ReadFile("../run.sh")
+	must(err)
+	var plans string
+	for _, seed := range strings.Fields(string(regexp.MustCompile(`set -- ([\d ]+)`).FindSubmatch(script)[1])) {
+		number, err := strconv.ParseUint(seed, 10, 64)
+		must(err)
+		plans += drawPlan(newRandom(number)).String() + ",\n"
+	}
+	wanted := []string{"3 members", "5 members", "in memory", "in a database"}
+	for _, n := range slices.Concat(nemeses, operations) {
+		wanted = append(wanted, n.name+",")
+	}
+	for _, part := range wanted {
+		if !strings.Contains(plans, part) {
+			t.Errorf("%q is missing in:\n%s", part, plans)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"bufio"
 	"fmt"
 	"net"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -16,6 +17,9 @@ const (
 	readLimit  = 2 * time.Second
 	writeLimit = 6 * time.Second
 )
+
+// The cause of a refusal that is not the server's.
+const noConnection = "no connection"
 
 type response struct {
 	outcome outcome
@@ -57,7 +61,7 @@ func (m *member) send(request string) {
 func (m *member) exchange(request string, limit time.Duration) (line string) {
 	conn, err := m.connect(limit)
 	if err != nil {
-		return "refused no connection"
+		return "refused " + noConnection
 	}
 	m.cluster.unlocked(func() {
 		must(conn.SetDeadline(time.Now().Add(limit)))
@@ -99,7 +103,8 @@ func (m *member) closeIdleConnections() {
 type status struct {
 	term   int
 	leader string
-	voters []string
+	// Sorted URLs.
+	voters, replicas []string
 }
 
 func (m *member) status() status {
@@ -110,5 +115,6 @@ func (m *member) status() status {
 	fields := strings.Fields(r.text)
 	term, err := strconv.Atoi(fields[0])
 	must(err)
-	return status{term, fields[1], fields[2:]}
+	slash := slices.Index(fields, "/")
+	return status{term, fields[1], fields[2:slash], fields[slash+1:]}
 }

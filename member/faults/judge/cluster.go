@@ -38,6 +38,10 @@ type cluster struct {
 	bootstrapped bool
 
 	workload
+	// The backups that members have completed, and the number of requests.
+	backups     []*backup
+	backupCalls int
+
 	faults   counts
 	problems []string
 	// The keys of which a case has provoked a stale read. The check must reject these, and may reject others.
@@ -50,6 +54,7 @@ func newCluster(log io.Writer) *cluster {
 	must(os.Mkdir(dataDirectory, 0o700))
 	for number := range addressesMax {
 		m := &member{cluster: c, number: number}
+		m.mountVolume()
 		m.setDisk(diskHealthy)
 		c.members = append(c.members, m)
 	}
@@ -91,6 +96,11 @@ func (c *cluster) where(matches func(*member) bool) []*member {
 // current returns the members that should run.
 func (c *cluster) current() []*member {
 	return c.where(func(m *member) bool { return m.current })
+}
+
+// free returns the addresses at which a member can be added.
+func (c *cluster) free() []*member {
+	return c.where(func(m *member) bool { return !m.current && !m.retired && !m.lostVote && m.process == nil })
 }
 
 func (c *cluster) others(than *member) []*member {

@@ -19,6 +19,7 @@ import (
 const (
 	exitRemoved    = 3
 	exitDiskFailed = 4
+	exitDiskFull   = 5
 
 	diskHealthy = 0
 	diskFails   = 254
@@ -39,9 +40,11 @@ type member struct {
 
 	// It was added and has not exited after a removal, so it should run.
 	current bool
+	// It is a read replica.
+	isReplica bool
 	// Its process accepts clients.
 	ready bool
-	// It has become a voter with its present disk.
+	// It has become a voter or a replica with its present disk.
 	joined bool
 	// Its disk was wiped, and the cluster may still count its former id as a voter.
 	lostVote bool
@@ -49,30 +52,35 @@ type member struct {
 	leaving bool
 	// A request to remove its URL may still be applied, so no member is added there.
 	retired bool
+	// Its volume has no free space, or has had none since its process was started.
+	isFull, wasFull bool
 }
 
 // A heal ends a fault.
 type heal func()
 
-func (m *member) String() string    { return fmt.Sprint("m", m.number) }
-func (m *member) url() string       { return fmt.Sprintf("http://%s:%d", m.ip(), peerPort) }
-func (m *member) directory() string { return dataDirectory + "/" + m.String() }
-func (m *member) isVoter() bool     { return m.current && m.joined && !m.leaving }
+func (m *member) String() string   { return fmt.Sprint("m", m.number) }
+func (m *member) url() string      { return fmt.Sprintf("http://%s:%d", m.ip(), peerPort) }
+func (m *member) modeFile() string { return m.volume() + ".mode" }
+func (m *member) isVoter() bool    { return m.current && m.joined && !m.leaving && !m.isReplica }
 
 func (m *member) start() {
 	c := m.cluster
-	arguments := []string{"./server", m.directory(), m.url(), m.clientAddress()}
+	arguments := []string{"./server", m.volume(), m.url(), m.clientAddress()}
 	// A member that lists no other would bootstrap a cluster of one, so the first two are always listed.
 	for _, listed := range c.where(func(other *member) bool { return other.current || other.number < 2 }) {
 		arguments = append(arguments, listed.url())
 	}
 	server := m.command(arguments...)
-	server.Env = append([]string{"LD_PRELOAD=./disk.so", "DISK_MODE=" + m.directory() + ".mode"}, c.settings...)
+	server.Env = append([]string{"LD_PRELOAD=./disk.so", "DISK_MODE=" + m.modeFile()}, c.settings...)
+	if m.isReplica {
+		server.Env = append(server.Env, "REPLICA=1")
+	}
 	output, err := server.StdoutPipe()
 	must(err)
 	server.Stderr = server.Stdout
 	must(server.Start())
-	m.process = server.Process
+	m.process, m.wasFull = server.Process, m.isFull
 	c.logf("%v START", m)
 	c.spawn(func() {
 		lastLine := m.followLog(output)
@@ -98,6 +106,9 @@ func (m *member) followLog(output io.Reader) (lastLine string) {
 			m.ready, m.joined, m.lostVote = true, true, false
 		case strings.HasPrefix(line, "became leader"):
 			c.lastElected = m
+			if m.isReplica {
+				c.fail("%v is a read replica, and leads", m)
+			}
 		case strings.Contains(line, "panicked"):
 			c.fail("%v: %s", m, lastLine)
 		}
@@ -119,7 +130,7 @@ func (m *member) handleExit(state *os.ProcessState, lastLine string) {
 	case state.Success() || state.Sys().(syscall.WaitStatus).Signal() == syscall.SIGKILL:
 	case state.ExitCode() == exitRemoved && m.leaving:
 		m.current = false
-	case state.ExitCode() == exitDiskFailed:
+	case state.ExitCode() == exitDiskFailed || state.ExitCode() == exitDiskFull && m.wasFull:
 		m.holds++
 		c.sleep(500 * time.Millisecond)
 		m.holds--
@@ -171,7 +182,7 @@ func (m *member) pause() heal {
 
 func (m *member) setDisk(mode byte) heal {
 	// Not truncated, because the server has it mapped.
-	file, err := os.OpenFile(m.directory()+".mode", os.O_CREATE|os.O_WRONLY, 0o600)
+	file, err := os.OpenFile(m.modeFile(), os.O_CREATE|os.O_WRONLY, 0o600)
 	must(err)
 	defer file.Close()
 	_, err = file.Write([]byte{mode})
@@ -185,19 +196,22 @@ func (m *member) wipe() heal {
 	m.lostVote, m.joined = true, false
 	m.awaitExit()
 	m.lostVote, m.joined = true, false
-	must(os.RemoveAll(m.directory()))
+	m.deleteData()
 	return restart
 }
 
 func (m *member) add() {
-	must(os.RemoveAll(m.directory()))
-	m.current, m.joined, m.leaving = true, false, false
+	m.deleteData()
+	m.current, m.joined, m.leaving, m.isReplica = true, false, false, false
 }
 
 // remove asks random members in the background, until one confirms the removal.
+//
+// If the member runs and the first request is refused, there is no second one. The member must then stay, like any other.
 func (m *member) remove() {
 	c := m.cluster
 	m.leaving, m.retired = true, true
+	runs := m.current
 	c.spawn(func() {
 		for mayBeApplied := false; ; c.sleep(50 * time.Millisecond) {
 			asked := c.randomMember()
@@ -205,6 +219,14 @@ func (m *member) remove() {
 			c.logf("remove %v at %v: %v", m, asked, r)
 			if r.outcome == ok || r.text == "NotAMember" {
 				m.lostVote, m.retired = false, mayBeApplied
+				return
+			}
+			if runs && !mayBeApplied && r.outcome == refused && r.text != noConnection {
+				c.note("remove-refused", m)
+				m.leaving, m.retired = false, false
+				if !m.current {
+					c.fail("%v was removed, although that was refused: %v", m, r)
+				}
 				return
 			}
 			mayBeApplied = mayBeApplied || r.outcome == unknown

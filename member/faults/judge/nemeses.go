@@ -9,24 +9,27 @@ import (
 	"time"
 )
 
-// The largest cluster that additions make.
+// Additions of voters make no larger cluster.
 const membersMax = 6
 
 // A nemesis injects one family of faults. inject returns nil if there is nothing to heal.
 type nemesis struct {
 	name   string
 	inject func(*cluster, *rand.Rand) heal
+	// Checks that an operation succeeds after the last round, if it is not nil.
+	verify func(*cluster, *rand.Rand)
 }
 
 var nemeses = []nemesis{
-	{"crashes", injectCrash},
-	{"pauses", injectPause},
-	{"network", injectNetworkFault},
-	{"disks", injectDiskFault},
-	{"messages", injectMessageFault},
-	{"wipes", injectWipe},
-	{"membership", changeMembership},
-	{"ambushes", ambush},
+	{"crashes", injectCrash, nil},
+	{"pauses", injectPause, nil},
+	{"network", injectNetworkFault, nil},
+	{"disks", injectDiskFault, nil},
+	{"space", takeSpace, nil},
+	{"messages", injectMessageFault, nil},
+	{"wipes", injectWipe, nil},
+	{"membership", changeMembership, nil},
+	{"ambushes", ambush, nil},
 }
 
 // victims chooses one member, a minority, a majority or all, and in half of the cases makes sure of the leader.
@@ -104,6 +107,12 @@ func injectDiskFault(c *cluster, random *rand.Rand) heal {
 	return injectAt(victims, func(m *member) heal { return m.setDisk(mode) })
 }
 
+func takeSpace(c *cluster, random *rand.Rand) heal {
+	victims, _ := c.victims(random)
+	c.note("disk-full", victims)
+	return injectAt(victims, (*member).fill)
+}
+
 // injectMessageFault uses Transport::inject, because TCP does not lose, duplicate or reorder single messages.
 func injectMessageFault(c *cluster, random *rand.Rand) heal {
 	victims, _ := c.victims(random)
@@ -139,7 +148,7 @@ func injectWipe(c *cluster, random *rand.Rand) heal {
 
 func changeMembership(c *cluster, random *rand.Rand) heal {
 	m, voters := c.victim(random), len(c.where((*member).isVoter))
-	free := c.where(func(m *member) bool { return !m.current && !m.retired && !m.lostVote && m.process == nil })
+	free := c.free()
 	// The fewer voters there are, the likelier is an addition.
 	adds := len(free) > 0 && len(c.current()) < membersMax && random.IntN(4) >= voters-2
 	switch {

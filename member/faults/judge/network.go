@@ -42,6 +42,7 @@ func (c *cluster) createNetwork() {
 	execute(exec.Command("nft", "-f", "-"),
 		"add table faults",
 		"add chain faults forward { type filter hook forward priority 0; }")
+	execute(exec.Command("ip", "link", "set", "lo", "up"))
 	for _, m := range c.members {
 		router := fmt.Sprintf("10.77.%d.1", m.number)
 		execute(exec.Command("ip", "-batch", "-"),

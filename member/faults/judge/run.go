@@ -34,6 +34,13 @@ func run(name string) result {
 	history := c.closeHistory()
 	final := c.finalState()
 	c.shutDown()
+	for _, b := range c.restoreBackups() {
+		c.faults["restore"]++
+		history = append(history, b.reads()...)
+		if final != nil && !b.precedes(final) {
+			c.fail("%s of m%d has a list that is not the beginning of the final one", b.path, b.member)
+		}
+	}
 
 	v := check(history, final, *patience)
 	for _, problem := range v.problems {

@@ -12,23 +12,58 @@ import (
 // The rounds of a run, in seconds. Faults overlap during a round; then all heal, and the cluster must recover.
 var schedules = [][]time.Duration{{6, 6, 6}, {9, 9}, {4, 14}, {4, 6, 8}}
 
-func runSeed(c *cluster, seed uint64) (summary string) {
-	random := rand.New(rand.NewPCG(seed, 0))
+// A plan is what a seed fixes before the run begins.
+type plan struct {
+	size        int
+	settings    []string
+	hasDatabase bool
+	pace        time.Duration
+	chosen      []nemesis
+}
+
+func drawPlan(random *rand.Rand) (p plan) {
 	oneOf := func(choices ...int) int { return pick(random.IntN, choices...) }
-	size, logBytes := oneOf(3, 5), oneOf(1<<10, 4<<10, 16<<10, 64<<10, 256<<10)
-	c.start(size,
+	logBytes, database := oneOf(1<<10, 4<<10, 16<<10, 64<<10, 256<<10), oneOf(0, 1)
+	p.size, p.hasDatabase = oneOf(3, 5), database == 1
+	p.settings = []string{
 		fmt.Sprint("LOG_BYTES=", logBytes),
 		fmt.Sprint("TIMEOUT_MS=", oneOf(300, 1500, 5000)),
+		fmt.Sprint("DATABASE=", database),
 		fmt.Sprint("COPY=", oneOf(0, 1)),
 		fmt.Sprint("SNAPSHOT_PADDING=", oneOf(0, 0, 8)*logBytes),
-		fmt.Sprint("RESTORE_DELAY_MS=", oneOf(0, 0, 50, 700)))
-	c.startClients(time.Duration(oneOf(8, 12, 20)*size) * time.Millisecond)
-
-	var chosen []nemesis
-	var names []string
-	for _, i := range random.Perm(len(nemeses))[:oneOf(2, 3, 3, 4, 5)] {
-		chosen, names = append(chosen, nemeses[i]), append(names, nemeses[i].name)
+		fmt.Sprint("RESTORE_DELAY_MS=", oneOf(0, 0, 50, 700)),
 	}
+	p.pace = time.Duration(oneOf(8, 12, 20)*p.size) * time.Millisecond
+	for _, i := range random.Perm(len(nemeses))[:oneOf(2, 3, 3, 4, 5)] {
+		p.chosen = append(p.chosen, nemeses[i])
+	}
+	for _, operation := range operations {
+		if oneOf(0, 1) == 1 {
+			p.chosen = append(p.chosen, operation)
+		}
+	}
+	return p
+}
+
+func (p plan) String() string {
+	var names []string
+	for _, n := range p.chosen {
+		names = append(names, n.name)
+	}
+	state := "in memory"
+	if p.hasDatabase {
+		state = "in a database"
+	}
+	return fmt.Sprintf("%d members, state %s; %s", p.size, state, strings.Join(names, ", "))
+}
+
+func newRandom(seed uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, 0)) }
+
+func runSeed(c *cluster, seed uint64) (summary string) {
+	random := newRandom(seed)
+	p := drawPlan(random)
+	c.start(p.size, p.settings...)
+	c.startClients(p.pace)
 	// In a quarter of the seeds, faults hit the bootstrap.
 	if random.IntN(4) > 0 {
 		c.awaitRecovery()
@@ -38,7 +73,7 @@ func runSeed(c *cluster, seed uint64) (summary string) {
 		if c.failed() {
 			break
 		}
-		c.runRound(random, chosen, c.now()+seconds*time.Second)
+		c.runRound(random, p.chosen, c.now()+seconds*time.Second)
 		// Members must also catch up while nothing is written.
 		if random.IntN(4) == 0 {
 			c.resting = true
@@ -47,14 +82,19 @@ func runSeed(c *cluster, seed uint64) (summary string) {
 		}
 		slowest = max(slowest, c.awaitRecovery())
 	}
-	return fmt.Sprintf("%d members; %s; slowest recovery %.1f s", size, strings.Join(names, ", "), slowest.Seconds())
+	for _, n := range p.chosen {
+		if n.verify != nil && !c.failed() {
+			n.verify(c, random)
+		}
+	}
+	return fmt.Sprintf("%v; slowest recovery %.1f s", p, slowest.Seconds())
 }
 
 // runRound lets each nemesis inject and heal one fault after another. It returns when all have healed.
 func (c *cluster) runRound(random *rand.Rand, chosen []nemesis, end time.Duration) {
 	running := len(chosen)
 	for _, n := range chosen {
-		random := rand.New(rand.NewPCG(random.Uint64(), 0))
+		random := newRandom(random.Uint64())
 		sleepUpTo := func(milliseconds ...int) {
 			duration := time.Duration(random.IntN(pick(random.IntN, milliseconds...))) * time.Millisecond
 			c.sleep(min(duration, end-c.now()))

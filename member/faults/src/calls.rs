@@ -9,11 +9,13 @@
 //! | `burst KEY VALUE...` | the responses to appends that are in flight together, separated by tabs |
 //! | `new-client` | an id for `append-once` |
 //! | `dump` | the whole state |
-//! | `status` | the term, the leader's URL or `-`, and the voters' URLs |
+//! | `status` | the term, the leader's URL or `-`, the voters' URLs, `/`, and the replicas' URLs |
 //! | `ping` | nothing, from the state machine's thread by way of the raft thread |
-//! | `remove URL`, `stop`, `inject FAULT SIDE DELAY_MS`, `heal` | nothing |
+//! | `remove URL`, `transfer URL`, `backup FILE`, `stop`, `inject FAULT SIDE DELAY_MS`, `heal` | nothing |
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -40,6 +42,8 @@ impl Service {
             "status" => return format!("ok {}", self.status()),
             "ping" => return response(self.member.read_stale(|_| "").wait()),
             "remove" => return response(self.member.remove(arguments).wait().map(|()| "")),
+            "transfer" => return response(self.member.transfer_leadership(arguments).wait().map(|()| "")),
+            "backup" => return response(self.back_up(arguments).map(|()| "")),
             "stop" => drop(self.member.stop()),
             "inject" => self.inject(arguments),
             "heal" => self.member.transport().mend_all(),
@@ -83,7 +87,15 @@ impl Service {
 
     fn status(&self) -> String {
         let status = self.member.status();
-        format!("{} {} {}", status.term, status.leader.as_deref().unwrap_or("-"), status.voters.join(" "))
+        let leader = status.leader.as_deref().unwrap_or("-");
+        format!("{} {leader} {} / {}", status.term, status.voters.join(" "), status.replicas.join(" "))
+    }
+
+    fn back_up(&self, path: &str) -> Result<(), Error> {
+        let mut backup = self.member.backup().wait()?;
+        let size = io::copy(&mut backup, &mut File::create(path).expect("a file")).expect("a whole backup");
+        assert_eq!(size, backup.size());
+        Ok(())
     }
 
     fn inject(&self, arguments: &str) {

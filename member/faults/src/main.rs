@@ -1,18 +1,23 @@
 //! A server with registers and lists on raftring-member, which the judge starts and injects faults into.
 //!
-//! `raftring-faults-server DIRECTORY URL CLIENT_ADDRESS MEMBER_URL...`
+//! `raftring-faults-server VOLUME URL CLIENT_ADDRESS MEMBER_URL...` logs to the standard output, and prints `READY` when it accepts
+//! clients. On the volume, `data` is the member's directory, and `database` and `bulk` are files of the state.
 //!
-//! It logs to the standard output, and prints `READY` when it accepts clients.
+//! `raftring-faults-server restore BACKUP VOLUME URL` starts a cluster of one from a backup, and prints its state.
 
 mod calls;
+mod database;
 mod log;
 mod settings;
 mod state;
 
-use std::io::{BufRead, BufReader, Write};
+use std::fs::File;
+use std::io::{BufRead, BufReader, ErrorKind, Write};
 use std::net::{TcpListener, TcpStream};
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 use std::{env, thread};
 
 use raftring_member::raftring::{Level, LogObserver};
@@ -22,33 +27,49 @@ use crate::calls::Service;
 use crate::settings::Settings;
 use crate::state::State;
 
-/// The exit statuses that the judge expects after a removal, and after a failed fsync (`EIO`).
+const CLUSTER: &str = "faults";
+
+/// The exit statuses that the judge expects after a removal, a failed fsync (`EIO`) and a full disk (`ENOSPC`).
 const REMOVED: u8 = 3;
 const DISK_FAILED: u8 = 4;
+const DISK_FULL: u8 = 5;
 
 fn main() -> ExitCode {
-    let Err(failure) = run() else { return ExitCode::SUCCESS };
+    let arguments: Vec<_> = env::args().skip(1).collect();
+    let result = match &arguments[..] {
+        [command, backup, volume, url] if command == "restore" => restore(backup, volume.as_ref(), url),
+        [volume, url, client_address, members @ ..] => run(volume.as_ref(), url, client_address, members),
+        _ => panic!("give VOLUME URL CLIENT_ADDRESS MEMBER_URL..., or restore BACKUP VOLUME URL"),
+    };
+    let Err(failure) = result else { return ExitCode::SUCCESS };
     println!("FAILURE {failure}");
     match failure {
         Failure::Removed => REMOVED.into(),
         Failure::Disk(error) if error.to_string().contains("(os error 5)") => DISK_FAILED.into(),
+        Failure::Disk(error) if error.kind() == ErrorKind::StorageFull => DISK_FULL.into(),
         _ => ExitCode::FAILURE,
     }
 }
 
-fn run() -> Result<(), Failure> {
-    let arguments: Vec<_> = env::args().skip(1).collect();
-    let [directory, url, client_address, members @ ..] = &arguments[..] else {
-        panic!("give DIRECTORY URL CLIENT_ADDRESS MEMBER_URL...");
-    };
+fn restore(backup: &str, volume: &Path, url: &str) -> Result<(), Failure> {
+    let (directory, config) = (volume.join("data"), Config::new(CLUSTER, url, [url]));
+    raftring_member::restore(&directory, &config, File::open(backup)?)?;
+    let settings = Settings { restore_delay: Duration::ZERO, ..Settings::from_environment() };
+    let member = Member::open(directory, config, State::open(volume, settings))?;
+    println!("{}", member.read_stale(State::dump).wait().expect("the member runs"));
+    Ok(())
+}
+
+fn run(volume: &Path, url: &str, client_address: &str, members: &[String]) -> Result<(), Failure> {
     let settings = Settings::from_environment();
-    let mut config = Config::new("faults", url, members);
+    let mut config = Config::new(CLUSTER, url, members);
+    config.votes = !settings.replica;
     config.log_bytes = settings.log_bytes.unwrap_or(config.log_bytes);
     config.timeout = settings.timeout.unwrap_or(config.timeout);
     config.logger = log::logger();
     config.observer = Arc::new(LogObserver::spawn(Level::Info, |line| println!("{line}")).expect("a thread"));
 
-    let member = Member::open(directory, config, State::new(settings))?;
+    let member = Member::open(volume.join("data"), config, State::open(volume, settings))?;
     let ended = member.ended();
     let listener = TcpListener::bind(client_address).expect("a free address for clients");
     let service = Arc::new(Service::new(member, settings));

@@ -9,6 +9,9 @@ pub(crate) struct Settings {
     pub(crate) timeout: Option<Duration>,
     /// Snapshots are taken from a copy of the state, on another thread.
     pub(crate) copy: bool,
+    /// The state has its own storage, and a frozen view where another state has a copy.
+    pub(crate) database: bool,
+    pub(crate) replica: bool,
     /// Makes each snapshot larger by so many bytes.
     pub(crate) snapshot_padding: usize,
     /// Makes each restore slower by this time.
@@ -24,6 +27,8 @@ impl Settings {
             log_bytes: number("LOG_BYTES"),
             timeout: number("TIMEOUT_MS").map(Duration::from_millis),
             copy: number("COPY") == Some(1),
+            database: number("DATABASE") == Some(1),
+            replica: number("REPLICA") == Some(1),
             snapshot_padding: number("SNAPSHOT_PADDING").unwrap_or(0) as usize,
             restore_delay: Duration::from_millis(number("RESTORE_DELAY_MS").unwrap_or(0)),
             stale_reads: number("STALE_READS") == Some(1),

@@ -1,12 +1,15 @@
 //! The state machine: lists of numbers by key. A register is a list of one number.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::io::{self, BufRead, Write};
+use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::UNIX_EPOCH;
 
-use raftring_member::{Entry, StateMachine};
+use raftring_member::{Entry, FrozenView, StateMachine};
 
+use crate::database::Database;
 use crate::settings::Settings;
 
 /// This key has the index and the time of the last write, and a digest of all writes with their indexes and times.
@@ -15,15 +18,23 @@ const SUMMARY: u64 = 0;
 /// The multiplier of the hash function FNV.
 const DIGEST_PRIME: u64 = 0x100_0000_01b3;
 
+type Lists = BTreeMap<u64, Vec<u64>>;
+
 #[derive(Clone)]
 pub(crate) struct State {
-    lists: BTreeMap<u64, Vec<u64>>,
+    lists: Lists,
+    database: Option<Database>,
+    /// This file, if it exists, is padding in each snapshot. The judge grows it to make snapshots too large for the volume.
+    bulk: PathBuf,
     settings: Settings,
 }
 
 impl State {
-    pub(crate) fn new(settings: Settings) -> Self {
-        Self { lists: BTreeMap::from([(SUMMARY, vec![0; 3])]), settings }
+    pub(crate) fn open(volume: &Path, settings: Settings) -> Self {
+        let (database, stored) = settings.database.then(|| Database::open(volume)).unzip();
+        let lists =
+            stored.flatten().map_or_else(|| Lists::from([(SUMMARY, vec![0; 3])]), |dump| parse(&dump));
+        Self { lists, database, bulk: volume.join("bulk"), settings }
     }
 
     /// The last value of a list, or 0, and its length.
@@ -32,32 +43,12 @@ impl State {
         format!("{} {}", list.last().unwrap_or(&0), list.len())
     }
 
-    /// The key, the length and the values of each list, in one line.
     pub(crate) fn dump(&self) -> String {
-        let mut numbers = Vec::new();
-        for (key, list) in &self.lists {
-            numbers.extend([*key, list.len() as u64]);
-            numbers.extend(list);
-        }
-        numbers.iter().map(u64::to_string).collect::<Vec<_>>().join(" ")
+        dump(&self.lists)
     }
-
-    fn summarize(&mut self, write: Entry<'_>, arguments: &[u64]) {
-        let time = write.time.duration_since(UNIX_EPOCH).expect("a time after 1970").as_micros() as u64;
-        let summary = self.lists.entry(SUMMARY).or_default();
-        assert!(write.index > summary[0] && time >= summary[1], "the index or the time of writes goes back");
-        let mix = |digest: u64, number: &u64| (digest ^ number).wrapping_mul(DIGEST_PRIME);
-        let digest = arguments.iter().chain([&write.index, &time]).fold(summary[2], mix);
-        *summary = vec![write.index, time, digest];
-    }
-}
-
-impl StateMachine for State {
-    /// The new length of a list, or the former value of a register.
-    type Answer = u64;
 
     /// A write is a line of text. Padding may follow it.
-    fn apply(&mut self, write: Entry<'_>) -> u64 {
+    fn change(&mut self, write: Entry<'_>) -> u64 {
         let line = write.data.lines().next().and_then(Result::ok).expect("a line");
         let (name, arguments) = line.split_once(' ').expect("arguments");
         let arguments = numbers(arguments);
@@ -77,8 +68,33 @@ impl StateMachine for State {
         former
     }
 
+    fn summarize(&mut self, write: Entry<'_>, arguments: &[u64]) {
+        let time = write.time.duration_since(UNIX_EPOCH).expect("a time after 1970").as_micros() as u64;
+        let summary = self.lists.entry(SUMMARY).or_default();
+        assert!(write.index > summary[0] && time >= summary[1], "the index or the time of writes goes back");
+        let mix = |digest: u64, number: &u64| (digest ^ number).wrapping_mul(DIGEST_PRIME);
+        let digest = arguments.iter().chain([&write.index, &time]).fold(summary[2], mix);
+        *summary = vec![write.index, time, digest];
+    }
+}
+
+impl StateMachine for State {
+    /// The new length of a list, or the former value of a register.
+    type Answer = u64;
+
+    fn apply(&mut self, write: Entry<'_>) -> u64 {
+        let answer = self.change(write);
+        if let Some(database) = &mut self.database {
+            database.note_write(|| dump(&self.lists));
+        }
+        answer
+    }
+
     fn save(&self, to: &mut dyn Write) -> io::Result<()> {
         writeln!(to, "{}", self.dump())?;
+        if let Ok(mut bulk) = File::open(&self.bulk) {
+            io::copy(&mut bulk, to)?;
+        }
         to.write_all(&vec![0; self.settings.snapshot_padding])
     }
 
@@ -87,17 +103,44 @@ impl StateMachine for State {
         let mut dump = String::new();
         from.read_line(&mut dump)?;
         io::copy(from, &mut io::sink())?;
-        let mut numbers = numbers(&dump).into_iter();
-        self.lists.clear();
-        while let (Some(key), Some(length)) = (numbers.next(), numbers.next()) {
-            self.lists.insert(key, numbers.by_ref().take(length as usize).collect());
-        }
+        self.lists = parse(&dump);
         Ok(self)
     }
 
     fn copy(&self) -> Option<Self> {
-        self.settings.copy.then(|| self.clone())
+        (self.settings.copy && self.database.is_none()).then(|| self.clone())
     }
+
+    fn frozen_view(&self) -> Option<FrozenView> {
+        let view = (self.settings.copy && self.database.is_some()).then(|| self.clone())?;
+        Some(Box::new(move |to| view.save(to)))
+    }
+
+    fn sync_applied(&mut self) -> io::Result<bool> {
+        self.database.as_ref().map_or(Ok(false), |database| database.sync(&self.dump()).map(|()| true))
+    }
+
+    fn applied(&self) -> u64 {
+        if self.database.is_some() { self.lists[&SUMMARY][0] } else { 0 }
+    }
+}
+
+/// The key, the length and the values of each list, in one line.
+fn dump(lists: &Lists) -> String {
+    let mut numbers = Vec::new();
+    for (key, list) in lists {
+        numbers.extend([*key, list.len() as u64]);
+        numbers.extend(list);
+    }
+    numbers.iter().map(u64::to_string).collect::<Vec<_>>().join(" ")
+}
+
+fn parse(dump: &str) -> Lists {
+    let (mut lists, mut numbers) = (Lists::new(), numbers(dump).into_iter());
+    while let (Some(key), Some(length)) = (numbers.next(), numbers.next()) {
+        lists.insert(key, numbers.by_ref().take(length as usize).collect());
+    }
+    lists
 }
 
 pub(crate) fn numbers(text: &str) -> Vec<u64> {

@@ -1,0 +1,99 @@
+// Each member's volume, and the faults that fill it.
+
+package main
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+)
+
+const (
+	volumeBytes = 48 << 20
+	// What a crowded volume has free: enough for the log, and too little for a snapshot.
+	roomBytes = 4 << 20
+	// The clients of a run write much less than roomBytes in this time.
+	roomInterval = 100 * time.Millisecond
+)
+
+// The files on a volume: see ../src/main.rs.
+func (m *member) volume() string   { return dataDirectory + "/" + m.String() }
+func (m *member) bulkFile() string { return m.volume() + "/bulk" }
+
+func (m *member) mountVolume() {
+	must(os.Mkdir(m.volume(), 0o700))
+	must(syscall.Mount("volume", m.volume(), "tmpfs", 0, "size="+strconv.Itoa(volumeBytes)))
+	must(os.WriteFile(m.bulkFile(), nil, 0o600))
+}
+
+// deleteData leaves the faults of the volume as they are.
+func (m *member) deleteData() {
+	must(os.RemoveAll(m.volume() + "/data"))
+	must(os.RemoveAll(m.volume() + "/database"))
+}
+
+// crowd lets the state take all of the volume but roomBytes, so that its snapshots do not fit. The state shrinks as the log
+// grows, so the member must not stop.
+func (m *member) crowd() heal {
+	size, isCrowded := max(volumeBytes-roomBytes-m.keptBytes(), 0), true
+	allocate(m.bulkFile(), size)
+	m.cluster.spawn(func() {
+		for ; isCrowded; m.cluster.sleep(roomInterval) {
+			size = min(size, max(volumeBytes-roomBytes-m.keptBytes(), 0))
+			must(os.Truncate(m.bulkFile(), size))
+		}
+	})
+	return func() {
+		isCrowded = false
+		must(os.Truncate(m.bulkFile(), 0))
+	}
+}
+
+// keptBytes is the size of the member's files, apart from those that it is still writing.
+func (m *member) keptBytes() (bytes int64) {
+	must(filepath.Walk(m.volume(), func(path string, info fs.FileInfo, err error) error {
+		// The member deletes files meanwhile.
+		if err == nil && !info.IsDir() && path != m.bulkFile() && !strings.HasSuffix(path, ".part") {
+			bytes += info.Size()
+		}
+		return nil
+	}))
+	return bytes
+}
+
+// fill takes all space that is free now, and soon after that all that becomes free. The member may stop.
+func (m *member) fill() heal {
+	path, size := m.volume()+"/filler", int64(0)
+	m.isFull, m.wasFull = true, true
+	isFilling := true
+	m.cluster.spawn(func() {
+		for ; isFilling; m.cluster.sleep(roomInterval) {
+			var volume syscall.Statfs_t
+			must(syscall.Statfs(m.volume(), &volume))
+			if more := size + int64(volume.Bavail)*volume.Bsize; more > size && allocate(path, more) {
+				size = more
+			}
+		}
+	})
+	return func() {
+		isFilling, m.isFull = false, false
+		must(os.RemoveAll(path))
+	}
+}
+
+// allocate extends a file, and reports whether there was room. The member may just have taken it.
+func allocate(path string, size int64) bool {
+	file, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY, 0o600)
+	must(err)
+	defer file.Close()
+	for {
+		// The signals of Go's scheduler interrupt it.
+		if err := syscall.Fallocate(int(file.Fd()), 0, 0, size); err != syscall.EINTR {
+			return err == nil
+		}
+	}
+}
