@@ -15,16 +15,11 @@ use std::task::{Context, Poll, ready};
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, Stream, StreamExt, stream};
-use openraft::alias::{LogIdOf, SnapshotOf, VoteOf};
-use openraft::base::{BoxFuture, BoxStream};
+use openraft::alias::LogIdOf;
+use openraft::base::BoxStream;
 use openraft::entry::RaftEntry;
-use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
-use openraft::network::{RPCOption, RaftNetworkV2};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, VoteRequest,
-    VoteResponse,
-};
-use openraft::{BasicNode, OptionalSend, Raft, RaftNetworkFactory};
+use openraft::raft::{AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::{BasicNode, Raft, RaftNetworkFactory};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::TcpStream;
@@ -32,6 +27,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::oneshot;
 
 use crate::memory::{Counter, Types};
+use crate::network::{Append, Appended, Called, Calls, Client, unreachable};
 
 const HEAD: usize = 13;
 const APPEND: u8 = 1;
@@ -56,7 +52,7 @@ pub(crate) fn connect_all() -> io::Result<[Vec<(u64, std::net::TcpStream)>; 3]> 
 #[derive(Clone)]
 pub(crate) struct Network(BTreeMap<u64, Arc<Sender>>);
 
-struct Sender {
+pub(crate) struct Sender {
     stream: OwnedWriteHalf,
     unsent: Mutex<Unsent>,
     waiting: Mutex<Waiting>,
@@ -215,24 +211,15 @@ impl Connection {
 }
 
 impl RaftNetworkFactory<Types> for Network {
-    type Network = Client;
+    type Network = Client<Arc<Sender>>;
 
-    async fn new_client(&mut self, target: u64, _: &BasicNode) -> Client {
+    async fn new_client(&mut self, target: u64, _: &BasicNode) -> Self::Network {
         Client(Arc::clone(&self.0[&target]))
     }
 }
 
-pub(crate) struct Client(Arc<Sender>);
-
-fn unreachable(error: &dyn std::fmt::Display) -> RPCError<Types> {
-    Unreachable::from_string(error.to_string()).into()
-}
-
-fn decode<T: DeserializeOwned>(
-    response: Result<Vec<u8>, oneshot::error::RecvError>,
-) -> Result<T, RPCError<Types>> {
-    let body = response.map_err(|error| unreachable(&error))?;
-    postcard::from_bytes(&body).map_err(|error| unreachable(&error))
+fn decode<T: DeserializeOwned>(response: Result<Vec<u8>, oneshot::error::RecvError>) -> Called<T> {
+    postcard::from_bytes(&response.map_err(unreachable)?).map_err(unreachable)
 }
 
 struct Pipeline<'s, S> {
@@ -248,9 +235,7 @@ struct Sent {
     last: Option<LogIdOf<Types>>,
 }
 
-type Appended = Result<StreamAppendResult<Types>, RPCError<Types>>;
-
-impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<'_, S> {
+impl<S: Stream<Item = Append> + Unpin> Pipeline<'_, S> {
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Appended>> {
         while self.sent.len() < PIPELINE_MAX
             && let Some(input) = &mut self.input
@@ -286,47 +271,17 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin> Pipeline<'_, S> {
     }
 }
 
-impl RaftNetworkV2<Types> for Client {
-    type SnapshotData = std::io::Cursor<Vec<u8>>;
-
-    async fn append_entries(
-        &mut self,
-        rpc: AppendEntriesRequest<Types>,
-        option: RPCOption,
-    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        let mut results = self.stream_append(stream::iter([rpc]), option).await?;
-        results.next().await.ok_or_else(|| unreachable(&"no response"))?.map(Into::into)
-    }
-
-    fn stream_append<'s, S>(
-        &'s mut self,
-        input: S,
-        _: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Appended>, RPCError<Types>>>
-    where
-        S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
-    {
+impl Calls for Arc<Sender> {
+    async fn append(
+        &self,
+        input: impl Stream<Item = Append> + Send + Unpin + 'static,
+    ) -> Called<BoxStream<'_, Appended>> {
         let mut pipeline =
-            Pipeline { sender: &self.0, input: Some(input), has_yielded: false, sent: VecDeque::new() };
-        let results = stream::poll_fn(move |cx| pipeline.poll_next(cx));
-        Box::pin(async move { Ok(Box::pin(results) as BoxStream<'s, _>) })
+            Pipeline { sender: self, input: Some(input), has_yielded: false, sent: VecDeque::new() };
+        Ok(stream::poll_fn(move |cx| pipeline.poll_next(cx)).boxed())
     }
 
-    async fn vote(
-        &mut self,
-        rpc: VoteRequest<Types>,
-        _: RPCOption,
-    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        decode(self.0.request(VOTE, &rpc).await)
-    }
-
-    async fn full_snapshot(
-        &mut self,
-        _: VoteOf<Types>,
-        _: SnapshotOf<Types, Self::SnapshotData>,
-        _: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
-        _: RPCOption,
-    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        Err(unreachable(&"no member needs a snapshot here").into())
+    async fn vote(&self, request: VoteRequest<Types>) -> Called<VoteResponse<Types>> {
+        decode(self.request(VOTE, &request).await)
     }
 }
