@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftring::raft_rs::Inbox;
+use raftring::raft_rs::{Inbox, Member};
 use raftring::raftpb::{self, MessageType};
 use raftring::{GroupId, MemberId, Origin, Raft, Via};
 
@@ -291,4 +291,57 @@ fn only_a_member_whose_round_waits_for_the_disk_is_held_up_by_a_sync_in_the_back
         [(2, MessageType::MsgHeartbeatResp)]
     );
     assert_eq!(turn(1, [None, None]), [(1, MessageType::MsgAppResp), (1, MessageType::MsgHeartbeatResp)]);
+}
+
+impl World {
+    /// Tells each group of one process that another process refuses connections.
+    fn report_refused(&self, at: usize, gone: usize) {
+        for (group, (_, inbox)) in &self.processes[at].replicas {
+            inbox.report_refused(MemberId(self.processes[gone].replicas[group].0));
+        }
+    }
+
+    /// The term of each group at a process, and the process of its leader.
+    fn leaders_at(&mut self, at: usize) -> Vec<(u64, u64)> {
+        let leader = |group| {
+            let raft = &self.processes[at].members.get_mut(group).expect("it runs").node().raft;
+            (raft.term, home(raft.leader_id))
+        };
+        (1..=self.options.groups).map(GroupId).map(leader).collect()
+    }
+}
+
+#[test]
+fn quiesced_groups_replace_a_leader_that_refuses_connections_before_the_election_timeout() {
+    let mut world = asleep(6);
+    let gone = world.leader_of(GroupId(1));
+    let (first, second) = ((gone + 1) % 3, (gone + 2) % 3);
+    let before = world.leaders_at(first);
+    world.crash(gone, true);
+    world.report_refused(first, gone);
+    (0..2).for_each(|_| world.step());
+    world.report_refused(second, gone);
+    (0..ELECTION - 6).for_each(|_| world.step());
+    for (before, after) in before.into_iter().zip(world.leaders_at(first)) {
+        let was_lost = before.1 == world.processes[gone].id;
+        assert!(
+            if was_lost { after.0 > before.0 && after.1 != 0 } else { after == before },
+            "{before:?}, {after:?}"
+        );
+    }
+    world.wait_for_writes(world.groups());
+}
+
+#[test]
+fn quiesced_groups_keep_their_leader_after_a_false_report() {
+    for follower in 1..3 {
+        let mut world = asleep(6);
+        let leader = world.leader_of(GroupId(1));
+        let at = (leader + follower) % 3;
+        let before = world.leaders_at(at);
+        world.report_refused(at, leader);
+        (0..3 * ELECTION).for_each(|_| world.step());
+        world.wait_for_sleep();
+        assert_eq!(world.leaders_at(at), before);
+    }
 }

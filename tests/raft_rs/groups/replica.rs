@@ -451,6 +451,10 @@ impl Member for Replica {
     }
 
     /// As `Proposals::expire`, which is to be called here.
+    fn peer_refused(&mut self, peer: u64) {
+        raftring::raft_rs::forget_leader(self.node(), peer);
+    }
+
     fn ticked(&mut self) {
         let now = self.host.now.get();
         self.writes.retain(|_, until| *until > now);
