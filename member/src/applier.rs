@@ -14,6 +14,7 @@ use crate::command::{Caller, Command, Kind};
 use crate::error::catching;
 use crate::pending::Reply;
 use crate::rules::Rule;
+use crate::saving::{self, Attempt, NotFrozen, Saving};
 use crate::store::Dir;
 use crate::store::record::{Checkpoint, Snapshot, StoredEntry};
 use crate::store::snapshot_file::{self, Head};
@@ -24,8 +25,7 @@ const BATCH_WRITES_MAX: usize = if cfg!(test) { 8 } else { 1_024 };
 const BATCH_BYTES_MAX: usize = 4 << 20;
 
 /// The cure for a snapshot that is newer than its index.
-pub(crate) const FREEZE_COPY: &str =
-    "let `StateMachine::copy` return a frozen view, such as a read transaction, or `None`";
+pub(crate) const FREEZE_COPY: &str = "let `StateMachine::copy` return a frozen view or `None`, and check that later writes do not change a `frozen_view`";
 
 /// Answers a read from the state, or with an error.
 pub(crate) type Read<S> = Box<dyn FnOnce(Result<&S, Error>) + Send>;
@@ -70,21 +70,37 @@ pub(crate) enum Work<S: StateMachine> {
     /// Follows the work of all entries up to this one, some of which have none.
     Advance(Position),
     Read(Read<S>),
-    /// Makes the state durable: by a sync if the state machine can, and otherwise in a snapshot file.
-    Checkpoint {
-        snapshot: Snapshot,
-        needs_file: bool,
-        may_copy: bool,
-    },
+    Checkpoint(CheckpointRequest),
     /// Replaces the state by a received snapshot.
     Restore(Checkpoint),
     /// The node waits until the work so far is done.
     Notify,
 }
 
+/// Makes the state durable: by a sync if the state machine can, and in a snapshot file as `file` says.
+pub(crate) struct CheckpointRequest {
+    pub(crate) snapshot: Snapshot,
+    pub(crate) file: WithFile,
+    pub(crate) may_copy: bool,
+    /// The bytes that the file must leave free.
+    pub(crate) reserve: u64,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum WithFile {
+    /// For a backup, or another member.
+    Always,
+    UnlessSynced,
+    Never,
+}
+
 /// Reports to the node that work has finished.
 pub(crate) enum Report {
     Checkpoint(Checkpoint),
+    /// The state machine cannot sync, and no file was wanted.
+    NotSynced,
+    /// The file was discarded. Has the cause.
+    SnapshotFailed(String),
     /// Writes have reached the copy while it was saved, so the snapshot was discarded.
     CopyIsNotFrozen,
     Restored,
@@ -104,7 +120,7 @@ pub(crate) struct Progress {
     write_index: AtomicU64,
     bytes: AtomicU64,
     time: AtomicU64,
-    saved: Arc<AtomicU64>,
+    pub(crate) saving: Arc<Saving>,
     unrestored: Arc<AtomicU64>,
 }
 
@@ -129,11 +145,6 @@ impl Progress {
         self.time.load(Relaxed)
     }
 
-    /// The bytes of the snapshot that another thread writes, or has written last.
-    pub(crate) fn saved_bytes(&self) -> u64 {
-        self.saved.load(Relaxed)
-    }
-
     /// The bytes of a snapshot that `StateMachine::restore` has still to read.
     pub(crate) fn unrestored_bytes(&self) -> u64 {
         self.unrestored.load(Relaxed)
@@ -149,26 +160,14 @@ impl Progress {
     }
 }
 
-/// The error of a copy that writes have reached.
-#[derive(Debug, thiserror::Error)]
-#[error("{FREEZE_COPY}")]
-struct NotFrozen;
-
 pub(crate) struct StateView {
     save: FrozenView,
-    checkpoint: Checkpoint,
-    saved: Arc<AtomicU64>,
+    attempt: Attempt,
 }
 
 impl StateView {
     pub(crate) fn save(self, dir: &impl Dir) -> Result<Report, Failure> {
-        match snapshot_file::write_counted(dir, &self.checkpoint.head, &self.saved, self.save) {
-            Ok(bytes) => Ok(Report::Checkpoint(Checkpoint { file_bytes: Some(bytes), ..self.checkpoint })),
-            Err(error) if error.get_ref().is_some_and(|error| error.is::<NotFrozen>()) => {
-                Ok(Report::CopyIsNotFrozen)
-            }
-            Err(error) => Err(error.into()),
-        }
+        self.attempt.run(dir, self.save)
     }
 }
 
@@ -265,7 +264,7 @@ impl<S: StateMachine> Applier<S> {
         for work in work {
             let joins_batch = match work {
                 Work::Apply(..) | Work::Advance(_) => true,
-                Work::Checkpoint { .. } => !Rule::WorkIsInOrder.holds(),
+                Work::Checkpoint(_) => !Rule::WorkIsInOrder.holds(),
                 _ => false,
             };
             if !joins_batch {
@@ -275,9 +274,7 @@ impl<S: StateMachine> Applier<S> {
                 Work::Apply(position, command, callers) => self.add(position, &command, callers)?,
                 Work::Advance(position) => self.reached = position,
                 Work::Read(read) => read(Ok(&self.state)),
-                Work::Checkpoint { snapshot, needs_file, may_copy } => {
-                    done(self.checkpoint(snapshot, needs_file, may_copy, dir)?);
-                }
+                Work::Checkpoint(request) => done(self.checkpoint(request, dir)?),
                 Work::Restore(checkpoint) => {
                     self = self.restore(dir, checkpoint)?;
                     done(Outcome::Report(Report::Restored));
@@ -309,6 +306,7 @@ impl<S: StateMachine> Applier<S> {
                 }
                 Ok(())
             }
+            Kind::Gap => Ok(()),
             Kind::Pack => (pack::unpack(&command.data).zip(last + 1 - command.count()..))
                 .try_for_each(|(write, index)| self.add_write(at, command, index, write, caller())),
             kind => {
@@ -408,13 +406,13 @@ impl<S: StateMachine> Applier<S> {
         Ok(())
     }
 
-    fn checkpoint(
-        &mut self,
-        snapshot: Snapshot,
-        needs_file: bool,
-        may_copy: bool,
-        dir: &impl Dir,
-    ) -> Result<Outcome, Failure> {
+    fn checkpoint(&mut self, request: CheckpointRequest, dir: &impl Dir) -> Result<Outcome, Failure> {
+        let CheckpointRequest { snapshot, file, may_copy, reserve } = request;
+        // Also before a snapshot, so that no start has to restore a database from it.
+        let is_synced = self.sync()?;
+        if file == WithFile::Never && !is_synced {
+            return Ok(Outcome::Report(Report::NotSynced));
+        }
         let clients = if Rule::ClientsAreInSnapshot.holds() { self.clients.to_list() } else { Vec::new() };
         let head = Head {
             index: snapshot.index,
@@ -424,18 +422,15 @@ impl<S: StateMachine> Applier<S> {
             shift: self.reached.shift,
         };
         let checkpoint = Checkpoint { snapshot, head, file_bytes: None };
-        if !needs_file && self.sync()? {
+        if file != WithFile::Always && is_synced {
             return Ok(Outcome::Report(Report::Checkpoint(checkpoint)));
         }
-        if let Some(save) = self.state.frozen_view().or_else(|| self.view_of_copy(may_copy)) {
-            return Ok(Outcome::View(StateView {
-                save,
-                checkpoint,
-                saved: Arc::clone(&self.progress.saved),
-            }));
-        }
-        let file_bytes = Some(snapshot_file::write(dir, &checkpoint.head, |to| self.state.save(to))?);
-        Ok(Outcome::Report(Report::Checkpoint(Checkpoint { file_bytes, ..checkpoint })))
+        let attempt = Attempt { checkpoint, reserve, saving: Arc::clone(&self.progress.saving) };
+        Ok(match catching(|| Ok(self.state.frozen_view().or_else(|| self.view_of_copy(may_copy)))) {
+            Ok(Some(save)) => Outcome::View(StateView { save, attempt }),
+            Ok(None) => Outcome::Report(attempt.run(dir, |to| self.state.save(to))?),
+            Err(failure) => Outcome::Report(saving::report_of(failure)?),
+        })
     }
 
     /// True if the state is durable, and the next start can tell that it is whole.

@@ -10,13 +10,20 @@ use std::path::Path;
 
 use prost::Message as _;
 
+use crate::applier::Position;
+use crate::gap::{self, PROTOCOL_OF_GAPS};
 use crate::membership::Membership;
 use crate::protocol::PROTOCOL;
-use crate::store::record::{Checkpoint, Identity, Snapshot};
+use crate::store::manifest::Manifest;
+use crate::store::record::{Checkpoint, HardState, Identity, Snapshot};
 use crate::store::snapshot_file::{self, Checksum, CopyError};
-use crate::store::{Dir, HEADER_BYTES, header, read_header};
-use crate::system::{Directory, random_id};
+use crate::store::writer::Writer;
+use crate::store::{Dir, File as _, HEADER_BYTES, header, read_header};
+use crate::system::{Directory, Origin};
 use crate::{Config, Failure, start};
+
+/// An empty file. While it exists and the directory has no member, no member starts there: it would bootstrap an empty cluster.
+pub(crate) const UNFINISHED: &str = "restoring";
 
 const MAGIC: &[u8; 8] = b"RAFTRBAK";
 const FORMAT: u32 = 1;
@@ -38,6 +45,15 @@ struct Label {
     protocol: u32,
     #[prost(uint64, tag = "5")]
     file_bytes: u64,
+}
+
+impl Label {
+    fn of_cluster(self, name: &str) -> Result<Self, Failure> {
+        if self.name == name {
+            return Ok(self);
+        }
+        Err(Failure::OtherCluster { own: name.to_owned(), other: self.name, place: "the backup".to_owned() })
+    }
 }
 
 /// The bytes of a backup, from [`Member::backup`](crate::Member::backup). Copy them anywhere, at any pace: the member does not
@@ -118,28 +134,40 @@ impl<R: Read> Read for Checked<R> {
     }
 }
 
+/// Reads a whole [`Backup`] as [`restore`] does, and stores nothing. Call it before you delete the data that the backup replaces.
+///
+/// # Errors
+/// [`Failure::OtherCluster`] unless it is a backup of the cluster `name`, and [`Failure::Backup`] unless it is whole.
+pub fn verify_backup(name: &str, mut backup: impl Read) -> Result<(), Failure> {
+    let label = read_label(&mut backup)?.of_cluster(name)?;
+    io::copy(&mut Checked::new(&mut backup, label.file_bytes), &mut io::sink())
+        .map_err(|error| unreadable(&error))?;
+    check_end(backup)
+}
+
 /// Prepares the data directory of one initial member of a new cluster from a [`Backup`], and returns the backup's index.
 ///
 /// `config` is that member's, with the name of the cluster that was backed up. Then start all initial members as usual, the
 /// others with empty directories: they receive the state from this one. The URLs and the number of members may be new. Stop
 /// the old cluster first if it has any of the same URLs.
 ///
-/// Indexes, terms, times and clients go on from the backup. The cluster gets a new id, so members of the old one are refused.
+/// Times and clients go on from the backup. Indexes and terms [jump](crate::INDEX_GAP_MIN) beyond all that an earlier cluster has given
+/// out, if this machine's clock is right. The cluster gets a new id, so members of the old one are refused.
 ///
 /// # Errors
 /// [`Failure::NotEmpty`] if the directory has a member, [`Failure::OtherCluster`] for the backup of another cluster, and
-/// [`Failure::Backup`] unless `backup` is a whole backup. The directory has no member then, and the call can be repeated.
+/// [`Failure::Backup`] unless `backup` is a whole backup. The call can be repeated. Until it has succeeded, a start in this directory
+/// fails with [`Failure::Unrestored`].
 pub fn restore(dir: impl AsRef<Path>, config: &Config, backup: impl Read) -> Result<u64, Failure> {
     let config = config.clone().checked_without_tls()?;
-    restore_in(&Directory::lock(dir.as_ref())?, &config, random_id(), random_id(), backup)
+    restore_in(&Directory::lock(dir.as_ref())?, &config, Origin::now(), backup)
 }
 
 pub(crate) fn restore_in(
     dir: &impl Dir,
     config: &Config,
-    cluster: u64,
-    id: u64,
-    mut backup: impl Read,
+    origin: Origin,
+    backup: impl Read,
 ) -> Result<u64, Failure> {
     if !config.votes {
         let advice = "a read replica cannot begin a cluster: restore the backup at a voter".to_owned();
@@ -148,31 +176,53 @@ pub(crate) fn restore_in(
     if start::find_log(dir, config)?.is_some() {
         return Err(Failure::NotEmpty);
     }
-    let Label { name, index, term, protocol, file_bytes } = read_label(&mut backup)?;
-    if name != config.name {
-        return Err(Failure::OtherCluster {
-            own: config.name.clone(),
-            other: name,
-            place: "the backup".to_owned(),
-        });
-    }
-    let identity = Identity { name, url: config.url.clone(), cluster, id };
-    // As at a bootstrap, the member counts as new until its log names the snapshot.
+    dir.create(UNFINISHED)?.sync()?;
+    dir.sync()?;
+    let identity = Identity {
+        name: config.name.clone(),
+        url: config.url.clone(),
+        cluster: origin.cluster,
+        id: origin.id,
+    };
+    let checkpoint = store_snapshot(dir, config, &identity, backup).inspect_err(|_| {
+        // It may have filled the disk.
+        let _ = snapshot_file::keep_only(dir, 0);
+    })?;
+    let last = Position::of(&checkpoint, 0);
+    let gap = gap::entry(last, last.term, checkpoint.head.time, origin.time)?;
+    let hard_state = HardState { term: gap.term, commit: gap.index, ..HardState::default() };
+    let manifest = Manifest::new(identity, checkpoint, hard_state);
+    Writer::create(dir, manifest, [Ok(vec![gap])], config.log_bytes)?.remove_old_files()?;
+    dir.remove(UNFINISHED)?;
+    Ok(last.write_index())
+}
+
+fn store_snapshot(
+    dir: &impl Dir,
+    config: &Config,
+    identity: &Identity,
+    mut backup: impl Read,
+) -> Result<Checkpoint, Failure> {
+    let Label { index, term, protocol, file_bytes, .. } =
+        read_label(&mut backup)?.of_cluster(&config.name)?;
+    // As at a bootstrap, no snapshot is ever without a log.
     snapshot_file::keep_only(dir, 0)?;
     start::create_log(dir, config, identity.clone(), Checkpoint::default())?;
     snapshot_file::copy(dir, index, Checked::new(&mut backup, file_bytes)).map_err(|error| match error {
         CopyError::Read(error) => unreadable(&error),
         CopyError::Write(error) => error.into(),
     })?;
-    if io::copy(&mut backup.take(1), &mut io::sink()).map_err(|error| unreadable(&error))? > 0 {
-        return Err(Failure::Backup("other bytes follow it".to_owned()));
+    check_end(backup)?;
+    let mut membership = Membership::bootstrap(identity.id, &config.url, &config.members);
+    membership.needs = protocol.max(PROTOCOL_OF_GAPS);
+    snapshot_file::checkpoint(dir, Snapshot { index, term, membership })
+}
+
+fn check_end(backup: impl Read) -> Result<(), Failure> {
+    match io::copy(&mut backup.take(1), &mut io::sink()).map_err(|error| unreadable(&error))? {
+        0 => Ok(()),
+        _ => Err(Failure::Backup("other bytes follow it".to_owned())),
     }
-    let mut membership = Membership::bootstrap(id, &config.url, &config.members);
-    membership.needs = protocol;
-    let checkpoint = snapshot_file::checkpoint(dir, Snapshot { index, term, membership })?;
-    let write_index = index + checkpoint.head.shift;
-    start::create_log(dir, config, identity, checkpoint)?;
-    Ok(write_index)
 }
 
 fn read_label(backup: &mut impl Read) -> Result<Label, Failure> {

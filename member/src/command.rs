@@ -1,12 +1,16 @@
 //! What the entries of the log contain, and how commands travel to the leader.
 
 use std::ops::Range;
+use std::sync::mpsc::Sender;
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message as _;
 
+use crate::gap::INDEX_MAX;
+use crate::node::Decided;
 use crate::pending::Reply;
 use crate::protocol::PROTOCOL;
+use crate::verdict::Verdict;
 use crate::{ClientId, Error, Failure, pack, url};
 
 /// The size of one write.
@@ -30,11 +34,14 @@ pub(crate) enum Kind {
     WriteOnce = 2,
     NewClient = 3,
     Allow = 4,
+    /// Its `number` is a [`Verdict`].
     Remove = 5,
     /// From here on the cluster uses the protocol in `number`, which all its members speak.
     Upgrade = 6,
     /// As many writes as `number` says: see [`pack`]. Needs protocol 2.
     Pack = 7,
+    /// Skips as many indexes as `number` says: see [`gap`](crate::gap). Other members get a later snapshot, and never this entry.
+    Gap = 8,
 }
 
 /// The data of an entry. A member stops at a kind that it does not know, so a new meaning needs a new kind.
@@ -85,7 +92,7 @@ impl Command {
 
     /// How many calls it has, and how many indexes it takes.
     pub(crate) fn count(&self) -> u64 {
-        if self.kind() == Kind::Pack { self.number } else { 1 }
+        if matches!(self.kind(), Kind::Pack | Kind::Gap) { self.number } else { 1 }
     }
 
     pub(crate) fn calls(&self) -> Range<u64> {
@@ -98,8 +105,19 @@ impl Command {
                 Kind::Invalid => false,
                 Kind::Upgrade => self.number <= PROTOCOL.into(),
                 Kind::Pack => pack::is_valid(self),
+                Kind::Gap => (1..INDEX_MAX).contains(&self.number),
                 _ => true,
             }
+    }
+
+    /// False for what only a leader or a restore writes.
+    fn may_be_forwarded(&self) -> bool {
+        match self.kind() {
+            Kind::Upgrade | Kind::Gap => false,
+            Kind::Allow => url::is_normal(self.url()),
+            Kind::Remove => url::is_normal(self.url()) && Verdict::of(self).is_some_and(Verdict::is_request),
+            _ => true,
+        }
     }
 }
 
@@ -108,6 +126,8 @@ pub(crate) enum Caller<A> {
     Write(Reply<A>),
     NewClient(Reply<ClientId>),
     Members(Reply<()>),
+    /// One request of a call that the node repeats.
+    Removal(Sender<Result<Decided, Error>>),
 }
 
 impl<A> Caller<A> {
@@ -116,6 +136,7 @@ impl<A> Caller<A> {
             Self::Write(reply) => reply.send(Err(error)),
             Self::NewClient(reply) => reply.send(Err(error)),
             Self::Members(reply) => reply.send(Err(error)),
+            Self::Removal(call) => _ = call.send(Err(error)),
         }
     }
 }
@@ -154,12 +175,7 @@ impl Batch {
         let mut commands = Vec::new();
         while body.has_remaining() && commands.len() < BATCH_COMMANDS_MAX {
             let command = Command::decode_length_delimited(&mut body).ok().filter(Command::is_valid)?;
-            // Only a leader proposes an upgrade.
-            if command.kind() == Kind::Upgrade || command.is_about_members() && !url::is_normal(command.url())
-            {
-                return None;
-            }
-            commands.push(command);
+            commands.push(Some(command).filter(Command::may_be_forwarded)?);
         }
         body.is_empty().then_some(Self { id, commands })
     }
@@ -195,6 +211,8 @@ mod tests {
             vec![Command::new(Kind::Remove, "no URL")],
             vec![Command::new(Kind::Upgrade, "http://a:1")],
             vec![Command::new(Kind::Pack, "")],
+            vec![Command { number: 1, ..Command::new(Kind::Gap, "") }],
+            vec![Command { number: Verdict::Cancelled as u64, ..Command::new(Kind::Remove, "http://a:1") }],
             vec![Command { kind: 99, ..Command::default() }],
         ] {
             assert!(Batch::decode(batch(commands).encode()).is_none());

@@ -153,6 +153,36 @@ pub(crate) fn read_announcement<'a>(form: &'a str, name: &str) -> Option<&'a str
     field(form, "recovered=").filter(|url| url::is_normal(url) && field(form, "name=") == Some(name))
 }
 
+/// What a leader posts to URLs at which its cluster has no member. Earlier releases ignore it.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Notice {
+    /// The member with this id was removed.
+    Removed(u64),
+    /// The sender, at this URL, leads a cluster that was recovered from the receiver's.
+    Superseded(String),
+}
+
+impl Notice {
+    pub(crate) fn to_form(&self, sender: &Identity) -> String {
+        match self {
+            Self::Removed(id) => format!("cluster={:x}&removed={id:x}", sender.cluster),
+            Self::Superseded(url) => {
+                format!("cluster={:x}&name={}&superseded={url}", sender.cluster, sender.name)
+            }
+        }
+    }
+
+    /// Returns the notice, if it concerns this member.
+    pub(crate) fn read(form: &str, own: &Identity) -> Option<Self> {
+        let number = |name| u64::from_str_radix(field(form, name)?, 16).ok();
+        if number("cluster=")? == own.cluster {
+            return number("removed=").filter(|id| *id == own.id).map(Self::Removed);
+        }
+        let url = field(form, "superseded=").filter(|url| url::is_normal(url))?;
+        (field(form, "name=") == Some(&own.name)).then(|| Self::Superseded(url.to_owned()))
+    }
+}
+
 fn field<'a>(form: &'a str, name: &str) -> Option<&'a str> {
     form.split('&').find_map(|field| field.strip_prefix(name))
 }
@@ -198,7 +228,7 @@ pub(crate) fn decide(config: &Config, answers: &[(String, Result<Hello, String>)
         ));
     }
     let obstacle = answers.iter().find_map(|(asked, answer)| match answer {
-        Err(error) if Rule::AllAreNew.holds() => Some(format!("{asked} does not answer ({error}): start it")),
+        Err(error) if Rule::AllAreNew.holds() => Some(format!("{asked} does not answer ({error})")),
         Ok(hello) if hello.url == config.url => Some(format!(
             "{asked} leads to this member itself: list each initial member by its own URL, once"
         )),
@@ -268,6 +298,22 @@ mod tests {
         for form in ["", "join=2f&id=a&url=http://a:1", "join=1f&id=&url=", "join=1f&id=a"] {
             assert_eq!(read_join_form(form, 0x1f), None);
         }
+    }
+
+    #[test]
+    fn a_notice_concerns_one_member_or_a_former_cluster_of_the_same_name() {
+        let member =
+            |name: &str, cluster, id| Identity { name: name.into(), url: URLS[0].into(), cluster, id };
+        let (sender, superseded) = (member("shop", 0xc1, 1), Notice::Superseded(URLS[0].into()));
+        let forms = [Notice::Removed(0x1e).to_form(&sender), superseded.to_form(&sender)];
+        assert_eq!(forms, ["cluster=c1&removed=1e", "cluster=c1&name=shop&superseded=http://a:1"]);
+        let read = |own: Identity| forms.each_ref().map(|form| Notice::read(form, &own));
+        assert_eq!(read(member("shop", 0xc1, 0x1e)), [Some(Notice::Removed(0x1e)), None]);
+        assert_eq!(read(member("shop", 0xc2, 0x1e)), [None, Some(superseded)]);
+        assert_eq!(
+            [read(member("shop", 0xc1, 2)), read(member("bank", 0xc2, 2))],
+            [[None, None], [None, None]]
+        );
     }
 
     #[test]

@@ -5,7 +5,8 @@ use std::time::SystemTime;
 
 /// The state that is replicated. It has a dedicated thread, so its methods may take long.
 ///
-/// A panic in a method stops the member with [`Failure::Panicked`](crate::Failure::Panicked).
+/// A panic in a method stops the member with [`Failure::Panicked`](crate::Failure::Panicked). One while a snapshot is taken only fails
+/// that snapshot.
 pub trait StateMachine: Sized + Send + 'static {
     /// What a write returns. It is never serialized, because the member that was asked applies the write, too.
     type Answer: Send + 'static;
@@ -25,7 +26,8 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Writes the whole state. The member adds a checksum, and makes the file durable.
     ///
     /// # Errors
-    /// Any error stops the member with [`Failure::Disk`](crate::Failure::Disk).
+    /// After an error the member discards the file, warns, and tries again later. Pass the errors of `to` on at once: they also
+    /// cancel the snapshot when the member stops.
     fn save(&self, to: &mut dyn Write) -> io::Result<()>;
 
     /// Returns the state that [`save`](Self::save) has written, at this member or another one. Keep nothing of `self` but
@@ -64,8 +66,8 @@ pub trait StateMachine: Sized + Send + 'static {
     /// For a state with its own storage: makes all applied writes durable, and returns `true`. The member then truncates
     /// its log without a snapshot, and takes one only for another member that needs it. It needs [`applied`](Self::applied).
     ///
-    /// It is called after each [`log_bytes`](crate::Config::log_bytes) of writes. From then on the storage is the only copy of
-    /// those writes at this member.
+    /// It is called after each [`log_bytes`](crate::Config::log_bytes) of writes, except while a snapshot is written or sent. From
+    /// then on the storage is the only copy of those writes at this member.
     ///
     /// # Errors
     /// Any error stops the member with [`Failure::Disk`](crate::Failure::Disk).
@@ -92,7 +94,7 @@ pub type FrozenView = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
 pub struct Entry<'a> {
     /// What was passed to [`Member::write`](crate::Member::write).
     pub data: &'a [u8],
-    /// Its position in the log. Indexes increase, with gaps. Writes that share an entry of raft count as if each had its own.
+    /// Its position in the log. Indexes increase, with gaps, and stay below 2^53. Writes that share an entry of raft count as if each had its own.
     pub index: u64,
     /// The clock of the leader that took the write, in whole microseconds. It is never before that of an earlier write.
     pub time: SystemTime,

@@ -9,7 +9,7 @@ use raftring::Transport;
 
 use crate::applier::Read;
 use crate::command::{Caller, Command, Kind};
-use crate::node::{Input, Reader, Wait};
+use crate::node::{Input, Order, Reader, Wait};
 use crate::pending::Reply;
 use crate::system::{Running, Startup};
 use crate::{
@@ -87,7 +87,7 @@ impl<S: StateMachine> Member<S> {
     /// # }
     /// ```
     pub fn leading(&self) -> Pending<u64> {
-        self.0.wait_for(Wait::Leading)
+        self.0.needs_state_machine(self.0.wait_for(Wait::Leading))
     }
 
     /// Waits, without a timeout, until this member does not lead in `term`. It fails when the member stops, which ends its leadership, too.
@@ -105,17 +105,16 @@ impl<S: StateMachine> Member<S> {
 
     /// Makes the voter at this URL the leader. Writes wait meanwhile, usually for a few round trips.
     ///
-    /// While that voter is silent or lags, or the leader is of release 0.2, the transfer is put off, and the call returns [`Error::Unknown`].
+    /// The transfer begins only when that voter responds, keeps up and is not stopping. If that is not so within [`Config::timeout`],
+    /// the call is refused with [`Refusal::CannotLead`].
     pub fn transfer_leadership(&self, url: &str) -> Pending<()> {
-        match url::normalize(url) {
-            Ok(url) => self.0.call(0, Error::Unknown, |reply| Input::Transfer(url, reply)),
-            Err(cause) => refused(Refusal::Url(cause)),
-        }
+        self.call_about(url::normalize(url), Input::Transfer)
     }
 
     /// Takes a snapshot with all writes that any member has answered before this call, and returns it as a backup for
     /// [`restore`](crate::restore). Like a read, it needs a majority. Like any snapshot, it holds up this member's calls unless the state
-    /// machine has a [`copy`](StateMachine::copy) or a [`frozen_view`](StateMachine::frozen_view).
+    /// machine has a [`copy`](StateMachine::copy) or a [`frozen_view`](StateMachine::frozen_view). If the snapshot fails, for example for
+    /// lack of room, the call is refused with [`Refusal::Snapshot`], and the member serves on.
     ///
     /// ```no_run
     /// # fn job(member: raftring_member::Member<impl raftring_member::StateMachine>) -> Result<(), Box<dyn std::error::Error>> {
@@ -130,16 +129,27 @@ impl<S: StateMachine> Member<S> {
 
     /// Lets one member with an empty data directory join at this URL, in a cluster with [`Config::require_allow`].
     pub fn allow(&self, url: &str) -> Pending<()> {
-        self.order(Kind::Allow, url)
+        self.call_about(url::normalize_new(url), |url, reply| {
+            Input::Command(Command::new(Kind::Allow, url), None, Caller::Members(reply))
+        })
     }
 
     /// Removes the member at this URL, which need not run, and takes [`Member::allow`] back. That member stops with
     /// [`Failure::Removed`].
     ///
-    /// While the members that answer would be no majority without it, the removal is put off, and the call returns
-    /// [`Error::Unknown`].
+    /// The voters that remain, and that run and keep up, must be a majority. If they are not within [`Config::timeout`], the call is
+    /// refused with [`Refusal::NoMajorityWithout`], and has no later effect. A leader of release 0.3.0 or earlier leaves such a removal
+    /// [pending](Status::leaving) instead, and the call returns [`Error::Unknown`].
     pub fn remove(&self, url: &str) -> Pending<()> {
-        self.order(Kind::Remove, url)
+        self.call_about(url::normalize(url), |url, reply| Input::Removal(Order::Remove, url, reply))
+    }
+
+    /// Takes back the [pending](Status::leaving) removal of the member at this URL, if there is one.
+    ///
+    /// It is refused with [`Refusal::Outdated`] while a voter of release 0.3.0 or earlier runs, which would not forget the removal.
+    /// Upgrade one that is down before it returns.
+    pub fn cancel_removal(&self, url: &str) -> Pending<()> {
+        self.call_about(url::normalize(url), |url, reply| Input::Removal(Order::Cancel, url, reply))
     }
 
     /// The members, their leader and their health. It never waits.
@@ -152,8 +162,16 @@ impl<S: StateMachine> Member<S> {
         self.0.transport()
     }
 
-    /// Refuses new calls, finishes the others within [`Config::timeout`], transfers the leadership, and stops this member. Returns
-    /// [`Member::ended`].
+    /// Tells the cluster that this member will stop soon. Call it before you drain clients.
+    ///
+    /// The member serves on. But until it is restarted it does not count for [`Status::can_lose_voter`] or a removal, and gets no
+    /// leadership transfer.
+    pub fn announce_stop(&self) {
+        self.0.announce_stop();
+    }
+
+    /// Refuses new calls, finishes the others within [`Config::timeout`], transfers the leadership, cancels a snapshot, and stops this
+    /// member. Returns [`Member::ended`].
     pub fn stop(&self) -> Pending<(), Failure> {
         self.0.stop();
         self.ended()
@@ -162,19 +180,24 @@ impl<S: StateMachine> Member<S> {
     /// Completes when the member has stopped and released its directory and its port: with `Ok` after [`Member::stop`], and
     /// otherwise with the cause, such as a full disk or its removal.
     pub fn ended(&self) -> Pending<(), Failure> {
-        self.0.ended()
+        self.0.needs_state_machine(self.0.ended())
     }
 
-    fn order(&self, kind: Kind, url: &str) -> Pending<()> {
-        match if kind == Kind::Allow { url::normalize_new(url) } else { url::normalize(url) } {
-            Ok(url) => self.propose(Command::new(kind, url), None, Caller::Members),
+    /// Begins a call about the member at a URL.
+    fn call_about(
+        &self,
+        url: Result<String, String>,
+        input: impl FnOnce(String, Reply<()>) -> Input<S>,
+    ) -> Pending<()> {
+        match url {
+            Ok(url) => self.0.call(url.len(), Error::Unknown, |reply| input(url, reply)),
             Err(cause) => refused(Refusal::Url(cause)),
         }
     }
 
     /// Begins a call that changes nothing.
     fn ask<T>(&self, input: impl FnOnce(Reply<T>) -> Input<S>) -> Pending<T> {
-        self.0.call(0, Refusal::Ended.into(), input)
+        self.0.needs_state_machine(self.0.call(0, Refusal::Ended.into(), input))
     }
 
     fn propose<T>(
@@ -185,7 +208,10 @@ impl<S: StateMachine> Member<S> {
     ) -> Pending<T> {
         match command.data.len() {
             bytes if bytes > WRITE_BYTES_MAX => refused(Refusal::TooLarge),
-            bytes => self.0.call(bytes, Error::Unknown, |reply| Input::Command(command, term, caller(reply))),
+            bytes => {
+                let input = |reply| Input::Command(command, term, caller(reply));
+                self.0.needs_state_machine(self.0.call(bytes, Error::Unknown, input))
+            }
         }
     }
 }

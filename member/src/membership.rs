@@ -10,6 +10,7 @@ use crate::command::{Command, Kind};
 use crate::protocol::FIRST_PROTOCOL;
 use crate::rules::Rule;
 use crate::store::record::StoredEntry;
+use crate::verdict::Verdict;
 use crate::{Failure, Refusal, url};
 
 /// Members of one cluster.
@@ -21,7 +22,10 @@ pub(crate) const REPLICA: &str = " replica";
 /// Removed members that are remembered, so that they learn of their removal.
 const REMOVED_MAX: usize = 1_024;
 
-/// A membership at all its limits has less than 48 KiB.
+/// Removed members that the leader also notifies at their URLs.
+const DEPARTED_MAX: usize = 16;
+
+/// A membership at all its limits has less than 52 KiB.
 const BYTES_MAX: usize = 64 << 10;
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -43,6 +47,20 @@ pub(crate) struct Membership {
     /// The checksum of the state with which the cluster was bootstrapped. Members of earlier releases drop it.
     #[prost(fixed32, optional, tag = "6")]
     pub(crate) initial_state: Option<u32>,
+    /// The last of the `removed` whose URLs no member has now, the oldest first. Earlier releases drop this and the next field.
+    #[prost(message, repeated, tag = "7")]
+    pub(crate) departed: Vec<Departed>,
+    /// `allowed` has URLs of the cluster from which this one was recovered.
+    #[prost(bool, tag = "8")]
+    pub(crate) is_recovered: bool,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Departed {
+    #[prost(fixed64, tag = "1")]
+    pub(crate) id: u64,
+    #[prost(string, tag = "2")]
+    pub(crate) url: String,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -51,7 +69,7 @@ pub(crate) struct MemberInfo {
     pub(crate) url: String,
     #[prost(bool, tag = "2")]
     pub(crate) is_voter: bool,
-    /// Its removal was requested.
+    /// A member of an earlier release has requested its removal, or has led at the time. A leader removes it as soon as it can.
     #[prost(bool, tag = "3")]
     pub(crate) is_leaving: bool,
     /// It stays a learner.
@@ -73,8 +91,10 @@ impl Membership {
     /// Reads the data of a received snapshot.
     pub(crate) fn read(data: &[u8]) -> Option<Self> {
         let membership = Self::decode(Some(data).filter(|data| data.len() <= BYTES_MAX)?).ok()?;
-        let fits = membership.members.len().max(membership.allowed.len()) <= MEMBERS_MAX;
-        (fits && membership.members.values().all(|member| url::is_normal(&member.url))).then_some(membership)
+        let Self { members, allowed, departed, .. } = &membership;
+        let fits = members.len().max(allowed.len()) <= MEMBERS_MAX && departed.len() <= DEPARTED_MAX;
+        let mut urls = members.values().map(|it| &it.url).chain(departed.iter().map(|it| &it.url));
+        (fits && urls.all(|url| url::is_normal(url))).then_some(membership)
     }
 
     /// The version that the cluster uses.
@@ -97,6 +117,15 @@ impl Membership {
 
     pub(crate) fn voters(&self) -> impl Iterator<Item = u64> {
         self.members.iter().filter(|(_, member)| member.is_voter).map(|(id, _)| *id)
+    }
+
+    pub(crate) fn leaving(&self) -> impl Iterator<Item = u64> {
+        self.members.iter().filter(|(_, member)| member.is_leaving).map(|(id, _)| *id)
+    }
+
+    /// For messages.
+    pub(crate) fn url_of(&self, id: u64) -> &str {
+        self.members.get(&id).map_or("a former member", |member| &member.url)
     }
 
     pub(crate) fn id_at(&self, url: &str) -> Option<u64> {
@@ -140,6 +169,11 @@ impl Membership {
                 self.needs = self.needs.max(command.number as u32);
                 Ok(None)
             }
+            _ if Verdict::of(command) == Some(Verdict::Cancelled) => {
+                self.members.entry(command.client).and_modify(|member| member.is_leaving = false);
+                Ok(None)
+            }
+            // Other verdicts have no URL.
             _ => self.request_removal(command.url()),
         }
     }
@@ -159,25 +193,36 @@ impl Membership {
     /// Adds a learner. The context of that change is its URL, and [`REPLICA`] for a read replica.
     pub(crate) fn add(&mut self, id: u64, context: &str) {
         let (url, is_replica) = context.strip_suffix(REPLICA).map_or((context, false), |url| (url, true));
-        self.allowed.retain(|allowed| !is_replica || allowed != url);
+        self.departed.retain(|departed| departed.url != url);
         self.members.entry(id).or_insert_with(|| MemberInfo {
             url: url.to_owned(),
             is_replica,
             ..MemberInfo::default()
         });
+        if is_replica {
+            self.stop_awaiting(url);
+        }
     }
 
     pub(crate) fn promote(&mut self, id: u64) {
         let Some(member) = self.members.get_mut(&id) else { return };
         member.is_voter = true;
-        self.allowed.retain(|url| *url != member.url);
-        if self.voters().count() as u64 >= self.initial_members {
+        let url = member.url.clone();
+        self.stop_awaiting(&url);
+    }
+
+    /// After a restore, the list of initial members may have read replicas, which never vote.
+    fn stop_awaiting(&mut self, url: &str) {
+        self.allowed.retain(|allowed| allowed != url);
+        if self.allowed.is_empty() || self.voters().count() as u64 >= self.initial_members {
             self.initial_members = 0;
         }
+        self.is_recovered &= !self.allowed.is_empty();
     }
 
     pub(crate) fn remove(&mut self, id: u64) {
-        self.members.remove(&id);
+        self.departed.extend(self.members.remove(&id).map(|member| Departed { id, url: member.url }));
+        self.departed.drain(..self.departed.len().saturating_sub(DEPARTED_MAX));
         self.removed.push(id);
         self.removed.drain(..self.removed.len().saturating_sub(REMOVED_MAX));
     }
@@ -203,6 +248,7 @@ impl Membership {
             return Err(Refusal::NotAMember);
         }
         self.allowed.retain(|allowed| allowed != url);
+        self.is_recovered &= !self.allowed.is_empty();
         self.members.values_mut().for_each(|member| member.is_leaving |= member.url == url);
         Ok(id)
     }
@@ -216,7 +262,11 @@ mod tests {
     fn a_membership_stays_within_its_limits_and_can_be_read() {
         let long_url = |number: u64| format!("https://{}:{}", vec!["a".repeat(62); 4].join("."), number + 1);
         let mut membership = Membership::bootstrap(1, "http://a:1", &[]);
-        (0..2 * REMOVED_MAX as u64).for_each(|id| membership.remove(id + 100));
+        for id in 1_000..1_000 + 2 * REMOVED_MAX as u64 {
+            membership.add(id, &long_url(id));
+            membership.remove(id);
+        }
+        assert_eq!(membership.departed.len(), DEPARTED_MAX);
         (1..MEMBERS_MAX as u64).for_each(|id| membership.add(id + 1, &long_url(id)));
         assert!((0..MEMBERS_MAX as u64).all(|number| membership.allow(&long_url(number + 100)).is_ok()));
         assert_eq!(membership.allow("http://b:1"), Err(Refusal::TooManyAllowed));

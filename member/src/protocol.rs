@@ -6,6 +6,8 @@
 //! | version | adds |
 //! |---|---|
 //! | 2 | packs of writes; read replicas |
+//!
+//! What earlier releases can ignore needs no version: flags in heartbeats, fields of a membership, and [verdicts](crate::verdict).
 
 use prost::Message as _;
 use raft::eraftpb;
@@ -43,10 +45,13 @@ pub(crate) const LEADER_IS_BEHIND: &str = "the leader's state machine is too far
 pub(crate) const CAN_LOSE_VOTER: u64 = 1;
 /// The leader transfers its leadership only to a voter that can take it.
 pub(crate) const CHECKS_TRANSFERS: u64 = 2;
+/// The heartbeat's `log_term` has a bit for each voter, in the order of their ids: it is set if that voter can take the leadership.
+/// Such a leader also reads [`Health::is_stopping`].
+pub(crate) const NAMES_SUCCESSORS: u64 = 4;
 
 /// What a member adds to each response to a heartbeat. It travels in fields that raft does not use there, and that earlier
 /// releases leave empty and ignore.
-#[derive(Debug, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Health {
     /// The last entry that its state machine has applied.
     pub(crate) applied: u64,
@@ -56,18 +61,32 @@ pub(crate) struct Health {
     pub(crate) clock: u64,
     /// The highest version that it speaks.
     pub(crate) protocol: u32,
+    /// It has announced its stop.
+    pub(crate) is_stopping: bool,
+    /// Its release applies the [verdict](crate::verdict) that cancels a removal.
+    pub(crate) reads_verdicts: bool,
+    /// Its raft thread is blocked, and another thread has repeated the last response.
+    pub(crate) is_repeated: bool,
 }
 
 /// The flags of a `Health`. The version is in the upper half of the same field.
 const IS_PRESENT: u64 = 1;
 const IS_BEHIND: u64 = 2;
+const IS_STOPPING: u64 = 4;
+const READS_VERDICTS: u64 = 8;
+const IS_REPEATED: u64 = 16;
 
 impl Health {
-    pub(crate) const fn write(&self, response: &mut eraftpb::Message) {
+    pub(crate) fn write(&self, response: &mut eraftpb::Message) {
         response.index = self.applied;
         response.log_term = self.clock;
-        let flags = if self.is_behind { IS_PRESENT | IS_BEHIND } else { IS_PRESENT };
-        response.reject_hint = (self.protocol as u64) << u32::BITS | flags;
+        let flag = |is_set, flag| if is_set { flag } else { 0 };
+        response.reject_hint = u64::from(self.protocol) << u32::BITS
+            | IS_PRESENT
+            | flag(self.is_behind, IS_BEHIND)
+            | flag(self.is_stopping, IS_STOPPING)
+            | flag(self.reads_verdicts, READS_VERDICTS)
+            | flag(self.is_repeated, IS_REPEATED);
     }
 
     pub(crate) fn read(response: &raftpb::Message) -> Option<Self> {
@@ -77,7 +96,19 @@ impl Health {
             is_behind: has(IS_BEHIND),
             clock: response.log_term(),
             protocol: (response.reject_hint() >> u32::BITS) as u32,
+            is_stopping: has(IS_STOPPING),
+            reads_verdicts: has(READS_VERDICTS),
+            is_repeated: has(IS_REPEATED),
         })
+    }
+}
+
+/// Turns a heartbeat, or the response to one, into its repetition. That confirms no read, and vouches for no member's health.
+pub(crate) fn repeat(message: &mut eraftpb::Message) {
+    message.clear_context();
+    match message.get_msg_type() {
+        eraftpb::MessageType::MsgHeartbeat => message.reject_hint &= !CAN_LOSE_VOTER,
+        _ => message.reject_hint |= IS_REPEATED,
     }
 }
 
@@ -186,8 +217,10 @@ mod tests {
 
     #[test]
     fn the_health_in_a_response_to_a_heartbeat() {
-        let (health, mut response) =
-            (Health { applied: 5, is_behind: true, clock: 9, protocol: 2 }, eraftpb::Message::default());
+        let (health, mut response) = (
+            Health { applied: 5, is_behind: true, clock: 9, protocol: 2, ..Health::default() },
+            eraftpb::Message::default(),
+        );
         response.set_msg_type(eraftpb::MessageType::MsgHeartbeatResponse);
         let convert = |response| raftring::raft_rs::from_raft_rs(response).expect("a valid message");
         assert_eq!(Health::read(&convert(response.clone())), None);
@@ -195,6 +228,17 @@ mod tests {
         let sent = convert(response);
         assert_eq!((sent.index(), sent.log_term(), sent.reject_hint()), (5, 9, 2 << 32 | 3));
         assert_eq!(Health::read(&sent), Some(health));
+    }
+
+    #[test]
+    fn the_flags_that_earlier_releases_ignore() {
+        let mut response = eraftpb::Message::default();
+        response.set_msg_type(eraftpb::MessageType::MsgHeartbeatResponse);
+        Health { is_stopping: true, ..Health::default() }.write(&mut response);
+        assert_eq!(response.reject_hint, 1 | 4);
+        Health { reads_verdicts: true, ..Health::default() }.write(&mut response);
+        repeat(&mut response);
+        assert_eq!((response.reject_hint, NAMES_SUCCESSORS), (1 | 8 | 16, 4));
     }
 
     #[test]

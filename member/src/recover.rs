@@ -4,14 +4,16 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
 
+use crate::applier::Position;
 use crate::config::LOG_BYTES;
+use crate::gap::{self, PROTOCOL_OF_GAPS};
 use crate::membership::Membership;
 use crate::store::manifest::Manifest;
 use crate::store::record::{HardState, Identity};
 use crate::store::scan::{Contents, Scanned, scan};
-use crate::store::snapshot_file;
 use crate::store::writer::Writer;
-use crate::system::{Directory, random_id};
+use crate::store::{Dir, snapshot_file};
+use crate::system::{Directory, Origin};
 use crate::{Failure, MEMBERS_MAX, url};
 
 /// What [`inspect`] has found in a data directory.
@@ -54,7 +56,7 @@ pub struct Recovered {
 /// # Errors
 /// If the directory is in use, empty or damaged.
 pub fn inspect(dir: impl AsRef<Path>) -> Result<Inspected, Failure> {
-    let contents = read(&Directory::lock_to_read(existing(dir.as_ref())?)?)?.contents;
+    let contents = read(&Directory::lock_to_read(existing(dir.as_ref())?)?, LOG_BYTES)?.contents;
     let (last_term, last_index) = last_entry(&contents);
     let identity = contents.manifest.identity;
     Ok(Inspected { name: identity.name, cluster: identity.cluster, url: identity.url, last_term, last_index })
@@ -67,19 +69,35 @@ pub fn inspect(dir: impl AsRef<Path>) -> Result<Inspected, Failure> {
 /// it. Start that member first. Then start the others with empty directories and with `url` in their lists. The URLs of
 /// the former members are [allowed](crate::Member::allow) to join.
 ///
+/// Indexes and terms [jump](crate::INDEX_GAP_MIN) as at a restore. Former members that still run are not stopped, and only warn.
+///
 /// # Errors
 /// If the URL is invalid, or the directory is in use, empty or damaged. It has not been converted then.
 pub fn recover(dir: impl AsRef<Path>, url: &str) -> Result<Recovered, Failure> {
     let url = url::normalize_new(url).map_err(|advice| Failure::Config { setting: "url", advice })?;
-    let dir = Directory::lock(existing(dir.as_ref())?)?;
-    let (old, contents) = read(&dir)?.open(&dir, LOG_BYTES)?;
+    recover_in(&Directory::lock(existing(dir.as_ref())?)?, url, Origin::now(), LOG_BYTES)
+}
+
+pub(crate) fn recover_in(
+    dir: &impl Dir,
+    url: String,
+    origin: Origin,
+    log_bytes: u64,
+) -> Result<Recovered, Failure> {
+    let (old, contents) = read(dir, log_bytes)?.open(dir, log_bytes)?;
     let (last_term, last_index) = last_entry(&contents);
     let Manifest { identity, mut checkpoint, hard_state, .. } = contents.manifest;
     let chunks = || old.segments.read_all(checkpoint.snapshot.index + 1, last_index + 1);
     let mut former = checkpoint.snapshot.membership.clone();
+    let (mut last, mut last_time) = (Position::of(&checkpoint, 0), checkpoint.head.time);
     for chunk in chunks() {
-        chunk?.iter().try_for_each(|entry| former.replay(entry).map(drop))?;
+        for entry in chunk? {
+            let command = former.replay(&entry)?;
+            last.advance(&entry, command.as_ref());
+            last_time = last_time.max(command.map_or(0, |command| command.time));
+        }
     }
+    let gap = gap::entry(last, hard_state.term, last_time, origin.time)?;
     // Entries about members become empty ones, so that all writes keep their indexes.
     let chunks = chunks().map(|chunk| {
         let mut entries = chunk?;
@@ -93,14 +111,20 @@ pub fn recover(dir: impl AsRef<Path>, url: &str) -> Result<Recovered, Failure> {
     });
 
     // With a new cluster id, members of the former cluster are rejected.
-    let identity = Identity { url: url.clone(), cluster: random_id(), id: random_id(), ..identity };
+    let identity = Identity { url: url.clone(), cluster: origin.cluster, id: origin.id, ..identity };
     let mut membership = Membership::bootstrap(identity.id, &url, &[]);
-    membership.needs = former.needs;
+    membership.needs = former.needs.max(PROTOCOL_OF_GAPS);
     membership.allowed = urls(former).into_iter().filter(|former| *former != url).take(MEMBERS_MAX).collect();
+    membership.is_recovered = !membership.allowed.is_empty();
     checkpoint.snapshot.membership = membership;
     let (name, uncommitted) = (identity.name.clone(), last_index - hard_state.commit);
-    let hard_state = HardState { commit: last_index, vote: raft::INVALID_ID, ..hard_state };
-    Writer::create(&dir, Manifest::new(identity, checkpoint, hard_state), chunks, LOG_BYTES)?;
+    let hard_state = HardState { term: gap.term, commit: gap.index, ..HardState::default() };
+    Writer::create(
+        dir,
+        Manifest::new(identity, checkpoint, hard_state),
+        chunks.chain([Ok(vec![gap])]),
+        log_bytes,
+    )?;
     Ok(Recovered { name, url, last_term, last_index, uncommitted })
 }
 
@@ -109,8 +133,8 @@ fn existing(dir: &Path) -> Result<&Path, Failure> {
 }
 
 /// Returns the log, if it and its snapshot are whole.
-fn read(dir: &Directory) -> Result<Scanned, Failure> {
-    let log = scan(dir, LOG_BYTES)?.filter(|log| log.contents.manifest.checkpoint.snapshot.index > 0);
+fn read(dir: &impl Dir, log_bytes: u64) -> Result<Scanned, Failure> {
+    let log = scan(dir, log_bytes)?.filter(|log| log.contents.manifest.checkpoint.snapshot.index > 0);
     let log = log.ok_or(Failure::NoData)?;
     let checkpoint = &log.contents.manifest.checkpoint;
     if checkpoint.file_bytes.is_some() {
@@ -126,7 +150,8 @@ fn last_entry(Contents { entries, .. }: &Contents) -> (u64, u64) {
 
 /// The URLs of the members, and those that an earlier recovery still waits for.
 fn urls(membership: Membership) -> BTreeSet<String> {
-    let awaited = membership.allowed.into_iter().filter(|_| membership.members.len() == 1);
+    let awaited =
+        membership.allowed.into_iter().filter(|_| membership.members.len() == 1 || membership.is_recovered);
     awaited.chain(membership.members.values().map(|member| member.url.clone())).collect()
 }
 
@@ -141,7 +166,8 @@ Warning: writes that it does not have are lost, even if they were acknowledged. 
 Next:
 1. Start this member as a voter, with the URLs of the others in its list, and check its data.
 2. Add {url} to the list of every other member. Otherwise they can bootstrap a second, empty cluster.
-3. Start the others with empty data directories. With `require_allow`, call `allow` for each URL that was no member before."
+3. Start the others with empty data directories. With `require_allow`, call `allow` for each URL that was no member before.
+4. Keep the former members from starting with their old data, and clients from reaching them. They would be a second cluster."
         )
     }
 }

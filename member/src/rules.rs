@@ -82,6 +82,26 @@ pub(crate) enum Rule {
     ReplicaIsNotPromoted,
     /// A member that is asked to stop first answers its calls.
     StopFinishesCalls,
+    /// A snapshot that fails does not stop the member.
+    FailedSnapshotIsDiscarded,
+    /// A snapshot leaves room for the log.
+    SnapshotKeepsReserve,
+    /// A state that syncs keeps a snapshot file only while another member needs it.
+    UnneededSnapshotIsRemoved,
+    /// A removal is proposed when it is requested, or refused.
+    RemovalIsDecidedAtOnce,
+    /// A member does not start from a directory whose restore has not succeeded.
+    UnfinishedRestoreIsRefused,
+    /// A restored or recovered cluster gives no index and no term out again.
+    IdentifiersJump,
+    /// A segment that is shorter than its frames say is refused.
+    SegmentHasItsSize,
+    /// A member stops when a leader lacks an entry that it has committed.
+    CommittedTermsAreCompared,
+    /// A voter that has announced its stop does not count for `can_lose_voter`.
+    StoppingVoterIsNotCounted,
+    /// The status of a member whose raft thread hangs does not stay healthy.
+    OldViewExpires,
 }
 
 #[cfg(test)]

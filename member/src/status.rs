@@ -5,7 +5,8 @@ use std::time::Duration;
 use crate::membership::MemberInfo;
 use crate::node::View;
 
-/// The cluster as one member sees it. It is updated at each heartbeat and each election, and may be out of date.
+/// The cluster as one member sees it. It is updated at each heartbeat and each election, and may be out of date. If the
+/// member hangs for an election timeout, for example on its disk, it names no leader.
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub struct Status {
@@ -21,6 +22,9 @@ pub struct Status {
     pub learners: Vec<String>,
     /// The URLs of the members that never [vote](crate::Config::votes), sorted.
     pub replicas: Vec<String>,
+    /// The URLs of the members that will be removed as soon as the others are a majority, sorted. Only a caller or a leader of
+    /// release 0.3.0 or earlier leaves a removal pending: see [`Member::cancel_removal`](crate::Member::cancel_removal).
+    pub leaving: Vec<String>,
     /// raft's term. It grows with each election.
     pub term: u64,
     /// The last committed index, counted like [`Entry::index`](crate::Entry::index).
@@ -29,8 +33,9 @@ pub struct Status {
     pub applied: u64,
     /// The cluster would go on serving if any one voter stopped now: wait for this before each step of a rolling restart.
     ///
-    /// The leader counts the voters that respond and whose state machines keep up, and tells all members. A member that does
-    /// not keep up itself, or hears no leader, says `false`. A loss shows after about four heartbeats.
+    /// The leader counts the voters that respond, whose disks and state machines keep up, and that have not
+    /// [announced their stop](crate::Member::announce_stop). It tells all members. A member that does not count itself, hangs, or
+    /// hears no leader, says `false`. A loss shows within an election timeout, mostly after four heartbeats.
     pub can_lose_voter: bool,
     /// At the leader, the other members, sorted by URL. Empty at other members.
     pub peers: Vec<Peer>,
@@ -64,6 +69,7 @@ impl Status {
             voters: urls(|member| member.is_voter),
             learners: urls(|member| !member.is_voter && !member.is_replica),
             replicas: urls(|member| member.is_replica),
+            leaving: urls(|member| member.is_leaving),
             term: view.term,
             committed: applied.max(view.committed + view.shift),
             applied,

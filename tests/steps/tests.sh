@@ -50,9 +50,12 @@ build_member_examples() {
     step "raftring-member: examples" cargo build "${member[@]}" "${with_service[@]}" --examples --bins
 }
 
+# They run once, optimised.
+without_sweeps=(--skip each_rule_that_is_switched_off --skip each_operation_survives)
+
 step_member() {
     step "raftring-member: build and lints" without_warnings test_member --no-run
-    step "raftring-member" with RAFTRING_SIM_SEEDS=0..4 test_member -- --skip each_rule_that_is_switched_off
+    step "raftring-member" with RAFTRING_SIM_SEEDS=0..4 test_member -- "${without_sweeps[@]}"
 }
 
 # Only what the simulator spends its time in is optimised, and assertions stay on. Each half of the seeds gets a CPU.
@@ -64,7 +67,7 @@ simulate_member() {
     "${optimised[@]}" --no-run || return
     RAFTRING_SIM_SEEDS=0..$(($1 / 2)) "${optimised[@]}" sim:: &
     local first_half=$! status=0
-    RAFTRING_SIM_SEEDS=$(($1 / 2))..$1 "${optimised[@]}" sim:: -- --skip each_rule_that_is_switched_off || status=1
+    RAFTRING_SIM_SEEDS=$(($1 / 2))..$1 "${optimised[@]}" sim:: -- "${without_sweeps[@]}" || status=1
     wait "$first_half" && return $status
 }
 

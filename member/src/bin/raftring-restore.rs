@@ -1,16 +1,20 @@
 //! Calls `raftring_member::restore`. It works for the backup of any application.
 
 use std::env;
+use std::ffi::OsStr;
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 
-use raftring_member::{Config, restore};
+use raftring_member::{Config, Failure, restore, verify_backup};
 
 const USAGE: &str = "usage: raftring-restore NAME DIRECTORY URL [OTHER_URL...] < BACKUP
+       raftring-restore --verify NAME < BACKUP
        raftring-restore --version
 
 Prepares the empty DIRECTORY for the member at URL of a new cluster, which has the state in BACKUP. NAME is that of the cluster
-that was backed up. The other URLs are those of the other initial members, which start with empty directories.";
+that was backed up. The other URLs are those of the other initial members, which start with empty directories.
+
+--verify only reads BACKUP. Run it before you delete the data that BACKUP replaces.";
 
 fn main() -> ExitCode {
     let arguments: Vec<_> = env::args_os().skip(1).collect();
@@ -18,22 +22,32 @@ fn main() -> ExitCode {
         println!("raftring-restore {}", env!("CARGO_PKG_VERSION"));
         return ExitCode::SUCCESS;
     }
-    let ([name, dir, url, others @ ..], false) = (&arguments[..], io::stdin().is_terminal()) else {
-        eprintln!("{USAGE}");
-        return ExitCode::from(2);
+    let result = match (&arguments[..], io::stdin().is_terminal()) {
+        ([flag, name], false) if flag == "--verify" => verify(name),
+        ([name, dir, url, others @ ..], false) if !name.as_encoded_bytes().starts_with(b"--") => {
+            let others = others.iter().map(|url| url.to_string_lossy());
+            restore_into(dir, &Config::new(name.to_string_lossy(), url.to_string_lossy(), others))
+        }
+        _ => {
+            eprintln!("{USAGE}");
+            return ExitCode::from(2);
+        }
     };
-    let others = others.iter().map(|url| url.to_string_lossy());
-    let config = Config::new(name.to_string_lossy(), url.to_string_lossy(), others);
-    match restore(dir, &config, io::stdin().lock()) {
-        Ok(index) => {
-            println!(
-                "Restored all writes up to index {index}. Start this member, and the others with empty directories."
-            );
-            ExitCode::SUCCESS
-        }
-        Err(failure) => {
-            eprintln!("raftring-restore: {failure}");
-            ExitCode::FAILURE
-        }
-    }
+    result
+        .inspect_err(|failure| eprintln!("raftring-restore: {failure}"))
+        .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
+
+fn verify(name: &OsStr) -> Result<(), Failure> {
+    verify_backup(&name.to_string_lossy(), io::stdin().lock())?;
+    println!("The backup is whole.");
+    Ok(())
+}
+
+fn restore_into(dir: &OsStr, config: &Config) -> Result<(), Failure> {
+    let index = restore(dir, config, io::stdin().lock())?;
+    println!(
+        "Restored all writes up to index {index}. Start this member, and the others with empty directories."
+    );
+    Ok(())
 }

@@ -25,7 +25,11 @@ impl Backups {
         self.begun.append(&mut self.waiting);
     }
 
-    /// The snapshot was discarded.
+    pub(super) fn refuse(&mut self, cause: &str) {
+        self.begun.drain(..).for_each(|reply| reply.send(Err(Refusal::Snapshot(cause.to_owned()).into())));
+    }
+
+    /// The snapshot was discarded, and the next one will do.
     pub(super) fn retry(&mut self) {
         self.waiting.append(&mut self.begun);
     }

@@ -1,30 +1,23 @@
 //! Membership changes. The leader takes one step at a time, and reads the next one from the membership, so a crash or a
 //! new leader only delays a change.
 
-use std::time::Duration;
-
+use prost::Message as _;
 use raft::eraftpb::{ConfChangeType as Step, Entry};
-use raftring::raft_rs::{apply_conf_change, conf_change, propose_conf_change};
+use raftring::raft_rs::{apply_conf_change, conf_change, propose_all, propose_conf_change};
 use raftring::raftpb::{ConfChange, ConfChangeType};
 
+use super::warnings::Warning;
 use super::{ELECTION_TICKS, Node};
-use crate::command::{Caller, Command};
+use crate::command::{Caller, Command, Kind};
 use crate::hello::Joiner;
 use crate::membership::REPLICA;
-use crate::pending::Reply;
+use crate::protocol::CAN_LOSE_VOTER;
 use crate::rules::Rule;
-use crate::{Error, Failure, MEMBERS_MAX, StateMachine, url};
+use crate::{Failure, MEMBERS_MAX, StateMachine, url};
 
 /// A learner becomes a voter when it lacks at most so many of the entries that were committed a tick ago, and
 /// its state machine is at most an election timeout behind the leader's.
 const LAG_MAX: u64 = 100;
-
-/// A caller that waits until a member is removed.
-pub(super) struct Removal {
-    id: u64,
-    reply: Reply<()>,
-    deadline: Duration,
-}
 
 pub(crate) fn change_of(kind: ConfChangeType, id: u64, url: &str) -> ConfChange {
     let context = Some(url.to_owned().into());
@@ -37,9 +30,13 @@ impl<S: StateMachine> Node<S> {
         let (id, url) = (joiner.id, &*joiner.url);
         let is_known =
             id == 0 || self.membership.members.contains_key(&id) || self.membership.removed.contains(&id);
-        let is_allowed = !self.lists_no_other && (!self.require_allow || self.membership.is_allowed(url));
-        if is_known || !is_allowed || !url::is_normal(url) || !self.is_compatible(joiner) || !self.is_leader()
-        {
+        if is_known || self.lists_no_other || !url::is_normal(url) {
+            return;
+        }
+        if self.require_allow && !self.membership.is_allowed(url) {
+            return self.allow_again(url);
+        }
+        if !self.is_compatible(joiner) || !self.is_leader() {
             return;
         }
         match self.membership.id_at(url) {
@@ -55,7 +52,17 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
-    /// At the leader, promotes a learner that has caught up, or removes a member that leaves.
+    /// A read replica uses its `allow` up when it is added. If it fails before its first snapshot, it returns with another id.
+    fn allow_again(&mut self, url: &str) {
+        let Some(former) = self.membership.id_at(url).filter(|_| self.is_leader()) else { return };
+        let has_failed = self.matched(former) == 0 && self.is_silent(former);
+        if let Some(peer) = self.peers.get_mut(&former).filter(|peer| has_failed && peer.contact.is_new) {
+            let allow = Command::new(Kind::Allow, url.to_owned());
+            peer.contact.is_new = propose_all(&mut self.raft, [allow.encode_to_vec()]).is_err();
+        }
+    }
+
+    /// At the leader, promotes a learner that has caught up, or removes a member that is marked.
     pub(super) fn propose_next_change(&mut self) {
         if !self.is_leader() {
             return;
@@ -66,15 +73,25 @@ impl<S: StateMachine> Node<S> {
                 !member.is_voter && (!member.is_replica || !Rule::ReplicaIsNotPromoted.holds());
             is_candidate && !member.is_leaving && self.has_caught_up(**id)
         });
-        let leaver = members().find(|(id, member)| member.is_leaving && self.has_quorum_without(**id));
-        match (learner.map(|(id, _)| *id), leaver.map(|(id, _)| *id)) {
-            (Some(id), _) => self.propose_change(ConfChangeType::ConfChangeAddNode, id, ""),
+        let leaver = self.membership.leaving().find(|id| self.has_quorum_without(*id));
+        match (learner.map(|(id, _)| *id), leaver) {
+            (Some(id), _) => _ = self.propose_change(ConfChangeType::ConfChangeAddNode, id, ""),
             (None, Some(id)) if id != self.id() => {
-                self.propose_change(ConfChangeType::ConfChangeRemoveNode, id, "")
+                self.propose_change(ConfChangeType::ConfChangeRemoveNode, id, "");
             }
             // The next leader removes this one, and so knows that the removal is committed.
             (None, Some(_)) => self.transfer_to_successor(),
-            (None, None) => {}
+            (None, None) => self.warn_of_pending_removal(),
+        }
+    }
+
+    fn warn_of_pending_removal(&mut self) {
+        let is_settled = self.peers.keys().all(|id| self.responds(*id) || self.is_silent(*id));
+        if let Some(id) = self.membership.leaving().next().filter(|_| is_settled) {
+            let url = self.membership.url_of(id);
+            self.warnings.log(Warning::RemovalIsPending, self.now, || {
+                format!("{url} is removed as soon as the others are a majority: `cancel_removal` keeps it")
+            });
         }
     }
 
@@ -88,14 +105,16 @@ impl<S: StateMachine> Node<S> {
             || !Rule::LearnerCatchesUp.holds()
     }
 
-    fn has_quorum_without(&self, id: u64) -> bool {
-        let others = || self.membership.voters().filter(|other| *other != id);
-        others().filter(|other| self.responds(*other)).count() > others().count() / 2
+    /// Returns false while another change is under way.
+    pub(super) fn propose_change(&mut self, kind: ConfChangeType, id: u64, url: &str) -> bool {
+        let is_proposed = propose_conf_change(&mut self.raft, change_of(kind, id, url)).is_ok();
+        self.can_lose_voter &= !is_proposed;
+        is_proposed
     }
 
-    fn propose_change(&mut self, kind: ConfChangeType, id: u64, url: &str) {
-        // It is refused while another change is under way, and proposed again later.
-        let _ = propose_conf_change(&mut self.raft, change_of(kind, id, url));
+    /// Refuses changes until the last entry is applied. raft-rs gives a new leader the same limit.
+    pub(super) fn hold_changes(&mut self) {
+        self.raft.raft.pending_conf_index = self.raft.raft.raft_log.last_index();
     }
 
     pub(super) fn apply_change(&mut self, entry: &Entry) -> Result<(), Failure> {
@@ -119,35 +138,31 @@ impl<S: StateMachine> Node<S> {
             self.persist(&record)?;
         }
         self.membership_changed();
+        let is_admitted =
+            kind == ConfChangeType::ConfChangeAddLearnerNode && entry.term == self.raft.raft.term;
+        self.peers.entry(id).and_modify(|peer| peer.contact.is_new = is_admitted);
         Ok(())
     }
 
     /// Applies an `Allow`, a `Remove` or an `Upgrade`.
     pub(super) fn apply_request(&mut self, command: &Command, caller: Option<Caller<S::Answer>>) {
         let requested = self.membership.apply_request(command);
-        let Some(Caller::Members(reply)) = caller else { return };
-        match requested {
-            Ok(Some(id)) => {
-                self.removals.push(Removal { id, reply, deadline: self.now.elapsed + self.timeout })
+        // A caller finds its change in `Member::status`.
+        self.publish();
+        match caller {
+            Some(Caller::Members(reply)) => reply.send(requested.map(drop).map_err(Into::into)),
+            Some(Caller::Removal(call)) => {
+                _ = call.send(self.decided(command, requested).map_err(Into::into))
             }
-            Ok(None) => reply.send(Ok(())),
-            Err(refusal) => reply.send(Err(refusal.into())),
+            _ => {}
         }
     }
 
     pub(super) fn membership_changed(&mut self) {
         self.peers.retain(|id, _| self.membership.members.contains_key(id));
         self.membership.members.keys().for_each(|id| _ = self.peers.entry(*id).or_default());
+        self.peers.values_mut().for_each(|peer| peer.contact.leader_flags &= !CAN_LOSE_VOTER);
         self.publish();
-        self.answer_removals();
-    }
-
-    pub(super) fn answer_removals(&mut self) {
-        let is_removed = |removal: &Removal| !self.membership.members.contains_key(&removal.id);
-        let is_over = |removal: &mut Removal| is_removed(removal) || removal.deadline <= self.now.elapsed;
-        for removal in self.removals.extract_if(.., is_over) {
-            let answer = if is_removed(&removal) { Ok(()) } else { Err(Error::Unknown) };
-            removal.reply.send(answer);
-        }
+        self.removals.retry();
     }
 }

@@ -22,7 +22,7 @@ impl<S: StateMachine> Node<S> {
             else {
                 continue;
             };
-            let is_behind = matches!(peer.contact.status, Status::Reported { is_behind: true, .. });
+            let is_behind = matches!(peer.contact.status, Status::Reported(report) if report.is_behind);
             let has_room = !is_behind && (progress.ins.count() < IN_FLIGHT_MAX || has_ticked);
             if log.fetched.get(id).is_some_and(|chunk| from_index(chunk, progress.next_idx).is_some()) {
                 used.push(*id);
@@ -37,6 +37,10 @@ impl<S: StateMachine> Node<S> {
                 self.store.submit(Job::Read { follower, index });
             }
         }
+    }
+
+    pub(super) fn is_fetching(&self) -> bool {
+        self.raft.store().fetched.values().any(Vec::is_empty)
     }
 
     pub(super) fn send_fetched(&mut self, follower: u64, mut entries: Vec<StoredEntry>) {

@@ -3,34 +3,72 @@
 use super::peers::Status;
 use super::{ELECTION_TICKS, Node, RECENT_TICKS};
 use crate::protocol::CAN_LOSE_VOTER;
+use crate::rules::Rule;
 use crate::{Peer, StateMachine};
+
+/// A voter counts toward a majority if its disk has the entries that were committed so many ticks ago.
+const PERSISTED_TICKS: usize = 5;
 
 impl<S: StateMachine> Node<S> {
     /// The leader decides, and its heartbeats tell the others.
     pub(super) fn can_lose_voter(&self) -> bool {
-        let leader = self.raft.raft.leader_id;
+        // After a pause of this thread, all that it knows and all that waits in its inbox is old.
+        if self.ticks < self.paused_at_tick.map_or(0, |tick| tick + RECENT_TICKS as u64 + 1) {
+            return false;
+        }
+        // The answer for the members after a change may be another, and a heartbeat may be from before it.
+        if self.membership.voters().count() < 3 || self.is_leader() && self.raft.raft.has_pending_conf() {
+            return false;
+        }
         if !self.is_leader() {
             return self.leader_says(CAN_LOSE_VOTER)
-                && self.was_heard_within(leader, RECENT_TICKS)
+                && self.has_reported(self.raft.raft.leader_id)
                 && self.is_healthy(self.id());
         }
         let healthy = self.membership.voters().filter(|id| self.is_healthy(*id)).count();
-        healthy > self.membership.voters().count() / 2 + 1
+        // If most disks hang, nothing is committed that they could lack.
+        let (then, committed) = (self.indexes_ago(PERSISTED_TICKS), self.raft.raft.raft_log.committed);
+        let is_stuck = then.committed == committed && then.last > committed;
+        healthy > self.membership.voters().count() / 2 + 1 && !is_stuck
+    }
+
+    /// At the leader, true if the other voters can commit entries without this member.
+    pub(super) fn has_quorum_without(&self, id: u64) -> bool {
+        let others = || self.membership.voters().filter(|other| *other != id);
+        others().filter(|other| self.persists(*other)).count() > others().count() / 2
+    }
+
+    /// True if a member runs, is going to stay, and persists new entries.
+    fn persists(&self, id: u64) -> bool {
+        let persisted = if id == self.id() { self.raft.raft.raft_log.persisted } else { self.matched(id) };
+        self.has_reported(id) && self.stays(id) && persisted >= self.indexes_ago(PERSISTED_TICKS).committed
+    }
+
+    /// False for a member that is about to stop, or to be removed.
+    pub(super) fn stays(&self, id: u64) -> bool {
+        let is_stopping = match self.contact(id).map(|contact| contact.status) {
+            _ if id == self.id() => self.stop.is_announced(),
+            Some(Status::Reported(report)) => report.is_stopping,
+            _ => false,
+        };
+        !(is_stopping && Rule::StoppingVoterIsNotCounted.holds())
+            && self.membership.members.get(&id).is_some_and(|member| !member.is_leaving)
     }
 
     fn is_healthy(&self, id: u64) -> bool {
         let index = self.indexes_ago(ELECTION_TICKS).committed;
-        match id == self.id() {
-            true => !self.stop.has_begun() && !self.is_behind() && self.progress.index() >= index,
-            false => self.was_heard_within(id, RECENT_TICKS) && self.has_applied(id, index),
-        }
+        self.persists(id)
+            && match id == self.id() {
+                true => !self.is_behind() && self.progress.index() >= index,
+                false => self.has_applied(id, index),
+            }
     }
 
     pub(super) fn describe_peers(&self) -> Vec<Peer> {
         let others = self.peers.iter().filter(|(id, _)| self.is_leader() && **id != self.id());
         let describe = |(id, peer): (&u64, &super::peers::Peer)| {
             let applied = match peer.contact.status {
-                Status::Reported { applied, .. } => applied,
+                Status::Reported(report) => report.applied,
                 Status::NotReported | Status::Unknown => self.matched(*id),
             };
             Some(Peer {

@@ -5,10 +5,10 @@ use raft::eraftpb::{Message, MessageType};
 use raftring::raftpb;
 
 use super::clock::Reading;
-use super::{ELECTION_TICKS, Node};
+use super::{ELECTION_TICKS, Node, RECENT_TICKS};
 use crate::StateMachine;
 use crate::command::BatchId;
-use crate::protocol::{CAN_LOSE_VOTER, CHECKS_TRANSFERS, Health};
+use crate::protocol::{CAN_LOSE_VOTER, CHECKS_TRANSFERS, Health, NAMES_SUCCESSORS};
 use crate::rules::Rule;
 
 #[derive(Default)]
@@ -25,9 +25,16 @@ pub(super) struct Peer {
 pub(super) struct Contact {
     pub(super) was_heard: bool,
     pub(super) silent_ticks: usize,
+    /// The tick at which its raft thread last sent a heartbeat, or a response to one. `None` after it has refused a connection.
+    pub(super) reported_at: Option<u64>,
     pub(super) status: Status,
-    /// The flags of the peer's last heartbeat.
-    leader_flags: u64,
+    /// Its clock, from the same response.
+    pub(super) clock: Reading,
+    /// The flags of the peer's last heartbeat, and the successors that it names.
+    pub(super) leader_flags: u64,
+    pub(super) successors: u64,
+    /// This leader has admitted the peer.
+    pub(super) is_new: bool,
     /// For how many ticks in a row the peer has kept up, while this leader has not.
     pub(super) ahead_ticks: usize,
     /// Transfers of snapshots that have failed in a row, and the ticks until the next transfer.
@@ -46,12 +53,7 @@ pub(super) enum Status {
     Unknown,
     /// Earlier releases report nothing.
     NotReported,
-    Reported {
-        applied: u64,
-        is_behind: bool,
-        clock: Reading,
-        protocol: u32,
-    },
+    Reported(Health),
 }
 
 impl<S: StateMachine> Node<S> {
@@ -74,6 +76,12 @@ impl<S: StateMachine> Node<S> {
             || self.contact(id).is_some_and(|contact| contact.was_heard && contact.silent_ticks <= ticks)
     }
 
+    /// The test for all that needs a member to be alive now: health, removals and leadership transfers.
+    pub(super) fn has_reported(&self, id: u64) -> bool {
+        let is_recent = |tick| self.ticks <= tick + RECENT_TICKS as u64;
+        id == self.id() || self.contact(id).is_some_and(|contact| contact.reported_at.is_some_and(is_recent))
+    }
+
     /// At a follower, true if the last heartbeat had this flag.
     pub(super) fn leader_says(&self, flag: u64) -> bool {
         self.contact(self.raft.raft.leader_id).is_some_and(|contact| contact.leader_flags & flag != 0)
@@ -87,7 +95,7 @@ impl<S: StateMachine> Node<S> {
     /// At the leader, true if the state machine of a member has applied this entry, and has room for more.
     pub(super) fn has_applied(&self, id: u64, index: u64) -> bool {
         match self.contact(id).map(|contact| contact.status) {
-            Some(Status::Reported { applied, is_behind, .. }) => applied >= index && !is_behind,
+            Some(Status::Reported(report)) => report.applied >= index && !report.is_behind,
             Some(Status::NotReported) => self.matched(id) >= index,
             Some(Status::Unknown) | None => false,
         }
@@ -110,12 +118,19 @@ impl<S: StateMachine> Node<S> {
                     contact.next_loss_at = self.ticks + ELECTION_TICKS as u64;
                 }
             }
-            raftpb::MessageType::MsgHeartbeat => contact.leader_flags = message.reject_hint(),
+            raftpb::MessageType::MsgHeartbeat => {
+                contact.reported_at = Some(self.ticks);
+                contact.leader_flags = message.reject_hint();
+                contact.successors = message.log_term();
+            }
             raftpb::MessageType::MsgHeartbeatResp => {
-                contact.status = Health::read(message).map_or(Status::NotReported, |health| {
-                    let Health { applied, is_behind, clock, protocol } = health;
-                    Status::Reported { applied, is_behind, clock: Reading::new(clock, self.now), protocol }
-                });
+                let health = Health::read(message);
+                if health.is_none_or(|health| !health.is_repeated) {
+                    contact.reported_at = Some(self.ticks);
+                    contact.status = health.map_or(Status::NotReported, Status::Reported);
+                    contact.clock = Reading::new(health.unwrap_or_default().clock, self.now);
+                    self.begin_requested_transfer(message.from());
+                }
             }
             _ => {}
         }
@@ -124,11 +139,23 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn prepare_to_send(&mut self, message: &mut Message) {
         match message.get_msg_type() {
             MessageType::MsgHeartbeat => {
-                message.reject_hint = CHECKS_TRANSFERS | if self.can_lose_voter { CAN_LOSE_VOTER } else { 0 }
+                let health = if self.can_lose_voter { CAN_LOSE_VOTER } else { 0 };
+                message.reject_hint = CHECKS_TRANSFERS | NAMES_SUCCESSORS | health;
+                message.log_term = self.transfers.successors;
             }
             MessageType::MsgHeartbeatResponse => {
-                let (applied, is_behind) = (self.progress.index(), self.is_behind());
-                Health { applied, is_behind, clock: self.now.wall, protocol: self.protocol }.write(message);
+                let is_stopping = self.stop.is_announced();
+                let health = Health {
+                    applied: self.progress.index(),
+                    // That keeps a leader of an earlier release from counting on this member.
+                    is_behind: self.is_behind() || is_stopping && !self.leader_says(NAMES_SUCCESSORS),
+                    clock: self.now.wall,
+                    protocol: self.protocol,
+                    is_stopping,
+                    reads_verdicts: true,
+                    is_repeated: false,
+                };
+                health.write(message);
             }
             MessageType::MsgAppend if !message.entries.is_empty() => self.limit_probe(message),
             _ => {}

@@ -70,7 +70,7 @@ impl<S: StateMachine> Node<S> {
             return Some(LEADER_IS_BEHIND);
         }
         // Earlier releases would send the same batch again.
-        if self.is_behind() && matches!(peer.contact.status, Status::Reported { .. }) {
+        if self.is_behind() && matches!(peer.contact.status, Status::Reported(_)) {
             self.peers.entry(from).or_default().rejected = batch.id;
             return Some(LEADER_IS_BEHIND);
         }
@@ -87,18 +87,24 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Appends all commands to the log of this leader, or none.
-    fn append(&mut self, commands: Vec<Command>) -> bool {
+    fn append(&mut self, mut commands: Vec<Command>) -> bool {
         let Some(time) = self.is_open().then(|| self.stamp()).flatten() else { return false };
+        let action = self.judge(&mut commands);
         let entries = commands.into_iter().map(|command| Command { time, ..command }.encode_to_vec());
-        raft_rs::propose_all(&mut self.raft, entries).is_ok()
+        let is_appended = raft_rs::propose_all(&mut self.raft, entries).is_ok();
+        if let Some(action) = action.filter(|_| is_appended) {
+            self.act(action);
+        }
+        is_appended
     }
 
     /// `None` until a majority has responded to a heartbeat of this leader.
     fn stamp(&mut self) -> Option<u64> {
         let now = self.now;
-        let clock_of = |id| match self.contact(id).filter(|_| id != self.id()).map(|contact| contact.status) {
-            Some(Status::Reported { clock, .. }) if Rule::ClockIsChecked.holds() => Some(clock.at(now)),
-            Some(Status::Unknown) => None,
+        let clock_of = |id| match self.contact(id).filter(|_| id != self.id()).map(|it| (it.status, it.clock))
+        {
+            Some((Status::Reported(_), clock)) if Rule::ClockIsChecked.holds() => Some(clock.at(now)),
+            Some((Status::Unknown, _)) => None,
             _ => Some(now.wall),
         };
         let voters = || self.membership.voters();
@@ -106,6 +112,8 @@ impl<S: StateMachine> Node<S> {
         let seconds = |micros| micros / 1_000_000;
         match now.wall.abs_diff(time) {
             ..=SKEW_MAX => time = now.wall,
+            // The responses may have waited in the inbox, until the first repeated heartbeat brought later ones.
+            skew if skew <= 2 * self.tick.as_micros() as u64 => {}
             skew => self.warnings.log(Warning::ClockDiffers, now, || {
                 format!(
                     "this leader's clock is {} s from the majority's, and is not used: set the clocks",
@@ -136,7 +144,9 @@ impl<S: StateMachine> Node<S> {
             }
             false => is_reachable(&raft.leader_id),
         };
-        if self.is_behind() {
+        if let Some(cause) = self.checkpoints.failure().filter(|_| self.is_log_full()) {
+            Refusal::Snapshot(cause.to_owned())
+        } else if self.is_behind() {
             Refusal::Behind
         } else if !has_leader {
             Refusal::NoLeader

@@ -104,7 +104,11 @@ impl<S> Reads<S> {
     /// Fails the reads whose time is over.
     pub(super) fn tick(&mut self, now: Duration, refusal: &Refusal) {
         // The leader has confirmed these, and this member lacks their entries.
-        let lacks = if *refusal == Refusal::Behind { refusal } else { &Refusal::CatchingUp };
+        let lacks = if matches!(refusal, Refusal::Behind | Refusal::Snapshot(_)) {
+            refusal
+        } else {
+            &Refusal::CatchingUp
+        };
         for (queue, refusal) in [(&mut self.confirmed, lacks), (&mut self.unconfirmed, refusal)] {
             let count = queue.partition_point(|(_, waiting)| waiting.deadline <= now);
             queue.drain(..count).for_each(|(_, waiting)| waiting.read.fail(refusal.clone()));

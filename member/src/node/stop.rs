@@ -10,6 +10,8 @@ use crate::rules::Rule;
 pub(super) enum Stop {
     #[default]
     NotAsked,
+    /// The member serves on, but the cluster no longer counts on it.
+    Announced,
     /// Backups are waited for until this time. Each other call has an earlier deadline.
     FinishingCalls(Duration),
     /// raft-rs gives a transfer up after an election timeout.
@@ -17,8 +19,12 @@ pub(super) enum Stop {
 }
 
 impl Stop {
-    pub(super) fn has_begun(self) -> bool {
+    pub(super) fn is_announced(self) -> bool {
         self != Self::NotAsked
+    }
+
+    pub(super) const fn has_begun(self) -> bool {
+        matches!(self, Self::FinishingCalls(_) | Self::Transferring)
     }
 }
 
@@ -28,7 +34,16 @@ impl<S: StateMachine> Node<S> {
         self.stop == Stop::Transferring && self.raft.raft.lead_transferee.is_none()
     }
 
+    pub(super) fn announce_stop(&mut self) {
+        if !self.stop.is_announced() {
+            self.stop = Stop::Announced;
+            self.publish();
+            self.raft.ping();
+        }
+    }
+
     pub(super) fn begin_stop(&mut self) {
+        self.announce_stop();
         if !self.stop.has_begun() {
             self.stop = Stop::FinishingCalls(self.now.elapsed + self.timeout);
             self.waits.is_due = true;

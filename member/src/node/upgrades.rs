@@ -22,7 +22,7 @@ impl<S: StateMachine> Node<S> {
         let speaks_it = |id: &u64| {
             let status = self.contact(*id).map(|contact| contact.status);
             *id == self.id()
-                || matches!(status, Some(Status::Reported { protocol, .. }) if protocol >= self.protocol)
+                || matches!(status, Some(Status::Reported(report)) if report.protocol >= self.protocol)
         };
         let is_due = self.is_leader()
             && self.membership.protocol() < self.protocol
@@ -32,8 +32,8 @@ impl<S: StateMachine> Node<S> {
             && (self.membership.members.keys().all(speaks_it) || !Rule::AllSpeakProtocol.holds());
         let upgrade = Command { number: self.protocol.into(), ..Command::new(Kind::Upgrade, "") };
         if is_due && raft_rs::propose_all(&mut self.raft, [upgrade.encode_to_vec()]).is_ok() {
-            // No member is admitted until the switch is applied. raft-rs gives a new leader the same limit.
-            self.raft.raft.pending_conf_index = self.raft.raft.raft_log.last_index();
+            // No member is admitted until the switch is applied.
+            self.hold_changes();
         }
     }
 

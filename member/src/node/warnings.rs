@@ -14,9 +14,12 @@ pub(super) enum Warning {
     CopyIsNotFrozen,
     JoinerIsOutdated,
     NoLink,
+    RemovalIsPending,
+    SnapshotFails,
     SnapshotIsLost,
     SnapshotIsNotSent,
     Stalled,
+    Superseded,
     TimeIsAhead,
 }
 

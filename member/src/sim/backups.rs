@@ -1,15 +1,33 @@
-//! Each backup is restored and compared with the history. Some become the next cluster.
+//! Each backup is restored and compared with the history. Some become the next cluster, as do some data directories.
 
-use std::io::Read;
+use std::io::{self, Read};
 
 use super::faults::End;
 use super::history::{List, check};
-use super::world::{MACHINES, World};
+use super::world::{EPOCH, MACHINES, MS, World};
 use super::{Broken, SimDir};
 use crate::backup::restore_in;
 use crate::protocol::PROTOCOL;
+use crate::recover::recover_in;
 use crate::start::{self, Start};
-use crate::{Backup, Failure};
+use crate::system::Origin;
+use crate::{Backup, Failure, verify_backup};
+
+const ANY_ORIGIN: Origin = Origin { cluster: 1, id: 1, time: EPOCH };
+
+/// Notes that a backup was read while the machine had power.
+struct Watched<'a> {
+    bytes: &'a [u8],
+    dir: &'a SimDir,
+    was_read: bool,
+}
+
+impl Read for Watched<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.was_read |= !self.dir.disk.has_failed();
+        self.bytes.read(buffer)
+    }
+}
 
 impl World<'_> {
     pub(super) fn check_backup(&mut self, mut backup: Backup, seen: usize) -> Result<(), Broken> {
@@ -17,7 +35,7 @@ impl World<'_> {
         backup.read_to_end(&mut bytes).map_err(|error| error.to_string())?;
         let (dir, config) = (SimDir::default(), &self.machines[0].config);
         let restore = || -> Result<_, Failure> {
-            let index = restore_in(&dir, config, 1, 1, &*bytes)?;
+            let index = restore_in(&dir, config, ANY_ORIGIN, &*bytes)?;
             let log = start::read_log(&dir, config, 0)?.expect("a restored member is not new");
             Ok((index, Start::resume(&dir, config, log, List::default())?.applier.state.writes))
         };
@@ -33,27 +51,86 @@ impl World<'_> {
         Ok(())
     }
 
-    /// All disks are lost, and the operator restores the last backup. The power may fail while that is done.
+    /// All disks are lost, and the operator restores the last backup, perhaps twice. The first attempt fails, and the members are
+    /// started nevertheless.
     pub(super) fn restore_cluster(&mut self) -> Result<(), Broken> {
         let Some((bytes, count)) = self.backup.take() else { return Ok(()) };
-        for at in 0..MACHINES {
-            self.end(at, End::LostDisk);
-            self.machines[at].config.protocol = PROTOCOL;
+        for _ in 0..=self.random(2) {
+            let at = self.random(3) as usize;
+            (0..MACHINES).for_each(|at| self.wipe(at));
+            let origin = self.begin_cluster(count);
+            if self.restore_badly(at, origin, &bytes) {
+                self.run_for(2_500 * MS)?;
+            }
+            let machine = &self.machines[at];
+            match restore_in(&machine.dir, &machine.config, origin, &*bytes) {
+                Ok(_) | Err(Failure::NotEmpty) => {}
+                Err(failure) => return Err(failure.to_string()),
+            }
+            self.counts.restores += 1;
+            self.run_until_all_serve()?;
         }
-        let (at, cluster, id) = (self.random(3) as usize, self.random(u64::MAX), self.random(u64::MAX));
-        let changes = 1 + self.random(60);
+        Ok(())
+    }
+
+    /// The power fails, the backup is truncated, or the disk is full. Returns false if the restore had not begun.
+    fn restore_badly(&mut self, at: usize, origin: Origin, bytes: &[u8]) -> bool {
+        let (mishap, changes, size) = (self.random(3), 1 + self.random(90), self.random(bytes.len() as u64));
         let machine = &mut self.machines[at];
-        machine.dir.disk.fail_after(Some(changes));
-        let _ = restore_in(&machine.dir, &machine.config, cluster, id, &*bytes);
-        machine.dir.disk = machine.dir.disk.after_power_cut(id);
-        match restore_in(&machine.dir, &machine.config, cluster, id, &*bytes) {
-            Ok(_) | Err(Failure::NotEmpty) => {}
+        machine.dir.disk.fail_after(Some(changes).filter(|_| mishap == 0));
+        machine.dir.capacity.set(Some(size).filter(|_| mishap == 1));
+        let bytes = if mishap == 2 { &bytes[..size as usize] } else { bytes };
+        let mut backup = Watched { bytes, dir: &machine.dir, was_read: false };
+        let _ = restore_in(&machine.dir, &machine.config, origin, &mut backup);
+        let was_read = backup.was_read;
+        machine.dir.disk = machine.dir.disk.after_power_cut(origin.id);
+        machine.dir.capacity.set(None);
+        was_read
+    }
+
+    /// All disks but one are lost, and the operator recovers that one. The power may fail meanwhile, or the disk be full.
+    pub(super) fn recover_cluster(&mut self) -> Result<(), Broken> {
+        let (at, changes) = (self.random(3) as usize, 1 + self.random(200));
+        let count = self.process(at).applier.as_ref().map_or(0, |applier| applier.state.writes.len());
+        self.end(at, End::Kill);
+        self.machines[at].config.protocol = PROTOCOL;
+        (0..MACHINES).filter(|other| *other != at).for_each(|other| self.wipe(other));
+        let origin = self.begin_cluster(count);
+        let machine = &mut self.machines[at];
+        let recover =
+            |dir: &SimDir| recover_in(dir, machine.config.url.clone(), origin, machine.config.log_bytes);
+        match changes {
+            ..150 => machine.dir.disk.fail_after(Some(changes)),
+            _ => machine.dir.capacity.set(Some(machine.dir.used_bytes() + changes)),
+        }
+        let _ = recover(&machine.dir);
+        machine.dir.disk = machine.dir.disk.after_power_cut(origin.id);
+        machine.dir.capacity.set(None);
+        match recover(&machine.dir) {
+            Ok(_) => self.counts.recoveries += 1,
+            // `damage_snapshot` has done that.
+            Err(failure) if failure.to_string().contains(".snap.db") && self.has_damaged_snapshots() => {
+                return Ok(());
+            }
             Err(failure) => return Err(failure.to_string()),
         }
-        self.history = std::mem::take(&mut self.history).restored(count);
-        self.repeater = Default::default();
-        self.counts.restores += 1;
+        self.may_be_alone = true;
         self.run_until_all_serve()
+    }
+
+    fn wipe(&mut self, at: usize) {
+        self.end(at, End::LostDisk);
+        self.machines[at].config.protocol = PROTOCOL;
+    }
+
+    /// Begins the history of a cluster that has so many of the writes.
+    fn begin_cluster(&mut self, count: usize) -> Origin {
+        let origin =
+            Origin { cluster: self.random(u64::MAX), id: self.random(u64::MAX), time: EPOCH + self.now };
+        let first_id = self.next_number();
+        self.history = std::mem::take(&mut self.history).continued(origin.cluster, count, first_id);
+        self.repeater = Default::default();
+        origin
     }
 }
 
@@ -66,9 +143,10 @@ fn a_backup_that_is_cut_changed_or_extended_is_refused() {
     let (bytes, _) = world.backup.take().expect("a backup");
     let (dir, config) = (SimDir::default(), &world.machines[0].config);
     let is_refused = |bytes: &[u8]| {
-        let failure = restore_in(&dir, config, 1, 1, bytes).err();
+        let failure = restore_in(&dir, config, ANY_ORIGIN, bytes).err();
+        assert_eq!(verify_backup(&config.name, bytes).is_err(), failure.is_some());
         matches!(failure, Some(Failure::Backup(_) | Failure::Format(_)))
-            && matches!(start::find_log(&dir, config), Ok(None))
+            && matches!(start::read_log(&dir, config, 0), Err(Failure::Unrestored))
     };
     for at in 0..bytes.len() {
         let mut changed = bytes.clone();

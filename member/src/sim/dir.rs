@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use raftring::raft_rs::power_cuts::Disk;
 
+use super::process::VOLUME_BYTES;
 use crate::store::{Dir, File, manifest};
 
 #[derive(Clone, Default)]
@@ -13,6 +14,12 @@ pub(crate) struct SimDir {
     pub(crate) disk: Disk,
     /// The next write fails.
     pub(crate) is_full: Rc<Cell<bool>>,
+    /// Other data leaves only so many bytes for the member's files.
+    pub(crate) capacity: Rc<Cell<Option<u64>>>,
+    /// A write has failed, of another file than a snapshot. Only that may stop a member.
+    pub(crate) has_failed_log: Rc<Cell<bool>>,
+    /// The free bytes after the last write to a snapshot, and the size of that snapshot.
+    pub(crate) left_by_snapshot: Rc<Cell<Option<(u64, u64)>>>,
     /// The next write to the log stays in the page cache, and its sync fails.
     pub(crate) fails_sync: Rc<Cell<bool>>,
     pub(crate) only_cached: Rc<RefCell<Option<Cached>>>,
@@ -31,6 +38,16 @@ pub(crate) struct SimFile {
     name: String,
 }
 
+impl SimDir {
+    pub(crate) fn used_bytes(&self) -> u64 {
+        self.disk.names().iter().filter_map(|name| self.disk.size(name)).sum::<usize>() as u64
+    }
+
+    pub(crate) fn free(&self) -> u64 {
+        self.capacity.get().map_or(VOLUME_BYTES, |capacity| capacity.saturating_sub(self.used_bytes()))
+    }
+}
+
 impl Dir for SimDir {
     type File = SimFile;
 
@@ -39,7 +56,7 @@ impl Dir for SimDir {
     }
 
     fn has(&self, name: &str) -> io::Result<bool> {
-        Ok(self.disk.names().iter().any(|other| other == name))
+        Ok(self.disk.size(name).is_some())
     }
 
     fn create(&self, name: &str) -> io::Result<SimFile> {
@@ -68,6 +85,10 @@ impl Dir for SimDir {
         self.disk.sync_folder();
         Ok(())
     }
+
+    fn free_bytes(&self) -> io::Result<u64> {
+        Ok(self.free())
+    }
 }
 
 impl SimFile {
@@ -92,6 +113,11 @@ impl File for SimFile {
         Ok(self.bytes()?.len() as u64)
     }
 
+    fn extend_to(&self, size: u64) -> io::Result<()> {
+        self.dir.disk.set_len(&self.name, size as usize);
+        Ok(())
+    }
+
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         io::Read::read_exact(&mut &self.bytes()?[offset as usize..], buffer)
     }
@@ -103,15 +129,24 @@ impl File for SimFile {
                 Some(Cached { name: self.name.clone(), offset: offset as usize, bytes: bytes.to_vec() });
             return Ok(());
         }
-        let is_full = self.dir.is_full.take();
+        let growth =
+            (offset as usize + bytes.len()).saturating_sub(self.dir.disk.size(&self.name).unwrap_or(0));
+        let is_full = self.dir.is_full.take() || growth as u64 > self.dir.free();
         let written = if is_full { &bytes[..bytes.len().min(9)] } else { bytes };
         self.dir.disk.write_at(&self.name, offset as usize, written);
         cached.take_if(|cached| cached.name == self.name && cached.offset == offset as usize && !is_full);
+        if self.name == "state.part" {
+            self.dir.left_by_snapshot.set(Some((self.dir.free(), offset + written.len() as u64)));
+        } else if is_full {
+            self.dir.has_failed_log.set(true);
+        }
         if is_full { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
     }
 
     fn sync(&self) -> io::Result<()> {
-        if self.is_log() && self.dir.fails_sync.take() {
+        let is_cached = self.dir.only_cached.borrow().as_ref().is_some_and(|cached| cached.name == self.name);
+        if is_cached && self.dir.fails_sync.take() {
+            self.dir.has_failed_log.set(true);
             return Err(io::ErrorKind::StorageFull.into());
         }
         self.dir.disk.sync(&self.name);

@@ -8,7 +8,7 @@ use super::clients::begin;
 use super::history::List;
 use super::world::{Event, MACHINES, MS, World};
 use crate::command::Kind;
-use crate::node::Input;
+use crate::node::{Input, Order};
 use crate::protocol::{FIRST_PROTOCOL, PROTOCOL};
 
 const HOUR: i64 = 3_600_000_000;
@@ -27,7 +27,7 @@ impl World<'_> {
         let leader = self.leader().filter(|_| self.random(3) == 0);
         let at = leader.unwrap_or_else(|| self.random(MACHINES as u64) as usize);
         let (kind, until, changes) =
-            (self.random(33), self.now + self.random(3_000 * MS), 1 + self.random(30));
+            (self.random(37), self.now + self.random(3_000 * MS), 1 + self.random(30));
         if self.is_broken(at) {
             return;
         }
@@ -58,7 +58,12 @@ impl World<'_> {
             {
                 self.removed = Some((at, self.now));
                 let operator = self.random(MACHINES as u64) as usize;
-                self.order(operator, Kind::Remove, at);
+                // An earlier release only marks the member.
+                if changes < 10 {
+                    self.order(operator, Kind::Remove, at);
+                } else {
+                    drop(self.order_removal(operator, Order::Remove, at));
+                }
             }
             18 => self.machines[at].no_link_until = until,
             19 | 20 => self.jump_clock(),
@@ -70,6 +75,10 @@ impl World<'_> {
             28..=30 => {
                 (0..MACHINES).filter(|other| *other != at || changes < 10).for_each(|at| self.upgrade(at))
             }
+            31 => self.cut_segment(at, may_leave && self.settled_voters() >= 3),
+            32 | 33 => self.crowd(at, until),
+            // The volumes of a cluster are alike, and so fill up together.
+            34 => (0..MACHINES).for_each(|at| self.crowd(at, until)),
             _ => self.transfer_leadership(at),
         }
     }
@@ -82,6 +91,14 @@ impl World<'_> {
             machine.dir.fails_sync.set(false);
             machine.clock_jump = 0;
         }
+    }
+
+    /// Other data fills the volume, up to the reserve and room for a small snapshot.
+    pub(super) fn crowd(&mut self, at: usize, until: u64) {
+        let room = self.random(4 << 10);
+        let machine = &mut self.machines[at];
+        machine.dir.capacity.set(Some(machine.dir.used_bytes() + machine.reserve() + room));
+        machine.crowded_until = machine.crowded_until.max(until);
     }
 
     /// Restarts a member of the first release as one of this release.
@@ -164,6 +181,7 @@ impl World<'_> {
                 }
             }
         }
+        machine.dir.has_failed_log.set(false);
         machine.calls.clear();
         machine.request = None;
         machine.life = life;

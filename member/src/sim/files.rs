@@ -48,6 +48,21 @@ impl World<'_> {
         }
     }
 
+    /// Cuts the segment with the end of the log short. The log must then be refused, or be whole.
+    pub(super) fn cut_segment(&mut self, at: usize, may_lose_disk: bool) {
+        let Some((dir, before)) = self.kill_and_read(at) else { return };
+        let Some((last, _)) = before.last_frame else { return };
+        let (name, size) = (segments::name(last.segment), self.random(last.offset + 1));
+        let Some(bytes) = dir.disk.read(&name) else { return };
+        dir.disk.set_len(&name, size as usize);
+        self.counts.cut_segments += 1;
+        match scan(&dir, WHOLE_LOG) {
+            Err(Failure::Damaged(_)) if may_lose_disk => self.end(at, End::LostDisk),
+            Err(Failure::Damaged(_)) => dir.disk.write_at(&name, 0, &bytes),
+            _ => panic!("{name} is cut to {size} bytes, and is not refused"),
+        }
+    }
+
     /// Gives a member the files that format 1 would have, and may cut the power while it migrates them.
     pub(super) fn downgrade(&mut self, at: usize) {
         let Some((dir, Scanned { contents, .. })) = self.kill_and_read(at) else { return };

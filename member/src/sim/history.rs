@@ -24,15 +24,22 @@ pub(super) struct Counts {
     pub(super) fenced: u64,
     pub(super) stops: u64,
     pub(super) backups: u64,
+    /// Backups that were refused because their snapshot had failed.
+    pub(super) failed_backups: u64,
     pub(super) restores: u64,
+    /// Starts that were refused after a failed restore.
+    pub(super) unrestored: u64,
+    pub(super) recoveries: u64,
     pub(super) power_cuts: u64,
     pub(super) snapshots: u64,
     pub(super) lost_disks: u64,
     pub(super) removals: u64,
+    pub(super) refused_removals: u64,
     /// Snapshots that a leader has tried to send.
     pub(super) transfers: u64,
     pub(super) damaged_files: u64,
     pub(super) damaged_blocks: u64,
+    pub(super) cut_segments: u64,
     pub(super) migrations: u64,
     /// Reads of entries from the disk, and checkpoints without a snapshot.
     pub(super) fetches: u64,
@@ -43,10 +50,11 @@ pub(super) struct Counts {
 pub(super) type Applied = [u64; 4];
 
 /// A method of the state machine.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Step {
     Apply,
     Save,
+    Sync,
     Restore,
 }
 
@@ -138,7 +146,14 @@ impl StateMachine for List {
     }
 
     fn save(&self, to: &mut dyn Write) -> io::Result<()> {
-        self.try_step(Step::Save)?;
+        // Unlike `FAILURE`, this must stop no member.
+        if self.fails == Some(Step::Save) {
+            to.write_all(&[0; 600])?;
+            if self.writes.len().is_multiple_of(2) {
+                panic::resume_unwind(Box::new("`save` panics"));
+            }
+            return Err(io::Error::other("`save` fails"));
+        }
         self.visible().as_flattened().iter().try_for_each(|number| to.write_all(&number.to_le_bytes()))
     }
 
@@ -163,7 +178,7 @@ impl StateMachine for List {
 
     fn sync_applied(&mut self) -> io::Result<bool> {
         if self.kinds.syncs {
-            self.try_step(Step::Save)?;
+            self.try_step(Step::Sync)?;
             self.synced.lock().expect("no panic").clone_from(&self.writes);
         }
         Ok(self.kinds.syncs)
@@ -194,6 +209,17 @@ pub(super) struct History {
     pub(super) seen: usize,
     leaders: BTreeMap<u64, u64>,
     cluster: Option<u64>,
+    /// What this cluster and those before its restore or recovery have given out.
+    given: Given,
+    /// Writes from this id on are made in this cluster, and must have a higher index and term than these.
+    floor: [u64; 3],
+}
+
+#[derive(Default)]
+struct Given {
+    index: u64,
+    term: u64,
+    clients: BTreeSet<u64>,
 }
 
 pub(super) fn check(holds: bool, broken: impl FnOnce() -> Broken) -> Result<(), Broken> {
@@ -213,6 +239,11 @@ impl History {
             check(is_later, || format!("index, time or term of write {id} go back"))?;
             let last = self.origins.get(&id).and_then(|origin| self.last_of_origin.insert(*origin, id));
             check(last < Some(id), || format!("write {id} is applied after a later one of its member"))?;
+            let [first_id, given_index, given_term] = self.floor;
+            check(id < first_id || index > given_index && term > given_term, || {
+                format!("write {id} has an index or a term that a former cluster has given out")
+            })?;
+            self.given.index = self.given.index.max(index);
             self.writes.push([id, index, time, term]);
         }
         Ok(())
@@ -254,7 +285,12 @@ impl History {
     }
 
     pub(super) fn leader(&mut self, term: u64, id: u64) -> Result<(), Broken> {
+        self.given.term = self.given.term.max(term);
         check(*self.leaders.entry(term).or_insert(id) == id, || format!("term {term} has two leaders"))
+    }
+
+    pub(super) fn has_led(&self, id: u64, from_term: u64) -> bool {
+        self.leaders.range(from_term..).any(|(_, leader)| *leader == id)
     }
 
     /// A member that is told that it leads has applied all writes of earlier terms.
@@ -264,13 +300,20 @@ impl History {
         self.leader(term, id)
     }
 
-    /// The history of a new cluster, whose backup has so many writes.
-    pub(super) fn restored(mut self, count: usize) -> Self {
+    pub(super) fn client(&mut self, id: u64) -> Result<(), Broken> {
+        check(self.given.clients.insert(id), || format!("client id {id} is given out twice"))
+    }
+
+    /// The history of a new cluster, which begins with so many of the writes. Its own have ids from `first_id` on.
+    pub(super) fn continued(mut self, cluster: u64, count: usize, first_id: u64) -> Self {
         self.writes.truncate(count);
         Self {
             applied: self.writes.iter().map(|[id, ..]| *id).collect(),
             writes: self.writes,
             seen: count,
+            cluster: Some(cluster),
+            floor: [first_id, self.given.index, self.given.term],
+            given: self.given,
             ..Self::default()
         }
     }

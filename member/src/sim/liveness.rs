@@ -23,6 +23,7 @@ pub(super) const SLOW_APPLY: u64 = 200 * MS;
 pub(super) struct Lasting {
     broken: usize,
     healthy: Vec<usize>,
+    has_damaged_snapshots: bool,
     is_repaired: bool,
 }
 
@@ -41,9 +42,9 @@ impl World<'_> {
         let leader = self.leader().filter(|_| self.random(2) == 0);
         let broken = leader.unwrap_or_else(|| healthy[self.random(healthy.len() as u64) as usize]);
         healthy.retain(|at| *at != broken);
-        let kind = self.random(12);
+        let kind = self.random(17);
         self.print(format_args!("lasting fault {kind} at {broken}"));
-        self.lasting = Some(Lasting { broken, healthy, is_repaired: false });
+        self.lasting = Some(Lasting { broken, healthy, has_damaged_snapshots: false, is_repaired: false });
         let machine = &mut self.machines[broken];
         match kind {
             0..=2 => {
@@ -57,6 +58,11 @@ impl World<'_> {
             8 => machine.copy_until = FOR_EVER,
             9 => machine.fails = Some(Step::Apply),
             10 => machine.fails = Some(Step::Save),
+            11 => machine.fails = Some(Step::Sync),
+            12 => self.crowd(broken, FOR_EVER),
+            13 => machine.paused_until = FOR_EVER,
+            14 => machine.disk_until = FOR_EVER,
+            15 => self.announce_stop(broken),
             _ => machine.fails = Some(Step::Restore),
         }
     }
@@ -64,6 +70,10 @@ impl World<'_> {
     /// Other faults at this machine would undo the lasting one.
     pub(super) fn is_broken(&self, at: usize) -> bool {
         self.lasting.as_ref().is_some_and(|lasting| lasting.broken == at && !lasting.is_repaired)
+    }
+
+    pub(super) fn has_damaged_snapshots(&self) -> bool {
+        self.lasting.as_ref().is_some_and(|lasting| lasting.has_damaged_snapshots)
     }
 
     /// Call it after the other faults have ended.
@@ -79,6 +89,7 @@ impl World<'_> {
         let healthy = self.lasting.as_ref().map(|lasting| lasting.healthy.clone()).unwrap_or_default();
         if self.random(2) == 0 {
             healthy.iter().for_each(|at| self.damage_snapshot(*at));
+            self.lasting.iter_mut().for_each(|lasting| lasting.has_damaged_snapshots = true);
         }
         if let Some(at) = self.slow_link {
             self.write_large(at);
@@ -87,12 +98,12 @@ impl World<'_> {
         let serves =
             |world: &Self, at: usize| world.machines[at].served.iter().all(|call| *call > first_call);
         self.run_until(|world| world.now >= end || healthy.iter().all(|at| serves(world, *at)))?;
-        for at in healthy {
+        for &at in &healthy {
             check(serves(self, at), || {
                 format!("machine {at} is healthy, and does not serve: {}", self.describe())
             })?;
         }
-        Ok(())
+        self.remove_wrong_member(&healthy)
     }
 
     /// A member does not start with a damaged file, and does not survive one that it still has to restore.
@@ -125,6 +136,9 @@ impl World<'_> {
             &mut machine.mute_until,
             &mut machine.applier_until,
             &mut machine.copy_until,
+            &mut machine.crowded_until,
+            &mut machine.paused_until,
+            &mut machine.disk_until,
         ] {
             *until = 0;
         }

@@ -2,8 +2,9 @@
 //!
 //! Three members bootstrap a cluster and a fourth joins, as a voter or as a read replica. Clients write, repeat and fence writes,
 //! read and take backups at all of them. Messages are lost, late and repeated. Members pause, stop, crash, lose their disks, and are
-//! removed, upgraded and rolled back. Clocks jump, links are slow or lost, and state machines hang and fail. Some runs end with a
-//! new cluster from a backup. `history` has what must always hold, and `liveness` who must serve.
+//! removed, upgraded and rolled back. Clocks jump, links are slow or lost, disks fill up, and state machines hang and fail. Some runs
+//! end with a new cluster from a backup or a data directory. `history` has what must always hold, `liveness` who must serve, and
+//! `operator` what an operator can rely on.
 //!
 //! `RAFTRING_SIM_SEEDS=100` or `17..18` selects the seeds, and `RAFTRING_SIM_PRINT=1` prints what happens.
 
@@ -14,7 +15,11 @@ mod faults;
 mod files;
 mod history;
 mod liveness;
+mod machine;
+mod mishaps;
 mod network;
+mod operations;
+mod operator;
 mod probes;
 mod process;
 mod scenarios;
@@ -34,6 +39,13 @@ type Broken = String;
 
 fn run(seed: u64, counts: &mut Counts) -> Result<(), Broken> {
     catching(|| Ok(World::new(seed, counts).run())).unwrap_or_else(|panic| Err(panic.to_string()))
+}
+
+fn without<T>(rule: Rule, run: impl FnOnce() -> T) -> T {
+    SWITCHED_OFF.set(Some(rule));
+    let result = run();
+    SWITCHED_OFF.set(None);
+    result
 }
 
 #[test]
@@ -64,56 +76,66 @@ fn a_seed_repeats_its_run() {
 }
 
 /// Each rule with a seed that notices it. After a change of the member or the simulator, later seeds are searched.
-const RULES: [(Rule, u64); 40] = [
+const RULES: [(Rule, u64); 49] = [
     (Rule::LogBeginsWithSnapshot, 0),
     (Rule::InitialMembersAreCounted, 2),
-    (Rule::AllAreNew, 0),
+    (Rule::AllAreNew, 2),
     (Rule::ListsAreEqual, 32),
     (Rule::IdsAreNew, 2),
     (Rule::LearnerCatchesUp, 0),
     (Rule::OnlySilentIsReplaced, 0),
     (Rule::SnapshotNamesReceiver, 1),
     (Rule::BatchIsAcceptedOnce, 0),
-    (Rule::BatchBelongsToTerm, 25),
+    (Rule::BatchBelongsToTerm, 56),
     (Rule::LossIsCertain, 0),
-    (Rule::SkippedIsUnknown, 8),
+    (Rule::SkippedIsUnknown, 31),
     (Rule::ReadHasLaterRequest, 10),
     (Rule::ReadWaitsForIndex, 0),
-    (Rule::WorkIsInOrder, 0),
-    (Rule::NoWriteIsInSnapshotTwice, 9),
+    (Rule::WorkIsInOrder, 1),
+    (Rule::NoWriteIsInSnapshotTwice, 31),
     (Rule::ClientsAreInSnapshot, 0),
     (Rule::LogIsSynced, 0),
-    (Rule::FrameOwnsItsBlocks, 3),
+    (Rule::FrameOwnsItsBlocks, 30),
     (Rule::SegmentHasItsName, 1),
-    (Rule::StateIsSynced, 1),
+    (Rule::StateIsSynced, 9),
     (Rule::FileIsSynced, 0),
-    (Rule::DirectoryIsSynced, 5),
-    (Rule::OldFilesGoLast, 9),
-    (Rule::OnlyNamedFileCounts, 26),
-    (Rule::ErrorStopsMember, 3),
+    (Rule::DirectoryIsSynced, 9),
+    (Rule::OldFilesGoLast, 56),
+    (Rule::OnlyNamedFileCounts, 38),
+    (Rule::ErrorStopsMember, 9),
     (Rule::LastFrameIsRewritten, 4),
     (Rule::LogIsBounded, 10),
-    (Rule::LearnerHasApplied, 3),
-    (Rule::SlowBatchIsNotResent, 23),
-    (Rule::SlowAppendIsNotResent, 5),
-    (Rule::StalledLeaderTransfers, 27),
-    (Rule::LostSnapshotIsReplaced, 11),
-    (Rule::ClockIsChecked, 8),
-    (Rule::TimeAdvances, 4),
+    (Rule::LearnerHasApplied, 39),
+    (Rule::SlowBatchIsNotResent, 37),
+    (Rule::SlowAppendIsNotResent, 43),
+    (Rule::StalledLeaderTransfers, 67),
+    (Rule::LostSnapshotIsReplaced, 216),
+    (Rule::ClockIsChecked, 13),
+    (Rule::TimeAdvances, 21),
     (Rule::AllSpeakProtocol, 6),
-    (Rule::JoinerSpeaksProtocol, 197),
-    (Rule::FencedWriteKeepsItsTerm, 7),
+    (Rule::JoinerSpeaksProtocol, 230),
+    (Rule::FencedWriteKeepsItsTerm, 12),
     (Rule::ReplicaIsNotPromoted, 0),
-    (Rule::StopFinishesCalls, 3),
+    (Rule::StopFinishesCalls, 4),
+    (Rule::FailedSnapshotIsDiscarded, 0),
+    (Rule::SnapshotKeepsReserve, 0),
+    (Rule::UnneededSnapshotIsRemoved, 4),
+    (Rule::RemovalIsDecidedAtOnce, 1),
+    (Rule::UnfinishedRestoreIsRefused, 0),
+    (Rule::IdentifiersJump, 0),
+    (Rule::SegmentHasItsSize, 0),
+    (Rule::StoppingVoterIsNotCounted, 32),
+    (Rule::OldViewExpires, 11),
 ];
 
 #[test]
 fn each_rule_that_is_switched_off_is_noticed() {
     let is_noticed = |(rule, first): &(Rule, u64)| {
-        SWITCHED_OFF.set(Some(*rule));
-        let found =
-            (*first..first + 300).find_map(|seed| Some((seed, run(seed, &mut Counts::default()).err()?)));
-        SWITCHED_OFF.set(None);
+        let found = (*first..first + 300).find_map(|seed| {
+            let broken = without(*rule, || run(seed, &mut Counts::default())).err()?;
+            // A seed that fails anyway says nothing about the rule.
+            run(seed, &mut Counts::default()).is_ok().then_some((seed, broken))
+        });
         println!("{rule:?}: {found:?}");
         found.is_some()
     };

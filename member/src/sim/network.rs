@@ -13,6 +13,7 @@ use super::process::Output;
 use super::world::{Event, FAULTS_END, MS, World};
 use super::{Broken, SimDir};
 use crate::node::{Forwarded, Input};
+use crate::store::check_room;
 use crate::store::snapshot_file::{self, Checksum};
 
 /// A request without a response times out after this, as in `system`.
@@ -120,9 +121,15 @@ impl World<'_> {
         if file.is_none() {
             self.input(at, Input::SnapshotIsLost(index));
         }
-        let is_refused =
-            self.processes().any(|(_, other)| other.identity.id == to && other.view().is_restoring);
-        let file = file.filter(|_| !is_refused);
+        let receiver = self.processes().find(|(_, other)| other.identity.id == to);
+        let is_refused = |file: &Vec<u8>| {
+            receiver.is_some_and(|(at, process)| {
+                let machine = &self.machines[at];
+                process.view().is_restoring
+                    || check_room(&machine.dir, file.len() as u64, machine.reserve()).is_err()
+            })
+        };
+        let file = file.filter(|file| !is_refused(file));
         let arrival = file.and_then(|file| self.send(at, to, Packet::Message(message, Some(file))));
         let status = if arrival.is_some() { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
         let time = arrival.unwrap_or(self.now) + self.random(100 * MS);

@@ -13,10 +13,10 @@ use crate::Refusal;
 use crate::node::Input;
 use crate::protocol::FIRST_PROTOCOL;
 
-const SECOND: u64 = 1_000 * MS;
+pub(super) const SECOND: u64 = 1_000 * MS;
 
 /// Runs a scenario with the leader and a follower, for some seeds.
-fn with_cluster(log_bytes: u64, scenario: impl Fn(&mut World<'_>, usize, usize)) {
+pub(super) fn with_cluster(log_bytes: u64, scenario: impl Fn(&mut World<'_>, usize, usize)) {
     for seed in 0..3 {
         let mut counts = Counts::default();
         let mut world = World::calm(seed, log_bytes, &mut counts);
@@ -29,16 +29,16 @@ fn with_cluster(log_bytes: u64, scenario: impl Fn(&mut World<'_>, usize, usize))
 }
 
 impl World<'_> {
-    fn pass(&mut self, time: u64) {
+    pub(super) fn pass(&mut self, time: u64) {
         self.run_for(time).expect("nothing breaks");
     }
 
-    fn term(&self) -> u64 {
+    pub(super) fn term(&self) -> u64 {
         self.processes().map(|(_, process)| process.view().term).max().expect("a process")
     }
 
     /// Lets calls time out, and returns their causes.
-    fn refusals(&mut self, at: usize) -> Vec<Refusal> {
+    pub(super) fn refusals(&mut self, at: usize) -> Vec<Refusal> {
         self.pass(8 * SECOND);
         self.machines[at].refusals.clear();
         self.pass(4 * SECOND);
@@ -89,6 +89,18 @@ fn a_leader_whose_snapshot_hangs_lets_another_one_send_it() {
         world.end(follower, End::LostDisk);
         world.pass(20 * SECOND);
         assert!(world.settled_voters() == MACHINES && world.leader() != Some(leader));
+    });
+}
+
+#[test]
+fn a_leader_that_cannot_read_or_truncate_its_log_lets_another_one_serve_a_follower() {
+    with_cluster(1 << 10, |world, leader, follower| {
+        world.machines[leader].jobs_until = FOR_EVER;
+        world.machines[follower].deaf_until = world.now + 3 * SECOND;
+        world.pass(20 * SECOND);
+        let first = world.next_number();
+        world.pass(3 * SECOND);
+        assert!(world.leader() != Some(leader) && world.machines[follower].served[1] > first);
     });
 }
 

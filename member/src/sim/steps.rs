@@ -182,6 +182,8 @@ fn a_follower_forwards_a_transfer_only_to_a_leader_that_checks_it() {
             member.turn().expect("it follows");
         }
         member.input(Input::Transfer(URLS[0].to_owned(), begin().0));
+        member.now.elapsed = member.process.node.next_tick();
+        member.turn().expect("it follows");
         let outputs = &member.process.io.0.borrow().outputs;
         let is_request = |output: &Output| matches!(output, Output::Message(message, _) if message.get_msg_type() == MsgTransferLeader);
         assert_eq!(outputs.iter().any(is_request), flags != 0);

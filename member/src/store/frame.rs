@@ -7,6 +7,9 @@
 //! A frame fills whole blocks, so a write never touches a block that an earlier write has made durable. The top bit of the
 //! length marks the last frame of a segment. The place and the salt keep the frames in a recycled file, and data that looks
 //! like a frame, from being taken for one.
+//!
+//! The record has one more field: a size that this segment and that of the next frame are durably known to have. No crash makes a
+//! file shorter than that, so a segment that was cut short does not pass for one with a torn write.
 
 use std::io;
 
@@ -21,6 +24,10 @@ use crate::rules::Rule;
 pub(crate) const BLOCK_BYTES: u64 = if cfg!(test) { 64 } else { 4 << 10 };
 
 const HEAD_BYTES: usize = 16;
+
+/// No write comes near it. So old data whose checksum is right by chance still does not pass for the head of a frame.
+const RECORD_BYTES_MAX: u64 = 4 << 30;
+
 const CLOSES_SEGMENT: u64 = 1 << 63;
 
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -41,11 +48,20 @@ pub(super) struct Head {
     length: u64,
     checksum: u32,
     pub(super) closes_segment: bool,
+    /// The least size of its segment, and of that of the next frame. It is known only of a whole frame.
+    pub(super) segment_bytes: u64,
 }
 
 /// Frames begin at multiples of this.
 pub(super) fn alignment() -> u64 {
     if Rule::FrameOwnsItsBlocks.holds() { BLOCK_BYTES } else { 1 }
+}
+
+/// Follows the fields of a [`Record`]. Earlier releases write no such field, and ignore it.
+#[derive(prost::Message)]
+struct Extent {
+    #[prost(uint64, tag = "4")]
+    segment_bytes: u64,
 }
 
 impl Head {
@@ -88,8 +104,10 @@ pub(super) fn encode(
     bytes.clear();
     bytes.resize(HEAD_BYTES, 0);
     record.encode(bytes).expect("a vector grows");
+    Extent { segment_bytes }.encode(bytes).expect("a vector grows");
     let body = &bytes[HEAD_BYTES..];
-    let mut head = Head { length: body.len() as u64, checksum: crc32fast::hash(body), closes_segment: false };
+    let (length, checksum) = (body.len() as u64, crc32fast::hash(body));
+    let mut head = Head { length, checksum, closes_segment: false, segment_bytes };
     head.closes_segment = place.offset + head.frame_bytes() >= segment_bytes;
     bytes[..HEAD_BYTES].copy_from_slice(&head.encode(place, salt));
     bytes.resize(head.frame_bytes() as usize, 0);
@@ -117,7 +135,14 @@ impl<F: File> Reader<F> {
         let mut body = vec![0; head.length as usize];
         self.file.read_at(start, &mut body)?;
         let body = Some(Bytes::from(body)).filter(|body| crc32fast::hash(body) == head.checksum);
-        Ok(body.and_then(|body| Record::decode(body).ok()).map(|record| (head, record)))
+        Ok(body.and_then(|body| {
+            let Extent { segment_bytes } = Extent::decode(body.clone()).ok()?;
+            Some((Head { segment_bytes, ..head }, Record::decode(body).ok()?))
+        }))
+    }
+
+    pub(super) const fn size(&self) -> u64 {
+        self.size
     }
 
     /// True if the write of a frame has begun at `place` or later in the segment.
@@ -141,7 +166,9 @@ impl<F: File> Reader<F> {
             length: fields as u64 & !CLOSES_SEGMENT,
             checksum: (fields >> 64) as u32,
             closes_segment: fields as u64 & CLOSES_SEGMENT != 0,
+            segment_bytes: 0,
         };
-        Ok(Some(head).filter(|head| head.length > 0 && head.encode(place, self.salt) == bytes))
+        let is_head = (1..=RECORD_BYTES_MAX).contains(&head.length) && head.encode(place, self.salt) == bytes;
+        Ok(is_head.then_some(head))
     }
 }

@@ -36,6 +36,9 @@ pub(crate) struct Manifest {
     pub(super) generation: u64,
     #[prost(uint64, tag = "5")]
     pub(super) first_segment: u64,
+    /// The least size of that segment. Earlier releases write 0.
+    #[prost(uint64, tag = "6")]
+    pub(super) first_segment_bytes: u64,
 }
 
 /// What `member.wal` contains.
@@ -47,7 +50,7 @@ pub(super) enum Found {
 impl Manifest {
     /// For a new log, which gives it its segments.
     pub(crate) const fn new(identity: Identity, checkpoint: Checkpoint, hard_state: HardState) -> Self {
-        Self { identity, checkpoint, hard_state, generation: 0, first_segment: 0 }
+        Self { identity, checkpoint, hard_state, generation: 0, first_segment: 0, first_segment_bytes: 0 }
     }
 
     pub(super) const fn salt(&self) -> Salt {

@@ -5,6 +5,7 @@
 //!   member-0000000000000007.wal   a segment of the log, or a spare one
 //!   0000000000000064.snap.db      the state after entry 0x64, written here or received
 //!   *.part                        is being written
+//!   restoring                     a restore has begun, and has not succeeded
 //! ```
 //!
 //! The manifest and a snapshot get their names when they are whole and durable. A snapshot or a segment counts once the
@@ -28,6 +29,9 @@ use crate::rules::Rule;
 /// Each file begins with eight bytes that name its kind, and its format.
 pub(crate) const HEADER_BYTES: usize = 12;
 
+/// At most this share of a volume is reserved.
+const RESERVE_DIVISOR: u64 = 10;
+
 /// A directory, real or simulated.
 pub(crate) trait Dir: Clone {
     type File: File;
@@ -41,10 +45,13 @@ pub(crate) trait Dir: Clone {
     fn remove(&self, name: &str) -> io::Result<()>;
     /// Makes the names of all files durable.
     fn sync(&self) -> io::Result<()>;
+    fn free_bytes(&self) -> io::Result<u64>;
 }
 
 pub(crate) trait File {
     fn size(&self) -> io::Result<u64>;
+    /// Appends a hole up to this size.
+    fn extend_to(&self, size: u64) -> io::Result<()>;
     /// Fills the whole buffer.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
@@ -52,6 +59,28 @@ pub(crate) trait File {
     fn uncache(&self) {}
 
     fn sync(&self) -> io::Result<()>;
+}
+
+/// True for the names of the member's files, apart from empty ones.
+pub(crate) fn is_own(name: &str) -> bool {
+    let whole = name.strip_suffix(".part").unwrap_or(name);
+    whole.starts_with("member") && whole.ends_with(".wal")
+        || whole.ends_with(".snap.db")
+        || name == "state.part"
+}
+
+/// The bytes that a snapshot leaves free, so that the log and a database do not meet a full disk.
+pub(crate) fn reserve(log_bytes: u64, volume_bytes: u64) -> u64 {
+    log_bytes.min(volume_bytes / RESERVE_DIVISOR)
+}
+
+/// Fails unless so many more bytes of a snapshot leave the reserve free.
+pub(crate) fn check_room(dir: &impl Dir, bytes: u64, reserve: u64) -> io::Result<()> {
+    if dir.free_bytes()? >= bytes.saturating_add(reserve) {
+        return Ok(());
+    }
+    let text = format!("the snapshot does not fit, because {} KiB must stay free for the log", reserve >> 10);
+    Err(io::Error::new(io::ErrorKind::StorageFull, text))
 }
 
 /// Writes the file `part` and renames it. After a crash `name` is the former file or the whole new one.

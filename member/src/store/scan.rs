@@ -1,12 +1,12 @@
 //! Reads the log at a start.
 //!
 //! A crash can tear only the last frame, which is then overwritten. If any frame has begun after a broken one, the disk has
-//! lost what this member had acknowledged, and the member does not start.
+//! lost what this member had acknowledged, and the member does not start. The same holds for a segment that is too short.
 
 use super::entries::{Entries, tail_bytes};
 use super::frame::{Place, alignment};
 use super::manifest::{self, Found, Manifest};
-use super::record::{Snapshot, StoredEntry};
+use super::record::{HardState, Snapshot, StoredEntry};
 use super::segments::{self, Index, damaged};
 use super::writer::Writer;
 use super::{Dir, File, format1};
@@ -60,7 +60,9 @@ fn scan_segments(dir: &impl Dir, mut manifest: Manifest, log_bytes: u64) -> Resu
     let (mut index, mut last_frame) = (Index::new(&manifest), None);
     let mut entries = Entries::after(snapshot.index, snapshot.term);
     let mut segment = segments::open(dir, index.end.segment, salt)?;
+    let mut segment_bytes = manifest.first_segment_bytes;
     while let Some((head, record)) = segment.frame(index.end)? {
+        segment_bytes = head.segment_bytes;
         last_frame = Some((index.end, head.frame_bytes()));
         index.add(head, &record);
         record.entries.into_iter().for_each(|entry| replay(&mut entries, entry, snapshot));
@@ -68,6 +70,10 @@ fn scan_segments(dir: &impl Dir, mut manifest: Manifest, log_bytes: u64) -> Resu
         if head.closes_segment {
             segment = segments::open(dir, index.end.segment, salt)?;
         }
+    }
+    if segment.size() < segment_bytes && Rule::SegmentHasItsSize.holds() {
+        let (name, size) = (segments::name(index.end.segment), segment.size());
+        return Err(Failure::Damaged(format!("{name} is cut short, to {size} of {segment_bytes} bytes")));
     }
     let mut is_followed =
         segment.has_head_from(Place { offset: index.end.offset + alignment(), ..index.end })?;
@@ -82,8 +88,15 @@ fn scan_segments(dir: &impl Dir, mut manifest: Manifest, log_bytes: u64) -> Resu
     if entries.last() < snapshot.index {
         entries = Entries::after(snapshot.index, snapshot.term);
     }
-    manifest.hard_state = index.hard_state;
+    manifest.hard_state = later(manifest.hard_state, index.hard_state);
+    index.hard_state = manifest.hard_state;
     Ok(Scanned { contents: Contents { manifest, entries }, index: Some(index), last_frame })
+}
+
+/// The manifest has the hard state of some durable frame. It is later than the log's if the last frame was damaged.
+fn later(one: HardState, other: HardState) -> HardState {
+    let voted = std::cmp::max_by_key(one, other, |state| (state.term, state.vote != raft::INVALID_ID));
+    HardState { commit: one.commit.max(other.commit), start: one.start.max(other.start), ..voted }
 }
 
 /// The first segment begins anywhere before the checkpoint, and even with entries that were replaced later.

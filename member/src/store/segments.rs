@@ -49,6 +49,8 @@ struct Chunk {
     place: Place,
     /// The bytes of all frames before it.
     position: u64,
+    /// The least size of its segment.
+    segment_bytes: u64,
 }
 
 /// Where the durable entries are.
@@ -82,6 +84,7 @@ impl Index {
                     first_index: first.index,
                     place: self.end,
                     position: self.written,
+                    segment_bytes: head.segment_bytes,
                 });
             }
             self.last_index = last.index;
@@ -119,7 +122,7 @@ pub(crate) struct Keep {
 
 /// Work for a thread that does one job at a time, in order.
 pub(crate) enum Job {
-    Checkpoint(Checkpoint, Keep),
+    Checkpoint(Box<Checkpoint>, Keep),
     /// Reads entries from this index on for a follower.
     Read {
         follower: u64,
@@ -155,7 +158,7 @@ pub(crate) struct Segments<D> {
 impl<D: Dir> Segments<D> {
     pub(crate) fn run(&self, job: Job) -> Result<Done, Failure> {
         match job {
-            Job::Checkpoint(checkpoint, keep) => Ok(Done::Truncated(self.checkpoint(checkpoint, &keep)?)),
+            Job::Checkpoint(checkpoint, keep) => Ok(Done::Truncated(self.checkpoint(*checkpoint, &keep)?)),
             Job::Read { follower, index } => Ok(Done::Read { follower, entries: self.read(index)? }),
         }
     }
@@ -210,7 +213,10 @@ impl<D: Dir> Segments<D> {
         let first = index.truncate(checkpoint.snapshot.index, keep);
         manifest.hard_state = index.hard_state;
         drop(index);
-        manifest.first_segment = first.map_or(manifest.first_segment, |chunk| chunk.place.segment);
+        if let Some(chunk) = first {
+            manifest.first_segment = chunk.place.segment;
+            manifest.first_segment_bytes = chunk.segment_bytes;
+        }
         manifest.checkpoint = checkpoint;
         if !Rule::OldFilesGoLast.holds() {
             self.remove_old_files(&manifest)?;
@@ -232,6 +238,9 @@ impl<D: Dir> Segments<D> {
                 *unused += 1;
             }
         }
-        snapshot_file::remove_where(&self.dir, |index| index < manifest.checkpoint.snapshot.index)
+        let Checkpoint { snapshot, file_bytes, .. } = &manifest.checkpoint;
+        snapshot_file::remove_where(&self.dir, |index| {
+            index < snapshot.index || index == snapshot.index && file_bytes.is_none()
+        })
     }
 }

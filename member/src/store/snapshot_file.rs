@@ -68,10 +68,12 @@ pub(crate) fn remove_where(dir: &impl Dir, is_removed: impl Fn(u64) -> bool) -> 
 
 /// Removes what a crash has left: a part, and all snapshots but the one at `index`.
 pub(crate) fn keep_only(dir: &impl Dir, index: u64) -> io::Result<()> {
-    if dir.has(PART)? {
-        dir.remove(PART)?;
-    }
+    remove_part(dir)?;
     remove_where(dir, |other| other != index)
+}
+
+pub(crate) fn remove_part(dir: &impl Dir) -> io::Result<()> {
+    if dir.has(PART)? { dir.remove(PART) } else { Ok(()) }
 }
 
 /// Returns the size of the file, once it survives a crash.
@@ -80,27 +82,29 @@ pub(crate) fn write(
     head: &Head,
     save: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> io::Result<u64> {
-    write_counted(dir, head, &AtomicU64::new(0), save)
+    write_checked(dir, head, &|_, _| Ok(()), save)
 }
 
-/// Like `write`, and keeps in `written` how large the file is.
-pub(crate) fn write_counted(
+/// Gets the offset and the length of each write to a file, and can refuse it.
+type BeforeWrite<'a> = &'a dyn Fn(u64, u64) -> io::Result<()>;
+
+pub(crate) fn write_checked(
     dir: &impl Dir,
     head: &Head,
-    written: &AtomicU64,
+    before_write: BeforeWrite<'_>,
     save: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> io::Result<u64> {
     let mut size = 0;
     replace(dir, PART, &name(head.index), |file| {
-        let writer = Summed { to: Writer { file, offset: 0, written }, checksum: Checksum::default() };
+        let writer = Summed { to: Writer { file, offset: 0, before_write }, checksum: Checksum::default() };
         let mut writer = BufWriter::with_capacity(BUFFER_BYTES, writer);
         let head = head.encode_to_vec();
         writer
             .write_all(&[&header(MAGIC, FORMAT)[..], &(head.len() as u32).to_le_bytes(), &head].concat())?;
         save(&mut writer)?;
-        let Summed { to, checksum } = writer.into_inner().map_err(io::IntoInnerError::into_error)?;
+        let Summed { mut to, checksum } = writer.into_inner().map_err(io::IntoInnerError::into_error)?;
         size = to.offset + CHECKSUM_BYTES;
-        file.write_at(to.offset, &checksum.0.finalize().to_le_bytes())
+        to.write_all(&checksum.0.finalize().to_le_bytes())
     })?;
     Ok(size)
 }
@@ -120,7 +124,7 @@ impl From<io::Error> for CopyError {
 pub(crate) fn copy(dir: &impl Dir, index: u64, from: impl Read) -> Result<(), CopyError> {
     replace(dir, PART, &name(index), |file| {
         let mut from = BufReader::with_capacity(BUFFER_BYTES, from);
-        let mut to = Writer { file, offset: 0, written: &AtomicU64::new(0) };
+        let mut to = Writer { file, offset: 0, before_write: &|_, _| Ok(()) };
         loop {
             let length = match from.fill_buf() {
                 Ok([]) => return Ok(()),
@@ -237,12 +241,13 @@ impl<W: Write> Write for Summed<W> {
 struct Writer<'a, F> {
     file: &'a F,
     offset: u64,
-    written: &'a AtomicU64,
+    before_write: BeforeWrite<'a>,
 }
 
 impl<F: File> Write for Writer<'_, F> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let bytes = &bytes[..bytes.len().min(BUFFER_BYTES)];
+        (self.before_write)(self.offset, bytes.len() as u64)?;
         self.file.write_at(self.offset, bytes)?;
         let end = self.offset + bytes.len() as u64;
         if end / SYNC_BYTES > self.offset / SYNC_BYTES {
@@ -250,7 +255,6 @@ impl<F: File> Write for Writer<'_, F> {
             self.file.uncache();
         }
         self.offset = end;
-        self.written.store(end, Relaxed);
         Ok(bytes.len())
     }
 

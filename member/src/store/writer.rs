@@ -15,8 +15,8 @@ use crate::{Failure, lock};
 const SEGMENT_BYTES_MIN: u64 = if cfg!(test) { 512 } else { 32 << 10 };
 const SEGMENT_BYTES_MAX: u64 = 8 << 20;
 
-/// A new file grows by so many zeros at a time, because a sync is faster if it does not change the size. Frames of a quarter
-/// of that gain too little to be written twice.
+/// A new file is a hole, which is filled with so many zeros at a time, because a sync is faster if it allocates no blocks. Frames
+/// of a quarter of that gain too little to be written twice.
 const GROWTH_BYTES: u64 = if cfg!(test) { 512 } else { 256 << 10 };
 
 /// The buffer for frames keeps so much of its capacity.
@@ -25,9 +25,9 @@ const BUFFER_BYTES_MAX: usize = 4 << 20;
 pub(crate) struct Writer<D: Dir> {
     pub(crate) segments: Arc<Segments<D>>,
     log_bytes: u64,
-    /// The segment with the end of the log, and its size.
+    /// The segment with the end of the log, and up to where its blocks are known to be allocated.
     file: D::File,
-    size: u64,
+    allocated: u64,
     buffer: Vec<u8>,
 }
 
@@ -41,19 +41,36 @@ impl<D: Dir> Writer<D> {
     ) -> Result<Self, Failure> {
         manifest.generation = segments::numbers(dir)?.last().map_or(1, |last| last + 1);
         manifest.first_segment = manifest.generation;
+        manifest.first_segment_bytes = segment_bytes(log_bytes);
+        let writer = Self::fill(dir, &manifest, chunks, log_bytes).inspect_err(|_| {
+            // They may have filled the disk.
+            let begun = segments::numbers(dir).into_iter().flatten().filter(|it| *it >= manifest.generation);
+            begun.for_each(|segment| _ = dir.remove(&segments::name(segment)));
+        })?;
+        manifest.write(dir)?;
+        Ok(writer)
+    }
+
+    fn fill(
+        dir: &D,
+        manifest: &Manifest,
+        chunks: impl IntoIterator<Item = Result<Vec<StoredEntry>, Failure>>,
+        log_bytes: u64,
+    ) -> Result<Self, Failure> {
         dir.create(&segments::name(manifest.first_segment))?;
         dir.sync()?;
-        let mut writer = Self::at_end(dir, manifest.clone(), Index::new(&manifest), log_bytes)?;
+        let mut writer = Self::at_end(dir, manifest.clone(), Index::new(manifest), log_bytes)?;
         for entries in chunks {
             writer.write(&Record { hard_state: manifest.hard_state, entries: entries? })?;
         }
-        manifest.write(dir)?;
         Ok(writer)
     }
 
     /// Continues a log that was read.
     pub(super) fn at_end(dir: &D, manifest: Manifest, index: Index, log_bytes: u64) -> io::Result<Self> {
         let file = dir.open(&segments::name(index.end.segment))?;
+        extend(&file, log_bytes)?;
+        let allocated = index.end.offset;
         let segments = Segments {
             dir: dir.clone(),
             salt: manifest.salt(),
@@ -61,7 +78,7 @@ impl<D: Dir> Writer<D> {
             index: Mutex::new(index),
             unused: Mutex::new(segments::numbers(dir)?.last().map_or(0, |last| last + 1)),
         };
-        Ok(Self { segments: Arc::new(segments), log_bytes, size: file.size()?, file, buffer: Vec::new() })
+        Ok(Self { segments: Arc::new(segments), log_bytes, allocated, file, buffer: Vec::new() })
     }
 
     /// Replaces the log by an empty one after a received snapshot. No job may be under way.
@@ -83,12 +100,11 @@ impl<D: Dir> Writer<D> {
 
     /// Returns when the record survives a crash. After an error nothing more may be written.
     pub(crate) fn write(&mut self, record: &Record) -> io::Result<()> {
-        let (place, segment_bytes) =
-            (self.end(), (self.log_bytes / 8).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX));
+        let (place, segment_bytes) = (self.end(), segment_bytes(self.log_bytes));
         let head = frame::encode(record, place, self.segments.salt, segment_bytes, &mut self.buffer);
         // It exists before a frame refers to it, so a segment that is missing was lost.
         let next = head.closes_segment.then(|| self.claim(place.segment + 1)).transpose()?;
-        if place.offset + head.frame_bytes() > self.size
+        if place.offset + head.frame_bytes() > self.allocated
             && head.frame_bytes() < GROWTH_BYTES / 4
             && next.is_none()
         {
@@ -103,28 +119,44 @@ impl<D: Dir> Writer<D> {
             self.file.sync()?;
         }
         lock(&self.segments.index).add(head, record);
-        self.size = self.size.max(place.offset + self.buffer.len() as u64);
+        self.allocated = self.allocated.max(place.offset + self.buffer.len() as u64);
         self.buffer.clear();
         self.buffer.shrink_to(BUFFER_BYTES_MAX);
-        if let Some(file) = next {
+        if let Some((file, allocated)) = next {
             self.file.uncache();
-            self.size = file.size()?;
+            self.allocated = allocated;
             self.file = file;
         }
         Ok(())
     }
 
-    /// Opens a spare segment, or creates one.
-    fn claim(&self, segment: u64) -> io::Result<D::File> {
+    /// Opens a spare segment, or creates one. Also returns its former size.
+    fn claim(&self, segment: u64) -> io::Result<(D::File, u64)> {
         let Segments { dir, unused, .. } = &*self.segments;
         let mut unused = lock(unused);
         *unused = (segment + 1).max(*unused);
         drop(unused);
         let name = segments::name(segment);
         let file = if dir.has(&name)? { dir.open(&name)? } else { dir.create(&name)? };
+        let size = extend(&file, self.log_bytes)?;
         if Rule::SegmentHasItsName.holds() {
             dir.sync()?;
         }
-        Ok(file)
+        Ok((file, size))
     }
+}
+
+fn segment_bytes(log_bytes: u64) -> u64 {
+    (log_bytes / 8).clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX)
+}
+
+/// Gives a segment its size durably, before a frame states that size. Returns the former size.
+fn extend(file: &impl File, log_bytes: u64) -> io::Result<u64> {
+    let (size, needed) = (file.size()?, segment_bytes(log_bytes));
+    if size < needed {
+        file.extend_to(needed)?;
+    }
+    // After a kill, the size may be only in memory.
+    file.sync()?;
+    Ok(size)
 }

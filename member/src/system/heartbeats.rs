@@ -2,7 +2,7 @@
 //!
 //! That thread fsyncs a single pending entry itself, because a second thread would add to its latency. To raft a repetition is a
 //! message that the network has duplicated. After an election timeout they end, so that a leader whose disk hangs is
-//! replaced.
+//! replaced. This thread also clears the metric `can_lose_voter` meanwhile.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
@@ -14,8 +14,8 @@ use raftring::Transport;
 use raftring::raft_rs::from_raft_rs;
 
 use super::{lock, spawn};
-use crate::Failure;
-use crate::node::ELECTION_TICKS;
+use crate::node::{ELECTION_TICKS, RECENT_TICKS};
+use crate::{Failure, protocol};
 
 /// Its thread ends when it is dropped.
 pub(super) struct Heartbeats {
@@ -37,7 +37,12 @@ impl Heartbeats {
         let shared_last = Arc::clone(&last);
         spawn("raft-heartbeat", move || {
             while ended.recv_timeout(tick) == Err(RecvTimeoutError::Timeout) {
-                let due = lock(&shared_last).tick();
+                let mut last = lock(&shared_last);
+                let due = last.tick();
+                if last.ticks > RECENT_TICKS + 1 {
+                    transport.metrics().member.report_can_lose_voter(false);
+                }
+                drop(last);
                 let _ = transport.send(due.into_iter().filter_map(|message| from_raft_rs(message).ok()));
             }
         })?;
@@ -64,8 +69,7 @@ impl Last {
         for message in messages {
             if matches!(message.get_msg_type(), MsgHeartbeat | MsgHeartbeatResponse) {
                 let mut message = message.clone();
-                // A repetition confirms no read.
-                message.clear_context();
+                protocol::repeat(&mut message);
                 self.by_receiver.insert(message.to, message);
             }
         }
@@ -96,13 +100,14 @@ mod tests {
 
     #[test]
     fn the_last_heartbeats_are_repeated_for_an_election_timeout_without_their_reads() {
-        let expected =
+        let mut expected =
             [message(MessageType::MsgHeartbeat, 2, 6), message(MessageType::MsgHeartbeatResponse, 3, 0)];
         let mut with_read = expected[0].clone();
         with_read.set_context(b"read".to_vec().into_iter().collect());
         let mut last = Last::default();
         last.note_sent(&[message(MessageType::MsgHeartbeat, 2, 5), with_read, expected[1].clone()]);
         last.note_sent(&[message(MessageType::MsgAppendResponse, 3, 0)]);
+        expected.iter_mut().for_each(protocol::repeat);
         assert_eq!(last.tick(), []);
         (1..ELECTION_TICKS).for_each(|_| assert_eq!(last.tick(), expected));
         assert_eq!(last.tick(), []);

@@ -84,6 +84,10 @@ impl<S: StateMachine> Store for DiskStore<S> {
         self.jobs.segments.usage()
     }
 
+    fn free_bytes(&self) -> io::Result<u64> {
+        self.dir.free_bytes()
+    }
+
     fn has_snapshot(&self, index: u64) -> io::Result<bool> {
         self.dir.has(&snapshot_file::name(index))
     }

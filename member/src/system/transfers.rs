@@ -8,11 +8,9 @@ use rustix::io::Errno;
 
 use super::{Directory, Shared, lock};
 use crate::node::Input;
+use crate::store::check_room;
 use crate::store::snapshot_file::Checksum;
 use crate::{Config, StateMachine};
-
-/// At most this share of a volume stays free for the log when a snapshot is received.
-const RESERVE_DIVISOR: u64 = 10;
 
 pub(super) struct Transfers<S: StateMachine> {
     files: SnapshotFolder,
@@ -21,8 +19,12 @@ pub(super) struct Transfers<S: StateMachine> {
 
 impl<S: StateMachine> Transfers<S> {
     /// Lets the inbox receive snapshots.
-    pub(super) fn start(dir: &Directory, config: &Config, shared: &Arc<Shared<S>>) -> io::Result<Self> {
-        let reserve = config.log_bytes.min(dir.volume_bytes()? / RESERVE_DIVISOR);
+    pub(super) fn start(
+        dir: &Directory,
+        config: &Config,
+        reserve: u64,
+        shared: &Arc<Shared<S>>,
+    ) -> io::Result<Self> {
         let files = SnapshotFolder::open(dir.path())?.with_reserve(reserve, 0);
         let no_room = format!(
             "a snapshot does not fit into {}, where {} KiB must stay free for the log",
@@ -39,13 +41,15 @@ impl<S: StateMachine> Transfers<S> {
                 slog::warn!(logger, "{}: make room on the disk", no_room);
             }
         });
-        let weak = Arc::downgrade(shared);
+        let (weak, dir) = (Arc::downgrade(shared), dir.clone());
+        let has_room: HasRoom = Arc::new(move |bytes| check_room(&dir, bytes, reserve).is_ok());
         shared.inbox.set_snapshot_sinks(move |index| {
             if weak.upgrade().is_some_and(|shared| lock(&shared.view).is_restoring) {
                 return Err(SinkError::Failed("the member is still restoring the last snapshot".to_owned()));
             }
             let file = Box::new(sinks.sink(index).inspect_err(&*report)?);
-            Ok(CheckedSink { file, checksum: Checksum::default(), report: Arc::clone(&report) })
+            let (has_room, report) = (Arc::clone(&has_room), Arc::clone(&report));
+            Ok(CheckedSink { file, checksum: Checksum::default(), has_room, report })
         });
         Ok(Self { files, shared: Arc::clone(shared) })
     }
@@ -70,17 +74,22 @@ impl<S: StateMachine> Transfers<S> {
 /// Receives the errors of sinks.
 type Report = Arc<dyn Fn(&SinkError) + Send + Sync>;
 
+/// True if so many more bytes leave the reserve free. A `FileSink` checks that only every few MiB.
+type HasRoom = Arc<dyn Fn(u64) -> bool + Send + Sync>;
+
 /// Refuses a damaged snapshot before the log is replaced by it.
 struct CheckedSink {
     file: Box<FileSink>,
     checksum: Checksum,
+    has_room: HasRoom,
     report: Report,
 }
 
 impl SnapshotSink for CheckedSink {
     fn write(&mut self, bytes: &[u8]) -> Result<(), SinkError> {
         self.checksum.add(bytes);
-        self.file.write(bytes).inspect_err(&*self.report)
+        let room = if (self.has_room)(bytes.len() as u64) { Ok(()) } else { Err(SinkError::Space) };
+        room.and_then(|()| self.file.write(bytes)).inspect_err(&*self.report)
     }
 
     fn commit(self: Box<Self>) -> Result<(), SinkError> {
@@ -140,8 +149,8 @@ mod tests {
         let files = SnapshotFolder::open(&dir).expect("it is there").with_reserve(0, 0);
         for (index, checked) in [(1, "other"), (2, "state")] {
             let file = Box::new(files.sink(index).expect("a file"));
-            let mut sink =
-                Box::new(CheckedSink { file, checksum: Checksum::default(), report: Arc::new(|_| ()) });
+            let (has_room, report): (HasRoom, Report) = (Arc::new(|_| true), Arc::new(|_| ()));
+            let mut sink = Box::new(CheckedSink { file, checksum: Checksum::default(), has_room, report });
             sink.write(b"state").expect("room");
             sink.write(&crc32fast::hash(checked.as_bytes()).to_le_bytes()).expect("room");
             assert_eq!(sink.commit().is_ok(), index == 2);

@@ -1,5 +1,6 @@
 //! Backups of a running cluster, and new clusters from them.
 
+use std::ffi::OsStr;
 use std::fs;
 use std::io::{self, Read, Write};
 use std::process::{Command, Stdio};
@@ -50,15 +51,20 @@ fn the_command_restores_only_a_whole_backup_of_this_cluster() {
     member.write("word").wait().expect("a write");
     let mut backup = Vec::new();
     member.backup().wait().expect("a backup").read_to_end(&mut backup).expect("its bytes");
-    let run = |name: &str, input: &[u8]| {
+    let run_with = |arguments: &[&OsStr], input: &[u8]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_raftring-restore"));
-        command.arg(name).arg(site.dir(1)).arg(site.url(1)).stdin(Stdio::piped()).stderr(Stdio::piped());
+        command.args(arguments).stdin(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.stdout(Stdio::null()).spawn().expect("it starts");
         let _ = child.stdin.take().expect("a pipe").write_all(input);
         let output = child.wait_with_output().expect("it exits");
         assert_eq!(output.status.success(), output.stderr.is_empty());
         String::from_utf8(output.stderr).expect("text")
     };
+    let run = |name: &str, input: &[u8]| {
+        run_with(&[name.as_ref(), site.dir(1).as_ref(), site.url(1).as_ref()], input)
+    };
+    let verify = |input: &[u8]| run_with(&["--verify".as_ref(), "words".as_ref()], input);
+    assert!(verify(&backup).is_empty() && verify(&backup[..backup.len() - 1]).contains("it is truncated"));
     let snapshot = fs::read(site.snapshots(0).pop().expect("a snapshot")).expect("its bytes");
     assert!(run("words", &backup[..backup.len() - 1]).contains("it is truncated"));
     assert!(run("words", &snapshot).contains("does not begin like one"));

@@ -117,3 +117,12 @@ fn a_stop_finishes_the_calls_that_wait_and_refuses_later_ones() {
         assert!(read.wait().is_ok() && backup.wait().is_ok() && stopped.wait().is_ok());
     }
 }
+
+#[test]
+fn a_read_that_waits_for_its_own_member_is_refused() {
+    let (site, other_site) = (Site::new(1), Site::new(1));
+    let (member, other) = (site.open(0), other_site.open(0));
+    let handle = member.clone();
+    assert_eq!(member.read(move |_| handle.read(|_| ()).wait()).wait(), Err(Refusal::Panicked.into()));
+    assert_eq!(member.read(move |_| other.write("word").wait()).wait(), Ok(Ok(1)));
+}

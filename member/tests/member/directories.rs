@@ -162,3 +162,26 @@ fn a_member_whose_directory_is_deleted_acknowledges_nothing_and_fails() {
         assert!(failure.contains("from deleting files in the data directory"), "{failure}");
     }
 }
+
+#[test]
+fn a_segment_that_is_cut_short_anywhere_is_refused() {
+    let site = Site::new(1);
+    let mut config = site.config(0);
+    config.log_bytes = 2 << 20;
+    let member = site.try_open(0, config.clone()).expect("a member");
+    (0..20).for_each(|_| _ = member.write("acknowledged").wait().expect("a write"));
+    drop(member);
+    let has_writes = |bytes: &[u8]| bytes.windows(12).any(|part| part == b"acknowledged");
+    let files = site.files(0).into_iter().map(|path| (fs::read(&path).expect("its bytes"), path));
+    let (bytes, path) = files.rev().find(|(bytes, _)| has_writes(bytes)).expect("a segment");
+    for size in (0..bytes.len()).step_by(4 << 10).chain([100, bytes.len() - 1]) {
+        fs::write(&path, &bytes[..size]).expect("it is writable");
+        let failure = site.try_open(0, config.clone()).expect_err("it is cut short");
+        assert!(
+            matches!(&failure, Failure::Damaged(text) if text.contains("is cut short")),
+            "{size}: {failure}"
+        );
+    }
+    fs::write(&path, bytes).expect("it is writable");
+    assert_eq!(words(&site.try_open(0, config).expect("a member")).len(), 20);
+}

@@ -1,14 +1,16 @@
 //! Processes on file systems in images, which fill up, hang and lose their power. They need root, and are skipped without.
 
 use std::fs::{self, File};
+use std::io::Read;
 use std::path::PathBuf;
 use std::process::Command;
 
-use raftring_member::{Config, Member};
+use raftring_member::{Config, Failure, Member, restore};
 
-use crate::cluster::{Site, Words, eventually, together};
+use crate::cluster::{Site, Words, eventually, metric, together};
 use crate::processes::Process;
 use crate::skip::{Need, skip};
+use crate::snapshots::Database;
 
 /// It is unmounted when it is dropped.
 struct Image {
@@ -122,6 +124,11 @@ fn a_leader_whose_disk_hangs_is_replaced() {
     members[1].ask("set while hang");
     let hanging = format!("leader: Some({:?})", site.url(0));
     eventually(|| !members[1].ask("status").contains(&hanging));
+    // The member whose disk hangs cannot publish that itself.
+    eventually(|| {
+        let status = members[0].ask("status");
+        !status.contains(&hanging) && status.contains("can_lose_voter: false")
+    });
     drop(frozen);
     assert_eq!(members[0].ask("get while"), "hang");
 }
@@ -140,4 +147,33 @@ fn a_cluster_bootstraps_on_a_small_volume_and_a_member_without_room_says_so() {
     fs::write(image.mounted.join("filler"), filler).expect("room");
     let failure = open(2).expect_err("too little room").to_string();
     assert!(failure.contains("KiB must stay free for the log: make room"), "{failure}");
+}
+
+#[test]
+fn a_backup_that_does_not_fit_is_refused_and_leaves_the_reserve() {
+    let site = Site::new(1);
+    let Some(image) = Image::of_size(&site, 40 << 20) else { return };
+    let config = Config::new("words", site.url(0), [""; 0]);
+    let member = Member::open(image.mounted.join("0"), config, Database::padded(12 << 20)).expect("a member");
+    member.write("").wait().expect("a write");
+    let mut backup = Vec::new();
+    member.backup().wait().expect("there is room").read_to_end(&mut backup).expect("its bytes");
+    let free = || rustix::fs::statvfs(&image.mounted).map(|it| it.f_bavail * it.f_frsize).expect("a volume");
+    eventually(|| free() > 24 << 20);
+    let filler = image.mounted.join("filler");
+    fs::write(&filler, vec![1; free() as usize - (10 << 20)]).expect("room");
+    eventually(|| metric(&member, "snapshot_room_bytes") < metric(&member, "snapshot_size_bytes"));
+
+    let refusal = member.backup().wait().expect_err("no room").to_string();
+    assert!(refusal.contains("must stay free for the log: make room"), "{refusal}");
+    assert!(member.write("").wait().is_ok());
+    eventually(|| free() > 9 << 20);
+
+    let (dir, other) = (image.mounted.join("1"), Config::new("words", site.url(1), [""; 0]));
+    let failure = restore(&dir, &other, &*backup).expect_err("no room").to_string();
+    assert!(failure.contains("make room on the disk, and try again"), "{failure}");
+    assert!(matches!(Member::open(&dir, other, Database::default()), Err(Failure::Unrestored)));
+
+    fs::remove_file(filler).expect("room");
+    eventually(|| member.backup().wait().is_ok());
 }

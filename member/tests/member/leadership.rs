@@ -78,6 +78,35 @@ fn the_status_shows_a_voter_that_is_down() {
 }
 
 #[test]
+fn a_voter_that_has_announced_its_stop_serves_and_does_not_count() {
+    let site = Site::new(3);
+    let mut members = Vec::from(together::<_, 3>(|at| site.open(at)));
+    eventually(|| members.iter().all(|member| member.status().can_lose_voter));
+    members[2].announce_stop();
+    assert!(!members[2].status().can_lose_voter);
+    eventually(|| members.iter().all(|member| !member.status().can_lose_voter));
+    assert_eq!(members[2].write("draining").wait(), Ok(1));
+    drop(members.pop());
+    members.push(site.open(2));
+    eventually(|| members.iter().all(|member| member.status().can_lose_voter));
+}
+
+#[test]
+fn a_transfer_to_a_voter_that_has_stopped_is_refused_with_its_url() {
+    let site = Site::new(3);
+    let mut members = Vec::from(together::<_, 3>(|at| {
+        let mut config = site.config(at);
+        config.timeout = Duration::from_secs(1);
+        site.try_open(at, config).expect("a member")
+    }));
+    drop(members.pop());
+    for member in &members {
+        let refusal = Err(Refusal::CannotLead(site.url(2)).into());
+        eventually(|| member.transfer_leadership(&site.url(2)).wait() == refusal);
+    }
+}
+
+#[test]
 fn a_read_replica_serves_calls_and_never_counts() {
     let site = Site::new(1);
     let config = |at, votes| {

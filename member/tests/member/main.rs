@@ -18,8 +18,10 @@ mod membership;
 mod monitoring;
 mod processes;
 mod recovery;
+mod restores;
 #[path = "../../../tests/common/skip.rs"]
 mod skip;
+mod snapshots;
 mod starting;
 #[cfg(any(feature = "tls", feature = "tls-ring"))]
 mod tls;

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use raftring_member::raftring::Event;
 
-use raftring_member::{Config, Error, Failure, Member, Refusal};
+use raftring_member::{Config, Failure, Member, Refusal};
 
-use crate::cluster::{LONG, Log, Site, Words, eventually, together, words};
+use crate::cluster::{LONG, Log, Site, Words, eventually, metric, together, words};
+use crate::snapshots::{Database, Saves};
 
 #[test]
 fn a_member_joins_loses_its_disk_comes_back_and_is_removed() {
@@ -55,18 +56,63 @@ fn a_leader_removes_itself_but_the_last_voter_does_not() {
 }
 
 #[test]
-fn a_removal_that_would_leave_no_majority_is_put_off() {
+fn a_removal_that_would_leave_no_majority_is_refused_and_has_no_later_effect() {
     let site = Site::new(3);
     drop(together::<_, 3>(|at| site.open(at)));
     let mut config = site.config(0);
     config.timeout = Duration::from_secs(1);
     let (one, two) = (site.try_open(0, config).expect("a member"), site.open(1));
-    eventually(|| one.remove(&site.url(1)).wait() == Err(Error::Unknown) && one.write("").wait().is_ok());
-    assert_eq!(one.status().voters, site.urls(0..3));
-    let _three = site.open(2);
-    // The order may have been lost, which is also an unknown outcome.
-    drop(one.remove(&site.url(1)));
-    assert!(matches!(two.ended().wait(), Err(Failure::Removed)));
+    eventually(|| one.remove(&site.url(1)).wait() == Err(Refusal::NoMajorityWithout.into()));
+    assert_eq!(two.remove(&site.url(2)).wait(), Ok(()));
+    assert_eq!(two.cancel_removal(&site.url(1)).wait(), Ok(()));
+    assert_eq!(two.cancel_removal(&site.url(2)).wait(), Err(Refusal::NotAMember.into()));
+    // A pending removal would follow within a heartbeat or two.
+    let ticks = || metric(&two, "ticks_total").expect("a counter");
+    let later = ticks() + 10;
+    eventually(|| ticks() > later && two.write("").wait().is_ok());
+    assert_eq!((two.status().voters, two.status().leaving), (site.urls(0..2), Vec::new()));
+}
+
+#[test]
+fn a_removed_member_is_notified_although_it_knows_no_present_member() {
+    let site = Site::new(3);
+    let [one, two, lost] = together(|at| site.open(at));
+    drop(lost);
+    assert_eq!(one.remove(&site.url(2)).wait(), Ok(()));
+    let later = [3, 4].map(|at| site.try_open(at, Config::new("words", site.url(at), site.urls([0, 1]))));
+    let [three, _four] = later.map(|member| member.expect("a member"));
+    for (at, former) in [one, two].into_iter().enumerate() {
+        eventually(|| three.remove(&site.url(at)).wait().is_ok() || !former.status().is_running);
+    }
+    let ended =
+        site.try_open(2, site.config(2)).and_then(|lost| lost.ended().wait_timeout(LONG).expect("it stops"));
+    assert!(matches!(ended, Err(Failure::Removed)));
+}
+
+#[test]
+fn a_read_replica_whose_first_start_fails_needs_no_second_allow() {
+    let site = Site::new(2);
+    let database = Database::default();
+    let config = |at| {
+        let mut config = site.config(at);
+        config.require_allow = true;
+        config.votes = at < 2;
+        config
+    };
+    let open = |at| Member::open(site.dir(at), config(at), database.with_other_rows()).expect("a member");
+    let [one, _two] = together(open);
+    database.set(Saves::Fails);
+    eventually(|| {
+        assert_eq!(one.allow(&site.url(2)).wait(), Ok(()));
+        let term = one.status().term;
+        let first = Member::start(site.dir(2), config(2), database.with_other_rows());
+        eventually(|| one.status().replicas == site.urls([2]));
+        assert!(first.cancel().wait().is_ok());
+        // Only the leader that has admitted it knows that it has no state.
+        one.status().term == term
+    });
+    database.set(Saves::Well);
+    assert_eq!(open(2).status().replicas, site.urls([2]));
 }
 
 #[test]

@@ -155,3 +155,27 @@ fn an_expired_certificate_shows_in_a_gauge_and_in_the_logs_until_it_is_renewed()
     authority.issue(&site, &files[0], YEAR_2100);
     assert_eq!(two.write("without a restart").wait(), Ok(2));
 }
+
+#[test]
+fn a_rotation_that_is_interrupted_or_mistaken_keeps_the_old_files() {
+    let (site, cores) = (Site::new(3), Cores::start(&CoresConfig::unpinned(1)).expect("cores"));
+    let authority = Authority::new(YEAR_2100 + 9);
+    let files = ["0", "1", "2"].map(|name| authority.settings(&site, name));
+    let mut members = Vec::from(together::<_, 3>(|at| open(&site, at, 3, &files[at])));
+    drop(members.pop());
+    let (member, tls) = (&members[0].0, &files[0]);
+    let [certificate, key] = [&tls.cert_file, &tls.key_file].map(|file| fs::read(file).expect("its bytes"));
+    let of_other = fs::read(&files[1].cert_file).expect("its bytes");
+    // An empty file, half of one, one without its new key, and the key in its place.
+    for bytes in [&[][..], &certificate[..certificate.len() / 2], &of_other, &key] {
+        fs::write(&tls.cert_file, bytes).expect("it is writable");
+        assert!(member.transport().reload_tls().is_err());
+        assert!(responds(&cores, &url(&site, 0), Some(&files[1])) && member.write("word").wait().is_ok());
+    }
+    // All members get new files at once, twice, and one of them while it is down.
+    for next in [YEAR_2100 + 1, YEAR_2100 + 2] {
+        files.iter().for_each(|tls| authority.issue(&site, tls, next));
+        eventually(|| members.iter().all(|(member, _)| expiry(member, "cert_file") == Some(next)));
+    }
+    assert_eq!(words(&open(&site, 2, 3, &files[2]).0).len(), 4);
+}

@@ -158,6 +158,64 @@ fn members_of_0_3_0_are_replaced_one_by_one_under_writes() {
     }
 }
 
+#[test]
+#[ignore = "long"]
+fn a_removal_that_0_3_0_has_left_pending_is_shown_and_cancelled() {
+    let Some((old, new)) = programs("bc0ce962") else { return };
+    let mut cluster = Cluster::start([&old, &old, &old]);
+    cluster.check();
+    let [healthy, dead] = [1, 2].map(|at| cluster.urls[at].clone());
+    cluster.kill(2);
+    // That release counts on a member until it has been silent for an election timeout.
+    cluster.wait_for_writes(10);
+    thread::sleep(Duration::from_secs(3));
+    cluster.wait_for_writes(WRITES_BEYOND_LOG);
+    wait_until("the loss shows", || cluster.ask(0, "can_lose_voter") == "false");
+    assert!(cluster.ask(0, &format!("remove_once {healthy}")).contains("unknown"));
+
+    cluster.stop(0);
+    cluster.launch(0, &new);
+    wait_until("the removal shows", || cluster.ask(0, "leaving") == healthy);
+    wait_until("the old member is named", || {
+        cluster.ask(0, &format!("cancel {healthy}")).contains(&format!("{healthy} is of an earlier release"))
+    });
+
+    cluster.stop(1);
+    cluster.launch(1, &new);
+    wait_until("the pending removal is named", || {
+        cluster
+            .ask(0, &format!("remove_once {dead}"))
+            .contains(&format!("the removal of {healthy} is pending"))
+    });
+    wait_until("it is cancelled", || cluster.ask(0, &format!("cancel {healthy}")) == "done");
+    cluster.launch(2, &new);
+    cluster.check();
+    assert_eq!([0, 1, 2].map(|at| cluster.ask(at, "leaving")), ["", "", ""]);
+}
+
+#[test]
+#[ignore = "long"]
+fn members_are_rolled_back_to_0_3_0_with_their_directories_and_join_a_restored_cluster() {
+    let Some((old, new)) = programs("bc0ce962") else { return };
+    let mut cluster = Cluster::start([&new, &new, &new]);
+    cluster.wait_for_writes(WRITES_BEYOND_LOG);
+    for program in [&old, &new] {
+        for at in 0..3 {
+            cluster.kill(at);
+            cluster.launch(at, program);
+            cluster.check();
+        }
+    }
+    let backup = cluster.backup(0);
+    cluster.restore(backup, &new);
+    cluster.check();
+    cluster.lose_disk(1);
+    cluster.launch(1, &old);
+    cluster.check();
+    cluster.transfer(0, 1);
+    cluster.check();
+}
+
 /// Goal: no running member of the release can make up for what today's code fails to read from its data directory.
 #[test]
 #[ignore = "long"]

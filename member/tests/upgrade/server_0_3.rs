@@ -5,6 +5,7 @@
 //! | input | output |
 //! |---|---|
 //! | `transfer URL`, `remove URL`, `backup PATH` | `reply done` |
+//! | `remove_once URL` | `reply done`, or `reply` and the error |
 //! | `replicas` | `reply URL URL ...` |
 //! | `can_lose_voter` | `reply true` or `reply false` |
 
@@ -16,10 +17,15 @@ use std::{env, io};
 use raftring_member::{Error, Failure, Member, Refusal};
 use server::{Words, retry};
 
-fn execute(member: &Member<Words>, command: &str) -> Option<String> {
+pub(crate) fn outcome(result: Result<(), Error>) -> String {
+    result.map_or_else(|error| error.to_string(), |()| "done".to_owned())
+}
+
+pub(crate) fn execute(member: &Member<Words>, command: &str) -> Option<String> {
     match command.split_once(' ').unwrap_or((command, "")) {
         ("replicas", _) => return Some(member.status().replicas.join(" ")),
         ("can_lose_voter", _) => return Some(member.status().can_lose_voter.to_string()),
+        ("remove_once", url) => return Some(outcome(member.remove(url).wait())),
         ("transfer", url) => retry(|| member.transfer_leadership(url).wait())?,
         ("remove", url) => retry(|| match member.remove(url).wait() {
             // An attempt with an unknown outcome has removed it.
@@ -35,6 +41,11 @@ fn execute(member: &Member<Words>, command: &str) -> Option<String> {
     Some("done".to_owned())
 }
 
-fn main() -> Result<(), Failure> {
+pub(crate) fn serve(execute: fn(&Member<Words>, &str) -> Option<String>) -> Result<(), Failure> {
     server::serve(|config| config.votes = env::var_os("READ_REPLICA").is_none(), execute)
+}
+
+#[allow(dead_code, reason = "`server_today.rs` has its own")]
+fn main() -> Result<(), Failure> {
+    serve(execute)
 }

@@ -52,6 +52,12 @@ impl Disk {
         Some(directory.files[*directory.names.get(name)?].bytes.clone())
     }
 
+    /// The size of a file; `None` if it does not exist.
+    pub fn size(&self, name: &str) -> Option<usize> {
+        let directory = self.0.borrow();
+        Some(directory.files[*directory.names.get(name)?].bytes.len())
+    }
+
     /// The names of all files, in order.
     pub fn names(&self) -> Vec<String> {
         self.0.borrow().names.keys().cloned().collect()

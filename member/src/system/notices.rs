@@ -1,0 +1,96 @@
+//! The leader notifies URLs that the transport no longer connects to: those of removed members, and of the cluster from which this one
+//! was recovered.
+//!
+//! A removed member usually learns of its removal when it dials a member. It cannot if all that it knows have been replaced.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use raft::StateRole;
+use raftring::{Cores, GetOptions};
+
+use super::join::{ask, hello_options};
+use super::lock;
+use super::periodic::Periodic;
+use crate::Config;
+use crate::hello::Notice;
+use crate::node::View;
+use crate::store::record::Identity;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+
+pub(super) struct Notices {
+    rounds: Periodic,
+    sender: Arc<Sender>,
+}
+
+struct Sender {
+    identity: Identity,
+    cores: Cores,
+    options: GetOptions,
+    logger: slog::Logger,
+    /// The departed members at whose URLs a member has responded.
+    notified: Mutex<BTreeSet<u64>>,
+    /// The former URLs at which another cluster has responded to the last notice.
+    running: Mutex<BTreeSet<String>>,
+}
+
+impl Notices {
+    pub(super) fn new(config: &Config, cores: &Cores, identity: &Identity) -> Self {
+        let sender = Sender {
+            identity: identity.clone(),
+            cores: cores.clone(),
+            options: hello_options(config),
+            logger: config.logger.clone(),
+            notified: Mutex::default(),
+            running: Mutex::default(),
+        };
+        Self { rounds: Periodic::new("raft-notices", INTERVAL), sender: Arc::new(sender) }
+    }
+
+    pub(super) fn send_if_due(&mut self, view: &View) {
+        if view.role != StateRole::Leader || !self.rounds.is_due() {
+            return;
+        }
+        let membership = &view.membership;
+        let mut notified = lock(&self.sender.notified);
+        notified.retain(|id| membership.departed.iter().any(|departed| departed.id == *id));
+        let departed: Vec<_> =
+            membership.departed.iter().filter(|it| !notified.contains(&it.id)).cloned().collect();
+        drop(notified);
+        let is_former = |url: &&String| membership.is_recovered && membership.id_at(url).is_none();
+        let former: Vec<_> = membership.allowed.iter().filter(is_former).cloned().collect();
+        if !departed.is_empty() || !former.is_empty() {
+            let sender = Arc::clone(&self.sender);
+            self.rounds.start(move || {
+                departed.iter().for_each(|member| sender.notify_removed(member.id, &member.url));
+                former.iter().for_each(|url| sender.notify_superseded(url));
+            });
+        }
+    }
+}
+
+impl Sender {
+    fn notify_removed(&self, id: u64, url: &str) {
+        if ask(&self.cores, &self.options, url, Some(&Notice::Removed(id).to_form(&self.identity))).is_ok() {
+            lock(&self.notified).insert(id);
+        }
+    }
+
+    fn notify_superseded(&self, url: &str) {
+        let Identity { name, cluster, url: own_url, .. } = &self.identity;
+        let form = Notice::Superseded(own_url.clone()).to_form(&self.identity);
+        let is_running = ask(&self.cores, &self.options, url, Some(&form))
+            .is_ok_and(|hello| hello.name == *name && hello.cluster != *cluster && !hello.members.is_empty());
+        if !is_running {
+            lock(&self.running).remove(url);
+        } else if lock(&self.running).insert(url.to_owned()) {
+            slog::warn!(
+                self.logger,
+                "{} runs in the cluster from which this one was recovered, so two clusters may serve: stop it for good",
+                url
+            );
+        }
+    }
+}
