@@ -13,7 +13,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use futures_util::stream;
-use raftring_member::StartWatch;
+use raftring_member::{Error, StartWatch};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use subtle::ConstantTimeEq;
@@ -32,6 +32,7 @@ pub(crate) fn routes(app: Arc<App>) -> Router {
     Router::new()
         .route("/admin/backup", get(backup))
         .route("/admin/remove", post(remove))
+        .route("/admin/cancel-removal", post(cancel_removal))
         .route("/admin/transfer-leadership", post(transfer_leadership))
         // This guards the routes above it.
         .route_layer(middleware::from_fn_with_state(Arc::clone(&app), authorize))
@@ -92,6 +93,7 @@ async fn status(app: State<Arc<App>>) -> Result<Json<Value>, Problem> {
         "voters": status.voters,
         "learners": status.learners,
         "replicas": status.replicas,
+        "leaving": status.leaving,
         "can_lose_voter": status.can_lose_voter,
         "peers": Value::from_iter(peers),
     })))
@@ -118,9 +120,23 @@ struct Target {
 }
 
 async fn remove(app: State<Arc<App>>, target: Query<Target>) -> Result<(), Problem> {
-    Ok(app.member()?.remove(&target.url).await?)
+    app.member()?.remove(&target.url).await.map_err(of_operation)
+}
+
+async fn cancel_removal(app: State<Arc<App>>, target: Query<Target>) -> Result<(), Problem> {
+    app.member()?.cancel_removal(&target.url).await.map_err(of_operation)
 }
 
 async fn transfer_leadership(app: State<Arc<App>>, target: Query<Target>) -> Result<(), Problem> {
-    Ok(app.member()?.transfer_leadership(&target.url).await?)
+    app.member()?.transfer_leadership(&target.url).await.map_err(of_operation)
+}
+
+fn of_operation(error: Error) -> Problem {
+    match error {
+        Error::Unknown => Problem::new(
+            StatusCode::GATEWAY_TIMEOUT,
+            "the outcome is unknown: /status shows the leader, the members, and those that are leaving",
+        ),
+        error => error.into(),
+    }
 }

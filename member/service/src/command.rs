@@ -4,7 +4,7 @@
 
 use std::time::UNIX_EPOCH;
 
-use raftring_member::Entry;
+use raftring_member::{Entry, INDEX_GAP_MIN};
 use redb::{ReadableMultimapTable, ReadableTableMetadata};
 use serde::{Deserialize, Serialize};
 
@@ -75,6 +75,10 @@ pub(crate) fn apply(tables: &mut Tables<'_>, write: &Entry<'_>) -> Result<Answer
         format!("write {} is of a later release: upgrade this member ({error})", write.index)
     })?;
     let now_ms = u64::try_from(write.time.duration_since(UNIX_EPOCH)?.as_millis())?;
+    // The cluster was restored or recovered. Clients may hold later revisions of the former one, as watches or fencing tokens.
+    if write.index - tables.meta.applied > INDEX_GAP_MIN {
+        tables.meta.revision = tables.meta.revision.max(write.index);
+    }
     tables.meta.applied = write.index;
     if tables.meta.term != write.term {
         (tables.meta.term, tables.meta.elected_ms) = (write.term, now_ms);

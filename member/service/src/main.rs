@@ -21,7 +21,7 @@ use std::time::Duration;
 use std::{env, io};
 
 use axum::http::StatusCode;
-use raftring_member::{Member, StartWatch};
+use raftring_member::{Member, StartWatch, StateMachine};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Semaphore, watch};
@@ -81,7 +81,9 @@ fn main() -> ExitCode {
 }
 
 fn restore(Settings { dir, member, .. }: Settings) -> Result<()> {
-    if dir.join(store::FILE).exists() {
+    // A start that was refused after a failed restore has left an empty one.
+    let is_empty = || Store::open(&dir, Changes::new()).is_ok_and(|store| store.applied() == 0);
+    if dir.join(store::FILE).exists() && !is_empty() {
         return Err(format!("{} has a database: restore into an empty directory", dir.display()).into());
     }
     let index = raftring_member::restore(&dir, &member, io::stdin().lock())?;
@@ -135,6 +137,8 @@ async fn run(settings: Settings) -> Result<()> {
     }
 
     app.is_serving.store(false, Relaxed);
+    // From now on `can_lose_voter` does not count on this member.
+    member.announce_stop();
     sleep(app.settings.drain).await;
     app.stopping.send_replace(true);
     if timeout(app.settings.request_timeout(), clients).await.is_err() {

@@ -28,7 +28,7 @@ const PAGE_BYTES_MAX: usize = 256 << 10;
 pub(crate) struct Meta {
     /// The index of the last write.
     pub(crate) applied: u64,
-    /// Counts the changes of keys.
+    /// Counts the changes of keys, and jumps after a restore or a recovery.
     pub(crate) revision: u64,
     /// The term of the last write, and the time of that term's first write.
     pub(crate) term: u64,
@@ -142,7 +142,9 @@ impl Tables<'_> {
 
     pub(crate) fn add_to_history(&mut self, record: &Record) -> Result<()> {
         self.history.insert(record.revision, &*serde_json::to_string(record)?)?;
-        self.history.remove(record.revision.saturating_sub(HISTORY_MAX))?;
+        if self.history.len()? > HISTORY_MAX {
+            self.history.pop_first()?;
+        }
         if self.changed.len() < changes::KEYS_MAX {
             self.changed.push(record.key.clone());
         }
@@ -197,22 +199,23 @@ impl View {
 
     /// The changes of keys with this prefix after a revision, or `None` if the history does not have that revision.
     pub(crate) fn changes(&self, prefix: &str, after: u64) -> Result<Option<Page>> {
-        let last = self.meta()?.revision;
-        if !(last.saturating_sub(HISTORY_MAX)..=last).contains(&after) {
+        let (last, history) = (self.meta()?.revision, self.0.open_table(HISTORY)?);
+        // The revisions within a jump are those that a former cluster has given out.
+        if after > last || after < last && history.range(after..=after + 1)?.next().is_none() {
             return Ok(None);
         }
-        let (mut records, mut revision, mut bytes) = (Vec::new(), after, 0);
-        for row in self.0.open_table(HISTORY)?.range(after + 1..)? {
+        let (mut records, mut bytes) = (Vec::new(), 0);
+        for row in history.range(after + 1..)? {
             let row = row?.1;
             bytes += row.value().len();
             let record: Record = decode(row)?;
-            revision = record.revision;
+            let revision = record.revision;
             records.extend(record.key.starts_with(prefix).then_some(record));
             if bytes >= PAGE_BYTES_MAX {
-                break;
+                return Ok(Some(Page { records, revision, more: revision < last }));
             }
         }
-        Ok(Some(Page { records, revision, more: revision < last }))
+        Ok(Some(Page { records, revision: last, more: false }))
     }
 
     pub(crate) fn save(&self, to: &mut dyn Write) -> Result<()> {

@@ -4,7 +4,8 @@ use std::io::{self, Write};
 
 use raftring_member::Failure;
 
-const TERMS: [(&str, &str); 14] = [
+const TERMS: [(&str, &str); 15] = [
+    ("`cancel_removal`", "/admin/cancel-removal"),
     ("`election_timeout`", "KV_ELECTION_TIMEOUT_MS"),
     ("`listen`", "KV_PEER_LISTEN"),
     ("`log_bytes`", "KV_LOG_BYTES"),

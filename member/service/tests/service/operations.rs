@@ -65,6 +65,23 @@ fn after_sigterm_readiness_fails_while_clients_are_served() {
 }
 
 #[test]
+fn a_voter_that_drains_does_not_count_and_its_peer_is_not_removed() {
+    let mut cluster = Cluster::new();
+    cluster.environment.push(("KV_DRAIN_MS", "600000".to_owned()));
+    let mut cluster = cluster.started();
+    let all_say = |cluster: &Cluster, can: bool| (0..3).all(|at| cluster.status(at)["can_lose_voter"] == can);
+    wait_for("a healthy cluster", || all_say(&cluster, true).then_some(()));
+    cluster.process(2).signal(Signal::TERM);
+    wait_for("the signal", || cluster.host.admin(2, "GET /readyz").text().contains("stopping").then_some(()));
+    wait_for("the drain to show", || all_say(&cluster, false).then_some(()));
+    let refused = cluster.host.admin(0, &format!("POST /admin/remove?url={}", cluster.url(1)));
+    assert!(refused.status == 503 && refused.text().contains("no majority"), "{}", refused.text());
+    cluster.host.admin(0, &format!("POST /admin/cancel-removal?url={}", cluster.url(1))).ok();
+    assert_eq!(cluster.status(0)["leaving"], json!([]));
+    cluster.host.call(2, "PUT /kv/a", "").ok();
+}
+
+#[test]
 fn a_stop_answers_watches_and_waits_for_open_connections() {
     let mut cluster = Cluster::of_one();
     cluster.start(&[0]);
@@ -92,6 +109,7 @@ fn a_backup_under_writes_starts_a_new_cluster_and_a_damaged_one_does_not() {
     load.go_on();
     assert_eq!(load.finish().1, [""; 0]);
     let mut expected = old.host.list(0);
+    let lost = old.host.call(0, "PUT /kv/lost", "").ok()["revision"].as_u64().expect("a revision");
     drop(old);
 
     let mut new = Cluster::new();
@@ -105,11 +123,14 @@ fn a_backup_under_writes_starts_a_new_cluster_and_a_damaged_one_does_not() {
     for damaged in [&[], &whole[..whole.len() / 2], &whole[..whole.len() - 1], &changed, b"{\"error\":1}"] {
         assert!(!restore(&new, damaged), "{} bytes", damaged.len());
     }
+    new.spawn(1);
+    assert!(!new.process(1).wait().success() && new.log(1).contains("restore again"), "{}", new.log(1));
     assert!(restore(&new, whole));
     assert!(!restore(&new, whole), "the directory is not empty");
     new.start(&[0, 1, 2]);
 
-    let revision = new.host.call(0, "GET /kv?prefix=none", "").ok()["revision"].as_u64().expect("a revision");
+    let revision =
+        new.host.list(0).iter().filter_map(|record| record["revision"].as_u64()).max().expect("a key");
     expected.retain(|record| record["revision"].as_u64() <= Some(revision));
     assert_has(&expected, &keys);
     for at in 0..3 {
@@ -119,8 +140,14 @@ fn a_backup_under_writes_starts_a_new_cluster_and_a_damaged_one_does_not() {
     let next = new.host.call(0, "POST /leases?ttl_seconds=3600", "").ok();
     assert!(next["lease"].as_u64() > lease.as_u64());
     new.host.call(2, &format!("DELETE /leases/{lease}"), "").ok();
-    let deletion = json!({ "key": "leased", "value": null, "revision": revision + 1, "lease": null });
-    assert_eq!(new.host.watch(0, revision - 1, 2)[1], deletion);
+    let deletion = &new.host.watch(0, revision - 1, 2)[1];
+    assert!(deletion["key"] == "leased" && deletion["value"].is_null(), "{deletion}");
+    // What the old cluster gave out after the backup is not given out again.
+    assert!(lost > revision && deletion["revision"].as_u64() > Some(lost));
+    (0..3).for_each(|_| _ = new.host.call(0, "PUT /kv/new", "").ok());
+    for after in [revision + 1, lost] {
+        assert_eq!(new.host.call(1, &format!("GET /watch?after={after}"), "").status, 410);
+    }
 }
 
 #[test]
@@ -229,6 +256,9 @@ fn a_cluster_is_recovered_from_one_directory() {
     cluster.start(&[1]);
     cluster.start(&[0, 2]);
     assert_eq!(cluster.host.call(2, "GET /kv/a", "").ok()["value"], "1");
+    // The former cluster may have gone on without that directory.
+    assert!(cluster.host.call(0, "PUT /kv/b", "").ok()["revision"].as_u64() > Some(1 << 40));
+    assert_eq!(cluster.host.call(2, "GET /watch?after=2", "").status, 410);
 }
 
 #[test]
