@@ -48,7 +48,7 @@ if [ "$*" = ci ]; then
     go vet .
     go test .
     # Between them, these seeds have every family of faults and every operation.
-    set -- 3 6 9 24 hello slow-link live-leader stale-read
+    set -- 3 6 9 24 hello slow-link live-leader no-room stale-read
 fi
 cd "$output"
 exec ./judge "$@"

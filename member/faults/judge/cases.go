@@ -4,6 +4,7 @@ package main
 
 import (
 	"fmt"
+	"strings"
 	"time"
 )
 
@@ -12,6 +13,7 @@ var cases = map[string]func(*cluster) string{
 	"hello":       resetHellos,
 	"slow-link":   writeOverSlowLink,
 	"live-leader": disturbLiveLeader,
+	"no-room":     lackRoomForSnapshots,
 	"stale-read":  provokeStaleRead,
 	"failover":    measureFailover,
 }
@@ -124,6 +126,39 @@ func (c *cluster) resetConnectionsOf(m *member) {
 	c.await("`ss --kill` to reset a connection (CONFIG_INET_DIAG_DESTROY)", func() bool { return m.resetConnections() > 0 })
 	c.sleep(500 * time.Millisecond)
 	c.awaitRecovery()
+}
+
+// lackRoomForSnapshots leaves no member room for a snapshot of its database, and then needs one for a follower and for
+// backups. No member may stop.
+func lackRoomForSnapshots(c *cluster) string {
+	const logBytes = 32 << 10
+	follower := c.startThree("DATABASE=1", "COPY=1", fmt.Sprint("LOG_BYTES=", logBytes))
+	if follower == nil {
+		return ""
+	}
+	c.note("no-room", c.current())
+	heal := injectAt(c.current(), (*member).crowd)
+	c.note("kill", follower)
+	restart, others := follower.kill(), c.others(follower)
+	// The leader keeps its log for a silent member for an election timeout.
+	c.sleep(1500 * time.Millisecond)
+	for range 20 {
+		c.await("a write without the follower", func() bool { return others[0].appendPadded(1, logBytes) })
+	}
+	restart()
+	c.await("the follower's start", func() bool { return follower.ready })
+	for _, m := range others {
+		c.await("the refusal of a backup", func() bool { return strings.HasPrefix(m.backUp().text, "Snapshot") })
+		c.sleep(500 * time.Millisecond)
+		c.await("a write without room for a snapshot", func() bool { return m.append(1) })
+	}
+	if follower.get(1) {
+		c.fail("%v has caught up without a snapshot", follower)
+	}
+	heal()
+	recovery := c.awaitRecovery()
+	c.await("a backup", func() bool { return others[0].backUp().outcome == ok })
+	return fmt.Sprintf("recovery %.1f s", recovery.Seconds())
 }
 
 // provokeStaleRead tests the judge, on servers with a deliberate bug. An isolated member repeats what it has read

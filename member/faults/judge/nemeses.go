@@ -109,6 +109,11 @@ func injectDiskFault(c *cluster, random *rand.Rand) heal {
 
 func takeSpace(c *cluster, random *rand.Rand) heal {
 	victims, _ := c.victims(random)
+	// A bootstrap cannot do without its snapshot.
+	if c.bootstrapped && random.IntN(2) == 0 {
+		c.note("no-room", victims)
+		return injectAt(victims, (*member).crowd)
+	}
 	c.note("disk-full", victims)
 	return injectAt(victims, (*member).fill)
 }
