@@ -66,6 +66,7 @@ fn lock(path: &Path) -> Result<FileBackend, DatabaseError> {
 }
 
 fn database(builder: &Builder, backend: impl StorageBackend) -> Result<Database, DatabaseError> {
+    recovery::check_length(&backend)?;
     recovery::replace_torn_slot(&backend)?;
     builder.create_with_backend(DurableLength(backend))
 }

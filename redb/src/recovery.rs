@@ -16,6 +16,8 @@ use twox_hash::XxHash3_128;
 const HEADER_BYTES: usize = 320;
 const MAGIC: &[u8] = b"redb\x1a\x0a\xa9\x0d\x0a";
 const FLAGS_OFFSET: usize = MAGIC.len();
+/// Five numbers: the page size, the header pages and the most data pages of a region, the full regions, and the data pages of the last.
+const LAYOUT_OFFSET: usize = 12;
 const SLOT_OFFSETS: [usize; 2] = [64, 192];
 const SLOT_BYTES: usize = 128;
 
@@ -67,6 +69,25 @@ fn rewrite(storage: &impl StorageBackend, range: Range<u64>) -> io::Result<()> {
         let len = (range.end - offset).min(REWRITE_BYTES_MAX as u64) as usize;
         storage.write(offset, &storage.read(offset, len)?)
     })
+}
+
+/// Refuses a file that is shorter than its header says, at which redb would panic. Extending it could roll a durable commit back.
+pub(super) fn check_length(storage: &impl StorageBackend) -> io::Result<()> {
+    let Some(header) = header(storage)? else { return Ok(()) };
+    let numbers = header[LAYOUT_OFFSET..].as_chunks().0;
+    let [page_bytes, header_pages, region_pages, full_regions, last_pages] =
+        std::array::from_fn(|at| u128::from(u32::from_le_bytes(numbers[at])));
+    let last_region = if last_pages > 0 { header_pages + last_pages } else { 0 };
+    let needed = page_bytes * (1 + full_regions * (header_pages + region_pages) + last_region);
+    match storage.len()? {
+        length if u128::from(length) >= needed => Ok(()),
+        length => Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!(
+                "the file is cut short, to {length} of {needed} bytes: replace it by another member's state or a backup"
+            ),
+        )),
+    }
 }
 
 /// Overwrites a commit slot that a power cut has torn with the other slot, which holds the last complete commit.

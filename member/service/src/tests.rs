@@ -231,6 +231,16 @@ fn the_file_does_not_grow_with_the_number_of_commits() {
 }
 
 #[test]
+fn a_file_that_is_cut_short_is_refused_with_the_cause() {
+    let Test { store, dir, .. } = Test::new();
+    drop(store);
+    let file = fs::File::options().write(true).open(dir.path().join(FILE)).expect("the database");
+    file.set_len(file.metadata().expect("its size").len() - 4096).expect("it is writable");
+    let error = Store::open(dir.path(), Changes::new()).err().expect("it is refused").to_string();
+    assert!(error.contains("is cut short"), "{error}");
+}
+
+#[test]
 fn a_file_of_plain_redb_opens_whether_it_was_closed_or_not() {
     let [closed, crashed] = [(); 2].map(|()| TempDir::new().expect("a directory"));
     let database = redb::Database::create(closed.path().join(FILE)).expect("a database");
