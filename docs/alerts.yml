@@ -43,7 +43,7 @@ groups:
         expr: raftring_member_superseded > 0
         labels: {severity: critical}
         annotations:
-          summary: "The cluster of member {{ $labels.Local }} was recovered or restored elsewhere, so two clusters may serve: see its log, and stop the outdated one."
+          summary: "The cluster of member {{ $labels.Local }} was recovered elsewhere, so two clusters may serve: see its log, and stop the outdated one."
           url: *url_of_local
 
       # A cluster of one voter is taken to be intended.

@@ -37,7 +37,7 @@ impl Health {
             ),
             (
                 "raftring_member_superseded",
-                "1 if this member has heard that its cluster was recovered or restored elsewhere.",
+                "1 if this member has heard that its cluster was recovered elsewhere.",
                 self.is_superseded.map(u64::from),
             ),
             (

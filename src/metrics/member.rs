@@ -129,7 +129,7 @@ impl MemberMetrics {
         self.0.totals.health.lock().members = members;
     }
 
-    /// Sets the gauge that says whether this member has heard that its cluster was recovered or restored elsewhere, so that two
+    /// Sets the gauge that says whether this member has heard that its cluster was recovered elsewhere, so that two
     /// clusters may serve.
     pub fn report_superseded(&self, is_superseded: bool) {
         self.0.totals.health.lock().is_superseded = Some(is_superseded);
