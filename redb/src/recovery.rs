@@ -83,9 +83,7 @@ pub(super) fn check_length(storage: &impl StorageBackend) -> io::Result<()> {
         length if u128::from(length) >= needed => Ok(()),
         length => Err(io::Error::new(
             io::ErrorKind::InvalidData,
-            format!(
-                "the file is cut short, to {length} of {needed} bytes: replace it by another member's state or a backup"
-            ),
+            format!("the file is cut short, to {length} of {needed} bytes"),
         )),
     }
 }

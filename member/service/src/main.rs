@@ -114,8 +114,11 @@ async fn run(settings: Settings) -> Result<()> {
     tokio::spawn(http::serve(admins, routes, admin::CONNECTIONS_MAX, never.subscribe()));
 
     let dir = &app.settings.dir;
-    let store = block_in_place(|| Store::open(dir, app.changes.clone()))
-        .map_err(|error| format!("cannot open the database in {}: {error}", dir.display()))?;
+    let store = block_in_place(|| Store::open(dir, app.changes.clone())).map_err(|error| {
+        let cure =
+            "if it is damaged and a majority of the members runs, delete the directory and start again";
+        format!("cannot open the database in {}: {error}; {cure}", dir.display())
+    })?;
     let mut starting = Member::start(dir, app.settings.member.clone(), store);
     app.start.get_or_init(|| starting.watch());
     let member = tokio::select! {

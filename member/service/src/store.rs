@@ -27,10 +27,12 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    /// After a crash this rewrites and checks the whole database.
+    /// Checks the whole database, because redb verifies no checksum when it reads. After a crash this also rewrites it.
     pub(crate) fn open(dir: &Path, changes: Changes) -> Result<Self> {
         fs::create_dir_all(dir)?;
-        let database = raftring_redb::open(Database::builder().set_cache_size(CACHE_BYTES), &dir.join(FILE))?;
+        let mut database =
+            raftring_redb::open(Database::builder().set_cache_size(CACHE_BYTES), &dir.join(FILE))?;
+        database.check_integrity()?;
         Tables::update(database.begin_write()?, |_| Ok(()))?;
         Ok(Self { database, unsynced_writes: 0, changes })
     }

@@ -241,6 +241,21 @@ fn a_file_that_is_cut_short_is_refused_with_the_cause() {
 }
 
 #[test]
+fn a_value_that_was_damaged_after_a_clean_stop_is_not_served() {
+    let mut test = Test::new();
+    let put = Command::Put { key: "a".into(), value: "balance=1000".into(), if_revision: None, lease: None };
+    assert!(test.run(put).is_ok());
+    let Test { store, dir, .. } = test;
+    drop(store);
+    let mut bytes = fs::read(dir.path().join(FILE)).expect("the database");
+    while let Some(at) = bytes.windows(9).position(|part| part == b"balance=1") {
+        bytes[at + 8] = b'9';
+    }
+    fs::write(dir.path().join(FILE), bytes).expect("it is writable");
+    assert!(Store::open(dir.path(), Changes::new()).is_err());
+}
+
+#[test]
 fn a_file_of_plain_redb_opens_whether_it_was_closed_or_not() {
     let [closed, crashed] = [(); 2].map(|()| TempDir::new().expect("a directory"));
     let database = redb::Database::create(closed.path().join(FILE)).expect("a database");

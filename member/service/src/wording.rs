@@ -4,7 +4,8 @@ use std::io::{self, Write};
 
 use raftring_member::Failure;
 
-const TERMS: [(&str, &str); 15] = [
+const TERMS: [(&str, &str); 16] = [
+    ("`Member::ended` returns why", "its log says why"),
     ("`cancel_removal`", "/admin/cancel-removal"),
     ("`election_timeout`", "KV_ELECTION_TIMEOUT_MS"),
     ("`listen`", "KV_PEER_LISTEN"),
