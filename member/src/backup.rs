@@ -11,19 +11,21 @@ use std::path::Path;
 use prost::Message as _;
 
 use crate::applier::Position;
+use crate::config::LOG_BYTES;
 use crate::gap::{self, PROTOCOL_OF_GAPS};
 use crate::membership::Membership;
 use crate::protocol::PROTOCOL;
 use crate::store::manifest::Manifest;
 use crate::store::record::{Checkpoint, HardState, Identity, Snapshot};
+use crate::store::scan::Scanned;
 use crate::store::snapshot_file::{self, Checksum, CopyError};
 use crate::store::writer::Writer;
 use crate::store::{Dir, File as _, HEADER_BYTES, header, read_header};
 use crate::system::{Directory, Origin};
 use crate::{Config, Failure, start};
 
-/// An empty file. While it exists and the directory has no member, no member starts there: it would bootstrap an empty cluster.
-pub(crate) const UNFINISHED: &str = "restoring";
+/// An empty file. While it exists, no member starts in the directory for the first time: it could bootstrap an empty cluster.
+const UNFINISHED: &str = "restoring";
 
 const MAGIC: &[u8; 8] = b"RAFTRBAK";
 const FORMAT: u32 = 1;
@@ -59,7 +61,8 @@ impl Label {
 /// The bytes of a backup, from [`Member::backup`](crate::Member::backup). Copy them anywhere, at any pace: the member does not
 /// wait for the reader, and may even stop.
 ///
-/// They are read from a snapshot file, whose disk space is in use until this is dropped. Reading blocks, and fails if that file is damaged.
+/// They are read from a snapshot file, whose disk space is in use until this is dropped. Reading blocks. It fails if that file is damaged,
+/// or if the member's disk fills up meanwhile, so that the member needs the space.
 pub struct Backup {
     label: Cursor<Vec<u8>>,
     file: Checked<Box<dyn Read + Send>>,
@@ -159,8 +162,30 @@ pub fn verify_backup(name: &str, mut backup: impl Read) -> Result<(), Failure> {
 /// [`Failure::Backup`] unless `backup` is a whole backup. The call can be repeated. Until it has succeeded, a start in this directory
 /// fails with [`Failure::Unrestored`].
 pub fn restore(dir: impl AsRef<Path>, config: &Config, backup: impl Read) -> Result<u64, Failure> {
-    let config = config.clone().checked_without_tls()?;
-    restore_in(&Directory::lock(dir.as_ref())?, &config, Origin::now(), backup)
+    let (path, config) = (dir.as_ref(), config.clone().checked_without_tls());
+    if config.is_err() && path.is_dir() {
+        // Once the setting is corrected, a start would succeed.
+        let _ = Directory::lock(path).and_then(|dir| mark(&dir, LOG_BYTES));
+    }
+    let config = config?;
+    restore_in(&Directory::lock(path)?, &config, Origin::now(), backup)
+}
+
+/// True if a restore has begun in the directory with this log, and has not succeeded.
+pub(crate) fn is_unfinished(dir: &impl Dir, log: Option<&Scanned>) -> io::Result<bool> {
+    Ok(log.is_none_or(|log| log.contents.manifest.hard_state.start == 0) && dir.has(UNFINISHED)?)
+}
+
+/// Notes that a restore begins, unless the directory has a member.
+fn mark(dir: &impl Dir, log_bytes: u64) -> Result<(), Failure> {
+    let log = start::find_log(dir, log_bytes)?;
+    if !is_unfinished(dir, log.as_ref())? {
+        if log.is_some() {
+            return Err(Failure::NotEmpty);
+        }
+        dir.create(UNFINISHED)?.sync()?;
+    }
+    Ok(dir.sync()?)
 }
 
 pub(crate) fn restore_in(
@@ -169,15 +194,11 @@ pub(crate) fn restore_in(
     origin: Origin,
     backup: impl Read,
 ) -> Result<u64, Failure> {
+    mark(dir, config.log_bytes)?;
     if !config.votes {
         let advice = "a read replica cannot begin a cluster: restore the backup at a voter".to_owned();
         return Err(Failure::Config { setting: "votes", advice });
     }
-    if start::find_log(dir, config)?.is_some() {
-        return Err(Failure::NotEmpty);
-    }
-    dir.create(UNFINISHED)?.sync()?;
-    dir.sync()?;
     let identity = Identity {
         name: config.name.clone(),
         url: config.url.clone(),
@@ -194,6 +215,7 @@ pub(crate) fn restore_in(
     let manifest = Manifest::new(identity, checkpoint, hard_state);
     Writer::create(dir, manifest, [Ok(vec![gap])], config.log_bytes)?.remove_old_files()?;
     dir.remove(UNFINISHED)?;
+    dir.sync()?;
     Ok(last.write_index())
 }
 

@@ -67,6 +67,10 @@ pub(crate) struct Health {
     pub(crate) reads_verdicts: bool,
     /// Its raft thread is blocked, and another thread has repeated the last response.
     pub(crate) is_repeated: bool,
+    /// A probe of its idle disk hangs, or has failed.
+    pub(crate) is_disk_broken: bool,
+    /// It has connections with no more than a bare majority of the voters.
+    pub(crate) is_isolated: bool,
 }
 
 /// The flags of a `Health`. The version is in the upper half of the same field.
@@ -75,6 +79,8 @@ const IS_BEHIND: u64 = 2;
 const IS_STOPPING: u64 = 4;
 const READS_VERDICTS: u64 = 8;
 const IS_REPEATED: u64 = 16;
+const IS_DISK_BROKEN: u64 = 32;
+const IS_ISOLATED: u64 = 64;
 
 impl Health {
     pub(crate) fn write(&self, response: &mut eraftpb::Message) {
@@ -86,7 +92,9 @@ impl Health {
             | flag(self.is_behind, IS_BEHIND)
             | flag(self.is_stopping, IS_STOPPING)
             | flag(self.reads_verdicts, READS_VERDICTS)
-            | flag(self.is_repeated, IS_REPEATED);
+            | flag(self.is_repeated, IS_REPEATED)
+            | flag(self.is_disk_broken, IS_DISK_BROKEN)
+            | flag(self.is_isolated, IS_ISOLATED);
     }
 
     pub(crate) fn read(response: &raftpb::Message) -> Option<Self> {
@@ -99,6 +107,8 @@ impl Health {
             is_stopping: has(IS_STOPPING),
             reads_verdicts: has(READS_VERDICTS),
             is_repeated: has(IS_REPEATED),
+            is_disk_broken: has(IS_DISK_BROKEN),
+            is_isolated: has(IS_ISOLATED),
         })
     }
 }
@@ -234,11 +244,11 @@ mod tests {
     fn the_flags_that_earlier_releases_ignore() {
         let mut response = eraftpb::Message::default();
         response.set_msg_type(eraftpb::MessageType::MsgHeartbeatResponse);
-        Health { is_stopping: true, ..Health::default() }.write(&mut response);
-        assert_eq!(response.reject_hint, 1 | 4);
-        Health { reads_verdicts: true, ..Health::default() }.write(&mut response);
+        Health { is_stopping: true, is_disk_broken: true, ..Health::default() }.write(&mut response);
+        assert_eq!(response.reject_hint, 1 | 4 | 32);
+        Health { reads_verdicts: true, is_isolated: true, ..Health::default() }.write(&mut response);
         repeat(&mut response);
-        assert_eq!((response.reject_hint, NAMES_SUCCESSORS), (1 | 8 | 16, 4));
+        assert_eq!((response.reject_hint, NAMES_SUCCESSORS), (1 | 8 | 16 | 64, 4));
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::fmt;
 use std::path::Path;
 
 use crate::applier::Position;
+use crate::backup::is_unfinished;
 use crate::config::LOG_BYTES;
 use crate::gap::{self, PROTOCOL_OF_GAPS};
 use crate::membership::Membership;
@@ -135,6 +136,9 @@ fn existing(dir: &Path) -> Result<&Path, Failure> {
 /// Returns the log, if it and its snapshot are whole.
 fn read(dir: &impl Dir, log_bytes: u64) -> Result<Scanned, Failure> {
     let log = scan(dir, log_bytes)?.filter(|log| log.contents.manifest.checkpoint.snapshot.index > 0);
+    if is_unfinished(dir, log.as_ref())? {
+        return Err(Failure::Unrestored);
+    }
     let log = log.ok_or(Failure::NoData)?;
     let checkpoint = &log.contents.manifest.checkpoint;
     if checkpoint.file_bytes.is_some() {

@@ -3,8 +3,10 @@
 use std::mem;
 
 use super::Node;
+use super::warnings::Warning;
 use crate::pending::Reply;
 use crate::store::record::Checkpoint;
+use crate::store::reserve;
 use crate::{Backup, Refusal, StateMachine};
 
 #[derive(Default)]
@@ -36,6 +38,14 @@ impl Backups {
 }
 
 impl<S: StateMachine> Node<S> {
+    pub(super) fn tick_backups(&mut self) {
+        if self.store.cancel_backups(reserve(self.log_bytes, self.volume_bytes)) {
+            self.warnings.log(Warning::BackupIsCancelled, self.now, || {
+                "a backup is cancelled, because writes need its space: make room on the disk".to_owned()
+            });
+        }
+    }
+
     /// Opens the file before a later checkpoint can remove it.
     pub(super) fn answer_backups(&mut self, checkpoint: &Checkpoint) {
         for reply in mem::take(&mut self.backups.begun) {

@@ -1,15 +1,56 @@
 //! How far the other members lag, and whether the cluster can lose one of them.
 
 use super::peers::Status;
+use super::warnings::Warning;
 use super::{ELECTION_TICKS, Node, RECENT_TICKS};
-use crate::protocol::CAN_LOSE_VOTER;
+use crate::protocol::{CAN_LOSE_VOTER, Health};
 use crate::rules::Rule;
+use crate::store::segments::Job;
 use crate::{Peer, StateMachine};
 
 /// A voter counts toward a majority if its disk has the entries that were committed so many ticks ago.
 const PERSISTED_TICKS: usize = 5;
 
 impl<S: StateMachine> Node<S> {
+    pub(super) fn tick_health(&mut self) {
+        if self.disk_probes.tick(self.now.elapsed, self.store.usage().written) {
+            self.store.submit(Job::Probe);
+        }
+        if self.disk_probes.is_disk_broken(self.now.elapsed) {
+            self.warnings.log(Warning::DiskIsBroken, self.now, || {
+                "the disk hangs or refuses writes: check it".to_owned()
+            });
+        }
+        // Followers exchange no messages until an election, so only the transport knows whether they could.
+        let voters = || self.membership.voters();
+        let connected = voters().filter(|id| *id == self.id() || self.network.is_connected(*id)).count();
+        self.is_isolated = connected <= voters().count() / 2 + 1;
+    }
+
+    /// What this member adds to its responses to heartbeats.
+    pub(super) fn health(&self) -> Health {
+        Health {
+            applied: self.progress.index(),
+            is_behind: self.is_behind(),
+            clock: self.now.wall,
+            protocol: self.protocol,
+            is_stopping: self.stop.is_announced(),
+            reads_verdicts: true,
+            is_repeated: false,
+            is_disk_broken: self.disk_probes.is_disk_broken(self.now.elapsed),
+            is_isolated: self.is_isolated,
+        }
+    }
+
+    /// A member of an earlier release has none of the flags.
+    fn health_of(&self, id: u64) -> Health {
+        match self.contact(id).map(|contact| contact.status) {
+            _ if id == self.id() => self.health(),
+            Some(Status::Reported(report)) => report,
+            _ => Health::default(),
+        }
+    }
+
     /// The leader decides, and its heartbeats tell the others.
     pub(super) fn can_lose_voter(&self) -> bool {
         // After a pause of this thread, all that it knows and all that waits in its inbox is old.
@@ -44,20 +85,17 @@ impl<S: StateMachine> Node<S> {
         self.has_reported(id) && self.stays(id) && persisted >= self.indexes_ago(PERSISTED_TICKS).committed
     }
 
-    /// False for a member that is about to stop, or to be removed.
+    /// False for a member that is about to stop or to be removed, or that would hang or stop at its next write.
     pub(super) fn stays(&self, id: u64) -> bool {
-        let is_stopping = match self.contact(id).map(|contact| contact.status) {
-            _ if id == self.id() => self.stop.is_announced(),
-            Some(Status::Reported(report)) => report.is_stopping,
-            _ => false,
-        };
-        !(is_stopping && Rule::StoppingVoterIsNotCounted.holds())
-            && self.membership.members.get(&id).is_some_and(|member| !member.is_leaving)
+        let Health { is_stopping, is_disk_broken, .. } = self.health_of(id);
+        let is_ending = is_disk_broken || is_stopping && Rule::StoppingVoterIsNotCounted.holds();
+        !is_ending && self.membership.members.get(&id).is_some_and(|member| !member.is_leaving)
     }
 
     fn is_healthy(&self, id: u64) -> bool {
         let index = self.indexes_ago(ELECTION_TICKS).committed;
         self.persists(id)
+            && !(self.health_of(id).is_isolated && self.membership.is_voter(id))
             && match id == self.id() {
                 true => !self.is_behind() && self.progress.index() >= index,
                 false => self.has_applied(id, index),

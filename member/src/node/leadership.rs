@@ -65,15 +65,21 @@ impl<S: StateMachine> Node<S> {
 
     /// At a follower, passes a request on if the leader would begin the transfer. A leader of 0.2 would begin any.
     pub(super) fn forward_transfer(&mut self, id: u64) -> bool {
-        let named = self.contact(self.raft.raft.leader_id).map_or(0, |leader| leader.successors);
-        let is_named =
-            self.membership.voters().position(|it| it == id).is_some_and(|at| named >> at & 1 == 1);
-        let is_forwarded =
-            self.leader_says(CHECKS_TRANSFERS) && (is_named || !self.leader_says(NAMES_SUCCESSORS));
+        let is_forwarded = self.would_transfer(id);
         if is_forwarded {
             self.raft.transfer_leader(id);
         }
         is_forwarded
+    }
+
+    pub(super) fn would_transfer(&self, id: u64) -> bool {
+        if self.is_leader() {
+            return self.can_lead(id);
+        }
+        let named = self.contact(self.raft.raft.leader_id).map_or(0, |leader| leader.successors);
+        let is_named =
+            self.membership.voters().position(|it| it == id).is_some_and(|at| named >> at & 1 == 1);
+        self.leader_says(CHECKS_TRANSFERS) && (is_named || !self.leader_says(NAMES_SUCCESSORS))
     }
 
     /// Updates the successors for the next heartbeats, and gives up a transfer to a voter that has died since it began.

@@ -122,6 +122,9 @@ impl<S: StateMachine> Node<S> {
                 contact.reported_at = Some(self.ticks);
                 contact.leader_flags = message.reject_hint();
                 contact.successors = message.log_term();
+                if self.can_lose_voter && message.reject_hint() & CAN_LOSE_VOTER == 0 {
+                    self.publish();
+                }
             }
             raftpb::MessageType::MsgHeartbeatResp => {
                 let health = Health::read(message);
@@ -144,17 +147,9 @@ impl<S: StateMachine> Node<S> {
                 message.log_term = self.transfers.successors;
             }
             MessageType::MsgHeartbeatResponse => {
-                let is_stopping = self.stop.is_announced();
-                let health = Health {
-                    applied: self.progress.index(),
-                    // That keeps a leader of an earlier release from counting on this member.
-                    is_behind: self.is_behind() || is_stopping && !self.leader_says(NAMES_SUCCESSORS),
-                    clock: self.now.wall,
-                    protocol: self.protocol,
-                    is_stopping,
-                    reads_verdicts: true,
-                    is_repeated: false,
-                };
+                let mut health = self.health();
+                // That keeps a leader of an earlier release from counting on this member.
+                health.is_behind |= health.is_stopping && !self.leader_says(NAMES_SUCCESSORS);
                 health.write(message);
             }
             MessageType::MsgAppend if !message.entries.is_empty() => self.limit_probe(message),

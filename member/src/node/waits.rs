@@ -119,6 +119,8 @@ impl<S: StateMachine> Node<S> {
             Refusal::NoLeader
         } else if !self.is_leader() && !self.leader_says(CHECKS_TRANSFERS) {
             Refusal::Outdated(self.membership.url_of(leader).to_owned())
+        } else if self.would_transfer(to) {
+            Refusal::Changing
         } else {
             Refusal::CannotLead(self.membership.url_of(to).to_owned())
         }

@@ -9,9 +9,11 @@ const INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) enum Warning {
+    BackupIsCancelled,
     Behind,
     ClockDiffers,
     CopyIsNotFrozen,
+    DiskIsBroken,
     JoinerIsOutdated,
     NoLink,
     RemovalIsPending,

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use raftring::raft_rs::power_cuts::Disk;
 
 use super::process::VOLUME_BYTES;
+use crate::store::segments::PROBE;
 use crate::store::{Dir, File, manifest};
 
 #[derive(Clone, Default)]
@@ -132,12 +133,12 @@ impl File for SimFile {
         let growth =
             (offset as usize + bytes.len()).saturating_sub(self.dir.disk.size(&self.name).unwrap_or(0));
         let is_full = self.dir.is_full.take() || growth as u64 > self.dir.free();
-        let written = if is_full { &bytes[..bytes.len().min(9)] } else { bytes };
+        let written = if is_full { &bytes[..bytes.len().saturating_sub(1).min(9)] } else { bytes };
         self.dir.disk.write_at(&self.name, offset as usize, written);
         cached.take_if(|cached| cached.name == self.name && cached.offset == offset as usize && !is_full);
         if self.name == "state.part" {
             self.dir.left_by_snapshot.set(Some((self.dir.free(), offset + written.len() as u64)));
-        } else if is_full {
+        } else if is_full && self.name != PROBE {
             self.dir.has_failed_log.set(true);
         }
         if is_full { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }

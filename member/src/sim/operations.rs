@@ -13,6 +13,7 @@ use crate::command::{Caller, Command, Kind};
 use crate::node::{Input, Order, Reader};
 use crate::protocol::{FIRST_PROTOCOL, PROTOCOL};
 use crate::rules::Rule;
+use crate::store::segments::PROBE;
 use crate::{Backup, Error, Pending, Refusal};
 
 pub(super) const DATABASE: Kinds =
@@ -344,6 +345,43 @@ fn a_cluster_whose_followers_all_wait_for_their_disks_cannot_lose_a_voter() {
         (0..4).for_each(|_| world.write(leader, 4 << 10, None));
         world.pass(SECOND);
         assert!(world.processes().all(|(_, process)| !process.view().can_lose_voter));
+    });
+}
+
+#[test]
+fn a_voter_whose_disk_hangs_or_is_full_does_not_count_in_an_idle_cluster() {
+    for is_full in [false, true] {
+        with_three(Kinds::default(), 1 << 20, |world, [leader, healthy, broken]| {
+            world.call_interval = FOR_EVER;
+            world.pass(2 * SECOND);
+            assert!(world.processes().all(|(_, process)| process.view().can_lose_voter));
+            let machine = &mut world.machines[broken];
+            if is_full {
+                machine.dir.disk.remove(PROBE);
+                machine.dir.capacity.set(Some(0));
+            } else {
+                machine.disk_until = FOR_EVER;
+            }
+            world.pass(SECOND);
+            assert!(world.processes().filter(|(_, process)| !process.view().can_lose_voter).count() == 3);
+            if !is_full {
+                assert_eq!(world.remove(leader, healthy), Err(Refusal::NoMajorityWithout.into()));
+            }
+        });
+    }
+}
+
+#[test]
+fn followers_that_cannot_reach_each_other_cannot_lose_the_leader() {
+    with_three(Kinds::default(), 1 << 20, |world, [_, one, other]| {
+        let id = world.process(other).identity.id;
+        for unreachable in [Some(id), None] {
+            world.process(one).io.0.borrow_mut().unreachable = unreachable;
+            world.pass(SECOND);
+            assert!(
+                world.processes().all(|(_, process)| process.view().can_lose_voter == unreachable.is_none())
+            );
+        }
     });
 }
 

@@ -66,7 +66,7 @@ impl World<'_> {
     pub(super) fn note_health(&mut self, at: usize) {
         let machine = &mut self.machines[at];
         let is_well = machine.process.as_ref().is_some_and(|process| {
-            let waits_for_disk = machine.disk_until == FOR_EVER && process.io.0.borrow().waiting.is_some();
+            let waits_for_disk = machine.disk_until == FOR_EVER;
             let is_cut_off = self.now < machine.deaf_until.max(machine.mute_until).max(machine.paused_until);
             !waits_for_disk && !is_cut_off && !process.has_announced_stop
         });

@@ -5,6 +5,7 @@
 //!   member-0000000000000007.wal   a segment of the log, or a spare one
 //!   0000000000000064.snap.db      the state after entry 0x64, written here or received
 //!   *.part                        is being written
+//!   member.probe                  an idle member overwrites its one byte, to learn whether the disk works
 //!   restoring                     a restore has begun, and has not succeeded
 //! ```
 //!
@@ -61,7 +62,7 @@ pub(crate) trait File {
     fn sync(&self) -> io::Result<()>;
 }
 
-/// True for the names of the member's files, apart from empty ones.
+/// True for the names of the member's files, apart from those of a byte or less.
 pub(crate) fn is_own(name: &str) -> bool {
     let whole = name.strip_suffix(".part").unwrap_or(name);
     whole.starts_with("member") && whole.ends_with(".wal")
@@ -76,10 +77,15 @@ pub(crate) fn reserve(log_bytes: u64, volume_bytes: u64) -> u64 {
 
 /// Fails unless so many more bytes of a snapshot leave the reserve free.
 pub(crate) fn check_room(dir: &impl Dir, bytes: u64, reserve: u64) -> io::Result<()> {
-    if dir.free_bytes()? >= bytes.saturating_add(reserve) {
+    let free = dir.free_bytes()?;
+    if free >= bytes.saturating_add(reserve) {
         return Ok(());
     }
-    let text = format!("the snapshot does not fit, because {} KiB must stay free for the log", reserve >> 10);
+    let text = format!(
+        "the snapshot does not fit, with {} KiB left of which {} KiB must stay free for the log",
+        free >> 10,
+        reserve >> 10
+    );
     Err(io::Error::new(io::ErrorKind::StorageFull, text))
 }
 

@@ -10,7 +10,7 @@ use std::sync::Mutex;
 use super::frame::{Head, Place, Reader, Salt};
 use super::manifest::Manifest;
 use super::record::{Checkpoint, HardState, Record, StoredEntry};
-use super::{Dir, numbered, snapshot_file};
+use super::{Dir, File as _, numbered, snapshot_file};
 use crate::rules::Rule;
 use crate::{Failure, lock};
 
@@ -19,6 +19,8 @@ const CHUNK_BYTES: u64 = if cfg!(test) { 512 } else { 1 << 20 };
 
 /// Segments that wait for their reuse. They hold a little more than the log between two checkpoints.
 const SPARES_MAX: u64 = 12;
+
+pub(crate) const PROBE: &str = "member.probe";
 
 const PREFIX: &str = "member-";
 const EXTENSION: &str = ".wal";
@@ -128,9 +130,13 @@ pub(crate) enum Job {
         follower: u64,
         index: u64,
     },
+    /// Writes and syncs a byte, to learn whether the disk works.
+    Probe,
 }
 
 pub(crate) enum Done {
+    /// Has whether it worked. A member that has nothing to write need not stop.
+    Probed(bool),
     /// The log on disk begins with this entry or an earlier one.
     Truncated(u64),
     /// No entries if they were truncated meanwhile.
@@ -160,7 +166,14 @@ impl<D: Dir> Segments<D> {
         match job {
             Job::Checkpoint(checkpoint, keep) => Ok(Done::Truncated(self.checkpoint(*checkpoint, &keep)?)),
             Job::Read { follower, index } => Ok(Done::Read { follower, entries: self.read(index)? }),
+            Job::Probe => Ok(Done::Probed(self.probe().is_ok())),
         }
+    }
+
+    fn probe(&self) -> io::Result<()> {
+        let file = if self.dir.has(PROBE)? { self.dir.open(PROBE)? } else { self.dir.create(PROBE)? };
+        file.write_at(0, b"\n")?;
+        file.sync()
     }
 
     pub(crate) fn usage(&self) -> Usage {

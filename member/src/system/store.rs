@@ -7,6 +7,7 @@ use std::thread::JoinHandle;
 
 use raftring::raft_rs::{Inbox, SaveThread};
 
+use super::backup_files::BackupFiles;
 use super::{Directory, spawn};
 use crate::error::catching;
 use crate::node::{Input, Store};
@@ -23,6 +24,7 @@ pub(super) struct DiskStore<S: StateMachine> {
     writer: Arc<Mutex<Writer<Directory>>>,
     appends: SaveThread<Record>,
     jobs: Jobs,
+    backups: BackupFiles,
 }
 
 impl<S: StateMachine> DiskStore<S> {
@@ -36,7 +38,7 @@ impl<S: StateMachine> DiskStore<S> {
         let (shared_writer, woken) = (Arc::clone(&writer), Arc::clone(inbox));
         let appends =
             SaveThread::start(move |record| lock(&shared_writer).write(&record), move || woken.saved())?;
-        Ok(Self { dir, inbox: Arc::clone(inbox), writer, appends, jobs })
+        Ok(Self { dir, inbox: Arc::clone(inbox), writer, appends, jobs, backups: BackupFiles::default() })
     }
 }
 
@@ -92,8 +94,14 @@ impl<S: StateMachine> Store for DiskStore<S> {
         self.dir.has(&snapshot_file::name(index))
     }
 
-    fn open_snapshot(&self, index: u64) -> io::Result<Box<dyn io::Read + Send>> {
-        Ok(Box::new(fs_err::File::open(self.dir.path().join(snapshot_file::name(index)))?))
+    fn open_snapshot(&mut self, index: u64) -> io::Result<Box<dyn io::Read + Send>> {
+        let file = fs_err::File::open(self.dir.path().join(snapshot_file::name(index)))?;
+        Ok(Box::new(self.backups.add(file)))
+    }
+
+    fn cancel_backups(&mut self, reserve: u64) -> bool {
+        !self.backups.is_empty()
+            && self.dir.free_bytes().is_ok_and(|free| free < reserve && self.backups.close_larger_than(free))
     }
 
     fn remove_snapshot(&mut self, index: u64) -> io::Result<()> {

@@ -4,9 +4,9 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::mpsc::channel;
 use std::{io, thread};
 
-use raftring_member::{Config, Failure};
+use raftring_member::{Config, Failure, Member};
 
-use crate::cluster::{LONG, Site, together, words};
+use crate::cluster::{LONG, Site, Words, eventually, together, words};
 use crate::skip::{Need, skip};
 
 fn address(site: &Site, at: usize) -> SocketAddr {
@@ -78,4 +78,16 @@ fn a_member_joins_by_a_load_balancer_that_first_picks_the_member_itself() {
     config.members = site.urls([9]);
     assert_eq!(words(&site.try_open(2, config).expect("a member")), ["before"]);
     assert_eq!(picks.recv_timeout(LONG), Ok(address(&site, 2)));
+}
+
+#[test]
+fn a_member_with_the_url_of_one_that_runs_waits_and_says_so() {
+    let site = Site::new(2);
+    let _members = together::<_, 2>(|at| site.open(at));
+    let mut config = site.config(1);
+    config.listen = site.url(2)["http://".len()..].parse().ok();
+    let starting = Member::start(site.dir(2), config, Words::default());
+    eventually(|| {
+        starting.watch().progress().to_string().contains(&format!("another member runs at {}", site.url(1)))
+    });
 }

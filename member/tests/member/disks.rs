@@ -1,7 +1,7 @@
 //! Processes on file systems in images, which fill up, hang and lose their power. They need root, and are skipped without.
 
 use std::fs::{self, File};
-use std::io::Read;
+use std::io::{self, Read};
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -134,6 +134,21 @@ fn a_leader_whose_disk_hangs_is_replaced() {
 }
 
 #[test]
+fn a_disk_that_hangs_in_an_idle_cluster_is_noticed() {
+    let site = Site::new(3);
+    let Some(image) = Image::new(&site) else { return };
+    let mut members = [0, 1, 2].map(|at| start(&site, &image, at));
+    let mut all_say =
+        |can| members.iter_mut().all(|it| it.ask("status").contains(&format!("can_lose_voter: {can}")));
+    eventually(|| all_say(true));
+    let frozen = Frozen(&image);
+    assert!(image.freeze("--freeze"));
+    eventually(|| all_say(false));
+    drop(frozen);
+    eventually(|| all_say(true));
+}
+
+#[test]
 fn a_cluster_bootstraps_on_a_small_volume_and_a_member_without_room_says_so() {
     let site = Site::new(2);
     let Some(image) = Image::of_size(&site, 40 << 20) else { return };
@@ -174,6 +189,13 @@ fn a_backup_that_does_not_fit_is_refused_and_leaves_the_reserve() {
     assert!(failure.contains("make room on the disk, and try again"), "{failure}");
     assert!(matches!(Member::open(&dir, other, Database::default()), Err(Failure::Unrestored)));
 
-    fs::remove_file(filler).expect("room");
-    eventually(|| member.backup().wait().is_ok());
+    fs::remove_file(&filler).expect("room");
+    eventually(|| free() > 24 << 20);
+
+    // Writes need the space of a backup that is not read.
+    let mut unread = member.backup().wait().expect("there is room");
+    fs::write(&filler, vec![1; free() as usize - (1 << 20)]).expect("room");
+    eventually(|| free() > 12 << 20);
+    let cancelled = io::copy(&mut unread, &mut io::sink()).expect_err("it has lost its file").to_string();
+    assert!(cancelled.contains("disk is nearly full") && member.write("").wait().is_ok(), "{cancelled}");
 }

@@ -49,6 +49,14 @@ fn no_member_starts_after_a_restore_that_has_not_succeeded() {
         let interrupted = || restore(site.dir(0), &site.config(0), Interrupted(part));
         assert!(thread::scope(|scope| scope.spawn(interrupted).join().is_err()) && is_refused(), "{length}");
     }
+    assert!(matches!(recover(site.dir(0), &site.url(0)), Err(Failure::Unrestored)));
+    fs::remove_dir_all(site.dir(0)).and_then(|()| fs::create_dir(site.dir(0))).expect("an empty directory");
+    let mistyped = Config::new("words", site.url(0), ["no URL"]);
+    assert!(matches!(restore(site.dir(0), &mistyped, &*backup), Err(Failure::Config { .. })) && is_refused());
+    // A restore that is killed before its last step is repeated, too.
+    restore(site.dir(0), &site.config(0), &*backup).expect("a directory");
+    fs::write(site.dir(0).join("restoring"), "").expect("a file");
+    assert!(is_refused());
     assert!(matches!(verify_backup("shop", &*backup), Err(Failure::OtherCluster { .. })));
     assert!(
         verify_backup("words", &*backup).is_ok() && restore(site.dir(0), &site.config(0), &*backup).is_ok()

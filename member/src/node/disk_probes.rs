@@ -1,0 +1,77 @@
+//! Notices a disk that hangs or fails while the log has no writes that would show it.
+
+use std::time::Duration;
+
+/// An idle member probes its disk so often, in ticks and at least in time. The disk counts as hanging after nearly as long.
+const INTERVAL: (u32, Duration) = (4, Duration::from_millis(400));
+const TIMEOUT: (u32, Duration) = (3, Duration::from_millis(300));
+
+pub(super) struct DiskProbes {
+    interval: Duration,
+    timeout: Duration,
+    /// The bytes that the log had written at the last tick.
+    written: u64,
+    /// When the log last grew, or the last probe began.
+    used_at: Duration,
+    is_probing: bool,
+    has_failed: bool,
+}
+
+impl DiskProbes {
+    pub(super) fn new(tick: Duration) -> Self {
+        let [interval, timeout] = [INTERVAL, TIMEOUT].map(|(ticks, least)| least.max(tick * ticks));
+        // Ticks are not exact.
+        Self {
+            interval: interval - tick / 2,
+            timeout,
+            written: 0,
+            used_at: Duration::ZERO,
+            is_probing: false,
+            has_failed: false,
+        }
+    }
+
+    /// Returns true if a probe must begin.
+    pub(super) fn tick(&mut self, now: Duration, written: u64) -> bool {
+        if self.is_probing {
+            return false;
+        }
+        if std::mem::replace(&mut self.written, written) != written {
+            self.used_at = now;
+            self.has_failed = false;
+        }
+        self.is_probing = now >= self.used_at + self.interval;
+        if self.is_probing {
+            self.used_at = now;
+        }
+        self.is_probing
+    }
+
+    pub(super) const fn finish(&mut self, has_worked: bool) {
+        self.is_probing = false;
+        self.has_failed = !has_worked;
+    }
+
+    pub(super) fn is_disk_broken(&self, now: Duration) -> bool {
+        self.has_failed || self.is_probing && now >= self.used_at + self.timeout
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_idle_disk_is_probed_and_one_probe_at_a_time() {
+        let tick = Duration::from_millis(100);
+        let mut probes = DiskProbes::new(tick);
+        assert!((1..10).all(|ticks| !probes.tick(tick * ticks, ticks.into())));
+        let begun: Vec<_> = (10..30).filter(|ticks| probes.tick(tick * *ticks, 9)).collect();
+        assert_eq!(begun, [13]);
+        assert!(!probes.is_disk_broken(tick * 15) && probes.is_disk_broken(tick * 16));
+        probes.finish(false);
+        assert!(probes.is_disk_broken(tick * 30) && probes.tick(tick * 30, 9));
+        probes.finish(true);
+        assert!(!probes.is_disk_broken(tick * 40));
+    }
+}
