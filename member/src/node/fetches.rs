@@ -46,10 +46,11 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn send_fetched(&mut self, follower: u64, mut entries: Vec<StoredEntry>) {
         // Entries that were not committed may have been replaced since they were read.
         let log = self.raft.mut_store();
-        entries.truncate(entries.partition_point(|entry| {
+        let is_committed = |entry: &&StoredEntry| {
             log.entries.term(entry.index).is_none_or(|term| term == entry.term)
                 && entry.index <= log.hard_state.commit
-        }));
+        };
+        entries.truncate(entries.iter().take_while(is_committed).count());
         if entries.is_empty() {
             log.fetched.remove(&follower);
             return;

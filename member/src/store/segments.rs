@@ -17,6 +17,9 @@ use crate::{Failure, lock};
 /// The index has an entry for each segment, and for so many bytes in it. That is also what one read returns.
 const CHUNK_BYTES: u64 = if cfg!(test) { 512 } else { 1 << 20 };
 
+/// Small segments, and appends of single writes, make chunks with few entries. A read for a follower takes up to so many.
+const READ_CHUNKS_MAX: usize = 8;
+
 /// Segments that wait for their reuse. They hold a little more than the log between two checkpoints.
 const SPARES_MAX: u64 = 12;
 
@@ -165,7 +168,7 @@ impl<D: Dir> Segments<D> {
     pub(crate) fn run(&self, job: Job) -> Result<Done, Failure> {
         match job {
             Job::Checkpoint(checkpoint, keep) => Ok(Done::Truncated(self.checkpoint(*checkpoint, &keep)?)),
-            Job::Read { follower, index } => Ok(Done::Read { follower, entries: self.read(index)? }),
+            Job::Read { follower, index } => Ok(Done::Read { follower, entries: self.read_ahead(index)? }),
             Job::Probe => Ok(Done::Probed(self.probe().is_ok())),
         }
     }
@@ -179,6 +182,22 @@ impl<D: Dir> Segments<D> {
     pub(crate) fn usage(&self) -> Usage {
         let Index { chunks, written, .. } = &*lock(&self.index);
         Usage { written: *written, kept: written - chunks.front().map_or(0, |first| first.position) }
+    }
+
+    /// The entries from `index` on, up to about `CHUNK_BYTES` of data. Each job waits its turn, so few entries per job would let
+    /// a follower fall further behind.
+    fn read_ahead(&self, index: u64) -> Result<Vec<StoredEntry>, Failure> {
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        for _ in 0..READ_CHUNKS_MAX {
+            let next = index + entries.len() as u64;
+            if bytes >= CHUNK_BYTES || next > lock(&self.index).last_index {
+                break;
+            }
+            let chunk = self.read(next)?;
+            bytes += chunk.iter().map(|entry| entry.data.len() as u64).sum::<u64>();
+            entries.extend(chunk);
+        }
+        Ok(entries)
     }
 
     /// The entries from `index` to the end of its chunk.
