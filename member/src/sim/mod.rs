@@ -75,6 +75,9 @@ fn a_seed_repeats_its_run() {
     assert_eq!(runs[0], runs[1]);
 }
 
+/// A few rules are noticed by only one seed in several hundred.
+const SEARCHED_SEEDS: u64 = 3_000;
+
 /// Each rule with a seed that notices it. After a change of the member or the simulator, later seeds are searched.
 const RULES: [(Rule, u64); 49] = [
     (Rule::LogBeginsWithSnapshot, 0),
@@ -101,7 +104,7 @@ const RULES: [(Rule, u64); 49] = [
     (Rule::FileIsSynced, 0),
     (Rule::DirectoryIsSynced, 19),
     (Rule::OldFilesGoLast, 76),
-    (Rule::OnlyNamedFileCounts, 38),
+    (Rule::OnlyNamedFileCounts, 46),
     (Rule::ErrorStopsMember, 9),
     (Rule::LastFrameIsRewritten, 29),
     (Rule::LogIsBounded, 10),
@@ -109,29 +112,29 @@ const RULES: [(Rule, u64); 49] = [
     (Rule::SlowBatchIsNotResent, 42),
     (Rule::SlowAppendIsNotResent, 108),
     (Rule::StalledLeaderTransfers, 80),
-    (Rule::LostSnapshotIsReplaced, 216),
+    (Rule::LostSnapshotIsReplaced, 54),
     (Rule::ClockIsChecked, 14),
     (Rule::TimeAdvances, 22),
     (Rule::AllSpeakProtocol, 6),
-    (Rule::JoinerSpeaksProtocol, 264),
+    (Rule::JoinerSpeaksProtocol, 275),
     (Rule::FencedWriteKeepsItsTerm, 14),
     (Rule::ReplicaIsNotPromoted, 0),
-    (Rule::StopFinishesCalls, 10),
+    (Rule::StopFinishesCalls, 13),
     (Rule::FailedSnapshotIsDiscarded, 3),
     (Rule::SnapshotKeepsReserve, 3),
     (Rule::UnneededSnapshotIsRemoved, 4),
-    (Rule::RemovalIsDecidedAtOnce, 10),
-    (Rule::UnfinishedRestoreIsRefused, 0),
+    (Rule::RemovalIsDecidedAtOnce, 11),
+    (Rule::UnfinishedRestoreIsRefused, 3),
     (Rule::IdentifiersJump, 0),
     (Rule::SegmentHasItsSize, 5),
-    (Rule::StoppingVoterIsNotCounted, 34),
+    (Rule::StoppingVoterIsNotCounted, 49),
     (Rule::OldViewExpires, 11),
 ];
 
 #[test]
 fn each_rule_that_is_switched_off_is_noticed() {
     let is_noticed = |(rule, first): &(Rule, u64)| {
-        let found = (*first..first + 300).find_map(|seed| {
+        let found = (*first..first + SEARCHED_SEEDS).find_map(|seed| {
             let broken = without(*rule, || run(seed, &mut Counts::default())).err()?;
             // A seed that fails anyway says nothing about the rule.
             run(seed, &mut Counts::default()).is_ok().then_some((seed, broken))
