@@ -16,9 +16,9 @@ use super::files::Files;
 use crate::tls::{Tls, TlsError, TlsVersion};
 
 /// A directory that is removed at the end of a test.
-struct Folder(PathBuf);
+struct TempDir(PathBuf);
 
-impl Folder {
+impl TempDir {
     fn new() -> Self {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let name = format!("raftring-tls-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
@@ -40,7 +40,7 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for TempDir {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.0);
     }
@@ -75,19 +75,19 @@ impl Authority {
     }
 
     /// The settings of a member with a certificate for `localhost`.
-    fn member(&self, folder: &Folder, name: &str) -> Tls {
-        self.member_with(folder, name, |_| {})
+    fn member(&self, dir: &TempDir, name: &str) -> Tls {
+        self.member_with(dir, name, |_| {})
     }
 
-    fn member_with(&self, folder: &Folder, name: &str, edit: impl FnOnce(&mut CertificateParams)) -> Tls {
+    fn member_with(&self, dir: &TempDir, name: &str, edit: impl FnOnce(&mut CertificateParams)) -> Tls {
         let (mut params, key) =
             (params(name, &["localhost", "127.0.0.1"]), KeyPair::generate().expect("a key"));
         edit(&mut params);
         let certificate = params.signed_by(&key, &self.issuer).expect("a certificate");
         Tls::new(
-            folder.write(&format!("{name}.pem"), certificate.pem()),
-            folder.write(&format!("{name}-key.pem"), key.serialize_pem()),
-            folder.write(&format!("{name}-ca.pem"), &self.pem),
+            dir.write(&format!("{name}.pem"), certificate.pem()),
+            dir.write(&format!("{name}-key.pem"), key.serialize_pem()),
+            dir.write(&format!("{name}-ca.pem"), &self.pem),
         )
     }
 }
@@ -163,8 +163,8 @@ fn swap((client, server): (Outcome, Outcome)) -> (Outcome, Outcome) {
 
 #[test]
 fn members_of_one_authority_connect() {
-    let (folder, authority) = (Folder::new(), Authority::new("ca"));
-    let (mut a, mut b) = (authority.member(&folder, "a"), authority.member(&folder, "b"));
+    let (dir, authority) = (TempDir::new(), Authority::new("ca"));
+    let (mut a, mut b) = (authority.member(&dir, "a"), authority.member(&dir, "b"));
     assert_passes(&a, &b);
     a.min_version = TlsVersion::V1_3;
     assert_passes(&a, &b);
@@ -181,8 +181,8 @@ fn members_of_one_authority_connect() {
 
 #[test]
 fn names_are_checked() {
-    let (folder, authority) = (Folder::new(), Authority::new("ca"));
-    let (a, b) = (authority.member(&folder, "a"), authority.member(&folder, "b"));
+    let (dir, authority) = (TempDir::new(), Authority::new("ca"));
+    let (a, b) = (authority.member(&dir, "a"), authority.member(&dir, "b"));
     let to = |host, client: &Tls| connect_to(host, &load(client), &load(&b));
     assert_eq!(to("127.0.0.1", &a), (Ok(()), Ok(())));
     assert_refused(to("other", &a), &["`CN=b`", "localhost, 127.0.0.1", "not for other"], "host name");
@@ -190,7 +190,7 @@ fn names_are_checked() {
         let names = ["127.0.0.1", "::1"].map(|name| rcgen::SanType::DnsName(name.try_into().expect("ASCII")));
         params.subject_alt_names = names.to_vec();
     };
-    let misplaced = load(&authority.member_with(&folder, "misplaced", as_names));
+    let misplaced = load(&authority.member_with(&dir, "misplaced", as_names));
     for host in ["127.0.0.1", "::1"] {
         let reason = format!("`CN=misplaced` has {host} as a host name: it has to be an IP address");
         assert_refused(connect_to(host, &load(&a), &misplaced), &[&reason], "host name");
@@ -217,12 +217,12 @@ fn names_are_checked() {
 
 #[test]
 fn wildcards_are_accepted_as_in_go() {
-    let (folder, authority) = (Folder::new(), Authority::new("ca"));
-    let a = load(&authority.member(&folder, "a"));
+    let (dir, authority) = (TempDir::new(), Authority::new("ca"));
+    let a = load(&authority.member(&dir, "a"));
     let edit = |params: &mut CertificateParams| {
         params.subject_alt_names = self::params("b", &["*.local", "*.svc.local"]).subject_alt_names;
     };
-    let b = load(&authority.member_with(&folder, "b", edit));
+    let b = load(&authority.member_with(&dir, "b", edit));
     for host in ["node1.local", "NODE1.svc.LOCAL", "node1.local."] {
         assert_eq!(connect_to(host, &a, &b), (Ok(()), Ok(())), "{host}");
     }
@@ -233,29 +233,29 @@ fn wildcards_are_accepted_as_in_go() {
 
 #[test]
 fn other_authorities_are_refused() {
-    let (folder, authority) = (Folder::new(), Authority::new("ca"));
-    let (a, b) = (authority.member(&folder, "a"), Authority::new("other").member(&folder, "b"));
+    let (dir, authority) = (TempDir::new(), Authority::new("ca"));
+    let (a, b) = (authority.member(&dir, "a"), Authority::new("other").member(&dir, "b"));
     assert_refused(
         connect(&a, &b),
         &["`CN=b`", "signed by `CN=other`", "trusted_ca_file"],
         "trust the authority",
     );
-    let b = Authority::new("ca").member(&folder, "b");
+    let b = Authority::new("ca").member(&dir, "b");
     assert_refused(connect(&a, &b), &["`CN=ca`", "another key"], "trust the authority");
 }
 
 #[test]
 fn a_trusted_member_is_no_authority() {
-    let (folder, authority) = (Folder::new(), Authority::new("ca"));
+    let (dir, authority) = (TempDir::new(), Authority::new("ca"));
     let key = KeyPair::generate().expect("a key");
     let pem = params("a", &["localhost"]).self_signed(&key).expect("a certificate").pem();
     let [cert, key_file] = [("a.pem", pem.clone()), ("a-key.pem", key.serialize_pem())]
-        .map(|(name, text)| folder.write(name, text));
-    let b = authority.member(&folder, "b");
-    let both = folder.write("both.pem", format!("{pem}{}", authority.pem));
+        .map(|(name, text)| dir.write(name, text));
+    let b = authority.member(&dir, "b");
+    let both = dir.write("both.pem", format!("{pem}{}", authority.pem));
     let (a, b) = (Tls::new(cert, key_file, &both), Tls { trusted_ca_file: Some(both), ..b });
     assert_passes(&a, &b);
-    let forged = Authority { issuer: Issuer::new(params("a", &[]), key), pem }.member(&folder, "c");
+    let forged = Authority { issuer: Issuer::new(params("a", &[]), key), pem }.member(&dir, "c");
     assert_refused(
         connect(&b, &forged),
         &["authority `CN=a` of `CN=c` is not marked", "CA:TRUE"],
@@ -265,17 +265,17 @@ fn a_trusted_member_is_no_authority() {
 
 #[test]
 fn dates_are_checked() {
-    let (folder, authority) = (Folder::new(), Authority::new("ca"));
-    let a = authority.member(&folder, "a");
+    let (dir, authority) = (TempDir::new(), Authority::new("ca"));
+    let a = authority.member(&dir, "a");
     let expired = |params: &mut CertificateParams| params.not_after = rcgen::date_time_ymd(2020, 1, 2);
     let early = |params: &mut CertificateParams| params.not_before = rcgen::date_time_ymd(3020, 1, 2);
-    let b = authority.member_with(&folder, "b", expired);
+    let b = authority.member_with(&dir, "b", expired);
     assert_refused(connect(&a, &b), &["`CN=b` expired at 2020-01-02T00:00:00Z"], "expired");
     assert_refused(swap(connect(&b, &a)), &["`CN=b` expired at 2020-01-02T00:00:00Z"], "expired");
-    let b = authority.member_with(&folder, "b", early);
+    let b = authority.member_with(&dir, "b", early);
     assert_refused(connect(&a, &b), &["`CN=b` is valid from 3020-01-02T00:00:00Z", "clock"], "not valid yet");
     let old = Authority::with("old", expired);
-    let (a, b) = (old.member(&folder, "a"), old.member(&folder, "b"));
+    let (a, b) = (old.member(&dir, "a"), old.member(&dir, "b"));
     assert_refused(
         connect(&a, &b),
         &["authority `CN=old` of `CN=b` expired at 2020-01-02T00:00:00Z"],
@@ -286,10 +286,9 @@ fn dates_are_checked() {
 #[test]
 fn purposes_are_checked_as_in_go() {
     use ExtendedKeyUsagePurpose::{Any, ClientAuth, ServerAuth};
-    let (folder, authority) = (Folder::new(), Authority::new("ca"));
-    let a = authority.member(&folder, "a");
-    let b =
-        |usages: Vec<_>| authority.member_with(&folder, "b", |params| params.extended_key_usages = usages);
+    let (dir, authority) = (TempDir::new(), Authority::new("ca"));
+    let a = authority.member(&dir, "a");
+    let b = |usages: Vec<_>| authority.member_with(&dir, "b", |params| params.extended_key_usages = usages);
     assert_passes(&b(vec![ServerAuth, ClientAuth]), &a);
     assert_passes(&b(vec![Any]), &a);
     assert_passes(&a, &b(vec![ServerAuth]));
@@ -310,15 +309,15 @@ fn purposes_are_checked_as_in_go() {
 fn the_certificate_at_fault_is_named_when_it_is_that_of_an_authority() {
     use ExtendedKeyUsagePurpose::ServerAuth;
     type Edit<'a> = &'a dyn Fn(&mut CertificateParams);
-    let (folder, root) = (Folder::new(), Authority::new("root"));
-    let other = root.member(&folder, "other");
+    let (dir, root) = (TempDir::new(), Authority::new("root"));
+    let other = root.member(&dir, "other");
     let chain = |edit_one: Edit<'_>, edit_two: Edit<'_>| {
         let one = root.authority("one", edit_one);
         let two = one.authority("two", edit_two);
-        let member = two.member(&folder, "member");
+        let member = two.member(&dir, "member");
         let all = [fs::read_to_string(&member.cert_file).expect("PEM"), two.pem, one.pem].concat();
         Tls {
-            cert_file: folder.write("chain.pem", all),
+            cert_file: dir.write("chain.pem", all),
             trusted_ca_file: other.trusted_ca_file.clone(),
             ..member
         }
@@ -345,9 +344,9 @@ fn the_certificate_at_fault_is_named_when_it_is_that_of_an_authority() {
 
 #[test]
 fn revoked_certificates_are_refused() {
-    let (folder, authority) = (Folder::new(), Authority::new("ca"));
+    let (dir, authority) = (TempDir::new(), Authority::new("ca"));
     let number = |params: &mut CertificateParams| params.serial_number = Some(vec![0x81, 7].into());
-    let (a, b) = (authority.member(&folder, "a"), authority.member_with(&folder, "b", number));
+    let (a, b) = (authority.member(&dir, "a"), authority.member_with(&dir, "b", number));
     let date = rcgen::date_time_ymd(2020, 1, 2);
     let list = rcgen::CertificateRevocationListParams {
         this_update: date,
@@ -364,7 +363,7 @@ fn revoked_certificates_are_refused() {
     };
     let list = list.signed_by(&authority.issuer).expect("a list");
     let (pem, der) = (list.pem().expect("PEM"), list.der().to_vec());
-    for file in [folder.write("crl.pem", pem), folder.write("crl.der", der)] {
+    for file in [dir.write("crl.pem", pem), dir.write("crl.der", der)] {
         let a = Tls { crl_file: Some(file), ..a.clone() };
         assert_refused(connect(&a, &b), &["`CN=b` is revoked"], "revoked");
         assert_refused(swap(connect(&b, &a)), &["`CN=b` is revoked"], "revoked");
@@ -374,8 +373,8 @@ fn revoked_certificates_are_refused() {
 
 #[test]
 fn insecure_members_accept_everyone() {
-    let folder = Folder::new();
-    let (a, b) = (Authority::new("ca").member(&folder, "a"), Authority::new("other").member(&folder, "b"));
+    let dir = TempDir::new();
+    let (a, b) = (Authority::new("ca").member(&dir, "a"), Authority::new("other").member(&dir, "b"));
     let insecure = |member: &Tls| Tls { insecure: true, ..member.clone() };
     assert_passes(&insecure(&a), &insecure(&b));
     assert_refused(swap(connect(&insecure(&a), &b)), &["`CN=a`"], "trust the authority");
@@ -384,13 +383,13 @@ fn insecure_members_accept_everyone() {
 
 #[test]
 fn a_reload_takes_all_files_or_none() {
-    let (folder, authority) = (Folder::new(), Authority::new("ca"));
-    let (a, b) = (authority.member(&folder, "a"), authority.member(&folder, "b"));
+    let (dir, authority) = (TempDir::new(), Authority::new("ca"));
+    let (a, b) = (authority.member(&dir, "a"), authority.member(&dir, "b"));
     let (old, peer) = (load(&a), load(&b));
     assert!(!old.have_files_changed());
 
     let whole = fs::read_to_string(&a.key_file).expect("a key");
-    folder.write("a-key.pem", &whole[..whole.len() / 2]);
+    dir.write("a-key.pem", &whole[..whole.len() / 2]);
     assert!(old.have_files_changed());
     let error = old.reload().expect_err("half a key").to_string();
     assert!(error.contains("a-key.pem") && error.contains("incomplete"), "{error}");
@@ -398,7 +397,7 @@ fn a_reload_takes_all_files_or_none() {
     assert_eq!(connect_to("localhost", &old, &peer), (Ok(()), Ok(())));
 
     let other = Authority::new("new");
-    let (_, b) = (other.member(&folder, "a"), other.member(&folder, "b"));
+    let (_, b) = (other.member(&dir, "a"), other.member(&dir, "b"));
     assert!(connect_to("localhost", &old, &load(&b)).0.is_err());
     old.reload().expect("new files");
     assert!(!old.have_files_changed());
@@ -408,17 +407,17 @@ fn a_reload_takes_all_files_or_none() {
 /// `cat new-ca.pem >> ca.pem`, whatever the files begin and end with.
 #[test]
 fn appended_authorities_are_trusted() {
-    let folder = Folder::new();
+    let dir = TempDir::new();
     let [old, new] = ["old", "new"].map(Authority::new);
-    let (a, b) = (old.member(&folder, "a"), new.member(&folder, "b"));
+    let (a, b) = (old.member(&dir, "a"), new.member(&dir, "b"));
     let (whole, cut) = (old.pem.as_str(), old.pem.trim_end());
     for (first, between) in [(whole, ""), (cut, ""), (whole, "\u{feff}"), (cut, "\u{feff}"), (cut, "\r\n")] {
-        let both = folder.write("both.pem", format!("{first}{between}{}", new.pem));
+        let both = dir.write("both.pem", format!("{first}{between}{}", new.pem));
         let [a, b] = [&a, &b].map(|member| Tls { trusted_ca_file: Some(both.clone()), ..member.clone() });
         assert_passes(&a, &b);
         assert_passes(&b, &a);
     }
-    let hidden = folder.write("hidden.pem", format!("{whole}# the new one{}", new.pem));
+    let hidden = dir.write("hidden.pem", format!("{whole}# the new one{}", new.pem));
     let a = Tls { trusted_ca_file: Some(hidden), ..a };
     assert_error(&a, &["trusted_ca_file", "hidden.pem", "BEGIN or END"]);
 }
@@ -426,16 +425,16 @@ fn appended_authorities_are_trusted() {
 /// Kubernetes replaces the symbolic link to a directory, through which the links to all files lead.
 #[test]
 fn a_replaced_link_is_a_change() {
-    let (folder, authority) = (Folder::new(), Authority::new("ca"));
-    let member = authority.member(&folder, "a");
-    folder.run("mkdir 1 && mv *.pem 1 && ln -s 1 ..data && for f in a a-key a-ca; do ln -s ..data/$f.pem $f.pem; done");
+    let (dir, authority) = (TempDir::new(), Authority::new("ca"));
+    let member = authority.member(&dir, "a");
+    dir.run("mkdir 1 && mv *.pem 1 && ln -s 1 ..data && for f in a a-key a-ca; do ln -s ..data/$f.pem $f.pem; done");
     let loaded = load(&member);
     assert!(!loaded.have_files_changed());
-    folder.run("cp -r 1 2 && ln -s 2 ..new && mv -T ..new ..data");
+    dir.run("cp -r 1 2 && ln -s 2 ..new && mv -T ..new ..data");
     assert!(!loaded.have_files_changed(), "the contents are the same");
-    let next = Folder::new();
+    let next = TempDir::new();
     authority.member(&next, "a");
-    folder.run(&format!("ln -s {} ..new && mv -T ..new ..data", next.0.display()));
+    dir.run(&format!("ln -s {} ..new && mv -T ..new ..data", next.0.display()));
     assert!(loaded.have_files_changed());
     loaded.reload().expect("new files");
     assert!(!loaded.have_files_changed());
@@ -443,8 +442,8 @@ fn a_replaced_link_is_a_change() {
 
 #[test]
 fn names_come_from_urls() {
-    let (folder, authority) = (Folder::new(), Authority::new("ca"));
-    let loaded = load(&authority.member(&folder, "a"));
+    let (dir, authority) = (TempDir::new(), Authority::new("ca"));
+    let loaded = load(&authority.member(&dir, "a"));
     let name = |host| loaded.server_name(host).map(|name| name.to_str().into_owned());
     for (host, expected) in [
         ("node-1.example.com", "node-1.example.com"),
@@ -463,34 +462,34 @@ fn names_come_from_urls() {
 
 #[test]
 fn unusable_files_are_explained() {
-    let (folder, authority) = (Folder::new(), Authority::new("ca"));
-    let good = authority.member(&folder, "a");
-    let other = authority.member(&folder, "b");
+    let (dir, authority) = (TempDir::new(), Authority::new("ca"));
+    let good = authority.member(&dir, "a");
+    let other = authority.member(&dir, "b");
     let certificate = |file: &Path| Tls { cert_file: file.to_owned(), ..good.clone() };
     let key = |file: &Path| Tls { key_file: file.to_owned(), ..good.clone() };
     let text = fs::read_to_string(&good.cert_file).expect("a certificate");
 
-    assert_error(&certificate(&folder.0.join("none")), &["cert_file", "none", "does not exist"]);
-    assert_error(&certificate(&folder.0), &["directory"]);
+    assert_error(&certificate(&dir.0.join("none")), &["cert_file", "none", "does not exist"]);
+    assert_error(&certificate(&dir.0), &["directory"]);
     assert_error(&certificate(Path::new("")), &["cert_file", "not set"]);
-    assert_error(&certificate(&folder.write("empty", "\n")), &["empty"]);
+    assert_error(&certificate(&dir.write("empty", "\n")), &["empty"]);
     assert_error(&certificate(&good.key_file), &["no certificate, but PRIVATE KEY", "swapped"]);
     assert_error(&key(&good.cert_file), &["no private key, but CERTIFICATE", "swapped"]);
     assert_error(&key(&other.key_file), &["b-key.pem", "another certificate"]);
-    assert_error(&certificate(&folder.write("text", "hello")), &["no line starts with -----BEGIN"]);
-    assert_error(&certificate(&folder.write("half", &text[..200])), &["incomplete"]);
+    assert_error(&certificate(&dir.write("text", "hello")), &["no line starts with -----BEGIN"]);
+    assert_error(&certificate(&dir.write("half", &text[..200])), &["incomplete"]);
 
     // YAML folds lines, and environment variables often have `\n` in place of line breaks.
     for line_break in ["", " ", "\\n"] {
-        let joined = folder.write("joined", text.replace('\n', line_break));
+        let joined = dir.write("joined", text.replace('\n', line_break));
         assert_error(&certificate(&joined), &["joined", "line breaks are missing"]);
     }
 }
 
 #[test]
 fn files_are_read_however_they_were_saved_and_copied() {
-    let (folder, authority) = (Folder::new(), Authority::new("ca"));
-    let member = authority.member(&folder, "a");
+    let (dir, authority) = (TempDir::new(), Authority::new("ca"));
+    let member = authority.member(&dir, "a");
     let [text, key] =
         [&member.cert_file, &member.key_file].map(|file| fs::read_to_string(file).expect("PEM"));
     let utf16 = |text: &str, bytes: fn(u16) -> [u8; 2]| -> Vec<u8> {
@@ -510,7 +509,7 @@ fn files_are_read_however_they_were_saved_and_copied() {
     ];
     for (n, variant) in variants.iter().enumerate() {
         let [cert_file, key_file] =
-            [("cert", &text), ("key", &key)].map(|(name, text)| folder.write(name, variant(text)));
+            [("cert", &text), ("key", &key)].map(|(name, text)| dir.write(name, variant(text)));
         let copied = Tls { cert_file, key_file, ..member.clone() };
         assert!(Credentials::load(&copied).is_ok(), "variant {n}");
     }
@@ -520,7 +519,7 @@ fn files_are_read_however_they_were_saved_and_copied() {
     for (n, first) in variants.iter().enumerate() {
         let appended = variants.iter().map(|variant| variant(&authority.pem));
         for second in appended.chain([utf16(&authority.pem, u16::to_le_bytes).split_off(2)]) {
-            let trusted_ca_file = Some(folder.write("both", [first(&other), second].concat()));
+            let trusted_ca_file = Some(dir.write("both", [first(&other), second].concat()));
             let files = Files::read(&Tls { trusted_ca_file, ..member.clone() }).expect("they exist");
             let found = files.get("trusted_ca_file").expect("it is set").certificates();
             assert_eq!(found.map(|found| found.len()), Ok(2), "after variant {n}");
@@ -532,14 +531,14 @@ fn files_are_read_however_they_were_saved_and_copied() {
 fn expiries_are_those_of_the_chain_and_of_the_ca_that_has_signed_it() {
     let until = |year| move |it: &mut CertificateParams| it.not_after = rcgen::date_time_ymd(year, 1, 1);
     let seconds = |year| rcgen::date_time_ymd(year, 1, 1).unix_timestamp() as u64;
-    let (folder, root) = (Folder::new(), Authority::with("ca", until(2090)));
+    let (dir, root) = (TempDir::new(), Authority::with("ca", until(2090)));
     let intermediate = root.authority("intermediate", until(2070));
     let (mut settings, client) =
-        (intermediate.member_with(&folder, "a", until(2080)), root.member_with(&folder, "b", until(2060)));
-    folder.write("a.pem", fs::read_to_string(&settings.cert_file).expect("PEM") + &intermediate.pem);
+        (intermediate.member_with(&dir, "a", until(2080)), root.member_with(&dir, "b", until(2060)));
+    dir.write("a.pem", fs::read_to_string(&settings.cert_file).expect("PEM") + &intermediate.pem);
     // CAs of the same name, as in a rotation.
     let [former, next] = [2001, 2099].map(|year| Authority::with("ca", until(year)).pem);
-    folder.write("a-ca.pem", [former, root.pem, next].concat());
+    dir.write("a-ca.pem", [former, root.pem, next].concat());
     (settings.client_cert_file, settings.client_key_file) = (Some(client.cert_file), Some(client.key_file));
     let expected = [("cert_file", 2070), ("client_cert_file", 2060), ("trusted_ca_file", 2090)];
     assert_eq!(load(&settings).expiries(), expected.map(|(setting, year)| (setting, seconds(year))));
@@ -547,8 +546,8 @@ fn expiries_are_those_of_the_chain_and_of_the_ca_that_has_signed_it() {
 
 #[test]
 fn contradicting_settings_are_explained() {
-    let (folder, authority) = (Folder::new(), Authority::new("ca"));
-    let good = authority.member(&folder, "a");
+    let (dir, authority) = (TempDir::new(), Authority::new("ca"));
+    let good = authority.member(&dir, "a");
     let name = vec!["x".to_owned()];
     let with = |edit: &dyn Fn(&mut Tls)| {
         let mut settings = good.clone();
@@ -573,8 +572,8 @@ fn contradicting_settings_are_explained() {
 
 #[test]
 fn a_response_in_plain_http_is_recognised() {
-    let (folder, authority) = (Folder::new(), Authority::new("ca"));
-    let loaded = load(&authority.member(&folder, "a"));
+    let (dir, authority) = (TempDir::new(), Authority::new("ca"));
+    let loaded = load(&authority.member(&dir, "a"));
     let name = loaded.server_name("localhost").expect("a name");
     let mut client = ClientConnection::new(loaded.client(), name).expect("a connection");
     client.read_tls(&mut b"HTTP/1.1 400 Bad Request\r\n\r\n".as_slice()).expect("read");
@@ -586,35 +585,34 @@ mod openssl {
     use super::*;
 
     /// None if it is not installed.
-    fn folder() -> Option<Folder> {
+    fn dir() -> Option<TempDir> {
         let is_installed = Command::new("openssl").arg("version").output().is_ok();
         if !is_installed {
             skip::skip(skip::Need::Openssl, "openssl is not installed");
         }
-        is_installed.then(Folder::new)
+        is_installed.then(TempDir::new)
     }
 
     #[test]
     fn one_that_signs_itself_can_be_trusted() {
-        let Some(folder) = folder() else { return };
-        folder.run("openssl req -x509 -newkey rsa:2048 -nodes -keyout key -out cert -subj /CN=x -addext subjectAltName=DNS:localhost");
-        let [cert, key] = ["cert", "key"].map(|name| folder.0.join(name));
+        let Some(dir) = dir() else { return };
+        dir.run("openssl req -x509 -newkey rsa:2048 -nodes -keyout key -out cert -subj /CN=x -addext subjectAltName=DNS:localhost");
+        let [cert, key] = ["cert", "key"].map(|name| dir.0.join(name));
         let member = Tls::new(&cert, &key, &cert);
         assert_passes(&member, &member);
-        let foreign = Authority::new("ca").member(&folder, "a");
+        let foreign = Authority::new("ca").member(&dir, "a");
         assert_refused(connect(&foreign, &member), &["`CN=x` is self-signed"], "trust the authority");
     }
 
     /// Such a certificate is marked as that of an authority.
     #[test]
     fn one_of_another_can_be_trusted() {
-        let Some(folder) = folder() else { return };
-        folder.run(
+        let Some(dir) = dir() else { return };
+        dir.run(
             "for name in ca other; do openssl req -x509 -newkey rsa:2048 -nodes -keyout $name-key -out $name -subj /CN=ca; done
             openssl req -x509 -CA ca -CAkey ca-key -newkey rsa:2048 -nodes -keyout key -out cert -subj /CN=x -addext subjectAltName=DNS:localhost",
         );
-        let member =
-            |authority| Tls::new(folder.0.join("cert"), folder.0.join("key"), folder.0.join(authority));
+        let member = |authority| Tls::new(dir.0.join("cert"), dir.0.join("key"), dir.0.join(authority));
         assert_passes(&member("ca"), &member("ca"));
         assert_refused(
             connect(&member("other"), &member("ca")),
@@ -625,9 +623,9 @@ mod openssl {
 
     #[test]
     fn keys_in_other_formats_are_explained() {
-        let Some(folder) = folder() else { return };
-        let good = Authority::new("ca").member(&folder, "a");
-        folder.run(
+        let Some(dir) = dir() else { return };
+        let good = Authority::new("ca").member(&dir, "a");
+        dir.run(
             "openssl pkey -in a-key.pem -outform der -out der
             openssl ec -in a-key.pem -out sec1
             openssl pkcs8 -topk8 -in a-key.pem -passout pass:x -out encrypted
@@ -636,13 +634,13 @@ mod openssl {
             openssl x509 -in a.pem -outform der -out cert-der
             openssl req -new -key a-key.pem -subj /CN=x -out request",
         );
-        let key = |file: &str| Tls { key_file: folder.0.join(file), ..good.clone() };
+        let key = |file: &str| Tls { key_file: dir.0.join(file), ..good.clone() };
         load(&key("sec1"));
         assert_error(&key("der"), &["DER", "openssl pkey -inform der"]);
         assert_error(&key("encrypted"), &["encrypted", "openssl pkey -in"]);
         assert_error(&key("old-encrypted"), &["encrypted", "openssl pkey -in"]);
         assert_error(&key("p12"), &["PKCS #12", "openssl pkcs12 -nodes"]);
-        let certificate = |file: &str| Tls { cert_file: folder.0.join(file), ..good.clone() };
+        let certificate = |file: &str| Tls { cert_file: dir.0.join(file), ..good.clone() };
         assert_error(&certificate("cert-der"), &["DER", "openssl x509 -inform der"]);
         assert_error(&certificate("request"), &["request", "sign it"]);
     }
@@ -650,11 +648,11 @@ mod openssl {
     /// etcd makes keys of this kind.
     #[test]
     fn p521_keys_need_aws_lc() {
-        let Some(folder) = folder() else { return };
-        folder.run(
+        let Some(dir) = dir() else { return };
+        dir.run(
             "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-521 -nodes -keyout key.pem -out cert.pem -subj /O=etcd",
         );
-        let member = Tls::self_signed(&folder.0, ["localhost"]).expect("files that are there");
+        let member = Tls::self_signed(&dir.0, ["localhost"]).expect("files that are there");
         if cfg!(feature = "tls") {
             assert_passes(&member, &member);
         } else {
@@ -670,8 +668,8 @@ mod self_signed {
 
     #[test]
     fn files_are_made_once() {
-        let folder = Folder::new();
-        let make = || Tls::self_signed(folder.0.join("new"), ["localhost", "10.0.0.1"]);
+        let dir = TempDir::new();
+        let make = || Tls::self_signed(dir.0.join("new"), ["localhost", "10.0.0.1"]);
         let member = make().expect("files");
         assert_passes(&member, &member);
         let mode = fs::metadata(&member.key_file).expect("a key").permissions().mode();

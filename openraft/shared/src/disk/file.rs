@@ -32,11 +32,11 @@ mod tests {
 
     #[test]
     fn an_unfinished_file_is_replaced_and_others_are_left_alone() {
-        let folder = std::env::temp_dir().join(format!("raftring-disk-{}", std::process::id()));
-        let path = folder.join("log");
-        let unfinished = folder.join("log.unfinished");
-        assert!(matches!(open(&path), Err(DiskError::Io(_))), "the folder is missing");
-        fs::create_dir(&folder).expect("a folder");
+        let dir = std::env::temp_dir().join(format!("raftring-disk-{}", std::process::id()));
+        let path = dir.join("log");
+        let unfinished = dir.join("log.unfinished");
+        assert!(matches!(open(&path), Err(DiskError::Io(_))), "the directory is missing");
+        fs::create_dir(&dir).expect("a directory");
 
         fs::write(&unfinished, [0; 5000]).expect("a file");
         let first = open(&path).expect("it begins again");
@@ -48,6 +48,6 @@ mod tests {
         fs::write(&path, "of another program").expect("a file");
         assert!(matches!(open(&path), Err(DiskError::Invalid(_))));
         assert_eq!(fs::read_to_string(&path).expect("it is there"), "of another program");
-        fs::remove_dir_all(folder).expect("it is ours");
+        fs::remove_dir_all(dir).expect("it is ours");
     }
 }
