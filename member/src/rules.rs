@@ -120,3 +120,11 @@ impl Rule {
         SWITCHED_OFF.get() != Some(self)
     }
 }
+
+/// **A deliberate bug**, which runs only while the simulator has switched the rule off. No product build has it.
+macro_rules! mutant {
+    ($rule:ident, $wrong:block) => {
+        if !$crate::rules::Rule::$rule.holds() $wrong
+    };
+}
+pub(crate) use mutant;

@@ -5,9 +5,9 @@ use std::io::{self, Write};
 use slog::{Drain, Level, Never, OwnedKVList, Record};
 
 /// Prints the member's warnings and errors, those of its transport included, and nothing of raft-rs.
-pub(crate) struct Warnings;
+pub(crate) struct Stderr;
 
-impl Drain for Warnings {
+impl Drain for Stderr {
     type Ok = ();
     type Err = Never;
 

@@ -6,11 +6,11 @@ use super::faults::End;
 use super::history::{List, check};
 use super::world::{EPOCH, MACHINES, MS, World};
 use super::{Broken, SimDir};
-use crate::backup::restore_in;
-use crate::protocol::PROTOCOL;
-use crate::recover::recover_in;
-use crate::start::{self, Start};
-use crate::system::Origin;
+use crate::cluster::gap::Origin;
+use crate::cluster::open::{self, Start};
+use crate::cluster::recover::recover_in;
+use crate::cluster::restore::restore_in;
+use crate::limits::PROTOCOL;
 use crate::{Backup, Failure, verify_backup};
 
 const ANY_ORIGIN: Origin = Origin { cluster: 1, id: 1, time: EPOCH };
@@ -36,7 +36,7 @@ impl World<'_> {
         let (dir, config) = (SimDir::default(), &self.machines[0].config);
         let restore = || -> Result<_, Failure> {
             let index = restore_in(&dir, config, ANY_ORIGIN, &*bytes)?;
-            let log = start::read_log(&dir, config, 0)?.expect("a restored member is not new");
+            let log = open::read_log(&dir, config, 0)?.expect("a restored member is not new");
             Ok((index, Start::resume(&dir, config, log, List::default())?.applier.state.writes))
         };
         let (index, writes) = restore().map_err(|failure| failure.to_string())?;
@@ -146,7 +146,7 @@ fn a_backup_that_is_cut_changed_or_extended_is_refused() {
         let failure = restore_in(&dir, config, ANY_ORIGIN, bytes).err();
         assert_eq!(verify_backup(&config.name, bytes).is_err(), failure.is_some());
         matches!(failure, Some(Failure::Backup(_) | Failure::Format(_)))
-            && matches!(start::read_log(&dir, config, 0), Err(Failure::Unrestored))
+            && matches!(open::read_log(&dir, config, 0), Err(Failure::Unrestored))
     };
     for at in 0..bytes.len() {
         let mut changed = bytes.clone();

@@ -7,8 +7,9 @@ use std::rc::Rc;
 use raftring::raft_rs::power_cuts::Disk;
 
 use super::process::VOLUME_BYTES;
-use crate::store::segments::PROBE;
-use crate::store::{Dir, File, manifest};
+use crate::disk::{Dir, File};
+use crate::wal::manifest;
+use crate::wal::segments::PROBE;
 
 #[derive(Clone, Default)]
 pub(crate) struct SimDir {

@@ -7,9 +7,11 @@ use super::SimDir;
 use super::clients::begin;
 use super::history::List;
 use super::world::{Event, MACHINES, MS, World};
-use crate::command::Kind;
-use crate::node::{Input, Order};
-use crate::protocol::{FIRST_PROTOCOL, PROTOCOL};
+use crate::group::node::Input;
+use crate::group::removals::Order;
+use crate::limits::PROTOCOL;
+use crate::wire::command::Kind;
+use crate::wire::version::FIRST_PROTOCOL;
 
 const HOUR: i64 = 3_600_000_000;
 const YEAR: i64 = 8_760 * HOUR;

@@ -4,22 +4,25 @@ use super::SimDir;
 use super::faults::End;
 use super::world::World;
 use crate::Failure;
-use crate::store::frame::{BLOCK_BYTES, Place};
-use crate::store::record::Record;
-use crate::store::scan::{Scanned, scan};
-use crate::store::{format1, manifest, segments};
+use crate::cluster::open::scan_log;
+use crate::limits::limits;
+use crate::snapshot::base::MemberBase;
+use crate::wal::frame::Place;
+use crate::wal::record::Record;
+use crate::wal::scan::Scanned;
+use crate::wal::{format1, manifest, segments};
 
 /// With this for `log_bytes` all entries stay in memory.
 const WHOLE_LOG: u64 = u64::MAX;
 
 impl World<'_> {
     /// Kills a member whose disk is well, and returns its log.
-    fn kill_and_read(&mut self, at: usize) -> Option<(SimDir, Scanned)> {
+    fn kill_and_read(&mut self, at: usize) -> Option<(SimDir, Scanned<MemberBase>)> {
         self.machines[at].process.as_ref()?;
         self.end(at, End::Kill);
         let dir = self.machines[at].dir.clone();
         dir.disk.fail_after(None);
-        let log = scan(&dir, WHOLE_LOG).ok()??;
+        let log = scan_log(&dir, WHOLE_LOG).ok()??;
         let is_well = dir.only_cached.borrow().is_none();
         is_well.then_some((dir, log))
     }
@@ -32,13 +35,13 @@ impl World<'_> {
         let segment = last.segment.saturating_sub(self.random(4) / 3);
         let (name, byte) = (segments::name(segment), [0, 0xa5][self.random(2) as usize]);
         let Some(bytes) = dir.disk.read(&name) else { return };
-        let blocks =
-            if segment == last.segment { last.offset } else { bytes.len() as u64 }.div_ceil(BLOCK_BYTES);
+        let blocks = if segment == last.segment { last.offset } else { bytes.len() as u64 }
+            .div_ceil(limits().block_bytes);
         let Some(block) = blocks.checked_sub(1 + self.random(3).pow(2)) else { return };
-        let place = Place { segment, offset: block * BLOCK_BYTES };
-        dir.disk.write_at(&name, place.offset as usize, &[byte; BLOCK_BYTES as usize]);
+        let place = Place { segment, offset: block * limits().block_bytes };
+        dir.disk.write_at(&name, place.offset as usize, &vec![byte; limits().block_bytes as usize]);
         self.counts.damaged_blocks += 1;
-        match scan(&dir, WHOLE_LOG) {
+        match scan_log(&dir, WHOLE_LOG) {
             Ok(Some(after)) => {
                 assert!(after.last_frame == before.last_frame, "damage at {place:?} has cut the log off")
             }
@@ -56,7 +59,7 @@ impl World<'_> {
         let Some(bytes) = dir.disk.read(&name) else { return };
         dir.disk.set_len(&name, size as usize);
         self.counts.cut_segments += 1;
-        match scan(&dir, WHOLE_LOG) {
+        match scan_log(&dir, WHOLE_LOG) {
             Err(Failure::Damaged(_)) if may_lose_disk => self.end(at, End::LostDisk),
             Err(Failure::Damaged(_)) => dir.disk.write_at(&name, 0, &bytes),
             _ => panic!("{name} is cut to {size} bytes, and is not refused"),
@@ -65,13 +68,16 @@ impl World<'_> {
 
     /// Gives a member the files that format 1 would have, and may cut the power while it migrates them.
     pub(super) fn downgrade(&mut self, at: usize) {
-        let Some((dir, Scanned { contents, .. })) = self.kill_and_read(at) else { return };
-        let (manifest, entries) = (contents.manifest, contents.entries);
-        if manifest.checkpoint.file_bytes.is_none() || manifest.checkpoint.head.shift > 0 {
+        let Some((dir, Scanned { manifest, entries, .. })) = self.kill_and_read(at) else { return };
+        if manifest.base.checkpoint.file_bytes.is_none() || manifest.base.checkpoint.head.shift > 0 {
             return;
         }
-        let entries = entries.tail_from(manifest.checkpoint.snapshot.index + 1).cloned().collect();
-        let bytes = format1::encode(&manifest, &[Record { hard_state: manifest.hard_state, entries }]);
+        let entries = entries.tail_from(manifest.base.checkpoint.snapshot.index + 1).cloned().collect();
+        let bytes = format1::encode(
+            &manifest.base,
+            manifest.hard_state,
+            &[Record { hard_state: manifest.hard_state, entries }],
+        );
         dir.disk.set_len(manifest::NAME, 0);
         dir.disk.append(manifest::NAME, &bytes);
         dir.disk.sync(manifest::NAME);

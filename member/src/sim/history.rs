@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::UNIX_EPOCH;
 
 use super::Broken;
-use crate::applier::Position;
+use crate::apply::progress::Position;
 use crate::{Entry, FrozenView, StateMachine};
 
 /// What all seeds have done.

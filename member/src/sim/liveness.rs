@@ -10,7 +10,7 @@ use super::Broken;
 use super::faults::End;
 use super::history::{Step, check};
 use super::world::{MACHINES, MS, World};
-use crate::store::snapshot_file;
+use crate::snapshot::snapshot_file;
 
 const BOUND: u64 = 30_000 * MS;
 

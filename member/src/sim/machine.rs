@@ -8,8 +8,8 @@ use super::history::{List, Step};
 use super::network::Request;
 use super::process::{Process, VOLUME_BYTES};
 use super::world::EPOCH;
-use crate::node::Now;
-use crate::store::reserve;
+use crate::disk::reserve;
+use crate::group::node::Now;
 use crate::{Config, Refusal};
 
 pub(super) struct Machine {

@@ -9,9 +9,11 @@ use super::operations::DATABASE;
 use super::scenarios::SECOND;
 use super::world::{MACHINES, MS, World};
 use crate::error::catching;
-use crate::hello::Joiner;
-use crate::node::{Input, Order};
-use crate::protocol::{FIRST_PROTOCOL, PROTOCOL};
+use crate::group::node::Input;
+use crate::group::removals::Order;
+use crate::limits::PROTOCOL;
+use crate::wire::hello::Joiner;
+use crate::wire::version::FIRST_PROTOCOL;
 use crate::{Backup, Error, Pending};
 
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -12,9 +12,10 @@ use raftring::{MemberId, Message, SnapshotStatus, raftpb};
 use super::process::Output;
 use super::world::{Event, FAULTS_END, MS, World};
 use super::{Broken, SimDir};
-use crate::node::{Forwarded, Input};
-use crate::store::check_room;
-use crate::store::snapshot_file::{self, Checksum};
+use crate::disk::{Checksum, check_room};
+use crate::group::node::Input;
+use crate::group::writes::Forwarded;
+use crate::snapshot::snapshot_file;
 
 /// A request without a response times out after this, as in `system`.
 const REQUEST_TIMEOUT: u64 = 2_000 * MS;

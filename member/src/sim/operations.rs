@@ -9,11 +9,15 @@ use super::liveness::FOR_EVER;
 use super::scenarios::{SECOND, with_cluster};
 use super::world::{FAULTS_END, MACHINES, MS, World};
 use super::{Broken, without};
-use crate::command::{Caller, Command, Kind};
-use crate::node::{Input, Order, Reader};
-use crate::protocol::{FIRST_PROTOCOL, PROTOCOL};
+use crate::apply::work::Caller;
+use crate::group::node::Input;
+use crate::group::reads::Reader;
+use crate::group::removals::Order;
+use crate::limits::PROTOCOL;
 use crate::rules::Rule;
-use crate::store::segments::PROBE;
+use crate::wal::segments::PROBE;
+use crate::wire::command::{Command, Kind};
+use crate::wire::version::FIRST_PROTOCOL;
 use crate::{Backup, Error, Pending, Refusal};
 
 pub(super) const DATABASE: Kinds =

@@ -15,10 +15,12 @@ use super::clients::poll;
 use super::history::check;
 use super::liveness::FOR_EVER;
 use super::world::{FAULTS_END, MACHINES, MS, World};
-use crate::node::{Input, Order, View};
-use crate::saving::kept_free;
-use crate::store::record::Snapshot;
-use crate::store::snapshot_file;
+use crate::apply::saving::kept_free;
+use crate::group::node::Input;
+use crate::group::removals::Order;
+use crate::group::view::View;
+use crate::snapshot::checkpoint::SnapshotMeta;
+use crate::snapshot::snapshot_file;
 use crate::{Error, Pending};
 
 const ELECTION_TIMEOUT: u64 = 1_000 * MS;
@@ -43,7 +45,7 @@ impl World<'_> {
                 let machine = &world.machines[at];
                 // A state without writes cannot show that it has synced.
                 let has_writes = |index| {
-                    let snapshot = Snapshot { index, ..Snapshot::default() };
+                    let snapshot = SnapshotMeta { index, ..SnapshotMeta::default() };
                     snapshot_file::checkpoint(&machine.dir, snapshot).is_ok_and(|it| it.head.last_write > 0)
                 };
                 let files = snapshot_file::indexes(&machine.dir).expect("names");

@@ -10,8 +10,8 @@ use super::liveness::{FOR_EVER, SLOW_APPLY};
 use super::process::VOLUME_BYTES;
 use super::world::{Event, FAULTS_END, MACHINES, MS, World};
 use crate::Refusal;
-use crate::node::Input;
-use crate::protocol::FIRST_PROTOCOL;
+use crate::group::node::Input;
+use crate::wire::version::FIRST_PROTOCOL;
 
 pub(super) const SECOND: u64 = 1_000 * MS;
 

@@ -15,17 +15,20 @@ use super::SimDir;
 use super::clients::begin;
 use super::history::{Kinds, List};
 use super::process::{Output, Process};
-use crate::applier::{Applier, Outcome, Position, Work};
-use crate::command::{Batch, BatchId, Caller, Command, Kind};
-use crate::hello::Joiner;
-use crate::node::{Input, Now};
-use crate::protocol::{CHECKS_TRANSFERS, LEADER_IS_BEHIND, PROTOCOL, unreadable_batch};
-use crate::start::{self, Start};
-use crate::store::record::{Checkpoint, Snapshot as Members};
-use crate::store::scan::scan;
-use crate::store::snapshot_file::{self, Head};
-use crate::store::writer::Writer;
-use crate::{Config, Failure, StateMachine};
+use crate::apply::applier::{Applier, Outcome};
+use crate::apply::progress::Position;
+use crate::apply::work::{Caller, Work};
+use crate::cluster::open::{self, Start, scan_log};
+use crate::group::node::{Input, Now};
+use crate::limits::PROTOCOL;
+use crate::snapshot::checkpoint::{Checkpoint, SnapshotHead, SnapshotMeta};
+use crate::snapshot::snapshot_file;
+use crate::wal::writer::Writer;
+use crate::wire::batch::{Batch, BatchId, LEADER_IS_BEHIND, unreadable_batch};
+use crate::wire::command::{Command, Kind};
+use crate::wire::health::CHECKS_TRANSFERS;
+use crate::wire::hello::Joiner;
+use crate::{Config, Failure, StateMachine as _};
 
 const URLS: [&str; 2] = ["http://a:1", "http://b:1"];
 const LOG_BYTES: u64 = 4 << 10;
@@ -140,10 +143,10 @@ fn what_a_later_release_sends_is_refused_with_the_cure() {
     let message = Message { snapshot: Some(Box::new(snapshot)), ..Message::default() };
     assert!(asks_to_upgrade(leader.receive(MessageType::MsgSnap, message)));
 
-    let mut manifest = scan(&leader.dir, LOG_BYTES).ok().flatten().expect("a log").contents.manifest;
-    manifest.checkpoint.snapshot.membership = membership;
+    let mut manifest = scan_log(&leader.dir, LOG_BYTES).ok().flatten().expect("a log").manifest;
+    manifest.base.checkpoint.snapshot.membership = membership;
     Writer::create(&leader.dir, manifest, [], LOG_BYTES).expect("a log");
-    assert!(asks_to_upgrade(start::read_log(&leader.dir, &config(&URLS), 0).map(drop)));
+    assert!(asks_to_upgrade(open::read_log(&leader.dir, &config(&URLS), 0).map(drop)));
 }
 
 /// Earlier releases wrote such snapshots from a copy that was not frozen.
@@ -151,9 +154,10 @@ fn what_a_later_release_sends_is_refused_with_the_cure() {
 fn writes_that_a_snapshot_has_beyond_its_index_are_not_applied_again() {
     let (dir, mut ahead) = (SimDir::default(), List::default());
     ahead.writes = vec![[0, 5, 0, 0], [0, 6, 0, 0]];
-    let head = Head { index: 5, last_write: 5, ..Head::default() };
+    let head = SnapshotHead { index: 5, last_write: 5, ..SnapshotHead::default() };
     let file_bytes = snapshot_file::write(&dir, &head, |to| ahead.save(to)).ok();
-    let checkpoint = Checkpoint { snapshot: Members { index: 5, ..Members::default() }, head, file_bytes };
+    let checkpoint =
+        Checkpoint { snapshot: SnapshotMeta { index: 5, ..SnapshotMeta::default() }, head, file_bytes };
     let applier =
         Applier::new(List::new(Kinds { has_own_disk: true, ..Kinds::default() }), 0, config(&[]).logger);
     let apply = |index| Work::Apply(Position { index, ..Position::default() }, write(), Vec::new());

@@ -9,9 +9,11 @@ use std::time::Duration;
 
 use raftring::{Cores, post};
 
+use super::host::spawn;
 use super::join::hello_options;
-use super::{Running, lock, spawn};
-use crate::hello::{HELLO_PATH, announcement};
+use super::running::Running;
+use crate::error::lock;
+use crate::wire::hello::{HELLO_PATH, announcement};
 use crate::{Config, Failure, StateMachine};
 
 /// Well below the time for which a new member listens before it bootstraps.

@@ -6,16 +6,16 @@ use std::sync::{Arc, Mutex, Weak};
 
 use fs_err::File;
 
-use super::spawn;
-use crate::lock;
+use super::host::spawn;
+use crate::error::lock;
 
 /// `None` once the member has taken the file back.
-type Shared = Mutex<Option<File>>;
+type Slot = Mutex<Option<File>>;
 
 #[derive(Default)]
-pub(super) struct BackupFiles(Vec<Weak<Shared>>);
+pub(super) struct BackupFiles(Vec<Weak<Slot>>);
 
-pub(super) struct BackupFile(Arc<Shared>);
+pub(super) struct BackupFile(Arc<Slot>);
 
 impl BackupFiles {
     pub(super) fn add(&mut self, file: File) -> BackupFile {
@@ -34,7 +34,7 @@ impl BackupFiles {
         let is_worth_it =
             |file: &mut File| file.metadata().is_ok_and(|it| it.nlink() == 0 && it.len() > bytes);
         // A file that is being read is closed at a later call.
-        let take = |file: Arc<Shared>| file.try_lock().ok()?.take_if(is_worth_it);
+        let take = |file: Arc<Slot>| file.try_lock().ok()?.take_if(is_worth_it);
         let files: Vec<_> = self.0.iter().filter_map(Weak::upgrade).filter_map(take).collect();
         let has_any = !files.is_empty();
         if has_any {

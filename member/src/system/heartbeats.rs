@@ -13,9 +13,11 @@ use raft::eraftpb::{Message, MessageType};
 use raftring::Transport;
 use raftring::raft_rs::from_raft_rs;
 
-use super::{lock, spawn};
-use crate::node::{ELECTION_TICKS, RECENT_TICKS};
-use crate::{Failure, protocol};
+use super::host::spawn;
+use crate::Failure;
+use crate::error::lock;
+use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
+use crate::wire::health;
 
 /// Its thread ends when it is dropped.
 pub(super) struct Heartbeats {
@@ -69,7 +71,7 @@ impl Last {
         for message in messages {
             if matches!(message.get_msg_type(), MsgHeartbeat | MsgHeartbeatResponse) {
                 let mut message = message.clone();
-                protocol::repeat(&mut message);
+                health::repeat(&mut message);
                 self.by_receiver.insert(message.to, message);
             }
         }
@@ -107,7 +109,7 @@ mod tests {
         let mut last = Last::default();
         last.note_sent(&[message(MessageType::MsgHeartbeat, 2, 5), with_read, expected[1].clone()]);
         last.note_sent(&[message(MessageType::MsgAppendResponse, 3, 0)]);
-        expected.iter_mut().for_each(protocol::repeat);
+        expected.iter_mut().for_each(health::repeat);
         assert_eq!(last.tick(), []);
         (1..ELECTION_TICKS).for_each(|_| assert_eq!(last.tick(), expected));
         assert_eq!(last.tick(), []);

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use raftring::metrics::{ListedMember, MemberStorage};
 use raftring::{MemberId, SnapshotHandle, Transport};
 
-use crate::applier::Progress;
-use crate::node::View;
+use crate::apply::progress::Progress;
+use crate::group::view::View;
 
 /// Between two log lines about work that takes long.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);

@@ -11,21 +11,20 @@ use raft::StateRole;
 use raftring::{Cores, GetOptions};
 
 use super::join::{ask, hello_options};
-use super::lock;
 use super::periodic::Periodic;
 use crate::Config;
-use crate::hello::Notice;
-use crate::node::View;
-use crate::store::record::Identity;
+use crate::error::lock;
+use crate::group::view::View;
+use crate::wire::hello::{Identity, Notice};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) struct Notices {
     rounds: Periodic,
-    sender: Arc<Sender>,
+    sender: Arc<Notifier>,
 }
 
-struct Sender {
+struct Notifier {
     identity: Identity,
     cores: Cores,
     options: GetOptions,
@@ -38,7 +37,7 @@ struct Sender {
 
 impl Notices {
     pub(super) fn new(config: &Config, cores: &Cores, identity: &Identity) -> Self {
-        let sender = Sender {
+        let sender = Notifier {
             identity: identity.clone(),
             cores: cores.clone(),
             options: hello_options(config),
@@ -71,7 +70,7 @@ impl Notices {
     }
 }
 
-impl Sender {
+impl Notifier {
     fn notify_removed(&self, id: u64, url: &str) {
         if ask(&self.cores, &self.options, url, Some(&Notice::Removed(id).to_form(&self.identity))).is_ok() {
             lock(&self.notified).insert(id);

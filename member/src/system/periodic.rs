@@ -3,7 +3,7 @@
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use super::spawn;
+use super::host::spawn;
 
 pub(super) struct Periodic {
     name: &'static str,

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use super::Directory;
+use super::directory::Directory;
 use super::periodic::Periodic;
-use crate::store::{self, Dir};
+use crate::disk::Dir as _;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
@@ -52,6 +52,14 @@ fn room(dir: &Directory, reserve: u64) -> u64 {
     dir.free_bytes().unwrap_or(0).saturating_sub(reserve)
 }
 
+/// True for the names of the member's files, apart from those of a byte or less.
+fn is_own(name: &str) -> bool {
+    let whole = name.strip_suffix(".part").unwrap_or(name);
+    whole.starts_with("member") && whole.ends_with(".wal")
+        || whole.ends_with(".snap.db")
+        || name == "state.part"
+}
+
 /// Files that vanish or cannot be read count as empty, and links are not followed.
 fn application_bytes(root: &Path) -> u64 {
     let (mut directories, mut bytes, mut left) = (vec![root.to_owned()], 0, FILES_MAX);
@@ -60,7 +68,7 @@ fn application_bytes(root: &Path) -> u64 {
             left -= 1;
             match entry.metadata() {
                 Ok(file) if file.is_dir() => directories.push(entry.path()),
-                Ok(file) if directory != root || !store::is_own(&entry.file_name().to_string_lossy()) => {
+                Ok(file) if directory != root || !is_own(&entry.file_name().to_string_lossy()) => {
                     bytes += file.len()
                 }
                 _ => {}

@@ -8,20 +8,25 @@ use std::thread::JoinHandle;
 use raftring::raft_rs::{Inbox, SaveThread};
 
 use super::backup_files::BackupFiles;
-use super::{Directory, spawn};
-use crate::error::catching;
-use crate::node::{Input, Store};
-use crate::store::record::{Checkpoint, HardState, Record, Snapshot};
-use crate::store::segments::{Job, Segments, Usage};
-use crate::store::writer::Writer;
-use crate::store::{Dir, snapshot_file};
-use crate::{Failure, StateMachine, lock};
+use super::directory::Directory;
+use super::host::spawn;
+use crate::disk::Dir as _;
+use crate::error::{catching, lock};
+use crate::group::node::{Input, Store};
+use crate::snapshot::base::MemberBase;
+use crate::snapshot::checkpoint::{Checkpoint, SnapshotMeta};
+use crate::snapshot::snapshot_file;
+use crate::wal::manifest::Manifest;
+use crate::wal::record::Record;
+use crate::wal::segments::{Job, Segments, Usage};
+use crate::wal::writer::Writer;
+use crate::{Failure, StateMachine};
 
 pub(super) struct DiskStore<S: StateMachine> {
     dir: Directory,
     inbox: Arc<Inbox<Input<S>>>,
     /// The raft thread uses it only while the appending thread is idle.
-    writer: Arc<Mutex<Writer<Directory>>>,
+    writer: Arc<Mutex<Writer<Directory, MemberBase>>>,
     appends: SaveThread<Record>,
     jobs: Jobs,
     backups: BackupFiles,
@@ -30,7 +35,7 @@ pub(super) struct DiskStore<S: StateMachine> {
 impl<S: StateMachine> DiskStore<S> {
     pub(super) fn start(
         dir: Directory,
-        writer: Writer<Directory>,
+        writer: Writer<Directory, MemberBase>,
         inbox: &Arc<Inbox<Input<S>>>,
     ) -> Result<Self, Failure> {
         let jobs = Jobs::start(&writer.segments, inbox)?;
@@ -62,20 +67,20 @@ impl<S: StateMachine> Store for DiskStore<S> {
         self.appends.saved(all)
     }
 
-    fn read_checkpoint(&self, snapshot: Snapshot) -> Result<Checkpoint, Failure> {
+    fn read_checkpoint(&self, snapshot: SnapshotMeta) -> Result<Checkpoint, Failure> {
         snapshot_file::checkpoint(&self.dir, snapshot)
     }
 
-    fn install(&mut self, checkpoint: Checkpoint, hard_state: HardState) -> Result<(), Failure> {
+    fn install(&mut self, manifest: Manifest<MemberBase>) -> Result<(), Failure> {
         self.appends.saved(true)?;
         self.jobs.finish();
         let mut writer = lock(&self.writer);
-        writer.install(checkpoint, hard_state)?;
+        writer.install(manifest)?;
         self.jobs = Jobs::start(&writer.segments, &self.inbox)?;
         Ok(())
     }
 
-    fn submit(&mut self, job: Job) {
+    fn submit(&mut self, job: Job<MemberBase>) {
         if let Some((queue, _)) = &self.jobs.running {
             // A thread that has failed has reported why.
             let _ = queue.send(job);
@@ -111,13 +116,13 @@ impl<S: StateMachine> Store for DiskStore<S> {
 
 /// The thread for the jobs of one log. Its queue has one read for each follower, and the checkpoints.
 struct Jobs {
-    segments: Arc<Segments<Directory>>,
-    running: Option<(Sender<Job>, JoinHandle<()>)>,
+    segments: Arc<Segments<Directory, MemberBase>>,
+    running: Option<(Sender<Job<MemberBase>>, JoinHandle<()>)>,
 }
 
 impl Jobs {
     fn start<S: StateMachine>(
-        segments: &Arc<Segments<Directory>>,
+        segments: &Arc<Segments<Directory, MemberBase>>,
         inbox: &Arc<Inbox<Input<S>>>,
     ) -> Result<Self, Failure> {
         let (queue, jobs) = channel();

@@ -1,0 +1,243 @@
+//! The handle of a running member.
+
+use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
+use std::sync::Arc;
+
+use raftring::Transport;
+
+use super::arena;
+use crate::apply::work::{Caller, Read};
+use crate::group::node::Input;
+use crate::group::reads::Reader;
+use crate::group::removals::Order;
+use crate::group::waits::Wait;
+use crate::pending::Reply;
+use crate::system::running::Running;
+use crate::system::start_control::StartControl;
+use crate::wire::command::{Command, Kind};
+use crate::{
+    Backup, ClientId, Config, Error, Failure, Pending, Refusal, StateMachine, Status, WRITE_BYTES_MAX, url,
+};
+
+/// A member of a cluster. Clones are the same member. Dropping the last one stops it, and waits for that.
+///
+/// Every call works at every member and returns at once, with a [`Pending`] answer.
+pub struct Member<S: StateMachine>(pub(crate) Arc<Running<S>>);
+
+impl<S: StateMachine> Member<S> {
+    /// Starts the member whose files are in `directory`. With an empty data directory it bootstraps a cluster if all members of its list
+    /// are new, and joins theirs otherwise.
+    ///
+    /// `state` counts only at the member that bootstraps the cluster, which is the initial member with the lowest URL. At
+    /// all other members a snapshot replaces it, with a warning if it differs from the cluster's initial state.
+    ///
+    /// Blocks until this member votes, which needs its state machine to catch up, and in a new cluster until all initial members do. So start those at the same time,
+    /// and in async code use [`Member::start`]. A member that voted before waits for no other.
+    ///
+    /// # Errors
+    /// If a setting, the directory or the URL cannot be used, or after two minutes without progress.
+    pub fn open(dir: impl AsRef<Path>, config: Config, state: S) -> Result<Self, Failure> {
+        Self::open_with(dir.as_ref(), config, state, &StartControl::default())
+    }
+
+    /// Applies a write at all members, once. The answer comes when a majority has persisted the write, and this member has applied it.
+    /// Writes at one member are applied in the order of the calls.
+    pub fn write(&self, data: impl Into<Vec<u8>>) -> Pending<S::Answer> {
+        self.propose(Command::new(Kind::Write, arena::keep(data.into())), None, Caller::Write)
+    }
+
+    /// A linearizable read: the state has all writes that any member has answered before this call. `read` runs on the thread of the
+    /// state machine, so writes wait for it.
+    pub fn read<R: Send + 'static>(&self, read: impl FnOnce(&S) -> R + Send + 'static) -> Pending<R> {
+        self.ask(|reply| Input::Read(Reader::State(answering(reply, read))))
+    }
+
+    /// Reads this member's state without asking any other member, so it also works without a majority. The state has the writes that this
+    /// member has answered since it started, but **may lack any others**, however old.
+    pub fn read_stale<R: Send + 'static>(&self, read: impl FnOnce(&S) -> R + Send + 'static) -> Pending<R> {
+        self.ask(|reply| Input::StaleRead(answering(reply, read)))
+    }
+
+    /// Creates a client for [`Member::write_once`].
+    pub fn new_client(&self) -> Pending<ClientId> {
+        self.propose(Command::new(Kind::NewClient, ""), None, Caller::NewClient)
+    }
+
+    /// A write that can be repeated, at any member, after [`Error::Unknown`] or a crash. It is applied once; a repetition
+    /// then returns [`Error::AppliedBefore`].
+    ///
+    /// A client makes one write at a time, and gives each a higher `number`, beginning with 1.
+    pub fn write_once(&self, client: ClientId, number: u64, data: impl Into<Vec<u8>>) -> Pending<S::Answer> {
+        let command =
+            Command { client: client.0, number, ..Command::new(Kind::WriteOnce, arena::keep(data.into())) };
+        self.propose(command, None, Caller::Write)
+    }
+
+    /// Waits, without a timeout, until this member leads and has applied all writes of earlier terms. Returns the term, for
+    /// [`Member::write_in`] and [`Member::deposed`]. It fails when the member stops, and not because other calls overload it.
+    ///
+    /// ```no_run
+    /// # async fn job(member: raftring_member::Member<impl raftring_member::StateMachine>, next_second: impl AsyncFn()) {
+    /// while let Ok(term) = member.leading().await {
+    ///     loop {
+    ///         next_second().await;
+    ///         if member.write_in(term, "expire leases").await.is_err() {
+    ///             break;
+    ///         }
+    ///     }
+    /// }
+    /// # }
+    /// ```
+    pub fn leading(&self) -> Pending<u64> {
+        self.0.needs_state_machine(self.0.wait_for(Wait::Leading))
+    }
+
+    /// Waits, without a timeout, until this member does not lead in `term`. It fails when the member stops, which ends its leadership, too.
+    ///
+    /// A leader that is cut off or paused learns late that it was deposed. Only [`Member::write_in`] is safe against that.
+    pub fn deposed(&self, term: u64) -> Pending<()> {
+        self.0.wait_for(|reply| Wait::Deposed(term, reply))
+    }
+
+    /// A fenced write: it is applied with this [`Entry::term`](crate::Entry::term), or never. After an election it is refused with
+    /// [`Refusal::Deposed`], where [`Member::write`] would go to the next leader.
+    pub fn write_in(&self, term: u64, data: impl Into<Vec<u8>>) -> Pending<S::Answer> {
+        self.propose(Command::new(Kind::Write, arena::keep(data.into())), Some(term), Caller::Write)
+    }
+
+    /// Makes the voter at this URL the leader. Writes wait meanwhile, usually for a few round trips.
+    ///
+    /// The transfer begins only when that voter responds, keeps up and is not stopping. If that is not so within [`Config::timeout`],
+    /// the call is refused with [`Refusal::CannotLead`].
+    pub fn transfer_leadership(&self, url: &str) -> Pending<()> {
+        self.call_about(url::normalize(url), Input::Transfer)
+    }
+
+    /// Takes a snapshot with all writes that any member has answered before this call, and returns it as a backup for
+    /// [`restore`](crate::restore). Like a read, it needs a majority. Like any snapshot, it holds up this member's calls unless the state
+    /// machine has a [`copy`](StateMachine::copy) or a [`frozen_view`](StateMachine::frozen_view). If the snapshot fails, for example for
+    /// lack of room, the call is refused with [`Refusal::Snapshot`], and the member serves on.
+    ///
+    /// ```no_run
+    /// # fn job(member: raftring_member::Member<impl raftring_member::StateMachine>) -> Result<(), Box<dyn std::error::Error>> {
+    /// let mut file = std::fs::File::create("shop.backup")?;
+    /// std::io::copy(&mut member.backup().wait()?, &mut file)?;
+    /// file.sync_all()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn backup(&self) -> Pending<Backup> {
+        self.ask(|reply| Input::Read(Reader::Backup(reply)))
+    }
+
+    /// Lets one member with an empty data directory join at this URL, in a cluster with [`Config::require_allow`].
+    pub fn allow(&self, url: &str) -> Pending<()> {
+        self.call_about(url::normalize_new(url), |url, reply| {
+            Input::Command(Command::new(Kind::Allow, url), None, Caller::Members(reply))
+        })
+    }
+
+    /// Removes the member at this URL, which need not run, and takes [`Member::allow`] back. That member stops with
+    /// [`Failure::Removed`].
+    ///
+    /// The voters that remain, and that run and keep up, must be a majority. If they are not within [`Config::timeout`], the call is
+    /// refused with [`Refusal::NoMajorityWithout`], and has no later effect. A leader of release 0.3.0 or earlier leaves such a removal
+    /// [pending](Status::leaving) instead, and the call returns [`Error::Unknown`].
+    pub fn remove(&self, url: &str) -> Pending<()> {
+        self.call_about(url::normalize(url), |url, reply| Input::Removal(Order::Remove, url, reply))
+    }
+
+    /// Takes back the [pending](Status::leaving) removal of the member at this URL, if there is one.
+    ///
+    /// It is refused with [`Refusal::Outdated`] while a voter of release 0.3.0 or earlier runs, which would not forget the removal.
+    /// Upgrade one that is down before it returns.
+    pub fn cancel_removal(&self, url: &str) -> Pending<()> {
+        self.call_about(url::normalize(url), |url, reply| Input::Removal(Order::Cancel, url, reply))
+    }
+
+    /// The members, their leader and their health. It never waits.
+    pub fn status(&self) -> Status {
+        Status::new(self.0.url(), self.0.view())
+    }
+
+    /// The transport: for its metrics, to reload certificates, and to inject faults in tests. Leave its peers to the member.
+    pub fn transport(&self) -> &Transport {
+        self.0.transport()
+    }
+
+    /// Tells the cluster that this member will stop soon. Call it before you drain clients.
+    ///
+    /// The member serves on. But until it is restarted it does not count for [`Status::can_lose_voter`] or a removal, and gets no
+    /// leadership transfer.
+    pub fn announce_stop(&self) {
+        self.0.announce_stop();
+    }
+
+    /// Refuses new calls, finishes the others within [`Config::timeout`], transfers the leadership, cancels a snapshot, and stops this
+    /// member. Returns [`Member::ended`].
+    pub fn stop(&self) -> Pending<(), Failure> {
+        self.0.stop();
+        self.ended()
+    }
+
+    /// Completes when the member has stopped and released its directory and its port: with `Ok` after [`Member::stop`], and
+    /// otherwise with the cause, such as a full disk or its removal.
+    pub fn ended(&self) -> Pending<(), Failure> {
+        self.0.needs_state_machine(self.0.ended())
+    }
+
+    /// Begins a call about the member at a URL.
+    fn call_about(
+        &self,
+        url: Result<String, String>,
+        input: impl FnOnce(String, Reply<()>) -> Input<S>,
+    ) -> Pending<()> {
+        match url {
+            Ok(url) => self.0.call(url.len(), Error::Unknown, |reply| input(url, reply)),
+            Err(cause) => refused(Refusal::Url(cause)),
+        }
+    }
+
+    /// Begins a call that changes nothing.
+    fn ask<T>(&self, input: impl FnOnce(Reply<T>) -> Input<S>) -> Pending<T> {
+        self.0.needs_state_machine(self.0.call(0, Refusal::Ended.into(), input))
+    }
+
+    fn propose<T>(
+        &self,
+        command: Command,
+        term: Option<u64>,
+        caller: fn(Reply<T>) -> Caller<S::Answer>,
+    ) -> Pending<T> {
+        match command.data.len() {
+            bytes if bytes > WRITE_BYTES_MAX => refused(Refusal::TooLarge),
+            bytes => {
+                let input = |reply| Input::Command(command, term, caller(reply));
+                self.0.needs_state_machine(self.0.call(bytes, Error::Unknown, input))
+            }
+        }
+    }
+}
+
+fn answering<S, R: Send + 'static>(reply: Reply<R>, read: impl FnOnce(&S) -> R + Send + 'static) -> Read<S> {
+    let read =
+        |state: &S| catch_unwind(AssertUnwindSafe(|| read(state))).map_err(|_| Refusal::Panicked.into());
+    Box::new(move |state| reply.send(state.and_then(read)))
+}
+
+fn refused<T>(refusal: Refusal) -> Pending<T> {
+    Pending::new(refusal.into()).1
+}
+
+impl<S: StateMachine> Clone for Member<S> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<S: StateMachine> fmt::Debug for Member<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Member").field(&self.0.url()).finish()
+    }
+}

@@ -1,0 +1,11 @@
+//! What applications call.
+
+pub(crate) mod arena;
+pub(crate) mod events;
+pub(crate) mod local;
+#[cfg(feature = "tracing")]
+pub(crate) mod logging;
+pub(crate) mod member;
+pub(crate) mod offline;
+pub(crate) mod starting;
+pub(crate) mod status;

@@ -1,0 +1,167 @@
+//! A start on another thread, which can be awaited, watched and cancelled.
+
+use std::path::Path;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, mpsc};
+use std::task::{Context, Poll, ready};
+use std::{fmt, thread};
+
+use raftring::Transport;
+
+use crate::error::{catching, lock};
+use crate::system::running::Running;
+use crate::system::start_control::StartControl;
+use crate::{Config, Failure, Member, Pending, StartProgress, StateMachine};
+
+/// A member that starts: [`Member::start`]. Await it on any runtime, or call [`Starting::wait`].
+///
+/// Dropping it [cancels](Starting::cancel) the start, and does not block.
+#[must_use = "dropping it cancels the start"]
+pub struct Starting<S: StateMachine> {
+    control: Arc<StartControl>,
+    /// Completes with the failure, or when `member` is set.
+    outcome: Pending<(), Failure>,
+    /// If the start is cancelled, its thread drops the member, because that blocks.
+    member: Arc<Mutex<Option<Member<S>>>>,
+    /// That thread waits until this is dropped. `None` once the member is taken.
+    claim: Option<mpsc::Sender<()>>,
+    /// Completes when that thread has released everything.
+    released: Option<Pending<(), Failure>>,
+}
+
+/// Reports on a start to other threads, for example to those that serve health checks and metrics.
+#[derive(Clone)]
+pub struct StartWatch(Arc<StartControl>);
+
+impl<S: StateMachine> Member<S> {
+    /// Like [`Member::open`], but returns at once and starts the member on another thread.
+    ///
+    /// ```no_run
+    /// # use raftring_member::{Config, Failure, Member, StateMachine};
+    /// # async fn run(config: Config, state: impl StateMachine) -> Result<(), Failure> {
+    /// let starting = Member::start("data", config, state);
+    /// let watch = starting.watch(); // for the handlers of /readyz and /metrics
+    /// println!("{}", watch.progress());
+    /// let member = starting.await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn start(dir: impl AsRef<Path>, config: Config, state: S) -> Starting<S> {
+        Starting::new(dir.as_ref(), config, state, Arc::default())
+    }
+
+    pub(crate) fn open_with(
+        dir: &Path,
+        config: Config,
+        state: S,
+        control: &StartControl,
+    ) -> Result<Self, Failure> {
+        catching(|| {
+            Ok(Self(Arc::new(Running::open(dir, config.checked()?.with_observer()?, state, control)?)))
+        })
+    }
+}
+
+impl<S: StateMachine> Starting<S> {
+    pub(crate) fn new(dir: &Path, config: Config, state: S, control: Arc<StartControl>) -> Self {
+        let lost = Failure::Panicked("the thread of the start has exited".to_owned());
+        let ((report, mut outcome), (release, released)) = (Pending::new(lost.clone()), Pending::new(lost));
+        let (claim, claimed) = mpsc::channel();
+        let member = Arc::<Mutex<Option<_>>>::default();
+        let spawned = thread::Builder::new().name("raft-start".to_owned()).spawn({
+            let (dir, control, slot) = (dir.to_owned(), Arc::clone(&control), Arc::clone(&member));
+            move || {
+                let result = Member::open_with(&dir, config, state, &control);
+                let result = result.map(|member| *lock(&slot) = Some(member));
+                if !control.is_cancelled() {
+                    let failed = |failure: &Failure| StartProgress::Failed(failure.to_string());
+                    control.report(result.as_ref().map_or_else(failed, |()| StartProgress::Started));
+                }
+                let _ = report.send(result);
+                let _ = claimed.recv();
+                let unclaimed = lock(&slot).take();
+                drop(unclaimed);
+                if control.is_cancelled() {
+                    control.report(StartProgress::Cancelled);
+                }
+                let _ = release.send(Ok(()));
+            }
+        });
+        if let Err(error) = &spawned {
+            let failure = Failure::Start(format!("a thread cannot be started: {error}"));
+            control.report(StartProgress::Failed(failure.to_string()));
+            outcome = Pending::new(failure).1;
+        }
+        Self { control, outcome, member, claim: Some(claim), released: spawned.ok().map(|_| released) }
+    }
+
+    /// Blocks this thread until the member has started.
+    ///
+    /// # Errors
+    /// As [`Member::open`].
+    pub fn wait(self) -> Result<Member<S>, Failure> {
+        futures_executor::block_on(self)
+    }
+
+    /// Returns a handle for the progress and the metrics. It stays valid after the start.
+    pub fn watch(&self) -> StartWatch {
+        StartWatch(Arc::clone(&self.control))
+    }
+
+    /// Cancels the start. Completes when the state machine is dropped, and the data directory and the port are released.
+    /// After `&mut self` was awaited to its end, there is nothing to cancel.
+    ///
+    /// Waits for other members end within about 100 ms. [`StateMachine::restore`] gets an error from its next read of the
+    /// file; other calls of the state machine, and a batch of writes, run to their end. As after a crash, the next start
+    /// goes on from the data directory. A member that its cluster has admitted stays in it until [`Member::remove`].
+    pub fn cancel(mut self) -> Pending<(), Failure> {
+        self.released.take().unwrap_or_else(|| {
+            let (release, released) = Pending::new(Failure::Panicked(String::new()));
+            let _ = release.send(Ok(()));
+            released
+        })
+    }
+}
+
+impl<S: StateMachine> Future for Starting<S> {
+    type Output = Result<Member<S>, Failure>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let outcome = ready!(Pin::new(&mut self.outcome).poll(cx));
+        let member = lock(&self.member).take();
+        self.claim = None;
+        Poll::Ready(outcome.map(|()| member.expect("it is set before the outcome, which comes once")))
+    }
+}
+
+impl<S: StateMachine> Drop for Starting<S> {
+    fn drop(&mut self) {
+        if self.claim.is_some() {
+            self.control.cancel();
+        }
+    }
+}
+
+impl StartWatch {
+    /// What the start does or waits for now.
+    pub fn progress(&self) -> StartProgress {
+        self.0.progress()
+    }
+
+    /// [`Transport::metrics_text`] of the member. It is empty until the member has replayed its log or found its cluster.
+    pub fn metrics_text(&self) -> String {
+        self.0.transport().map(Transport::metrics_text).unwrap_or_default()
+    }
+}
+
+impl<S: StateMachine> fmt::Debug for Starting<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Starting").field(&self.control.progress()).finish()
+    }
+}
+
+impl fmt::Debug for StartWatch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("StartWatch").field(&self.progress()).finish()
+    }
+}

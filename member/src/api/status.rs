@@ -1,0 +1,67 @@
+//! What a member reports about itself and its cluster.
+
+use crate::Peer;
+use crate::group::view::View;
+use crate::wire::membership::MemberInfo;
+
+/// The cluster as one member sees it. It is updated at each heartbeat and each election, and may be out of date. If the
+/// member hangs for an election timeout, for example on its disk, it names no leader.
+#[derive(Clone, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct Status {
+    /// The URL of this member, spelled like the others here.
+    pub url: String,
+    /// False once the member has stopped or failed. [`Member::ended`](crate::Member::ended) returns the cause.
+    pub is_running: bool,
+    /// The URL of the leader, if this member runs and knows one.
+    pub leader: Option<String>,
+    /// The URLs of the members that vote, sorted.
+    pub voters: Vec<String>,
+    /// The URLs of the members that are joining, sorted.
+    pub learners: Vec<String>,
+    /// The URLs of the members that never [vote](crate::Config::votes), sorted.
+    pub replicas: Vec<String>,
+    /// The URLs of the members that will be removed as soon as the others are a majority, sorted. Only a caller or a leader of
+    /// release 0.3.0 or earlier leaves a removal pending: see [`Member::cancel_removal`](crate::Member::cancel_removal).
+    pub leaving: Vec<String>,
+    /// raft's term. It grows with each election.
+    pub term: u64,
+    /// The last committed index, counted like [`Entry::index`](crate::Entry::index).
+    pub committed: u64,
+    /// The last index that this member has applied.
+    pub applied: u64,
+    /// The cluster would go on serving if any one voter stopped now: wait for this before each step of a rolling restart.
+    ///
+    /// The leader counts the voters that respond, whose disks and state machines keep up, and that have not
+    /// [announced their stop](crate::Member::announce_stop). It tells all members. A member that does not count itself, hangs, or
+    /// hears no leader, says `false`. A loss shows within an election timeout, mostly after four heartbeats.
+    pub can_lose_voter: bool,
+    /// At the leader, the other members, sorted by URL. Empty at other members.
+    pub peers: Vec<Peer>,
+}
+
+impl Status {
+    pub(crate) fn new(url: &str, view: View) -> Self {
+        let urls = |is_listed: fn(&MemberInfo) -> bool| {
+            let members = view.membership.members.values().filter(|member| is_listed(member));
+            let mut urls: Vec<_> = members.map(|member| member.url.clone()).collect();
+            urls.sort();
+            urls
+        };
+        let applied = view.progress.write_index();
+        Self {
+            url: url.to_owned(),
+            is_running: !view.has_stopped,
+            leader: view.membership.members.get(&view.leader).map(|member| member.url.clone()),
+            voters: urls(|member| member.is_voter),
+            learners: urls(|member| !member.is_voter && !member.is_replica),
+            replicas: urls(|member| member.is_replica),
+            leaving: urls(|member| member.is_leaving),
+            term: view.term,
+            committed: applied.max(view.committed + view.shift),
+            applied,
+            can_lose_voter: view.can_lose_voter,
+            peers: view.peers,
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! How far the log is applied.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+
+use crate::snapshot::checkpoint::Checkpoint;
+use crate::wal::record::StoredEntry;
+use crate::wire::command::Command;
+
+/// How far a member has applied its log.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Position {
+    /// The last entry.
+    pub(crate) index: u64,
+    pub(crate) term: u64,
+    /// What the application's indexes are ahead of raft's: each pack adds its writes after the first.
+    pub(crate) shift: u64,
+    /// The bytes of the entries since the checkpoint from which this member started.
+    pub(crate) bytes: u64,
+}
+
+impl Position {
+    pub(crate) const fn of(checkpoint: &Checkpoint, bytes: u64) -> Self {
+        Self {
+            index: checkpoint.snapshot.index,
+            term: checkpoint.snapshot.term,
+            shift: checkpoint.head.shift,
+            bytes,
+        }
+    }
+
+    pub(crate) fn advance(&mut self, entry: &StoredEntry, command: Option<&Command>) {
+        assert_eq!(entry.index, self.index + 1, "entries are applied in order, and once");
+        let shift = self.shift + command.map_or(0, |command| command.count() - 1);
+        *self = Self { index: entry.index, term: entry.term, shift, bytes: self.bytes + entry.bytes() };
+    }
+
+    /// The application's index of the entry, or of its last write.
+    pub(crate) const fn write_index(&self) -> u64 {
+        self.index + self.shift
+    }
+}
+
+/// How far the state machine is. Other threads read it while the state machine is busy or hangs.
+#[derive(Default)]
+pub(crate) struct Progress {
+    index: AtomicU64,
+    write_index: AtomicU64,
+    pub(super) bytes: AtomicU64,
+    pub(super) time: AtomicU64,
+    pub(crate) saving: Arc<Saving>,
+    pub(super) unrestored: Arc<AtomicU64>,
+}
+
+impl Progress {
+    /// The last entry that is applied.
+    pub(crate) fn index(&self) -> u64 {
+        self.index.load(Relaxed)
+    }
+
+    /// The same as the application counts. It may be within a pack.
+    pub(crate) fn write_index(&self) -> u64 {
+        self.write_index.load(Relaxed)
+    }
+
+    /// The bytes of the entries that were applied since the start.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes.load(Relaxed)
+    }
+
+    /// The time of the last write.
+    pub(crate) fn time(&self) -> u64 {
+        self.time.load(Relaxed)
+    }
+
+    /// The bytes of a snapshot that `StateMachine::restore` has still to read.
+    pub(crate) fn unrestored_bytes(&self) -> u64 {
+        self.unrestored.load(Relaxed)
+    }
+
+    pub(super) fn advance(&self, index: u64, write_index: u64) {
+        assert!(
+            index >= self.index() && write_index >= self.write_index(),
+            "the state goes back to entry {index}"
+        );
+        self.index.store(index, Relaxed);
+        self.write_index.store(write_index, Relaxed);
+    }
+}
+
+/// What other threads know of the snapshots of a member.
+#[derive(Default)]
+pub(crate) struct Saving {
+    /// The size of the file that is being written, or was written last.
+    pub(super) bytes: AtomicU64,
+    is_cancelled: AtomicBool,
+}
+
+impl Saving {
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes.load(Relaxed)
+    }
+
+    /// The current snapshot fails at its next write, and every later one before it begins.
+    pub(crate) fn cancel(&self) {
+        self.is_cancelled.store(true, Relaxed);
+    }
+
+    pub(super) fn check(&self) -> io::Result<()> {
+        if self.is_cancelled.load(Relaxed) { Err(io::Error::other("the member is stopping")) } else { Ok(()) }
+    }
+}

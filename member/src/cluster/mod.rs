@@ -1,0 +1,7 @@
+//! How a member gets into a cluster: by its own log, a bootstrap, a join, a restore or a recovery. Files are behind a trait.
+
+pub(crate) mod gap;
+pub(crate) mod open;
+pub(crate) mod progress;
+pub(crate) mod recover;
+pub(crate) mod restore;

@@ -1,0 +1,211 @@
+//! What a member starts from: the files that it has, or new ones.
+
+use std::io;
+
+use crate::apply::applier::Applier;
+use crate::apply::progress::Position;
+use crate::apply::work::Work;
+use crate::disk::Dir;
+use crate::group::node::StartLog;
+use crate::limits::PROTOCOL;
+use crate::rules::{Rule, mutant};
+use crate::snapshot::base::MemberBase;
+use crate::snapshot::checkpoint::{Checkpoint, SnapshotHead, SnapshotMeta};
+use crate::snapshot::snapshot_file;
+use crate::wal::entries::Entries;
+use crate::wal::manifest::{self, Base as _, Manifest};
+use crate::wal::record::HardState;
+use crate::wal::scan::{Scanned, scan};
+use crate::wal::writer::Writer;
+use crate::wire::command::{Command, Kind};
+use crate::wire::hello::Identity;
+use crate::wire::membership::Membership;
+use crate::{Config, Failure, StateMachine};
+
+/// The index and the term of the snapshot with which a cluster begins.
+const FIRST: u64 = 1;
+
+/// An empty file. While it exists, no member starts in the directory for the first time: it could bootstrap an empty cluster.
+pub(super) const UNFINISHED: &str = "restoring";
+
+pub(crate) struct Start<S: StateMachine, D: Dir> {
+    pub(crate) writer: Writer<D, MemberBase>,
+    pub(crate) log: StartLog,
+    pub(crate) applier: Applier<S>,
+}
+
+/// Reads the log, unless the directory has none or a later release has written it.
+pub(crate) fn scan_log(dir: &impl Dir, log_bytes: u64) -> Result<Option<Scanned<MemberBase>>, Failure> {
+    match scan::<MemberBase>(dir, log_bytes)? {
+        Some(log) if log.manifest.base.checkpoint.snapshot.membership.needs > PROTOCOL => {
+            Err(Failure::Format(manifest::NAME.to_owned()))
+        }
+        log => Ok(log),
+    }
+}
+
+/// True if a restore has begun in the directory with this log, and has not succeeded.
+pub(crate) fn is_unfinished(dir: &impl Dir, log: Option<&Scanned<MemberBase>>) -> io::Result<bool> {
+    Ok(log.is_none_or(|log| log.manifest.hard_state.start == 0) && dir.has(UNFINISHED)?)
+}
+
+/// Returns the log of a member that has been in a cluster.
+///
+/// A member that has not received its first snapshot counts as new: it cannot have become a voter.
+pub(crate) fn find_log(dir: &impl Dir, log_bytes: u64) -> Result<Option<Scanned<MemberBase>>, Failure> {
+    let log = scan_log(dir, log_bytes)?;
+    if log.is_none() && !snapshot_file::indexes(dir)?.is_empty() {
+        return Err(Failure::Damaged(format!("{} is missing", manifest::NAME)));
+    }
+    Ok(log.filter(|log| !log.manifest.base.checkpoint.snapshot.membership.members.is_empty()))
+}
+
+/// Like `find_log`, and checks that the log is this member's. `applied` is what its state machine has.
+pub(crate) fn read_log(
+    dir: &impl Dir,
+    config: &Config,
+    applied: u64,
+) -> Result<Option<Scanned<MemberBase>>, Failure> {
+    let log = find_log(dir, config.log_bytes)?;
+    if let Some(Identity { name, url, .. }) = log.as_ref().map(|log| &log.manifest.base.identity) {
+        if *name != config.name {
+            let (own, other) = (config.name.clone(), name.clone());
+            return Err(Failure::OtherCluster { own, other, place: "its data directory".to_owned() });
+        }
+        if *url != config.url {
+            return Err(Failure::OtherUrl(url.clone()));
+        }
+    }
+    if is_unfinished(dir, log.as_ref())? && Rule::UnfinishedRestoreIsRefused.holds() {
+        return Err(Failure::Unrestored);
+    }
+    if applied > 0 && log.is_none() {
+        return Err(Failure::StateAhead(applied));
+    }
+    Ok(log)
+}
+
+impl<S: StateMachine, D: Dir> Start<S, D> {
+    /// Continues from what `read_log` has returned. The entries that do not fit into memory are applied here.
+    pub(crate) fn resume(
+        dir: &D,
+        config: &Config,
+        log: Scanned<MemberBase>,
+        state: S,
+    ) -> Result<Self, Failure> {
+        let (writer, mut manifest, entries) = log.open(dir, config.log_bytes)?;
+        let Manifest { base: MemberBase { checkpoint, .. }, hard_state, .. } = &mut manifest;
+        // What was applied is committed. The node passes all of that on before it requests a checkpoint, so a state is never
+        // ahead of the index of its checkpoint.
+        let mut applied = Position::of(checkpoint, 0);
+        let (entry, is_gap) = entry_of(state.applied(), applied, &writer, entries.last())?;
+        // The state is that of the former cluster. At later starts it can only be from a backup whose view was not frozen.
+        if is_gap && hard_state.start == 0 {
+            return Err(Failure::StateAhead(state.applied()));
+        }
+        hard_state.commit = hard_state.commit.max(entry);
+        let mut membership = checkpoint.snapshot.membership.clone();
+        mutant!(OnlyNamedFileCounts, {
+            if let Some(index) = snapshot_file::indexes(dir)?.pop() {
+                *checkpoint =
+                    snapshot_file::checkpoint(dir, SnapshotMeta { index, ..checkpoint.snapshot.clone() })?;
+            }
+        });
+        snapshot_file::keep_only(dir, checkpoint.snapshot.index)?;
+        let mut applier = Applier::new(state, 0, config.logger.clone()).restore(dir, checkpoint.clone())?;
+
+        for chunk in writer.segments.read_all(applied.index + 1, entries.first_in_memory()) {
+            let mut work = Vec::new();
+            for entry in chunk? {
+                let command = membership.replay(&entry)?;
+                applied.advance(&entry, command.as_ref());
+                work.extend(command.map(|command| Work::Apply(applied, command, Vec::new())));
+            }
+            work.push(Work::Advance(applied));
+            applier = applier.run(work, dir, drop)?;
+        }
+        hard_state.commit = hard_state.commit.max(applied.index);
+        Ok(Self { writer, log: StartLog { manifest, entries, applied, membership }, applier })
+    }
+
+    /// Bootstraps a cluster. Its log begins with a snapshot, so no member can replay it without knowing the members.
+    pub(crate) fn bootstrap(
+        dir: &D,
+        config: &Config,
+        cluster: u64,
+        id: u64,
+        state: S,
+    ) -> Result<Self, Failure> {
+        // No snapshot is ever without a log, so a log that is missing was lost.
+        let Self { log, applier, .. } = Self::join(dir, config, cluster, id, state)?;
+        let (identity, state) = (log.manifest.base.identity, applier.state);
+        let index = if Rule::LogBeginsWithSnapshot.holds() { FIRST } else { 0 };
+        let mut membership = Membership::bootstrap(identity.id, &config.url, &config.members);
+        let head = SnapshotHead { index, ..SnapshotHead::default() };
+        let bytes = snapshot_file::write(dir, &head, |to| {
+            membership.initial_state = Some(snapshot_file::checksum_of(to, |to| state.save(to))?);
+            Ok(())
+        })?;
+        let snapshot = SnapshotMeta { index, term: index, membership };
+        let checkpoint = Checkpoint { snapshot, head, file_bytes: Some(bytes) };
+        Self::create(dir, config, MemberBase { identity, checkpoint }, state)
+    }
+
+    /// Prepares to join a cluster, whose leader will send a snapshot.
+    pub(crate) fn join(dir: &D, config: &Config, cluster: u64, id: u64, state: S) -> Result<Self, Failure> {
+        snapshot_file::keep_only(dir, 0)?;
+        // The id is random, so a member that has lost its disk cannot vote in place of the former one.
+        let identity = Identity { name: config.name.clone(), url: config.url.clone(), cluster, id };
+        mutant!(IdsAreNew, {
+            let identity = Identity { id: crc32fast::hash(config.url.as_bytes()).into(), ..identity };
+            return Self::create(dir, config, MemberBase { identity, ..MemberBase::default() }, state);
+        });
+        Self::create(dir, config, MemberBase { identity, ..MemberBase::default() }, state)
+    }
+
+    fn create(dir: &D, config: &Config, base: MemberBase, state: S) -> Result<Self, Failure> {
+        let (applied, membership) =
+            (Position::of(&base.checkpoint, 0), base.checkpoint.snapshot.membership.clone());
+        let (writer, manifest) = create_log(dir, config, base)?;
+        let entries = Entries::after(applied.index, applied.term);
+        let applier = Applier::new(state, applied.index, config.logger.clone());
+        Ok(Self { writer, log: StartLog { manifest, entries, applied, membership }, applier })
+    }
+}
+
+/// Replaces the directory's log by an empty one after this base.
+pub(super) fn create_log<D: Dir>(
+    dir: &D,
+    config: &Config,
+    base: MemberBase,
+) -> Result<(Writer<D, MemberBase>, Manifest<MemberBase>), Failure> {
+    let (commit, term) = base.last_entry();
+    let manifest = Manifest::new(base, HardState { term, commit, ..HardState::default() });
+    let writer = Writer::create(dir, manifest.clone(), [], config.log_bytes)?;
+    writer.remove_old_files()?;
+    Ok((writer, manifest))
+}
+
+/// The index of the entry with the application's index `write`, or that of the checkpoint if this is later. Also returns whether
+/// that entry is a gap.
+fn entry_of<D: Dir>(
+    write: u64,
+    checkpoint: Position,
+    log: &Writer<D, MemberBase>,
+    last: u64,
+) -> Result<(u64, bool), Failure> {
+    if write <= checkpoint.write_index() {
+        return Ok((checkpoint.index, false));
+    }
+    let mut position = checkpoint;
+    for chunk in log.segments.read_all(checkpoint.index + 1, last + 1) {
+        for entry in chunk? {
+            let command = Command::of_entry(&entry)?;
+            position.advance(&entry, command.as_ref());
+            if position.write_index() >= write {
+                return Ok((position.index, command.is_some_and(|command| command.kind() == Kind::Gap)));
+            }
+        }
+    }
+    Err(Failure::StateAhead(write))
+}

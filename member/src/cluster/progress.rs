@@ -1,0 +1,76 @@
+//! The steps of a start.
+
+use std::fmt;
+
+/// What a start does or waits for. `Display` prints it for an operator.
+#[derive(Clone, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub enum StartProgress {
+    /// It reads and verifies its log.
+    ReadingLog {
+        /// Bytes read so far.
+        bytes: u64,
+    },
+    /// It restores its own snapshot, and applies its log.
+    Replaying {
+        /// Bytes read so far. A snapshot is read twice, first to verify it.
+        bytes: u64,
+    },
+    /// Its data directory is empty, and it asks the members of its list. Has the obstacle.
+    FindingCluster(String),
+    /// It has a cluster, and waits for other members. Has the obstacle.
+    Joining(String),
+    /// It receives the leader's snapshot.
+    ReceivingSnapshot {
+        /// Bytes received so far.
+        bytes: u64,
+        /// The size of the snapshot.
+        size: u64,
+    },
+    /// Its state machine restores that snapshot.
+    Restoring {
+        /// Bytes that the state machine has not read yet.
+        bytes_left: u64,
+    },
+    /// Its state machine applies the entries after that snapshot.
+    CatchingUp {
+        /// The index of the last applied entry.
+        applied: u64,
+        /// The index of the last entry that it knows to be committed.
+        committed: u64,
+    },
+    /// The start has succeeded. From here on [`Member::status`](crate::Member::status) describes the member.
+    Started,
+    /// The start has failed. Has the message of the [`Failure`](crate::Failure).
+    Failed(String),
+    /// The start was cancelled, and has released the data directory and the port.
+    Cancelled,
+}
+
+/// The first step of each start.
+impl Default for StartProgress {
+    fn default() -> Self {
+        Self::ReadingLog { bytes: 0 }
+    }
+}
+
+impl fmt::Display for StartProgress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::ReadingLog { bytes } => write!(f, "reading the log: {bytes} bytes so far"),
+            Self::Replaying { bytes } => write!(f, "replaying the snapshot and the log: {bytes} bytes read"),
+            Self::FindingCluster(obstacle) => write!(f, "finding the cluster: {obstacle}"),
+            Self::Joining(obstacle) => write!(f, "joining the cluster: {obstacle}"),
+            Self::ReceivingSnapshot { bytes, size } => {
+                write!(f, "receiving a snapshot: {bytes} of {size} bytes")
+            }
+            Self::Restoring { bytes_left } => write!(f, "restoring a snapshot: {bytes_left} bytes are left"),
+            Self::CatchingUp { applied, committed } => {
+                write!(f, "catching up: at entry {applied} of {committed}")
+            }
+            Self::Started => f.write_str("started"),
+            Self::Failed(failure) => write!(f, "failed: {failure}"),
+            Self::Cancelled => f.write_str("cancelled"),
+        }
+    }
+}

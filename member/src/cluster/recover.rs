@@ -1,0 +1,151 @@
+//! Finds the data directory with the latest writes, and turns it into a new cluster of one.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use super::gap::{self, Origin};
+use super::open;
+use crate::apply::progress::Position;
+use crate::config::LOG_BYTES;
+use crate::disk::Dir;
+use crate::snapshot::base::MemberBase;
+use crate::snapshot::snapshot_file;
+use crate::wal::entries::Entries;
+use crate::wal::manifest::Manifest;
+use crate::wal::record::HardState;
+use crate::wal::scan::Scanned;
+use crate::wal::writer::Writer;
+use crate::wire::hello::Identity;
+use crate::wire::membership::Membership;
+use crate::wire::version::PROTOCOL_OF_GAPS;
+use crate::{Failure, MEMBERS_MAX};
+
+/// What [`inspect`](crate::inspect) has found in a data directory.
+#[derive(Clone, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct Inspected {
+    /// The name of the cluster.
+    pub name: String,
+    /// The id of the cluster, which [`recover`](crate::recover) changes. The logs of different clusters cannot be compared.
+    pub cluster: u64,
+    /// The URL of the member.
+    pub url: String,
+    /// The term of the last entry. Of two logs, the one with the higher `(last_term, last_index)` is more up to date.
+    pub last_term: u64,
+    /// The index of the last entry. It says nothing by itself: a deposed leader may have the longest log.
+    pub last_index: u64,
+}
+
+/// What [`recover`](crate::recover) has done. `Display` prints the warning and the next steps for an operator.
+#[must_use = "it says what may be lost"]
+#[derive(Clone, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct Recovered {
+    /// The name of the cluster, which stays.
+    pub name: String,
+    /// The URL of its only member.
+    pub url: String,
+    /// The term of the last entry in the directory.
+    pub last_term: u64,
+    /// The index of that entry. Writes that the directory does not have are lost, even if they were acknowledged.
+    pub last_index: u64,
+    /// How many of the entries were not known to be committed. They are now, even if their
+    /// callers got [`Unknown`](crate::Error::Unknown).
+    pub uncommitted: u64,
+}
+
+pub(crate) fn inspect_in(dir: &impl Dir) -> Result<Inspected, Failure> {
+    let log = read(dir, LOG_BYTES)?;
+    let (last_term, last_index) = last_entry(&log.entries);
+    let Identity { name, cluster, url, .. } = log.manifest.base.identity;
+    Ok(Inspected { name, cluster, url, last_term, last_index })
+}
+
+pub(crate) fn recover_in(
+    dir: &impl Dir,
+    url: String,
+    origin: Origin,
+    log_bytes: u64,
+) -> Result<Recovered, Failure> {
+    let (old, manifest, entries) = read(dir, log_bytes)?.open(dir, log_bytes)?;
+    let (last_term, last_index) = last_entry(&entries);
+    let Manifest { base: MemberBase { identity, mut checkpoint }, hard_state, .. } = manifest;
+    let chunks = || old.segments.read_all(checkpoint.snapshot.index + 1, last_index + 1);
+    let mut former = checkpoint.snapshot.membership.clone();
+    let (mut last, mut last_time) = (Position::of(&checkpoint, 0), checkpoint.head.time);
+    for chunk in chunks() {
+        for entry in chunk? {
+            let command = former.replay(&entry)?;
+            last.advance(&entry, command.as_ref());
+            last_time = last_time.max(command.map_or(0, |command| command.time));
+        }
+    }
+    let gap = gap::entry(last, hard_state.term, last_time, origin.time)?;
+    // Entries about members become empty ones, so that all writes keep their indexes.
+    let chunks = chunks().map(|chunk| {
+        let mut entries = chunk?;
+        for entry in &mut entries {
+            if Membership::default().replay(entry)?.is_none() {
+                entry.is_change = false;
+                entry.data.clear();
+            }
+        }
+        Ok(entries)
+    });
+
+    // With a new cluster id, members of the former cluster are rejected.
+    let identity = Identity { url: url.clone(), cluster: origin.cluster, id: origin.id, ..identity };
+    let mut membership = Membership::bootstrap(identity.id, &url, &[]);
+    membership.needs = former.needs.max(PROTOCOL_OF_GAPS);
+    membership.allowed = urls(former).into_iter().filter(|former| *former != url).take(MEMBERS_MAX).collect();
+    membership.is_recovered = !membership.allowed.is_empty();
+    checkpoint.snapshot.membership = membership;
+    let (name, uncommitted) = (identity.name.clone(), last_index - hard_state.commit);
+    let hard_state = HardState { term: gap.term, commit: gap.index, ..HardState::default() };
+    let manifest = Manifest::new(MemberBase { identity, checkpoint }, hard_state);
+    Writer::create(dir, manifest, chunks.chain([Ok(vec![gap])]), log_bytes)?;
+    Ok(Recovered { name, url, last_term, last_index, uncommitted })
+}
+
+/// Returns the log, if it and its snapshot are whole.
+fn read(dir: &impl Dir, log_bytes: u64) -> Result<Scanned<MemberBase>, Failure> {
+    let log = open::scan_log(dir, log_bytes)?.filter(|log| log.manifest.base.checkpoint.snapshot.index > 0);
+    if open::is_unfinished(dir, log.as_ref())? {
+        return Err(Failure::Unrestored);
+    }
+    let log = log.ok_or(Failure::NoData)?;
+    let checkpoint = &log.manifest.base.checkpoint;
+    if checkpoint.file_bytes.is_some() {
+        snapshot_file::verify(dir, checkpoint.snapshot.index)?;
+    }
+    Ok(log)
+}
+
+/// Its term and its index.
+fn last_entry(entries: &Entries) -> (u64, u64) {
+    (entries.term(entries.last()).expect("a log knows its last term"), entries.last())
+}
+
+/// The URLs of the members, and those that an earlier recovery still waits for.
+fn urls(membership: Membership) -> BTreeSet<String> {
+    let awaited =
+        membership.allowed.into_iter().filter(|_| membership.members.len() == 1 || membership.is_recovered);
+    awaited.chain(membership.members.values().map(|member| member.url.clone())).collect()
+}
+
+impl fmt::Display for Recovered {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { name, url, last_term, last_index, uncommitted } = self;
+        write!(
+            f,
+            "The directory is now the only member of cluster {name:?}, at {url}.
+Its log ends with entry {last_index} of term {last_term}. Entries that were not known to be committed and now are: {uncommitted}.
+Warning: writes that it does not have are lost, even if they were acknowledged. Until others have joined, writes are on one disk.
+Next:
+1. Start this member as a voter, with the URLs of the others in its list, and check its data.
+2. Add {url} to the list of every other member. Otherwise they can bootstrap a second, empty cluster.
+3. Start the others with empty data directories. With `require_allow`, call `allow` for each URL that was no member before.
+4. Keep the former members from starting with their old data, and clients from reaching them. They would be a second cluster."
+        )
+    }
+}

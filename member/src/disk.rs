@@ -1,0 +1,140 @@
+//! The data directory of a member, real or simulated, and what all its files have in common.
+//!
+//! ```text
+//!   member.wal                    the manifest: who this member is, its checkpoint, and the first segment of its log
+//!   member-0000000000000007.wal   a segment of the log, or a spare one
+//!   0000000000000064.snap.db      the state after entry 0x64, written here or received
+//!   *.part                        is being written
+//!   member.probe                  an idle member overwrites its one byte, to learn whether the disk works
+//!   restoring                     a restore has begun, and has not succeeded
+//! ```
+//!
+//! The manifest and a snapshot get their names when they are whole and durable. A snapshot or a segment counts once the
+//! manifest refers to it; older ones are removed after that. Files of other names are left alone.
+
+use std::io;
+
+use crate::Failure;
+use crate::rules::Rule;
+
+/// Each file begins with eight bytes that name its kind, and its format.
+pub(crate) const HEADER_BYTES: usize = 12;
+
+/// At most this share of a volume is reserved.
+const RESERVE_DIVISOR: u64 = 10;
+
+/// A directory, real or simulated.
+pub(crate) trait Dir: Clone {
+    type File: File;
+
+    fn names(&self) -> io::Result<Vec<String>>;
+    fn has(&self, name: &str) -> io::Result<bool>;
+    /// Creates an empty file, or empties an existing one.
+    fn create(&self, name: &str) -> io::Result<Self::File>;
+    fn open(&self, name: &str) -> io::Result<Self::File>;
+    fn rename(&self, from: &str, to: &str) -> io::Result<()>;
+    fn remove(&self, name: &str) -> io::Result<()>;
+    /// Makes the names of all files durable.
+    fn sync(&self) -> io::Result<()>;
+    fn free_bytes(&self) -> io::Result<u64>;
+}
+
+pub(crate) trait File {
+    fn size(&self) -> io::Result<u64>;
+    /// Appends a hole up to this size.
+    fn extend_to(&self, size: u64) -> io::Result<()>;
+    /// Fills the whole buffer.
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
+    /// Takes the synced pages of the file out of the page cache, because they are seldom read.
+    fn uncache(&self) {}
+
+    fn sync(&self) -> io::Result<()>;
+}
+
+/// The bytes that a snapshot leaves free, so that the log and a database do not meet a full disk.
+pub(crate) fn reserve(log_bytes: u64, volume_bytes: u64) -> u64 {
+    log_bytes.min(volume_bytes / RESERVE_DIVISOR)
+}
+
+/// Fails unless so many more bytes of a snapshot leave the reserve free.
+pub(crate) fn check_room(dir: &impl Dir, bytes: u64, reserve: u64) -> io::Result<()> {
+    let free = dir.free_bytes()?;
+    if free >= bytes.saturating_add(reserve) {
+        return Ok(());
+    }
+    let text = format!(
+        "the snapshot does not fit, with {} KiB left of which {} KiB must stay free for the log",
+        free >> 10,
+        reserve >> 10
+    );
+    Err(io::Error::new(io::ErrorKind::StorageFull, text))
+}
+
+/// Writes the file `part` and renames it. After a crash `name` is the former file or the whole new one.
+pub(crate) fn replace<F: Dir, E: From<io::Error>>(
+    dir: &F,
+    part: &str,
+    name: &str,
+    write: impl FnOnce(&F::File) -> Result<(), E>,
+) -> Result<(), E> {
+    let file = dir.create(part)?;
+    write(&file)?;
+    if Rule::FileIsSynced.holds() {
+        file.sync()?;
+    }
+    dir.rename(part, name)?;
+    if Rule::DirectoryIsSynced.holds() {
+        dir.sync()?;
+    }
+    Ok(())
+}
+
+pub(crate) fn header(magic: &[u8; 8], format: u32) -> Vec<u8> {
+    [&magic[..], &format.to_le_bytes()].concat()
+}
+
+/// Returns the format of a file, if it is one that this release reads.
+pub(crate) fn read_header(
+    name: &str,
+    magic: &[u8; 8],
+    format_max: u32,
+    bytes: &[u8],
+) -> Result<u32, Failure> {
+    match bytes.strip_prefix(magic).and_then(<[u8]>::first_chunk).copied().map(u32::from_le_bytes) {
+        Some(format) if format > format_max => Err(Failure::Format(name.to_owned())),
+        Some(format @ 1..) => Ok(format),
+        _ => Err(Failure::Damaged(format!("{name} does not begin like a file of a member"))),
+    }
+}
+
+/// The numbers of the files that `name` can produce, in order.
+pub(crate) fn numbered(
+    dir: &impl Dir,
+    prefix: &str,
+    suffix: &str,
+    name: fn(u64) -> String,
+) -> io::Result<Vec<u64>> {
+    let number = |file: String| {
+        let digits = file.strip_prefix(prefix)?.strip_suffix(suffix)?;
+        u64::from_str_radix(digits, 16).ok().filter(|number| name(*number) == file)
+    };
+    let mut numbers: Vec<_> = dir.names()?.into_iter().filter_map(number).collect();
+    numbers.sort_unstable();
+    Ok(numbers)
+}
+
+/// The CRC-32 of a file.
+#[derive(Default)]
+pub(crate) struct Checksum(pub(crate) crc32fast::Hasher);
+
+impl Checksum {
+    pub(crate) fn add(&mut self, bytes: &[u8]) {
+        self.0.update(bytes);
+    }
+
+    /// True if the last four bytes were the checksum of all others: the CRC-32 of such data is a constant.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.0.clone().finalize() == 0x2144_df1c
+    }
+}

@@ -1,0 +1,90 @@
+//! The time with which a leader stamps writes.
+//!
+//! Members apply the highest stamp so far, so one stamp from the future would stop the time for all later writes. A leader
+//! therefore checks its clock against those of the voters, and continues from the last stamp when the clocks are before it.
+//! All times are microseconds since 1970.
+
+use std::time::Duration;
+
+use super::node::Now;
+use crate::rules::Rule;
+
+/// A leader uses its own clock if that is so close to the clock of the majority, which arrives with the network's delay.
+pub(super) const SKEW_MAX: u64 = 2_000_000;
+
+/// Stamps that are ahead of the clocks lose one part in so many, which is the rate at which NTP slews a clock.
+const SLEW_DIVISOR: u64 = 2_000;
+
+/// A reading of a clock, which is continued by this member's monotonic clock.
+#[derive(Clone, Copy, Default, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) struct Reading {
+    at_zero: u64,
+}
+
+impl Reading {
+    pub(super) const fn new(time: u64, now: Now) -> Self {
+        Self { at_zero: time.saturating_sub(now.elapsed.as_micros() as u64) }
+    }
+
+    pub(super) const fn at(self, now: Now) -> u64 {
+        self.at_zero.saturating_add(now.elapsed.as_micros() as u64)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Clock {
+    last_stamp: Reading,
+}
+
+impl Clock {
+    /// Notes the stamp of any leader.
+    pub(super) fn observe(&mut self, stamp: u64, now: Now) {
+        self.last_stamp = self.last_stamp.max(Reading::new(stamp, now));
+    }
+
+    pub(super) const fn tick(&mut self, tick: Duration) {
+        self.last_stamp.at_zero =
+            self.last_stamp.at_zero.saturating_sub(tick.as_micros() as u64 / SLEW_DIVISOR);
+    }
+
+    /// Returns `time`, or the continuation of the earlier stamps if that is later.
+    pub(super) fn stamp(&mut self, time: u64, now: Now) -> u64 {
+        self.observe(time, now);
+        if Rule::TimeAdvances.holds() { self.last_stamp.at(now) } else { time }
+    }
+}
+
+/// The latest time that a majority of the voters has reached. `None` until the clocks of a majority are known.
+pub(super) fn majority_time(mut known: Vec<u64>, voters: usize) -> Option<u64> {
+    known.sort_unstable();
+    known.into_iter().nth_back(voters / 2)
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    const SECOND: u64 = 1_000_000;
+
+    fn at(seconds: u64) -> Now {
+        Now { elapsed: Duration::from_secs(seconds), wall: 0 }
+    }
+
+    #[test]
+    fn stamps_go_on_after_a_step_back_and_return_to_the_clock() {
+        let mut clock = Clock::default();
+        assert_eq!(clock.stamp(1_001 * SECOND, at(0)), 1_001 * SECOND);
+        assert_eq!(clock.stamp(1_005 * SECOND, at(5)), 1_006 * SECOND);
+        (0..30_000).for_each(|_| clock.tick(Duration::from_millis(100)));
+        assert_eq!(clock.stamp(4_000 * SECOND, at(3_000)), 4_000 * SECOND);
+    }
+
+    #[test]
+    fn a_minority_cannot_move_the_time_forward() {
+        assert_eq!(majority_time(vec![99], 3), None);
+        assert_eq!(majority_time(vec![99, 5], 3), Some(5));
+        assert_eq!(majority_time(vec![0, 99, 5], 3), Some(5));
+        assert_eq!(majority_time(vec![99, 98, 5, 6], 4), Some(6));
+    }
+}

@@ -1,0 +1,184 @@
+//! The log as raft-rs reads it. It never waits for the disk: entries that are not in memory are "temporarily unavailable"
+//! until the node has fetched them.
+
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use prost::Message as _;
+use raft::eraftpb::{self, ConfState, Entry};
+use raft::{GetEntriesContext, RaftState, Storage, StorageError};
+
+use crate::rules::Rule;
+use crate::snapshot::base::MemberBase;
+use crate::snapshot::checkpoint::{Checkpoint, SnapshotMeta};
+use crate::wal::entries::Entries;
+use crate::wal::manifest::Manifest;
+use crate::wal::record::{HardState, Record, StoredEntry};
+
+pub(crate) struct Log {
+    pub(super) hard_state: HardState,
+    pub(crate) entries: Entries,
+    /// The last checkpoint, and the size of its file if that can be sent.
+    snapshot: SnapshotMeta,
+    pub(super) file_bytes: Option<u64>,
+    /// The members after the entry from which raft starts.
+    initial_members: ConfState,
+    /// Entries from the disk, for each follower that needs them. They are empty while they are being read.
+    pub(super) fetched: BTreeMap<u64, Vec<StoredEntry>>,
+    /// A member needs a snapshot, and there is no file that names that member.
+    pub(super) is_snapshot_wanted: Cell<bool>,
+    /// These members get no snapshot for now, because the last transfer has failed.
+    pub(super) withheld: BTreeSet<u64>,
+}
+
+impl Log {
+    pub(super) fn new(manifest: Manifest<MemberBase>, entries: Entries, initial_members: ConfState) -> Self {
+        Self {
+            hard_state: manifest.hard_state,
+            entries,
+            snapshot: manifest.base.checkpoint.snapshot,
+            file_bytes: manifest.base.checkpoint.file_bytes,
+            initial_members,
+            fetched: BTreeMap::new(),
+            is_snapshot_wanted: Cell::new(false),
+            withheld: BTreeSet::new(),
+        }
+    }
+
+    /// Returns the record that makes the change durable.
+    pub(super) fn append(&mut self, entries: &[Entry], state: Option<&eraftpb::HardState>) -> Record {
+        let entries: Vec<_> = entries.iter().map(StoredEntry::from_raft).collect();
+        for entry in &entries {
+            assert!(entry.index > self.hard_state.commit, "entry {} is committed, and replaced", entry.index);
+            self.entries.append(entry.clone());
+        }
+        if let Some(state) = state {
+            self.set_vote(state);
+            self.commit_to(state.commit);
+        }
+        Record { hard_state: self.hard_state, entries }
+    }
+
+    /// Replaces all entries by a received snapshot.
+    pub(super) fn install(&mut self, checkpoint: &Checkpoint, state: Option<&eraftpb::HardState>) {
+        let SnapshotMeta { index, term, .. } = checkpoint.snapshot;
+        assert!(index >= self.hard_state.commit, "a snapshot drops committed entries");
+        if let Some(state) = state {
+            self.set_vote(state);
+        }
+        self.entries = Entries::after(index, term);
+        self.set_checkpoint(checkpoint);
+    }
+
+    pub(super) fn set_checkpoint(&mut self, checkpoint: &Checkpoint) {
+        assert!(checkpoint.snapshot.index >= self.snapshot.index, "a checkpoint replaces a later one");
+        self.commit_to(checkpoint.snapshot.index);
+        self.snapshot = checkpoint.snapshot.clone();
+        self.file_bytes = checkpoint.file_bytes;
+    }
+
+    /// The commit index is persisted with the next record.
+    pub(super) fn commit_to(&mut self, index: u64) {
+        assert!(index <= self.entries.last(), "entry {index} is committed, and not in the log");
+        self.hard_state.commit = self.hard_state.commit.max(index);
+    }
+
+    fn set_vote(&mut self, state: &eraftpb::HardState) {
+        let HardState { term, vote, .. } = self.hard_state;
+        assert!(state.term >= term, "the term goes back from {term} to {}", state.term);
+        assert!(
+            state.term > term || vote == raft::INVALID_ID || vote == state.vote,
+            "two votes in term {term}"
+        );
+        self.hard_state.term = state.term;
+        self.hard_state.vote = state.vote;
+    }
+
+    pub(crate) const fn snapshot_index(&self) -> u64 {
+        self.snapshot.index
+    }
+}
+
+/// The entries of a chunk from `index` on, if it has that entry.
+pub(super) fn from_index(chunk: &[StoredEntry], index: u64) -> Option<&[StoredEntry]> {
+    let skipped = index.checked_sub(chunk.first()?.index)?;
+    chunk.get(usize::try_from(skipped).ok()?..).filter(|rest| !rest.is_empty())
+}
+
+/// Converts the first entry, and as many more as fit into `bytes`.
+fn take_within<'a>(entries: impl Iterator<Item = &'a StoredEntry>, bytes: u64) -> Vec<Entry> {
+    let mut total = 0;
+    let fits = |entry: &&StoredEntry| {
+        let is_first = total == 0;
+        total += entry.bytes();
+        is_first || total <= bytes
+    };
+    entries.take_while(fits).map(StoredEntry::to_raft).collect()
+}
+
+impl Storage for Log {
+    fn initial_state(&self) -> raft::Result<RaftState> {
+        let HardState { term, vote, commit, .. } = self.hard_state;
+        let mut state = eraftpb::HardState::default();
+        state.set_term(term);
+        state.set_vote(vote);
+        state.set_commit(commit);
+        Ok(RaftState::new(state, self.initial_members.clone()))
+    }
+
+    fn entries(
+        &self,
+        low: u64,
+        high: u64,
+        max_size: impl Into<Option<u64>>,
+        context: GetEntriesContext,
+    ) -> raft::Result<Vec<Entry>> {
+        let (count, bytes) = (high.saturating_sub(low) as usize, max_size.into().unwrap_or(u64::MAX));
+        if low < self.entries.first() {
+            Err(StorageError::Compacted.into())
+        } else if high > self.entries.last() + 1 {
+            Err(StorageError::Unavailable.into())
+        } else if low >= self.entries.first_in_memory() {
+            Ok(take_within(self.entries.tail_from(low).take(count), bytes))
+        } else {
+            assert!(context.can_async(), "entry {low} is not applied, and not in memory");
+            let chunk = self.fetched.values().find_map(|chunk| from_index(chunk, low));
+            Ok(take_within(chunk.ok_or(StorageError::LogTemporarilyUnavailable)?.iter().take(count), bytes))
+        }
+    }
+
+    fn term(&self, index: u64) -> raft::Result<u64> {
+        let missing =
+            if index > self.entries.last() { StorageError::Unavailable } else { StorageError::Compacted };
+        Ok(self.entries.term(index).ok_or(missing)?)
+    }
+
+    fn first_index(&self) -> raft::Result<u64> {
+        Ok(self.entries.first())
+    }
+
+    fn last_index(&self) -> raft::Result<u64> {
+        Ok(self.entries.last())
+    }
+
+    /// A member ignores a snapshot that does not name it. raft-rs asks again, when the node has taken a newer one.
+    fn snapshot(&self, _: u64, to: u64) -> raft::Result<eraftpb::Snapshot> {
+        let SnapshotMeta { index, term, membership } = &self.snapshot;
+        if self.withheld.contains(&to) {
+            return Err(StorageError::SnapshotTemporarilyUnavailable.into());
+        }
+        if self.file_bytes.is_none()
+            || !membership.members.contains_key(&to) && Rule::SnapshotNamesReceiver.holds()
+        {
+            self.is_snapshot_wanted.set(true);
+            return Err(StorageError::SnapshotTemporarilyUnavailable.into());
+        }
+        let mut snapshot = eraftpb::Snapshot::default();
+        snapshot.set_data(membership.encode_to_vec().into_iter().collect());
+        let metadata = snapshot.mut_metadata();
+        metadata.set_index(*index);
+        metadata.set_term(*term);
+        metadata.set_conf_state(membership.conf_state());
+        Ok(snapshot)
+    }
+}

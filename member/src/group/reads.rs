@@ -1,0 +1,117 @@
+//! Linearizable reads. One request for the leader's commit index serves all reads that arrived before it was sent.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use crate::apply::work::Read;
+use crate::pending::Reply;
+use crate::rules::Rule;
+use crate::{Backup, Refusal};
+
+/// A request without an answer is repeated after this time, because raft-rs drops it while there is no leader.
+const RETRY: Duration = Duration::from_millis(200);
+
+pub(crate) enum Reader<S> {
+    State(Read<S>),
+    Backup(Reply<Backup>),
+    /// The node's own read, after which it has caught up with the leader.
+    CatchUp,
+}
+
+impl<S> Reader<S> {
+    pub(super) fn fail(self, refusal: Refusal) {
+        match self {
+            Self::State(read) => read(Err(refusal.into())),
+            Self::Backup(reply) => reply.send(Err(refusal.into())),
+            Self::CatchUp => {}
+        }
+    }
+}
+
+pub(super) struct Reads<S> {
+    /// What the contexts of requests begin with. It differs from that of other members and of earlier starts.
+    prefix: Vec<u8>,
+    last_request: u64,
+    /// When to repeat the last request, until it is answered.
+    retry_at: Option<Duration>,
+    /// Each read with the first request that can confirm it.
+    unconfirmed: VecDeque<(u64, Waiting<S>)>,
+    /// Each read with the index that must be applied before it.
+    confirmed: VecDeque<(u64, Waiting<S>)>,
+}
+
+struct Waiting<S> {
+    read: Reader<S>,
+    deadline: Duration,
+}
+
+impl<S> Reads<S> {
+    pub(super) fn new(member: u64, start: u64) -> Self {
+        let prefix = [member.to_le_bytes(), start.to_le_bytes()].concat();
+        Self {
+            prefix,
+            last_request: 0,
+            retry_at: None,
+            unconfirmed: VecDeque::new(),
+            confirmed: VecDeque::new(),
+        }
+    }
+
+    pub(super) fn add(&mut self, read: Reader<S>, deadline: Duration) {
+        let request = self.last_request + u64::from(Rule::ReadHasLaterRequest.holds());
+        self.unconfirmed.push_back((request, Waiting { read, deadline }));
+    }
+
+    pub(super) fn has_callers(&self) -> bool {
+        self.unconfirmed
+            .iter()
+            .chain(&self.confirmed)
+            .any(|(_, waiting)| !matches!(waiting.read, Reader::CatchUp))
+    }
+
+    /// The context of the request to send now.
+    pub(super) fn next_request(&mut self, now: Duration) -> Option<Vec<u8>> {
+        if self.unconfirmed.is_empty() || self.retry_at.is_some_and(|time| now < time) {
+            return None;
+        }
+        self.last_request += 1;
+        self.retry_at = Some(now + RETRY);
+        Some([&self.prefix[..], &self.last_request.to_le_bytes()].concat())
+    }
+
+    /// There is a new leader, which has not got the last request.
+    pub(super) const fn retry_now(&mut self) {
+        self.retry_at = None;
+    }
+
+    pub(super) fn confirm(&mut self, context: &[u8], index: u64) {
+        let request = context.strip_prefix(&*self.prefix).and_then(|number| number.try_into().ok());
+        let Some(request) = request.map(u64::from_le_bytes) else { return };
+        if request == self.last_request {
+            self.retry_at = None;
+        }
+        let count = self.unconfirmed.partition_point(|(first, _)| *first <= request);
+        self.confirmed.extend(self.unconfirmed.drain(..count).map(|(_, waiting)| (index, waiting)));
+    }
+
+    /// The reads that can follow the entry at `applied`.
+    pub(super) fn take_ready(&mut self, applied: u64) -> impl Iterator<Item = Reader<S>> {
+        let is_ready = |(index, _): &&(u64, _)| *index <= applied || !Rule::ReadWaitsForIndex.holds();
+        let count = self.confirmed.iter().take_while(is_ready).count();
+        self.confirmed.drain(..count).map(|(_, waiting)| waiting.read)
+    }
+
+    /// Fails the reads whose time is over.
+    pub(super) fn tick(&mut self, now: Duration, refusal: &Refusal) {
+        // The leader has confirmed these, and this member lacks their entries.
+        let lacks = if matches!(refusal, Refusal::Behind | Refusal::Snapshot(_)) {
+            refusal
+        } else {
+            &Refusal::CatchingUp
+        };
+        for (queue, refusal) in [(&mut self.confirmed, lacks), (&mut self.unconfirmed, refusal)] {
+            let count = queue.partition_point(|(_, waiting)| waiting.deadline <= now);
+            queue.drain(..count).for_each(|(_, waiting)| waiting.read.fail(refusal.clone()));
+        }
+    }
+}

@@ -1,0 +1,278 @@
+//! The commands that wait at this member. Each is applied once and in order, although it is sent again after a loss.
+//!
+//! Commands are proposed to the leader of the term of the last applied entry. Only that leader accepts them, and it accepts
+//! each batch once. When this member applies an entry of a later term, it has applied all that the earlier one will ever
+//! commit. So the commands that still wait were lost, and are proposed to the next leader.
+//!
+//! A batch may take any time on a slow link. So a request that times out is followed by a probe, which is the batch without
+//! its commands. The link keeps them in order, so the response to the probe says whether the batch must be sent again.
+
+use std::collections::VecDeque;
+use std::mem;
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::apply::work::Caller;
+use crate::rules::Rule;
+use crate::wire::batch::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, Batch, BatchId};
+use crate::wire::command::Command;
+use crate::wire::pack::pack;
+use crate::{Error, Refusal};
+
+/// The pause after a batch was refused begins at one tick, and doubles so often.
+const PAUSE_DOUBLINGS_MAX: u32 = 3;
+
+/// What became of a request to the leader.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Forwarded {
+    /// The batch is in the leader's log.
+    Accepted,
+    /// The leader cannot accept the batch now, or has not received it.
+    Refused,
+    /// The leader rejects the batch for good, because of its state machine.
+    LeaderIsBehind,
+    /// The request was not sent.
+    NoLink,
+    LinkLost,
+    TimedOut,
+}
+
+pub(super) struct Writes<A> {
+    member: u64,
+    last_call: u64,
+    /// In the order of the calls, which is that of their deadlines.
+    waiting: VecDeque<Waiting<A>>,
+    /// How many of the first commands the leader has, or may have.
+    proposed: usize,
+    /// Commands are proposed to the leader of this batch's term.
+    last_batch: BatchId,
+    /// The last batch, until the leader has confirmed it. There is one at a time, so that batches stay in order.
+    unconfirmed: Option<Unconfirmed>,
+    /// The outcome of the last request, and the ticks until the next request.
+    outcome: Forwarded,
+    pause_ticks: u32,
+    /// Requests that have failed since the last batch was accepted.
+    failures: u32,
+}
+
+struct Waiting<A> {
+    command: Command,
+    /// It must not be proposed to the leader of another term.
+    term: Option<u64>,
+    caller: Caller<A>,
+    deadline: Duration,
+}
+
+struct Unconfirmed {
+    body: Bytes,
+    calls: Range<u64>,
+    next: Next,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Next {
+    /// No earlier request had this batch.
+    FirstResponse,
+    Response,
+    Resend,
+    Probe,
+}
+
+impl<A> Writes<A> {
+    pub(super) const fn new(member: u64, start: u64, term: u64) -> Self {
+        let last_batch = BatchId { term, start, number: 0 };
+        Self {
+            member,
+            last_call: 0,
+            waiting: VecDeque::new(),
+            proposed: 0,
+            last_batch,
+            unconfirmed: None,
+            outcome: Forwarded::Accepted,
+            pause_ticks: 0,
+            failures: 0,
+        }
+    }
+
+    pub(super) const fn term(&self) -> u64 {
+        self.last_batch.term
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    pub(super) fn add(&mut self, command: Command, term: Option<u64>, caller: Caller<A>, deadline: Duration) {
+        self.last_call += 1;
+        let command =
+            Command { member: self.member, start: self.last_batch.start, call: self.last_call, ..command };
+        self.waiting.push_back(Waiting { command, term, caller, deadline });
+    }
+
+    /// The next commands that no leader has. Only writes that are waiting already share a pack.
+    pub(super) fn next_commands(&self, may_pack: bool) -> Vec<Command> {
+        let (mut commands, mut bytes, mut next) = (Vec::new(), 0, self.proposed);
+        while next < self.waiting.len() && commands.len() < BATCH_COMMANDS_MAX && bytes < BATCH_BYTES_MAX {
+            let rest = self.waiting.range(next..).map(|waiting| &waiting.command);
+            let command =
+                may_pack.then(|| pack(rest)).flatten().unwrap_or_else(|| self.waiting[next].command.clone());
+            next += command.count() as usize;
+            bytes += command.data.len();
+            commands.push(command);
+        }
+        commands
+    }
+
+    /// This member leads, and has appended the next `count` calls.
+    pub(super) fn appended(&mut self, count: usize) {
+        self.proposed += count;
+        assert!(self.proposed <= self.waiting.len(), "only waiting commands are appended");
+    }
+
+    /// The request to send to the leader now, and the number of its batch.
+    pub(super) fn next_request(&mut self, may_pack: bool) -> Option<(u64, Bytes)> {
+        if self.pause_ticks > 0 {
+            return None;
+        }
+        let first_call = self.waiting.front().map_or(u64::MAX, |first| first.command.call);
+        let is_abandoned =
+            |batch: &mut Unconfirmed| batch.next == Next::Resend && first_call >= batch.calls.end;
+        self.unconfirmed.take_if(|batch| is_abandoned(batch) && Rule::SlowBatchIsNotResent.holds());
+        let body = match &mut self.unconfirmed {
+            None => self.begin_batch(may_pack)?,
+            Some(batch) => {
+                let body = match batch.next {
+                    Next::FirstResponse | Next::Response => return None,
+                    Next::Resend => batch.body.clone(),
+                    Next::Probe => Batch { id: self.last_batch, commands: Vec::new() }.encode(),
+                };
+                batch.next = Next::Response;
+                body
+            }
+        };
+        Some((self.last_batch.number, body))
+    }
+
+    fn begin_batch(&mut self, may_pack: bool) -> Option<Bytes> {
+        let commands = self.next_commands(may_pack);
+        let calls = commands.first()?.call..commands.last()?.calls().end;
+        self.proposed += commands.iter().map(Command::count).sum::<u64>() as usize;
+        self.last_batch.number += 1;
+        let body = Batch { id: self.last_batch, commands }.encode();
+        self.unconfirmed = Some(Unconfirmed { body: body.clone(), calls, next: Next::FirstResponse });
+        Some(body)
+    }
+
+    pub(super) fn responded(&mut self, number: u64, outcome: Forwarded) {
+        let Some(batch) = self.unconfirmed.as_mut().filter(|_| number == self.last_batch.number) else {
+            return;
+        };
+        self.outcome = outcome;
+        match outcome {
+            Forwarded::Accepted => return self.forget_batch(),
+            Forwarded::TimedOut if Rule::SlowBatchIsNotResent.holds() => {
+                batch.next = Next::Probe;
+                return;
+            }
+            Forwarded::LeaderIsBehind => self.withdraw_batch(),
+            Forwarded::NoLink if batch.next == Next::FirstResponse => self.withdraw_batch(),
+            _ => batch.next = Next::Resend,
+        }
+        // Without a link an attempt costs no bandwidth.
+        self.pause_ticks =
+            if outcome == Forwarded::NoLink { 1 } else { 1 << self.failures.min(PAUSE_DOUBLINGS_MAX) };
+        self.failures = self.failures.saturating_add((outcome != Forwarded::NoLink).into());
+    }
+
+    /// No leader has the commands of the batch, so their callers can still get a refusal.
+    fn withdraw_batch(&mut self) {
+        if let Some(batch) = self.unconfirmed.take() {
+            self.proposed = self.waiting.partition_point(|waiting| waiting.command.call < batch.calls.start);
+        }
+    }
+
+    /// What keeps this follower from forwarding further commands, if it is not the leader's log.
+    pub(super) fn obstacle(&self) -> Option<Refusal> {
+        match self.outcome {
+            Forwarded::NoLink | Forwarded::LinkLost => Some(Refusal::NoLink),
+            Forwarded::LeaderIsBehind => Some(Refusal::LeaderBehind),
+            Forwarded::Refused => None,
+            Forwarded::Accepted | Forwarded::TimedOut => self.unconfirmed.as_ref().map(|_| Refusal::SlowLink),
+        }
+    }
+
+    fn forget_batch(&mut self) {
+        self.unconfirmed = None;
+        self.outcome = Forwarded::Accepted;
+        self.pause_ticks = 0;
+        self.failures = 0;
+    }
+
+    /// An entry of this term is applied. Returns true for the first one.
+    pub(super) fn reach_term(&mut self, term: u64) -> bool {
+        let is_later = term > self.last_batch.term;
+        if is_later {
+            self.last_batch.term = term;
+            self.proposed = 0;
+            self.forget_batch();
+            for waiting in mem::take(&mut self.waiting) {
+                match waiting.term {
+                    Some(fence) if fence < term && Rule::FencedWriteKeepsItsTerm.holds() => {
+                        waiting.caller.fail(Refusal::Deposed.into())
+                    }
+                    _ => self.waiting.push_back(waiting),
+                }
+            }
+        }
+        is_later
+    }
+
+    /// A command is applied. Returns the callers that wait for it here.
+    pub(super) fn take_callers(&mut self, applied: &Command) -> Vec<Caller<A>> {
+        if (applied.member, applied.start) != (self.member, self.last_batch.start) {
+            return Vec::new();
+        }
+        // The response to the batch may be lost or late.
+        let confirms = self.unconfirmed.as_ref().is_some_and(|batch| batch.calls.contains(&applied.call));
+        if confirms && Rule::SlowBatchIsNotResent.holds() {
+            self.forget_batch();
+        }
+        let calls = applied.calls();
+        let count = self.waiting.iter().take_while(|waiting| calls.contains(&waiting.command.call)).count();
+        self.proposed = self.proposed.saturating_sub(count);
+        self.waiting.drain(..count).map(|waiting| waiting.caller).collect()
+    }
+
+    /// A snapshot was installed. It may contain commands that a leader had, and does not say which.
+    pub(super) fn skip_to(&mut self, term: u64) {
+        while self.proposed > 0 && Rule::SkippedIsUnknown.holds() {
+            self.fail_first(&Refusal::NoLeader);
+        }
+        self.reach_term(term);
+    }
+
+    /// Fails the commands whose time is over. Returns true if there were any.
+    pub(super) fn tick(&mut self, now: Duration, refusal: &Refusal) -> bool {
+        self.pause_ticks = self.pause_ticks.saturating_sub(1);
+        let expired = self.waiting.partition_point(|waiting| waiting.deadline <= now);
+        (0..expired).for_each(|_| self.fail_first(refusal));
+        expired > 0
+    }
+
+    /// The refusal is used only if no leader can have the command.
+    fn fail_first(&mut self, refusal: &Refusal) {
+        let error = if self.proposed > 0 { Error::Unknown } else { refusal.clone().into() };
+        self.proposed = self.proposed.saturating_sub(1);
+        if let Some(first) = self.waiting.pop_front() {
+            first.caller.fail(error);
+        }
+    }
+}
+
+impl<A> Drop for Writes<A> {
+    fn drop(&mut self) {
+        self.tick(Duration::MAX, &Refusal::Ended);
+    }
+}

@@ -1,0 +1,186 @@
+//! The format of a backup.
+//!
+//! ```text
+//!   header | length of the label (4) | label | CRC-32 of everything before (4) | a snapshot file, with its own checksum
+//! ```
+
+use std::fmt;
+use std::io::{self, Cursor, Read};
+
+use prost::Message as _;
+
+use super::checkpoint::{Checkpoint, SnapshotMeta};
+use super::snapshot_file::{self, CopyError};
+use crate::Failure;
+use crate::disk::{Checksum, Dir, HEADER_BYTES, header, read_header};
+use crate::limits::PROTOCOL;
+
+const MAGIC: &[u8; 8] = b"RAFTRBAK";
+const FORMAT: u32 = 1;
+
+/// A label has less than 128 bytes.
+const LABEL_BYTES_MAX: u32 = 4 << 10;
+
+#[derive(prost::Message)]
+struct Label {
+    /// The name of the cluster.
+    #[prost(string, tag = "1")]
+    name: String,
+    /// The last entry in the snapshot.
+    #[prost(uint64, tag = "2")]
+    index: u64,
+    #[prost(uint64, tag = "3")]
+    term: u64,
+    #[prost(uint32, tag = "4")]
+    protocol: u32,
+    #[prost(uint64, tag = "5")]
+    file_bytes: u64,
+}
+
+impl Label {
+    fn of_cluster(self, name: &str) -> Result<Self, Failure> {
+        if self.name == name {
+            return Ok(self);
+        }
+        Err(Failure::OtherCluster { own: name.to_owned(), other: self.name, place: "the backup".to_owned() })
+    }
+}
+
+/// The bytes of a backup, from [`Member::backup`](crate::Member::backup). Copy them anywhere, at any pace: the member does not
+/// wait for the reader, and may even stop.
+///
+/// They are read from a snapshot file, whose disk space is in use until this is dropped. Reading blocks. It fails if that file is damaged,
+/// or if the member's disk fills up meanwhile, so that the member needs the space.
+pub struct Backup {
+    label: Cursor<Vec<u8>>,
+    file: Checked<Box<dyn Read + Send>>,
+    index: u64,
+    size: u64,
+}
+
+impl Backup {
+    pub(crate) fn new(name: &str, checkpoint: &Checkpoint, file: Box<dyn Read + Send>) -> Self {
+        let SnapshotMeta { index, term, ref membership } = checkpoint.snapshot;
+        let file_bytes = checkpoint.file_bytes.expect("a backup has a snapshot");
+        let label = Label { name: name.to_owned(), index, term, protocol: membership.protocol(), file_bytes };
+        let label = label.encode_to_vec();
+        let mut start = [&header(MAGIC, FORMAT)[..], &(label.len() as u32).to_le_bytes(), &label].concat();
+        start.extend(crc32fast::hash(&start).to_le_bytes());
+        Self {
+            index: index + checkpoint.head.shift,
+            size: start.len() as u64 + file_bytes,
+            label: Cursor::new(start),
+            file: Checked::new(file, file_bytes),
+        }
+    }
+
+    /// The backup has all writes up to this [index](crate::Entry::index), and no later one.
+    pub const fn index(&self) -> u64 {
+        self.index
+    }
+
+    /// The number of its bytes.
+    pub const fn size(&self) -> u64 {
+        self.size
+    }
+}
+
+impl Read for Backup {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.label.by_ref().chain(&mut self.file).read(buffer)
+    }
+}
+
+impl fmt::Debug for Backup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Backup").field("index", &self.index).field("size", &self.size).finish_non_exhaustive()
+    }
+}
+
+/// Reads a snapshot file of a known size, and withholds its last bytes unless it is whole.
+struct Checked<R> {
+    from: R,
+    remaining: u64,
+    checksum: Checksum,
+}
+
+impl<R> Checked<R> {
+    fn new(from: R, size: u64) -> Self {
+        Self { from, remaining: size, checksum: Checksum::default() }
+    }
+}
+
+impl<R: Read> Read for Checked<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = self.from.by_ref().take(self.remaining).read(buffer)?;
+        self.checksum.add(&buffer[..length]);
+        self.remaining -= length as u64;
+        match self.remaining {
+            0 if !self.checksum.is_whole() => {
+                Err(io::Error::new(io::ErrorKind::InvalidData, "its checksum is wrong"))
+            }
+            1.. if length == 0 && !buffer.is_empty() => Err(io::ErrorKind::UnexpectedEof.into()),
+            _ => Ok(length),
+        }
+    }
+}
+
+/// Reads a whole [`Backup`] as [`restore`](crate::restore) does, and stores nothing. Call it before you delete the data that the backup replaces.
+///
+/// # Errors
+/// [`Failure::OtherCluster`] unless it is a backup of the cluster `name`, and [`Failure::Backup`] unless it is whole.
+pub fn verify_backup(name: &str, mut backup: impl Read) -> Result<(), Failure> {
+    let label = read_label(&mut backup)?.of_cluster(name)?;
+    io::copy(&mut Checked::new(&mut backup, label.file_bytes), &mut io::sink())
+        .map_err(|error| unreadable(&error))?;
+    check_end(backup)
+}
+
+/// Stores the snapshot file in a backup of the cluster `name`. `prepare` runs once the label is read, and before the file is created.
+/// Returns the index and the term of its last entry, and its cluster's protocol.
+pub(crate) fn store(
+    dir: &impl Dir,
+    name: &str,
+    mut backup: impl Read,
+    prepare: impl FnOnce() -> Result<(), Failure>,
+) -> Result<(u64, u64, u32), Failure> {
+    let Label { index, term, protocol, file_bytes, .. } = read_label(&mut backup)?.of_cluster(name)?;
+    prepare()?;
+    snapshot_file::copy(dir, index, Checked::new(&mut backup, file_bytes)).map_err(|error| match error {
+        CopyError::Read(error) => unreadable(&error),
+        CopyError::Write(error) => error.into(),
+    })?;
+    check_end(backup).map(|()| (index, term, protocol))
+}
+
+fn check_end(backup: impl Read) -> Result<(), Failure> {
+    match io::copy(&mut backup.take(1), &mut io::sink()).map_err(|error| unreadable(&error))? {
+        0 => Ok(()),
+        _ => Err(Failure::Backup("other bytes follow it".to_owned())),
+    }
+}
+
+fn read_label(backup: &mut impl Read) -> Result<Label, Failure> {
+    let mut bytes = vec![0; HEADER_BYTES + 4];
+    backup.read_exact(&mut bytes).map_err(|error| unreadable(&error))?;
+    match read_header("the backup", MAGIC, FORMAT, &bytes) {
+        Err(Failure::Damaged(_)) => return Err(Failure::Backup("it does not begin like one".to_owned())),
+        result => result?,
+    };
+    let length = bytes.last_chunk().map_or(0, |length| u32::from_le_bytes(*length)).min(LABEL_BYTES_MAX);
+    let place = bytes.len()..bytes.len() + length as usize;
+    bytes.resize(place.end + 4, 0);
+    backup.read_exact(&mut bytes[place.start..]).map_err(|error| unreadable(&error))?;
+    let mut checksum = Checksum::default();
+    checksum.add(&bytes);
+    match Label::decode(&bytes[place]).ok().filter(|_| checksum.is_whole()) {
+        None => Err(Failure::Backup("its checksum is wrong".to_owned())),
+        Some(label) if label.protocol > PROTOCOL => Err(Failure::Format("the backup".to_owned())),
+        Some(label) => Ok(label),
+    }
+}
+
+fn unreadable(error: &io::Error) -> Failure {
+    let is_cut = error.kind() == io::ErrorKind::UnexpectedEof;
+    Failure::Backup(if is_cut { "it is truncated".to_owned() } else { error.to_string() })
+}

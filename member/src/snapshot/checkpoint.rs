@@ -1,0 +1,57 @@
+//! What a member knows of its last durable state without reading that state.
+
+use crate::wire::membership::Membership;
+
+/// An entry up to which the state is durable: in a snapshot file, or in the state machine's own storage.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Checkpoint {
+    #[prost(message, required, tag = "1")]
+    pub(crate) snapshot: SnapshotMeta,
+    #[prost(message, required, tag = "2")]
+    pub(crate) head: SnapshotHead,
+    /// The size of the snapshot file, if there is one.
+    #[prost(uint64, optional, tag = "3")]
+    pub(crate) file_bytes: Option<u64>,
+}
+
+/// An entry, and the members after it. A member that is joining has index 0, and no members.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct SnapshotMeta {
+    #[prost(uint64, tag = "1")]
+    pub(crate) index: u64,
+    #[prost(uint64, tag = "2")]
+    pub(crate) term: u64,
+    #[prost(message, required, tag = "3")]
+    pub(crate) membership: Membership,
+}
+
+/// The part of the replicated state that is not the application's.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct SnapshotHead {
+    /// The index in the name of the file.
+    #[prost(uint64, tag = "1")]
+    pub(crate) index: u64,
+    /// Index and time of the last write that the state machine has applied.
+    #[prost(uint64, tag = "2")]
+    pub(crate) last_write: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) time: u64,
+    #[prost(message, repeated, tag = "4")]
+    pub(crate) clients: Vec<Client>,
+    /// [`Position::shift`](crate::apply::progress::Position::shift) after the entry at `index`.
+    #[prost(uint64, tag = "5")]
+    pub(crate) shift: u64,
+}
+
+/// A client of `write_once`.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct Client {
+    /// The index of the entry that created it.
+    #[prost(uint64, tag = "1")]
+    pub(crate) id: u64,
+    /// The number of its last write, and the index of that entry.
+    #[prost(uint64, tag = "2")]
+    pub(crate) number: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) index: u64,
+}

@@ -1,0 +1,6 @@
+//! Checkpoints, snapshot files and backups.
+
+pub(crate) mod backup;
+pub(crate) mod base;
+pub(crate) mod checkpoint;
+pub(crate) mod snapshot_file;

@@ -1,0 +1,310 @@
+//! The raft thread and the thread of the state machine, from the start of a member to its end.
+
+use std::io;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::{Arc, Condvar, Mutex, OnceLock, mpsc};
+use std::thread::JoinHandle;
+use std::time::Instant;
+
+use raftring::raft_rs::Inbox;
+use raftring::{Cores, CoresConfig, Transport};
+
+use super::directory::Directory;
+use super::host::{IS_OF_MEMBER, random_id, spawn, wall_clock};
+use super::network::MemberNetwork;
+use super::shared::Shared;
+use super::start_control::StartControl;
+use super::store::DiskStore;
+use super::{announce, join};
+use crate::apply::applier::{Applier, Outcome};
+use crate::apply::progress::Progress;
+use crate::apply::saving;
+use crate::apply::work::Work;
+use crate::cluster::open::{self, Start};
+use crate::error::{catching, lock};
+use crate::group::node::{Input, Node, Now, Ports};
+use crate::group::view::View;
+use crate::group::waits::Wait;
+use crate::pending::{self, Calls, Reply};
+use crate::snapshot::snapshot_file;
+use crate::wire::hello::Identity;
+use crate::{Config, Error, Failure, Pending, Refusal, StartProgress, StateMachine};
+
+/// Stops the member when it is dropped.
+pub(crate) struct Running<S: StateMachine> {
+    pub(super) shared: Arc<Shared<S>>,
+    calls: Arc<Calls>,
+    /// Waits for the leadership have their own limit, so that an overload does not end the job of a leader.
+    waits: Arc<Calls>,
+    is_stop_announced: AtomicBool,
+    pub(super) identity: Identity,
+    pub(super) transport: Transport,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl<S: StateMachine> Running<S> {
+    pub(crate) fn open(
+        path: &Path,
+        config: Config,
+        state: S,
+        control: &StartControl,
+    ) -> Result<Self, Failure> {
+        let dir = Directory::lock(path)?.with_reads(&control.reads);
+        let cores = config.cores.clone().map_or_else(|| Cores::start(&CoresConfig::unpinned(1)), Ok)?;
+        let (mut found, mut own_state) = (None, None);
+        let start = match open::read_log(&dir, &config, state.applied())? {
+            Some(log) => {
+                control.report(StartProgress::Replaying { bytes: 0 });
+                Start::resume(&dir, &config, log, state)?
+            }
+            None => {
+                found = join::find_cluster(&config, &cores, control)?;
+                control.report(StartProgress::Joining("it prepares its data directory".to_owned()));
+                match &found {
+                    Some(hello) => {
+                        own_state = snapshot_file::checksum_of(io::sink(), |to| state.save(to)).ok();
+                        Start::join(&dir, &config, hello.cluster, random_id(), state)?
+                    }
+                    None => Start::bootstrap(&dir, &config, random_id(), random_id(), state)?,
+                }
+            }
+        };
+        // A `restore` may have ignored the error of a cancelled read.
+        control.check()?;
+        let running = Self::start(dir, &config, &cores, start)?;
+        let _ = control.transport.set(running.transport.clone());
+        join::become_voter(&running, &config, &cores, found, control)?;
+        if own_state.zip(running.view().membership.initial_state).is_some_and(|(own, initial)| own != initial)
+        {
+            slog::warn!(
+                config.logger,
+                "the state that was passed to `Member::open` is discarded, and differs from the cluster's initial \
+                 state: that is the state of the initial member with the lowest URL"
+            );
+        }
+        announce::start(&running, &config, &cores)?;
+        Ok(running)
+    }
+
+    fn start(
+        dir: Directory,
+        config: &Config,
+        cores: &Cores,
+        start: Start<S, Directory>,
+    ) -> Result<Self, Failure> {
+        let shared = Arc::new(Shared {
+            inbox: Arc::default(),
+            began: Instant::now(),
+            view: Mutex::default(),
+            changed: Condvar::new(),
+            progress: Arc::clone(&start.applier.progress),
+            no_room: OnceLock::new(),
+            has_exited: AtomicBool::new(false),
+            end: Mutex::default(),
+        });
+        let identity = start.log.manifest.base.identity.clone();
+        let network =
+            MemberNetwork::start(config, cores, &identity, &shared, &dir).inspect_err(|_| dir.unlock())?;
+        let transport = network.transport.clone();
+        let thread = spawn("raft", {
+            let config = config.clone();
+            let shared = Arc::clone(&shared);
+            let running_transport = transport.clone().stop_on_drop();
+            move || {
+                let result = shared.run(&config, &dir, start, network);
+                drop(running_transport);
+                dir.unlock();
+                shared.finish(result);
+            }
+        })?;
+        Ok(Self {
+            shared,
+            calls: Arc::default(),
+            waits: Arc::default(),
+            is_stop_announced: AtomicBool::new(false),
+            identity,
+            transport,
+            thread: Some(thread),
+        })
+    }
+
+    /// Begins a call that keeps `bytes` in memory.
+    pub(crate) fn call<T>(
+        &self,
+        bytes: usize,
+        if_dropped: Error,
+        input: impl FnOnce(Reply<T>) -> Input<S>,
+    ) -> Pending<T> {
+        self.submit(self.calls.begin(bytes, if_dropped), input)
+    }
+
+    pub(crate) fn wait_for<T>(&self, wait: impl FnOnce(Reply<T>) -> Wait) -> Pending<T> {
+        self.submit(self.waits.begin(0, Refusal::Ended.into()), |reply| Input::Wait(wait(reply)))
+    }
+
+    fn submit<T>(
+        &self,
+        (reply, pending): (Option<Reply<T>>, Pending<T>),
+        input: impl FnOnce(Reply<T>) -> Input<S>,
+    ) -> Pending<T> {
+        if let Some(reply) = reply {
+            // `Calls` has the limit for these.
+            self.shared.inbox.push_report(input(reply));
+            if self.shared.has_exited.load(SeqCst) {
+                self.shared.refuse_calls();
+            }
+        }
+        pending
+    }
+
+    pub(crate) fn view(&self) -> View {
+        let mut view = lock(&self.shared.view).clone().at(self.shared.began.elapsed());
+        // The raft thread may not have handled that yet.
+        view.can_lose_voter &= !self.is_stop_announced.load(SeqCst);
+        view
+    }
+
+    pub(crate) fn url(&self) -> &str {
+        &self.identity.url
+    }
+
+    pub(crate) const fn transport(&self) -> &Transport {
+        &self.transport
+    }
+
+    pub(crate) fn announce_stop(&self) {
+        if !self.is_stop_announced.swap(true, SeqCst) {
+            self.shared.inbox.push_report(Input::AnnounceStop);
+        }
+    }
+
+    /// Marks an answer that needs the thread of the state machine.
+    pub(crate) fn needs_state_machine<T, E>(&self, pending: Pending<T, E>) -> Pending<T, E> {
+        pending.answered_by(address_of(&self.shared.progress))
+    }
+
+    pub(crate) fn stop(&self) {
+        self.calls.close();
+        self.waits.close();
+        self.shared.inbox.close();
+    }
+
+    pub(crate) fn ended(&self) -> Pending<(), Failure> {
+        let (sender, pending) = Pending::new(Failure::Panicked("its thread has exited".to_owned()));
+        let mut end = lock(&self.shared.end);
+        if let Some(result) = end.result.clone() {
+            let _ = sender.send(result);
+        } else {
+            end.waiting.retain(|sender| !sender.is_canceled());
+            end.waiting.push(sender);
+        }
+        pending
+    }
+}
+
+impl<S: StateMachine> Drop for Running<S> {
+    fn drop(&mut self) {
+        self.stop();
+        if let Some(thread) = self.thread.take().filter(|_| !IS_OF_MEMBER.get()) {
+            let _ = thread.join();
+        }
+    }
+}
+
+impl<S: StateMachine> Shared<S> {
+    /// The raft thread. Returns when the other threads have exited, too.
+    fn run(
+        &self,
+        config: &Config,
+        dir: &Directory,
+        start: Start<S, Directory>,
+        network: MemberNetwork<S>,
+    ) -> Result<(), Failure> {
+        let Start { writer, log, applier } = start;
+        let (work, queue) = mpsc::channel();
+        let progress = Arc::clone(&self.progress);
+        let mut apply_thread = None;
+        let result = catching(|| {
+            let (inbox, applier_dir) = (Arc::clone(&self.inbox), dir.clone());
+            apply_thread = Some(spawn("raft-state", move || apply(applier, &queue, &applier_dir, &inbox))?);
+            let store = Box::new(DiskStore::start(dir.clone(), writer, &self.inbox)?);
+            let volume_bytes = dir.volume_bytes()?;
+            let ports = Ports { network: Box::new(network), store, applier: work, progress, volume_bytes };
+            let began = self.began;
+            let now = || Now { wall: wall_clock(), elapsed: began.elapsed() };
+            let mut node = Node::start(config, log, ports, now())?;
+            while !node.has_stopped() && !dir.is_cancelled() {
+                let mail = self.inbox.wait(began + node.next_tick());
+                node.turn(mail, now())?;
+            }
+            Ok(())
+        });
+        self.has_exited.store(true, SeqCst);
+        self.refuse_calls();
+        self.progress.saving.cancel();
+        // It applies and answers what is committed, so its errors count, too.
+        let applied = apply_thread.and_then(|thread| thread.join().ok()).unwrap_or(Ok(()));
+        result.and(applied)?;
+        Ok(dir.check_log()?)
+    }
+
+    fn refuse_calls(&self) {
+        for input in self.inbox.wait(Instant::now()).tasks {
+            match input {
+                Input::Command(_, _, caller) => caller.fail(Refusal::Ended.into()),
+                Input::Removal(_, _, reply) | Input::Transfer(_, reply) => {
+                    reply.send(Err(Refusal::Ended.into()))
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn finish(&self, result: Result<(), Failure>) {
+        let mut end = lock(&self.end);
+        end.result = Some(result.clone());
+        let waiting = std::mem::take(&mut end.waiting);
+        drop(end);
+        waiting.into_iter().for_each(|sender| _ = sender.send(result.clone()));
+    }
+}
+
+/// The thread of the state machine.
+fn apply<S: StateMachine>(
+    applier: Applier<S>,
+    queue: &mpsc::Receiver<Vec<Work<S>>>,
+    dir: &Directory,
+    inbox: &Arc<Inbox<Input<S>>>,
+) -> Result<(), Failure> {
+    pending::ANSWERS_FOR.set(address_of(&applier.progress));
+    // The node asks for one snapshot at a time, so there is one such thread at most.
+    let mut snapshot_thread = None;
+    let mut done = |outcome| match outcome {
+        Outcome::Report(report) => inbox.push_report(Input::Applier(Ok(report))),
+        Outcome::View(view) => {
+            let (dir, reports) = (dir.clone(), Arc::clone(inbox));
+            let save = move || reports.push_report(Input::Applier(catching(|| view.save(&dir))));
+            match spawn("raft-snapshot", save) {
+                Ok(thread) => snapshot_thread = Some(thread),
+                Err(failure) => inbox.push_report(Input::Applier(saving::report_of(failure))),
+            }
+        }
+    };
+    // Writes that have arrived meanwhile join a batch.
+    let waiting = |first: Vec<Work<S>>| {
+        first.into_iter().chain(queue.try_iter().flatten()).take_while(|_| !dir.is_cancelled())
+    };
+    let result = catching(|| {
+        queue.iter().try_fold(applier, |applier, work| applier.run(waiting(work), dir, &mut done))
+    });
+    let result =
+        result.map(drop).inspect_err(|failure| inbox.push_report(Input::Applier(Err(failure.clone()))));
+    let _ = snapshot_thread.map(JoinHandle::join);
+    result
+}
+
+/// Tells the members of a process apart.
+fn address_of(progress: &Arc<Progress>) -> usize {
+    Arc::as_ptr(progress).addr()
+}

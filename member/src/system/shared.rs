@@ -1,0 +1,33 @@
+//! What the threads of a member share.
+
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Condvar, Mutex, OnceLock};
+use std::time::Instant;
+
+use futures_channel::oneshot;
+use raftring::raft_rs::Inbox;
+
+use crate::apply::progress::Progress;
+use crate::group::node::Input;
+use crate::group::view::View;
+use crate::{Failure, StateMachine};
+
+pub(super) struct Shared<S: StateMachine> {
+    pub(super) inbox: Arc<Inbox<Input<S>>>,
+    /// The node's time counts from here.
+    pub(super) began: Instant,
+    pub(super) view: Mutex<View>,
+    pub(super) changed: Condvar,
+    pub(super) progress: Arc<Progress>,
+    /// Says how much room is needed, once a snapshot has not fit on the disk.
+    pub(super) no_room: OnceLock<String>,
+    /// The raft thread does not read the inbox any more.
+    pub(super) has_exited: AtomicBool,
+    pub(super) end: Mutex<End>,
+}
+
+#[derive(Default)]
+pub(super) struct End {
+    pub(super) result: Option<Result<(), Failure>>,
+    pub(super) waiting: Vec<oneshot::Sender<Result<(), Failure>>>,
+}

@@ -1,0 +1,108 @@
+//! The file `member.wal`, which says where the log begins. It is replaced at each checkpoint.
+//!
+//! ```text
+//!   header | manifest | CRC-32 of everything before (4)
+//! ```
+//!
+//! In format 1 this file was the whole log. So a release that knows only that format refuses the directory by the header.
+
+use std::io;
+
+use bytes::Bytes;
+use prost::Message as _;
+
+use super::frame::Salt;
+use super::record::HardState;
+use crate::Failure;
+use crate::disk::{Checksum, Dir, File as _, HEADER_BYTES, header, read_header, replace};
+
+pub(crate) const NAME: &str = "member.wal";
+const PART: &str = "member.wal.part";
+pub(super) const MAGIC: &[u8; 8] = b"RAFTRWAL";
+const FORMAT: u32 = 2;
+
+/// What the owner of a log keeps in the manifest, in the protobuf fields 1 and 2. The log knows only this of it.
+pub(crate) trait Base: prost::Message + Clone + Default {
+    /// It differs between any two owners.
+    fn id(&self) -> u64;
+    /// The index and the term of the last entry that the owner no longer needs from the log.
+    fn last_entry(&self) -> (u64, u64);
+    /// Removes the owner's files that are older than this base, which is durable.
+    fn remove_old_files(&self, dir: &impl Dir) -> io::Result<()>;
+    /// Converts the base in a log of [format 1](super::format1).
+    fn from_format_1(dir: &impl Dir, bytes: Bytes) -> Result<Self, Failure>;
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct Manifest<B> {
+    pub(crate) base: B,
+    /// That of a durable frame, or the first one of a log without frames.
+    pub(crate) hard_state: HardState,
+    /// The segment with which this log was created. A received snapshot or a recovery creates a new log.
+    pub(super) generation: u64,
+    /// The segment with the first frame, and its least size. Each truncation may raise it, from `generation` on.
+    pub(super) first_segment: u64,
+    pub(super) first_segment_bytes: u64,
+}
+
+/// The fields that follow those of the base. Earlier releases write no `first_segment_bytes`.
+#[derive(prost::Message)]
+struct LogFields {
+    #[prost(message, required, tag = "3")]
+    hard_state: HardState,
+    #[prost(uint64, tag = "4")]
+    generation: u64,
+    #[prost(uint64, tag = "5")]
+    first_segment: u64,
+    #[prost(uint64, tag = "6")]
+    first_segment_bytes: u64,
+}
+
+/// What `member.wal` contains.
+pub(super) enum Found<B> {
+    Manifest(Manifest<B>),
+    Format1(Bytes),
+}
+
+impl<B: Base> Manifest<B> {
+    /// For a new log, which gives it its segments.
+    pub(crate) const fn new(base: B, hard_state: HardState) -> Self {
+        Self { base, hard_state, generation: 0, first_segment: 0, first_segment_bytes: 0 }
+    }
+
+    pub(super) fn salt(&self) -> Salt {
+        Salt { owner: self.base.id(), generation: self.generation }
+    }
+
+    pub(super) fn write(&self, dir: &impl Dir) -> io::Result<()> {
+        let Self { ref base, hard_state, generation, first_segment, first_segment_bytes } = *self;
+        let fields = LogFields { hard_state, generation, first_segment, first_segment_bytes };
+        let mut bytes = [header(MAGIC, FORMAT), base.encode_to_vec(), fields.encode_to_vec()].concat();
+        bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
+        replace(dir, PART, NAME, |file| file.write_at(0, &bytes))
+    }
+
+    fn decode(body: &[u8]) -> Option<Self> {
+        let LogFields { hard_state, generation, first_segment, first_segment_bytes } =
+            LogFields::decode(body).ok()?;
+        Some(Self { base: B::decode(body).ok()?, hard_state, generation, first_segment, first_segment_bytes })
+    }
+}
+
+pub(super) fn read<B: Base>(dir: &impl Dir) -> Result<Option<Found<B>>, Failure> {
+    if !dir.has(NAME)? {
+        return Ok(None);
+    }
+    let file = dir.open(NAME)?;
+    let mut bytes = vec![0; file.size()? as usize];
+    file.read_at(0, &mut bytes)?;
+    if read_header(NAME, MAGIC, FORMAT, &bytes)? == 1 {
+        return Ok(Some(Found::Format1(bytes.into())));
+    }
+    let mut checksum = Checksum::default();
+    checksum.add(&bytes);
+    let body = bytes.get(HEADER_BYTES..bytes.len() - 4).filter(|_| checksum.is_whole());
+    let manifest =
+        body.and_then(Manifest::decode).ok_or_else(|| Failure::Damaged(format!("{NAME} is damaged")))?;
+    Ok(Some(Found::Manifest(manifest)))
+}

@@ -1,0 +1,85 @@
+//! What the files of the log contain.
+
+use bytes::Bytes;
+use raft::eraftpb::{Entry, EntryType};
+
+/// One write to the log.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Record {
+    #[prost(message, required, tag = "2")]
+    pub(crate) hard_state: HardState,
+    /// They replace earlier entries from the same index on.
+    #[prost(message, repeated, tag = "3")]
+    pub(crate) entries: Vec<StoredEntry>,
+}
+
+/// raft's hard state, and how often the log was opened. Each record repeats it.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct HardState {
+    /// The highest term seen. It never decreases, and no entry has a higher one.
+    #[prost(uint64, tag = "1")]
+    pub(crate) term: u64,
+    /// The candidate that has the vote of `term`, or 0. It is set once in a term.
+    #[prost(fixed64, tag = "2")]
+    pub(crate) vote: u64,
+    /// The last entry known to be committed. It never decreases, and is at most the log's last entry.
+    #[prost(uint64, tag = "3")]
+    pub(crate) commit: u64,
+    /// Each start adds 1 before it sends anything. It is 0 in a log that has never run.
+    #[prost(uint64, tag = "4")]
+    pub(crate) start: u64,
+}
+
+/// An entry in a form that does not depend on the codec of raft-rs.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct StoredEntry {
+    #[prost(uint64, tag = "1")]
+    pub(crate) index: u64,
+    #[prost(uint64, tag = "2")]
+    pub(crate) term: u64,
+    /// raft's entry type: a configuration change, or a normal entry.
+    #[prost(bool, tag = "3")]
+    pub(crate) is_change: bool,
+    #[prost(bytes = "bytes", tag = "4")]
+    pub(crate) data: Bytes,
+}
+
+impl Record {
+    /// Adds a later record.
+    pub(crate) fn extend(&mut self, later: Self) {
+        if let Some(first) = later.entries.first() {
+            self.entries.truncate(self.entries.partition_point(|entry| entry.index < first.index));
+        }
+        self.entries.extend(later.entries);
+        self.hard_state = later.hard_state;
+    }
+}
+
+#[allow(
+    clippy::useless_conversion,
+    reason = "the data is `Bytes` in one codec of raft-rs, and `Vec` in the other"
+)]
+impl StoredEntry {
+    pub(crate) fn from_raft(entry: &Entry) -> Self {
+        let is_change = entry.get_entry_type() != EntryType::EntryNormal;
+        Self { index: entry.index, term: entry.term, is_change, data: entry.data.clone().into() }
+    }
+
+    pub(crate) fn to_raft(&self) -> Entry {
+        let mut entry = Entry::default();
+        entry.set_entry_type(if self.is_change {
+            EntryType::EntryConfChange
+        } else {
+            EntryType::EntryNormal
+        });
+        entry.index = self.index;
+        entry.term = self.term;
+        entry.data = self.data.clone().into();
+        entry
+    }
+
+    /// About what it takes in memory.
+    pub(crate) const fn bytes(&self) -> u64 {
+        self.data.len() as u64 + 128
+    }
+}

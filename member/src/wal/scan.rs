@@ -1,0 +1,142 @@
+//! Reads the log at a start.
+//!
+//! A crash can tear only the last frame, which is then overwritten. If any frame has begun after a broken one, the disk has
+//! lost what was acknowledged, and the log does not open. The same holds for a segment that is too short.
+
+use super::entries::{Entries, tail_bytes};
+use super::format1;
+use super::frame::{Place, alignment};
+use super::manifest::{self, Base, Found, Manifest};
+use super::record::{HardState, StoredEntry};
+use super::segments::{self, Index, damaged};
+use super::writer::Writer;
+use crate::Failure;
+use crate::disk::{Dir, File};
+use crate::limits::limits;
+use crate::rules::Rule;
+
+/// A log that was read, and not changed.
+pub(crate) struct Scanned<B> {
+    /// It has the last hard state.
+    pub(crate) manifest: Manifest<B>,
+    /// The entries that are not in memory are committed.
+    pub(crate) entries: Entries,
+    /// `None` in format 1.
+    index: Option<Index>,
+    /// The place and the size of the last whole frame.
+    pub(crate) last_frame: Option<(Place, u64)>,
+}
+
+type Opened<D, B> = (Writer<D, B>, Manifest<B>, Entries);
+
+pub(crate) fn scan<B: Base>(dir: &impl Dir, log_bytes: u64) -> Result<Option<Scanned<B>>, Failure> {
+    let mut scanned = match manifest::read::<B>(dir)? {
+        None => return Ok(None),
+        Some(Found::Manifest(manifest)) => scan_segments(dir, manifest, log_bytes)?,
+        Some(Found::Format1(bytes)) => {
+            let (manifest, entries) = format1::read(dir, &bytes)?;
+            Scanned { manifest, entries, index: None, last_frame: None }
+        }
+    };
+    let Scanned { manifest: Manifest { base, hard_state, .. }, entries, .. } = &mut scanned;
+    let (index, term) = base.last_entry();
+    hard_state.commit = hard_state.commit.max(index);
+    if hard_state.commit > entries.last() || entries.term(index) != Some(term) {
+        return Err(Failure::Damaged(format!("the log of {} lacks committed entries", manifest::NAME)));
+    }
+    Ok(Some(scanned))
+}
+
+fn scan_segments<B: Base>(
+    dir: &impl Dir,
+    mut manifest: Manifest<B>,
+    log_bytes: u64,
+) -> Result<Scanned<B>, Failure> {
+    let (salt, (base, base_term)) = (manifest.salt(), manifest.base.last_entry());
+    let (mut index, mut last_frame) = (Index::new(&manifest), None);
+    let mut entries = Entries::after(base, base_term);
+    let mut segment = segments::open(dir, index.end.segment, salt)?;
+    let mut segment_bytes = manifest.first_segment_bytes;
+    while let Some((head, record)) = segment.frame(index.end)? {
+        segment_bytes = head.segment_bytes;
+        last_frame = Some((index.end, head.frame_bytes()));
+        index.add(head, &record);
+        record.entries.into_iter().for_each(|entry| replay(&mut entries, entry, base, base_term));
+        entries.evict(record.hard_state.commit.max(base), tail_bytes(log_bytes));
+        if head.closes_segment {
+            segment = segments::open(dir, index.end.segment, salt)?;
+        }
+    }
+    if segment.size() < segment_bytes && Rule::SegmentHasItsSize.holds() {
+        let (name, size) = (segments::name(index.end.segment), segment.size());
+        return Err(Failure::Damaged(format!("{name} is cut short, to {size} of {segment_bytes} bytes")));
+    }
+    let mut is_followed =
+        segment.has_head_from(Place { offset: index.end.offset + alignment(), ..index.end })?;
+    for later in segments::numbers(dir)?.into_iter().filter(|later| *later > index.end.segment) {
+        is_followed |=
+            segments::open(dir, later, salt)?.has_head_from(Place { segment: later, offset: 0 })?;
+    }
+    if is_followed {
+        return Err(damaged(index.end));
+    }
+    // A damaged last write may have had the entries up to the checkpoint.
+    if entries.last() < base {
+        entries = Entries::after(base, base_term);
+    }
+    manifest.hard_state = later(manifest.hard_state, index.hard_state);
+    index.hard_state = manifest.hard_state;
+    Ok(Scanned { manifest, entries, index: Some(index), last_frame })
+}
+
+/// The manifest has the hard state of some durable frame. It is later than the log's if the last frame was damaged.
+fn later(one: HardState, other: HardState) -> HardState {
+    let voted = std::cmp::max_by_key(one, other, |state| (state.term, state.vote != raft::INVALID_ID));
+    HardState { commit: one.commit.max(other.commit), start: one.start.max(other.start), ..voted }
+}
+
+/// The first segment begins anywhere before the checkpoint, and even with entries that were replaced later.
+fn replay(entries: &mut Entries, entry: StoredEntry, base: u64, base_term: u64) {
+    if !(entries.first()..=entries.last() + 1).contains(&entry.index) {
+        if entry.index != base + 1 {
+            // The term before it is unknown, so the log begins after it.
+            *entries = Entries::after(entry.index, entry.term);
+            return;
+        }
+        *entries = Entries::after(base, base_term);
+    }
+    entries.append(entry);
+}
+
+impl<B: Base> Scanned<B> {
+    /// Prepares the log for writing, and migrates it from format 1.
+    pub(crate) fn open<D: Dir>(self, dir: &D, log_bytes: u64) -> Result<Opened<D, B>, Failure> {
+        let manifest = self.manifest.clone();
+        let writer = if let Some(index) = self.index {
+            if let Some((place, bytes)) = self.last_frame {
+                make_durable(&dir.open(&segments::name(place.segment))?, place.offset, bytes)?;
+            }
+            // After a kill, the names that were read may be only in memory.
+            dir.sync()?;
+            Writer::at_end(dir, manifest, index, log_bytes)?
+        } else {
+            let entries: Vec<_> = self.entries.tail_from(self.entries.first()).cloned().collect();
+            let chunks = entries.chunks(limits().migrated_entries).map(|chunk| Ok(chunk.to_vec()));
+            Writer::create(dir, manifest, chunks, log_bytes)?
+        };
+        writer.remove_old_files()?;
+        Ok((writer, self.manifest, self.entries))
+    }
+}
+
+/// After a kill, the last frame may be only in the page cache. After a sync that has failed, Linux even counts its pages as
+/// written, so they are written again.
+fn make_durable(file: &impl File, offset: u64, bytes: u64) -> std::io::Result<()> {
+    if Rule::LastFrameIsRewritten.holds() {
+        // A torn frame may lack its padding.
+        let mut frame = vec![0; bytes.min(file.size()? - offset) as usize];
+        file.read_at(offset, &mut frame)?;
+        file.write_at(offset, &frame)?;
+    }
+    file.sync()
+}

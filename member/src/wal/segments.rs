@@ -1,0 +1,271 @@
+//! The segment files of a log, and the work on them that no write waits for: reading old entries, and truncation.
+//!
+//! A segment that is no longer needed is renamed to a later number, and overwritten. That frees no blocks, and a sync of
+//! blocks that are already allocated writes no metadata.
+
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Mutex;
+
+use super::frame::{FrameHead, FrameReader, Place, Salt};
+use super::manifest::{Base, Manifest};
+use super::record::{HardState, Record, StoredEntry};
+use crate::Failure;
+use crate::disk::{Dir, File as _, numbered};
+use crate::error::lock;
+use crate::limits::limits;
+use crate::rules::mutant;
+
+/// Small segments, and appends of single writes, make chunks with few entries. A read for a follower takes up to so many.
+const READ_CHUNKS_MAX: usize = 8;
+
+/// Segments that wait for their reuse. They hold a little more than the log between two checkpoints.
+const SPARES_MAX: u64 = 12;
+
+pub(crate) const PROBE: &str = "member.probe";
+
+const PREFIX: &str = "member-";
+const EXTENSION: &str = ".wal";
+
+pub(crate) fn name(segment: u64) -> String {
+    format!("{PREFIX}{segment:016x}{EXTENSION}")
+}
+
+pub(crate) fn numbers(dir: &impl Dir) -> io::Result<Vec<u64>> {
+    numbered(dir, PREFIX, EXTENSION, name)
+}
+
+pub(super) fn damaged(place: Place) -> Failure {
+    Failure::Damaged(format!("{} is damaged at byte {}", name(place.segment), place.offset))
+}
+
+pub(super) fn open<D: Dir>(dir: &D, segment: u64, salt: Salt) -> Result<FrameReader<D::File>, Failure> {
+    match dir.has(&name(segment))? {
+        true => Ok(FrameReader::new(dir.open(&name(segment))?, salt)?),
+        false => Err(Failure::Damaged(format!("{} is missing", name(segment)))),
+    }
+}
+
+/// The frames from `place` on have the entries from `first_index` up to the next chunk.
+#[derive(Clone, Copy)]
+struct Chunk {
+    first_index: u64,
+    place: Place,
+    /// The bytes of all frames before it.
+    position: u64,
+    /// The least size of its segment.
+    segment_bytes: u64,
+}
+
+/// Where the durable entries are.
+pub(super) struct Index {
+    chunks: VecDeque<Chunk>,
+    last_index: u64,
+    pub(super) hard_state: HardState,
+    /// Where the next frame begins, and the bytes of all frames so far.
+    pub(super) end: Place,
+    written: u64,
+}
+
+impl Index {
+    pub(super) fn new<B>(manifest: &Manifest<B>) -> Self {
+        let end = Place { segment: manifest.first_segment, offset: 0 };
+        Self { chunks: VecDeque::new(), last_index: 0, hard_state: manifest.hard_state, end, written: 0 }
+    }
+
+    /// Adds the frame at the end of the log.
+    pub(super) fn add(&mut self, head: FrameHead, record: &Record) {
+        if let Some((first, last)) = record.entries.first().zip(record.entries.last()) {
+            if first.index > self.last_index + 1 {
+                self.chunks.clear();
+            }
+            self.chunks.truncate(self.chunks.partition_point(|chunk| chunk.first_index < first.index));
+            let has_room = |chunk: &Chunk| {
+                chunk.place.segment == self.end.segment
+                    && self.written - chunk.position < limits().chunk_bytes
+            };
+            if first.index != self.last_index + 1 || !self.chunks.back().is_some_and(has_room) {
+                self.chunks.push_back(Chunk {
+                    first_index: first.index,
+                    place: self.end,
+                    position: self.written,
+                    segment_bytes: head.segment_bytes,
+                });
+            }
+            self.last_index = last.index;
+        }
+        self.hard_state = record.hard_state;
+        self.end = head.next(self.end);
+        self.written += head.frame_bytes();
+    }
+
+    /// The position in `chunks` of the chunk with this entry, or of the nearest one.
+    fn find(&self, index: u64) -> usize {
+        self.chunks.partition_point(|chunk| chunk.first_index <= index).saturating_sub(1)
+    }
+
+    /// Forgets the segments that are not to be kept, and returns the first chunk of the others.
+    fn truncate(&mut self, checkpoint: u64, keep: &Keep) -> Option<Chunk> {
+        let position = self.chunks.get(self.find(checkpoint + 1))?.position;
+        let within =
+            |bytes| self.chunks.partition_point(|chunk| chunk.position < position.saturating_sub(bytes));
+        let first =
+            self.find(keep.from).clamp(within(keep.bytes_max.max(keep.bytes_min)), within(keep.bytes_min));
+        let segment = self.chunks[first].place.segment;
+        self.chunks.drain(..self.chunks.partition_point(|chunk| chunk.place.segment < segment));
+        self.chunks.front().copied()
+    }
+}
+
+/// How much of the log before a checkpoint stays for followers.
+pub(crate) struct Keep {
+    /// The first entry that one of them needs.
+    pub(crate) from: u64,
+    pub(crate) bytes_min: u64,
+    pub(crate) bytes_max: u64,
+}
+
+/// Work for a thread that does one job at a time, in order.
+pub(crate) enum Job<B> {
+    /// Replaces the base, and truncates the log before it.
+    Truncate(Box<B>, Keep),
+    /// Reads entries from this index on for a follower.
+    Read { follower: u64, index: u64 },
+    /// Writes and syncs a byte, to learn whether the disk works.
+    Probe,
+}
+
+pub(crate) enum Done {
+    /// Has whether it worked. A member that has nothing to write need not stop.
+    Probed(bool),
+    /// The log on disk begins with this entry or an earlier one.
+    Truncated(u64),
+    /// No entries if they were truncated meanwhile.
+    Read { follower: u64, entries: Vec<StoredEntry> },
+}
+
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Usage {
+    /// The bytes of all frames since the start, and of those that are still in the log.
+    pub(crate) written: u64,
+    pub(crate) kept: u64,
+}
+
+/// The writer and the thread for jobs share it.
+pub(crate) struct Segments<D, B> {
+    pub(super) dir: D,
+    pub(super) salt: Salt,
+    pub(super) manifest: Mutex<Manifest<B>>,
+    /// It is never locked during I/O.
+    pub(super) index: Mutex<Index>,
+    /// No segment has this number or a later one, and the writer has not claimed it.
+    pub(super) unused: Mutex<u64>,
+}
+
+impl<D: Dir, B: Base> Segments<D, B> {
+    pub(crate) fn run(&self, job: Job<B>) -> Result<Done, Failure> {
+        match job {
+            Job::Truncate(base, keep) => Ok(Done::Truncated(self.truncate(*base, &keep)?)),
+            Job::Read { follower, index } => Ok(Done::Read { follower, entries: self.read_ahead(index)? }),
+            Job::Probe => Ok(Done::Probed(self.probe().is_ok())),
+        }
+    }
+
+    fn probe(&self) -> io::Result<()> {
+        let file = if self.dir.has(PROBE)? { self.dir.open(PROBE)? } else { self.dir.create(PROBE)? };
+        file.write_at(0, b"\n")?;
+        file.sync()
+    }
+
+    pub(crate) fn usage(&self) -> Usage {
+        let Index { chunks, written, .. } = &*lock(&self.index);
+        Usage { written: *written, kept: written - chunks.front().map_or(0, |first| first.position) }
+    }
+
+    /// The entries from `index` on, up to about a chunk of data. Each job waits its turn, so few entries per job would let
+    /// a follower fall further behind.
+    fn read_ahead(&self, index: u64) -> Result<Vec<StoredEntry>, Failure> {
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        for _ in 0..READ_CHUNKS_MAX {
+            let next = index + entries.len() as u64;
+            if bytes >= limits().chunk_bytes || next > lock(&self.index).last_index {
+                break;
+            }
+            let chunk = self.read(next)?;
+            bytes += chunk.iter().map(|entry| entry.data.len() as u64).sum::<u64>();
+            entries.extend(chunk);
+        }
+        Ok(entries)
+    }
+
+    /// The entries from `index` to the end of its chunk.
+    fn read(&self, index: u64) -> Result<Vec<StoredEntry>, Failure> {
+        let all = lock(&self.index);
+        let at = all.find(index);
+        let Some(chunk) = all.chunks.get(at).filter(|chunk| chunk.first_index <= index) else {
+            return Ok(Vec::new());
+        };
+        let end = all.chunks.get(at + 1).map_or(all.last_index + 1, |next| next.first_index);
+        let (mut place, mut next) = (chunk.place, chunk.first_index);
+        drop(all);
+        let (segment, mut entries) = (open(&self.dir, place.segment, self.salt)?, Vec::new());
+        while next < end {
+            let (head, record) = segment.frame(place)?.ok_or_else(|| damaged(place))?;
+            next += record.entries.len() as u64;
+            entries.extend(record.entries.into_iter().filter(|entry| (index..end).contains(&entry.index)));
+            place = head.next(place);
+        }
+        Ok(entries)
+    }
+
+    /// The durable entries from `first` up to `end`, a chunk at a time.
+    pub(crate) fn read_all(
+        &self,
+        mut first: u64,
+        end: u64,
+    ) -> impl Iterator<Item = Result<Vec<StoredEntry>, Failure>> {
+        std::iter::from_fn(move || {
+            let mut chunk = (first < end).then(|| self.read(first))?;
+            if let Ok(entries) = &mut chunk {
+                entries.truncate((end - first) as usize);
+                assert_eq!(entries.first().map(|entry| entry.index), Some(first), "the log has a gap");
+            }
+            first = chunk.as_ref().map_or(end, |entries| first + entries.len() as u64);
+            Some(chunk)
+        })
+    }
+
+    /// Returns the first entry of the segments that stay.
+    fn truncate(&self, base: B, keep: &Keep) -> io::Result<u64> {
+        let mut manifest = lock(&self.manifest);
+        assert!(base.last_entry().0 >= manifest.base.last_entry().0, "the base goes back");
+        let mut index = lock(&self.index);
+        let first = index.truncate(base.last_entry().0, keep);
+        manifest.hard_state = index.hard_state;
+        drop(index);
+        if let Some(chunk) = first {
+            manifest.first_segment = chunk.place.segment;
+            manifest.first_segment_bytes = chunk.segment_bytes;
+        }
+        manifest.base = base;
+        mutant!(OldFilesGoLast, { self.remove_old_files(&manifest)? });
+        manifest.write(&self.dir)?;
+        self.remove_old_files(&manifest)?;
+        Ok(first.map_or(0, |chunk| chunk.first_index))
+    }
+
+    pub(super) fn remove_old_files(&self, manifest: &Manifest<B>) -> io::Result<()> {
+        for old in numbers(&self.dir)?.into_iter().take_while(|old| *old < manifest.first_segment) {
+            let current = lock(&self.index).end.segment;
+            let mut unused = lock(&self.unused);
+            if *unused - current > SPARES_MAX {
+                drop(unused);
+                self.dir.remove(&name(old))?;
+            } else {
+                self.dir.rename(&name(old), &name(*unused))?;
+                *unused += 1;
+            }
+        }
+        manifest.base.remove_old_files(&self.dir)
+    }
+}

@@ -1,0 +1,156 @@
+//! Appends to the log. A write is one frame, one `pwrite` and one `fdatasync`, and ends before the next one begins.
+
+use std::io;
+use std::sync::{Arc, Mutex};
+
+use super::frame::{self, Place};
+use super::manifest::{Base, Manifest};
+use super::record::{Record, StoredEntry};
+use super::segments::{self, Index, Segments};
+use crate::Failure;
+use crate::disk::{Dir, File};
+use crate::error::lock;
+use crate::limits::{Limits, limits};
+use crate::rules::Rule;
+
+/// A segment has at most this size, and the frame that reaches it.
+const SEGMENT_BYTES_MAX: u64 = 8 << 20;
+
+/// The buffer for frames keeps so much of its capacity.
+const BUFFER_BYTES_MAX: usize = 4 << 20;
+
+pub(crate) struct Writer<D: Dir, B> {
+    pub(crate) segments: Arc<Segments<D, B>>,
+    log_bytes: u64,
+    /// The segment with the end of the log, and up to where its blocks are known to be allocated.
+    file: D::File,
+    allocated: u64,
+    buffer: Vec<u8>,
+}
+
+impl<D: Dir, B: Base> Writer<D, B> {
+    /// Creates a log with these entries, which replaces the directory's log in one step.
+    pub(crate) fn create(
+        dir: &D,
+        mut manifest: Manifest<B>,
+        chunks: impl IntoIterator<Item = Result<Vec<StoredEntry>, Failure>>,
+        log_bytes: u64,
+    ) -> Result<Self, Failure> {
+        manifest.generation = segments::numbers(dir)?.last().map_or(1, |last| last + 1);
+        manifest.first_segment = manifest.generation;
+        manifest.first_segment_bytes = segment_bytes(log_bytes);
+        let writer = Self::fill(dir, &manifest, chunks, log_bytes).inspect_err(|_| {
+            // They may have filled the disk.
+            let begun = segments::numbers(dir).into_iter().flatten().filter(|it| *it >= manifest.generation);
+            begun.for_each(|segment| _ = dir.remove(&segments::name(segment)));
+        })?;
+        manifest.write(dir)?;
+        Ok(writer)
+    }
+
+    fn fill(
+        dir: &D,
+        manifest: &Manifest<B>,
+        chunks: impl IntoIterator<Item = Result<Vec<StoredEntry>, Failure>>,
+        log_bytes: u64,
+    ) -> Result<Self, Failure> {
+        dir.create(&segments::name(manifest.first_segment))?;
+        dir.sync()?;
+        let mut writer = Self::at_end(dir, manifest.clone(), Index::new(manifest), log_bytes)?;
+        for entries in chunks {
+            writer.write(&Record { hard_state: manifest.hard_state, entries: entries? })?;
+        }
+        Ok(writer)
+    }
+
+    /// Continues a log that was read.
+    pub(super) fn at_end(dir: &D, manifest: Manifest<B>, index: Index, log_bytes: u64) -> io::Result<Self> {
+        let file = dir.open(&segments::name(index.end.segment))?;
+        extend(&file, log_bytes)?;
+        let allocated = index.end.offset;
+        let segments = Segments {
+            dir: dir.clone(),
+            salt: manifest.salt(),
+            manifest: Mutex::new(manifest),
+            index: Mutex::new(index),
+            unused: Mutex::new(segments::numbers(dir)?.last().map_or(0, |last| last + 1)),
+        };
+        Ok(Self { segments: Arc::new(segments), log_bytes, allocated, file, buffer: Vec::new() })
+    }
+
+    /// Replaces the log by an empty one after a received snapshot. No job may be under way.
+    pub(crate) fn install(&mut self, manifest: Manifest<B>) -> Result<(), Failure> {
+        *self = Self::create(&self.segments.dir, manifest, [], self.log_bytes)?;
+        Ok(())
+    }
+
+    /// Removes or recycles what the manifest does not refer to.
+    pub(crate) fn remove_old_files(&self) -> io::Result<()> {
+        self.segments.remove_old_files(&lock(&self.segments.manifest))
+    }
+
+    /// Where the next frame begins.
+    pub(crate) fn end(&self) -> Place {
+        lock(&self.segments.index).end
+    }
+
+    /// Returns when the record survives a crash. After an error nothing more may be written.
+    pub(crate) fn write(&mut self, record: &Record) -> io::Result<()> {
+        let (place, segment_bytes) = (self.end(), segment_bytes(self.log_bytes));
+        let head = frame::encode(record, place, self.segments.salt, segment_bytes, &mut self.buffer);
+        // It exists before a frame refers to it, so a segment that is missing was lost.
+        let next = head.closes_segment.then(|| self.claim(place.segment + 1)).transpose()?;
+        // A new file is a hole, and an fsync is faster if it allocates no blocks. So zeros follow a small frame.
+        let Limits { growth_bytes, block_bytes, .. } = limits();
+        let is_small = head.frame_bytes() < growth_bytes / 4;
+        if is_small && place.offset + head.frame_bytes() > self.allocated && next.is_none() {
+            let rest = segment_bytes.next_multiple_of(block_bytes) - place.offset;
+            self.buffer.resize(growth_bytes.min(rest) as usize, 0);
+        }
+        assert!(self.buffer.len() as u64 >= head.frame_bytes(), "a frame is cut off");
+        self.file.write_at(place.offset, &self.buffer)?;
+        if Rule::LogIsSynced.holds() {
+            self.file.sync()?;
+        }
+        lock(&self.segments.index).add(head, record);
+        self.allocated = self.allocated.max(place.offset + self.buffer.len() as u64);
+        self.buffer.clear();
+        self.buffer.shrink_to(BUFFER_BYTES_MAX);
+        if let Some((file, allocated)) = next {
+            self.file.uncache();
+            self.allocated = allocated;
+            self.file = file;
+        }
+        Ok(())
+    }
+
+    /// Opens a spare segment, or creates one. Also returns its former size.
+    fn claim(&self, segment: u64) -> io::Result<(D::File, u64)> {
+        let Segments { dir, unused, .. } = &*self.segments;
+        let mut unused = lock(unused);
+        *unused = (segment + 1).max(*unused);
+        drop(unused);
+        let name = segments::name(segment);
+        let file = if dir.has(&name)? { dir.open(&name)? } else { dir.create(&name)? };
+        let size = extend(&file, self.log_bytes)?;
+        if Rule::SegmentHasItsName.holds() {
+            dir.sync()?;
+        }
+        Ok((file, size))
+    }
+}
+
+fn segment_bytes(log_bytes: u64) -> u64 {
+    (log_bytes / 8).clamp(limits().segment_bytes_min, SEGMENT_BYTES_MAX)
+}
+
+/// Gives a segment its size durably, before a frame states that size. Returns the former size.
+fn extend(file: &impl File, log_bytes: u64) -> io::Result<u64> {
+    let (size, needed) = (file.size()?, segment_bytes(log_bytes));
+    if size < needed {
+        file.extend_to(needed)?;
+    }
+    // After a kill, the size may be only in memory.
+    file.sync()?;
+    Ok(size)
+}

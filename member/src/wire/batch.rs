@@ -1,0 +1,119 @@
+//! How a follower forwards commands to the leader, and what the leader responds.
+
+use bytes::{Buf, BufMut, Bytes};
+use prost::Message as _;
+
+use super::command::{Command, Kind};
+use super::verdict::Verdict;
+use crate::limits::PROTOCOL;
+use crate::{WRITE_BYTES_MAX, url};
+
+/// A batch ends with the command that reaches one of these.
+pub(crate) const BATCH_COMMANDS_MAX: usize = 1_024;
+pub(crate) const BATCH_BYTES_MAX: usize = 1 << 20;
+
+/// Limits a whole batch, with 128 bytes for the other fields of each command.
+pub(crate) const REQUEST_BYTES_MAX: usize = BATCH_BYTES_MAX + WRITE_BYTES_MAX + 128 * BATCH_COMMANDS_MAX;
+
+/// The first byte of a batch.
+const BATCH_FORMAT: u8 = 1;
+
+/// The response to a batch that the leader cannot read. That to a batch in its log is empty.
+pub(crate) fn unreadable_batch() -> String {
+    format!("the leader speaks protocol {PROTOCOL}, and cannot read this batch: upgrade it")
+}
+
+/// The response to a batch that the leader rejects for good because of its state machine. Only members that report their
+/// [health](super::health) get it.
+pub(crate) const LEADER_IS_BEHIND: &str = "the leader's state machine is too far behind its log";
+
+/// Orders the batches of one member.
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+pub(crate) struct BatchId {
+    /// Only the leader of this term takes it.
+    pub(crate) term: u64,
+    pub(crate) start: u64,
+    pub(crate) number: u64,
+}
+
+/// Commands on their way to the leader.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Batch {
+    pub(crate) id: BatchId,
+    pub(crate) commands: Vec<Command>,
+}
+
+impl Batch {
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut body = vec![BATCH_FORMAT];
+        [self.id.term, self.id.start, self.id.number].into_iter().for_each(|number| body.put_u64_le(number));
+        self.commands.iter().for_each(|command| body.extend(command.encode_length_delimited_to_vec()));
+        body.into()
+    }
+
+    /// Returns `None` unless every member can apply all its commands.
+    pub(crate) fn decode(mut body: Bytes) -> Option<Self> {
+        if body.len() > REQUEST_BYTES_MAX || body.try_get_u8().ok()? != BATCH_FORMAT {
+            return None;
+        }
+        let mut number = || body.try_get_u64_le().ok();
+        let id = BatchId { term: number()?, start: number()?, number: number()? };
+        let mut commands = Vec::new();
+        while body.has_remaining() && commands.len() < BATCH_COMMANDS_MAX {
+            let command = Command::decode_length_delimited(&mut body).ok().filter(Command::is_valid)?;
+            commands.push(Some(command).filter(may_be_forwarded)?);
+        }
+        body.is_empty().then_some(Self { id, commands })
+    }
+}
+
+/// False for what only a leader or a restore writes.
+fn may_be_forwarded(command: &Command) -> bool {
+    match command.kind() {
+        Kind::Upgrade | Kind::Gap => false,
+        Kind::Allow => url::is_normal(command.url()),
+        Kind::Remove => {
+            url::is_normal(command.url()) && Verdict::of(command).is_some_and(Verdict::is_request)
+        }
+        _ => true,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn batch(commands: Vec<Command>) -> Batch {
+        Batch { id: BatchId { term: 1, start: 2, number: 3 }, commands }
+    }
+
+    #[test]
+    fn a_batch_is_read_as_it_was_written_and_no_change_of_it_panics() {
+        let batch = batch(vec![Command::new(Kind::Write, ""), Command::new(Kind::Allow, "http://a:1")]);
+        let body = batch.encode();
+        assert_eq!(Batch::decode(body.clone()), Some(batch));
+        for (at, byte) in (0..body.len()).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
+            let mut changed = body.to_vec();
+            changed[at] = byte;
+            for decoded in [changed.into(), body.slice(..at)].into_iter().filter_map(Batch::decode) {
+                assert!(decoded.commands.iter().all(Command::is_valid));
+            }
+        }
+    }
+
+    #[test]
+    fn a_batch_that_is_too_long_or_cannot_be_applied_is_refused() {
+        for commands in [
+            vec![Command::new(Kind::Write, ""); BATCH_COMMANDS_MAX + 1],
+            vec![Command::new(Kind::Write, vec![0; WRITE_BYTES_MAX + 1])],
+            vec![Command::new(Kind::Remove, "no URL")],
+            vec![Command::new(Kind::Upgrade, "http://a:1")],
+            vec![Command::new(Kind::Pack, "")],
+            vec![Command { number: 1, ..Command::new(Kind::Gap, "") }],
+            vec![Command { number: Verdict::Cancelled as u64, ..Command::new(Kind::Remove, "http://a:1") }],
+            vec![Command { kind: 99, ..Command::default() }],
+        ] {
+            assert!(Batch::decode(batch(commands).encode()).is_none());
+        }
+    }
+}

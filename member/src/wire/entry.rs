@@ -1,0 +1,38 @@
+//! Reads the command in an entry, and refuses what this release could not apply.
+
+use bytes::Bytes;
+use prost::Message as _;
+
+use super::command::{Command, Kind};
+use super::pack;
+use crate::limits::{INDEX_MAX, PROTOCOL};
+use crate::wal::record::StoredEntry;
+use crate::{Failure, WRITE_BYTES_MAX};
+
+impl Command {
+    /// `None` for a membership change, and for the first entry of a leader.
+    pub(crate) fn of_entry(entry: &StoredEntry) -> Result<Option<Self>, Failure> {
+        (!entry.is_change && !entry.data.is_empty())
+            .then(|| Self::read(entry.index, entry.data.clone()))
+            .transpose()
+    }
+
+    /// Reads the data of the entry at `index`.
+    pub(crate) fn read(index: u64, data: Bytes) -> Result<Self, Failure> {
+        Self::decode(data)
+            .ok()
+            .filter(Self::is_valid)
+            .ok_or_else(|| Failure::Format(format!("entry {index}")))
+    }
+
+    pub(super) fn is_valid(&self) -> bool {
+        self.data.len() <= WRITE_BYTES_MAX
+            && match self.kind() {
+                Kind::Invalid => false,
+                Kind::Upgrade => self.number <= PROTOCOL.into(),
+                Kind::Pack => pack::is_valid(self),
+                Kind::Gap => (1..INDEX_MAX).contains(&self.number),
+                _ => true,
+            }
+    }
+}

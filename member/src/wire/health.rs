@@ -1,0 +1,86 @@
+//! What heartbeats and their responses carry in fields that raft does not use there.
+
+use raft::eraftpb;
+use raftring::raftpb;
+
+/// Flags in `reject_hint` of a heartbeat, where earlier releases ignore them. The first is
+/// [`Status::can_lose_voter`](crate::Status::can_lose_voter).
+pub(crate) const CAN_LOSE_VOTER: u64 = 1;
+/// The leader transfers its leadership only to a voter that can take it.
+pub(crate) const CHECKS_TRANSFERS: u64 = 2;
+/// The heartbeat's `log_term` has a bit for each voter, in the order of their ids: it is set if that voter can take the leadership.
+/// Such a leader also reads [`Health::is_stopping`].
+pub(crate) const NAMES_SUCCESSORS: u64 = 4;
+
+/// What a member adds to each response to a heartbeat. It travels in fields that raft does not use there, and that earlier
+/// releases leave empty and ignore.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct Health {
+    /// The last entry that its state machine has applied.
+    pub(crate) applied: u64,
+    /// It takes no more entries.
+    pub(crate) is_behind: bool,
+    /// Microseconds since 1970.
+    pub(crate) clock: u64,
+    /// The highest version that it speaks.
+    pub(crate) protocol: u32,
+    /// It has announced its stop.
+    pub(crate) is_stopping: bool,
+    /// Its release applies the [verdict](super::verdict) that cancels a removal.
+    pub(crate) reads_verdicts: bool,
+    /// Its raft thread is blocked, and another thread has repeated the last response.
+    pub(crate) is_repeated: bool,
+    /// A probe of its idle disk hangs, or has failed.
+    pub(crate) is_disk_broken: bool,
+    /// It has connections with no more than a bare majority of the voters.
+    pub(crate) is_isolated: bool,
+}
+
+/// The flags of a `Health`. The version is in the upper half of the same field.
+const IS_PRESENT: u64 = 1;
+const IS_BEHIND: u64 = 2;
+const IS_STOPPING: u64 = 4;
+const READS_VERDICTS: u64 = 8;
+const IS_REPEATED: u64 = 16;
+const IS_DISK_BROKEN: u64 = 32;
+const IS_ISOLATED: u64 = 64;
+
+impl Health {
+    pub(crate) fn write(&self, response: &mut eraftpb::Message) {
+        response.index = self.applied;
+        response.log_term = self.clock;
+        let flag = |is_set, flag| if is_set { flag } else { 0 };
+        response.reject_hint = u64::from(self.protocol) << u32::BITS
+            | IS_PRESENT
+            | flag(self.is_behind, IS_BEHIND)
+            | flag(self.is_stopping, IS_STOPPING)
+            | flag(self.reads_verdicts, READS_VERDICTS)
+            | flag(self.is_repeated, IS_REPEATED)
+            | flag(self.is_disk_broken, IS_DISK_BROKEN)
+            | flag(self.is_isolated, IS_ISOLATED);
+    }
+
+    pub(crate) fn read(response: &raftpb::Message) -> Option<Self> {
+        let has = |flag| response.reject_hint() & flag != 0;
+        has(IS_PRESENT).then(|| Self {
+            applied: response.index(),
+            is_behind: has(IS_BEHIND),
+            clock: response.log_term(),
+            protocol: (response.reject_hint() >> u32::BITS) as u32,
+            is_stopping: has(IS_STOPPING),
+            reads_verdicts: has(READS_VERDICTS),
+            is_repeated: has(IS_REPEATED),
+            is_disk_broken: has(IS_DISK_BROKEN),
+            is_isolated: has(IS_ISOLATED),
+        })
+    }
+}
+
+/// Turns a heartbeat, or the response to one, into its repetition. That confirms no read, and vouches for no member's health.
+pub(crate) fn repeat(message: &mut eraftpb::Message) {
+    message.clear_context();
+    match message.get_msg_type() {
+        eraftpb::MessageType::MsgHeartbeat => message.reject_hint &= !CAN_LOSE_VOTER,
+        _ => message.reject_hint |= IS_REPEATED,
+    }
+}

@@ -1,0 +1,343 @@
+//! How a member with an empty data directory finds its cluster. It asks all others of its list who they are.
+//!
+//! | the others | this member |
+//! |---|---|
+//! | one has a cluster | joins it |
+//! | all are new, and have the same list | bootstraps a cluster if its URL is the lowest, and waits otherwise |
+//! | some do not answer | waits |
+//!
+//! So a member that has lost its disk never bootstraps a second cluster beside the members of its list. A member that lists no
+//! other cannot ask, so its cluster must not grow.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+use super::membership::Membership;
+use super::version::FIRST_PROTOCOL;
+use crate::limits::PROTOCOL;
+use crate::rules::Rule;
+use crate::{Config, Failure, MEMBERS_MAX, url};
+
+/// Returns a member's [`Hello`]. A member that wants to join posts a form there.
+pub(crate) const HELLO_PATH: &str = "/member";
+
+/// Limits the text of a hello. It has two URLs for each member at most.
+pub(crate) const HELLO_BYTES_MAX: usize = 64 << 10;
+
+/// Who a member is. Its manifest stores it, and only a restore or a recovery changes it.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Identity {
+    #[prost(string, tag = "1")]
+    pub(crate) name: String,
+    #[prost(string, tag = "2")]
+    pub(crate) url: String,
+    #[prost(fixed64, tag = "3")]
+    pub(crate) cluster: u64,
+    #[prost(fixed64, tag = "4")]
+    pub(crate) id: u64,
+}
+
+/// What a member says about itself. As text it is a line for each fact; lines of later releases are ignored.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Hello {
+    /// The highest version that it speaks, and the lowest one that it or its cluster accepts.
+    protocol: u32,
+    needs: u32,
+    pub(crate) name: String,
+    pub(crate) url: String,
+    /// 0 while it is new.
+    pub(crate) cluster: u64,
+    /// The list in its settings.
+    listed: Vec<String>,
+    is_replica: bool,
+    pub(crate) members: BTreeMap<u64, String>,
+}
+
+/// The next step of a member with an empty data directory.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Discovery {
+    Bootstrap,
+    /// The cluster of this member.
+    Join(Hello),
+    /// Has the reason.
+    Wait(String),
+}
+
+impl Hello {
+    pub(crate) fn of_new(config: &Config) -> Self {
+        Self {
+            protocol: config.protocol,
+            needs: FIRST_PROTOCOL,
+            name: config.name.clone(),
+            url: config.url.clone(),
+            listed: config.members.clone(),
+            is_replica: !config.votes,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn of_member(config: &Config, identity: &Identity, membership: &Membership) -> Self {
+        let members = membership.members.iter().map(|(id, member)| (*id, member.url.clone())).collect();
+        Self { cluster: identity.cluster, needs: membership.protocol(), members, ..Self::of_new(config) }
+    }
+
+    pub(crate) fn to_text(&self) -> String {
+        let Self { protocol, needs, name, url, cluster, .. } = self;
+        let mut text =
+            format!("protocol {protocol}\nneeds {needs}\nname {name}\nurl {url}\ncluster {cluster:x}\n");
+        if self.is_replica {
+            text += "votes no\n";
+        }
+        self.listed.iter().for_each(|url| _ = writeln!(text, "listed {url}"));
+        self.members.iter().for_each(|(id, url)| _ = writeln!(text, "member {id:x} {url}"));
+        text
+    }
+
+    pub(crate) fn from_text(text: &str) -> Option<Self> {
+        let number = |text| u64::from_str_radix(text, 16).ok();
+        let normal = |text: &str| url::is_normal(text).then(|| text.to_owned());
+        let (mut hello, mut cluster) = (Self::default(), None);
+        for line in text.lines() {
+            match line.split_once(' ') {
+                Some(("protocol", version)) => hello.protocol = version.parse().ok()?,
+                Some(("needs", version)) => {
+                    hello.needs = version.parse().ok()?;
+                    if hello.needs > PROTOCOL {
+                        // The other lines may have changed.
+                        return Some(hello);
+                    }
+                }
+                Some(("name", name)) => hello.name = name.to_owned(),
+                Some(("url", url)) => hello.url = normal(url)?,
+                Some(("votes", "no")) => hello.is_replica = true,
+                Some(("cluster", id)) => cluster = number(id),
+                Some(("listed", url)) => hello.listed.push(normal(url)?),
+                Some(("member", member)) => {
+                    let (id, url) = member.split_once(' ')?;
+                    hello.members.insert(number(id)?, normal(url)?);
+                }
+                _ => {}
+            }
+        }
+        hello.cluster = cluster?;
+        (!hello.url.is_empty() && hello.members.len().max(hello.listed.len()) <= MEMBERS_MAX).then_some(hello)
+    }
+}
+
+/// A member that asks to join.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Joiner {
+    pub(crate) id: u64,
+    pub(crate) url: String,
+    pub(crate) protocol: u32,
+    pub(crate) votes: bool,
+}
+
+impl Joiner {
+    pub(crate) fn new(config: &Config, id: u64) -> Self {
+        Self { id, url: config.url.clone(), protocol: config.protocol, votes: config.votes }
+    }
+}
+
+/// What a member posts until it has a snapshot.
+pub(crate) fn join_form(config: &Config, identity: &Identity) -> String {
+    let Joiner { id, url, protocol, votes } = Joiner::new(config, identity.id);
+    // Members of protocol 1 ignore the form of a read replica.
+    let key = if votes { "join" } else { "replica" };
+    format!("{key}={:x}&protocol={protocol}&id={id:x}&url={url}", identity.cluster)
+}
+
+/// Returns the member that wants to join this cluster. Fields of later releases are ignored.
+pub(crate) fn read_join_form(form: &str, cluster: u64) -> Option<Joiner> {
+    let number = |name| u64::from_str_radix(field(form, name)?, 16).ok();
+    let protocol = field(form, "protocol=").map_or(Some(FIRST_PROTOCOL), |version| version.parse().ok())?;
+    let votes = number("join=") == Some(cluster);
+    let joiner = Joiner { id: number("id=")?, url: field(form, "url=")?.to_owned(), protocol, votes };
+    (votes || number("replica=") == Some(cluster)).then_some(joiner)
+}
+
+/// What a recovered member posts to the URLs of the former members.
+pub(crate) fn announcement(config: &Config) -> String {
+    format!("name={}&recovered={}", config.name, config.url)
+}
+
+/// Returns the URL of a recovered member of the cluster with this name.
+pub(crate) fn read_announcement<'a>(form: &'a str, name: &str) -> Option<&'a str> {
+    field(form, "recovered=").filter(|url| url::is_normal(url) && field(form, "name=") == Some(name))
+}
+
+/// What a leader posts to URLs at which its cluster has no member. Earlier releases ignore it.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Notice {
+    /// The member with this id was removed.
+    Removed(u64),
+    /// The sender, at this URL, leads a cluster that was recovered from the receiver's.
+    Superseded(String),
+}
+
+impl Notice {
+    pub(crate) fn to_form(&self, sender: &Identity) -> String {
+        match self {
+            Self::Removed(id) => format!("cluster={:x}&removed={id:x}", sender.cluster),
+            Self::Superseded(url) => {
+                format!("cluster={:x}&name={}&superseded={url}", sender.cluster, sender.name)
+            }
+        }
+    }
+
+    /// Returns the notice, if it concerns this member.
+    pub(crate) fn read(form: &str, own: &Identity) -> Option<Self> {
+        let number = |name| u64::from_str_radix(field(form, name)?, 16).ok();
+        if number("cluster=")? == own.cluster {
+            return number("removed=").filter(|id| *id == own.id).map(Self::Removed);
+        }
+        let url = field(form, "superseded=").filter(|url| url::is_normal(url))?;
+        (field(form, "name=") == Some(&own.name)).then(|| Self::Superseded(url.to_owned()))
+    }
+}
+
+fn field<'a>(form: &'a str, name: &str) -> Option<&'a str> {
+    form.split('&').find_map(|field| field.strip_prefix(name))
+}
+
+/// Decides by the answer, or the error, of each other member of the list.
+pub(crate) fn decide(
+    config: &Config,
+    answers: &[(String, Result<Hello, String>)],
+) -> Result<Discovery, Failure> {
+    let hellos = || answers.iter().filter_map(|(asked, answer)| Some((asked, answer.as_ref().ok()?)));
+    for (asked, hello) in hellos() {
+        if hello.needs > config.protocol {
+            return Err(Failure::Format(format!("the member at {asked}, with protocol {},", hello.needs)));
+        }
+        if hello.name != config.name {
+            let (own, other) = (config.name.clone(), hello.name.clone());
+            return Err(Failure::OtherCluster { own, other, place: asked.clone() });
+        }
+        // A new member with this URL is this member itself, behind a load balancer or another name.
+        if hello.url == config.url && hello.cluster != 0 {
+            let advice =
+                format!("the member at {asked} calls itself {}, too: give each member one URL", hello.url);
+            return Err(Failure::Config { setting: "members", advice });
+        }
+        if hello.listed == [&*hello.url] {
+            let advice = format!(
+                "the member at {asked} lists no other, and would bootstrap a second cluster if it lost its disk: add {} \
+                 to its list, and restart both",
+                config.url
+            );
+            return Err(Failure::Config { setting: "members", advice });
+        }
+    }
+    let in_cluster = || hellos().filter(|(_, hello)| hello.cluster != 0 && !hello.members.is_empty());
+    if let Some((first, hello)) = in_cluster().next() {
+        return Ok(match in_cluster().find(|(_, other)| other.cluster != hello.cluster) {
+            None => Discovery::Join(hello.clone()),
+            Some((second, _)) => Discovery::Wait(format!(
+                "{first} and {second} are in different clusters: stop the outdated one"
+            )),
+        });
+    }
+    if !config.votes {
+        return Ok(Discovery::Wait(
+            "it is a read replica, and no member of its list has a cluster: start the voters".to_owned(),
+        ));
+    }
+    let obstacle = answers.iter().find_map(|(asked, answer)| match answer {
+        Err(error) if Rule::AllAreNew.holds() => Some(format!("{asked} does not answer ({error})")),
+        Ok(hello) if hello.url == config.url => Some(format!(
+            "{asked} leads to this member itself: list each initial member by its own URL, once"
+        )),
+        Ok(hello) if hello.is_replica => {
+            Some(format!("{asked} is a read replica: take it out of the list of initial members"))
+        }
+        Ok(hello) if hello.cluster != 0 => Some(format!(
+            "{asked} is joining a cluster whose members do not answer: start these, or restart it"
+        )),
+        Ok(hello) if hello.listed != config.members && Rule::ListsAreEqual.holds() => {
+            Some(format!("{asked} has the list {:?}: give all initial members the same one", hello.listed))
+        }
+        Ok(_) if *asked < config.url => {
+            Some(format!("{asked} has not bootstrapped the cluster yet: see its log"))
+        }
+        _ => None,
+    });
+    Ok(obstacle.map_or(Discovery::Bootstrap, Discovery::Wait))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const URLS: [&str; 3] = ["http://a:1", "http://b:1", "http://c:1"];
+
+    fn new(at: usize) -> Hello {
+        Hello::of_new(&Config::new("shop", URLS[at], URLS))
+    }
+
+    fn member(at: usize, cluster: u64) -> Hello {
+        Hello { cluster, members: [(7, URLS[at].to_owned())].into(), ..new(at) }
+    }
+
+    fn decide_at_a(b: Hello, c: Option<Hello>) -> String {
+        let answers =
+            [(URLS[1].to_owned(), Ok(b)), (URLS[2].to_owned(), c.ok_or_else(|| "refused".to_owned()))];
+        format!("{:?}", decide(&Config::new("shop", URLS[0], URLS), &answers))
+    }
+
+    #[test]
+    fn each_obstacle_is_named() {
+        let later = Hello::from_text("protocol 4\nneeds 3\nurl in another form\n").expect("a hello");
+        for (decided, expected) in [
+            (decide_at_a(new(1), Some(new(2))), "Bootstrap"),
+            (decide_at_a(member(1, 5), None), "Join"),
+            (decide_at_a(new(1), None), "http://c:1 does not answer (refused)"),
+            (decide_at_a(member(1, 5), Some(member(2, 6))), "different clusters"),
+            (decide_at_a(Hello { cluster: 5, ..new(1) }, Some(new(2))), "http://b:1 is joining"),
+            (decide_at_a(Hello { listed: Vec::new(), ..new(1) }, Some(new(2))), "http://b:1 has the list"),
+            (decide_at_a(Hello { listed: vec![URLS[1].into()], ..member(1, 5) }, None), "lists no other"),
+            (decide_at_a(Hello { protocol: 3, ..member(1, 5) }, None), "Join"),
+            (decide_at_a(later, None), "http://b:1, with protocol 3, has a format"),
+            (decide_at_a(Hello { is_replica: true, ..new(1) }, Some(new(2))), "http://b:1 is a read replica"),
+            (decide_at_a(member(0, 5), None), "give each member one URL"),
+            (decide_at_a(new(0), Some(new(2))), "http://b:1 leads to this member itself"),
+            (decide_at_a(new(0), Some(member(2, 5))), "Join"),
+        ] {
+            assert!(decided.contains(expected), "{decided}");
+        }
+    }
+
+    #[test]
+    fn only_a_form_for_this_cluster_is_a_request_to_join() {
+        let joiner = read_join_form("join=1f&id=a&url=http://a:1&zone=north", 0x1f).expect("a request");
+        assert_eq!((joiner.id, &*joiner.url, joiner.protocol), (10, "http://a:1", 1));
+        for form in ["", "join=2f&id=a&url=http://a:1", "join=1f&id=&url=", "join=1f&id=a"] {
+            assert_eq!(read_join_form(form, 0x1f), None);
+        }
+    }
+
+    #[test]
+    fn a_notice_concerns_one_member_or_a_former_cluster_of_the_same_name() {
+        let member =
+            |name: &str, cluster, id| Identity { name: name.into(), url: URLS[0].into(), cluster, id };
+        let (sender, superseded) = (member("shop", 0xc1, 1), Notice::Superseded(URLS[0].into()));
+        let forms = [Notice::Removed(0x1e).to_form(&sender), superseded.to_form(&sender)];
+        assert_eq!(forms, ["cluster=c1&removed=1e", "cluster=c1&name=shop&superseded=http://a:1"]);
+        let read = |own: Identity| forms.each_ref().map(|form| Notice::read(form, &own));
+        assert_eq!(read(member("shop", 0xc1, 0x1e)), [Some(Notice::Removed(0x1e)), None]);
+        assert_eq!(read(member("shop", 0xc2, 0x1e)), [None, Some(superseded)]);
+        assert_eq!(
+            [read(member("shop", 0xc1, 2)), read(member("bank", 0xc2, 2))],
+            [[None, None], [None, None]]
+        );
+    }
+
+    #[test]
+    fn a_text_may_have_lines_of_later_releases_but_nothing_invalid() {
+        for hello in [new(0), member(1, 5)] {
+            assert_eq!(Hello::from_text(&(hello.to_text() + "zone north\n")), Some(hello.clone()));
+            assert_eq!(Hello::from_text(&(hello.to_text() + "member 1 nowhere\n")), None);
+        }
+        assert_eq!(Hello::from_text("<html>"), None);
+    }
+}

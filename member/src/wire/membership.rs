@@ -1,0 +1,281 @@
+//! The members of a cluster, and the changes that were requested. It is replicated, and part of each snapshot.
+
+use std::collections::BTreeMap;
+
+use prost::Message as _;
+use raft::eraftpb::ConfState;
+use raftring::raftpb::{ConfChange, ConfChangeType};
+
+use super::command::{Command, Kind};
+use super::verdict::Verdict;
+use super::version::FIRST_PROTOCOL;
+use crate::rules::Rule;
+use crate::wal::record::StoredEntry;
+use crate::{Failure, MEMBERS_MAX, Refusal, url};
+
+/// Ends the context of the change that adds a read replica. Needs protocol 2.
+pub(crate) const REPLICA: &str = " replica";
+
+/// Removed members that are remembered, so that they learn of their removal.
+const REMOVED_MAX: usize = 1_024;
+
+/// Removed members that the leader also notifies at their URLs.
+const DEPARTED_MAX: usize = 16;
+
+/// A membership at all its limits has less than 52 KiB.
+const BYTES_MAX: usize = 64 << 10;
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Membership {
+    #[prost(btree_map = "fixed64, message", tag = "1")]
+    pub(crate) members: BTreeMap<u64, MemberInfo>,
+    /// The oldest first.
+    #[prost(fixed64, repeated, tag = "2")]
+    pub(crate) removed: Vec<u64>,
+    /// URLs at which a member may join once.
+    #[prost(string, repeated, tag = "3")]
+    pub(crate) allowed: Vec<String>,
+    /// The number of initial members, until so many vote; then 0.
+    #[prost(uint64, tag = "4")]
+    initial_members: u64,
+    /// The version of the [protocol](super::version) that all members must speak. 0 means 1.
+    #[prost(uint32, tag = "5")]
+    pub(crate) needs: u32,
+    /// The checksum of the state with which the cluster was bootstrapped. Members of earlier releases drop it.
+    #[prost(fixed32, optional, tag = "6")]
+    pub(crate) initial_state: Option<u32>,
+    /// The last of the `removed` whose URLs no member has now, the oldest first. Earlier releases drop this and the next field.
+    #[prost(message, repeated, tag = "7")]
+    pub(crate) departed: Vec<Departed>,
+    /// `allowed` has URLs of the cluster from which this one was recovered.
+    #[prost(bool, tag = "8")]
+    pub(crate) is_recovered: bool,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Departed {
+    #[prost(fixed64, tag = "1")]
+    pub(crate) id: u64,
+    #[prost(string, tag = "2")]
+    pub(crate) url: String,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct MemberInfo {
+    #[prost(string, tag = "1")]
+    pub(crate) url: String,
+    #[prost(bool, tag = "2")]
+    pub(crate) is_voter: bool,
+    /// A member of an earlier release has requested its removal, or has led at the time. A leader removes it as soon as it can.
+    #[prost(bool, tag = "3")]
+    pub(crate) is_leaving: bool,
+    /// It stays a learner.
+    #[prost(bool, tag = "4")]
+    pub(crate) is_replica: bool,
+}
+
+impl Membership {
+    /// The membership of a new cluster, which has one member and waits for the others of `first`.
+    pub(crate) fn bootstrap(id: u64, url: &str, first: &[String]) -> Self {
+        let initial_members = if Rule::InitialMembersAreCounted.holds() { first.len() as u64 } else { 0 };
+        let mut membership =
+            Self { allowed: first.to_vec(), initial_members, needs: FIRST_PROTOCOL, ..Self::default() };
+        membership.add(id, url);
+        membership.promote(id);
+        membership
+    }
+
+    /// Reads the data of a received snapshot.
+    pub(crate) fn read(data: &[u8]) -> Option<Self> {
+        let membership = Self::decode(Some(data).filter(|data| data.len() <= BYTES_MAX)?).ok()?;
+        let Self { members, allowed, departed, .. } = &membership;
+        let fits = members.len().max(allowed.len()) <= MEMBERS_MAX && departed.len() <= DEPARTED_MAX;
+        let mut urls = members.values().map(|it| &it.url).chain(departed.iter().map(|it| &it.url));
+        (fits && urls.all(|url| url::is_normal(url))).then_some(membership)
+    }
+
+    /// The version that the cluster uses.
+    pub(crate) fn protocol(&self) -> u32 {
+        self.needs.max(FIRST_PROTOCOL)
+    }
+
+    pub(crate) const fn is_bootstrapped(&self) -> bool {
+        self.initial_members == 0
+    }
+
+    pub(crate) fn is_voter(&self, id: u64) -> bool {
+        self.members.get(&id).is_some_and(|member| member.is_voter)
+    }
+
+    /// True for a voter, and for a read replica.
+    pub(crate) fn has_joined(&self, id: u64) -> bool {
+        self.members.get(&id).is_some_and(|member| member.is_voter || member.is_replica)
+    }
+
+    pub(crate) fn voters(&self) -> impl Iterator<Item = u64> {
+        self.members.iter().filter(|(_, member)| member.is_voter).map(|(id, _)| *id)
+    }
+
+    pub(crate) fn leaving(&self) -> impl Iterator<Item = u64> {
+        self.members.iter().filter(|(_, member)| member.is_leaving).map(|(id, _)| *id)
+    }
+
+    /// For messages.
+    pub(crate) fn url_of(&self, id: u64) -> &str {
+        self.members.get(&id).map_or("a former member", |member| &member.url)
+    }
+
+    pub(crate) fn id_at(&self, url: &str) -> Option<u64> {
+        self.members.iter().find(|(_, member)| member.url == url).map(|(id, _)| *id)
+    }
+
+    pub(crate) fn is_allowed(&self, url: &str) -> bool {
+        self.allowed.iter().any(|allowed| allowed == url)
+    }
+
+    pub(crate) fn conf_state(&self) -> ConfState {
+        let learners = self.members.keys().copied().filter(|id| !self.is_voter(*id));
+        ConfState::from((self.voters(), learners))
+    }
+
+    /// Applies an entry without raft. Returns its command, if that is for the state machine.
+    pub(crate) fn replay(&mut self, entry: &StoredEntry) -> Result<Option<Command>, Failure> {
+        if entry.is_change {
+            let unknown = || Failure::Format(format!("entry {}", entry.index));
+            let change = ConfChange::decode(entry.data.clone()).map_err(|_| unknown())?;
+            self.apply(
+                change.r#type(),
+                change.node_id(),
+                str::from_utf8(change.context()).map_err(|_| unknown())?,
+            );
+        } else if let Some(command) = Command::of_entry(entry)? {
+            if !command.is_about_members() {
+                return Ok(Some(command));
+            }
+            // Only the caller was interested in a refusal.
+            let _ = self.apply_request(&command);
+        }
+        Ok(None)
+    }
+
+    /// Applies an `Allow`, a `Remove` or an `Upgrade`. Returns the member that must now be removed.
+    pub(crate) fn apply_request(&mut self, command: &Command) -> Result<Option<u64>, Refusal> {
+        match command.kind() {
+            Kind::Allow => self.allow(command.url()).map(|()| None),
+            Kind::Upgrade => {
+                self.needs = self.needs.max(command.number as u32);
+                Ok(None)
+            }
+            _ if Verdict::of(command) == Some(Verdict::Cancelled) => {
+                self.members.entry(command.client).and_modify(|member| member.is_leaving = false);
+                Ok(None)
+            }
+            // Other verdicts have no URL.
+            _ => self.request_removal(command.url()),
+        }
+    }
+
+    /// Applies a change of raft's configuration.
+    pub(crate) fn apply(&mut self, kind: ConfChangeType, id: u64, url: &str) {
+        match kind {
+            ConfChangeType::ConfChangeAddLearnerNode => self.add(id, url),
+            ConfChangeType::ConfChangeAddNode => self.promote(id),
+            // raft keeps its last voter.
+            ConfChangeType::ConfChangeRemoveNode if self.voters().eq([id]) => {}
+            ConfChangeType::ConfChangeRemoveNode => self.remove(id),
+            ConfChangeType::ConfChangeUpdateNode => {}
+        }
+    }
+
+    /// Adds a learner. The context of that change is its URL, and [`REPLICA`] for a read replica.
+    pub(crate) fn add(&mut self, id: u64, context: &str) {
+        let (url, is_replica) = context.strip_suffix(REPLICA).map_or((context, false), |url| (url, true));
+        self.departed.retain(|departed| departed.url != url);
+        self.members.entry(id).or_insert_with(|| MemberInfo {
+            url: url.to_owned(),
+            is_replica,
+            ..MemberInfo::default()
+        });
+        if is_replica {
+            self.stop_awaiting(url);
+        }
+    }
+
+    pub(crate) fn promote(&mut self, id: u64) {
+        let Some(member) = self.members.get_mut(&id) else { return };
+        member.is_voter = true;
+        let url = member.url.clone();
+        self.stop_awaiting(&url);
+    }
+
+    /// After a restore, the list of initial members may have read replicas, which never vote.
+    fn stop_awaiting(&mut self, url: &str) {
+        self.allowed.retain(|allowed| allowed != url);
+        if self.allowed.is_empty() || self.voters().count() as u64 >= self.initial_members {
+            self.initial_members = 0;
+        }
+        self.is_recovered &= !self.allowed.is_empty();
+    }
+
+    pub(crate) fn remove(&mut self, id: u64) {
+        self.departed.extend(self.members.remove(&id).map(|member| Departed { id, url: member.url }));
+        self.departed.drain(..self.departed.len().saturating_sub(DEPARTED_MAX));
+        self.removed.push(id);
+        self.removed.drain(..self.removed.len().saturating_sub(REMOVED_MAX));
+    }
+
+    pub(crate) fn allow(&mut self, url: &str) -> Result<(), Refusal> {
+        if self.is_allowed(url) {
+            return Ok(());
+        }
+        if self.allowed.len() >= MEMBERS_MAX {
+            return Err(Refusal::TooManyAllowed);
+        }
+        self.allowed.push(url.to_owned());
+        Ok(())
+    }
+
+    /// Takes back that a URL is allowed, and marks its member for removal. Returns that member, if there is one.
+    pub(crate) fn request_removal(&mut self, url: &str) -> Result<Option<u64>, Refusal> {
+        if !self.members.values().any(|member| member.is_voter && !member.is_leaving && member.url != url) {
+            return Err(Refusal::LastVoter);
+        }
+        let id = self.id_at(url);
+        if id.is_none() && !self.is_allowed(url) {
+            return Err(Refusal::NotAMember);
+        }
+        self.allowed.retain(|allowed| allowed != url);
+        self.is_recovered &= !self.allowed.is_empty();
+        self.members.values_mut().for_each(|member| member.is_leaving |= member.url == url);
+        Ok(id)
+    }
+}
+
+pub(crate) fn change_of(kind: ConfChangeType, id: u64, url: &str) -> ConfChange {
+    let context = Some(url.to_owned().into());
+    ConfChange { r#type: Some(kind as i32), node_id: Some(id), context, ..ConfChange::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_membership_stays_within_its_limits_and_can_be_read() {
+        let long_url = |number: u64| format!("https://{}:{}", vec!["a".repeat(62); 4].join("."), number + 1);
+        let mut membership = Membership::bootstrap(1, "http://a:1", &[]);
+        for id in 1_000..1_000 + 2 * REMOVED_MAX as u64 {
+            membership.add(id, &long_url(id));
+            membership.remove(id);
+        }
+        assert_eq!(membership.departed.len(), DEPARTED_MAX);
+        (1..MEMBERS_MAX as u64).for_each(|id| membership.add(id + 1, &long_url(id)));
+        assert!((0..MEMBERS_MAX as u64).all(|number| membership.allow(&long_url(number + 100)).is_ok()));
+        assert_eq!(membership.allow("http://b:1"), Err(Refusal::TooManyAllowed));
+        assert_eq!(membership.request_removal(&long_url(100)), Ok(None));
+        assert_eq!((membership.allow("http://b:1"), membership.removed.len()), (Ok(()), REMOVED_MAX));
+        assert_eq!(Membership::read(&membership.encode_to_vec()).as_ref(), Some(&membership));
+        membership.add(99, "http://c:1");
+        assert_eq!(Membership::read(&membership.encode_to_vec()), None);
+    }
+}

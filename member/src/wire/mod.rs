@@ -1,0 +1,15 @@
+//! What members send each other. Tests pin these bytes, because members of different releases work together.
+
+pub(crate) mod batch;
+pub(crate) mod command;
+pub(crate) mod entry;
+pub(crate) mod health;
+pub(crate) mod hello;
+pub(crate) mod membership;
+pub(crate) mod pack;
+#[cfg(test)]
+mod released_0_3;
+#[cfg(test)]
+mod released_versions;
+pub(crate) mod verdict;
+pub(crate) mod version;

@@ -1,0 +1,90 @@
+//! How the leader decides about a removal, in entries that change nothing at members of earlier releases.
+//!
+//! A `Remove` of an earlier release marks its member, and some leader removes that member whenever it can. A `Remove` of this
+//! release is a request. The leader replaces it by its verdict, which has no URL, and appends the change of members at the same
+//! time or never. A leader of an earlier release appends the request as it is.
+
+use super::command::{Command, Kind};
+
+/// The URL in a request to cancel, which a leader of an earlier release takes for the member to remove.
+const NO_MEMBER: &str = "http://none.invalid:1";
+
+/// The `number` of a `Remove`. Its `client` is the id of a member.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, prost::Enumeration)]
+pub(crate) enum Verdict {
+    /// From an earlier release.
+    Mark = 0,
+    RequestToRemove = 1,
+    RequestToCancel = 2,
+    /// The change that removes the member follows in this term, or never.
+    Removing = 3,
+    /// The member is no longer marked.
+    Cancelled = 4,
+    /// Another change of members, or a leadership transfer, comes first.
+    Later = 5,
+    NoMajority = 6,
+    /// The member is marked, and would be removed, too.
+    OtherIsMarked = 7,
+    /// The member would not understand `Cancelled`.
+    Outdated = 8,
+    LastVoter = 9,
+    NotAMember = 10,
+}
+
+impl Verdict {
+    /// `None` for other commands.
+    pub(crate) fn of(command: &Command) -> Option<Self> {
+        let number = i32::try_from(command.number).ok().filter(|_| command.kind() == Kind::Remove)?;
+        Self::try_from(number).ok()
+    }
+
+    /// Only a leader writes the others.
+    pub(crate) const fn is_request(self) -> bool {
+        matches!(self, Self::Mark | Self::RequestToRemove | Self::RequestToCancel)
+    }
+
+    pub(crate) fn request_to_remove(url: &str) -> Command {
+        Command { number: Self::RequestToRemove as u64, ..Command::new(Kind::Remove, url.to_owned()) }
+    }
+
+    pub(crate) fn request_to_cancel(id: u64) -> Command {
+        Command { number: Self::RequestToCancel as u64, client: id, ..Command::new(Kind::Remove, NO_MEMBER) }
+    }
+
+    /// Turns a request into this verdict about a member. It keeps its caller.
+    pub(crate) fn replace(self, request: &mut Command, id: u64) {
+        request.data.clear();
+        request.number = self as u64;
+        request.client = id;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message as _;
+
+    use super::*;
+    use crate::wire::membership::Membership;
+
+    #[test]
+    fn the_bytes_stay_and_only_a_request_to_remove_acts_at_earlier_releases() {
+        assert_eq!(
+            Verdict::request_to_remove("http://b:1").encode_to_vec(),
+            b"\x08\x05\x12\x0ahttp://b:1\x40\x01"
+        );
+        let cancel = Verdict::request_to_cancel(9);
+        assert_eq!(cancel.encode_to_vec(), b"\x08\x05\x12\x15http://none.invalid:1\x38\x09\x40\x02");
+        let mut membership = Membership::bootstrap(1, "http://a:1", &["http://b:1".to_owned()]);
+        membership.add(9, "http://b:1");
+        let before = membership.clone();
+        // That is all that they do with a `Remove`.
+        assert!(membership.request_removal(cancel.url()).is_err());
+        for number in 3..=10 {
+            let mut command = Verdict::request_to_remove("http://b:1");
+            Verdict::try_from(number).expect("a verdict").replace(&mut command, 9);
+            assert_eq!(command.encode_to_vec(), [8, 5, 0x38, 9, 0x40, number as u8]);
+            assert!(membership.request_removal(command.url()).is_err());
+        }
+        assert_eq!(membership, before);
+    }
+}
