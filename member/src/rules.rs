@@ -10,6 +10,14 @@ pub(crate) enum Rule {
     AllAreNew,
     /// A cluster is bootstrapped only if they all have the same list.
     ListsAreEqual,
+    /// A member listens for members outside its list before it bootstraps a cluster.
+    NewMemberListens,
+    /// It bootstraps none while members of an existing cluster connect to it.
+    BootstrapWaitsForSilence,
+    /// A recovered member announces itself at the URLs of the former members.
+    RecoveryIsAnnounced,
+    /// A new member does not join after it has found another member at its URL.
+    TakenUrlIsNotUsed,
     /// A member with an empty data directory has a new id.
     IdsAreNew,
     /// A member votes only after it has caught up.

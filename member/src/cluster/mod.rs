@@ -1,5 +1,7 @@
 //! How a member gets into a cluster: by its own log, a bootstrap, a join, a restore or a recovery. Files are behind a trait.
 
+pub(crate) mod admission;
+pub(crate) mod discovery;
 pub(crate) mod gap;
 pub(crate) mod open;
 pub(crate) mod progress;

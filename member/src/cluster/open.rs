@@ -155,11 +155,8 @@ impl<S: StateMachine, D: Dir> Start<S, D> {
     pub(crate) fn join(dir: &D, config: &Config, cluster: u64, id: u64, state: S) -> Result<Self, Failure> {
         snapshot_file::keep_only(dir, 0)?;
         // The id is random, so a member that has lost its disk cannot vote in place of the former one.
-        let identity = Identity { name: config.name.clone(), url: config.url.clone(), cluster, id };
-        mutant!(IdsAreNew, {
-            let identity = Identity { id: crc32fast::hash(config.url.as_bytes()).into(), ..identity };
-            return Self::create(dir, config, MemberBase { identity, ..MemberBase::default() }, state);
-        });
+        let mut identity = Identity { name: config.name.clone(), url: config.url.clone(), cluster, id };
+        mutant!(IdsAreNew, { identity.id = crc32fast::hash(config.url.as_bytes()).into() });
         Self::create(dir, config, MemberBase { identity, ..MemberBase::default() }, state)
     }
 

@@ -1,6 +1,40 @@
-//! The steps of a start.
+//! The steps of a start, and how long it waits without progress.
 
 use std::fmt;
+use std::time::Duration;
+
+use crate::{Config, Failure};
+
+/// How long `Member::open` waits without progress.
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(120);
+
+/// Between two log lines about a wait.
+const LOG_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Limits a wait, and logs its reason.
+pub(super) struct Patience {
+    /// The wait fails from this time on. It never changes: progress begins a new wait.
+    end: Duration,
+    /// `LOG_INTERVAL` after the last log line, or after the beginning.
+    next_line: Duration,
+}
+
+impl Patience {
+    pub(super) fn new(limit: Duration, now: Duration) -> Self {
+        Self { end: now + limit, next_line: now + LOG_INTERVAL }
+    }
+
+    pub(super) fn go_on(&mut self, config: &Config, reason: &str, now: Duration) -> Result<(), Failure> {
+        if now >= self.end {
+            return Err(Failure::NotJoined(reason.to_owned()));
+        }
+        if now >= self.next_line {
+            self.next_line = now + LOG_INTERVAL;
+            slog::warn!(config.logger, "the member has not joined its cluster yet: {}", reason);
+        }
+        Ok(())
+    }
+}
 
 /// What a start does or waits for. `Display` prints it for an operator.
 #[derive(Clone, Debug, Eq, PartialEq)]

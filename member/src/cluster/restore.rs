@@ -40,18 +40,14 @@ pub(crate) fn restore_in(
         let advice = "a read replica cannot begin a cluster: restore the backup at a voter".to_owned();
         return Err(Failure::Config { setting: "votes", advice });
     }
-    let identity = Identity {
-        name: config.name.clone(),
-        url: config.url.clone(),
-        cluster: origin.cluster,
-        id: origin.id,
-    };
+    let Origin { cluster, id, time } = origin;
+    let identity = Identity { name: config.name.clone(), url: config.url.clone(), cluster, id };
     let checkpoint = store_snapshot(dir, config, &identity, backup).inspect_err(|_| {
         // It may have filled the disk.
         let _ = snapshot_file::keep_only(dir, 0);
     })?;
     let last = Position::of(&checkpoint, 0);
-    let gap = gap::entry(last, last.term, checkpoint.head.time, origin.time)?;
+    let gap = gap::entry(last, last.term, checkpoint.head.time, time)?;
     let hard_state = HardState { term: gap.term, commit: gap.index, ..HardState::default() };
     let manifest = Manifest::new(MemberBase { identity, checkpoint }, hard_state);
     Writer::create(dir, manifest, [Ok(vec![gap])], config.log_bytes)?.remove_old_files()?;

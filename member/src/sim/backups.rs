@@ -60,7 +60,7 @@ impl World<'_> {
             (0..MACHINES).for_each(|at| self.wipe(at));
             let origin = self.begin_cluster(count);
             if self.restore_badly(at, origin, &bytes) {
-                self.run_for(2_500 * MS)?;
+                self.run_for(3_700 * MS)?;
             }
             let machine = &self.machines[at];
             match restore_in(&machine.dir, &machine.config, origin, &*bytes) {
@@ -124,7 +124,7 @@ impl World<'_> {
     }
 
     /// Begins the history of a cluster that has so many of the writes.
-    fn begin_cluster(&mut self, count: usize) -> Origin {
+    pub(super) fn begin_cluster(&mut self, count: usize) -> Origin {
         let origin =
             Origin { cluster: self.random(u64::MAX), id: self.random(u64::MAX), time: EPOCH + self.now };
         let first_id = self.next_number();

@@ -187,7 +187,8 @@ impl World<'_> {
         machine.calls.clear();
         machine.request = None;
         machine.life = life;
-        machine.is_new = false;
+        machine.discovery = None;
+        machine.admission = None;
         machine.due = [false; 4];
         self.print(format_args!("{end:?} at {at}"));
         for other in (0..MACHINES).filter(|other| *other != at) {

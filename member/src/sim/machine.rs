@@ -8,6 +8,8 @@ use super::history::{List, Step};
 use super::network::Request;
 use super::process::{Process, VOLUME_BYTES};
 use super::world::EPOCH;
+use crate::cluster::admission::Admission;
+use crate::cluster::discovery::Discovery;
 use crate::disk::reserve;
 use crate::group::node::Now;
 use crate::{Config, Refusal};
@@ -23,7 +25,9 @@ pub(super) struct Machine {
     pub(super) life: u64,
     pub(super) was_started: bool,
     /// Its process looks for a cluster.
-    pub(super) is_new: bool,
+    pub(super) discovery: Option<Discovery>,
+    /// Its process has a cluster, and `Member::open` has not returned.
+    pub(super) admission: Option<Admission>,
     /// Whether a `Turn`, an `Apply`, a `WriteLog` and a `RunJob` are scheduled.
     pub(super) due: [bool; 4],
     pub(super) highest_index: u64,
@@ -63,7 +67,8 @@ impl Machine {
             calls: Vec::new(),
             life,
             was_started: false,
-            is_new: false,
+            discovery: None,
+            admission: None,
             due: [false; 4],
             highest_index: 0,
             served: [0; 2],

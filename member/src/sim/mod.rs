@@ -14,6 +14,7 @@ mod dir;
 mod faults;
 mod files;
 mod history;
+mod join;
 mod liveness;
 mod machine;
 mod mishaps;

@@ -1,11 +1,14 @@
 //! What a leader sends over a slow link while it probes a follower's log.
 
+use std::mem;
+
 use raftring::raft_rs::Member as _;
 use raftring::raftpb::MessageType;
 use raftring::{MemberId, Message};
 
 use super::history::Counts;
-use super::world::{FAULTS_END, MACHINES, MS, World};
+use super::liveness::FOR_EVER;
+use super::world::{Event, FAULTS_END, MACHINES, MS, World};
 
 /// The time that `World::write_large` takes on a slow link.
 const LARGE: u64 = 3_000 * MS;
@@ -17,6 +20,9 @@ fn copies_after_late_acks(seed: u64, follows_small_write: bool) -> u64 {
     let mut world = World::calm(seed, 1 << 20, &mut counts);
     // Until then the network repeats packets.
     world.run_until(|world| world.settled_voters() == MACHINES && world.now > FAULTS_END).expect("a cluster");
+    // No other write may come before the large one.
+    let call_interval = mem::replace(&mut world.call_interval, FOR_EVER);
+    world.run_for(500 * MS).expect("nothing breaks");
     let leader = world.leader().expect("a leader");
     let follower = (leader + 1) % MACHINES;
     let (to, from) = (world.process(leader).identity.id, world.process(follower).identity.id);
@@ -35,6 +41,8 @@ fn copies_after_late_acks(seed: u64, follows_small_write: bool) -> u64 {
     }
     world.write_large(leader);
     world.run_for(10 * MS).expect("nothing breaks");
+    world.call_interval = call_interval;
+    (0..MACHINES).for_each(|at| world.soon(call_interval, at, Event::Call));
     world.machines[follower].deaf_until = 0;
     world.slow_link = Some(follower);
     // No true response arrives before the late ones.

@@ -47,12 +47,7 @@ impl BackupFiles {
 
 impl Read for BackupFile {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let cancelled = || {
-            io::Error::new(
-                io::ErrorKind::StorageFull,
-                "the backup was cancelled, because its member's disk is nearly full",
-            )
-        };
-        lock(&self.0).as_mut().ok_or_else(cancelled)?.read(buffer)
+        let cause = "the backup was cancelled, because its member's disk is nearly full";
+        lock(&self.0).as_mut().ok_or_else(|| io::Error::new(io::ErrorKind::StorageFull, cause))?.read(buffer)
     }
 }

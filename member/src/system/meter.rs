@@ -41,11 +41,8 @@ impl Meter {
         }
         self.next_line = Instant::now() + LOG_INTERVAL;
         for transfer in &self.transfers {
-            let url = view
-                .membership
-                .members
-                .get(&transfer.peer().0)
-                .map_or("a removed member", |member| &member.url);
+            let member = view.membership.members.get(&transfer.peer().0);
+            let url = member.map_or("a removed member", |member| &member.url);
             let (index, sent, size) = (transfer.index(), transfer.sent(), transfer.size());
             slog::info!(self.logger, "sending snapshot {} to {}: {} of {} bytes", index, url, sent, size);
         }

@@ -8,14 +8,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use raft::StateRole;
-use raftring::{Cores, GetOptions};
+use raftring::Cores;
 
-use super::join::{ask, hello_options};
+use super::asker::Asker;
 use super::periodic::Periodic;
 use crate::Config;
 use crate::error::lock;
 use crate::group::view::View;
-use crate::wire::hello::{Identity, Notice};
+use crate::wire::hello::{Hello, Identity, Notice};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
@@ -26,8 +26,7 @@ pub(super) struct Notices {
 
 struct Notifier {
     identity: Identity,
-    cores: Cores,
-    options: GetOptions,
+    asker: Asker,
     logger: slog::Logger,
     /// The departed members at whose URLs a member has responded.
     notified: Mutex<BTreeSet<u64>>,
@@ -39,8 +38,7 @@ impl Notices {
     pub(super) fn new(config: &Config, cores: &Cores, identity: &Identity) -> Self {
         let sender = Notifier {
             identity: identity.clone(),
-            cores: cores.clone(),
-            options: hello_options(config),
+            asker: Asker::new(config, cores),
             logger: config.logger.clone(),
             notified: Mutex::default(),
             running: Mutex::default(),
@@ -72,7 +70,7 @@ impl Notices {
 
 impl Notifier {
     fn notify_removed(&self, id: u64, url: &str) {
-        if ask(&self.cores, &self.options, url, Some(&Notice::Removed(id).to_form(&self.identity))).is_ok() {
+        if self.asker.ask(url, Some(&Notice::Removed(id).to_form(&self.identity))).is_ok() {
             lock(&self.notified).insert(id);
         }
     }
@@ -80,9 +78,8 @@ impl Notifier {
     fn notify_superseded(&self, url: &str) {
         let Identity { name, cluster, url: own_url, .. } = &self.identity;
         let form = Notice::Superseded(own_url.clone()).to_form(&self.identity);
-        let is_running = ask(&self.cores, &self.options, url, Some(&form))
-            .is_ok_and(|hello| hello.name == *name && hello.cluster != *cluster && !hello.members.is_empty());
-        if !is_running {
+        let is_former = |it: Hello| it.name == *name && it.cluster != *cluster && !it.members.is_empty();
+        if !self.asker.ask(url, Some(&form)).is_ok_and(is_former) {
             lock(&self.running).remove(url);
         } else if lock(&self.running).insert(url.to_owned()) {
             slog::warn!(

@@ -1,13 +1,13 @@
 //! Measures whether the next snapshot would fit. A state in a database takes none until a member needs it, which is too late to learn that.
 
 use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::directory::Directory;
 use super::periodic::Periodic;
 use crate::disk::Dir as _;
+use crate::error::lock;
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
@@ -18,19 +18,13 @@ pub(super) struct Room {
     dir: Directory,
     reserve: u64,
     rounds: Periodic,
-    last: Arc<Measured>,
-}
-
-#[derive(Default)]
-struct Measured {
-    room: AtomicU64,
-    application_bytes: AtomicU64,
+    /// The free bytes beyond the reserve, and the size of the application's files. Each round replaces both.
+    last: Arc<Mutex<(u64, u64)>>,
 }
 
 impl Room {
     pub(super) fn new(dir: &Directory, reserve: u64) -> Self {
-        let last = Arc::<Measured>::default();
-        last.room.store(room(dir, reserve), Relaxed);
+        let last = Arc::new(Mutex::new((room(dir, reserve), 0)));
         Self { dir: dir.clone(), reserve, rounds: Periodic::new("raft-room", INTERVAL), last }
     }
 
@@ -40,11 +34,12 @@ impl Room {
         if self.rounds.is_due() {
             let (dir, reserve, last) = (self.dir.clone(), self.reserve, Arc::clone(&self.last));
             self.rounds.start(move || {
-                last.room.store(room(&dir, reserve), Relaxed);
-                last.application_bytes.store(application_bytes(dir.path()), Relaxed);
+                let measured = (room(&dir, reserve), application_bytes(dir.path()));
+                *lock(&last) = measured;
             });
         }
-        (self.last.room.load(Relaxed), self.last.application_bytes.load(Relaxed).max(snapshot_bytes))
+        let (room, application_bytes) = *lock(&self.last);
+        (room, application_bytes.max(snapshot_bytes))
     }
 }
 

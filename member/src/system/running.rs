@@ -12,11 +12,11 @@ use raftring::{Cores, CoresConfig, Transport};
 
 use super::directory::Directory;
 use super::host::{IS_OF_MEMBER, random_id, spawn, wall_clock};
+use super::join::JoinDriver;
 use super::network::MemberNetwork;
 use super::shared::Shared;
 use super::start_control::StartControl;
 use super::store::DiskStore;
-use super::{announce, join};
 use crate::apply::applier::{Applier, Outcome};
 use crate::apply::progress::Progress;
 use crate::apply::saving;
@@ -28,18 +28,18 @@ use crate::group::view::View;
 use crate::group::waits::Wait;
 use crate::pending::{self, Calls, Reply};
 use crate::snapshot::snapshot_file;
-use crate::wire::hello::Identity;
 use crate::{Config, Error, Failure, Pending, Refusal, StartProgress, StateMachine};
+
+type DiskStart<S> = Start<S, Directory>;
 
 /// Stops the member when it is dropped.
 pub(crate) struct Running<S: StateMachine> {
-    pub(super) shared: Arc<Shared<S>>,
+    shared: Arc<Shared<S>>,
     calls: Arc<Calls>,
     /// Waits for the leadership have their own limit, so that an overload does not end the job of a leader.
     waits: Arc<Calls>,
     is_stop_announced: AtomicBool,
-    pub(super) identity: Identity,
-    pub(super) transport: Transport,
+    transport: Transport,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -52,6 +52,7 @@ impl<S: StateMachine> Running<S> {
     ) -> Result<Self, Failure> {
         let dir = Directory::lock(path)?.with_reads(&control.reads);
         let cores = config.cores.clone().map_or_else(|| Cores::start(&CoresConfig::unpinned(1)), Ok)?;
+        let driver = JoinDriver { config: &config, cores: &cores, control };
         let (mut found, mut own_state) = (None, None);
         let start = match open::read_log(&dir, &config, state.applied())? {
             Some(log) => {
@@ -59,7 +60,7 @@ impl<S: StateMachine> Running<S> {
                 Start::resume(&dir, &config, log, state)?
             }
             None => {
-                found = join::find_cluster(&config, &cores, control)?;
+                found = driver.find_cluster()?;
                 control.report(StartProgress::Joining("it prepares its data directory".to_owned()));
                 match &found {
                     Some(hello) => {
@@ -72,28 +73,24 @@ impl<S: StateMachine> Running<S> {
         };
         // A `restore` may have ignored the error of a cancelled read.
         control.check()?;
-        let running = Self::start(dir, &config, &cores, start)?;
+        let running = Self::start(dir, config.clone(), &cores, start)?;
         let _ = control.transport.set(running.transport.clone());
-        join::become_voter(&running, &config, &cores, found, control)?;
-        if own_state.zip(running.view().membership.initial_state).is_some_and(|(own, initial)| own != initial)
-        {
+        driver.become_voter(&running.shared, &running.transport, found)?;
+        if own_state.zip(running.view().membership.initial_state).is_some_and(|(own, first)| own != first) {
             slog::warn!(
                 config.logger,
                 "the state that was passed to `Member::open` is discarded, and differs from the cluster's initial \
                  state: that is the state of the initial member with the lowest URL"
             );
         }
-        announce::start(&running, &config, &cores)?;
+        driver.announce(&running.shared)?;
         Ok(running)
     }
 
-    fn start(
-        dir: Directory,
-        config: &Config,
-        cores: &Cores,
-        start: Start<S, Directory>,
-    ) -> Result<Self, Failure> {
+    fn start(dir: Directory, config: Config, cores: &Cores, start: DiskStart<S>) -> Result<Self, Failure> {
         let shared = Arc::new(Shared {
+            config,
+            identity: start.log.manifest.base.identity.clone(),
             inbox: Arc::default(),
             began: Instant::now(),
             view: Mutex::default(),
@@ -103,27 +100,20 @@ impl<S: StateMachine> Running<S> {
             has_exited: AtomicBool::new(false),
             end: Mutex::default(),
         });
-        let identity = start.log.manifest.base.identity.clone();
-        let network =
-            MemberNetwork::start(config, cores, &identity, &shared, &dir).inspect_err(|_| dir.unlock())?;
+        let network = MemberNetwork::start(&shared, cores, &dir).inspect_err(|_| dir.unlock())?;
         let transport = network.transport.clone();
-        let thread = spawn("raft", {
-            let config = config.clone();
-            let shared = Arc::clone(&shared);
-            let running_transport = transport.clone().stop_on_drop();
-            move || {
-                let result = shared.run(&config, &dir, start, network);
-                drop(running_transport);
-                dir.unlock();
-                shared.finish(result);
-            }
+        let (running, running_transport) = (Arc::clone(&shared), transport.clone().stop_on_drop());
+        let thread = spawn("raft", move || {
+            let result = running.run(&dir, start, network);
+            drop(running_transport);
+            dir.unlock();
+            running.finish(result);
         })?;
         Ok(Self {
             shared,
             calls: Arc::default(),
             waits: Arc::default(),
             is_stop_announced: AtomicBool::new(false),
-            identity,
             transport,
             thread: Some(thread),
         })
@@ -166,7 +156,7 @@ impl<S: StateMachine> Running<S> {
     }
 
     pub(crate) fn url(&self) -> &str {
-        &self.identity.url
+        &self.shared.identity.url
     }
 
     pub(crate) const fn transport(&self) -> &Transport {
@@ -214,28 +204,20 @@ impl<S: StateMachine> Drop for Running<S> {
 
 impl<S: StateMachine> Shared<S> {
     /// The raft thread. Returns when the other threads have exited, too.
-    fn run(
-        &self,
-        config: &Config,
-        dir: &Directory,
-        start: Start<S, Directory>,
-        network: MemberNetwork<S>,
-    ) -> Result<(), Failure> {
+    fn run(&self, dir: &Directory, start: DiskStart<S>, network: MemberNetwork<S>) -> Result<(), Failure> {
         let Start { writer, log, applier } = start;
         let (work, queue) = mpsc::channel();
-        let progress = Arc::clone(&self.progress);
         let mut apply_thread = None;
         let result = catching(|| {
             let (inbox, applier_dir) = (Arc::clone(&self.inbox), dir.clone());
             apply_thread = Some(spawn("raft-state", move || apply(applier, &queue, &applier_dir, &inbox))?);
             let store = Box::new(DiskStore::start(dir.clone(), writer, &self.inbox)?);
-            let volume_bytes = dir.volume_bytes()?;
+            let (progress, volume_bytes) = (Arc::clone(&self.progress), dir.volume_bytes()?);
             let ports = Ports { network: Box::new(network), store, applier: work, progress, volume_bytes };
-            let began = self.began;
-            let now = || Now { wall: wall_clock(), elapsed: began.elapsed() };
-            let mut node = Node::start(config, log, ports, now())?;
+            let now = || Now { wall: wall_clock(), elapsed: self.began.elapsed() };
+            let mut node = Node::start(&self.config, log, ports, now())?;
             while !node.has_stopped() && !dir.is_cancelled() {
-                let mail = self.inbox.wait(began + node.next_tick());
+                let mail = self.inbox.wait(self.began + node.next_tick());
                 node.turn(mail, now())?;
             }
             Ok(())

@@ -10,9 +10,12 @@ use raftring::raft_rs::Inbox;
 use crate::apply::progress::Progress;
 use crate::group::node::Input;
 use crate::group::view::View;
-use crate::{Failure, StateMachine};
+use crate::wire::hello::Identity;
+use crate::{Config, Failure, StateMachine};
 
 pub(super) struct Shared<S: StateMachine> {
+    pub(super) config: Config,
+    pub(super) identity: Identity,
     pub(super) inbox: Arc<Inbox<Input<S>>>,
     /// The node's time counts from here.
     pub(super) began: Instant,

@@ -1,6 +1,7 @@
 //! Snapshot files on their way between members. Both ends verify the checksum.
 
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use raftring::{FileSink, FileSource, SinkError, SnapshotFolder, SnapshotSink, SnapshotSource};
@@ -8,88 +9,71 @@ use rustix::io::Errno;
 
 use super::directory::Directory;
 use super::shared::Shared;
+use crate::StateMachine;
 use crate::disk::{Checksum, check_room};
 use crate::error::lock;
-use crate::group::node::Input;
-use crate::{Config, StateMachine};
 
-pub(super) struct SnapshotTransfers<S: StateMachine> {
-    files: SnapshotFolder,
-    shared: Arc<Shared<S>>,
+/// Lets the inbox receive snapshots.
+pub(super) fn receive<S: StateMachine>(
+    shared: &Arc<Shared<S>>,
+    dir: &Directory,
+    reserve: u64,
+) -> io::Result<SnapshotFolder> {
+    let files = SnapshotFolder::open(dir.path())?.with_reserve(reserve, 0);
+    let (path, kib) = (dir.path().display(), reserve >> 10);
+    let no_room = format!("a snapshot does not fit into {path}, where {kib} KiB must stay free for the log");
+    // The inbox owns these functions.
+    let weak = Arc::downgrade(shared);
+    let report: OnError = Arc::new(move |error| {
+        if let Some(shared) = weak.upgrade().filter(|_| *error == SinkError::Space)
+            && shared.no_room.set(no_room.clone()).is_ok()
+        {
+            slog::warn!(shared.config.logger, "{}: make room on the disk", no_room);
+        }
+    });
+    let (weak, dir, sinks) = (Arc::downgrade(shared), dir.clone(), files.clone());
+    shared.inbox.set_snapshot_sinks(move |index| {
+        if weak.upgrade().is_some_and(|shared| lock(&shared.view).is_restoring) {
+            return Err(SinkError::Failed("the member is still restoring the last snapshot".to_owned()));
+        }
+        let file = Box::new(sinks.sink(index).inspect_err(&*report)?);
+        let (dir, report) = (dir.clone(), Arc::clone(&report));
+        Ok(CheckedSink { file, checksum: Checksum::default(), dir, reserve, report })
+    });
+    Ok(files)
 }
 
-impl<S: StateMachine> SnapshotTransfers<S> {
-    /// Lets the inbox receive snapshots.
-    pub(super) fn start(
-        dir: &Directory,
-        config: &Config,
-        reserve: u64,
-        shared: &Arc<Shared<S>>,
-    ) -> io::Result<Self> {
-        let files = SnapshotFolder::open(dir.path())?.with_reserve(reserve, 0);
-        let no_room = format!(
-            "a snapshot does not fit into {}, where {} KiB must stay free for the log",
-            dir.path().display(),
-            reserve >> 10
-        );
-        let (sinks, logger) = (files.clone(), config.logger.clone());
-        // The inbox owns these functions.
-        let weak = Arc::downgrade(shared);
-        let report: OnError = Arc::new(move |error| {
-            if let Some(shared) = weak.upgrade().filter(|_| *error == SinkError::Space)
-                && shared.no_room.set(no_room.clone()).is_ok()
-            {
-                slog::warn!(logger, "{}: make room on the disk", no_room);
-            }
-        });
-        let (weak, dir) = (Arc::downgrade(shared), dir.clone());
-        let has_room: HasRoom = Arc::new(move |bytes| check_room(&dir, bytes, reserve).is_ok());
-        shared.inbox.set_snapshot_sinks(move |index| {
-            if weak.upgrade().is_some_and(|shared| lock(&shared.view).is_restoring) {
-                return Err(SinkError::Failed("the member is still restoring the last snapshot".to_owned()));
-            }
-            let file = Box::new(sinks.sink(index).inspect_err(&*report)?);
-            let (has_room, report) = (Arc::clone(&has_room), Arc::clone(&report));
-            Ok(CheckedSink { file, checksum: Checksum::default(), has_room, report })
-        });
-        Ok(Self { files, shared: Arc::clone(shared) })
-    }
-
-    /// Opens a snapshot to send it. The node is notified if the file is missing, or turns out to be damaged.
-    pub(super) fn source(&self, index: u64) -> io::Result<impl SnapshotSource + use<S>> {
-        let inbox = Arc::clone(&self.shared.inbox);
-        let report_loss = move || inbox.push_report(Input::SnapshotIsLost(index));
-        let file = FileSource::open(self.files.file(index)).inspect_err(|error| {
-            // A new snapshot would fail for the same reason.
-            if !matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM)) {
-                report_loss();
-            }
-        })?;
-        if file.size() == 0 {
+/// Opens a snapshot to send it. `report_loss` is called if the file is missing, or turns out to be damaged.
+pub(super) fn source<F: Fn()>(path: PathBuf, report_loss: F) -> io::Result<CheckedSource<F>> {
+    let file = FileSource::open(path).inspect_err(|error| {
+        // A new snapshot would fail for the same reason.
+        if !matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM)) {
             report_loss();
         }
-        Ok(CheckedSource { file, checksum: Checksum::default(), checked: 0, report_loss })
+    })?;
+    if file.size() == 0 {
+        report_loss();
     }
+    Ok(CheckedSource { file, checksum: Checksum::default(), checked: 0, report_loss })
 }
 
 /// Receives the errors of sinks.
 type OnError = Arc<dyn Fn(&SinkError) + Send + Sync>;
 
-/// True if so many more bytes leave the reserve free. A `FileSink` checks that only every few MiB.
-type HasRoom = Arc<dyn Fn(u64) -> bool + Send + Sync>;
-
 /// Refuses a damaged snapshot before the log is replaced by it.
 struct CheckedSink {
     file: Box<FileSink>,
     checksum: Checksum,
-    has_room: HasRoom,
+    dir: Directory,
+    /// Checked at each write. A `FileSink` checks it only every few MiB.
+    reserve: u64,
     report: OnError,
 }
 
 impl SnapshotSink for CheckedSink {
     fn write(&mut self, bytes: &[u8]) -> Result<(), SinkError> {
         self.checksum.add(bytes);
-        let room = if (self.has_room)(bytes.len() as u64) { Ok(()) } else { Err(SinkError::Space) };
+        let room = check_room(&self.dir, bytes.len() as u64, self.reserve).map_err(|_| SinkError::Space);
         room.and_then(|()| self.file.write(bytes)).inspect_err(&*self.report)
     }
 
@@ -104,7 +88,7 @@ impl SnapshotSink for CheckedSink {
 }
 
 /// A transfer that resumes is not checked here. If its receiver finds damage, the next transfer begins at the start.
-struct CheckedSource<F> {
+pub(super) struct CheckedSource<F> {
     file: FileSource,
     /// The checksum of the first `checked` bytes.
     checksum: Checksum,
@@ -151,8 +135,14 @@ mod tests {
         let files = SnapshotFolder::open(&dir).expect("it is there").with_reserve(0, 0);
         for (index, checked) in [(1, "other"), (2, "state")] {
             let file = Box::new(files.sink(index).expect("a file"));
-            let (has_room, report): (HasRoom, OnError) = (Arc::new(|_| true), Arc::new(|_| ()));
-            let mut sink = Box::new(CheckedSink { file, checksum: Checksum::default(), has_room, report });
+            let (locked, report) = (Directory::lock(dir.path()).expect("it is free"), Arc::new(|_: &_| ()));
+            let mut sink = Box::new(CheckedSink {
+                file,
+                checksum: Checksum::default(),
+                dir: locked,
+                reserve: 0,
+                report,
+            });
             sink.write(b"state").expect("room");
             sink.write(&crc32fast::hash(checked.as_bytes()).to_le_bytes()).expect("room");
             assert_eq!(sink.commit().is_ok(), index == 2);

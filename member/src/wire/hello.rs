@@ -1,13 +1,4 @@
-//! How a member with an empty data directory finds its cluster. It asks all others of its list who they are.
-//!
-//! | the others | this member |
-//! |---|---|
-//! | one has a cluster | joins it |
-//! | all are new, and have the same list | bootstraps a cluster if its URL is the lowest, and waits otherwise |
-//! | some do not answer | waits |
-//!
-//! So a member that has lost its disk never bootstraps a second cluster beside the members of its list. A member that lists no
-//! other cannot ask, so its cluster must not grow.
+//! What members say and post at `/member`: who they are, requests to join, announcements and notices.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -15,8 +6,7 @@ use std::fmt::Write as _;
 use super::membership::Membership;
 use super::version::FIRST_PROTOCOL;
 use crate::limits::PROTOCOL;
-use crate::rules::Rule;
-use crate::{Config, Failure, MEMBERS_MAX, url};
+use crate::{Config, MEMBERS_MAX, url};
 
 /// Returns a member's [`Hello`]. A member that wants to join posts a form there.
 pub(crate) const HELLO_PATH: &str = "/member";
@@ -41,27 +31,20 @@ pub(crate) struct Identity {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Hello {
     /// The highest version that it speaks, and the lowest one that it or its cluster accepts.
-    protocol: u32,
-    needs: u32,
+    pub(crate) protocol: u32,
+    pub(crate) needs: u32,
     pub(crate) name: String,
     pub(crate) url: String,
     /// 0 while it is new.
     pub(crate) cluster: u64,
     /// The list in its settings.
-    listed: Vec<String>,
-    is_replica: bool,
+    pub(crate) listed: Vec<String>,
+    pub(crate) is_replica: bool,
     pub(crate) members: BTreeMap<u64, String>,
 }
 
-/// The next step of a member with an empty data directory.
-#[derive(Debug, PartialEq)]
-pub(crate) enum Discovery {
-    Bootstrap,
-    /// The cluster of this member.
-    Join(Hello),
-    /// Has the reason.
-    Wait(String),
-}
+/// Each URL that was asked, with its response or its error.
+pub(crate) type Hellos = Vec<(String, Result<Hello, String>)>;
 
 impl Hello {
     pub(crate) fn of_new(config: &Config) -> Self {
@@ -200,71 +183,6 @@ fn field<'a>(form: &'a str, name: &str) -> Option<&'a str> {
     form.split('&').find_map(|field| field.strip_prefix(name))
 }
 
-/// Decides by the answer, or the error, of each other member of the list.
-pub(crate) fn decide(
-    config: &Config,
-    answers: &[(String, Result<Hello, String>)],
-) -> Result<Discovery, Failure> {
-    let hellos = || answers.iter().filter_map(|(asked, answer)| Some((asked, answer.as_ref().ok()?)));
-    for (asked, hello) in hellos() {
-        if hello.needs > config.protocol {
-            return Err(Failure::Format(format!("the member at {asked}, with protocol {},", hello.needs)));
-        }
-        if hello.name != config.name {
-            let (own, other) = (config.name.clone(), hello.name.clone());
-            return Err(Failure::OtherCluster { own, other, place: asked.clone() });
-        }
-        // A new member with this URL is this member itself, behind a load balancer or another name.
-        if hello.url == config.url && hello.cluster != 0 {
-            let advice =
-                format!("the member at {asked} calls itself {}, too: give each member one URL", hello.url);
-            return Err(Failure::Config { setting: "members", advice });
-        }
-        if hello.listed == [&*hello.url] {
-            let advice = format!(
-                "the member at {asked} lists no other, and would bootstrap a second cluster if it lost its disk: add {} \
-                 to its list, and restart both",
-                config.url
-            );
-            return Err(Failure::Config { setting: "members", advice });
-        }
-    }
-    let in_cluster = || hellos().filter(|(_, hello)| hello.cluster != 0 && !hello.members.is_empty());
-    if let Some((first, hello)) = in_cluster().next() {
-        return Ok(match in_cluster().find(|(_, other)| other.cluster != hello.cluster) {
-            None => Discovery::Join(hello.clone()),
-            Some((second, _)) => Discovery::Wait(format!(
-                "{first} and {second} are in different clusters: stop the outdated one"
-            )),
-        });
-    }
-    if !config.votes {
-        return Ok(Discovery::Wait(
-            "it is a read replica, and no member of its list has a cluster: start the voters".to_owned(),
-        ));
-    }
-    let obstacle = answers.iter().find_map(|(asked, answer)| match answer {
-        Err(error) if Rule::AllAreNew.holds() => Some(format!("{asked} does not answer ({error})")),
-        Ok(hello) if hello.url == config.url => Some(format!(
-            "{asked} leads to this member itself: list each initial member by its own URL, once"
-        )),
-        Ok(hello) if hello.is_replica => {
-            Some(format!("{asked} is a read replica: take it out of the list of initial members"))
-        }
-        Ok(hello) if hello.cluster != 0 => Some(format!(
-            "{asked} is joining a cluster whose members do not answer: start these, or restart it"
-        )),
-        Ok(hello) if hello.listed != config.members && Rule::ListsAreEqual.holds() => {
-            Some(format!("{asked} has the list {:?}: give all initial members the same one", hello.listed))
-        }
-        Ok(_) if *asked < config.url => {
-            Some(format!("{asked} has not bootstrapped the cluster yet: see its log"))
-        }
-        _ => None,
-    });
-    Ok(obstacle.map_or(Discovery::Bootstrap, Discovery::Wait))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -277,34 +195,6 @@ mod tests {
 
     fn member(at: usize, cluster: u64) -> Hello {
         Hello { cluster, members: [(7, URLS[at].to_owned())].into(), ..new(at) }
-    }
-
-    fn decide_at_a(b: Hello, c: Option<Hello>) -> String {
-        let answers =
-            [(URLS[1].to_owned(), Ok(b)), (URLS[2].to_owned(), c.ok_or_else(|| "refused".to_owned()))];
-        format!("{:?}", decide(&Config::new("shop", URLS[0], URLS), &answers))
-    }
-
-    #[test]
-    fn each_obstacle_is_named() {
-        let later = Hello::from_text("protocol 4\nneeds 3\nurl in another form\n").expect("a hello");
-        for (decided, expected) in [
-            (decide_at_a(new(1), Some(new(2))), "Bootstrap"),
-            (decide_at_a(member(1, 5), None), "Join"),
-            (decide_at_a(new(1), None), "http://c:1 does not answer (refused)"),
-            (decide_at_a(member(1, 5), Some(member(2, 6))), "different clusters"),
-            (decide_at_a(Hello { cluster: 5, ..new(1) }, Some(new(2))), "http://b:1 is joining"),
-            (decide_at_a(Hello { listed: Vec::new(), ..new(1) }, Some(new(2))), "http://b:1 has the list"),
-            (decide_at_a(Hello { listed: vec![URLS[1].into()], ..member(1, 5) }, None), "lists no other"),
-            (decide_at_a(Hello { protocol: 3, ..member(1, 5) }, None), "Join"),
-            (decide_at_a(later, None), "http://b:1, with protocol 3, has a format"),
-            (decide_at_a(Hello { is_replica: true, ..new(1) }, Some(new(2))), "http://b:1 is a read replica"),
-            (decide_at_a(member(0, 5), None), "give each member one URL"),
-            (decide_at_a(new(0), Some(new(2))), "http://b:1 leads to this member itself"),
-            (decide_at_a(new(0), Some(member(2, 5))), "Join"),
-        ] {
-            assert!(decided.contains(expected), "{decided}");
-        }
     }
 
     #[test]
