@@ -20,7 +20,7 @@ use crate::apply::progress::Position;
 use crate::apply::work::{Caller, Work};
 use crate::cluster::open::{self, Start, scan_log};
 use crate::group::node::{Input, Now};
-use crate::limits::PROTOCOL;
+use crate::limits::{Limits, PROTOCOL};
 use crate::snapshot::checkpoint::{Checkpoint, SnapshotHead, SnapshotMeta};
 use crate::snapshot::snapshot_file;
 use crate::wal::writer::Writer;
@@ -53,6 +53,7 @@ fn write() -> Command {
 impl Leader {
     /// Has bootstrapped a cluster of one, runs with this list, and was asked to let member 2 in.
     fn asked_to_admit(listed: &[&str]) -> Self {
+        Limits::SMALLEST.set();
         let dir = SimDir::default();
         let start = Start::bootstrap(&dir, &config(&[]), 1, 1, List::default()).expect("a cluster");
         let process = Process::start(&config(listed), &dir, start, Now::default()).expect("a member");

@@ -1,53 +1,50 @@
 //! Reports the cluster's health, the size of the log, and the progress of transfers and restores, as metrics and log lines.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raftring::metrics::{ListedMember, MemberStorage};
 use raftring::{MemberId, SnapshotHandle, Transport};
 
-use crate::apply::progress::Progress;
+use super::shared::Shared;
+use crate::StateMachine;
 use crate::group::view::View;
 
 /// Between two log lines about work that takes long.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
+#[derive(Default)]
 pub(super) struct Meter {
     /// The snapshots that are being sent.
     pub(super) transfers: Vec<SnapshotHandle>,
-    logger: slog::Logger,
-    next_line: Instant,
+    /// `LOG_INTERVAL` after the last log line, in the node's time.
+    next_line: Duration,
 }
 
 impl Meter {
-    pub(super) fn new(logger: slog::Logger) -> Self {
-        Self { transfers: Vec::new(), logger, next_line: Instant::now() }
-    }
-
-    pub(super) fn report(&mut self, transport: &Transport, view: &View, progress: &Progress) {
+    pub(super) fn report<S: StateMachine>(&mut self, transport: &Transport, view: &View, shared: &Shared<S>) {
         self.transfers.retain(|transfer| transfer.outcome().is_none());
-        let unsent =
-            self.transfers.iter().map(|transfer| transfer.size().saturating_sub(transfer.sent())).sum();
         let mut storage = MemberStorage::default();
         storage.log_bytes = view.log_bytes;
-        storage.unsent_bytes = unsent;
-        storage.unrestored_bytes = progress.unrestored_bytes();
+        storage.unsent_bytes = self.transfers.iter().map(|it| it.size().saturating_sub(it.sent())).sum();
+        storage.unrestored_bytes = shared.progress.unrestored_bytes();
         transport.metrics().member.report_storage(storage);
         transport.metrics().member.report_can_lose_voter(view.can_lose_voter);
         transport.metrics().member.report_members(list_members(view));
 
         let is_busy = view.is_restoring || !self.transfers.is_empty();
-        if !is_busy || Instant::now() < self.next_line {
+        if !is_busy || view.time < self.next_line {
             return;
         }
-        self.next_line = Instant::now() + LOG_INTERVAL;
+        self.next_line = view.time + LOG_INTERVAL;
+        let logger = &shared.config.logger;
         for transfer in &self.transfers {
             let member = view.membership.members.get(&transfer.peer().0);
             let url = member.map_or("a removed member", |member| &member.url);
             let (index, sent, size) = (transfer.index(), transfer.sent(), transfer.size());
-            slog::info!(self.logger, "sending snapshot {} to {}: {} of {} bytes", index, url, sent, size);
+            slog::info!(logger, "sending snapshot {} to {}: {} of {} bytes", index, url, sent, size);
         }
         if view.is_restoring {
-            slog::info!(self.logger, "restoring a snapshot: {} bytes are left", storage.unrestored_bytes);
+            slog::info!(logger, "restoring a snapshot: {} bytes are left", storage.unrestored_bytes);
         }
     }
 }

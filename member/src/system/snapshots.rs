@@ -79,9 +79,8 @@ impl SnapshotSink for CheckedSink {
 
     fn commit(self: Box<Self>) -> Result<(), SinkError> {
         if !self.checksum.is_whole() {
-            return Err(SinkError::Failed(
-                "the snapshot has a wrong checksum: check the sender's disk".to_owned(),
-            ));
+            let cause = "the snapshot has a wrong checksum: check the sender's disk";
+            return Err(SinkError::Failed(cause.to_owned()));
         }
         self.file.commit().inspect_err(&*self.report)
     }

@@ -54,9 +54,8 @@ impl<S: StateMachine> Store for DiskStore<S> {
     }
 
     fn begin_persist(&mut self, record: Record) -> io::Result<()> {
-        let (count, bytes) =
-            (record.entries.len(), record.entries.iter().map(|entry| entry.data.len()).sum());
-        let begun = self.appends.begin(count, bytes, |waiting| {
+        let bytes = record.entries.iter().map(|entry| entry.data.len()).sum();
+        let begun = self.appends.begin(record.entries.len(), bytes, |waiting| {
             waiting.extend(record);
             Ok(())
         });
