@@ -9,7 +9,7 @@ use raftring::Transport;
 
 use super::arena;
 use crate::apply::work::{Caller, Read};
-use crate::group::node::Input;
+use crate::group::ports::Input;
 use crate::group::reads::Reader;
 use crate::group::removals::Order;
 use crate::group::waits::Wait;

@@ -6,7 +6,7 @@ use crate::apply::applier::Applier;
 use crate::apply::progress::Position;
 use crate::apply::work::Work;
 use crate::disk::Dir;
-use crate::group::node::StartLog;
+use crate::group::replica::StartLog;
 use crate::limits::PROTOCOL;
 use crate::rules::{Rule, mutant};
 use crate::snapshot::base::MemberBase;

@@ -1,18 +1,15 @@
 //! A backup is a read that waits for the next snapshot.
 
-use std::mem;
+use std::io::{self, Read};
 
-use super::node::Node;
-use super::warnings::Warning;
-use crate::disk::reserve;
 use crate::pending::Reply;
 use crate::snapshot::checkpoint::Checkpoint;
-use crate::{Backup, Refusal, StateMachine};
+use crate::{Backup, Refusal};
 
 #[derive(Default)]
 pub(super) struct Backups {
     /// Their reads are confirmed. They share the next snapshot.
-    pub(super) waiting: Vec<Reply<Backup>>,
+    waiting: Vec<Reply<Backup>>,
     /// Their snapshot is being taken.
     begun: Vec<Reply<Backup>>,
 }
@@ -22,7 +19,15 @@ impl Backups {
         self.waiting.is_empty() && self.begun.is_empty()
     }
 
-    /// A checkpoint is requested.
+    pub(super) const fn is_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    pub(super) fn add(&mut self, reply: Reply<Backup>) {
+        self.waiting.push(reply);
+    }
+
+    /// A snapshot is requested.
     pub(super) fn begin(&mut self) {
         self.begun.append(&mut self.waiting);
     }
@@ -35,25 +40,17 @@ impl Backups {
     pub(super) fn retry(&mut self) {
         self.waiting.append(&mut self.begun);
     }
-}
-
-impl<S: StateMachine> Node<S> {
-    pub(super) fn tick_backups(&mut self) {
-        if self.store.cancel_backups(reserve(self.log_bytes, self.volume_bytes)) {
-            self.warnings.log(Warning::BackupIsCancelled, self.now, || {
-                "a backup is cancelled, because writes need its space: make room on the disk".to_owned()
-            });
-        }
-    }
 
     /// Opens the file before a later checkpoint can remove it.
-    pub(super) fn answer_backups(&mut self, checkpoint: &Checkpoint) {
-        for reply in mem::take(&mut self.backups.begun) {
-            let backup = match self.store.open_snapshot(checkpoint.snapshot.index) {
-                Ok(file) => Ok(Backup::new(&self.identity.name, checkpoint, file)),
-                Err(error) => Err(Refusal::Snapshot(error.to_string()).into()),
-            };
-            reply.send(backup);
+    pub(super) fn answer(
+        &mut self,
+        name: &str,
+        checkpoint: &Checkpoint,
+        mut open: impl FnMut() -> io::Result<Box<dyn Read + Send>>,
+    ) {
+        for reply in self.begun.drain(..) {
+            let file = open().map_err(|error| Refusal::Snapshot(error.to_string()).into());
+            reply.send(file.map(|file| Backup::new(name, checkpoint, file)));
         }
     }
 }

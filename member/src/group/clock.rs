@@ -6,33 +6,21 @@
 
 use std::time::Duration;
 
-use super::node::Now;
+use super::peers::{Contact, Reporting};
+use super::replica::Replica;
+use super::time::{Now, Reading};
+use super::warnings::Warning;
 use crate::rules::Rule;
 
 /// A leader uses its own clock if that is so close to the clock of the majority, which arrives with the network's delay.
-pub(super) const SKEW_MAX: u64 = 2_000_000;
+const SKEW_MAX: u64 = 2_000_000;
 
 /// Stamps that are ahead of the clocks lose one part in so many, which is the rate at which NTP slews a clock.
 const SLEW_DIVISOR: u64 = 2_000;
 
-/// A reading of a clock, which is continued by this member's monotonic clock.
-#[derive(Clone, Copy, Default, Eq, Ord, PartialEq, PartialOrd)]
-pub(super) struct Reading {
-    at_zero: u64,
-}
-
-impl Reading {
-    pub(super) const fn new(time: u64, now: Now) -> Self {
-        Self { at_zero: time.saturating_sub(now.elapsed.as_micros() as u64) }
-    }
-
-    pub(super) const fn at(self, now: Now) -> u64 {
-        self.at_zero.saturating_add(now.elapsed.as_micros() as u64)
-    }
-}
-
 #[derive(Default)]
 pub(super) struct Clock {
+    /// The highest stamp that this member has applied or given out. It runs on, and each tick sets it back by a little.
     last_stamp: Reading,
 }
 
@@ -43,19 +31,52 @@ impl Clock {
     }
 
     pub(super) const fn tick(&mut self, tick: Duration) {
-        self.last_stamp.at_zero =
-            self.last_stamp.at_zero.saturating_sub(tick.as_micros() as u64 / SLEW_DIVISOR);
+        self.last_stamp.set_back(tick.as_micros() as u64 / SLEW_DIVISOR);
+    }
+
+    /// The stamp for a leader's next entries. `None` until a majority has responded to one of its heartbeats.
+    pub(super) fn next_stamp(&mut self, replica: &Replica) -> Option<u64> {
+        let (now, voters) = (replica.now, || replica.membership.voters());
+        let clock_of = |id| match replica.peers.contact(id) {
+            _ if id == replica.id() => Some(now.wall),
+            Contact { reporting: Reporting::Reported(_), clock, .. } if Rule::ClockIsChecked.holds() => {
+                Some(clock.at(now))
+            }
+            Contact { reporting: Reporting::Unknown, .. } => None,
+            _ => Some(now.wall),
+        };
+        let mut time = majority_time(voters().filter_map(clock_of).collect(), voters().count())?;
+        match now.wall.abs_diff(time) {
+            ..=SKEW_MAX => time = now.wall,
+            // The responses may have waited in the inbox, until the first repeated heartbeat brought later ones.
+            skew if skew <= 2 * replica.tick.as_micros() as u64 => {}
+            skew => replica.warn(Warning::ClockDiffers, || {
+                let seconds = skew / 1_000_000;
+                format!(
+                    "this leader's clock is {seconds} s from the majority's, and is not used: set the clocks"
+                )
+            }),
+        }
+        self.observe(replica.progress.time(), now);
+        let stamp = self.stamp(time, now);
+        if stamp > time.saturating_add(SKEW_MAX) {
+            let seconds = (stamp - time) / 1_000_000;
+            replica.warn(Warning::TimeIsAhead, || {
+                format!("`Entry::time` is {seconds} s ahead of the clocks, which have stepped back")
+            });
+        }
+        Some(stamp)
     }
 
     /// Returns `time`, or the continuation of the earlier stamps if that is later.
-    pub(super) fn stamp(&mut self, time: u64, now: Now) -> u64 {
+    fn stamp(&mut self, time: u64, now: Now) -> u64 {
         self.observe(time, now);
         if Rule::TimeAdvances.holds() { self.last_stamp.at(now) } else { time }
     }
 }
 
 /// The latest time that a majority of the voters has reached. `None` until the clocks of a majority are known.
-pub(super) fn majority_time(mut known: Vec<u64>, voters: usize) -> Option<u64> {
+fn majority_time(mut known: Vec<u64>, voters: usize) -> Option<u64> {
     known.sort_unstable();
     known.into_iter().nth_back(voters / 2)
 }

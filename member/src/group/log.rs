@@ -16,19 +16,21 @@ use crate::wal::manifest::Manifest;
 use crate::wal::record::{HardState, Record, StoredEntry};
 
 pub(crate) struct Log {
-    pub(super) hard_state: HardState,
+    /// As in the last record that was returned, durable or not. Only the commit index may be later.
+    hard_state: HardState,
     pub(crate) entries: Entries,
-    /// The last checkpoint, and the size of its file if that can be sent.
+    /// The last checkpoint. Its index never decreases, and lies between the entry before the log's first and the commit index.
     snapshot: SnapshotMeta,
-    pub(super) file_bytes: Option<u64>,
+    /// The size of its file. `None` if it has none, or if that was lost.
+    file_bytes: Option<u64>,
     /// The members after the entry from which raft starts.
     initial_members: ConfState,
     /// Entries from the disk, for each follower that needs them. They are empty while they are being read.
-    pub(super) fetched: BTreeMap<u64, Vec<StoredEntry>>,
-    /// A member needs a snapshot, and there is no file that names that member.
-    pub(super) is_snapshot_wanted: Cell<bool>,
+    fetched: BTreeMap<u64, Vec<StoredEntry>>,
+    /// Since the node last looked, raft has asked for a snapshot, and no file named its receiver.
+    is_snapshot_wanted: Cell<bool>,
     /// These members get no snapshot for now, because the last transfer has failed.
-    pub(super) withheld: BTreeSet<u64>,
+    withheld: BTreeSet<u64>,
 }
 
 impl Log {
@@ -97,10 +99,62 @@ impl Log {
     pub(crate) const fn snapshot_index(&self) -> u64 {
         self.snapshot.index
     }
+
+    pub(super) const fn file_bytes(&self) -> Option<u64> {
+        self.file_bytes
+    }
+
+    pub(super) const fn hard_state(&self) -> HardState {
+        self.hard_state
+    }
+
+    /// Returns true if the last checkpoint had this file until now.
+    pub(super) fn lose_file(&mut self, index: u64) -> bool {
+        index == self.snapshot.index
+            && Rule::LostSnapshotIsReplaced.holds()
+            && self.file_bytes.take().is_some()
+    }
+
+    pub(super) fn take_snapshot_wanted(&self) -> bool {
+        self.is_snapshot_wanted.take()
+    }
+
+    pub(super) fn withhold_snapshots(&mut self, from: impl Iterator<Item = u64>) {
+        self.withheld = from.collect();
+    }
+
+    pub(super) fn is_fetching(&self) -> bool {
+        self.fetched.values().any(Vec::is_empty)
+    }
+
+    pub(super) fn has_fetched(&self, follower: u64, index: u64) -> bool {
+        self.fetched.get(&follower).is_some_and(|chunk| from_index(chunk, index).is_some())
+    }
+
+    /// Drops the fetched entries of all other followers.
+    pub(super) fn keep_fetched(&mut self, followers: &[u64]) {
+        self.fetched.retain(|id, chunk| chunk.is_empty() || followers.contains(id));
+    }
+
+    /// Returns false if entries are being read for this follower already.
+    pub(super) fn begin_fetch(&mut self, follower: u64) -> bool {
+        self.fetched.insert(follower, Vec::new()).is_none()
+    }
+
+    /// Returns true if any of the entries can be sent. Those that were not committed may have been replaced since they were read.
+    pub(super) fn finish_fetch(&mut self, follower: u64, mut entries: Vec<StoredEntry>) -> bool {
+        let is_committed = |entry: &&StoredEntry| {
+            self.entries.term(entry.index).is_none_or(|term| term == entry.term)
+                && entry.index <= self.hard_state.commit
+        };
+        entries.truncate(entries.iter().take_while(is_committed).count());
+        self.fetched.remove(&follower);
+        !entries.is_empty() && self.fetched.insert(follower, entries).is_none()
+    }
 }
 
 /// The entries of a chunk from `index` on, if it has that entry.
-pub(super) fn from_index(chunk: &[StoredEntry], index: u64) -> Option<&[StoredEntry]> {
+fn from_index(chunk: &[StoredEntry], index: u64) -> Option<&[StoredEntry]> {
     let skipped = index.checked_sub(chunk.first()?.index)?;
     chunk.get(usize::try_from(skipped).ok()?..).filter(|rest| !rest.is_empty())
 }

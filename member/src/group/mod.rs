@@ -1,25 +1,28 @@
 //! One Raft group, without I/O: the network and the log are traits, the state machine is a queue, and time is an argument.
+//!
+//! `node` and `rounds` do the wiring. Each other part owns its state, reads the [`Replica`](replica::Replica), and returns decisions.
 
-pub(crate) mod backups;
-pub(crate) mod checkpoints;
-pub(crate) mod clock;
-pub(crate) mod conf_changes;
-pub(crate) mod disk_probes;
-pub(crate) mod fetches;
-pub(crate) mod health;
-pub(crate) mod leadership;
+mod backups;
+mod catch_up;
+mod changes;
+mod checkpoints;
+mod clock;
+mod disk_probes;
+mod leadership;
 pub(crate) mod log;
 pub(crate) mod node;
-pub(crate) mod peers;
-pub(crate) mod proposals;
+mod peers;
+pub(crate) mod ports;
 pub(crate) mod reads;
 pub(crate) mod removals;
-pub(crate) mod rounds;
-pub(crate) mod snapshots;
-pub(crate) mod stop;
-pub(crate) mod upgrades;
-pub(crate) mod verdicts;
+pub(crate) mod replica;
+mod rounds;
+mod screening;
+mod stop;
+pub(crate) mod time;
+mod verdicts;
 pub(crate) mod view;
+mod vitals;
 pub(crate) mod waits;
-pub(crate) mod warnings;
+mod warnings;
 pub(crate) mod writes;

@@ -1,316 +1,145 @@
-//! The raft thread's part of a member. It does no I/O itself: the network and the log file are behind traits, the state
-//! machine is behind a queue, and the time is an argument.
+//! The raft thread's part of a member. It passes inputs and ticks to the parts, and carries out what they decide.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
+use std::mem;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
-use std::{io, mem};
 
-use bytes::Bytes;
-use raft::eraftpb::Message;
-use raft::{RawNode, StateRole};
+use prost::Message as _;
+use raft::INVALID_ID;
+use raftring::SnapshotStatus;
 use raftring::metrics::MemberMetrics;
-use raftring::raft_rs::{self, Mail, Saves, Ticker};
+use raftring::raft_rs::{self, Failover, Mail, Saves, Ticker};
+use raftring::raftpb::ConfChangeType;
 
 use super::backups::Backups;
-use super::checkpoints::Checkpoints;
+use super::changes::{self, Admissions};
+use super::checkpoints::{Checkpoints, Mark};
 use super::clock::Clock;
-use super::disk_probes::DiskProbes;
-use super::leadership::Transfers;
-use super::log::Log;
-use super::peers::PeerState;
+use super::leadership::{self, Transfers};
+use super::ports::{Input, Network, Ports, Store};
 use super::reads::{Reader, Reads};
-use super::removals::{Order, Removals};
+use super::removals::Removals;
+use super::replica::{Action, Replica, StartLog};
 use super::stop::Stop;
-use super::view::View;
-use super::waits::{Wait, Waits};
-use super::warnings::{Warning, Warnings};
-use super::writes::{Forwarded, Writes};
-use crate::apply::progress::{Position, Progress};
-use crate::apply::work::{Caller, Read, Report, Work};
-use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
-use crate::pending::Reply;
+use super::time::Now;
+use super::view::{self, View};
+use super::vitals::{self, Vitals};
+use super::waits::Waits;
+use super::warnings::Warning;
+use super::writes::Writes;
+use super::{catch_up, verdicts};
+use crate::apply::saving::FREEZE_COPY;
+use crate::apply::work::{Report, WithFile, Work};
+use crate::limits::RECENT_TICKS;
+use crate::rules::{Rule, mutant};
 use crate::snapshot::base::MemberBase;
-use crate::snapshot::checkpoint::{Checkpoint, SnapshotMeta};
-use crate::wal::entries::{Entries, tail_bytes};
-use crate::wal::manifest::Manifest;
-use crate::wal::record::Record;
-use crate::wal::segments::{Done, Job, Usage};
+use crate::snapshot::checkpoint::Checkpoint;
+use crate::wal::entries::tail_bytes;
+use crate::wal::segments::{Done, Job};
 use crate::wire::batch::{Batch, unreadable_batch};
-use crate::wire::command::Command;
-use crate::wire::hello::{Identity, Joiner};
-use crate::wire::membership::Membership;
+use crate::wire::command::{Command, Kind};
+use crate::wire::health::Health;
+use crate::wire::hello::Identity;
+use crate::wire::membership::change_of;
 use crate::{Config, Failure, Refusal, StateMachine};
 
-/// Limits the entries of a leader that are not committed.
-const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
+/// The snapshot file is looked for every so many ticks, because the member could not start again without it.
+const FILE_CHECK_TICKS: u64 = 10;
 
-pub(crate) trait Network {
-    /// Sends each MsgSnap with its snapshot file. An [`Input::SnapshotIsLost`] follows if that cannot be read.
-    fn send(&mut self, raft: &mut RawNode<Log>, messages: Vec<Message>);
-    /// Sends a batch of commands to the leader. An [`Input::Responded`] follows, whatever happens.
-    fn forward(&mut self, leader: u64, number: u64, batch: Bytes);
-    /// Called when the members or the leader have changed, and at each tick.
-    fn publish(&mut self, view: View);
-    /// True if the transport has a connection with this member.
-    fn is_connected(&self, id: u64) -> bool;
-    fn metrics(&self) -> Option<&MemberMetrics> {
-        None
-    }
-}
+/// A cluster counts as superseded for so long after the last notice of a recovered one.
+const SUPERSEDED_TIME: Duration = Duration::from_secs(60);
 
-pub(crate) trait Store {
-    /// Returns when this record and all earlier records survive a crash.
-    fn persist(&mut self, record: &Record) -> io::Result<()>;
-    /// Persists a record in the background.
-    fn begin_persist(&mut self, record: Record) -> io::Result<()>;
-    /// How many records of `begin_persist` survive a crash. With `all`, waits until all do.
-    fn persisted(&mut self, all: bool) -> io::Result<u64>;
-    /// Describes the file of a received snapshot.
-    fn read_checkpoint(&self, snapshot: SnapshotMeta) -> Result<Checkpoint, Failure>;
-    /// Replaces the log by an empty one after this checkpoint, when all earlier records and jobs are done.
-    fn install(&mut self, manifest: Manifest<MemberBase>) -> Result<(), Failure>;
-    /// Runs a job in the background. An [`Input::Store`] follows.
-    fn submit(&mut self, job: Job<MemberBase>);
-    fn usage(&self) -> Usage;
-    fn free_bytes(&self) -> io::Result<u64>;
-    fn has_snapshot(&self, index: u64) -> io::Result<bool>;
-    fn open_snapshot(&mut self, index: u64) -> io::Result<Box<dyn io::Read + Send>>;
-    /// If less than the reserve is free, fails the readers of `open_snapshot` that keep more. Returns true if there was one.
-    fn cancel_backups(&mut self, reserve: u64) -> bool;
-    fn remove_snapshot(&mut self, index: u64) -> io::Result<()>;
-}
-
-/// Everything around a node.
-pub(crate) struct Ports<S: StateMachine> {
-    pub(crate) network: Box<dyn Network>,
-    pub(crate) store: Box<dyn Store>,
-    pub(crate) applier: Sender<Vec<Work<S>>>,
-    pub(crate) progress: Arc<Progress>,
-    /// The size of the volume with the data directory.
-    pub(crate) volume_bytes: u64,
-}
-
-/// What a node starts from.
-pub(crate) struct StartLog {
-    pub(crate) manifest: Manifest<MemberBase>,
-    pub(crate) entries: Entries,
-    /// The last entry that the state machine has, and the members after it.
-    pub(crate) applied: Position,
-    pub(crate) membership: Membership,
-}
-
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Now {
-    /// Since any fixed moment.
-    pub(crate) elapsed: Duration,
-    /// Microseconds since 1970.
-    pub(crate) wall: u64,
-}
-
-/// What arrives at a node besides raft's messages.
-pub(crate) enum Input<S: StateMachine> {
-    /// With a term, it is applied in that term or never.
-    Command(Command, Option<u64>, Caller<S::Answer>),
-    Read(Reader<S>),
-    StaleRead(Read<S>),
-    Wait(Wait),
-    /// About the member at a URL.
-    Removal(Order, String, Reply<()>),
-    AnnounceStop,
-    /// Makes the member at a URL the leader.
-    Transfer(String, Reply<()>),
-    /// Commands of another member. The response is empty if they are in the log. Otherwise it is the cause, or there is
-    /// none.
-    Batch {
-        from: u64,
-        body: Bytes,
-        respond: Box<dyn FnOnce(Bytes) + Send>,
-    },
-    Responded {
-        number: u64,
-        outcome: Forwarded,
-    },
-    /// The file of the snapshot at this index is missing or damaged.
-    SnapshotIsLost(u64),
-    Join(Joiner),
-    Applier(Result<Report, Failure>),
-    Store(Result<Done, Failure>),
-    /// Another member has applied the removal of this one.
-    Removed,
-    /// The member at this URL leads a cluster that was recovered from this one.
-    Superseded(String),
-}
-
-/// How far the log and the state machine were at a tick.
-#[derive(Clone, Copy)]
-pub(super) struct Indexes {
-    pub(super) last: u64,
-    pub(super) committed: u64,
-    pub(super) applied: u64,
-}
-
+/// The fields that are not private are for [`rounds`](super::rounds).
 pub(crate) struct Node<S: StateMachine> {
-    pub(super) raft: RawNode<Log>,
+    pub(super) replica: Replica,
+    pub(super) identity: Identity,
+    timeout: Duration,
+    /// So many bytes of applied entries stay in memory.
+    tail_bytes: u64,
+
     pub(super) network: Box<dyn Network>,
     pub(super) store: Box<dyn Store>,
-    pub(super) applier: Sender<Vec<Work<S>>>,
-    pub(super) progress: Arc<Progress>,
-    pub(super) warnings: Warnings,
-    pub(super) identity: Identity,
-    pub(super) timeout: Duration,
-    pub(super) log_bytes: u64,
-    pub(super) volume_bytes: u64,
-    pub(super) require_allow: bool,
-    pub(super) lists_no_other: bool,
-    pub(super) protocol: u32,
-
-    pub(super) now: Now,
-    pub(super) ticker: Ticker<Duration>,
-    pub(super) tick: Duration,
-    pub(super) ticks: u64,
-    /// The tick that came late, because this thread was blocked or its process was paused.
-    pub(super) paused_at_tick: Option<u64>,
-    /// At the ticks of the last election timeout, the latest first. It is never empty.
-    pub(super) history: VecDeque<Indexes>,
-    pub(super) clock: Clock,
-    pub(super) failover: raft_rs::Failover,
-    pub(super) transfers: Transfers,
-    pub(super) has_started: bool,
-    pub(super) stop: Stop,
-    /// The last result of the function of this name.
-    pub(super) can_lose_voter: bool,
-    /// At the last tick this member had connections with too few voters to elect a leader without any one of them.
-    pub(super) is_isolated: bool,
+    applier: Sender<Vec<Work<S>>>,
+    /// The next message to the applier. It is empty between two turns.
+    pub(super) work: Vec<Work<S>>,
 
     pub(super) writes: Writes<S::Answer>,
     pub(super) reads: Reads<S>,
-    /// This member was without a leader, and has since applied neither a later term nor the index of a read. Has the deadline
-    /// of that read.
-    pub(super) lagging: Option<Duration>,
-    pub(super) waits: Waits,
-    pub(super) backups: Backups,
-    /// The last entry that was passed to the state machine's queue.
-    pub(super) applied: Position,
-    /// The next message to the applier.
-    pub(super) work: Vec<Work<S>>,
-
-    pub(super) membership: Membership,
-    pub(super) peers: BTreeMap<u64, PeerState>,
     pub(super) removals: Removals,
-    /// When a recovered cluster has last announced itself.
-    pub(super) superseded_at: Option<Duration>,
-    pub(super) committed_at_start: u64,
-    /// The cluster keeps its protocol until then, because a member of an earlier release has asked to join.
-    pub(super) upgrade_after: Duration,
-
-    pub(super) saves: Saves,
+    pub(super) transfers: Transfers,
     pub(super) checkpoints: Checkpoints,
-    pub(super) disk_probes: DiskProbes,
+    pub(super) vitals: Vitals,
+    pub(super) clock: Clock,
+    pub(super) saves: Saves,
+    waits: Waits,
+    backups: Backups,
+    admissions: Admissions,
+    stop: Stop,
+    ticker: Ticker<Duration>,
+    failover: Failover,
+
+    /// Since the waits and the transfers were last advanced, something has happened that may end one.
+    pub(super) has_news: bool,
+    /// From the installation of a snapshot until the state machine has restored it.
     pub(super) is_restoring: bool,
+    /// The commit index on disk at the start. Membership changes up to it need no fsync when they are applied again.
+    pub(super) committed_at_start: u64,
+    has_started: bool,
+    /// When a cluster that was recovered from this one has last sent its notice.
+    superseded_at: Option<Duration>,
 }
 
 impl<S: StateMachine> Node<S> {
     /// Returns when all entries that are known to be committed are in the applier's queue.
-    pub(crate) fn start(config: &Config, log: StartLog, ports: Ports<S>, now: Now) -> Result<Self, Failure> {
-        let StartLog { mut manifest, entries, applied, membership } = log;
-        let Position { index, term, .. } = applied;
-        manifest.hard_state.start += 1;
-        let (id, hard_state) = (manifest.base.identity.id, manifest.hard_state);
-        let settings = raft::Config {
-            applied: index,
-            election_tick: ELECTION_TICKS,
-            heartbeat_tick: 1,
-            check_quorum: true,
-            pre_vote: true,
-            skip_bcast_commit: true,
-            max_size_per_msg: 1 << 20,
-            max_inflight_msgs: 512,
-            max_uncommitted_size: UNCOMMITTED_BYTES_MAX,
-            ..raft::Config::new(id)
-        };
-        let raft = RawNode::new(
-            &settings,
-            Log::new(manifest.clone(), entries, membership.conf_state()),
-            &config.logger,
-        );
+    pub(crate) fn start(
+        config: &Config,
+        mut log: StartLog,
+        ports: Ports<S>,
+        now: Now,
+    ) -> Result<Self, Failure> {
+        log.manifest.hard_state.start += 1;
+        let (identity, hard_state) = (log.manifest.base.identity.clone(), log.manifest.hard_state);
         let mut node = Self {
-            raft: raft.map_err(|error| Failure::Damaged(format!("raft refuses the log ({error})")))?,
+            writes: Writes::new(identity.id, hard_state.start, log.applied.term),
+            reads: Reads::new(identity.id, hard_state.start),
+            replica: Replica::new(config, log, ports.progress, now)?,
+            identity,
+            timeout: config.timeout,
+            tail_bytes: tail_bytes(config.log_bytes),
             network: ports.network,
             store: ports.store,
             applier: ports.applier,
-            progress: ports.progress,
-            warnings: Warnings::new(config.logger.clone()),
-            timeout: config.timeout,
-            log_bytes: config.log_bytes,
-            volume_bytes: ports.volume_bytes,
-            require_allow: config.require_allow,
-            lists_no_other: config.lists_no_other(),
-            protocol: config.protocol,
-            now,
-            ticker: Ticker::new(now.elapsed, config.tick()),
-            tick: config.tick(),
-            ticks: 0,
-            paused_at_tick: None,
-            history: [Indexes { last: hard_state.commit, committed: hard_state.commit, applied: index }]
-                .into(),
-            clock: Clock::default(),
-            failover: raft_rs::Failover::default(),
+            work: Vec::new(),
+            removals: Removals::default(),
             transfers: Transfers::default(),
-            has_started: false,
-            stop: Stop::NotAsked,
-            can_lose_voter: false,
-            is_isolated: false,
-            lagging: None,
+            checkpoints: Checkpoints::new(config.log_bytes, ports.volume_bytes),
+            vitals: Vitals::new(config.tick()),
+            clock: Clock::default(),
+            saves: Saves::new(),
             waits: Waits::default(),
             backups: Backups::default(),
-            identity: manifest.base.identity,
-            writes: Writes::new(id, hard_state.start, term),
-            reads: Reads::new(id, hard_state.start),
-            applied,
-            work: Vec::new(),
-            membership,
-            peers: BTreeMap::new(),
-            removals: Removals::default(),
-            superseded_at: None,
-            committed_at_start: hard_state.commit,
-            upgrade_after: Duration::ZERO,
-            saves: Saves::new(),
-            checkpoints: Checkpoints::default(),
-            disk_probes: DiskProbes::new(config.tick()),
+            admissions: Admissions::new(config),
+            stop: Stop::NotAsked,
+            ticker: Ticker::new(now.elapsed, config.tick()),
+            failover: Failover::default(),
+            has_news: false,
             is_restoring: false,
+            committed_at_start: hard_state.commit,
+            has_started: false,
+            superseded_at: None,
         };
         // The number of this start is in its commands and reads, so no later start may have it again.
-        node.persist(&Record { hard_state, ..Record::default() })?;
-        node.membership_changed();
-        while node.raft.has_ready() {
+        raft_rs::Member::save(&mut node, &[], None, true)?;
+        node.publish();
+        while node.replica.raft.has_ready() {
             raft_rs::round(&mut node)?;
         }
-        let other = node.membership.members.values().find(|member| member.url != config.url);
-        if let Some(other) = other.filter(|_| node.lists_no_other) {
-            let advice = format!(
-                "this member lists no other, and would bootstrap a second cluster if it lost its disk: add {}",
-                other.url
-            );
-            return Err(Failure::Config { setting: "members", advice });
-        }
-        if node.membership.members.get(&id).is_some_and(|own| own.is_replica == config.votes) {
-            let advice = match config.votes {
-                true => {
-                    "this member has joined as a read replica: set `false`, or delete its data directory to join as a voter"
-                }
-                false => {
-                    "this member is a voter, as is a recovered one: set `true`, or remove it from the cluster first"
-                }
-            };
-            return Err(Failure::Config { setting: "votes", advice: advice.to_owned() });
-        }
-        if node.membership.voters().eq([id]) {
+        changes::check_settings(config, &node.replica)?;
+        if node.replica.membership.voters().eq([node.identity.id]) {
             // No other member could lead.
-            let _ = node.raft.campaign();
+            let _ = node.replica.raft.campaign();
         }
-        node.lagging = Some(Duration::ZERO);
+        node.reads.lose_leader();
         node.has_started = true;
         node.publish();
         Ok(node)
@@ -321,14 +150,18 @@ impl<S: StateMachine> Node<S> {
         self.ticker.deadline()
     }
 
+    /// The applier may still have writes and reads to answer.
+    pub(crate) fn has_stopped(&self) -> bool {
+        self.stop == Stop::Transferring && self.replica.raft.raft.lead_transferee.is_none()
+    }
+
     /// Handles messages and inputs, and everything that follows from them. After an error the node must be dropped.
     pub(crate) fn turn(&mut self, mut mail: Mail<Input<S>>, now: Now) -> Result<(), Failure> {
-        if now.elapsed > self.next_tick() + self.tick * RECENT_TICKS as u32 {
-            self.paused_at_tick = Some(self.ticks);
-            self.can_lose_voter = false;
+        if now.elapsed > self.next_tick() + self.replica.tick * RECENT_TICKS as u32 {
+            self.vitals.note_pause(self.replica.ticks);
         }
-        self.now = now;
-        mail.snapshots.iter().for_each(|(to, status)| self.note_transfer(to.0, *status));
+        self.replica.now = now;
+        mail.snapshots.iter().for_each(|(to, status)| self.note_snapshot(to.0, *status));
         raft_rs::receive(self, &mut mail)?;
         mail.refused.iter().for_each(|gone| self.note_refused(gone.0));
         mail.tasks.into_iter().try_for_each(|input| self.handle(input))?;
@@ -337,197 +170,464 @@ impl<S: StateMachine> Node<S> {
             self.tick()?;
         }
         if mail.closed {
-            self.begin_stop();
+            self.announce_stop();
+            self.has_news |= self.stop.begin(self.deadline());
         }
-        loop {
-            self.advance_removals();
-            self.propose_writes();
-            if let Some(context) = self.reads.next_request(now.elapsed) {
-                self.raft.read_index(context);
-            }
-            self.answer_waits();
-            self.release_reads();
-            self.checkpoint_if_due();
-            self.continue_stop();
-            self.flush_work();
-            if !self.raft.has_ready() {
-                self.raft.mut_store().entries.evict(self.applied.index, tail_bytes(self.log_bytes));
-                self.fetch_entries(has_ticked);
-                self.assert_indexes();
-                return Ok(());
-            }
+        self.advance();
+        while self.replica.raft.has_ready() {
             raft_rs::round(self)?;
+            self.advance();
         }
+        self.replica.raft.mut_store().entries.evict(self.replica.applied.index, self.tail_bytes);
+        self.fetch_entries(has_ticked);
+        self.replica.assert_indexes();
+        Ok(())
     }
 
-    /// A member has refused a connection, so its process has probably exited.
-    pub(super) fn note_refused(&mut self, id: u64) {
-        let has_reported = self.has_reported(id);
-        self.peers.entry(id).and_modify(|peer| peer.contact.reported_at = None);
-        if self.failover.forget_leader(&mut self.raft, id) || has_reported {
-            self.publish();
-            self.raft.ping();
-        }
-    }
-
-    pub(super) fn assert_indexes(&self) {
-        let log = &self.raft.raft.raft_log;
-        assert!(
-            self.raft.store().snapshot_index() <= self.applied.index,
-            "the snapshot is ahead of the state"
-        );
-        assert!(self.applied.index <= log.committed, "an applied entry is not committed");
-        assert!(log.committed <= log.last_index(), "a committed entry is not in the log");
-        assert!(log.persisted <= log.last_index(), "a persisted entry is not in the log");
-    }
-
-    pub(super) fn handle(&mut self, input: Input<S>) -> Result<(), Failure> {
-        let deadline = self.now.elapsed + self.timeout;
+    fn handle(&mut self, input: Input<S>) -> Result<(), Failure> {
+        let (deadline, is_stopping) = (self.deadline(), self.stop.has_begun());
         match input {
-            Input::Command(_, _, caller) if self.stop.has_begun() => caller.fail(Refusal::Ended.into()),
-            Input::Read(read) if self.stop.has_begun() => read.fail(Refusal::Ended),
-            Input::Removal(_, _, reply) if self.stop.has_begun() => reply.send(Err(Refusal::Ended.into())),
-            Input::Command(_, Some(term), caller) if term != self.raft.raft.term => {
+            Input::Command(_, _, caller) if is_stopping => caller.fail(Refusal::Ended.into()),
+            Input::Read(read) if is_stopping => read.fail(Refusal::Ended),
+            Input::Removal(_, _, reply) if is_stopping => reply.send(Err(Refusal::Ended.into())),
+            Input::Command(_, Some(term), caller) if term != self.replica.raft.raft.term => {
                 caller.fail(Refusal::Deposed.into())
             }
             Input::Command(command, term, caller) => self.writes.add(command, term, caller, deadline),
+            Input::Read(read) => self.reads.add(read, deadline),
             Input::StaleRead(read) => self.work.push(Work::Read(read)),
-            Input::Wait(wait) => self.waits.add(wait),
+            Input::Wait(wait) => {
+                self.waits.add(wait);
+                self.has_news = true;
+            }
+            Input::Transfer(url, reply) => {
+                self.transfers.add(&self.replica, &url, reply, deadline);
+                self.has_news = true;
+            }
             Input::Removal(order, url, reply) => {
                 self.removals.add(order, url, reply, deadline);
                 // Its first request keeps its place among the other calls.
                 self.advance_removals();
             }
             Input::AnnounceStop => self.announce_stop(),
-            Input::Transfer(url, reply) => self.request_transfer(&url, reply, deadline),
-            Input::Read(read) => self.reads.add(read, deadline),
-            Input::Batch { from, body, respond } => {
-                match Batch::decode(body).map(|batch| self.accept_batch(from, batch)) {
-                    Some(Some(response)) => respond(response.into()),
-                    Some(None) => {}
-                    None => respond(unreadable_batch().into()),
-                }
-            }
+            Input::Batch { from, body, respond } => match Batch::decode(body) {
+                Some(batch) => self.accept_batch(from, batch).map_or((), |response| respond(response.into())),
+                None => respond(unreadable_batch().into()),
+            },
             Input::Responded { number, outcome } => self.writes.responded(number, outcome),
             Input::SnapshotIsLost(index) => self.lose_snapshot(index),
-            Input::Join(joiner) => self.admit(&joiner),
-            Input::Applier(report) => match report? {
-                Report::Checkpoint(checkpoint) => self.finish_checkpoint(checkpoint),
-                Report::NotSynced => self.sync_was_declined(),
-                Report::SnapshotFailed(cause) => self.snapshot_has_failed(cause),
-                Report::Notified => self.checkpoints.is_applier_awaited = false,
-                Report::CopyIsNotFrozen => self.stop_copying(),
-                Report::Restored => {
-                    self.is_restoring = false;
-                    self.publish();
-                }
-            },
-            Input::Store(done) => {
-                self.checkpoints.job_ticks = 0;
-                match done? {
-                    Done::Probed(has_worked) => self.disk_probes.finish(has_worked),
-                    Done::Truncated(first) => self.finish_truncation(first),
-                    Done::Read { follower, entries } => self.send_fetched(follower, entries),
-                }
+            Input::Join(joiner) => {
+                let action = self.admissions.admit(&self.replica, &joiner);
+                self.act(action);
             }
+            Input::Applier(report) => self.handle_report(report?),
+            Input::Store(done) => self.handle_job(done?),
             Input::Removed => {
                 self.removals.answer_own(&self.identity.url);
                 return Err(Failure::Removed);
             }
             Input::Superseded(url) => {
-                self.superseded_at = Some(self.now.elapsed);
-                self.warnings.log(Warning::Superseded, self.now, || {
-                    format!(
-                        "this cluster was recovered at {url}, so two clusters may serve: stop this one for good, unless \
-                         that recovery is a trial"
-                    )
+                self.superseded_at = Some(self.replica.now.elapsed);
+                let cure = "stop this one for good, unless that recovery is a trial";
+                self.replica.warn(Warning::Superseded, || {
+                    format!("this cluster was recovered at {url}, so two clusters may serve: {cure}")
                 });
             }
         }
         Ok(())
     }
 
-    pub(super) fn tick(&mut self) -> Result<(), Failure> {
-        self.failover.before_tick(&mut self.raft);
+    fn tick(&mut self) -> Result<(), Failure> {
+        self.failover.before_tick(&mut self.replica.raft);
         raft_rs::tick(self)?;
-        self.ticks += 1;
-        self.clock.tick(self.tick);
+        self.replica.ticks += 1;
+        self.clock.tick(self.replica.tick);
         self.time_out_calls();
-        self.peers.values_mut().for_each(|peer| peer.contact.silent_ticks += 1);
-        self.tick_checkpoints();
-        self.tick_snapshots();
-        self.tick_backups();
-        self.tick_health();
-        self.transfer_if_stalled();
-        self.propose_next_change();
-        self.upgrade_if_due();
-        self.history.truncate(ELECTION_TICKS - 1);
-        self.history.push_front(Indexes {
-            last: self.raft.raft.raft_log.last_index(),
-            committed: self.raft.raft.raft_log.committed,
-            applied: self.progress.index(),
-        });
+        self.replica.peers.tick();
+        self.withhold_snapshots();
+        self.tick_disk();
+        let action =
+            self.transfers.tick(&self.replica, self.health(), self.checkpoints.hang_ticks(&self.replica));
+        self.act(action);
+        self.act(changes::next_change(&self.replica, self.health()));
+        self.act(self.admissions.upgrade(&self.replica));
+        self.replica.record_indexes();
         self.publish();
         Ok(())
     }
 
-    /// Fails the calls whose time is over, each with its cause.
-    pub(super) fn time_out_calls(&mut self) {
-        let obstacle = self.obstacle();
-        let write_obstacle = self
-            .writes
-            .obstacle()
-            .filter(|_| obstacle == Refusal::NoCommit)
-            .unwrap_or_else(|| obstacle.clone());
-        let has_failed = self.writes.tick(self.now.elapsed, &write_obstacle);
-        match write_obstacle {
-            // A member that catches up is behind by nature.
-            Refusal::Behind | Refusal::Snapshot(_) if has_failed || self.is_leader() => {
-                self.warnings.log(Warning::Behind, self.now, || write_obstacle.to_string())
-            }
-            Refusal::NoLink if has_failed => {
-                self.warnings.log(Warning::NoLink, self.now, || write_obstacle.to_string())
-            }
-            _ => {}
+    /// Moves all calls on as far as they get before the next round.
+    fn advance(&mut self) {
+        let now = self.replica.now.elapsed;
+        self.advance_removals();
+        self.propose_writes();
+        if let Some(context) = self.reads.next_request(now) {
+            self.replica.raft.read_index(context);
         }
-        self.reads.tick(self.now.elapsed, &obstacle);
-        self.removals.retry();
+        if mem::take(&mut self.has_news) {
+            let term = self.replica.raft.raft.term;
+            for reply in self.waits.advance(&self.replica, self.stop.has_begun()) {
+                self.work.push(Work::Read(Box::new(move |_| reply.send(Ok(term)))));
+            }
+            let actions = self.transfers.advance(&self.replica);
+            self.act(actions);
+        }
+        self.release_reads();
+        self.request_checkpoint();
+        let has_calls = !self.writes.is_empty() || self.reads.has_callers() || !self.removals.is_empty();
+        let action = self.stop.advance(now, has_calls, !self.backups.is_empty());
+        self.act(action);
+        self.flush_work();
     }
 
-    /// At most an election timeout ago. At a tick, 1 is the tick before.
-    pub(super) fn indexes_ago(&self, ticks: usize) -> Indexes {
-        self.history[ticks.min(self.history.len()) - 1]
+    pub(super) fn act(&mut self, actions: impl IntoIterator<Item = Action>) {
+        for action in actions {
+            let Replica { raft, membership, protocol, .. } = &mut self.replica;
+            let about = |kind, id| Command::new(kind, membership.url_of(id).to_owned());
+            match action {
+                Action::Ping => raft.ping(),
+                Action::Transfer(id) => raft.transfer_leader(id),
+                Action::StepDown => self.act(leadership::successor(&self.replica).map(Action::Transfer)),
+                Action::Change(kind, id, context) => _ = self.propose_change(kind, id, &context),
+                Action::Remove(id) => {
+                    // No member has the URL after the change, so this only takes an `allow` back.
+                    let command = about(Kind::Remove, id);
+                    let _ = self.propose_change(ConfChangeType::ConfChangeRemoveNode, id, "")
+                        && self.propose([command]);
+                }
+                Action::AllowAgain(id) => {
+                    let command = about(Kind::Allow, id);
+                    let is_proposed = self.propose([command]);
+                    self.replica.peers.set_new(id, !is_proposed);
+                }
+                Action::Upgrade => {
+                    let command = Command { number: (*protocol).into(), ..Command::new(Kind::Upgrade, "") };
+                    // No member is admitted until the switch is applied.
+                    let then = self.propose([command]).then_some(Action::HoldChanges);
+                    self.act(then);
+                }
+                // raft-rs gives a new leader the same limit.
+                Action::HoldChanges => raft.raft.pending_conf_index = raft.raft.raft_log.last_index(),
+            }
+        }
     }
 
-    /// For waits that do not depend on the election timeout.
-    pub(super) const fn ticks_in(&self, time: Duration) -> usize {
-        time.as_nanos().div_ceil(self.tick.as_nanos()) as usize
+    /// Appends all commands to the log of this leader, or none.
+    fn propose(&mut self, commands: impl IntoIterator<Item = Command>) -> bool {
+        let entries = commands.into_iter().map(|command| command.encode_to_vec());
+        raft_rs::propose_all(&mut self.replica.raft, entries).is_ok()
     }
 
-    pub(super) fn id(&self) -> u64 {
-        self.raft.raft.id
+    /// Returns false while another change is under way.
+    fn propose_change(&mut self, kind: ConfChangeType, id: u64, context: &str) -> bool {
+        let proposed = raft_rs::propose_conf_change(&mut self.replica.raft, change_of(kind, id, context));
+        proposed.inspect(|_| self.vitals.note_change_proposed()).is_ok()
     }
 
-    pub(super) fn is_leader(&self) -> bool {
-        self.raft.raft.state == StateRole::Leader
+    pub(super) fn publish(&mut self) {
+        self.has_news = true;
+        self.vitals.review(&self.replica, self.health());
+        if self.transfers.review(&self.replica) {
+            self.replica.raft.raft.abort_leader_transfer();
+            self.act(self.stop.has_begun().then_some(Action::StepDown));
+        }
+        let (replica, raft) = (&self.replica, &self.replica.raft.raft);
+        self.network.publish(View {
+            membership: replica.membership.clone(),
+            role: raft.state,
+            leader: raft.leader_id,
+            term: raft.term,
+            committed: raft.raft_log.committed,
+            shift: replica.applied.shift,
+            is_restoring: self.is_restoring,
+            log_bytes: self.store.usage().kept,
+            snapshot_bytes: self.checkpoints.snapshot_bytes(replica),
+            has_started: self.has_started,
+            has_stopped: false,
+            progress: replica.progress.clone(),
+            can_lose_voter: self.vitals.can_lose_voter(),
+            is_superseded: self
+                .superseded_at
+                .is_some_and(|time| replica.now.elapsed < time + SUPERSEDED_TIME),
+            peers: view::describe_peers(replica),
+            time: replica.now.elapsed,
+            tick: replica.tick,
+        });
+    }
+
+    pub(super) fn is_behind(&self) -> bool {
+        self.checkpoints.is_behind(&self.replica)
+    }
+
+    pub(super) fn health(&self) -> Health {
+        self.vitals.health(&self.replica, self.is_behind(), self.stop.is_announced())
+    }
+
+    fn announce_stop(&mut self) {
+        if self.stop.announce() {
+            self.publish();
+            self.replica.raft.ping();
+        }
+    }
+
+    fn note_refused(&mut self, id: u64) {
+        let has_reported = self.replica.peers.has_reported(id);
+        self.replica.peers.note_refused(id);
+        if self.failover.forget_leader(&mut self.replica.raft, id) || has_reported {
+            self.publish();
+            self.replica.raft.ping();
+        }
+    }
+
+    // Calls.
+
+    /// Of a call that begins now.
+    fn deadline(&self) -> Duration {
+        self.replica.now.elapsed + self.timeout
+    }
+
+    fn advance_removals(&mut self) {
+        let deadline = self.deadline();
+        let propose = |request, caller| self.writes.add(request, None, caller, deadline);
+        self.removals.advance(&self.replica, self.stop.has_begun(), propose);
+    }
+
+    /// Appends the commands that no leader has, or forwards them to the leader.
+    fn propose_writes(&mut self) {
+        let (term, leader) = (self.replica.raft.raft.term, self.replica.raft.raft.leader_id);
+        mutant!(LossIsCertain, { _ = self.writes.reach_term(term) });
+        if leader == INVALID_ID {
+            return self.reads.lose_leader();
+        }
+        if term != self.writes.term() || self.is_behind() {
+            return;
+        }
+        let may_pack = self.replica.membership.protocol() >= 2;
+        if self.replica.is_leader() {
+            while self.is_open() {
+                let commands = self.writes.next_commands(may_pack);
+                let count = commands.iter().map(Command::count).sum::<u64>() as usize;
+                if count == 0 || !self.append(commands) {
+                    return;
+                }
+                self.writes.appended(count);
+            }
+        } else if self.reads.is_lagging() {
+            if !self.writes.is_empty() {
+                self.reads.catch_up(self.replica.now.elapsed, self.deadline());
+            }
+        } else if let Some((number, batch)) = self.writes.next_request(may_pack) {
+            self.network.forward(leader, number, batch);
+        }
+    }
+
+    /// Returns the response, which is empty if this leader has the batch in its log, from this request or an earlier one.
+    fn accept_batch(&mut self, from: u64, batch: Batch) -> Option<&'static str> {
+        let (is_behind, replica) = (self.is_behind(), &mut self.replica);
+        let is_for_this_term = batch.id.term == replica.raft.raft.term || !Rule::BatchBelongsToTerm.holds();
+        if !replica.is_leader() || !is_for_this_term || !replica.membership.members.contains_key(&from) {
+            return None;
+        }
+        replica.peers.screen_batch(from, batch.id, is_behind).or_else(|| {
+            (!batch.commands.is_empty() && self.append(batch.commands)).then(|| {
+                self.replica.peers.note_accepted(from, batch.id);
+                self.saves.tell_when_committed(from, self.replica.raft.raft.raft_log.last_index());
+                ""
+            })
+        })
+    }
+
+    fn is_open(&self) -> bool {
+        let is_transferring = self.replica.raft.raft.lead_transferee.is_some();
+        self.replica.membership.is_bootstrapped() && !self.is_behind() && !is_transferring
+    }
+
+    /// Stamps and judges the commands of callers, and appends all or none.
+    fn append(&mut self, mut commands: Vec<Command>) -> bool {
+        let Some(time) = self.is_open().then(|| self.clock.next_stamp(&self.replica)).flatten() else {
+            return false;
+        };
+        let action = verdicts::judge(&self.replica, self.health(), &mut commands);
+        let is_appended = self.propose(commands.into_iter().map(|command| Command { time, ..command }));
+        self.act(action.filter(|_| is_appended));
+        is_appended
     }
 
     /// Lets the reads go on whose entries are in the applier's queue.
     pub(super) fn release_reads(&mut self) {
-        for reader in self.reads.take_ready(self.applied.index) {
+        for reader in self.reads.take_ready(self.replica.applied.index) {
             match reader {
                 Reader::State(read) => self.work.push(Work::Read(read)),
-                Reader::Backup(reply) => self.backups.waiting.push(reply),
-                Reader::CatchUp => self.lagging = None,
+                Reader::Backup(reply) => self.backups.add(reply),
+                Reader::CatchUp => {}
             }
         }
     }
 
-    /// Passes what has been gathered to the applier.
     pub(super) fn flush_work(&mut self) {
         if !self.work.is_empty() {
             // An applier that has exited reports why.
             let _ = self.applier.send(mem::take(&mut self.work));
         }
+    }
+
+    /// Fails the calls whose time is over, each with its cause.
+    fn time_out_calls(&mut self) {
+        let (replica, raft) = (&self.replica, &self.replica.raft.raft);
+        let lags = raft.raft_log.last_term() < raft.term
+            || self.reads.is_lagging() && self.writes.term() == raft.term;
+        let obstacle = match self.checkpoints.obstacle(replica) {
+            Some(obstacle) => obstacle,
+            None if !vitals::has_leader(replica) => Refusal::NoLeader,
+            None if lags => Refusal::CatchingUp,
+            None => Refusal::NoCommit,
+        };
+        self.reads.tick(replica.now.elapsed, &obstacle);
+        let obstacle = self.writes.obstacle().filter(|_| obstacle == Refusal::NoCommit).unwrap_or(obstacle);
+        let has_failed = self.writes.tick(replica.now.elapsed, &obstacle);
+        match obstacle {
+            // A member that catches up is behind by nature.
+            Refusal::Behind | Refusal::Snapshot(_) if has_failed || replica.is_leader() => {
+                replica.warn(Warning::Behind, || obstacle.to_string())
+            }
+            Refusal::NoLink if has_failed => replica.warn(Warning::NoLink, || obstacle.to_string()),
+            _ => {}
+        }
+        self.removals.retry();
+    }
+
+    // The disk.
+
+    fn tick_disk(&mut self) {
+        let written = self.store.usage().written;
+        let has_less_free = |bytes| self.store.free_bytes().is_ok_and(|free| free < bytes);
+        self.checkpoints.tick(&self.replica, written, has_less_free);
+        let (log, is_due) = (self.replica.log(), self.replica.ticks.is_multiple_of(FILE_CHECK_TICKS));
+        if is_due
+            && log.file_bytes().is_some()
+            && self.store.has_snapshot(log.snapshot_index()).is_ok_and(|has| !has)
+        {
+            self.lose_snapshot(log.snapshot_index());
+        }
+        if self.store.cancel_backups(self.checkpoints.reserve()) {
+            let text = "a backup is cancelled, because writes need its space: make room on the disk";
+            self.replica.warn(Warning::BackupIsCancelled, || text.to_owned());
+        }
+        if self.vitals.tick(&self.replica, written, |id| self.network.is_connected(id)) {
+            self.store.submit(Job::Probe);
+        }
+    }
+
+    fn request_checkpoint(&mut self) {
+        if self.checkpoints.await_applier(&self.replica) {
+            self.work.push(Work::Notify);
+        }
+        let written = || self.store.usage().written;
+        if let Some(request) = self.checkpoints.request(&self.replica, self.backups.is_waiting(), written) {
+            if request.file == WithFile::Always {
+                self.backups.begin();
+            }
+            self.work.push(Work::Checkpoint(request));
+        }
+    }
+
+    fn handle_report(&mut self, report: Report) {
+        match report {
+            Report::Checkpoint(checkpoint) => self.finish_checkpoint(checkpoint),
+            Report::NotSynced => self.checkpoints.note_declined(),
+            Report::Notified => self.checkpoints.note_applier_done(),
+            Report::SnapshotFailed(cause) => {
+                self.replica.warn(Warning::SnapshotFails, || format!("a snapshot has failed: {cause}"));
+                self.network.metrics().into_iter().for_each(MemberMetrics::count_snapshot_failure);
+                self.backups.refuse(&cause);
+                self.checkpoints.note_failed(cause, self.replica.now.elapsed);
+            }
+            Report::CopyIsNotFrozen => {
+                let problem =
+                    "writes have changed the copy of the state, so they wait for each snapshot from now on";
+                self.replica.warn(Warning::CopyIsNotFrozen, || format!("{problem}: {FREEZE_COPY}"));
+                self.checkpoints.note_unfrozen_copy();
+                self.backups.retry();
+            }
+            Report::Restored => {
+                self.is_restoring = false;
+                self.publish();
+            }
+        }
+    }
+
+    /// The checkpoint counts unless a later snapshot was installed meanwhile.
+    fn finish_checkpoint(&mut self, checkpoint: Checkpoint) {
+        let (mark, index) = (self.checkpoints.note_finished(&checkpoint), checkpoint.snapshot.index);
+        if let Some(bytes) = checkpoint.file_bytes {
+            let (logger, took) = (&self.replica.warnings.logger, self.replica.now.elapsed - mark.time);
+            slog::info!(logger, "snapshot {} has {} bytes, and took {:.1?}", index, bytes, took);
+            self.network.metrics().into_iter().for_each(|metrics| metrics.observe_snapshot(took, bytes));
+        }
+        if index < self.replica.log().snapshot_index() {
+            return self.backups.retry();
+        }
+        self.backups.answer(&self.identity.name, &checkpoint, || self.store.open_snapshot(index));
+        self.replica.raft.mut_store().set_checkpoint(&checkpoint);
+        self.truncate_log(checkpoint, mark);
+        // The file must be open for its transfer before the next checkpoint can remove it.
+        let waiting: Vec<_> = catch_up::beyond_log(&self.replica).collect();
+        waiting.into_iter().for_each(|id| self.replica.raft.raft.send_append(id));
+    }
+
+    /// Has the log's new checkpoint written to the manifest, and the files before it removed.
+    pub(super) fn truncate_log(&mut self, checkpoint: Checkpoint, mark: Mark) {
+        let base = Box::new(MemberBase { identity: self.identity.clone(), checkpoint });
+        self.store.submit(Job::Truncate(base, self.checkpoints.truncate(&self.replica, mark)));
+    }
+
+    fn handle_job(&mut self, done: Done) {
+        self.checkpoints.note_job(&done);
+        let (is_leader, raft) = (self.replica.is_leader(), &mut self.replica.raft);
+        match done {
+            Done::Probed(has_worked) => self.vitals.note_probe(has_worked),
+            Done::Truncated(first) => raft.mut_store().entries.truncate_disk(first),
+            Done::Read { follower, entries } => {
+                let has_entries = raft.mut_store().finish_fetch(follower, entries);
+                if has_entries && is_leader && raft.raft.prs().get(follower).is_some() {
+                    raft.raft.send_append(follower);
+                }
+            }
+        }
+    }
+
+    fn fetch_entries(&mut self, has_ticked: bool) {
+        let (used, needed) = catch_up::plan_fetches(&self.replica, has_ticked);
+        let log = self.replica.raft.mut_store();
+        log.keep_fetched(&used);
+        for (follower, index) in needed.into_iter().filter(|(follower, _)| log.begin_fetch(*follower)) {
+            self.store.submit(Job::Read { follower, index });
+        }
+    }
+
+    /// The state machine can write another file.
+    fn lose_snapshot(&mut self, index: u64) {
+        if self.replica.raft.mut_store().lose_file(index) {
+            self.replica.warn(Warning::SnapshotIsLost, || {
+                format!("snapshot {index} is missing or damaged, so a new one is taken: check the disk")
+            });
+            self.checkpoints.note_lost();
+        }
+    }
+
+    fn note_snapshot(&mut self, to: u64, status: SnapshotStatus) {
+        if self.replica.peers.note_snapshot(to, status != SnapshotStatus::Finish) {
+            let url = self.replica.membership.url_of(to);
+            self.replica.warn(Warning::SnapshotIsNotSent, || {
+                format!("{url} needs a snapshot, and the transfers fail: see its log, and the events")
+            });
+        }
+        self.withhold_snapshots();
+    }
+
+    fn withhold_snapshots(&mut self) {
+        let Replica { raft, peers, .. } = &mut self.replica;
+        raft.mut_store()
+            .withhold_snapshots(peers.others().filter(|id| peers.contact(*id).snapshot_pause > 0));
     }
 }

@@ -1,53 +1,54 @@
 //! What a member knows about each of the others.
 
-use raft::ProgressState;
-use raft::eraftpb::{Message, MessageType};
-use raftring::raftpb;
+use std::collections::BTreeMap;
 
-use super::clock::Reading;
-use super::node::Node;
-use crate::StateMachine;
+use raft::eraftpb;
+use raftring::raftpb::{Message, MessageType};
+
+use super::time::{Now, Reading};
 use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
 use crate::rules::Rule;
-use crate::wire::batch::BatchId;
-use crate::wire::health::{CAN_LOSE_VOTER, CHECKS_TRANSFERS, Health, NAMES_SUCCESSORS};
+use crate::wire::batch::{BatchId, LEADER_IS_BEHIND};
+use crate::wire::health::{CAN_LOSE_VOTER, Health};
+use crate::wire::membership::Membership;
 
-#[derive(Default)]
-pub(super) struct PeerState {
-    /// The last batch that this member has accepted from the peer.
-    pub(super) accepted: BatchId,
-    /// The last batch that this member has rejected for good.
-    pub(super) rejected: BatchId,
-    pub(super) contact: Contact,
+/// The pause after a snapshot transfer has failed begins at two ticks, and doubles up to 2 to this power.
+const PAUSE_DOUBLINGS_MAX: u32 = 5;
+
+/// It has an entry for each member, this one included.
+pub(super) struct Peers {
+    own: u64,
+    contacts: BTreeMap<u64, Contact>,
+    /// For each member, the last batch that this one has accepted, and the last that it has rejected for good. Both only increase.
+    batches: BTreeMap<u64, (BatchId, BatchId)>,
 }
 
 /// It is reset when the leader changes, because followers do not hear from each other.
-#[derive(Default)]
+#[derive(Clone, Copy, Default)]
 pub(super) struct Contact {
-    pub(super) was_heard: bool,
+    was_heard: bool,
+    /// The ticks since its last message, or since the reset.
     pub(super) silent_ticks: usize,
-    /// The tick at which its raft thread last sent a heartbeat, or a response to one. `None` after it has refused a connection.
-    pub(super) reported_at: Option<u64>,
-    pub(super) status: Reporting,
-    /// Its clock, from the same response.
+    /// The ticks since its raft thread last sent a heartbeat, or a response to one. That is at least `silent_ticks`. It is `None`
+    /// before the first one, and after the member has refused a connection.
+    unreported_ticks: Option<usize>,
+    /// Its health and its clock, from the last such response.
+    pub(super) reporting: Reporting,
     pub(super) clock: Reading,
-    /// The flags of the peer's last heartbeat, and the successors that it names.
+    /// The flags of its last heartbeat, and the successors that this names.
     pub(super) leader_flags: u64,
     pub(super) successors: u64,
-    /// This leader has admitted the peer.
+    /// This leader has admitted the member, and has not allowed its URL again.
     pub(super) is_new: bool,
-    /// For how many ticks in a row the peer has kept up, while this leader has not.
-    pub(super) ahead_ticks: usize,
-    /// Transfers of snapshots that have failed in a row, and the ticks until the next transfer.
-    pub(super) snapshot_failures: u32,
+    /// The snapshot transfers that have failed in a row, up to `PAUSE_DOUBLINGS_MAX`, and the ticks until the next one.
+    snapshot_failures: u32,
     pub(super) snapshot_pause: usize,
-    /// The index after which an append probes the peer's log, until the peer responds to that.
+    /// The index after which an append probes its log, until it responds to that.
     probe: Option<u64>,
-    /// Before this tick no probe counts as lost.
-    next_loss_at: u64,
+    /// The ticks until a probe may count as lost again.
+    loss_pause: usize,
 }
 
-/// What the peer has put into its last response to a heartbeat.
 #[derive(Clone, Copy, Default)]
 pub(super) enum Reporting {
     #[default]
@@ -57,14 +58,48 @@ pub(super) enum Reporting {
     Reported(Health),
 }
 
-impl<S: StateMachine> Node<S> {
-    pub(super) fn contact(&self, id: u64) -> Option<&Contact> {
-        self.peers.get(&id).map(|peer| &peer.contact)
+impl Peers {
+    pub(super) fn new(own: u64, membership: &Membership) -> Self {
+        let contacts = membership.members.keys().map(|id| (*id, Contact::default())).collect();
+        Self { own, contacts, batches: BTreeMap::new() }
+    }
+
+    /// What a leader has said about the former voters no longer holds.
+    pub(super) fn set_members(&mut self, membership: &Membership) {
+        self.contacts = membership.members.keys().map(|id| (*id, self.contact(*id))).collect();
+        self.contacts.values_mut().for_each(|contact| contact.leader_flags &= !CAN_LOSE_VOTER);
+        self.batches.retain(|id, _| membership.members.contains_key(id));
+    }
+
+    pub(super) fn reset_contacts(&mut self) {
+        self.contacts.values_mut().for_each(|contact| *contact = Contact::default());
+    }
+
+    pub(super) fn tick(&mut self) {
+        for contact in self.contacts.values_mut() {
+            contact.silent_ticks += 1;
+            contact.unreported_ticks = contact.unreported_ticks.map(|ticks| ticks + 1);
+            contact.snapshot_pause = contact.snapshot_pause.saturating_sub(1);
+            contact.loss_pause = contact.loss_pause.saturating_sub(1);
+        }
+    }
+
+    pub(super) fn others(&self) -> impl Iterator<Item = u64> {
+        self.contacts.keys().copied().filter(|id| *id != self.own)
+    }
+
+    pub(super) fn contact(&self, id: u64) -> Contact {
+        self.contacts.get(&id).copied().unwrap_or_default()
+    }
+
+    /// A member that has reported nothing has none of the flags.
+    pub(super) fn health(&self, id: u64) -> Health {
+        if let Reporting::Reported(health) = self.contact(id).reporting { health } else { Health::default() }
     }
 
     /// True if nothing has arrived from a member for an election timeout, counted from when this one began to lead.
     pub(super) fn is_silent(&self, id: u64) -> bool {
-        id != self.id() && self.contact(id).is_none_or(|contact| contact.silent_ticks > ELECTION_TICKS)
+        id != self.own && self.contact(id).silent_ticks > ELECTION_TICKS
     }
 
     /// Unlike `!is_silent`, false if a new leader has not heard from the member yet.
@@ -73,101 +108,102 @@ impl<S: StateMachine> Node<S> {
     }
 
     pub(super) fn was_heard_within(&self, id: u64, ticks: usize) -> bool {
-        id == self.id()
-            || self.contact(id).is_some_and(|contact| contact.was_heard && contact.silent_ticks <= ticks)
+        let Contact { was_heard, silent_ticks, .. } = self.contact(id);
+        id == self.own || was_heard && silent_ticks <= ticks
     }
 
     /// The test for all that needs a member to be alive now: health, removals and leadership transfers.
     pub(super) fn has_reported(&self, id: u64) -> bool {
-        let is_recent = |tick| self.ticks <= tick + RECENT_TICKS as u64;
-        id == self.id() || self.contact(id).is_some_and(|contact| contact.reported_at.is_some_and(is_recent))
+        id == self.own || self.contact(id).unreported_ticks.is_some_and(|ticks| ticks <= RECENT_TICKS)
     }
 
-    /// At a follower, true if the last heartbeat had this flag.
-    pub(super) fn leader_says(&self, flag: u64) -> bool {
-        self.contact(self.raft.raft.leader_id).is_some_and(|contact| contact.leader_flags & flag != 0)
-    }
-
-    /// At the leader, the last entry that a member is known to have.
-    pub(super) fn matched(&self, id: u64) -> u64 {
-        self.raft.raft.prs().get(id).map_or(0, |progress| progress.matched)
-    }
-
-    /// At the leader, true if the state machine of a member has applied this entry, and has room for more.
-    pub(super) fn has_applied(&self, id: u64, index: u64) -> bool {
-        match self.contact(id).map(|contact| contact.status) {
-            Some(Reporting::Reported(report)) => report.applied >= index && !report.is_behind,
-            Some(Reporting::NotReported) => self.matched(id) >= index,
-            Some(Reporting::Unknown) | None => false,
-        }
-    }
-
-    pub(super) fn note_received(&mut self, message: &raftpb::Message) {
-        let Some(PeerState { contact, .. }) = self.peers.get_mut(&message.from()) else { return };
+    /// Returns true for a heartbeat, and for a response that the sender's raft thread has made.
+    pub(super) fn note_received(&mut self, message: &Message, now: Now) -> bool {
+        let Some(contact) = self.contacts.get_mut(&message.from()) else { return false };
         contact.was_heard = true;
         contact.silent_ticks = 0;
         match message.r#type() {
-            raftpb::MessageType::MsgAppResp => {
+            MessageType::MsgAppResp => {
                 let index = message.index();
                 contact
                     .probe
                     .take_if(|probe| if message.reject() { index == *probe } else { index > *probe });
                 // The probe was lost, or this is a late ack of an earlier append. There may be many of those.
-                if self.ticks >= contact.next_loss_at
-                    && contact.probe.take_if(|probe| index == *probe).is_some()
-                {
-                    contact.next_loss_at = self.ticks + ELECTION_TICKS as u64;
+                if contact.loss_pause == 0 && contact.probe.take_if(|probe| index == *probe).is_some() {
+                    contact.loss_pause = ELECTION_TICKS;
                 }
+                return false;
             }
-            raftpb::MessageType::MsgHeartbeat => {
-                contact.reported_at = Some(self.ticks);
+            MessageType::MsgHeartbeat => {
                 contact.leader_flags = message.reject_hint();
                 contact.successors = message.log_term();
-                if self.can_lose_voter && message.reject_hint() & CAN_LOSE_VOTER == 0 {
-                    self.publish();
-                }
             }
-            raftpb::MessageType::MsgHeartbeatResp => {
-                let health = Health::read(message);
-                if health.is_none_or(|health| !health.is_repeated) {
-                    contact.reported_at = Some(self.ticks);
-                    contact.status = health.map_or(Reporting::NotReported, Reporting::Reported);
-                    contact.clock = Reading::new(health.unwrap_or_default().clock, self.now);
-                    self.begin_requested_transfer(message.from());
+            MessageType::MsgHeartbeatResp => match Health::read(message) {
+                Some(health) if health.is_repeated => return false,
+                health => {
+                    contact.reporting = health.map_or(Reporting::NotReported, Reporting::Reported);
+                    contact.clock = Reading::new(health.unwrap_or_default().clock, now);
                 }
-            }
-            _ => {}
+            },
+            _ => return false,
         }
+        contact.unreported_ticks = Some(0);
+        true
     }
 
-    pub(super) fn prepare_to_send(&mut self, message: &mut Message) {
-        match message.get_msg_type() {
-            MessageType::MsgHeartbeat => {
-                let health = if self.can_lose_voter { CAN_LOSE_VOTER } else { 0 };
-                message.reject_hint = CHECKS_TRANSFERS | NAMES_SUCCESSORS | health;
-                message.log_term = self.transfers.successors;
-            }
-            MessageType::MsgHeartbeatResponse => {
-                let mut health = self.health();
-                // That keeps a leader of an earlier release from counting on this member.
-                health.is_behind |= health.is_stopping && !self.leader_says(NAMES_SUCCESSORS);
-                health.write(message);
-            }
-            MessageType::MsgAppend if !message.entries.is_empty() => self.limit_probe(message),
-            _ => {}
+    /// A member has refused a connection, so its process has probably exited.
+    pub(super) fn note_refused(&mut self, id: u64) {
+        self.contacts.entry(id).and_modify(|contact| contact.unreported_ticks = None);
+    }
+
+    pub(super) fn set_new(&mut self, id: u64, is_new: bool) {
+        self.contacts.entry(id).and_modify(|contact| contact.is_new = is_new);
+    }
+
+    /// raft-rs would send the next snapshot at the next heartbeat, however often the transfer fails, so a failure begins a pause.
+    /// Returns true once that pause is at its longest.
+    pub(super) fn note_snapshot(&mut self, to: u64, has_failed: bool) -> bool {
+        let Some(contact) = self.contacts.get_mut(&to) else { return false };
+        if has_failed {
+            contact.snapshot_failures = PAUSE_DOUBLINGS_MAX.min(contact.snapshot_failures + 1);
+            contact.snapshot_pause = 1 << contact.snapshot_failures;
+        } else {
+            contact.snapshot_failures = 0;
         }
+        contact.snapshot_failures == PAUSE_DOUBLINGS_MAX
     }
 
     /// While raft-rs probes a log, it repeats the whole append at each heartbeat, which fills a slow link. So a probe has one
     /// entry, and its repetitions have none. If the probe was lost, the response to one of them lets the next probe through.
-    fn limit_probe(&mut self, append: &mut Message) {
-        let progress = self.raft.raft.prs().get(append.to);
-        if progress.is_some_and(|progress| progress.state == ProgressState::Probe)
-            && let Some(peer) = self.peers.get_mut(&append.to)
-            && Rule::SlowAppendIsNotResent.holds()
+    pub(super) fn limit_probe(&mut self, append: &mut eraftpb::Message) {
+        if let Some(contact) =
+            self.contacts.get_mut(&append.to).filter(|_| Rule::SlowAppendIsNotResent.holds())
         {
-            let is_repeated = peer.contact.probe.replace(append.index) == Some(append.index);
+            let is_repeated = contact.probe.replace(append.index) == Some(append.index);
             append.entries.truncate(if is_repeated { 0 } else { 1 });
         }
+    }
+
+    /// The leader's response to a batch that it must not append: one that it has, or that it rejects for good.
+    pub(super) fn screen_batch(
+        &mut self,
+        from: u64,
+        batch: BatchId,
+        is_behind: bool,
+    ) -> Option<&'static str> {
+        // Earlier releases would send a rejected batch again.
+        let may_reject = is_behind && matches!(self.contact(from).reporting, Reporting::Reported(_));
+        let (accepted, rejected) = self.batches.entry(from).or_default();
+        if batch <= *accepted && Rule::BatchIsAcceptedOnce.holds() {
+            return Some("");
+        }
+        if may_reject {
+            *rejected = batch.max(*rejected);
+        }
+        (batch <= *rejected).then_some(LEADER_IS_BEHIND)
+    }
+
+    pub(super) fn note_accepted(&mut self, from: u64, batch: BatchId) {
+        self.batches.entry(from).or_default().0 = batch;
     }
 }

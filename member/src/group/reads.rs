@@ -31,16 +31,28 @@ impl<S> Reader<S> {
 pub(super) struct Reads<S> {
     /// What the contexts of requests begin with. It differs from that of other members and of earlier starts.
     prefix: Vec<u8>,
+    /// The number of the last request that was sent.
     last_request: u64,
     /// When to repeat the last request, until it is answered.
     retry_at: Option<Duration>,
     /// Each read with the first request that can confirm it.
-    unconfirmed: VecDeque<(u64, Waiting<S>)>,
+    unconfirmed: VecDeque<(u64, WaitingRead<S>)>,
     /// Each read with the index that must be applied before it.
-    confirmed: VecDeque<(u64, Waiting<S>)>,
+    confirmed: VecDeque<(u64, WaitingRead<S>)>,
+    lag: Lag,
 }
 
-struct Waiting<S> {
+/// A follower that was down or cut off may need a snapshot, which would leave the outcome of its forwarded writes unknown. So
+/// after it was without a leader, they wait until it has applied an entry of a later term, or the index of a read.
+#[derive(Clone, Copy, PartialEq)]
+enum Lag {
+    CaughtUp,
+    Lagging,
+    /// The node's own read waits until this time.
+    Reading(Duration),
+}
+
+struct WaitingRead<S> {
     read: Reader<S>,
     deadline: Duration,
 }
@@ -54,12 +66,13 @@ impl<S> Reads<S> {
             retry_at: None,
             unconfirmed: VecDeque::new(),
             confirmed: VecDeque::new(),
+            lag: Lag::Lagging,
         }
     }
 
     pub(super) fn add(&mut self, read: Reader<S>, deadline: Duration) {
         let request = self.last_request + u64::from(Rule::ReadHasLaterRequest.holds());
-        self.unconfirmed.push_back((request, Waiting { read, deadline }));
+        self.unconfirmed.push_back((request, WaitingRead { read, deadline }));
     }
 
     pub(super) fn has_callers(&self) -> bool {
@@ -79,9 +92,26 @@ impl<S> Reads<S> {
         Some([&self.prefix[..], &self.last_request.to_le_bytes()].concat())
     }
 
-    /// There is a new leader, which has not got the last request.
-    pub(super) const fn retry_now(&mut self) {
+    /// An entry of a new leader is applied. That leader has not got the last request.
+    pub(super) const fn reach_term(&mut self) {
         self.retry_at = None;
+        self.lag = Lag::CaughtUp;
+    }
+
+    pub(super) const fn lose_leader(&mut self) {
+        self.lag = Lag::Lagging;
+    }
+
+    pub(super) fn is_lagging(&self) -> bool {
+        self.lag != Lag::CaughtUp
+    }
+
+    /// Writes wait for this lagging member, so it begins its own read unless it has one.
+    pub(super) fn catch_up(&mut self, now: Duration, deadline: Duration) {
+        if !matches!(self.lag, Lag::Reading(until) if now < until) {
+            self.lag = Lag::Reading(deadline);
+            self.add(Reader::CatchUp, deadline);
+        }
     }
 
     pub(super) fn confirm(&mut self, context: &[u8], index: u64) {
@@ -98,6 +128,9 @@ impl<S> Reads<S> {
     pub(super) fn take_ready(&mut self, applied: u64) -> impl Iterator<Item = Reader<S>> {
         let is_ready = |(index, _): &&(u64, _)| *index <= applied || !Rule::ReadWaitsForIndex.holds();
         let count = self.confirmed.iter().take_while(is_ready).count();
+        if self.confirmed.range(..count).any(|(_, waiting)| matches!(waiting.read, Reader::CatchUp)) {
+            self.lag = Lag::CaughtUp;
+        }
         self.confirmed.drain(..count).map(|(_, waiting)| waiting.read)
     }
 

@@ -5,10 +5,10 @@ use std::mem;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
+use super::replica::Replica;
 use crate::apply::work::{Caller, Decided};
 use crate::pending::Reply;
 use crate::wire::command::Command;
-use crate::wire::membership::Membership;
 use crate::wire::verdict::Verdict;
 use crate::{Error, Refusal};
 
@@ -18,7 +18,7 @@ pub(crate) enum Order {
     Cancel,
 }
 
-enum Step {
+enum Stage {
     /// A request is to be sent now.
     Due,
     Requested(Receiver<Result<Decided, Error>>),
@@ -26,28 +26,19 @@ enum Step {
     Paused,
 }
 
-struct Call {
+struct RemovalCall {
     order: Order,
     url: String,
     reply: Reply<()>,
-    step: Step,
+    stage: Stage,
     /// No request is sent after this time.
     deadline: Duration,
     /// Why the requests so far had no effect. `None` before the first one.
     obstacle: Option<Refusal>,
 }
 
-/// What the calls depend on.
-pub(super) struct Situation<'a> {
-    pub(super) membership: &'a Membership,
-    /// The term of the last applied entry.
-    pub(super) term: u64,
-    pub(super) now: Duration,
-    pub(super) is_stopping: bool,
-}
-
 #[derive(Default)]
-pub(super) struct Removals(Vec<Call>);
+pub(super) struct Removals(Vec<RemovalCall>);
 
 impl Removals {
     pub(super) const fn is_empty(&self) -> bool {
@@ -55,13 +46,13 @@ impl Removals {
     }
 
     pub(super) fn add(&mut self, order: Order, url: String, reply: Reply<()>, deadline: Duration) {
-        self.0.push(Call { order, url, reply, step: Step::Due, deadline, obstacle: None });
+        self.0.push(RemovalCall { order, url, reply, stage: Stage::Due, deadline, obstacle: None });
     }
 
     /// The leader may decide otherwise now.
     pub(super) fn retry(&mut self) {
-        for call in self.0.iter_mut().filter(|call| matches!(call.step, Step::Paused)) {
-            call.step = Step::Due;
+        for call in self.0.iter_mut().filter(|call| matches!(call.stage, Stage::Paused)) {
+            call.stage = Stage::Due;
         }
     }
 
@@ -73,9 +64,14 @@ impl Removals {
     }
 
     /// Answers the calls that are over, and passes the requests that are due to `propose`.
-    pub(super) fn advance<A>(&mut self, at: &Situation<'_>, mut propose: impl FnMut(Command, Caller<A>)) {
+    pub(super) fn advance<A>(
+        &mut self,
+        replica: &Replica,
+        is_stopping: bool,
+        mut propose: impl FnMut(Command, Caller<A>),
+    ) {
         for mut call in mem::take(&mut self.0) {
-            match call.advance(at, &mut propose) {
+            match call.advance(replica, is_stopping, &mut propose) {
                 Some(answer) => call.reply.send(answer),
                 None => self.0.push(call),
             }
@@ -83,45 +79,47 @@ impl Removals {
     }
 }
 
-impl Call {
+impl RemovalCall {
     fn advance<A>(
         &mut self,
-        at: &Situation<'_>,
+        replica: &Replica,
+        is_stopping: bool,
         propose: &mut impl FnMut(Command, Caller<A>),
     ) -> Option<Result<(), Error>> {
-        if let Step::Requested(decided) = &self.step {
-            self.step = match decided.try_recv().ok()? {
+        if let Stage::Requested(decided) = &self.stage {
+            self.stage = match decided.try_recv().ok()? {
                 Ok(Decided::Done) => return Some(Ok(())),
-                Ok(Decided::Removing(id, term)) => Step::Removing(id, term),
+                Ok(Decided::Removing(id, term)) => Stage::Removing(id, term),
                 Ok(Decided::NotYet(obstacle)) => {
                     self.obstacle = Some(obstacle);
-                    Step::Paused
+                    Stage::Paused
                 }
                 Err(error) => return Some(Err(error)),
             };
         }
-        if let Step::Removing(id, term) = self.step {
-            if !at.membership.members.contains_key(&id) {
+        if let Stage::Removing(id, term) = self.stage {
+            if !replica.membership.members.contains_key(&id) {
                 return Some(Ok(()));
             }
-            if term.is_none_or(|term| term == at.term) {
-                return (at.now >= self.deadline).then_some(Err(Error::Unknown));
+            if term.is_none_or(|term| term == replica.applied.term) {
+                return (replica.now.elapsed >= self.deadline).then_some(Err(Error::Unknown));
             }
             self.obstacle = Some(Refusal::Changing);
-            self.step = Step::Due;
+            self.stage = Stage::Due;
         }
-        if let Some(obstacle) = self.obstacle.take_if(|_| at.now >= self.deadline || at.is_stopping) {
+        if let Some(obstacle) = self.obstacle.take_if(|_| replica.now.elapsed >= self.deadline || is_stopping)
+        {
             return Some(Err(obstacle.into()));
         }
-        if matches!(self.step, Step::Due) {
-            let request = match (self.order, at.membership.id_at(&self.url)) {
+        if matches!(self.stage, Stage::Due) {
+            let request = match (self.order, replica.membership.id_at(&self.url)) {
                 (Order::Remove, _) => Verdict::request_to_remove(&self.url),
                 (Order::Cancel, Some(id)) => Verdict::request_to_cancel(id),
                 (Order::Cancel, None) => return Some(Err(Refusal::NotAMember.into())),
             };
             let (sender, decided) = channel();
             propose(request, Caller::Removal(sender));
-            self.step = Step::Requested(decided);
+            self.stage = Stage::Requested(decided);
         }
         None
     }

@@ -1,165 +1,80 @@
-//! What the node does in raftring's rounds: send, persist, install and apply.
+//! The node's side of raftring's rounds: it steps, sends, persists, installs and applies.
 
-use std::iter;
-
-use raft::eraftpb::{self, Entry, HardState, Message};
-use raft::{RawNode, ReadState, SoftState};
+use raft::eraftpb::{self, ConfChangeType as Change, Entry, HardState, Message};
+use raft::{ProgressState, RawNode, ReadState, SoftState};
 use raftring::metrics::MemberMetrics;
-use raftring::raft_rs::{self, Saves, SnapshotOutcome, snapshot_outcome};
-use raftring::raftpb::{self, EntryType, MessageType};
+use raftring::raft_rs::{self, Saves, SnapshotOutcome};
+use raftring::raftpb::{self, ConfChangeType, MessageType};
 
+use super::checkpoints::Mark;
 use super::log::Log;
 use super::node::Node;
-use super::peers::Contact;
+use super::{screening, verdicts};
 use crate::apply::progress::Position;
-use crate::apply::work::Work;
+use crate::apply::work::{Caller, Work};
 use crate::rules::Rule;
 use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::SnapshotMeta;
 use crate::wal::manifest::Manifest;
-use crate::wal::record::{Record, StoredEntry};
+use crate::wal::record::StoredEntry;
 use crate::wire::command::Command;
+use crate::wire::health::{CAN_LOSE_VOTER, CHECKS_TRANSFERS, NAMES_SUCCESSORS};
 use crate::wire::membership::Membership;
 use crate::wire::version::is_later_membership;
 use crate::{Failure, StateMachine};
-
-impl<S: StateMachine> Node<S> {
-    pub(super) fn persist(&mut self, record: &Record) -> Result<(), Failure> {
-        match self.store.persist(record) {
-            Err(error) if Rule::ErrorStopsMember.holds() => Err(error.into()),
-            _ => Ok(()),
-        }
-    }
-
-    fn step_raft(&mut self, message: raftpb::Message) -> Result<(), Failure> {
-        match raft_rs::step(&mut self.raft, message) {
-            Err(error) if error.is_fatal() => Err(error.into()),
-            _ => Ok(()),
-        }
-    }
-
-    /// A leader has every committed entry, unless a majority has lost acknowledged ones. raft-rs would ack whatever such a leader
-    /// sends for the indexes that are committed here.
-    fn check_committed(&self, message: &raftpb::Message) -> Result<(), Failure> {
-        let before = match message.r#type() {
-            _ if message.term() < self.raft.raft.term || !Rule::CommittedTermsAreCompared.holds() => None,
-            MessageType::MsgApp => Some((message.index(), message.log_term())),
-            MessageType::MsgSnap => {
-                let metadata = message.snapshot.as_deref().and_then(|snapshot| snapshot.metadata.as_ref());
-                metadata.map(|metadata| (metadata.index(), metadata.term()))
-            }
-            _ => None,
-        };
-        let Some(before) = before else { return Ok(()) };
-        let log = &self.raft.raft.raft_log;
-        let named =
-            iter::once(before).chain(message.entries.iter().map(|entry| (entry.index(), entry.term())));
-        // raft-rs knows term 0 for an entry that is compacted.
-        let differs = |(index, term): &(u64, u64)| log.term(*index).is_ok_and(|own| own != 0 && own != *term);
-        match named.take_while(|(index, _)| *index <= log.committed).find(differs) {
-            Some((index, _)) => Err(Failure::Diverged(index)),
-            None => Ok(()),
-        }
-    }
-
-    /// Drops the entries, which the leader sends again. The first entry of a new leader is kept, because reads wait for it.
-    fn step_while_behind(&mut self, mut append: raftpb::Message) -> Result<(), Failure> {
-        append.entries.truncate(1);
-        let last_term = self.raft.raft.raft_log.last_term();
-        let begins_term =
-            append.entries.iter().all(|first| first.data().is_empty() && first.term() > last_term);
-        if begins_term { self.step_raft(append) } else { Ok(()) }
-    }
-
-    /// A snapshot that is dropped is sent again.
-    fn step_snapshot(&mut self, message: raftpb::Message) -> Result<(), Failure> {
-        let index = message.snapshot_index();
-        if message.snapshot.as_deref().is_some_and(|snapshot| is_later_membership(snapshot.data())) {
-            return Err(Failure::Format(format!("snapshot {index}")));
-        }
-        let is_valid = message.snapshot.as_deref().is_some_and(has_valid_membership);
-        if is_valid && !self.is_restoring && self.store.has_snapshot(index)? {
-            self.step_raft(message)?;
-        }
-        match snapshot_outcome(&self.raft, index) {
-            SnapshotOutcome::Accepted => {}
-            // The next checkpoint removes it.
-            SnapshotOutcome::Applied if self.may_own_snapshot(index) => {}
-            _ => self.store.remove_snapshot(index)?,
-        }
-        Ok(())
-    }
-}
-
-/// raft-rs ignores a whole append that begins before the commit index. On a slow link it would take long to send it again.
-fn skip_committed(mut append: raftpb::Message, committed: u64) -> raftpb::Message {
-    if append.index() < committed
-        && let Some(at) = append.entries.iter().position(|entry| entry.index() == committed)
-    {
-        append.index = Some(committed);
-        append.log_term = append.entries[at].term;
-        append.entries.drain(..=at);
-    }
-    append
-}
-
-/// True if the data of a snapshot names the same members as its metadata.
-fn has_valid_membership(snapshot: &raftpb::Snapshot) -> bool {
-    let members = snapshot.metadata.as_ref().and_then(|metadata| metadata.conf_state.clone());
-    Membership::read(snapshot.data())
-        .is_some_and(|membership| members.map(Into::into) == Some(membership.conf_state()))
-}
 
 impl<S: StateMachine> raft_rs::Member for Node<S> {
     type Storage = Log;
     type Error = Failure;
 
     fn node(&mut self) -> &mut RawNode<Log> {
-        &mut self.raft
+        &mut self.replica.raft
     }
 
     fn step(&mut self, message: raftpb::Message) -> Result<(), Failure> {
-        if message.is(MessageType::MsgTransferLeader) {
+        let (kind, from) = (message.r#type(), message.from());
+        if kind == MessageType::MsgTransferLeader {
             // Its `from` is the successor, and not its sender.
-            if self.is_leader() {
-                self.prepare_transfer(message.from());
-            }
+            let action = self.transfers.request(&self.replica, from);
+            self.act(action);
             return Ok(());
         }
-        self.note_received(&message);
-        self.check_committed(&message)?;
-        let is_joint = |entry: &raftpb::Entry| entry.r#type == Some(EntryType::EntryConfChangeV2 as i32);
-        match message.r#type() {
-            MessageType::MsgSnap => self.step_snapshot(message),
-            // Members send commands in batches, which the leader checks, and never write joint changes.
-            MessageType::MsgProp => Ok(()),
-            MessageType::MsgApp if message.entries.iter().any(is_joint) => Ok(()),
-            MessageType::MsgApp if !message.entries.is_empty() && self.is_behind() => {
-                self.step_while_behind(message)
+        if self.replica.peers.note_received(&message, self.replica.now) {
+            if kind == MessageType::MsgHeartbeatResp {
+                let action = self.transfers.note_response(&self.replica, from);
+                self.act(action);
+            } else if self.vitals.can_lose_voter() && message.reject_hint() & CAN_LOSE_VOTER == 0 {
+                self.publish();
             }
-            MessageType::MsgApp => self.step_raft(skip_committed(message, self.raft.raft.raft_log.committed)),
+        }
+        screening::check_committed(&self.replica, &message)?;
+        match kind {
+            MessageType::MsgSnap => self.step_snapshot(message),
+            // Members send commands in batches, which the leader checks.
+            MessageType::MsgProp => Ok(()),
+            MessageType::MsgApp => screening::screen_append(&self.replica, message, self.is_behind())
+                .map_or(Ok(()), |append| self.step_raft(append)),
             _ => self.step_raft(message),
         }
     }
 
     fn send(&mut self, mut messages: Vec<Message>) {
         messages.iter_mut().for_each(|message| self.prepare_to_send(message));
-        self.network.send(&mut self.raft, messages);
+        self.network.send(&mut self.replica.raft, messages);
     }
 
     fn install(&mut self, snapshot: &eraftpb::Snapshot, state: Option<&HardState>) -> Result<(), Failure> {
         let (index, term) = (snapshot.get_metadata().index, snapshot.get_metadata().term);
-        self.membership =
+        let membership =
             Membership::read(&snapshot.data).ok_or_else(|| Failure::Format(format!("snapshot {index}")))?;
-        let checkpoint =
-            self.store.read_checkpoint(SnapshotMeta { index, term, membership: self.membership.clone() })?;
-        self.raft.mut_store().install(&checkpoint, state);
-        self.store.install(Manifest::new(
-            MemberBase { identity: self.identity.clone(), checkpoint: checkpoint.clone() },
-            self.raft.store().hard_state,
-        ))?;
-        self.truncate_log(checkpoint.clone(), self.applied.bytes, 0);
-        self.applied = Position::of(&checkpoint, self.applied.bytes);
+        self.replica.membership = membership.clone();
+        let checkpoint = self.store.read_checkpoint(SnapshotMeta { index, term, membership })?;
+        self.replica.raft.mut_store().install(&checkpoint, state);
+        let base = MemberBase { identity: self.identity.clone(), checkpoint: checkpoint.clone() };
+        self.store.install(Manifest::new(base, self.replica.log().hard_state()))?;
+        let applied_bytes = self.replica.applied.bytes;
+        self.truncate_log(checkpoint.clone(), Mark { applied_bytes, ..Mark::default() });
+        self.replica.applied = Position::of(&checkpoint, applied_bytes);
         self.is_restoring = true;
         self.work.push(Work::Restore(checkpoint));
         self.writes.skip_to(term);
@@ -168,9 +83,14 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
     }
 
     fn save(&mut self, entries: &[Entry], state: Option<&HardState>, sync: bool) -> Result<(), Failure> {
-        let record = self.raft.mut_store().append(entries, state);
+        let record = self.replica.raft.mut_store().append(entries, state);
         // A commit index alone is written with the next record.
-        if sync || !entries.is_empty() { self.persist(&record) } else { Ok(()) }
+        if !sync && entries.is_empty() {
+            return Ok(());
+        }
+        self.store
+            .persist(&record)
+            .or_else(|error| if Rule::ErrorStopsMember.holds() { Err(error.into()) } else { Ok(()) })
     }
 
     fn saves(&mut self) -> Option<&mut Saves> {
@@ -178,8 +98,7 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
     }
 
     fn begin_save(&mut self, entries: &[Entry], state: Option<&HardState>) -> Result<(), Failure> {
-        self.store.begin_persist(self.raft.mut_store().append(entries, state))?;
-        Ok(())
+        Ok(self.store.begin_persist(self.replica.raft.mut_store().append(entries, state))?)
     }
 
     fn saved(&mut self, all: bool) -> Result<u64, Failure> {
@@ -187,39 +106,35 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
     }
 
     fn committed(&mut self, index: u64) {
-        self.raft.mut_store().commit_to(index);
+        self.replica.raft.mut_store().commit_to(index);
     }
 
     fn apply(&mut self, entries: Vec<Entry>) -> Result<(), Failure> {
         for entry in entries {
-            let stored = StoredEntry::from_raft(&entry);
+            let (stored, committed) =
+                (StoredEntry::from_raft(&entry), self.replica.raft.raft.raft_log.committed);
+            assert!(entry.index <= committed, "entry {} is not committed", entry.index);
             let command = Command::of_entry(&stored)?;
-            assert!(
-                entry.index <= self.raft.raft.raft_log.committed,
-                "entry {} is not committed",
-                entry.index
-            );
-            self.applied.advance(&stored, command.as_ref());
+            self.replica.applied.advance(&stored, command.as_ref());
             if self.writes.reach_term(entry.term) {
-                self.lagging = None;
-                self.reads.retry_now();
+                self.reads.reach_term();
                 self.removals.retry();
-                self.waits.is_due = true;
+                self.has_news = true;
                 // The followers wait for this commit index before they send commands.
-                self.raft.ping();
+                self.replica.raft.ping();
             }
             if stored.is_change {
                 self.apply_change(&entry)?;
             } else if let Some(command) = command {
-                self.clock.observe(command.time, self.now);
+                self.clock.observe(command.time, self.replica.now);
                 let mut callers = self.writes.take_callers(&command);
                 match command.is_about_members() {
                     true => self.apply_request(&command, callers.pop()),
-                    false => self.work.push(Work::Apply(self.applied, command, callers)),
+                    false => self.work.push(Work::Apply(self.replica.applied, command, callers)),
                 }
             }
         }
-        self.work.push(Work::Advance(self.applied));
+        self.work.push(Work::Advance(self.replica.applied));
         // The next round may wait for the disk.
         self.release_reads();
         self.flush_work();
@@ -231,7 +146,7 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
     }
 
     fn applied_index(&self) -> Option<u64> {
-        Some(self.progress.index())
+        Some(self.replica.progress.index())
     }
 
     fn metrics(&self) -> Option<&MemberMetrics> {
@@ -239,10 +154,108 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
     }
 
     fn leadership_changed(&mut self, _: &SoftState) {
-        self.peers.values_mut().for_each(|peer| peer.contact = Contact::default());
-        self.transfers.requested = None;
+        self.replica.peers.reset_contacts();
+        self.transfers.reset();
         // The responses bring the clocks, which a leader needs before its first write.
-        self.raft.ping();
+        self.replica.raft.ping();
         self.publish();
+    }
+}
+
+impl<S: StateMachine> Node<S> {
+    fn step_raft(&mut self, message: raftpb::Message) -> Result<(), Failure> {
+        match raft_rs::step(&mut self.replica.raft, message) {
+            Err(error) if error.is_fatal() => Err(error.into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// A snapshot that is dropped is sent again.
+    fn step_snapshot(&mut self, message: raftpb::Message) -> Result<(), Failure> {
+        let index = message.snapshot_index();
+        if message.snapshot.as_deref().is_some_and(|snapshot| is_later_membership(snapshot.data())) {
+            return Err(Failure::Format(format!("snapshot {index}")));
+        }
+        let is_valid = message.snapshot.as_deref().is_some_and(screening::has_valid_membership);
+        if is_valid && !self.is_restoring && self.store.has_snapshot(index)? {
+            self.step_raft(message)?;
+        }
+        let is_named =
+            index == self.replica.log().snapshot_index() && self.replica.log().file_bytes().is_some();
+        match raft_rs::snapshot_outcome(&self.replica.raft, index) {
+            SnapshotOutcome::Accepted => {}
+            // The file may be this member's own. The next checkpoint removes it.
+            SnapshotOutcome::Applied if is_named || self.checkpoints.is_changing() => {}
+            _ => self.store.remove_snapshot(index)?,
+        }
+        Ok(())
+    }
+
+    fn prepare_to_send(&mut self, message: &mut Message) {
+        match message.get_msg_type() {
+            eraftpb::MessageType::MsgHeartbeat => {
+                let health = if self.vitals.can_lose_voter() { CAN_LOSE_VOTER } else { 0 };
+                message.reject_hint = CHECKS_TRANSFERS | NAMES_SUCCESSORS | health;
+                message.log_term = self.transfers.successors();
+            }
+            eraftpb::MessageType::MsgHeartbeatResponse => {
+                let mut health = self.health();
+                // That keeps a leader of an earlier release from counting on this member.
+                health.is_behind |= health.is_stopping && !self.replica.leader_says(NAMES_SUCCESSORS);
+                health.write(message);
+            }
+            eraftpb::MessageType::MsgAppend if !message.entries.is_empty() => {
+                let progress = self.replica.raft.raft.prs().get(message.to);
+                if progress.is_some_and(|progress| progress.state == ProgressState::Probe) {
+                    self.replica.peers.limit_probe(message);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn apply_change(&mut self, entry: &Entry) -> Result<(), Failure> {
+        let unknown = || Failure::Format(format!("entry {}", entry.index));
+        let change = raft_rs::conf_change(entry).ok().flatten().ok_or_else(unknown)?;
+        let [step] = change.get_changes() else { return Err(unknown()) };
+        let raft = &mut self.replica.raft;
+        raft_rs::apply_conf_change(raft, entry).map_err(|error| Failure::Damaged(error.to_string()))?;
+        let (id, url) = (step.node_id, str::from_utf8(change.get_context()).map_err(|_| unknown())?);
+        let kind = match step.get_change_type() {
+            Change::AddLearnerNode => ConfChangeType::ConfChangeAddLearnerNode,
+            Change::AddNode => ConfChangeType::ConfChangeAddNode,
+            Change::RemoveNode => ConfChangeType::ConfChangeRemoveNode,
+        };
+        let is_admitted = kind == ConfChangeType::ConfChangeAddLearnerNode && entry.term == raft.raft.term;
+        self.replica.membership.apply(kind, id, url);
+        // A removed member stops once it learns of its removal. This member must then not restart with the old
+        // membership, because that quorum may need the removed member.
+        if entry.index > self.committed_at_start {
+            raft_rs::Member::committed(self, entry.index);
+            raft_rs::Member::save(self, &[], None, true)?;
+        }
+        self.membership_changed();
+        self.replica.peers.set_new(id, is_admitted);
+        Ok(())
+    }
+
+    /// Applies an `Allow`, a `Remove` or an `Upgrade`.
+    fn apply_request(&mut self, command: &Command, caller: Option<Caller<S::Answer>>) {
+        let marked = self.replica.membership.apply_request(command);
+        // A caller finds its change in `Member::status`.
+        self.publish();
+        match caller {
+            Some(Caller::Members(reply)) => reply.send(marked.map(drop).map_err(Into::into)),
+            Some(Caller::Removal(call)) => {
+                _ = call.send(verdicts::decided(&self.replica, command, marked).map_err(Into::into))
+            }
+            _ => {}
+        }
+    }
+
+    fn membership_changed(&mut self) {
+        self.replica.peers.set_members(&self.replica.membership);
+        self.publish();
+        self.removals.retry();
     }
 }

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use super::node::Node;
-use crate::StateMachine;
+use super::replica::Action;
 use crate::rules::Rule;
 
 #[derive(Clone, Copy, Default, PartialEq)]
@@ -26,39 +25,28 @@ impl Stop {
     pub(super) const fn has_begun(self) -> bool {
         matches!(self, Self::FinishingCalls(_) | Self::Transferring)
     }
-}
 
-impl<S: StateMachine> Node<S> {
-    /// The applier may still have writes and reads to answer.
-    pub(crate) fn has_stopped(&self) -> bool {
-        self.stop == Stop::Transferring && self.raft.raft.lead_transferee.is_none()
+    /// Returns true the first time.
+    pub(super) fn announce(&mut self) -> bool {
+        let is_first = !self.is_announced();
+        *self = if is_first { Self::Announced } else { *self };
+        is_first
     }
 
-    pub(super) fn announce_stop(&mut self) {
-        if !self.stop.is_announced() {
-            self.stop = Stop::Announced;
-            self.publish();
-            self.raft.ping();
-        }
+    /// Returns true the first time.
+    pub(super) const fn begin(&mut self, deadline: Duration) -> bool {
+        let is_first = !self.has_begun();
+        *self = if is_first { Self::FinishingCalls(deadline) } else { *self };
+        is_first
     }
 
-    pub(super) fn begin_stop(&mut self) {
-        self.announce_stop();
-        if !self.stop.has_begun() {
-            self.stop = Stop::FinishingCalls(self.now.elapsed + self.timeout);
-            self.waits.is_due = true;
+    /// Steps down once no call waits any more.
+    pub(super) fn advance(&mut self, now: Duration, has_calls: bool, has_backups: bool) -> Option<Action> {
+        let Self::FinishingCalls(deadline) = *self else { return None };
+        if (has_calls || has_backups && now < deadline) && Rule::StopFinishesCalls.holds() {
+            return None;
         }
-    }
-
-    pub(super) fn continue_stop(&mut self) {
-        let Stop::FinishingCalls(deadline) = self.stop else { return };
-        let has_calls = !self.writes.is_empty()
-            || self.reads.has_callers()
-            || !self.removals.is_empty()
-            || !self.backups.is_empty() && self.now.elapsed < deadline;
-        if !has_calls || !Rule::StopFinishesCalls.holds() {
-            self.stop = Stop::Transferring;
-            self.transfer_to_successor();
-        }
+        *self = Self::Transferring;
+        Some(Action::StepDown)
     }
 }

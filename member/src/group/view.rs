@@ -5,15 +5,12 @@ use std::time::Duration;
 
 use raft::StateRole;
 
-use super::node::Node;
-use crate::StateMachine;
+use super::peers::{Contact, Reporting};
+use super::replica::Replica;
 use crate::apply::progress::Progress;
 use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
 use crate::rules::Rule;
 use crate::wire::membership::Membership;
-
-/// A cluster counts as superseded for so long after the last notice of a recovered one.
-const SUPERSEDED_TIME: Duration = Duration::from_secs(60);
 
 /// Another member, as the leader sees it.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -69,30 +66,21 @@ impl View {
     }
 }
 
-impl<S: StateMachine> Node<S> {
-    pub(super) fn publish(&mut self) {
-        self.waits.is_due = true;
-        self.can_lose_voter = self.can_lose_voter();
-        self.review_successors();
-        let raft = &self.raft.raft;
-        self.network.publish(View {
-            membership: self.membership.clone(),
-            role: raft.state,
-            leader: raft.leader_id,
-            term: raft.term,
-            committed: raft.raft_log.committed,
-            shift: self.applied.shift,
-            is_restoring: self.is_restoring,
-            log_bytes: self.store.usage().kept,
-            snapshot_bytes: self.raft.store().file_bytes.unwrap_or(self.checkpoints.state_bytes),
-            has_started: self.has_started,
-            has_stopped: false,
-            progress: Arc::clone(&self.progress),
-            can_lose_voter: self.can_lose_voter,
-            is_superseded: self.superseded_at.is_some_and(|time| self.now.elapsed < time + SUPERSEDED_TIME),
-            peers: self.describe_peers(),
-            time: self.now.elapsed,
-            tick: self.tick,
-        });
-    }
+/// At the leader, the other members.
+pub(super) fn describe_peers(replica: &Replica) -> Vec<Peer> {
+    let describe = |id| {
+        let Contact { reporting, silent_ticks, .. } = replica.peers.contact(id);
+        let applied =
+            if let Reporting::Reported(health) = reporting { health.applied } else { replica.matched(id) };
+        Peer {
+            url: replica.membership.url_of(id).to_owned(),
+            // Its report is from the last heartbeat.
+            lag: replica.indexes_ago(2).committed.saturating_sub(applied),
+            // The tick that is under way is counted already.
+            silence: replica.tick.saturating_mul(silent_ticks.saturating_sub(1) as u32),
+        }
+    };
+    let mut peers: Vec<_> = replica.peers.others().filter(|_| replica.is_leader()).map(describe).collect();
+    peers.sort_by(|one, other| one.url.cmp(&other.url));
+    peers
 }

@@ -1,9 +1,8 @@
 //! Logs each kind of trouble when it begins, and once a minute while it lasts.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
-
-use super::node::Now;
 
 const INTERVAL: Duration = Duration::from_secs(60);
 
@@ -27,17 +26,19 @@ pub(super) enum Warning {
 
 pub(super) struct Warnings {
     pub(super) logger: slog::Logger,
-    last: BTreeMap<Warning, Duration>,
+    /// When each was last logged. No decision depends on it, so parts may warn through a shared reference.
+    last: RefCell<BTreeMap<Warning, Duration>>,
 }
 
 impl Warnings {
-    pub(super) const fn new(logger: slog::Logger) -> Self {
-        Self { logger, last: BTreeMap::new() }
+    pub(super) fn new(logger: slog::Logger) -> Self {
+        Self { logger, last: RefCell::default() }
     }
 
-    pub(super) fn log(&mut self, warning: Warning, now: Now, text: impl FnOnce() -> String) {
-        if self.last.get(&warning).is_none_or(|last| now.elapsed >= *last + INTERVAL) {
-            self.last.insert(warning, now.elapsed);
+    pub(super) fn log(&self, warning: Warning, now: Duration, text: impl FnOnce() -> String) {
+        let mut last = self.last.borrow_mut();
+        if last.get(&warning).is_none_or(|last| now >= *last + INTERVAL) {
+            last.insert(warning, now);
             slog::warn!(self.logger, "{}", text());
         }
     }

@@ -41,10 +41,11 @@ pub(crate) enum Forwarded {
 
 pub(super) struct Writes<A> {
     member: u64,
+    /// The number of the last call of this start. Each command adds 1.
     last_call: u64,
     /// In the order of the calls, which is that of their deadlines.
-    waiting: VecDeque<Waiting<A>>,
-    /// How many of the first commands the leader has, or may have.
+    waiting: VecDeque<WaitingWrite<A>>,
+    /// How many of the first commands the leader has, or may have. It is at most their number, and 0 when a term begins.
     proposed: usize,
     /// Commands are proposed to the leader of this batch's term.
     last_batch: BatchId,
@@ -57,7 +58,7 @@ pub(super) struct Writes<A> {
     failures: u32,
 }
 
-struct Waiting<A> {
+struct WaitingWrite<A> {
     command: Command,
     /// It must not be proposed to the leader of another term.
     term: Option<u64>,
@@ -108,7 +109,7 @@ impl<A> Writes<A> {
         self.last_call += 1;
         let command =
             Command { member: self.member, start: self.last_batch.start, call: self.last_call, ..command };
-        self.waiting.push_back(Waiting { command, term, caller, deadline });
+        self.waiting.push_back(WaitingWrite { command, term, caller, deadline });
     }
 
     /// The next commands that no leader has. Only writes that are waiting already share a pack.

@@ -7,7 +7,7 @@ use super::SimDir;
 use super::clients::begin;
 use super::history::List;
 use super::world::{Event, MACHINES, MS, World};
-use crate::group::node::Input;
+use crate::group::ports::Input;
 use crate::group::removals::Order;
 use crate::limits::PROTOCOL;
 use crate::wire::command::Kind;

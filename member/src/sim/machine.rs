@@ -11,7 +11,7 @@ use super::world::EPOCH;
 use crate::cluster::admission::Admission;
 use crate::cluster::discovery::Discovery;
 use crate::disk::reserve;
-use crate::group::node::Now;
+use crate::group::time::Now;
 use crate::{Config, Refusal};
 
 pub(super) struct Machine {

@@ -9,7 +9,7 @@ use super::operations::DATABASE;
 use super::scenarios::SECOND;
 use super::world::{MACHINES, MS, World};
 use crate::error::catching;
-use crate::group::node::Input;
+use crate::group::ports::Input;
 use crate::group::removals::Order;
 use crate::limits::PROTOCOL;
 use crate::wire::hello::Joiner;

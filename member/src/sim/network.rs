@@ -13,7 +13,7 @@ use super::process::Output;
 use super::world::{Event, FAULTS_END, MS, World};
 use super::{Broken, SimDir};
 use crate::disk::{Checksum, check_room};
-use crate::group::node::Input;
+use crate::group::ports::Input;
 use crate::group::writes::Forwarded;
 use crate::snapshot::snapshot_file;
 

@@ -10,7 +10,7 @@ use super::scenarios::{SECOND, with_cluster};
 use super::world::{FAULTS_END, MACHINES, MS, World};
 use super::{Broken, without};
 use crate::apply::work::Caller;
-use crate::group::node::Input;
+use crate::group::ports::Input;
 use crate::group::reads::Reader;
 use crate::group::removals::Order;
 use crate::limits::PROTOCOL;

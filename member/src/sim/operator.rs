@@ -16,7 +16,7 @@ use super::history::check;
 use super::liveness::FOR_EVER;
 use super::world::{FAULTS_END, MACHINES, MS, World};
 use crate::apply::saving::kept_free;
-use crate::group::node::Input;
+use crate::group::ports::Input;
 use crate::group::removals::Order;
 use crate::group::view::View;
 use crate::snapshot::checkpoint::SnapshotMeta;

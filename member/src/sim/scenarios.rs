@@ -10,7 +10,7 @@ use super::liveness::{FOR_EVER, SLOW_APPLY};
 use super::process::VOLUME_BYTES;
 use super::world::{Event, FAULTS_END, MACHINES, MS, World};
 use crate::Refusal;
-use crate::group::node::Input;
+use crate::group::ports::Input;
 use crate::wire::version::FIRST_PROTOCOL;
 
 pub(super) const SECOND: u64 = 1_000 * MS;

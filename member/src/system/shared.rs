@@ -8,7 +8,7 @@ use futures_channel::oneshot;
 use raftring::raft_rs::Inbox;
 
 use crate::apply::progress::Progress;
-use crate::group::node::Input;
+use crate::group::ports::Input;
 use crate::group::view::View;
 use crate::wire::hello::Identity;
 use crate::{Config, Failure, StateMachine};

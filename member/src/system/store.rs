@@ -12,7 +12,7 @@ use super::directory::Directory;
 use super::host::spawn;
 use crate::disk::Dir as _;
 use crate::error::{catching, lock};
-use crate::group::node::{Input, Store};
+use crate::group::ports::{Input, Store};
 use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::{Checkpoint, SnapshotMeta};
 use crate::snapshot::snapshot_file;

@@ -1,0 +1,150 @@
+//! Membership changes, and the switch to this release's protocol. The leader takes one step at a time, and reads the next one from
+//! the membership, so a crash or a new leader only delays a change.
+
+use std::time::Duration;
+
+use raftring::raftpb::ConfChangeType::{ConfChangeAddLearnerNode, ConfChangeAddNode, ConfChangeRemoveNode};
+
+use super::replica::{Action, Replica};
+use super::vitals;
+use super::warnings::Warning;
+use crate::limits::ELECTION_TICKS;
+use crate::rules::Rule;
+use crate::wire::health::Health;
+use crate::wire::hello::Joiner;
+use crate::wire::membership::REPLICA;
+use crate::{Config, Failure, MEMBERS_MAX, url};
+
+/// A learner becomes a voter when it lacks at most so many of the entries that were committed a tick ago, and
+/// its state machine is at most an election timeout behind the leader's.
+const LAG_MAX: u64 = 100;
+
+/// A member that replaces a lost disk is no member for a moment. It asks to join several times within this time.
+const JOIN_TIME: Duration = Duration::from_secs(10);
+
+/// Decides who may join.
+pub(super) struct Admissions {
+    require_allow: bool,
+    lists_no_other: bool,
+    /// The cluster keeps its protocol until then. Each request to join from an earlier release moves it.
+    upgrade_after: Duration,
+}
+
+impl Admissions {
+    pub(super) const fn new(config: &Config) -> Self {
+        let (require_allow, lists_no_other) = (config.require_allow, config.lists_no_other());
+        Self { require_allow, lists_no_other, upgrade_after: Duration::ZERO }
+    }
+
+    /// A member with an empty data directory asks for this until it has a snapshot.
+    pub(super) fn admit(&mut self, replica: &Replica, joiner: &Joiner) -> Option<Action> {
+        let (Replica { membership, peers, .. }, id, url) = (replica, joiner.id, &*joiner.url);
+        let is_known = id == 0 || membership.members.contains_key(&id) || membership.removed.contains(&id);
+        if is_known || self.lists_no_other || !url::is_normal(url) {
+            return None;
+        }
+        if self.require_allow && !membership.is_allowed(url) {
+            // A read replica uses its `allow` up when it is added. If it fails before its first snapshot, it returns with another id.
+            let has_failed =
+                |id: &u64| replica.matched(*id) == 0 && peers.is_silent(*id) && peers.contact(*id).is_new;
+            return membership
+                .id_at(url)
+                .filter(|id| replica.is_leader() && has_failed(id))
+                .map(Action::AllowAgain);
+        }
+        if !self.is_compatible(replica, joiner) || !replica.is_leader() {
+            return None;
+        }
+        match membership.id_at(url) {
+            // It has lost its data, because another member has its URL.
+            Some(former) if peers.is_silent(former) || !Rule::OnlySilentIsReplaced.holds() => {
+                Some(Action::Change(ConfChangeRemoveNode, former, String::new()))
+            }
+            None if membership.members.len() < MEMBERS_MAX => {
+                let context = [url, if joiner.votes { "" } else { REPLICA }].concat();
+                Some(Action::Change(ConfChangeAddLearnerNode, id, context))
+            }
+            _ => None,
+        }
+    }
+
+    /// Every member hears each request to join, so the next leader knows of it, too.
+    fn is_compatible(&mut self, replica: &Replica, joiner: &Joiner) -> bool {
+        let (url, speaks, needs) = (&joiner.url, joiner.protocol, replica.membership.protocol());
+        if speaks < replica.protocol {
+            self.upgrade_after = replica.now.elapsed + JOIN_TIME;
+        }
+        if speaks < needs {
+            replica.warn(Warning::JoinerIsOutdated, || {
+                format!("{url} speaks protocol {speaks}, and cannot join a cluster with {needs}: upgrade it")
+            });
+        }
+        // A leader of protocol 1 would promote a read replica.
+        speaks >= needs && (joiner.votes || needs >= 2) || !Rule::JoinerSpeaksProtocol.holds()
+    }
+
+    /// At the leader, the switch is due once all members have reported that they can follow it. Earlier releases cannot join then.
+    pub(super) fn upgrade(&self, replica: &Replica) -> Option<Action> {
+        let speaks_it = |id| replica.peers.health(id).protocol >= replica.protocol;
+        let is_due = replica.is_leader()
+            && replica.membership.protocol() < replica.protocol
+            && replica.membership.is_bootstrapped()
+            && replica.now.elapsed >= self.upgrade_after
+            && !replica.raft.raft.has_pending_conf()
+            && (replica.peers.others().all(speaks_it) || !Rule::AllSpeakProtocol.holds());
+        is_due.then_some(Action::Upgrade)
+    }
+}
+
+/// At the leader, promotes a learner that has caught up, or removes a member that is marked. `own` is the leader's health.
+pub(super) fn next_change(replica: &Replica, own: Health) -> Option<Action> {
+    let Replica { membership, peers, .. } = Some(replica).filter(|it| it.is_leader())?;
+    let learner = membership.members.iter().find(|(id, member)| {
+        let is_candidate = !member.is_voter && (!member.is_replica || !Rule::ReplicaIsNotPromoted.holds());
+        is_candidate && !member.is_leaving && has_caught_up(replica, **id)
+    });
+    if let Some((id, _)) = learner {
+        return Some(Action::Change(ConfChangeAddNode, *id, String::new()));
+    }
+    if let Some(id) = membership.leaving().find(|id| vitals::has_quorum_without(replica, own, *id)) {
+        // The next leader removes this one, and so knows that the removal is committed.
+        let removal = Action::Change(ConfChangeRemoveNode, id, String::new());
+        return Some(if id == replica.id() { Action::StepDown } else { removal });
+    }
+    let url = membership.url_of(membership.leaving().next()?);
+    if peers.others().all(|id| peers.responds(id) || peers.is_silent(id)) {
+        replica.warn(Warning::RemovalIsPending, || {
+            format!("{url} is removed as soon as the others are a majority: `cancel_removal` keeps it")
+        });
+    }
+    None
+}
+
+fn has_caught_up(replica: &Replica, id: u64) -> bool {
+    // A member that matches any entry has a snapshot. Its state may still be `Probe`, while nothing is written.
+    let matched = replica.matched(id);
+    let is_near = matched > 0 && matched + LAG_MAX >= replica.indexes_ago(1).committed;
+    // A voter whose state machine fails would cost the cluster its majority.
+    let has_state = replica.has_applied(id, replica.indexes_ago(ELECTION_TICKS).applied.max(1));
+    is_near && replica.peers.responds(id) && (has_state || !Rule::LearnerHasApplied.holds())
+        || !Rule::LearnerCatchesUp.holds()
+}
+
+/// Refuses settings that contradict the membership in a member's own log.
+pub(super) fn check_settings(config: &Config, replica: &Replica) -> Result<(), Failure> {
+    let members = &replica.membership.members;
+    if let Some(other) = members.values().find(|member| member.url != config.url && config.lists_no_other()) {
+        let problem = "this member lists no other, and would bootstrap a second cluster if it lost its disk";
+        return Err(Failure::Config { setting: "members", advice: format!("{problem}: add {}", other.url) });
+    }
+    let advice = match members.get(&replica.id()).map(|own| (own.is_replica, config.votes)) {
+        Some((true, true)) => {
+            "this member has joined as a read replica: set `false`, or delete its data directory to join as a voter"
+        }
+        Some((false, false)) => {
+            "this member is a voter, as is a recovered one: set `true`, or remove it from the cluster first"
+        }
+        _ => return Ok(()),
+    };
+    Err(Failure::Config { setting: "votes", advice: advice.to_owned() })
+}

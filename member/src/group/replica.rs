@@ -1,0 +1,193 @@
+//! The state that all parts of a node read. Only the node changes it: a part gets `&Replica`, and returns an [`Action`].
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raft::{RawNode, StateRole};
+use raftring::raftpb::ConfChangeType;
+
+use super::log::Log;
+use super::peers::{Peers, Reporting};
+use super::time::Now;
+use super::warnings::{Warning, Warnings};
+use crate::apply::progress::{Position, Progress};
+use crate::limits::ELECTION_TICKS;
+use crate::rules::Rule;
+use crate::snapshot::base::MemberBase;
+use crate::wal::entries::Entries;
+use crate::wal::manifest::Manifest;
+use crate::wire::health::Health;
+use crate::wire::membership::Membership;
+use crate::{Config, Failure};
+
+/// Limits the entries of a leader that are not committed.
+const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
+
+/// What a node starts from.
+pub(crate) struct StartLog {
+    pub(crate) manifest: Manifest<MemberBase>,
+    pub(crate) entries: Entries,
+    /// The last entry that the state machine has, and the members after it.
+    pub(crate) applied: Position,
+    pub(crate) membership: Membership,
+}
+
+/// What a part has decided that raft must do.
+#[derive(Debug, PartialEq)]
+pub(super) enum Action {
+    /// Sends heartbeats now.
+    Ping,
+    Transfer(u64),
+    /// Transfers the leadership to the best successor, if there is one.
+    StepDown,
+    /// Proposes a membership change with this context, unless another one is under way.
+    Change(ConfChangeType, u64, String),
+    /// Proposes the removal of a member, and takes back an `allow` of its URL.
+    Remove(u64),
+    /// Allows the URL of this member again.
+    AllowAgain(u64),
+    /// Proposes the switch to this release's protocol.
+    Upgrade,
+    /// Refuses membership changes until the last entry is applied.
+    HoldChanges,
+}
+
+/// How far the log and the state machine were at a tick.
+#[derive(Clone, Copy)]
+pub(super) struct Indexes {
+    pub(super) last: u64,
+    pub(super) committed: u64,
+    pub(super) applied: u64,
+}
+
+pub(super) struct Replica {
+    pub(super) raft: RawNode<Log>,
+    /// The last entry in the applier's queue. It never decreases, and lies between `progress` and raft's commit index.
+    pub(super) applied: Position,
+    /// The members after that entry. `peers` has the same ids.
+    pub(super) membership: Membership,
+    pub(super) peers: Peers,
+    pub(super) progress: Arc<Progress>,
+    pub(super) warnings: Warnings,
+    /// The highest protocol that this member speaks. The cluster uses this or a lower one.
+    pub(super) protocol: u32,
+    /// When the current turn began.
+    pub(super) now: Now,
+    /// The heartbeat interval, and the ticks since the start. Ticks that a pause has skipped do not count.
+    pub(super) tick: Duration,
+    pub(super) ticks: u64,
+    /// The indexes at the ticks of the last election timeout, the latest first. It is never empty.
+    history: VecDeque<Indexes>,
+}
+
+impl Replica {
+    pub(super) fn new(
+        config: &Config,
+        log: StartLog,
+        progress: Arc<Progress>,
+        now: Now,
+    ) -> Result<Self, Failure> {
+        let StartLog { manifest, entries, applied, membership } = log;
+        let (id, committed) = (manifest.base.identity.id, manifest.hard_state.commit);
+        let settings = raft::Config {
+            applied: applied.index,
+            election_tick: ELECTION_TICKS,
+            heartbeat_tick: 1,
+            check_quorum: true,
+            pre_vote: true,
+            skip_bcast_commit: true,
+            max_size_per_msg: 1 << 20,
+            max_inflight_msgs: 512,
+            max_uncommitted_size: UNCOMMITTED_BYTES_MAX,
+            ..raft::Config::new(id)
+        };
+        let raft =
+            RawNode::new(&settings, Log::new(manifest, entries, membership.conf_state()), &config.logger);
+        Ok(Self {
+            raft: raft.map_err(|error| Failure::Damaged(format!("raft refuses the log ({error})")))?,
+            applied,
+            peers: Peers::new(id, &membership),
+            membership,
+            progress,
+            warnings: Warnings::new(config.logger.clone()),
+            protocol: config.protocol,
+            now,
+            tick: config.tick(),
+            ticks: 0,
+            history: [Indexes { last: committed, committed, applied: applied.index }].into(),
+        })
+    }
+
+    /// Ends a tick.
+    pub(super) fn record_indexes(&mut self) {
+        let log = &self.raft.raft.raft_log;
+        self.history.truncate(ELECTION_TICKS - 1);
+        self.history.push_front(Indexes {
+            last: log.last_index(),
+            committed: log.committed,
+            applied: self.progress.index(),
+        });
+    }
+
+    pub(super) fn assert_indexes(&self) {
+        let log = &self.raft.raft.raft_log;
+        assert!(self.log().snapshot_index() <= self.applied.index, "the snapshot is ahead of the state");
+        assert!(self.applied.index <= log.committed, "an applied entry is not committed");
+        assert!(log.committed <= log.last_index(), "a committed entry is not in the log");
+        assert!(log.persisted <= log.last_index(), "a persisted entry is not in the log");
+    }
+
+    /// At most an election timeout ago. At a tick, 1 is the tick before.
+    pub(super) fn indexes_ago(&self, ticks: usize) -> Indexes {
+        self.history[ticks.min(self.history.len()) - 1]
+    }
+
+    /// For waits that do not depend on the election timeout.
+    pub(super) const fn ticks_in(&self, time: Duration) -> usize {
+        time.as_nanos().div_ceil(self.tick.as_nanos()) as usize
+    }
+
+    pub(super) fn warn(&self, warning: Warning, text: impl FnOnce() -> String) {
+        self.warnings.log(warning, self.now.elapsed, text);
+    }
+
+    pub(super) fn log(&self) -> &Log {
+        self.raft.store()
+    }
+
+    pub(super) fn id(&self) -> u64 {
+        self.raft.raft.id
+    }
+
+    pub(super) fn is_leader(&self) -> bool {
+        self.raft.raft.state == StateRole::Leader
+    }
+
+    /// At a follower, true if the last heartbeat had this flag.
+    pub(super) fn leader_says(&self, flag: u64) -> bool {
+        self.peers.contact(self.raft.raft.leader_id).leader_flags & flag != 0
+    }
+
+    /// At the leader, the last entry that a member is known to have.
+    pub(super) fn matched(&self, id: u64) -> u64 {
+        self.raft.raft.prs().get(id).map_or(0, |progress| progress.matched)
+    }
+
+    /// At the leader, true if the state machine of another member has applied this entry, and has room for more.
+    pub(super) fn has_applied(&self, id: u64, index: u64) -> bool {
+        match self.peers.contact(id).reporting {
+            Reporting::Reported(health) => health.applied >= index && !health.is_behind,
+            Reporting::NotReported => self.matched(id) >= index,
+            Reporting::Unknown => false,
+        }
+    }
+
+    /// True if a member with this health runs, is not about to stop or to be removed, and would survive its next write.
+    pub(super) fn stays(&self, id: u64, health: Health) -> bool {
+        let is_ending =
+            health.is_disk_broken || health.is_stopping && Rule::StoppingVoterIsNotCounted.holds();
+        let is_kept = self.membership.members.get(&id).is_some_and(|member| !member.is_leaving);
+        self.peers.has_reported(id) && !is_ending && is_kept
+    }
+}

@@ -1,0 +1,31 @@
+//! Time, as a node gets it and passes it on.
+
+use std::time::Duration;
+
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Now {
+    /// Since any fixed moment.
+    pub(crate) elapsed: Duration,
+    /// Microseconds since 1970.
+    pub(crate) wall: u64,
+}
+
+/// A reading of a clock, which is continued by this member's monotonic clock.
+#[derive(Clone, Copy, Default, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) struct Reading {
+    at_zero: u64,
+}
+
+impl Reading {
+    pub(super) const fn new(time: u64, now: Now) -> Self {
+        Self { at_zero: time.saturating_sub(now.elapsed.as_micros() as u64) }
+    }
+
+    pub(super) const fn at(self, now: Now) -> u64 {
+        self.at_zero.saturating_add(now.elapsed.as_micros() as u64)
+    }
+
+    pub(super) const fn set_back(&mut self, micros: u64) {
+        self.at_zero = self.at_zero.saturating_sub(micros);
+    }
+}

@@ -1,0 +1,129 @@
+//! This member's health, and whether the cluster can lose a voter. `own` is always this member's health.
+
+use super::disk_probes::DiskProbes;
+use super::replica::Replica;
+use super::warnings::Warning;
+use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
+use crate::wire::health::{CAN_LOSE_VOTER, Health};
+
+/// A voter counts toward a majority if its disk has the entries that were committed so many ticks ago.
+const PERSISTED_TICKS: usize = 5;
+
+pub(super) struct Vitals {
+    disk: DiskProbes,
+    /// At the last tick this member had connections with too few voters to elect a leader without any one of them.
+    is_isolated: bool,
+    /// Before this tick, all that the node knows and all that waits in its inbox may be from before a pause of its thread.
+    stale_until: u64,
+    /// What this member tells others. Each review sets it, and a pause or a proposed membership change clears it.
+    can_lose_voter: bool,
+}
+
+impl Vitals {
+    pub(super) fn new(tick: std::time::Duration) -> Self {
+        Self { disk: DiskProbes::new(tick), is_isolated: false, stale_until: 0, can_lose_voter: false }
+    }
+
+    /// Returns true if a probe of the disk must begin.
+    pub(super) fn tick(
+        &mut self,
+        replica: &Replica,
+        written: u64,
+        is_connected: impl Fn(u64) -> bool,
+    ) -> bool {
+        let must_probe = self.disk.tick(replica.now.elapsed, written);
+        if self.disk.is_disk_broken(replica.now.elapsed) {
+            replica.warn(Warning::DiskIsBroken, || "the disk hangs or refuses writes: check it".to_owned());
+        }
+        // Followers exchange no messages until an election, so only the transport knows whether they could.
+        let voters = || replica.membership.voters();
+        let connected = voters().filter(|id| *id == replica.id() || is_connected(*id)).count();
+        self.is_isolated = connected <= voters().count() / 2 + 1;
+        must_probe
+    }
+
+    pub(super) const fn note_probe(&mut self, has_worked: bool) {
+        self.disk.finish(has_worked);
+    }
+
+    /// The raft thread was blocked after this tick, or its process was paused.
+    pub(super) const fn note_pause(&mut self, ticks: u64) {
+        self.stale_until = ticks + RECENT_TICKS as u64 + 1;
+        self.can_lose_voter = false;
+    }
+
+    pub(super) const fn note_change_proposed(&mut self) {
+        self.can_lose_voter = false;
+    }
+
+    /// What this member adds to its responses to heartbeats.
+    pub(super) fn health(&self, replica: &Replica, is_behind: bool, is_stopping: bool) -> Health {
+        Health {
+            applied: replica.progress.index(),
+            is_behind,
+            clock: replica.now.wall,
+            protocol: replica.protocol,
+            is_stopping,
+            reads_verdicts: true,
+            is_repeated: false,
+            is_disk_broken: self.disk.is_disk_broken(replica.now.elapsed),
+            is_isolated: self.is_isolated,
+        }
+    }
+
+    pub(super) const fn can_lose_voter(&self) -> bool {
+        self.can_lose_voter
+    }
+
+    /// The leader decides, and its heartbeats tell the others.
+    pub(super) fn review(&mut self, replica: &Replica, own: Health) {
+        let (raft, voters) = (&replica.raft.raft, replica.membership.voters().count());
+        let can_lose_voter = if replica.is_leader() {
+            let healthy = replica.membership.voters().filter(|id| is_healthy(replica, own, *id)).count();
+            // If most disks hang, nothing is committed that they could lack.
+            let (then, committed) = (replica.indexes_ago(PERSISTED_TICKS), raft.raft_log.committed);
+            let is_stuck = then.committed == committed && then.last > committed;
+            // The answer for the members after a change may be another.
+            healthy > voters / 2 + 1 && !is_stuck && !raft.has_pending_conf()
+        } else {
+            replica.leader_says(CAN_LOSE_VOTER)
+                && replica.peers.has_reported(raft.leader_id)
+                && is_healthy(replica, own, raft.id)
+        };
+        self.can_lose_voter = can_lose_voter && voters >= 3 && replica.ticks >= self.stale_until;
+    }
+}
+
+/// At the leader, true if the other voters can commit entries without this member.
+pub(super) fn has_quorum_without(replica: &Replica, own: Health, id: u64) -> bool {
+    let others = || replica.membership.voters().filter(|other| *other != id);
+    others().filter(|other| persists(replica, own, *other)).count() > others().count() / 2
+}
+
+/// True if a member runs, is going to stay, and persists new entries.
+fn persists(replica: &Replica, own: Health, id: u64) -> bool {
+    let (health, persisted) = match id == replica.id() {
+        true => (own, replica.raft.raft.raft_log.persisted),
+        false => (replica.peers.health(id), replica.matched(id)),
+    };
+    replica.stays(id, health) && persisted >= replica.indexes_ago(PERSISTED_TICKS).committed
+}
+
+fn is_healthy(replica: &Replica, own: Health, id: u64) -> bool {
+    let index = replica.indexes_ago(ELECTION_TICKS).committed;
+    let (is_isolated, keeps_up) = match id == replica.id() {
+        true => (own.is_isolated, !own.is_behind && own.applied >= index),
+        false => (replica.peers.health(id).is_isolated, replica.has_applied(id, index)),
+    };
+    persists(replica, own, id) && keeps_up && !(is_isolated && replica.membership.is_voter(id))
+}
+
+/// True if a follower hears its leader, or a leader a majority.
+pub(super) fn has_leader(replica: &Replica) -> bool {
+    let (voters, is_reachable) =
+        (|| replica.membership.voters(), |id: &u64| replica.peers.was_heard_within(*id, RECENT_TICKS));
+    match replica.is_leader() {
+        true => voters().filter(is_reachable).count() > voters().count() / 2,
+        false => is_reachable(&replica.raft.raft.leader_id),
+    }
+}
