@@ -148,3 +148,43 @@ pub(super) fn check_settings(config: &Config, replica: &Replica) -> Result<(), F
     };
     Err(Failure::Config { setting: "votes", advice: advice.to_owned() })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn admissions(require_allow: bool) -> Admissions {
+        Admissions { require_allow, lists_no_other: false, upgrade_after: Duration::ZERO }
+    }
+
+    fn joiner(url: &str, protocol: u32) -> Joiner {
+        Joiner { id: 9, url: url.to_owned(), protocol, votes: true }
+    }
+
+    #[test]
+    fn a_new_url_is_added_and_a_known_one_is_replaced_once_its_member_is_silent() {
+        let (mut replica, new, known) =
+            (Replica::leader(), joiner("http://m4:1", 2), joiner("http://m2:1", 2));
+        let added = Action::Change(ConfChangeAddLearnerNode, 9, new.url.clone());
+        assert_eq!(admissions(false).admit(&replica, &new), Some(added));
+        assert_eq!(admissions(false).admit(&Replica::follower(), &new), None);
+        assert_eq!(admissions(true).admit(&replica, &new), None);
+        assert_eq!(admissions(false).admit(&replica, &known), None);
+        replica.pass(ELECTION_TICKS + 1);
+        let removed = Action::Change(ConfChangeRemoveNode, 2, String::new());
+        assert_eq!(admissions(false).admit(&replica, &known), Some(removed));
+    }
+
+    #[test]
+    fn an_upgrade_waits_for_all_members_and_for_joiners_of_an_earlier_release() {
+        let (mut replica, mut admissions) = (Replica::leader(), admissions(false));
+        replica.hear(2, Health::good());
+        assert_eq!(admissions.upgrade(&replica), None);
+        replica.hear(3, Health::good());
+        assert_eq!(admissions.upgrade(&replica), Some(Action::Upgrade));
+        admissions.admit(&replica, &joiner("http://m2:1", 1));
+        assert_eq!(admissions.upgrade(&replica), None);
+        replica.pass(replica.ticks_in(JOIN_TIME));
+        assert_eq!(admissions.upgrade(&replica), Some(Action::Upgrade));
+    }
+}

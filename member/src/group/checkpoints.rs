@@ -245,3 +245,50 @@ impl Checkpoints {
         self.truncations -= u32::from(matches!(done, Done::Truncated(_)));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LOG_BYTES: u64 = 1_000;
+
+    fn request(checkpoints: &mut Checkpoints, replica: &Replica, has_backups: bool) -> Option<WithFile> {
+        checkpoints.request(replica, has_backups, || 0).map(|request| request.file)
+    }
+
+    #[test]
+    fn one_checkpoint_follows_each_interval_and_waits_for_the_last_truncation() {
+        let (mut checkpoints, mut replica) = (Checkpoints::new(LOG_BYTES, 1 << 30), Replica::follower());
+        replica.applied.bytes = LOG_BYTES - 1;
+        assert!(request(&mut checkpoints, &replica, false).is_none());
+        replica.applied.bytes += 1;
+        assert!(request(&mut checkpoints, &replica, false) == Some(WithFile::UnlessSynced));
+        assert!(request(&mut checkpoints, &replica, true).is_none());
+        let mark = checkpoints.note_finished(&Checkpoint::default());
+        assert_eq!(checkpoints.truncate(&replica, mark).from, u64::MAX);
+        assert!(request(&mut checkpoints, &replica, true).is_none());
+        checkpoints.note_job(&Done::Truncated(1));
+        assert!(request(&mut checkpoints, &replica, false).is_none());
+        assert!(request(&mut checkpoints, &replica, true) == Some(WithFile::Always));
+    }
+
+    #[test]
+    fn a_failed_snapshot_is_retried_after_a_pause_and_named_once_the_log_is_full() {
+        let (mut checkpoints, mut replica) = (Checkpoints::new(LOG_BYTES, 0), Replica::follower());
+        replica.applied.bytes = LOG_BYTES;
+        for pause in [10, 20] {
+            assert!(request(&mut checkpoints, &replica, false) == Some(WithFile::UnlessSynced));
+            checkpoints.note_failed("no room".to_owned(), replica.now.elapsed);
+            replica.pass(pause - 1);
+            if request(&mut checkpoints, &replica, false) == Some(WithFile::Never) {
+                checkpoints.note_declined();
+            }
+            assert!(!checkpoints.is_changing());
+            replica.pass(1);
+        }
+        assert_eq!(checkpoints.obstacle(&replica), None);
+        replica.applied.bytes = 4 * LOG_BYTES;
+        assert_eq!(checkpoints.obstacle(&replica), Some(Refusal::Snapshot("no room".to_owned())));
+        assert!(checkpoints.await_applier(&replica) && !checkpoints.await_applier(&replica));
+    }
+}

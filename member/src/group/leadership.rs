@@ -195,3 +195,48 @@ fn obstacle(replica: &Replica, to: u64) -> Refusal {
         Refusal::CannotLead(replica.membership.url_of(to).to_owned())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::Pending;
+    use crate::pending::Calls;
+
+    fn call(transfers: &mut Transfers, replica: &Replica, url: &str) -> Pending<()> {
+        let (reply, pending) = Arc::<Calls>::default().begin(0, Refusal::Ended.into());
+        transfers.add(replica, url, reply.expect("room"), Duration::from_secs(1));
+        pending
+    }
+
+    #[test]
+    fn a_requested_transfer_begins_when_its_voter_responds_again() {
+        let (mut transfers, mut replica) = (Transfers::default(), Replica::leader());
+        let [heard, silent, unknown] =
+            ["http://m2:1", "http://m3:1", "http://m4:1"].map(|url| call(&mut transfers, &replica, url));
+        replica.hear(2, Health::good());
+        assert_eq!(transfers.advance(&replica), [Action::Ping]);
+        assert_eq!(transfers.advance(&replica), []);
+        assert_eq!(transfers.note_response(&replica, 3), None);
+        assert_eq!(transfers.note_response(&replica, 2), Some(Action::Transfer(2)));
+        replica.pass(ELECTION_TICKS);
+        assert_eq!(transfers.advance(&replica), []);
+        assert_eq!(heard.wait(), Err(Error::Unknown));
+        assert_eq!(silent.wait(), Err(Refusal::CannotLead("http://m3:1".to_owned()).into()));
+        assert_eq!(unknown.wait(), Err(Refusal::NotAMember.into()));
+    }
+
+    #[test]
+    fn a_stalled_leader_waits_twice_as_long_before_each_further_transfer() {
+        let (mut transfers, mut replica) = (Transfers::default(), Replica::leader());
+        let stalled = Health { is_behind: true, ..Health::good() };
+        replica.hear(2, stalled);
+        replica.hear(3, Health::good());
+        assert_eq!(successor(&replica), Some(3));
+        assert!((0..100).all(|_| transfers.tick(&replica, Health::good(), 99).is_none()));
+        let ticks: Vec<_> =
+            (1..=70).filter(|_| transfers.tick(&replica, stalled, 0) == Some(Action::Transfer(3))).collect();
+        assert_eq!(ticks, [10, 30, 70]);
+    }
+}

@@ -207,3 +207,53 @@ impl Peers {
         self.batches.entry(from).or_default().0 = batch;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::group::replica::Replica;
+
+    #[test]
+    fn a_report_ages_faster_than_a_contact_and_a_repeated_one_is_only_a_contact() {
+        let mut replica = Replica::leader();
+        let state =
+            |Replica { peers, .. }: &Replica| (peers.has_reported(2), peers.responds(2), peers.is_silent(2));
+        assert_eq!(state(&replica), (false, false, false));
+        replica.hear(2, Health::good());
+        replica.pass(RECENT_TICKS);
+        assert_eq!(state(&replica), (true, true, false));
+        replica.pass(1);
+        replica.hear(2, Health { is_repeated: true, ..Health::good() });
+        replica.pass(ELECTION_TICKS);
+        assert_eq!(state(&replica), (false, true, false));
+        replica.pass(1);
+        assert_eq!(state(&replica), (false, false, true));
+        replica.hear(2, Health::good());
+        replica.peers.note_refused(2);
+        assert_eq!(state(&replica), (false, true, false));
+    }
+
+    #[test]
+    fn a_batch_is_accepted_once_and_a_rejected_one_never() {
+        let mut replica = Replica::leader();
+        replica.hear(2, Health::good());
+        let (peers, batch) = (&mut replica.peers, |number| BatchId { term: 2, start: 1, number });
+        assert_eq!(peers.screen_batch(2, batch(1), false), None);
+        peers.note_accepted(2, batch(1));
+        assert_eq!(peers.screen_batch(2, batch(2), true), Some(LEADER_IS_BEHIND));
+        peers.reset_contacts();
+        let responses = [1, 2, 3].map(|number| peers.screen_batch(2, batch(number), false));
+        assert_eq!(responses, [Some(""), Some(LEADER_IS_BEHIND), None]);
+        assert_eq!(peers.screen_batch(3, batch(1), true), None, "an earlier release would send it again");
+    }
+
+    #[test]
+    fn the_pause_after_a_failed_snapshot_doubles_up_to_its_limit() {
+        let mut peers = Replica::leader().peers;
+        let mut fail = || (peers.note_snapshot(2, true), peers.contact(2).snapshot_pause);
+        let pauses = [(); 6].map(|()| fail());
+        assert_eq!(pauses, [(false, 2), (false, 4), (false, 8), (false, 16), (true, 32), (true, 32)]);
+        assert!(!peers.note_snapshot(2, false) && !peers.note_snapshot(2, true));
+        assert_eq!(peers.contact(2).snapshot_pause, 2);
+    }
+}

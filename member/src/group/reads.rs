@@ -148,3 +148,26 @@ impl<S> Reads<S> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_needs_a_later_request_and_its_index() {
+        let (mut reads, now) = (Reads::<()>::new(1, 1), Duration::ZERO);
+        reads.catch_up(now, RETRY);
+        reads.catch_up(now, RETRY);
+        let first = reads.next_request(now).expect("a read waits");
+        reads.add(Reader::State(Box::new(|_| ())), RETRY);
+        assert_eq!(reads.next_request(now), None);
+        reads.confirm(
+            &Reads::<()>::new(1, 2).prefix.iter().chain(&first[16..]).copied().collect::<Vec<_>>(),
+            3,
+        );
+        reads.confirm(&first, 5);
+        assert!(reads.take_ready(4).count() == 0 && reads.is_lagging());
+        assert!(reads.take_ready(9).count() == 1 && !reads.is_lagging());
+        assert!(reads.has_callers() && reads.next_request(now).is_some_and(|second| second != first));
+    }
+}

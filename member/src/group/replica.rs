@@ -191,3 +191,80 @@ impl Replica {
         self.peers.has_reported(id) && !is_ending && is_kept
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limits::PROTOCOL;
+    use crate::snapshot::checkpoint::SnapshotMeta;
+    use crate::wal::record::HardState;
+
+    impl Replica {
+        /// Member 1 of the voters 1 to 3, whose URLs are `http://m1:1` and so on. Entry 1 is committed, and a tick has 100 ms.
+        pub(in crate::group) fn follower() -> Self {
+            let mut membership = Membership::bootstrap(1, "http://m1:1", &[]);
+            for id in [2, 3] {
+                membership.add(id, &format!("http://m{id}:1"));
+                membership.promote(id);
+            }
+            let mut base = MemberBase::default();
+            base.identity.id = 1;
+            base.checkpoint.snapshot = SnapshotMeta { index: 1, term: 1, membership: membership.clone() };
+            let applied = Position::of(&base.checkpoint, 0);
+            let manifest = Manifest::new(base, HardState { term: 1, commit: 1, ..HardState::default() });
+            let log = StartLog { manifest, entries: Entries::after(1, 1), applied, membership };
+            let mut config = Config::new("shop", "http://m1:1", ["http://m2:1"]);
+            config.logger = slog::Logger::root(slog::Discard, slog::o!());
+            Self::new(&config, log, Arc::default(), Now::default()).expect("a valid log")
+        }
+
+        /// The same member as the leader of term 2. It has heard no other yet.
+        pub(in crate::group) fn leader() -> Self {
+            let mut replica = Self::follower();
+            replica.raft.raft.become_candidate();
+            replica.raft.raft.become_leader();
+            replica
+        }
+
+        /// A member that has entry 1 responds to a heartbeat.
+        pub(in crate::group) fn hear(&mut self, id: u64, health: Health) {
+            let mut response = raft::eraftpb::Message::default();
+            response.set_msg_type(raft::eraftpb::MessageType::MsgHeartbeatResponse);
+            response.from = id;
+            health.write(&mut response);
+            self.peers.note_received(
+                &raftring::raft_rs::from_raft_rs(response).expect("a valid message"),
+                self.now,
+            );
+            self.raft.raft.mut_prs().get_mut(id).into_iter().for_each(|progress| progress.matched = 1);
+        }
+
+        pub(in crate::group) fn pass(&mut self, ticks: usize) {
+            for _ in 0..ticks {
+                self.ticks += 1;
+                self.now.elapsed += self.tick;
+                self.peers.tick();
+                self.record_indexes();
+            }
+        }
+    }
+
+    impl Health {
+        /// Of a member of this release that has applied entry 1.
+        pub(in crate::group) fn good() -> Self {
+            Self { applied: 1, protocol: PROTOCOL, reads_verdicts: true, ..Self::default() }
+        }
+    }
+
+    #[test]
+    fn a_member_stays_unless_it_is_silent_ending_or_marked() {
+        let mut replica = Replica::leader();
+        assert!(!replica.stays(2, Health::good()));
+        replica.hear(2, Health::good());
+        assert!(replica.stays(2, Health::good()));
+        assert!(!replica.stays(2, Health { is_stopping: true, ..Health::good() }));
+        assert!(!replica.stays(2, Health { is_disk_broken: true, ..Health::good() }));
+        assert_eq!(replica.membership.request_removal("http://m2:1"), Ok(Some(2)));
+        assert!(!replica.stays(2, Health::good()));
+    }
+}

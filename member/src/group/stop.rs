@@ -50,3 +50,20 @@ impl Stop {
         Some(Action::StepDown)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stop_waits_for_calls_without_a_limit_and_for_backups_until_its_deadline() {
+        let (mut stop, deadline) = (Stop::NotAsked, Duration::from_secs(5));
+        assert!(stop.announce() && !stop.announce());
+        assert_eq!(stop.advance(deadline, false, false), None);
+        assert!(stop.begin(deadline) && !stop.begin(Duration::MAX) && !stop.announce());
+        assert_eq!(stop.advance(Duration::ZERO, false, true), None);
+        assert_eq!(stop.advance(deadline, true, false), None);
+        assert_eq!(stop.advance(deadline, false, true), Some(Action::StepDown));
+        assert_eq!(stop.advance(deadline, false, false), None);
+    }
+}

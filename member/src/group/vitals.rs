@@ -127,3 +127,31 @@ pub(super) fn has_leader(replica: &Replica) -> bool {
         false => is_reachable(&replica.raft.raft.leader_id),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_voter_can_be_lost_while_all_three_are_healthy_and_the_leader_was_not_paused() {
+        let (mut replica, good) = (Replica::leader(), Health::good());
+        let mut vitals = Vitals::new(replica.tick);
+        for (third, can_lose_voter, has_quorum) in [
+            (Health { is_behind: true, ..good }, false, true),
+            (Health { is_isolated: true, ..good }, false, true),
+            (Health { is_stopping: true, ..good }, false, false),
+            (good, true, true),
+        ] {
+            replica.hear(2, good);
+            replica.hear(3, third);
+            vitals.review(&replica, good);
+            assert_eq!(
+                (vitals.can_lose_voter(), has_quorum_without(&replica, good, 2)),
+                (can_lose_voter, has_quorum)
+            );
+        }
+        vitals.note_pause(replica.ticks);
+        vitals.review(&replica, good);
+        assert!(!vitals.can_lose_voter());
+    }
+}

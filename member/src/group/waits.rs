@@ -35,3 +35,31 @@ impl Waits {
         leading
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::Error;
+    use crate::pending::Calls;
+
+    #[test]
+    fn a_leader_is_reported_once_it_has_applied_its_term_and_dropped_waits_go() {
+        let (mut waits, mut replica, calls) = (Waits::default(), Replica::leader(), Arc::<Calls>::default());
+        let [(leading, _pending), (dropped, _)] = [(); 2].map(|()| calls.begin(0, Error::Unknown));
+        let [(former, is_over), (current, goes_on)] = [(); 2].map(|()| calls.begin(0, Error::Unknown));
+        [leading, dropped].into_iter().flatten().for_each(|reply| waits.add(Wait::Leading(reply)));
+        [former, current]
+            .into_iter()
+            .flatten()
+            .zip(1..)
+            .for_each(|(reply, term)| waits.add(Wait::Deposed(term, reply)));
+        assert!(waits.advance(&replica, false).is_empty());
+        assert_eq!(is_over.wait(), Ok(()));
+        replica.applied.term = 2;
+        assert_eq!((waits.advance(&replica, false).len(), waits.0.len()), (1, 1));
+        assert!(waits.advance(&Replica::follower(), false).is_empty());
+        assert_eq!(goes_on.wait(), Ok(()));
+    }
+}

@@ -277,3 +277,41 @@ impl<A> Drop for Writes<A> {
         self.tick(Duration::MAX, &Refusal::Ended);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::pending::Calls;
+    use crate::wire::command::Kind;
+
+    #[test]
+    fn a_batch_is_probed_after_a_timeout_and_only_a_later_term_gets_its_commands_again() {
+        let (mut writes, calls) = (Writes::<()>::new(1, 1, 2), Arc::<Calls>::default());
+        let mut add = |term| {
+            let (reply, pending) = calls.begin(0, Refusal::Ended.into());
+            writes.add(
+                Command::new(Kind::Write, "w"),
+                term,
+                Caller::Write(reply.expect("room")),
+                Duration::ZERO,
+            );
+            pending
+        };
+        let (plain, fenced) = (add(None), add(Some(2)));
+        let sent = |writes: &mut Writes<()>| {
+            writes
+                .next_request(false)
+                .and_then(|(_, body)| Batch::decode(body))
+                .map(|it| (it.id.term, it.commands.len()))
+        };
+        assert_eq!([sent(&mut writes), sent(&mut writes)], [Some((2, 2)), None]);
+        writes.responded(1, Forwarded::TimedOut);
+        assert_eq!(sent(&mut writes), Some((2, 0)));
+        assert!(writes.reach_term(3));
+        assert_eq!(sent(&mut writes), Some((3, 1)));
+        assert!(writes.tick(Duration::ZERO, &Refusal::NoLeader));
+        assert_eq!((plain.wait(), fenced.wait()), (Err(Error::Unknown), Err(Refusal::Deposed.into())));
+    }
+}
