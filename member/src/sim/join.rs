@@ -15,7 +15,7 @@ use crate::cluster::admission::Admission;
 use crate::cluster::discovery::{ANNOUNCE_INTERVAL, Decision, Discovery, announced_urls};
 use crate::cluster::open::{self, Start};
 use crate::cluster::recover::recover_in;
-use crate::group::node::Input;
+use crate::group::ports::Input;
 use crate::limits::PROTOCOL;
 use crate::rules::Rule;
 use crate::wire::command::Kind;
