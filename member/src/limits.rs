@@ -45,7 +45,7 @@ pub(crate) struct Limits {
     pub(crate) chunk_bytes: u64,
     /// The migration from format 1 writes so many entries at a time.
     pub(crate) migrated_entries: usize,
-    /// SnapshotMeta files are read and written in pieces of this size.
+    /// Snapshot files are read and written in pieces of this size.
     pub(crate) snapshot_buffer_bytes: usize,
 }
 
@@ -100,6 +100,28 @@ mod tests {
             migrated_entries: 4,
             snapshot_buffer_bytes: 512,
         };
+
+        /// Doubles each smallest value some times, up to the production value. `random` returns a number below its argument.
+        pub(crate) fn pick(mut random: impl FnMut(u64) -> u64) -> Self {
+            let mut pick = |field: fn(Self) -> u64| {
+                let (least, most) = (field(Self::SMALLEST), field(Self::PRODUCTION));
+                let doublings = most.div_ceil(least).next_power_of_two().ilog2();
+                most.min(least << random(u64::from(doublings) + 1))
+            };
+            let block_bytes = pick(|it| it.block_bytes);
+            Self {
+                apply_writes: pick(|it| it.apply_writes as u64) as usize,
+                pack_writes: pick(|it| it.pack_writes as u64) as usize,
+                unapplied_bytes_min: pick(|it| it.unapplied_bytes_min),
+                catch_up_bytes_min: pick(|it| it.catch_up_bytes_min),
+                block_bytes,
+                segment_bytes_min: pick(|it| it.segment_bytes_min).max(block_bytes),
+                growth_bytes: pick(|it| it.growth_bytes).max(block_bytes),
+                chunk_bytes: pick(|it| it.chunk_bytes),
+                migrated_entries: pick(|it| it.migrated_entries as u64) as usize,
+                snapshot_buffer_bytes: pick(|it| it.snapshot_buffer_bytes as u64) as usize,
+            }
+        }
 
         /// They hold for all members that this thread runs from now on.
         pub(crate) fn set(self) {

@@ -25,6 +25,8 @@ pub(crate) struct SimDir {
     /// The next write to the log stays in the page cache, and its sync fails.
     pub(crate) fails_sync: Rc<Cell<bool>>,
     pub(crate) only_cached: Rc<RefCell<Option<Cached>>>,
+    /// After so many changes and syncs all further ones fail without an effect, as if the process were killed.
+    pub(crate) changes_until_kill: Rc<Cell<Option<u64>>>,
 }
 
 /// A write to the log that no later sync brings to the disk.
@@ -41,6 +43,13 @@ pub(crate) struct SimFile {
 }
 
 impl SimDir {
+    fn begin_change(&self) -> io::Result<()> {
+        if let Some(left) = self.changes_until_kill.get() {
+            self.changes_until_kill.set(Some(left.checked_sub(1).ok_or(io::ErrorKind::Other)?));
+        }
+        Ok(())
+    }
+
     pub(crate) fn used_bytes(&self) -> u64 {
         self.disk.names().iter().filter_map(|name| self.disk.size(name)).sum::<usize>() as u64
     }
@@ -62,6 +71,7 @@ impl Dir for SimDir {
     }
 
     fn create(&self, name: &str) -> io::Result<SimFile> {
+        self.begin_change()?;
         self.disk.set_len(name, 0);
         self.open(name)
     }
@@ -72,18 +82,21 @@ impl Dir for SimDir {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.begin_change()?;
         self.disk.rename(from, to);
         self.only_cached.borrow_mut().take_if(|cached| cached.name == from);
         Ok(())
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
+        self.begin_change()?;
         self.disk.remove(name);
         self.only_cached.borrow_mut().take_if(|cached| cached.name == name);
         Ok(())
     }
 
     fn sync(&self) -> io::Result<()> {
+        self.begin_change()?;
         self.disk.sync_folder();
         Ok(())
     }
@@ -116,6 +129,7 @@ impl File for SimFile {
     }
 
     fn extend_to(&self, size: u64) -> io::Result<()> {
+        self.dir.begin_change()?;
         self.dir.disk.set_len(&self.name, size as usize);
         Ok(())
     }
@@ -125,6 +139,7 @@ impl File for SimFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.dir.begin_change()?;
         let mut cached = self.dir.only_cached.borrow_mut();
         if self.is_log() && self.dir.fails_sync.get() {
             *cached =
@@ -146,6 +161,7 @@ impl File for SimFile {
     }
 
     fn sync(&self) -> io::Result<()> {
+        self.dir.begin_change()?;
         let is_cached = self.dir.only_cached.borrow().as_ref().is_some_and(|cached| cached.name == self.name);
         if is_cached && self.dir.fails_sync.take() {
             self.dir.has_failed_log.set(true);

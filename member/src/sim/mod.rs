@@ -49,11 +49,15 @@ fn without<T>(rule: Rule, run: impl FnOnce() -> T) -> T {
     result
 }
 
-#[test]
-fn no_write_is_lost_or_applied_twice_and_no_read_is_old() {
+pub(crate) fn seeds() -> std::ops::Range<u64> {
     let seeds = env::var("RAFTRING_SIM_SEEDS").unwrap_or_else(|_| "0..40".to_owned());
     let (first, end) = seeds.split_once("..").unwrap_or(("0", &seeds));
-    let seeds = first.parse().expect("a number")..end.parse().expect("a number");
+    first.parse().expect("a number")..end.parse().expect("a number")
+}
+
+#[test]
+fn no_write_is_lost_or_applied_twice_and_no_read_is_old() {
+    let seeds = seeds();
     let mut counts = Counts::default();
     let broken =
         seeds.clone().filter_map(|seed| Some(format!("seed {seed}: {}", run(seed, &mut counts).err()?)));

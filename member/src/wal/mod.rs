@@ -8,3 +8,6 @@ pub(crate) mod record;
 pub(crate) mod scan;
 pub(crate) mod segments;
 pub(crate) mod writer;
+
+#[cfg(test)]
+mod tests;

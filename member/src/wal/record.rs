@@ -45,6 +45,10 @@ pub(crate) struct StoredEntry {
 }
 
 impl Record {
+    pub(super) fn is_contiguous(&self) -> bool {
+        self.entries.is_sorted_by(|one, next| one.index.checked_add(1) == Some(next.index))
+    }
+
     /// Adds a later record.
     pub(crate) fn extend(&mut self, later: Self) {
         if let Some(first) = later.entries.first() {

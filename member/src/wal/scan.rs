@@ -58,6 +58,9 @@ fn scan_segments<B: Base>(
     let mut segment = segments::open(dir, index.end.segment, salt)?;
     let mut segment_bytes = manifest.first_segment_bytes;
     while let Some((head, record)) = segment.frame(index.end)? {
+        if !record.is_contiguous() {
+            return Err(damaged(index.end));
+        }
         segment_bytes = head.segment_bytes;
         last_frame = Some((index.end, head.frame_bytes()));
         index.add(head, &record);

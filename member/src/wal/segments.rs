@@ -59,18 +59,35 @@ struct Chunk {
 
 /// Where the durable entries are.
 pub(super) struct Index {
+    /// Ordered by index and by place. A truncation removes the first ones, and a write that replaces entries the last ones.
     chunks: VecDeque<Chunk>,
+    /// The last durable entry, or 0 while no frame has one. It decreases only when a write replaces entries.
     last_index: u64,
+    /// The base at the start. The log goes on after it if `last_index` is lower.
+    base_index: u64,
+    /// That of the last frame, or of the manifest if that is later. Its term and its commit index never decrease.
     pub(super) hard_state: HardState,
-    /// Where the next frame begins, and the bytes of all frames so far.
+    /// Where the next frame begins. Each frame advances it, from the manifest's first segment on.
     pub(super) end: Place,
+    /// The bytes of all frames that were read at the start or written since. No chunk has a higher position.
     written: u64,
 }
 
 impl Index {
-    pub(super) fn new<B>(manifest: &Manifest<B>) -> Self {
+    pub(super) fn new<B: Base>(manifest: &Manifest<B>) -> Self {
         let end = Place { segment: manifest.first_segment, offset: 0 };
-        Self { chunks: VecDeque::new(), last_index: 0, hard_state: manifest.hard_state, end, written: 0 }
+        let (hard_state, base_index) = (manifest.hard_state, manifest.base.last_entry().0);
+        Self { chunks: VecDeque::new(), last_index: 0, base_index, hard_state, end, written: 0 }
+    }
+
+    /// Where a new record goes. Panics unless it continues the log, so that a bug does not become durable.
+    pub(super) fn place_for(&self, record: &Record) -> Place {
+        let (old, new, last) = (self.hard_state, record.hard_state, self.last_index.max(self.base_index));
+        assert!(new.term >= old.term && new.commit >= old.commit, "{new:?} follows {old:?}");
+        let first = record.entries.first().map_or(last + 1, |entry| entry.index);
+        assert!(first <= last + 1 && record.is_contiguous(), "the entries after {last} have a gap");
+        assert!(first > old.commit.min(last), "entry {first} is committed, and replaced");
+        self.end
     }
 
     /// Adds the frame at the end of the log.

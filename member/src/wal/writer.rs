@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::{Arc, Mutex};
 
-use super::frame::{self, Place};
+use super::frame;
 use super::manifest::{Base, Manifest};
 use super::record::{Record, StoredEntry};
 use super::segments::{self, Index, Segments};
@@ -89,14 +89,10 @@ impl<D: Dir, B: Base> Writer<D, B> {
         self.segments.remove_old_files(&lock(&self.segments.manifest))
     }
 
-    /// Where the next frame begins.
-    pub(crate) fn end(&self) -> Place {
-        lock(&self.segments.index).end
-    }
-
     /// Returns when the record survives a crash. After an error nothing more may be written.
     pub(crate) fn write(&mut self, record: &Record) -> io::Result<()> {
-        let (place, segment_bytes) = (self.end(), segment_bytes(self.log_bytes));
+        let (place, segment_bytes) =
+            (lock(&self.segments.index).place_for(record), segment_bytes(self.log_bytes));
         let head = frame::encode(record, place, self.segments.salt, segment_bytes, &mut self.buffer);
         // It exists before a frame refers to it, so a segment that is missing was lost.
         let next = head.closes_segment.then(|| self.claim(place.segment + 1)).transpose()?;
