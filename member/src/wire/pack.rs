@@ -13,7 +13,7 @@ use std::ops::Range;
 use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
 
 use super::command::{Command, Kind};
-use crate::limits::limits;
+use crate::limits::{Limits, limits};
 
 /// A larger write has its own entry, because another copy of it would cost more than that.
 const PACKED_BYTES_MAX: usize = 2 << 10;
@@ -88,9 +88,9 @@ fn split(mut data: &[u8]) -> Option<(&[u8], &[u8])> {
 
 /// True if the data is exactly as many writes as the command says.
 pub(crate) fn is_valid(pack: &Command) -> bool {
-    let writes = unpack(&pack.data).take(limits().pack_writes + 1);
+    let writes = unpack(&pack.data).take(Limits::PRODUCTION.pack_writes + 1);
     let (count, end) = writes.fold((0, 0), |(count, _), write| (count + 1, write.range.end));
-    (1..=limits().pack_writes as u64).contains(&count)
+    (1..=Limits::PRODUCTION.pack_writes as u64).contains(&count)
         && (count, end) == (pack.number, pack.data.len())
         && pack.call.checked_add(count).is_some()
 }

@@ -14,6 +14,7 @@ use super::membership::{Membership, REPLICA, change_of};
 use super::pack;
 use super::version::is_later_membership;
 use crate::apply::clients::Clients;
+use crate::limits::Limits;
 use crate::sim::SimDir;
 use crate::snapshot::checkpoint::SnapshotMeta;
 use crate::snapshot::snapshot_file;
@@ -215,4 +216,17 @@ fn a_snapshot_file() {
 fn limits() {
     assert_eq!((WRITE_BYTES_MAX, BATCH_COMMANDS_MAX, REQUEST_BYTES_MAX), (8 << 20, 1_024, 9_568_256));
     assert_eq!((MEMBERS_MAX, CLIENTS_MAX, HELLO_BYTES_MAX), (64, 65_536, 64 << 10));
+}
+
+#[test]
+fn a_pack_has_at_most_1024_writes_whatever_this_member_packs() {
+    assert_eq!(Limits::PRODUCTION.pack_writes, 1_024);
+    Limits::SMALLEST.set();
+    let is_valid = |writes: usize| {
+        let mut data = Vec::new();
+        prost::encoding::encode_varint(writes as u64, &mut data);
+        data.resize(data.len() + writes, 0);
+        pack::is_valid(&Command { number: writes as u64, ..Command::new(Kind::Pack, data) })
+    };
+    assert!(is_valid(1_024) && !is_valid(1_025));
 }
