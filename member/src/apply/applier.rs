@@ -21,8 +21,7 @@ use crate::rules::Rule;
 use crate::snapshot::checkpoint::{Checkpoint, SnapshotHead};
 use crate::snapshot::snapshot_file;
 use crate::wire::command::{Command, Kind};
-use crate::wire::pack;
-use crate::wire::pack::PackedWrite;
+use crate::wire::pack::{self, PackedWrite};
 use crate::{Entry, Failure, FrozenView, StateMachine};
 
 /// One call of `StateMachine::apply_all` ends with the write that reaches this size.
@@ -66,11 +65,14 @@ pub(crate) struct Applier<S: StateMachine> {
     /// The index and the time of the last write in the state or in the batch. Neither decreases.
     last_write: u64,
     time: u64,
+    /// It includes the writes in the batch.
     clients: Clients,
+    /// The writes for the next `apply_all`, in order and all after `skipped`. It is empty between two calls of `run`.
     batch: Vec<BatchedWrite<S::Answer>>,
+    /// The data of the batch's commands, and the size of its writes. They are cleared with it.
     buffers: Vec<Bytes>,
     batch_bytes: usize,
-    /// The last `Work::Advance`, which counts once the batch is applied.
+    /// The last `Work::Advance`, or the last restored checkpoint. `progress` follows it once the batch is applied.
     reached: Position,
     logger: slog::Logger,
 }
@@ -184,13 +186,8 @@ impl<S: StateMachine> Applier<S> {
                 .try_for_each(|(write, index)| self.add_write(at, command, index, write, caller())),
             kind => {
                 let once = (kind == Kind::WriteOnce).then_some((command.client, command.number));
-                self.add_write(
-                    at,
-                    command,
-                    last,
-                    PackedWrite { range: 0..command.data.len(), once },
-                    caller(),
-                )
+                let write = PackedWrite { range: 0..command.data.len(), once };
+                self.add_write(at, command, last, write, caller())
             }
         }
     }

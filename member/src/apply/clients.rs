@@ -16,7 +16,9 @@ pub struct ClientId(pub u64);
 
 #[derive(Default)]
 pub(crate) struct Clients {
+    /// At most [`CLIENTS_MAX`]. Only applied entries change it, so it is the same at all members.
     by_id: BTreeMap<u64, Client>,
+    /// The same clients by the index of their last write, so the first one has been idle longest.
     ids_by_index: BTreeMap<u64, u64>,
 }
 

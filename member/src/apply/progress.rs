@@ -11,10 +11,10 @@ use crate::wire::command::Command;
 /// How far a member has applied its log.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Position {
-    /// The last entry.
+    /// The last entry that was passed on. It is committed, and grows by 1, or jumps to a received snapshot.
     pub(crate) index: u64,
     pub(crate) term: u64,
-    /// What the application's indexes are ahead of raft's: each pack adds its writes after the first.
+    /// What the application's indexes are ahead of raft's: each pack adds its writes after the first. It never decreases.
     pub(crate) shift: u64,
     /// The bytes of the entries since the checkpoint from which this member started.
     pub(crate) bytes: u64,
@@ -54,27 +54,27 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// The last entry that is applied.
+    /// The last entry that is wholly applied. It never decreases, and is at most the node's [`Position::index`].
     pub(crate) fn index(&self) -> u64 {
         self.index.load(Relaxed)
     }
 
-    /// The same as the application counts. It may be within a pack.
+    /// The application's index of what is applied: at least `index`, and maybe within a pack. Each answer raises it.
     pub(crate) fn write_index(&self) -> u64 {
         self.write_index.load(Relaxed)
     }
 
-    /// The bytes of the entries that were applied since the start.
+    /// The bytes of the entries that were applied since the start. It is updated after each batch.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes.load(Relaxed)
     }
 
-    /// The time of the last write.
+    /// The time of the last write, in microseconds since 1970. It is updated after each batch.
     pub(crate) fn time(&self) -> u64 {
         self.time.load(Relaxed)
     }
 
-    /// The bytes of a snapshot that `StateMachine::restore` has still to read.
+    /// The bytes of a snapshot that `StateMachine::restore` has still to read. It is 0 between restores.
     pub(crate) fn unrestored_bytes(&self) -> u64 {
         self.unrestored.load(Relaxed)
     }

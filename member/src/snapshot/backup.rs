@@ -100,6 +100,7 @@ impl fmt::Debug for Backup {
 /// Reads a snapshot file of a known size, and withholds its last bytes unless it is whole.
 struct Checked<R> {
     from: R,
+    /// The bytes that are not read yet. It falls from the size of the file to 0, where the checksum is verified.
     remaining: u64,
     checksum: Checksum,
 }
@@ -171,9 +172,8 @@ fn read_label(backup: &mut impl Read) -> Result<Label, Failure> {
     let place = bytes.len()..bytes.len() + length as usize;
     bytes.resize(place.end + 4, 0);
     backup.read_exact(&mut bytes[place.start..]).map_err(|error| unreadable(&error))?;
-    let mut checksum = Checksum::default();
-    checksum.add(&bytes);
-    match Label::decode(&bytes[place]).ok().filter(|_| checksum.is_whole()) {
+    let is_whole = bytes.ends_with(&crc32fast::hash(&bytes[..place.end]).to_le_bytes());
+    match Label::decode(&bytes[place]).ok().filter(|_| is_whole) {
         None => Err(Failure::Backup("its checksum is wrong".to_owned())),
         Some(label) if label.protocol > PROTOCOL => Err(Failure::Format("the backup".to_owned())),
         Some(label) => Ok(label),

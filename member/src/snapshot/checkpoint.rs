@@ -49,7 +49,7 @@ pub(crate) struct Client {
     /// The index of the entry that created it.
     #[prost(uint64, tag = "1")]
     pub(crate) id: u64,
-    /// The number of its last write, and the index of that entry.
+    /// The number of its last write, and that write's index: at first 0 and `id`. Each applied write raises both.
     #[prost(uint64, tag = "2")]
     pub(crate) number: u64,
     #[prost(uint64, tag = "3")]

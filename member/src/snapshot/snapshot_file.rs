@@ -231,8 +231,10 @@ impl<F: File> Write for FileWriter<'_, F> {
 
 struct FileReader<F> {
     file: F,
+    /// The next byte to read. Each read advances it, up to `end`.
     offset: u64,
     end: u64,
+    /// `end - offset`, for other threads.
     remaining: Arc<AtomicU64>,
 }
 

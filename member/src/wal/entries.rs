@@ -27,6 +27,7 @@ pub(crate) struct Entries {
     last: u64,
     /// The entries up to `last`. It has all that are not applied, and may begin before `first_on_disk`.
     tail: VecDeque<StoredEntry>,
+    /// The sum of the sizes in `tail`. An append raises it, and `evict` lowers it.
     tail_bytes: u64,
 }
 

@@ -114,16 +114,12 @@ pub(super) fn encode(
 
 /// A segment that is open for reading.
 pub(super) struct FrameReader<F> {
-    file: F,
-    size: u64,
-    salt: Salt,
+    pub(super) file: F,
+    pub(super) size: u64,
+    pub(super) salt: Salt,
 }
 
 impl<F: File> FrameReader<F> {
-    pub(super) fn new(file: F, salt: Salt) -> io::Result<Self> {
-        Ok(Self { size: file.size()?, file, salt })
-    }
-
     /// Returns the frame at `place`, if a whole one is there.
     pub(super) fn frame(&self, place: Place) -> io::Result<Option<(FrameHead, Record)>> {
         let start = place.offset + HEAD_BYTES as u64;
@@ -137,10 +133,6 @@ impl<F: File> FrameReader<F> {
             let Extent { segment_bytes } = Extent::decode(body.clone()).ok()?;
             Some((FrameHead { segment_bytes, ..head }, Record::decode(body).ok()?))
         }))
-    }
-
-    pub(super) const fn size(&self) -> u64 {
-        self.size
     }
 
     /// True if the write of a frame has begun at `place` or later in the segment.

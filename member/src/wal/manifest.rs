@@ -14,12 +14,12 @@ use prost::Message as _;
 use super::frame::Salt;
 use super::record::HardState;
 use crate::Failure;
-use crate::disk::{Checksum, Dir, File as _, HEADER_BYTES, header, read_header, replace};
+use crate::disk::{Dir, File as _, HEADER_BYTES, header, replace};
 
 pub(crate) const NAME: &str = "member.wal";
 const PART: &str = "member.wal.part";
 pub(super) const MAGIC: &[u8; 8] = b"RAFTRWAL";
-const FORMAT: u32 = 2;
+pub(super) const FORMAT: u32 = 2;
 
 /// What the owner of a log keeps in the manifest, in the protobuf fields 1 and 2. The log knows only this of it.
 pub(crate) trait Base: prost::Message + Clone + Default {
@@ -35,8 +35,9 @@ pub(crate) trait Base: prost::Message + Clone + Default {
 
 #[derive(Clone, Default)]
 pub(crate) struct Manifest<B> {
+    /// Each checkpoint replaces it. Its entry never goes back, is committed, and is at most the log's last entry.
     pub(crate) base: B,
-    /// That of a durable frame, or the first one of a log without frames.
+    /// That of the last durable frame at the checkpoint, or the first one of a new log. Later frames override it.
     pub(crate) hard_state: HardState,
     /// The segment with which this log was created. A received snapshot or a recovery creates a new log.
     pub(super) generation: u64,
@@ -58,12 +59,6 @@ struct LogFields {
     first_segment_bytes: u64,
 }
 
-/// What `member.wal` contains.
-pub(super) enum Found<B> {
-    Manifest(Manifest<B>),
-    Format1(Bytes),
-}
-
 impl<B: Base> Manifest<B> {
     /// For a new log, which gives it its segments.
     pub(crate) const fn new(base: B, hard_state: HardState) -> Self {
@@ -82,27 +77,12 @@ impl<B: Base> Manifest<B> {
         replace(dir, PART, NAME, |file| file.write_at(0, &bytes))
     }
 
-    fn decode(body: &[u8]) -> Option<Self> {
+    /// `None` unless the whole file is intact.
+    pub(super) fn decode(file: &[u8]) -> Option<Self> {
+        let (bytes, checksum) = file.split_last_chunk()?;
+        let body = bytes.get(HEADER_BYTES..).filter(|_| crc32fast::hash(bytes).to_le_bytes() == *checksum)?;
         let LogFields { hard_state, generation, first_segment, first_segment_bytes } =
             LogFields::decode(body).ok()?;
         Some(Self { base: B::decode(body).ok()?, hard_state, generation, first_segment, first_segment_bytes })
     }
-}
-
-pub(super) fn read<B: Base>(dir: &impl Dir) -> Result<Option<Found<B>>, Failure> {
-    if !dir.has(NAME)? {
-        return Ok(None);
-    }
-    let file = dir.open(NAME)?;
-    let mut bytes = vec![0; file.size()? as usize];
-    file.read_at(0, &mut bytes)?;
-    if read_header(NAME, MAGIC, FORMAT, &bytes)? == 1 {
-        return Ok(Some(Found::Format1(bytes.into())));
-    }
-    let mut checksum = Checksum::default();
-    checksum.add(&bytes);
-    let body = bytes.get(HEADER_BYTES..bytes.len() - 4).filter(|_| checksum.is_whole());
-    let manifest =
-        body.and_then(Manifest::decode).ok_or_else(|| Failure::Damaged(format!("{NAME} is damaged")))?;
-    Ok(Some(Found::Manifest(manifest)))
 }

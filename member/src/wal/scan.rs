@@ -6,12 +6,12 @@
 use super::entries::{Entries, tail_bytes};
 use super::format1;
 use super::frame::{Place, alignment};
-use super::manifest::{self, Base, Found, Manifest};
+use super::manifest::{Base, FORMAT, MAGIC, Manifest, NAME};
 use super::record::{HardState, StoredEntry};
 use super::segments::{self, Index, damaged};
 use super::writer::Writer;
 use crate::Failure;
-use crate::disk::{Dir, File};
+use crate::disk::{Dir, File, read_header};
 use crate::limits::limits;
 use crate::rules::Rule;
 
@@ -30,19 +30,25 @@ pub(crate) struct Scanned<B> {
 type Opened<D, B> = (Writer<D, B>, Manifest<B>, Entries);
 
 pub(crate) fn scan<B: Base>(dir: &impl Dir, log_bytes: u64) -> Result<Option<Scanned<B>>, Failure> {
-    let mut scanned = match manifest::read::<B>(dir)? {
-        None => return Ok(None),
-        Some(Found::Manifest(manifest)) => scan_segments(dir, manifest, log_bytes)?,
-        Some(Found::Format1(bytes)) => {
-            let (manifest, entries) = format1::read(dir, &bytes)?;
-            Scanned { manifest, entries, index: None, last_frame: None }
-        }
+    if !dir.has(NAME)? {
+        return Ok(None);
+    }
+    let file = dir.open(NAME)?;
+    let mut bytes = vec![0; file.size()? as usize];
+    file.read_at(0, &mut bytes)?;
+    let mut scanned = if read_header(NAME, MAGIC, FORMAT, &bytes)? == 1 {
+        let (manifest, entries) = format1::read(dir, &bytes.into())?;
+        Scanned { manifest, entries, index: None, last_frame: None }
+    } else {
+        let manifest =
+            Manifest::<B>::decode(&bytes).ok_or_else(|| Failure::Damaged(format!("{NAME} is damaged")))?;
+        scan_segments(dir, manifest, log_bytes)?
     };
     let Scanned { manifest: Manifest { base, hard_state, .. }, entries, .. } = &mut scanned;
     let (index, term) = base.last_entry();
     hard_state.commit = hard_state.commit.max(index);
     if hard_state.commit > entries.last() || entries.term(index) != Some(term) {
-        return Err(Failure::Damaged(format!("the log of {} lacks committed entries", manifest::NAME)));
+        return Err(Failure::Damaged(format!("the log of {NAME} lacks committed entries")));
     }
     Ok(Some(scanned))
 }
@@ -70,8 +76,8 @@ fn scan_segments<B: Base>(
             segment = segments::open(dir, index.end.segment, salt)?;
         }
     }
-    if segment.size() < segment_bytes && Rule::SegmentHasItsSize.holds() {
-        let (name, size) = (segments::name(index.end.segment), segment.size());
+    if segment.size < segment_bytes && Rule::SegmentHasItsSize.holds() {
+        let (name, size) = (segments::name(index.end.segment), segment.size);
         return Err(Failure::Damaged(format!("{name} is cut short, to {size} of {segment_bytes} bytes")));
     }
     let mut is_followed =

@@ -40,10 +40,11 @@ pub(super) fn damaged(place: Place) -> Failure {
 }
 
 pub(super) fn open<D: Dir>(dir: &D, segment: u64, salt: Salt) -> Result<FrameReader<D::File>, Failure> {
-    match dir.has(&name(segment))? {
-        true => Ok(FrameReader::new(dir.open(&name(segment))?, salt)?),
-        false => Err(Failure::Damaged(format!("{} is missing", name(segment)))),
+    if !dir.has(&name(segment))? {
+        return Err(Failure::Damaged(format!("{} is missing", name(segment))));
     }
+    let file = dir.open(&name(segment))?;
+    Ok(FrameReader { size: file.size()?, file, salt })
 }
 
 /// The frames from `place` on have the entries from `first_index` up to the next chunk.
@@ -172,10 +173,12 @@ pub(crate) struct Usage {
 pub(crate) struct Segments<D, B> {
     pub(super) dir: D,
     pub(super) salt: Salt,
+    /// What `member.wal` has. A truncation holds the lock during its I/O, so a write never takes it.
     pub(super) manifest: Mutex<Manifest<B>>,
     /// It is never locked during I/O.
     pub(super) index: Mutex<Index>,
-    /// No segment has this number or a later one, and the writer has not claimed it.
+    /// No segment has this number or a later one, and the writer has not claimed it. It is above the writer's segment,
+    /// and grows with each new or recycled one.
     pub(super) unused: Mutex<u64>,
 }
 

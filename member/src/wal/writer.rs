@@ -22,8 +22,9 @@ const BUFFER_BYTES_MAX: usize = 4 << 20;
 pub(crate) struct Writer<D: Dir, B> {
     pub(crate) segments: Arc<Segments<D, B>>,
     log_bytes: u64,
-    /// The segment with the end of the log, and up to where its blocks are known to be allocated.
+    /// The segment with the end of the log. A frame that closes it moves the writer to the next one.
     file: D::File,
+    /// Up to where the blocks of `file` are known to be allocated: at least the end of the log. Writes raise it.
     allocated: u64,
     buffer: Vec<u8>,
 }
@@ -39,27 +40,21 @@ impl<D: Dir, B: Base> Writer<D, B> {
         manifest.generation = segments::numbers(dir)?.last().map_or(1, |last| last + 1);
         manifest.first_segment = manifest.generation;
         manifest.first_segment_bytes = segment_bytes(log_bytes);
-        let writer = Self::fill(dir, &manifest, chunks, log_bytes).inspect_err(|_| {
-            // They may have filled the disk.
+        let fill = || -> Result<Self, Failure> {
+            dir.create(&segments::name(manifest.first_segment))?;
+            dir.sync()?;
+            let mut writer = Self::at_end(dir, manifest.clone(), Index::new(&manifest), log_bytes)?;
+            for entries in chunks {
+                writer.write(&Record { hard_state: manifest.hard_state, entries: entries? })?;
+            }
+            Ok(writer)
+        };
+        let writer = fill().inspect_err(|_| {
+            // The new segments may have filled the disk.
             let begun = segments::numbers(dir).into_iter().flatten().filter(|it| *it >= manifest.generation);
             begun.for_each(|segment| _ = dir.remove(&segments::name(segment)));
         })?;
         manifest.write(dir)?;
-        Ok(writer)
-    }
-
-    fn fill(
-        dir: &D,
-        manifest: &Manifest<B>,
-        chunks: impl IntoIterator<Item = Result<Vec<StoredEntry>, Failure>>,
-        log_bytes: u64,
-    ) -> Result<Self, Failure> {
-        dir.create(&segments::name(manifest.first_segment))?;
-        dir.sync()?;
-        let mut writer = Self::at_end(dir, manifest.clone(), Index::new(manifest), log_bytes)?;
-        for entries in chunks {
-            writer.write(&Record { hard_state: manifest.hard_state, entries: entries? })?;
-        }
         Ok(writer)
     }
 
@@ -91,8 +86,8 @@ impl<D: Dir, B: Base> Writer<D, B> {
 
     /// Returns when the record survives a crash. After an error nothing more may be written.
     pub(crate) fn write(&mut self, record: &Record) -> io::Result<()> {
-        let (place, segment_bytes) =
-            (lock(&self.segments.index).place_for(record), segment_bytes(self.log_bytes));
+        let place = lock(&self.segments.index).place_for(record);
+        let segment_bytes = segment_bytes(self.log_bytes);
         let head = frame::encode(record, place, self.segments.salt, segment_bytes, &mut self.buffer);
         // It exists before a frame refers to it, so a segment that is missing was lost.
         let next = head.closes_segment.then(|| self.claim(place.segment + 1)).transpose()?;

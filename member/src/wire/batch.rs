@@ -32,6 +32,7 @@ pub(crate) const LEADER_IS_BEHIND: &str = "the leader's state machine is too far
 pub(crate) struct BatchId {
     /// Only the leader of this term takes it.
     pub(crate) term: u64,
+    /// Which start of the member has sent it, and which batch of that start it is.
     pub(crate) start: u64,
     pub(crate) number: u64,
 }

@@ -27,18 +27,19 @@ const BYTES_MAX: usize = 64 << 10;
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Membership {
+    /// Voters and learners by id, at most [`MEMBERS_MAX`]. Only an applied change of raft's configuration adds or removes one.
     #[prost(btree_map = "fixed64, message", tag = "1")]
     pub(crate) members: BTreeMap<u64, MemberInfo>,
-    /// The oldest first.
+    /// The ids of the last [`REMOVED_MAX`] removed members, the oldest first.
     #[prost(fixed64, repeated, tag = "2")]
     pub(crate) removed: Vec<u64>,
-    /// URLs at which a member may join once.
+    /// URLs at which a member may join once. A URL goes when its member votes, is added as a replica, or is removed.
     #[prost(string, repeated, tag = "3")]
     pub(crate) allowed: Vec<String>,
     /// The number of initial members, until so many vote; then 0.
     #[prost(uint64, tag = "4")]
     initial_members: u64,
-    /// The version of the [protocol](super::version) that all members must speak. 0 means 1.
+    /// The version of the [protocol](super::version) that all members must speak. 0 means 1. Only an `Upgrade` raises it.
     #[prost(uint32, tag = "5")]
     pub(crate) needs: u32,
     /// The checksum of the state with which the cluster was bootstrapped. Members of earlier releases drop it.
