@@ -9,6 +9,7 @@ use super::checkpoint::{Checkpoint, SnapshotMeta};
 use super::snapshot_file;
 use crate::Failure;
 use crate::disk::Dir;
+use crate::limits::PROTOCOL;
 use crate::wal::manifest::{self, Base};
 use crate::wire::hello::Identity;
 
@@ -36,6 +37,10 @@ impl Base for MemberBase {
 
     fn last_entry(&self) -> (u64, u64) {
         (self.checkpoint.snapshot.index, self.checkpoint.snapshot.term)
+    }
+
+    fn is_of_later_release(&self) -> bool {
+        self.checkpoint.snapshot.membership.needs > PROTOCOL
     }
 
     fn remove_old_files(&self, dir: &impl Dir) -> io::Result<()> {

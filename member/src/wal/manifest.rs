@@ -27,6 +27,8 @@ pub(crate) trait Base: prost::Message + Clone + Default {
     fn id(&self) -> u64;
     /// The index and the term of the last entry that the owner no longer needs from the log.
     fn last_entry(&self) -> (u64, u64);
+    /// True if a later release has written it. Such a log is refused, and not taken for one that lacks entries.
+    fn is_of_later_release(&self) -> bool;
     /// Removes the owner's files that are older than this base, which is durable.
     fn remove_old_files(&self, dir: &impl Dir) -> io::Result<()>;
     /// Converts the base in a log of [format 1](super::format1).

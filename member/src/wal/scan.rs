@@ -45,6 +45,9 @@ pub(crate) fn scan<B: Base>(dir: &impl Dir, log_bytes: u64) -> Result<Option<Sca
         scan_segments(dir, manifest, log_bytes)?
     };
     let Scanned { manifest: Manifest { base, hard_state, .. }, entries, .. } = &mut scanned;
+    if base.is_of_later_release() {
+        return Err(Failure::Format(NAME.to_owned()));
+    }
     let (index, term) = base.last_entry();
     hard_state.commit = hard_state.commit.max(index);
     if hard_state.commit > entries.last() || entries.term(index) != Some(term) {

@@ -40,6 +40,10 @@ impl Base for TestBase {
         (self.index, self.term)
     }
 
+    fn is_of_later_release(&self) -> bool {
+        false
+    }
+
     fn remove_old_files(&self, _: &impl Dir) -> io::Result<()> {
         Ok(())
     }
