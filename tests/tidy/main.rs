@@ -28,6 +28,25 @@ fn modules_import_only_the_layers_below_them() {
 }
 
 #[test]
+fn the_member_imports_only_from_earlier_layers_and_never_in_a_circle() {
+    let tree = Tree::read();
+    let member = imports::Member::of(&tree);
+    assert_tidy(&[member.layers(), member.circles()].concat());
+}
+
+#[test]
+fn in_the_member_one_name_is_one_type_and_the_node_has_two_files_at_most() {
+    let tree = Tree::read();
+    let member = imports::Member::of(&tree);
+    assert_tidy(&[member.equal_names(), member.node_files()].concat());
+}
+
+#[test]
+fn the_logic_of_the_member_does_no_io_of_its_own() {
+    assert_tidy(&imports::Member::of(&Tree::read()).sans_io());
+}
+
+#[test]
 fn the_two_halves_of_perf_meet_at_saved_results() {
     of_each(imports::halves_of_perf);
 }
