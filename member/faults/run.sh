@@ -34,7 +34,7 @@ unshare --net sh -c 'ip link add v0 type veth peer name v1 && tc qdisc add dev v
     nft add table faults' 2>/dev/null || missing "a kernel with veth, tbf and nftables"
 
 # With an example and the service selected, cargo resolves features as `cargo test` does, and reuses what that has built.
-cargo build --quiet --locked --manifest-path "$here/../Cargo.toml" --target-dir "$target" --features tls-ring,tracing \
+cargo build --quiet --locked --manifest-path "$here/../Cargo.toml" --target-dir "$target" --features tls-ring,tracing,serde \
     --package raftring-member --example map --package raftring-service --package raftring-faults-server --bin raftring-faults-server
 mkdir -p "$output"
 cp --remove-destination "$target/debug/raftring-faults-server" "$output/server"

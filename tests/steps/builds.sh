@@ -21,14 +21,14 @@ step_features() {
 }
 
 step_member_features() {
-    check "raftring-member and its benchmark" "${member[@]}" --workspace --features tls-ring,tracing
+    check "raftring-member and its benchmark" "${member[@]}" --workspace --features tls-ring,tracing,serde
     ! has_raft_rs || check "raftring-member with prost and aws-lc" "${member[@]}" --no-default-features --features prost-codec,tls
 }
 
 step_rustdoc() {
     local doc=(with RUSTDOCFLAGS="-D warnings" cargo doc --no-deps)
     step "rustdoc" "${doc[@]}" "${everything[@]}" --locked
-    step "rustdoc of raftring-member" "${doc[@]}" "${member[@]}" --workspace --features tls-ring,tracing
+    step "rustdoc of raftring-member" "${doc[@]}" "${member[@]}" --workspace --features tls-ring,tracing,serde
 }
 
 # With `--target` the flag is not passed to build scripts and macros, which are therefore not built again.
@@ -87,7 +87,7 @@ check_rust_version() {
 step_rust_version() {
     ! has_raft_rs || check_rust_version Cargo.toml --all-features \
         --package raftring --package raftring-openraft --package raftring-openraft-09 --package raftring-openraft-shared
-    check_rust_version member/Cargo.toml --package raftring-member --features tls-ring,tracing
+    check_rust_version member/Cargo.toml --package raftring-member --features tls-ring,tracing,serde
 }
 
 # deny <workspace> <checks...>

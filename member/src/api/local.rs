@@ -120,7 +120,10 @@ impl<S: StateMachine> LocalCluster<S> {
         prepared.iter_mut().for_each(|(config, ..)| config.members.clone_from(&voters));
         let (starts, rest): (Vec<_>, Vec<_>) = (prepared.into_iter().enumerate())
             .map(|(at, (config, state, control))| {
-                (Starting::new(&site.dir(at), config.clone(), state, Arc::clone(&control)), (config, control))
+                (
+                    Starting::new(&site.dir(at), config.clone(), |_| Ok(state), Arc::clone(&control)),
+                    (config, control),
+                )
             })
             .unzip();
         let nodes = (wait_for_all(starts)?.into_iter().zip(rest))
@@ -171,7 +174,7 @@ impl<S: StateMachine> LocalCluster<S> {
         let _ = self.stop(at);
         let (dir, control) = (self.site.dir(at), Arc::new(StartControl::local()));
         let (node, state) = (&mut self.nodes[at], lock(&self.new_state)(&dir));
-        node.member = Member::open_with(&dir, node.config.clone(), state, &control)?;
+        node.member = Member::open_controlled(&dir, node.config.clone(), |_| Ok(state), &control)?;
         (node.control, node.faults) = (control, Vec::new());
         // Until here the faults of the members on the other side have kept it apart.
         self.inject_partition();

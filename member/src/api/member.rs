@@ -1,9 +1,9 @@
 //! The handle of a running member.
 
-use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use raftring::Transport;
 
@@ -39,7 +39,20 @@ impl<S: StateMachine> Member<S> {
     /// # Errors
     /// If a setting, the directory or the URL cannot be used, or after two minutes without progress.
     pub fn open(dir: impl AsRef<Path>, config: Config, state: S) -> Result<Self, Failure> {
-        Self::open_with(dir.as_ref(), config, state, &StartControl::default())
+        Self::open_with(dir, config, |_| Ok(state))
+    }
+
+    /// Like [`Member::open`], for a state machine with files in the data directory. `open` gets that directory when it exists and is
+    /// locked, and the lock is held until the state is dropped. So a second process never touches the files.
+    ///
+    /// # Errors
+    /// As [`Member::open`]. An error of `open` becomes [`Failure::Open`], and its panic [`Failure::Panicked`].
+    pub fn open_with(
+        dir: impl AsRef<Path>,
+        config: Config,
+        open: impl FnOnce(&Path) -> io::Result<S>,
+    ) -> Result<Self, Failure> {
+        Self::open_controlled(dir.as_ref(), config, open, &StartControl::default())
     }
 
     /// Applies a write at all members, once. The answer comes when a majority has persisted the write, and this member has applied it.
@@ -91,7 +104,7 @@ impl<S: StateMachine> Member<S> {
     /// # }
     /// ```
     pub fn leading(&self) -> Pending<u64> {
-        self.0.needs_state_machine(self.0.wait_for(Wait::Leading))
+        self.0.wait_for(Wait::Leading)
     }
 
     /// Waits, without a timeout, until this member does not lead in `term`. It fails when the member stops, which ends its leadership, too.
@@ -161,6 +174,27 @@ impl<S: StateMachine> Member<S> {
         Status::new(self.0.url(), self.0.view())
     }
 
+    /// Waits, without a timeout, until the leader, the term or the members differ from those in `seen`, and returns the status then.
+    /// Roles and pending changes of members count; indexes, `peers` and `can_lose_voter` do not. It needs no majority.
+    ///
+    /// If they differ already it returns at once, so a loop that passes the last answer is never left with an old one. Several changes
+    /// between two calls come as one. While this member hangs, for example on its disk, it reports none.
+    ///
+    /// It fails when the member stops, and not because other calls overload it. Dropping the answer cancels the wait.
+    ///
+    /// ```no_run
+    /// # async fn job(member: raftring_member::Member<impl raftring_member::StateMachine>) {
+    /// let mut seen = member.status();
+    /// while let Ok(status) = member.changed(&seen).await {
+    ///     println!("{:?} leads {:?}", status.leader, status.voters);
+    ///     seen = status;
+    /// }
+    /// # }
+    /// ```
+    pub fn changed(&self, seen: &Status) -> Pending<Status> {
+        self.0.changed(seen)
+    }
+
     /// The transport: for its metrics, to reload certificates, and to inject faults in tests. Leave its peers to the member.
     pub fn transport(&self) -> &Transport {
         self.0.transport()
@@ -184,7 +218,7 @@ impl<S: StateMachine> Member<S> {
     /// Completes when the member has stopped and released its directory and its port: with `Ok` after [`Member::stop`], and
     /// otherwise with the cause, such as a full disk or its removal.
     pub fn ended(&self) -> Pending<(), Failure> {
-        self.0.needs_state_machine(self.0.ended())
+        self.0.ended()
     }
 
     /// Begins a call about the member at a URL.
@@ -201,7 +235,7 @@ impl<S: StateMachine> Member<S> {
 
     /// Begins a call that changes nothing.
     fn ask<T>(&self, input: impl FnOnce(Reply<T>) -> Input<S>) -> Pending<T> {
-        self.0.needs_state_machine(self.0.call(0, Refusal::Ended.into(), input))
+        self.0.call(0, Refusal::Ended.into(), input)
     }
 
     fn propose<T>(
@@ -214,7 +248,7 @@ impl<S: StateMachine> Member<S> {
             bytes if bytes > WRITE_BYTES_MAX => refused(Refusal::TooLarge),
             bytes => {
                 let input = |reply| Input::Command(command, term, caller(reply));
-                self.0.needs_state_machine(self.0.call(bytes, Error::Unknown, input))
+                self.0.call(bytes, Error::Unknown, input)
             }
         }
     }

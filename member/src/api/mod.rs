@@ -8,4 +8,3 @@ pub(crate) mod logging;
 pub(crate) mod member;
 pub(crate) mod offline;
 pub(crate) mod starting;
-pub(crate) mod status;

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, mpsc};
 use std::task::{Context, Poll, ready};
-use std::{fmt, thread};
+use std::{fmt, io, thread};
 
 use raftring::Transport;
 
@@ -47,23 +47,44 @@ impl<S: StateMachine> Member<S> {
     /// # }
     /// ```
     pub fn start(dir: impl AsRef<Path>, config: Config, state: S) -> Starting<S> {
-        Starting::new(dir.as_ref(), config, state, Arc::default())
+        Starting::new(dir.as_ref(), config, |_| Ok(state), Arc::default())
     }
 
-    pub(crate) fn open_with(
+    /// Like [`Member::open_with`], but returns at once. `open` runs on the thread of the start, so it may block. A cancellation
+    /// waits for it.
+    pub fn start_with(
+        dir: impl AsRef<Path>,
+        config: Config,
+        open: impl FnOnce(&Path) -> io::Result<S> + Send + 'static,
+    ) -> Starting<S> {
+        let control = Arc::<StartControl>::default();
+        let reports = Arc::clone(&control);
+        let open = move |dir: &Path| {
+            reports.report(StartProgress::OpeningState);
+            open(dir).inspect(|_| reports.report(StartProgress::default()))
+        };
+        Starting::new(dir.as_ref(), config, open, control)
+    }
+
+    pub(crate) fn open_controlled(
         dir: &Path,
         config: Config,
-        state: S,
+        open: impl FnOnce(&Path) -> io::Result<S>,
         control: &StartControl,
     ) -> Result<Self, Failure> {
         catching(|| {
-            Ok(Self(Arc::new(Running::open(dir, config.checked()?.with_observer()?, state, control)?)))
+            Ok(Self(Arc::new(Running::open(dir, config.checked()?.with_observer()?, open, control)?)))
         })
     }
 }
 
 impl<S: StateMachine> Starting<S> {
-    pub(crate) fn new(dir: &Path, config: Config, state: S, control: Arc<StartControl>) -> Self {
+    pub(crate) fn new(
+        dir: &Path,
+        config: Config,
+        open: impl FnOnce(&Path) -> io::Result<S> + Send + 'static,
+        control: Arc<StartControl>,
+    ) -> Self {
         let lost = Failure::Panicked("the thread of the start has exited".to_owned());
         let ((report, mut outcome), (release, released)) = (Pending::new(lost.clone()), Pending::new(lost));
         let (claim, claimed) = mpsc::channel();
@@ -71,7 +92,7 @@ impl<S: StateMachine> Starting<S> {
         let spawned = thread::Builder::new().name("raft-start".to_owned()).spawn({
             let (dir, control, slot) = (dir.to_owned(), Arc::clone(&control), Arc::clone(&member));
             move || {
-                let result = Member::open_with(&dir, config, state, &control);
+                let result = Member::open_controlled(&dir, config, open, &control);
                 let result = result.map(|member| *lock(&slot) = Some(member));
                 if !control.is_cancelled() {
                     let failed = |failure: &Failure| StartProgress::Failed(failure.to_string());

@@ -79,6 +79,8 @@ pub enum StartProgress {
     Failed(String),
     /// The start was cancelled, and has released the data directory and the port.
     Cancelled,
+    /// It runs the function that was passed to [`Member::start_with`](crate::Member::start_with), before it reads its log.
+    OpeningState,
 }
 
 /// The first step of each start.
@@ -105,6 +107,7 @@ impl fmt::Display for StartProgress {
             Self::Started => f.write_str("started"),
             Self::Failed(failure) => write!(f, "failed: {failure}"),
             Self::Cancelled => f.write_str("cancelled"),
+            Self::OpeningState => f.write_str("opening the state machine"),
         }
     }
 }

@@ -18,6 +18,7 @@ pub(crate) mod removals;
 pub(crate) mod replica;
 mod rounds;
 mod screening;
+pub(crate) mod status;
 mod stop;
 pub(crate) mod time;
 mod verdicts;

@@ -14,6 +14,7 @@ use crate::wire::membership::Membership;
 
 /// Another member, as the leader sees it.
 #[derive(Clone, Debug, Eq, PartialEq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Peer {
     /// Its URL.

@@ -6,6 +6,7 @@ use std::thread::{self, JoinHandle};
 use std::time::UNIX_EPOCH;
 
 use crate::Failure;
+use crate::pending::ANSWERS_FOR;
 
 thread_local! {
     /// True on the threads of a member, which must not wait for its end.
@@ -16,8 +17,10 @@ pub(super) fn spawn<T: Send + 'static>(
     name: &str,
     run: impl FnOnce() -> T + Send + 'static,
 ) -> Result<JoinHandle<T>, Failure> {
-    let thread = thread::Builder::new().name(name.to_owned()).spawn(|| {
+    let member = ANSWERS_FOR.get();
+    let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
         IS_OF_MEMBER.set(true);
+        ANSWERS_FOR.set(member);
         run()
     });
     thread.map_err(|error| Failure::Start(format!("a thread cannot be started: {error}")))

@@ -16,6 +16,7 @@ use super::join::JoinDriver;
 use super::network::MemberNetwork;
 use super::shared::Shared;
 use super::start_control::StartControl;
+use super::status_waits::StatusWaits;
 use super::store::DiskStore;
 use crate::apply::applier::{Applier, Outcome};
 use crate::apply::progress::Progress;
@@ -30,7 +31,7 @@ use crate::group::view::View;
 use crate::group::waits::Wait;
 use crate::pending::{self, Calls, Reply};
 use crate::snapshot::snapshot_file;
-use crate::{Config, Error, Failure, Pending, Refusal, StartProgress, StateMachine};
+use crate::{Config, Error, Failure, Pending, Refusal, StartProgress, StateMachine, Status};
 
 type DiskStart<S> = Start<S, Directory>;
 
@@ -49,10 +50,14 @@ impl<S: StateMachine> Running<S> {
     pub(crate) fn open(
         path: &Path,
         config: Config,
-        state: S,
+        open_state: impl FnOnce(&Path) -> io::Result<S>,
         control: &StartControl,
     ) -> Result<Self, Failure> {
         let dir = Directory::lock(path)?.with_reads(&control.reads);
+        control.check()?;
+        // After each failure the state is dropped before `dir` releases the lock.
+        let state = open_state(dir.path()).map_err(|error| Failure::Open(Arc::new(error)))?;
+        control.check()?;
         let cores = config.cores.clone().map_or_else(|| Cores::start(&CoresConfig::unpinned(1)), Ok)?;
         let driver = JoinDriver { config: &config, cores: &cores, control };
         let (mut found, mut own_state) = (None, None);
@@ -75,7 +80,7 @@ impl<S: StateMachine> Running<S> {
         };
         // A `restore` may have ignored the error of a cancelled read.
         control.check()?;
-        let running = Self::start(dir, config.clone(), &cores, start)?;
+        let running = Self::start(&dir, config.clone(), &cores, start)?;
         let _ = control.transport.set(running.transport.clone());
         driver.become_voter(&running.shared, &running.transport, found)?;
         if own_state.zip(running.view().membership.initial_state).is_some_and(|(own, first)| own != first) {
@@ -89,7 +94,7 @@ impl<S: StateMachine> Running<S> {
         Ok(running)
     }
 
-    fn start(dir: Directory, config: Config, cores: &Cores, start: DiskStart<S>) -> Result<Self, Failure> {
+    fn start(dir: &Directory, config: Config, cores: &Cores, start: DiskStart<S>) -> Result<Self, Failure> {
         let shared = Arc::new(Shared {
             config,
             identity: start.log.manifest.base.identity.clone(),
@@ -97,15 +102,24 @@ impl<S: StateMachine> Running<S> {
             began: Instant::now(),
             view: Mutex::default(),
             changed: Condvar::new(),
+            status_waits: StatusWaits::default(),
             progress: Arc::clone(&start.applier.progress),
             no_room: OnceLock::new(),
             has_exited: AtomicBool::new(false),
             end: Mutex::default(),
         });
-        let network = MemberNetwork::start(&shared, cores, &dir).inspect_err(|_| dir.unlock())?;
-        let transport = network.transport.clone();
+        let network = match MemberNetwork::start(&shared, cores, dir) {
+            Ok(network) => network,
+            Err(failure) => {
+                drop(start);
+                dir.unlock();
+                return Err(failure);
+            }
+        };
+        let (dir, transport) = (dir.clone(), network.transport.clone());
         let (running, running_transport) = (Arc::clone(&shared), transport.clone().stop_on_drop());
         let thread = spawn("raft", move || {
+            pending::ANSWERS_FOR.set(address_of(&running.progress));
             let result = running.run(&dir, start, network);
             drop(running_transport);
             dir.unlock();
@@ -147,11 +161,16 @@ impl<S: StateMachine> Running<S> {
                 self.shared.refuse_calls();
             }
         }
-        pending
+        pending.answered_by(address_of(&self.shared.progress), || Error::WouldDeadlock)
+    }
+
+    pub(crate) fn changed(&self, seen: &Status) -> Pending<Status> {
+        let pending = self.shared.status_waits.add(seen, || Status::new(self.url(), self.view()));
+        pending.answered_by(address_of(&self.shared.progress), || Error::WouldDeadlock)
     }
 
     pub(crate) fn view(&self) -> View {
-        let mut view = lock(&self.shared.view).clone().at(self.shared.began.elapsed());
+        let mut view = self.shared.current_view();
         // The raft thread may not have handled that yet.
         view.can_lose_voter &= !self.is_stop_announced.load(SeqCst);
         view
@@ -171,14 +190,10 @@ impl<S: StateMachine> Running<S> {
         }
     }
 
-    /// Marks an answer that needs the thread of the state machine.
-    pub(crate) fn needs_state_machine<T, E>(&self, pending: Pending<T, E>) -> Pending<T, E> {
-        pending.answered_by(address_of(&self.shared.progress))
-    }
-
     pub(crate) fn stop(&self) {
         self.calls.close();
         self.waits.close();
+        drop(self.shared.status_waits.close());
         self.shared.inbox.close();
     }
 
@@ -191,7 +206,7 @@ impl<S: StateMachine> Running<S> {
             end.waiting.retain(|sender| !sender.is_canceled());
             end.waiting.push(sender);
         }
-        pending
+        pending.answered_by(address_of(&self.shared.progress), || Failure::WouldDeadlock)
     }
 }
 
@@ -261,7 +276,6 @@ fn apply<S: StateMachine>(
     dir: &Directory,
     inbox: &Arc<Inbox<Input<S>>>,
 ) -> Result<(), Failure> {
-    pending::ANSWERS_FOR.set(address_of(&applier.progress));
     // The node asks for one snapshot at a time, so there is one such thread at most.
     let mut snapshot_thread = None;
     let mut done = |outcome| match outcome {

@@ -7,11 +7,13 @@ use std::time::Instant;
 use futures_channel::oneshot;
 use raftring::raft_rs::Inbox;
 
+use super::status_waits::StatusWaits;
 use crate::apply::progress::Progress;
+use crate::error::lock;
 use crate::group::ports::Input;
 use crate::group::view::View;
 use crate::wire::hello::Identity;
-use crate::{Config, Failure, StateMachine};
+use crate::{Config, Failure, StateMachine, Status};
 
 pub(super) struct Shared<S: StateMachine> {
     pub(super) config: Config,
@@ -21,12 +23,23 @@ pub(super) struct Shared<S: StateMachine> {
     pub(super) began: Instant,
     pub(super) view: Mutex<View>,
     pub(super) changed: Condvar,
+    pub(super) status_waits: StatusWaits,
     pub(super) progress: Arc<Progress>,
     /// Says how much room is needed, once a snapshot has not fit on the disk.
     pub(super) no_room: OnceLock<String>,
     /// The raft thread does not read the inbox any more.
     pub(super) has_exited: AtomicBool,
     pub(super) end: Mutex<End>,
+}
+
+impl<S: StateMachine> Shared<S> {
+    pub(super) fn current_view(&self) -> View {
+        lock(&self.view).clone().at(self.began.elapsed())
+    }
+
+    pub(super) fn status(&self) -> Status {
+        Status::new(&self.identity.url, self.current_view())
+    }
 }
 
 #[derive(Default)]

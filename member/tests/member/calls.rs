@@ -1,8 +1,12 @@
 //! Writes and reads.
 
+use std::io::{self, BufRead, Write};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use raftring_member::{ClientId, Error, Failure, Refusal, WRITE_BYTES_MAX};
+use raftring_member::{
+    ClientId, Entry, Error, Failure, FrozenView, Member, Pending, Refusal, StateMachine, WRITE_BYTES_MAX,
+};
 
 use crate::cluster::{Site, eventually, leader, metric, together, words};
 
@@ -119,10 +123,95 @@ fn a_stop_finishes_the_calls_that_wait_and_refuses_later_ones() {
 }
 
 #[test]
-fn a_read_that_waits_for_its_own_member_is_refused() {
+fn a_read_that_waits_for_its_own_member_gets_an_error() {
     let (site, other_site) = (Site::new(1), Site::new(1));
     let (member, other) = (site.open(0), other_site.open(0));
-    let handle = member.clone();
-    assert_eq!(member.read(move |_| handle.read(|_| ()).wait()).wait(), Err(Refusal::Panicked.into()));
+    let (own, term) = (member.clone(), member.leading().wait().expect("a term"));
+    let errors = member.read(move |_| {
+        [
+            own.write("goes on").wait().err(),
+            own.new_client().wait().err(),
+            own.read(|_| ()).wait().err(),
+            own.read_stale(|_| ()).wait_timeout(Duration::MAX).expect("no timeout").err(),
+            own.backup().wait().err(),
+            own.leading().wait().err(),
+            own.deposed(term).wait().err(),
+            own.changed(&own.status()).wait().err(),
+        ]
+    });
+    assert_eq!(errors.wait(), Ok([const { Some(Error::WouldDeadlock) }; 8]));
+    assert_eq!(member.write("next").wait(), Ok(2));
     assert_eq!(member.read(move |_| other.write("word").wait()).wait(), Ok(Ok(1)));
+
+    let (own, earlier) = (member.clone(), member.write("earlier"));
+    member.write("later").wait().expect("a write");
+    let without_blocking =
+        move |_: &_| (earlier.wait(), own.read(|_| ()).wait_timeout(Duration::ZERO).is_err());
+    assert_eq!(member.read(without_blocking).wait(), Ok((Ok(3), true)));
+}
+
+#[test]
+fn a_read_does_not_wait_for_a_change_of_members_or_for_the_end() {
+    let site = Site::new(2);
+    drop(together::<_, 2>(|at| site.open(at)));
+    let mut config = site.config(0);
+    config.timeout = Duration::from_secs(3);
+    let alone = site.try_open(0, config).expect("it waits for no other");
+    let (own, other) = (alone.clone(), site.url(1));
+    let waits = alone.read_stale(move |_| {
+        let changes = [Member::allow, Member::remove, Member::transfer_leadership];
+        (
+            changes.map(|change| change(&own, &other)).map(Pending::wait),
+            [own.ended().wait(), own.stop().wait()],
+        )
+    });
+    let (changes, ends) = waits.wait().expect("a read");
+    assert_eq!(changes, [const { Err(Error::WouldDeadlock) }; 3]);
+    assert!(matches!(ends, [Err(Failure::WouldDeadlock), Err(Failure::WouldDeadlock)]));
+    alone.ended().wait().expect("the stop goes on");
+}
+
+/// Waits for its own member in `apply` and in its view.
+struct Impatient(Arc<Mutex<Option<Member<Self>>>>);
+
+impl Impatient {
+    fn member(&self) -> Member<Self> {
+        self.0.lock().expect("no panic").clone().expect("it has started")
+    }
+}
+
+impl StateMachine for Impatient {
+    type Answer = Result<(), Error>;
+
+    fn apply(&mut self, _: Entry<'_>) -> Self::Answer {
+        self.member().read(|_| ()).wait()
+    }
+
+    fn save(&self, _: &mut dyn Write) -> io::Result<()> {
+        Ok(())
+    }
+
+    fn restore(self, _: &mut dyn BufRead) -> io::Result<Self> {
+        Ok(self)
+    }
+
+    fn frozen_view(&self) -> Option<FrozenView> {
+        let member = self.member();
+        Some(Box::new(move |_| match (member.backup().wait(), member.ended().wait()) {
+            (Err(Error::WouldDeadlock | Error::Refused(Refusal::Ended)), Err(Failure::WouldDeadlock)) => {
+                Ok(())
+            }
+            _ => Err(io::Error::other("the view has waited")),
+        }))
+    }
+}
+
+#[test]
+fn apply_and_a_view_that_wait_for_their_own_member_get_an_error_and_stop_nothing() {
+    let (site, handle) = (Site::new(1), Arc::<Mutex<_>>::default());
+    let member = Member::open(site.dir(0), site.config(0), Impatient(Arc::clone(&handle))).expect("a member");
+    *handle.lock().expect("no panic") = Some(member.clone());
+    assert_eq!(member.write("").wait(), Ok(Err(Error::WouldDeadlock)));
+    member.backup().wait().expect("a backup");
+    member.stop().wait().expect("no failure");
 }

@@ -1,12 +1,12 @@
 //! What a member reports about itself and its cluster.
 
-use crate::Peer;
-use crate::group::view::View;
+use super::view::{Peer, View};
 use crate::wire::membership::MemberInfo;
 
 /// The cluster as one member sees it. It is updated at each heartbeat and each election, and may be out of date. If the
 /// member hangs for an election timeout, for example on its disk, it names no leader.
 #[derive(Clone, Debug, Eq, PartialEq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Status {
     /// The URL of this member, spelled like the others here.
@@ -63,5 +63,18 @@ impl Status {
             can_lose_voter: view.can_lose_voter,
             peers: view.peers,
         }
+    }
+
+    /// True if the leader, its term or the members differ.
+    pub(crate) fn differs_from(&self, other: &Self) -> bool {
+        let outline = |status: &Self| Self {
+            url: String::new(),
+            committed: 0,
+            applied: 0,
+            can_lose_voter: false,
+            peers: Vec::new(),
+            ..status.clone()
+        };
+        outline(self) != outline(other)
     }
 }
