@@ -74,9 +74,14 @@ spec:
             - {name: KV_ADMIN_LISTEN, value: "0.0.0.0:9090"}
             # The time in which all nodes learn that this pod is leaving the Service.
             - {name: KV_DRAIN_MS, value: "5000"}
+            # Leave it out until no pod runs 0.3.0: see "The history" in the service's README.
+            - {name: KV_HISTORY_BYTES, value: "67108864"}
             - name: KV_ADMIN_TOKEN
               valueFrom:
                 secretKeyRef: {name: kv-admin, key: token}
+            - name: KV_CTL_TOKEN
+              valueFrom:
+                secretKeyRef: {name: kv-admin, key: ctl-token, optional: true}
           ports:
             - {name: peer, containerPort: 2380}
             - {name: client, containerPort: 8080}
@@ -93,6 +98,7 @@ spec:
             periodSeconds: 3
             timeoutSeconds: 3
             failureThreshold: 3
+          # A pod cannot set its limit on file descriptors. The service warns if that of the container runtime is below 9216.
           resources:
             requests: {cpu: 500m, memory: 1Gi}
           securityContext:

@@ -71,11 +71,15 @@ async fn readyz(app: State<Arc<App>>) -> Result<&'static str, Problem> {
 }
 
 async fn metrics(app: State<Arc<App>>) -> impl IntoResponse {
-    let text = app.start.get().map(StartWatch::metrics_text).unwrap_or_default();
-    let started = u8::from(app.member.get().is_some());
-    let text = format!(
-        "{text}# HELP kv_started 1 once the member has started.\n# TYPE kv_started gauge\nkv_started {started}\n"
-    );
+    let mut text = app.start.get().map(StartWatch::metrics_text).unwrap_or_default();
+    let watches_max = app.capacity.watches;
+    for (name, help, value) in [
+        ("kv_started", "1 once the member has started.", usize::from(app.member.get().is_some())),
+        ("kv_watches", "Watches in progress.", watches_max - app.watches.available_permits()),
+        ("kv_watches_max", "The limit of kv_watches. Further watches get 503.", watches_max),
+    ] {
+        text += &format!("# HELP {name} {help}\n# TYPE {name} gauge\n{name} {value}\n");
+    }
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text)
 }
 

@@ -9,6 +9,7 @@ use redb::{ReadableMultimapTable, ReadableTableMetadata};
 use serde::{Deserialize, Serialize};
 
 use crate::Result;
+use crate::changes::Changes;
 use crate::tables::{Lease, Record, Tables};
 
 const LEASES_MAX: u64 = 10_000;
@@ -70,7 +71,7 @@ pub(crate) enum Rejected {
 pub(crate) type Answer = Result<Done, Rejected>;
 
 /// The outer error means that this member cannot go on. Skipping a command of a later release would let its state diverge.
-pub(crate) fn apply(tables: &mut Tables<'_>, write: &Entry<'_>) -> Result<Answer> {
+pub(crate) fn apply(tables: &mut Tables<'_>, changes: &Changes, write: &Entry<'_>) -> Result<Answer> {
     let command = serde_json::from_slice(write.data).map_err(|error| {
         format!("write {} is of a later release: upgrade this member ({error})", write.index)
     })?;
@@ -84,8 +85,10 @@ pub(crate) fn apply(tables: &mut Tables<'_>, write: &Entry<'_>) -> Result<Answer
         (tables.meta.term, tables.meta.elected_ms) = (write.term, now_ms);
     }
     match command {
-        Command::Put { key, value, if_revision, lease } => set(tables, key, Some(value), if_revision, lease),
-        Command::Delete { key, if_revision } => set(tables, key, None, if_revision, None),
+        Command::Put { key, value, if_revision, lease } => {
+            set(tables, changes, key, Some(value), if_revision, lease)
+        }
+        Command::Delete { key, if_revision } => set(tables, changes, key, None, if_revision, None),
         Command::Grant { ttl_ms } => {
             if tables.leases.len()? >= LEASES_MAX {
                 return Ok(Err(Rejected::TooManyLeases));
@@ -98,15 +101,15 @@ pub(crate) fn apply(tables: &mut Tables<'_>, write: &Entry<'_>) -> Result<Answer
             tables.insert_lease(&Lease { renewed_ms: now_ms, ..old })?;
             Ok(Ok(Done::Lease(lease)))
         }
-        Command::Revoke { lease } => revoke(tables, lease),
+        Command::Revoke { lease } => revoke(tables, changes, lease),
         Command::Expire => {
             let elected_ms = tables.meta.elected_ms;
             let is_due = |lease: &Lease| {
                 now_ms >= (lease.renewed_ms + lease.ttl_ms).max(elected_ms + lease.ttl_ms.min(GRACE_MS_MAX))
             };
-            let due: Vec<_> = tables.all_leases()?.into_iter().filter(is_due).take(EXPIRIES_MAX).collect();
+            let due = tables.first_leases(EXPIRIES_MAX, is_due)?;
             for lease in &due {
-                revoke(tables, lease.id)?.expect("the lease exists");
+                revoke(tables, changes, lease.id)?.expect("the lease exists");
             }
             Ok(Ok(Done::Expired(due.len())))
         }
@@ -116,6 +119,7 @@ pub(crate) fn apply(tables: &mut Tables<'_>, write: &Entry<'_>) -> Result<Answer
 /// Writes a key, or deletes it if there is no value.
 fn set(
     tables: &mut Tables<'_>,
+    changes: &Changes,
     key: String,
     value: Option<String>,
     if_revision: Option<u64>,
@@ -144,16 +148,17 @@ fn set(
     let record = Record { key, value, revision: tables.meta.revision, lease };
     tables.set_key(&record)?;
     tables.add_to_history(&record)?;
+    changes.publish(&record.key, record.revision);
     Ok(Ok(Done::Revision(record.revision)))
 }
 
-fn revoke(tables: &mut Tables<'_>, lease: u64) -> Result<Answer> {
+fn revoke(tables: &mut Tables<'_>, changes: &Changes, lease: u64) -> Result<Answer> {
     if tables.leases.remove(lease)?.is_none() {
         return Ok(Err(Rejected::NoLease));
     }
     let keys = tables.lease_keys.get(lease)?.map(|key| Ok(key?.value().to_owned()));
     for key in keys.collect::<Result<Vec<_>>>()? {
-        set(tables, key, None, None, None)?.expect("the keys of a lease exist");
+        set(tables, changes, key, None, None, None)?.expect("the keys of a lease exist");
     }
     Ok(Ok(Done::Revision(tables.meta.revision)))
 }

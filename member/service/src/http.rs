@@ -1,6 +1,7 @@
 //! An HTTP server with limits. `axum::serve` has none, and clients could use up the descriptors that the log needs.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -13,7 +14,7 @@ use hyper_util::service::TowerToHyperService;
 use raftring_member::Error;
 use rustix::net::sockopt::set_tcp_user_timeout;
 use serde_json::json;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::sleep;
 
@@ -27,8 +28,23 @@ const HEAD_BYTES_MAX: usize = 16 << 10;
 const RESPONSE_STALL_MS: u32 = 30_000;
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
-const BACKLOG_MAX: usize = 128;
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Thousands of watchers connect at once when another member stops. A client that finds no room retries after 1 s.
+const BACKLOG: u32 = 4_096;
+
+/// The connections in the backlog that are still served at a stop.
+const LAST_ACCEPTS_MAX: usize = 128;
+
+pub(crate) fn listen(address: SocketAddr) -> Result<TcpListener, String> {
+    let listen = || {
+        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        socket.set_reuseaddr(true)?;
+        socket.bind(address)?;
+        socket.listen(BACKLOG)
+    };
+    listen().map_err(|error| format!("cannot listen on {address}: {error}"))
+}
 
 /// Returns when `stopping` is set and all connections have closed. It interrupts no request: each connection closes
 /// after its next response, or when it is idle.
@@ -86,7 +102,7 @@ pub(crate) async fn serve(
 /// Returns the connections in the listener's backlog, which the kernel would reset.
 fn close(listener: TcpListener) -> io::Result<Vec<TcpStream>> {
     let listener = listener.into_std()?;
-    let backlog: Vec<_> = listener.incoming().map_while(Result::ok).take(BACKLOG_MAX).collect();
+    let backlog: Vec<_> = listener.incoming().map_while(Result::ok).take(LAST_ACCEPTS_MAX).collect();
     drop(listener);
     backlog
         .into_iter()

@@ -1,42 +1,41 @@
 //! A replicated key-value store on `raftring-member`, redb and axum. This file starts and stops it.
 
 mod admin;
+mod capacity;
 mod changes;
 mod client;
 mod command;
+mod expiry;
 mod http;
 mod settings;
 mod store;
 mod tables;
 #[cfg(test)]
 mod tests;
+mod watches;
 mod wording;
 
-use std::net::SocketAddr;
 use std::pin::pin;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 use std::{env, io};
 
 use axum::http::StatusCode;
 use raftring_member::{Member, StartWatch, StateMachine};
-use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::block_in_place;
 use tokio::time::{sleep, timeout};
 
+use crate::capacity::Capacity;
 use crate::changes::Changes;
-use crate::command::{Command, Done, EXPIRIES_MAX};
 use crate::http::Problem;
 use crate::settings::{Settings, USAGE};
 use crate::store::Store;
+use crate::tables::View;
 
 type Result<T, E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
-
-const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// What the routes share. The admin routes are served while the member starts, which takes long if it receives a large state.
 struct App {
@@ -44,7 +43,9 @@ struct App {
     start: OnceLock<StartWatch>,
     member: OnceLock<Member<Store>>,
     changes: Changes,
+    capacity: Capacity,
     watches: Semaphore,
+    history_reads: Semaphore,
     /// False before the client port opens, and from SIGTERM on, which is before it closes.
     is_serving: AtomicBool,
     stopping: watch::Sender<bool>,
@@ -57,6 +58,17 @@ impl App {
             let progress = progress.as_deref().unwrap_or("opening the database");
             Problem::new(StatusCode::SERVICE_UNAVAILABLE, format!("starting: {progress}"))
         })
+    }
+
+    /// Linearizable, unless it may be `stale`.
+    async fn read<T: Send + 'static>(
+        &self,
+        stale: bool,
+        query: impl FnOnce(View) -> Result<T> + Send + 'static,
+    ) -> Result<T, Problem> {
+        let (member, query) = (self.member()?, |store: &Store| query(store.view()?));
+        let pending = if stale { member.read_stale(query) } else { member.read(query) };
+        pending.await?.map_err(|error| Problem::new(StatusCode::INTERNAL_SERVER_ERROR, error))
     }
 }
 
@@ -82,7 +94,7 @@ fn main() -> ExitCode {
 
 fn restore(Settings { dir, member, .. }: Settings) -> Result<()> {
     // A start that was refused after a failed restore has left an empty one.
-    let is_empty = || Store::open(&dir, Changes::new()).is_ok_and(|store| store.applied() == 0);
+    let is_empty = || Store::open(&dir, None, Changes::default()).is_ok_and(|store| store.applied() == 0);
     if dir.join(store::FILE).exists() && !is_empty() {
         return Err(format!("{} has a database: restore into an empty directory", dir.display()).into());
     }
@@ -100,13 +112,16 @@ async fn run(settings: Settings) -> Result<()> {
             _ = interrupt.recv() => {}
         }
     });
-    let admins = listen(settings.admin_listen).await?;
+    let admins = http::listen(settings.admin_listen)?;
+    let capacity = Capacity::of_this_process();
     let app = Arc::new(App {
         settings,
         start: OnceLock::new(),
         member: OnceLock::new(),
-        changes: Changes::new(),
-        watches: Semaphore::new(client::WATCHES_MAX),
+        changes: Changes::default(),
+        watches: Semaphore::new(capacity.watches),
+        history_reads: Semaphore::new(watches::READS_MAX),
+        capacity,
         is_serving: AtomicBool::new(false),
         stopping: watch::Sender::new(false),
     });
@@ -114,7 +129,8 @@ async fn run(settings: Settings) -> Result<()> {
     tokio::spawn(http::serve(admins, routes, admin::CONNECTIONS_MAX, never.subscribe()));
 
     let dir = &app.settings.dir;
-    let store = block_in_place(|| Store::open(dir, app.changes.clone())).map_err(|error| {
+    let open = || Store::open(dir, app.settings.history_bytes, app.changes.clone());
+    let store = block_in_place(open).map_err(|error| {
         let cure =
             "if it is damaged and a majority of the members runs, delete the directory and start again";
         format!("cannot open the database in {}: {error}; {cure}", dir.display())
@@ -126,11 +142,11 @@ async fn run(settings: Settings) -> Result<()> {
         () = &mut signalled => return Ok(starting.cancel().await?),
     };
     app.member.get_or_init(|| member.clone());
-    tokio::spawn(expire_leases(member.clone(), EXPIRY_INTERVAL));
+    tokio::spawn(expiry::run(member.clone(), expiry::INTERVAL));
 
-    let (listener, routes) = (listen(app.settings.client_listen).await?, client::routes(Arc::clone(&app)));
+    let (listener, routes) = (http::listen(app.settings.client_listen)?, client::routes(Arc::clone(&app)));
     let clients =
-        tokio::spawn(http::serve(listener, routes, client::CONNECTIONS_MAX, app.stopping.subscribe()));
+        tokio::spawn(http::serve(listener, routes, app.capacity.connections, app.stopping.subscribe()));
     app.is_serving.store(true, Relaxed);
     tracing::info!("serving clients at {}", app.settings.client_listen);
     tokio::select! {
@@ -149,30 +165,4 @@ async fn run(settings: Settings) -> Result<()> {
     }
     // This transfers the leadership, so the other members need no election timeout.
     Ok(member.stop().await?)
-}
-
-async fn listen(address: SocketAddr) -> Result<TcpListener> {
-    Ok(TcpListener::bind(address).await.map_err(|error| format!("cannot listen on {address}: {error}"))?)
-}
-
-/// The leader's job. Time reaches the state machine only in writes, so the leader writes while there are leases.
-async fn expire_leases(member: Member<Store>, interval: Duration) {
-    let expire = serde_json::to_vec(&Command::Expire).expect("a command is JSON");
-    while let Ok(term) = member.leading().await {
-        let mut deposed = member.deposed(term);
-        loop {
-            // `write_in` is refused in any other term, so a deposed leader's job has no effect.
-            if let Ok(Ok(true)) = member.read_stale(|store| store.view()?.has_leases()).await {
-                match member.write_in(term, expire.clone()).await {
-                    // More may be due.
-                    Ok(Ok(Done::Expired(EXPIRIES_MAX))) => continue,
-                    Ok(_) => {}
-                    Err(error) => tracing::info!("no leases were expired in term {term}: {error}"),
-                }
-            }
-            if timeout(interval, &mut deposed).await.is_ok() {
-                break;
-            }
-        }
-    }
 }

@@ -26,14 +26,19 @@ KV_CLIENT_LISTEN         the address for clients (127.0.0.1:8080)
 KV_ADMIN_LISTEN          the address for probes, metrics and administration (127.0.0.1:9090)
 KV_PEER_LISTEN           the address for the other members, behind a NAT or a mapped port (that of KV_URL)
 KV_ADMIN_TOKEN           the bearer token for /admin/, of 16 characters or more (none: these routes are off)
+KV_CTL_TOKEN             the token for raftring-ctl at the peer port (none: its changes and backups need TLS)
 KV_TLS_DIR               a directory with tls.crt, tls.key and ca.crt, for https:// between members
 KV_VOTES                 false for a read replica (true)
 KV_DRAIN_MS              how long /readyz fails after SIGTERM before the client port closes (0)
 KV_TIMEOUT_MS            how long a request waits for the cluster (5000)
 KV_ELECTION_TIMEOUT_MS   the election timeout (1000)
-KV_LOG_BYTES             the bytes of writes between two checkpoints (67108864)";
+KV_LOG_BYTES             the bytes of writes between two checkpoints (67108864)
+KV_HISTORY_BYTES         the most bytes of history for watches; only once no member runs 0.3.0 (no limit)";
 
 const TOKEN_BYTES_MIN: usize = 16;
+
+/// The history must have room for the largest change.
+const HISTORY_BYTES_MIN: u64 = 1 << 20;
 
 /// What a request may take beside its wait for the cluster.
 const REQUEST_SLACK: Duration = Duration::from_secs(15);
@@ -45,6 +50,8 @@ pub(crate) struct Settings {
     pub(crate) admin_listen: SocketAddr,
     pub(crate) admin_token: Option<String>,
     pub(crate) drain: Duration,
+    /// It has no default, because a member of 0.3.0 that receives a shortened history lets watches skip the gap.
+    pub(crate) history_bytes: Option<u64>,
 }
 
 impl Settings {
@@ -59,6 +66,8 @@ impl Settings {
             member.tls = Some(Tls::new(dir.join("tls.crt"), dir.join("tls.key"), dir.join("ca.crt")));
         }
         member.listen = address("KV_PEER_LISTEN")?;
+        // Not KV_ADMIN_TOKEN: the admin port may be private where the peer port is not.
+        member.admin_token = optional("KV_CTL_TOKEN")?;
         member.votes = optional("KV_VOTES")?.unwrap_or(member.votes);
         member.log_bytes = optional("KV_LOG_BYTES")?.unwrap_or(member.log_bytes);
         member.timeout = optional("KV_TIMEOUT_MS")?.map_or(member.timeout, Duration::from_millis);
@@ -68,6 +77,10 @@ impl Settings {
         if admin_token.as_ref().is_some_and(|token| token.len() < TOKEN_BYTES_MIN) {
             return Err(format!("KV_ADMIN_TOKEN: give {TOKEN_BYTES_MIN} characters or more").into());
         }
+        let history_bytes = optional::<u64>("KV_HISTORY_BYTES")?;
+        if history_bytes.is_some_and(|bytes| bytes < HISTORY_BYTES_MIN) {
+            return Err(format!("KV_HISTORY_BYTES: give {HISTORY_BYTES_MIN} or more").into());
+        }
         Ok(Self {
             dir: required("KV_DIR")?,
             member,
@@ -75,6 +88,7 @@ impl Settings {
             admin_listen: address("KV_ADMIN_LISTEN")?.unwrap_or_else(|| ([127, 0, 0, 1], 9090).into()),
             admin_token,
             drain: Duration::from_millis(optional("KV_DRAIN_MS")?.unwrap_or(0)),
+            history_bytes,
         })
     }
 

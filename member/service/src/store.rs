@@ -1,8 +1,8 @@
 //! The state machine: what the member needs of a database.
 
+use std::fs;
 use std::io::{self, BufRead, Write};
 use std::path::Path;
-use std::{fs, mem};
 
 use raftring_member::{Entry, FrozenView, StateMachine};
 use redb::{Database, Durability};
@@ -23,18 +23,20 @@ const UNSYNCED_WRITES_MAX: usize = 256;
 pub(crate) struct Store {
     database: Database,
     unsynced_writes: usize,
+    history_bytes_max: u64,
     changes: Changes,
 }
 
 impl Store {
     /// Checks the whole database, because redb verifies no checksum when it reads. After a crash this also rewrites it.
-    pub(crate) fn open(dir: &Path, changes: Changes) -> Result<Self> {
+    pub(crate) fn open(dir: &Path, history_bytes_max: Option<u64>, changes: Changes) -> Result<Self> {
         fs::create_dir_all(dir)?;
         let mut database =
             raftring_redb::open(Database::builder().set_cache_size(CACHE_BYTES), &dir.join(FILE))?;
         database.check_integrity()?;
-        Tables::update(database.begin_write()?, |_| Ok(()))?;
-        Ok(Self { database, unsynced_writes: 0, changes })
+        Tables::update(database.begin_write()?, |tables| tables.count_history())?;
+        let history_bytes_max = history_bytes_max.unwrap_or(u64::MAX);
+        Ok(Self { database, unsynced_writes: 0, history_bytes_max, changes })
     }
 
     pub(crate) fn view(&self) -> Result<View> {
@@ -49,12 +51,12 @@ impl Store {
         } else {
             self.unsynced_writes = 0;
         }
-        let (answers, revision, keys) = Tables::update(transaction, |tables| {
-            let answers = writes.iter().map(|write| command::apply(tables, write)).collect::<Result<_>>()?;
-            Ok((answers, tables.meta.revision, mem::take(&mut tables.changed)))
-        })?;
-        self.changes.publish(revision, keys);
-        Ok(answers)
+        Tables::update(transaction, |tables| {
+            let answers = writes.iter().map(|write| command::apply(tables, &self.changes, write));
+            let answers = answers.collect::<Result<_>>()?;
+            tables.trim_history(self.history_bytes_max)?;
+            Ok(answers)
+        })
     }
 }
 
@@ -91,8 +93,7 @@ impl StateMachine for Store {
     fn restore(self, from: &mut dyn BufRead) -> io::Result<Self> {
         let transaction = self.database.begin_write().map_err(io::Error::other)?;
         Tables::restore(transaction, from).map_err(io::Error::other)?;
-        let meta = self.view().and_then(|view| view.meta()).map_err(io::Error::other)?;
-        self.changes.publish(meta.revision, Vec::new());
+        self.changes.wake_all();
         Ok(self)
     }
 }

@@ -9,7 +9,7 @@ use redb::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::{Result, changes};
+use crate::Result;
 
 const META: TableDefinition<'_, (), &str> = TableDefinition::new("meta");
 const KEYS: TableDefinition<'_, &str, &str> = TableDefinition::new("keys");
@@ -33,6 +33,14 @@ pub(crate) struct Meta {
     /// The term of the last write, and the time of that term's first write.
     pub(crate) term: u64,
     pub(crate) elected_ms: u64,
+    /// The size of this member's history. It is counted again at each start and after each snapshot.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(crate) history_bytes: u64,
+}
+
+/// So the initial state has the same snapshot in all releases.
+const fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 /// A key after a change. A deletion has no value.
@@ -76,8 +84,6 @@ fn decode<T: DeserializeOwned>(row: AccessGuard<'_, &str>) -> Result<T> {
 /// The tables of a write transaction.
 pub(crate) struct Tables<'a> {
     pub(crate) meta: Meta,
-    /// The keys that this transaction has added to the history, up to a limit.
-    pub(crate) changed: Vec<String>,
     pub(crate) leases: Table<'a, u64, &'static str>,
     pub(crate) lease_keys: MultimapTable<'a, u64, &'static str>,
     keys: Table<'a, &'static str, &'static str>,
@@ -93,7 +99,6 @@ impl Tables<'_> {
         let mut meta = transaction.open_table(META)?;
         let mut tables = Tables {
             meta: meta.get(())?.map(decode).transpose()?.unwrap_or_default(),
-            changed: Vec::new(),
             leases: transaction.open_table(LEASES)?,
             lease_keys: transaction.open_multimap_table(LEASE_KEYS)?,
             keys: transaction.open_table(KEYS)?,
@@ -121,7 +126,7 @@ impl Tables<'_> {
                     Row::Change(record) => tables.add_to_history(&record)?,
                 }
             }
-            Ok(())
+            tables.count_history()
         })
     }
 
@@ -141,12 +146,23 @@ impl Tables<'_> {
     }
 
     pub(crate) fn add_to_history(&mut self, record: &Record) -> Result<()> {
-        self.history.insert(record.revision, &*serde_json::to_string(record)?)?;
-        if self.history.len()? > HISTORY_MAX {
-            self.history.pop_first()?;
-        }
-        if self.changed.len() < changes::KEYS_MAX {
-            self.changed.push(record.key.clone());
+        let row = serde_json::to_string(record)?;
+        self.history.insert(record.revision, &*row)?;
+        self.meta.history_bytes += row.len() as u64;
+        Ok(())
+    }
+
+    pub(crate) fn count_history(&mut self) -> Result<()> {
+        let sizes = self.history.iter()?.map(|row| Ok(row?.1.value().len() as u64));
+        self.meta.history_bytes = sizes.sum::<Result<_>>()?;
+        Ok(())
+    }
+
+    /// Drops the oldest changes. No command reads the history, so members need not agree on `bytes_max`.
+    pub(crate) fn trim_history(&mut self, bytes_max: u64) -> Result<()> {
+        while self.history.len()? > HISTORY_MAX || self.meta.history_bytes > bytes_max {
+            let (_, row) = self.history.pop_first()?.ok_or("the size of the history is wrong")?;
+            self.meta.history_bytes -= row.value().len() as u64;
         }
         Ok(())
     }
@@ -155,8 +171,10 @@ impl Tables<'_> {
         self.leases.get(id)?.map(decode).transpose()
     }
 
-    pub(crate) fn all_leases(&self) -> Result<Vec<Lease>> {
-        self.leases.iter()?.map(|row| decode(row?.1)).collect()
+    /// The matching leases with the lowest ids, up to `count`.
+    pub(crate) fn first_leases(&self, count: usize, matches: impl Fn(&Lease) -> bool) -> Result<Vec<Lease>> {
+        let leases = self.leases.iter()?.map(|row| decode(row?.1));
+        leases.filter(|lease| lease.as_ref().map_or(true, &matches)).take(count).collect()
     }
 
     pub(crate) fn insert_lease(&mut self, lease: &Lease) -> Result<()> {

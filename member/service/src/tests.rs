@@ -1,21 +1,22 @@
 //! The state machine without a member, under a clock that the test sets.
 
 use std::fs;
+use std::future::pending;
 use std::time::{Duration, UNIX_EPOCH};
 
 use futures_util::FutureExt;
-use raftring_member::{Entry, LocalCluster, StateMachine};
+use raftring_member::{Config, Entry, LocalCluster, StateMachine};
 use tempfile::TempDir;
-use tokio::time::{sleep, timeout};
 
-use crate::changes::{Changes, KEYS_MAX, Subscription};
-use crate::command::{Answer, Command, Done, EXPIRIES_MAX, Rejected};
+use crate::changes::{Changes, Subscription};
+use crate::command::{Answer, Command, Done, Rejected};
 use crate::store::{FILE, Store};
 use crate::tables::{HISTORY_MAX, Page, Tables, View};
+use crate::{client, expiry};
 
 struct Test {
     store: Store,
-    changes: Subscription,
+    changes: Changes,
     term: u64,
     seconds: u64,
     dir: TempDir,
@@ -23,9 +24,13 @@ struct Test {
 
 impl Test {
     fn new() -> Self {
-        let (dir, sender) = (TempDir::new().expect("a directory"), Changes::new());
-        let changes = sender.subscribe();
-        Self { store: Store::open(dir.path(), sender).expect("a store"), changes, term: 1, seconds: 0, dir }
+        Self::open(TempDir::new().expect("a directory"), None)
+    }
+
+    fn open(dir: TempDir, history_bytes_max: Option<u64>) -> Self {
+        let changes = Changes::default();
+        let store = Store::open(dir.path(), history_bytes_max, changes.clone()).expect("a store");
+        Self { store, changes, term: 1, seconds: 0, dir }
     }
 
     fn run_all(&mut self, commands: impl IntoIterator<Item = Command>) -> Vec<Answer> {
@@ -60,14 +65,14 @@ impl Test {
         keys(self.view().list("", "").expect("a page"))
     }
 
-    /// Whether a watch would read the history now.
-    fn wakes(&mut self, prefix: &str, revision: &mut u64) -> bool {
-        self.changes.changed(prefix, revision).now_or_never().is_some()
-    }
-
     fn view(&self) -> View {
         self.store.view().expect("a view")
     }
+}
+
+/// The revision after which the watch reads the history, if it was woken.
+fn woken(subscription: Subscription) -> Option<u64> {
+    subscription.wait(pending::<()>()).now_or_never()
 }
 
 fn put(key: &str, if_revision: Option<u64>, lease: Option<u64>) -> Command {
@@ -120,22 +125,42 @@ fn leases_get_a_grace_period_after_an_election() {
     }
 }
 
+#[test]
+fn a_renewed_lease_outlasts_a_stall_without_an_election() {
+    let mut test = Test::new();
+    let lease = test.lease("lock", client::ttl_ms(3, Duration::from_secs(5)) / 1_000);
+    // The response to a renewal is late by an election timeout, and the client renews a third of its TTL later.
+    assert_eq!(test.keys_at(5 + 1), ["lock"]);
+    assert_eq!(test.run(Command::Renew { lease }), Ok(Done::Lease(lease)));
+    assert_eq!(test.keys_at(6 + 10), [""; 0]);
+    assert_eq!(client::ttl_ms(11, Duration::from_secs(5)), 11_000);
+}
+
 #[tokio::test]
-async fn all_leases_that_are_due_expire_without_a_pause() {
-    let cluster =
-        LocalCluster::start(1, |dir| Store::open(dir, Changes::new()).expect("a store")).expect("a cluster");
-    let (member, grant) =
-        (cluster.member(0), serde_json::to_vec(&Command::Grant { ttl_ms: 0 }).expect("JSON"));
-    for granted in Vec::from_iter((0..=2 * EXPIRIES_MAX).map(|_| member.write(grant.clone()))) {
-        granted.await.expect("a write").expect("a lease");
-    }
-    tokio::spawn(crate::expire_leases(member.clone(), Duration::from_secs(3_600)));
-    let expired = async {
-        while member.read(|store| store.view()?.has_leases()).await.expect("a read").expect("it is read") {
-            sleep(Duration::from_millis(20)).await;
+async fn ten_thousand_leases_expire_in_a_dozen_round_trips() {
+    let open = |dir: &_| Store::open(dir, None, Changes::default()).expect("a store");
+    let patient = |_, config: &mut Config| config.timeout = Duration::from_secs(120);
+    let cluster = LocalCluster::start_with(1, patient, open).expect("a cluster");
+    let member = cluster.member(0);
+    let grant = serde_json::to_vec(&Command::Grant { ttl_ms: 0 }).expect("JSON");
+    for _ in 0..100 {
+        for granted in Vec::from_iter((0..100).map(|_| member.write(grant.clone()))) {
+            granted.await.expect("a write").expect("a lease");
         }
-    };
-    timeout(Duration::from_secs(120), expired).await.expect("the job does not wait for its interval");
+    }
+    let term = member.leading().await.expect("it leads");
+    assert_eq!(expiry::expire_all(member, term).await, Ok(11));
+    assert!(!member.read(|store| store.view()?.has_leases()).await.expect("a read").expect("it is read"));
+}
+
+#[test]
+fn an_expiry_revokes_the_same_leases_as_in_earlier_releases() {
+    let mut test = Test::new();
+    let ttl_ms = |id: u64| if id.is_multiple_of(2) { 0 } else { 60_000 };
+    test.run_all((1..=202).map(|id| Command::Grant { ttl_ms: ttl_ms(id) }));
+    assert_eq!(test.run(Command::Expire), Ok(Done::Expired(100)));
+    let renewed = test.run_all([199, 200, 201, 202].map(|lease| Command::Renew { lease }));
+    assert!(matches!(renewed[..], [Ok(_), Err(Rejected::NoLease), Ok(_), Ok(_)]));
 }
 
 #[test]
@@ -149,9 +174,9 @@ fn a_snapshot_replaces_everything_and_wakes_watches() {
     source.run(put("later", None, None)).expect("a write");
     view(&mut snapshot).expect("a snapshot");
 
-    assert!(!target.wakes("kept", &mut 1));
+    let subscription = target.changes.subscribe("kept");
     target.store = target.store.restore(&mut &snapshot[..]).expect("it is restored");
-    assert!(target.wakes("kept", &mut 1));
+    assert_eq!(woken(subscription), Some(1));
     assert_eq!(target.store.applied(), 3);
     assert_eq!(keys(target.view().changes("", 0).expect("it is read").expect("a page")), ["leased", "kept"]);
     target.term = 2;
@@ -160,22 +185,56 @@ fn a_snapshot_replaces_everything_and_wakes_watches() {
 }
 
 #[test]
-fn a_watch_wakes_only_if_one_of_its_keys_may_have_changed() {
-    let (mut test, mut revision) = (Test::new(), 0);
-    test.run_all([put("other", None, None), put("watched", Some(9), None), put("other", None, None)]);
-    assert!(!test.wakes("watched", &mut revision) && revision == 2);
+fn writes_wake_no_watch_of_other_keys() {
+    let mut test = Test::new();
     test.lease("watched/lock", 1);
-    assert!(test.wakes("watched", &mut revision) && revision == 2);
+    let idle = Vec::from_iter((0..400).map(|number| test.changes.subscribe(&format!("quiet{number}"))));
+    let watch = test.changes.subscribe("watched");
+    test.run_all((0..2_000).map(|_| put("other", None, None)).chain([put("watched", Some(9), None)]));
     test.keys_at(1);
-    assert!(test.wakes("watched", &mut 3), "the lease has expired");
+    assert_eq!(woken(watch), Some(2_001), "only the expiry concerns it");
+    assert_eq!(idle.into_iter().filter_map(woken).count(), 0);
+}
 
-    test.run_all((0..KEYS_MAX).map(|_| put("other", None, None)).chain([put("watched", None, None)]));
-    assert!(test.wakes("watched", &mut 4), "its key is beyond the limit");
-    let mut revision = test.view().meta().expect("it is read").revision;
-    for key in ["watched"].into_iter().chain(["other"; 100]) {
-        test.run(put(key, None, None)).expect("a write");
+#[test]
+fn a_limit_in_bytes_shortens_the_history_and_changes_nothing_else() {
+    const LIMIT: u64 = 1 << 20;
+    let large = || {
+        let value = "x".repeat(60_000);
+        (0..40).map(move |_| Command::Put {
+            key: "a".into(),
+            value: value.clone(),
+            if_revision: None,
+            lease: None,
+        })
+    };
+    let remembered = |test: &Test| {
+        let view = test.view();
+        let last = view.meta().expect("it is read").revision;
+        (0..last).filter(|&after| view.changes("", after).expect("it is read").is_some()).count()
+    };
+    let (mut whole, mut limited) =
+        (Test::new(), Test::open(TempDir::new().expect("a directory"), Some(LIMIT)));
+    assert_eq!(whole.run_all(large()), limited.run_all(large()));
+    assert_eq!([remembered(&whole), remembered(&limited)], [40, 17]);
+
+    let mut snapshot = Vec::new();
+    whole.store.save(&mut snapshot).expect("a snapshot");
+    limited.store = limited.store.restore(&mut &snapshot[..]).expect("it is restored");
+    // An earlier release stores no size.
+    let Test { store, dir, .. } = whole;
+    drop(store);
+    let database = redb::Database::open(dir.path().join(FILE)).expect("the database");
+    let forget = |tables: &mut Tables<'_>| Ok(std::mem::take(&mut tables.meta.history_bytes));
+    Tables::update(database.begin_write().expect("a transaction"), forget).expect("a commit");
+    drop(database);
+    for mut test in [limited, Test::open(dir, Some(LIMIT))] {
+        assert_eq!(test.run(put("b", None, None)), Ok(Done::Revision(41)));
+        assert_eq!(remembered(&test), 18);
+        snapshot.clear();
+        test.store.save(&mut snapshot).expect("a snapshot");
+        assert!(snapshot.len() as u64 <= LIMIT + 70_000);
     }
-    assert!(test.wakes("watched", &mut revision), "it has missed commits");
 }
 
 #[test]
@@ -236,7 +295,7 @@ fn a_file_that_is_cut_short_is_refused_with_the_cause() {
     drop(store);
     let file = fs::File::options().write(true).open(dir.path().join(FILE)).expect("the database");
     file.set_len(file.metadata().expect("its size").len() - 4096).expect("it is writable");
-    let error = Store::open(dir.path(), Changes::new()).err().expect("it is refused").to_string();
+    let error = Store::open(dir.path(), None, Changes::default()).err().expect("it is refused").to_string();
     assert!(error.contains("is cut short"), "{error}");
 }
 
@@ -252,7 +311,7 @@ fn a_value_that_was_damaged_after_a_clean_stop_is_not_served() {
         bytes[at + 8] = b'9';
     }
     fs::write(dir.path().join(FILE), bytes).expect("it is writable");
-    assert!(Store::open(dir.path(), Changes::new()).is_err());
+    assert!(Store::open(dir.path(), None, Changes::default()).is_err());
 }
 
 #[test]
@@ -267,7 +326,7 @@ fn a_file_of_plain_redb_opens_whether_it_was_closed_or_not() {
     fs::copy(closed.path().join(FILE), crashed.path().join(FILE)).expect("a copy");
     drop(database);
     for dir in [closed, crashed] {
-        assert_eq!(Store::open(dir.path(), Changes::new()).expect("a store").applied(), 7);
+        assert_eq!(Store::open(dir.path(), None, Changes::default()).expect("a store").applied(), 7);
     }
 }
 

@@ -28,7 +28,7 @@ import yaml
 DEPLOY = Path(__file__).resolve().parent.parent / "deploy"
 VERSIONS = ["1.30", "1.37"]
 NAMESPACE = "shop"
-SECRETS = {("kv-admin", "token"): "the-token-of-the-tests"}
+SECRETS = {("kv-admin", "token"): "the-token-of-the-tests", ("kv-admin", "ctl-token"): "the-token-of-raftring-ctl"}
 NETWORK = "192.0.2"
 # Only a test that fails waits so long.
 LONG = 180

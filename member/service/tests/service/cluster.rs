@@ -150,6 +150,8 @@ pub(crate) struct Cluster {
     pub(crate) scheme: &'static str,
     /// Variables for the members that start from now on.
     pub(crate) environment: Vec<(&'static str, String)>,
+    /// Shell commands that set their limits, such as `ulimit -n 1024`.
+    pub(crate) limits: &'static str,
     pub(crate) processes: [Option<Process>; 4],
     pub(crate) root: TempDir,
 }
@@ -158,7 +160,14 @@ impl Cluster {
     pub(crate) fn new() -> Self {
         let environment = vec![("KV_ADMIN_TOKEN", TOKEN.to_owned())];
         let root = TempDir::new().expect("a directory");
-        Self { host: Host::new(), scheme: "http", environment, processes: Default::default(), root }
+        Self {
+            host: Host::new(),
+            scheme: "http",
+            environment,
+            limits: ":",
+            processes: Default::default(),
+            root,
+        }
     }
 
     /// Member 0 lists no other.
@@ -187,7 +196,8 @@ impl Cluster {
 
     pub(crate) fn command(&self, at: usize) -> Command {
         let log = fs::File::options().create(true).append(true).open(self.dir(at).with_extension("log"));
-        let mut command = Command::new(PROGRAM);
+        let mut command = Command::new("/bin/sh");
+        command.args(["-ec", &format!(r#"{}; exec "$0" "$@""#, self.limits), PROGRAM]);
         (command.env_clear().stderr(log.expect("a log")))
             .env("KV_CLUSTER", "kv")
             .env("KV_DIR", self.dir(at))
@@ -230,6 +240,11 @@ impl Cluster {
 
     pub(crate) fn status(&self, at: usize) -> Value {
         self.host.admin(at, "GET /status").ok()
+    }
+
+    pub(crate) fn gauge(&self, at: usize, name: &str) -> usize {
+        let metrics = self.host.admin(at, "GET /metrics").text();
+        metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok()).expect(name)
     }
 
     /// The leader that this member knows.

@@ -91,6 +91,7 @@ fn admin_routes_need_the_token_and_are_off_without_one() {
 fn stalled_clients_are_limited_and_dropped_and_probes_still_work() {
     let mut cluster = Cluster::new();
     cluster.environment.extend([("KV_MEMBERS", cluster.url(0)), ("KV_TIMEOUT_MS", "100".to_owned())]);
+    cluster.limits = "ulimit -n 1024";
     cluster.start(&[0]);
     let mut sockets: Vec<_> = (0..600).map(|_| cluster.host.connect(0).expect("a connection")).collect();
     sockets[0].write_all(b"PUT /kv/a HTTP/1.1\r\ncontent-length: 2\r\n\r\n1").expect("room");
@@ -130,6 +131,8 @@ fn an_invalid_setting_is_named() {
         ("KV_MEMBERS", Some(" "), "KV_MEMBERS is empty"),
         ("KV_ADMIN_TOKEN", Some(""), "KV_ADMIN_TOKEN is empty"),
         ("KV_ADMIN_TOKEN", Some("short"), "KV_ADMIN_TOKEN: give 16"),
+        ("KV_CTL_TOKEN", Some("short"), "KV_CTL_TOKEN: give 16"),
+        ("KV_HISTORY_BYTES", Some("1"), "KV_HISTORY_BYTES: give"),
         ("KV_VOTES", Some("no"), "KV_VOTES: "),
         ("KV_ELECTION_TIMEOUT_MS", Some("1"), "KV_ELECTION_TIMEOUT_MS: give"),
         ("KV_TIMEOUT_MS", Some("1"), "KV_TIMEOUT_MS: give"),

@@ -4,33 +4,74 @@ use std::fs;
 use std::io::{Read, Write};
 use std::time::{Duration, Instant};
 
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
 use crate::cluster::{Cluster, wait_for};
 
-#[test]
-fn watches_beyond_their_limit_are_refused_and_leave_room_for_writes() {
+/// Fills a member with watches, and makes other requests beside them.
+fn check_watches(limits: &'static str, watches_max: usize) {
+    let maximum = getrlimit(Resource::Nofile).maximum;
+    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).expect("it is allowed");
     let mut cluster = Cluster::of_one();
+    cluster.limits = limits;
     cluster.start(&[0]);
+    assert_eq!(cluster.gauge(0, "kv_watches_max"), watches_max);
+    let host = &cluster.host;
+    let lease = &host.call(0, "POST /leases?ttl_seconds=3600", "").ok()["lease"];
     let watch = |_| {
-        let mut socket = cluster.host.connect(0).expect("a connection");
-        socket.write_all(b"GET /watch?prefix=a&after=0 HTTP/1.1\r\nhost: kv\r\n\r\n").expect("room");
+        let mut socket = host.connect(0).expect("a connection");
+        let request = b"GET /watch?prefix=a&after=0 HTTP/1.1\r\nhost: kv\r\nconnection: close\r\n\r\n";
+        socket.write_all(request).expect("room");
         socket
     };
     // On a slow machine the first watches time out before the last one begins.
     let sockets = wait_for("a refusal", || {
-        let sockets: Vec<_> = (0..520).map(watch).collect();
-        cluster.host.call(0, "PUT /kv/other", "").ok();
-        cluster.log(0).contains("384 watches already").then_some(sockets)
+        wait_for("no watches", || (cluster.gauge(0, "kv_watches") == 0).then_some(()));
+        let sockets: Vec<_> = (0..watches_max).map(watch).collect();
+        let began = wait_for("the watches", || {
+            let is_answered =
+                sockets[0].set_nonblocking(true).and_then(|()| sockets[0].peek(&mut [0])).is_ok();
+            let is_full = cluster.gauge(0, "kv_watches") == watches_max;
+            (is_full || is_answered).then_some(is_full)
+        });
+        sockets[0].set_nonblocking(false).expect("it is open");
+        (began && host.call(0, "GET /watch?after=0", "").status == 503).then_some(sockets)
     });
-    cluster.host.call(0, "PUT /kv/a", "").ok();
-    let statuses = sockets.into_iter().map(|mut socket| {
-        let mut line = [0; 12];
-        socket.read_exact(&mut line).expect("a response");
-        String::from_utf8_lossy(&line[9..]).into_owned()
-    });
-    let statuses: Vec<_> = statuses.collect();
-    assert!(statuses.iter().all(|status| status == "200" || status == "503"), "{statuses:?}");
-    assert!(statuses.iter().any(|status| status == "200"));
-    assert_eq!(cluster.host.watch(0, 0, 1)[0]["key"], "other");
+    host.call(0, "PUT /kv/other", "").ok();
+    host.call(0, &format!("PUT /leases/{lease}"), "").ok();
+    host.admin(0, "GET /readyz").ok();
+    host.call(0, "PUT /kv/a", "").ok();
+    for mut socket in sockets {
+        let mut text = String::new();
+        socket.read_to_string(&mut text).expect("a response");
+        // A watch that has timed out must not have skipped the change.
+        let is_right = text.contains(r#""key":"a""#) == text.contains(r#""revision":2"#);
+        assert!(text.starts_with("HTTP/1.1 200") && is_right && !text.contains("other"), "{text}");
+    }
+    cluster.stop(0);
+    assert!(cluster.log(0).contains(&format!("{watches_max} watches already")));
+    assert_eq!(cluster.log(0).contains("raise the hard limit"), watches_max < 6_144);
+}
+
+#[test]
+fn with_few_descriptors_further_watches_are_refused_and_other_requests_served() {
+    check_watches("ulimit -n 1024", 384);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_low_soft_limit_is_raised_for_thousands_of_watches() {
+    check_watches("ulimit -n 9216; ulimit -Sn 1024", 6_144);
+}
+
+#[test]
+fn a_watch_behind_the_limit_of_the_history_gets_410() {
+    let mut cluster = Cluster::of_one();
+    cluster.environment.push(("KV_HISTORY_BYTES", "1048576".to_owned()));
+    cluster.start(&[0]);
+    (0..20).for_each(|_| _ = cluster.host.call(0, "PUT /kv/large", &"x".repeat(60_000)).ok());
+    assert_eq!(cluster.host.call(0, "GET /watch?after=2", "").status, 410);
+    assert_eq!(cluster.host.watch(0, 3, 17)[0]["revision"], 4);
 }
 
 #[test]
