@@ -8,6 +8,8 @@ use std::io::Write;
 #[derive(Clone, Copy, Debug)]
 pub enum Need {
     Curl,
+    /// A temporary directory on a disk, and a kernel that counts the pages that a thread dirties.
+    DirtyPages,
     /// `etcd` and `etcdctl`, of any release.
     Etcd,
     /// A certain release of etcd, or several.

@@ -124,7 +124,7 @@ fn code_in_documents_is_that_of_an_example() {
         text: paths.map(|path| &*of(path).text).concat(),
     };
     assert_tidy(&documents::excerpts(readme, of("member/examples/notes/program.rs")));
-    let machines = either(["member/examples/map.rs", "member/tests/member/database.rs"]);
+    let machines = either(["member/examples/map.rs", "member/examples/sqlite/queue.rs"]);
     assert_tidy(&documents::excerpts(of("docs/member.md"), &machines));
     let programs = either(["examples/two_members.rs", "examples/three_nodes.rs"]);
     assert_tidy(&documents::excerpts(integration, &programs));

@@ -11,10 +11,11 @@ use std::{env, fmt, fs, future, io, thread};
 
 use raftring::{Fault, Injection, InjectionId};
 
+use super::power_cut::{Image, Synced};
 use crate::error::lock;
 use crate::system::host::random_id;
 use crate::system::start_control::StartControl;
-use crate::{Config, Failure, Member, Starting, StateMachine};
+use crate::{Config, Error, Failure, Member, Refusal, Starting, StateMachine};
 
 /// A partition takes two of a transport's 64 faults for each member on the other side, and twice as many while it changes.
 const COUNT_MAX: usize = 9;
@@ -27,9 +28,11 @@ const PORT_CHOICES: u16 = 20_000;
 /// So many random addresses are tried.
 const ADDRESS_TRIES_MAX: usize = 16;
 
-/// How long [`LocalCluster::leader`] waits, and how often it looks.
+/// How long [`LocalCluster::leader`] waits.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(120);
-const LEADER_POLL: Duration = Duration::from_millis(5);
+
+/// Between two looks for a leader, or for room among a member's calls.
+const POLL: Duration = Duration::from_millis(5);
 
 /// A cluster for tests: real members in this process, with temporary data directories and their own loopback address.
 /// Any number of them can run at once, also in several processes.
@@ -73,6 +76,18 @@ struct LocalNode<S: StateMachine> {
     control: Arc<StartControl>,
     /// The faults that make the partition.
     faults: Vec<InjectionId>,
+    /// What a crash can go back to. The thread of the state machine sets it, unless the files cannot be copied.
+    synced: Arc<Mutex<Option<Synced>>>,
+}
+
+impl<S: StateMachine> LocalNode<S> {
+    fn new(config: Config, member: Member<S>, control: Arc<StartControl>, dir: PathBuf) -> Self {
+        let synced = Arc::<Mutex<_>>::default();
+        let slot = Arc::clone(&synced);
+        // Later calls come after it, and a test may hold the state machine up meanwhile.
+        drop(member.read_stale(move |_| *lock(&slot) = Synced::take(&dir).ok()));
+        Self { config, member, control, faults: Vec::new(), synced }
+    }
 }
 
 impl<S: StateMachine> LocalCluster<S> {
@@ -97,20 +112,12 @@ impl<S: StateMachine> LocalCluster<S> {
         mut configure: impl FnMut(usize, &mut Config),
         mut state: impl FnMut(&Path) -> S + Send + 'static,
     ) -> Result<Self, Failure> {
-        if !(1..=COUNT_MAX).contains(&count) {
-            let advice = format!("a local cluster has 1 to {COUNT_MAX} members");
-            return Err(Failure::Config { setting: "members", advice });
-        }
-        let site = Site::reserve(count)?;
+        check_count(count)?;
+        let site = Site::reserve()?;
         let mut prepared = Vec::new();
-        for (at, url) in site.urls.iter().enumerate() {
-            let mut config = Config::new("local", url, &site.urls);
-            configure(at, &mut config);
-            if config.url != *url || config.members != site.urls || config.listen.is_some() {
-                let advice =
-                    "a local cluster chooses its addresses: leave `url`, `listen` and `members`".to_owned();
-                return Err(Failure::Config { setting: "url", advice });
-            }
+        for (at, url) in site.urls[..count].iter().enumerate() {
+            let config = Config::new("local", url, &site.urls[..count]);
+            let config = configured(config, |config| configure(at, config))?;
             fs_err::create_dir(site.dir(at))?;
             prepared.push((config, state(&site.dir(at)), Arc::new(StartControl::local())));
         }
@@ -126,8 +133,8 @@ impl<S: StateMachine> LocalCluster<S> {
                 )
             })
             .unzip();
-        let nodes = (wait_for_all(starts)?.into_iter().zip(rest))
-            .map(|(member, (config, control))| LocalNode { config, member, control, faults: Vec::new() })
+        let nodes = (wait_for_all(starts)?.into_iter().zip(rest).enumerate())
+            .map(|(at, (member, (config, control)))| LocalNode::new(config, member, control, site.dir(at)))
             .collect();
         Ok(Self { nodes, new_state: Mutex::new(Box::new(state)), separated: Vec::new(), site })
     }
@@ -150,7 +157,7 @@ impl<S: StateMachine> LocalCluster<S> {
                 return leader;
             }
             assert!(Instant::now() < deadline, "no leader has a majority: restart members, or heal {self:?}");
-            thread::sleep(LEADER_POLL);
+            thread::sleep(POLL);
         }
     }
 
@@ -172,13 +179,104 @@ impl<S: StateMachine> LocalCluster<S> {
     pub fn restart(&mut self, at: usize) -> Result<(), Failure> {
         // A test may restart a member after its failure.
         let _ = self.stop(at);
-        let (dir, control) = (self.site.dir(at), Arc::new(StartControl::local()));
-        let (node, state) = (&mut self.nodes[at], lock(&self.new_state)(&dir));
-        node.member = Member::open_controlled(&dir, node.config.clone(), |_| Ok(state), &control)?;
-        (node.control, node.faults) = (control, Vec::new());
+        self.nodes[at] = self.open(at, self.nodes[at].config.clone())?;
         // Until here the faults of the members on the other side have kept it apart.
         self.inject_partition();
         Ok(())
+    }
+
+    /// Cuts the power of a member, between two calls of its state machine. It finishes no call and transfers no leadership, and what
+    /// the state's `Drop` does to the data directory is undone. [`LocalCluster::restart`] starts it again. A stopped member stays
+    /// as it is.
+    ///
+    /// If none of the state's changes to its files since the start of the member was synced, they are all lost, and this returns
+    /// `true`. So to test [`StateMachine::sync_applied`], write several times [`Config::log_bytes`] (at least 1 KiB), crash and
+    /// restart: if it has not synced, the restart fails with [`Failure::Damaged`].
+    ///
+    /// Otherwise the files stay as after `kill -9`. So a crash loses nothing, and a wrong `sync_applied` passes:
+    ///
+    /// - once any change was synced: also by the database itself, or by the kernel, which does that after about 30 s;
+    /// - if a file was removed or truncated, or other threads write, or the state machine's thread writes to other files. It writes
+    ///   snapshots unless the state has a [`copy`](StateMachine::copy) or a [`frozen_view`](StateMachine::frozen_view);
+    /// - on tmpfs (set `TMPDIR`), and on a kernel without `/proc/thread-self/io`.
+    ///
+    /// No page is torn, and files outside the data directory are not touched. The proof that nothing was synced counts the pages that
+    /// the state machine's thread has dirtied. It can be wrong only if every synced page was changed again, and other threads have
+    /// left exactly as many pages dirty in the data directory.
+    ///
+    /// # Errors
+    /// If the state's files cannot be copied: they have more than 256 MiB, or other threads change them without a pause. The member
+    /// has stopped then, too.
+    #[track_caller]
+    pub fn crash(&mut self, at: usize) -> Result<bool, Failure> {
+        let (node, dir) = (&self.nodes[at], self.site.dir(at));
+        let cut = loop {
+            let (control, synced, dir) = (Arc::clone(&node.control), Arc::clone(&node.synced), dir.clone());
+            let cut = node.member.read_stale(move |_| {
+                control.cancel();
+                Image::after_power_cut(&dir, lock(&synced).take())
+            });
+            match cut.wait() {
+                Err(Error::Refused(Refusal::Busy)) => thread::sleep(POLL),
+                cut => break cut,
+            }
+        };
+        let _ = node.member.ended().wait();
+        let Ok(cut) = cut else { return Ok(false) };
+        let put_back = cut.and_then(|(image, has_lost)| image.put_back(&dir).map(|()| has_lost));
+        put_back.map_err(|error| {
+            Failure::Start(format!("a crash cannot copy the state's files in {}: {error}", dir.display()))
+        })
+    }
+
+    /// Stops a member without a leadership transfer, and empties its data directory, like the loss of its disk.
+    ///
+    /// [`LocalCluster::restart`] then joins it as a new member. That needs a majority without it, and [`Member::allow`] with
+    /// [`Config::require_allow`]. A partition holds for it once it has joined. The member of a cluster of one bootstraps a new cluster.
+    ///
+    /// # Errors
+    /// If the directory cannot be emptied.
+    #[track_caller]
+    pub fn wipe(&mut self, at: usize) -> Result<(), Failure> {
+        self.nodes[at].control.cancel();
+        let _ = self.member(at).ended().wait();
+        Ok(self.site.empty_dir(at)?)
+    }
+
+    /// Starts one more member, and returns its number when it has joined. A cluster has at most 9, with the removed ones.
+    ///
+    /// `configure` gets the settings of member 0 as those of a voter at the new URL, and must leave `url`, `listen` and `members`
+    /// as they are. The member is [allowed](Member::allow) if the cluster requires that. The member of a cluster of one is
+    /// restarted first, to list the new one. A partition holds for the new member once it has joined.
+    ///
+    /// # Errors
+    /// As [`Member::open`].
+    ///
+    /// # Panics
+    /// As [`LocalCluster::leader`].
+    #[track_caller]
+    pub fn add(&mut self, configure: impl FnOnce(&mut Config)) -> Result<usize, Failure> {
+        let at = self.nodes.len();
+        check_count(at + 1)?;
+        let mut config = self.nodes[0].config.clone();
+        (config.url, config.members) = (self.site.urls[at].clone(), self.site.urls[..=at].to_vec());
+        config.votes = true;
+        let config = configured(config, configure)?;
+        config.clone().checked()?;
+        self.nodes.iter_mut().for_each(|node| node.config.members.clone_from(&config.members));
+        if at == 1 {
+            self.restart(0)?;
+        }
+        let leader = &self.nodes[self.leader()];
+        if leader.config.require_allow {
+            let allowed = leader.member.allow(&config.url).wait();
+            allowed.map_err(|error| Failure::NotJoined(format!("`allow` has failed: {error}")))?;
+        }
+        // An earlier call may have failed.
+        self.site.empty_dir(at)?;
+        self.nodes.push(self.open(at, config)?);
+        self.inject_partition();
+        Ok(at)
     }
 
     /// Separates these members from all others, instead of an earlier partition. No raft message, forwarded write or snapshot
@@ -193,6 +291,13 @@ impl<S: StateMachine> LocalCluster<S> {
     /// Ends the partition. Faults that a test has injected through [`Member::transport`] stay.
     pub fn heal(&mut self) {
         self.partition(&[]);
+    }
+
+    fn open(&self, at: usize, config: Config) -> Result<LocalNode<S>, Failure> {
+        let (dir, control) = (self.site.dir(at), Arc::new(StartControl::local()));
+        let state = lock(&self.new_state)(&dir);
+        let member = Member::open_controlled(&dir, config.clone(), |_| Ok(state), &control)?;
+        Ok(LocalNode::new(config, member, control, dir))
     }
 
     fn is_apart(&self, one: usize, other: usize) -> bool {
@@ -226,6 +331,26 @@ impl<S: StateMachine> LocalCluster<S> {
         };
         follows(&leader) && (0..self.nodes.len()).filter(follows).count() > own.voters.len() / 2
     }
+}
+
+fn check_count(count: usize) -> Result<(), Failure> {
+    if (1..=COUNT_MAX).contains(&count) {
+        return Ok(());
+    }
+    Err(Failure::Config {
+        setting: "members",
+        advice: format!("a local cluster has 1 to {COUNT_MAX} members"),
+    })
+}
+
+fn configured(mut config: Config, configure: impl FnOnce(&mut Config)) -> Result<Config, Failure> {
+    let (url, members) = (config.url.clone(), config.members.clone());
+    configure(&mut config);
+    if config.url == url && config.members == members && config.listen.is_none() {
+        return Ok(config);
+    }
+    let advice = "a local cluster chooses its addresses: leave `url`, `listen` and `members`".to_owned();
+    Err(Failure::Config { setting: "url", advice })
 }
 
 /// Returns at the first failure, because the other members would wait for the failed one.
@@ -268,10 +393,10 @@ struct Site {
 }
 
 impl Site {
-    fn reserve(count: usize) -> Result<Self, Failure> {
-        let mut found = reserve_addresses(count);
+    fn reserve() -> Result<Self, Failure> {
+        let mut found = reserve_addresses();
         for _ in 1..ADDRESS_TRIES_MAX {
-            found = found.or_else(|_| reserve_addresses(count));
+            found = found.or_else(|_| reserve_addresses());
         }
         let (reservation, urls) = found
             .map_err(|error| Failure::Start(format!("no address of 127.0.0.0/8 can be used: {error}")))?;
@@ -285,6 +410,13 @@ impl Site {
     fn dir(&self, at: usize) -> PathBuf {
         self.root.join(at.to_string())
     }
+
+    fn empty_dir(&self, at: usize) -> io::Result<()> {
+        match fs_err::remove_dir_all(self.dir(at)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => fs_err::create_dir(self.dir(at)),
+        }
+    }
 }
 
 impl Drop for Site {
@@ -294,7 +426,7 @@ impl Drop for Site {
 }
 
 /// Tries a random loopback address. The port follows from the address, so two clusters with one address want the same port.
-fn reserve_addresses(count: usize) -> io::Result<(TcpListener, Vec<String>)> {
+fn reserve_addresses() -> io::Result<(TcpListener, Vec<String>)> {
     let [a, b, c, ..] = random_id().to_le_bytes();
     let host = Ipv4Addr::new(127, a.clamp(1, 127), b, c);
     let port = PORT_MIN + u16::from_le_bytes([b, c]) % PORT_CHOICES;
@@ -305,5 +437,5 @@ fn reserve_addresses(count: usize) -> io::Result<(TcpListener, Vec<String>)> {
         TcpListener::bind((Ipv4Addr::new(127, a.clamp(1, 127) + 127, b, c), port))?;
         Ok(format!("http://{}", SocketAddr::from((host, port))))
     };
-    Ok((reservation, (port + 1..).take(count).map(url).collect::<io::Result<_>>()?))
+    Ok((reservation, (port + 1..).take(COUNT_MAX).map(url).collect::<io::Result<_>>()?))
 }

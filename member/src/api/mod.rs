@@ -7,4 +7,5 @@ pub(crate) mod local;
 pub(crate) mod logging;
 pub(crate) mod member;
 pub(crate) mod offline;
+pub(crate) mod power_cut;
 pub(crate) mod starting;

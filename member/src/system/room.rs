@@ -10,6 +10,7 @@ use crate::disk::Dir as _;
 use crate::error::lock;
 
 const INTERVAL: Duration = Duration::from_secs(2);
+use crate::wal::segments::PROBE;
 
 /// The application's files count up to this number.
 const FILES_MAX: usize = 100_000;
@@ -47,12 +48,13 @@ fn room(dir: &Directory, reserve: u64) -> u64 {
     dir.free_bytes().unwrap_or(0).saturating_sub(reserve)
 }
 
-/// True for the names of the member's files, apart from those of a byte or less.
-fn is_own(name: &str) -> bool {
+/// True for the names of the member's files.
+pub(crate) fn is_own(name: &str) -> bool {
     let whole = name.strip_suffix(".part").unwrap_or(name);
-    whole.starts_with("member") && whole.ends_with(".wal")
+    (whole == "member.wal" || whole.starts_with("member-")) && whole.ends_with(".wal")
         || whole.ends_with(".snap.db")
         || name == "state.part"
+        || name == PROBE
 }
 
 /// Files that vanish or cannot be read count as empty, and links are not followed.

@@ -1,4 +1,4 @@
-//! The manual's state machine on redb.
+//! A state machine on redb.
 
 use std::io::{self, BufRead, Write};
 

@@ -127,3 +127,38 @@ fn a_mistake_in_one_member_fails_the_start() {
     assert_eq!(failed_setting(3, |config| config.members.clear()), "url");
     assert_eq!([0, 10].map(|count| failed_setting(count, |_| ())), ["members"; 2]);
 }
+
+#[test]
+fn a_cluster_of_one_grows_and_replaces_a_wiped_member() -> Result<(), Box<dyn std::error::Error>> {
+    let strict = |_, config: &mut Config| (config.timeout, config.require_allow) = (LONG, true);
+    let mut cluster = LocalCluster::start_with(1, strict, |_| Words::default())?;
+    cluster.member(0).write("a").wait()?;
+    assert!(matches!(cluster.add(|config| config.url.clear()), Err(Failure::Config { setting: "url", .. })));
+    assert!(matches!(cluster.add(|config| config.log_bytes = 0), Err(Failure::Config { .. })));
+    assert_eq!(
+        [cluster.add(|_| ())?, cluster.add(|_| ())?, cluster.add(|config| config.votes = false)?],
+        [1, 2, 3]
+    );
+    let status = cluster.member(3).status();
+    assert_eq!((status.voters.len(), status.replicas), (3, vec![status.url]));
+
+    // It has the lowest URL, and must not bootstrap again.
+    let former = cluster.member(0).transport().id();
+    (0..2).try_for_each(|_| cluster.wipe(0))?;
+    cluster.member(cluster.leader()).write("b").wait()?;
+    cluster.member(1).allow(&cluster.member(0).status().url).wait()?;
+    cluster.restart(0)?;
+    assert_ne!(cluster.member(0).transport().id(), former);
+    assert!((0..4).all(|at| words(cluster.member(at)) == ["a", "b"]));
+    Ok(())
+}
+
+#[test]
+fn a_partition_holds_for_a_member_that_was_added_during_it() -> Result<(), Box<dyn std::error::Error>> {
+    let mut cluster = LocalCluster::start_with(3, patient, |_| Words::default())?;
+    cluster.partition(&[(cluster.leader() + 1) % 3]);
+    let new = cluster.add(|_| ())?;
+    assert_eq!(cluster.member(new).write("a").wait(), Ok(1));
+    assert_eq!(cluster.member(new).transport().injections().len(), 2);
+    Ok(())
+}

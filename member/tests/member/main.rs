@@ -7,6 +7,7 @@ mod backups;
 mod calls;
 mod changes;
 mod cluster;
+mod crashes;
 mod database;
 mod directories;
 mod disks;
@@ -24,6 +25,7 @@ mod restores;
 #[path = "../../../tests/common/skip.rs"]
 mod skip;
 mod snapshots;
+mod sqlite;
 mod starting;
 #[cfg(any(feature = "tls", feature = "tls-ring"))]
 mod tls;

@@ -129,3 +129,14 @@ fn no_acknowledged_write_is_lost_when_members_are_killed_under_load() {
         assert_eq!(members[number % 3].ask(&format!("get {key}")), *key);
     }
 }
+
+#[test]
+fn the_queue_on_sqlite_keeps_its_jobs_through_a_kill() {
+    let site = Site::new(1);
+    let start = || Process::start(example("sqlite").arg(site.dir(0)).arg(site.url(0)).arg(site.url(0)));
+    let mut queue = start();
+    assert!(queue.ask("add mow").starts_with("job") && queue.ask("add rake").starts_with("job"));
+    drop(queue);
+    let mut queue = start();
+    assert_eq!(["take", "count", "take", "take"].map(|line| queue.ask(line)), ["mow", "1", "rake", "-"]);
+}
