@@ -16,7 +16,7 @@ pub const CALL_BYTES_MAX: usize = 64 << 20;
 pub(crate) const INDEX_MAX: u64 = 1 << 53;
 
 /// The highest [protocol](crate::wire::version) that this release speaks.
-pub(crate) const PROTOCOL: u32 = 2;
+pub(crate) const PROTOCOL: u32 = 3;
 
 /// A tick is the interval of heartbeats, and an election timeout has so many.
 pub(crate) const ELECTION_TICKS: usize = 10;

@@ -110,6 +110,12 @@ pub(crate) enum Rule {
     StoppingVoterIsNotCounted,
     /// The status of a member whose raft thread hangs does not stay healthy.
     OldViewExpires,
+    /// A member moves only if all members that are known to run can follow that.
+    AllCanFollowMove,
+    /// A member that has applied a move still knows it at its next start.
+    MoveIsDurable,
+    /// A member does not start while it runs at its other URL, or after it has moved away.
+    MemberRunsOnce,
 }
 
 #[cfg(test)]

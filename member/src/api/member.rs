@@ -9,9 +9,9 @@ use raftring::Transport;
 
 use super::arena;
 use crate::apply::work::{Caller, Read};
+use crate::group::orders::Order;
 use crate::group::ports::Input;
 use crate::group::reads::Reader;
-use crate::group::removals::Order;
 use crate::group::waits::Wait;
 use crate::pending::Reply;
 use crate::system::running::Running;
@@ -158,7 +158,7 @@ impl<S: StateMachine> Member<S> {
     /// refused with [`Refusal::NoMajorityWithout`], and has no later effect. A leader of release 0.3.0 or earlier leaves such a removal
     /// [pending](Status::leaving) instead, and the call returns [`Error::Unknown`].
     pub fn remove(&self, url: &str) -> Pending<()> {
-        self.call_about(url::normalize(url), |url, reply| Input::Removal(Order::Remove, url, reply))
+        self.call_about(url::normalize(url), |url, reply| Input::Order(Order::Remove, url, reply))
     }
 
     /// Takes back the [pending](Status::leaving) removal of the member at this URL, if there is one.
@@ -166,7 +166,23 @@ impl<S: StateMachine> Member<S> {
     /// It is refused with [`Refusal::Outdated`] while a voter of release 0.3.0 or earlier runs, which would not forget the removal.
     /// Upgrade one that is down before it returns.
     pub fn cancel_removal(&self, url: &str) -> Pending<()> {
-        self.call_about(url::normalize(url), |url, reply| Input::Removal(Order::Cancel, url, reply))
+        self.call_about(url::normalize(url), |url, reply| Input::Order(Order::Cancel, url, reply))
+    }
+
+    /// Lets the member at `old` restart at `new` with its data directory, so that it keeps its vote. It need not run now.
+    ///
+    /// The move is [pending](Status::moving) until the member runs at `new`, and meanwhile it may run at either URL. A further
+    /// move replaces a pending one, and a move from `old` to `old` takes it back. Before a move to `https://`, give all other
+    /// members a [certificate](Config::tls).
+    ///
+    /// All members must be of a release after 0.3.0, and after the first move none can go back.
+    pub fn move_member(&self, old: &str, new: &str) -> Pending<()> {
+        match url::normalize_new(new) {
+            Ok(new) => {
+                self.call_about(url::normalize(old), |old, reply| Input::Order(Order::Move(new), old, reply))
+            }
+            Err(cause) => refused(Refusal::Url(cause)),
+        }
     }
 
     /// The members, their leader and their health. It never waits.

@@ -51,6 +51,7 @@ pub fn recover(dir: impl AsRef<Path>, url: &str) -> Result<Recovered, Failure> {
 /// fails with [`Failure::Unrestored`].
 pub fn restore(dir: impl AsRef<Path>, config: &Config, backup: impl Read) -> Result<u64, Failure> {
     let (path, config) = (dir.as_ref(), config.clone().checked_without_tls());
+    let config = config.and_then(|config| config.check_scheme().map(|()| config));
     if config.is_err() && path.is_dir() {
         // Once the setting is corrected, a start would succeed.
         let _ = Directory::lock(path).and_then(|dir| restore::mark(&dir, LOG_BYTES));

@@ -59,8 +59,10 @@ pub(crate) enum Caller<A> {
     Write(Reply<A>),
     NewClient(Reply<ClientId>),
     Members(Reply<()>),
+    /// The node itself, which sees the effect.
+    Node,
     /// One request of a call that the node repeats.
-    Removal(Sender<Result<Decided, Error>>),
+    Order(Sender<Result<Decided, Error>>),
 }
 
 impl<A> Caller<A> {
@@ -69,12 +71,13 @@ impl<A> Caller<A> {
             Self::Write(reply) => reply.send(Err(error)),
             Self::NewClient(reply) => reply.send(Err(error)),
             Self::Members(reply) => reply.send(Err(error)),
-            Self::Removal(call) => _ = call.send(Err(error)),
+            Self::Node => {}
+            Self::Order(call) => _ = call.send(Err(error)),
         }
     }
 }
 
-/// What an applied request to remove a member means for its caller.
+/// What an applied request to remove or to move a member means for its caller.
 pub(crate) enum Decided {
     Done,
     /// This member is being removed. With a term, that happens in this term or never.

@@ -172,6 +172,15 @@ fn decide_by_list(config: &Config, answers: &Hellos) -> Result<Decision, Failure
             )),
         });
     }
+    if let Err(failure) = config.check_scheme() {
+        // A silent member may have a cluster that is moving to https.
+        let Some((asked, _)) = answers.iter().find(|(_, answer)| answer.is_err()) else {
+            return Err(failure);
+        };
+        return Ok(Decision::Wait(format!(
+            "{asked} does not answer, and a new cluster needs one scheme ({failure})"
+        )));
+    }
     if !config.votes {
         return Ok(Decision::Wait(
             "it is a read replica, and no member of its list has a cluster: start the voters".to_owned(),
@@ -222,7 +231,7 @@ mod tests {
 
     #[test]
     fn each_obstacle_is_named() {
-        let later = Hello::from_text("protocol 4\nneeds 3\nurl in another form\n").expect("a hello");
+        let later = Hello::from_text("protocol 9\nneeds 9\nurl in another form\n").expect("a hello");
         for (decided, expected) in [
             (decide_at_a(new(1), Some(new(2))), "Bootstrap"),
             (decide_at_a(member(1, 5), None), "Join"),
@@ -231,8 +240,8 @@ mod tests {
             (decide_at_a(Hello { cluster: 5, ..new(1) }, Some(new(2))), "http://b:1 is joining"),
             (decide_at_a(Hello { listed: Vec::new(), ..new(1) }, Some(new(2))), "http://b:1 has the list"),
             (decide_at_a(Hello { listed: vec![URLS[1].into()], ..member(1, 5) }, None), "lists no other"),
-            (decide_at_a(Hello { protocol: 3, ..member(1, 5) }, None), "Join"),
-            (decide_at_a(later, None), "http://b:1, with protocol 3, has a format"),
+            (decide_at_a(Hello { protocol: 9, ..member(1, 5) }, None), "Join"),
+            (decide_at_a(later, None), "http://b:1, with protocol 9, has a format"),
             (decide_at_a(Hello { is_replica: true, ..new(1) }, Some(new(2))), "http://b:1 is a read replica"),
             (decide_at_a(member(0, 5), None), "give each member one URL"),
             (decide_at_a(new(0), Some(new(2))), "http://b:1 leads to this member itself"),

@@ -7,7 +7,6 @@ use crate::apply::progress::Position;
 use crate::apply::work::Work;
 use crate::disk::Dir;
 use crate::group::replica::StartLog;
-use crate::limits::PROTOCOL;
 use crate::rules::{Rule, mutant};
 use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::{Checkpoint, SnapshotHead, SnapshotMeta};
@@ -34,16 +33,6 @@ pub(crate) struct Start<S: StateMachine, D: Dir> {
     pub(crate) applier: Applier<S>,
 }
 
-/// Reads the log, unless the directory has none or a later release has written it.
-pub(crate) fn scan_log(dir: &impl Dir, log_bytes: u64) -> Result<Option<Scanned<MemberBase>>, Failure> {
-    match scan::<MemberBase>(dir, log_bytes)? {
-        Some(log) if log.manifest.base.checkpoint.snapshot.membership.needs > PROTOCOL => {
-            Err(Failure::Format(manifest::NAME.to_owned()))
-        }
-        log => Ok(log),
-    }
-}
-
 /// True if a restore has begun in the directory with this log, and has not succeeded.
 pub(crate) fn is_unfinished(dir: &impl Dir, log: Option<&Scanned<MemberBase>>) -> io::Result<bool> {
     Ok(log.is_none_or(|log| log.manifest.hard_state.start == 0) && dir.has(UNFINISHED)?)
@@ -53,26 +42,28 @@ pub(crate) fn is_unfinished(dir: &impl Dir, log: Option<&Scanned<MemberBase>>) -
 ///
 /// A member that has not received its first snapshot counts as new: it cannot have become a voter.
 pub(crate) fn find_log(dir: &impl Dir, log_bytes: u64) -> Result<Option<Scanned<MemberBase>>, Failure> {
-    let log = scan_log(dir, log_bytes)?;
+    let log = scan::<MemberBase>(dir, log_bytes)?;
     if log.is_none() && !snapshot_file::indexes(dir)?.is_empty() {
         return Err(Failure::Damaged(format!("{} is missing", manifest::NAME)));
     }
     Ok(log.filter(|log| !log.manifest.base.checkpoint.snapshot.membership.members.is_empty()))
 }
 
-/// Like `find_log`, and checks that the log is this member's. `applied` is what its state machine has.
+/// Like `find_log`, and checks that the log is of this cluster. `applied` is what its state machine has.
 pub(crate) fn read_log(
     dir: &impl Dir,
     config: &Config,
     applied: u64,
 ) -> Result<Option<Scanned<MemberBase>>, Failure> {
     let log = find_log(dir, config.log_bytes)?;
-    if let Some(Identity { name, url, .. }) = log.as_ref().map(|log| &log.manifest.base.identity) {
+    if let Some(log) = &log {
+        let Identity { name, url, .. } = &log.manifest.base.identity;
         if *name != config.name {
             let (own, other) = (config.name.clone(), name.clone());
             return Err(Failure::OtherCluster { own, other, place: "its data directory".to_owned() });
         }
-        if *url != config.url {
+        // Otherwise the member may have moved. A log of format 1 has not, and must stay unchanged.
+        if *url != config.url && log.is_format_1() {
             return Err(Failure::OtherUrl(url.clone()));
         }
     }
@@ -155,7 +146,8 @@ impl<S: StateMachine, D: Dir> Start<S, D> {
     pub(crate) fn join(dir: &D, config: &Config, cluster: u64, id: u64, state: S) -> Result<Self, Failure> {
         snapshot_file::keep_only(dir, 0)?;
         // The id is random, so a member that has lost its disk cannot vote in place of the former one.
-        let mut identity = Identity { name: config.name.clone(), url: config.url.clone(), cluster, id };
+        let mut identity =
+            Identity { name: config.name.clone(), url: config.url.clone(), cluster, id, moves: 0 };
         mutant!(IdsAreNew, { identity.id = crc32fast::hash(config.url.as_bytes()).into() });
         Self::create(dir, config, MemberBase { identity, ..MemberBase::default() }, state)
     }

@@ -13,11 +13,11 @@ use crate::snapshot::snapshot_file;
 use crate::wal::entries::Entries;
 use crate::wal::manifest::Manifest;
 use crate::wal::record::HardState;
-use crate::wal::scan::Scanned;
+use crate::wal::scan::{Scanned, scan};
 use crate::wal::writer::Writer;
 use crate::wire::hello::Identity;
-use crate::wire::membership::Membership;
-use crate::wire::version::PROTOCOL_OF_GAPS;
+use crate::wire::membership::{MemberInfo, Membership};
+use crate::wire::version::PROTOCOL_OF_PACKS;
 use crate::{Failure, MEMBERS_MAX};
 
 /// What [`inspect`](crate::inspect) has found in a data directory.
@@ -94,9 +94,10 @@ pub(crate) fn recover_in(
     });
 
     // With a new cluster id, members of the former cluster are rejected.
-    let identity = Identity { url: url.clone(), cluster: origin.cluster, id: origin.id, ..identity };
+    let identity =
+        Identity { url: url.clone(), cluster: origin.cluster, id: origin.id, moves: 0, ..identity };
     let mut membership = Membership::bootstrap(identity.id, &url, &[]);
-    membership.needs = former.needs.max(PROTOCOL_OF_GAPS);
+    membership.needs = former.needs.max(PROTOCOL_OF_PACKS);
     membership.allowed = urls(former).into_iter().filter(|former| *former != url).take(MEMBERS_MAX).collect();
     membership.is_recovered = !membership.allowed.is_empty();
     checkpoint.snapshot.membership = membership;
@@ -109,7 +110,8 @@ pub(crate) fn recover_in(
 
 /// Returns the log, if it and its snapshot are whole.
 fn read(dir: &impl Dir, log_bytes: u64) -> Result<Scanned<MemberBase>, Failure> {
-    let log = open::scan_log(dir, log_bytes)?.filter(|log| log.manifest.base.checkpoint.snapshot.index > 0);
+    let log =
+        scan::<MemberBase>(dir, log_bytes)?.filter(|log| log.manifest.base.checkpoint.snapshot.index > 0);
     if open::is_unfinished(dir, log.as_ref())? {
         return Err(Failure::Unrestored);
     }
@@ -130,7 +132,7 @@ fn last_entry(entries: &Entries) -> (u64, u64) {
 fn urls(membership: Membership) -> BTreeSet<String> {
     let awaited =
         membership.allowed.into_iter().filter(|_| membership.members.len() == 1 || membership.is_recovered);
-    awaited.chain(membership.members.values().map(|member| member.url.clone())).collect()
+    awaited.chain(membership.members.values().flat_map(MemberInfo::urls).cloned()).collect()
 }
 
 impl fmt::Display for Recovered {

@@ -14,7 +14,7 @@ use crate::wal::record::HardState;
 use crate::wal::writer::Writer;
 use crate::wire::hello::Identity;
 use crate::wire::membership::Membership;
-use crate::wire::version::PROTOCOL_OF_GAPS;
+use crate::wire::version::PROTOCOL_OF_PACKS;
 use crate::{Config, Failure};
 
 /// Notes that a restore begins, unless the directory has a member.
@@ -41,7 +41,7 @@ pub(crate) fn restore_in(
         return Err(Failure::Config { setting: "votes", advice });
     }
     let Origin { cluster, id, time } = origin;
-    let identity = Identity { name: config.name.clone(), url: config.url.clone(), cluster, id };
+    let identity = Identity { name: config.name.clone(), url: config.url.clone(), cluster, id, moves: 0 };
     let checkpoint = store_snapshot(dir, config, &identity, backup).inspect_err(|_| {
         // It may have filled the disk.
         let _ = snapshot_file::keep_only(dir, 0);
@@ -69,6 +69,6 @@ fn store_snapshot(
             .map(drop)
     })?;
     let mut membership = Membership::bootstrap(identity.id, &config.url, &config.members);
-    membership.needs = protocol.max(PROTOCOL_OF_GAPS);
+    membership.needs = protocol.max(PROTOCOL_OF_PACKS);
     snapshot_file::checkpoint(dir, SnapshotMeta { index, term, membership })
 }

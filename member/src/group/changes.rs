@@ -1,4 +1,4 @@
-//! Membership changes, and the switch to this release's protocol. The leader takes one step at a time, and reads the next one from
+//! Membership changes, and the switch to protocol 2. The leader takes one step at a time, and reads the next one from
 //! the membership, so a crash or a new leader only delays a change.
 
 use std::time::Duration;
@@ -13,6 +13,7 @@ use crate::rules::Rule;
 use crate::wire::health::Health;
 use crate::wire::hello::Joiner;
 use crate::wire::membership::REPLICA;
+use crate::wire::version::PROTOCOL_OF_PACKS;
 use crate::{Config, Failure, MEMBERS_MAX, url};
 
 /// A learner becomes a voter when it lacks at most so many of the entries that were committed a tick ago, and
@@ -71,7 +72,7 @@ impl Admissions {
     /// Every member hears each request to join, so the next leader knows of it, too.
     fn is_compatible(&mut self, replica: &Replica, joiner: &Joiner) -> bool {
         let (url, speaks, needs) = (&joiner.url, joiner.protocol, replica.membership.protocol());
-        if speaks < replica.protocol {
+        if speaks < PROTOCOL_OF_PACKS.min(replica.protocol) {
             self.upgrade_after = replica.now.elapsed + JOIN_TIME;
         }
         if speaks < needs {
@@ -80,14 +81,14 @@ impl Admissions {
             });
         }
         // A leader of protocol 1 would promote a read replica.
-        speaks >= needs && (joiner.votes || needs >= 2) || !Rule::JoinerSpeaksProtocol.holds()
+        speaks >= needs && (joiner.votes || needs >= PROTOCOL_OF_PACKS) || !Rule::JoinerSpeaksProtocol.holds()
     }
 
     /// At the leader, the switch is due once all members have reported that they can follow it. Earlier releases cannot join then.
     pub(super) fn upgrade(&self, replica: &Replica) -> Option<Action> {
-        let speaks_it = |id| replica.peers.health(id).protocol >= replica.protocol;
+        let speaks_it = |id| replica.peers.health(id).protocol >= PROTOCOL_OF_PACKS;
         let is_due = replica.is_leader()
-            && replica.membership.protocol() < replica.protocol
+            && replica.membership.protocol() < PROTOCOL_OF_PACKS.min(replica.protocol)
             && replica.membership.is_bootstrapped()
             && replica.now.elapsed >= self.upgrade_after
             && !replica.raft.raft.has_pending_conf()
@@ -133,7 +134,15 @@ fn has_caught_up(replica: &Replica, id: u64) -> bool {
 /// Refuses settings that contradict the membership in a member's own log.
 pub(super) fn check_settings(config: &Config, replica: &Replica) -> Result<(), Failure> {
     let members = &replica.membership.members;
-    if let Some(other) = members.values().find(|member| member.url != config.url && config.lists_no_other()) {
+    let others = || members.iter().filter(|(id, _)| **id != replica.id()).map(|(_, member)| member);
+    if let Some(other) = others().find(|other| url::is_secure(&other.url) && config.tls.is_none()) {
+        let advice = format!(
+            "the member at {} has moved to https, so this one needs a certificate: set it",
+            other.url
+        );
+        return Err(Failure::Config { setting: "tls", advice });
+    }
+    if let Some(other) = others().find(|_| config.lists_no_other()) {
         let problem = "this member lists no other, and would bootstrap a second cluster if it lost its disk";
         return Err(Failure::Config { setting: "members", advice: format!("{problem}: add {}", other.url) });
     }

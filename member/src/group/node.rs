@@ -16,9 +16,10 @@ use super::changes::{self, Admissions};
 use super::checkpoints::{Checkpoints, Mark};
 use super::clock::Clock;
 use super::leadership::{self, Transfers};
+use super::moves::Arrivals;
+use super::orders::Orders;
 use super::ports::{Input, Network, Ports, Store};
 use super::reads::{Reader, Reads};
-use super::removals::Removals;
 use super::replica::{Action, Replica, StartLog};
 use super::stop::Stop;
 use super::time::Now;
@@ -29,7 +30,7 @@ use super::warnings::Warning;
 use super::writes::Writes;
 use super::{catch_up, verdicts};
 use crate::apply::saving::FREEZE_COPY;
-use crate::apply::work::{Report, WithFile, Work};
+use crate::apply::work::{Caller, Report, WithFile, Work};
 use crate::limits::RECENT_TICKS;
 use crate::rules::{Rule, mutant};
 use crate::snapshot::base::MemberBase;
@@ -41,6 +42,7 @@ use crate::wire::command::{Command, Kind};
 use crate::wire::health::Health;
 use crate::wire::hello::Identity;
 use crate::wire::membership::change_of;
+use crate::wire::version::PROTOCOL_OF_PACKS;
 use crate::{Config, Failure, Refusal, StateMachine};
 
 /// The snapshot file is looked for every so many ticks, because the member could not start again without it.
@@ -65,7 +67,7 @@ pub(crate) struct Node<S: StateMachine> {
 
     pub(super) writes: Writes<S::Answer>,
     pub(super) reads: Reads<S>,
-    pub(super) removals: Removals,
+    pub(super) orders: Orders,
     pub(super) transfers: Transfers,
     pub(super) checkpoints: Checkpoints,
     pub(super) vitals: Vitals,
@@ -74,6 +76,7 @@ pub(crate) struct Node<S: StateMachine> {
     waits: Waits,
     backups: Backups,
     admissions: Admissions,
+    arrivals: Arrivals,
     stop: Stop,
     ticker: Ticker<Duration>,
     failover: Failover,
@@ -110,15 +113,16 @@ impl<S: StateMachine> Node<S> {
             store: ports.store,
             applier: ports.applier,
             work: Vec::new(),
-            removals: Removals::default(),
+            orders: Orders::default(),
             transfers: Transfers::default(),
             checkpoints: Checkpoints::new(config.log_bytes, ports.volume_bytes),
-            vitals: Vitals::new(config.tick()),
+            vitals: Vitals::new(config.tick(), config.tls.is_some()),
             clock: Clock::default(),
             saves: Saves::new(),
             waits: Waits::default(),
             backups: Backups::default(),
             admissions: Admissions::new(config),
+            arrivals: Arrivals::default(),
             stop: Stop::NotAsked,
             ticker: Ticker::new(now.elapsed, config.tick()),
             failover: Failover::default(),
@@ -189,7 +193,7 @@ impl<S: StateMachine> Node<S> {
         match input {
             Input::Command(_, _, caller) if is_stopping => caller.fail(Refusal::Ended.into()),
             Input::Read(read) if is_stopping => read.fail(Refusal::Ended),
-            Input::Removal(_, _, reply) if is_stopping => reply.send(Err(Refusal::Ended.into())),
+            Input::Order(_, _, reply) if is_stopping => reply.send(Err(Refusal::Ended.into())),
             Input::Command(_, Some(term), caller) if term != self.replica.raft.raft.term => {
                 caller.fail(Refusal::Deposed.into())
             }
@@ -204,10 +208,10 @@ impl<S: StateMachine> Node<S> {
                 self.transfers.add(&self.replica, &url, reply, deadline);
                 self.has_news = true;
             }
-            Input::Removal(order, url, reply) => {
-                self.removals.add(order, url, reply, deadline);
+            Input::Order(order, url, reply) => {
+                self.orders.add(order, url, reply, deadline);
                 // Its first request keeps its place among the other calls.
-                self.advance_removals();
+                self.advance_orders();
             }
             Input::AnnounceStop => self.announce_stop(),
             Input::Batch { from, body, respond } => match Batch::decode(body) {
@@ -223,7 +227,7 @@ impl<S: StateMachine> Node<S> {
             Input::Applier(report) => self.handle_report(report?),
             Input::Store(done) => self.handle_job(done?),
             Input::Removed => {
-                self.removals.answer_own(&self.identity.url);
+                self.orders.answer_own(&self.identity.url);
                 return Err(Failure::Removed);
             }
             Input::Superseded(url) => {
@@ -251,6 +255,10 @@ impl<S: StateMachine> Node<S> {
         self.act(action);
         self.act(changes::next_change(&self.replica, self.health()));
         self.act(self.admissions.upgrade(&self.replica));
+        let arrival = self.arrivals.tick(&self.replica, &self.identity, self.deadline())?;
+        if let Some(command) = arrival.filter(|_| !self.stop.has_begun()) {
+            self.writes.add(command, None, Caller::Node, self.deadline());
+        }
         self.replica.record_indexes();
         self.publish();
         Ok(())
@@ -259,7 +267,7 @@ impl<S: StateMachine> Node<S> {
     /// Moves all calls on as far as they get before the next round.
     fn advance(&mut self) {
         let now = self.replica.now.elapsed;
-        self.advance_removals();
+        self.advance_orders();
         self.propose_writes();
         if let Some(context) = self.reads.next_request(now) {
             self.replica.raft.read_index(context);
@@ -274,7 +282,7 @@ impl<S: StateMachine> Node<S> {
         }
         self.release_reads();
         self.request_checkpoint();
-        let has_calls = !self.writes.is_empty() || self.reads.has_callers() || !self.removals.is_empty();
+        let has_calls = !self.writes.is_empty() || self.reads.has_callers() || !self.orders.is_empty();
         let action = self.stop.advance(now, has_calls, !self.backups.is_empty());
         self.act(action);
         self.flush_work();
@@ -282,7 +290,7 @@ impl<S: StateMachine> Node<S> {
 
     pub(super) fn act(&mut self, actions: impl IntoIterator<Item = Action>) {
         for action in actions {
-            let Replica { raft, membership, protocol, .. } = &mut self.replica;
+            let Replica { raft, membership, .. } = &mut self.replica;
             let about = |kind, id| Command::new(kind, membership.url_of(id).to_owned());
             match action {
                 Action::Ping => raft.ping(),
@@ -301,7 +309,8 @@ impl<S: StateMachine> Node<S> {
                     self.replica.peers.set_new(id, !is_proposed);
                 }
                 Action::Upgrade => {
-                    let command = Command { number: (*protocol).into(), ..Command::new(Kind::Upgrade, "") };
+                    let command =
+                        Command { number: PROTOCOL_OF_PACKS.into(), ..Command::new(Kind::Upgrade, "") };
                     // No member is admitted until the switch is applied.
                     let then = self.propose([command]).then_some(Action::HoldChanges);
                     self.act(then);
@@ -386,10 +395,10 @@ impl<S: StateMachine> Node<S> {
         self.replica.now.elapsed + self.timeout
     }
 
-    fn advance_removals(&mut self) {
+    fn advance_orders(&mut self) {
         let deadline = self.deadline();
-        let propose = |request, caller| self.writes.add(request, None, caller, deadline);
-        self.removals.advance(&self.replica, self.stop.has_begun(), propose);
+        let propose = |request, term, caller| self.writes.add(request, term, caller, deadline);
+        self.orders.advance(&self.replica, self.stop.has_begun(), propose);
     }
 
     /// Appends the commands that no leader has, or forwards them to the leader.
@@ -402,7 +411,7 @@ impl<S: StateMachine> Node<S> {
         if term != self.writes.term() || self.is_behind() {
             return;
         }
-        let may_pack = self.replica.membership.protocol() >= 2;
+        let may_pack = self.replica.membership.protocol() >= PROTOCOL_OF_PACKS;
         if self.replica.is_leader() {
             while self.is_open() {
                 let commands = self.writes.next_commands(may_pack);
@@ -493,7 +502,7 @@ impl<S: StateMachine> Node<S> {
             Refusal::NoLink if has_failed => replica.warn(Warning::NoLink, || obstacle.to_string()),
             _ => {}
         }
-        self.removals.retry();
+        self.orders.retry();
     }
 
     // The disk.

@@ -35,7 +35,8 @@ pub(super) struct Contact {
     /// Its health and its clock, from the last such response.
     pub(super) reporting: Reporting,
     pub(super) clock: Reading,
-    /// The flags of its last heartbeat, and the successors that this names.
+    /// The term and the flags of its last heartbeat, and the successors that this names.
+    pub(super) leader_term: u64,
     pub(super) leader_flags: u64,
     pub(super) successors: u64,
     /// This leader has admitted the member, and has not allowed its URL again.
@@ -135,6 +136,7 @@ impl Peers {
                 return false;
             }
             MessageType::MsgHeartbeat => {
+                contact.leader_term = message.term();
                 contact.leader_flags = message.reject_hint();
                 contact.successors = message.log_term();
             }

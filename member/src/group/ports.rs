@@ -10,8 +10,8 @@ use raft::eraftpb::Message;
 use raftring::metrics::MemberMetrics;
 
 use super::log::Log;
+use super::orders::Order;
 use super::reads::Reader;
-use super::removals::Order;
 use super::view::View;
 use super::waits::Wait;
 use super::writes::Forwarded;
@@ -81,7 +81,7 @@ pub(crate) enum Input<S: StateMachine> {
     StaleRead(Read<S>),
     Wait(Wait),
     /// About the member at a URL.
-    Removal(Order, String, Reply<()>),
+    Order(Order, String, Reply<()>),
     AnnounceStop,
     /// Makes the member at a URL the leader.
     Transfer(String, Reply<()>),

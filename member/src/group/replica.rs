@@ -47,7 +47,7 @@ pub(super) enum Action {
     Remove(u64),
     /// Allows the URL of this member again.
     AllowAgain(u64),
-    /// Proposes the switch to this release's protocol.
+    /// Proposes the switch to protocol 2.
     Upgrade,
     /// Refuses membership changes until the last entry is applied.
     HoldChanges,

@@ -17,10 +17,10 @@ use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::SnapshotMeta;
 use crate::wal::manifest::Manifest;
 use crate::wal::record::StoredEntry;
-use crate::wire::command::Command;
-use crate::wire::health::{CAN_LOSE_VOTER, CHECKS_TRANSFERS, NAMES_SUCCESSORS};
+use crate::wire::command::{Command, Kind};
+use crate::wire::health::{CAN_LOSE_VOTER, CHECKS_TRANSFERS, NAMES_SUCCESSORS, TAKES_MOVES};
 use crate::wire::membership::Membership;
-use crate::wire::version::is_later_membership;
+use crate::wire::version::{PROTOCOL_OF_MOVES, is_later_membership};
 use crate::{Failure, StateMachine};
 
 impl<S: StateMachine> raft_rs::Member for Node<S> {
@@ -118,7 +118,7 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
             self.replica.applied.advance(&stored, command.as_ref());
             if self.writes.reach_term(entry.term) {
                 self.reads.reach_term();
-                self.removals.retry();
+                self.orders.retry();
                 self.has_news = true;
                 // The followers wait for this commit index before they send commands.
                 self.replica.raft.ping();
@@ -129,7 +129,7 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
                 self.clock.observe(command.time, self.replica.now);
                 let mut callers = self.writes.take_callers(&command);
                 match command.is_about_members() {
-                    true => self.apply_request(&command, callers.pop()),
+                    true => self.apply_request(&command, callers.pop())?,
                     false => self.work.push(Work::Apply(self.replica.applied, command, callers)),
                 }
             }
@@ -195,7 +195,8 @@ impl<S: StateMachine> Node<S> {
         match message.get_msg_type() {
             eraftpb::MessageType::MsgHeartbeat => {
                 let health = if self.vitals.can_lose_voter() { CAN_LOSE_VOTER } else { 0 };
-                message.reject_hint = CHECKS_TRANSFERS | NAMES_SUCCESSORS | health;
+                let moves = if self.replica.protocol >= PROTOCOL_OF_MOVES { TAKES_MOVES } else { 0 };
+                message.reject_hint = CHECKS_TRANSFERS | NAMES_SUCCESSORS | health | moves;
                 message.log_term = self.transfers.successors();
             }
             eraftpb::MessageType::MsgHeartbeatResponse => {
@@ -230,32 +231,43 @@ impl<S: StateMachine> Node<S> {
         self.replica.membership.apply(kind, id, url);
         // A removed member stops once it learns of its removal. This member must then not restart with the old
         // membership, because that quorum may need the removed member.
-        if entry.index > self.committed_at_start {
-            raft_rs::Member::committed(self, entry.index);
-            raft_rs::Member::save(self, &[], None, true)?;
-        }
+        self.persist_commit()?;
         self.membership_changed();
         self.replica.peers.set_new(id, is_admitted);
         Ok(())
     }
 
-    /// Applies an `Allow`, a `Remove` or an `Upgrade`.
-    fn apply_request(&mut self, command: &Command, caller: Option<Caller<S::Answer>>) {
+    /// Makes it durable that the last applied entry is committed.
+    fn persist_commit(&mut self) -> Result<(), Failure> {
+        if self.replica.applied.index <= self.committed_at_start {
+            return Ok(());
+        }
+        raft_rs::Member::committed(self, self.replica.applied.index);
+        raft_rs::Member::save(self, &[], None, true)
+    }
+
+    /// Applies a command that is about members.
+    fn apply_request(&mut self, command: &Command, caller: Option<Caller<S::Answer>>) -> Result<(), Failure> {
         let marked = self.replica.membership.apply_request(command);
+        // A start decides by the committed entries where a member may run.
+        if matches!(command.kind(), Kind::Move | Kind::Arrival) && Rule::MoveIsDurable.holds() {
+            self.persist_commit()?;
+        }
         // A caller finds its change in `Member::status`.
         self.publish();
         match caller {
             Some(Caller::Members(reply)) => reply.send(marked.map(drop).map_err(Into::into)),
-            Some(Caller::Removal(call)) => {
+            Some(Caller::Order(call)) => {
                 _ = call.send(verdicts::decided(&self.replica, command, marked).map_err(Into::into))
             }
             _ => {}
         }
+        Ok(())
     }
 
     fn membership_changed(&mut self) {
         self.replica.peers.set_members(&self.replica.membership);
         self.publish();
-        self.removals.retry();
+        self.orders.retry();
     }
 }

@@ -24,6 +24,9 @@ pub struct Status {
     /// The URLs of the members that will be removed as soon as the others are a majority, sorted. Only a caller or a leader of
     /// release 0.3.0 or earlier leaves a removal pending: see [`Member::cancel_removal`](crate::Member::cancel_removal).
     pub leaving: Vec<String>,
+    /// The old and the new URL of each member whose [move](crate::Member::move_member) is pending, sorted. The other lists have
+    /// the old one.
+    pub moving: Vec<(String, String)>,
     /// raft's term. It grows with each election.
     pub term: u64,
     /// The last committed index, counted like [`Entry::index`](crate::Entry::index).
@@ -48,6 +51,10 @@ impl Status {
             urls.sort();
             urls
         };
+        let moving =
+            view.membership.members.values().filter_map(|it| Some((it.url.clone(), it.moving_to.clone()?)));
+        let mut moving: Vec<_> = moving.collect();
+        moving.sort();
         let applied = view.progress.write_index();
         Self {
             url: url.to_owned(),
@@ -57,6 +64,7 @@ impl Status {
             learners: urls(|member| !member.is_voter && !member.is_replica),
             replicas: urls(|member| member.is_replica),
             leaving: urls(|member| member.is_leaving),
+            moving,
             term: view.term,
             committed: applied.max(view.committed + view.shift),
             applied,

@@ -1,13 +1,13 @@
-//! What the leader answers to a request to remove a member, or to cancel that, and what its [verdict](crate::wire::verdict) means.
+//! What the leader answers to a request to remove a member, to cancel that or to move it, and what its [verdict](crate::wire::verdict) means.
 
 use super::peers::{Contact, Reporting};
 use super::replica::{Action, Replica};
-use super::vitals;
+use super::{moves, vitals};
 use crate::Refusal;
 use crate::apply::work::Decided;
 use crate::limits::RECENT_TICKS;
 use crate::rules::Rule;
-use crate::wire::command::Command;
+use crate::wire::command::{Command, Kind};
 use crate::wire::health::Health;
 use crate::wire::verdict::Verdict;
 
@@ -15,13 +15,20 @@ use crate::wire::verdict::Verdict;
 pub(super) fn judge(replica: &Replica, own: Health, commands: &mut [Command]) -> Option<Action> {
     let mut action = None;
     for command in commands {
+        let is_changing = action.is_some() || replica.raft.raft.has_pending_conf();
         let (verdict, id) = match Verdict::of(command) {
+            None if command.kind() != Kind::Move => continue,
+            None if is_changing => (Verdict::Later, 0),
+            None => match moves::obstacle(replica, own, command) {
+                Some(verdict) => verdict,
+                None => {
+                    // Until the move is applied, no member is admitted that has its URL or lacks its protocol.
+                    action = Some(Action::HoldChanges);
+                    continue;
+                }
+            },
             _ if !Rule::RemovalIsDecidedAtOnce.holds() => continue,
-            Some(Verdict::RequestToRemove | Verdict::RequestToCancel)
-                if action.is_some() || replica.raft.raft.has_pending_conf() =>
-            {
-                (Verdict::Later, 0)
-            }
+            Some(Verdict::RequestToRemove | Verdict::RequestToCancel) if is_changing => (Verdict::Later, 0),
             Some(Verdict::RequestToRemove) => match replica.membership.id_at(command.url()) {
                 Some(id) => judge_removal(replica, own, id),
                 // The request can only take an `allow` back.
@@ -72,7 +79,7 @@ fn judge_cancellation(replica: &Replica, id: u64) -> (Verdict, u64) {
     }
 }
 
-/// What an applied `Remove` means for its caller. `marked` is what it has done to the membership.
+/// What an applied `Remove` or `Move` means for its caller. `marked` is what it has done to the membership.
 pub(super) fn decided(
     replica: &Replica,
     command: &Command,
@@ -87,6 +94,7 @@ pub(super) fn decided(
         Some(Verdict::OtherIsMarked) => Decided::NotYet(Refusal::RemovalPending(url(command.client))),
         Some(Verdict::Outdated) => return Err(Refusal::Outdated(url(command.client))),
         Some(Verdict::RequestToCancel) => return Err(Refusal::Outdated(url(replica.raft.raft.leader_id))),
+        Some(Verdict::NoCertificate) => return Err(Refusal::NoCertificate(url(command.client))),
         Some(Verdict::LastVoter) => return Err(Refusal::LastVoter),
         Some(Verdict::NotAMember) => return Err(Refusal::NotAMember),
         Some(Verdict::Mark | Verdict::RequestToRemove) | None => {

@@ -11,6 +11,7 @@ const PERSISTED_TICKS: usize = 5;
 
 pub(super) struct Vitals {
     disk: DiskProbes,
+    has_tls: bool,
     /// At the last tick this member had connections with too few voters to elect a leader without any one of them.
     is_isolated: bool,
     /// Before this tick, all that the node knows and all that waits in its inbox may be from before a pause of its thread.
@@ -20,8 +21,14 @@ pub(super) struct Vitals {
 }
 
 impl Vitals {
-    pub(super) fn new(tick: std::time::Duration) -> Self {
-        Self { disk: DiskProbes::new(tick), is_isolated: false, stale_until: 0, can_lose_voter: false }
+    pub(super) fn new(tick: std::time::Duration, has_tls: bool) -> Self {
+        Self {
+            disk: DiskProbes::new(tick),
+            has_tls,
+            is_isolated: false,
+            stale_until: 0,
+            can_lose_voter: false,
+        }
     }
 
     /// Returns true if a probe of the disk must begin.
@@ -68,6 +75,7 @@ impl Vitals {
             is_repeated: false,
             is_disk_broken: self.disk.is_disk_broken(replica.now.elapsed),
             is_isolated: self.is_isolated,
+            has_tls: self.has_tls,
         }
     }
 
@@ -135,7 +143,7 @@ mod tests {
     #[test]
     fn a_voter_can_be_lost_while_all_three_are_healthy_and_the_leader_was_not_paused() {
         let (mut replica, good) = (Replica::leader(), Health::good());
-        let mut vitals = Vitals::new(replica.tick);
+        let mut vitals = Vitals::new(replica.tick, false);
         for (third, can_lose_voter, has_quorum) in [
             (Health { is_behind: true, ..good }, false, true),
             (Health { is_isolated: true, ..good }, false, true),

@@ -7,8 +7,8 @@ use super::SimDir;
 use super::clients::begin;
 use super::history::List;
 use super::world::{Event, MACHINES, MS, World};
+use crate::group::orders::Order;
 use crate::group::ports::Input;
-use crate::group::removals::Order;
 use crate::limits::PROTOCOL;
 use crate::wire::command::Kind;
 use crate::wire::version::FIRST_PROTOCOL;
@@ -29,7 +29,7 @@ impl World<'_> {
         let leader = self.leader().filter(|_| self.random(3) == 0);
         let at = leader.unwrap_or_else(|| self.random(MACHINES as u64) as usize);
         let (kind, until, changes) =
-            (self.random(37), self.now + self.random(3_000 * MS), 1 + self.random(30));
+            (self.random(40), self.now + self.random(3_000 * MS), 1 + self.random(30));
         if self.is_broken(at) {
             return;
         }
@@ -81,6 +81,7 @@ impl World<'_> {
             32 | 33 => self.crowd(at, until),
             // The volumes of a cluster are alike, and so fill up together.
             34 => (0..MACHINES).for_each(|at| self.crowd(at, until)),
+            35..=37 => self.begin_move(at),
             _ => self.transfer_leadership(at),
         }
     }

@@ -4,12 +4,11 @@ use super::SimDir;
 use super::faults::End;
 use super::world::World;
 use crate::Failure;
-use crate::cluster::open::scan_log;
 use crate::limits::limits;
 use crate::snapshot::base::MemberBase;
 use crate::wal::frame::Place;
 use crate::wal::record::Record;
-use crate::wal::scan::Scanned;
+use crate::wal::scan::{Scanned, scan};
 use crate::wal::{format1, manifest, segments};
 
 /// With this for `log_bytes` all entries stay in memory.
@@ -22,7 +21,7 @@ impl World<'_> {
         self.end(at, End::Kill);
         let dir = self.machines[at].dir.clone();
         dir.disk.fail_after(None);
-        let log = scan_log(&dir, WHOLE_LOG).ok()??;
+        let log = scan::<MemberBase>(&dir, WHOLE_LOG).ok()??;
         let is_well = dir.only_cached.borrow().is_none();
         is_well.then_some((dir, log))
     }
@@ -41,7 +40,7 @@ impl World<'_> {
         let place = Place { segment, offset: block * limits().block_bytes };
         dir.disk.write_at(&name, place.offset as usize, &vec![byte; limits().block_bytes as usize]);
         self.counts.damaged_blocks += 1;
-        match scan_log(&dir, WHOLE_LOG) {
+        match scan::<MemberBase>(&dir, WHOLE_LOG) {
             Ok(Some(after)) => {
                 assert!(after.last_frame == before.last_frame, "damage at {place:?} has cut the log off")
             }
@@ -59,7 +58,7 @@ impl World<'_> {
         let Some(bytes) = dir.disk.read(&name) else { return };
         dir.disk.set_len(&name, size as usize);
         self.counts.cut_segments += 1;
-        match scan_log(&dir, WHOLE_LOG) {
+        match scan::<MemberBase>(&dir, WHOLE_LOG) {
             Err(Failure::Damaged(_)) if may_lose_disk => self.end(at, End::LostDisk),
             Err(Failure::Damaged(_)) => dir.disk.write_at(&name, 0, &bytes),
             _ => panic!("{name} is cut to {size} bytes, and is not refused"),

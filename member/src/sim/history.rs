@@ -33,6 +33,7 @@ pub(super) struct Counts {
     pub(super) power_cuts: u64,
     pub(super) snapshots: u64,
     pub(super) lost_disks: u64,
+    pub(super) moves: u64,
     pub(super) removals: u64,
     pub(super) refused_removals: u64,
     /// Snapshots that a leader has tried to send.

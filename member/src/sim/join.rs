@@ -1,4 +1,4 @@
-//! Starts processes, and runs `Discovery`, `Admission` and the announcements as `system/join.rs` does. Also the transport's dials.
+//! Starts processes, and runs `Location`, `Discovery`, `Admission` and the announcements as `system/join.rs` does. Also the transport's dials.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,6 +13,7 @@ use super::world::{Event, MACHINES, MS, World};
 use super::{Broken, SimDir, without};
 use crate::cluster::admission::Admission;
 use crate::cluster::discovery::{ANNOUNCE_INTERVAL, Decision, Discovery, announced_urls};
+use crate::cluster::location::Location;
 use crate::cluster::open::{self, Start};
 use crate::cluster::recover::recover_in;
 use crate::group::ports::Input;
@@ -37,7 +38,17 @@ impl World<'_> {
         machine.state.fails = machine.fails;
         match open::read_log(&machine.dir, &machine.config, machine.state.reopen().applied())? {
             Some(log) => {
-                let start = Start::resume(&machine.dir, &machine.config, log, machine.state.reopen())?;
+                let mut start = Start::resume(&machine.dir, &machine.config, log, machine.state.reopen())?;
+                let (config, location) = (machine.config.clone(), Location::of(&start.log)?);
+                let answers = self.ask_all(at, &location.urls_to_ask(&config), None);
+                location.settle(&config, &mut start, &answers)?;
+                let identity = &start.log.manifest.base.identity;
+                if self
+                    .processes()
+                    .any(|(_, it)| (it.identity.cluster, it.identity.id) == (identity.cluster, identity.id))
+                {
+                    return Err(Failure::Start("a member runs twice".to_owned()));
+                }
                 self.run_process(at, start, None)?;
             }
             None => {
@@ -263,7 +274,7 @@ fn settings_are_copied(seed: u64) -> Result<(), Broken> {
 
 /// All runs pass with the rule, and one fails in this way without it.
 #[track_caller]
-fn assert_needs(rule: Rule, expected: &str, scenario: impl Fn(u64) -> Result<(), Broken>) {
+pub(super) fn assert_needs(rule: Rule, expected: &str, scenario: impl Fn(u64) -> Result<(), Broken>) {
     (0..4).for_each(|seed| assert_eq!(scenario(seed), Ok(()), "seed {seed}"));
     let broken = (0..4).find_map(|seed| without(rule, || scenario(seed)).err());
     assert!(broken.as_ref().is_some_and(|broken| broken.contains(expected)), "{rule:?}: {broken:?}");

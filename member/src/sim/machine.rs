@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::SimDir;
 use super::clients::Call;
 use super::history::{List, Step};
+use super::moves::Move;
 use super::network::Request;
 use super::process::{Process, VOLUME_BYTES};
 use super::world::EPOCH;
@@ -28,6 +29,7 @@ pub(super) struct Machine {
     pub(super) discovery: Option<Discovery>,
     /// Its process has a cluster, and `Member::open` has not returned.
     pub(super) admission: Option<Admission>,
+    pub(super) moving: Option<Move>,
     /// Whether a `Turn`, an `Apply`, a `WriteLog` and a `RunJob` are scheduled.
     pub(super) due: [bool; 4],
     pub(super) highest_index: u64,
@@ -69,6 +71,7 @@ impl Machine {
             was_started: false,
             discovery: None,
             admission: None,
+            moving: None,
             due: [false; 4],
             highest_index: 0,
             served: [0; 2],

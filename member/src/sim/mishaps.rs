@@ -6,11 +6,12 @@ use super::faults::End;
 use super::history::{Counts, Kinds, List, Step, check};
 use super::liveness::FOR_EVER;
 use super::operations::DATABASE;
+use super::process::Process;
 use super::scenarios::SECOND;
 use super::world::{MACHINES, MS, World};
 use crate::error::catching;
+use crate::group::orders::Order;
 use crate::group::ports::Input;
-use crate::group::removals::Order;
 use crate::limits::PROTOCOL;
 use crate::wire::hello::Joiner;
 use crate::wire::version::FIRST_PROTOCOL;
@@ -22,14 +23,15 @@ enum Operation {
     Remove,
     Allow,
     Transfer,
+    Move,
     Stop,
     Upgrade,
     Backup,
 }
 
-const OPERATIONS: [Operation; 7] = {
+const OPERATIONS: [Operation; 8] = {
     use Operation::*;
-    [Join, Remove, Allow, Transfer, Stop, Upgrade, Backup]
+    [Join, Remove, Allow, Transfer, Move, Stop, Upgrade, Backup]
 };
 
 #[derive(Clone, Copy, Debug)]
@@ -74,6 +76,7 @@ enum Begun {
     Removal(u64, Pending<()>),
     Allow(usize, Pending<()>),
     Transfer(u64, Pending<()>),
+    Move(u64, String, Pending<()>),
     Backup(usize, Pending<Backup>),
 }
 
@@ -120,6 +123,11 @@ impl Case<'_> {
                 self.calls.push(Begun::Allow(about, world.allow(caller, about)));
             }
             Operation::Transfer => self.calls.push(Begun::Transfer(id, world.transfer(caller, member))),
+            Operation::Move => {
+                let url = if is_wrong { world.url(leader) } else { world.fresh_url(target) };
+                let call = world.order_move(caller, target, &url);
+                self.calls.push(Begun::Move(target_id, url, call));
+            }
             Operation::Stop => {
                 self.hit.push(process);
                 world.machines[process].process.iter_mut().for_each(|process| process.mail.closed = true);
@@ -180,7 +188,10 @@ impl Case<'_> {
         if !self.world.machines[SPARE].was_started {
             self.world.switch_on(SPARE);
         }
-        self.world.run_until_all_serve()
+        self.world.run_until_all_serve()?;
+        let has_arrived =
+            |process: &Process| process.view().membership.members.values().all(|it| it.moving_to.is_none());
+        self.world.run_until(|world| world.processes().all(|(_, process)| has_arrived(process)))
     }
 
     /// Also leaves time for what a refused call might still do.
@@ -216,6 +227,15 @@ impl Case<'_> {
                     let has_led = self.world.history.has_led(id, term);
                     let is_elected = !self.hit.is_empty() && answer != Some(Ok(()));
                     (answer, has_led && !is_elected)
+                }
+                Begun::Move(id, url, mut call) => {
+                    let (answer, is_pending) = (poll(&mut call), membership.id_at(&url) == Some(id));
+                    if is_pending {
+                        self.world.restart_at(self.voters[2], &url);
+                    }
+                    // The other call may have replaced it, or removed the member.
+                    let is_superseded = has_other_call && answer == Some(Ok(()));
+                    (answer, is_pending || is_superseded)
                 }
                 Begun::Backup(seen, mut call) => {
                     if let Ok(backup) = poll(&mut call).ok_or("a backup has no answer")? {

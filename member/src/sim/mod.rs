@@ -2,7 +2,7 @@
 //!
 //! Three members bootstrap a cluster and a fourth joins, as a voter or as a read replica. Clients write, repeat and fence writes,
 //! read and take backups at all of them. Messages are lost, late and repeated. Members pause, stop, crash, lose their disks, and are
-//! removed, upgraded and rolled back. Clocks jump, links are slow or lost, disks fill up, and state machines hang and fail. Some runs
+//! moved, removed, upgraded and rolled back. Clocks jump, links are slow or lost, disks fill up, and state machines hang and fail. Some runs
 //! end with a new cluster from a backup or a data directory. `history` has what must always hold, `liveness` who must serve, and
 //! `operator` what an operator can rely on.
 //!
@@ -18,6 +18,7 @@ mod join;
 mod liveness;
 mod machine;
 mod mishaps;
+mod moves;
 mod network;
 mod operations;
 mod operator;

@@ -162,7 +162,7 @@ impl World<'_> {
     /// Returns when the packet arrives, unless it is lost. Some packets arrive a second time, much later.
     fn send(&mut self, from: usize, to: u64, packet: Packet) -> Option<u64> {
         let found = self.processes().find(|(_, process)| process.identity.id == to).map(|(at, _)| at);
-        let at = found.filter(|at| self.passes(from, *at))?;
+        let at = found.filter(|at| self.passes(from, *at) && self.are_connected(from, *at))?;
         let is_slow = self.slow_link.is_some_and(|slow| slow == from || slow == at);
         let time = match packet.bulk_bytes().filter(|_| is_slow) {
             Some(bytes) => {

@@ -10,14 +10,14 @@ use super::scenarios::{SECOND, with_cluster};
 use super::world::{FAULTS_END, MACHINES, MS, World};
 use super::{Broken, without};
 use crate::apply::work::Caller;
+use crate::group::orders::Order;
 use crate::group::ports::Input;
 use crate::group::reads::Reader;
-use crate::group::removals::Order;
 use crate::limits::PROTOCOL;
 use crate::rules::Rule;
 use crate::wal::segments::PROBE;
 use crate::wire::command::{Command, Kind};
-use crate::wire::version::FIRST_PROTOCOL;
+use crate::wire::version::{FIRST_PROTOCOL, PROTOCOL_OF_PACKS};
 use crate::{Backup, Error, Pending, Refusal};
 
 pub(super) const DATABASE: Kinds =
@@ -98,7 +98,7 @@ impl World<'_> {
     }
 
     #[track_caller]
-    fn assert_serves(&mut self, at: usize) {
+    pub(super) fn assert_serves(&mut self, at: usize) {
         let first = self.next_number();
         self.pass(4 * SECOND);
         assert!(self.machines[at].served.iter().all(|call| *call > first), "{}", self.describe());
@@ -443,7 +443,7 @@ fn the_protocol_waits_for_a_dead_member_of_an_earlier_release() {
     assert_eq!(world.process(0).view().membership.protocol(), FIRST_PROTOCOL);
     assert_eq!(world.remove(0, 3), Ok(()));
     world.pass(SECOND);
-    assert_eq!(world.process(0).view().membership.protocol(), PROTOCOL);
+    assert_eq!(world.process(0).view().membership.protocol(), PROTOCOL_OF_PACKS);
 }
 
 /// Two of three members start from old copies of their directories, and elect a leader. Then the third one returns.

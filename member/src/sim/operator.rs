@@ -16,8 +16,8 @@ use super::history::check;
 use super::liveness::FOR_EVER;
 use super::world::{FAULTS_END, MACHINES, MS, World};
 use crate::apply::saving::kept_free;
+use crate::group::orders::Order;
 use crate::group::ports::Input;
-use crate::group::removals::Order;
 use crate::group::view::View;
 use crate::snapshot::checkpoint::SnapshotMeta;
 use crate::snapshot::snapshot_file;
@@ -93,7 +93,7 @@ impl World<'_> {
             return Ok(());
         }
         let counts = |id: &u64| {
-            let machine = self.machines.iter().find(|it| it.config.url == membership.url_of(*id));
+            let machine = self.machines.iter().find(|it| membership.members[id].has_url(&it.config.url));
             machine.is_some_and(|it| it.unwell_since.is_none_or(|since| self.now <= since + ELECTION_TIMEOUT))
         };
         let (well, all) = (membership.voters().filter(counts).count(), membership.voters().count());

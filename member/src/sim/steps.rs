@@ -18,12 +18,14 @@ use super::process::{Output, Process};
 use crate::apply::applier::{Applier, Outcome};
 use crate::apply::progress::Position;
 use crate::apply::work::{Caller, Work};
-use crate::cluster::open::{self, Start, scan_log};
+use crate::cluster::open::{self, Start};
 use crate::group::ports::Input;
 use crate::group::time::Now;
 use crate::limits::{Limits, PROTOCOL};
+use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::{Checkpoint, SnapshotHead, SnapshotMeta};
 use crate::snapshot::snapshot_file;
+use crate::wal::scan::scan;
 use crate::wal::writer::Writer;
 use crate::wire::batch::{Batch, BatchId, LEADER_IS_BEHIND, unreadable_batch};
 use crate::wire::command::{Command, Kind};
@@ -145,7 +147,7 @@ fn what_a_later_release_sends_is_refused_with_the_cure() {
     let message = Message { snapshot: Some(Box::new(snapshot)), ..Message::default() };
     assert!(asks_to_upgrade(leader.receive(MessageType::MsgSnap, message)));
 
-    let mut manifest = scan_log(&leader.dir, LOG_BYTES).ok().flatten().expect("a log").manifest;
+    let mut manifest = scan::<MemberBase>(&leader.dir, LOG_BYTES).ok().flatten().expect("a log").manifest;
     manifest.base.checkpoint.snapshot.membership = membership;
     Writer::create(&leader.dir, manifest, [], LOG_BYTES).expect("a log");
     assert!(asks_to_upgrade(open::read_log(&leader.dir, &config(&URLS), 0).map(drop)));

@@ -14,6 +14,7 @@ use super::snapshot_file::{self, CopyError};
 use crate::Failure;
 use crate::disk::{Checksum, Dir, HEADER_BYTES, header, read_header};
 use crate::limits::PROTOCOL;
+use crate::wire::version::PROTOCOL_OF_PACKS;
 
 const MAGIC: &[u8; 8] = b"RAFTRBAK";
 const FORMAT: u32 = 1;
@@ -62,7 +63,8 @@ impl Backup {
     pub(crate) fn new(name: &str, checkpoint: &Checkpoint, file: Box<dyn Read + Send>) -> Self {
         let SnapshotMeta { index, term, ref membership } = checkpoint.snapshot;
         let file_bytes = checkpoint.file_bytes.expect("a backup has a snapshot");
-        let label = Label { name: name.to_owned(), index, term, protocol: membership.protocol(), file_bytes };
+        let protocol = membership.protocol().min(PROTOCOL_OF_PACKS);
+        let label = Label { name: name.to_owned(), index, term, protocol, file_bytes };
         let label = label.encode_to_vec();
         let mut start = [&header(MAGIC, FORMAT)[..], &(label.len() as u32).to_le_bytes(), &label].concat();
         start.extend(crc32fast::hash(&start).to_le_bytes());

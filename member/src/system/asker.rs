@@ -23,6 +23,11 @@ impl Asker {
         Self { cores: cores.clone(), options }
     }
 
+    pub(super) const fn within(mut self, timeout: Duration) -> Self {
+        self.options.timeout = timeout;
+        self
+    }
+
     pub(super) fn ask(&self, url: &str, form: Option<&str>) -> Result<Hello, String> {
         let reply = match form {
             Some(form) => post(&self.cores, &self.options, url, HELLO_PATH, form.as_bytes()),

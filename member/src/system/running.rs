@@ -31,7 +31,7 @@ use crate::group::view::View;
 use crate::group::waits::Wait;
 use crate::pending::{self, Calls, Reply};
 use crate::snapshot::snapshot_file;
-use crate::{Config, Error, Failure, Pending, Refusal, StartProgress, StateMachine, Status};
+use crate::{Config, Error, Failure, Pending, Refusal, StartProgress, StateMachine, Status, url};
 
 type DiskStart<S> = Start<S, Directory>;
 
@@ -64,7 +64,9 @@ impl<S: StateMachine> Running<S> {
         let start = match open::read_log(&dir, &config, state.applied())? {
             Some(log) => {
                 control.report(StartProgress::Replaying { bytes: 0 });
-                Start::resume(&dir, &config, log, state)?
+                let mut start = Start::resume(&dir, &config, log, state)?;
+                driver.settle_location(&mut start)?;
+                start
             }
             None => {
                 found = driver.find_cluster()?;
@@ -88,6 +90,13 @@ impl<S: StateMachine> Running<S> {
                 config.logger,
                 "the state that was passed to `Member::open` is discarded, and differs from the cluster's initial \
                  state: that is the state of the initial member with the lowest URL"
+            );
+        }
+        if config.tls.is_some() && !url::is_secure(&config.url) {
+            slog::warn!(
+                config.logger,
+                "{} is not encrypted or authenticated: move the member to https",
+                config.url
             );
         }
         driver.announce(&running.shared)?;
@@ -252,7 +261,7 @@ impl<S: StateMachine> Shared<S> {
         for input in self.inbox.wait(Instant::now()).tasks {
             match input {
                 Input::Command(_, _, caller) => caller.fail(Refusal::Ended.into()),
-                Input::Removal(_, _, reply) | Input::Transfer(_, reply) => {
+                Input::Order(_, _, reply) | Input::Transfer(_, reply) => {
                     reply.send(Err(Refusal::Ended.into()))
                 }
                 _ => {}

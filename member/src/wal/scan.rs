@@ -121,6 +121,10 @@ fn replay(entries: &mut Entries, entry: StoredEntry, base: u64, base_term: u64) 
 }
 
 impl<B: Base> Scanned<B> {
+    pub(crate) const fn is_format_1(&self) -> bool {
+        self.index.is_none()
+    }
+
     /// Prepares the log for writing, and migrates it from format 1.
     pub(crate) fn open<D: Dir>(self, dir: &D, log_bytes: u64) -> Result<Opened<D, B>, Failure> {
         let manifest = self.manifest.clone();

@@ -79,6 +79,14 @@ impl<D: Dir, B: Base> Writer<D, B> {
         Ok(())
     }
 
+    /// Durably replaces the base by one with the same id and the same last entry.
+    pub(crate) fn replace_base(&self, base: B) -> io::Result<()> {
+        let mut manifest = lock(&self.segments.manifest);
+        assert_eq!((base.id(), base.last_entry()), (manifest.base.id(), manifest.base.last_entry()));
+        manifest.base = base;
+        manifest.write(&self.segments.dir)
+    }
+
     /// Removes or recycles what the manifest does not refer to.
     pub(crate) fn remove_old_files(&self) -> io::Result<()> {
         self.segments.remove_old_files(&lock(&self.segments.manifest))

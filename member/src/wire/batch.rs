@@ -72,7 +72,7 @@ impl Batch {
 fn may_be_forwarded(command: &Command) -> bool {
     match command.kind() {
         Kind::Upgrade | Kind::Gap => false,
-        Kind::Allow => url::is_normal(command.url()),
+        Kind::Allow | Kind::Move | Kind::Arrival => url::is_normal(command.url()),
         Kind::Remove => {
             url::is_normal(command.url()) && Verdict::of(command).is_some_and(Verdict::is_request)
         }

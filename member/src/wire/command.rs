@@ -20,6 +20,10 @@ pub(crate) enum Kind {
     Pack = 7,
     /// Skips as many indexes as `number` says: see [`gap`](crate::cluster::gap). Other members get a later snapshot, and never this entry.
     Gap = 8,
+    /// The member whose id is in `client` may restart at this URL. From here on the cluster uses protocol 3.
+    Move = 9,
+    /// That member runs at this URL, which replaces its former one.
+    Arrival = 10,
 }
 
 /// The data of an entry. A member stops at a kind that it does not know, so a new meaning needs a new kind.
@@ -58,7 +62,7 @@ impl Command {
     }
 
     pub(crate) fn is_about_members(&self) -> bool {
-        matches!(self.kind(), Kind::Allow | Kind::Remove | Kind::Upgrade)
+        matches!(self.kind(), Kind::Allow | Kind::Remove | Kind::Upgrade | Kind::Move | Kind::Arrival)
     }
 
     /// How many calls it has, and how many indexes it takes.

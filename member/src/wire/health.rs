@@ -11,6 +11,8 @@ pub(crate) const CHECKS_TRANSFERS: u64 = 2;
 /// The heartbeat's `log_term` has a bit for each voter, in the order of their ids: it is set if that voter can take the leadership.
 /// Such a leader also reads [`Health::is_stopping`].
 pub(crate) const NAMES_SUCCESSORS: u64 = 4;
+/// The leader can read a batch with a `Move`.
+pub(crate) const TAKES_MOVES: u64 = 8;
 
 /// What a member adds to each response to a heartbeat. It travels in fields that raft does not use there, and that earlier
 /// releases leave empty and ignore.
@@ -34,6 +36,8 @@ pub(crate) struct Health {
     pub(crate) is_disk_broken: bool,
     /// It has connections with no more than a bare majority of the voters.
     pub(crate) is_isolated: bool,
+    /// It has a certificate, and so can connect to `https://` URLs.
+    pub(crate) has_tls: bool,
 }
 
 /// The flags of a `Health`. The version is in the upper half of the same field.
@@ -44,6 +48,7 @@ const READS_VERDICTS: u64 = 8;
 const IS_REPEATED: u64 = 16;
 const IS_DISK_BROKEN: u64 = 32;
 const IS_ISOLATED: u64 = 64;
+const HAS_TLS: u64 = 128;
 
 impl Health {
     pub(crate) fn write(&self, response: &mut eraftpb::Message) {
@@ -57,7 +62,8 @@ impl Health {
             | flag(self.reads_verdicts, READS_VERDICTS)
             | flag(self.is_repeated, IS_REPEATED)
             | flag(self.is_disk_broken, IS_DISK_BROKEN)
-            | flag(self.is_isolated, IS_ISOLATED);
+            | flag(self.is_isolated, IS_ISOLATED)
+            | flag(self.has_tls, HAS_TLS);
     }
 
     pub(crate) fn read(response: &raftpb::Message) -> Option<Self> {
@@ -72,6 +78,7 @@ impl Health {
             is_repeated: has(IS_REPEATED),
             is_disk_broken: has(IS_DISK_BROKEN),
             is_isolated: has(IS_ISOLATED),
+            has_tls: has(HAS_TLS),
         })
     }
 }

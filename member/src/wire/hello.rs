@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use super::membership::Membership;
+use super::membership::{MemberInfo, Membership};
 use super::version::FIRST_PROTOCOL;
 use crate::limits::PROTOCOL;
 use crate::{Config, MEMBERS_MAX, url};
@@ -11,10 +11,10 @@ use crate::{Config, MEMBERS_MAX, url};
 /// Returns a member's [`Hello`]. A member that wants to join posts a form there.
 pub(crate) const HELLO_PATH: &str = "/member";
 
-/// Limits the text of a hello. It has two URLs for each member at most.
+/// Limits the text of a hello. It has three URLs for each member at most.
 pub(crate) const HELLO_BYTES_MAX: usize = 64 << 10;
 
-/// Who a member is. Its manifest stores it, and only a restore or a recovery changes it.
+/// Who a member is. Its manifest stores it, and only a move, a restore or a recovery changes it.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Identity {
     #[prost(string, tag = "1")]
@@ -25,6 +25,9 @@ pub(crate) struct Identity {
     pub(crate) cluster: u64,
     #[prost(fixed64, tag = "4")]
     pub(crate) id: u64,
+    /// [`MemberInfo::moves`] of the membership that gave it `url`. Only a later one can take that URL away.
+    #[prost(uint64, tag = "5")]
+    pub(crate) moves: u64,
 }
 
 /// What a member says about itself. As text it is a line for each fact; lines of later releases are ignored.
@@ -41,6 +44,8 @@ pub(crate) struct Hello {
     pub(crate) listed: Vec<String>,
     pub(crate) is_replica: bool,
     pub(crate) members: BTreeMap<u64, String>,
+    /// `moves` and `moving_to` of the members that have had a move.
+    pub(crate) moves: BTreeMap<u64, (u64, Option<String>)>,
 }
 
 /// Each URL that was asked, with its response or its error.
@@ -61,7 +66,21 @@ impl Hello {
 
     pub(crate) fn of_member(config: &Config, identity: &Identity, membership: &Membership) -> Self {
         let members = membership.members.iter().map(|(id, member)| (*id, member.url.clone())).collect();
-        Self { cluster: identity.cluster, needs: membership.protocol(), members, ..Self::of_new(config) }
+        let moved = membership.members.iter().filter(|(_, member)| member.moves > 0);
+        let moves = moved.map(|(id, member)| (*id, (member.moves, member.moving_to.clone()))).collect();
+        Self {
+            cluster: identity.cluster,
+            needs: membership.protocol(),
+            members,
+            moves,
+            ..Self::of_new(config)
+        }
+    }
+
+    /// The URLs of a member, as far as the sender knows.
+    pub(crate) fn urls_of(&self, id: u64) -> Option<MemberInfo> {
+        let (moves, moving_to) = self.moves.get(&id).cloned().unwrap_or_default();
+        Some(MemberInfo { url: self.members.get(&id)?.clone(), moving_to, moves, ..MemberInfo::default() })
     }
 
     pub(crate) fn to_text(&self) -> String {
@@ -73,6 +92,9 @@ impl Hello {
         }
         self.listed.iter().for_each(|url| _ = writeln!(text, "listed {url}"));
         self.members.iter().for_each(|(id, url)| _ = writeln!(text, "member {id:x} {url}"));
+        for (id, (moves, moving_to)) in &self.moves {
+            let _ = writeln!(text, "moves {id:x} {moves:x} {}", moving_to.as_deref().unwrap_or("-"));
+        }
         text
     }
 
@@ -98,6 +120,11 @@ impl Hello {
                 Some(("member", member)) => {
                     let (id, url) = member.split_once(' ')?;
                     hello.members.insert(number(id)?, normal(url)?);
+                }
+                Some(("moves", moves)) => {
+                    let [id, count, to] = moves.split(' ').collect::<Vec<_>>()[..] else { return None };
+                    let moving_to = if to == "-" { None } else { Some(normal(to)?) };
+                    hello.moves.insert(number(id)?, (number(count)?, moving_to));
                 }
                 _ => {}
             }
@@ -208,8 +235,13 @@ mod tests {
 
     #[test]
     fn a_notice_concerns_one_member_or_a_former_cluster_of_the_same_name() {
-        let member =
-            |name: &str, cluster, id| Identity { name: name.into(), url: URLS[0].into(), cluster, id };
+        let member = |name: &str, cluster, id| Identity {
+            name: name.into(),
+            url: URLS[0].into(),
+            cluster,
+            id,
+            moves: 0,
+        };
         let (sender, superseded) = (member("shop", 0xc1, 1), Notice::Superseded(URLS[0].into()));
         let forms = [Notice::Removed(0x1e).to_form(&sender), superseded.to_form(&sender)];
         assert_eq!(forms, ["cluster=c1&removed=1e", "cluster=c1&name=shop&superseded=http://a:1"]);

@@ -8,7 +8,7 @@ use raftring::raftpb::{ConfChange, ConfChangeType};
 
 use super::command::{Command, Kind};
 use super::verdict::Verdict;
-use super::version::FIRST_PROTOCOL;
+use super::version::{FIRST_PROTOCOL, PROTOCOL_OF_MOVES};
 use crate::rules::Rule;
 use crate::wal::record::StoredEntry;
 use crate::{Failure, MEMBERS_MAX, Refusal, url};
@@ -22,8 +22,8 @@ const REMOVED_MAX: usize = 1_024;
 /// Removed members that the leader also notifies at their URLs.
 const DEPARTED_MAX: usize = 16;
 
-/// A membership at all its limits has less than 52 KiB.
-const BYTES_MAX: usize = 64 << 10;
+/// A membership at all its limits has less than 52 KiB, and with a move for each member less than 72 KiB.
+const BYTES_MAX: usize = 96 << 10;
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Membership {
@@ -73,6 +73,23 @@ pub(crate) struct MemberInfo {
     /// It stays a learner.
     #[prost(bool, tag = "4")]
     pub(crate) is_replica: bool,
+    /// From a `Move` until the `Arrival`, a second URL at which it may run. No other member has that URL.
+    #[prost(string, optional, tag = "5")]
+    pub(crate) moving_to: Option<String>,
+    /// Each change of its URLs adds 1, so that the latest of several reports can be told.
+    #[prost(uint64, tag = "6")]
+    pub(crate) moves: u64,
+}
+
+impl MemberInfo {
+    /// Where it may run.
+    pub(crate) fn urls(&self) -> impl Iterator<Item = &String> {
+        [&self.url].into_iter().chain(&self.moving_to)
+    }
+
+    pub(crate) fn has_url(&self, url: &str) -> bool {
+        self.urls().any(|own| own == url)
+    }
 }
 
 impl Membership {
@@ -91,8 +108,9 @@ impl Membership {
         let membership = Self::decode(Some(data).filter(|data| data.len() <= BYTES_MAX)?).ok()?;
         let Self { members, allowed, departed, .. } = &membership;
         let fits = members.len().max(allowed.len()) <= MEMBERS_MAX && departed.len() <= DEPARTED_MAX;
-        let mut urls = members.values().map(|it| &it.url).chain(departed.iter().map(|it| &it.url));
-        (fits && urls.all(|url| url::is_normal(url))).then_some(membership)
+        let urls = || members.values().flat_map(MemberInfo::urls).chain(departed.iter().map(|it| &it.url));
+        let is_valid = fits && urls().all(|url| url::is_normal(url));
+        is_valid.then_some(membership)
     }
 
     /// The version that the cluster uses.
@@ -127,7 +145,7 @@ impl Membership {
     }
 
     pub(crate) fn id_at(&self, url: &str) -> Option<u64> {
-        self.members.iter().find(|(_, member)| member.url == url).map(|(id, _)| *id)
+        self.members.iter().find(|(_, member)| member.has_url(url)).map(|(id, _)| *id)
     }
 
     pub(crate) fn is_allowed(&self, url: &str) -> bool {
@@ -159,10 +177,15 @@ impl Membership {
         Ok(None)
     }
 
-    /// Applies an `Allow`, a `Remove` or an `Upgrade`. Returns the member that must now be removed.
+    /// Applies a command that is about members. Returns the member that must now be removed.
     pub(crate) fn apply_request(&mut self, command: &Command) -> Result<Option<u64>, Refusal> {
         match command.kind() {
             Kind::Allow => self.allow(command.url()).map(|()| None),
+            Kind::Move => self.begin_move(command.client, command.url()).map(|()| None),
+            Kind::Arrival => {
+                self.finish_move(command.client, command.url());
+                Ok(None)
+            }
             Kind::Upgrade => {
                 self.needs = self.needs.max(command.number as u32);
                 Ok(None)
@@ -225,6 +248,30 @@ impl Membership {
         self.removed.drain(..self.removed.len().saturating_sub(REMOVED_MAX));
     }
 
+    /// Replaces an earlier move of this member. A move to its present URL only takes that back.
+    fn begin_move(&mut self, id: u64, url: &str) -> Result<(), Refusal> {
+        self.needs = self.needs.max(PROTOCOL_OF_MOVES);
+        self.check_move(id, url)?;
+        let member = self.members.get_mut(&id).ok_or(Refusal::NotAMember)?;
+        member.moving_to = (member.url != url).then(|| url.to_owned());
+        member.moves += 1;
+        Ok(())
+    }
+
+    pub(crate) fn check_move(&self, id: u64, url: &str) -> Result<(), Refusal> {
+        if self.id_at(url).is_some_and(|other| other != id) { Err(Refusal::UrlInUse) } else { Ok(()) }
+    }
+
+    fn finish_move(&mut self, id: u64, url: &str) {
+        if let Some(member) = self.members.get_mut(&id)
+            && let Some(url) = member.moving_to.take_if(|to| to == url)
+        {
+            member.url = url;
+            member.moves += 1;
+            self.departed.retain(|departed| departed.url != member.url);
+        }
+    }
+
     pub(crate) fn allow(&mut self, url: &str) -> Result<(), Refusal> {
         if self.is_allowed(url) {
             return Ok(());
@@ -238,7 +285,8 @@ impl Membership {
 
     /// Takes back that a URL is allowed, and marks its member for removal. Returns that member, if there is one.
     pub(crate) fn request_removal(&mut self, url: &str) -> Result<Option<u64>, Refusal> {
-        if !self.members.values().any(|member| member.is_voter && !member.is_leaving && member.url != url) {
+        if !self.members.values().any(|member| member.is_voter && !member.is_leaving && !member.has_url(url))
+        {
             return Err(Refusal::LastVoter);
         }
         let id = self.id_at(url);
@@ -247,7 +295,7 @@ impl Membership {
         }
         self.allowed.retain(|allowed| allowed != url);
         self.is_recovered &= !self.allowed.is_empty();
-        self.members.values_mut().for_each(|member| member.is_leaving |= member.url == url);
+        self.members.values_mut().for_each(|member| member.is_leaving |= member.has_url(url));
         Ok(id)
     }
 }
@@ -275,6 +323,8 @@ mod tests {
         assert_eq!(membership.allow("http://b:1"), Err(Refusal::TooManyAllowed));
         assert_eq!(membership.request_removal(&long_url(100)), Ok(None));
         assert_eq!((membership.allow("http://b:1"), membership.removed.len()), (Ok(()), REMOVED_MAX));
+        (1..=MEMBERS_MAX as u64)
+            .for_each(|id| membership.begin_move(id, &long_url(id + 200)).expect("a free URL"));
         assert_eq!(Membership::read(&membership.encode_to_vec()).as_ref(), Some(&membership));
         membership.add(99, "http://c:1");
         assert_eq!(Membership::read(&membership.encode_to_vec()), None);

@@ -7,7 +7,7 @@ use raftring::raftpb::{ConfChange, ConfChangeType};
 
 use super::batch::{Batch, BatchId};
 use super::command::{Command, Kind};
-use super::health::{self, Health, NAMES_SUCCESSORS};
+use super::health::{self, Health, NAMES_SUCCESSORS, TAKES_MOVES};
 use super::hello::{self, Hello, Identity, Joiner};
 use super::membership::{Membership, change_of};
 use super::pack;
@@ -15,7 +15,7 @@ use super::version::is_later_membership;
 use crate::Config;
 
 fn identity() -> Identity {
-    Identity { name: "shop".into(), url: "http://a:1".into(), cluster: 0xc1, id: 0x1d }
+    Identity { name: "shop".into(), url: "http://a:1".into(), cluster: 0xc1, id: 0x1d, moves: 0 }
 }
 
 fn config() -> Config {
@@ -139,5 +139,31 @@ fn the_membership_in_a_snapshot() {
     let bytes = [&members[..], b"\x12\x08\x1e\0\0\0\0\0\0\0\x1a\x0ahttp://b:1\x20\x02\x28\x01"].concat();
     assert_eq!(membership.encode_to_vec(), bytes);
     assert_eq!(Membership::read(&bytes), Some(membership));
-    assert!(!is_later_membership(&bytes) && is_later_membership(b"\x28\x03"));
+    assert!(!is_later_membership(&bytes) && is_later_membership(b"\x28\x7f"));
+}
+
+#[test]
+fn version_3() {
+    let (config, mut membership) = (Config { protocol: 3, ..config() }, membership());
+    let about = |kind| Command { client: 0x1d, ..Command::new(kind, "https://c:1") };
+    let (order, arrival) = (about(Kind::Move), about(Kind::Arrival));
+    assert_eq!(order.encode_to_vec(), b"\x08\x09\x12\x0bhttps://c:1\x38\x1d");
+    assert_eq!(arrival.encode_to_vec(), b"\x08\x0a\x12\x0bhttps://c:1\x38\x1d");
+    for (command, member, lines) in [
+        (
+            order,
+            &b"\x0a\x0ahttp://a:1\x10\x01\x2a\x0bhttps://c:1\x30\x01"[..],
+            "member 1d http://a:1\nmoves 1d 1 https://c:1\n",
+        ),
+        (arrival, b"\x0a\x0bhttps://c:1\x10\x01\x30\x02", "member 1d https://c:1\nmoves 1d 2 -\n"),
+    ] {
+        assert_eq!(membership.apply_request(&command), Ok(None));
+        assert_eq!(membership.members[&0x1d].encode_to_vec(), member);
+        let hello = Hello::of_member(&config, &identity(), &membership);
+        assert!(hello.to_text().starts_with("protocol 3\nneeds 3\n") && hello.to_text().ends_with(lines));
+        assert_eq!(Hello::from_text(&hello.to_text()), Some(hello));
+    }
+    let mut response = eraftpb::Message::default();
+    Health { has_tls: true, ..Health::default() }.write(&mut response);
+    assert_eq!((response.reject_hint, TAKES_MOVES), (1 | 128, 8));
 }

@@ -3,6 +3,8 @@
 //! A `Remove` of an earlier release marks its member, and some leader removes that member whenever it can. A `Remove` of this
 //! release is a request. The leader replaces it by its verdict, which has no URL, and appends the change of members at the same
 //! time or never. A leader of an earlier release appends the request as it is.
+//!
+//! A `Move` that the leader does not accept is replaced by such a verdict, too.
 
 use super::command::{Command, Kind};
 
@@ -25,10 +27,12 @@ pub(crate) enum Verdict {
     NoMajority = 6,
     /// The member is marked, and would be removed, too.
     OtherIsMarked = 7,
-    /// The member would not understand `Cancelled`.
+    /// The member would not understand `Cancelled`, or a move.
     Outdated = 8,
     LastVoter = 9,
     NotAMember = 10,
+    /// The member could not connect to the `https://` URL of a move.
+    NoCertificate = 11,
 }
 
 impl Verdict {
@@ -53,6 +57,7 @@ impl Verdict {
 
     /// Turns a request into this verdict about a member. It keeps its caller.
     pub(crate) fn replace(self, request: &mut Command, id: u64) {
+        request.set_kind(Kind::Remove);
         request.data.clear();
         request.number = self as u64;
         request.client = id;
@@ -79,7 +84,7 @@ mod tests {
         let before = membership.clone();
         // That is all that they do with a `Remove`.
         assert!(membership.request_removal(cancel.url()).is_err());
-        for number in 3..=10 {
+        for number in 3..=11 {
             let mut command = Verdict::request_to_remove("http://b:1");
             Verdict::try_from(number).expect("a verdict").replace(&mut command, 9);
             assert_eq!(command.encode_to_vec(), [8, 5, 0x38, 9, 0x40, number as u8]);

@@ -1,10 +1,11 @@
-//! The calls of `remove` and `cancel_removal` at this member. Each repeats its request until the leader's
+//! The calls of `remove`, `cancel_removal` and `move_member` at this member. Each repeats its request until the leader's
 //! [verdict](crate::wire::verdict) is final, or its time is over.
 
 use std::mem;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
+use super::moves;
 use super::replica::Replica;
 use crate::apply::work::{Caller, Decided};
 use crate::pending::Reply;
@@ -12,10 +13,12 @@ use crate::wire::command::Command;
 use crate::wire::verdict::Verdict;
 use crate::{Error, Refusal};
 
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, PartialEq)]
 pub(crate) enum Order {
     Remove,
     Cancel,
+    /// Has the new URL.
+    Move(String),
 }
 
 enum Stage {
@@ -26,7 +29,7 @@ enum Stage {
     Paused,
 }
 
-struct RemovalCall {
+struct OrderCall {
     order: Order,
     url: String,
     reply: Reply<()>,
@@ -38,15 +41,15 @@ struct RemovalCall {
 }
 
 #[derive(Default)]
-pub(super) struct Removals(Vec<RemovalCall>);
+pub(super) struct Orders(Vec<OrderCall>);
 
-impl Removals {
+impl Orders {
     pub(super) const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
     pub(super) fn add(&mut self, order: Order, url: String, reply: Reply<()>, deadline: Duration) {
-        self.0.push(RemovalCall { order, url, reply, stage: Stage::Due, deadline, obstacle: None });
+        self.0.push(OrderCall { order, url, reply, stage: Stage::Due, deadline, obstacle: None });
     }
 
     /// The leader may decide otherwise now.
@@ -63,12 +66,12 @@ impl Removals {
         }
     }
 
-    /// Answers the calls that are over, and passes the requests that are due to `propose`.
+    /// Answers the calls that are over, and passes the requests that are due to `propose`, with the term of a fenced one.
     pub(super) fn advance<A>(
         &mut self,
         replica: &Replica,
         is_stopping: bool,
-        mut propose: impl FnMut(Command, Caller<A>),
+        mut propose: impl FnMut(Command, Option<u64>, Caller<A>),
     ) {
         for mut call in mem::take(&mut self.0) {
             match call.advance(replica, is_stopping, &mut propose) {
@@ -79,12 +82,12 @@ impl Removals {
     }
 }
 
-impl RemovalCall {
+impl OrderCall {
     fn advance<A>(
         &mut self,
         replica: &Replica,
         is_stopping: bool,
-        propose: &mut impl FnMut(Command, Caller<A>),
+        propose: &mut impl FnMut(Command, Option<u64>, Caller<A>),
     ) -> Option<Result<(), Error>> {
         if let Stage::Requested(decided) = &self.stage {
             self.stage = match decided.try_recv().ok()? {
@@ -92,6 +95,10 @@ impl RemovalCall {
                 Ok(Decided::Removing(id, term)) => Stage::Removing(id, term),
                 Ok(Decided::NotYet(obstacle)) => {
                     self.obstacle = Some(obstacle);
+                    Stage::Paused
+                }
+                Err(Error::Refused(Refusal::Deposed)) => {
+                    self.obstacle = Some(Refusal::Changing);
                     Stage::Paused
                 }
                 Err(error) => return Some(Err(error)),
@@ -112,15 +119,30 @@ impl RemovalCall {
             return Some(Err(obstacle.into()));
         }
         if matches!(self.stage, Stage::Due) {
-            let request = match (self.order, replica.membership.id_at(&self.url)) {
-                (Order::Remove, _) => Verdict::request_to_remove(&self.url),
-                (Order::Cancel, Some(id)) => Verdict::request_to_cancel(id),
-                (Order::Cancel, None) => return Some(Err(Refusal::NotAMember.into())),
+            self.stage = match self.request(replica) {
+                Ok((request, term)) => {
+                    let (sender, decided) = channel();
+                    propose(request, term, Caller::Order(sender));
+                    Stage::Requested(decided)
+                }
+                Err(Refusal::NoLeader) => {
+                    self.obstacle = Some(Refusal::NoLeader);
+                    Stage::Paused
+                }
+                Err(refusal) => return Some(Err(refusal.into())),
             };
-            let (sender, decided) = channel();
-            propose(request, Caller::Removal(sender));
-            self.stage = Stage::Requested(decided);
         }
         None
+    }
+
+    fn request(&self, replica: &Replica) -> Result<(Command, Option<u64>), Refusal> {
+        let id = replica.membership.id_at(&self.url).ok_or(Refusal::NotAMember);
+        match &self.order {
+            Order::Remove => Ok((Verdict::request_to_remove(&self.url), None)),
+            Order::Cancel => Ok((Verdict::request_to_cancel(id?), None)),
+            Order::Move(url) => {
+                moves::request(replica, id?, url).map(|(request, term)| (request, Some(term)))
+            }
+        }
     }
 }

@@ -1,0 +1,72 @@
+//! Whether a member with data may start at the URL in its settings.
+//!
+//! Its own log may lack a [move](crate::group::moves) that was ordered while it was down. So it asks the others, and the report
+//! with the most moves counts. That also shows a second copy of its directory that runs, or has moved on.
+
+use std::collections::BTreeSet;
+
+use super::open::Start;
+use crate::disk::Dir;
+use crate::group::replica::StartLog;
+use crate::rules::Rule;
+use crate::wire::hello::{Hello, Hellos, Identity};
+use crate::wire::membership::{MemberInfo, Membership};
+use crate::{Config, Failure, StateMachine};
+
+pub(crate) struct Location {
+    /// The members after the last entry that the log knows to be committed.
+    membership: Membership,
+}
+
+impl Location {
+    pub(crate) fn of(log: &StartLog) -> Result<Self, Failure> {
+        let (mut membership, commit) = (log.membership.clone(), log.manifest.hard_state.commit);
+        for entry in log.entries.tail_from(log.applied.index + 1).take_while(|entry| entry.index <= commit) {
+            membership.replay(entry)?;
+        }
+        Ok(Self { membership })
+    }
+
+    pub(crate) fn urls_to_ask(&self, config: &Config) -> Vec<String> {
+        let urls = self.membership.members.values().flat_map(MemberInfo::urls).chain(&config.members);
+        Vec::from_iter(BTreeSet::from_iter(urls.cloned()))
+    }
+
+    /// Fails unless the member may run at `config.url`. A new URL becomes that of the directory.
+    pub(crate) fn settle<S: StateMachine, D: Dir>(
+        self,
+        config: &Config,
+        start: &mut Start<S, D>,
+        answers: &Hellos,
+    ) -> Result<(), Failure> {
+        let base = &mut start.log.manifest.base;
+        let moves = self.check(&config.url, &base.identity, answers)?;
+        if base.identity.url != config.url {
+            base.identity = Identity { url: config.url.clone(), moves, ..base.identity.clone() };
+            start.writer.replace_base(base.clone())?;
+        }
+        Ok(())
+    }
+
+    /// Returns the number of the member's moves.
+    fn check(&self, url: &str, own: &Identity, answers: &Hellos) -> Result<u64, Failure> {
+        let hellos = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
+        let mut hellos = hellos.filter(|hello| hello.cluster == own.cluster);
+        let logged = self.membership.members.get(&own.id).cloned();
+        let reports = hellos.clone().filter_map(|hello| hello.urls_of(own.id)).chain(logged);
+        let latest = reports.max_by_key(|report| report.moves).filter(|report| report.moves >= own.moves);
+        let latest = latest.unwrap_or_else(|| MemberInfo {
+            url: own.url.clone(),
+            moves: own.moves,
+            ..MemberInfo::default()
+        });
+        let is_twin = |hello: &&Hello| hello.url != url && latest.has_url(&hello.url);
+        match hellos.find(is_twin) {
+            _ if !latest.has_url(url) && own.url != url => Err(Failure::OtherUrl(latest.url)),
+            _ if !Rule::MemberRunsOnce.holds() => Ok(latest.moves),
+            Some(twin) => Err(Failure::Elsewhere(twin.url.clone())),
+            None if !latest.has_url(url) => Err(Failure::Elsewhere(latest.url)),
+            None => Ok(latest.moves),
+        }
+    }
+}

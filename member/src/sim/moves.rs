@@ -1,0 +1,277 @@
+//! The operator moves members to other URLs, and makes mistakes at it.
+
+use std::cell::RefCell;
+
+use raftring::Tls;
+
+use super::Broken;
+use super::clients::{begin, poll};
+use super::faults::End;
+use super::history::{Counts, Kinds, List};
+use super::join::assert_needs;
+use super::machine::Machine;
+use super::process::Process;
+use super::scenarios::SECOND;
+use super::world::{FAULTS_END, MACHINES, World};
+use crate::group::orders::Order;
+use crate::group::ports::Input;
+use crate::limits::PROTOCOL;
+use crate::rules::Rule;
+use crate::wire::version::PROTOCOL_OF_PACKS;
+use crate::{Error, Pending, Refusal, url};
+
+/// A move that the operator has ordered.
+pub(super) struct Move {
+    /// The member, and its new URL.
+    id: u64,
+    url: String,
+    call: Pending<()>,
+}
+
+impl World<'_> {
+    pub(super) fn order_move(&mut self, at: usize, about: usize, url: &str) -> Pending<()> {
+        let (reply, pending) = begin();
+        self.input(at, Input::Order(Order::Move(url.to_owned()), self.url(about), reply));
+        pending
+    }
+
+    /// The URL of a machine with another port.
+    pub(super) fn fresh_url(&mut self, at: usize) -> String {
+        let (url, port) = (self.url(at), 2 + self.next_number() % 60_000);
+        format!("{}:{port}", url.rsplit_once(':').expect("a port").0)
+    }
+
+    pub(super) fn begin_move(&mut self, at: usize) {
+        if let Some(id) = self.machines[at].process.as_ref().map(|process| process.identity.id) {
+            let (url, operator) = (self.fresh_url(at), self.random(MACHINES as u64) as usize);
+            let call = self.order_move(operator, at, &url);
+            self.machines[at].moving = Some(Move { id, url, call });
+        }
+    }
+
+    /// Restarts the member at its new URL if the call has succeeded, and sometimes without knowing that.
+    pub(super) fn continue_move(&mut self, at: usize) {
+        let Some(answer) = self.machines[at].moving.as_mut().and_then(|it| poll(&mut it.call)) else {
+            return;
+        };
+        let Move { id, url, .. } = self.machines[at].moving.take().expect("it has an answer");
+        let has_data =
+            |process: &Process| process.identity.id == id && process.view().membership.has_joined(id);
+        let may_restart = self.machines[at].process.as_ref().is_some_and(has_data) && !self.is_broken(at);
+        if may_restart && self.now < FAULTS_END && (answer.is_ok() || self.random(3) == 0) {
+            self.counts.moves += u64::from(answer.is_ok());
+            self.restart_at(at, &url);
+        }
+    }
+
+    /// Also changes the lists of all machines.
+    pub(super) fn restart_at(&mut self, at: usize, url: &str) {
+        let former = self.url(at);
+        url.clone_into(&mut self.machines[at].config.url);
+        for other in 0..MACHINES {
+            let Machine { config, discovery, .. } = &mut self.machines[other];
+            config.members.iter_mut().filter(|it| **it == former).for_each(|it| url.clone_into(it));
+            config.members.sort();
+            if other == at || discovery.is_some() {
+                self.end(other, End::Kill);
+            }
+        }
+    }
+
+    /// Messages pass in both directions if either member can dial the other.
+    pub(super) fn are_connected(&self, one: usize, other: usize) -> bool {
+        let dials = |from: &Machine, to: &Machine| {
+            let (Some(own), Some(other)) = (&from.process, &to.process) else { return true };
+            let knows_url = own
+                .view()
+                .membership
+                .members
+                .get(&other.identity.id)
+                .is_none_or(|it| it.has_url(&to.config.url));
+            knows_url && (from.config.tls.is_some() || !url::is_secure(&to.config.url))
+        };
+        let (one, other) = (&self.machines[one], &self.machines[other]);
+        dials(one, other) || dials(other, one)
+    }
+
+    /// Returns as soon as the call has its answer.
+    fn move_to(&mut self, at: usize, about: usize, url: &str) -> Result<Result<(), Error>, Broken> {
+        let call = RefCell::new((self.order_move(at, about, url), None));
+        self.run_until(|_| {
+            let (call, answer) = &mut *call.borrow_mut();
+            *answer = poll(call);
+            answer.is_some()
+        })?;
+        Ok(call.into_inner().1.expect("it has ended the run"))
+    }
+
+    /// The URLs of a member, as the leader knows them.
+    fn urls_of(&mut self, id: u64) -> Vec<String> {
+        let leader = self.leader().expect("a leader");
+        self.process(leader).view().membership.members[&id].urls().cloned().collect()
+    }
+}
+
+/// The machine that is no member.
+const SPARE: usize = MACHINES - 1;
+
+/// Runs a scenario with three voters, which are passed with the leader first.
+fn with_three(
+    seed: u64,
+    protocols: [u32; 3],
+    scenario: impl Fn(&mut World<'_>, [usize; 3]) -> Result<(), Broken>,
+) -> Result<(), Broken> {
+    let mut counts = Counts::default();
+    let mut world = World::calm(seed, 1 << 10, &mut counts);
+    world
+        .machines
+        .iter_mut()
+        .zip(protocols)
+        .for_each(|(machine, protocol)| machine.config.protocol = protocol);
+    world.machines.iter_mut().for_each(|machine| machine.config.require_allow = false);
+    world.machines.iter_mut().for_each(|machine| machine.state = List::new(Kinds::default()));
+    world.machines[SPARE].is_off = true;
+    world.run_until(|world| world.settled_voters() == 3)?;
+    world.run_for(FAULTS_END)?;
+    let leader = world.leader().ok_or("no leader")?;
+    scenario(&mut world, [0, 1, 2].map(|offset| (leader + offset) % 3))
+}
+
+fn always(scenario: impl Fn(&mut World<'_>, [usize; 3]) -> Result<(), Broken>) {
+    (0..4).for_each(|seed| assert_eq!(with_three(seed, [PROTOCOL; 3], &scenario), Ok(()), "seed {seed}"));
+}
+
+#[test]
+fn a_cluster_goes_to_https_once_all_members_have_certificates() {
+    always(|world, [leader, follower, _]| {
+        let secure = |world: &World<'_>, at| world.url(at).replace("http:", "https:");
+        let answer = world.move_to(follower, follower, &secure(world, follower))?;
+        assert!(matches!(answer, Err(Error::Refused(Refusal::NoCertificate(_)))), "{answer:?}");
+        assert_eq!(world.process(leader).view().membership.protocol(), PROTOCOL_OF_PACKS);
+        for at in 0..SPARE {
+            world.machines[at].config.tls = Some(Tls::new("certificate", "key", "authority"));
+            world.end(at, End::Kill);
+            world.run_for(5 * SECOND)?;
+        }
+        for at in 0..SPARE {
+            let (id, url) = (world.process(at).identity.id, secure(world, at));
+            assert_eq!(world.move_to(follower, at, &url)?, Ok(()));
+            world.restart_at(at, &url);
+            world.run_for(5 * SECOND)?;
+            assert_eq!((world.process(at).identity.id, world.urls_of(id)), (id, vec![url]));
+        }
+        world.assert_serves(follower);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_mistyped_move_harms_no_member_and_is_replaced_or_taken_back() {
+    always(|world, [leader, follower, target]| {
+        let (id, own) = (world.process(target).identity.id, world.url(target));
+        assert_eq!(world.move_to(follower, target, &world.url(leader))?, Err(Refusal::UrlInUse.into()));
+        assert_eq!(world.move_to(follower, SPARE, "http://typo:1")?, Err(Refusal::NotAMember.into()));
+        assert_eq!(world.move_to(follower, target, "http://typo:1")?, Ok(()));
+        assert_eq!(world.move_to(leader, follower, "http://typo:1")?, Err(Refusal::UrlInUse.into()));
+        world.end(target, End::PowerCut);
+        world.run_for(5 * SECOND)?;
+        world.assert_serves(target);
+        assert_eq!(world.move_to(target, target, "http://typo:2")?, Ok(()));
+        assert_eq!(world.urls_of(id), [&own, "http://typo:2"]);
+        assert_eq!(world.move_to(leader, target, &own)?, Ok(()));
+        assert_eq!(world.urls_of(id), [own]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_member_moves_while_it_is_down_and_finds_others_that_have_moved_meanwhile() {
+    always(|world, [leader, follower, target]| {
+        let id = world.process(target).identity.id;
+        world.switch_off(target);
+        for at in [target, leader, follower] {
+            let url = world.fresh_url(at);
+            assert_eq!(world.move_to(leader, at, &url)?, Ok(()));
+            world.run_for(SECOND)?;
+            world.restart_at(at, &url);
+            world.run_for(7 * SECOND)?;
+        }
+        world.switch_on(target);
+        world.run_for(5 * SECOND)?;
+        assert_eq!(world.urls_of(id), [world.url(target)]);
+        world.assert_serves(target);
+        Ok(())
+    });
+}
+
+#[test]
+fn an_empty_directory_at_the_new_url_replaces_the_member() {
+    always(|world, [leader, _, target]| {
+        let url = world.fresh_url(target);
+        assert_eq!(world.move_to(leader, target, &url)?, Ok(()));
+        world.restart_at(target, &url);
+        world.end(target, End::LostDisk);
+        world.run_until(|world| world.processes().count() == 3 && world.settled_voters() == 3)
+    });
+}
+
+#[test]
+fn a_move_is_refused_while_a_member_of_an_earlier_release_runs() {
+    assert_needs(Rule::AllCanFollowMove, "does not speak", |seed| {
+        with_three(seed, [PROTOCOL, PROTOCOL_OF_PACKS, PROTOCOL], |world, _| {
+            // The earlier release follows, and then leads.
+            for leader in [0, 1] {
+                let call = world.transfer(leader, leader);
+                world.answer_of(call)?.map_err(|error| error.to_string())?;
+                let answer = world.move_to(2, 0, "http://new:1")?;
+                world.run_for(SECOND)?;
+                assert_eq!(answer, Err(Refusal::Outdated(world.url(1)).into()));
+                world.assert_serves(2);
+            }
+            Ok(())
+        })
+    });
+}
+
+/// Only the member that has answered can tell the moved one, and neither can commit anything alone.
+#[test]
+fn a_move_that_has_succeeded_survives_a_power_cut_of_all_members() {
+    assert_needs(Rule::MoveIsDurable, "does not recover", |seed| {
+        with_three(seed, [PROTOCOL; 3], |world, [leader, follower, target]| {
+            world.switch_off(target);
+            let url = world.fresh_url(target);
+            assert_eq!(world.move_to(leader, target, &url)?, Ok(()));
+            world.end(leader, End::PowerCut);
+            world.switch_off(follower);
+            world.restart_at(target, &url);
+            world.switch_on(target);
+            let first = world.next_number();
+            world.run_until(|world| world.last_acknowledged > first)
+        })
+    });
+}
+
+#[test]
+fn of_two_copies_of_a_directory_only_one_runs() {
+    assert_needs(Rule::MemberRunsOnce, "runs twice", |seed| {
+        with_three(seed, [PROTOCOL; 3], |world, [leader, _, target]| {
+            let (id, url) = (world.process(target).identity.id, world.url(SPARE));
+            assert_eq!(world.move_to(leader, target, &url)?, Ok(()));
+            let copy = |world: &mut World<'_>| {
+                world.machines[SPARE].dir.disk = world.machines[target].dir.disk.after_power_cut(seed)
+            };
+            copy(world);
+            world.may_have_copy = true;
+            world.switch_on(SPARE);
+            world.run_for(5 * SECOND)?;
+            world.switch_off(target);
+            copy(world);
+            world.run_for(5 * SECOND)?;
+            assert_eq!(world.urls_of(id), [url]);
+            world.switch_on(target);
+            world.run_for(5 * SECOND)?;
+            world.assert_serves(SPARE);
+            Ok(())
+        })
+    });
+}
