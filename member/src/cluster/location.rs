@@ -65,7 +65,9 @@ impl Location {
             _ if !latest.has_url(url) && own.url != url => Err(Failure::OtherUrl(latest.url)),
             _ if !Rule::MemberRunsOnce.holds() => Ok(latest.moves),
             Some(twin) => Err(Failure::Elsewhere(twin.url.clone())),
-            None if !latest.has_url(url) => Err(Failure::Elsewhere(latest.url)),
+            None if !latest.has_url(url) && latest.arrived_at > own.moves => {
+                Err(Failure::Elsewhere(latest.url))
+            }
             None => Ok(latest.moves),
         }
     }

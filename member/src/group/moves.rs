@@ -74,13 +74,15 @@ impl Arrivals {
         deadline: Duration,
     ) -> Result<Option<Command>, Failure> {
         let Some(member) = replica.membership.members.get(&own.id) else { return Ok(None) };
-        if member.moves > own.moves && !member.has_url(&own.url) {
+        if member.arrived_at > own.moves && !member.has_url(&own.url) {
             return Err(Failure::Elsewhere(member.url.clone()));
         }
-        let is_due = member.moving_to.as_ref() == Some(&own.url) && replica.now.elapsed >= self.deadline;
+        // While it catches up, it waits for the move that has given it its URL.
+        let has_moved = member.url != own.url && (member.arrived_at..=member.moves).contains(&own.moves);
+        let is_due = has_moved && replica.now.elapsed >= self.deadline;
         Ok(is_due.then(|| {
             self.deadline = deadline;
-            Command { client: own.id, ..Command::new(Kind::Arrival, own.url.clone()) }
+            Command { client: own.id, number: own.moves, ..Command::new(Kind::Arrival, own.url.clone()) }
         }))
     }
 }

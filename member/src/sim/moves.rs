@@ -28,6 +28,11 @@ pub(super) struct Move {
     call: Pending<()>,
 }
 
+/// It tells the machines apart, because their moves change only the scheme and the port.
+pub(super) fn host(url: &str) -> &str {
+    url.split(':').nth(1).expect("a host")
+}
+
 impl World<'_> {
     pub(super) fn order_move(&mut self, at: usize, about: usize, url: &str) -> Pending<()> {
         let (reply, pending) = begin();
@@ -37,8 +42,8 @@ impl World<'_> {
 
     /// The URL of a machine with another port.
     pub(super) fn fresh_url(&mut self, at: usize) -> String {
-        let (url, port) = (self.url(at), 2 + self.next_number() % 60_000);
-        format!("{}:{port}", url.rsplit_once(':').expect("a port").0)
+        let port = 2 + self.next_number() % 60_000;
+        format!("http:{}:{port}", host(&self.url(at)))
     }
 
     pub(super) fn begin_move(&mut self, at: usize) {
@@ -200,6 +205,21 @@ fn a_member_moves_while_it_is_down_and_finds_others_that_have_moved_meanwhile() 
         world.run_for(5 * SECOND)?;
         assert_eq!(world.urls_of(id), [world.url(target)]);
         world.assert_serves(target);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_move_that_overtakes_an_arrival_does_not_stop_the_member() {
+    always(|world, [leader, _, target]| {
+        let (id, [first, second]) =
+            (world.process(target).identity.id, [(); 2].map(|()| world.fresh_url(target)));
+        assert_eq!(world.move_to(leader, target, &first)?, Ok(()));
+        world.restart_at(target, &first);
+        world.run_until(|world| world.machines[target].process.is_some())?;
+        assert_eq!(world.move_to(leader, target, &second)?, Ok(()));
+        world.run_for(7 * SECOND)?;
+        assert_eq!(world.urls_of(id), [first, second]);
         Ok(())
     });
 }

@@ -13,7 +13,6 @@ use crate::apply::work::Caller;
 use crate::group::orders::Order;
 use crate::group::ports::Input;
 use crate::group::reads::Reader;
-use crate::limits::PROTOCOL;
 use crate::rules::Rule;
 use crate::wal::segments::PROBE;
 use crate::wire::command::{Command, Kind};

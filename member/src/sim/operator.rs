@@ -14,6 +14,7 @@ use super::Broken;
 use super::clients::poll;
 use super::history::check;
 use super::liveness::FOR_EVER;
+use super::moves::host;
 use super::world::{FAULTS_END, MACHINES, MS, World};
 use crate::apply::saving::kept_free;
 use crate::group::orders::Order;
@@ -93,7 +94,8 @@ impl World<'_> {
             return Ok(());
         }
         let counts = |id: &u64| {
-            let machine = self.machines.iter().find(|it| membership.members[id].has_url(&it.config.url));
+            let machine =
+                self.machines.iter().find(|it| host(&it.config.url) == host(membership.url_of(*id)));
             machine.is_some_and(|it| it.unwell_since.is_none_or(|since| self.now <= since + ELECTION_TIMEOUT))
         };
         let (well, all) = (membership.voters().filter(counts).count(), membership.voters().count());

@@ -22,7 +22,7 @@ pub(crate) enum Kind {
     Gap = 8,
     /// The member whose id is in `client` may restart at this URL. From here on the cluster uses protocol 3.
     Move = 9,
-    /// That member runs at this URL, which replaces its former one.
+    /// That member runs at this URL, which replaces its former one. `number` is `Identity::moves` of its directory.
     Arrival = 10,
 }
 

@@ -25,7 +25,7 @@ pub(crate) struct Identity {
     pub(crate) cluster: u64,
     #[prost(fixed64, tag = "4")]
     pub(crate) id: u64,
-    /// [`MemberInfo::moves`] of the membership that gave it `url`. Only a later one can take that URL away.
+    /// [`MemberInfo::moves`] of the membership that gave it `url`. Only a later arrival takes that URL away.
     #[prost(uint64, tag = "5")]
     pub(crate) moves: u64,
 }
@@ -44,8 +44,8 @@ pub(crate) struct Hello {
     pub(crate) listed: Vec<String>,
     pub(crate) is_replica: bool,
     pub(crate) members: BTreeMap<u64, String>,
-    /// `moves` and `moving_to` of the members that have had a move.
-    pub(crate) moves: BTreeMap<u64, (u64, Option<String>)>,
+    /// `moves`, `arrived_at` and `moving_to` of the members that have had a move.
+    pub(crate) moves: BTreeMap<u64, (u64, u64, Option<String>)>,
 }
 
 /// Each URL that was asked, with its response or its error.
@@ -67,7 +67,7 @@ impl Hello {
     pub(crate) fn of_member(config: &Config, identity: &Identity, membership: &Membership) -> Self {
         let members = membership.members.iter().map(|(id, member)| (*id, member.url.clone())).collect();
         let moved = membership.members.iter().filter(|(_, member)| member.moves > 0);
-        let moves = moved.map(|(id, member)| (*id, (member.moves, member.moving_to.clone()))).collect();
+        let moves = moved.map(|(id, it)| (*id, (it.moves, it.arrived_at, it.moving_to.clone()))).collect();
         Self {
             cluster: identity.cluster,
             needs: membership.protocol(),
@@ -79,8 +79,14 @@ impl Hello {
 
     /// The URLs of a member, as far as the sender knows.
     pub(crate) fn urls_of(&self, id: u64) -> Option<MemberInfo> {
-        let (moves, moving_to) = self.moves.get(&id).cloned().unwrap_or_default();
-        Some(MemberInfo { url: self.members.get(&id)?.clone(), moving_to, moves, ..MemberInfo::default() })
+        let (moves, arrived_at, moving_to) = self.moves.get(&id).cloned().unwrap_or_default();
+        Some(MemberInfo {
+            url: self.members.get(&id)?.clone(),
+            moving_to,
+            moves,
+            arrived_at,
+            ..MemberInfo::default()
+        })
     }
 
     pub(crate) fn to_text(&self) -> String {
@@ -92,8 +98,12 @@ impl Hello {
         }
         self.listed.iter().for_each(|url| _ = writeln!(text, "listed {url}"));
         self.members.iter().for_each(|(id, url)| _ = writeln!(text, "member {id:x} {url}"));
-        for (id, (moves, moving_to)) in &self.moves {
-            let _ = writeln!(text, "moves {id:x} {moves:x} {}", moving_to.as_deref().unwrap_or("-"));
+        for (id, (moves, arrived_at, moving_to)) in &self.moves {
+            let _ = writeln!(
+                text,
+                "moves {id:x} {moves:x} {arrived_at:x} {}",
+                moving_to.as_deref().unwrap_or("-")
+            );
         }
         text
     }
@@ -122,9 +132,11 @@ impl Hello {
                     hello.members.insert(number(id)?, normal(url)?);
                 }
                 Some(("moves", moves)) => {
-                    let [id, count, to] = moves.split(' ').collect::<Vec<_>>()[..] else { return None };
+                    let [id, count, arrived_at, to] = moves.split(' ').collect::<Vec<_>>()[..] else {
+                        return None;
+                    };
                     let moving_to = if to == "-" { None } else { Some(normal(to)?) };
-                    hello.moves.insert(number(id)?, (number(count)?, moving_to));
+                    hello.moves.insert(number(id)?, (number(count)?, number(arrived_at)?, moving_to));
                 }
                 _ => {}
             }

@@ -79,6 +79,9 @@ pub(crate) struct MemberInfo {
     /// Each change of its URLs adds 1, so that the latest of several reports can be told.
     #[prost(uint64, tag = "6")]
     pub(crate) moves: u64,
+    /// `moves` after its last `Arrival`, or 0. A directory that got another URL before that is an old copy.
+    #[prost(uint64, tag = "7")]
+    pub(crate) arrived_at: u64,
 }
 
 impl MemberInfo {
@@ -183,7 +186,7 @@ impl Membership {
             Kind::Allow => self.allow(command.url()).map(|()| None),
             Kind::Move => self.begin_move(command.client, command.url()).map(|()| None),
             Kind::Arrival => {
-                self.finish_move(command.client, command.url());
+                self.finish_move(command.client, command.url(), command.number);
                 Ok(None)
             }
             Kind::Upgrade => {
@@ -262,14 +265,16 @@ impl Membership {
         if self.id_at(url).is_some_and(|other| other != id) { Err(Refusal::UrlInUse) } else { Ok(()) }
     }
 
-    fn finish_move(&mut self, id: u64, url: &str) {
-        if let Some(member) = self.members.get_mut(&id)
-            && let Some(url) = member.moving_to.take_if(|to| to == url)
-        {
-            member.url = url;
-            member.moves += 1;
-            self.departed.retain(|departed| departed.url != member.url);
-        }
+    /// The member runs at a URL that its move number `moves` has given it. That counts even if a later move has replaced that one.
+    fn finish_move(&mut self, id: u64, url: &str, moves: u64) {
+        let is_free = self.check_move(id, url).is_ok();
+        let is_due = |member: &&mut MemberInfo| is_free && member.url != url && moves >= member.arrived_at;
+        let Some(member) = self.members.get_mut(&id).filter(is_due) else { return };
+        url.clone_into(&mut member.url);
+        member.moving_to.take_if(|to| to == url);
+        member.moves += 1;
+        member.arrived_at = member.moves;
+        self.departed.retain(|departed| departed.url != url);
     }
 
     pub(crate) fn allow(&mut self, url: &str) -> Result<(), Refusal> {

@@ -146,16 +146,16 @@ fn the_membership_in_a_snapshot() {
 fn version_3() {
     let (config, mut membership) = (Config { protocol: 3, ..config() }, membership());
     let about = |kind| Command { client: 0x1d, ..Command::new(kind, "https://c:1") };
-    let (order, arrival) = (about(Kind::Move), about(Kind::Arrival));
+    let (order, arrival) = (about(Kind::Move), Command { number: 1, ..about(Kind::Arrival) });
     assert_eq!(order.encode_to_vec(), b"\x08\x09\x12\x0bhttps://c:1\x38\x1d");
-    assert_eq!(arrival.encode_to_vec(), b"\x08\x0a\x12\x0bhttps://c:1\x38\x1d");
+    assert_eq!(arrival.encode_to_vec(), b"\x08\x0a\x12\x0bhttps://c:1\x38\x1d\x40\x01");
     for (command, member, lines) in [
         (
             order,
             &b"\x0a\x0ahttp://a:1\x10\x01\x2a\x0bhttps://c:1\x30\x01"[..],
-            "member 1d http://a:1\nmoves 1d 1 https://c:1\n",
+            "member 1d http://a:1\nmoves 1d 1 0 https://c:1\n",
         ),
-        (arrival, b"\x0a\x0bhttps://c:1\x10\x01\x30\x02", "member 1d https://c:1\nmoves 1d 2 -\n"),
+        (arrival, b"\x0a\x0bhttps://c:1\x10\x01\x30\x02\x38\x02", "member 1d https://c:1\nmoves 1d 2 2 -\n"),
     ] {
         assert_eq!(membership.apply_request(&command), Ok(None));
         assert_eq!(membership.members[&0x1d].encode_to_vec(), member);

@@ -18,6 +18,7 @@ mod logging;
 mod machines;
 mod membership;
 mod monitoring;
+mod moves;
 mod opening;
 mod processes;
 mod recovery;

@@ -1,12 +1,12 @@
 //! With TLS only a process with a certificate joins, and certificates are rotated while the members run.
 
-use std::fs;
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{fs, thread};
 
 use raftring_member::raftring::{Cores, CoresConfig, Event, GetOptions, Tls, get};
-use raftring_member::{Config, Member};
+use raftring_member::{Config, Error, Member, Refusal};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
 
 use crate::cluster::{LONG, Log, Site, Words, eventually, together, words};
@@ -178,4 +178,38 @@ fn a_rotation_that_is_interrupted_or_mistaken_keeps_the_old_files() {
         eventually(|| members.iter().all(|(member, _)| expiry(member, "cert_file") == Some(next)));
     }
     assert_eq!(words(&open(&site, 2, 3, &files[2]).0).len(), 4);
+}
+
+#[test]
+fn a_cluster_moves_from_http_to_https_and_no_write_fails() {
+    let (site, cores) = (Site::new(3), Cores::start(&CoresConfig::unpinned(1)).expect("cores"));
+    let tls = Authority::new(YEAR_2100).settings(&site, "ours");
+    let mut members = Vec::from(together::<_, 3>(|at| site.open(at)));
+    let refused = members[0].move_member(&site.url(0), &url(&site, 0)).wait();
+    assert!(matches!(refused, Err(Error::Refused(Refusal::NoCertificate(_)))), "{refused:?}");
+    let mut written = 0;
+    for (moves, at) in [false, true].into_iter().flat_map(|moves| (0..3).map(move |at| (moves, at))) {
+        eventually(|| members.iter().all(|member| member.status().can_lose_voter));
+        let mut config = site.config(at);
+        config.tls = Some(tls.clone());
+        let (log, other) = (Log::of(&mut config), members[(at + 1) % 3].clone());
+        if moves {
+            config.url = url(&site, at);
+            other.move_member(&site.url(at), &config.url).wait().expect("a move");
+        }
+        thread::scope(|scope| {
+            let restart = scope.spawn(|| {
+                members[at].stop().wait().expect("a stop");
+                members[at] = site.try_open(at, config).expect("a member");
+                words(&members[at]);
+            });
+            while !restart.is_finished() {
+                written += 1;
+                assert_eq!(other.write("word").wait(), Ok(written));
+            }
+        });
+        assert_eq!(log.has("is not encrypted"), !moves);
+    }
+    eventually(|| members[0].status().voters == [0, 1, 2].map(|at| url(&site, at)));
+    assert!((0..3).all(|at| !responds(&cores, &site.url(at), None) && words(&members[at]).len() == written));
 }

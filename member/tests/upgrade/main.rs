@@ -195,6 +195,31 @@ fn a_removal_that_0_3_0_has_left_pending_is_shown_and_cancelled() {
 
 #[test]
 #[ignore = "long"]
+fn a_move_waits_until_no_member_of_0_3_0_runs_and_then_shuts_that_release_out() {
+    let Some((old, new)) = programs("bc0ce962") else { return };
+    let mut cluster = Cluster::start([&new, &old, &new]);
+    cluster.check();
+    let (order, outdated) =
+        (format!("move {0} {0}", cluster.urls[2]), format!("{} is of an earlier release", cluster.urls[1]));
+    for leader in [0, 1] {
+        cluster.transfer(0, leader);
+        wait_until("the old member is named", || cluster.ask(2, &order).contains(&outdated));
+        cluster.check();
+    }
+    cluster.stop(1);
+    cluster.launch(1, &new);
+    assert_eq!(cluster.protocol(2), 2);
+    wait_until("the member moves", || cluster.ask(2, &order) == "done");
+    assert_eq!(cluster.protocol(2), 3);
+    cluster.check();
+    cluster.stop(1);
+    assert!(cluster.failure(1, &old).contains("has a format that this release does not know: upgrade"));
+    cluster.launch(1, &new);
+    cluster.check();
+}
+
+#[test]
+#[ignore = "long"]
 fn members_are_rolled_back_to_0_3_0_with_their_directories_and_join_a_restored_cluster() {
     let Some((old, new)) = programs("bc0ce962") else { return };
     let mut cluster = Cluster::start([&new, &new, &new]);
