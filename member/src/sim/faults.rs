@@ -11,6 +11,7 @@ use crate::group::orders::Order;
 use crate::group::ports::Input;
 use crate::limits::PROTOCOL;
 use crate::wire::command::Kind;
+use crate::wire::hello::Identity;
 use crate::wire::version::FIRST_PROTOCOL;
 
 const HOUR: i64 = 3_600_000_000;
@@ -142,7 +143,10 @@ impl World<'_> {
         let count = self.processes().count();
         let agree = self.processes().all(|(_, process)| {
             let membership = &process.view().membership;
-            let have_joined = self.processes().all(|(_, other)| membership.has_joined(other.identity.id));
+            let has_joined = |Identity { id, url, .. }: &Identity| {
+                membership.has_joined(*id) && membership.id_at(url) == Some(*id)
+            };
+            let have_joined = self.processes().all(|(_, other)| has_joined(&other.identity));
             have_joined
                 && membership.members.len() == count
                 && membership.members.values().all(|member| !member.is_leaving)
