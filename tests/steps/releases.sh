@@ -24,7 +24,7 @@ step_build_release() {
     local status=0
     rm -f "$target"/debug/examples/released_{echo,member}_*
     build_programs_of 03b039b server.rs --features tls-ring || status=1
-    build_programs_of bc0ce962 server_0_3.rs "${with_service[@]}" || status=1
+    build_programs_of bc0ce962 server_0_3.rs --package raftring-member --package raftring-service --features tls-ring,tracing || status=1
     return $status
 }
 

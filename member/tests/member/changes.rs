@@ -82,7 +82,7 @@ fn a_status_is_serialized_with_the_names_of_its_fields() {
     });
     let expected = serde_json::json!({
         "url": status.url, "is_running": true, "leader": status.url, "voters": site.urls(0..2), "learners": [],
-        "replicas": [], "leaving": [], "term": status.term, "committed": status.committed,
+        "replicas": [], "leaving": [], "moving": [], "term": status.term, "committed": status.committed,
         "applied": status.applied, "can_lose_voter": false, "peers": [peer],
     });
     let serialized = serde_json::to_value(&status).expect("JSON");
