@@ -10,9 +10,10 @@ impl StateMachine for Notes {
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let port = env::args().nth(1).ok_or("usage: notes PORT [OTHER_PORTS...]")?;
-    let url = |port: String| format!("http://localhost:{port}");
-    let config = Config::new("notes", url(port.clone()), env::args().skip(2).map(url));
+    let own = env::args().nth(1).ok_or("usage: notes PORT_OR_URL [OTHERS...]")?;
+    let port = own.rsplit(':').next().unwrap_or_default();
+    let url = |arg: String| if arg.contains(':') { arg } else { format!("http://localhost:{arg}") };
+    let config = Config::new("notes", url(own.clone()), env::args().skip(2).map(url)).with_env()?; // token, certificates
     let member = Member::open(format!("notes-{port}"), config, Notes(String::new()))?; // bootstraps, joins or restarts
     for line in io::stdin().lines() {
         member.write(line? + ";").wait()?; // or `.await`: persisted on a majority, and applied here

@@ -1,5 +1,6 @@
 //! What applications call.
 
+pub(crate) mod admin;
 pub(crate) mod arena;
 pub(crate) mod events;
 pub(crate) mod local;

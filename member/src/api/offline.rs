@@ -1,15 +1,17 @@
 //! What an operator does with the data directory of a member that does not run.
 
 use std::io::Read;
+use std::ops::ControlFlow;
 use std::path::Path;
 
 use crate::cluster::gap::Origin;
+use crate::cluster::listing::read_log_in;
 use crate::cluster::recover::{inspect_in, recover_in};
 use crate::cluster::restore::{self, restore_in};
 use crate::config::LOG_BYTES;
 use crate::system::directory::Directory;
 use crate::system::host::{random_id, wall_clock};
-use crate::{Config, Failure, Inspected, Recovered, url};
+use crate::{Config, Failure, Inspected, LogEntry, Recovered, url};
 
 /// Reads and verifies the data directory of a stopped member, without changing it. Pass the directory with the highest
 /// `(last_term, last_index)` to [`recover`].
@@ -18,6 +20,18 @@ use crate::{Config, Failure, Inspected, Recovered, url};
 /// If the directory is in use, empty or damaged.
 pub fn inspect(dir: impl AsRef<Path>) -> Result<Inspected, Failure> {
     inspect_in(&Directory::lock_to_read(existing(dir.as_ref())?)?)
+}
+
+/// Passes the entries in the log of a stopped member to `visit`, in order, until that breaks. It changes nothing, and holds
+/// only a part of the log in memory. The member cannot start meanwhile.
+///
+/// # Errors
+/// If the directory is in use or empty, or its log is damaged.
+pub fn read_log(
+    dir: impl AsRef<Path>,
+    visit: impl FnMut(LogEntry<'_>) -> ControlFlow<()>,
+) -> Result<(), Failure> {
+    read_log_in(&Directory::lock_to_read(existing(dir.as_ref())?)?, visit)
 }
 
 /// Turns the data directory of a stopped member into a new cluster, whose only member is at `url`. This is for a cluster

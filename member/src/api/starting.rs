@@ -8,6 +8,7 @@ use std::{fmt, io, thread};
 
 use raftring::Transport;
 
+use super::admin::Admin;
 use crate::error::{catching, lock};
 use crate::system::running::Running;
 use crate::system::start_control::StartControl;
@@ -73,7 +74,11 @@ impl<S: StateMachine> Member<S> {
         control: &StartControl,
     ) -> Result<Self, Failure> {
         catching(|| {
-            Ok(Self(Arc::new(Running::open(dir, config.checked()?.with_observer()?, open, control)?)))
+            let config = config.checked()?.with_observer()?;
+            let admin = Admin::new(&config, control);
+            let running = Running::open(dir, config, open, control, admin.clone())?;
+            admin.note_started();
+            Ok(Self(Arc::new(running)))
         })
     }
 }

@@ -3,6 +3,7 @@
 pub(crate) mod admission;
 pub(crate) mod discovery;
 pub(crate) mod gap;
+pub(crate) mod listing;
 pub(crate) mod location;
 pub(crate) mod open;
 pub(crate) mod progress;

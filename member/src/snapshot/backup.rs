@@ -6,6 +6,7 @@
 
 use std::fmt;
 use std::io::{self, Cursor, Read};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use prost::Message as _;
 
@@ -137,6 +138,36 @@ pub fn verify_backup(name: &str, mut backup: impl Read) -> Result<(), Failure> {
     io::copy(&mut Checked::new(&mut backup, label.file_bytes), &mut io::sink())
         .map_err(|error| unreadable(&error))?;
     check_end(backup)
+}
+
+/// What [`inspect_backup`] has found.
+#[derive(Clone, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct InspectedBackup {
+    /// The name of the cluster.
+    pub name: String,
+    /// As [`Backup::index`].
+    pub index: u64,
+    /// The [time](crate::Entry::time) of its last write, if it has one.
+    pub last_write: Option<SystemTime>,
+}
+
+/// Like [`verify_backup`] for a backup of any cluster, and describes it.
+///
+/// # Errors
+/// [`Failure::Backup`] unless it is whole.
+pub fn inspect_backup(mut backup: impl Read) -> Result<InspectedBackup, Failure> {
+    let label = read_label(&mut backup)?;
+    let (mut file, mut start) = (Checked::new(&mut backup, label.file_bytes), Vec::new());
+    file.by_ref()
+        .take(snapshot_file::START_BYTES_MAX)
+        .read_to_end(&mut start)
+        .map_err(|error| unreadable(&error))?;
+    io::copy(&mut file, &mut io::sink()).map_err(|error| unreadable(&error))?;
+    check_end(backup)?;
+    let head = snapshot_file::head_in(&start)?;
+    let last_write = (head.time > 0).then(|| UNIX_EPOCH + Duration::from_micros(head.time));
+    Ok(InspectedBackup { name: label.name, index: head.index.saturating_add(head.shift), last_write })
 }
 
 /// Stores the snapshot file in a backup of the cluster `name`. `prepare` runs once the label is read, and before the file is created.

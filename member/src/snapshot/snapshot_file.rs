@@ -155,6 +155,18 @@ pub(crate) fn checkpoint(dir: &impl Dir, snapshot: SnapshotMeta) -> Result<Check
     Ok(Checkpoint { snapshot, head, file_bytes: Some(reader.end + CHECKSUM_BYTES) })
 }
 
+/// So many bytes of a file include its head.
+pub(super) const START_BYTES_MAX: u64 = START_BYTES + HEAD_BYTES_MAX;
+
+/// Decodes the head in the first bytes of a backup's snapshot file.
+pub(super) fn head_in(start: &[u8]) -> Result<SnapshotHead, Failure> {
+    read_header("the backup", MAGIC, FORMAT, start)?;
+    let head = start[HEADER_BYTES..].split_first_chunk().and_then(|(length, rest)| {
+        SnapshotHead::decode(rest.get(..u32::from_le_bytes(*length) as usize)?).ok()
+    });
+    head.ok_or_else(|| Failure::Backup("its snapshot has no valid head".to_owned()))
+}
+
 pub(crate) fn verify(dir: &impl Dir, index: u64) -> Result<(), Failure> {
     let (_, reader) = open(dir, index)?;
     let whole = FileReader { offset: 0, end: reader.end + CHECKSUM_BYTES, ..reader };

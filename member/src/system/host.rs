@@ -13,7 +13,7 @@ thread_local! {
     pub(super) static IS_OF_MEMBER: Cell<bool> = const { Cell::new(false) };
 }
 
-pub(super) fn spawn<T: Send + 'static>(
+pub(crate) fn spawn<T: Send + 'static>(
     name: &str,
     run: impl FnOnce() -> T + Send + 'static,
 ) -> Result<JoinHandle<T>, Failure> {

@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use raftring::raft_rs::Inbox;
-use raftring::{Cores, CoresConfig, Transport};
+use raftring::{Cores, CoresConfig, Routes, Transport};
 
 use super::directory::Directory;
 use super::host::{IS_OF_MEMBER, random_id, spawn, wall_clock};
@@ -31,17 +31,26 @@ use crate::group::view::View;
 use crate::group::waits::Wait;
 use crate::pending::{self, Calls, Reply};
 use crate::snapshot::snapshot_file;
+use crate::wire::hello::Identity;
 use crate::{Config, Error, Failure, Pending, Refusal, StartProgress, StateMachine, Status, url};
 
 type DiskStart<S> = Start<S, Directory>;
 
-/// Stops the member when it is dropped.
+/// The routes on the peer port that call the member.
+pub(crate) trait OperatorRoutes<S: StateMachine>: Routes {
+    /// Gets a handle that does not stop the member when it is dropped.
+    fn attach(&self, running: Running<S>);
+    /// Drops that handle, which refers to the routes in turn. The port is closed.
+    fn detach(&self);
+}
+
+/// Stops the member when it is dropped, if it has the thread.
 pub(crate) struct Running<S: StateMachine> {
     shared: Arc<Shared<S>>,
     calls: Arc<Calls>,
     /// Waits for the leadership have their own limit, so that an overload does not end the job of a leader.
     waits: Arc<Calls>,
-    is_stop_announced: AtomicBool,
+    is_stop_announced: Arc<AtomicBool>,
     transport: Transport,
     thread: Option<JoinHandle<()>>,
 }
@@ -52,6 +61,7 @@ impl<S: StateMachine> Running<S> {
         config: Config,
         open_state: impl FnOnce(&Path) -> io::Result<S>,
         control: &StartControl,
+        routes: Arc<dyn OperatorRoutes<S>>,
     ) -> Result<Self, Failure> {
         let dir = Directory::lock(path)?.with_reads(&control.reads);
         control.check()?;
@@ -69,7 +79,7 @@ impl<S: StateMachine> Running<S> {
                 start
             }
             None => {
-                found = driver.find_cluster()?;
+                found = driver.find_cluster(routes.clone())?;
                 control.report(StartProgress::Joining("it prepares its data directory".to_owned()));
                 match &found {
                     Some(hello) => {
@@ -82,7 +92,7 @@ impl<S: StateMachine> Running<S> {
         };
         // A `restore` may have ignored the error of a cancelled read.
         control.check()?;
-        let running = Self::start(&dir, config.clone(), &cores, start)?;
+        let running = Self::start(&dir, config.clone(), &cores, start, routes)?;
         let _ = control.transport.set(running.transport.clone());
         driver.become_voter(&running.shared, &running.transport, found)?;
         if own_state.zip(running.view().membership.initial_state).is_some_and(|(own, first)| own != first) {
@@ -103,11 +113,18 @@ impl<S: StateMachine> Running<S> {
         Ok(running)
     }
 
-    fn start(dir: &Directory, config: Config, cores: &Cores, start: DiskStart<S>) -> Result<Self, Failure> {
+    fn start(
+        dir: &Directory,
+        config: Config,
+        cores: &Cores,
+        start: DiskStart<S>,
+        routes: Arc<dyn OperatorRoutes<S>>,
+    ) -> Result<Self, Failure> {
         let shared = Arc::new(Shared {
             config,
             identity: start.log.manifest.base.identity.clone(),
             inbox: Arc::default(),
+            routes: routes.clone(),
             began: Instant::now(),
             view: Mutex::default(),
             changed: Condvar::new(),
@@ -127,21 +144,31 @@ impl<S: StateMachine> Running<S> {
         };
         let (dir, transport) = (dir.clone(), network.transport.clone());
         let (running, running_transport) = (Arc::clone(&shared), transport.clone().stop_on_drop());
+        let (calls, waits, is_stop_announced) = Default::default();
+        let mut owner = Self { shared, calls, waits, is_stop_announced, transport, thread: None };
+        let handle = owner.without_thread();
         let thread = spawn("raft", move || {
             pending::ANSWERS_FOR.set(address_of(&running.progress));
+            routes.attach(handle);
             let result = running.run(&dir, start, network);
             drop(running_transport);
+            routes.detach();
             dir.unlock();
             running.finish(result);
         })?;
-        Ok(Self {
-            shared,
-            calls: Arc::default(),
-            waits: Arc::default(),
-            is_stop_announced: AtomicBool::new(false),
-            transport,
-            thread: Some(thread),
-        })
+        owner.thread = Some(thread);
+        Ok(owner)
+    }
+
+    fn without_thread(&self) -> Self {
+        Self {
+            shared: Arc::clone(&self.shared),
+            calls: Arc::clone(&self.calls),
+            waits: Arc::clone(&self.waits),
+            is_stop_announced: Arc::clone(&self.is_stop_announced),
+            transport: self.transport.clone(),
+            thread: None,
+        }
     }
 
     /// Begins a call that keeps `bytes` in memory.
@@ -189,6 +216,15 @@ impl<S: StateMachine> Running<S> {
         &self.shared.identity.url
     }
 
+    pub(crate) fn identity(&self) -> &Identity {
+        &self.shared.identity
+    }
+
+    /// True once a stop is announced or has begun.
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.is_stop_announced.load(SeqCst) || self.calls.is_closed()
+    }
+
     pub(crate) const fn transport(&self) -> &Transport {
         &self.transport
     }
@@ -221,8 +257,9 @@ impl<S: StateMachine> Running<S> {
 
 impl<S: StateMachine> Drop for Running<S> {
     fn drop(&mut self) {
+        let Some(thread) = self.thread.take() else { return };
         self.stop();
-        if let Some(thread) = self.thread.take().filter(|_| !IS_OF_MEMBER.get()) {
+        if !IS_OF_MEMBER.get() {
             let _ = thread.join();
         }
     }

@@ -5,6 +5,7 @@ use std::sync::{Arc, Condvar, Mutex, OnceLock};
 use std::time::Instant;
 
 use futures_channel::oneshot;
+use raftring::Routes;
 use raftring::raft_rs::Inbox;
 
 use super::status_waits::StatusWaits;
@@ -19,6 +20,8 @@ pub(super) struct Shared<S: StateMachine> {
     pub(super) config: Config,
     pub(super) identity: Identity,
     pub(super) inbox: Arc<Inbox<Input<S>>>,
+    /// Serves all paths but that of the hello.
+    pub(super) routes: Arc<dyn Routes>,
     /// The node's time counts from here.
     pub(super) began: Instant,
     pub(super) view: Mutex<View>,

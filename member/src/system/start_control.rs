@@ -13,7 +13,7 @@ use crate::{Failure, StartProgress};
 pub(crate) struct StartControl {
     pub(super) reads: Arc<DirectoryReads>,
     pub(super) transport: OnceLock<Transport>,
-    progress: Mutex<StartProgress>,
+    pub(crate) progress: Arc<Mutex<StartProgress>>,
     pub(super) is_local: bool,
 }
 

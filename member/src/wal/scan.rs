@@ -3,12 +3,15 @@
 //! A crash can tear only the last frame, which is then overwritten. If any frame has begun after a broken one, the disk has
 //! lost what was acknowledged, and the log does not open. The same holds for a segment that is too short.
 
+use std::ops::{ControlFlow, Range};
+use std::sync::Mutex;
+
 use super::entries::{Entries, tail_bytes};
 use super::format1;
 use super::frame::{Place, alignment};
 use super::manifest::{Base, FORMAT, MAGIC, Manifest, NAME};
 use super::record::{HardState, StoredEntry};
-use super::segments::{self, Index, damaged};
+use super::segments::{self, Index, Segments, damaged};
 use super::writer::Writer;
 use crate::Failure;
 use crate::disk::{Dir, File, read_header};
@@ -28,6 +31,8 @@ pub(crate) struct Scanned<B> {
 }
 
 type Opened<D, B> = (Writer<D, B>, Manifest<B>, Entries);
+
+type Visit<'a> = &'a mut dyn FnMut(&StoredEntry) -> Result<ControlFlow<()>, Failure>;
 
 pub(crate) fn scan<B: Base>(dir: &impl Dir, log_bytes: u64) -> Result<Option<Scanned<B>>, Failure> {
     if !dir.has(NAME)? {
@@ -123,6 +128,36 @@ fn replay(entries: &mut Entries, entry: StoredEntry, base: u64, base_term: u64) 
 impl<B: Base> Scanned<B> {
     pub(crate) const fn is_format_1(&self) -> bool {
         self.index.is_none()
+    }
+
+    /// Returns a function that passes the entries of a range to a visitor, until that breaks. It writes nothing.
+    pub(crate) fn into_reader<D: Dir>(
+        self,
+        dir: &D,
+    ) -> impl Fn(Range<u64>, Visit<'_>) -> Result<(), Failure> {
+        let Self { manifest, entries, index, .. } = self;
+        let segments = index.map(|index| Segments {
+            dir: dir.clone(),
+            salt: manifest.salt(),
+            manifest: Mutex::new(manifest),
+            index: Mutex::new(index),
+            unused: Mutex::default(),
+        });
+        move |range, visit| {
+            // In format 1 all entries are in memory.
+            let in_memory = entries.first_in_memory().max(range.start);
+            let old =
+                segments.iter().flat_map(|segments| segments.read_all(range.start, in_memory.min(range.end)));
+            let recent = entries.tail_from(in_memory).take_while(|entry| entry.index < range.end);
+            for chunk in old.chain(recent.map(|entry| Ok(vec![entry.clone()]))) {
+                for entry in chunk? {
+                    if visit(&entry)?.is_break() {
+                        return Ok(());
+                    }
+                }
+            }
+            Ok(())
+        }
     }
 
     /// Prepares the log for writing, and migrates it from format 1.

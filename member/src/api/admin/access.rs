@@ -1,0 +1,93 @@
+//! Who may change the cluster or read its data.
+
+use raftring::{Answer, Request};
+use subtle::ConstantTimeEq as _;
+
+use super::operation::rejection;
+use crate::Config;
+
+pub(super) enum Access {
+    /// The transport has verified the certificate of each client that gets as far as a route.
+    Certificate,
+    Token(String),
+    Closed,
+}
+
+impl Access {
+    pub(super) fn of(config: &Config) -> Self {
+        // A member at an http:// URL may have `tls` to dial others.
+        let tls = config.tls.as_ref().filter(|_| config.url.starts_with("https:"));
+        // Without `trusted_ca_file`, any public CA could sign a client's certificate.
+        if tls.is_some_and(|tls| tls.trusted_ca_file.is_some() && !tls.insecure) {
+            return Self::Certificate;
+        }
+        config.admin_token.clone().map_or(Self::Closed, Self::Token)
+    }
+
+    pub(super) const fn name(&self) -> &'static str {
+        match self {
+            Self::Certificate => "certificate",
+            Self::Token(_) => "token",
+            Self::Closed => "none",
+        }
+    }
+
+    pub(super) fn check(&self, request: &Request) -> Result<(), Answer> {
+        match self {
+            Self::Certificate => Ok(()),
+            Self::Token(token) if is_bearer_of(token, request.header("Authorization")) => Ok(()),
+            Self::Token(_) => {
+                Err(rejection(401, "the token is missing, or is not this member's `admin_token`")
+                    .header("WWW-Authenticate", "Bearer")
+                    .expect("the header is valid"))
+            }
+            Self::Closed => Err(rejection(
+                403,
+                "this member has neither mutual TLS nor a token: restart it with `Config::admin_token`",
+            )),
+        }
+    }
+}
+
+fn is_bearer_of(token: &str, header: Option<&str>) -> bool {
+    header.and_then(|value| value.split_once(' ')).is_some_and(|(scheme, given)| {
+        scheme.eq_ignore_ascii_case("Bearer") && given.trim().as_bytes().ct_eq(token.as_bytes()).into()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use raftring::Tls;
+
+    use super::*;
+
+    #[test]
+    fn only_verified_certificates_on_the_own_port_replace_the_token() {
+        let verified = Tls::new("cert", "key", "ca");
+        let (mut insecure, mut public) = (verified.clone(), Tls::without_authority("cert", "key"));
+        (insecure.insecure, public.client_cert_auth) = (true, true);
+        for (url, tls, is_enough) in [
+            ("https://a:1", Some(verified.clone()), true),
+            ("http://a:1", Some(verified), false),
+            ("https://a:1", Some(insecure), false),
+            ("https://a:1", Some(public), false),
+            ("http://a:1", None, false),
+        ] {
+            let closed = Config { tls, ..Config::new("shop", url, [url]) };
+            let with_token = Config { admin_token: Some("0123456789abcdef".into()), ..closed.clone() };
+            let expected = if is_enough { ["certificate"; 2] } else { ["none", "token"] };
+            assert_eq!([closed, with_token].map(|config| Access::of(&config).name()), expected);
+        }
+    }
+
+    #[test]
+    fn only_the_whole_token_counts() {
+        assert!(
+            is_bearer_of("secret", Some("Bearer secret")) && is_bearer_of("secret", Some("bearer  secret"))
+        );
+        for header in ["", "secret", "Bearer", "Bearer ", "Bearer secre", "Bearer secrets", "Basic secret"] {
+            assert!(!is_bearer_of("secret", Some(header)), "{header}");
+        }
+        assert!(!is_bearer_of("secret", None));
+    }
+}

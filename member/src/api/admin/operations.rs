@@ -1,0 +1,189 @@
+//! The operations that operators have begun at this member.
+//!
+//! A call may take longer than a route may, and a backup is larger than a response. So a client begins an operation under
+//! an id that it chooses, polls it, fetches its bytes, and closes it. Each of these requests can be repeated.
+
+use std::collections::BTreeMap;
+use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use raftring::{Answer, Reply, Request};
+use serde_json::Value;
+
+use super::operation::{self, Ask, Question, Underway, rejection};
+use crate::error::lock;
+use crate::system::host::spawn;
+use crate::{Member, StateMachine};
+
+/// Open operations. Each has a thread.
+const OPERATIONS_MAX: usize = 16;
+
+/// So many of them may be backups, each with the space of a snapshot and the memory of a chunk.
+const BACKUPS_MAX: usize = 4;
+
+/// Requests that wait for the thread of one operation.
+const QUESTIONS_MAX: usize = 4;
+
+/// An operation is closed after this time without a request.
+const IDLE_MAX: Duration = Duration::from_secs(60);
+
+const ID_BYTES_MAX: usize = 64;
+
+/// An order has two URLs at most.
+const ORDER_BYTES_MAX: usize = 4 << 10;
+
+#[derive(Clone, Debug, PartialEq)]
+enum Call {
+    Remove(String),
+    CancelRemoval(String),
+    Allow(String),
+    TransferLeadership(String),
+    Move(String, String),
+    Backup,
+    Snapshot,
+}
+
+struct OpenOperation {
+    call: Call,
+    /// `None` once it is closed. It counts until its thread has exited, which may take as long as the disk hangs.
+    questions: Option<SyncSender<Question>>,
+    /// The thread has the other reference.
+    thread: Arc<()>,
+}
+
+pub(super) struct Operations {
+    open: Mutex<BTreeMap<String, OpenOperation>>,
+    logger: slog::Logger,
+}
+
+impl Operations {
+    pub(super) fn new(logger: slog::Logger) -> Self {
+        Self { open: Mutex::default(), logger }
+    }
+
+    pub(super) fn close_all(&self) {
+        lock(&self.open).clear();
+    }
+
+    /// `path` follows `/operations/`. `member` is `None` until it has started.
+    pub(super) fn serve<S: StateMachine>(
+        &self,
+        path: &str,
+        request: &Request,
+        member: Option<Member<S>>,
+        reply: Reply,
+    ) {
+        let mut open = lock(&self.open);
+        open.retain(|_, operation| Arc::strong_count(&operation.thread) > 1);
+        let (id, part) = path.split_once('/').unwrap_or((path, ""));
+        let is_in_id = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
+        let ask = match (&*request.method, part) {
+            _ if !(1..=ID_BYTES_MAX).contains(&id.len()) || !id.bytes().all(is_in_id) => {
+                Err(rejection(400, &format!("an id has 1 to {ID_BYTES_MAX} letters, digits and `-`")))
+            }
+            ("POST", "") => self.begin(&mut open, id, request, member).map(|()| Ask::Outcome),
+            ("GET", "") => Ok(Ask::Outcome),
+            ("GET", "bytes") => {
+                read_range(&request.query).ok_or_else(|| rejection(400, "give `offset` and `length`"))
+            }
+            ("POST", "close") => {
+                open.entry(id.to_owned()).and_modify(|operation| operation.questions = None);
+                Err(Answer::json("{}"))
+            }
+            _ => Err(Answer::not_found()),
+        };
+        let missing =
+            || rejection(410, "the operation has not begun here, or is closed, or the member has restarted");
+        match (ask, open.get(id).and_then(|operation| operation.questions.as_ref())) {
+            (Err(answer), _) => reply.answer(answer),
+            (Ok(_), None) => reply.answer(missing()),
+            (Ok(ask), Some(questions)) => match questions.try_send((ask, reply)) {
+                Ok(()) => {}
+                Err(TrySendError::Disconnected((_, reply))) => reply.answer(missing()),
+                Err(TrySendError::Full((_, reply))) => {
+                    reply.answer(rejection(
+                        429,
+                        "earlier requests for this operation still wait: repeat this one",
+                    ));
+                }
+            },
+        }
+    }
+
+    /// Does nothing if the same call has this id already.
+    fn begin<S: StateMachine>(
+        &self,
+        open: &mut BTreeMap<String, OpenOperation>,
+        id: &str,
+        request: &Request,
+        member: Option<Member<S>>,
+    ) -> Result<(), Answer> {
+        let order = Some(&request.body).filter(|body| body.len() <= ORDER_BYTES_MAX);
+        let order: Value = order.and_then(|body| serde_json::from_slice(body).ok()).unwrap_or_default();
+        let call =
+            Call::read(&order).ok_or_else(|| rejection(400, "this release does not know that call"))?;
+        if let Some(earlier) = open.get(id) {
+            return if earlier.call == call {
+                Ok(())
+            } else {
+                Err(rejection(409, "another call has this id"))
+            };
+        }
+        let member = member.ok_or_else(|| operation::unavailable("this member is starting"))?;
+        if order["cluster"] != format!("{:x}", member.0.identity().cluster) {
+            return Err(rejection(412, "this member is not of the cluster that the request names"));
+        }
+        let backups = open.values().filter(|operation| operation.call == Call::Backup).count();
+        if open.len() >= OPERATIONS_MAX || call == Call::Backup && backups >= BACKUPS_MAX {
+            return Err(operation::unavailable(&format!(
+                "this member has {OPERATIONS_MAX} open operations, or {BACKUPS_MAX} open backups: try again; one that \
+                 was abandoned is closed after {IDLE_MAX:?}"
+            )));
+        }
+        let ((questions, asked), thread) = (sync_channel(QUESTIONS_MAX), Arc::new(()));
+        let (own_call, alive, logger, from) =
+            (call.clone(), Arc::clone(&thread), self.logger.clone(), request.from);
+        spawn("raft-operation", move || {
+            slog::info!(logger, "an operator at {} calls {:?}", from, own_call);
+            operation::run(own_call.begin(member), &asked, IDLE_MAX);
+            drop(alive);
+        })
+        .map_err(|failure| operation::unavailable(&failure.to_string()))?;
+        open.insert(id.to_owned(), OpenOperation { call, questions: Some(questions), thread });
+        Ok(())
+    }
+}
+
+impl Call {
+    fn read(order: &Value) -> Option<Self> {
+        let text = |field: &str| order[field].as_str().map(str::to_owned);
+        Some(match order["call"].as_str()? {
+            "remove" => Self::Remove(text("url")?),
+            "cancel-removal" => Self::CancelRemoval(text("url")?),
+            "allow" => Self::Allow(text("url")?),
+            "transfer-leadership" => Self::TransferLeadership(text("url")?),
+            "move" => Self::Move(text("url")?, text("to")?),
+            "backup" => Self::Backup,
+            "snapshot" => Self::Snapshot,
+            _ => return None,
+        })
+    }
+
+    fn begin<S: StateMachine>(self, member: Member<S>) -> Underway {
+        match self {
+            Self::Remove(url) => Underway::Change(member.remove(&url)),
+            Self::CancelRemoval(url) => Underway::Change(member.cancel_removal(&url)),
+            Self::Allow(url) => Underway::Change(member.allow(&url)),
+            Self::TransferLeadership(url) => Underway::Change(member.transfer_leadership(&url)),
+            Self::Move(old, new) => Underway::Change(member.move_member(&old, &new)),
+            Self::Backup => Underway::Backup { pending: member.backup(), is_fetched: true },
+            Self::Snapshot => Underway::Backup { pending: member.backup(), is_fetched: false },
+        }
+    }
+}
+
+fn read_range(query: &str) -> Option<Ask> {
+    let number = |name: &str| query.split('&').find_map(|field| field.strip_prefix(name))?.parse().ok();
+    Some(Ask::Bytes { offset: number("offset=")?, length: number("length=")? })
+}

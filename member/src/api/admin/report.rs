@@ -1,0 +1,114 @@
+//! The responses to `GET /status` and `GET /metrics`.
+
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use raftring::Transport;
+use raftring::metrics::{self, Families};
+use serde_json::{Value, json};
+
+use crate::error::lock;
+use crate::{Config, Member, StartProgress, StateMachine, Status};
+
+/// Metrics are collected at most once in this time, so that no client can keep the I/O thread busy with them.
+const COLLECT_INTERVAL: Duration = Duration::from_millis(100);
+
+pub(super) struct Reporter {
+    /// The status of a member that has no cluster yet. It has all fields.
+    blank: Value,
+    collected: Mutex<Option<Arc<Collected>>>,
+}
+
+struct Collected {
+    time: Instant,
+    families: Families,
+    text: Bytes,
+}
+
+impl Reporter {
+    pub(super) fn new(config: &Config, access: &str) -> Self {
+        let blank = json!({
+            "name": config.name, "url": config.url, "listed": config.members, "access": access,
+            "release": env!("CARGO_PKG_VERSION"), "protocol": config.protocol,
+            "election_timeout_ms": config.election_timeout.as_millis() as u64,
+            "state": "starting", "waits_for": null, "cluster": null, "cluster_protocol": null, "role": null,
+            "leader": null, "term": 0, "committed": 0, "applied": 0, "can_lose_voter": false,
+            "voters": [], "learners": [], "replicas": [], "leaving": [], "moving": [], "peers": [],
+            "log_bytes": null, "room_bytes": null, "snapshot_bytes": null, "certificate_expiry": null,
+        });
+        Self { blank, collected: Mutex::default() }
+    }
+
+    /// `progress` is that of a start that has not succeeded yet.
+    pub(super) fn status<S: StateMachine>(
+        &self,
+        member: Option<&Member<S>>,
+        progress: Option<StartProgress>,
+    ) -> Value {
+        let mut status = self.blank.clone();
+        if let (Some(fields), Some(Value::Object(known))) =
+            (status.as_object_mut(), member.map(|member| self.describe(member)))
+        {
+            fields.extend(known);
+        }
+        if let Some(progress) = progress {
+            status["state"] = "starting".into();
+            status["waits_for"] = progress.to_string().into();
+        }
+        status
+    }
+
+    pub(super) fn metrics(&self, transport: &Transport) -> Bytes {
+        self.collect(transport).text.clone()
+    }
+
+    fn describe<S: StateMachine>(&self, member: &Member<S>) -> Value {
+        let (view, identity) = (member.0.view(), member.0.identity());
+        let role = view.membership.members.get(&identity.id).map(|own| match own {
+            _ if view.leader == identity.id => "leader",
+            own if own.is_voter => "follower",
+            own if own.is_replica => "replica",
+            _ => "learner",
+        });
+        let protocol = view.membership.protocol();
+        let status = Status::new(member.0.url(), view);
+        let state = if status.is_running && !member.0.is_stopping() { "running" } else { "stopping" };
+        let peers = status.peers.iter().map(
+            |peer| json!({"url": peer.url, "lag": peer.lag, "silence_ms": peer.silence.as_millis() as u64}),
+        );
+        let moving = status.moving.iter().map(|(from, to)| json!({"from": from, "to": to}));
+        let collected = self.collect(member.transport());
+        let gauge = |name| least(&collected.families, name);
+        json!({
+            "state": state, "cluster": format!("{:x}", identity.cluster), "cluster_protocol": protocol, "role": role,
+            "leader": status.leader, "term": status.term, "committed": status.committed, "applied": status.applied,
+            "can_lose_voter": status.can_lose_voter,
+            "voters": status.voters, "learners": status.learners, "replicas": status.replicas,
+            "leaving": status.leaving, "moving": Vec::from_iter(moving), "peers": Vec::from_iter(peers),
+            "log_bytes": gauge("raftring_member_log_bytes"),
+            "room_bytes": gauge("raftring_member_snapshot_room_bytes"),
+            "snapshot_bytes": gauge("raftring_member_snapshot_size_bytes"),
+            "certificate_expiry": gauge("raftring_tls_expiry_timestamp_seconds"),
+        })
+    }
+
+    fn collect(&self, transport: &Transport) -> Arc<Collected> {
+        let mut last = lock(&self.collected);
+        last.take_if(|last| last.time.elapsed() >= COLLECT_INTERVAL);
+        Arc::clone(last.get_or_insert_with(|| {
+            let families = transport.families();
+            Arc::new(Collected { time: Instant::now(), text: families.to_text().into(), families })
+        }))
+    }
+}
+
+/// The lowest value of a gauge.
+fn least(families: &Families, name: &str) -> Option<u64> {
+    let samples = families.iter().filter(|family| family.name == name).flat_map(|family| &family.samples);
+    let level = |sample: &metrics::Sample| match sample.value {
+        metrics::Value::Level(level) => Some(level as u64),
+        _ => None,
+    };
+    samples.filter_map(level).min()
+}

@@ -1,0 +1,123 @@
+//! Lists the log of a stopped member for an operator, with each write of a pack apart.
+
+use std::ops::ControlFlow;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use prost::Message as _;
+use raftring::raftpb::{ConfChange, ConfChangeType};
+
+use crate::Failure;
+use crate::config::LOG_BYTES;
+use crate::disk::Dir;
+use crate::snapshot::base::MemberBase;
+use crate::wal::record::StoredEntry;
+use crate::wal::scan::scan;
+use crate::wire::command::{Command, Kind};
+use crate::wire::pack::{self, PackedWrite};
+use crate::wire::verdict::Verdict;
+
+/// A write or another entry, from [`read_log`](crate::read_log).
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct LogEntry<'a> {
+    /// Counted like [`Entry::index`](crate::Entry::index), and as in the message about a panic in `apply`.
+    pub index: u64,
+    /// The index of Raft's entry, as in metrics and log lines. Small writes share one.
+    pub raft_index: u64,
+    /// The term of that entry.
+    pub term: u64,
+    /// The member had stored that it is committed. Later entries may be committed, too.
+    pub is_committed: bool,
+    /// `write`, or a word for an entry that the state machine does not get, such as `election` or `add-learner`.
+    pub kind: &'static str,
+    /// The leader's time, if the entry has one.
+    pub time: Option<SystemTime>,
+    /// The client and the number of a [`write_once`](crate::Member::write_once). Its repetitions are listed, too.
+    pub once: Option<(u64, u64)>,
+    /// The data of a write. For other kinds, a text for people.
+    pub data: &'a [u8],
+}
+
+pub(crate) fn read_log_in(
+    dir: &impl Dir,
+    mut visit: impl FnMut(LogEntry<'_>) -> ControlFlow<()>,
+) -> Result<(), Failure> {
+    let log = scan::<MemberBase>(dir, LOG_BYTES)?.ok_or(Failure::NoData)?;
+    let (checkpoint, commit) = (&log.manifest.base.checkpoint, log.manifest.hard_state.commit);
+    let (base, mut shift) = (checkpoint.snapshot.index, checkpoint.head.shift);
+    let (first, last) = (log.entries.first(), log.entries.last());
+    let read = log.into_reader(dir);
+    // Only the checkpoint has both indexes, and the log may begin before it.
+    read(first..base + 1, &mut |entry| {
+        shift = shift.saturating_sub(Command::of_entry(entry)?.map_or(0, |command| command.count() - 1));
+        Ok(ControlFlow::Continue(()))
+    })?;
+    read(first..last + 1, &mut |entry| {
+        let plain = LogEntry {
+            index: entry.index + shift,
+            raft_index: entry.index,
+            term: entry.term,
+            is_committed: entry.index <= commit,
+            kind: "election",
+            time: None,
+            once: None,
+            data: &[],
+        };
+        Ok(match Command::of_entry(entry)? {
+            Some(command) => {
+                shift += command.count() - 1;
+                visit_command(plain, &command, &mut visit)
+            }
+            None if entry.is_change => {
+                let (kind, text) = describe_change(entry)?;
+                visit(LogEntry { kind, data: text.as_bytes(), ..plain })
+            }
+            None => visit(plain),
+        })
+    })
+}
+
+fn visit_command(
+    plain: LogEntry<'_>,
+    command: &Command,
+    visit: &mut impl FnMut(LogEntry<'_>) -> ControlFlow<()>,
+) -> ControlFlow<()> {
+    let time = (command.time > 0).then(|| UNIX_EPOCH + Duration::from_micros(command.time));
+    let write = LogEntry { kind: "write", time, data: &command.data, ..plain };
+    let (kind, text) = match command.kind() {
+        Kind::Write => return visit(write),
+        Kind::WriteOnce => return visit(LogEntry { once: Some((command.client, command.number)), ..write }),
+        Kind::Pack => {
+            return pack::unpack(&command.data).zip(plain.index..).try_for_each(
+                |(PackedWrite { range, once }, index)| {
+                    visit(LogEntry { index, once, data: &command.data[range], ..write })
+                },
+            );
+        }
+        Kind::NewClient => ("new-client", String::new()),
+        Kind::Allow => ("allow", command.url().to_owned()),
+        Kind::Remove => {
+            let verdict = Verdict::of(command).map(|verdict| format!("{verdict:?}")).unwrap_or_default();
+            ("verdict", format!("{verdict} {}", command.url()))
+        }
+        Kind::Move => ("move", format!("{:x} {}", command.client, command.url())),
+        Kind::Arrival => ("arrival", format!("{:x} {}", command.client, command.url())),
+        Kind::Upgrade => ("upgrade", format!("protocol {}", command.number)),
+        Kind::Gap => ("gap", format!("{} indexes", command.number)),
+        Kind::Invalid => unreachable!("`Command::of_entry` refuses it"),
+    };
+    visit(LogEntry { kind, data: text.trim().as_bytes(), ..write })
+}
+
+fn describe_change(entry: &StoredEntry) -> Result<(&'static str, String), Failure> {
+    let change = ConfChange::decode(entry.data.clone())
+        .map_err(|_| Failure::Format(format!("entry {}", entry.index)))?;
+    let kind = match change.r#type() {
+        ConfChangeType::ConfChangeAddLearnerNode => "add-learner",
+        ConfChangeType::ConfChangeAddNode => "promote",
+        ConfChangeType::ConfChangeRemoveNode => "remove",
+        ConfChangeType::ConfChangeUpdateNode => "update",
+    };
+    let text = format!("{:x} {}", change.node_id(), String::from_utf8_lossy(change.context()));
+    Ok((kind, text.trim().to_owned()))
+}

@@ -1,0 +1,116 @@
+//! The environment variables that a member shares with `raftring-ctl`.
+
+use std::ffi::OsString;
+use std::io::Read as _;
+use std::path::Path;
+
+use raftring::Tls;
+
+use crate::{Config, Failure};
+
+/// A longer file is not that of a token.
+const TOKEN_FILE_BYTES_MAX: u64 = 8 << 10;
+
+impl Config {
+    /// Sets [`Config::admin_token`] and [`Config::tls`] from the environment variables that `raftring-ctl` reads, too. A setting
+    /// stays as it is if its variables are unset or empty.
+    ///
+    /// | variable | has |
+    /// |---|---|
+    /// | `RAFTRING_TOKEN` or `RAFTRING_TOKEN_FILE` | the token, or the path of a file with it |
+    /// | `RAFTRING_CERT`, `RAFTRING_KEY`, `RAFTRING_CACERT` | the paths for [`Tls::new`]: all three or none |
+    ///
+    /// # Errors
+    /// [`Failure::Config`] if the variables contradict each other, or the token's file cannot be read.
+    pub fn with_env(self) -> Result<Self, Failure> {
+        self.with_variables(|name| std::env::var_os(name))
+    }
+
+    fn with_variables(mut self, lookup: impl Fn(&str) -> Option<OsString>) -> Result<Self, Failure> {
+        let get = |name| lookup(name).filter(|value| !value.is_empty());
+        let wrong = |setting, advice: &str| Err(Failure::Config { setting, advice: advice.to_owned() });
+        match ["RAFTRING_TOKEN", "RAFTRING_TOKEN_FILE"].map(get) {
+            [None, None] => {}
+            [Some(token), None] => self.admin_token = Some(token.to_string_lossy().trim().to_owned()),
+            [None, Some(path)] => self.admin_token = Some(read_token(path)?),
+            _ => return wrong("admin_token", "set RAFTRING_TOKEN or RAFTRING_TOKEN_FILE, not both"),
+        }
+        match ["RAFTRING_CERT", "RAFTRING_KEY", "RAFTRING_CACERT"].map(get) {
+            [None, None, None] => {}
+            [Some(cert), Some(key), Some(authority)] => {
+                let tls = self.tls.get_or_insert_with(|| Tls::without_authority("", ""));
+                (tls.cert_file, tls.key_file, tls.trusted_ca_file) =
+                    (cert.into(), key.into(), Some(authority.into()));
+            }
+            _ => return wrong("tls", "set all of RAFTRING_CERT, RAFTRING_KEY and RAFTRING_CACERT, or none"),
+        }
+        Ok(self)
+    }
+}
+
+/// Reads a file with a [token](Config::admin_token), in UTF-8 or in UTF-16 with a byte order mark. Spaces and line ends around
+/// the token are ignored.
+///
+/// # Errors
+/// [`Failure::Config`] if the file cannot be read, or has anything but one word.
+pub fn read_token(path: impl AsRef<Path>) -> Result<String, Failure> {
+    let (path, mut bytes) = (path.as_ref(), Vec::new());
+    let wrong = |advice| Failure::Config { setting: "admin_token", advice };
+    let read =
+        fs_err::File::open(path).and_then(|file| file.take(TOKEN_FILE_BYTES_MAX).read_to_end(&mut bytes));
+    read.map_err(|error| wrong(error.to_string()))?;
+    let token = token_in(&bytes).filter(|_| (bytes.len() as u64) < TOKEN_FILE_BYTES_MAX);
+    token.ok_or_else(|| wrong(format!("{} must have the token and nothing else", path.display())))
+}
+
+fn token_in(file: &[u8]) -> Option<String> {
+    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+        String::from_utf16(&Vec::from_iter(bytes.as_chunks().0.iter().copied().map(unit))).ok()
+    };
+    let text = match file {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => str::from_utf8(rest).ok()?.to_owned(),
+    };
+    let token = text.trim();
+    (!token.is_empty() && token.bytes().all(|byte| byte.is_ascii_graphic())).then(|| token.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with(variables: &[(&str, &str)]) -> Result<Config, Failure> {
+        let lookup = |name: &str| variables.iter().find(|it| it.0 == name).map(|it| it.1.into());
+        Config::new("shop", "http://a:1", ["http://a:1"]).with_variables(lookup)
+    }
+
+    #[test]
+    fn variables_are_whole_or_absent() {
+        let blank = with(&[("RAFTRING_TOKEN", ""), ("RAFTRING_CERT", "")]).expect("valid");
+        assert!(blank.admin_token.is_none() && blank.tls.is_none());
+        let files = [("RAFTRING_CERT", "c"), ("RAFTRING_KEY", "k"), ("RAFTRING_CACERT", "a")];
+        let tls = with(&files).expect("valid").tls.expect("it is set");
+        assert_eq!(
+            (tls.cert_file, tls.key_file, tls.trusted_ca_file),
+            ("c".into(), "k".into(), Some("a".into()))
+        );
+        assert_eq!(with(&[("RAFTRING_TOKEN", "t\r")]).expect("valid").admin_token.as_deref(), Some("t"));
+        let both = [("RAFTRING_TOKEN", "t"), ("RAFTRING_TOKEN_FILE", "f")];
+        for wrong in [&files[..2], &both, &both[1..], &[("RAFTRING_TOKEN_FILE", "/dev/zero")]] {
+            assert!(matches!(with(wrong), Err(Failure::Config { .. })), "{wrong:?}");
+        }
+    }
+
+    #[test]
+    fn a_token_file_may_come_from_any_editor() {
+        for file in
+            [&b"ab"[..], b"\n ab \r\n\r\n", b"\xef\xbb\xbfab\n", b"\xff\xfea\0b\0\r\0\n\0", b"\xfe\xff\0a\0b"]
+        {
+            assert_eq!(token_in(file).as_deref(), Some("ab"));
+        }
+        for file in [&b""[..], b"\n", b"ab\ncd", b"a b", b"\xc3"] {
+            assert_eq!(token_in(file), None);
+        }
+    }
+}
