@@ -261,9 +261,7 @@ fn a_cluster_is_recovered_from_one_directory() {
     assert_eq!(cluster.host.call(2, "GET /watch?after=2", "").status, 410);
 }
 
-#[test]
-fn members_use_tls() {
-    let mut cluster = Cluster::new();
+fn add_certificates(cluster: &mut Cluster) {
     let key = || KeyPair::generate().expect("a key");
     let mut authority = CertificateParams::default();
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -276,8 +274,25 @@ fn members_use_tls() {
     {
         fs::write(cluster.root.path().join(name), text).expect("a file");
     }
-    cluster.scheme = "https";
     cluster.environment.push(("KV_TLS_DIR", cluster.root.path().display().to_string()));
+}
+
+#[test]
+fn a_member_with_data_takes_certificates_at_its_http_url() {
+    let mut cluster = Cluster::of_one();
+    cluster.start(&[0]);
+    cluster.host.call(0, "PUT /kv/a", "1").ok();
+    cluster.stop(0);
+    add_certificates(&mut cluster);
+    cluster.start(&[0]);
+    assert_eq!(cluster.host.call(0, "GET /kv/a", "").ok()["value"], "1");
+}
+
+#[test]
+fn members_use_tls() {
+    let mut cluster = Cluster::new();
+    add_certificates(&mut cluster);
+    cluster.scheme = "https";
     cluster.start(&[0, 1, 2]);
     cluster.host.call(0, "PUT /kv/a", "1").ok();
     assert_eq!(cluster.host.call(1, "GET /kv/a", "").ok()["value"], "1");
