@@ -34,7 +34,7 @@ host=${KV_HOST:-127.0.0.1}
 unset KV_HOST KV_PROGRAM
 export KV_CLUSTER=kv KV_HISTORY_BYTES=67108864 KV_MEMBERS=http://$host:2381,http://$host:2382,http://$host:2383
 export KV_ADMIN_TOKEN=${KV_ADMIN_TOKEN:-$(od -An -N16 -tx1 /dev/urandom | tr -d ' \n')}
-export KV_CTL_TOKEN=${KV_CTL_TOKEN:-$KV_ADMIN_TOKEN}
+export RAFTRING_TOKEN=${RAFTRING_TOKEN:-$KV_ADMIN_TOKEN}
 pids=()
 for n in 1 2 3; do
     KV_DIR=$dir/$n KV_URL=http://$host:238$n KV_CLIENT_LISTEN=$host:808$n KV_ADMIN_LISTEN=$host:909$n \

@@ -79,7 +79,7 @@ spec:
             - name: KV_ADMIN_TOKEN
               valueFrom:
                 secretKeyRef: {name: kv-admin, key: token}
-            - name: KV_CTL_TOKEN
+            - name: RAFTRING_TOKEN
               valueFrom:
                 secretKeyRef: {name: kv-admin, key: ctl-token, optional: true}
           ports:

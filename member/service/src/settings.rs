@@ -26,14 +26,15 @@ KV_CLIENT_LISTEN         the address for clients (127.0.0.1:8080)
 KV_ADMIN_LISTEN          the address for probes, metrics and administration (127.0.0.1:9090)
 KV_PEER_LISTEN           the address for the other members, behind a NAT or a mapped port (that of KV_URL)
 KV_ADMIN_TOKEN           the bearer token for /admin/, of 16 characters or more (none: these routes are off)
-KV_CTL_TOKEN             the token for raftring-ctl at the peer port (none: its changes and backups need TLS)
 KV_TLS_DIR               a directory with tls.crt, tls.key and ca.crt, for https:// between members
 KV_VOTES                 false for a read replica (true)
 KV_DRAIN_MS              how long /readyz fails after SIGTERM before the client port closes (0)
 KV_TIMEOUT_MS            how long a request waits for the cluster (5000)
 KV_ELECTION_TIMEOUT_MS   the election timeout (1000)
 KV_LOG_BYTES             the bytes of writes between two checkpoints (67108864)
-KV_HISTORY_BYTES         the most bytes of history for watches; only once no member runs 0.3.0 (no limit)";
+KV_HISTORY_BYTES         the most bytes of history for watches; only once no member runs 0.3.0 (no limit)
+RAFTRING_TOKEN           the token for raftring-ctl at the peer port (none: its changes and backups need TLS)
+RAFTRING_TOKEN_FILE      a file with that token";
 
 const TOKEN_BYTES_MIN: usize = 16;
 
@@ -61,13 +62,13 @@ impl Settings {
             tracing::warn!("{name} is not a setting, and is ignored: --help lists the settings");
         }
         let (name, url): (String, String) = (required("KV_CLUSTER")?, required("KV_URL")?);
-        let mut member = Config::new(name, url, [required::<String>("KV_MEMBERS")?]).log_to_tracing();
+        // This reads RAFTRING_TOKEN. KV_ADMIN_TOKEN is separate: its port may be more private than the peer port.
+        let mut member =
+            Config::new(name, url, [required::<String>("KV_MEMBERS")?]).log_to_tracing().with_env()?;
         if let Some(dir) = optional::<PathBuf>("KV_TLS_DIR")? {
             member.tls = Some(Tls::new(dir.join("tls.crt"), dir.join("tls.key"), dir.join("ca.crt")));
         }
         member.listen = address("KV_PEER_LISTEN")?;
-        // Not KV_ADMIN_TOKEN: the admin port may be private where the peer port is not.
-        member.admin_token = optional("KV_CTL_TOKEN")?;
         member.votes = optional("KV_VOTES")?.unwrap_or(member.votes);
         member.log_bytes = optional("KV_LOG_BYTES")?.unwrap_or(member.log_bytes);
         member.timeout = optional("KV_TIMEOUT_MS")?.map_or(member.timeout, Duration::from_millis);

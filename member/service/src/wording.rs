@@ -4,9 +4,10 @@ use std::io::{self, Write};
 
 use raftring_member::Failure;
 
-const TERMS: [(&str, &str); 17] = [
+const TERMS: [(&str, &str); 18] = [
     ("`Member::ended` returns why", "its log says why"),
-    ("`admin_token`", "KV_CTL_TOKEN"),
+    ("`admin_token`", "RAFTRING_TOKEN"),
+    ("`Config::admin_token`", "RAFTRING_TOKEN"),
     ("`cancel_removal`", "/admin/cancel-removal"),
     ("`election_timeout`", "KV_ELECTION_TIMEOUT_MS"),
     ("`listen`", "KV_PEER_LISTEN"),

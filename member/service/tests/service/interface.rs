@@ -1,13 +1,13 @@
 //! Requests, settings and `run.sh`, with their limits and errors.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::ToSocketAddrs;
+use std::net::{TcpStream, ToSocketAddrs};
 use std::process::{Command, Stdio};
 use std::{fs, thread};
 
 use rustix::process::Signal;
 
-use crate::cluster::{Cluster, Host, PROGRAM, Process, TOKEN, wait_for};
+use crate::cluster::{Cluster, Host, PROGRAM, Process, TOKEN, send, wait_for};
 use crate::skip::{Need, skip};
 
 fn alone() -> Cluster {
@@ -87,6 +87,22 @@ fn admin_routes_need_the_token_and_are_off_without_one() {
 }
 
 #[test]
+fn each_token_works_only_at_its_own_port() {
+    const OF_PEER_PORT: &str = "the-token-of-raftring-ctl";
+    let mut cluster = alone();
+    let at_peer_port = |host: &Host, token| {
+        let socket = TcpStream::connect(format!("{}:2380", host.0)).expect("it listens");
+        send(socket, "GET /operations/unknown", token, "").expect("a response").status
+    };
+    assert_eq!(at_peer_port(&cluster.host, TOKEN), 403);
+    cluster.stop(0);
+    cluster.environment.push(("RAFTRING_TOKEN", OF_PEER_PORT.to_owned()));
+    cluster.start(&[0]);
+    assert_eq!([TOKEN, OF_PEER_PORT].map(|token| at_peer_port(&cluster.host, token)), [401, 410]);
+    assert_eq!(cluster.host.try_admin(0, "GET /admin/backup", OF_PEER_PORT).expect("a response").status, 401);
+}
+
+#[test]
 #[ignore = "long"]
 fn stalled_clients_are_limited_and_dropped_and_probes_still_work() {
     let mut cluster = Cluster::new();
@@ -131,7 +147,7 @@ fn an_invalid_setting_is_named() {
         ("KV_MEMBERS", Some(" "), "KV_MEMBERS is empty"),
         ("KV_ADMIN_TOKEN", Some(""), "KV_ADMIN_TOKEN is empty"),
         ("KV_ADMIN_TOKEN", Some("short"), "KV_ADMIN_TOKEN: give 16"),
-        ("KV_CTL_TOKEN", Some("short"), "KV_CTL_TOKEN: give 16"),
+        ("RAFTRING_TOKEN", Some("short"), "RAFTRING_TOKEN: give 16"),
         ("KV_HISTORY_BYTES", Some("1"), "KV_HISTORY_BYTES: give"),
         ("KV_VOTES", Some("no"), "KV_VOTES: "),
         ("KV_ELECTION_TIMEOUT_MS", Some("1"), "KV_ELECTION_TIMEOUT_MS: give"),
