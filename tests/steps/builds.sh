@@ -87,7 +87,7 @@ check_rust_version() {
 step_rust_version() {
     ! has_raft_rs || check_rust_version Cargo.toml --all-features \
         --package raftring --package raftring-openraft --package raftring-openraft-09 --package raftring-openraft-shared
-    check_rust_version member/Cargo.toml --package raftring-member --features tls-ring,tracing,serde
+    check_rust_version member/Cargo.toml --package raftring-member --package raftring-ctl --features tls-ring,tracing,serde
 }
 
 # deny <workspace> <checks...>

@@ -47,15 +47,17 @@ readme_program() {
 run_readme_programs() {
     local directory=$logs/member
     unpack "$directory" Cargo.toml raftring && unpack "$directory" member/Cargo.toml raftring-member || return
+    unpack "$directory" member/Cargo.toml raftring-ctl || return
     mkdir -p "$directory/readme/src/bin"
     readme_program Transport::start >"$directory/readme/src/bin/readme_transport.rs"
     readme_program Member::open >"$directory/readme/src/bin/readme_member.rs"
     printf '[package]\nname = "readme"\nedition = "2024"\n[dependencies]\nraftring = "*"\nraftring-member = "*"\n' \
         >"$directory/readme/Cargo.toml"
-    workspace "$directory" member/Cargo.lock raftring raftring-member readme
+    workspace "$directory" member/Cargo.lock raftring raftring-member raftring-ctl readme
     (
         # Other steps run programs with the names of the member's, so those are only checked.
         cd "$directory" && cargo build --package readme && cargo check --package raftring-member --bins --examples &&
+            cargo check --package raftring-ctl &&
             timeout 120 "$target/debug/readme_transport" | grep -x 'member 2 received MsgHeartbeat from member 1' &&
             take_notes
     )

@@ -55,4 +55,5 @@ step_upgrades() {
     step_build_release || return
     step "upgrade of the transport" with_release test_all --test transport rolling_upgrade:: -- --include-ignored
     build_member_examples && step "upgrade of raftring-member" with_release test_member --test upgrade -- --ignored
+    step "raftring-ctl with members of 0.3.0" with_release test_member --test ctl -- --ignored
 }

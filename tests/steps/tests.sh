@@ -38,7 +38,7 @@ step_tests() {
 }
 
 # Selected together, so that their dependencies are built once.
-with_service=(--package raftring-member --package raftring-service --features tls-ring,tracing,serde)
+with_service=(--package raftring-member --package raftring-service --package raftring-ctl --features tls-ring,tracing,serde)
 
 # test_member <cargo's arguments...>
 test_member() {

@@ -22,6 +22,7 @@ mod moves;
 mod opening;
 mod processes;
 mod recovery;
+mod released_routes;
 mod restores;
 #[path = "../../../tests/common/skip.rs"]
 mod skip;

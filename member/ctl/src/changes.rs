@@ -1,0 +1,111 @@
+//! The commands that change the members or their leader.
+
+use serde_json::{Value, json};
+
+use crate::client::Client;
+use crate::exit::{Exit, Problem};
+use crate::operation::{Operation, at_any_member};
+use crate::output::{Output, confirm, note};
+use crate::survey::{Survey, cluster_of};
+use crate::urls;
+
+pub(crate) fn remove(client: &Client, out: &Output, url: &str, is_confirmed: bool) -> Result<(), Problem> {
+    let (mut survey, url) = survey_for(client, url)?;
+    let url = survey.view.moving.iter().find(|it| it.to == url).map_or(url, |it| it.from.clone());
+    let is_member = survey.members().contains(&url);
+    let voters = Vec::from_iter(survey.view.voters.iter().filter(|voter| **voter != url).cloned());
+    if !is_confirmed {
+        check_access(client, &survey)?;
+        describe_removal(&survey, &url, &voters);
+        confirm(&format!("Remove {url} from {}?", cluster_of(&survey.view)))?;
+        let shown = std::mem::replace(&mut survey, Survey::take(client)?).view;
+        if shown.cluster != survey.view.cluster || !shown.members().eq(survey.view.members()) {
+            return Err(Exit::Refused.because("the members have changed meanwhile, so nothing was removed"));
+        }
+    }
+    // A member that removes itself stops, and its response may be lost.
+    send(client, &survey, Some(&url), &json!({"call": "remove", "url": url}))?;
+    let done = match is_member {
+        true => {
+            format!("Removed {url}. Delete its directory, and take it out of the lists of the other members.")
+        }
+        false => format!("{url} is no longer allowed to join."),
+    };
+    out.say(&json!({"removed": url, "voters": voters}), &[&done, &format!("Voters: {}", voters.join(", "))])
+}
+
+pub(crate) fn cancel_removal(client: &Client, out: &Output, url: &str) -> Result<(), Problem> {
+    let (survey, url) = survey_for(client, url)?;
+    send(client, &survey, None, &json!({"call": "cancel-removal", "url": url}))?;
+    out.say(&json!({"stays": url}), &[&format!("No removal of {url} is pending.")])
+}
+
+pub(crate) fn allow(client: &Client, out: &Output, url: &str) -> Result<(), Problem> {
+    let (survey, url) = survey_for(client, url)?;
+    send(client, &survey, None, &json!({"call": "allow", "url": url}))?;
+    out.say(&json!({"allowed": url}), &[&format!("One member with an empty directory may join at {url}.")])
+}
+
+pub(crate) fn transfer_leadership(client: &Client, out: &Output, url: &str) -> Result<(), Problem> {
+    let (survey, url) = survey_for(client, url)?;
+    send(client, &survey, None, &json!({"call": "transfer-leadership", "url": url}))?;
+    out.say(&json!({"leader": url}), &[&format!("{url} leads.")])
+}
+
+pub(crate) fn move_member(client: &Client, out: &Output, old: &str, new: &str) -> Result<(), Problem> {
+    urls::complete(new, "http")?;
+    let (survey, old) = survey_for(client, old)?;
+    let new = urls::complete(new, old.split(':').next().unwrap_or_default())?;
+    let members = survey.members();
+    if !members.contains(&old) && members.contains(&new) {
+        return Err(Exit::Refused
+            .because(format!("no member is at {old}, and one is at {new}: it may have moved already")));
+    }
+    send(client, &survey, None, &json!({"call": "move", "url": old, "to": new}))?;
+    let json = json!({"from": old, "to": new});
+    if old == new {
+        return out.say(&json, &[&format!("No move of {old} is pending.")]);
+    }
+    out.say(
+        &json,
+        &[
+            &format!("{old} may now move. Next:"),
+            "1. Run `raftring-ctl wait --can-lose-voter`, if there are three voters or more.",
+            &format!("2. Stop that member, and start it with its data directory at {new}."),
+            "3. Put the new URL into the lists of the other members, and into --endpoints.",
+        ],
+    )
+}
+
+/// Also returns the URL that the user means.
+fn survey_for(client: &Client, url: &str) -> Result<(Survey, String), Problem> {
+    urls::complete(url, "http")?;
+    let survey = Survey::take(client)?;
+    let url = urls::among(url, &Vec::from_iter(survey.members()))?;
+    Ok((survey, url))
+}
+
+fn send(client: &Client, survey: &Survey, last: Option<&str>, order: &Value) -> Result<(), Problem> {
+    at_any_member(client, survey, last, |operation, _| operation.run(order.clone()).map(drop))
+}
+
+/// Fails if no member would accept a change, so that the user is not asked in vain.
+fn check_access(client: &Client, survey: &Survey) -> Result<(), Problem> {
+    at_any_member(client, survey, None, |_: &Operation, _| Ok(()))
+}
+
+fn describe_removal(survey: &Survey, url: &String, voters: &[String]) {
+    if !survey.members().contains(url) {
+        note(&format!(
+            "{url} is not a member. This only takes back `allow`, or ends the notices of a recovery."
+        ));
+    } else if survey.find(url).is_ok() {
+        note(&format!("{url} is running, and will stop."));
+    }
+    note("The voters will be:");
+    for voter in voters {
+        note(&format!("  {voter}{}", if survey.find(voter).is_ok() { "" } else { " (no response)" }));
+    }
+    let (count, majority) = (voters.len(), voters.len() / 2 + 1);
+    note(&format!("Writes will need {majority} of these {count}."));
+}

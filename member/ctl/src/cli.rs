@@ -1,0 +1,204 @@
+//! The command line. Comments of fields and variants are the help texts.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Parser, Subcommand};
+use jiff::SignedDuration;
+
+const EXIT_CODES: &str = "Exit codes:
+  0  success
+  1  a file or a directory cannot be used
+  2  wrong usage, or no confirmation
+  3  refused: it had no effect, and will have none
+  4  unknown outcome: it may take effect, now or later
+  5  no member responds
+  6  not authorized
+  7  the cluster is not healthy, or not all members have done it";
+
+/// Operates a cluster of raftring-member through the peer port of any member
+#[derive(Parser)]
+#[command(name = "raftring-ctl", version, after_help = EXIT_CODES)]
+pub(crate) struct Cli {
+    #[command(subcommand)]
+    pub(crate) command: Command,
+    /// Print JSON instead of text
+    #[arg(long, global = true)]
+    pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) connection: Connection,
+}
+
+#[derive(Args)]
+#[command(next_help_heading = "Connection")]
+pub(crate) struct Connection {
+    /// Peer URLs of any members, separated by commas. One that responds is enough
+    #[arg(long, short, global = true, env = "RAFTRING_ENDPOINTS", value_name = "URLS", alias = "endpoint")]
+    pub(crate) endpoints: Vec<String>,
+    /// The members' admin token. Other users can see arguments, so prefer the variable RAFTRING_TOKEN
+    #[arg(long, global = true, conflicts_with = "token_file")]
+    pub(crate) token: Option<String>,
+    /// A file with the token [env: RAFTRING_TOKEN_FILE]
+    #[arg(long, global = true, value_name = "FILE")]
+    pub(crate) token_file: Option<PathBuf>,
+    /// The client certificate for https URLs [env: RAFTRING_CERT]
+    #[arg(long, global = true, value_name = "FILE")]
+    pub(crate) cert: Option<PathBuf>,
+    /// Its private key [env: RAFTRING_KEY]
+    #[arg(long, global = true, value_name = "FILE")]
+    pub(crate) key: Option<PathBuf>,
+    /// The CA of the members' certificates; by default those of the system [env: RAFTRING_CACERT]
+    #[arg(long, global = true, value_name = "FILE")]
+    pub(crate) cacert: Option<PathBuf>,
+    /// Accept any certificate of a member. Only for experiments
+    #[arg(long, global = true)]
+    pub(crate) insecure_skip_tls_verify: bool,
+    /// How long a member may take to respond, from 200ms to 1m
+    #[arg(long, global = true, default_value = "2s", value_name = "TIME", value_parser = response_time)]
+    pub(crate) response_timeout: Duration,
+}
+
+#[derive(Subcommand)]
+pub(crate) enum Command {
+    /// Show all members, and whether a voter can be lost
+    Status,
+    /// Wait for a condition, as before each step of a rolling restart
+    Wait {
+        /// The cluster would go on serving if any one voter stopped
+        #[arg(long, required = true)]
+        can_lose_voter: bool,
+        /// Give up after this time, such as 90s or 10m
+        #[arg(long, default_value = "5m", value_name = "TIME", value_parser = time)]
+        timeout: Duration,
+    },
+    /// Remove a member, running or dead, or take back `allow`
+    Remove {
+        /// The URL of that member
+        url: String,
+        /// Do not ask
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// Take back a removal that `status` shows as pending
+    CancelRemoval {
+        /// The URL of that member
+        url: String,
+    },
+    /// Let one member with an empty directory join a cluster that has `require_allow`
+    Allow {
+        /// The URL of the new member
+        url: String,
+    },
+    /// Make a voter the leader
+    #[command(alias = "move-leader")]
+    TransferLeadership {
+        /// The URL of that voter
+        url: String,
+    },
+    /// Let a member restart at another URL with its data and its vote, also with https instead of http
+    Move {
+        /// Its present URL
+        old: String,
+        /// Its new URL. OLD again takes a pending move back
+        new: String,
+    },
+    /// Save a verified backup. An existing file is replaced only by a whole one
+    Backup {
+        /// Where to save it
+        file: PathBuf,
+    },
+    /// Take a new snapshot at each member, one at a time
+    Snapshot,
+    /// Check that a backup is whole, and describe it (offline)
+    Verify {
+        /// The backup, or - for standard input
+        file: PathBuf,
+        /// Also check that it is of the cluster with this name
+        #[arg(long)]
+        name: Option<String>,
+    },
+    /// Print the log of a stopped member (offline)
+    Log {
+        /// Its data directory
+        directory: PathBuf,
+        /// Begin at this index, such as the write in the message of a panic
+        #[arg(long, value_name = "INDEX")]
+        from: Option<u64>,
+        /// Print at most so many entries
+        #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
+        limit: Option<u64>,
+        /// Do not shorten long writes
+        #[arg(long)]
+        full: bool,
+    },
+    /// Name the data directory with the latest writes (offline)
+    Compare {
+        /// Data directories of stopped members, or copies of them
+        #[arg(required = true)]
+        directories: Vec<PathBuf>,
+    },
+    /// Turn a data directory into a new cluster of one, after a majority was lost (offline)
+    Recover {
+        /// The data directory with the latest writes
+        directory: PathBuf,
+        /// The URL at which its member will run
+        url: String,
+        /// Do not ask
+        #[arg(long, short)]
+        yes: bool,
+    },
+    /// Prepare one member of a new cluster from a backup (offline)
+    Restore {
+        /// The name of the cluster that was backed up
+        #[arg(long)]
+        name: String,
+        /// The backup, or - for standard input
+        file: PathBuf,
+        /// An empty data directory
+        directory: PathBuf,
+        /// The URL at which its member will run
+        url: String,
+        /// The URLs of the other initial members, which start with empty directories
+        others: Vec<String>,
+    },
+    /// Print completions for a shell
+    Completions {
+        /// The shell
+        shell: clap_complete::Shell,
+    },
+}
+
+/// A number without a unit is seconds.
+fn time(text: &str) -> Result<Duration, String> {
+    let text = text.trim();
+    let with_unit = if text.parse::<f64>().is_ok() { format!("{text}s") } else { text.to_owned() };
+    let time = with_unit.parse::<SignedDuration>().ok().and_then(|time| time.try_into().ok());
+    time.ok_or_else(|| "write a time like 500ms, 90s, 10m or 1h30m".to_owned())
+}
+
+fn response_time(text: &str) -> Result<Duration, String> {
+    let is_in_range = |time: &Duration| (Duration::from_millis(200)..=Duration::from_secs(60)).contains(time);
+    Some(time(text)?).filter(is_in_range).ok_or_else(|| "give 200ms to 1m".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    use super::*;
+
+    #[test]
+    fn the_command_line_is_consistent() {
+        Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn times_are_read_as_people_write_them() {
+        for text in ["90", "90s", " 90 s", "1m30s", "1.5m", "90000ms", "90 seconds"] {
+            assert_eq!(time(text), Ok(Duration::from_secs(90)), "{text}");
+        }
+        for text in ["", "-1", "soon", "nan", "1e99"] {
+            assert!(time(text).is_err(), "{text}");
+        }
+    }
+}

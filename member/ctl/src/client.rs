@@ -1,0 +1,138 @@
+//! Requests to members, with the user's endpoints and credentials.
+
+use std::env;
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use raftring_member::raftring::{
+    Cores, CoresConfig, GetError, GetOptions, GetReply, Tls, TlsError, get, post,
+};
+use raftring_member::{Failure, MEMBERS_MAX, read_token};
+
+use crate::cli::Connection;
+use crate::exit::{Exit, Problem};
+use crate::urls;
+
+#[derive(Clone)]
+pub(crate) struct Client {
+    /// In the user's order, each once.
+    pub(crate) endpoints: Vec<String>,
+    pub(crate) token: Option<String>,
+    /// They have no token.
+    pub(crate) options: GetOptions,
+    cores: Cores,
+}
+
+/// A request has no response.
+pub(crate) struct NoResponse {
+    pub(crate) problem: Problem,
+    /// Otherwise the member has surely not seen it.
+    pub(crate) may_have_arrived: bool,
+}
+
+impl Client {
+    pub(crate) fn new(settings: &Connection) -> Result<Self, Problem> {
+        let mut options = GetOptions::within(settings.response_timeout);
+        options.tls = tls(settings)?;
+        let mut endpoints = Vec::new();
+        for text in urls::split(&settings.endpoints) {
+            let url = urls::complete(text, if options.tls.is_some() { "https" } else { "http" })?;
+            if !endpoints.contains(&url) {
+                endpoints.push(url);
+            }
+        }
+        if !(1..=MEMBERS_MAX).contains(&endpoints.len()) {
+            return Err(Exit::Usage.because(format!(
+                "give the peer URLs of 1 to {MEMBERS_MAX} members with --endpoints or RAFTRING_ENDPOINTS, like \
+                 http://10.0.0.1:2380"
+            )));
+        }
+        let cores = Cores::start(&CoresConfig::unpinned(1)).map_err(|error| Exit::Failed.because(error))?;
+        Ok(Self { endpoints, token: token(settings)?, options, cores })
+    }
+
+    /// Posts if there is a body.
+    pub(crate) fn request(
+        &self,
+        options: &GetOptions,
+        url: &str,
+        path: &str,
+        body: Option<&str>,
+    ) -> Result<GetReply, NoResponse> {
+        let unsent = |problem| NoResponse { problem, may_have_arrived: false };
+        if url.starts_with("https:") && options.tls.is_none() {
+            return Err(unsent(Exit::Unauthorized.because("https needs --cert, --key and --cacert")));
+        }
+        let reply = match body {
+            Some(body) => post(&self.cores, options, url, path, body.as_bytes()),
+            None => get(&self.cores, options, url, path),
+        };
+        reply.map_err(|error| match error {
+            GetError::Connect(cause) => unsent(Exit::Unreachable.because(cause)),
+            GetError::Url(_) | GetError::Options(_) => unsent(Exit::Usage.because(error)),
+            GetError::Tls(TlsError::File(error)) => {
+                let file = error.file.map(|file| format!("{}: ", file.display())).unwrap_or_default();
+                unsent(Exit::Usage.because(file + &error.advice))
+            }
+            GetError::Tls(TlsError::Certificate(cause)) => {
+                unsent(Exit::Unauthorized.because(format!("its certificate is refused: {cause}")))
+            }
+            GetError::Tls(TlsError::Refused(cause)) => {
+                unsent(Exit::Unauthorized.because(format!("it refuses the certificate of --cert: {cause}")))
+            }
+            GetError::Tls(TlsError::PlainText | TlsError::Required) => {
+                unsent(Exit::Unreachable.because(error))
+            }
+            GetError::Timeout(time) => NoResponse { problem: silence(time), may_have_arrived: true },
+            error => NoResponse { problem: Exit::Unreachable.because(error), may_have_arrived: true },
+        })
+    }
+}
+
+fn silence(time: Duration) -> Problem {
+    Exit::Unreachable.because(format!("no response within {time:?}"))
+}
+
+/// An empty variable counts as unset.
+fn variable(name: &str) -> Option<OsString> {
+    env::var_os(name).filter(|value| !value.is_empty())
+}
+
+fn tls(settings: &Connection) -> Result<Option<Tls>, Problem> {
+    let path = |flag: &Option<PathBuf>, name| flag.clone().or_else(|| variable(name).map(PathBuf::from));
+    let authority = path(&settings.cacert, "RAFTRING_CACERT");
+    match (path(&settings.cert, "RAFTRING_CERT"), path(&settings.key, "RAFTRING_KEY")) {
+        (None, None) if authority.is_none() && !settings.insecure_skip_tls_verify => Ok(None),
+        (Some(cert), Some(key)) => {
+            let mut tls = Tls::without_authority(cert, key);
+            (tls.trusted_ca_file, tls.insecure) = (authority, settings.insecure_skip_tls_verify);
+            Ok(Some(tls))
+        }
+        _ => Err(Exit::Usage.because("TLS needs a client certificate: give both --cert and --key")),
+    }
+}
+
+/// Either flag overrides both variables.
+fn token(settings: &Connection) -> Result<Option<String>, Problem> {
+    let given = match (settings.token.clone(), settings.token_file.clone()) {
+        (None, None) => (
+            variable("RAFTRING_TOKEN").map(|token| token.to_string_lossy().into_owned()),
+            variable("RAFTRING_TOKEN_FILE").map(PathBuf::from),
+        ),
+        flags => flags,
+    };
+    match given {
+        (None, None) => Ok(None),
+        (Some(token), None) => match token.trim() {
+            "" => Ok(None),
+            token if token.bytes().all(|byte| byte.is_ascii_graphic()) => Ok(Some(token.to_owned())),
+            _ => Err(Exit::Usage.because("a token is one word of visible ASCII characters")),
+        },
+        (None, Some(file)) => read_token(file).map(Some).map_err(|failure| match failure {
+            Failure::Config { advice, .. } => Exit::Usage.because(advice),
+            failure => Exit::Usage.because(failure),
+        }),
+        (Some(_), Some(_)) => Err(Exit::Usage.because("set RAFTRING_TOKEN or RAFTRING_TOKEN_FILE, not both")),
+    }
+}

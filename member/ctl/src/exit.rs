@@ -1,0 +1,60 @@
+//! Why a command has failed.
+
+use std::fmt::Display;
+use std::path::Path;
+
+use raftring_member::Failure;
+use serde::Serialize;
+
+/// The exit code, and the field `error` in JSON.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Exit {
+    Failed = 1,
+    Usage = 2,
+    Refused = 3,
+    Unknown = 4,
+    Unreachable = 5,
+    Unauthorized = 6,
+    Unhealthy = 7,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Problem {
+    pub(crate) exit: Exit,
+    /// It is escaped when it is printed.
+    pub(crate) message: String,
+}
+
+impl Exit {
+    pub(crate) fn because(self, message: impl Display) -> Problem {
+        Problem { exit: self, message: message.to_string() }
+    }
+}
+
+impl Problem {
+    /// Names the member or the file that it is about.
+    pub(crate) fn at(self, place: impl Display) -> Self {
+        self.exit.because(format!("{place}: {}", self.message))
+    }
+
+    /// Replaces advice that is meant for programmers.
+    pub(crate) fn of_file(path: &Path, failure: Failure) -> Self {
+        let problem = match failure {
+            Failure::Config { setting: "name", advice } => {
+                return Exit::Usage.because(format!("--name: {advice}"));
+            }
+            Failure::Config { advice, .. } => return Exit::Usage.because(advice),
+            Failure::Backup(cause) => format!("the backup cannot be used: {cause}"),
+            Failure::OtherCluster { own, other, .. } => format!("it is of cluster {other:?}, not of {own:?}"),
+            Failure::Locked => "the directory is in use: stop the member that runs in it".to_owned(),
+            Failure::NoData => {
+                "this is no data directory of a member: give the one with member.wal".to_owned()
+            }
+            Failure::Format(what) => format!("{what} is of a later release: upgrade raftring-ctl"),
+            Failure::Damaged(damage) => damage,
+            failure => failure.to_string(),
+        };
+        Exit::Failed.because(problem).at(path.display())
+    }
+}

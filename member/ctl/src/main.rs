@@ -1,0 +1,66 @@
+//! Operates a cluster of `raftring-member` through the peer port of any member. See `README.md` beside the manifest.
+
+mod backup;
+mod changes;
+mod cli;
+mod client;
+mod exit;
+mod interrupt;
+mod log;
+mod offline;
+mod operation;
+mod output;
+mod report;
+mod status;
+mod survey;
+mod urls;
+mod wait;
+
+use std::process::ExitCode;
+
+use clap::{CommandFactory as _, Parser as _};
+use serde_json::json;
+
+use crate::cli::{Cli, Command};
+use crate::client::Client;
+use crate::exit::Problem;
+use crate::output::Output;
+
+fn main() -> ExitCode {
+    let cli = Cli::parse();
+    let out = Output::new(cli.json);
+    let Err(Problem { exit, message }) = run(cli, &out) else { return ExitCode::SUCCESS };
+    output::note(&format!("raftring-ctl: {message}"));
+    if out.owes_json() {
+        let _ = out.result(&json!({"error": exit, "message": message}), &[]);
+    }
+    ExitCode::from(exit as u8)
+}
+
+fn run(cli: Cli, out: &Output) -> Result<(), Problem> {
+    let client = || Client::new(&cli.connection);
+    match cli.command {
+        Command::Status => status::run(&client()?, out),
+        Command::Wait { timeout, .. } => wait::run(&client()?, out, timeout),
+        Command::Remove { url, yes } => changes::remove(&client()?, out, &url, yes),
+        Command::CancelRemoval { url } => changes::cancel_removal(&client()?, out, &url),
+        Command::Allow { url } => changes::allow(&client()?, out, &url),
+        Command::TransferLeadership { url } => changes::transfer_leadership(&client()?, out, &url),
+        Command::Move { old, new } => changes::move_member(&client()?, out, &old, &new),
+        Command::Backup { file } => backup::save(&client()?, out, &file),
+        Command::Snapshot => backup::renew_snapshots(&client()?, out),
+        Command::Verify { file, name } => offline::verify(out, &file, name.as_deref()),
+        Command::Log { directory, from, limit, full } => log::run(out, &directory, from, limit, full),
+        Command::Compare { directories } => offline::compare(out, &directories),
+        Command::Recover { directory, url, yes } => offline::recover(out, &directory, &url, yes),
+        Command::Restore { name, file, directory, url, others } => {
+            offline::restore(out, &name, &file, &directory, &url, &others)
+        }
+        Command::Completions { shell } => {
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Cli::command(), "raftring-ctl", &mut script);
+            let script = String::from_utf8_lossy(&script);
+            out.result(&json!({"script": script}), &[script.trim_end().to_owned()])
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! The commands for backups, and for the data directories of stopped members.
+
+use std::fs::File;
+use std::io::{self, BufReader, IsTerminal as _, Read};
+use std::path::{Path, PathBuf};
+
+use raftring_member::{Config, Failure, Inspected, InspectedBackup, inspect, inspect_backup, normalize_url};
+use serde_json::json;
+
+use crate::backup::progress;
+use crate::exit::{Exit, Problem};
+use crate::output::{Output, confirm, date, escape, note, table};
+use crate::urls;
+
+const READ_BYTES: usize = 256 << 10;
+
+pub(crate) fn verify(out: &Output, file: &Path, expected: Option<&str>) -> Result<(), Problem> {
+    let found =
+        inspect_backup(open(file, "verifying")?).map_err(|failure| Problem::of_file(file, failure))?;
+    let InspectedBackup { name, index, last_write, .. } = found;
+    if let Some(expected) = expected.filter(|expected| *expected != name) {
+        return Err(Exit::Failed
+            .because(format!("it is of cluster {name:?}, not of {expected:?}"))
+            .at(file.display()));
+    }
+    let last_write = last_write.map(date);
+    let last = last_write.as_ref().map(|time| format!(", the last one at {time}")).unwrap_or_default();
+    out.say(
+        &json!({"name": name, "index": index, "last_write": last_write}),
+        &[&format!("The backup is whole. It has all writes of {name:?} up to index {index}{last}.")],
+    )
+}
+
+pub(crate) fn restore(
+    out: &Output,
+    name: &str,
+    file: &Path,
+    directory: &Path,
+    url: &str,
+    others: &[String],
+) -> Result<(), Problem> {
+    let config = Config::new(name, urls::with_host(url), urls::split(others).map(urls::with_host));
+    let backup = open(file, "restoring").inspect_err(|_| {
+        if directory.is_dir() {
+            // Like any restore that fails, this keeps a member from bootstrapping an empty cluster there.
+            drop(raftring_member::restore(directory, &config, io::empty()));
+        }
+    })?;
+    let index = raftring_member::restore(directory, &config, backup).map_err(|failure| match failure {
+        Failure::Backup(_) | Failure::OtherCluster { .. } | Failure::Format(_) => {
+            Problem::of_file(file, failure)
+        }
+        failure => Problem::of_file(directory, failure),
+    })?;
+    let done = format!(
+        "Restored all writes up to index {index}. Start this member, and the others with empty directories."
+    );
+    out.say(&json!({"name": name, "index": index}), &[&done])
+}
+
+pub(crate) fn compare(out: &Output, directories: &[PathBuf]) -> Result<(), Problem> {
+    let (mut listed, mut rows, mut usable) = (Vec::new(), Vec::new(), Vec::new());
+    for directory in directories {
+        let path = directory.to_string_lossy().into_owned();
+        match inspect(directory) {
+            Ok(found) => {
+                let Inspected { name, url, last_term, last_index, .. } = found.clone();
+                let cluster = format!("{:x}", found.cluster);
+                listed.push(json!({
+                    "directory": path, "name": name, "cluster": cluster, "url": url, "last_term": last_term,
+                    "last_index": last_index,
+                }));
+                let cluster = format!("{name} ({cluster})");
+                rows.push([path.clone(), url, cluster, last_term.to_string(), last_index.to_string()]);
+                usable.push((path, found));
+            }
+            // It may have the latest writes, and nothing is wrong with it.
+            Err(failure @ Failure::Locked) => return Err(Problem::of_file(directory, failure)),
+            Err(failure) => {
+                let error = Problem::of_file(directory, failure).message;
+                note(&error);
+                listed.push(json!({"directory": path, "error": error}));
+            }
+        }
+    }
+    let best = usable.iter().max_by_key(|(_, found)| (found.last_term, found.last_index));
+    let (best, latest) = best.ok_or_else(|| Exit::Failed.because("none of the directories can be used"))?;
+    if let Some((other, _)) = usable.iter().find(|(_, found)| found.cluster != latest.cluster) {
+        return Err(Exit::Failed.because(format!(
+            "{best} and {other} are of different clusters, or one is already recovered: leave one out"
+        )));
+    }
+    let mut lines = table(["DIRECTORY", "URL", "CLUSTER", "LAST TERM", "LAST INDEX"], &rows);
+    let (count, all) = (usable.len(), directories.len());
+    lines.push(escape(format!(
+        "Recover {best}: it has the latest writes. {count} of {all} directories can be used."
+    )));
+    out.result(&json!({"latest": best, "directories": listed}), &lines)
+}
+
+pub(crate) fn recover(out: &Output, directory: &Path, url: &str, is_confirmed: bool) -> Result<(), Problem> {
+    let failed = |failure| Problem::of_file(directory, failure);
+    let url = normalize_url(&urls::with_host(url)).map_err(|refusal| Exit::Usage.because(refusal))?;
+    if !is_confirmed {
+        let Inspected { name, url: former, last_term, last_index, .. } =
+            inspect(directory).map_err(failed)?;
+        note(&format!("The log of {former} of {name:?} ends with entry {last_index} of term {last_term}."));
+        note(
+            "Writes that it does not have will be lost. Stop all members first, and keep copies of their directories.",
+        );
+        confirm(&format!("Turn {} into a new cluster, whose only member is {url}?", directory.display()))?;
+    }
+    let done = raftring_member::recover(directory, &url).map_err(failed)?;
+    let json = json!({
+        "name": done.name, "url": done.url, "last_term": done.last_term, "last_index": done.last_index,
+        "uncommitted": done.uncommitted,
+    });
+    out.say(&json, &Vec::from_iter(done.to_string().lines()))
+}
+
+fn open(path: &Path, what: &'static str) -> Result<Box<dyn Read>, Problem> {
+    if path == Path::new("-") {
+        if io::stdin().is_terminal() {
+            return Err(Exit::Usage.because("standard input is a terminal: give the name of the backup"));
+        }
+        return Ok(Box::new(BufReader::with_capacity(READ_BYTES, io::stdin())));
+    }
+    let failed = |error: io::Error| Exit::Failed.because(error).at(path.display());
+    let file = File::open(path).map_err(failed)?;
+    let found = file.metadata().map_err(failed)?;
+    if found.is_dir() {
+        return Err(Exit::Usage.because("it is a directory: give the file of a backup").at(path.display()));
+    }
+    Ok(Box::new(BufReader::with_capacity(READ_BYTES, progress(what, found.len()).wrap_read(file))))
+}

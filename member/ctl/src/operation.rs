@@ -1,0 +1,260 @@
+//! One call at one member: it is begun once, polled until it has an outcome, and closed.
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use raftring_member::raftring::{GetOptions, GetReply};
+use serde::Deserialize;
+use serde_json::Value;
+
+use crate::client::{Client, NoResponse};
+use crate::exit::{Exit, Problem};
+use crate::output::note;
+use crate::report::Report;
+use crate::survey::Survey;
+
+/// A member holds a request for up to half of this while the call runs.
+const POLL_TIME: Duration = Duration::from_secs(1);
+
+/// Requests are repeated for so long after the last response.
+pub(crate) const RETRY_TIME: Duration = Duration::from_secs(20);
+
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// A call that takes longer gets a line on standard error.
+const NOTE_AFTER: Duration = Duration::from_secs(10);
+
+/// It is closed when it or a clone is dropped.
+#[derive(Clone)]
+pub(crate) struct Operation {
+    client: Client,
+    /// They have the token, if the member needs it.
+    options: GetOptions,
+    address: String,
+    path: String,
+    cluster: Option<String>,
+    is_open: Arc<AtomicBool>,
+}
+
+/// The body of each response but a chunk.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Outcome {
+    state: String,
+    pub(crate) message: String,
+    try_another: bool,
+    pub(crate) index: u64,
+    pub(crate) bytes: u64,
+}
+
+/// An operation has not succeeded.
+pub(crate) struct Setback {
+    pub(crate) problem: Problem,
+    /// It surely had no effect, and the cause may lie with this member.
+    pub(crate) try_another: bool,
+}
+
+impl Setback {
+    pub(crate) const fn local(problem: Problem) -> Self {
+        Self { problem, try_another: true }
+    }
+
+    pub(crate) const fn last(problem: Problem) -> Self {
+        Self { problem, try_another: false }
+    }
+}
+
+/// Runs `attempt` at one member after the other, while each setback allows that: first at the endpoints, in their order. The
+/// member with the URL `last` comes last.
+pub(crate) fn at_any_member<T>(
+    client: &Client,
+    survey: &Survey,
+    last: Option<&str>,
+    mut attempt: impl FnMut(&Operation, &Report) -> Result<T, Setback>,
+) -> Result<T, Problem> {
+    let mut members = Vec::from_iter(survey.members().into_iter().filter_map(|url| survey.find(url).ok()));
+    members.sort_by_key(|(_, report)| {
+        let is_it = |endpoint| survey.answers[endpoint].as_ref().is_ok_and(|it| it.url == report.url);
+        let position = client.endpoints.iter().position(is_it).unwrap_or(usize::MAX);
+        (report.leader.is_none(), Some(&*report.url) == last, position)
+    });
+    let (mut tried, mut skipped) = (None, None);
+    for (address, report) in members {
+        match Operation::new(client, address, report) {
+            Err(problem) => {
+                skipped = skipped.filter(|_| report.is_old()).or_else(|| Some(problem.at(address)))
+            }
+            Ok(operation) => {
+                if let Some(Problem { message, .. }) = &tried {
+                    note(&format!("{message}; trying {address}"));
+                }
+                match attempt(&operation, report) {
+                    Ok(done) => return Ok(done),
+                    Err(Setback { problem, try_another: true }) => tried = Some(problem.at(address)),
+                    Err(Setback { problem, .. }) => return Err(problem.at(address)),
+                }
+            }
+        }
+    }
+    Err(tried
+        .or(skipped)
+        .unwrap_or_else(|| Exit::Unreachable.because("no member responds: see `raftring-ctl status`")))
+}
+
+impl Operation {
+    /// Sends nothing yet. Fails if the member would not accept it.
+    pub(crate) fn new(client: &Client, address: &str, report: &Report) -> Result<Self, Problem> {
+        if report.is_old() {
+            return Err(Exit::Refused.because(
+                "a member of 0.3.0 or earlier accepts no command: upgrade it, or use the application's own routes",
+            ));
+        } else if report.state == "starting" {
+            return Err(Exit::Refused.because("the member is starting: see `raftring-ctl status`"));
+        }
+        let mut options = client.options.clone();
+        options.timeout += POLL_TIME;
+        options.bearer_token = token_for(client.token.as_ref(), &client.endpoints, address, &report.access)?;
+        let path = format!("/operations/{:016x}", RandomState::new().hash_one(()));
+        Ok(Self {
+            client: client.clone(),
+            options,
+            address: address.to_owned(),
+            path,
+            cluster: report.cluster.clone(),
+            is_open: Arc::default(),
+        })
+    }
+
+    /// Waits as long as the member responds that the call runs. The order is sent only once, because a member that has
+    /// restarted would take a repetition for a new call.
+    pub(crate) fn run(&self, mut order: Value) -> Result<Outcome, Setback> {
+        order["cluster"] = self.cluster.clone().into();
+        let unknown = |cause: &str| {
+            Setback::last(Exit::Unknown.because(format!(
+                "the outcome is unknown ({cause}): it may take effect, now or later; see `raftring-ctl status`"
+            )))
+        };
+        self.is_open.store(true, Relaxed);
+        let mut response = self.request("", Some(&order.to_string()));
+        match &response {
+            Err(NoResponse { problem, may_have_arrived: false }) => {
+                return Err(Setback::local(problem.clone()));
+            }
+            Ok(reply) if matches!(reply.status, 401 | 403) => {
+                return Err(Setback::last(Exit::Unauthorized.because(Outcome::of(reply).message)));
+            }
+            Ok(reply) if matches!(reply.status, 400 | 404 | 409 | 412) => {
+                return Err(Setback::local(Exit::Refused.because(Outcome::of(reply).message)));
+            }
+            _ => {}
+        }
+        let (mut heard, mut note_at) = (Instant::now(), Some(Instant::now() + NOTE_AFTER));
+        loop {
+            let cause = match response.map(|reply| (reply.status, Outcome::of(&reply))) {
+                Ok((200, outcome)) => match &*outcome.state {
+                    "running" => None,
+                    "done" => return Ok(outcome),
+                    "refused" => {
+                        let problem =
+                            Exit::Refused.because(format!("refused: {}", for_operators(&outcome.message)));
+                        return Err(Setback { problem, try_another: outcome.try_another });
+                    }
+                    _ => return Err(unknown("the cluster has not decided in time")),
+                },
+                Ok((429 | 500.., outcome)) => Some(outcome.message),
+                Ok((_, outcome)) => return Err(unknown(&outcome.message)),
+                Err(none) => Some(none.problem.message),
+            };
+            match cause {
+                None => heard = Instant::now(),
+                Some(cause) if heard.elapsed() >= RETRY_TIME => return Err(unknown(&cause)),
+                Some(_) => thread::sleep(RETRY_PAUSE),
+            }
+            if note_at.take_if(|time| Instant::now() >= *time).is_some() {
+                note(&format!("waiting for {}; an interruption would not cancel a change", self.address));
+            }
+            response = self.request("", None);
+        }
+    }
+
+    /// Asks for a part of a backup.
+    pub(crate) fn fetch(&self, offset: u64, length: usize) -> Result<GetReply, NoResponse> {
+        let mut options = self.options.clone();
+        options.timeout = options.timeout.max(RETRY_TIME / 2);
+        options.body_bytes_max = length;
+        let path = format!("{}/bytes?offset={offset}&length={length}", self.path);
+        self.client.request(&options, &self.address, &path, None)
+    }
+
+    fn request(&self, part: &str, body: Option<&str>) -> Result<GetReply, NoResponse> {
+        self.client.request(&self.options, &self.address, &format!("{}{part}", self.path), body)
+    }
+}
+
+impl Drop for Operation {
+    fn drop(&mut self) {
+        if self.is_open.swap(false, Relaxed) {
+            // Otherwise the member closes it after a minute.
+            drop(self.request("/close", Some("")));
+        }
+    }
+}
+
+impl Outcome {
+    pub(crate) fn of(reply: &GetReply) -> Self {
+        let other = || Self { message: format!("status {}", reply.status), ..Self::default() };
+        serde_json::from_slice(&reply.body).unwrap_or_else(|_| other())
+    }
+}
+
+/// The token goes only to a member that needs it, and in plain text only if the user has given a plain endpoint.
+fn token_for(
+    token: Option<&String>,
+    endpoints: &[String],
+    address: &str,
+    access: &str,
+) -> Result<Option<String>, Problem> {
+    let is_plain = |url: &str| url.starts_with("http:");
+    let advice = match (access, token) {
+        ("certificate", _) => return Ok(None),
+        ("none", _) => {
+            "changes and backups need mutual TLS or a token, and the member has neither: restart it with \
+             `Config::admin_token`, which `Config::with_env` reads from RAFTRING_TOKEN"
+        }
+        (_, None) => "the member needs its token: set RAFTRING_TOKEN, or give --token-file",
+        _ if is_plain(address) && !endpoints.iter().any(|url| is_plain(url)) => {
+            "the token would travel in plain text, and all endpoints are https: add this URL to --endpoints"
+        }
+        (_, Some(token)) => return Ok(Some(token.clone())),
+    };
+    Err(Exit::Unauthorized.because(advice))
+}
+
+/// The library's messages name its calls.
+fn for_operators(message: &str) -> String {
+    message
+        .replace("`Member::status`", "`raftring-ctl status`")
+        .replace("`Member::ended` returns", "its log says")
+        .replace("`cancel_removal`", "`cancel-removal`")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_token_is_sent_only_where_it_is_needed_and_expected() {
+        let token = "secret".to_owned();
+        let sent = |endpoint: &str, address, access| {
+            token_for(Some(&token), &[endpoint.to_owned()], address, access).map_err(|problem| problem.exit)
+        };
+        assert_eq!(sent("http://a:1", "http://b:1", "token"), Ok(Some(token.clone())));
+        assert_eq!(sent("https://a:1", "https://b:1", "token"), Ok(Some(token.clone())));
+        assert_eq!(sent("https://a:1", "http://b:1", "token"), Err(Exit::Unauthorized));
+        assert_eq!(sent("http://a:1", "http://a:1", "none"), Err(Exit::Unauthorized));
+        assert_eq!(sent("http://a:1", "https://b:1", "certificate"), Ok(None));
+    }
+}

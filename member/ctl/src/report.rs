@@ -1,0 +1,128 @@
+//! What one member says about itself and its cluster.
+
+use raftring_member::{MEMBERS_MAX, normalize_url};
+use serde::{Deserialize, Serialize};
+
+use crate::client::Client;
+use crate::exit::{Exit, Problem};
+
+/// The response to `GET /status`. Fields of later releases are ignored.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct Report {
+    pub(crate) name: String,
+    pub(crate) url: String,
+    /// `None` until the member has found its cluster.
+    pub(crate) cluster: Option<String>,
+    /// `None` for 0.3.0 and earlier, which say only their names, URLs and protocols.
+    pub(crate) release: Option<String>,
+    pub(crate) protocol: u32,
+    pub(crate) cluster_protocol: Option<u32>,
+    pub(crate) access: String,
+    pub(crate) election_timeout_ms: u64,
+    pub(crate) state: String,
+    pub(crate) waits_for: Option<String>,
+    pub(crate) role: Option<String>,
+    pub(crate) leader: Option<String>,
+    pub(crate) term: u64,
+    pub(crate) committed: u64,
+    pub(crate) applied: u64,
+    pub(crate) can_lose_voter: bool,
+    pub(crate) listed: Vec<String>,
+    pub(crate) voters: Vec<String>,
+    pub(crate) learners: Vec<String>,
+    pub(crate) replicas: Vec<String>,
+    pub(crate) leaving: Vec<String>,
+    pub(crate) moving: Vec<Move>,
+    pub(crate) peers: Vec<Peer>,
+    pub(crate) log_bytes: Option<u64>,
+    pub(crate) room_bytes: Option<u64>,
+    pub(crate) snapshot_bytes: Option<u64>,
+    pub(crate) certificate_expiry: Option<u64>,
+    /// The members that an earlier release lists, without their roles.
+    #[serde(skip)]
+    pub(crate) others: Vec<String>,
+}
+
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(crate) struct Move {
+    pub(crate) from: String,
+    pub(crate) to: String,
+}
+
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(crate) struct Peer {
+    pub(crate) url: String,
+    pub(crate) lag: u64,
+    pub(crate) silence_ms: u64,
+}
+
+impl Report {
+    pub(crate) fn fetch(client: &Client, address: &str) -> Result<Self, Problem> {
+        let get = |path| client.request(&client.options, address, path, None).map_err(|none| none.problem);
+        let reply = get("/status")?;
+        let report = match reply.status {
+            200 => serde_json::from_slice(&reply.body).ok().filter(|report: &Self| report.release.is_some()),
+            404 => str::from_utf8(&get("/member")?.body).ok().and_then(Self::from_hello),
+            400 if reply.body.ends_with(b"HTTPS server.\n") => {
+                return Err(Exit::Unreachable.because("it requires TLS: its URL begins with https://"));
+            }
+            503 => return Err(Exit::Unreachable.because("it is overloaded or stopping (status 503)")),
+            _ => None,
+        };
+        report.filter(Self::is_valid).ok_or_else(|| {
+            let cause =
+                format!("status {}, and not the response of a member: give its peer URL", reply.status);
+            Exit::Unreachable.because(cause)
+        })
+    }
+
+    /// Reads the response to `GET /member`.
+    fn from_hello(text: &str) -> Option<Self> {
+        let mut report = Self { protocol: 1, ..Self::default() };
+        for (key, value) in text.lines().filter_map(|line| line.split_once(' ')) {
+            match key {
+                "protocol" => report.protocol = value.parse().ok()?,
+                "needs" => report.cluster_protocol = value.parse().ok(),
+                "name" => report.name = value.to_owned(),
+                "url" => report.url = value.to_owned(),
+                "cluster" if value != "0" => report.cluster = Some(value.to_owned()),
+                "votes" if value == "no" => report.role = Some("replica".to_owned()),
+                "listed" => report.listed.push(value.to_owned()),
+                "member" => report.others.push(value.split_once(' ')?.1.to_owned()),
+                _ => {}
+            }
+        }
+        report.state = if report.others.is_empty() { "starting" } else { "running" }.to_owned();
+        Some(report)
+    }
+
+    /// The URLs will be dialled, so they are bounded and spelled as members spell them.
+    fn is_valid(&self) -> bool {
+        let is_normal = |url: &String| normalize_url(url).is_ok_and(|normal| normal == *url);
+        let lengths = [self.members().count(), self.listed.len(), self.moving.len()];
+        lengths.iter().all(|length| *length <= MEMBERS_MAX)
+            && self.urls().chain(&self.listed).chain([&self.url]).all(is_normal)
+    }
+
+    pub(crate) fn members(&self) -> impl Iterator<Item = &String> {
+        self.voters.iter().chain(&self.learners).chain(&self.replicas).chain(&self.others)
+    }
+
+    /// Where the members may run.
+    pub(crate) fn urls(&self) -> impl Iterator<Item = &String> {
+        self.members().chain(self.moving.iter().map(|it| &it.to))
+    }
+
+    pub(crate) fn moves_to(&self, member: &str) -> Option<&String> {
+        self.moving.iter().find(|it| it.from == member).map(|it| &it.to)
+    }
+
+    pub(crate) const fn is_old(&self) -> bool {
+        self.release.is_none()
+    }
+
+    pub(crate) fn leads(&self) -> bool {
+        self.role.as_deref() == Some("leader")
+    }
+}

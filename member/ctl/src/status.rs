@@ -1,0 +1,174 @@
+//! The command `status`.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use indicatif::HumanBytes;
+use serde::Serialize;
+use serde_json::json;
+
+use crate::client::Client;
+use crate::exit::{Exit, Problem};
+use crate::output::{Output, date, escape, table};
+use crate::report::Report;
+use crate::survey::{Survey, cluster_of};
+use crate::wait;
+
+/// A certificate that expires within this time gets a note.
+const EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 24 * 3600);
+
+#[derive(Serialize)]
+struct Row<'a> {
+    url: &'a str,
+    /// `None` if only earlier releases respond.
+    role: Option<&'a str>,
+    responds: bool,
+    error: Option<String>,
+    release: Option<&'a str>,
+    protocol: Option<u32>,
+    lag: Option<u64>,
+    silence_ms: Option<u64>,
+    leaving: bool,
+    moving_to: Option<&'a String>,
+    /// What it says itself, unless it is of an earlier release.
+    status: Option<&'a Report>,
+    #[serde(skip)]
+    report: Option<&'a Report>,
+}
+
+pub(crate) fn run(client: &Client, out: &Output) -> Result<(), Problem> {
+    let survey = Survey::take(client)?;
+    let (view, members) = (&survey.view, survey.members());
+    let is_outside = |url: &&String| !members.contains(url) && !view.urls().any(|known| known == *url);
+    let mut urls = members.clone();
+    urls.extend(survey.reports().map(|(_, report)| &report.url).filter(is_outside));
+    let rows = Vec::from_iter(urls.into_iter().map(|url| Row::new(&survey, url)));
+
+    let mut problems = Vec::from_iter(rows.iter().filter_map(Row::problem));
+    if view.is_old() {
+        problems.push(
+            "members of 0.3.0 and earlier report no roles, leader, lag or disk space: upgrade one".into(),
+        );
+    } else if view.leader.is_none() {
+        problems.push("no member that responds knows a leader".to_owned());
+    }
+    let mut notes = Vec::from_iter(rows.iter().flat_map(Row::notes));
+    for endpoint in client.endpoints.iter().filter(is_outside) {
+        notes.extend(
+            survey.answers[endpoint].clone().err().map(|it| format!("endpoint {endpoint}: {}", it.message)),
+        );
+    }
+    let can_lose_voter = wait::can_lose_voter(&survey);
+    let known = (!view.is_old()).then_some(view);
+    let json = json!({
+        "name": view.name, "cluster": view.cluster, "protocol": view.cluster_protocol,
+        "leader": view.leader, "term": known.map(|it| it.term), "committed": known.map(|it| it.committed),
+        "can_lose_voter": can_lose_voter.is_ok(), "members": rows, "problems": problems, "notes": notes,
+    });
+
+    let headings =
+        ["URL", "ROLE", "STATE", "RELEASE", "APPLIED", "LAG", "SILENCE", "LOG", "ROOM", "CERT EXPIRES"];
+    let mut lines = table(headings, &Vec::from_iter(rows.iter().map(Row::cells)));
+    let summary = [
+        String::new(),
+        cluster_of(view)
+            + &known.map(|it| format!(", term {}, committed {}", it.term, it.committed)).unwrap_or_default(),
+        format!(
+            "can lose a voter: {}",
+            can_lose_voter.map_or_else(|why| format!("no: {why}"), |()| "yes".into())
+        ),
+    ];
+    lines.extend(summary.iter().chain(&problems).chain(&notes).map(escape));
+    out.result(&json, &lines)?;
+    if problems.is_empty() {
+        Ok(())
+    } else {
+        Err(Exit::Unhealthy.because("the cluster is not known to be healthy"))
+    }
+}
+
+impl<'a> Row<'a> {
+    fn new(survey: &'a Survey, url: &'a String) -> Self {
+        let (view, found) = (&survey.view, survey.find(url));
+        let report = found.as_ref().ok().map(|(_, report)| *report);
+        let peer = view.peers.iter().find(|peer| peer.url == *url);
+        let role = match url {
+            _ if view.leader.as_ref() == Some(url) => Some("leader"),
+            _ if view.voters.contains(url) => Some("follower"),
+            _ if view.learners.contains(url) => Some("learner"),
+            _ if view.replicas.contains(url) => Some("replica"),
+            _ if view.is_old() => report.and_then(|report| report.role.as_deref()),
+            _ => Some("none"),
+        };
+        Self {
+            url,
+            role,
+            responds: report.is_some(),
+            error: found.err().map(|problem| problem.message),
+            release: report.and_then(|report| report.release.as_deref()),
+            protocol: report.map(|report| report.protocol),
+            lag: peer.map(|peer| peer.lag),
+            silence_ms: peer.map(|peer| peer.silence_ms),
+            leaving: view.leaving.contains(url),
+            moving_to: view.moves_to(url),
+            status: report.filter(|report| !report.is_old()),
+            report,
+        }
+    }
+
+    fn cells(&self) -> [String; 10] {
+        let own = |field: fn(&Report) -> Option<String>| self.status.and_then(field).unwrap_or_default();
+        [
+            self.url.to_owned(),
+            self.role.unwrap_or("unknown").to_owned(),
+            self.report.map_or("no response", |report| &report.state).to_owned(),
+            self.report.map_or("", |_| self.release.unwrap_or("<= 0.3.0")).to_owned(),
+            own(|it| Some(it.applied.to_string())),
+            self.lag.map(|lag| lag.to_string()).unwrap_or_default(),
+            self.silence_ms.map(|ms| format!("{:.1}s", ms as f64 / 1e3)).unwrap_or_default(),
+            own(|it| Some(HumanBytes(it.log_bytes?).to_string())),
+            own(|it| Some(HumanBytes(it.room_bytes?).to_string())),
+            own(|it| Some(expiry_date(it.certificate_expiry?))),
+        ]
+    }
+
+    fn problem(&self) -> Option<String> {
+        let url = self.url;
+        let Some(report) = self.report else { return Some(format!("{url}: {}", self.error.as_ref()?)) };
+        match &report.waits_for {
+            Some(obstacle) => Some(format!("{url} is starting: {obstacle}")),
+            None if report.state != "running" => Some(format!("{url} is {}", report.state)),
+            None if self.role == Some("none") => Some(format!("{url} runs, but is not a member")),
+            None if self.role != Some("leader") && !report.is_old() && report.leader.is_none() => {
+                Some(format!("{url} knows no leader"))
+            }
+            None => None,
+        }
+    }
+
+    fn notes(&self) -> Vec<String> {
+        let (url, mut notes) = (self.url, Vec::new());
+        if self.leaving {
+            notes.push(format!("the removal of {url} is pending: `cancel-removal` takes it back"));
+        }
+        notes.extend(self.moving_to.map(|new| format!("{url} may move: restart it at {new}")));
+        if self.report.is_some_and(Report::is_old) {
+            notes.push(format!(
+                "{url} is of 0.3.0 or earlier: it reports only its URLs, and accepts no command"
+            ));
+        }
+        let Some(status) = self.status else { return notes };
+        if status.snapshot_bytes.zip(status.room_bytes).is_some_and(|(size, room)| size > room) {
+            notes.push(format!("{url} may have no room for its next snapshot"));
+        }
+        let soon = (UNIX_EPOCH.elapsed().unwrap_or_default() + EXPIRY_NOTICE).as_secs();
+        if let Some(expiry) = status.certificate_expiry.filter(|expiry| *expiry < soon) {
+            notes.push(format!("a certificate of {url} is valid only until {}", expiry_date(expiry)));
+        }
+        notes
+    }
+}
+
+fn expiry_date(seconds: u64) -> String {
+    let time = UNIX_EPOCH.checked_add(Duration::from_secs(seconds));
+    time.map(date).unwrap_or_default().chars().take("2100-01-01".len()).collect()
+}

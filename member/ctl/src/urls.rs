@@ -1,0 +1,92 @@
+//! URLs as people type them: with or without a scheme, or only a port of this machine.
+
+use raftring_member::normalize_url;
+
+use crate::exit::{Exit, Problem};
+
+/// Splits lists at commas, semicolons and spaces, and drops the quotes and brackets of a list that was copied from a file.
+pub(crate) fn split(lists: &[String]) -> impl Iterator<Item = &str> {
+    let items =
+        lists.iter().flat_map(|list| list.split(|c: char| c.is_whitespace() || ",;\"'\u{feff}".contains(c)));
+    items.filter(|item| !matches!(*item, "" | "[" | "]"))
+}
+
+/// Completes a port alone, as the README's program does.
+pub(crate) fn with_host(text: &str) -> String {
+    match text.trim().parse::<u16>() {
+        Ok(port) => format!("http://localhost:{port}"),
+        Err(_) => text.to_owned(),
+    }
+}
+
+/// Returns the URL as members spell it. `scheme` is for a text without one.
+pub(crate) fn complete(text: &str, scheme: &str) -> Result<String, Problem> {
+    let text = text.trim();
+    let whole = match text.strip_prefix(':').unwrap_or(text).parse::<u64>() {
+        Ok(port) => format!("{scheme}://localhost:{port}"),
+        Err(_) if text.contains("://") => text.to_owned(),
+        Err(_) if text.contains(':') && !text.ends_with(']') => format!("{scheme}://{text}"),
+        Err(_) => {
+            return Err(
+                Exit::Usage.because(format!("{text:?} has no port: write it like {scheme}://10.0.0.1:2380"))
+            );
+        }
+    };
+    normalize_url(&whole).map_err(|refusal| Exit::Usage.because(refusal))
+}
+
+/// Like `complete`, with the scheme of the member at that host and port, or else with the one that all members have.
+pub(crate) fn among(text: &str, members: &[&String]) -> Result<String, Problem> {
+    let (plain, secure) = (complete(text, "http")?, complete(text, "https")?);
+    let has = |scheme| members.iter().any(|url| url.starts_with(scheme));
+    match (members.contains(&&plain), members.contains(&&secure)) {
+        _ if plain == secure => Ok(plain),
+        (true, false) => Ok(plain),
+        (false, true) => Ok(secure),
+        _ if !has("https:") => Ok(plain),
+        _ if !has("http:") => Ok(secure),
+        _ => Err(Exit::Usage.because(format!("the members have both schemes: write {plain} or {secure}"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_spellings_of_a_url_are_equal() {
+        for text in ["9001", ":9001", "localhost:9001", " HTTP://LocalHost:9001/\r", "127.0.0.1:9001/"] {
+            assert_eq!(complete(text, "http").expect(text), "http://127.0.0.1:9001");
+        }
+        assert_eq!(complete("[::1]:1", "https").expect("valid"), "https://[::1]:1");
+        for text in [
+            "",
+            "0",
+            "99999",
+            "db1",
+            "[::1]",
+            "::1",
+            "http://a:1/status",
+            "ftp://a:1",
+            "http:/a:1",
+            "u:p@a:1",
+        ] {
+            assert_eq!(complete(text, "http").map_err(|problem| problem.exit), Err(Exit::Usage), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_list_may_have_any_separator() {
+        let lists = ["a:1, [::1]:2;\r\n", r#"["c:3","d:4"]"#, ""].map(str::to_owned);
+        assert_eq!(Vec::from_iter(split(&lists)), ["a:1", "[::1]:2", "c:3", "d:4"]);
+    }
+
+    #[test]
+    fn a_missing_scheme_is_never_guessed() {
+        let [a, b] = ["http://a:1", "https://b:1"].map(str::to_owned);
+        let url = |text, members: &[&String]| among(text, members).ok();
+        assert_eq!([url("a:1", &[&a, &b]), url("b:1", &[&a, &b])], [Some(a.clone()), Some(b.clone())]);
+        assert_eq!([url("c:1", &[&a, &b]), url("c:1", &[&b])], [None, Some("https://c:1".into())]);
+        assert_eq!(url("http://b:1", &[&b]).as_deref(), Some("http://b:1"));
+    }
+}

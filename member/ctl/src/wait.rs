@@ -1,0 +1,137 @@
+//! The command `wait --can-lose-voter`.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use serde_json::json;
+
+use crate::client::Client;
+use crate::exit::{Exit, Problem};
+use crate::output::{Output, note};
+use crate::survey::Survey;
+
+/// Between two rounds of questions.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Between two lines about the obstacle.
+const NOTE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The highest `Config::election_timeout`.
+const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(30);
+
+pub(crate) fn run(client: &Client, out: &Output, timeout: Duration) -> Result<(), Problem> {
+    let (began, mut noted) = (Instant::now(), Instant::now());
+    loop {
+        let problem = match Survey::take(client).and_then(|survey| hold(client, survey)) {
+            Ok(()) => return out.say(&json!({"can_lose_voter": true}), &["The cluster can lose a voter."]),
+            Err(problem) if matches!(problem.exit, Exit::Unhealthy | Exit::Unreachable) => problem,
+            Err(problem) => return Err(problem),
+        };
+        if began.elapsed() >= timeout {
+            return Err(problem.at(format!("after {timeout:?} the cluster cannot lose a voter")));
+        }
+        if noted.elapsed() >= NOTE_INTERVAL {
+            note(&format!("waiting: {}", problem.message));
+            noted = Instant::now();
+        }
+        thread::sleep(PAUSE);
+    }
+}
+
+/// Succeeds if the condition lasts for an election timeout, because a member may notice a loss only after that time.
+fn hold(client: &Client, mut survey: Survey) -> Result<(), Problem> {
+    // A silent member may be the first one that is upgraded.
+    let is_old = |url: &&String| survey.find(url).is_ok_and(|(_, report)| report.is_old());
+    if survey.members().iter().all(is_old) && survey.view.is_old() {
+        return Err(Exit::Refused.because(
+            "all members are of 0.3.0 or earlier, and cannot say that: ask the application for \
+             `can_lose_voter` until one is upgraded",
+        ));
+    }
+    let (began, term) = (Instant::now(), survey.view.term);
+    let time = Duration::from_millis(survey.view.election_timeout_ms).min(ELECTION_TIMEOUT_MAX);
+    let mut is_last = false;
+    loop {
+        can_lose_voter(&survey).map_err(|obstacle| Exit::Unhealthy.because(obstacle))?;
+        if survey.view.term != term {
+            return Err(Exit::Unhealthy.because("the leader has changed"));
+        } else if is_last {
+            return Ok(());
+        }
+        thread::sleep(PAUSE);
+        is_last = began.elapsed() >= time;
+        survey = survey.repeat(client)?;
+    }
+}
+
+/// Succeeds if the leader says so, and if more than a majority of the voters respond and agree. Otherwise returns the obstacle.
+pub(crate) fn can_lose_voter(survey: &Survey) -> Result<(), String> {
+    let view = &survey.view;
+    if view.is_old() {
+        return Err("no member can say that".to_owned());
+    }
+    let leader = view.leader.as_ref().ok_or("there is no leader")?;
+    let objection = |url: &String| match survey.find(url) {
+        Err(_) => Some(format!("{url} does not respond")),
+        Ok((_, report)) if report.state != "running" => Some(format!("{url} is {}", report.state)),
+        // The leader's answer, which the others repeat, covers it.
+        Ok((_, report)) if report.is_old() => None,
+        Ok((_, report)) if report.term != view.term || report.leader.is_none() => {
+            Some(format!("{url} does not follow the leader"))
+        }
+        Ok((_, report)) => (!report.can_lose_voter).then(String::new),
+    };
+    let (voters, mut objections) =
+        (view.voters.len(), Vec::from_iter(view.voters.iter().filter_map(objection)));
+    if voters < 3 {
+        return Err(format!("that needs 3 voters, and there are {voters}"));
+    } else if voters - objections.len() > voters / 2 + 1 && view.can_lose_voter && objection(leader).is_none()
+    {
+        return Ok(());
+    }
+    objections.retain(|objection| !objection.is_empty());
+    Err(if objections.is_empty() {
+        "a voter lags, or lacks connections".to_owned()
+    } else {
+        objections.join(", ")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::report::Report;
+
+    /// The first voter leads. Each letter is one voter: `y` and `n` are its answer, `o` is of an earlier release, `t` is in an
+    /// earlier term, and `-` does not respond.
+    fn verdict(voters: &str) -> Result<(), String> {
+        let urls = Vec::from_iter((1..=voters.len()).map(|port| format!("http://a:{port}")));
+        let answer = |(url, kind): (&String, char)| {
+            let report = Report {
+                url: url.clone(),
+                release: (kind != 'o').then(|| "1.0.0".to_owned()),
+                state: "running".to_owned(),
+                leader: Some(urls[0].clone()),
+                term: if kind == 't' { 1 } else { 2 },
+                can_lose_voter: matches!(kind, 'y' | 't'),
+                voters: urls.clone(),
+                ..Report::default()
+            };
+            (url.clone(), if kind == '-' { Err(Exit::Unreachable.because("down")) } else { Ok(report) })
+        };
+        let answers = Vec::from_iter(urls.iter().zip(voters.chars()).map(answer));
+        let view = answers.iter().flat_map(|(_, it)| it).find(|it| !it.is_old()).expect("a report").clone();
+        can_lose_voter(&Survey { answers: answers.into_iter().collect(), view })
+    }
+
+    #[test]
+    fn more_than_a_majority_must_agree_with_the_leader() {
+        for voters in ["yyy", "yyyy", "yyyy-", "yynyy", "yoo", "oyo"] {
+            assert_eq!(verdict(voters), Ok(()), "{voters}");
+        }
+        for voters in ["y", "yy", "y--", "yy-", "yyn", "yyt", "nyyyy", "-yyyy", "yyy-", "yyy-n", "ono", "oy-"]
+        {
+            assert!(verdict(voters).is_err(), "{voters}");
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! Responses that are lost, changed or late, through a proxy at the member's URL.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::os::unix::process::ExitStatusExt;
+use std::sync::{Arc, Mutex};
+use std::{fs, thread};
+
+use raftring_member::Member;
+use rustix::process::Signal;
+
+use crate::fixtures::{Blob, Process, Site, eventually, has};
+
+/// Gets the first line of a request, and may change the response.
+type Fault = Box<dyn FnMut(&str, &mut Vec<u8>) + Send>;
+
+struct Proxied {
+    site: Site,
+    member: Member<Blob>,
+    fault: Arc<Mutex<Fault>>,
+    /// The first line of each request.
+    requests: Arc<Mutex<Vec<String>>>,
+}
+
+impl Proxied {
+    /// A cluster of one, whose backup has three chunks.
+    fn start() -> Self {
+        let site = Site::new();
+        let (mut config, inner) = (site.config(0, 1), format!("{}:9100", site.host));
+        config.listen = inner.parse().ok();
+        let listener = TcpListener::bind((&*site.host, 9001)).expect("a free port");
+        let (fault, requests) =
+            (Arc::new(Mutex::<Fault>::new(Box::new(|_, _| ()))), Arc::<Mutex<Vec<_>>>::default());
+        let (own_fault, own_requests) = (Arc::clone(&fault), Arc::clone(&requests));
+        thread::spawn(move || {
+            for client in listener.incoming().flatten() {
+                let Some((line, mut response)) = forward(&client, &inner) else { continue };
+                own_fault.lock().expect("no panic")(&line, &mut response);
+                own_requests.lock().expect("no panic").push(line);
+                let _ = (&client).write_all(&response);
+            }
+        });
+        let member = site.open("0", config);
+        (1..=3).for_each(|byte| _ = member.write(vec![byte; 3 << 20]).wait().expect("a write"));
+        Self { site, member, fault, requests }
+    }
+
+    fn inject(&self, fault: impl FnMut(&str, &mut Vec<u8>) + Send + 'static) {
+        *self.fault.lock().expect("no panic") = Box::new(fault);
+        self.requests.lock().expect("no panic").clear();
+    }
+
+    fn count(&self, is_counted: fn(&str) -> bool) -> usize {
+        self.requests.lock().expect("no panic").iter().filter(|line| is_counted(line)).count()
+    }
+}
+
+fn forward(client: &TcpStream, member: &str) -> Option<(String, Vec<u8>)> {
+    let (mut client, mut request) = (BufReader::new(client), String::new());
+    while !request.ends_with("\r\n\r\n") {
+        client.read_line(&mut request).ok().filter(|length| *length > 0)?;
+    }
+    let length = request.lines().find_map(|line| line.strip_prefix("Content-Length: ")?.parse().ok());
+    client.take(length.unwrap_or(0)).read_to_string(&mut request).ok()?;
+    let (mut member, mut response) = (TcpStream::connect(member).ok()?, Vec::new());
+    member.write_all(request.as_bytes()).and_then(|()| member.read_to_end(&mut response)).ok()?;
+    Some((request.lines().next()?.to_owned(), response))
+}
+
+fn is_order(line: &str) -> bool {
+    line.starts_with("POST") && !is_close(line)
+}
+
+fn is_close(line: &str) -> bool {
+    line.contains("/close")
+}
+
+fn response(status: u16, body: &str) -> Vec<u8> {
+    format!("HTTP/1.1 {status} X\r\nContent-Length: {}\r\n\r\n{body}", body.len()).into_bytes()
+}
+
+#[test]
+fn an_order_is_sent_once_and_its_lost_response_is_asked_for() {
+    let proxied = Proxied::start();
+    proxied.site.expect(0, "allow a:1");
+    // A repetition of this call would be refused.
+    proxied.inject(|line, bytes| bytes.retain(|_| !is_order(line)));
+    proxied.site.expect(0, "remove --yes a:1");
+    assert_eq!((proxied.count(is_order), proxied.count(is_close)), (1, 1));
+
+    // As if the member had restarted.
+    proxied.inject(|line, bytes| match line {
+        _ if is_order(line) => bytes.clear(),
+        _ if line.contains("/operations/") => *bytes = response(410, "{}"),
+        _ => {}
+    });
+    assert_eq!(proxied.site.json(4, "allow b:1")["error"], "unknown");
+    assert_eq!(proxied.count(is_order), 1);
+    proxied.member.remove("http://b:1").wait().expect("it was allowed");
+}
+
+#[test]
+fn a_backup_survives_cut_chunks_and_only_a_whole_one_replaces_a_file() {
+    let proxied = Proxied::start();
+    let (site, mut chunks) = (&proxied.site, 0);
+    proxied.inject(move |line, bytes| {
+        chunks += usize::from(line.contains("/bytes"));
+        bytes.truncate(if chunks == 2 { bytes.len() / 2 } else { bytes.len() });
+    });
+    assert!(site.json(0, "backup file")["bytes"].as_u64() > Some(9 << 20));
+    let good = fs::read(site.path("file")).expect("a file");
+    let is_untouched = || site.files() == ["file"] && fs::read(site.path("file")).expect("a file") == good;
+    site.expect(0, "verify file --name shop");
+    proxied.member.write("later").wait().expect("a write");
+
+    proxied
+        .inject(|line, bytes| *bytes.last_mut().expect("a response") ^= u8::from(line.contains("offset=0")));
+    has(&site.expect(1, "backup file"), "its checksum is wrong");
+    assert!(is_untouched());
+
+    // More often than a member has open backups, so each must be closed.
+    for signal in [Signal::TERM; 5] {
+        proxied.inject(|line, bytes| bytes.retain(|_| !line.contains("/bytes")));
+        let mut process = Process(site.command("backup file").spawn().expect("it starts"));
+        eventually("it downloads", || (proxied.count(|line| line.contains("/bytes")) > 0).then_some(()));
+        process.signal(signal);
+        assert_eq!(process.0.wait().expect("a status").signal(), Some(signal.as_raw()));
+        assert!(is_untouched() && proxied.count(is_close) == 1);
+    }
+
+    proxied.inject(|_, _| ());
+    for (code, file) in [(2, "."), (2, "new/"), (2, "-"), (1, "missing/file")] {
+        site.expect(code, &format!("backup {file}"));
+    }
+    assert!(is_untouched() && proxied.count(is_order) == 0);
+    std::os::unix::fs::symlink("file", site.path("link")).expect("a link");
+    site.expect(0, "backup link");
+    assert!(
+        site.path("link").is_symlink() && fs::read(site.path("file")).expect("a file").len() > good.len()
+    );
+}
+
+#[test]
+fn text_from_a_member_is_escaped_and_fields_of_later_releases_are_ignored() {
+    let proxied = Proxied::start();
+    proxied.inject(|line, bytes| {
+        let text = String::from_utf8_lossy(bytes).into_owned();
+        let body = text.split_once("\r\n\r\n").expect("a body").1;
+        *bytes = match is_order(line) {
+            true => response(200, r#"{"state":"refused","message":"\u001b[2J\u009b\n"}"#),
+            false => {
+                response(200, &body.replace(r#""name":"shop""#, r#""name":"\u001b[2J\u009b\n","zone":[1]"#))
+            }
+        };
+    });
+    for command in ["status", "status --json", "allow a:1", "allow a:1 --json"] {
+        let run = proxied.site.run(command);
+        let text = run.out + &run.err;
+        assert!(text.contains("[2J") && !text.contains(['\u{1b}', '\u{9b}']), "{text:?}");
+    }
+    proxied.inject(|_, bytes| *bytes = response(200, "<html>"));
+    has(&proxied.site.expect(5, "status"), "give its peer URL");
+}

@@ -1,0 +1,12 @@
+//! Runs the command against real members.
+
+mod access;
+mod faults;
+mod fixtures;
+mod offline;
+mod readme;
+mod released;
+mod usage;
+
+#[path = "../../../../tests/common/skip.rs"]
+mod skip;

@@ -1,0 +1,120 @@
+//! The commands for files.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::path::Path;
+
+use raftring_member::{Failure, Member};
+use serde_json::{Value, json};
+
+use crate::fixtures::{Blob, Run, Site, has};
+
+fn contents(directory: &Path) -> BTreeMap<std::ffi::OsString, Vec<u8>> {
+    let files = fs::read_dir(directory).expect("a directory").flatten();
+    files.map(|file| (file.file_name(), fs::read(file.path()).expect("a file"))).collect()
+}
+
+#[test]
+fn the_log_shows_each_write_at_its_index_and_the_one_that_panics() {
+    let site = Site::new();
+    let mut config = site.config(0, 1);
+    // Most entries are then read from the disk, and some are before the checkpoint.
+    config.log_bytes = 256 << 10;
+    let (member, mut written) = (site.open("data", config), BTreeMap::new());
+    for round in 0..40 {
+        let texts = Vec::from_iter((0..50).map(|number| format!("{round}-{number:>100}")));
+        let calls = Vec::from_iter(texts.iter().map(|text| member.write(&**text)));
+        written.extend(calls.into_iter().map(|call| call.wait().expect("a write")).zip(texts));
+        if round == 20 {
+            site.expect(0, "snapshot");
+        }
+    }
+    has(&site.expect(1, "log data"), "in use");
+    let binary = member.write(b"\x1b[2J\xff").wait().expect("a write");
+    assert!(member.write("poison").wait().is_err());
+    let message = member.ended().wait().expect_err("it panics").to_string();
+    let index = message.rsplit(' ').next().expect("a number").trim_end_matches(')');
+
+    let before = contents(&site.path("data"));
+    has(&site.expect(0, &format!("log data --from {index} --limit 1")), "poison");
+    has(&site.expect(0, &format!("log data --from {binary}")), r"\u{1b}[2J\xff");
+    assert_eq!(site.json(0, &format!("log data --from {binary} --limit 1"))["hex"], "1b5b324aff");
+    has(&site.expect(0, "log data --from 99999"), &format!("ends at index {index}"));
+    let all = site.run("log data --json").out;
+    let entries: Vec<Value> = all.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
+    let writes =
+        entries.iter().filter(|entry| entry["kind"] == "write" && entry["index"].as_u64() < Some(binary));
+    let check =
+        |entry: &&Value| assert_eq!(entry["text"], written[&entry["index"].as_u64().expect("an index")]);
+    assert!(writes.inspect(check).count() > 19 * 50);
+    assert!(entries.iter().any(|entry| entry["index"] != entry["raft_index"]));
+
+    let (reader, writer) = std::io::pipe().expect("a pipe");
+    drop(reader);
+    let closed = Run::of(site.command("log data").stdout(writer).output().expect("it starts"));
+    assert_eq!((closed.code, &*closed.err), (Some(0), ""));
+    assert!(before == contents(&site.path("data")));
+}
+
+#[test]
+fn the_directory_with_the_latest_writes_is_recovered() {
+    let site = Site::new();
+    let mut members = site.cluster(3, |_| ());
+    drop(members.pop());
+    members[0].write("milk").wait().expect("a write");
+    has(&site.expect(1, "compare 0 2"), "in use");
+    drop(members);
+    let compared = site.json(0, "compare 0 missing 2");
+    assert_eq!((&compared["latest"], compared["directories"][1]["error"].is_string()), (&json!("0"), true));
+    has(&site.expect(2, &format!("recover 0 {}", site.url(5))), "--yes");
+    site.expect(2, "recover 0 nowhere --yes");
+    has(&site.expect(0, "compare 0 2"), "Recover 0");
+    assert_eq!(site.json(0, &format!("recover 0 {} --yes", site.url(5)))["url"], site.url(5));
+    has(&site.expect(1, "compare 0 2"), "different clusters");
+    assert_eq!(site.open("0", site.config(5, 0)).read(|blob| blob.0.clone()).wait(), Ok(b"milk".to_vec()));
+}
+
+#[test]
+fn a_restore_that_fails_keeps_a_member_from_starting_empty() {
+    let site = Site::new();
+    let index = site.cluster(1, |_| ()).pop().map(|member| {
+        let index = member.write("milk").wait().expect("a write");
+        site.expect(0, "backup whole");
+        index
+    });
+    let whole = fs::read(site.path("whole")).expect("a file");
+    fs::write(site.path("cut"), &whole[..whole.len() - 1]).expect("a file");
+    fs::write(site.path("empty"), "").expect("a file");
+    let found = site.json(0, "verify whole");
+    assert!(found["name"] == "shop" && found["index"].as_u64() >= index && found["last_write"].is_string());
+    for (name, file, cause) in [
+        ("shop", "cut", "truncated"),
+        ("shop", "empty", "truncated"),
+        ("shop", "missing", "No such file"),
+        ("bank", "whole", "not of \"bank\""),
+    ] {
+        has(&site.expect(1, &format!("verify {file} --name {name}")), cause);
+        let directory = format!("{name}-{file}");
+        fs::create_dir(site.path(&directory)).expect("a directory");
+        has(&site.expect(1, &format!("restore --name {name} {file} {directory} {}", site.url(0))), cause);
+        let start = Member::open(site.path(&directory), site.config(0, 1), Blob::default());
+        assert!(matches!(start, Err(Failure::Unrestored)), "{file}: {start:?}");
+    }
+    has(
+        &site.expect(1, &format!("restore --name shop whole 0 {}", site.url(0))),
+        "restore into an empty one",
+    );
+    let mut piped = site.command(&format!("restore --name shop - shop-cut {}", site.url(0)));
+    assert!(
+        piped
+            .stdin(File::open(site.path("whole")).expect("a file"))
+            .output()
+            .expect("it starts")
+            .status
+            .success()
+    );
+    assert_eq!(
+        site.open("shop-cut", site.config(0, 1)).read(|blob| blob.0.clone()).wait(),
+        Ok(b"milk".to_vec())
+    );
+}

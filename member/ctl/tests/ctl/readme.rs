@@ -1,0 +1,141 @@
+//! The procedures of `docs/operations.md` for the README's program, which has no routes.
+
+use std::io::{BufRead, BufReader, Lines, Write};
+use std::process::{ChildStdout, Stdio};
+use std::time::Duration;
+use std::{env, fs, thread};
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use crate::fixtures::{Process, Site, eventually, has};
+
+struct Notes {
+    process: Process,
+    lines: Lines<BufReader<ChildStdout>>,
+}
+
+impl Notes {
+    fn start(site: &Site, url: &str, others: &[String]) -> Self {
+        let test = env::current_exe().expect("a path");
+        let path = test.ancestors().nth(2).expect("cargo's directory").join("examples/operated_notes");
+        assert!(path.exists(), "run `cargo test` without a target, so that it builds the examples");
+        let mut command = site.program(path);
+        command.arg(url).args(others).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = command.spawn().expect("it starts");
+        let lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
+        Self { process: Process(child), lines }
+    }
+
+    /// Returns all notes. The program exits if a call fails.
+    fn write(&mut self, note: &str) -> String {
+        writeln!(self.process.0.stdin.as_ref().expect("a pipe"), "{note}").expect("it runs");
+        self.lines.next().expect("the write succeeds").expect("a line")
+    }
+
+    fn stop(&mut self) {
+        drop(self.process.0.stdin.take());
+        assert!(self.process.0.wait().expect("a status").success());
+    }
+}
+
+fn start_three(site: &Site) -> ([String; 3], [Notes; 3]) {
+    let urls = [0, 1, 2].map(|at| site.url(at));
+    let members = urls.each_ref().map(|url| Notes::start(site, url, &urls));
+    site.expect(0, "wait --can-lose-voter");
+    (urls, members)
+}
+
+fn column(status: &Value, field: &str) -> Value {
+    status["members"].as_array().expect("members").iter().map(|member| member[field].clone()).collect()
+}
+
+#[test]
+fn an_operator_sees_a_lagging_member_and_replaces_it_when_it_is_dead() {
+    let site = Site::new();
+    let (urls, [mut first, second, third]) = start_three(&site);
+    assert_eq!(site.json(0, &format!("transfer-leadership {}", urls[0])), json!({"leader": urls[0]}));
+    let status = eventually("all is well", || {
+        Some(site.run("status --json").json()).filter(|it| it["can_lose_voter"] == true)
+    });
+    assert_eq!((column(&status, "url"), &status["problems"]), (json!(urls), &json!([])));
+
+    third.process.signal(Signal::STOP);
+    (0..5).for_each(|_| drop(first.write("milk")));
+    let status = eventually("the lag shows", || {
+        let status = site.run("status --json --response-timeout 500ms").json();
+        (status["members"][2]["lag"].as_u64() >= Some(5) && status["members"][1]["responds"] == true)
+            .then_some(status)
+    });
+    assert_eq!(column(&status, "responds"), json!([true, true, false]));
+    assert!(status["members"][2]["silence_ms"].as_u64() > Some(0) && status["can_lose_voter"] == false);
+
+    drop(third);
+    has(&site.expect(7, "status"), &format!("can lose a voter: no: {} does not respond", urls[2]));
+    has(&site.expect(7, "wait --can-lose-voter --timeout 0.3"), &urls[2]);
+    let snapshots = site.json(7, "snapshot");
+    assert!(
+        snapshots["members"][1]["index"].as_u64() >= Some(5) && snapshots["members"][2]["error"].is_string()
+    );
+    has(&site.expect(2, &format!("remove {}", urls[2])), "--yes");
+    let removed = site.json(0, &format!("remove --yes {}:9003", site.host));
+    assert_eq!(removed, json!({"removed": urls[2], "voters": urls[..2]}));
+    has(&site.expect(3, &format!("remove --yes {}", urls[2])), "`raftring-ctl status` lists them");
+
+    let mut fourth = Notes::start(&site, &site.url(3), &urls[..1]);
+    site.expect(0, &format!("wait --can-lose-voter --endpoints {}", site.url(3)));
+    assert_eq!(fourth.write("tea"), "milk;".repeat(5) + "tea;");
+
+    drop((second, fourth));
+    let status = eventually("the leader steps down", || {
+        Some(site.json(7, "status")).filter(|it| it["leader"].is_null())
+    });
+    assert_eq!(column(&status, "responds"), json!([true, false, false]));
+}
+
+#[test]
+fn a_cluster_moves_to_https_under_writes_and_is_restored_from_a_backup() {
+    let mut site = Site::new();
+    let (mut urls, mut members) = start_three(&site);
+    site.issue_certificate("members");
+    let mut notes = String::new();
+    for (moves, at) in [false, true].into_iter().flat_map(|moves| [0, 1, 2].map(|at| (moves, at))) {
+        let [restarted, writer] = members.get_disjoint_mut([at, (at + 1) % 3]).expect("two members");
+        thread::scope(|scope| {
+            let restart = scope.spawn(|| {
+                if moves {
+                    let new = urls[at].replace("http:", "https:");
+                    has(&site.expect(0, &format!("move {} {new}", urls[at])), &format!("directory at {new}"));
+                    urls[at] = new;
+                }
+                restarted.stop();
+                *restarted = Notes::start(&site, &urls[at], &urls);
+                site.set("RAFTRING_ENDPOINTS", &urls[at]);
+                site.expect(0, "wait --can-lose-voter");
+            });
+            while !restart.is_finished() {
+                notes += "x;";
+                assert_eq!(writer.write("x"), notes);
+                thread::sleep(Duration::from_millis(5));
+            }
+        });
+    }
+    let status = eventually("all have moved", || {
+        Some(site.run("status --json").json()).filter(|it| column(it, "url") == json!(urls))
+    });
+    assert_eq!(column(&status, "moving_to"), json!([null, null, null]));
+    has(&site.run("status").out, "2100-01-01");
+
+    site.set("RAFTRING_TOKEN", "");
+    let saved = site.json(0, "backup notes.backup");
+    assert_eq!(site.json(0, "verify notes.backup")["index"], saved["index"]);
+    members[0].write("lost");
+    drop(members);
+    (9001..=9003)
+        .for_each(|port| fs::remove_dir_all(site.path(&format!("notes-{port}"))).expect("a directory"));
+    let restored = site.json(0, &format!("restore --name notes notes.backup notes-9001 {}", urls.join(" ")));
+    assert_eq!(restored["index"], saved["index"]);
+    let mut members = urls.each_ref().map(|url| Notes::start(&site, url, &urls));
+    site.expect(0, "wait --can-lose-voter");
+    assert_eq!(members[2].write("new"), notes + "new;");
+}

@@ -1,0 +1,47 @@
+//! The command line without a cluster.
+
+use crate::fixtures::{Run, Site, TOKEN, has};
+
+#[test]
+fn wrong_usage_and_a_missing_cluster_have_their_own_exit_codes() {
+    let mut site = Site::new();
+    assert_eq!(site.json(5, "status")["error"], "unreachable");
+    has(&site.expect(5, "wait --can-lose-voter --timeout 0"), &site.url(0));
+    for wrong in [
+        "",
+        "stat",
+        "wait",
+        "remove",
+        "remove db1",
+        "status -e ftp://a:1",
+        "status --cert a",
+        "status --response-timeout 0",
+    ] {
+        site.expect(2, wrong);
+    }
+    site.set("RAFTRING_ENDPOINTS", "");
+    has(&site.expect(2, "status"), "RAFTRING_ENDPOINTS");
+}
+
+#[test]
+fn it_describes_itself_and_keeps_the_token_secret() {
+    let site = Site::new();
+    assert_eq!(site.expect(0, "--version"), format!("raftring-ctl {}\n", env!("CARGO_PKG_VERSION")));
+    let help = site.expect(0, "--help");
+    assert!(help.contains("Exit codes") && !help.contains(TOKEN));
+    for shell in ["bash", "zsh", "fish"] {
+        has(&site.expect(0, &format!("completions {shell}")), "transfer-leadership");
+    }
+}
+
+#[test]
+fn a_closed_pipe_changes_no_exit_code() {
+    let site = Site::new();
+    for (code, arguments) in [(0, "--help"), (0, "completions bash"), (5, "status --json")] {
+        let (reader, writer) = std::io::pipe().expect("a pipe");
+        drop(reader);
+        let mut command = site.command(arguments);
+        command.stdout(writer.try_clone().expect("a pipe")).stderr(writer);
+        assert_eq!(Run::of(command.output().expect("it starts")).code, Some(code), "{arguments}");
+    }
+}
