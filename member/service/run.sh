@@ -63,6 +63,7 @@ Three members run, as processes ${pids[*]}. Their data and logs are in $dir. Try
   curl -f -o kv.backup -H 'Authorization: Bearer $KV_ADMIN_TOKEN' $host:9091/admin/backup
   kill -9 ${pids[0]}; curl $host:8082/kv/greeting
 
+Operate them with raftring-ctl: RAFTRING_ENDPOINTS=$KV_MEMBERS RAFTRING_TOKEN=$RAFTRING_TOKEN raftring-ctl status
 Ctrl-C stops them.
 TEXT
 wait

@@ -22,7 +22,7 @@ const TERMS: [(&str, &str); 18] = [
     ("tls.key_file", "KV_TLS_DIR"),
     ("tls.trusted_ca_file", "KV_TLS_DIR"),
     ("`Member::status`", "/status"),
-    ("`recover`", "raftring-recover"),
+    ("`recover`", "`raftring-ctl recover`"),
 ];
 
 pub(crate) fn for_operators(text: &str) -> String {
