@@ -8,7 +8,7 @@ const TERMS: [(&str, &str); 18] = [
     ("`Member::ended` returns why", "its log says why"),
     ("`admin_token`", "RAFTRING_TOKEN"),
     ("`Config::admin_token`", "RAFTRING_TOKEN"),
-    ("`cancel_removal`", "/admin/cancel-removal"),
+    ("`cancel_removal`", "`raftring-ctl cancel-removal`"),
     ("`election_timeout`", "KV_ELECTION_TIMEOUT_MS"),
     ("`listen`", "KV_PEER_LISTEN"),
     ("`log_bytes`", "KV_LOG_BYTES"),
