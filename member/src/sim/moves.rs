@@ -46,8 +46,10 @@ impl World<'_> {
         format!("http:{}:{port}", host(&self.url(at)))
     }
 
+    /// The last move must be complete. Otherwise a lost disk could leave a member at a URL that no machine has.
     pub(super) fn begin_move(&mut self, at: usize) {
-        if let Some(id) = self.machines[at].process.as_ref().map(|process| process.identity.id) {
+        let has_arrived = |it: &&Process| it.view().membership.url_of(it.identity.id) == it.identity.url;
+        if let Some(id) = self.machines[at].process.as_ref().filter(has_arrived).map(|it| it.identity.id) {
             let (url, operator) = (self.fresh_url(at), self.random(MACHINES as u64) as usize);
             let call = self.order_move(operator, at, &url);
             self.machines[at].moving = Some(Move { id, url, call });
