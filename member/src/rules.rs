@@ -116,6 +116,8 @@ pub(crate) enum Rule {
     MoveIsDurable,
     /// A member does not start while it runs at its other URL, or after it has moved away.
     MemberRunsOnce,
+    /// A member keeps its old URL until another one has reached it at the new one.
+    NewUrlIsReached,
 }
 
 #[cfg(test)]

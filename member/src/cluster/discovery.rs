@@ -50,6 +50,8 @@ pub(crate) struct Discovery {
     /// Set when this member's URL leads to a member of a cluster, and cleared only when it leads to a new member. Otherwise a
     /// copy of another's settings would replace that member as soon as it restarts. Behind a NAT the URL may lead nowhere.
     is_url_taken: bool,
+    /// Set for good to the URL of a member that was found running, and is to move here. It would be replaced as soon as it stops.
+    mover: Option<String>,
     patience: Patience,
 }
 
@@ -62,6 +64,7 @@ impl Discovery {
             silent_until: Duration::ZERO,
             recovered: None,
             is_url_taken: false,
+            mover: None,
             patience: Patience::new(WAIT_MAX, now),
         }
     }
@@ -80,15 +83,21 @@ impl Discovery {
         }
     }
 
-    /// True if another member may run at this member's URL. `note_own_url` then needs the response from there.
-    pub(crate) fn doubts_url(&self, answers: &Hellos) -> bool {
-        let Ok(Decision::Join(cluster)) = decide_by_list(&self.config, answers) else { return false };
-        self.is_url_taken || cluster.members.values().any(|url| *url == self.config.url)
+    /// The URL at which the owner of this member's URL may run. `note_doubted` then needs the response from there.
+    pub(crate) fn doubted_url(&self, answers: &Hellos) -> Option<String> {
+        let Ok(Decision::Join(cluster)) = decide_by_list(&self.config, answers) else { return None };
+        let mut members = cluster.members.keys().filter_map(|id| cluster.urls_of(*id));
+        let owner = members.find(|member| member.has_url(&self.config.url)).map(|member| member.url);
+        owner.or_else(|| self.is_url_taken.then(|| self.config.url.clone()))
     }
 
-    pub(crate) fn note_own_url(&mut self, hello: &Hello) {
+    pub(crate) fn note_doubted(&mut self, hello: &Hello) {
+        let sender =
+            hello.members.iter().find(|(_, url)| **url == hello.url).and_then(|(id, _)| hello.urls_of(*id));
         if hello.url == self.config.url {
             self.is_url_taken = hello.cluster != 0 && Rule::TakenUrlIsNotUsed.holds();
+        } else if sender.is_some_and(|sender| sender.has_url(&self.config.url)) {
+            self.mover = Some(hello.url.clone());
         }
     }
 
@@ -96,6 +105,10 @@ impl Discovery {
     pub(crate) fn decide(&mut self, answers: &Hellos, now: Duration) -> Result<Decision, Failure> {
         let config = &self.config;
         let mut reason = match decide_by_list(config, answers)? {
+            Decision::Join(_) if self.mover.is_some() => format!(
+                "the member at {} is to move here with its data: stop both, and start this one with that member's directory",
+                self.mover.as_deref().unwrap_or_default()
+            ),
             Decision::Join(_) if self.is_url_taken => {
                 format!("another member runs at {}, or did: give this one its own `url`", config.url)
             }
@@ -187,7 +200,9 @@ fn decide_by_list(config: &Config, answers: &Hellos) -> Result<Decision, Failure
         ));
     }
     let obstacle = answers.iter().find_map(|(asked, answer)| match answer {
-        Err(error) if Rule::AllAreNew.holds() => Some(format!("{asked} does not answer ({error})")),
+        Err(error) if Rule::AllAreNew.holds() => {
+            Some(format!("{asked} does not answer ({error}); if it has moved, correct `members`"))
+        }
         Ok(hello) if hello.url == config.url => Some(format!(
             "{asked} leads to this member itself: list each initial member by its own URL, once"
         )),
@@ -298,7 +313,7 @@ mod tests {
         let mut discovery = Discovery::new(config(0), true, MS);
         let without_it = answers(member(1, 5));
         let with_it = answers(Hello { members: member(0, 5).members, ..member(1, 5) });
-        assert!(!discovery.doubts_url(&without_it));
+        assert_eq!(discovery.doubted_url(&without_it), None);
         for (answers, at_own_url, joins) in [
             (&with_it, None, true),
             (&with_it, Some(member(0, 5)), false),
@@ -306,8 +321,8 @@ mod tests {
             (&without_it, Some(new(1)), false),
             (&without_it, Some(new(0)), true),
         ] {
-            assert!(discovery.doubts_url(answers));
-            at_own_url.iter().for_each(|hello| discovery.note_own_url(hello));
+            assert_eq!(discovery.doubted_url(answers), Some(config(0).url));
+            at_own_url.iter().for_each(|hello| discovery.note_doubted(hello));
             let decided = discovery.decide(answers, MS).expect("a decision");
             assert_eq!(matches!(decided, Decision::Join(_)), joins, "{decided:?}");
         }

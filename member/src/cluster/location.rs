@@ -4,6 +4,7 @@
 //! with the most moves counts. That also shows a second copy of its directory that runs, or has moved on.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::open::Start;
 use crate::disk::Dir;
@@ -12,6 +13,15 @@ use crate::rules::Rule;
 use crate::wire::hello::{Hello, Hellos, Identity};
 use crate::wire::membership::{MemberInfo, Membership};
 use crate::{Config, Failure, StateMachine};
+
+/// Between two attempts to reach a member at the URL to which it is moving.
+pub(crate) const REACH_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The other members whose moves are pending, each with its old and its new URL. Each member tries to reach them.
+pub(crate) fn pending_moves(membership: &Membership, own: u64) -> Vec<(u64, String, String)> {
+    let others = membership.members.iter().filter(|(id, _)| **id != own);
+    others.filter_map(|(id, member)| Some((*id, member.url.clone(), member.moving_to.clone()?))).collect()
+}
 
 pub(crate) struct Location {
     /// The members after the last entry that the log knows to be committed.
@@ -30,6 +40,11 @@ impl Location {
     pub(crate) fn urls_to_ask(&self, config: &Config) -> Vec<String> {
         let urls = self.membership.members.values().flat_map(MemberInfo::urls).chain(&config.members);
         Vec::from_iter(BTreeSet::from_iter(urls.cloned()))
+    }
+
+    /// True if the member could start at its new URL only with a response that it has not got. The others may be starting, too.
+    pub(crate) fn lacks_report(&self, url: &str, own: &Identity, answers: &Hellos) -> bool {
+        matches!(self.check(url, own, answers), Err(Failure::OtherUrl(_)))
     }
 
     /// Fails unless the member may run at `config.url`. A new URL becomes that of the directory.
@@ -60,7 +75,9 @@ impl Location {
             moves: own.moves,
             ..MemberInfo::default()
         });
-        let is_twin = |hello: &&Hello| hello.url != url && latest.has_url(&hello.url);
+        // A process with an empty directory knows no members.
+        let is_twin =
+            |it: &&Hello| it.url != url && latest.has_url(&it.url) && it.members.contains_key(&own.id);
         match hellos.find(is_twin) {
             _ if !latest.has_url(url) && own.url != url => Err(Failure::OtherUrl(latest.url)),
             _ if !Rule::MemberRunsOnce.holds() => Ok(latest.moves),

@@ -1,12 +1,14 @@
 //! How a member gets another URL, and keeps its data and its vote.
 //!
 //! A `Move` gives it a second URL, and the others then dial both. So a mistyped URL harms no member, and the restart may follow at
-//! any time. Once the member runs at the new URL, it proposes its `Arrival`, which drops the old one.
+//! any time. Once another member has reached it at the new URL, it proposes its `Arrival`, which drops the old one.
 
 use std::time::Duration;
 
 use super::peers::{Contact, Reporting};
 use super::replica::Replica;
+use super::vitals;
+use super::warnings::Warning;
 use crate::limits::RECENT_TICKS;
 use crate::rules::Rule;
 use crate::wire::command::{Command, Kind};
@@ -15,6 +17,9 @@ use crate::wire::hello::Identity;
 use crate::wire::verdict::Verdict;
 use crate::wire::version::{PROTOCOL_OF_MOVES, PROTOCOL_OF_PACKS};
 use crate::{Failure, Refusal, url};
+
+/// A member that is not reached at its new URL warns after this time.
+const REACH_TIME: Duration = Duration::from_secs(5);
 
 /// Returns the command for a call, and the term whose leader is known to read it. A leader of an earlier release would refuse the
 /// whole batch, and all writes of this member after it.
@@ -58,14 +63,37 @@ pub(super) fn obstacle(replica: &Replica, own: Health, request: &Command) -> Opt
     membership.members.keys().copied().find_map(of_member).filter(|_| Rule::AllCanFollowMove.holds())
 }
 
+/// True from a member's start at a new URL until it has applied its `Arrival`.
+pub(super) fn is_arriving(replica: &Replica, own: &Identity) -> bool {
+    replica.membership.members.get(&own.id).is_some_and(|member| member.url != own.url)
+}
+
+/// The cause, if a member whose move is pending lacks entries that it has acknowledged: another copy of its directory has run.
+pub(super) fn outdated_copy(replica: &Replica, own: &Identity) -> Option<Failure> {
+    let member = replica.membership.members.get(&own.id)?;
+    if member.url == own.url {
+        return member.moving_to.clone().map(Failure::Elsewhere);
+    }
+    let cause = "this directory lacks entries that its member has acknowledged, so it was copied too early. Use the one that ran last; otherwise";
+    Some(Failure::Damaged(cause.to_owned()))
+}
+
 /// Completes the move of this member.
 #[derive(Default)]
 pub(super) struct Arrivals {
+    /// Set for good when another member has connected to this one's new URL. Connections in the other direction prove nothing.
+    is_reached: bool,
+    /// For how many ticks it has heard a leader without that.
+    unreached_ticks: usize,
     /// When the last `Arrival` times out. There is no other before.
     deadline: Duration,
 }
 
 impl Arrivals {
+    pub(super) const fn note_reached(&mut self) {
+        self.is_reached = true;
+    }
+
     /// Returns the command to propose. Fails if the member has moved away, so that this is an old copy of its directory.
     pub(super) fn tick(
         &mut self,
@@ -79,10 +107,26 @@ impl Arrivals {
         }
         // While it catches up, it waits for the move that has given it its URL.
         let has_moved = member.url != own.url && (member.arrived_at..=member.moves).contains(&own.moves);
-        let is_due = has_moved && replica.now.elapsed >= self.deadline;
-        Ok(is_due.then(|| {
+        if !has_moved || replica.now.elapsed < self.deadline {
+            return Ok(None);
+        }
+        if self.is_reached || replica.membership.members.len() == 1 || !Rule::NewUrlIsReached.holds() {
             self.deadline = deadline;
-            Command { client: own.id, number: own.moves, ..Command::new(Kind::Arrival, own.url.clone()) }
-        }))
+            return Ok(Some(Command {
+                client: own.id,
+                number: own.moves,
+                ..Command::new(Kind::Arrival, own.url.clone())
+            }));
+        }
+        self.unreached_ticks += usize::from(vitals::has_leader(replica));
+        if self.unreached_ticks > replica.ticks_in(REACH_TIME) {
+            let (new, old) = (&own.url, &member.url);
+            let cure =
+                format!("check its certificate, the firewall and the pending move, or restart it at {old}");
+            replica.warn(Warning::NotReached, || {
+                format!("no other member has reached this one at {new}: {cure}")
+            });
+        }
+        Ok(None)
     }
 }

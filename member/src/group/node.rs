@@ -16,7 +16,7 @@ use super::changes::{self, Admissions};
 use super::checkpoints::{Checkpoints, Mark};
 use super::clock::Clock;
 use super::leadership::{self, Transfers};
-use super::moves::Arrivals;
+use super::moves::{self, Arrivals};
 use super::orders::Orders;
 use super::ports::{Input, Network, Ports, Store};
 use super::reads::{Reader, Reads};
@@ -226,6 +226,7 @@ impl<S: StateMachine> Node<S> {
             }
             Input::Applier(report) => self.handle_report(report?),
             Input::Store(done) => self.handle_job(done?),
+            Input::Reached => self.arrivals.note_reached(),
             Input::Removed => {
                 self.orders.answer_own(&self.identity.url);
                 return Err(Failure::Removed);
@@ -522,7 +523,9 @@ impl<S: StateMachine> Node<S> {
             let text = "a backup is cancelled, because writes need its space: make room on the disk";
             self.replica.warn(Warning::BackupIsCancelled, || text.to_owned());
         }
-        if self.vitals.tick(&self.replica, written, |id| self.network.is_connected(id)) {
+        // The cluster does not count on a member that it may be unable to dial.
+        let is_arriving = moves::is_arriving(&self.replica, &self.identity);
+        if self.vitals.tick(&self.replica, written, |id| !is_arriving && self.network.is_connected(id)) {
             self.store.submit(Job::Probe);
         }
     }

@@ -101,6 +101,8 @@ pub(crate) enum Input<S: StateMachine> {
     Join(Joiner),
     Applier(Result<Report, Failure>),
     Store(Result<Done, Failure>),
+    /// Another member has connected to the URL to which this one is moving.
+    Reached,
     /// Another member has applied the removal of this one.
     Removed,
     /// The member at this URL leads a cluster that was recovered from this one.

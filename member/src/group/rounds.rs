@@ -9,7 +9,7 @@ use raftring::raftpb::{self, ConfChangeType, MessageType};
 use super::checkpoints::Mark;
 use super::log::Log;
 use super::node::Node;
-use super::{screening, verdicts};
+use super::{moves, screening, verdicts};
 use crate::apply::progress::Position;
 use crate::apply::work::{Caller, Work};
 use crate::rules::Rule;
@@ -165,7 +165,9 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
 impl<S: StateMachine> Node<S> {
     fn step_raft(&mut self, message: raftpb::Message) -> Result<(), Failure> {
         match raft_rs::step(&mut self.replica.raft, message) {
-            Err(error) if error.is_fatal() => Err(error.into()),
+            Err(error) if error.is_fatal() => {
+                Err(moves::outdated_copy(&self.replica, &self.identity).unwrap_or_else(|| error.into()))
+            }
             _ => Ok(()),
         }
     }

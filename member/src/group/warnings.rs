@@ -15,6 +15,7 @@ pub(super) enum Warning {
     DiskIsBroken,
     JoinerIsOutdated,
     NoLink,
+    NotReached,
     RemovalIsPending,
     SnapshotFails,
     SnapshotIsLost,

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use raftring::raft_rs::power_cuts::Disk;
 
-use super::process::VOLUME_BYTES;
+use super::process::volume_bytes;
 use crate::disk::{Dir, File};
 use crate::wal::manifest;
 use crate::wal::segments::PROBE;
@@ -55,7 +55,7 @@ impl SimDir {
     }
 
     pub(crate) fn free(&self) -> u64 {
-        self.capacity.get().map_or(VOLUME_BYTES, |capacity| capacity.saturating_sub(self.used_bytes()))
+        self.capacity.get().map_or_else(volume_bytes, |capacity| capacity.saturating_sub(self.used_bytes()))
     }
 }
 

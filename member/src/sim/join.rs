@@ -83,6 +83,7 @@ impl World<'_> {
             return self.find_cluster(at);
         }
         (0..MACHINES).filter(|other| *other != at).for_each(|other| self.dial(at, other));
+        self.reach_moving(at);
         self.machines[at].admission.take().map_or(Ok(()), |admission| self.become_voter(at, admission))
     }
 
@@ -90,10 +91,10 @@ impl World<'_> {
         let machine = &self.machines[at];
         let (config, dir, state) = (machine.config.clone(), machine.dir.clone(), machine.state.reopen());
         let answers = self.ask_all(at, &config.members, None);
-        if self.machines[at].discovery.iter().any(|it| it.doubts_url(&answers))
-            && let Some(hello) = self.ask_one(at, &config.url, None)
+        if let Some(url) = self.machines[at].discovery.as_ref().and_then(|it| it.doubted_url(&answers))
+            && let Some(hello) = self.ask_one(at, &url, None)
         {
-            self.machines[at].discovery.iter_mut().for_each(|it| it.note_own_url(&hello));
+            self.machines[at].discovery.iter_mut().for_each(|it| it.note_doubted(&hello));
         }
         let mut discovery = self.machines[at].discovery.take().expect("it is new");
         let (cluster, id) = (self.random(u64::MAX), self.random(u64::MAX));

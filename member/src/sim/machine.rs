@@ -7,7 +7,7 @@ use super::clients::Call;
 use super::history::{List, Step};
 use super::moves::Move;
 use super::network::Request;
-use super::process::{Process, VOLUME_BYTES};
+use super::process::{Process, volume_bytes};
 use super::world::EPOCH;
 use crate::cluster::admission::Admission;
 use crate::cluster::discovery::Discovery;
@@ -30,6 +30,8 @@ pub(super) struct Machine {
     /// Its process has a cluster, and `Member::open` has not returned.
     pub(super) admission: Option<Admission>,
     pub(super) moving: Option<Move>,
+    /// As with a firewall, or a certificate for another host.
+    pub(super) refuses_dials: bool,
     /// Whether a `Turn`, an `Apply`, a `WriteLog` and a `RunJob` are scheduled.
     pub(super) due: [bool; 4],
     pub(super) highest_index: u64,
@@ -72,6 +74,7 @@ impl Machine {
             discovery: None,
             admission: None,
             moving: None,
+            refuses_dials: false,
             due: [false; 4],
             highest_index: 0,
             served: [0; 2],
@@ -96,7 +99,7 @@ impl Machine {
     }
 
     pub(super) fn reserve(&self) -> u64 {
-        reserve(self.config.log_bytes, VOLUME_BYTES)
+        reserve(self.config.log_bytes, volume_bytes())
     }
 
     pub(super) const fn clocks(&self, now: u64) -> Now {

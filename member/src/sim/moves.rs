@@ -7,12 +7,13 @@ use raftring::Tls;
 use super::Broken;
 use super::clients::{begin, poll};
 use super::faults::End;
-use super::history::{Counts, Kinds, List};
+use super::history::{Counts, Kinds, List, check};
 use super::join::assert_needs;
 use super::machine::Machine;
 use super::process::Process;
 use super::scenarios::SECOND;
 use super::world::{FAULTS_END, MACHINES, World};
+use crate::cluster::location::pending_moves;
 use crate::group::orders::Order;
 use crate::group::ports::Input;
 use crate::limits::PROTOCOL;
@@ -58,6 +59,16 @@ impl World<'_> {
 
     /// Restarts the member at its new URL if the call has succeeded, and sometimes without knowing that.
     pub(super) fn continue_move(&mut self, at: usize) {
+        // The operator reads the warning of a member whose move was replaced before it was reached.
+        let stranded = self.machines[at].process.as_ref().and_then(|Process { identity, io, .. }| {
+            let member = io.0.borrow().view.membership.members.get(&identity.id)?.clone();
+            (member.moves > identity.moves && !member.has_url(&identity.url)).then_some(member.url)
+        });
+        if let Some(url) =
+            stranded.filter(|_| self.may_move_back && !self.is_broken(at) && self.random(20) == 0)
+        {
+            self.restart_at(at, &url);
+        }
         let Some(answer) = self.machines[at].moving.as_mut().and_then(|it| poll(&mut it.call)) else {
             return;
         };
@@ -85,6 +96,19 @@ impl World<'_> {
         }
     }
 
+    /// As `system/notices.rs`.
+    pub(super) fn reach_moving(&mut self, at: usize) {
+        let own = self.process(at).identity.id;
+        let moves = pending_moves(&self.process(at).view().membership, own);
+        for (id, _, url) in moves {
+            let runs_there = |(_, it): &(usize, &Process)| it.identity.id == id && it.identity.url == url;
+            let found = self.processes().find(runs_there).map(|(to, _)| to);
+            if let Some(to) = found.filter(|to| !self.machines[*to].refuses_dials && self.passes(at, *to)) {
+                self.input(to, Input::Reached);
+            }
+        }
+    }
+
     /// Messages pass in both directions if either member can dial the other.
     pub(super) fn are_connected(&self, one: usize, other: usize) -> bool {
         let dials = |from: &Machine, to: &Machine| {
@@ -95,7 +119,7 @@ impl World<'_> {
                 .members
                 .get(&other.identity.id)
                 .is_none_or(|it| it.has_url(&to.config.url));
-            knows_url && (from.config.tls.is_some() || !url::is_secure(&to.config.url))
+            knows_url && !to.refuses_dials && (from.config.tls.is_some() || !url::is_secure(&to.config.url))
         };
         let (one, other) = (&self.machines[one], &self.machines[other]);
         dials(one, other) || dials(other, one)
@@ -221,7 +245,47 @@ fn a_move_that_overtakes_an_arrival_does_not_stop_the_member() {
         world.run_until(|world| world.machines[target].process.is_some())?;
         assert_eq!(world.move_to(leader, target, &second)?, Ok(()));
         world.run_for(7 * SECOND)?;
-        assert_eq!(world.urls_of(id), [first, second]);
+        world.assert_serves(target);
+        world.restart_at(target, &second);
+        world.run_for(7 * SECOND)?;
+        assert_eq!(world.urls_of(id), [second]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_member_that_cannot_be_dialled_at_its_new_url_is_not_counted_and_can_return() {
+    assert_needs(Rule::NewUrlIsReached, "is counted", |seed| {
+        with_three(seed, [PROTOCOL; 3], |world, [leader, _, target]| {
+            let (old, new) = (world.url(target), world.fresh_url(target));
+            assert_eq!(world.move_to(leader, target, &new)?, Ok(()));
+            world.machines[target].refuses_dials = true;
+            world.restart_at(target, &new);
+            world.run_for(7 * SECOND)?;
+            check(world.processes().all(|(_, it)| !it.view().can_lose_voter), || "it is counted".into())?;
+            world.machines[target].refuses_dials = false;
+            world.restart_at(target, &old);
+            world.run_for(7 * SECOND)?;
+            check(world.processes().filter(|(_, it)| it.view().can_lose_voter).count() == 3, || {
+                "it is not back".into()
+            })
+        })
+    });
+}
+
+#[test]
+fn an_empty_directory_at_the_new_url_does_not_replace_a_member_that_it_has_found_running() {
+    always(|world, [leader, _, target]| {
+        let id = world.process(target).identity.id;
+        assert_eq!(world.move_to(leader, target, &world.url(SPARE))?, Ok(()));
+        world.run_for(SECOND)?;
+        world.switch_on(SPARE);
+        world.run_for(4 * SECOND)?;
+        world.switch_off(target);
+        world.run_for(5 * SECOND)?;
+        world.switch_on(target);
+        world.run_for(4 * SECOND)?;
+        assert!(world.process(target).identity.id == id && world.machines[SPARE].discovery.is_some());
         Ok(())
     });
 }

@@ -7,7 +7,7 @@ use super::clients::begin;
 use super::faults::End;
 use super::history::Counts;
 use super::liveness::{FOR_EVER, SLOW_APPLY};
-use super::process::VOLUME_BYTES;
+use super::process::volume_bytes;
 use super::world::{Event, FAULTS_END, MACHINES, MS, World};
 use crate::Refusal;
 use crate::group::ports::Input;
@@ -153,7 +153,7 @@ fn a_leader_keeps_a_limited_log_for_a_member_that_hangs() {
             world.process(leader).view().log_bytes
         });
         let kept = kept.max().expect("a size");
-        assert!((VOLUME_BYTES / 8..VOLUME_BYTES / 2).contains(&kept), "{kept}");
+        assert!((volume_bytes() / 8..volume_bytes() / 2).contains(&kept), "{kept}");
     });
 }
 

@@ -2,6 +2,8 @@
 //! was recovered.
 //!
 //! A removed member usually learns of its removal when it dials a member. It cannot if all that it knows have been replaced.
+//!
+//! Every member also notifies the URLs to which others are moving, which shows those that they can be dialled there.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -13,6 +15,7 @@ use raftring::Cores;
 use super::asker::Asker;
 use super::periodic::Periodic;
 use crate::Config;
+use crate::cluster::location::{REACH_INTERVAL, pending_moves};
 use crate::error::lock;
 use crate::group::view::View;
 use crate::wire::hello::{Hello, Identity, Notice};
@@ -21,6 +24,7 @@ const INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) struct Notices {
     rounds: Periodic,
+    moves: Periodic,
     sender: Arc<Notifier>,
 }
 
@@ -43,10 +47,20 @@ impl Notices {
             notified: Mutex::default(),
             running: Mutex::default(),
         };
-        Self { rounds: Periodic::new("raft-notices", INTERVAL), sender: Arc::new(sender) }
+        Self {
+            rounds: Periodic::new("raft-notices", INTERVAL),
+            moves: Periodic::new("raft-moves", REACH_INTERVAL),
+            sender: Arc::new(sender),
+        }
     }
 
     pub(super) fn send_if_due(&mut self, view: &View) {
+        let moves = pending_moves(&view.membership, self.sender.identity.id);
+        if !moves.is_empty() && self.moves.is_due() {
+            let sender = Arc::clone(&self.sender);
+            self.moves
+                .start(move || moves.iter().for_each(|(id, old, new)| sender.notify_reached(*id, old, new)));
+        }
         if view.role != StateRole::Leader || !self.rounds.is_due() {
             return;
         }
@@ -72,6 +86,13 @@ impl Notifier {
     fn notify_removed(&self, id: u64, url: &str) {
         if self.asker.ask(url, Some(&Notice::Removed(id).to_form(&self.identity))).is_ok() {
             lock(&self.notified).insert(id);
+        }
+    }
+
+    /// A member that still runs at its old URL would warn of a request in the wrong scheme.
+    fn notify_reached(&self, id: u64, old: &str, new: &str) {
+        if !self.asker.ask(old, None).is_ok_and(|hello| hello.url == old) {
+            let _ = self.asker.ask(new, Some(&Notice::Reached(id).to_form(&self.identity)));
         }
     }
 

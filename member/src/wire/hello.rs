@@ -188,11 +188,13 @@ pub(crate) fn read_announcement<'a>(form: &'a str, name: &str) -> Option<&'a str
     field(form, "recovered=").filter(|url| url::is_normal(url) && field(form, "name=") == Some(name))
 }
 
-/// What a leader posts to URLs at which its cluster has no member. Earlier releases ignore it.
+/// What a member posts to URLs at which the transport may have no connection. Earlier releases ignore it.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Notice {
     /// The member with this id was removed.
     Removed(u64),
+    /// The sender has reached the member with this id at the URL to which it is moving.
+    Reached(u64),
     /// The sender, at this URL, leads a cluster that was recovered from the receiver's.
     Superseded(String),
 }
@@ -201,6 +203,7 @@ impl Notice {
     pub(crate) fn to_form(&self, sender: &Identity) -> String {
         match self {
             Self::Removed(id) => format!("cluster={:x}&removed={id:x}", sender.cluster),
+            Self::Reached(id) => format!("cluster={:x}&reached={id:x}", sender.cluster),
             Self::Superseded(url) => {
                 format!("cluster={:x}&name={}&superseded={url}", sender.cluster, sender.name)
             }
@@ -211,7 +214,10 @@ impl Notice {
     pub(crate) fn read(form: &str, own: &Identity) -> Option<Self> {
         let number = |name| u64::from_str_radix(field(form, name)?, 16).ok();
         if number("cluster=")? == own.cluster {
-            return number("removed=").filter(|id| *id == own.id).map(Self::Removed);
+            let about_it = |name| number(name).filter(|id| *id == own.id);
+            return about_it("removed=")
+                .map(Self::Removed)
+                .or_else(|| about_it("reached=").map(Self::Reached));
         }
         let url = field(form, "superseded=").filter(|url| url::is_normal(url))?;
         (field(form, "name=") == Some(&own.name)).then(|| Self::Superseded(url.to_owned()))

@@ -8,7 +8,7 @@ use raftring::raftpb::{ConfChange, ConfChangeType};
 use super::batch::{Batch, BatchId};
 use super::command::{Command, Kind};
 use super::health::{self, Health, NAMES_SUCCESSORS, TAKES_MOVES};
-use super::hello::{self, Hello, Identity, Joiner};
+use super::hello::{self, Hello, Identity, Joiner, Notice};
 use super::membership::{Membership, change_of};
 use super::pack;
 use super::version::is_later_membership;
@@ -163,6 +163,8 @@ fn version_3() {
         assert!(hello.to_text().starts_with("protocol 3\nneeds 3\n") && hello.to_text().ends_with(lines));
         assert_eq!(Hello::from_text(&hello.to_text()), Some(hello));
     }
+    assert_eq!(Notice::Reached(0x1d).to_form(&identity()), "cluster=c1&reached=1d");
+    assert_eq!(Notice::read("cluster=c1&reached=1d", &identity()), Some(Notice::Reached(0x1d)));
     let mut response = eraftpb::Message::default();
     Health { has_tls: true, ..Health::default() }.write(&mut response);
     assert_eq!((response.reject_hint, TAKES_MOVES), (1 | 128, 8));

@@ -181,6 +181,33 @@ fn a_rotation_that_is_interrupted_or_mistaken_keeps_the_old_files() {
 }
 
 #[test]
+fn a_move_to_https_is_complete_only_with_a_certificate_that_the_others_accept() {
+    let (site, authority) = (Site::new(3), Authority::new(YEAR_2100));
+    let [good, expired] = ["good", "expired"].map(|name| authority.settings(&site, name));
+    authority.issue(&site, &expired, YEAR_2100 / 4);
+    let config = |at, tls: &Tls| {
+        let mut config = site.config(at);
+        config.tls = Some(tls.clone());
+        config
+    };
+    // A new cluster has one scheme.
+    drop(together::<_, 3>(|at| site.open(at)));
+    let [first, _second, third] = together(|at| site.try_open(at, config(at, &good)).expect("a member"));
+    first.move_member(&site.url(2), &url(&site, 2)).wait().expect("a move");
+    drop(third);
+    let mut moved = config(2, &expired);
+    moved.url = url(&site, 2);
+    let log = Log::of(&mut moved);
+    let _third = site.try_open(2, moved).expect("a member");
+    log.wait_for("no other member has reached this one");
+    assert_eq!((first.status().can_lose_voter, first.status().moving.len()), (false, 1));
+    authority.issue(&site, &expired, YEAR_2100);
+    eventually(|| {
+        Some(first.status()).is_some_and(|status| status.can_lose_voter && status.moving.is_empty())
+    });
+}
+
+#[test]
 fn a_cluster_moves_from_http_to_https_and_no_write_fails() {
     let (site, cores) = (Site::new(3), Cores::start(&CoresConfig::unpinned(1)).expect("cores"));
     let tls = Authority::new(YEAR_2100).settings(&site, "ours");
