@@ -69,7 +69,10 @@ impl Client {
             None => get(&self.cores, options, url, path),
         };
         reply.map_err(|error| match error {
-            GetError::Connect(cause) => unsent(Exit::Unreachable.because(cause)),
+            GetError::Connect(cause) => {
+                let address = format!("{}: ", url.rsplit('/').next().unwrap_or_default());
+                unsent(Exit::Unreachable.because(cause.strip_prefix(&address).unwrap_or(&cause)))
+            }
             GetError::Url(_) | GetError::Options(_) => unsent(Exit::Usage.because(error)),
             GetError::Tls(TlsError::File(error)) => {
                 let file = error.file.map(|file| format!("{}: ", file.display())).unwrap_or_default();
@@ -79,7 +82,7 @@ impl Client {
                 unsent(Exit::Unauthorized.because(format!("its certificate is refused: {cause}")))
             }
             GetError::Tls(TlsError::Refused(cause)) => {
-                unsent(Exit::Unauthorized.because(format!("it refuses the certificate of --cert: {cause}")))
+                unsent(Exit::Unauthorized.because(format!("it refuses the certificate of --cert, which must be of its CA and valid for your address: {cause}")))
             }
             GetError::Tls(TlsError::PlainText | TlsError::Required) => {
                 unsent(Exit::Unreachable.because(error))

@@ -243,7 +243,38 @@ fn for_operators(message: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser as _;
+
     use super::*;
+    use crate::cli::Cli;
+
+    #[test]
+    fn a_change_goes_to_another_member_only_if_it_had_no_effect() {
+        let cli =
+            Cli::parse_from(["", "status", "--endpoints", "http://a:3,http://a:2", "--token", "secret"]);
+        let client = Client::new(&cli.connection).expect("a client");
+        let urls = [1, 2, 3, 4].map(|port| format!("http://a:{port}"));
+        let report = |url: &String| Report {
+            url: url.clone(),
+            release: (*url != urls[3]).then(|| "1.0.0".to_owned()),
+            leader: Some(urls[0].clone()),
+            voters: urls.to_vec(),
+            ..Report::default()
+        };
+        let answers = urls.iter().map(|url| (url.clone(), Ok(report(url)))).collect();
+        let survey = Survey { answers, view: report(&urls[0]) };
+        let ports = |last, setback: fn(Problem) -> Setback| {
+            let mut ports = String::new();
+            let result = at_any_member::<()>(&client, &survey, last, |operation, _| {
+                ports.extend(operation.address.chars().last());
+                Err(setback(Exit::Failed.because("no")))
+            });
+            assert_eq!(result.map_err(|problem| problem.exit), Err(Exit::Failed));
+            ports
+        };
+        assert_eq!([ports(None, Setback::local), ports(None, Setback::last)], ["321", "3"]);
+        assert_eq!(ports(Some("http://a:3"), Setback::local), "213");
+    }
 
     #[test]
     fn the_token_is_sent_only_where_it_is_needed_and_expected() {

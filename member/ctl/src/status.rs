@@ -1,6 +1,6 @@
 //! The command `status`.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use indicatif::HumanBytes;
 use serde::Serialize;
@@ -15,6 +15,9 @@ use crate::wait;
 
 /// A certificate that expires within this time gets a note.
 const EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 24 * 3600);
+
+/// Responses that have waited longer for a silent member are asked for again.
+const AGE_MAX: Duration = Duration::from_millis(200);
 
 #[derive(Serialize)]
 struct Row<'a> {
@@ -36,7 +39,10 @@ struct Row<'a> {
 }
 
 pub(crate) fn run(client: &Client, out: &Output) -> Result<(), Problem> {
-    let survey = Survey::take(client)?;
+    let (began, mut survey) = (Instant::now(), Survey::take(client)?);
+    if began.elapsed() > AGE_MAX {
+        survey = survey.repeat(client)?;
+    }
     let (view, members) = (&survey.view, survey.members());
     let is_outside = |url: &&String| !members.contains(url) && !view.urls().any(|known| known == *url);
     let mut urls = members.clone();
@@ -93,7 +99,7 @@ impl<'a> Row<'a> {
         let peer = view.peers.iter().find(|peer| peer.url == *url);
         let role = match url {
             _ if view.leader.as_ref() == Some(url) => Some("leader"),
-            _ if view.voters.contains(url) => Some("follower"),
+            _ if view.voters.contains(url) => Some(if view.leader.is_some() { "follower" } else { "voter" }),
             _ if view.learners.contains(url) => Some("learner"),
             _ if view.replicas.contains(url) => Some("replica"),
             _ if view.is_old() => report.and_then(|report| report.role.as_deref()),
