@@ -171,9 +171,9 @@ impl<S: StateMachine> Member<S> {
 
     /// Lets the member at `old` restart at `new` with its data directory, so that it keeps its vote. It need not run now.
     ///
-    /// The move is [pending](Status::moving) until the member runs at `new`, and meanwhile it may run at either URL. A further
-    /// move replaces a pending one, and a move from `old` to `old` takes it back. Before a move to `https://`, give all other
-    /// members a [certificate](Config::tls).
+    /// The move is [pending](Status::moving) until another member has reached it at `new`, and meanwhile it may run at either
+    /// URL. A further move replaces a pending one, and a move from `old` to `old` takes it back. Before a move to `https://`, give
+    /// all other members a [certificate](Config::tls).
     ///
     /// All members must be of a release after 0.3.0, and after the first move none can go back.
     pub fn move_member(&self, old: &str, new: &str) -> Pending<()> {

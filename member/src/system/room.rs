@@ -8,9 +8,9 @@ use super::directory::Directory;
 use super::periodic::Periodic;
 use crate::disk::Dir as _;
 use crate::error::lock;
+use crate::wal::segments::PROBE;
 
 const INTERVAL: Duration = Duration::from_secs(2);
-use crate::wal::segments::PROBE;
 
 /// The application's files count up to this number.
 const FILES_MAX: usize = 100_000;

@@ -4,7 +4,7 @@ use raftring::{Answer, Request};
 use subtle::ConstantTimeEq as _;
 
 use super::operation::rejection;
-use crate::Config;
+use crate::{Config, url};
 
 pub(super) enum Access {
     /// The transport has verified the certificate of each client that gets as far as a route.
@@ -16,7 +16,7 @@ pub(super) enum Access {
 impl Access {
     pub(super) fn of(config: &Config) -> Self {
         // A member at an http:// URL may have `tls` to dial others.
-        let tls = config.tls.as_ref().filter(|_| config.url.starts_with("https:"));
+        let tls = config.tls.as_ref().filter(|_| url::is_secure(&config.url));
         // Without `trusted_ca_file`, any public CA could sign a client's certificate.
         if tls.is_some_and(|tls| tls.trusted_ca_file.is_some() && !tls.insecure) {
             return Self::Certificate;
