@@ -1,6 +1,7 @@
-//! Members of 0.3.0, which answer only `GET /member`.
+//! Members of earlier releases, which answer only `GET /member`, and their files.
 
 use std::env;
+use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::Stdio;
 
@@ -9,13 +10,42 @@ use serde_json::json;
 use crate::fixtures::{Process, Site, eventually, has};
 use crate::skip::{Need, skip};
 
+fn program(commit: &str) -> Option<PathBuf> {
+    let programs = env::var_os("RAFTRING_RELEASED_PROGRAMS").map(PathBuf::from);
+    let found = programs.map(|it| it.join(format!("released_member_{commit}"))).filter(|old| old.exists());
+    if found.is_none() {
+        skip(Need::Release, format!("no program of {commit}; `tests/run.sh upgrades` builds it"));
+    }
+    found
+}
+
+#[test]
+#[ignore = "long"]
+fn the_directory_of_each_release_is_listed_compared_and_recovered() {
+    for old in ["03b039b", "bc0ce962"].into_iter().filter_map(program) {
+        let site = Site::new();
+        let mut command = site.program(&old);
+        command
+            .args(["word", "data", &site.url(0), &site.url(0)])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
+        // A checkpoint may just have emptied the log.
+        eventually("the log shows a write", || {
+            let mut member = Process(command.spawn().expect("it starts"));
+            let mut lines = BufReader::new(member.0.stdout.take().expect("a pipe")).lines();
+            assert!(lines.any(|line| line.expect("text").starts_with("acked")));
+            drop(member);
+            site.expect(0, "log data").contains("word-1 ").then_some(())
+        });
+        assert_eq!(site.json(0, "compare data")["latest"], "data");
+        assert_eq!(site.json(0, &format!("recover data {} --yes", site.url(1)))["name"], "upgrade");
+    }
+}
+
 #[test]
 #[ignore = "long"]
 fn members_of_0_3_0_are_shown_and_one_upgraded_member_takes_commands() {
-    let programs = env::var_os("RAFTRING_RELEASED_PROGRAMS").map(PathBuf::from);
-    let Some(old) = programs.map(|it| it.join("released_member_bc0ce962")).filter(|old| old.exists()) else {
-        return skip(Need::Release, "no program of bc0ce962; `tests/run.sh upgrades` builds it");
-    };
+    let Some(old) = program("bc0ce962") else { return };
     let site = Site::new();
     let urls = [0, 1, 2].map(|at| site.url(at));
     let start = |at: usize| {
