@@ -1,7 +1,7 @@
 //! The commands `backup` and `snapshot`.
 
 use std::fs::{self, File};
-use std::io::{self, BufReader, Seek as _, Write as _};
+use std::io::{self, BufReader, Read as _, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Instant;
@@ -21,6 +21,9 @@ use crate::survey::Survey;
 /// The size of a chunk. After a failure it is divided by 8, down to the least, so that a slow link gets one through in time.
 const CHUNK_BYTES_MAX: usize = 4 << 20;
 const CHUNK_BYTES_MIN: usize = 64 << 10;
+
+/// The first bytes of a backup, in all releases.
+const MAGIC: &[u8] = b"RAFTRBAK";
 
 /// Dropping it deletes the file, and frees the snapshot at the member.
 struct Unfinished {
@@ -108,8 +111,20 @@ fn destination(given: &Path) -> Result<PathBuf, Problem> {
     if given == Path::new("-") || names_directory || fs::metadata(given).is_ok_and(|found| !found.is_file()) {
         return Err(Exit::Usage.because("give the name of a regular file").at(given.display()));
     }
+    if given.exists() && !may_replace(given).map_err(failed)? {
+        return Err(Exit::Failed
+            .because("it exists, and is no backup: give another name")
+            .at(given.display()));
+    }
     if given.symlink_metadata().is_ok() { fs::canonicalize(given) } else { std::path::absolute(given) }
         .map_err(failed)
+}
+
+/// True for an empty file, and for a backup, whole or not.
+fn may_replace(path: &Path) -> io::Result<bool> {
+    let mut start = Vec::new();
+    File::open(path)?.take(MAGIC.len() as u64).read_to_end(&mut start)?;
+    Ok(MAGIC.starts_with(&start))
 }
 
 fn download(

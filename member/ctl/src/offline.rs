@@ -39,6 +39,13 @@ pub(crate) fn restore(
     url: &str,
     others: &[String],
 ) -> Result<(), Problem> {
+    let path = directory.to_string_lossy();
+    // The members would then start in their real directories, and bootstrap an empty cluster.
+    if !directory.is_dir() && urls::complete(&path, "http").is_ok() {
+        return Err(Exit::Usage.because(format!(
+            "{path} looks like a URL: give the directory before the URLs, or write ./{path}"
+        )));
+    }
     let config = Config::new(name, urls::with_host(url), urls::split(others).map(urls::with_host));
     let backup = open(file, "restoring").inspect_err(|_| {
         if directory.is_dir() {
@@ -53,48 +60,39 @@ pub(crate) fn restore(
         failure => Problem::of_file(directory, failure),
     })?;
     let done = format!(
-        "Restored all writes up to index {index}. Start this member, and the others with empty directories."
+        "Restored all writes up to index {index}. Start the member in {path} at {}, and the others with empty \
+         directories.",
+        config.url
     );
     out.say(&json!({"name": name, "index": index}), &[&done])
 }
 
 pub(crate) fn compare(out: &Output, directories: &[PathBuf]) -> Result<(), Problem> {
-    let (mut listed, mut rows, mut usable) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut listed, mut rows, mut all) = (Vec::new(), Vec::new(), Vec::new());
     for directory in directories {
-        let path = directory.to_string_lossy().into_owned();
-        match inspect(directory) {
-            Ok(found) => {
-                let Inspected { name, url, last_term, last_index, .. } = found.clone();
-                let cluster = format!("{:x}", found.cluster);
-                listed.push(json!({
-                    "directory": path, "name": name, "cluster": cluster, "url": url, "last_term": last_term,
-                    "last_index": last_index,
-                }));
-                let cluster = format!("{name} ({cluster})");
-                rows.push([path.clone(), url, cluster, last_term.to_string(), last_index.to_string()]);
-                usable.push((path, found));
-            }
-            // It may have the latest writes, and nothing is wrong with it.
-            Err(failure @ Failure::Locked) => return Err(Problem::of_file(directory, failure)),
-            Err(failure) => {
-                let error = Problem::of_file(directory, failure).message;
-                note(&error);
-                listed.push(json!({"directory": path, "error": error}));
-            }
-        }
+        // It may have the latest writes, so only the operator can decide to do without it.
+        let found = inspect(directory).map_err(|failure| {
+            Problem::of_file(directory, failure).at("nothing was compared; correct or leave out a directory")
+        })?;
+        let Inspected { name, url, last_term, last_index, .. } = found.clone();
+        let (path, cluster) = (directory.to_string_lossy().into_owned(), format!("{:x}", found.cluster));
+        listed.push(json!({
+            "directory": path, "name": name, "cluster": cluster, "url": url, "last_term": last_term,
+            "last_index": last_index,
+        }));
+        let cluster = format!("{name} ({cluster})");
+        rows.push([path.clone(), url, cluster, last_term.to_string(), last_index.to_string()]);
+        all.push((path, found));
     }
-    let best = usable.iter().max_by_key(|(_, found)| (found.last_term, found.last_index));
-    let (best, latest) = best.ok_or_else(|| Exit::Failed.because("none of the directories can be used"))?;
-    if let Some((other, _)) = usable.iter().find(|(_, found)| found.cluster != latest.cluster) {
+    let best = all.iter().max_by_key(|(_, found)| (found.last_term, found.last_index));
+    let (best, latest) = best.expect("the command line requires a directory");
+    if let Some((other, _)) = all.iter().find(|(_, found)| found.cluster != latest.cluster) {
         return Err(Exit::Failed.because(format!(
             "{best} and {other} are of different clusters, or one is already recovered: leave one out"
         )));
     }
     let mut lines = table(["DIRECTORY", "URL", "CLUSTER", "LAST TERM", "LAST INDEX"], &rows);
-    let (count, all) = (usable.len(), directories.len());
-    lines.push(escape(format!(
-        "Recover {best}: it has the latest writes. {count} of {all} directories can be used."
-    )));
+    lines.push(escape(format!("Recover {best}: it has the latest writes.")));
     out.result(&json!({"latest": best, "directories": listed}), &lines)
 }
 

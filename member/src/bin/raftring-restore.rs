@@ -24,7 +24,9 @@ fn main() -> ExitCode {
     }
     let result = match (&arguments[..], io::stdin().is_terminal()) {
         ([flag, name], false) if flag == "--verify" => verify(name),
-        ([name, dir, url, others @ ..], false) if !name.as_encoded_bytes().starts_with(b"--") => {
+        ([name, dir, url, others @ ..], false)
+            if !name.as_encoded_bytes().starts_with(b"--") && !dir.to_string_lossy().contains("://") =>
+        {
             let others = others.iter().map(|url| url.to_string_lossy());
             restore_into(dir, &Config::new(name.to_string_lossy(), url.to_string_lossy(), others))
         }

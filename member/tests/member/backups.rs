@@ -69,6 +69,7 @@ fn the_command_restores_only_a_whole_backup_of_this_cluster() {
     assert!(run("words", &backup[..backup.len() - 1]).contains("it is truncated"));
     assert!(run("words", &snapshot).contains("does not begin like one"));
     assert!(run("shop", &backup).contains("the backup belongs to \"words\""));
+    assert!(run_with(&["words", &site.url(1), &site.url(2)].map(OsStr::new), &backup).contains("usage"));
     assert_eq!(run("words", &backup), "");
     assert!(run("words", &backup).contains("restore into an empty one"));
     let restored = site.try_open(1, Config::new("words", site.url(1), [""; 0])).expect("a member");

@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::path::Path;
 
 use raftring_member::{Failure, Member};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::fixtures::{Blob, Run, Site, eventually, has};
 
@@ -67,8 +67,14 @@ fn the_directory_with_the_latest_writes_is_recovered() {
     members[0].write("milk").wait().expect("a write");
     has(&site.expect(1, "compare 0 2"), "in use");
     drop(members);
-    let compared = site.json(0, "compare 0 missing 2");
-    assert_eq!((&compared["latest"], compared["directories"][1]["error"].is_string()), (&json!("0"), true));
+    assert_eq!(site.json(0, "compare 2 0")["latest"], "0");
+    // Each of them may have been meant to be the one with the latest writes.
+    fs::create_dir_all(site.path("unreadable/member.wal")).expect("a directory");
+    fs::write(site.path("1/member.wal"), "damaged").expect("a file");
+    for unusable in ["missing", ".", "unreadable", "1"] {
+        let text = site.expect(1, &format!("compare {unusable} 2"));
+        assert!(text.contains(&format!("{unusable}: ")) && !text.contains("Recover"), "{text}");
+    }
     has(&site.expect(2, &format!("recover 0 {}", site.url(5))), "--yes");
     site.expect(2, "recover 0 nowhere --yes");
     has(&site.expect(0, "compare 0 2"), "Recover 0");
@@ -120,4 +126,33 @@ fn a_restore_that_fails_keeps_a_member_from_starting_empty() {
         site.open("shop-cut", site.config(0, 1)).read(|blob| blob.0.clone()).wait(),
         Ok(b"milk".to_vec())
     );
+}
+
+#[test]
+fn a_restore_without_its_directory_creates_nothing() {
+    let site = Site::new();
+    let _member = site.cluster(1, |_| ());
+    site.expect(0, "backup whole");
+    for urls in ["9001 9002", "http://a:1 http://b:1", "a:1 http://b:1"] {
+        has(&site.expect(2, &format!("restore --name shop whole {urls}")), "give the directory");
+    }
+    assert_eq!(fs::read_dir(&site.root).expect("a directory").count(), 2);
+    has(
+        &site.expect(0, "restore --name shop whole ./9001 9001 9002"),
+        "Start the member in ./9001 at http://localhost:9001",
+    );
+}
+
+#[test]
+fn a_backup_replaces_only_a_backup_or_an_empty_file() {
+    let site = Site::new();
+    let member = site.cluster(1, |_| ()).remove(0);
+    member.write("milk").wait().expect("a write");
+    has(&site.expect(1, "backup 0/member.wal"), "is no backup");
+    fs::write(site.path("file"), "").expect("a file");
+    site.expect(0, "backup file");
+    File::options().write(true).open(site.path("file")).and_then(|file| file.set_len(20)).expect("it is cut");
+    site.expect(0, "backup file");
+    drop(member);
+    assert_eq!(site.open("0", site.config(0, 1)).read(|blob| blob.0.clone()).wait(), Ok(b"milk".to_vec()));
 }
