@@ -32,7 +32,8 @@ fn systems_are_interleaved_and_compared_and_failures_are_reported() {
     let run = |flags: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_raftring-perf"));
         command.arg("member").args(flags.split(' ')).current_dir(&dir);
-        command.args(["floor", "slow", "broken", "member"].map(|name| format!("--program={name}=program")));
+        let systems = ["floor", "slow", "broken", "hashicorp", "member"];
+        command.args(systems.map(|name| format!("--program={name}=program")));
         let output = command.output().expect("it starts");
         let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("it is text");
         (
@@ -56,6 +57,10 @@ fn systems_are_interleaved_and_compared_and_failures_are_reported() {
     ] {
         assert!(text.contains(expected), "{expected}: {text}");
     }
+
+    let (is_ok, text) = run("--quick --loads 1x16,1xread --systems member,hashicorp");
+    assert!(is_ok && text.contains("RESULT impl=hashicorp mode=write"), "{text}");
+    assert!(!text.contains("impl=hashicorp mode=read") && text.contains("weaker than ReadIndex"), "{text}");
 
     let (is_ok, text) = run("--quick --members 5 --loads 1x16,1xread --systems broken");
     assert!(

@@ -24,8 +24,7 @@ const (
 )
 
 type hashicorpMember struct {
-	raft  *raft.Raft
-	state *sum
+	raft *raft.Raft
 }
 
 func startHashicorp(state *sum, number int, addresses []string) system {
@@ -45,7 +44,7 @@ func startHashicorp(state *sum, number int, addresses []string) system {
 	}
 	check(raft.BootstrapCluster(c, store, store, snapshots, transport, members))
 	cache := must(raft.NewLogCache(cachedEntries, store))
-	return &hashicorpMember{must(raft.NewRaft(c, hashicorpSum{state}, cache, store, snapshots, transport)), state}
+	return &hashicorpMember{must(raft.NewRaft(c, hashicorpSum{state}, cache, store, snapshots, transport))}
 }
 
 func (m *hashicorpMember) about() string {
@@ -55,19 +54,16 @@ func (m *hashicorpMember) about() string {
 
 func (m *hashicorpMember) leads() bool { return m.raft.State() == raft.Leader }
 
-// The library has no ReadIndex. A read confirms the leadership, and does not wait for the state machine.
+// The library has no ReadIndex. VerifyLeader also counts responses to heartbeats that were sent before the call.
 func (m *hashicorpMember) begin(data []byte) any {
 	if data == nil {
-		return m.raft.VerifyLeader()
+		check(errors.New("hashicorp/raft has no ReadIndex: measure only its writes"))
 	}
 	return m.raft.Apply(data, 0)
 }
 
-func (m *hashicorpMember) wait(call any, isRead bool) uint64 {
+func (m *hashicorpMember) wait(call any, _ bool) uint64 {
 	check(call.(raft.Future).Error())
-	if isRead {
-		return m.state.bytes.Load()
-	}
 	return call.(raft.ApplyFuture).Response().(uint64)
 }
 

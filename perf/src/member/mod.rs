@@ -23,6 +23,11 @@ use crate::output::Output;
 use crate::progress::Progress;
 use crate::results::origin::Origin;
 
+/// hashicorp/raft, and why it has no rows of reads.
+const HASHICORP: &str = "hashicorp";
+const NO_READ_INDEX: &str =
+    "hashicorp/raft has no figure for reads: its VerifyLeader is weaker than ReadIndex.";
+
 /// `f_type` of tmpfs in statfs(2).
 const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 
@@ -33,7 +38,7 @@ const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 pub fn run(args: &MemberArgs, progress: &Progress) -> Result<()> {
     let (systems, cores, scratch) = (args.systems()?, affinity::allowed()?, Scratch::new(&args.dir)?);
     let cases = cases(args, &systems);
-    ensure!(!cases.is_empty(), "the floor has no reads: add a system, or a load of writes");
+    ensure!(!cases.is_empty(), "the floor and hashicorp have no reads: add a system, or a load of writes");
     let (mut out, began) = (Output::standard(), Instant::now());
     let (mut runs, mut failed, mut abouts) = (Vec::new(), 0, BTreeMap::new());
     for of_size in cases.chunk_by(|a, b| a.members == b.members) {
@@ -74,6 +79,9 @@ pub fn run(args: &MemberArgs, progress: &Progress) -> Result<()> {
         }
     }
     table::print(&mut out, &cases, &runs)?;
+    if cases.iter().any(|case| case.load.size.is_none()) && systems.iter().any(|it| it.name == HASHICORP) {
+        writeln!(out, "{NO_READ_INDEX}")?;
+    }
     let origin = Origin { build: args.build.clone(), ..Machine::watch(&cores).origin(None) };
     writeln!(out, "Rounds: {} of {:?}, interleaved. {}", args.rounds(), args.duration(), origin.machine())?;
     writeln!(out, "{}", origin.software())?;
@@ -89,10 +97,11 @@ pub fn run(args: &MemberArgs, progress: &Progress) -> Result<()> {
 
 /// The rows of the table.
 fn cases<'a>(args: &MemberArgs, systems: &'a [System]) -> Vec<Case<'a>> {
+    let has_reads = |system: &System| ![FLOOR, HASHICORP].contains(&system.name.as_str());
     let mut cases = Vec::new();
     for &members in args.members() {
         for load in args.loads(members) {
-            let able = systems.iter().filter(|system| load.size.is_some() || system.name != FLOOR);
+            let able = systems.iter().filter(|system| load.size.is_some() || has_reads(system));
             cases.extend(able.map(|system| Case { members, load, system: &system.name }));
         }
     }
