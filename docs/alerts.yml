@@ -56,7 +56,8 @@ groups:
         annotations:
           summary: "Cluster {{ $labels.job }} would not survive the loss of a voter: stop none, and start, repair or add one."
 
-      # A learner lags until it has joined. The maximum keeps the alert through a change of the leader.
+      # A learner lags until it has joined. The maximum keeps the alert while two members report as leaders. A new
+      # leader reports no lag for a member that is down: RaftringPeerUnreachable covers that.
       - alert: RaftringMemberLags
         expr: max by (job, Member, Url) (raftring_member_lag_entries{Role!="learner"}) > 1000
         for: 10m

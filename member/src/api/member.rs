@@ -154,9 +154,10 @@ impl<S: StateMachine> Member<S> {
     /// Removes the member at this URL, which need not run, and takes [`Member::allow`] back. That member stops with
     /// [`Failure::Removed`].
     ///
-    /// The voters that remain, and that run and keep up, must be a majority. If they are not within [`Config::timeout`], the call is
-    /// refused with [`Refusal::NoMajorityWithout`], and has no later effect. A leader of release 0.3.0 or earlier leaves such a removal
-    /// [pending](Status::leaving) instead, and the call returns [`Error::Unknown`].
+    /// The voters that remain, and that run and keep up, must be a majority. If they are not within five election
+    /// timeouts (at least 5 s, at most [`Config::timeout`]), the call is refused with [`Refusal::NoMajorityWithout`],
+    /// and has no later effect. A leader of release 0.3.0 or earlier leaves such a removal [pending](Status::leaving)
+    /// instead, and the call returns [`Error::Unknown`].
     pub fn remove(&self, url: &str) -> Pending<()> {
         self.call_about(url::normalize(url), |url, reply| Input::Order(Order::Remove, url, reply))
     }

@@ -90,6 +90,8 @@ pub(crate) struct Node<S: StateMachine> {
     has_started: bool,
     /// When a cluster that was recovered from this one has last sent its notice.
     superseded_at: Option<Duration>,
+    /// A call that times out before this time has waited through a long pause of this member.
+    pause_counts_until: Duration,
 }
 
 impl<S: StateMachine> Node<S> {
@@ -131,6 +133,7 @@ impl<S: StateMachine> Node<S> {
             committed_at_start: hard_state.commit,
             has_started: false,
             superseded_at: None,
+            pause_counts_until: Duration::ZERO,
         };
         // The number of this start is in its commands and reads, so no later start may have it again.
         raft_rs::Member::save(&mut node, &[], None, true)?;
@@ -163,6 +166,9 @@ impl<S: StateMachine> Node<S> {
     pub(crate) fn turn(&mut self, mut mail: Mail<Input<S>>, now: Now) -> Result<(), Failure> {
         if now.elapsed > self.next_tick() + self.replica.tick * RECENT_TICKS as u32 {
             self.vitals.note_pause(self.replica.ticks);
+        }
+        if now.elapsed > self.next_tick() + self.timeout / 2 {
+            self.pause_counts_until = now.elapsed + self.timeout;
         }
         self.replica.now = now;
         mail.snapshots.iter().for_each(|(to, status)| self.note_snapshot(to.0, *status));
@@ -490,6 +496,7 @@ impl<S: StateMachine> Node<S> {
             Some(obstacle) => obstacle,
             None if !vitals::has_leader(replica) => Refusal::NoLeader,
             None if lags => Refusal::CatchingUp,
+            None if replica.now.elapsed < self.pause_counts_until => Refusal::Changing,
             None => Refusal::NoCommit,
         };
         self.reads.tick(replica.now.elapsed, &obstacle);

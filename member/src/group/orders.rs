@@ -8,10 +8,16 @@ use std::time::Duration;
 use super::moves;
 use super::replica::Replica;
 use crate::apply::work::{Caller, Decided};
+use crate::limits::ELECTION_TICKS;
 use crate::pending::Reply;
 use crate::wire::command::Command;
 use crate::wire::verdict::Verdict;
 use crate::{Error, Refusal};
+
+/// A removal waits for a majority of the remaining voters for the longer of these two, even if its timeout is longer.
+/// That is enough for a voter that has just started to be heard.
+const MAJORITY_WAIT: Duration = Duration::from_secs(5);
+const MAJORITY_WAIT_TICKS: usize = 5 * ELECTION_TICKS;
 
 #[derive(Clone, PartialEq)]
 pub(crate) enum Order {
@@ -38,6 +44,8 @@ struct OrderCall {
     deadline: Duration,
     /// Why the requests so far had no effect. `None` before the first one.
     obstacle: Option<Refusal>,
+    /// The tick of the first verdict that the remaining voters are no majority.
+    lacks_majority_since: Option<u64>,
 }
 
 #[derive(Default)]
@@ -49,7 +57,15 @@ impl Orders {
     }
 
     pub(super) fn add(&mut self, order: Order, url: String, reply: Reply<()>, deadline: Duration) {
-        self.0.push(OrderCall { order, url, reply, stage: Stage::Due, deadline, obstacle: None });
+        self.0.push(OrderCall {
+            order,
+            url,
+            reply,
+            stage: Stage::Due,
+            deadline,
+            obstacle: None,
+            lacks_majority_since: None,
+        });
     }
 
     /// The leader may decide otherwise now.
@@ -93,6 +109,9 @@ impl OrderCall {
             self.stage = match decided.try_recv().ok()? {
                 Ok(Decided::Done) => return Some(Ok(())),
                 Ok(Decided::Removing(id, term)) => Stage::Removing(id, term),
+                Ok(Decided::NotYet(Refusal::NoMajorityWithout)) if self.has_waited_for_majority(replica) => {
+                    return Some(Err(Refusal::NoMajorityWithout.into()));
+                }
                 Ok(Decided::NotYet(obstacle)) => {
                     self.obstacle = Some(obstacle);
                     Stage::Paused
@@ -133,6 +152,12 @@ impl OrderCall {
             };
         }
         None
+    }
+
+    /// The first call begins the wait.
+    fn has_waited_for_majority(&mut self, replica: &Replica) -> bool {
+        let waited = replica.ticks - *self.lacks_majority_since.get_or_insert(replica.ticks);
+        waited >= replica.ticks_in(MAJORITY_WAIT).max(MAJORITY_WAIT_TICKS) as u64
     }
 
     fn request(&self, replica: &Replica) -> Result<(Command, Option<u64>), Refusal> {

@@ -21,6 +21,8 @@ pub struct Peer {
     pub url: String,
     /// The committed entries of raft that it has not reported as applied. An entry may have several writes.
     pub lag: u64,
+    /// False until it has responded to this leader. Until then `lag` counts all entries, whatever the member has.
+    pub is_lag_known: bool,
     /// The time since its last message, or since the election, in whole heartbeat intervals.
     pub silence: Duration,
 }
@@ -77,6 +79,7 @@ pub(super) fn describe_peers(replica: &Replica) -> Vec<Peer> {
             url: replica.membership.url_of(id).to_owned(),
             // Its report is from the last heartbeat.
             lag: replica.indexes_ago(2).committed.saturating_sub(applied),
+            is_lag_known: applied > 0 || !matches!(reporting, Reporting::Unknown),
             // The tick that is under way is counted already.
             silence: replica.tick.saturating_mul(silent_ticks.saturating_sub(1) as u32),
         }

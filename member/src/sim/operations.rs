@@ -196,6 +196,17 @@ fn a_removal_that_would_leave_no_majority_is_refused_for_good() {
 }
 
 #[test]
+fn a_member_that_was_paused_does_not_blame_the_others() {
+    with_three(Kinds::default(), 1 << 20, |world, [_, paused, _]| {
+        world.machines[paused].mute_until = world.now + SECOND;
+        let call = world.back_up(paused);
+        world.pass(10 * MS);
+        world.machines[paused].paused_until = world.now + 6 * SECOND;
+        assert_eq!(world.answer(call).err(), Some(Refusal::Changing.into()));
+    });
+}
+
+#[test]
 fn a_removal_that_an_earlier_release_has_left_pending_is_cancelled() {
     with_three(Kinds::default(), 1 << 20, |world, [leader, follower, dead]| {
         let id = world.process(follower).identity.id;

@@ -59,7 +59,8 @@ fn list_members(view: &View) -> Vec<ListedMember> {
             (false, false) => "learner",
             (false, true) => "replica",
         };
-        listed.lag = view.peers.iter().find(|peer| peer.url == member.url).map(|peer| peer.lag);
+        listed.lag =
+            view.peers.iter().find(|peer| peer.url == member.url && peer.is_lag_known).map(|peer| peer.lag);
         listed
     });
     members.collect()

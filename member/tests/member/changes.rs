@@ -77,8 +77,10 @@ fn a_status_is_serialized_with_the_names_of_its_fields() {
         !status.peers.is_empty()
     });
     (status.peers[0].lag, status.peers[0].silence) = (7, Duration::from_millis(1_200));
+    status.peers[0].is_lag_known = true;
     let peer = serde_json::json!({
-        "url": status.peers[0].url, "lag": 7, "silence": { "secs": 1, "nanos": 200_000_000 },
+        "url": status.peers[0].url, "lag": 7, "is_lag_known": true,
+        "silence": { "secs": 1, "nanos": 200_000_000 },
     });
     let expected = serde_json::json!({
         "url": status.url, "is_running": true, "leader": status.url, "voters": site.urls(0..2), "learners": [],

@@ -30,6 +30,7 @@ fn metrics_have_the_url_and_the_lag_of_each_member_and_forget_a_replaced_one() {
     let lost = members.remove(at);
     let former = id_and_url(&lost);
     eventually(|| members.iter().all(|member| of_voter(member, "info", &former) == Some(1)));
+    eventually(|| members.iter().any(|member| of_voter(member, "lag_entries", &former).is_some()));
     site.lose(at, lost);
     for word in ["one", "two", "three"] {
         members[0].write(word).wait().expect("a majority runs");
