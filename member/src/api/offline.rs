@@ -42,12 +42,13 @@ pub fn read_log(
 /// the former members are [allowed](crate::Member::allow) to join.
 ///
 /// Indexes and terms [jump](crate::INDEX_GAP_MIN) as at a restore. Former members that still run are not stopped, and only warn.
+/// New files get their mode and their owner as in [`restore`].
 ///
 /// # Errors
 /// If the URL is invalid, or the directory is in use, empty or damaged. It has not been converted then.
 pub fn recover(dir: impl AsRef<Path>, url: &str) -> Result<Recovered, Failure> {
     let url = url::normalize_new(url).map_err(|advice| Failure::Config { setting: "url", advice })?;
-    recover_in(&Directory::lock(existing(dir.as_ref())?)?, url, new_origin(), LOG_BYTES)
+    recover_in(&Directory::lock_to_prepare(existing(dir.as_ref())?)?, url, new_origin(), LOG_BYTES)
 }
 
 /// Prepares the data directory of one initial member of a new cluster from a [`Backup`](crate::Backup), and returns the backup's index.
@@ -59,6 +60,9 @@ pub fn recover(dir: impl AsRef<Path>, url: &str) -> Result<Recovered, Failure> {
 /// Times and clients go on from the backup. Indexes and terms [jump](crate::INDEX_GAP_MIN) beyond all that an earlier cluster has given
 /// out, if this machine's clock is right. The cluster gets a new id, so members of the old one are refused.
 ///
+/// The files have mode 0600, and a directory that this call creates has 0700. If root calls it, the files belong to the
+/// owner of the directory.
+///
 /// # Errors
 /// [`Failure::NotEmpty`] if the directory has a member, [`Failure::OtherCluster`] for the backup of another cluster, and
 /// [`Failure::Backup`] unless `backup` is a whole backup. The call can be repeated. Until it has succeeded, a start in this directory
@@ -68,10 +72,10 @@ pub fn restore(dir: impl AsRef<Path>, config: &Config, backup: impl Read) -> Res
     let config = config.and_then(|config| config.check_scheme().map(|()| config));
     if config.is_err() && path.is_dir() {
         // Once the setting is corrected, a start would succeed.
-        let _ = Directory::lock(path).and_then(|dir| restore::mark(&dir, LOG_BYTES));
+        let _ = Directory::lock_to_prepare(path).and_then(|dir| restore::mark(&dir, LOG_BYTES));
     }
     let config = config?;
-    restore_in(&Directory::lock(path)?, &config, new_origin(), backup)
+    restore_in(&Directory::lock_to_prepare(path)?, &config, new_origin(), backup)
 }
 
 fn existing(dir: &Path) -> Result<&Path, Failure> {
