@@ -15,6 +15,7 @@ mod tests;
 mod watches;
 mod wording;
 
+use std::path::Path;
 use std::pin::pin;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -25,7 +26,6 @@ use axum::http::StatusCode;
 use raftring_member::{Member, StartWatch, StateMachine};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Semaphore, watch};
-use tokio::task::block_in_place;
 use tokio::time::{sleep, timeout};
 
 use crate::capacity::Capacity;
@@ -55,7 +55,7 @@ impl App {
     fn member(&self) -> Result<&Member<Store>, Problem> {
         self.member.get().ok_or_else(|| {
             let progress = self.start.get().map(|start| start.progress().to_string());
-            let progress = progress.as_deref().unwrap_or("opening the database");
+            let progress = progress.as_deref().unwrap_or("locking the directory");
             Problem::new(StatusCode::SERVICE_UNAVAILABLE, format!("starting: {progress}"))
         })
     }
@@ -128,14 +128,16 @@ async fn run(settings: Settings) -> Result<()> {
     let (routes, never) = (admin::routes(Arc::clone(&app)), watch::Sender::new(false));
     tokio::spawn(http::serve(admins, routes, admin::CONNECTIONS_MAX, never.subscribe()));
 
-    let dir = &app.settings.dir;
-    let open = || Store::open(dir, app.settings.history_bytes, app.changes.clone());
-    let store = block_in_place(open).map_err(|error| {
-        let cure =
-            "if it is damaged and a majority of the members runs, delete the directory and start again";
-        format!("cannot open the database in {}: {error}; {cure}", dir.display())
-    })?;
-    let mut starting = Member::start(dir, app.settings.member.clone(), store);
+    let (history_bytes, changes) = (app.settings.history_bytes, app.changes.clone());
+    // It runs under the lock of the directory, so a second process never touches the database.
+    let open = move |dir: &Path| {
+        Store::open(dir, history_bytes, changes).map_err(|error| {
+            let cure =
+                "if it is damaged and a majority of the members runs, delete the directory and start again";
+            io::Error::other(format!("the database in {}: {error}; {cure}", dir.display()))
+        })
+    };
+    let mut starting = Member::start_with(&app.settings.dir, app.settings.member.clone(), open);
     app.start.get_or_init(|| starting.watch());
     let member = tokio::select! {
         member = &mut starting => member?,

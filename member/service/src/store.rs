@@ -1,6 +1,5 @@
 //! The state machine: what the member needs of a database.
 
-use std::fs;
 use std::io::{self, BufRead, Write};
 use std::path::Path;
 
@@ -30,7 +29,6 @@ pub(crate) struct Store {
 impl Store {
     /// Checks the whole database, because redb verifies no checksum when it reads. After a crash this also rewrites it.
     pub(crate) fn open(dir: &Path, history_bytes_max: Option<u64>, changes: Changes) -> Result<Self> {
-        fs::create_dir_all(dir)?;
         let mut database =
             raftring_redb::open(Database::builder().set_cache_size(CACHE_BYTES), &dir.join(FILE))?;
         database.check_integrity()?;

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use rustix::fs::{FlockOperation, flock};
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -67,7 +68,10 @@ fn after_sigterm_readiness_fails_while_clients_are_served() {
 #[test]
 fn a_voter_that_drains_does_not_count_and_its_peer_is_not_removed() {
     let mut cluster = Cluster::new();
-    cluster.environment.push(("KV_DRAIN_MS", "600000".to_owned()));
+    // The refusal must not wait for the timeout.
+    cluster
+        .environment
+        .extend([("KV_DRAIN_MS", "600000".to_owned()), ("KV_TIMEOUT_MS", "3600000".to_owned())]);
     let mut cluster = cluster.started();
     let all_say = |cluster: &Cluster, can: bool| (0..3).all(|at| cluster.status(at)["can_lose_voter"] == can);
     wait_for("a healthy cluster", || all_say(&cluster, true).then_some(()));
@@ -79,6 +83,18 @@ fn a_voter_that_drains_does_not_count_and_its_peer_is_not_removed() {
     cluster.host.admin(0, &format!("POST /admin/cancel-removal?url={}", cluster.url(1))).ok();
     assert_eq!(cluster.status(0)["leaving"], json!([]));
     cluster.host.call(2, "PUT /kv/a", "").ok();
+}
+
+#[test]
+fn the_database_is_not_touched_while_the_directory_is_locked() {
+    let mut cluster = Cluster::of_one();
+    let directory = fs::create_dir(cluster.dir(0)).and_then(|()| fs::File::open(cluster.dir(0)));
+    let directory = directory.expect("a directory");
+    flock(&directory, FlockOperation::LockExclusive).expect("a lock");
+    cluster.spawn(0);
+    assert!(!cluster.process(0).wait().success());
+    assert!(cluster.log(0).contains("the directory is in use"), "{}", cluster.log(0));
+    assert_eq!(fs::read_dir(cluster.dir(0)).expect("a directory").count(), 0);
 }
 
 #[test]
