@@ -16,6 +16,7 @@ use crate::exit::{Exit, Problem};
 use crate::interrupt::DroppedAtSignal;
 use crate::operation::{Operation, Outcome, RETRY_PAUSE, RETRY_TIME, Setback, at_any_member};
 use crate::output::{Output, table};
+use crate::partial;
 use crate::survey::Survey;
 
 /// The size of a chunk. After a failure it is divided by 8, down to the least, so that a slow link gets one through in time.
@@ -36,9 +37,10 @@ pub(crate) fn save(client: &Client, out: &Output, given: &Path) -> Result<(), Pr
     let path = destination(given)?;
     let directory = path.parent().expect("the path of a file is absolute");
     // Before a member takes a snapshot for nothing.
-    let create = || tempfile::Builder::new().prefix(".raftring-ctl-").suffix(".part").tempfile_in(directory);
+    partial::remove_abandoned(directory);
     let unfinished =
-        DroppedAtSignal::new(|| Ok(Unfinished { file: create()?, operation: None })).map_err(failed)?;
+        DroppedAtSignal::new(|| Ok(Unfinished { file: partial::create(directory)?, operation: None }))
+            .map_err(failed)?;
     let mut file = unfinished.lock().as_ref().expect("it is not taken").file.reopen().map_err(failed)?;
 
     let survey = Survey::take(client)?;
@@ -59,10 +61,11 @@ pub(crate) fn save(client: &Client, out: &Output, given: &Path) -> Result<(), Pr
     File::open(directory).and_then(|directory| directory.sync_all()).map_err(failed)?;
     drop(locked);
     let (name, file, size) = (&survey.view.name, given.to_string_lossy(), HumanBytes(bytes));
-    out.say(
+    out.report_done(
         &json!({"file": file, "name": name, "member": member, "index": index, "bytes": bytes}),
         &[&format!("Saved {file}: {size} from {member}, with all writes of {name:?} up to index {index}.")],
-    )
+    );
+    Ok(())
 }
 
 pub(crate) fn renew_snapshots(client: &Client, out: &Output) -> Result<(), Problem> {
@@ -86,7 +89,8 @@ pub(crate) fn renew_snapshots(client: &Client, out: &Output) -> Result<(), Probl
         ]);
         failed.extend(problem.map(|problem| (url.as_str(), problem.exit)));
     }
-    out.result(&json!({"members": members}), &table(["URL", "SNAPSHOT INDEX", "ERROR"], &rows))?;
+    let lines = table(["URL", "SNAPSHOT INDEX", "ERROR"], &rows);
+    out.report_done(&json!({"members": members}), &Vec::from_iter(lines.iter().map(String::as_str)));
     let Some(&(_, first)) = failed.first() else { return Ok(()) };
     let is_alike = failed.len() == results.len() && failed.iter().all(|(_, exit)| *exit == first);
     let urls = Vec::from_iter(failed.iter().map(|(url, _)| *url)).join(", ");

@@ -31,31 +31,41 @@ pub(crate) fn remove(client: &Client, out: &Output, url: &str, is_confirmed: boo
         }
         false => format!("{url} is no longer allowed to join."),
     };
-    out.say(&json!({"removed": url, "voters": voters}), &[&done, &format!("Voters: {}", voters.join(", "))])
+    out.report_done(
+        &json!({"removed": url, "voters": voters}),
+        &[&done, &format!("Voters: {}", voters.join(", "))],
+    );
+    Ok(())
 }
 
 pub(crate) fn cancel_removal(client: &Client, out: &Output, url: &str) -> Result<(), Problem> {
     let (survey, url) = survey_for(client, url)?;
     send(client, &survey, None, &json!({"call": "cancel-removal", "url": url}))?;
-    out.say(&json!({"stays": url}), &[&format!("No removal of {url} is pending.")])
+    out.report_done(&json!({"stays": url}), &[&format!("No removal of {url} is pending.")]);
+    Ok(())
 }
 
 pub(crate) fn allow(client: &Client, out: &Output, url: &str) -> Result<(), Problem> {
     let (survey, url) = survey_for(client, url)?;
     send(client, &survey, None, &json!({"call": "allow", "url": url}))?;
-    out.say(&json!({"allowed": url}), &[&format!("One member with an empty directory may join at {url}.")])
+    out.report_done(
+        &json!({"allowed": url}),
+        &[&format!("One member with an empty directory may join at {url}.")],
+    );
+    Ok(())
 }
 
 pub(crate) fn transfer_leadership(client: &Client, out: &Output, url: &str) -> Result<(), Problem> {
     let (survey, url) = survey_for(client, url)?;
     send(client, &survey, None, &json!({"call": "transfer-leadership", "url": url}))?;
-    out.say(&json!({"leader": url}), &[&format!("{url} leads.")])
+    out.report_done(&json!({"leader": url}), &[&format!("{url} leads.")]);
+    Ok(())
 }
 
 pub(crate) fn move_member(client: &Client, out: &Output, old: &str, new: &str) -> Result<(), Problem> {
     urls::complete(new, "http")?;
     let (survey, old) = survey_for(client, old)?;
-    let new = urls::complete(new, old.split(':').next().unwrap_or_default())?;
+    let new = urls::complete(new, urls::scheme_of(&old))?;
     let members = survey.members();
     if !members.contains(&old) && members.contains(&new) {
         return Err(Exit::Refused
@@ -64,9 +74,10 @@ pub(crate) fn move_member(client: &Client, out: &Output, old: &str, new: &str) -
     send(client, &survey, None, &json!({"call": "move", "url": old, "to": new}))?;
     let json = json!({"from": old, "to": new});
     if old == new {
-        return out.say(&json, &[&format!("No move of {old} is pending.")]);
+        out.report_done(&json, &[&format!("No move of {old} is pending.")]);
+        return Ok(());
     }
-    out.say(
+    out.report_done(
         &json,
         &[
             &format!("{old} may now move. Next:"),
@@ -74,7 +85,8 @@ pub(crate) fn move_member(client: &Client, out: &Output, old: &str, new: &str) -
             &format!("2. Stop that member, and start it with its data directory at {new}."),
             "3. Put the new URL into the lists of the other members, and into --endpoints.",
         ],
-    )
+    );
+    Ok(())
 }
 
 /// Also returns the URL that the user means.

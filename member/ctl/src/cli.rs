@@ -14,7 +14,7 @@ const EXIT_CODES: &str = "Exit codes:
   4  unknown outcome: it may take effect, now or later
   5  no member responds
   6  not authorized
-  7  the cluster is not healthy, or not all members have done it";
+  7  the cluster is not healthy, `wait` has timed out, or not all members have done it";
 
 /// Operates a cluster of raftring-member through the peer port of any member
 #[derive(Parser)]
@@ -141,7 +141,7 @@ pub(crate) enum Command {
     Recover {
         /// The data directory with the latest writes
         directory: PathBuf,
-        /// The URL at which its member will run
+        /// The URL at which its member will run. Without a scheme it has that of the former URL
         url: String,
         /// Do not ask
         #[arg(long, short)]
@@ -156,7 +156,7 @@ pub(crate) enum Command {
         file: PathBuf,
         /// An empty data directory
         directory: PathBuf,
-        /// The URL at which its member will run
+        /// The URL at which its member will run. If no URL has a scheme, it is https with --cert, and otherwise http
         url: String,
         /// The URLs of the other initial members, which start with empty directories
         others: Vec<String>,

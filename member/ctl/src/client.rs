@@ -14,6 +14,18 @@ use crate::cli::Connection;
 use crate::exit::{Exit, Problem};
 use crate::urls;
 
+/// The library's messages about certificates name its settings.
+const FLAGS: [(&str, &str); 6] = [
+    ("see its `trusted_ca_file`", "give one of the members' CA"),
+    ("the `cert_file` of the other member", "the member's certificate file"),
+    ("`trusted_ca_file`", "--cacert"),
+    ("`cert_file`", "--cert"),
+    ("`key_file`", "--key"),
+    ("`insecure`", "--insecure-skip-tls-verify"),
+];
+
+pub(crate) const NEEDS_CERTIFICATE: &str = "https needs --cert, --key and --cacert";
+
 #[derive(Clone)]
 pub(crate) struct Client {
     /// In the user's order, each once.
@@ -37,7 +49,7 @@ impl Client {
         options.tls = tls(settings)?;
         let mut endpoints = Vec::new();
         for text in urls::split(&settings.endpoints) {
-            let url = urls::complete(text, if options.tls.is_some() { "https" } else { "http" })?;
+            let url = urls::complete(text, default_scheme(settings))?;
             if !endpoints.contains(&url) {
                 endpoints.push(url);
             }
@@ -62,7 +74,7 @@ impl Client {
     ) -> Result<GetReply, NoResponse> {
         let unsent = |problem| NoResponse { problem, may_have_arrived: false };
         if url.starts_with("https:") && options.tls.is_none() {
-            return Err(unsent(Exit::Unauthorized.because("https needs --cert, --key and --cacert")));
+            return Err(unsent(Exit::Unauthorized.because(NEEDS_CERTIFICATE)));
         }
         let reply = match body {
             Some(body) => post(&self.cores, options, url, path, body.as_bytes()),
@@ -75,14 +87,15 @@ impl Client {
             }
             GetError::Url(_) | GetError::Options(_) => unsent(Exit::Usage.because(error)),
             GetError::Tls(TlsError::File(error)) => {
-                let file = error.file.map(|file| format!("{}: ", file.display())).unwrap_or_default();
-                unsent(Exit::Usage.because(file + &error.advice))
+                let flag = with_flags(&format!("`{}`", error.setting));
+                let file = error.file.map(|file| format!(" {}", file.display())).unwrap_or_default();
+                unsent(Exit::Usage.because(format!("{flag}{file}: {}", with_flags(&error.advice))))
             }
             GetError::Tls(TlsError::Certificate(cause)) => {
-                unsent(Exit::Unauthorized.because(format!("its certificate is refused: {cause}")))
+                unsent(Exit::Unauthorized.because(format!("its certificate is refused: {}", with_flags(&cause))))
             }
             GetError::Tls(TlsError::Refused(cause)) => {
-                unsent(Exit::Unauthorized.because(format!("it refuses the certificate of --cert, which must be of its CA and valid for your address: {cause}")))
+                unsent(Exit::Unauthorized.because(format!("it refuses the certificate of --cert, which must be of its CA and valid for your address: {}", with_flags(&cause))))
             }
             GetError::Tls(TlsError::PlainText | TlsError::Required) => {
                 unsent(Exit::Unreachable.because(error))
@@ -91,6 +104,20 @@ impl Client {
             error => NoResponse { problem: Exit::Unreachable.because(error), may_have_arrived: true },
         })
     }
+}
+
+fn with_flags(message: &str) -> String {
+    FLAGS.iter().fold(message.to_owned(), |message, (setting, flag)| message.replace(setting, flag))
+}
+
+/// True if the transport has refused the request before any route saw it.
+pub(crate) fn is_overloaded(reply: &GetReply) -> bool {
+    reply.status == 503 && reply.body.starts_with(b"too many requests in flight")
+}
+
+/// The scheme of a URL that has none, where no member can say.
+pub(crate) fn default_scheme(settings: &Connection) -> &'static str {
+    if settings.cert.is_some() || variable("RAFTRING_CERT").is_some() { "https" } else { "http" }
 }
 
 fn silence(time: Duration) -> Problem {

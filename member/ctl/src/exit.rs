@@ -38,6 +38,11 @@ impl Problem {
         self.exit.because(format!("{place}: {}", self.message))
     }
 
+    /// Names the member, unless the cause is a file or an argument on this machine.
+    pub(crate) fn at_member(self, url: &str) -> Self {
+        if matches!(self.exit, Exit::Failed | Exit::Usage) { self } else { self.at(url) }
+    }
+
     /// Replaces advice that is meant for programmers.
     pub(crate) fn of_file(path: &Path, failure: Failure) -> Self {
         let problem = match failure {

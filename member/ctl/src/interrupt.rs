@@ -3,9 +3,14 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{fs, io, thread};
 
-use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGXFSZ};
 use signal_hook::iterator::Signals;
 use signal_hook::low_level::emulate_default_handler;
+
+/// Makes a write beyond `ulimit -f` fail like one to a full disk. Otherwise its signal would kill the process.
+pub(crate) fn survive_file_size_limit() {
+    let _ = signal_hook::flag::register(SIGXFSZ, Arc::default());
+}
 
 /// A value that is dropped before the process dies of a signal. That waits while the value is locked.
 pub(crate) struct DroppedAtSignal<T>(Arc<Mutex<Option<T>>>);

@@ -10,6 +10,7 @@ mod log;
 mod offline;
 mod operation;
 mod output;
+mod partial;
 mod report;
 mod status;
 mod survey;
@@ -22,12 +23,13 @@ use clap::{CommandFactory as _, Parser as _};
 use serde_json::json;
 
 use crate::cli::{Cli, Command};
-use crate::client::Client;
+use crate::client::{Client, default_scheme};
 use crate::exit::Problem;
 use crate::output::Output;
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
+    interrupt::survive_file_size_limit();
     let out = Output::new(cli.json);
     let Err(Problem { exit, message }) = run(cli, &out) else { return ExitCode::SUCCESS };
     output::note(&format!("raftring-ctl: {message}"));
@@ -54,7 +56,7 @@ fn run(cli: Cli, out: &Output) -> Result<(), Problem> {
         Command::Compare { directories } => offline::compare(out, &directories),
         Command::Recover { directory, url, yes } => offline::recover(out, &directory, &url, yes),
         Command::Restore { name, file, directory, url, others } => {
-            offline::restore(out, &name, &file, &directory, &url, &others)
+            offline::restore(out, &name, &file, &directory, &url, &others, default_scheme(&cli.connection))
         }
         Command::Completions { shell } => {
             let mut script = Vec::new();

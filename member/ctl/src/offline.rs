@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, BufReader, IsTerminal as _, Read};
 use std::path::{Path, PathBuf};
 
-use raftring_member::{Config, Failure, Inspected, InspectedBackup, inspect, inspect_backup, normalize_url};
+use raftring_member::{Config, Failure, Inspected, InspectedBackup, inspect, inspect_backup};
 use serde_json::json;
 
 use crate::backup::progress;
@@ -38,6 +38,7 @@ pub(crate) fn restore(
     directory: &Path,
     url: &str,
     others: &[String],
+    scheme: &str,
 ) -> Result<(), Problem> {
     let path = directory.to_string_lossy();
     // The members would then start in their real directories, and bootstrap an empty cluster.
@@ -46,25 +47,37 @@ pub(crate) fn restore(
             "{path} looks like a URL: give the directory before the URLs, or write ./{path}"
         )));
     }
-    let config = Config::new(name, urls::with_host(url), urls::split(others).map(urls::with_host));
-    let backup = open(file, "restoring").inspect_err(|_| {
+    // Like any restore that fails, this keeps a member from bootstrapping an empty cluster there.
+    let block_start = |_: &Problem| {
         if directory.is_dir() {
-            // Like any restore that fails, this keeps a member from bootstrapping an empty cluster there.
-            drop(raftring_member::restore(directory, &config, io::empty()));
+            drop(raftring_member::restore(directory, &Config::new(name, url, others), io::empty()));
         }
-    })?;
+    };
+    let texts = Vec::from_iter([url].into_iter().chain(urls::split(others)));
+    let urls = urls::of_new_cluster(&texts, scheme).inspect_err(block_start)?;
+    let config = Config::new(name, &urls[0], &urls);
+    let backup = open(file, "restoring").inspect_err(block_start)?;
     let index = raftring_member::restore(directory, &config, backup).map_err(|failure| match failure {
         Failure::Backup(_) | Failure::OtherCluster { .. } | Failure::Format(_) => {
             Problem::of_file(file, failure)
         }
         failure => Problem::of_file(directory, failure),
     })?;
-    let done = format!(
-        "Restored all writes up to index {index}. Start the member in {path} at {}, and the others with empty \
-         directories.",
-        config.url
-    );
-    out.say(&json!({"name": name, "index": index}), &[&done])
+    // A backup has no URLs, so it cannot say whether its cluster used TLS.
+    let has_chosen_http = scheme == "http" && texts.iter().any(|text| urls::has_scheme(text));
+    if urls::scheme_of(&config.url) == "http" && !has_chosen_http {
+        note(
+            "Warning: the new cluster will not use TLS. If it should, empty the directory, and restore again with https:// URLs.",
+        );
+    }
+    let mut done =
+        format!("Restored all writes up to index {index}. Start the member in {path} at {}", config.url);
+    if urls.len() > 1 {
+        done += &format!(", and the others with empty directories at {}", urls[1..].join(", "));
+    }
+    done.push('.');
+    out.report_done(&json!({"name": name, "index": index, "urls": urls}), &[&done]);
+    Ok(())
 }
 
 pub(crate) fn compare(out: &Output, directories: &[PathBuf]) -> Result<(), Problem> {
@@ -98,10 +111,13 @@ pub(crate) fn compare(out: &Output, directories: &[PathBuf]) -> Result<(), Probl
 
 pub(crate) fn recover(out: &Output, directory: &Path, url: &str, is_confirmed: bool) -> Result<(), Problem> {
     let failed = |failure| Problem::of_file(directory, failure);
-    let url = normalize_url(&urls::with_host(url)).map_err(|refusal| Exit::Usage.because(refusal))?;
+    urls::complete(url, "http")?;
+    let Inspected { name, url: former, last_term, last_index, .. } = inspect(directory).map_err(failed)?;
+    let url = urls::complete(url, urls::scheme_of(&former))?;
+    if (urls::scheme_of(&former), urls::scheme_of(&url)) == ("https", "http") {
+        note(&format!("Warning: the member ran at {former}, and at {url} it will not use TLS."));
+    }
     if !is_confirmed {
-        let Inspected { name, url: former, last_term, last_index, .. } =
-            inspect(directory).map_err(failed)?;
         note(&format!("The log of {former} of {name:?} ends with entry {last_index} of term {last_term}."));
         note(
             "Writes that it does not have will be lost. Stop all members first, and keep copies of their directories.",
@@ -113,7 +129,8 @@ pub(crate) fn recover(out: &Output, directory: &Path, url: &str, is_confirmed: b
         "name": done.name, "url": done.url, "last_term": done.last_term, "last_index": done.last_index,
         "uncommitted": done.uncommitted,
     });
-    out.say(&json, &Vec::from_iter(done.to_string().lines()))
+    out.report_done(&json, &Vec::from_iter(done.to_string().lines()));
+    Ok(())
 }
 
 fn open(path: &Path, what: &'static str) -> Result<Box<dyn Read>, Problem> {

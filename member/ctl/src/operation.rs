@@ -10,7 +10,7 @@ use raftring_member::raftring::{GetOptions, GetReply};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::client::{Client, NoResponse};
+use crate::client::{Client, NoResponse, is_overloaded};
 use crate::exit::{Exit, Problem};
 use crate::output::note;
 use crate::report::Report;
@@ -24,6 +24,9 @@ pub(crate) const RETRY_TIME: Duration = Duration::from_secs(20);
 
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
+/// The attempts to close an operation at an overloaded member.
+const CLOSES_MAX: usize = 5;
+
 /// A call that takes longer gets a line on standard error.
 const NOTE_AFTER: Duration = Duration::from_secs(10);
 
@@ -36,6 +39,8 @@ pub(crate) struct Operation {
     address: String,
     path: String,
     cluster: Option<String>,
+    /// That of the member, unless the address is not its own and so may lead to any member.
+    start: Option<String>,
     is_open: Arc<AtomicBool>,
 }
 
@@ -85,7 +90,7 @@ pub(crate) fn at_any_member<T>(
     for (address, report) in members {
         match Operation::new(client, address, report) {
             Err(problem) => {
-                skipped = skipped.filter(|_| report.is_old()).or_else(|| Some(problem.at(address)))
+                skipped = skipped.filter(|_| report.is_old()).or_else(|| Some(problem.at_member(address)))
             }
             Ok(operation) => {
                 if let Some(Problem { message, .. }) = &tried {
@@ -93,8 +98,8 @@ pub(crate) fn at_any_member<T>(
                 }
                 match attempt(&operation, report) {
                     Ok(done) => return Ok(done),
-                    Err(Setback { problem, try_another: true }) => tried = Some(problem.at(address)),
-                    Err(Setback { problem, .. }) => return Err(problem.at(address)),
+                    Err(Setback { problem, try_another: true }) => tried = Some(problem.at_member(address)),
+                    Err(Setback { problem, .. }) => return Err(problem.at_member(address)),
                 }
             }
         }
@@ -124,12 +129,12 @@ impl Operation {
             address: address.to_owned(),
             path,
             cluster: report.cluster.clone(),
+            start: report.start.clone().filter(|_| address == report.url),
             is_open: Arc::default(),
         })
     }
 
-    /// Waits as long as the member responds that the call runs. The order is sent only once, because a member that has
-    /// restarted would take a repetition for a new call.
+    /// Waits as long as the member responds that the call runs.
     pub(crate) fn run(&self, mut order: Value) -> Result<Outcome, Setback> {
         order["cluster"] = self.cluster.clone().into();
         let unknown = |cause: &str| {
@@ -137,20 +142,10 @@ impl Operation {
                 "the outcome is unknown ({cause}): it may take effect, now or later; see `raftring-ctl status`"
             )))
         };
-        self.is_open.store(true, Relaxed);
-        let mut response = self.request("", Some(&order.to_string()));
-        match &response {
-            Err(NoResponse { problem, may_have_arrived: false }) => {
-                return Err(Setback::local(problem.clone()));
-            }
-            Ok(reply) if matches!(reply.status, 401 | 403) => {
-                return Err(Setback::last(Exit::Unauthorized.because(Outcome::of(reply).message)));
-            }
-            Ok(reply) if matches!(reply.status, 400 | 404 | 409 | 412) => {
-                return Err(Setback::local(Exit::Refused.because(Outcome::of(reply).message)));
-            }
-            _ => {}
-        }
+        let mut response = self.begin(&order.to_string())?;
+        // With `start` the order takes effect at most once, so it is repeated until the member has it.
+        order["start"] = self.start.clone().into();
+        let mut repetition = self.start.is_some().then(|| order.to_string());
         let (mut heard, mut note_at) = (Instant::now(), Some(Instant::now() + NOTE_AFTER));
         loop {
             let cause = match response.map(|reply| (reply.status, Outcome::of(&reply))) {
@@ -169,14 +164,36 @@ impl Operation {
                 Err(none) => Some(none.problem.message),
             };
             match cause {
-                None => heard = Instant::now(),
+                None => (heard, repetition) = (Instant::now(), None),
                 Some(cause) if heard.elapsed() >= RETRY_TIME => return Err(unknown(&cause)),
                 Some(_) => thread::sleep(RETRY_PAUSE),
             }
             if note_at.take_if(|time| Instant::now() >= *time).is_some() {
                 note(&format!("waiting for {}; an interruption would not cancel a change", self.address));
             }
-            response = self.request("", None);
+            response = self.request("", repetition.as_deref());
+        }
+    }
+
+    /// Sends the order until it may have begun the call, and returns that response.
+    fn begin(&self, order: &str) -> Result<Result<GetReply, NoResponse>, Setback> {
+        self.is_open.store(true, Relaxed);
+        let began = Instant::now();
+        loop {
+            match self.request("", Some(order)) {
+                Err(NoResponse { problem, may_have_arrived: false }) => return Err(Setback::local(problem)),
+                Ok(reply) if matches!(reply.status, 401 | 403) => {
+                    return Err(Setback::last(Exit::Unauthorized.because(Outcome::of(&reply).message)));
+                }
+                Ok(reply) if matches!(reply.status, 400 | 404 | 409 | 412) => {
+                    return Err(Setback::local(Exit::Refused.because(Outcome::of(&reply).message)));
+                }
+                Ok(reply) if is_overloaded(&reply) && began.elapsed() >= RETRY_TIME => {
+                    return Err(Setback::local(Exit::Refused.because("the member is overloaded: try again")));
+                }
+                Ok(reply) if is_overloaded(&reply) => thread::sleep(RETRY_PAUSE),
+                response => return Ok(response),
+            }
         }
     }
 
@@ -198,7 +215,13 @@ impl Drop for Operation {
     fn drop(&mut self) {
         if self.is_open.swap(false, Relaxed) {
             // Otherwise the member closes it after a minute.
-            drop(self.request("/close", Some("")));
+            for _ in 0..CLOSES_MAX {
+                let response = self.request("/close", Some(""));
+                if !response.as_ref().is_ok_and(is_overloaded) {
+                    break;
+                }
+                thread::sleep(RETRY_PAUSE);
+            }
         }
     }
 }

@@ -36,6 +36,13 @@ impl Output {
     pub(crate) fn say(&self, json: &Value, lines: &[&str]) -> Result<(), Problem> {
         self.result(json, &Vec::from_iter(lines.iter().map(escape)))
     }
+
+    /// The same after a change. An error is only noted, because the exit code must say that the change was made.
+    pub(crate) fn report_done(&self, json: &Value, lines: &[&str]) {
+        if let Err(Problem { message, .. }) = self.say(json, lines) {
+            note(&format!("raftring-ctl: the result was not printed, but the exit code is valid: {message}"));
+        }
+    }
 }
 
 /// A reader that has closed the pipe, as `head` does, is no error.

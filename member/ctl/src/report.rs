@@ -1,10 +1,17 @@
 //! What one member says about itself and its cluster.
 
+use std::thread;
+use std::time::Instant;
+
+use raftring_member::raftring::GetReply;
 use raftring_member::{MEMBERS_MAX, normalize_url};
 use serde::{Deserialize, Serialize};
 
-use crate::client::Client;
+use crate::client::{Client, NEEDS_CERTIFICATE, is_overloaded};
 use crate::exit::{Exit, Problem};
+use crate::operation::RETRY_PAUSE;
+
+pub(crate) const REQUIRES_TLS: &str = "it requires TLS: its URL begins with https://";
 
 /// The response to `GET /status`. Fields of later releases are ignored.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -18,6 +25,8 @@ pub(crate) struct Report {
     pub(crate) release: Option<String>,
     pub(crate) protocol: u32,
     pub(crate) cluster_protocol: Option<u32>,
+    /// It differs at each start of the member.
+    pub(crate) start: Option<String>,
     pub(crate) access: String,
     pub(crate) election_timeout_ms: u64,
     pub(crate) state: String,
@@ -53,19 +62,23 @@ pub(crate) struct Move {
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub(crate) struct Peer {
     pub(crate) url: String,
-    pub(crate) lag: u64,
+    /// `None` until it has responded to this leader.
+    pub(crate) lag: Option<u64>,
     pub(crate) silence_ms: u64,
 }
 
 impl Report {
     pub(crate) fn fetch(client: &Client, address: &str) -> Result<Self, Problem> {
-        let get = |path| client.request(&client.options, address, path, None).map_err(|none| none.problem);
+        let get = |path| get_patiently(client, address, path);
         let reply = get("/status")?;
         let report = match reply.status {
             200 => serde_json::from_slice(&reply.body).ok().filter(|report: &Self| report.release.is_some()),
             404 => str::from_utf8(&get("/member")?.body).ok().and_then(Self::from_hello),
             400 if reply.body.ends_with(b"HTTPS server.\n") => {
-                return Err(Exit::Unreachable.because("it requires TLS: its URL begins with https://"));
+                return Err(match client.options.tls {
+                    Some(_) => Exit::Unreachable.because(REQUIRES_TLS),
+                    None => Exit::Unauthorized.because(format!("{REQUIRES_TLS}, and {NEEDS_CERTIFICATE}")),
+                });
             }
             503 => return Err(Exit::Unreachable.because("it is overloaded or stopping (status 503)")),
             _ => None,
@@ -124,5 +137,19 @@ impl Report {
 
     pub(crate) fn leads(&self) -> bool {
         self.role.as_deref() == Some("leader")
+    }
+}
+
+/// An overloaded member responds with 503, or closes the connection. Then this asks again, within the response timeout.
+fn get_patiently(client: &Client, address: &str, path: &str) -> Result<GetReply, Problem> {
+    let (mut options, began) = (client.options.clone(), Instant::now());
+    loop {
+        let response = client.request(&options, address, path, None);
+        options.timeout = client.options.timeout.saturating_sub(began.elapsed() + RETRY_PAUSE);
+        let may_pass = response.as_ref().map_or_else(|none| none.may_have_arrived, is_overloaded);
+        if !may_pass || options.timeout < RETRY_PAUSE {
+            return response.map_err(|none| none.problem);
+        }
+        thread::sleep(RETRY_PAUSE);
     }
 }

@@ -8,10 +8,10 @@ use raftring_member::MEMBERS_MAX;
 
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
-use crate::report::Report;
+use crate::report::{REQUIRES_TLS, Report};
 
-/// The endpoints, and two URLs for each member.
-const ADDRESSES_MAX: usize = 3 * MEMBERS_MAX;
+/// The endpoints with both schemes, and two URLs for each member.
+const ADDRESSES_MAX: usize = 4 * MEMBERS_MAX;
 
 pub(crate) struct Survey {
     /// By the address that was asked, which behind a proxy is not the member's URL.
@@ -24,10 +24,17 @@ impl Survey {
     /// Fails unless an endpoint responds, and all that do are of one cluster.
     pub(crate) fn take(client: &Client) -> Result<Self, Problem> {
         let mut answers = ask(client, &client.endpoints, true)?;
-        let given = client.endpoints.iter().filter_map(|url| Some((url, answers[url].as_ref().ok()?)));
+        let endpoints = Vec::from_iter(client.endpoints.iter().map(|url| {
+            with_tls(url, &answers[url])
+                .filter(|url| answers.contains_key(url))
+                .unwrap_or_else(|| url.clone())
+        }));
+        let given = endpoints.iter().filter_map(|url| Some((url, answers[url].as_ref().ok()?)));
         let mut given = Vec::from_iter(given);
         given.sort_by_key(|(_, report)| report.cluster.is_none());
-        let Some(&(first_url, first)) = given.first() else { return Err(none_responds(client, &answers)) };
+        let Some(&(first_url, first)) = given.first() else {
+            return Err(none_responds(&endpoints, &answers));
+        };
         if let Some((url, other)) = given.iter().find(|(_, report)| !is_same_cluster(first, report)) {
             let (one, other) = (cluster_of(first), cluster_of(other));
             return Err(Exit::Usage.because(format!(
@@ -118,8 +125,15 @@ fn ask(
                 next.clone_from(&report.listed);
             }
         }
+        next.extend(with_tls(&address, &answer).filter(|_| follows && addresses.contains(&address)));
         answers.insert(address, answer);
     }
+}
+
+/// The URL to ask instead of an endpoint whose member has moved to https. There is no such step in the other direction.
+fn with_tls(url: &str, answer: &Result<Report, Problem>) -> Option<String> {
+    answer.as_ref().err().filter(|problem| problem.message == REQUIRES_TLS)?;
+    Some(format!("https:{}", url.strip_prefix("http:")?))
 }
 
 fn is_same_cluster(one: &Report, other: &Report) -> bool {
@@ -131,10 +145,11 @@ pub(crate) fn cluster_of(report: &Report) -> String {
 }
 
 /// A wrong certificate says more than a member that is down.
-fn none_responds(client: &Client, answers: &BTreeMap<String, Result<Report, Problem>>) -> Problem {
-    let problems = client.endpoints.iter().filter_map(|url| Some(answers[url].clone().err()?.at(url)));
+fn none_responds(endpoints: &[String], answers: &BTreeMap<String, Result<Report, Problem>>) -> Problem {
+    let problems = endpoints.iter().filter_map(|url| Some(answers[url].clone().err()?.at_member(url)));
     let problems = Vec::from_iter(problems);
     let exit = problems.iter().map(|problem| problem.exit).find(|exit| *exit != Exit::Unreachable);
-    let causes = Vec::from_iter(problems.into_iter().map(|problem| problem.message));
+    let mut causes = Vec::from_iter(problems.into_iter().map(|problem| problem.message));
+    causes.dedup();
     exit.unwrap_or(Exit::Unreachable).because(causes.join("; "))
 }

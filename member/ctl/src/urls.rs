@@ -11,20 +11,12 @@ pub(crate) fn split(lists: &[String]) -> impl Iterator<Item = &str> {
     items.filter(|item| !matches!(*item, "" | "[" | "]"))
 }
 
-/// Completes a port alone, as the README's program does.
-pub(crate) fn with_host(text: &str) -> String {
-    match text.trim().parse::<u16>() {
-        Ok(port) => format!("http://localhost:{port}"),
-        Err(_) => text.to_owned(),
-    }
-}
-
 /// Returns the URL as members spell it. `scheme` is for a text without one.
 pub(crate) fn complete(text: &str, scheme: &str) -> Result<String, Problem> {
     let text = text.trim();
     let whole = match text.strip_prefix(':').unwrap_or(text).parse::<u64>() {
         Ok(port) => format!("{scheme}://localhost:{port}"),
-        Err(_) if text.contains("://") => text.to_owned(),
+        Err(_) if has_scheme(text) => text.to_owned(),
         Err(_) if text.contains(':') && !text.ends_with(']') => format!("{scheme}://{text}"),
         Err(_) => {
             return Err(
@@ -47,6 +39,28 @@ pub(crate) fn among(text: &str, members: &[&String]) -> Result<String, Problem> 
         _ if !has("http:") => Ok(secure),
         _ => Err(Exit::Usage.because(format!("the members have both schemes: write {plain} or {secure}"))),
     }
+}
+
+/// The URLs of a new cluster, which has one scheme: the one that is written, or else `scheme`.
+pub(crate) fn of_new_cluster(texts: &[&str], scheme: &str) -> Result<Vec<String>, Problem> {
+    let written =
+        texts.iter().find(|text| has_scheme(text)).map(|text| complete(text, scheme)).transpose()?;
+    let scheme = written.as_deref().map_or(scheme, scheme_of);
+    let urls = texts.iter().map(|text| complete(text, scheme)).collect::<Result<Vec<_>, _>>()?;
+    match urls.iter().find(|url| scheme_of(url) != scheme) {
+        Some(url) => Err(Exit::Usage.because(format!(
+            "a new cluster has one scheme, but {url} follows a URL with {scheme}://: write all with https:// or all with http://"
+        ))),
+        None => Ok(urls),
+    }
+}
+
+pub(crate) fn has_scheme(text: &str) -> bool {
+    text.contains("://")
+}
+
+pub(crate) fn scheme_of(url: &str) -> &str {
+    url.split(':').next().unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -28,6 +28,7 @@ pub(crate) fn run(client: &Client, out: &Output, timeout: Duration) -> Result<()
             Err(problem) => return Err(problem),
         };
         if began.elapsed() >= timeout {
+            let problem = Exit::Unhealthy.because(problem.message);
             return Err(problem.at(format!("after {timeout:?} the cluster cannot lose a voter")));
         }
         if noted.elapsed() >= NOTE_INTERVAL {

@@ -107,6 +107,11 @@ fn an_operation_is_begun_once_polled_and_closed() {
         assert_eq!(operator.post(id, order).0, status, "{id}");
     }
     assert_eq!(operator.get("/operations/allow").0, 410);
+    let (allow, start) = (json!({"call": "allow", "url": site.url(2)}), operator.status()["start"].take());
+    assert_eq!(operator.post("allow", allow.clone()).0, 410, "a closed id begins no call");
+    let repeated = |start| json!({"call": "allow", "url": allow["url"], "start": start});
+    assert_eq!(operator.post("repeated", repeated(json!("earlier"))).0, 410);
+    assert!(start.is_string() && operator.call("repeated", &repeated(start)) == done);
     operator.options.bearer_token = None;
     assert_eq!(operator.get("/operations/remove").0, 401);
 }

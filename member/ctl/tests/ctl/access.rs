@@ -7,7 +7,7 @@ use std::time::Duration;
 use raftring_member::raftring::Tls;
 use raftring_member::{Config, Member};
 use rustix::pty::{OpenptFlags, openpt, ptsname, unlockpt};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::fixtures::{Blob, Run, Site, TOKEN, eventually, has};
 
@@ -72,8 +72,23 @@ fn certificates_count_only_where_they_are_verified() {
     has(&site.expect(6, &format!("status -e {verified} --cacert other.ca")), "its certificate is refused");
     site.expect(0, &format!("snapshot -e {verified} --cacert other.ca --insecure-skip-tls-verify"));
     has(&site.expect(2, &format!("status -e {verified} --key missing")), "missing");
-    has(&site.expect(5, "status"), "begins with https://");
+    for (code, flags, flag) in [
+        (6, "--cacert other.ca", "not in --cacert"),
+        (6, "--cert other.crt --key other.key", "--cert"),
+        (2, "--key other.key", "--key"),
+        (2, "--cert missing", "raftring-ctl: --cert missing: "),
+        (2, "--cacert own.key", "raftring-ctl: --cacert own.key: "),
+    ] {
+        let text = site.expect(code, &format!("status -e {verified} {flags}"));
+        assert!(text.contains(flag) && !text.contains("_file"), "{text}");
+    }
+    // Its endpoint is `http://`.
+    site.expect(0, "snapshot");
     has(&site.expect(5, &format!("status -e {}:9003", site.host)), "begins with http://");
+    ["RAFTRING_CERT", "RAFTRING_KEY", "RAFTRING_CACERT"].into_iter().for_each(|name| site.set(name, ""));
+    for command in ["status", "wait --can-lose-voter", &format!("status -e {verified}")] {
+        has(&site.expect(6, command), "needs --cert");
+    }
 }
 
 #[test]
@@ -127,4 +142,37 @@ fn a_call_that_outlasts_a_route_is_reported_as_refused() {
     let mut members = site.cluster(3, |config| config.timeout = Duration::from_secs(8));
     drop(members.pop());
     has(&site.expect(3, &format!("transfer-leadership {}", site.url(2))), "cannot take the leadership");
+}
+
+#[test]
+fn a_change_whose_result_cannot_be_printed_has_succeeded() {
+    let site = Site::new();
+    let members = site.cluster(1, |_| ());
+    for (code, arguments) in
+        [(0, "allow a:1"), (0, "backup file --json"), (0, "snapshot"), (1, "verify file")]
+    {
+        let full = File::options().write(true).open("/dev/full").expect("a device");
+        let run = Run::of(site.command(arguments).stdout(full).output().expect("it starts"));
+        assert!(run.code == Some(code) && run.err.contains("standard output"), "{arguments}: {run:?}");
+    }
+    members[0].remove("http://a:1").wait().expect("it was allowed");
+}
+
+#[test]
+fn a_new_leader_does_not_know_the_lag_of_a_dead_member() {
+    let site = Site::new();
+    let mut members = site.cluster(3, |_| ());
+    drop(members.pop());
+    for at in [0, 1] {
+        eventually("it leads", || members[at].transfer_leadership(&site.url(at)).wait().ok());
+    }
+    let is_known = |status: &Value| (0..3).filter(|at| status["members"][at]["lag"].is_u64()).count();
+    let status = eventually("a follower responds", || {
+        Some(site.json(7, "status"))
+            .filter(|it| it["leader"] == site.url(1) && it["members"][0]["lag"].is_u64())
+    });
+    assert!(is_known(&status) == 1 && status["members"][2]["silence_ms"].is_u64(), "{status}");
+    has(&site.expect(7, "status"), "unknown");
+    let metrics = members[1].transport().metrics_text();
+    assert!(!metrics.lines().any(|line| line.contains("lag_entries{") && line.contains(&site.url(2))));
 }

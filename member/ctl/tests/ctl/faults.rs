@@ -1,5 +1,6 @@
 //! Responses that are lost, changed or late, through a proxy at the member's URL.
 
+use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::process::ExitStatusExt;
@@ -9,15 +10,19 @@ use std::{fs, thread};
 use raftring_member::Member;
 use rustix::process::Signal;
 
-use crate::fixtures::{Blob, Process, Site, eventually, has};
+use crate::fixtures::{Blob, Process, Run, Site, eventually, has};
 
 /// Gets the first line of a request, and may change the response.
 type Fault = Box<dyn FnMut(&str, &mut Vec<u8>) + Send>;
+
+/// The next requests that begin so do not reach the member, and get these responses.
+type TurnedAway = VecDeque<(&'static str, Vec<u8>)>;
 
 struct Proxied {
     site: Site,
     member: Member<Blob>,
     fault: Arc<Mutex<Fault>>,
+    turned_away: Arc<Mutex<TurnedAway>>,
     /// The first line of each request.
     requests: Arc<Mutex<Vec<String>>>,
 }
@@ -32,9 +37,18 @@ impl Proxied {
         let (fault, requests) =
             (Arc::new(Mutex::<Fault>::new(Box::new(|_, _| ()))), Arc::<Mutex<Vec<_>>>::default());
         let (own_fault, own_requests) = (Arc::clone(&fault), Arc::clone(&requests));
+        let turned_away = Arc::<Mutex<TurnedAway>>::default();
+        let own_turned_away = Arc::clone(&turned_away);
         thread::spawn(move || {
             for client in listener.incoming().flatten() {
-                let Some((line, mut response)) = forward(&client, &inner) else { continue };
+                let Some(request) = read_request(&client) else { continue };
+                let mut next = own_turned_away.lock().expect("no panic");
+                let is_next = next.front().is_some_and(|(start, _)| request.starts_with(start));
+                let response =
+                    if is_next { next.pop_front().map(|it| it.1) } else { forward(&request, &inner) };
+                drop(next);
+                let Some(mut response) = response else { continue };
+                let line = request.lines().next().unwrap_or_default().to_owned();
                 own_fault.lock().expect("no panic")(&line, &mut response);
                 own_requests.lock().expect("no panic").push(line);
                 let _ = (&client).write_all(&response);
@@ -42,7 +56,7 @@ impl Proxied {
         });
         let member = site.open("0", config);
         (1..=3).for_each(|byte| _ = member.write(vec![byte; 3 << 20]).wait().expect("a write"));
-        Self { site, member, fault, requests }
+        Self { site, member, fault, turned_away, requests }
     }
 
     fn inject(&self, fault: impl FnMut(&str, &mut Vec<u8>) + Send + 'static) {
@@ -55,16 +69,20 @@ impl Proxied {
     }
 }
 
-fn forward(client: &TcpStream, member: &str) -> Option<(String, Vec<u8>)> {
+fn read_request(client: &TcpStream) -> Option<String> {
     let (mut client, mut request) = (BufReader::new(client), String::new());
     while !request.ends_with("\r\n\r\n") {
         client.read_line(&mut request).ok().filter(|length| *length > 0)?;
     }
     let length = request.lines().find_map(|line| line.strip_prefix("Content-Length: ")?.parse().ok());
     client.take(length.unwrap_or(0)).read_to_string(&mut request).ok()?;
+    Some(request)
+}
+
+fn forward(request: &str, member: &str) -> Option<Vec<u8>> {
     let (mut member, mut response) = (TcpStream::connect(member).ok()?, Vec::new());
     member.write_all(request.as_bytes()).and_then(|()| member.read_to_end(&mut response)).ok()?;
-    Some((request.lines().next()?.to_owned(), response))
+    Some(response)
 }
 
 fn is_order(line: &str) -> bool {
@@ -80,23 +98,86 @@ fn response(status: u16, body: &str) -> Vec<u8> {
 }
 
 #[test]
-fn an_order_is_sent_once_and_its_lost_response_is_asked_for() {
+fn an_order_whose_response_is_lost_takes_effect_once() {
     let proxied = Proxied::start();
     proxied.site.expect(0, "allow a:1");
-    // A repetition of this call would be refused.
-    proxied.inject(|line, bytes| bytes.retain(|_| !is_order(line)));
-    proxied.site.expect(0, "remove --yes a:1");
-    assert_eq!((proxied.count(is_order), proxied.count(is_close)), (1, 1));
-
-    // As if the member had restarted.
-    proxied.inject(|line, bytes| match line {
-        _ if is_order(line) => bytes.clear(),
-        _ if line.contains("/operations/") => *bytes = response(410, "{}"),
-        _ => {}
+    // A second call would be refused.
+    let mut is_first = true;
+    proxied.inject(move |line, bytes| {
+        if is_order(line) && std::mem::take(&mut is_first) {
+            bytes.clear();
+        }
     });
+    proxied.site.expect(0, "remove --yes a:1");
+    assert_eq!((proxied.count(is_order), proxied.count(is_close)), (2, 1));
+
+    // As if the member had restarted after it got the order: the status is that of another start.
+    proxied.inject(|_, bytes| {
+        if let Some(at) = bytes.windows(9).position(|part| part == br#""start":""#) {
+            bytes[at + 9] = b'x';
+        }
+    });
+    proxied.turned_away.lock().expect("no panic").push_back(("POST", Vec::new()));
     assert_eq!(proxied.site.json(4, "allow b:1")["error"], "unknown");
-    assert_eq!(proxied.count(is_order), 1);
-    proxied.member.remove("http://b:1").wait().expect("it was allowed");
+    assert!(proxied.member.remove("http://b:1").wait().is_err(), "the repetition has begun a call");
+}
+
+#[test]
+fn an_overloaded_member_is_asked_again() {
+    let proxied = Proxied::start();
+    // It closes the connection once it has refused too many requests.
+    let (busy, closed) = (response(503, "too many requests in flight\n"), Vec::new());
+    for starts in [["POST"; 3], ["GET"; 3]] {
+        let responses = starts.into_iter().zip([&busy, &closed, &busy].map(Vec::clone));
+        proxied.turned_away.lock().expect("no panic").extend(responses);
+        proxied.site.expect(0, "allow a:1");
+        proxied.member.remove("http://a:1").wait().expect("it was allowed");
+    }
+}
+
+#[test]
+fn many_commands_at_once_all_know_their_outcomes() {
+    let site = Site::new();
+    let _member = site.cluster(1, |_| ());
+    thread::scope(|scope| {
+        for port in 1..=32 {
+            let site = &site;
+            scope.spawn(move || {
+                let run = site.run(&format!("allow a:{port}"));
+                assert!(
+                    run.code == Some(0) || run.code == Some(3) && run.err.contains("try again"),
+                    "{run:?}"
+                );
+            });
+        }
+    });
+}
+
+#[test]
+fn a_killed_backup_is_cleaned_up_by_the_next_and_a_running_one_is_not() {
+    let proxied = Proxied::start();
+    let site = &proxied.site;
+    proxied.inject(|line, bytes| bytes.retain(|_| !line.contains("/bytes")));
+    let process = Process(site.command("backup first").spawn().expect("it starts"));
+    eventually("it downloads", || (proxied.count(|line| line.contains("/bytes")) > 0).then_some(()));
+    process.signal(Signal::STOP);
+    let unreachable = format!("backup second -e {}", site.url(1));
+    site.expect(5, &unreachable);
+    assert_eq!(site.files().len(), 1);
+    drop(process);
+    site.expect(5, &unreachable);
+    assert_eq!(site.files(), [""; 0]);
+}
+
+#[test]
+fn a_backup_beyond_the_limit_on_file_sizes_fails_and_blames_no_member() {
+    let proxied = Proxied::start();
+    let mut shell = proxied.site.program("/bin/sh");
+    let script = r#"ulimit -f 1; exec "$0" backup file --response-timeout 1m"#;
+    let run =
+        Run::of(shell.args(["-c", script, env!("CARGO_BIN_EXE_raftring-ctl")]).output().expect("it starts"));
+    assert!(run.code == Some(1) && run.err.starts_with("raftring-ctl: file: File too large"), "{run:?}");
+    assert_eq!(proxied.site.files(), [""; 0]);
 }
 
 #[test]

@@ -1,13 +1,15 @@
 //! The commands for files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
+use std::os::unix::fs::{MetadataExt, chown};
 use std::path::Path;
 
 use raftring_member::{Failure, Member};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::fixtures::{Blob, Run, Site, eventually, has};
+use crate::skip::{Need, skip};
 
 fn contents(directory: &Path) -> BTreeMap<std::ffi::OsString, Vec<u8>> {
     let files = fs::read_dir(directory).expect("a directory").flatten();
@@ -139,7 +141,7 @@ fn a_restore_without_its_directory_creates_nothing() {
     assert_eq!(fs::read_dir(&site.root).expect("a directory").count(), 2);
     has(
         &site.expect(0, "restore --name shop whole ./9001 9001 9002"),
-        "Start the member in ./9001 at http://localhost:9001",
+        "Start the member in ./9001 at http://127.0.0.1:9001",
     );
 }
 
@@ -155,4 +157,65 @@ fn a_backup_replaces_only_a_backup_or_an_empty_file() {
     site.expect(0, "backup file");
     drop(member);
     assert_eq!(site.open("0", site.config(0, 1)).read(|blob| blob.0.clone()).wait(), Ok(b"milk".to_vec()));
+}
+
+#[test]
+fn a_restore_and_a_recovery_never_drop_tls_in_silence() {
+    let site = Site::new();
+    let _member = site.cluster(1, |_| ());
+    site.expect(0, "backup whole");
+    for (at, (arguments, scheme, warns)) in [
+        ("a:1 b:1", "http", true),
+        ("a:1 b:1 --cert any", "https", false),
+        ("a:1 https://b:1", "https", false),
+        ("http://a:1 b:1", "http", false),
+        ("http://a:1 b:1 --cert any", "http", true),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let run = site.run(&format!("restore --json --name shop whole new{at} {arguments}"));
+        assert_eq!(run.json()["urls"], json!([format!("{scheme}://a:1"), format!("{scheme}://b:1")]));
+        assert_eq!(run.err.contains("will not use TLS"), warns, "{arguments}");
+    }
+    fs::create_dir(site.path("mixed")).expect("a directory");
+    for urls in ["http://a:1 https://b:1", "https://a:1 http://b:1"] {
+        has(&site.expect(2, &format!("restore --name shop whole mixed {urls}")), "has one scheme");
+    }
+    let start = Member::open(site.path("mixed"), site.config(1, 0), Blob::default());
+    assert!(matches!(start, Err(Failure::Unrestored)), "{start:?}");
+
+    assert_eq!(site.json(0, "recover new0 c:1 --yes")["url"], "http://c:1");
+    assert_eq!(site.json(0, "recover new1 c:1 --yes")["url"], "https://c:1");
+    has(&site.expect(0, "recover new1 http://c:1 --yes"), "will not use TLS");
+}
+
+#[test]
+fn restored_and_recovered_files_are_private_and_belong_to_the_user_of_the_member() {
+    const USER: u32 = 65534;
+    let site = Site::new();
+    let _member = site.cluster(1, |_| ());
+    site.expect(0, "backup whole");
+    let files = |directory| {
+        let files = fs::read_dir(site.path(directory)).expect("a directory").flatten();
+        let found = files.map(|file| file.metadata().expect("a file"));
+        BTreeSet::from_iter(found.map(|found| (found.uid(), found.mode() & 0o777)))
+    };
+    site.expect(0, "restore --name shop whole new a:1");
+    let new = fs::metadata(site.path("new")).expect("a directory");
+    assert_eq!((new.mode() & 0o777, files("new")), (0o700, [(new.uid(), 0o600)].into()));
+
+    fs::create_dir(site.path("other")).expect("a directory");
+    if chown(site.path("other"), Some(USER), Some(USER)).is_err() {
+        return skip(Need::Root, "only root can give files to another user");
+    }
+    site.expect(1, "restore --name shop missing other a:1");
+    for command in ["restore --name shop whole other a:1", "recover other b:1 --yes"] {
+        assert_eq!(files("other"), [(USER, 0o600)].into());
+        site.expect(0, command);
+    }
+    // Like a mounted volume.
+    chown(site.path("other"), Some(0), None).expect("root may");
+    site.expect(0, "recover other c:1 --yes");
+    assert_eq!(files("other"), [(USER, 0o600)].into());
 }

@@ -98,6 +98,8 @@ fn a_cluster_moves_to_https_under_writes_and_is_restored_from_a_backup() {
     let mut site = Site::new();
     let (mut urls, mut members) = start_three(&site);
     site.issue_certificate("members");
+    // As in the guide, they stay `http://` to the end.
+    site.set("RAFTRING_ENDPOINTS", urls[..2].join(","));
     let mut notes = String::new();
     for (moves, at) in [false, true].into_iter().flat_map(|moves| [0, 1, 2].map(|at| (moves, at))) {
         let [restarted, writer] = members.get_disjoint_mut([at, (at + 1) % 3]).expect("two members");
@@ -110,7 +112,6 @@ fn a_cluster_moves_to_https_under_writes_and_is_restored_from_a_backup() {
                 }
                 restarted.stop();
                 *restarted = Notes::start(&site, &urls[at], &urls);
-                site.set("RAFTRING_ENDPOINTS", &urls[at]);
                 site.expect(0, "wait --can-lose-voter");
             });
             while !restart.is_finished() {
@@ -133,8 +134,9 @@ fn a_cluster_moves_to_https_under_writes_and_is_restored_from_a_backup() {
     drop(members);
     (9001..=9003)
         .for_each(|port| fs::remove_dir_all(site.path(&format!("notes-{port}"))).expect("a directory"));
-    let restored = site.json(0, &format!("restore --name notes notes.backup notes-9001 {}", urls.join(" ")));
-    assert_eq!(restored["index"], saved["index"]);
+    let addresses = urls.join(" ").replace("https://", "");
+    let restored = site.json(0, &format!("restore --name notes notes.backup notes-9001 {addresses}"));
+    assert_eq!((&restored["index"], &restored["urls"]), (&saved["index"], &json!(urls)));
     let mut members = urls.each_ref().map(|url| Notes::start(&site, url, &urls));
     site.expect(0, "wait --can-lose-voter");
     assert_eq!(members[2].write("new"), notes + "new;");

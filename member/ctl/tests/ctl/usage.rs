@@ -6,7 +6,7 @@ use crate::fixtures::{Run, Site, TOKEN, has};
 fn wrong_usage_and_a_missing_cluster_have_their_own_exit_codes() {
     let mut site = Site::new();
     assert_eq!(site.json(5, "status")["error"], "unreachable");
-    has(&site.expect(5, "wait --can-lose-voter --timeout 0"), &site.url(0));
+    has(&site.expect(7, "wait --can-lose-voter --timeout 0"), &site.url(0));
     for wrong in [
         "",
         "stat",

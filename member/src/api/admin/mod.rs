@@ -16,6 +16,7 @@ use self::access::Access;
 use self::operations::Operations;
 use self::report::Reporter;
 use crate::error::lock;
+use crate::system::host::random_id;
 use crate::system::running::{OperatorRoutes, Running};
 use crate::system::start_control::StartControl;
 use crate::{Config, Member, StartProgress, StateMachine};
@@ -32,13 +33,13 @@ pub(super) struct Admin<S: StateMachine> {
 
 impl<S: StateMachine> Admin<S> {
     pub(super) fn new(config: &Config, control: &StartControl) -> Arc<Self> {
-        let access = Access::of(config);
+        let (access, start) = (Access::of(config), format!("{:x}", random_id()));
         Arc::new(Self {
-            reporter: Reporter::new(config, access.name()),
+            reporter: Reporter::new(config, access.name(), &start),
             access,
             progress: Mutex::new(Some(Arc::clone(&control.progress))),
             member: Mutex::default(),
-            operations: Operations::new(config.logger.clone()),
+            operations: Operations::new(start, config.logger.clone()),
         })
     }
 

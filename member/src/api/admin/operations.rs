@@ -2,8 +2,9 @@
 //!
 //! A call may take longer than a route may, and a backup is larger than a response. So a client begins an operation under
 //! an id that it chooses, polls it, fetches its bytes, and closes it. Each of these requests can be repeated.
+//! A repeated order names the start of the member, because a restart forgets which ids have begun.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -27,6 +28,9 @@ const QUESTIONS_MAX: usize = 4;
 
 /// An operation is closed after this time without a request.
 const IDLE_MAX: Duration = Duration::from_secs(60);
+
+/// The latest ids that have begun a call. None of them begins another, so a late copy of an order has no effect.
+const USED_IDS_MAX: usize = 1024;
 
 const ID_BYTES_MAX: usize = 64;
 
@@ -54,12 +58,16 @@ struct OpenOperation {
 
 pub(super) struct Operations {
     open: Mutex<BTreeMap<String, OpenOperation>>,
+    /// It is locked after `open`.
+    used_ids: Mutex<VecDeque<String>>,
+    /// It differs at each start of the member.
+    start: String,
     logger: slog::Logger,
 }
 
 impl Operations {
-    pub(super) fn new(logger: slog::Logger) -> Self {
-        Self { open: Mutex::default(), logger }
+    pub(super) fn new(start: String, logger: slog::Logger) -> Self {
+        Self { open: Mutex::default(), used_ids: Mutex::default(), start, logger }
     }
 
     pub(super) fn close_all(&self) {
@@ -93,8 +101,6 @@ impl Operations {
             }
             _ => Err(Answer::not_found()),
         };
-        let missing =
-            || rejection(410, "the operation has not begun here, or is closed, or the member has restarted");
         match (ask, open.get(id).and_then(|operation| operation.questions.as_ref())) {
             (Err(answer), _) => reply.answer(answer),
             (Ok(_), None) => reply.answer(missing()),
@@ -130,13 +136,20 @@ impl Operations {
                 Err(rejection(409, "another call has this id"))
             };
         }
-        let member = member.ok_or_else(|| operation::unavailable("this member is starting"))?;
+        let (mut used_ids, start) = (lock(&self.used_ids), order["start"].as_str());
+        if start.is_some_and(|start| start != self.start) || used_ids.iter().any(|used| used == id) {
+            return Err(missing());
+        }
+        // The first copy of a repeated order may still arrive, so this is no final refusal.
+        let unavailable =
+            |cause: &str| if start.is_some() { rejection(429, cause) } else { operation::unavailable(cause) };
+        let member = member.ok_or_else(|| unavailable("this member is starting"))?;
         if order["cluster"] != format!("{:x}", member.0.identity().cluster) {
             return Err(rejection(412, "this member is not of the cluster that the request names"));
         }
         let backups = open.values().filter(|operation| operation.call == Call::Backup).count();
         if open.len() >= OPERATIONS_MAX || call == Call::Backup && backups >= BACKUPS_MAX {
-            return Err(operation::unavailable(&format!(
+            return Err(unavailable(&format!(
                 "this member has {OPERATIONS_MAX} open operations, or {BACKUPS_MAX} open backups: try again; one that \
                  was abandoned is closed after {IDLE_MAX:?}"
             )));
@@ -149,7 +162,9 @@ impl Operations {
             operation::run(own_call.begin(member), &asked, IDLE_MAX);
             drop(alive);
         })
-        .map_err(|failure| operation::unavailable(&failure.to_string()))?;
+        .map_err(|failure| unavailable(&failure.to_string()))?;
+        used_ids.truncate(USED_IDS_MAX - 1);
+        used_ids.push_front(id.to_owned());
         open.insert(id.to_owned(), OpenOperation { call, questions: Some(questions), thread });
         Ok(())
     }
@@ -181,6 +196,10 @@ impl Call {
             Self::Snapshot => Underway::Backup { pending: member.backup(), is_fetched: false },
         }
     }
+}
+
+fn missing() -> Answer {
+    rejection(410, "the operation has not begun here, or is closed, or the member has restarted")
 }
 
 fn read_range(query: &str) -> Option<Ask> {

@@ -27,9 +27,9 @@ struct Collected {
 }
 
 impl Reporter {
-    pub(super) fn new(config: &Config, access: &str) -> Self {
+    pub(super) fn new(config: &Config, access: &str, start: &str) -> Self {
         let blank = json!({
-            "name": config.name, "url": config.url, "listed": config.members, "access": access,
+            "name": config.name, "url": config.url, "listed": config.members, "access": access, "start": start,
             "release": env!("CARGO_PKG_VERSION"), "protocol": config.protocol,
             "election_timeout_ms": config.election_timeout.as_millis() as u64,
             "state": "starting", "waits_for": null, "cluster": null, "cluster_protocol": null, "role": null,
@@ -74,9 +74,10 @@ impl Reporter {
         let protocol = view.membership.protocol();
         let status = Status::new(member.0.url(), view);
         let state = if status.is_running && !member.0.is_stopping() { "running" } else { "stopping" };
-        let peers = status.peers.iter().map(
-            |peer| json!({"url": peer.url, "lag": peer.lag, "silence_ms": peer.silence.as_millis() as u64}),
-        );
+        let peers = status.peers.iter().map(|peer| {
+            let lag = peer.is_lag_known.then_some(peer.lag);
+            json!({"url": peer.url, "lag": lag, "silence_ms": peer.silence.as_millis() as u64})
+        });
         let moving = status.moving.iter().map(|(from, to)| json!({"from": from, "to": to}));
         let collected = self.collect(member.transport());
         let gauge = |name| least(&collected.families, name);
