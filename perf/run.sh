@@ -1,7 +1,8 @@
 #!/bin/sh
 # Builds and runs raftring-perf.
 #
-#   perf/run.sh                        an overview on one screen, beside plain TCP; `--details` adds all tables
+#   perf/run.sh                        an overview on one screen, beside plain TCP (2 minutes after the build);
+#                                      `--details` adds two latencies and all tables
 #   perf/run.sh --lto ...              any of these with link-time optimisation
 #   perf/run.sh --quick                a short comparison, within three minutes after the build
 #   perf/run.sh --rivals               compared with etcd's rafthttp in Go, gRPC with tonic, and plain TCP on tokio and

@@ -317,7 +317,8 @@ pub struct CompareArgs {
     /// The files for all results.
     #[command(flatten)]
     pub files: Files,
-    /// Print the table of each load before the overview, or before the table of several rates.
+    /// Print the table of each load before the overview, or before the table of several rates. The overview also
+    /// measures the latency with 3 followers, and that of bulk replication.
     #[arg(long)]
     pub details: bool,
     /// A single load instead of a suite, after `--`: `-- push --entry-size 4096`.
@@ -328,7 +329,7 @@ pub struct CompareArgs {
 /// The set of loads of a comparison.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
 pub enum Suite {
-    /// Throughput and latency on one screen, within two minutes.
+    /// Highest rates, latencies and bulk replication on one screen, in about two minutes.
     Overview,
     /// The most important loads, briefly.
     Quick,

@@ -17,6 +17,12 @@ use crate::results::result_line::ResultLine;
 /// etcd's rafthttp: the name of its program, and in `RESULT impl=`.
 pub const RAFTHTTP: &str = "go-rafthttp";
 
+/// The program whose highest rate the shares refer to: the first of `rivals` that has `load`, or else raftring.
+#[must_use]
+pub fn baseline<'a>(rivals: &[&'a str]) -> &'a str {
+    rivals.iter().copied().find(|name| *name != RAFTHTTP).unwrap_or(OWN_NAME)
+}
+
 /// A program that takes the flags of a load and prints a `RESULT` line.
 #[derive(Clone, Debug)]
 pub struct Program {
@@ -89,7 +95,7 @@ impl Program {
 fn check(output: &Output) -> Result<()> {
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stderr);
-        bail!("{}: {}", output.status, said.trim());
+        bail!("{}", format!("{}: {}", output.status, said.trim()).trim_end_matches(": "));
     }
     let text = String::from_utf8_lossy(&output.stdout);
     let lines: Vec<&str> = text.lines().filter(|line| line.starts_with("RESULT")).collect();

@@ -26,6 +26,7 @@ use crate::progress::Progress;
 use crate::results::report::{self, Report, RunName};
 use crate::results::{rates, saved};
 use child::Program;
+use overview::{Summary, screen};
 use repeat::Runs;
 use suite::Case;
 
@@ -54,7 +55,29 @@ pub fn run(args: &CompareArgs, progress: &Progress) -> Result<()> {
     if failures.is_empty() {
         return Ok(());
     }
-    bail!("{} runs failed, so this comparison is invalid:\n{}", failures.len(), failures.join("\n"))
+    bail!("{} runs failed, so this comparison is invalid:\n{}", failures.len(), by_cause(&failures))
+}
+
+/// A run that failed.
+struct Failure {
+    program: String,
+    load: String,
+    cause: String,
+}
+
+/// One line for each program and cause, with the first load that it hit.
+fn by_cause(failures: &[Failure]) -> String {
+    let mut lines = Vec::new();
+    for (at, Failure { program, load, cause }) in failures.iter().enumerate() {
+        let is_same = |other: &&Failure| (&other.program, &other.cause) == (program, cause);
+        if !failures[..at].iter().any(|other| is_same(&other)) {
+            lines.push(match failures.iter().filter(is_same).count() {
+                1 => format!("{program} {load}: {cause}"),
+                runs => format!("{program} {load}, the first of {runs} runs: {cause}"),
+            });
+        }
+    }
+    lines.join("\n")
 }
 
 struct Comparison<'a> {
@@ -66,7 +89,7 @@ struct Comparison<'a> {
     cases: Vec<Case>,
     floors: usize,
     reports: Vec<Report>,
-    failures: Vec<String>,
+    failures: Vec<Failure>,
 }
 
 /// One run of a comparison: the numbers of its round, case and program.
@@ -124,6 +147,7 @@ impl<'a> Comparison<'a> {
     fn measure(&mut self) {
         let turns = self.turns();
         let (began, mut runs) = (Instant::now(), Runs::default());
+        let mut lines_shown = 0;
         for (done, &(round, case, program)) in turns.iter().enumerate() {
             let name = if program == 0 { "floor" } else { &self.programs[program].name };
             let case = &self.cases[case];
@@ -132,9 +156,6 @@ impl<'a> Comparison<'a> {
             let run = |case: Case| runs.undisturbed(|| self.programs[program].run(&case, &folder, cores));
             match self.with_rate(case).and_then(run) {
                 Ok(reports) => {
-                    if self.is_overview() && (round, program) == (0, 1) {
-                        self.progress.keep(&overview::first_figures(&case.name, &reports));
-                    }
                     for report in reports {
                         // Results of the baseline are distinguished by mode and way of waiting.
                         let r = &report.result;
@@ -146,10 +167,23 @@ impl<'a> Comparison<'a> {
                         });
                     }
                 }
-                Err(error) => self.failures.push(format!("{name} {}: {error:#}", case.name)),
+                Err(error) => self.failures.push(Failure {
+                    program: name.to_owned(),
+                    load: case.name.clone(),
+                    cause: format!("{error:#}"),
+                }),
+            }
+            let ends_load = turns.get(done + 1).is_none_or(|next| next.1 != turns[done].1);
+            if self.is_overview() && round == 0 && program > 0 && ends_load {
+                let lines = screen::first_figures(&self.summary());
+                self.progress.keep(lines.get(lines_shown..).unwrap_or_default());
+                lines_shown = lines.len();
             }
             // A comparison that is interrupted leaves what it has measured. An error is reported by the last save.
             let _ = self.save();
+        }
+        if lines_shown > 0 {
+            self.progress.keep(&[String::new()]);
         }
     }
 
@@ -157,17 +191,20 @@ impl<'a> Comparison<'a> {
     /// changes, and with it the load that a fixed rate is.
     fn with_rate(&self, case: &Case) -> Result<Case> {
         let Some((share, saturated)) = case.share() else { return Ok(case.clone()) };
-        let run =
-            self.reports.iter().rfind(|run| run.load() == saturated && run.program() == self.baseline());
-        let highest =
-            run.and_then(|run| run.result.proposals).context("the highest rate was not measured")?;
-        Ok(case.at_rate(&format!("{:.0}", (share * highest.proposals_per_s).ceil())))
+        let baseline = self.baseline();
+        let run = self.reports.iter().rfind(|run| run.load() == saturated && run.program() == baseline);
+        let highest = run.and_then(|run| sweep::acked(&run.result));
+        let highest = highest.with_context(|| format!("the highest rate of {baseline} was not measured"))?;
+        ensure!(highest > 0.0, "the highest rate of {baseline} is zero, so no share of it can be offered");
+        Ok(case.at_rate(&format!("{:.0}", (share * highest).ceil())))
     }
 
-    /// The first competitor that has `load`, or else raftring.
     fn baseline(&self) -> &str {
-        let rival = self.programs[2..].iter().find(|program| program.name != child::RAFTHTTP);
-        &rival.unwrap_or(&self.programs[1]).name
+        child::baseline(&self.names()[1..])
+    }
+
+    fn summary(&self) -> Summary<'_> {
+        Summary::new(&self.reports, &self.names()[1..])
     }
 
     fn names(&self) -> Vec<&str> {
@@ -212,9 +249,16 @@ impl<'a> Comparison<'a> {
             reports.iter().try_for_each(|report| writeln!(out, "{}", report.result))?;
             writeln!(out)?;
         }
-        overview::print_origin(out, reports)?;
+        screen::print_origin(out, reports)?;
         if self.is_overview() {
-            overview::print(out, reports)?;
+            screen::print(out, &self.summary())?;
+            overview::skipped().iter().try_for_each(|(_, why)| writeln!(out, "{why}"))?;
+            if !self.args.details {
+                writeln!(
+                    out,
+                    "--details adds the latency with 3 followers and in bulk, and prints ranges, p99 and CPU time."
+                )?;
+            }
         }
         if let Some(file) = self.sweep_plot() {
             sweep::print(out, reports, &self.names(), self.baseline())?;

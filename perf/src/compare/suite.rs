@@ -135,7 +135,9 @@ pub fn cases(args: &CompareArgs) -> Vec<Case> {
         return sweep::loads().map(|load| Case::new(&load, time)).collect();
     }
     if args.suite == Suite::Overview {
-        return overview::loads().into_iter().map(|load| Case::new(load, time)).collect();
+        let skipped = overview::skipped().map(|(load, _)| load);
+        let loads = overview::loads(args.details).filter(|load| Some(load.as_str()) != skipped);
+        return loads.map(|load| Case::new(&load, time)).collect();
     }
     if args.suite == Suite::Figures {
         return FIGURES.iter().map(|load| Case::new(load, time)).collect();
@@ -170,7 +172,7 @@ pub fn floors(args: &CompareArgs) -> Vec<Case> {
         return Vec::new();
     }
     if args.suite == Suite::Overview {
-        return overview::floors(args.turns.cores.len()).iter().map(|load| floor(load)).collect();
+        return vec![floor(&overview::floor(args.turns.cores.len()))];
     }
     vec![floor("floor --entry-size 64"), floor("floor --entry-size 4096")]
 }
@@ -178,8 +180,8 @@ pub fn floors(args: &CompareArgs) -> Vec<Case> {
 fn time(suite: Suite) -> &'static str {
     match suite {
         Suite::Quick | Suite::Followers => "--duration 1500ms --warmup 500ms",
-        Suite::Overview | Suite::Sweep => "--duration 1s --warmup 250ms",
-        Suite::Figures => "--duration 500ms --warmup 250ms",
+        Suite::Sweep => "--duration 1s --warmup 250ms",
+        Suite::Overview | Suite::Figures => "--duration 500ms --warmup 250ms",
         Suite::Quorum => "--duration 2s --warmup 500ms",
         Suite::Standard | Suite::Full => "--duration 4s --warmup 1s",
     }
@@ -234,8 +236,9 @@ mod tests {
         let line = ["raftring-perf", "compare", "--suite", "full", "--cores", "0"];
         let Command::Compare(args) = Cli::parse_from(line).command else { panic!("it is a comparison") };
         let mut names = Vec::new();
-        let overview = CompareArgs { suite: Suite::Overview, ..args.clone() };
+        let overview = CompareArgs { suite: Suite::Overview, details: true, ..args.clone() };
         for case in [cases(&args), floors(&args), cases(&overview), floors(&overview)].concat() {
+            let case = if case.share().is_some() { case.at_rate("1") } else { case };
             let cores = case.cores(&args.turns.cores);
             let flags = ["raftring-perf"].into_iter().chain(case.flags.iter().map(String::as_str));
             let flags = flags.chain(cores.iter().map(String::as_str));
@@ -249,10 +252,9 @@ mod tests {
         assert_eq!((of(Suite::Followers), of(Suite::Figures)), (FOLLOWERS.len(), FIGURES.len()));
         names.sort();
         names.dedup();
-        // One load of the overview is that of the other suites, too.
         assert_eq!(
             names.len(),
-            QUICK.len() + MORE.len() + 2 + cases(&overview).len() + floors(&overview).len() - 1
+            QUICK.len() + MORE.len() + 2 + cases(&overview).len() + floors(&overview).len()
         );
     }
 }

@@ -14,19 +14,19 @@ use crate::results::spread::Spread;
 const FOLLOWERS: [usize; 6] = [3, 7, 15, 31, 63, 127];
 
 /// The rate at which latency is measured, as a share of the highest that the baseline sustains.
-const SHARE: &str = "5%";
+pub(super) const SHARE: &str = "5%";
 
 /// A figure: its title, its unit, the rate of the runs that have it, and its value.
-type Panel = (&'static str, &'static str, &'static str, fn(&ResultLine) -> Option<f64>);
+pub(super) type Panel = (&'static str, &'static str, &'static str, fn(&ResultLine) -> Option<f64>);
 
-const PANELS: [Panel; 3] = [
-    ("Quorum latency, p50", TIME, SHARE, |r| Some(r.p50_us? * 1e3)),
-    ("Quorum latency, p99", TIME, SHARE, |r| Some(r.p99_us? * 1e3)),
-    ("Highest sustained proposals/s", "", SATURATING_RATE, |r| Some(r.proposals?.proposals_per_s)),
-];
+pub(super) const P50: Panel = ("Quorum latency, p50", TIME, SHARE, p50);
+const P99: Panel = ("Quorum latency, p99", TIME, SHARE, |r| Some(r.p99_us? * 1e3));
+pub(super) const HIGHEST_RATE: Panel = ("Highest sustained proposals/s", "", SATURATING_RATE, acked);
+
+const PANELS: [Panel; 3] = [P50, P99, HIGHEST_RATE];
 
 /// The figures of a program, by the number of followers.
-type Points = Vec<(f64, Spread)>;
+pub(super) type Points = Vec<(f64, Spread)>;
 
 const COLOURS: [&str; 4] = ["#0067b0", "#c44e00", "#00805a", "#a8457f"];
 
@@ -40,12 +40,22 @@ pub fn loads() -> impl Iterator<Item = String> {
     FOLLOWERS.into_iter().flat_map(|followers| [SATURATING_RATE, SHARE].map(|rate| load(followers, rate)))
 }
 
-fn load(followers: usize, rate: &str) -> String {
+/// In nanoseconds.
+pub(super) fn p50(result: &ResultLine) -> Option<f64> {
+    Some(result.p50_us? * 1e3)
+}
+
+/// Proposals per second that a quorum has acked.
+pub(super) fn acked(result: &ResultLine) -> Option<f64> {
+    Some(result.proposals?.proposals_per_s)
+}
+
+pub(super) fn load(followers: usize, rate: &str) -> String {
     format!("load --followers {followers} --rate {rate}")
 }
 
 /// A point with only disturbed runs is left out.
-fn points(loads: &[Load<'_>], program: &str, (_, _, rate, figure): Panel) -> Points {
+pub(super) fn points(loads: &[Load<'_>], program: &str, (_, _, rate, figure): Panel) -> Points {
     let point = |followers| {
         let runs = loads.iter().find(|it| it.name == load(followers, rate))?.runs(program);
         let spread = saved::spread(runs, figure).filter(|_| !runs.iter().any(|run| run.is_disturbed()))?;

@@ -1,6 +1,7 @@
 //! A page of results: plots and tables in one HTML file that needs nothing else.
 
 pub mod plot;
+mod summary;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -8,6 +9,8 @@ use std::path::Path;
 
 use anyhow::Result;
 
+use super::overview::Summary;
+use super::sweep;
 use super::table::{self, median_run};
 use crate::cli::ReportArgs;
 use crate::output::{self, Output};
@@ -30,9 +33,9 @@ const FAMILY_MIN: usize = 3;
 type Figure = (&'static str, &'static str, fn(&ResultLine) -> Option<f64>);
 
 const MESSAGES: Figure = ("Messages/s", "", |r| Some(r.msgs_per_s));
-const ANSWERED: Figure = ("Proposals/s acked", "", |r| Some(r.proposals?.proposals_per_s));
+const ANSWERED: Figure = ("Proposals/s acked", "", sweep::acked);
 const CPU: Figure = ("CPU time per message", TIME, |r| Some(r.cpu_ns_per_msg));
-const P50: Figure = ("Latency, p50", TIME, |r| r.p50_us.map(ns));
+const P50: Figure = ("Latency, p50", TIME, sweep::p50);
 const P99: Figure = ("Latency, p99", TIME, |r| r.p99_us.map(ns));
 
 /// Loads that differ only in one flag: its name, its value, and the figures that are plotted against it.
@@ -87,12 +90,14 @@ fn render(reports: &[Report], title: &str) -> String {
     );
     let hosts: BTreeSet<&str> = reports.iter().filter_map(|run| Some(&*run.origin.as_ref()?.host)).collect();
     let origin = hosts.iter().map(|host| format!("Host: {host}")).chain(saved::origin(reports));
-    page += &format!(
-        "<p>{}</p>\n<p class=\"note\">Medians of all runs of a load; the line on a bar is their range. Where ranges \
+    page += &format!("<p>{}</p>\n", origin.map(|line| escape(&line)).collect::<Vec<_>>().join("<br>"));
+    if let Some(summary) = Summary::of_saved(reports) {
+        page += &summary::render(&summary, &names);
+        page += "<h2>All loads</h2>\n";
+    }
+    page += "<p class=\"note\">Medians of all runs of a load; the line on a bar is their range. Where ranges \
          overlap, the runs do not rank the programs: check them under \"Figures and flags\" before you compare two curves. Histograms have all \
-         undisturbed runs, plots over time the one with the median p50. CPU time is that of the whole process.</p>\n",
-        origin.map(|line| escape(&line)).collect::<Vec<_>>().join("<br>")
-    );
+         undisturbed runs, plots over time the one with the median p50. CPU time is that of the whole process.</p>\n";
     for family in FAMILIES {
         page += &families(&loads, family, &names);
     }
@@ -128,12 +133,13 @@ impl Names {
         Line { program: self.number(program), style, points }
     }
 
-    fn legend<'a>(&self, names: impl Iterator<Item = &'a String>) -> String {
-        let entries = names.map(|name| {
+    /// Takes the name of each program, and the text to show for it.
+    fn legend<'a>(&self, names: impl Iterator<Item = (&'a str, &'a str)>) -> String {
+        let entries = names.map(|(name, text)| {
             let class = plot::class(self.number(name));
             let sample =
                 format!("<svg viewBox=\"0 0 24 8\"><path class=\"line {class}\" d=\"M0 4H24\"/></svg>");
-            format!("<span>{sample}{}</span>", escape(name))
+            format!("<span>{sample}{}</span>", escape(text))
         });
         format!("<p class=\"legend\">{}</p>\n", entries.collect::<String>())
     }
@@ -152,7 +158,7 @@ fn section(load: &Load<'_>, names: &Names) -> String {
     html.extend(
         origin::warning(load.others_percent()).map(|line| format!("<p class=\"warning\">{line}</p>\n")),
     );
-    html += &names.legend(load.programs.iter().map(|(program, _)| program));
+    html += &names.legend(load.programs.iter().map(|(name, _)| (&**name, &**name)));
     html += "<div class=\"plots\">";
     html.extend(figures.map(|figure| bars(load, figure, names)));
     let of = |style, points: &dyn Fn(&[&Report]) -> Points| {
@@ -291,7 +297,7 @@ fn families(loads: &[Load<'_>], family: Family, names: &Names) -> String {
         let programs =
             || names.0.iter().filter(|name| set.iter().any(|(_, load)| !load.runs(name).is_empty()));
         html += &format!("<section><h2><code>{}</code> by {flag}</h2>\n", escape(&name));
-        html += &(names.legend(programs()) + "<div class=\"plots\">");
+        html += &(names.legend(programs().map(|name| (&**name, &**name))) + "<div class=\"plots\">");
         let values = set.iter().map(|(x, _)| *x);
         let x = Axis::log(unit, values.clone()).at(values);
         for (title, unit, figure) in figures {
@@ -366,6 +372,17 @@ mod tests {
         assert!(page.contains("16500.0 [16000.0..17000.0]"), "{page}");
         // Only one load has a histogram and intervals.
         assert_eq!([">Histogram", ">time in s", "<table>"].map(|part| page.matches(part).count()), [1, 2, 3]);
+    }
+
+    #[test]
+    fn a_page_of_an_overview_begins_with_its_table_and_plots() {
+        let page = render(&crate::compare::overview::tests::overview("<b>"), "overview");
+        let (top, _) = page.split_once("<section>").expect("each load has a section");
+        let row = "63 followers, owned messages</th><td>200 k</td><td>100 k</td><td>2.0 times as fast</td>";
+        assert!(top.contains(row) && top.contains("<th>&lt;b&gt;</th>"), "{top}");
+        // Three points of two programs in two plots, and a histogram.
+        assert_eq!(["<figure", "<circle", " area\""].map(|part| top.matches(part).count()), [3, 12, 2]);
+        assert!(!page.contains("<b>") && !page.contains("NaN"));
     }
 
     #[test]

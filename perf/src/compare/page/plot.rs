@@ -118,7 +118,9 @@ impl Axis {
     /// The same axis with ticks at these values, from the first to the last.
     #[must_use]
     pub fn with_ticks(mut self, ticks: Vec<(f64, String)>) -> Self {
-        if let [(first, _), .., (last, _)] = &ticks[..] {
+        if let [(first, _), .., (last, _)] = &ticks[..]
+            && first < last
+        {
             (self.from, self.to) = (*first, *last);
         }
         self.ticks.clear();

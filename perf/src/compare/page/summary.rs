@@ -1,0 +1,57 @@
+//! The top of a page: the table and the histogram of the overview, and the plots of the sweep.
+
+use super::plot::{Axis, Line, TIME, escape};
+use super::{Names, draw, histogram, xs, ys};
+use crate::compare::overview::{Summary, title};
+use crate::compare::sweep;
+
+pub(super) fn render(summary: &Summary<'_>, names: &Names) -> String {
+    let notes = escape(&summary.notes().join(" "));
+    let legend = names.legend(summary.programs.iter().map(|program| (*program, title(program))));
+    format!(
+        "<div class=\"summary\">{}</div>\n<p class=\"note\">{notes}</p>\n{legend}<div class=\"plots\">{}</div>\n",
+        table(summary),
+        plots(summary, names)
+    )
+}
+
+fn table(summary: &Summary<'_>) -> String {
+    let (has_floor, has_baseline) = (summary.has_floor(), summary.programs.len() > 1);
+    let cells = |tag: &str, medians: &[String], floor: &str, verdict: &str| {
+        let texts = medians.iter().map(String::as_str).chain(has_floor.then_some(floor));
+        let texts = texts.chain(has_baseline.then_some(verdict));
+        texts.map(|text| format!("<{tag}>{}</{tag}>", escape(text))).collect::<String>()
+    };
+    let titles: Vec<String> = summary.programs.iter().map(|program| title(program).to_owned()).collect();
+    let columns = 1 + titles.len() + usize::from(has_floor) + usize::from(has_baseline);
+    let mut html = format!("<table><tr><td></td>{}</tr>\n", cells("th", &titles, "floor", "raftring is"));
+    for block in summary.blocks() {
+        html += &format!("<tr><th colspan=\"{columns}\">{}</th></tr>\n", escape(&block.title));
+        for row in block.rows {
+            let cells = cells("td", &row.medians, &row.floor, &row.verdict);
+            html += &format!("<tr><th scope=\"row\">{}</th>{cells}</tr>\n", escape(&row.label));
+        }
+    }
+    html + "</table>"
+}
+
+fn plots(summary: &Summary<'_>, names: &Names) -> String {
+    let mut html = String::new();
+    for panel in [sweep::HIGHEST_RATE, sweep::P50] {
+        let line = |program: &&str| {
+            let points = sweep::points(&summary.loads, program, panel);
+            names.line(program, "", points.iter().map(|(x, y)| (*x, y.median)).collect())
+        };
+        let lines: Vec<Line> = summary.programs.iter().map(line).collect();
+        let mut followers: Vec<f64> = xs(&lines).collect();
+        followers.sort_by(f64::total_cmp);
+        followers.dedup();
+        let x = Axis::log("followers", xs(&lines)).at(followers.into_iter());
+        html += &draw(panel.0, &x, Axis::log(panel.1, ys(&lines)), &lines);
+    }
+    let (heading, runs) = summary.histogram();
+    let lines =
+        summary.programs.iter().zip(runs).map(|(program, runs)| names.line(program, "area", histogram(runs)));
+    let lines: Vec<Line> = lines.collect();
+    html + &draw(&heading, &Axis::log(TIME, xs(&lines)), Axis::linear("", ys(&lines)), &lines)
+}
