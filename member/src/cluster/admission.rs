@@ -1,6 +1,6 @@
 //! What a member that has a cluster waits for before `Member::open` returns: its own vote, and those of all initial members.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::time::Duration;
 
@@ -19,8 +19,8 @@ pub(crate) struct Admission {
     is_joining: bool,
     /// The commit index when a joining member was first seen with its vote. Its state machine must reach it.
     committed_at_vote: Option<u64>,
-    /// The members in the longest response of the last round that had one. Not used after the first snapshot.
-    others: BTreeMap<u64, String>,
+    /// The response with the most members and moves, of the last round that had one. Not used after the first snapshot.
+    others: Hello,
     /// The limit of the wait, the commit index and the applied index at the last round. Each change renews `patience`.
     progress: (Duration, u64, u64),
     patience: Patience,
@@ -33,7 +33,7 @@ impl Admission {
             identity,
             is_joining: found.is_some(),
             committed_at_vote: None,
-            others: found.unwrap_or_default().members,
+            others: found.unwrap_or_default(),
             progress: (WAIT_MAX, 0, 0),
             patience: Patience::new(WAIT_MAX, now),
         }
@@ -50,18 +50,25 @@ impl Admission {
             && (!self.is_joining || applied >= *self.committed_at_vote.get_or_insert(view.committed))
     }
 
-    /// Until its first snapshot a member knows the others only from their responses. It connects to these, and asks them and the
-    /// members of its list to let it join.
+    /// Until its first snapshot a member knows the others only from their responses. It connects to these.
     pub(crate) fn contacts(&self, view: &View) -> Option<&BTreeMap<u64, String>> {
-        (view.has_started && view.membership.members.is_empty()).then_some(&self.others)
+        (view.has_started && view.membership.members.is_empty()).then_some(&self.others.members)
+    }
+
+    /// Where it asks to join meanwhile. The URLs of pending moves count, because all others may move before one admits it.
+    pub(crate) fn urls_to_ask(&self, config: &Config) -> Vec<String> {
+        let pending = self.others.moves.values().filter_map(|(_, _, moving_to)| moving_to.as_ref());
+        let urls = self.others.members.values().chain(pending).chain(&config.members);
+        Vec::from_iter(BTreeSet::from_iter(urls.cloned()))
     }
 
     /// Takes the responses to those requests.
     pub(crate) fn note_responses(&mut self, answers: Hellos) {
         let hellos = answers.into_iter().filter_map(|(_, answer)| answer.ok());
         let known = hellos.filter(|it| it.cluster == self.identity.cluster && !it.members.is_empty());
-        if let Some(longest) = known.max_by_key(|hello| hello.members.len()) {
-            self.others = longest.members;
+        let moves = |hello: &Hello| hello.moves.values().fold(0_u64, |sum, it| sum.saturating_add(it.0));
+        if let Some(best) = known.max_by_key(|hello| (hello.members.len(), moves(hello))) {
+            self.others = best;
         }
     }
 
@@ -169,6 +176,15 @@ mod tests {
             assert_eq!(admission.contacts(&empty).map(BTreeMap::len), Some(known));
         }
         assert_eq!(admission.contacts(&view(Membership::bootstrap(2, URLS[1], &[]), 1)), None);
+    }
+
+    #[test]
+    fn a_member_that_joins_also_asks_where_the_others_are_moving() {
+        let (mut admission, new) = (admission(Some(hello(5, 1))), "http://c:1");
+        let moving = Hello { moves: [(0, (1, 0, Some(new.to_owned())))].into(), ..hello(5, 1) };
+        admission.note_responses([moving, hello(5, 1)].map(|hello| (String::new(), Ok(hello))).into());
+        admission.note_responses(vec![(URLS[1].to_owned(), Err("it has moved".to_owned()))]);
+        assert_eq!(admission.urls_to_ask(&config()), [URLS[0], URLS[1], new]);
     }
 
     #[test]

@@ -1,6 +1,5 @@
 //! Starts processes, and runs `Location`, `Discovery`, `Admission` and the announcements as `system/join.rs` does. Also the transport's dials.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use raft::StateRole;
@@ -121,10 +120,9 @@ impl World<'_> {
         }
         let awaited = self.ask_all(at, &Admission::awaited(&view), None);
         admission.go_on(&config, &view, applied, false, &awaited, self.elapsed())?;
-        if let Some(others) = admission.contacts(&view) {
+        if admission.contacts(&view).is_some() {
             let form = hello::join_form(&config, &self.process(at).identity);
-            let urls: BTreeSet<_> = others.values().chain(&config.members).collect();
-            let answers = self.ask_all(at, urls, Some(&form));
+            let answers = self.ask_all(at, &admission.urls_to_ask(&config), Some(&form));
             for hello in answers.iter().filter_map(|(_, answer)| answer.as_ref().ok()) {
                 if hello.needs > config.protocol && self.random(20) == 0 {
                     // The operator has read the warning.
