@@ -32,6 +32,8 @@ func (c *cluster) awaitRecovery() time.Duration {
 			switch {
 			case m.current && m.leaving:
 				reasons = append(reasons, fmt.Sprint(m, " has not exited after its removal"))
+			case m.isMoving():
+				reasons = append(reasons, fmt.Sprint(m, " has not completed its move"))
 			case m.current && obstacles[m] != "":
 				reasons = append(reasons, fmt.Sprint(m, " ", obstacles[m]))
 			case m.lostVote:

@@ -53,7 +53,7 @@ func newCluster(log io.Writer) *cluster {
 	must(syscall.Mount("faults", "/run", "tmpfs", 0, ""))
 	must(os.Mkdir(dataDirectory, 0o700))
 	for number := range addressesMax {
-		m := &member{cluster: c, number: number}
+		m := &member{cluster: c, number: number, port: peerPort}
 		m.mountVolume()
 		m.setDisk(diskHealthy)
 		c.members = append(c.members, m)

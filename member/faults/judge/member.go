@@ -20,6 +20,7 @@ const (
 	exitRemoved    = 3
 	exitDiskFailed = 4
 	exitDiskFull   = 5
+	exitOtherURL   = 6
 
 	diskHealthy = 0
 	diskFails   = 254
@@ -33,6 +34,8 @@ var criticalMoment = regexp.MustCompile(`became leader|cast vote|MsgTimeoutNow|s
 type member struct {
 	cluster *cluster
 	number  int
+	// The peer port of its next start.
+	port    int
 	process *os.Process
 	idle    []*connection
 	// The number of faults that prevent a restart.
@@ -52,6 +55,10 @@ type member struct {
 	leaving bool
 	// A request to remove its URL may still be applied, so no member is added there.
 	retired bool
+	// The port that it leaves, from the request of a move until that is complete. Otherwise 0.
+	movesFrom int
+	// A request to move it may still be applied, and would replace a later one.
+	mayMoveLate bool
 	// Its volume has no free space, or has had none since its process was started.
 	isFull, wasFull bool
 }
@@ -60,9 +67,12 @@ type member struct {
 type heal func()
 
 func (m *member) String() string   { return fmt.Sprint("m", m.number) }
-func (m *member) url() string      { return fmt.Sprintf("http://%s:%d", m.ip(), peerPort) }
+func (m *member) url() string      { return m.urlAt(m.port) }
+func (m *member) isMoving() bool   { return m.movesFrom != 0 }
 func (m *member) modeFile() string { return m.volume() + ".mode" }
 func (m *member) isVoter() bool    { return m.current && m.joined && !m.leaving && !m.isReplica }
+
+func (m *member) urlAt(port int) string { return fmt.Sprintf("http://%s:%d", m.ip(), port) }
 
 func (m *member) start() {
 	c := m.cluster
@@ -130,6 +140,10 @@ func (m *member) handleExit(state *os.ProcessState, lastLine string) {
 	case state.Success() || state.Sys().(syscall.WaitStatus).Signal() == syscall.SIGKILL:
 	case state.ExitCode() == exitRemoved && m.leaving:
 		m.current = false
+	case state.ExitCode() == exitOtherURL && m.isMoving():
+		// The others may need its vote before they know that the move is committed.
+		c.note("move-postponed", m)
+		m.port = m.movesFrom
 	case state.ExitCode() == exitDiskFailed || state.ExitCode() == exitDiskFull && m.wasFull:
 		m.holds++
 		c.sleep(500 * time.Millisecond)

@@ -144,7 +144,7 @@ func (c *cluster) canSpareVoter(losesDisk bool) bool {
 
 func injectWipe(c *cluster, random *rand.Rand) heal {
 	m := c.victim(random)
-	if m.leaving || !c.canSpareVoter(true) {
+	if m.leaving || m.isMoving() || !c.canSpareVoter(true) {
 		return nil
 	}
 	c.note("wipe", m)
@@ -162,6 +162,7 @@ func changeMembership(c *cluster, random *rand.Rand) heal {
 		m = pick(random.IntN, free...)
 		c.note("add", m)
 		m.add()
+	case m.isMoving():
 	case m.isVoter() && c.canSpareVoter(true) && random.IntN(4) == 0:
 		c.note("remove-dead", m)
 		m.current = false

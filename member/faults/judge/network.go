@@ -13,6 +13,7 @@ import (
 )
 
 const (
+	// A member's first peer port. Each move takes the next one.
 	peerPort   = 2380
 	clientPort = 2379
 )
@@ -21,7 +22,7 @@ const (
 const (
 	reset      = "meta l4proto tcp reject with tcp reset"
 	dropAll    = "drop"
-	dropDials  = "tcp dport 2380 drop"
+	dropDials  = "tcp dport 2380-2999 drop"
 	dropLarge  = "meta length > 400 drop"
 	dropSome   = "numgen random mod 10 < 3 drop"
 	resetSome  = "numgen random mod 10 < 2 " + reset
@@ -97,7 +98,7 @@ func addressSet(members []*member) string {
 
 // resetConnections resets the member's connections to its peers, and returns their number. New dials succeed.
 func (m *member) resetConnections() int {
-	ports := fmt.Sprintf("( sport = :%d or dport = :%d )", peerPort, peerPort)
+	ports := fmt.Sprintf("( sport = :%d or dport = :%d )", m.port, m.port)
 	output := execute(m.command("ss", "--kill", "--tcp", "--numeric", "state", "established", ports))
 	return strings.Count(output, m.ip()+":")
 }

@@ -2,14 +2,23 @@
 
 package main
 
-import "math/rand/v2"
+import (
+	"math/rand/v2"
+	"slices"
+	"time"
+)
 
-const replicasMax = 2
+const (
+	replicasMax = 2
+	// After a move, the members that have not joined get this time to find the others without a new list.
+	listUpdateDelay = 20 * time.Second
+)
 
 var operations = []nemesis{
 	{"backups", takeBackup, awaitBackup},
 	{"replicas", changeReplicas, nil},
 	{"transfers", transferLeadership, awaitTransfer},
+	{"moves", moveMember, nil},
 }
 
 func takeBackup(c *cluster, random *rand.Rand) heal {
@@ -36,7 +45,7 @@ func changeReplicas(c *cluster, random *rand.Rand) heal {
 		m.add()
 		m.isReplica = true
 	case len(replicas) > 0 && random.IntN(3) == 0:
-		if m := pick(random.IntN, replicas...); m.joined && !m.leaving {
+		if m := pick(random.IntN, replicas...); m.joined && !m.leaving && !m.isMoving() {
 			c.note("remove-replica", m)
 			m.remove()
 		}
@@ -68,4 +77,54 @@ func (m *member) transferTo(target *member) bool {
 	r := m.call("transfer "+target.url(), writeLimit)
 	m.cluster.logf("transfer to %v at %v: %v", target, m, r)
 	return r.outcome == ok
+}
+
+// moveMember gives a member the next port. It is not wiped or removed meanwhile; all other faults hit it.
+func moveMember(c *cluster, random *rand.Rand) heal {
+	m := c.victim(random)
+	if !c.bootstrapped || !m.joined || m.leaving || m.isMoving() || m.mayMoveLate {
+		return nil
+	}
+	c.note("move", m)
+	m.movesFrom = m.port
+	port := m.port + 1
+	c.spawn(func() {
+		m.requestMove(port)
+		m.restartUntilMoved(port)
+		m.movesFrom = 0
+		// A member that was cut off while it joined may know no present URL. A restart gives it a new list.
+		c.sleep(listUpdateDelay)
+		injectAt(c.where(func(other *member) bool { return other.current && !other.joined }), (*member).kill)()
+	})
+	return nil
+}
+
+// requestMove asks random members until one confirms the move.
+func (m *member) requestMove(port int) {
+	for c := m.cluster; ; c.sleep(50 * time.Millisecond) {
+		asked := c.randomMember()
+		r := asked.call("move "+m.url()+" "+m.urlAt(port), writeLimit)
+		c.logf("move %v at %v: %v", m, asked, r)
+		if r.outcome == ok {
+			return
+		}
+		m.mayMoveLate = m.mayMoveLate || r.outcome == unknown
+	}
+}
+
+// restartUntilMoved returns once the member lists itself at the new port.
+func (m *member) restartUntilMoved(port int) {
+	for c := m.cluster; ; c.sleep(pollInterval) {
+		if m.port != port {
+			// It is at the old port: at first, and again after each start that has failed for its URL.
+			c.sleep(rand.N(2 * time.Second))
+			restart := m.kill()
+			m.awaitExit()
+			m.port = port
+			restart()
+		}
+		if s := m.status(); slices.Contains(slices.Concat(s.voters, s.replicas), m.urlAt(port)) {
+			return
+		}
+	}
 }

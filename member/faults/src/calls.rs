@@ -11,7 +11,8 @@
 //! | `dump` | the whole state |
 //! | `status` | the term, the leader's URL or `-`, the voters' URLs, `/`, and the replicas' URLs |
 //! | `ping` | nothing, from the state machine's thread by way of the raft thread |
-//! | `remove URL`, `transfer URL`, `backup FILE`, `stop`, `inject FAULT SIDE DELAY_MS`, `heal` | nothing |
+//! | `remove URL`, `move OLD NEW`, `transfer URL`, `backup FILE` | nothing |
+//! | `stop`, `inject FAULT SIDE DELAY_MS`, `heal` | nothing |
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -42,6 +43,10 @@ impl Service {
             "status" => return format!("ok {}", self.status()),
             "ping" => return response(self.member.read_stale(|_| "").wait()),
             "remove" => return response(self.member.remove(arguments).wait().map(|()| "")),
+            "move" => {
+                let (old, new) = arguments.split_once(' ').expect("two URLs");
+                return response(self.member.move_member(old, new).wait().map(|()| ""));
+            }
             "transfer" => return response(self.member.transfer_leadership(arguments).wait().map(|()| "")),
             "backup" => return response(self.back_up(arguments).map(|()| "")),
             "stop" => drop(self.member.stop()),

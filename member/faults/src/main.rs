@@ -29,10 +29,12 @@ use crate::state::State;
 
 const CLUSTER: &str = "faults";
 
-/// The exit statuses that the judge expects after a removal, a failed fsync (`EIO`) and a full disk (`ENOSPC`).
+/// The exit statuses that the judge expects after a removal, a failed fsync (`EIO`), a full disk (`ENOSPC`), and a
+/// start at a new URL of which no member that responds knows.
 const REMOVED: u8 = 3;
 const DISK_FAILED: u8 = 4;
 const DISK_FULL: u8 = 5;
+const OTHER_URL: u8 = 6;
 
 fn main() -> ExitCode {
     let arguments: Vec<_> = env::args().skip(1).collect();
@@ -45,6 +47,7 @@ fn main() -> ExitCode {
     println!("FAILURE {failure}");
     match failure {
         Failure::Removed => REMOVED.into(),
+        Failure::OtherUrl(_) => OTHER_URL.into(),
         Failure::Disk(error) if error.to_string().contains("(os error 5)") => DISK_FAILED.into(),
         Failure::Disk(error) if error.kind() == ErrorKind::StorageFull => DISK_FULL.into(),
         _ => ExitCode::FAILURE,
