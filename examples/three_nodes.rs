@@ -117,6 +117,7 @@ fn start(
     others.try_for_each(|(peer, url)| transport.add_peer(peer, [url]))?;
 
     let config = raft::Config { check_quorum: true, pre_vote: true, ..raft::Config::new(id) };
+    let config = raft::Config { max_size_per_msg: 1 << 20, ..config }; // the writes of a turn share a message
     let node = RawNode::new(&config, disk, &slog::Logger::root(slog::Discard, slog::o!()))?;
     let proposals = Proposals::new(Duration::from_secs(1));
     let mut replica = Replica { node, transport, proposals, map: BTreeMap::new() };

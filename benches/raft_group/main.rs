@@ -18,15 +18,14 @@ use log::Medium;
 use member::Group;
 use transport::Kind;
 
-/// Writes that wait to be applied at any time.
-const CLIENTS: usize = 64;
-
-/// Writes of one iteration.
-const WRITES: u64 = 256;
+/// So often each client writes in one iteration.
+const WRITES_PER_CLIENT: u64 = 4;
 
 #[derive(Clone, Copy)]
 struct Case {
     followers: usize,
+    /// Writes that wait to be applied at any time.
+    clients: usize,
     kind: Kind,
 }
 
@@ -36,7 +35,10 @@ fn main() {
 
 fn cases() -> impl Iterator<Item = Case> {
     let kinds = [Kind::Raftring, Kind::Tonic, Kind::Tcp, Kind::Memory];
-    [2, 15, 63].into_iter().flat_map(move |followers| kinds.map(|kind| Case { followers, kind }))
+    let loads = [(2, 64), (15, 64), (63, 64), (2, 1024), (15, 1024)];
+    loads
+        .into_iter()
+        .flat_map(move |(followers, clients)| kinds.map(|kind| Case { followers, clients, kind }))
 }
 
 #[divan::bench(args = cases(), min_time = 1, max_time = 2)]
@@ -51,13 +53,14 @@ fn on_disk(bencher: Bencher<'_, '_>, case: Case) {
 }
 
 fn measure(bencher: Bencher<'_, '_>, case: Case, medium: Medium) {
-    let group = Group::start(case.followers, case.kind, medium).expect("the group starts");
-    bencher.counter(ItemsCount::new(WRITES)).bench_local(|| group.wait_for(WRITES));
+    let group = Group::start(case.followers, case.clients, case.kind, medium).expect("the group starts");
+    let writes = WRITES_PER_CLIENT * case.clients as u64;
+    bencher.counter(ItemsCount::new(writes)).bench_local(|| group.wait_for(writes));
     group.stop().expect("the group stops");
 }
 
 impl fmt::Display for Case {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} followers, {}", self.followers, self.kind)
+        write!(f, "{} followers, {} clients, {}", self.followers, self.clients, self.kind)
     }
 }

@@ -13,7 +13,6 @@ use raftring::raft_rs::{propose, step};
 use raftring::raftpb::Message;
 use raftring_perf::inbox::Inbox;
 
-use crate::CLIENTS;
 use crate::log::{Log, Medium};
 use crate::transport::{Kind, Sender, Transports};
 
@@ -54,12 +53,13 @@ pub(crate) struct Member {
 struct Node {
     raw: RawNode<MemStorage>,
     log: Log,
+    clients: usize,
     /// Writes of clients that were not applied yet.
     proposed: usize,
 }
 
 impl Group {
-    pub(crate) fn start(followers: usize, kind: Kind, medium: Medium) -> Result<Self> {
+    pub(crate) fn start(followers: usize, clients: usize, kind: Kind, medium: Medium) -> Result<Self> {
         let progress = Arc::new(Progress {
             writes: AtomicU64::new(0),
             goal: AtomicU64::new(u64::MAX),
@@ -67,7 +67,7 @@ impl Group {
             is_over: AtomicBool::new(false),
         });
         let count = followers as u64 + 1;
-        let member = |id| Member::new(id, count, medium, &progress).map(Arc::new);
+        let member = |id| Member::new(id, count, clients, medium, &progress).map(Arc::new);
         let members = (1..=count).map(member).collect::<Result<Vec<_>>>()?;
         let transports = Transports::start(kind, &members)?;
         let own_thread = |member: &Arc<Member>| {
@@ -79,7 +79,7 @@ impl Group {
         threads.push(thread::spawn(move || leader.tick()));
         let group = Self { transports, members, threads, progress };
         // Every follower is up to date before anything is measured.
-        group.wait_for(CLIENTS as u64);
+        group.wait_for(clients as u64);
         group.wait_until(|| group.members[0].lock().has_all_followers());
         Ok(group)
     }
@@ -110,14 +110,13 @@ impl Group {
 }
 
 impl Member {
-    fn new(id: u64, members: u64, medium: Medium, progress: &Arc<Progress>) -> Result<Self> {
+    fn new(id: u64, members: u64, clients: usize, medium: Medium, progress: &Arc<Progress>) -> Result<Self> {
         let log = Log::open(id, members, medium)?;
-        // Without `batch_append` each write is a message to each follower, and raft-rs itself limits every transport.
-        let config = Config { max_size_per_msg: 1 << 20, batch_append: true, ..Config::new(id) };
+        let config = Config { max_size_per_msg: 1 << 20, skip_bcast_commit: true, ..Config::new(id) };
         let raw = RawNode::new(&config, log.storage.clone(), &slog::Logger::root(slog::Discard, slog::o!()))?;
         Ok(Self {
             id,
-            node: Mutex::new(Node { raw, log, proposed: 0 }),
+            node: Mutex::new(Node { raw, log, clients, proposed: 0 }),
             inbox: (medium == Medium::Disk).then(Inbox::default),
             sender: OnceLock::new(),
             progress: Arc::clone(progress),
@@ -220,7 +219,7 @@ impl Member {
 
 impl Node {
     fn propose(&mut self, is_over: bool) {
-        while !is_over && self.raw.raft.state == StateRole::Leader && self.proposed < CLIENTS {
+        while !is_over && self.raw.raft.state == StateRole::Leader && self.proposed < self.clients {
             propose(&mut self.raw, Vec::new(), vec![7; WRITE_BYTES]).expect("the leader accepts writes");
             self.proposed += 1;
         }
@@ -228,7 +227,7 @@ impl Node {
 
     fn has_all_followers(&self) -> bool {
         let commit = self.raw.raft.raft_log.committed;
-        let is_close = |matched: u64| matched + 4 * CLIENTS as u64 >= commit;
+        let is_close = |matched: u64| matched + 4 * self.clients as u64 >= commit;
         self.raw.raft.prs().iter().all(|(_, progress)| is_close(progress.matched))
     }
 }
