@@ -268,6 +268,31 @@ fn a_single_pending_entry_is_fsynced_on_the_raft_thread() {
     assert_eq!(One::leader().write(1), [APPENDS[0], APPENDS[1], Sync]);
 }
 
+#[test]
+fn no_entry_is_fsynced_on_the_raft_thread_for_an_election_timeout_after_a_read() {
+    let mut leader = One::leader();
+    leader.node.read_index(vec![1]);
+    leader.get([Message { context: vec![1], ..message(MsgHeartbeatResponse, 2, 2, 0) }]);
+    for _ in 0..ELECTION {
+        assert_eq!(leader.write(1).last(), Some(&Begin));
+        leader.end_saves();
+        leader.tick();
+    }
+    assert_eq!(leader.write(1).last(), Some(&Sync));
+
+    // A follower reads itself, or confirms a read of another member.
+    let heartbeat = Message { context: vec![1], ..message(MsgHeartbeat, 2, 2, 0) };
+    for reads in [true, false] {
+        let mut follower = One::start(&[1, 2, 3], &[]);
+        follower.get([append(2, (1, 1), 1)]);
+        match reads {
+            true => follower.node.read_index(vec![1]),
+            false => _ = follower.get([heartbeat.clone()]),
+        }
+        assert_eq!(follower.get([append(2, (2, 2), 1)]).last(), Some(&Begin));
+    }
+}
+
 /// While it waits its thread sends no heartbeats, and another member is elected.
 #[test]
 fn a_leader_whose_disk_hangs_falls_silent_after_an_election_timeout() {
