@@ -87,7 +87,7 @@ step_member_load() {
         --package raftring-member-load --example map --bin raftring-member-load &&
         step "driver of benchmarks" cargo build "${everything[@]}" --locked --example without_io_uring --bin raftring-perf &&
         step "benchmark of raftring-member, briefly" "$target/debug/raftring-perf" member --quick --duration 100ms \
-            --loads 16x256,16xread --dir "$target" --program "member=$load" --program "floor=$load"
+            --loads 16x256,16xread,4xread+write --dir "$target" --program "member=$load" --program "floor=$load"
 }
 
 # Real processes under faults. The script exits with 77 if this machine cannot run them, and says why.

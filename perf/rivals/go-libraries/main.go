@@ -13,6 +13,7 @@ import (
 	"runtime/debug"
 	"slices"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	hdr "github.com/HdrHistogram/hdrhistogram-go"
@@ -70,14 +71,43 @@ func main() {
 		if mode == "write" {
 			data = slices.Repeat([]byte{7}, size)
 		}
-		load(s, state, inFlight, data, warmup*time.Microsecond, duration*time.Microsecond)
+		var writer *writer
+		if mode == "read+write" {
+			writer = startWriter(s)
+		}
+		load(s, state, inFlight, data, writer, warmup*time.Microsecond, duration*time.Microsecond)
 	}
 }
 
+// writer keeps one write of 256 bytes open beside the reads.
+type writer struct {
+	acknowledged atomic.Uint64
+	stop         chan struct{}
+}
+
+func startWriter(s system) *writer {
+	w := &writer{stop: make(chan struct{})}
+	go func() {
+		for data := slices.Repeat([]byte{7}, 256); ; {
+			select {
+			case <-w.stop:
+				return
+			default:
+				w.acknowledged.Store(s.wait(s.begin(data), false))
+			}
+		}
+	}()
+	return w
+}
+
 // load keeps inFlight calls open, and measures as member/bench/load does.
-func load(s system, state *sum, inFlight int, data []byte, warmup, duration time.Duration) {
+func load(s system, state *sum, inFlight int, data []byte, writer *writer, warmup, duration time.Duration) {
 	latencies, expected := hdr.New(1, int64(time.Minute), 3), state.bytes.Load()
 	calls, began, start := make([]any, inFlight), make([]time.Duration, inFlight), time.Now()
+	least := make([]uint64, inFlight)
+	if writer != nil {
+		defer func() { writer.stop <- struct{}{} }()
+	}
 	for n := range calls {
 		began[n], calls[n] = time.Since(start), s.begin(data)
 	}
@@ -85,8 +115,11 @@ func load(s system, state *sum, inFlight int, data []byte, warmup, duration time
 	var snapshots uint64
 	stopped := false
 	for n := 0; calls[n] != nil; n = (n + 1) % inFlight {
-		if expected += uint64(len(data)); s.wait(calls[n], data == nil) != expected {
+		expected += uint64(len(data))
+		if found := s.wait(calls[n], data == nil); writer == nil && found != expected {
 			log.Fatal("a write was lost, repeated or reordered")
+		} else if found < least[n] {
+			log.Fatal("a read was stale")
 		}
 		now := time.Since(start)
 		switch {
@@ -102,6 +135,9 @@ func load(s system, state *sum, inFlight int, data []byte, warmup, duration time
 			}
 		}
 		if calls[n] = nil; !stopped {
+			if writer != nil {
+				least[n] = writer.acknowledged.Load()
+			}
 			began[n], calls[n] = now, s.begin(data)
 		}
 	}

@@ -24,10 +24,11 @@ pub struct MemberArgs {
     /// Numbers of members. [default: 3,5,9]
     #[arg(long, value_delimiter = ',', value_parser = RangedU64ValueParser::<usize>::new().range(1..=15))]
     members: Vec<usize>,
-    /// Writes in flight and their size, such as 128x256 or 128x16KiB, or reads in flight, such as 128xread.
+    /// Writes in flight and their size, such as 128x256 or 128x16KiB, or reads in flight, such as 128xread. 1xread+write
+    /// reads beside one writer of 256 bytes.
     ///
-    /// The default is 1x256,16x256,128x256,4096x256,4096x16,128x16KiB,1xread,128xread, and 1x256,128x256 with more than three
-    /// members.
+    /// The default is 1x256,16x256,128x256,4096x256,4096x16,128x16KiB,1xread,128xread,1xread+write, and 1x256,128x256 with
+    /// more than three members.
     #[arg(long, value_delimiter = ',', value_parser = load)]
     loads: Vec<Load>,
     /// Only these of member, dragonboat, hashicorp, floor and the commits of --commit.
@@ -62,6 +63,8 @@ pub(super) struct Load {
     pub(super) in_flight: usize,
     /// The bytes of a write; `None` for linearizable reads.
     pub(super) size: Option<usize>,
+    /// Another thread keeps one write open, which is not measured.
+    pub(super) has_writer: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -82,14 +85,15 @@ impl MemberArgs {
     }
 
     pub(super) fn loads(&self, members: usize) -> Vec<Load> {
-        let writes = |(in_flight, size)| Load { in_flight, size: Some(size) };
+        let writes = |(in_flight, size)| Load { in_flight, size: Some(size), has_writer: false };
+        let reads = |(in_flight, has_writer)| Load { in_flight, size: None, has_writer };
         if !self.loads.is_empty() {
             self.loads.clone()
         } else if members > 3 {
             [(1, 256), (128, 256)].map(writes).into()
         } else {
             let all = [(1, 256), (16, 256), (128, 256), (4096, 256), (4096, 16), (128, 16 << 10)].map(writes);
-            all.into_iter().chain([1, 128].map(|in_flight| Load { in_flight, size: None })).collect()
+            all.into_iter().chain([(1, false), (128, false), (1, true)].map(reads)).collect()
         }
     }
 
@@ -123,7 +127,11 @@ impl MemberArgs {
 
 impl Load {
     pub(super) fn mode(self) -> &'static str {
-        if self.size.is_some() { "write" } else { "read" }
+        match self.size {
+            Some(_) => "write",
+            None if self.has_writer => "read+write",
+            None => "read",
+        }
     }
 }
 
@@ -132,7 +140,7 @@ impl fmt::Display for Load {
         match self.size {
             Some(size) if size % 1024 == 0 => write!(f, "{} x {} KiB", self.in_flight, size >> 10),
             Some(size) => write!(f, "{} x {size} B", self.in_flight),
-            None => write!(f, "{} x read", self.in_flight),
+            None => write!(f, "{} x {}", self.in_flight, self.mode()),
         }
     }
 }
@@ -140,12 +148,13 @@ impl fmt::Display for Load {
 fn load(text: &str) -> Result<Load, String> {
     let (in_flight, size) =
         text.split_once('x').ok_or("write a load such as 128x256, 128x16KiB or 128xread")?;
-    let size = if size == "read" { None } else { Some(size_in_memory(size)?) };
+    let has_writer = size == "read+write";
+    let size = if size == "read" || has_writer { None } else { Some(size_in_memory(size)?) };
     let in_flight = count(in_flight)?;
     if !(1..=IN_FLIGHT_MAX).contains(&in_flight) || size.is_some_and(|size| !(1..=SIZE_MAX).contains(&size)) {
         return Err(format!("give 1 to {IN_FLIGHT_MAX} calls in flight, and 1 to {SIZE_MAX} bytes a write"));
     }
-    Ok(Load { in_flight, size })
+    Ok(Load { in_flight, size, has_writer })
 }
 
 fn system(text: &str) -> Result<System, String> {

@@ -6,7 +6,7 @@
 //! | request | response |
 //! |---|---|
 //! | `status` | `leads=BOOL applied=BYTES`, optionally followed by `about=TEXT` |
-//! | `write` or `read`, then `IN_FLIGHT SIZE WARMUP_US DURATION_US` | `measuring` after the warm-up, and after the duration `calls=N elapsed_ns=N p50_ns=N p99_ns=N snapshots=N` |
+//! | `write`, `read` or `read+write`, then `IN_FLIGHT SIZE WARMUP_US DURATION_US` | `measuring` after the warm-up, and after the duration `calls=N elapsed_ns=N p50_ns=N p99_ns=N snapshots=N` |
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

@@ -60,11 +60,11 @@ pub(super) fn print(out: &mut impl Write, cases: &[Case<'_>], runs: &[(Case<'_>,
         |case: Case<'_>| counted(runs.iter().filter(|(of, _)| *of == case).map(|(_, run)| *run).collect());
     for group in cases.chunk_by(|a, b| (a.members, a.load) == (b.members, b.load)) {
         let title = format!("{} members, {}", group[0].members, group[0].load);
-        let rate = format!("{}s/s", group[0].load.mode());
+        let rate = if group[0].load.size.is_some() { "writes/s" } else { "reads/s" };
         writeln!(out)?;
         print_row(
             out,
-            [&title, &rate, "[min..max]", "p50 ms", "p99 ms", "cpu us", "snapshots", "runs", "member/this"],
+            [&title, rate, "[min..max]", "p50 ms", "p99 ms", "cpu us", "snapshots", "runs", "member/this"],
         )?;
         let own = spread(&counted_of(Case { system: OWN, ..group[0] }), |run| run.calls_per_s);
         for &case in group {

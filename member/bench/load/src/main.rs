@@ -21,6 +21,10 @@ trait System {
     fn applied(&self) -> u64;
     /// Keeps `in_flight` calls open until the meter stops: writes of `data`, or reads.
     fn load(&mut self, in_flight: usize, data: Option<&[u8]>, meter: &mut Meter) -> Outcome;
+    /// Keeps `in_flight` reads open, while another thread writes 256 bytes at a time.
+    fn read_beside_writer(&mut self, _in_flight: usize, _: &mut Meter) -> Outcome {
+        Err("this system has no reads".into())
+    }
 }
 
 fn main() -> Outcome {
@@ -37,11 +41,14 @@ fn serve(mut system: impl System) -> Outcome {
         let line = line?;
         match line.split(' ').collect::<Vec<_>>()[..] {
             ["status"] => println!("leads={} applied={}", system.leads(), system.applied()),
-            [mode @ ("write" | "read"), in_flight, size, warmup, duration] => {
+            [mode @ ("write" | "read" | "read+write"), in_flight, size, warmup, duration] => {
                 let [warmup, duration] = [warmup.parse()?, duration.parse()?].map(Duration::from_micros);
                 let data = vec![7; size.parse()?];
                 let mut meter = Meter::start(warmup, duration)?;
-                system.load(in_flight.parse()?, (mode == "write").then_some(&data), &mut meter)?;
+                match mode {
+                    "read+write" => system.read_beside_writer(in_flight.parse()?, &mut meter)?,
+                    _ => system.load(in_flight.parse()?, (mode == "write").then_some(&data), &mut meter)?,
+                }
             }
             _ => return Err(format!("unknown request: {line}").into()),
         }

@@ -2,7 +2,8 @@
 
 use std::collections::VecDeque;
 use std::io::{self, BufRead, Write};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::thread;
 use std::time::Instant;
 
 use raftring_member::{Config, Entry, Member, StateMachine};
@@ -70,5 +71,33 @@ impl System for Member<Sum> {
             open.extend(meter.record(began, 1).map(|now| (now, call())));
         }
         Ok(())
+    }
+
+    fn read_beside_writer(&mut self, in_flight: usize, meter: &mut Meter) -> Outcome {
+        let (member, acknowledged, is_over) = (&*self, AtomicU64::new(0), AtomicBool::new(false));
+        let write = || {
+            while !is_over.load(Ordering::SeqCst) {
+                acknowledged.store(member.write(vec![7; 256]).wait()?, Ordering::SeqCst);
+            }
+            Ok::<_, raftring_member::Error>(())
+        };
+        let mut read = || {
+            let call = |now| (now, acknowledged.load(Ordering::SeqCst), member.read(|sum| sum.0));
+            let mut open: VecDeque<_> = (0..in_flight).map(|_| call(Instant::now())).collect();
+            while let Some((began, least, pending)) = open.pop_front() {
+                if pending.wait()? < least {
+                    return Err("a read was stale".into());
+                }
+                open.extend(meter.record(began, 1).map(call));
+            }
+            Ok(())
+        };
+        thread::scope(|scope| {
+            let writer = scope.spawn(write);
+            let outcome = read();
+            is_over.store(true, Ordering::SeqCst);
+            writer.join().map_err(|_| "the writer has panicked")??;
+            outcome
+        })
     }
 }
