@@ -38,6 +38,16 @@ pub(crate) enum Rule {
     ReadHasLaterRequest,
     /// A read waits for the entry at its read index.
     ReadWaitsForIndex,
+    /// A read round needs responses from a majority of the voters.
+    RoundNeedsMajority,
+    /// A follower responds to a read round only in the term of that round.
+    RoundNeedsSameTerm,
+    /// A leader begins no read round until it has committed an entry of its term.
+    RoundNeedsCommitInTerm,
+    /// The term and the commit index are published for read rounds before a message or the applier reveals them.
+    StandingIsPublishedFirst,
+    /// A leader whose raft thread has hung for an election timeout begins no read round.
+    HungLeaderBeginsNoRound,
     /// The state machine gets writes, reads and snapshot requests in one order.
     WorkIsInOrder,
     /// A copy that has changed is no snapshot, and writes that a restored state has are not applied again.

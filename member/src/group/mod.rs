@@ -15,6 +15,8 @@ pub(crate) mod node;
 pub(crate) mod orders;
 mod peers;
 pub(crate) mod ports;
+pub(crate) mod read_desk;
+pub(crate) mod read_rounds;
 pub(crate) mod reads;
 pub(crate) mod replica;
 mod rounds;

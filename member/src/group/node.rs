@@ -2,10 +2,11 @@
 
 use std::mem;
 use std::sync::mpsc::Sender;
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use prost::Message as _;
-use raft::INVALID_ID;
+use raft::{INVALID_ID, RawNode};
 use raftring::SnapshotStatus;
 use raftring::metrics::MemberMetrics;
 use raftring::raft_rs::{self, Failover, Mail, Saves, Ticker};
@@ -19,7 +20,8 @@ use super::leadership::{self, Transfers};
 use super::moves::{self, Arrivals};
 use super::orders::Orders;
 use super::ports::{Input, Network, Ports, Store};
-use super::reads::{Reader, Reads};
+use super::read_desk::{ReadDesk, Request};
+use super::read_rounds::Standing;
 use super::replica::{Action, Replica, StartLog};
 use super::stop::Stop;
 use super::time::Now;
@@ -31,6 +33,7 @@ use super::writes::Writes;
 use super::{catch_up, verdicts};
 use crate::apply::saving::FREEZE_COPY;
 use crate::apply::work::{Caller, Report, WithFile, Work};
+use crate::error::lock;
 use crate::limits::RECENT_TICKS;
 use crate::rules::{Rule, mutant};
 use crate::snapshot::base::MemberBase;
@@ -39,10 +42,12 @@ use crate::wal::entries::tail_bytes;
 use crate::wal::segments::{Done, Job};
 use crate::wire::batch::{Batch, unreadable_batch};
 use crate::wire::command::{Command, Kind};
-use crate::wire::health::Health;
+use crate::wire::health::{
+    CAN_LOSE_VOTER, CHECKS_TRANSFERS, Health, HeartbeatMarks, NAMES_SUCCESSORS, TAKES_MOVES,
+};
 use crate::wire::hello::Identity;
 use crate::wire::membership::change_of;
-use crate::wire::version::PROTOCOL_OF_PACKS;
+use crate::wire::version::{PROTOCOL_OF_MOVES, PROTOCOL_OF_PACKS};
 use crate::{Config, Failure, Refusal, StateMachine};
 
 /// The snapshot file is looked for every so many ticks, because the member could not start again without it.
@@ -66,7 +71,7 @@ pub(crate) struct Node<S: StateMachine> {
     pub(super) work: Vec<Work<S>>,
 
     pub(super) writes: Writes<S::Answer>,
-    pub(super) reads: Reads<S>,
+    desk: Arc<Mutex<ReadDesk<S>>>,
     pub(super) orders: Orders,
     pub(super) transfers: Transfers,
     pub(super) checkpoints: Checkpoints,
@@ -104,9 +109,10 @@ impl<S: StateMachine> Node<S> {
     ) -> Result<Self, Failure> {
         log.manifest.hard_state.start += 1;
         let (identity, hard_state) = (log.manifest.base.identity.clone(), log.manifest.hard_state);
+        *lock(&ports.desk) = ReadDesk::open(config, identity.id, hard_state.start, ports.applier.clone());
         let mut node = Self {
             writes: Writes::new(identity.id, hard_state.start, log.applied.term),
-            reads: Reads::new(identity.id, hard_state.start),
+            desk: ports.desk,
             replica: Replica::new(config, log, ports.progress, now)?,
             identity,
             timeout: config.timeout,
@@ -146,7 +152,7 @@ impl<S: StateMachine> Node<S> {
             // No other member could lead.
             let _ = node.replica.raft.campaign();
         }
-        node.reads.lose_leader();
+        node.desk().reads.lose_leader();
         node.has_started = true;
         node.publish();
         Ok(node)
@@ -204,7 +210,7 @@ impl<S: StateMachine> Node<S> {
                 caller.fail(Refusal::Deposed.into())
             }
             Input::Command(command, term, caller) => self.writes.add(command, term, caller, deadline),
-            Input::Read(read) => self.reads.add(read, deadline),
+            Input::Read(read) => self.desk().reads.add(read, deadline),
             Input::StaleRead(read) => self.work.push(Work::Read(read)),
             Input::Wait(wait) => {
                 self.waits.add(wait);
@@ -276,9 +282,7 @@ impl<S: StateMachine> Node<S> {
         let now = self.replica.now.elapsed;
         self.advance_orders();
         self.propose_writes();
-        if let Some(context) = self.reads.next_request(now) {
-            self.replica.raft.read_index(context);
-        }
+        self.request_read_index();
         if mem::take(&mut self.has_news) {
             let term = self.replica.raft.raft.term;
             for reply in self.waits.advance(&self.replica, self.stop.has_begun()) {
@@ -287,9 +291,9 @@ impl<S: StateMachine> Node<S> {
             let actions = self.transfers.advance(&self.replica);
             self.act(actions);
         }
-        self.release_reads();
+        self.flush_work();
         self.request_checkpoint();
-        let has_calls = !self.writes.is_empty() || self.reads.has_callers() || !self.orders.is_empty();
+        let has_calls = !self.writes.is_empty() || self.desk().reads.has_callers() || !self.orders.is_empty();
         let action = self.stop.advance(now, has_calls, !self.backups.is_empty());
         self.act(action);
         self.flush_work();
@@ -342,6 +346,7 @@ impl<S: StateMachine> Node<S> {
 
     pub(super) fn publish(&mut self) {
         self.has_news = true;
+        self.desk().set_voters(self.replica.membership.voters());
         self.vitals.review(&self.replica, self.health());
         if self.transfers.review(&self.replica) {
             self.replica.raft.raft.abort_leader_transfer();
@@ -413,7 +418,7 @@ impl<S: StateMachine> Node<S> {
         let (term, leader) = (self.replica.raft.raft.term, self.replica.raft.raft.leader_id);
         mutant!(LossIsCertain, { _ = self.writes.reach_term(term) });
         if leader == INVALID_ID {
-            return self.reads.lose_leader();
+            return self.desk().reads.lose_leader();
         }
         if term != self.writes.term() || self.is_behind() {
             return;
@@ -428,9 +433,9 @@ impl<S: StateMachine> Node<S> {
                 }
                 self.writes.appended(count);
             }
-        } else if self.reads.is_lagging() {
+        } else if self.desk().reads.is_lagging() {
             if !self.writes.is_empty() {
-                self.reads.catch_up(self.replica.now.elapsed, self.deadline());
+                self.desk().reads.catch_up(self.replica.now.elapsed, self.deadline());
             }
         } else if let Some((number, batch)) = self.writes.next_request(may_pack) {
             self.network.forward(leader, number, batch);
@@ -469,29 +474,64 @@ impl<S: StateMachine> Node<S> {
         is_appended
     }
 
-    /// Lets the reads go on whose entries are in the applier's queue.
-    pub(super) fn release_reads(&mut self) {
-        for reader in self.reads.take_ready(self.replica.applied.index) {
-            match reader {
-                Reader::State(read) => self.work.push(Work::Read(read)),
-                Reader::Backup(reply) => self.backups.add(reply),
-                Reader::CatchUp => {}
+    /// No code of the application may run while the guard lives, because that code may begin a read.
+    pub(super) fn desk(&self) -> MutexGuard<'_, ReadDesk<S>> {
+        lock(&self.desk)
+    }
+
+    /// Must precede whatever reveals the term or the commit index.
+    pub(super) fn publish_standing(&self) {
+        // The simulator's wrong variant publishes only at a tick.
+        mutant!(StandingIsPublishedFirst, {
+            if self.next_tick() < self.replica.now.elapsed + self.replica.tick * 9 / 10 {
+                return;
             }
+        });
+        let Replica { raft: RawNode { raft, .. }, applied, now, .. } = &self.replica;
+        let is_settled = applied.term == raft.term || !Rule::RoundNeedsCommitInTerm.holds();
+        self.desk().publish(Standing {
+            term: raft.term,
+            committed: raft.raft_log.committed,
+            // A stop waits for its reads, so the raft thread must learn when they end.
+            may_confirm: self.replica.is_leader() && is_settled && !self.stop.has_begun(),
+            marks: self.heartbeat_marks(),
+            time: now.elapsed,
+        });
+    }
+
+    pub(super) fn heartbeat_marks(&self) -> HeartbeatMarks {
+        let health = if self.vitals.can_lose_voter() { CAN_LOSE_VOTER } else { 0 };
+        let moves = if self.replica.protocol >= PROTOCOL_OF_MOVES { TAKES_MOVES } else { 0 };
+        let flags = CHECKS_TRANSFERS | NAMES_SUCCESSORS | health | moves;
+        HeartbeatMarks { flags, successors: self.transfers.successors() }
+    }
+
+    fn request_read_index(&mut self) {
+        self.publish_standing();
+        let request = self.desk().next_request(self.replica.now.elapsed);
+        match request {
+            Some(Request::Heartbeats(heartbeats)) => self.network.send(&mut self.replica.raft, heartbeats),
+            Some(Request::ReadIndex(context)) => self.replica.raft.read_index(context),
+            None => {}
         }
     }
 
+    /// Passes the work to the applier, and after it the reads that have waited for its entries.
     pub(super) fn flush_work(&mut self) {
         if !self.work.is_empty() {
+            self.publish_standing();
             // An applier that has exited reports why.
             let _ = self.applier.send(mem::take(&mut self.work));
         }
+        let backups = self.desk().note_queued(self.replica.applied.index);
+        backups.into_iter().for_each(|reply| self.backups.add(reply));
     }
 
     /// Fails the calls whose time is over, each with its cause.
     fn time_out_calls(&mut self) {
         let (replica, raft) = (&self.replica, &self.replica.raft.raft);
         let lags = raft.raft_log.last_term() < raft.term
-            || self.reads.is_lagging() && self.writes.term() == raft.term;
+            || self.desk().reads.is_lagging() && self.writes.term() == raft.term;
         let obstacle = match self.checkpoints.obstacle(replica) {
             Some(obstacle) => obstacle,
             None if !vitals::has_leader(replica) => Refusal::NoLeader,
@@ -499,7 +539,8 @@ impl<S: StateMachine> Node<S> {
             None if replica.now.elapsed < self.pause_counts_until => Refusal::Changing,
             None => Refusal::NoCommit,
         };
-        self.reads.tick(replica.now.elapsed, &obstacle);
+        let expired = self.desk().reads.take_expired(replica.now.elapsed, &obstacle);
+        expired.into_iter().for_each(|(read, cause)| read.fail(cause));
         let obstacle = self.writes.obstacle().filter(|_| obstacle == Refusal::NoCommit).unwrap_or(obstacle);
         let has_failed = self.writes.tick(replica.now.elapsed, &obstacle);
         match obstacle {

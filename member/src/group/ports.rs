@@ -1,8 +1,8 @@
 //! What a node needs of the world around it. `system` and the simulator both provide it.
 
 use std::io;
-use std::sync::Arc;
 use std::sync::mpsc::Sender;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use raft::RawNode;
@@ -11,6 +11,7 @@ use raftring::metrics::MemberMetrics;
 
 use super::log::Log;
 use super::orders::Order;
+use super::read_desk::ReadDesk;
 use super::reads::Reader;
 use super::view::View;
 use super::waits::Wait;
@@ -68,6 +69,8 @@ pub(crate) struct Ports<S: StateMachine> {
     pub(crate) network: Box<dyn Network>,
     pub(crate) store: Box<dyn Store>,
     pub(crate) applier: Sender<Vec<Work<S>>>,
+    /// The node opens it. Its owner closes it after the node is dropped, because it keeps the applier's queue open.
+    pub(crate) desk: Arc<Mutex<ReadDesk<S>>>,
     pub(crate) progress: Arc<Progress>,
     /// The size of the volume with the data directory.
     pub(crate) volume_bytes: u64,

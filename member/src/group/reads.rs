@@ -39,6 +39,8 @@ pub(super) struct Reads<S> {
     unconfirmed: VecDeque<(u64, WaitingRead<S>)>,
     /// Each read with the index that must be applied before it.
     confirmed: VecDeque<(u64, WaitingRead<S>)>,
+    /// The first request that can confirm the last backup.
+    backup_request: Option<u64>,
     lag: Lag,
 }
 
@@ -66,12 +68,16 @@ impl<S> Reads<S> {
             retry_at: None,
             unconfirmed: VecDeque::new(),
             confirmed: VecDeque::new(),
+            backup_request: None,
             lag: Lag::Lagging,
         }
     }
 
     pub(super) fn add(&mut self, read: Reader<S>, deadline: Duration) {
         let request = self.last_request + u64::from(Rule::ReadHasLaterRequest.holds());
+        if matches!(read, Reader::Backup(_)) {
+            self.backup_request = Some(request);
+        }
         self.unconfirmed.push_back((request, WaitingRead { read, deadline }));
     }
 
@@ -82,19 +88,33 @@ impl<S> Reads<S> {
             .any(|(_, waiting)| !matches!(waiting.read, Reader::CatchUp))
     }
 
-    /// The context of the request to send now.
-    pub(super) fn next_request(&mut self, now: Duration) -> Option<Vec<u8>> {
+    pub(super) fn has_unconfirmed_backup(&self) -> bool {
+        self.unconfirmed.front().is_some_and(|(first, _)| Some(*first) <= self.backup_request)
+    }
+
+    /// The number of the request to send now.
+    pub(super) fn next_request(&mut self, now: Duration) -> Option<u64> {
         if self.unconfirmed.is_empty() || self.retry_at.is_some_and(|time| now < time) {
             return None;
         }
         self.last_request += 1;
         self.retry_at = Some(now + RETRY);
-        Some([&self.prefix[..], &self.last_request.to_le_bytes()].concat())
+        Some(self.last_request)
+    }
+
+    /// The context of a request to raft-rs.
+    pub(super) fn context(&self, request: u64) -> Vec<u8> {
+        [&self.prefix[..], &request.to_le_bytes()].concat()
+    }
+
+    /// The last request will not be answered.
+    pub(super) const fn retry(&mut self) {
+        self.retry_at = None;
     }
 
     /// An entry of a new leader is applied. That leader has not got the last request.
     pub(super) const fn reach_term(&mut self) {
-        self.retry_at = None;
+        self.retry();
         self.lag = Lag::CaughtUp;
     }
 
@@ -114,9 +134,13 @@ impl<S> Reads<S> {
         }
     }
 
-    pub(super) fn confirm(&mut self, context: &[u8], index: u64) {
+    /// raft-rs has answered a request, perhaps of an earlier start.
+    pub(super) fn confirm_context(&mut self, context: &[u8], index: u64) {
         let request = context.strip_prefix(&*self.prefix).and_then(|number| number.try_into().ok());
-        let Some(request) = request.map(u64::from_le_bytes) else { return };
+        request.into_iter().for_each(|request| self.confirm(u64::from_le_bytes(request), index));
+    }
+
+    pub(super) fn confirm(&mut self, request: u64, index: u64) {
         if request == self.last_request {
             self.retry_at = None;
         }
@@ -134,8 +158,9 @@ impl<S> Reads<S> {
         self.confirmed.drain(..count).map(|(_, waiting)| waiting.read)
     }
 
-    /// Fails the reads whose time is over.
-    pub(super) fn tick(&mut self, now: Duration, refusal: &Refusal) {
+    /// Returns the reads whose time is over, each with its cause.
+    pub(super) fn take_expired(&mut self, now: Duration, refusal: &Refusal) -> Vec<(Reader<S>, Refusal)> {
+        let mut expired = Vec::new();
         // The leader has confirmed these, and this member lacks their entries.
         let lacks = if matches!(refusal, Refusal::Behind | Refusal::Snapshot(_)) {
             refusal
@@ -144,8 +169,9 @@ impl<S> Reads<S> {
         };
         for (queue, refusal) in [(&mut self.confirmed, lacks), (&mut self.unconfirmed, refusal)] {
             let count = queue.partition_point(|(_, waiting)| waiting.deadline <= now);
-            queue.drain(..count).for_each(|(_, waiting)| waiting.read.fail(refusal.clone()));
+            expired.extend(queue.drain(..count).map(|(_, waiting)| (waiting.read, refusal.clone())));
         }
+        expired
     }
 }
 
@@ -161,11 +187,8 @@ mod tests {
         let first = reads.next_request(now).expect("a read waits");
         reads.add(Reader::State(Box::new(|_| ())), RETRY);
         assert_eq!(reads.next_request(now), None);
-        reads.confirm(
-            &Reads::<()>::new(1, 2).prefix.iter().chain(&first[16..]).copied().collect::<Vec<_>>(),
-            3,
-        );
-        reads.confirm(&first, 5);
+        reads.confirm_context(&Reads::<()>::new(1, 2).context(first), 3);
+        reads.confirm_context(&reads.context(first), 5);
         assert!(reads.take_ready(4).count() == 0 && reads.is_lagging());
         assert!(reads.take_ready(9).count() == 1 && !reads.is_lagging());
         assert!(reads.has_callers() && reads.next_request(now).is_some_and(|second| second != first));

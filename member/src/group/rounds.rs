@@ -18,9 +18,9 @@ use crate::snapshot::checkpoint::SnapshotMeta;
 use crate::wal::manifest::Manifest;
 use crate::wal::record::StoredEntry;
 use crate::wire::command::{Command, Kind};
-use crate::wire::health::{CAN_LOSE_VOTER, CHECKS_TRANSFERS, NAMES_SUCCESSORS, TAKES_MOVES};
+use crate::wire::health::{CAN_LOSE_VOTER, NAMES_SUCCESSORS};
 use crate::wire::membership::Membership;
-use crate::wire::version::{PROTOCOL_OF_MOVES, is_later_membership};
+use crate::wire::version::is_later_membership;
 use crate::{Failure, StateMachine};
 
 impl<S: StateMachine> raft_rs::Member for Node<S> {
@@ -60,6 +60,7 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
 
     fn send(&mut self, mut messages: Vec<Message>) {
         messages.iter_mut().for_each(|message| self.prepare_to_send(message));
+        self.publish_standing();
         self.network.send(&mut self.replica.raft, messages);
     }
 
@@ -117,7 +118,7 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
             let command = Command::of_entry(&stored)?;
             self.replica.applied.advance(&stored, command.as_ref());
             if self.writes.reach_term(entry.term) {
-                self.reads.reach_term();
+                self.desk().reads.reach_term();
                 self.orders.retry();
                 self.has_news = true;
                 // The followers wait for this commit index before they send commands.
@@ -136,13 +137,12 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
         }
         self.work.push(Work::Advance(self.replica.applied));
         // The next round may wait for the disk.
-        self.release_reads();
         self.flush_work();
         Ok(())
     }
 
     fn read_confirmed(&mut self, read: ReadState) {
-        self.reads.confirm(&read.request_ctx, read.index);
+        self.desk().reads.confirm_context(&read.request_ctx, read.index);
     }
 
     fn applied_index(&self) -> Option<u64> {
@@ -195,12 +195,7 @@ impl<S: StateMachine> Node<S> {
 
     fn prepare_to_send(&mut self, message: &mut Message) {
         match message.get_msg_type() {
-            eraftpb::MessageType::MsgHeartbeat => {
-                let health = if self.vitals.can_lose_voter() { CAN_LOSE_VOTER } else { 0 };
-                let moves = if self.replica.protocol >= PROTOCOL_OF_MOVES { TAKES_MOVES } else { 0 };
-                message.reject_hint = CHECKS_TRANSFERS | NAMES_SUCCESSORS | health | moves;
-                message.log_term = self.transfers.successors();
-            }
+            eraftpb::MessageType::MsgHeartbeat => self.heartbeat_marks().write(message),
             eraftpb::MessageType::MsgHeartbeatResponse => {
                 let mut health = self.health();
                 // That keeps a leader of an earlier release from counting on this member.

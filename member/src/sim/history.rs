@@ -18,6 +18,8 @@ pub(super) struct Counts {
     pub(super) repetitions: u64,
     pub(super) unknown: u64,
     pub(super) reads: u64,
+    /// Those that no raft thread has seen.
+    pub(super) round_messages: u64,
     pub(super) packs: u64,
     pub(super) upgrades: u64,
     /// Writes that were refused because their term was over.

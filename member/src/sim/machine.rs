@@ -52,6 +52,8 @@ pub(super) struct Machine {
     pub(super) deaf_until: u64,
     pub(super) mute_until: u64,
     pub(super) paused_until: u64,
+    /// Only the raft thread pauses.
+    pub(super) raft_thread_until: u64,
     pub(super) applier_until: u64,
     pub(super) disk_until: u64,
     /// Only the thread that reads and truncates the log hangs.
@@ -90,6 +92,7 @@ impl Machine {
             deaf_until: 0,
             mute_until: 0,
             paused_until: 0,
+            raft_thread_until: 0,
             applier_until: 0,
             disk_until: 0,
             jobs_until: 0,

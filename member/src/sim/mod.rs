@@ -24,6 +24,7 @@ mod operations;
 mod operator;
 mod probes;
 mod process;
+mod reads;
 mod scenarios;
 mod steps;
 mod world;
@@ -85,7 +86,7 @@ fn a_seed_repeats_its_run() {
 const SEARCHED_SEEDS: u64 = 3_000;
 
 /// Each rule with a seed that notices it. After a change of the member or the simulator, later seeds are searched.
-const RULES: [(Rule, u64); 49] = [
+const RULES: [(Rule, u64); 53] = [
     (Rule::LogBeginsWithSnapshot, 0),
     (Rule::InitialMembersAreCounted, 2),
     (Rule::AllAreNew, 5),
@@ -100,6 +101,10 @@ const RULES: [(Rule, u64); 49] = [
     (Rule::SkippedIsUnknown, 59),
     (Rule::ReadHasLaterRequest, 10),
     (Rule::ReadWaitsForIndex, 0),
+    (Rule::RoundNeedsMajority, 162),
+    (Rule::RoundNeedsCommitInTerm, 34),
+    (Rule::StandingIsPublishedFirst, 0),
+    (Rule::HungLeaderBeginsNoRound, 372),
     (Rule::WorkIsInOrder, 1),
     (Rule::NoWriteIsInSnapshotTwice, 40),
     (Rule::ClientsAreInSnapshot, 0),

@@ -2,6 +2,7 @@
 
 use std::mem;
 use std::sync::mpsc::Sender;
+use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -13,9 +14,12 @@ use super::process::Output;
 use super::world::{Event, FAULTS_END, MS, World};
 use super::{Broken, SimDir};
 use crate::disk::{Checksum, check_room};
+use crate::error::lock;
 use crate::group::ports::Input;
+use crate::group::read_rounds::round_of;
 use crate::group::writes::Forwarded;
 use crate::snapshot::snapshot_file;
+use crate::wire::version::FIRST_PROTOCOL;
 
 /// A request without a response times out after this, as in `system`.
 const REQUEST_TIMEOUT: u64 = 2_000 * MS;
@@ -188,6 +192,15 @@ impl World<'_> {
         };
         match packet {
             Packet::Message(message, file) => {
+                let receive =
+                    |number| lock(&process.desk).receive(&message, number, Duration::from_micros(self.now));
+                // The I/O thread runs even while the raft thread is paused. In earlier releases it responds to nothing.
+                let is_earlier_release = machine.config.protocol == FIRST_PROTOCOL;
+                let is_for_desk = !(is_earlier_release && message.is(raftpb::MessageType::MsgHeartbeat));
+                if let Some(messages) = round_of(&message).filter(|_| is_for_desk).and_then(receive) {
+                    self.counts.round_messages += 1;
+                    return process.send_for_round(messages);
+                }
                 if let Some(file) = file {
                     receive_snapshot(&machine.dir, message.snapshot_index(), &file);
                     self.counts.snapshots += 1;

@@ -1,11 +1,11 @@
 //! The raft thread and the thread of the state machine, from the start of a member to its end.
 
-use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Condvar, Mutex, OnceLock, mpsc};
 use std::thread::JoinHandle;
 use std::time::Instant;
+use std::{io, mem};
 
 use raftring::raft_rs::Inbox;
 use raftring::{Cores, CoresConfig, Routes, Transport};
@@ -26,6 +26,7 @@ use crate::cluster::open::{self, Start};
 use crate::error::{catching, lock};
 use crate::group::node::Node;
 use crate::group::ports::{Input, Ports};
+use crate::group::reads::Reader;
 use crate::group::time::Now;
 use crate::group::view::View;
 use crate::group::waits::Wait;
@@ -124,6 +125,8 @@ impl<S: StateMachine> Running<S> {
             config,
             identity: start.log.manifest.base.identity.clone(),
             inbox: Arc::default(),
+            desk: Arc::default(),
+            transport: Mutex::default(),
             routes: routes.clone(),
             began: Instant::now(),
             view: Mutex::default(),
@@ -190,9 +193,15 @@ impl<S: StateMachine> Running<S> {
         (reply, pending): (Option<Reply<T>>, Pending<T>),
         input: impl FnOnce(Reply<T>) -> Input<S>,
     ) -> Pending<T> {
-        if let Some(reply) = reply {
+        let for_raft_thread = reply.map(input).and_then(|input| match input {
+            Input::Read(Reader::State(read)) => {
+                self.shared.submit_read(read).err().map(Reader::State).map(Input::Read)
+            }
+            input => Some(input),
+        });
+        if let Some(input) = for_raft_thread {
             // `Calls` has the limit for these.
-            self.shared.inbox.push_report(input(reply));
+            self.shared.inbox.push_report(input);
             if self.shared.has_exited.load(SeqCst) {
                 self.shared.refuse_calls();
             }
@@ -276,7 +285,8 @@ impl<S: StateMachine> Shared<S> {
             apply_thread = Some(spawn("raft-state", move || apply(applier, &queue, &applier_dir, &inbox))?);
             let store = Box::new(DiskStore::start(dir.clone(), writer, &self.inbox)?);
             let (progress, volume_bytes) = (Arc::clone(&self.progress), dir.volume_bytes()?);
-            let ports = Ports { network: Box::new(network), store, applier: work, progress, volume_bytes };
+            let (network, desk) = (Box::new(network), Arc::clone(&self.desk));
+            let ports = Ports { network, store, applier: work, desk, progress, volume_bytes };
             let now = || Now { wall: wall_clock(), elapsed: self.began.elapsed() };
             let mut node = Node::start(&self.config, log, ports, now())?;
             while !node.has_stopped() && !dir.is_cancelled() {
@@ -285,6 +295,8 @@ impl<S: StateMachine> Shared<S> {
             }
             Ok(())
         });
+        let desk = mem::take(&mut *lock(&self.desk));
+        drop(desk);
         self.has_exited.store(true, SeqCst);
         self.refuse_calls();
         self.progress.saving.cancel();
@@ -309,7 +321,7 @@ impl<S: StateMachine> Shared<S> {
     fn finish(&self, result: Result<(), Failure>) {
         let mut end = lock(&self.end);
         end.result = Some(result.clone());
-        let waiting = std::mem::take(&mut end.waiting);
+        let waiting = mem::take(&mut end.waiting);
         drop(end);
         waiting.into_iter().for_each(|sender| _ = sender.send(result.clone()));
     }

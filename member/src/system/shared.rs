@@ -5,13 +5,14 @@ use std::sync::{Arc, Condvar, Mutex, OnceLock};
 use std::time::Instant;
 
 use futures_channel::oneshot;
-use raftring::Routes;
 use raftring::raft_rs::Inbox;
+use raftring::{Routes, Transport};
 
 use super::status_waits::StatusWaits;
 use crate::apply::progress::Progress;
 use crate::error::lock;
 use crate::group::ports::Input;
+use crate::group::read_desk::ReadDesk;
 use crate::group::view::View;
 use crate::wire::hello::Identity;
 use crate::{Config, Failure, StateMachine, Status};
@@ -20,6 +21,9 @@ pub(super) struct Shared<S: StateMachine> {
     pub(super) config: Config,
     pub(super) identity: Identity,
     pub(super) inbox: Arc<Inbox<Input<S>>>,
+    pub(super) desk: Arc<Mutex<ReadDesk<S>>>,
+    /// For read rounds. It refers to this in turn, so it is set only while the raft thread has it.
+    pub(super) transport: Mutex<Option<Transport>>,
     /// Serves all paths but that of the hello.
     pub(super) routes: Arc<dyn Routes>,
     /// The node's time counts from here.

@@ -14,6 +14,29 @@ pub(crate) const NAMES_SUCCESSORS: u64 = 4;
 /// The leader can read a batch with a `Move`.
 pub(crate) const TAKES_MOVES: u64 = 8;
 
+/// The context of a heartbeat that a follower's I/O thread may respond to: the number of a read round, little-endian. The
+/// contexts of raft-rs's requests are longer.
+pub(crate) const ROUND_CONTEXT_BYTES: usize = 8;
+
+/// What a leader adds to each heartbeat.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct HeartbeatMarks {
+    pub(crate) flags: u64,
+    /// See [`NAMES_SUCCESSORS`].
+    pub(crate) successors: u64,
+}
+
+impl HeartbeatMarks {
+    pub(crate) const fn write(self, heartbeat: &mut eraftpb::Message) {
+        (heartbeat.reject_hint, heartbeat.log_term) = (self.flags, self.successors);
+    }
+
+    /// For a heartbeat that leaves while the raft thread is blocked.
+    pub(crate) const fn repeated(self) -> Self {
+        Self { flags: self.flags & !CAN_LOSE_VOTER, ..self }
+    }
+}
+
 /// What a member adds to each response to a heartbeat. It travels in fields that raft does not use there, and that earlier
 /// releases leave empty and ignore.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]

@@ -1,0 +1,247 @@
+//! ReadIndex without the raft threads: a leader proves with one round of heartbeats that it still leads.
+//!
+//! The thread that has a read begins the round, the I/O thread of each follower responds, and the leader's I/O thread
+//! counts the responses. They know of Raft only the [`Standing`], which the raft thread publishes **before** it sends a
+//! message or has an entry applied. So no member has seen a vote of a later term than the published one, and no client
+//! has seen an entry beyond the published commit index. Time only ends rounds; it never confirms a read.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raft::eraftpb::{Message, MessageType};
+use raftring::raftpb;
+
+use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
+use crate::rules::Rule;
+use crate::wire::health::{HeartbeatMarks, ROUND_CONTEXT_BYTES};
+
+/// What the raft thread has published.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Standing {
+    pub(crate) term: u64,
+    pub(crate) committed: u64,
+    /// This member leads, does not stop, and has committed an entry of its term. Until then its commit index may lack
+    /// entries that an earlier leader has committed.
+    pub(crate) may_confirm: bool,
+    /// For the followers whose raft thread gets the heartbeats of a round, as in earlier releases.
+    pub(crate) marks: HeartbeatMarks,
+    /// When the raft thread's turn began.
+    pub(crate) time: Duration,
+}
+
+#[derive(Default)]
+pub(super) struct ReadRounds {
+    id: u64,
+    tick: Duration,
+    standing: Standing,
+    /// For each voter, this one too, the last round that it has confirmed.
+    confirmed: BTreeMap<u64, u64>,
+    /// The rounds that were begun in this term and with these voters. Their numbers rise, with gaps.
+    begun: Option<Begun>,
+}
+
+#[derive(Clone, Copy)]
+struct Begun {
+    first: u64,
+    last: u64,
+    /// The commit index at the start of the last round. It serves earlier rounds, too.
+    index: u64,
+}
+
+impl ReadRounds {
+    pub(super) fn new(id: u64, tick: Duration) -> Self {
+        Self { id, tick, ..Self::default() }
+    }
+
+    /// Returns true if that ends the rounds under way.
+    pub(super) fn publish(&mut self, standing: Standing) -> bool {
+        assert!(standing.term >= self.standing.term, "the term has decreased");
+        assert!(standing.committed >= self.standing.committed, "the commit index has decreased");
+        let has_ended = standing.term != self.standing.term || !standing.may_confirm;
+        self.standing = standing;
+        has_ended && self.begun.take().is_some()
+    }
+
+    /// Returns true if that ends the rounds under way.
+    pub(super) fn set_voters(&mut self, voters: impl Iterator<Item = u64>) -> bool {
+        let voters: BTreeMap<_, _> = voters.map(|id| (id, 0)).collect();
+        if voters.keys().eq(self.confirmed.keys()) {
+            return false;
+        }
+        self.confirmed = voters;
+        self.begun.take().is_some()
+    }
+
+    /// Heartbeats of a leader whose raft thread hangs would prevent its replacement.
+    pub(super) fn may_begin(&self, now: Duration) -> bool {
+        let has_hung = self.is_older(ELECTION_TICKS, now) && Rule::HungLeaderBeginsNoRound.holds();
+        self.standing.may_confirm && self.confirmed.contains_key(&self.id) && !has_hung
+    }
+
+    /// Returns the heartbeats of a round. Its number must be above that of all earlier ones.
+    pub(super) fn begin(&mut self, number: u64, now: Duration) -> Vec<Message> {
+        assert!(self.may_begin(now) && self.begun.is_none_or(|begun| begun.last < number));
+        let first = self.begun.map_or(number, |begun| begun.first);
+        self.begun = Some(Begun { first, last: number, index: self.standing.committed });
+        self.confirmed.insert(self.id, number);
+        let is_recent = !self.is_older(RECENT_TICKS, now);
+        let marks = if is_recent { self.standing.marks } else { self.standing.marks.repeated() };
+        let heartbeat = |to: &u64| {
+            let mut heartbeat = self.message(MessageType::MsgHeartbeat, *to, self.standing.term, number);
+            marks.write(&mut heartbeat);
+            heartbeat
+        };
+        self.confirmed.keys().filter(|id| **id != self.id).map(heartbeat).collect()
+    }
+
+    /// The response to the heartbeat of a round. Without one, the raft thread must get the heartbeat.
+    pub(super) fn respond(&self, heartbeat: &raftpb::Message, number: u64) -> Option<Message> {
+        let is_in_term = heartbeat.term() == self.standing.term || !Rule::RoundNeedsSameTerm.holds();
+        is_in_term.then(|| {
+            self.message(MessageType::MsgHeartbeatResponse, heartbeat.from(), heartbeat.term(), number)
+        })
+    }
+
+    pub(super) fn note_response(&mut self, response: &raftpb::Message, number: u64) {
+        let is_begun = self.begun.is_some_and(|begun| (begun.first..=begun.last).contains(&number));
+        if is_begun
+            && response.term() == self.standing.term
+            && let Some(last) = self.confirmed.get_mut(&response.from())
+        {
+            *last = number.max(*last);
+        }
+    }
+
+    /// The last round that a majority has confirmed, and its read index.
+    pub(super) fn last_confirmed(&self) -> Option<(u64, u64)> {
+        let begun = self.begun?;
+        let majority = self.confirmed.len() / 2 + usize::from(Rule::RoundNeedsMajority.holds());
+        let has_majority =
+            |number: &u64| self.confirmed.values().filter(|it| *it >= number).count() >= majority;
+        let number = self.confirmed.values().copied().filter(has_majority).max()?;
+        (number >= begun.first).then_some((number, begun.index))
+    }
+
+    fn is_older(&self, ticks: usize, now: Duration) -> bool {
+        now > self.standing.time + self.tick * ticks as u32
+    }
+
+    fn message(&self, kind: MessageType, to: u64, term: u64, number: u64) -> Message {
+        let mut message = Message::default();
+        message.set_msg_type(kind);
+        (message.from, message.to, message.term) = (self.id, to, term);
+        message.set_context(number.to_le_bytes().into_iter().collect());
+        message
+    }
+}
+
+/// The number of the round to which a heartbeat or its response belongs.
+pub(crate) fn round_of(message: &raftpb::Message) -> Option<u64> {
+    use raftpb::MessageType::{MsgHeartbeat, MsgHeartbeatResp};
+    let context: [u8; ROUND_CONTEXT_BYTES] = message.context().try_into().ok()?;
+    (message.is(MsgHeartbeat) || message.is(MsgHeartbeatResp)).then_some(u64::from_le_bytes(context))
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message as _;
+    use raftring::raft_rs::from_raft_rs;
+
+    use super::*;
+    use crate::wire::health::CAN_LOSE_VOTER;
+
+    const TICK: Duration = Duration::from_millis(100);
+    const NOW: Duration = Duration::ZERO;
+
+    fn standing(term: u64, committed: u64) -> Standing {
+        let marks = HeartbeatMarks { flags: CAN_LOSE_VOTER, successors: 0 };
+        Standing { term, committed, may_confirm: true, marks, time: NOW }
+    }
+
+    /// Member 1 of five, in term 2.
+    fn leader() -> ReadRounds {
+        let mut leader = ReadRounds::new(1, TICK);
+        leader.set_voters(1..=5);
+        leader.publish(standing(2, 7));
+        leader
+    }
+
+    fn ack(leader: &mut ReadRounds, from: u64, term: u64, number: u64) -> Option<(u64, u64)> {
+        leader.note_response(
+            &raftpb::Message { from: Some(from), term: Some(term), ..Default::default() },
+            number,
+        );
+        leader.last_confirmed()
+    }
+
+    #[test]
+    fn a_round_needs_a_majority_of_voters_in_its_term() {
+        let mut leader = leader();
+        assert_eq!(leader.begin(3, NOW).len(), 4);
+        for (from, term, number) in
+            [(2, 2, 3), (2, 2, 3), (6, 2, 3), (3, 1, 3), (3, 3, 3), (3, 2, 2), (3, 2, 4)]
+        {
+            assert_eq!(ack(&mut leader, from, term, number), None);
+        }
+        assert_eq!(ack(&mut leader, 3, 2, 3), Some((3, 7)));
+    }
+
+    #[test]
+    fn a_round_that_was_repeated_is_still_confirmed_by_late_responses() {
+        let mut leader = leader();
+        leader.begin(1, NOW);
+        leader.publish(standing(2, 9));
+        leader.begin(2, NOW);
+        assert_eq!([ack(&mut leader, 2, 2, 2), ack(&mut leader, 3, 2, 1)], [None, Some((1, 9))]);
+    }
+
+    #[test]
+    fn responses_do_not_outlast_their_term_or_their_voters() {
+        let changes: [fn(&mut ReadRounds) -> bool; 2] =
+            [|it| it.publish(standing(3, 7)), |it| it.set_voters(1..=4)];
+        for change in changes {
+            let mut leader = leader();
+            leader.begin(1, NOW);
+            ack(&mut leader, 2, 2, 1);
+            assert!(!leader.set_voters(1..=5) && change(&mut leader));
+            leader.begin(2, NOW);
+            let term = leader.standing.term;
+            assert_eq!([3, 4].map(|from| ack(&mut leader, from, term, 1)), [None, None]);
+        }
+    }
+
+    #[test]
+    fn the_bytes_of_a_round() {
+        let heartbeat = from_raft_rs(leader().begin(5, NOW).remove(0)).expect("etcd has it");
+        let response =
+            leader().respond(&heartbeat, 5).and_then(|it| from_raft_rs(it).ok()).expect("a response");
+        let number = b"\x62\x08\x05\0\0\0\0\0\0\0";
+        assert_eq!(
+            heartbeat.encode_to_vec(),
+            [&b"\x08\x08\x10\x02\x18\x01\x20\x02\x58\x01"[..], number].concat()
+        );
+        assert_eq!(response.encode_to_vec(), [&b"\x08\x09\x10\x01\x18\x01\x20\x02"[..], number].concat());
+    }
+
+    #[test]
+    fn a_follower_responds_only_in_its_own_term() {
+        let heartbeat = from_raft_rs(leader().begin(5, NOW).remove(0)).expect("etcd has it");
+        let responds = |term| {
+            let mut follower = ReadRounds::new(2, TICK);
+            follower.publish(standing(term, 0));
+            follower
+                .respond(&heartbeat, round_of(&heartbeat)?)
+                .and_then(|it| round_of(&from_raft_rs(it).ok()?))
+        };
+        assert_eq!([1, 2, 3].map(responds), [None, Some(5), None]);
+    }
+
+    #[test]
+    fn a_leader_whose_raft_thread_hangs_first_vouches_for_nothing_and_then_falls_silent() {
+        let mut leader = leader();
+        let flags = [(1, NOW), (2, TICK * ELECTION_TICKS as u32)]
+            .map(|(number, now)| leader.begin(number, now)[0].reject_hint);
+        assert_eq!(flags, [CAN_LOSE_VOTER, 0]);
+        assert!(!leader.may_begin(TICK * (ELECTION_TICKS as u32 + 1)));
+    }
+}
