@@ -1,4 +1,4 @@
-//! A core that receives more from many peers than it can handle: it drains their sockets in turns.
+//! A core that receives more from many peers than it can handle: it drains their sockets round robin.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
