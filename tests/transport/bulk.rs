@@ -7,7 +7,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use raftring::raftpb::{Entry, Message, MessageType};
-use raftring::{Config, Cores, CoresConfig, Listen, MemberId, Origin, Raft, SnapshotStatus, Transport};
+use raftring::{
+    Config, Cores, CoresConfig, Driver, Listen, MemberId, Origin, Raft, SnapshotStatus, Transport,
+};
 
 use crate::common::{PATIENCE, app, disable_timeouts, peer_stats, wait_until};
 
@@ -56,9 +58,16 @@ impl Raft for Receiver {
 
 #[test]
 fn a_heartbeat_waits_for_one_drain_and_every_peer_gets_its_turn() {
+    // With epoll a read does not suspend its task while the socket has data.
+    [Driver::Auto, Driver::Epoll].into_iter().for_each(flood);
+}
+
+fn flood(driver: Driver) {
     let (heartbeats, delivered) = channel();
     let receiver = Arc::new(Receiver { appends: Default::default(), heartbeats });
-    let cores = [(); 2].map(|()| Cores::start(&CoresConfig::unpinned(1)).expect("cores start"));
+    let mut settings = CoresConfig::unpinned(1);
+    settings.driver = driver;
+    let cores = [(); 2].map(|()| Cores::start(&settings).expect("cores start"));
     let start = |id: u64| {
         let mut config = Config::new(id, 1);
         config.listen = Listen::Address(([127, 0, 0, 1], 0).into());
@@ -105,7 +114,7 @@ fn a_heartbeat_waits_for_one_drain_and_every_peer_gets_its_turn() {
     }
     waits.sort_unstable();
     let drain = (Duration::from_millis(1).as_micros() / APPEND_TIME.as_micros()) as u64;
-    assert!(waits[waits.len() / 2] < 2 * drain, "appends before each heartbeat: {waits:?}");
+    assert!(waits[waits.len() / 2] < 2 * drain, "{driver:?}: appends before each heartbeat: {waits:?}");
     let (least, most) = (receiver.counts().into_iter().min(), receiver.counts().into_iter().max());
-    assert!(most < least.map(|least| 3 * least), "{:?}", receiver.counts());
+    assert!(most < least.map(|least| 3 * least), "{driver:?}: {:?}", receiver.counts());
 }
