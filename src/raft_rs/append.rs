@@ -15,6 +15,9 @@ use super::codec::{entry_type, message_type};
 /// Only the last so many waiting messages per follower are searched, so that a proposal takes constant time.
 const SEARCHED_PER_FOLLOWER: usize = 8;
 
+/// No more proposals share a message even without `max_size_per_msg`, so that it fits into a frame.
+const SHARED_BYTES_MAX: u64 = 16 << 20;
+
 /// Steps `raft` with a MsgPropose, with the same result as `Raft::step`, but fewer messages.
 pub(super) fn append<T: Storage>(raft: &mut Raft<T>, mut proposal: Message) -> ::raft::Result<()> {
     if !may_extend(raft, &proposal.entries) {
@@ -31,7 +34,10 @@ pub(super) fn append<T: Storage>(raft: &mut Raft<T>, mut proposal: Message) -> :
         let is_append = message_type(message) == MessageType::MsgAppend as i32;
         if is_append && message.term == raft.term && message.index >= saved {
             let progress = raft.mut_prs().get_mut(message.to);
-            extended += usize::from(progress.is_some_and(|it| extend(message, it, &proposal.entries)));
+            if progress.is_some_and(|progress| extend(message, progress, &proposal.entries)) {
+                message.commit = raft.raft_log.committed;
+                extended += 1;
+            }
         }
         if extended == followers {
             break;
@@ -58,7 +64,7 @@ fn may_extend<T: Storage>(raft: &Raft<T>, entries: &[Entry]) -> bool {
         && !raft.msgs.is_empty()
         && !entries.is_empty()
         && entries.iter().all(|entry| entry_type(entry) == EntryType::EntryNormal as i32)
-        && bytes() as u64 <= raft.max_msg_size
+        && bytes() as u64 <= raft.max_msg_size.min(SHARED_BYTES_MAX)
 }
 
 /// Adds `entries` to a waiting append, if they are the next ones that its follower gets.

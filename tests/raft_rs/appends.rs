@@ -90,6 +90,24 @@ fn proposals_join_the_append_that_announces_a_commit() {
 }
 
 #[test]
+fn an_append_has_the_commit_index_of_its_last_proposal() {
+    let mut group = Group::start(&Config { skip_bcast_commit: true, ..with_size(LARGE) });
+    group.write(vec![1]);
+    group.flush(0);
+    group.write(vec![2]);
+    group.flush(1);
+    group.write(vec![3]);
+    assert!(group.flush(0).iter().map(|it| (it.entries.len(), it.commit)).eq([(2, 2); 2]));
+}
+
+#[test]
+fn large_proposals_stay_apart_without_a_size_limit() {
+    let mut group = Group::start(&with_size(raft::NO_LIMIT));
+    (0..2).for_each(|_| assert!(group.write(vec![1; 9 << 20])));
+    assert_eq!(group.appends(), [1, 1]);
+}
+
+#[test]
 fn the_default_size_of_raft_rs_still_sends_each_entry_at_once_and_alone() {
     let mut group = Group::start(&Config::default());
     (0..3).for_each(|_| assert!(group.write(vec![1])));

@@ -269,6 +269,24 @@ fn a_single_pending_entry_is_fsynced_on_the_raft_thread() {
 }
 
 #[test]
+fn a_leader_applies_a_committed_entry_without_waiting_for_the_fsync_of_the_next() {
+    let mut one = One::leader();
+    one.write(1);
+    propose(&mut one.node, vec![], vec![1]).expect("it leads");
+    assert_eq!(one.get([message(MsgAppendResponse, 2, 2, 3)]), [APPENDS[0], APPENDS[1], Begin, Apply(3)]);
+}
+
+#[test]
+fn a_sole_voter_notices_the_reads_of_a_learner() {
+    let mut one = One::start(&[1], &[2]);
+    one.node.campaign().expect("it votes");
+    one.get([]);
+    let entries = vec![Entry { data: vec![1], ..Entry::default() }];
+    one.get([Message { entries, ..message(MsgReadIndex, 2, 0, 0) }]);
+    assert_eq!(one.write(1).last(), Some(&Begin));
+}
+
+#[test]
 fn no_entry_is_fsynced_on_the_raft_thread_for_an_election_timeout_after_a_read() {
     let mut leader = One::leader();
     leader.node.read_index(vec![1]);
