@@ -12,7 +12,7 @@ use raft::eraftpb::Message;
 use raftring::raftpb::{self, MessageType};
 
 use super::read_rounds::{ReadRounds, Standing};
-use super::reads::{Reader, Reads};
+use super::reads::{RETRY, Reader, Reads};
 use crate::apply::work::{Read, Work};
 use crate::pending::Reply;
 use crate::{Backup, Config, StateMachine};
@@ -75,8 +75,8 @@ impl<S: StateMachine> ReadDesk<S> {
         }
         self.rounds.note_response(message, number);
         self.confirm();
-        // Otherwise the raft thread is about to ask raft-rs, or hangs.
-        Some(if self.may_begin_round(now) { self.begin_round(now) } else { Vec::new() })
+        // Otherwise the response only wakes the raft thread, which sends the next request.
+        self.may_begin_round(now).then(|| self.begin_round(now))
     }
 
     /// Only the raft thread can go on with a backup, so it should be the one that confirms it.
@@ -85,7 +85,7 @@ impl<S: StateMachine> ReadDesk<S> {
     }
 
     fn begin_round(&mut self, now: Duration) -> Vec<Message> {
-        let Some(number) = self.reads.next_request(now) else { return Vec::new() };
+        let Some(number) = self.reads.next_request(now, self.rounds.tick()) else { return Vec::new() };
         let heartbeats = self.rounds.begin(number, now);
         // A sole voter is its own majority.
         self.confirm();
@@ -151,7 +151,7 @@ impl<S: StateMachine> ReadDesk<S> {
         if self.may_begin_round(now) {
             return Some(self.begin_round(now)).filter(|it| !it.is_empty()).map(Request::Heartbeats);
         }
-        self.reads.next_request(now).map(|number| Request::ReadIndex(self.reads.context(number)))
+        self.reads.next_request(now, RETRY).map(|number| Request::ReadIndex(self.reads.context(number)))
     }
 }
 

@@ -53,6 +53,11 @@ impl ReadRounds {
         Self { id, tick, ..Self::default() }
     }
 
+    /// A round is repeated after this time, like any heartbeat.
+    pub(super) const fn tick(&self) -> Duration {
+        self.tick
+    }
+
     /// Returns true if that ends the rounds under way.
     pub(super) fn publish(&mut self, standing: Standing) -> bool {
         assert!(standing.term >= self.standing.term, "the term has decreased");

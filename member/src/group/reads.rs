@@ -8,8 +8,8 @@ use crate::pending::Reply;
 use crate::rules::Rule;
 use crate::{Backup, Refusal};
 
-/// A request without an answer is repeated after this time, because raft-rs drops it while there is no leader.
-const RETRY: Duration = Duration::from_millis(200);
+/// A request to raft-rs without an answer is repeated after this time, because it is dropped while there is no leader.
+pub(super) const RETRY: Duration = Duration::from_millis(200);
 
 pub(crate) enum Reader<S> {
     State(Read<S>),
@@ -92,13 +92,13 @@ impl<S> Reads<S> {
         self.unconfirmed.front().is_some_and(|(first, _)| Some(*first) <= self.backup_request)
     }
 
-    /// The number of the request to send now.
-    pub(super) fn next_request(&mut self, now: Duration) -> Option<u64> {
+    /// The number of the request to send now. Without an answer, another one is due after `retry`.
+    pub(super) fn next_request(&mut self, now: Duration, retry: Duration) -> Option<u64> {
         if self.unconfirmed.is_empty() || self.retry_at.is_some_and(|time| now < time) {
             return None;
         }
         self.last_request += 1;
-        self.retry_at = Some(now + RETRY);
+        self.retry_at = Some(now + retry);
         Some(self.last_request)
     }
 
@@ -184,13 +184,13 @@ mod tests {
         let (mut reads, now) = (Reads::<()>::new(1, 1), Duration::ZERO);
         reads.catch_up(now, RETRY);
         reads.catch_up(now, RETRY);
-        let first = reads.next_request(now).expect("a read waits");
+        let first = reads.next_request(now, RETRY).expect("a read waits");
         reads.add(Reader::State(Box::new(|_| ())), RETRY);
-        assert_eq!(reads.next_request(now), None);
+        assert_eq!(reads.next_request(now, RETRY), None);
         reads.confirm_context(&Reads::<()>::new(1, 2).context(first), 3);
         reads.confirm_context(&reads.context(first), 5);
         assert!(reads.take_ready(4).count() == 0 && reads.is_lagging());
         assert!(reads.take_ready(9).count() == 1 && !reads.is_lagging());
-        assert!(reads.has_callers() && reads.next_request(now).is_some_and(|second| second != first));
+        assert!(reads.has_callers() && reads.next_request(now, RETRY).is_some_and(|second| second != first));
     }
 }

@@ -9,6 +9,7 @@ use raftring::raftpb::{self, ConfChangeType, MessageType};
 use super::checkpoints::Mark;
 use super::log::Log;
 use super::node::Node;
+use super::read_rounds::round_of;
 use super::{moves, screening, verdicts};
 use crate::apply::progress::Position;
 use crate::apply::work::{Caller, Work};
@@ -37,6 +38,10 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
             // Its `from` is the successor, and not its sender.
             let action = self.transfers.request(&self.replica, from);
             self.act(action);
+            return Ok(());
+        }
+        if kind == MessageType::MsgHeartbeatResp && round_of(&message).is_some() {
+            // The desk has counted it, and it says nothing about its sender's health.
             return Ok(());
         }
         if self.replica.peers.note_received(&message, self.replica.now) {

@@ -1,6 +1,6 @@
 //! Read rounds at a leader whose raft thread is blocked, or that is deposed without knowing it.
 
-use std::cell::Cell;
+use std::panic::catch_unwind;
 
 use super::clients::begin;
 use super::scenarios::{SECOND, with_cluster};
@@ -8,6 +8,7 @@ use super::without;
 use super::world::{Event, FAULTS_END, MACHINES, MS, World};
 use crate::group::orders::Order;
 use crate::group::ports::Input;
+use crate::group::reads::Reader;
 use crate::rules::Rule;
 
 impl World<'_> {
@@ -53,30 +54,23 @@ fn a_sole_voter_serves_reads_while_its_raft_thread_is_blocked() {
 
 #[test]
 fn a_deposed_leader_that_has_not_noticed_serves_no_stale_read() {
-    let is_stale = || {
-        let is_stale = Cell::new(false);
+    let scenario = || {
         with_cluster(1 << 20, |world, leader, follower| {
             world.pass(FAULTS_END);
             // Its raft thread blocks just after the others have begun an election.
-            let url = world.machines[follower].config.url.clone();
+            let (url, term) = (world.machines[follower].config.url.clone(), world.term());
             world.input(leader, Input::Transfer(url, begin().0));
-            let term = world.term();
             world.run_until(|world| world.term() > term).expect("an election");
             world.machines[leader].raft_thread_until = world.now + SECOND;
             world.pass(50 * MS);
             world.write(follower, 0, None);
-            let result = world.run_for(50 * MS).and_then(|()| {
-                world.soon(1, leader, Event::Read);
-                world.run_for(2 * SECOND)
-            });
-            if let Err(broken) = result {
-                assert!(broken.starts_with("a read has found"), "{broken}");
-                is_stale.set(true);
-            }
+            world.pass(50 * MS);
+            assert!(world.serves_read(leader, 2 * SECOND), "the new leader confirms it");
         });
-        is_stale.get()
     };
-    assert!(!is_stale() && without(Rule::RoundNeedsSameTerm, is_stale));
+    scenario();
+    let broken = without(Rule::RoundNeedsSameTerm, || catch_unwind(scenario)).expect_err("a stale read");
+    assert!(broken.downcast_ref::<String>().is_some_and(|text| text.contains("a read has found")));
 }
 
 #[test]
@@ -89,5 +83,25 @@ fn a_leader_that_stops_first_finishes_its_reads() {
         world.process(leader).mail.closed = true;
         world.run_until(|world| world.machines[leader].life != life).expect("it stops");
         assert!(world.counts.reads >= before + 20 && world.counts.stops == 1, "{:?}", world.counts);
+    });
+}
+
+#[test]
+fn a_backup_that_arrives_during_a_round_does_not_wait_for_a_tick() {
+    with_cluster(1 << 20, |world, leader, _| {
+        // No other call may wake the raft thread.
+        world.call_interval = 1_000 * SECOND;
+        world.pass(FAULTS_END + 2 * SECOND);
+        let tick = world.process(leader).node.next_tick();
+        let is_after_tick =
+            |world: &World<'_>| world.machines[leader].process.iter().any(|it| it.node.next_tick() > tick);
+        world.run_until(is_after_tick).expect("nothing breaks");
+        // The responses to the tick's heartbeats arrive first, and those of the round after the backup.
+        world.pass(5 * MS);
+        world.latency = 5 * MS;
+        world.read(leader);
+        world.input(leader, Input::Read(Reader::Backup(begin().0)));
+        world.pass(MS);
+        assert!(world.serves_read(leader, 30 * MS));
     });
 }
