@@ -99,13 +99,18 @@ impl Group {
         }
     }
 
+    /// Fails if a follower was left behind, because the transport has then done less work.
     pub(crate) fn stop(self) -> Result<()> {
+        let (slowest, commit) = self.members[0].lock().slowest_and_commit();
+        let is_same_work = slowest >= commit - commit / 20 || self.members[0].lock().has_all_followers();
         self.progress.is_over.store(true, Ordering::SeqCst);
         self.members.iter().filter_map(|member| member.inbox.as_ref()).for_each(Inbox::close);
         for thread in self.threads {
             thread.join().map_err(|_| anyhow!("a member panicked"))?;
         }
-        self.transports.stop()
+        self.transports.stop()?;
+        ensure!(is_same_work, "a follower has only {slowest} of {commit} entries");
+        Ok(())
     }
 }
 
@@ -225,10 +230,15 @@ impl Node {
         }
     }
 
+    /// The last entry that all members have, and the commit index.
+    fn slowest_and_commit(&self) -> (u64, u64) {
+        let slowest = self.raw.raft.prs().iter().map(|(_, progress)| progress.matched).min();
+        (slowest.unwrap_or(0), self.raw.raft.raft_log.committed)
+    }
+
     fn has_all_followers(&self) -> bool {
-        let commit = self.raw.raft.raft_log.committed;
-        let is_close = |matched: u64| matched + 4 * self.clients as u64 >= commit;
-        self.raw.raft.prs().iter().all(|(_, progress)| is_close(progress.matched))
+        let (slowest, commit) = self.slowest_and_commit();
+        slowest + 4 * self.clients as u64 >= commit
     }
 }
 
