@@ -323,6 +323,17 @@ fn a_leader_whose_disk_hangs_falls_silent_after_an_election_timeout() {
 }
 
 #[test]
+fn a_slow_disk_that_completes_each_write_in_time_does_not_block_the_raft_thread() {
+    let mut one = One::leader();
+    (0..3).for_each(|_| _ = one.write(2));
+    for _ in 0..3 {
+        (0..ELECTION).for_each(|_| assert!(!one.tick().contains(&Wait)));
+        one.saved += 1;
+        one.get([]);
+    }
+}
+
+#[test]
 fn a_commit_index_goes_alone_only_to_a_member_whose_client_waits() {
     let mut one = One::leader();
     let forwarded = Message { entries: vec![Entry::default()], ..message(MsgPropose, 3, 0, 0) };
