@@ -13,6 +13,7 @@ pub(super) struct Vitals {
     disk: DiskProbes,
     has_tls: bool,
     /// At the last tick this member had connections with too few voters to elect a leader without any one of them.
+    /// It is set before the first tick too.
     is_isolated: bool,
     /// Before this tick, all that the node knows and all that waits in its inbox may be from before a pause of its thread.
     stale_until: u64,
@@ -25,7 +26,7 @@ impl Vitals {
         Self {
             disk: DiskProbes::new(tick),
             has_tls,
-            is_isolated: false,
+            is_isolated: true,
             stale_until: 0,
             can_lose_voter: false,
         }
