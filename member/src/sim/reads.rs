@@ -3,6 +3,9 @@
 use std::panic::catch_unwind;
 
 use super::clients::begin;
+use super::history::{Counts, check};
+use super::join::assert_needs;
+use super::liveness::FOR_EVER;
 use super::scenarios::{SECOND, with_cluster};
 use super::without;
 use super::world::{Event, FAULTS_END, MACHINES, MS, World};
@@ -10,6 +13,7 @@ use crate::group::orders::Order;
 use crate::group::ports::Input;
 use crate::group::reads::Reader;
 use crate::rules::Rule;
+use crate::wire::version::FIRST_PROTOCOL;
 
 impl World<'_> {
     /// Returns true if a read that begins now is answered within `time`.
@@ -103,5 +107,24 @@ fn a_backup_that_arrives_during_a_round_does_not_wait_for_a_tick() {
         world.input(leader, Input::Read(Reader::Backup(begin().0)));
         world.pass(MS);
         assert!(world.serves_read(leader, 30 * MS));
+    });
+}
+
+#[test]
+fn reads_do_not_keep_a_hung_leader_in_office_among_earlier_releases() {
+    assert_needs(Rule::HungLeaderBeginsNoRound, "is not replaced", |seed| {
+        let mut counts = Counts::default();
+        let mut world = World::calm(seed, 1 << 20, &mut counts);
+        world.machines.iter_mut().for_each(|machine| machine.config.protocol = FIRST_PROTOCOL);
+        world.run_until(|world| world.settled_voters() == MACHINES)?;
+        world.run_for(SECOND)?;
+        let (leader, term) = (world.leader().expect("a leader"), world.term());
+        // Its other threads go on, and only the raft threads of the followers respond to them.
+        world.machines[leader].raft_thread_until = FOR_EVER;
+        for _ in 0..50 {
+            world.soon(1, leader, Event::Read);
+            world.run_for(100 * MS)?;
+        }
+        check(world.term() > term, || "the leader is not replaced".into())
     });
 }

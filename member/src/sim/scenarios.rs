@@ -50,6 +50,8 @@ impl World<'_> {
 #[test]
 fn a_leader_whose_process_dies_is_replaced_within_a_few_ticks() {
     with_cluster(1 << 20, |world, leader, _| {
+        // Until then the network repeats old heartbeats, which bring a dead leader back.
+        world.pass(FAULTS_END + 2 * SECOND);
         let term = world.term();
         world.machines[leader].is_off = true;
         world.end(leader, End::Kill);
