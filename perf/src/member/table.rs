@@ -135,8 +135,11 @@ mod tests {
 
     #[test]
     fn disturbed_runs_are_dropped_or_marked() {
-        let cases =
-            [OWN, "other"].map(|system| Case { members: 3, load: Load { in_flight: 1, size: None }, system });
+        let cases = [OWN, "other"].map(|system| Case {
+            members: 3,
+            load: Load { in_flight: 1, size: None, has_writer: false },
+            system,
+        });
         let run = |at: usize, calls_per_s, is_disturbed| {
             (cases[at], Run { calls_per_s, is_disturbed, ..Run::default() })
         };
