@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::Stdio;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::fixtures::{Process, Site, eventually, has};
 use crate::skip::{Need, skip};
@@ -69,8 +69,10 @@ fn members_of_0_3_0_are_shown_and_one_upgraded_member_takes_commands() {
     let _upgraded = site.open("2", config);
     site.expect(0, "wait --can-lose-voter");
     site.expect(0, &format!("transfer-leadership {}", urls[2]));
-    let status = site.json(0, "status");
-    assert!(status["members"][0]["lag"].is_u64() && status["members"][0]["release"].is_null(), "{status}");
+    // A new leader knows the lag after the first response to its heartbeats.
+    let has_lag = |status: &Value| status["members"][0]["lag"].is_u64();
+    let status = eventually("a lag", || Some(site.json(0, "status")).filter(has_lag));
+    assert!(status["members"][0]["release"].is_null(), "{status}");
     assert_eq!(site.json(0, "backup file")["member"], json!(urls[2]));
     has(&site.expect(7, "snapshot"), &format!("no new snapshot at {}, {}", urls[0], urls[1]));
     has(&site.expect(3, &format!("move {} {}", urls[2], site.url(3))), "upgrade it first");
