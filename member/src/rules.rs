@@ -45,7 +45,7 @@ pub(crate) enum Rule {
     /// A leader begins no read round until it has committed an entry of its term.
     RoundNeedsCommitInTerm,
     /// The term and the commit index are published for read rounds before a message or the applier reveals them.
-    StandingIsPublishedFirst,
+    StateIsPublishedFirst,
     /// A leader whose raft thread has hung for an election timeout begins no read round.
     HungLeaderBeginsNoRound,
     /// The state machine gets writes, reads and snapshot requests in one order.

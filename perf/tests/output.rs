@@ -168,13 +168,13 @@ fn an_interrupted_comparison_leaves_results_for_a_report() {
 /// With so few descriptors, all loads with many followers fail at once.
 #[test]
 fn an_overview_names_each_cause_of_failed_runs_once_and_what_it_skips() {
-    let folder = file("overview");
+    let directory = file("overview");
     let line =
         "ulimit -n 24 && exec \"$0\" compare --suite overview --rounds 1 --rival /bin/false --results \"$1\"";
-    let output = Command::new("sh").args(["-c", line, PROGRAM]).arg(&folder).output().expect("it starts");
+    let output = Command::new("sh").args(["-c", line, PROGRAM]).arg(&directory).output().expect("it starts");
     let (printed, errors) = (String::from_utf8_lossy(&output.stdout), errors(&output));
     assert!(printed.contains("Skipped `rtt --followers 128`: raise ulimit -Hn"), "{printed}");
-    assert!(!output.status.success() && folder.join("overview.html").exists(), "{errors}");
+    assert!(!output.status.success() && directory.join("overview.html").exists(), "{errors}");
     let of_baseline: Vec<&str> = errors.lines().filter(|line| line.starts_with("false ")).collect();
     let expected = [
         "false load --followers 3 --rate 100M, the first of 8 runs: exit status: 1",

@@ -20,9 +20,9 @@ use super::leadership::{self, Transfers};
 use super::moves::{self, Arrivals};
 use super::orders::Orders;
 use super::ports::{Input, Network, Ports, Store};
-use super::read_desk::{ReadDesk, Request};
-use super::read_rounds::Standing;
+use super::read_rounds::PublishedState;
 use super::replica::{Action, Replica, StartLog};
+use super::shared_reads::{Request, SharedReads};
 use super::stop::Stop;
 use super::time::Now;
 use super::view::{self, View};
@@ -71,7 +71,7 @@ pub(crate) struct Node<S: StateMachine> {
     pub(super) work: Vec<Work<S>>,
 
     pub(super) writes: Writes<S::Answer>,
-    desk: Arc<Mutex<ReadDesk<S>>>,
+    shared_reads: Arc<Mutex<SharedReads<S>>>,
     pub(super) orders: Orders,
     pub(super) transfers: Transfers,
     pub(super) checkpoints: Checkpoints,
@@ -109,10 +109,11 @@ impl<S: StateMachine> Node<S> {
     ) -> Result<Self, Failure> {
         log.manifest.hard_state.start += 1;
         let (identity, hard_state) = (log.manifest.base.identity.clone(), log.manifest.hard_state);
-        *lock(&ports.desk) = ReadDesk::open(config, identity.id, hard_state.start, ports.applier.clone());
+        *lock(&ports.shared_reads) =
+            SharedReads::open(config, identity.id, hard_state.start, ports.applier.clone());
         let mut node = Self {
             writes: Writes::new(identity.id, hard_state.start, log.applied.term),
-            desk: ports.desk,
+            shared_reads: ports.shared_reads,
             replica: Replica::new(config, log, ports.progress, now)?,
             identity,
             timeout: config.timeout,
@@ -152,7 +153,7 @@ impl<S: StateMachine> Node<S> {
             // No other member could lead.
             let _ = node.replica.raft.campaign();
         }
-        node.desk().reads.lose_leader();
+        node.shared_reads().reads.lose_leader();
         node.has_started = true;
         node.publish();
         Ok(node)
@@ -210,7 +211,7 @@ impl<S: StateMachine> Node<S> {
                 caller.fail(Refusal::Deposed.into())
             }
             Input::Command(command, term, caller) => self.writes.add(command, term, caller, deadline),
-            Input::Read(read) => self.desk().reads.add(read, deadline),
+            Input::Read(read) => self.shared_reads().reads.add(read, deadline),
             Input::StaleRead(read) => self.work.push(Work::Read(read)),
             Input::Wait(wait) => {
                 self.waits.add(wait);
@@ -293,7 +294,8 @@ impl<S: StateMachine> Node<S> {
         }
         self.flush_work();
         self.request_checkpoint();
-        let has_calls = !self.writes.is_empty() || self.desk().reads.has_callers() || !self.orders.is_empty();
+        let has_calls =
+            !self.writes.is_empty() || self.shared_reads().reads.has_callers() || !self.orders.is_empty();
         let action = self.stop.advance(now, has_calls, !self.backups.is_empty());
         self.act(action);
         self.flush_work();
@@ -346,7 +348,7 @@ impl<S: StateMachine> Node<S> {
 
     pub(super) fn publish(&mut self) {
         self.has_news = true;
-        self.desk().set_voters(self.replica.membership.voters());
+        self.shared_reads().set_voters(self.replica.membership.voters());
         self.vitals.review(&self.replica, self.health());
         if self.transfers.review(&self.replica) {
             self.replica.raft.raft.abort_leader_transfer();
@@ -418,7 +420,7 @@ impl<S: StateMachine> Node<S> {
         let (term, leader) = (self.replica.raft.raft.term, self.replica.raft.raft.leader_id);
         mutant!(LossIsCertain, { _ = self.writes.reach_term(term) });
         if leader == INVALID_ID {
-            return self.desk().reads.lose_leader();
+            return self.shared_reads().reads.lose_leader();
         }
         if term != self.writes.term() || self.is_behind() {
             return;
@@ -433,9 +435,9 @@ impl<S: StateMachine> Node<S> {
                 }
                 self.writes.appended(count);
             }
-        } else if self.desk().reads.is_lagging() {
+        } else if self.shared_reads().reads.is_lagging() {
             if !self.writes.is_empty() {
-                self.desk().reads.catch_up(self.replica.now.elapsed, self.deadline());
+                self.shared_reads().reads.catch_up(self.replica.now.elapsed, self.deadline());
             }
         } else if let Some((number, batch)) = self.writes.next_request(may_pack) {
             self.network.forward(leader, number, batch);
@@ -475,21 +477,21 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// No code of the application may run while the guard lives, because that code may begin a read.
-    pub(super) fn desk(&self) -> MutexGuard<'_, ReadDesk<S>> {
-        lock(&self.desk)
+    pub(super) fn shared_reads(&self) -> MutexGuard<'_, SharedReads<S>> {
+        lock(&self.shared_reads)
     }
 
     /// Must precede whatever reveals the term or the commit index.
-    pub(super) fn publish_standing(&self) {
+    pub(super) fn publish_for_reads(&self) {
         // The simulator's wrong variant publishes only at a tick.
-        mutant!(StandingIsPublishedFirst, {
+        mutant!(StateIsPublishedFirst, {
             if self.next_tick() < self.replica.now.elapsed + self.replica.tick * 9 / 10 {
                 return;
             }
         });
         let Replica { raft: RawNode { raft, .. }, applied, now, .. } = &self.replica;
         let is_settled = applied.term == raft.term || !Rule::RoundNeedsCommitInTerm.holds();
-        self.desk().publish(Standing {
+        self.shared_reads().publish(PublishedState {
             term: raft.term,
             committed: raft.raft_log.committed,
             // A stop waits for its reads, so the raft thread must learn when they end.
@@ -507,8 +509,8 @@ impl<S: StateMachine> Node<S> {
     }
 
     fn request_read_index(&mut self) {
-        self.publish_standing();
-        let request = self.desk().next_request(self.replica.now.elapsed);
+        self.publish_for_reads();
+        let request = self.shared_reads().next_request(self.replica.now.elapsed);
         match request {
             Some(Request::Heartbeats(heartbeats)) => self.network.send(&mut self.replica.raft, heartbeats),
             Some(Request::ReadIndex(context)) => self.replica.raft.read_index(context),
@@ -519,11 +521,11 @@ impl<S: StateMachine> Node<S> {
     /// Passes the work to the applier, and after it the reads that have waited for its entries.
     pub(super) fn flush_work(&mut self) {
         if !self.work.is_empty() {
-            self.publish_standing();
+            self.publish_for_reads();
             // An applier that has exited reports why.
             let _ = self.applier.send(mem::take(&mut self.work));
         }
-        let backups = self.desk().note_queued(self.replica.applied.index);
+        let backups = self.shared_reads().note_queued(self.replica.applied.index);
         backups.into_iter().for_each(|reply| self.backups.add(reply));
     }
 
@@ -531,7 +533,7 @@ impl<S: StateMachine> Node<S> {
     fn time_out_calls(&mut self) {
         let (replica, raft) = (&self.replica, &self.replica.raft.raft);
         let lags = raft.raft_log.last_term() < raft.term
-            || self.desk().reads.is_lagging() && self.writes.term() == raft.term;
+            || self.shared_reads().reads.is_lagging() && self.writes.term() == raft.term;
         let obstacle = match self.checkpoints.obstacle(replica) {
             Some(obstacle) => obstacle,
             None if !vitals::has_leader(replica) => Refusal::NoLeader,
@@ -539,7 +541,7 @@ impl<S: StateMachine> Node<S> {
             None if replica.now.elapsed < self.pause_counts_until => Refusal::Changing,
             None => Refusal::NoCommit,
         };
-        let expired = self.desk().reads.take_expired(replica.now.elapsed, &obstacle);
+        let expired = self.shared_reads().reads.take_expired(replica.now.elapsed, &obstacle);
         expired.into_iter().for_each(|(read, cause)| read.fail(cause));
         let obstacle = self.writes.obstacle().filter(|_| obstacle == Refusal::NoCommit).unwrap_or(obstacle);
         let has_failed = self.writes.tick(replica.now.elapsed, &obstacle);

@@ -11,8 +11,8 @@ use raftring::metrics::MemberMetrics;
 
 use super::log::Log;
 use super::orders::Order;
-use super::read_desk::ReadDesk;
 use super::reads::Reader;
+use super::shared_reads::SharedReads;
 use super::view::View;
 use super::waits::Wait;
 use super::writes::Forwarded;
@@ -70,7 +70,7 @@ pub(crate) struct Ports<S: StateMachine> {
     pub(crate) store: Box<dyn Store>,
     pub(crate) applier: Sender<Vec<Work<S>>>,
     /// The node opens it. Its owner closes it after the node is dropped, because it keeps the applier's queue open.
-    pub(crate) desk: Arc<Mutex<ReadDesk<S>>>,
+    pub(crate) shared_reads: Arc<Mutex<SharedReads<S>>>,
     pub(crate) progress: Arc<Progress>,
     /// The size of the volume with the data directory.
     pub(crate) volume_bytes: u64,

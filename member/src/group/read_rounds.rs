@@ -1,7 +1,7 @@
 //! ReadIndex without the raft threads: a leader proves with one round of heartbeats that it still leads.
 //!
 //! The thread that has a read begins the round, the I/O thread of each follower responds, and the leader's I/O thread
-//! counts the responses. They know of Raft only the [`Standing`], which the raft thread publishes **before** it sends a
+//! counts the responses. They know of Raft only the [`PublishedState`], which the raft thread publishes **before** it sends a
 //! message or has an entry applied. So no member has seen a vote of a later term than the published one, and no client
 //! has seen an entry beyond the published commit index. Time only ends rounds; it never confirms a read.
 
@@ -17,7 +17,7 @@ use crate::wire::health::{HeartbeatMarks, ROUND_CONTEXT_BYTES};
 
 /// What the raft thread has published.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Standing {
+pub(crate) struct PublishedState {
     pub(crate) term: u64,
     pub(crate) committed: u64,
     /// This member leads, does not stop, and has committed an entry of its term. Until then its commit index may lack
@@ -33,7 +33,7 @@ pub(crate) struct Standing {
 pub(super) struct ReadRounds {
     id: u64,
     tick: Duration,
-    standing: Standing,
+    published: PublishedState,
     /// For each voter, this one too, the last round that it has confirmed.
     confirmed: BTreeMap<u64, u64>,
     /// The rounds that were begun in this term and with these voters. Their numbers rise, with gaps.
@@ -59,11 +59,11 @@ impl ReadRounds {
     }
 
     /// Returns true if that ends the rounds under way.
-    pub(super) fn publish(&mut self, standing: Standing) -> bool {
-        assert!(standing.term >= self.standing.term, "the term has decreased");
-        assert!(standing.committed >= self.standing.committed, "the commit index has decreased");
-        let has_ended = standing.term != self.standing.term || !standing.may_confirm;
-        self.standing = standing;
+    pub(super) fn publish(&mut self, published: PublishedState) -> bool {
+        assert!(published.term >= self.published.term, "the term has decreased");
+        assert!(published.committed >= self.published.committed, "the commit index has decreased");
+        let has_ended = published.term != self.published.term || !published.may_confirm;
+        self.published = published;
         has_ended && self.begun.take().is_some()
     }
 
@@ -80,19 +80,19 @@ impl ReadRounds {
     /// Heartbeats of a leader whose raft thread hangs would prevent its replacement.
     pub(super) fn may_begin(&self, now: Duration) -> bool {
         let has_hung = self.is_older(ELECTION_TICKS, now) && Rule::HungLeaderBeginsNoRound.holds();
-        self.standing.may_confirm && self.confirmed.contains_key(&self.id) && !has_hung
+        self.published.may_confirm && self.confirmed.contains_key(&self.id) && !has_hung
     }
 
     /// Returns the heartbeats of a round. Its number must be above that of all earlier ones.
     pub(super) fn begin(&mut self, number: u64, now: Duration) -> Vec<Message> {
         assert!(self.may_begin(now) && self.begun.is_none_or(|begun| begun.last < number));
         let first = self.begun.map_or(number, |begun| begun.first);
-        self.begun = Some(Begun { first, last: number, index: self.standing.committed });
+        self.begun = Some(Begun { first, last: number, index: self.published.committed });
         self.confirmed.insert(self.id, number);
         let is_recent = !self.is_older(RECENT_TICKS, now);
-        let marks = if is_recent { self.standing.marks } else { self.standing.marks.repeated() };
+        let marks = if is_recent { self.published.marks } else { self.published.marks.repeated() };
         let heartbeat = |to: &u64| {
-            let mut heartbeat = self.message(MessageType::MsgHeartbeat, *to, self.standing.term, number);
+            let mut heartbeat = self.message(MessageType::MsgHeartbeat, *to, self.published.term, number);
             marks.write(&mut heartbeat);
             heartbeat
         };
@@ -101,7 +101,7 @@ impl ReadRounds {
 
     /// The response to the heartbeat of a round. Without one, the raft thread must get the heartbeat.
     pub(super) fn respond(&self, heartbeat: &raftpb::Message, number: u64) -> Option<Message> {
-        let is_in_term = heartbeat.term() == self.standing.term || !Rule::RoundNeedsSameTerm.holds();
+        let is_in_term = heartbeat.term() == self.published.term || !Rule::RoundNeedsSameTerm.holds();
         is_in_term.then(|| {
             self.message(MessageType::MsgHeartbeatResponse, heartbeat.from(), heartbeat.term(), number)
         })
@@ -110,7 +110,7 @@ impl ReadRounds {
     pub(super) fn note_response(&mut self, response: &raftpb::Message, number: u64) {
         let is_begun = self.begun.is_some_and(|begun| (begun.first..=begun.last).contains(&number));
         if is_begun
-            && response.term() == self.standing.term
+            && response.term() == self.published.term
             && let Some(last) = self.confirmed.get_mut(&response.from())
         {
             *last = number.max(*last);
@@ -128,7 +128,7 @@ impl ReadRounds {
     }
 
     fn is_older(&self, ticks: usize, now: Duration) -> bool {
-        now > self.standing.time + self.tick * ticks as u32
+        now > self.published.time + self.tick * ticks as u32
     }
 
     fn message(&self, kind: MessageType, to: u64, term: u64, number: u64) -> Message {
@@ -158,16 +158,16 @@ mod tests {
     const TICK: Duration = Duration::from_millis(100);
     const NOW: Duration = Duration::ZERO;
 
-    fn standing(term: u64, committed: u64) -> Standing {
+    fn published(term: u64, committed: u64) -> PublishedState {
         let marks = HeartbeatMarks { flags: CAN_LOSE_VOTER, successors: 0 };
-        Standing { term, committed, may_confirm: true, marks, time: NOW }
+        PublishedState { term, committed, may_confirm: true, marks, time: NOW }
     }
 
     /// Member 1 of five, in term 2.
     fn leader() -> ReadRounds {
         let mut leader = ReadRounds::new(1, TICK);
         leader.set_voters(1..=5);
-        leader.publish(standing(2, 7));
+        leader.publish(published(2, 7));
         leader
     }
 
@@ -195,7 +195,7 @@ mod tests {
     fn a_round_that_was_repeated_is_still_confirmed_by_late_responses() {
         let mut leader = leader();
         leader.begin(1, NOW);
-        leader.publish(standing(2, 9));
+        leader.publish(published(2, 9));
         leader.begin(2, NOW);
         assert_eq!([ack(&mut leader, 2, 2, 2), ack(&mut leader, 3, 2, 1)], [None, Some((1, 9))]);
     }
@@ -203,14 +203,14 @@ mod tests {
     #[test]
     fn responses_do_not_outlast_their_term_or_their_voters() {
         let changes: [fn(&mut ReadRounds) -> bool; 2] =
-            [|it| it.publish(standing(3, 7)), |it| it.set_voters(1..=4)];
+            [|it| it.publish(published(3, 7)), |it| it.set_voters(1..=4)];
         for change in changes {
             let mut leader = leader();
             leader.begin(1, NOW);
             ack(&mut leader, 2, 2, 1);
             assert!(!leader.set_voters(1..=5) && change(&mut leader));
             leader.begin(2, NOW);
-            let term = leader.standing.term;
+            let term = leader.published.term;
             assert_eq!([3, 4].map(|from| ack(&mut leader, from, term, 1)), [None, None]);
         }
     }
@@ -233,7 +233,7 @@ mod tests {
         let heartbeat = from_raft_rs(leader().begin(5, NOW).remove(0)).expect("etcd has it");
         let responds = |term| {
             let mut follower = ReadRounds::new(2, TICK);
-            follower.publish(standing(term, 0));
+            follower.publish(published(term, 0));
             follower
                 .respond(&heartbeat, round_of(&heartbeat)?)
                 .and_then(|it| round_of(&from_raft_rs(it).ok()?))

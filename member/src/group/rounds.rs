@@ -41,7 +41,7 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
             return Ok(());
         }
         if kind == MessageType::MsgHeartbeatResp && round_of(&message).is_some() {
-            // The desk has counted it, and it says nothing about its sender's health.
+            // The I/O thread has counted it, and it says nothing about its sender's health.
             return Ok(());
         }
         if self.replica.peers.note_received(&message, self.replica.now) {
@@ -65,7 +65,7 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
 
     fn send(&mut self, mut messages: Vec<Message>) {
         messages.iter_mut().for_each(|message| self.prepare_to_send(message));
-        self.publish_standing();
+        self.publish_for_reads();
         self.network.send(&mut self.replica.raft, messages);
     }
 
@@ -123,7 +123,7 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
             let command = Command::of_entry(&stored)?;
             self.replica.applied.advance(&stored, command.as_ref());
             if self.writes.reach_term(entry.term) {
-                self.desk().reads.reach_term();
+                self.shared_reads().reads.reach_term();
                 self.orders.retry();
                 self.has_news = true;
                 // The followers wait for this commit index before they send commands.
@@ -147,7 +147,7 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
     }
 
     fn read_confirmed(&mut self, read: ReadState) {
-        self.desk().reads.confirm_context(&read.request_ctx, read.index);
+        self.shared_reads().reads.confirm_context(&read.request_ctx, read.index);
     }
 
     fn applied_index(&self) -> Option<u64> {

@@ -11,14 +11,14 @@ use std::time::Duration;
 use raft::eraftpb::Message;
 use raftring::raftpb::{self, MessageType};
 
-use super::read_rounds::{ReadRounds, Standing};
+use super::read_rounds::{PublishedState, ReadRounds};
 use super::reads::{RETRY, Reader, Reads};
 use crate::apply::work::{Read, Work};
 use crate::pending::Reply;
 use crate::{Backup, Config, StateMachine};
 
 /// The default is closed: it leaves everything to the raft thread.
-pub(crate) struct ReadDesk<S: StateMachine> {
+pub(crate) struct SharedReads<S: StateMachine> {
     pub(super) reads: Reads<S>,
     rounds: ReadRounds,
     timeout: Duration,
@@ -27,7 +27,7 @@ pub(crate) struct ReadDesk<S: StateMachine> {
     queued: u64,
     /// They are confirmed, and wait for the raft thread.
     backups: Vec<Reply<Backup>>,
-    /// The applier has failed. These are dropped with the desk, and not under its lock.
+    /// The applier has failed. These are dropped when the member ends, and not under the lock.
     undelivered: Vec<Work<S>>,
 }
 
@@ -38,7 +38,7 @@ pub(super) enum Request {
     ReadIndex(Vec<u8>),
 }
 
-impl<S: StateMachine> Default for ReadDesk<S> {
+impl<S: StateMachine> Default for SharedReads<S> {
     fn default() -> Self {
         Self {
             reads: Reads::new(0, 0),
@@ -53,7 +53,7 @@ impl<S: StateMachine> Default for ReadDesk<S> {
 }
 
 /// For any thread. It sends the messages after it has released the lock.
-impl<S: StateMachine> ReadDesk<S> {
+impl<S: StateMachine> SharedReads<S> {
     /// Returns the read if the raft thread must get it.
     pub(crate) fn submit(&mut self, read: Read<S>, now: Duration) -> Result<Vec<Message>, Read<S>> {
         if !self.may_begin_round(now) {
@@ -117,7 +117,7 @@ impl<S: StateMachine> ReadDesk<S> {
 }
 
 /// For the raft thread.
-impl<S: StateMachine> ReadDesk<S> {
+impl<S: StateMachine> SharedReads<S> {
     pub(super) fn open(config: &Config, member: u64, start: u64, applier: Sender<Vec<Work<S>>>) -> Self {
         Self {
             reads: Reads::new(member, start),
@@ -128,8 +128,8 @@ impl<S: StateMachine> ReadDesk<S> {
         }
     }
 
-    pub(super) fn publish(&mut self, standing: Standing) {
-        if self.rounds.publish(standing) {
+    pub(super) fn publish(&mut self, published: PublishedState) {
+        if self.rounds.publish(published) {
             self.reads.retry();
         }
     }

@@ -145,6 +145,7 @@ mod tests {
     fn a_voter_can_be_lost_while_all_three_are_healthy_and_the_leader_was_not_paused() {
         let (mut replica, good) = (Replica::leader(), Health::good());
         let mut vitals = Vitals::new(replica.tick, false);
+        assert!(vitals.health(&replica, false, false).is_isolated, "it has not checked its connections yet");
         for (third, can_lose_voter, has_quorum) in [
             (Health { is_behind: true, ..good }, false, true),
             (Health { is_isolated: true, ..good }, false, true),

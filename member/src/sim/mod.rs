@@ -103,7 +103,7 @@ const RULES: [(Rule, u64); 52] = [
     (Rule::ReadWaitsForIndex, 0),
     (Rule::RoundNeedsMajority, 334),
     (Rule::RoundNeedsCommitInTerm, 58),
-    (Rule::StandingIsPublishedFirst, 24),
+    (Rule::StateIsPublishedFirst, 24),
     (Rule::WorkIsInOrder, 1),
     (Rule::NoWriteIsInSnapshotTwice, 71),
     (Rule::ClientsAreInSnapshot, 0),

@@ -192,12 +192,13 @@ impl World<'_> {
         };
         match packet {
             Packet::Message(message, file) => {
-                let receive =
-                    |number| lock(&process.desk).receive(&message, number, Duration::from_micros(self.now));
+                let receive = |number| {
+                    lock(&process.shared_reads).receive(&message, number, Duration::from_micros(self.now))
+                };
                 // The I/O thread runs even while the raft thread is paused. In earlier releases it responds to nothing.
                 let is_earlier_release = machine.config.protocol == FIRST_PROTOCOL;
-                let is_for_desk = !(is_earlier_release && message.is(raftpb::MessageType::MsgHeartbeat));
-                if let Some(messages) = round_of(&message).filter(|_| is_for_desk).and_then(receive) {
+                let is_for_io_thread = !(is_earlier_release && message.is(raftpb::MessageType::MsgHeartbeat));
+                if let Some(messages) = round_of(&message).filter(|_| is_for_io_thread).and_then(receive) {
                     self.counts.round_messages += 1;
                     return process.send_for_round(messages);
                 }

@@ -13,14 +13,14 @@ use crate::group::read_rounds::round_of;
 impl<S: StateMachine> Shared<S> {
     /// Returns the read if the raft thread must get it.
     pub(super) fn submit_read(&self, read: Read<S>) -> Result<(), Read<S>> {
-        let heartbeats = lock(&self.desk).submit(read, self.began.elapsed())?;
+        let heartbeats = lock(&self.shared_reads).submit(read, self.began.elapsed())?;
         self.send_for_round(heartbeats);
         Ok(())
     }
 
     /// Returns false if the raft thread must get the message.
     fn take_for_round(&self, message: &Message) -> bool {
-        let receive = |number| lock(&self.desk).receive(message, number, self.began.elapsed());
+        let receive = |number| lock(&self.shared_reads).receive(message, number, self.began.elapsed());
         round_of(message).and_then(receive).map(|messages| self.send_for_round(messages)).is_some()
     }
 

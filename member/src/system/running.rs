@@ -125,7 +125,7 @@ impl<S: StateMachine> Running<S> {
             config,
             identity: start.log.manifest.base.identity.clone(),
             inbox: Arc::default(),
-            desk: Arc::default(),
+            shared_reads: Arc::default(),
             transport: Mutex::default(),
             routes: routes.clone(),
             began: Instant::now(),
@@ -285,8 +285,8 @@ impl<S: StateMachine> Shared<S> {
             apply_thread = Some(spawn("raft-state", move || apply(applier, &queue, &applier_dir, &inbox))?);
             let store = Box::new(DiskStore::start(dir.clone(), writer, &self.inbox)?);
             let (progress, volume_bytes) = (Arc::clone(&self.progress), dir.volume_bytes()?);
-            let (network, desk) = (Box::new(network), Arc::clone(&self.desk));
-            let ports = Ports { network, store, applier: work, desk, progress, volume_bytes };
+            let (network, shared_reads) = (Box::new(network), Arc::clone(&self.shared_reads));
+            let ports = Ports { network, store, applier: work, shared_reads, progress, volume_bytes };
             let now = || Now { wall: wall_clock(), elapsed: self.began.elapsed() };
             let mut node = Node::start(&self.config, log, ports, now())?;
             while !node.has_stopped() && !dir.is_cancelled() {
@@ -295,8 +295,8 @@ impl<S: StateMachine> Shared<S> {
             }
             Ok(())
         });
-        let desk = mem::take(&mut *lock(&self.desk));
-        drop(desk);
+        let shared_reads = mem::take(&mut *lock(&self.shared_reads));
+        drop(shared_reads);
         self.has_exited.store(true, SeqCst);
         self.refuse_calls();
         self.progress.saving.cancel();

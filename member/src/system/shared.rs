@@ -12,7 +12,7 @@ use super::status_waits::StatusWaits;
 use crate::apply::progress::Progress;
 use crate::error::lock;
 use crate::group::ports::Input;
-use crate::group::read_desk::ReadDesk;
+use crate::group::shared_reads::SharedReads;
 use crate::group::view::View;
 use crate::wire::hello::Identity;
 use crate::{Config, Failure, StateMachine, Status};
@@ -21,7 +21,7 @@ pub(super) struct Shared<S: StateMachine> {
     pub(super) config: Config,
     pub(super) identity: Identity,
     pub(super) inbox: Arc<Inbox<Input<S>>>,
-    pub(super) desk: Arc<Mutex<ReadDesk<S>>>,
+    pub(super) shared_reads: Arc<Mutex<SharedReads<S>>>,
     /// For read rounds. It refers to this in turn, so it is set only while the raft thread has it.
     pub(super) transport: Mutex<Option<Transport>>,
     /// Serves all paths but that of the hello.

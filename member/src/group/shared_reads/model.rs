@@ -33,8 +33,8 @@ type Batch = Vec<Work<Applied>>;
 
 /// Member 1 leads three voters in term 1, and entry 1 is applied everywhere.
 struct Cluster {
-    leader: Mutex<ReadDesk<Applied>>,
-    follower: Mutex<ReadDesk<Applied>>,
+    leader: Mutex<SharedReads<Applied>>,
+    follower: Mutex<SharedReads<Applied>>,
     /// The leader's applier.
     queue: (Sender<Batch>, Receiver<Batch>),
     /// The last entry that any client may have seen.
@@ -57,9 +57,9 @@ enum Step {
     SendVote,
 }
 
-const fn standing(term: u64, committed: u64, may_confirm: bool) -> Standing {
+const fn published(term: u64, committed: u64, may_confirm: bool) -> PublishedState {
     let marks = crate::wire::health::HeartbeatMarks { flags: 0, successors: 0 };
-    Standing { term, committed, may_confirm, marks, time: NOW }
+    PublishedState { term, committed, may_confirm, marks, time: NOW }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> loom::sync::MutexGuard<'_, T> {
@@ -70,11 +70,11 @@ impl Cluster {
     fn new() -> Self {
         let (config, queue) = (Config::new("model", "http://a:1", ["http://a:1"]), channel());
         let [leader, follower] = [1, 2].map(|id| {
-            let mut desk = ReadDesk::open(&config, id, 1, queue.0.clone());
-            desk.set_voters(1..=3);
-            desk.publish(standing(1, 1, id == 1));
-            desk.note_queued(1);
-            Mutex::new(desk)
+            let mut shared_reads = SharedReads::open(&config, id, 1, queue.0.clone());
+            shared_reads.set_voters(1..=3);
+            shared_reads.publish(published(1, 1, id == 1));
+            shared_reads.note_queued(1);
+            Mutex::new(shared_reads)
         });
         Self { leader, follower, queue, seen: Mutex::new(1) }
     }
@@ -85,7 +85,7 @@ impl Cluster {
             *seen = index.max(*seen);
         };
         match step {
-            Step::PublishCommit => lock(&self.leader).publish(standing(1, 2, true)),
+            Step::PublishCommit => lock(&self.leader).publish(published(1, 2, true)),
             Step::SendCommit => show(2),
             Step::Queue => {
                 // loom switches threads only at its own locks.
@@ -93,7 +93,7 @@ impl Cluster {
                 self.queue.0.send(vec![Work::Notify]).expect("the queue is open");
             }
             Step::PublishQueued => drop(lock(&self.leader).note_queued(2)),
-            Step::PublishTerm => lock(&self.follower).publish(standing(2, 1, false)),
+            Step::PublishTerm => lock(&self.follower).publish(published(2, 1, false)),
             Step::SendVote => show(3),
         }
     }
@@ -106,10 +106,10 @@ impl Cluster {
         let Ok(mut messages) = lock(&self.leader).submit(read, NOW) else {
             panic!("the leader refuses a read")
         };
-        for desk in [&self.follower, &self.leader] {
+        for shared_reads in [&self.follower, &self.leader] {
             let Some(Ok(message)) = messages.into_iter().next().map(from_raft_rs) else { return };
             let number = round_of(&message).expect("a message of a round");
-            messages = lock(desk).receive(&message, number, NOW).unwrap_or_default();
+            messages = lock(shared_reads).receive(&message, number, NOW).unwrap_or_default();
         }
     }
 }
