@@ -269,11 +269,16 @@ fn a_single_pending_entry_is_fsynced_on_the_raft_thread() {
 }
 
 #[test]
-fn a_leader_applies_a_committed_entry_without_waiting_for_the_fsync_of_the_next() {
-    let mut one = One::leader();
-    one.write(1);
-    propose(&mut one.node, vec![], vec![1]).expect("it leads");
-    assert_eq!(one.get([message(MsgAppendResponse, 2, 2, 3)]), [APPENDS[0], APPENDS[1], Begin, Apply(3)]);
+fn only_after_a_read_does_a_leader_apply_a_committed_entry_before_the_fsync_of_the_next() {
+    for (has_read, write) in [(false, Sync), (true, Begin)] {
+        let mut one = One::leader();
+        one.write(1);
+        if has_read {
+            one.saves().expect("it has some").note_read();
+        }
+        propose(&mut one.node, vec![], vec![1]).expect("it leads");
+        assert_eq!(one.get([message(MsgAppendResponse, 2, 2, 3)]), [APPENDS[0], APPENDS[1], write, Apply(3)]);
+    }
 }
 
 #[test]

@@ -510,7 +510,12 @@ impl<S: StateMachine> Node<S> {
 
     fn request_read_index(&mut self) {
         self.publish_for_reads();
-        let request = self.shared_reads().next_request(self.replica.now.elapsed);
+        let mut reads = lock(&self.shared_reads);
+        let request = reads.next_request(self.replica.now.elapsed);
+        if reads.take_new_round() {
+            self.saves.note_read();
+        }
+        drop(reads);
         match request {
             Some(Request::Heartbeats(heartbeats)) => self.network.send(&mut self.replica.raft, heartbeats),
             Some(Request::ReadIndex(context)) => self.replica.raft.read_index(context),

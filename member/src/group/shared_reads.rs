@@ -29,6 +29,8 @@ pub(crate) struct SharedReads<S: StateMachine> {
     backups: Vec<Reply<Backup>>,
     /// The applier has failed. These are dropped when the member ends, and not under the lock.
     undelivered: Vec<Work<S>>,
+    /// A round has begun since the raft thread last asked.
+    has_new_round: bool,
 }
 
 /// How the raft thread asks for the next read index.
@@ -48,6 +50,7 @@ impl<S: StateMachine> Default for SharedReads<S> {
             queued: 0,
             backups: Vec::new(),
             undelivered: Vec::new(),
+            has_new_round: false,
         }
     }
 }
@@ -87,6 +90,7 @@ impl<S: StateMachine> SharedReads<S> {
     fn begin_round(&mut self, now: Duration) -> Vec<Message> {
         let Some(number) = self.reads.next_request(now, self.rounds.tick()) else { return Vec::new() };
         let heartbeats = self.rounds.begin(number, now);
+        self.has_new_round = true;
         // A sole voter is its own majority.
         self.confirm();
         heartbeats
@@ -145,6 +149,10 @@ impl<S: StateMachine> SharedReads<S> {
         self.queued = index;
         self.release();
         mem::take(&mut self.backups)
+    }
+
+    pub(super) const fn take_new_round(&mut self) -> bool {
+        mem::replace(&mut self.has_new_round, false)
     }
 
     pub(super) fn next_request(&mut self, now: Duration) -> Option<Request> {
