@@ -37,6 +37,12 @@ pub(crate) trait Dir: Clone {
     /// Makes the names of all files durable.
     fn sync(&self) -> io::Result<()>;
     fn free_bytes(&self) -> io::Result<u64>;
+    /// A directory in this one, which need not exist. It keeps no descriptor open.
+    fn child(&self, name: &str) -> Self;
+    /// Creates it unless it exists. Its name is durable after the next `sync` of this directory.
+    fn create_child(&self, name: &str) -> io::Result<Self>;
+    /// Removes it with all that it contains.
+    fn remove_child(&self, name: &str) -> io::Result<()>;
 }
 
 pub(crate) trait File {

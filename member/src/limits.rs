@@ -3,6 +3,9 @@
 /// Members of one cluster.
 pub const MEMBERS_MAX: usize = 64;
 
+/// Shards of one cluster.
+pub const SHARDS_MAX: u16 = 1_024;
+
 /// The size of one write.
 pub const WRITE_BYTES_MAX: usize = 8 << 20;
 
@@ -47,6 +50,8 @@ pub(crate) struct Limits {
     pub(crate) migrated_entries: usize,
     /// Snapshot files are read and written in pieces of this size.
     pub(crate) snapshot_buffer_bytes: usize,
+    /// So many shards of a process take or send a snapshot for another member at a time.
+    pub(crate) snapshot_permits: u64,
 }
 
 impl Limits {
@@ -61,6 +66,7 @@ impl Limits {
         chunk_bytes: 1 << 20,
         migrated_entries: 256,
         snapshot_buffer_bytes: 256 << 10,
+        snapshot_permits: 16,
     };
 }
 
@@ -99,6 +105,7 @@ mod tests {
             chunk_bytes: 512,
             migrated_entries: 4,
             snapshot_buffer_bytes: 512,
+            snapshot_permits: 1,
         };
 
         /// Doubles each smallest value some times, up to the production value. `random` returns a number below its argument.
@@ -120,6 +127,7 @@ mod tests {
                 chunk_bytes: pick(|it| it.chunk_bytes),
                 migrated_entries: pick(|it| it.migrated_entries as u64) as usize,
                 snapshot_buffer_bytes: pick(|it| it.snapshot_buffer_bytes as u64) as usize,
+                snapshot_permits: block_bytes.div_ceil(256),
             }
         }
 

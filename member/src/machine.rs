@@ -85,6 +85,14 @@ pub trait StateMachine: Sized + Send + 'static {
     }
 }
 
+/// The state of one of the [`Shards`](crate::Shards). Answers and queries are bytes, so that any member can pass them on.
+///
+/// It runs on a pool of threads, one call at a time. A panic in `apply` or a failed `restore` stops only this shard, at this member.
+pub trait Sharded: StateMachine<Answer = Vec<u8>> {
+    /// Answers a [query](crate::Shard::query). The shard's writes wait for it. A panic fails only that query.
+    fn query(&self, query: &[u8]) -> Vec<u8>;
+}
+
 /// Writes a state as it was when [`StateMachine::frozen_view`] returned. It runs on another thread.
 pub type FrozenView = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
 

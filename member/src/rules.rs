@@ -128,6 +128,28 @@ pub(crate) enum Rule {
     MemberRunsOnce,
     /// A member keeps its old URL until another one has reached it at the new one.
     NewUrlIsReached,
+    /// What a shard sends, applies or reports waits until the records before it are durable in the journal.
+    OutputsWaitForJournal,
+    /// The journal is recycled only where the shards' own logs have its records.
+    JournalIsRecycledLast,
+    /// Records that replace entries of a shard's own log reach that log before its next checkpoint.
+    ReplacementIsFlushed,
+    /// A start installs the snapshots that only the journal names.
+    InstallIsReplayed,
+    /// A start refuses a shard's own log that lacks what the journal has given up.
+    OwnLogIsChecked,
+    /// The old records of a shard are moved to its own log, so that no shard pins the journal.
+    OldRecordsAreFlushed,
+    /// The shards share one budget for their entries in memory.
+    BudgetIsShared,
+    /// Only a few shards at a time take and send snapshots for other members.
+    SnapshotsAreRationed,
+    /// The leaders at a member whose journal hangs transfer their leadership.
+    HungJournalYields,
+    /// The leadership returns only to a replica that has kept up for a while.
+    PreferredReplicaWaits,
+    /// A member is removed only after all shards have removed its replicas.
+    ReplicasLeaveFirst,
 }
 
 #[cfg(test)]

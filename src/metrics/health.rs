@@ -17,6 +17,22 @@ pub struct ListedMember {
     pub lag: Option<u64>,
 }
 
+/// The shards of a cluster as one member sees them, for [`MemberMetrics::report_shards`](super::MemberMetrics::report_shards).
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct ShardCounts {
+    /// All shards.
+    pub all: u64,
+    /// Those that this member leads.
+    pub led: u64,
+    /// Those of which it hears no leader.
+    pub leaderless: u64,
+    /// Those with a replica that is down, lags or does not vote yet.
+    pub under_replicated: u64,
+    /// Those whose state machine has failed at this member.
+    pub failed: u64,
+}
+
 /// A field is `None` or empty until the member reports it.
 #[derive(Debug, Default)]
 pub(super) struct Health {
@@ -25,10 +41,12 @@ pub(super) struct Health {
     pub(super) is_superseded: Option<bool>,
     pub(super) snapshot_room_bytes: Option<u64>,
     pub(super) snapshot_size_bytes: Option<u64>,
+    pub(super) shards: Option<ShardCounts>,
 }
 
 impl Health {
     pub(super) fn export(&self, families: &mut Families, local: MemberId) {
+        let shards = |count: fn(ShardCounts) -> u64| self.shards.map(count);
         for (name, help, level) in [
             (
                 "raftring_member_can_lose_voter",
@@ -49,6 +67,23 @@ impl Health {
                 "raftring_member_snapshot_size_bytes",
                 "The estimated size of the next snapshot.",
                 self.snapshot_size_bytes,
+            ),
+            ("raftring_member_shards", "The shards of the cluster.", shards(|it| it.all)),
+            ("raftring_member_shards_led", "Shards that this member leads.", shards(|it| it.led)),
+            (
+                "raftring_member_shards_leaderless",
+                "Shards of which this member hears no leader.",
+                shards(|it| it.leaderless),
+            ),
+            (
+                "raftring_member_shards_under_replicated",
+                "Shards with a replica that is down, lags or does not vote yet.",
+                shards(|it| it.under_replicated),
+            ),
+            (
+                "raftring_member_shards_failed",
+                "Shards whose state machine has failed at this member.",
+                shards(|it| it.failed),
             ),
         ] {
             families.begin(Kind::Gauge, name, &["Local"], help);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::family::{Families, Kind, Value};
-use super::health::{Health, ListedMember};
+use super::health::{Health, ListedMember, ShardCounts};
 use super::number::{Counter, Histogram, ROUND_TRIP_SECONDS};
 use crate::id::MemberId;
 use crate::sync::Mutex;
@@ -139,6 +139,11 @@ impl MemberMetrics {
     pub fn report_snapshot_room(&self, room_bytes: u64, size_bytes: u64) {
         let mut health = self.0.totals.health.lock();
         (health.snapshot_room_bytes, health.snapshot_size_bytes) = (Some(room_bytes), Some(size_bytes));
+    }
+
+    /// Sets the gauges of the shards. None of them has a label for a shard.
+    pub fn report_shards(&self, shards: ShardCounts) {
+        self.0.totals.health.lock().shards = Some(shards);
     }
 
     /// Counts a snapshot that the member could not take.

@@ -271,13 +271,16 @@ impl<S: StateMachine> Member<S> {
     }
 }
 
-fn answering<S, R: Send + 'static>(reply: Reply<R>, read: impl FnOnce(&S) -> R + Send + 'static) -> Read<S> {
+pub(super) fn answering<S, R: Send + 'static>(
+    reply: Reply<R>,
+    read: impl FnOnce(&S) -> R + Send + 'static,
+) -> Read<S> {
     let read =
         |state: &S| catch_unwind(AssertUnwindSafe(|| read(state))).map_err(|_| Refusal::Panicked.into());
     Box::new(move |state| reply.send(state.and_then(read)))
 }
 
-fn refused<T>(refusal: Refusal) -> Pending<T> {
+pub(super) fn refused<T>(refusal: Refusal) -> Pending<T> {
     Pending::new(refusal.into()).1
 }
 

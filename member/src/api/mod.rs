@@ -9,4 +9,5 @@ pub(crate) mod logging;
 pub(crate) mod member;
 pub(crate) mod offline;
 pub(crate) mod power_cut;
+pub(crate) mod shards;
 pub(crate) mod starting;

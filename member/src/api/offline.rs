@@ -7,8 +7,8 @@ use std::path::Path;
 use crate::cluster::gap::Origin;
 use crate::cluster::listing::read_log_in;
 use crate::cluster::recover::{inspect_in, recover_in};
-use crate::cluster::restore::{self, restore_in};
 use crate::config::LOG_BYTES;
+use crate::shards::restore::{self, restore_in};
 use crate::system::directory::Directory;
 use crate::system::host::{random_id, wall_clock};
 use crate::{Config, Failure, Inspected, LogEntry, Recovered, url};
@@ -56,6 +56,9 @@ pub fn recover(dir: impl AsRef<Path>, url: &str) -> Result<Recovered, Failure> {
 /// `config` is that member's, with the name of the cluster that was backed up. Then start all initial members as usual, the
 /// others with empty directories: they receive the state from this one. The URLs and the number of members may be new. Stop
 /// the old cluster first if it has any of the same URLs.
+///
+/// For [`Shards`](crate::Shards), `backup` is the backups of all shards, one after another in any order, and the highest index is
+/// returned. The new cluster has as many shards.
 ///
 /// Times and clients go on from the backup. Indexes and terms [jump](crate::INDEX_GAP_MIN) beyond all that an earlier cluster has given
 /// out, if this machine's clock is right. The cluster gets a new id, so members of the old one are refused.

@@ -1,5 +1,6 @@
 //! A start on another thread, which can be awaited, watched and cancelled.
 
+use std::marker::PhantomData;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, mpsc};
@@ -14,16 +15,17 @@ use crate::system::running::Running;
 use crate::system::start_control::StartControl;
 use crate::{Config, Failure, Member, Pending, StartProgress, StateMachine};
 
-/// A member that starts: [`Member::start`]. Await it on any runtime, or call [`Starting::wait`].
+/// A member that starts: [`Member::start`], or [`Shards::start`](crate::Shards::start) with `M` = `Shards<S>`. Await it on any runtime, or call [`Starting::wait`].
 ///
 /// Dropping it [cancels](Starting::cancel) the start, and does not block.
 #[must_use = "dropping it cancels the start"]
-pub struct Starting<S: StateMachine> {
+pub struct Starting<S: StateMachine, M = Member<S>> {
     control: Arc<StartControl>,
     /// Completes with the failure, or when `member` is set.
     outcome: Pending<(), Failure>,
     /// If the start is cancelled, its thread drops the member, because that blocks.
-    member: Arc<Mutex<Option<Member<S>>>>,
+    member: Arc<Mutex<Option<M>>>,
+    state: PhantomData<fn() -> S>,
     /// That thread waits until this is dropped. `None` once the member is taken.
     claim: Option<mpsc::Sender<()>>,
     /// Completes when that thread has released everything.
@@ -76,8 +78,8 @@ impl<S: StateMachine> Member<S> {
         catching(|| {
             let config = config.checked()?.with_observer()?;
             let admin = Admin::new(&config, control);
-            let running = Running::open(dir, config, open, control, admin.clone())?;
-            admin.note_started();
+            let running = Running::open(dir, config, open, control, admin.clone(), None)?;
+            admin.note_started(None);
             Ok(Self(Arc::new(running)))
         })
     }
@@ -90,15 +92,24 @@ impl<S: StateMachine> Starting<S> {
         open: impl FnOnce(&Path) -> io::Result<S> + Send + 'static,
         control: Arc<StartControl>,
     ) -> Self {
+        let dir = dir.to_owned();
+        Self::run(control, move |control| Member::open_controlled(&dir, config, open, control))
+    }
+}
+
+impl<S: StateMachine, M: Send + 'static> Starting<S, M> {
+    pub(crate) fn run(
+        control: Arc<StartControl>,
+        open: impl FnOnce(&StartControl) -> Result<M, Failure> + Send + 'static,
+    ) -> Self {
         let lost = Failure::Panicked("the thread of the start has exited".to_owned());
         let ((report, mut outcome), (release, released)) = (Pending::new(lost.clone()), Pending::new(lost));
         let (claim, claimed) = mpsc::channel();
         let member = Arc::<Mutex<Option<_>>>::default();
         let spawned = thread::Builder::new().name("raft-start".to_owned()).spawn({
-            let (dir, control, slot) = (dir.to_owned(), Arc::clone(&control), Arc::clone(&member));
+            let (control, slot) = (Arc::clone(&control), Arc::clone(&member));
             move || {
-                let result = Member::open_controlled(&dir, config, open, &control);
-                let result = result.map(|member| *lock(&slot) = Some(member));
+                let result = open(&control).map(|member| *lock(&slot) = Some(member));
                 if !control.is_cancelled() {
                     let failed = |failure: &Failure| StartProgress::Failed(failure.to_string());
                     control.report(result.as_ref().map_or_else(failed, |()| StartProgress::Started));
@@ -118,14 +129,21 @@ impl<S: StateMachine> Starting<S> {
             control.report(StartProgress::Failed(failure.to_string()));
             outcome = Pending::new(failure).1;
         }
-        Self { control, outcome, member, claim: Some(claim), released: spawned.ok().map(|_| released) }
+        Self {
+            control,
+            outcome,
+            member,
+            state: PhantomData,
+            claim: Some(claim),
+            released: spawned.ok().map(|_| released),
+        }
     }
 
     /// Blocks this thread until the member has started.
     ///
     /// # Errors
     /// As [`Member::open`].
-    pub fn wait(self) -> Result<Member<S>, Failure> {
+    pub fn wait(self) -> Result<M, Failure> {
         futures_executor::block_on(self)
     }
 
@@ -149,8 +167,8 @@ impl<S: StateMachine> Starting<S> {
     }
 }
 
-impl<S: StateMachine> Future for Starting<S> {
-    type Output = Result<Member<S>, Failure>;
+impl<S: StateMachine, M> Future for Starting<S, M> {
+    type Output = Result<M, Failure>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let outcome = ready!(Pin::new(&mut self.outcome).poll(cx));
@@ -160,7 +178,7 @@ impl<S: StateMachine> Future for Starting<S> {
     }
 }
 
-impl<S: StateMachine> Drop for Starting<S> {
+impl<S: StateMachine, M> Drop for Starting<S, M> {
     fn drop(&mut self) {
         if self.claim.is_some() {
             self.control.cancel();
@@ -180,7 +198,7 @@ impl StartWatch {
     }
 }
 
-impl<S: StateMachine> fmt::Debug for Starting<S> {
+impl<S: StateMachine, M> fmt::Debug for Starting<S, M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Starting").field(&self.control.progress()).finish()
     }

@@ -66,7 +66,7 @@ pub(crate) struct Applier<S: StateMachine> {
     last_write: u64,
     time: u64,
     /// It includes the writes in the batch.
-    clients: Clients,
+    pub(crate) clients: Clients,
     /// The writes for the next `apply_all`, in order and all after `skipped`. It is empty between two calls of `run`.
     batch: Vec<BatchedWrite<S::Answer>>,
     /// The data of the batch's commands, and the size of its writes. They are cleared with it.
@@ -100,9 +100,11 @@ impl<S: StateMachine> Applier<S> {
     /// Continues from a checkpoint. Its file is read only if the state machine lacks some of its writes.
     pub(crate) fn restore(mut self, dir: &impl Dir, checkpoint: Checkpoint) -> Result<Self, Failure> {
         self.reached = Position::of(&checkpoint, self.reached.bytes);
-        let SnapshotHead { index, last_write, time, clients, .. } = checkpoint.head;
+        let SnapshotHead { index, last_write, time, clients, expired_client, .. } = checkpoint.head;
         self.skipped = self.state.applied();
-        if self.skipped == 0 || self.skipped < last_write {
+        // A shard begins without a file, from the state that the application has made.
+        let is_initial = last_write == 0 && checkpoint.file_bytes.is_none();
+        if (self.skipped == 0 || self.skipped < last_write) && !is_initial {
             if checkpoint.file_bytes.is_none() {
                 let lost = format!(
                     "the state machine has write {}, but had synced write {last_write}",
@@ -124,7 +126,7 @@ impl<S: StateMachine> Applier<S> {
         }
         self.last_write = last_write;
         self.time = time;
-        self.clients = Clients::from_list(clients);
+        self.clients = self.clients.restored(clients, expired_client);
         self.progress.time.store(time, Relaxed);
         self.progress.advance(index, self.reached.write_index());
         Ok(self)
@@ -290,6 +292,7 @@ impl<S: StateMachine> Applier<S> {
             time: self.time,
             clients,
             shift: self.reached.shift,
+            expired_client: self.clients.expired(),
         };
         let checkpoint = Checkpoint { snapshot, head, file_bytes: None };
         if file != WithFile::Always && is_synced {

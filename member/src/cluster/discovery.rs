@@ -161,6 +161,7 @@ fn decide_by_list(config: &Config, answers: &Hellos) -> Result<Decision, Failure
             let (own, other) = (config.name.clone(), hello.name.clone());
             return Err(Failure::OtherCluster { own, other, place: asked.clone() });
         }
+        config.check_shards(&format!("the member at {asked}"), hello.shards)?;
         // A new member with this URL is this member itself, behind a load balancer or another name.
         if hello.url == config.url && hello.cluster != 0 {
             let advice =

@@ -15,6 +15,7 @@ use crate::wal::entries::Entries;
 use crate::wal::manifest::{self, Base as _, Manifest};
 use crate::wal::record::HardState;
 use crate::wal::scan::{Scanned, scan};
+use crate::wal::segments::Segments;
 use crate::wal::writer::Writer;
 use crate::wire::command::{Command, Kind};
 use crate::wire::hello::Identity;
@@ -22,10 +23,10 @@ use crate::wire::membership::Membership;
 use crate::{Config, Failure, StateMachine};
 
 /// The index and the term of the snapshot with which a cluster begins.
-const FIRST: u64 = 1;
+pub(crate) const FIRST: u64 = 1;
 
 /// An empty file. While it exists, no member starts in the directory for the first time: it could bootstrap an empty cluster.
-pub(super) const UNFINISHED: &str = "restoring";
+pub(crate) const UNFINISHED: &str = "restoring";
 
 pub(crate) struct Start<S: StateMachine, D: Dir> {
     pub(crate) writer: Writer<D, MemberBase>,
@@ -57,11 +58,12 @@ pub(crate) fn read_log(
 ) -> Result<Option<Scanned<MemberBase>>, Failure> {
     let log = find_log(dir, config.log_bytes)?;
     if let Some(log) = &log {
-        let Identity { name, url, .. } = &log.manifest.base.identity;
+        let Identity { name, url, shards, .. } = &log.manifest.base.identity;
         if *name != config.name {
             let (own, other) = (config.name.clone(), name.clone());
             return Err(Failure::OtherCluster { own, other, place: "its data directory".to_owned() });
         }
+        config.check_shards("the data directory", *shards)?;
         // Otherwise the member may have moved. A log of format 1 has not, and must stay unchanged.
         if *url != config.url && log.is_format_1() {
             return Err(Failure::OtherUrl(url.clone()));
@@ -84,39 +86,10 @@ impl<S: StateMachine, D: Dir> Start<S, D> {
         log: Scanned<MemberBase>,
         state: S,
     ) -> Result<Self, Failure> {
-        let (writer, mut manifest, entries) = log.open(dir, config.log_bytes)?;
-        let Manifest { base: MemberBase { checkpoint, .. }, hard_state, .. } = &mut manifest;
-        // What was applied is committed. The node passes all of that on before it requests a checkpoint, so a state is never
-        // ahead of the index of its checkpoint.
-        let mut applied = Position::of(checkpoint, 0);
-        let (entry, is_gap) = entry_of(state.applied(), applied, &writer, entries.last())?;
-        // The state is that of the former cluster. At later starts it can only be from a backup whose view was not frozen.
-        if is_gap && hard_state.start == 0 {
-            return Err(Failure::StateAhead(state.applied()));
-        }
-        hard_state.commit = hard_state.commit.max(entry);
-        let mut membership = checkpoint.snapshot.membership.clone();
-        mutant!(OnlyNamedFileCounts, {
-            if let Some(index) = snapshot_file::indexes(dir)?.pop() {
-                *checkpoint =
-                    snapshot_file::checkpoint(dir, SnapshotMeta { index, ..checkpoint.snapshot.clone() })?;
-            }
-        });
-        snapshot_file::keep_only(dir, checkpoint.snapshot.index)?;
-        let mut applier = Applier::new(state, 0, config.logger.clone()).restore(dir, checkpoint.clone())?;
-
-        for chunk in writer.segments.read_all(applied.index + 1, entries.first_in_memory()) {
-            let mut work = Vec::new();
-            for entry in chunk? {
-                let command = membership.replay(&entry)?;
-                applied.advance(&entry, command.as_ref());
-                work.extend(command.map(|command| Work::Apply(applied, command, Vec::new())));
-            }
-            work.push(Work::Advance(applied));
-            applier = applier.run(work, dir, drop)?;
-        }
-        hard_state.commit = hard_state.commit.max(applied.index);
-        Ok(Self { writer, log: StartLog { manifest, entries, applied, membership }, applier })
+        let (writer, manifest, entries) = log.open(dir, config.log_bytes)?;
+        let applier = Applier::new(state, 0, config.logger.clone());
+        let (log, applier) = replay(dir, &writer.segments, manifest, entries, applier)?;
+        Ok(Self { writer, log, applier })
     }
 
     /// Bootstraps a cluster. Its log begins with a snapshot, so no member can replay it without knowing the members.
@@ -146,8 +119,7 @@ impl<S: StateMachine, D: Dir> Start<S, D> {
     pub(crate) fn join(dir: &D, config: &Config, cluster: u64, id: u64, state: S) -> Result<Self, Failure> {
         snapshot_file::keep_only(dir, 0)?;
         // The id is random, so a member that has lost its disk cannot vote in place of the former one.
-        let mut identity =
-            Identity { name: config.name.clone(), url: config.url.clone(), cluster, id, moves: 0 };
+        let mut identity = Identity::new(config, cluster, id);
         mutant!(IdsAreNew, { identity.id = crc32fast::hash(config.url.as_bytes()).into() });
         Self::create(dir, config, MemberBase { identity, ..MemberBase::default() }, state)
     }
@@ -155,22 +127,64 @@ impl<S: StateMachine, D: Dir> Start<S, D> {
     fn create(dir: &D, config: &Config, base: MemberBase, state: S) -> Result<Self, Failure> {
         let (applied, membership) =
             (Position::of(&base.checkpoint, 0), base.checkpoint.snapshot.membership.clone());
-        let (writer, manifest) = create_log(dir, config, base)?;
+        let (writer, manifest) = create_log(dir, config.log_bytes, base)?;
         let entries = Entries::after(applied.index, applied.term);
         let applier = Applier::new(state, applied.index, config.logger.clone());
         Ok(Self { writer, log: StartLog { manifest, entries, applied, membership }, applier })
     }
 }
 
-/// Replaces the directory's log by an empty one after this base.
-pub(super) fn create_log<D: Dir>(
+/// Restores the checkpoint of a log that was opened, and applies the entries that are not in memory.
+pub(crate) fn replay<S: StateMachine, D: Dir>(
     dir: &D,
-    config: &Config,
+    segments: &Segments<D, MemberBase>,
+    mut manifest: Manifest<MemberBase>,
+    entries: Entries,
+    applier: Applier<S>,
+) -> Result<(StartLog, Applier<S>), Failure> {
+    let Manifest { base: MemberBase { checkpoint, .. }, hard_state, .. } = &mut manifest;
+    // What was applied is committed. The node passes all of that on before it requests a checkpoint, so a state is never
+    // ahead of the index of its checkpoint.
+    let mut applied = Position::of(checkpoint, 0);
+    let (entry, is_gap) = entry_of(applier.state.applied(), applied, segments, entries.last())?;
+    // The state is that of the former cluster. At later starts it can only be from a backup whose view was not frozen.
+    if is_gap && hard_state.start == 0 {
+        return Err(Failure::StateAhead(applier.state.applied()));
+    }
+    hard_state.commit = hard_state.commit.max(entry);
+    let mut membership = checkpoint.snapshot.membership.clone();
+    mutant!(OnlyNamedFileCounts, {
+        if let Some(index) = snapshot_file::indexes(dir)?.pop() {
+            *checkpoint =
+                snapshot_file::checkpoint(dir, SnapshotMeta { index, ..checkpoint.snapshot.clone() })?;
+        }
+    });
+    snapshot_file::keep_only(dir, checkpoint.snapshot.index)?;
+    let mut applier = applier.restore(dir, checkpoint.clone())?;
+
+    for chunk in segments.read_all(applied.index + 1, entries.first_in_memory()) {
+        let mut work = Vec::new();
+        for entry in chunk? {
+            let command = membership.replay(&entry)?;
+            applied.advance(&entry, command.as_ref());
+            work.extend(command.map(|command| Work::Apply(applied, command, Vec::new())));
+        }
+        work.push(Work::Advance(applied));
+        applier = applier.run(work, dir, drop)?;
+    }
+    hard_state.commit = hard_state.commit.max(applied.index);
+    Ok((StartLog { manifest, entries, applied, membership }, applier))
+}
+
+/// Replaces the directory's log by an empty one after this base.
+pub(crate) fn create_log<D: Dir>(
+    dir: &D,
+    log_bytes: u64,
     base: MemberBase,
 ) -> Result<(Writer<D, MemberBase>, Manifest<MemberBase>), Failure> {
     let (commit, term) = base.last_entry();
     let manifest = Manifest::new(base, HardState { term, commit, ..HardState::default() });
-    let writer = Writer::create(dir, manifest.clone(), [], config.log_bytes)?;
+    let writer = Writer::create(dir, manifest.clone(), [], log_bytes)?;
     writer.remove_old_files()?;
     Ok((writer, manifest))
 }
@@ -180,14 +194,14 @@ pub(super) fn create_log<D: Dir>(
 fn entry_of<D: Dir>(
     write: u64,
     checkpoint: Position,
-    log: &Writer<D, MemberBase>,
+    log: &Segments<D, MemberBase>,
     last: u64,
 ) -> Result<(u64, bool), Failure> {
     if write <= checkpoint.write_index() {
         return Ok((checkpoint.index, false));
     }
     let mut position = checkpoint;
-    for chunk in log.segments.read_all(checkpoint.index + 1, last + 1) {
+    for chunk in log.read_all(checkpoint.index + 1, last + 1) {
         for entry in chunk? {
             let command = Command::of_entry(&entry)?;
             position.advance(&entry, command.as_ref());

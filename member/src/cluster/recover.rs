@@ -67,7 +67,13 @@ pub(crate) fn recover_in(
     origin: Origin,
     log_bytes: u64,
 ) -> Result<Recovered, Failure> {
-    let (old, manifest, entries) = read(dir, log_bytes)?.open(dir, log_bytes)?;
+    let log = read(dir, log_bytes)?;
+    if log.manifest.base.identity.shards > 0 {
+        let cause =
+            "the directory is a part of a member with shards, which cannot be recovered: restore a backup";
+        return Err(Failure::Layout(cause.to_owned()));
+    }
+    let (old, manifest, entries) = log.open(dir, log_bytes)?;
     let (last_term, last_index) = last_entry(&entries);
     let Manifest { base: MemberBase { identity, mut checkpoint }, hard_state, .. } = manifest;
     let chunks = || old.segments.read_all(checkpoint.snapshot.index + 1, last_index + 1);

@@ -6,9 +6,10 @@ use super::gap::{self, Origin};
 use super::open::{self, UNFINISHED};
 use crate::apply::progress::Position;
 use crate::disk::{Dir, File as _};
+use crate::snapshot::backup::{self, Label};
 use crate::snapshot::base::MemberBase;
-use crate::snapshot::checkpoint::{Checkpoint, SnapshotMeta};
-use crate::snapshot::{backup, snapshot_file};
+use crate::snapshot::checkpoint::SnapshotMeta;
+use crate::snapshot::snapshot_file;
 use crate::wal::manifest::Manifest;
 use crate::wal::record::HardState;
 use crate::wal::writer::Writer;
@@ -29,46 +30,61 @@ pub(crate) fn mark(dir: &impl Dir, log_bytes: u64) -> Result<(), Failure> {
     Ok(dir.sync()?)
 }
 
-pub(crate) fn restore_in(
-    dir: &impl Dir,
-    config: &Config,
-    origin: Origin,
-    backup: impl Read,
-) -> Result<u64, Failure> {
+/// Marks the directory, and reads the first label of the backup.
+pub(crate) fn begin(dir: &impl Dir, config: &Config, backup: &mut impl Read) -> Result<Label, Failure> {
     mark(dir, config.log_bytes)?;
     if !config.votes {
         let advice = "a read replica cannot begin a cluster: restore the backup at a voter".to_owned();
         return Err(Failure::Config { setting: "votes", advice });
     }
-    let Origin { cluster, id, time } = origin;
-    let identity = Identity { name: config.name.clone(), url: config.url.clone(), cluster, id, moves: 0 };
-    let checkpoint = store_snapshot(dir, config, &identity, backup).inspect_err(|_| {
+    backup::read_label(backup)?.of_cluster(&config.name)
+}
+
+/// Goes on with a backup without shards. Returns its index.
+pub(crate) fn restore_member(
+    dir: &impl Dir,
+    config: &Config,
+    origin: Origin,
+    label: Label,
+    backup: impl Read,
+) -> Result<u64, Failure> {
+    let identity = Identity::new(config, origin.cluster, origin.id);
+    let mut membership = Membership::bootstrap(identity.id, &config.url, &config.members);
+    membership.needs = label.protocol.max(PROTOCOL_OF_PACKS);
+    let snapshot = SnapshotMeta { index: label.index, term: label.term, membership };
+    // As at a bootstrap, no snapshot is ever without a log.
+    snapshot_file::keep_only(dir, 0)?;
+    open::create_log(
+        dir,
+        config.log_bytes,
+        MemberBase { identity: identity.clone(), ..MemberBase::default() },
+    )?;
+    let stored = backup::read_parts(label, backup, |label, file| backup::store(dir, label, file));
+    let checkpoint = stored.and_then(|()| snapshot_file::checkpoint(dir, snapshot)).inspect_err(|_| {
         // It may have filled the disk.
         let _ = snapshot_file::keep_only(dir, 0);
     })?;
-    let last = Position::of(&checkpoint, 0);
-    let gap = gap::entry(last, last.term, checkpoint.head.time, time)?;
-    let hard_state = HardState { term: gap.term, commit: gap.index, ..HardState::default() };
-    let manifest = Manifest::new(MemberBase { identity, checkpoint }, hard_state);
-    Writer::create(dir, manifest, [Ok(vec![gap])], config.log_bytes)?.remove_old_files()?;
-    dir.remove(UNFINISHED)?;
-    dir.sync()?;
-    Ok(last.write_index())
+    let index = Position::of(&checkpoint, 0).write_index();
+    create_after_gap(dir, config.log_bytes, MemberBase { identity, checkpoint }, origin.time)?;
+    finish(dir).map(|()| index)
 }
 
-fn store_snapshot(
-    dir: &impl Dir,
-    config: &Config,
-    identity: &Identity,
-    backup: impl Read,
-) -> Result<Checkpoint, Failure> {
-    let (index, term, protocol) = backup::store(dir, &config.name, backup, || {
-        // As at a bootstrap, no snapshot is ever without a log.
-        snapshot_file::keep_only(dir, 0)?;
-        open::create_log(dir, config, MemberBase { identity: identity.clone(), ..MemberBase::default() })
-            .map(drop)
-    })?;
-    let mut membership = Membership::bootstrap(identity.id, &config.url, &config.members);
-    membership.needs = protocol.max(PROTOCOL_OF_PACKS);
-    snapshot_file::checkpoint(dir, SnapshotMeta { index, term, membership })
+/// Creates a log whose only entry is the [gap] after this base.
+pub(crate) fn create_after_gap<D: Dir>(
+    dir: &D,
+    log_bytes: u64,
+    base: MemberBase,
+    now: u64,
+) -> Result<Writer<D, MemberBase>, Failure> {
+    let last = Position::of(&base.checkpoint, 0);
+    let gap = gap::entry(last, last.term, base.checkpoint.head.time, now)?;
+    let hard_state = HardState { term: gap.term, commit: gap.index, ..HardState::default() };
+    let writer = Writer::create(dir, Manifest::new(base, hard_state), [Ok(vec![gap])], log_bytes)?;
+    writer.remove_old_files()?;
+    Ok(writer)
+}
+
+pub(crate) fn finish(dir: &impl Dir) -> Result<(), Failure> {
+    dir.remove(UNFINISHED)?;
+    Ok(dir.sync()?)
 }

@@ -4,6 +4,7 @@ use std::io::{self, Read};
 
 use crate::pending::Reply;
 use crate::snapshot::checkpoint::Checkpoint;
+use crate::wire::hello::Identity;
 use crate::{Backup, Refusal};
 
 #[derive(Default)]
@@ -44,13 +45,13 @@ impl Backups {
     /// Opens the file before a later checkpoint can remove it.
     pub(super) fn answer(
         &mut self,
-        name: &str,
+        identity: &Identity,
         checkpoint: &Checkpoint,
         mut open: impl FnMut() -> io::Result<Box<dyn Read + Send>>,
     ) {
         for reply in self.begun.drain(..) {
             let file = open().map_err(|error| Refusal::Snapshot(error.to_string()).into());
-            reply.send(file.map(|file| Backup::new(name, checkpoint, file)));
+            reply.send(file.map(|file| Backup::new(identity, checkpoint, file)));
         }
     }
 }

@@ -61,6 +61,15 @@ pub(super) fn is_snapshot_needed(replica: &Replica) -> bool {
     followers(replica).any(receives) || is_snapshot_awaited(replica)
 }
 
+/// The same, apart from followers whose last transfer has just failed.
+pub(super) fn is_snapshot_due(replica: &Replica) -> bool {
+    let first = replica.log().entries.first();
+    followers(replica).any(|(id, progress)| {
+        let needs_one = progress.state == ProgressState::Snapshot || first_needed(progress) < first;
+        needs_one && replica.peers.responds(id) && replica.peers.contact(id).snapshot_pause == 0
+    })
+}
+
 /// The first entry to keep for followers. One that is receiving a large snapshot would otherwise need another afterwards.
 pub(super) fn first_to_keep(replica: &Replica, state_bytes: u64) -> u64 {
     let ticks = ELECTION_TICKS + replica.ticks_in(Duration::from_secs(state_bytes / BYTES_PER_SECOND));

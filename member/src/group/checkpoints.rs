@@ -3,6 +3,7 @@
 use std::mem;
 use std::time::Duration;
 
+use super::allowance::{Footprint, VOLUME_DIVISOR};
 use super::catch_up;
 use super::replica::Replica;
 use crate::apply::progress::Position;
@@ -13,11 +14,11 @@ use crate::snapshot::checkpoint::{Checkpoint, SnapshotMeta};
 use crate::wal::segments::{Done, Keep};
 use crate::{Refusal, disk};
 
-/// The log after the checkpoint, and the log that is kept for followers, each take at most this share of the volume.
-const VOLUME_DIVISOR: u64 = 4;
-
 /// Single writes take a block each. A checkpoint is also due when they have filled an interval, and at least this, on disk.
 const DISK_INTERVAL_MIN: u64 = 4 << 20;
+
+/// Entries of fewer blocks are copied faster than a checkpoint is made.
+const WORTHWHILE_BLOCKS: u64 = 4;
 
 /// The pause after a failed snapshot, which doubles so often. A backup does not wait for it.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
@@ -85,7 +86,7 @@ impl Checkpoints {
 
     /// The bytes of entries between two snapshots. A snapshot costs no more than the writes before it.
     fn interval(&self, replica: &Replica) -> u64 {
-        self.log_bytes.max(replica.log().file_bytes().unwrap_or(0))
+        self.log_bytes.min(replica.allowance.bytes.logged / 4).max(replica.log().file_bytes().unwrap_or(0))
     }
 
     /// The bytes of the entries since the last checkpoint.
@@ -97,16 +98,24 @@ impl Checkpoints {
         self.grown_bytes(replica) >= self.interval(replica) || self.is_due
     }
 
+    pub(super) fn footprint(&self, replica: &Replica) -> Footprint {
+        Footprint {
+            unapplied: replica.applied.bytes - replica.progress.bytes(),
+            uncommitted: if replica.is_leader() { replica.raft.raft.uncommitted_size() as u64 } else { 0 },
+            cached: replica.log().entries.bytes_in_memory(),
+            logged: self.grown_bytes(replica),
+        }
+    }
+
     /// True if the queue of the state machine is full, or the log on disk.
     pub(super) fn is_behind(&self, replica: &Replica) -> bool {
-        let unapplied = replica.applied.bytes - replica.progress.bytes();
-        let is_full = unapplied >= limits().unapplied_bytes_min.max(2 * self.log_bytes);
-        (is_full || self.is_log_full(replica)) && Rule::LogIsBounded.holds()
+        let is_full = self.footprint(replica).unapplied >= replica.allowance.bytes.unapplied;
+        (is_full || self.is_log_full(replica)) && Rule::LogIsBounded.holds() || replica.allowance.is_disk_slow
     }
 
     /// That happens if a snapshot fails, or does not finish.
     fn is_log_full(&self, replica: &Replica) -> bool {
-        let bytes_max = (self.volume_bytes / VOLUME_DIVISOR).max(4 * self.interval(replica));
+        let bytes_max = replica.allowance.bytes.logged.max(4 * self.interval(replica));
         self.grown_bytes(replica) >= bytes_max || self.is_out_of_room
     }
 
@@ -114,6 +123,7 @@ impl Checkpoints {
     pub(super) fn obstacle(&self, replica: &Replica) -> Option<Refusal> {
         match &self.failed {
             Some(failed) if self.is_log_full(replica) => Some(Refusal::Snapshot(failed.cause.clone())),
+            _ if replica.allowance.is_disk_slow => Some(Refusal::SlowDisk),
             _ => self.is_behind(replica).then_some(Refusal::Behind),
         }
     }
@@ -197,6 +207,12 @@ impl Checkpoints {
             && has_less_free(self.reserve() / 2);
     }
 
+    /// The journal will soon copy the entries since the checkpoint to this shard's own log, unless a checkpoint covers them.
+    pub(super) fn note_flush_is_near(&mut self, replica: &Replica) {
+        let cost = replica.log().file_bytes().unwrap_or(0).max(WORTHWHILE_BLOCKS * limits().block_bytes);
+        self.is_due |= self.grown_bytes(replica) >= cost;
+    }
+
     /// The file of the last checkpoint is missing or damaged.
     pub(super) const fn note_lost(&mut self) {
         self.is_due = true;
@@ -236,7 +252,7 @@ impl Checkpoints {
         Keep {
             from: catch_up::first_to_keep(replica, self.state_bytes),
             bytes_min: self.log_bytes / 4,
-            bytes_max: bytes_max.min(self.volume_bytes / VOLUME_DIVISOR),
+            bytes_max: bytes_max.min(self.volume_bytes / VOLUME_DIVISOR).min(replica.allowance.bytes.logged),
         }
     }
 

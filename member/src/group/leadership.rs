@@ -23,7 +23,7 @@ const CALM_TIME: Duration = Duration::from_secs(60);
 
 /// A snapshot hangs if it has not grown for so long. That doubles with each transfer that it causes, because a large state may
 /// take long before its first byte, at every member.
-const HANG_TIME: Duration = Duration::from_secs(10);
+pub(super) const HANG_TIME: Duration = Duration::from_secs(10);
 
 /// A report of a follower has at least the entries that were committed so many ticks ago, if its state machine keeps up.
 const REPORT_TICKS: usize = 3;
@@ -60,6 +60,15 @@ pub(super) struct Transfers {
 impl Transfers {
     pub(super) const fn successors(&self) -> u64 {
         self.successors
+    }
+
+    /// A bit for each voter, in the order of their ids. It is set for a leader that is heard, and for those that could succeed it.
+    pub(super) fn ready_voters(&self, replica: &Replica) -> u64 {
+        let leader = replica.raft.raft.leader_id;
+        let named =
+            if replica.is_leader() { self.successors } else { replica.peers.contact(leader).successors };
+        let at = replica.membership.voters().position(|id| id == leader);
+        at.filter(|_| replica.peers.has_reported(leader)).map_or(0, |at| named | 1 << at)
     }
 
     /// The leader has changed.
@@ -146,6 +155,7 @@ impl Transfers {
         let (&next, _) = self.ahead_ticks.iter().find(|(_, ticks)| **ticks >= wait)?;
         let cause = match hangs {
             true => "a follower needs a snapshot or old entries, and this member fails to provide them",
+            false if replica.allowance.is_disk_slow => "the disk hangs or is too slow",
             false => "the state machine hangs or is too slow",
         };
         let url = replica.membership.url_of(next);
@@ -168,7 +178,7 @@ fn is_successor(replica: &Replica, id: u64) -> bool {
     id != replica.id() && replica.membership.is_voter(id) && replica.stays(id, replica.peers.health(id))
 }
 
-fn can_lead(replica: &Replica, id: u64) -> bool {
+pub(super) fn can_lead(replica: &Replica, id: u64) -> bool {
     is_successor(replica, id) && replica.has_applied(id, replica.indexes_ago(REPORT_TICKS).committed)
 }
 

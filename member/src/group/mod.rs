@@ -2,6 +2,7 @@
 //!
 //! `node` and `rounds` do the wiring. Each other part owns its state, reads the [`Replica`](replica::Replica), and returns decisions.
 
+pub(crate) mod allowance;
 mod backups;
 mod catch_up;
 mod changes;
@@ -14,6 +15,7 @@ mod moves;
 pub(crate) mod node;
 pub(crate) mod orders;
 mod peers;
+pub(crate) mod placement;
 pub(crate) mod ports;
 pub(crate) mod read_rounds;
 pub(crate) mod reads;

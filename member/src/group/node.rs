@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use prost::Message as _;
 use raft::{INVALID_ID, RawNode};
-use raftring::SnapshotStatus;
 use raftring::metrics::MemberMetrics;
 use raftring::raft_rs::{self, Failover, Mail, Saves, Ticker};
 use raftring::raftpb::ConfChangeType;
@@ -19,6 +18,7 @@ use super::clock::Clock;
 use super::leadership::{self, Transfers};
 use super::moves::{self, Arrivals};
 use super::orders::Orders;
+use super::placement::Placement;
 use super::ports::{Input, Network, Ports, Store};
 use super::read_rounds::PublishedState;
 use super::replica::{Action, Replica, StartLog};
@@ -38,7 +38,6 @@ use crate::limits::RECENT_TICKS;
 use crate::rules::{Rule, mutant};
 use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::Checkpoint;
-use crate::wal::entries::tail_bytes;
 use crate::wal::segments::{Done, Job};
 use crate::wire::batch::{Batch, unreadable_batch};
 use crate::wire::command::{Command, Kind};
@@ -61,8 +60,6 @@ pub(crate) struct Node<S: StateMachine> {
     pub(super) replica: Replica,
     pub(super) identity: Identity,
     timeout: Duration,
-    /// So many bytes of applied entries stay in memory.
-    tail_bytes: u64,
 
     pub(super) network: Box<dyn Network>,
     pub(super) store: Box<dyn Store>,
@@ -82,6 +79,7 @@ pub(crate) struct Node<S: StateMachine> {
     backups: Backups,
     admissions: Admissions,
     arrivals: Arrivals,
+    placement: Placement,
     stop: Stop,
     ticker: Ticker<Duration>,
     failover: Failover,
@@ -114,10 +112,10 @@ impl<S: StateMachine> Node<S> {
         let mut node = Self {
             writes: Writes::new(identity.id, hard_state.start, log.applied.term),
             shared_reads: ports.shared_reads,
-            replica: Replica::new(config, log, ports.progress, now)?,
+            replica: Replica::new(config, log, ports.progress, ports.volume_bytes, now)?,
+            saves: if identity.shard.is_some() { Saves::always_async() } else { Saves::new() },
             identity,
             timeout: config.timeout,
-            tail_bytes: tail_bytes(config.log_bytes),
             network: ports.network,
             store: ports.store,
             applier: ports.applier,
@@ -127,11 +125,11 @@ impl<S: StateMachine> Node<S> {
             checkpoints: Checkpoints::new(config.log_bytes, ports.volume_bytes),
             vitals: Vitals::new(config.tick(), config.tls.is_some()),
             clock: Clock::default(),
-            saves: Saves::new(),
             waits: Waits::default(),
             backups: Backups::default(),
             admissions: Admissions::new(config),
             arrivals: Arrivals::default(),
+            placement: Placement::new(hard_state.term),
             stop: Stop::NotAsked,
             ticker: Ticker::new(now.elapsed, config.tick()),
             failover: Failover::default(),
@@ -195,7 +193,8 @@ impl<S: StateMachine> Node<S> {
             raft_rs::round(self)?;
             self.advance();
         }
-        self.replica.raft.mut_store().entries.evict(self.replica.applied.index, self.tail_bytes);
+        let (applied, cached) = (self.replica.applied.index, self.replica.allowance.bytes.cached);
+        self.replica.raft.mut_store().entries.evict(applied, cached);
         self.fetch_entries(has_ticked);
         self.replica.assert_indexes();
         Ok(())
@@ -204,9 +203,9 @@ impl<S: StateMachine> Node<S> {
     fn handle(&mut self, input: Input<S>) -> Result<(), Failure> {
         let (deadline, is_stopping) = (self.deadline(), self.stop.has_begun());
         match input {
-            Input::Command(_, _, caller) if is_stopping => caller.fail(Refusal::Ended.into()),
-            Input::Read(read) if is_stopping => read.fail(Refusal::Ended),
-            Input::Order(_, _, reply) if is_stopping => reply.send(Err(Refusal::Ended.into())),
+            Input::Command(..) | Input::Read(_) | Input::Order(..) if is_stopping => {
+                input.refuse(Refusal::Ended)
+            }
             Input::Command(_, Some(term), caller) if term != self.replica.raft.raft.term => {
                 caller.fail(Refusal::Deposed.into())
             }
@@ -239,6 +238,8 @@ impl<S: StateMachine> Node<S> {
             }
             Input::Applier(report) => self.handle_report(report?),
             Input::Store(done) => self.handle_job(done?),
+            Input::Place(target) => self.placement.set_target(target),
+            Input::FlushIsNear => self.checkpoints.note_flush_is_near(&self.replica),
             Input::Reached => self.arrivals.note_reached(),
             Input::Removed => {
                 self.orders.answer_own(&self.identity.url);
@@ -269,6 +270,8 @@ impl<S: StateMachine> Node<S> {
         self.act(action);
         self.act(changes::next_change(&self.replica, self.health()));
         self.act(self.admissions.upgrade(&self.replica));
+        let action = self.placement.tick(&self.replica, self.health());
+        self.act(action);
         let arrival = self.arrivals.tick(&self.replica, &self.identity, self.deadline())?;
         if let Some(command) = arrival.filter(|_| !self.stop.has_begun()) {
             self.writes.add(command, None, Caller::Node, self.deadline());
@@ -308,6 +311,11 @@ impl<S: StateMachine> Node<S> {
             match action {
                 Action::Ping => raft.ping(),
                 Action::Transfer(id) => raft.transfer_leader(id),
+                Action::RequestTransfer(id) => {
+                    let action = self.transfers.request(&self.replica, id);
+                    self.act(action);
+                }
+                Action::Campaign => _ = raft.campaign(),
                 Action::StepDown => self.act(leadership::successor(&self.replica).map(Action::Transfer)),
                 Action::Change(kind, id, context) => _ = self.propose_change(kind, id, &context),
                 Action::Remove(id) => {
@@ -369,6 +377,8 @@ impl<S: StateMachine> Node<S> {
             has_stopped: false,
             progress: replica.progress.clone(),
             can_lose_voter: self.vitals.can_lose_voter(),
+            ready_voters: self.transfers.ready_voters(replica),
+            shards: None,
             is_superseded: self
                 .superseded_at
                 .is_some_and(|time| replica.now.elapsed < time + SUPERSEDED_TIME),
@@ -462,7 +472,8 @@ impl<S: StateMachine> Node<S> {
 
     fn is_open(&self) -> bool {
         let is_transferring = self.replica.raft.raft.lead_transferee.is_some();
-        self.replica.membership.is_bootstrapped() && !self.is_behind() && !is_transferring
+        let has_room = self.footprint().uncommitted < self.replica.allowance.bytes.uncommitted;
+        self.replica.membership.is_bootstrapped() && !self.is_behind() && !is_transferring && has_room
     }
 
     /// Stamps and judges the commands of callers, and appends all or none.
@@ -552,7 +563,9 @@ impl<S: StateMachine> Node<S> {
         let has_failed = self.writes.tick(replica.now.elapsed, &obstacle);
         match obstacle {
             // A member that catches up is behind by nature.
-            Refusal::Behind | Refusal::Snapshot(_) if has_failed || replica.is_leader() => {
+            Refusal::Behind | Refusal::Snapshot(_) | Refusal::SlowDisk
+                if has_failed || replica.is_leader() =>
+            {
                 replica.warn(Warning::Behind, || obstacle.to_string())
             }
             Refusal::NoLink if has_failed => replica.warn(Warning::NoLink, || obstacle.to_string()),
@@ -634,7 +647,7 @@ impl<S: StateMachine> Node<S> {
         if index < self.replica.log().snapshot_index() {
             return self.backups.retry();
         }
-        self.backups.answer(&self.identity.name, &checkpoint, || self.store.open_snapshot(index));
+        self.backups.answer(&self.identity, &checkpoint, || self.store.open_snapshot(index));
         self.replica.raft.mut_store().set_checkpoint(&checkpoint);
         self.truncate_log(checkpoint, mark);
         // The file must be open for its transfer before the next checkpoint can remove it.
@@ -661,40 +674,5 @@ impl<S: StateMachine> Node<S> {
                 }
             }
         }
-    }
-
-    fn fetch_entries(&mut self, has_ticked: bool) {
-        let (used, needed) = catch_up::plan_fetches(&self.replica, has_ticked);
-        let log = self.replica.raft.mut_store();
-        log.keep_fetched(&used);
-        for (follower, index) in needed.into_iter().filter(|(follower, _)| log.begin_fetch(*follower)) {
-            self.store.submit(Job::Read { follower, index });
-        }
-    }
-
-    /// The state machine can write another file.
-    fn lose_snapshot(&mut self, index: u64) {
-        if self.replica.raft.mut_store().lose_file(index) {
-            self.replica.warn(Warning::SnapshotIsLost, || {
-                format!("snapshot {index} is missing or damaged, so a new one is taken: check the disk")
-            });
-            self.checkpoints.note_lost();
-        }
-    }
-
-    fn note_snapshot(&mut self, to: u64, status: SnapshotStatus) {
-        if self.replica.peers.note_snapshot(to, status != SnapshotStatus::Finish) {
-            let url = self.replica.membership.url_of(to);
-            self.replica.warn(Warning::SnapshotIsNotSent, || {
-                format!("{url} needs a snapshot, and the transfers fail: see its log, and the events")
-            });
-        }
-        self.withhold_snapshots();
-    }
-
-    fn withhold_snapshots(&mut self) {
-        let Replica { raft, peers, .. } = &mut self.replica;
-        raft.mut_store()
-            .withhold_snapshots(peers.others().filter(|id| peers.contact(*id).snapshot_pause > 0));
     }
 }

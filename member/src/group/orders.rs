@@ -16,8 +16,8 @@ use crate::{Error, Refusal};
 
 /// A removal waits for a majority of the remaining voters for the longer of these two, even if its timeout is longer.
 /// That is enough for a voter that has just started to be heard.
-const MAJORITY_WAIT: Duration = Duration::from_secs(5);
-const MAJORITY_WAIT_TICKS: usize = 5 * ELECTION_TICKS;
+pub(crate) const MAJORITY_WAIT: Duration = Duration::from_secs(5);
+pub(crate) const MAJORITY_WAIT_TICKS: usize = 5 * ELECTION_TICKS;
 
 #[derive(Clone, PartialEq)]
 pub(crate) enum Order {

@@ -11,6 +11,7 @@ use raftring::metrics::MemberMetrics;
 
 use super::log::Log;
 use super::orders::Order;
+use super::placement::Target;
 use super::reads::Reader;
 use super::shared_reads::SharedReads;
 use super::view::View;
@@ -26,7 +27,7 @@ use crate::wal::record::Record;
 use crate::wal::segments::{Done, Job, Usage};
 use crate::wire::command::Command;
 use crate::wire::hello::Joiner;
-use crate::{Failure, StateMachine};
+use crate::{Failure, Refusal, StateMachine};
 
 pub(crate) trait Network {
     /// Sends each MsgSnap with its snapshot file. An [`Input::SnapshotIsLost`] follows if that cannot be read.
@@ -110,4 +111,24 @@ pub(crate) enum Input<S: StateMachine> {
     Removed,
     /// The member at this URL leads a cluster that was recovered from this one.
     Superseded(String),
+    /// Where the replicas of this shard belong.
+    Place(Target),
+    /// The journal will soon copy this shard's entries to its own log.
+    FlushIsNear,
+}
+
+impl<S: StateMachine> Input<S> {
+    /// No node gets it. A caller learns why.
+    pub(crate) fn refuse(self, refusal: Refusal) {
+        match self {
+            Self::Command(_, _, caller) => caller.fail(refusal.into()),
+            Self::Read(read) => read.fail(refusal),
+            Self::StaleRead(read) => read(Err(refusal.into())),
+            Self::Wait(Wait::Leading(reply)) => reply.send(Err(refusal.into())),
+            Self::Wait(Wait::Deposed(_, reply)) | Self::Order(_, _, reply) | Self::Transfer(_, reply) => {
+                reply.send(Err(refusal.into()))
+            }
+            _ => {}
+        }
+    }
 }

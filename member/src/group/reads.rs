@@ -162,7 +162,7 @@ impl<S> Reads<S> {
     pub(super) fn take_expired(&mut self, now: Duration, refusal: &Refusal) -> Vec<(Reader<S>, Refusal)> {
         let mut expired = Vec::new();
         // The leader has confirmed these, and this member lacks their entries.
-        let lacks = if matches!(refusal, Refusal::Behind | Refusal::Snapshot(_)) {
+        let lacks = if matches!(refusal, Refusal::Behind | Refusal::Snapshot(_) | Refusal::SlowDisk) {
             refusal
         } else {
             &Refusal::CatchingUp

@@ -7,6 +7,7 @@ use std::time::Duration;
 use raft::{RawNode, StateRole};
 use raftring::raftpb::ConfChangeType;
 
+use super::allowance::{Allowance, UNCOMMITTED_BYTES_MAX};
 use super::log::Log;
 use super::peers::{Peers, Reporting};
 use super::time::Now;
@@ -20,9 +21,6 @@ use crate::wal::manifest::Manifest;
 use crate::wire::health::Health;
 use crate::wire::membership::Membership;
 use crate::{Config, Failure};
-
-/// Limits the entries of a leader that are not committed.
-const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 
 /// What a node starts from.
 pub(crate) struct StartLog {
@@ -39,6 +37,10 @@ pub(super) enum Action {
     /// Sends heartbeats now.
     Ping,
     Transfer(u64),
+    /// Begins a transfer once this voter has responded to a heartbeat.
+    RequestTransfer(u64),
+    /// Asks for pre-votes.
+    Campaign,
     /// Transfers the leadership to the best successor, if there is one.
     StepDown,
     /// Proposes a membership change with this context, unless another one is under way.
@@ -69,6 +71,7 @@ pub(super) struct Replica {
     pub(super) membership: Membership,
     pub(super) peers: Peers,
     pub(super) progress: Arc<Progress>,
+    pub(super) allowance: Allowance,
     pub(super) warnings: Warnings,
     /// The highest protocol that this member speaks. The cluster uses this or a lower one.
     pub(super) protocol: u32,
@@ -86,6 +89,7 @@ impl Replica {
         config: &Config,
         log: StartLog,
         progress: Arc<Progress>,
+        volume_bytes: u64,
         now: Now,
     ) -> Result<Self, Failure> {
         let StartLog { manifest, entries, applied, membership } = log;
@@ -110,6 +114,7 @@ impl Replica {
             peers: Peers::new(id, &membership),
             membership,
             progress,
+            allowance: Allowance::whole(config.log_bytes, volume_bytes),
             warnings: Warnings::new(config.logger.clone()),
             protocol: config.protocol,
             now,
@@ -215,7 +220,7 @@ mod tests {
             let log = StartLog { manifest, entries: Entries::after(1, 1), applied, membership };
             let mut config = Config::new("shop", "http://m1:1", ["http://m2:1"]);
             config.logger = slog::Logger::root(slog::Discard, slog::o!());
-            Self::new(&config, log, Arc::default(), Now::default()).expect("a valid log")
+            Self::new(&config, log, Arc::default(), 0, Now::default()).expect("a valid log")
         }
 
         /// The same member as the leader of term 2. It has heard no other yet.

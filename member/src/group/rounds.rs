@@ -1,16 +1,23 @@
-//! The node's side of raftring's rounds: it steps, sends, persists, installs and applies.
+//! The node's side of raftring's rounds: it steps, sends, persists, installs and applies, and provides for followers that lag.
+
+use std::mem;
 
 use raft::eraftpb::{self, ConfChangeType as Change, Entry, HardState, Message};
 use raft::{ProgressState, RawNode, ReadState, SoftState};
+use raftring::SnapshotStatus;
 use raftring::metrics::MemberMetrics;
 use raftring::raft_rs::{self, Saves, SnapshotOutcome};
 use raftring::raftpb::{self, ConfChangeType, MessageType};
 
+use super::allowance::{Allowance, Footprint};
 use super::checkpoints::Mark;
+use super::leadership::HANG_TIME;
 use super::log::Log;
 use super::node::Node;
 use super::read_rounds::round_of;
-use super::{moves, screening, verdicts};
+use super::replica::Replica;
+use super::warnings::Warning;
+use super::{catch_up, moves, screening, verdicts};
 use crate::apply::progress::Position;
 use crate::apply::work::{Caller, Work};
 use crate::rules::Rule;
@@ -18,6 +25,7 @@ use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::SnapshotMeta;
 use crate::wal::manifest::Manifest;
 use crate::wal::record::StoredEntry;
+use crate::wal::segments::Job;
 use crate::wire::command::{Command, Kind};
 use crate::wire::health::{CAN_LOSE_VOTER, NAMES_SUCCESSORS};
 use crate::wire::membership::Membership;
@@ -271,5 +279,64 @@ impl<S: StateMachine> Node<S> {
         self.replica.peers.set_members(&self.replica.membership);
         self.publish();
         self.orders.retry();
+    }
+
+    // What the node uses, and what its followers need of its disk.
+
+    pub(crate) fn footprint(&self) -> Footprint {
+        self.checkpoints.footprint(&self.replica)
+    }
+
+    pub(crate) fn allow(&mut self, allowance: Allowance) {
+        let former = mem::replace(&mut self.replica.allowance, allowance);
+        if former.may_send_snapshots != allowance.may_send_snapshots {
+            self.withhold_snapshots();
+        }
+    }
+
+    /// True while a follower waits for a snapshot or receives one, and that gets on.
+    pub(crate) fn has_snapshot_to_send(&self) -> bool {
+        catch_up::is_snapshot_due(&self.replica) && !self.has_hanging_snapshot()
+    }
+
+    fn has_hanging_snapshot(&self) -> bool {
+        self.checkpoints.hang_ticks(&self.replica) >= self.replica.ticks_in(HANG_TIME) as u64
+    }
+
+    pub(super) fn fetch_entries(&mut self, has_ticked: bool) {
+        let (used, needed) = catch_up::plan_fetches(&self.replica, has_ticked);
+        let log = self.replica.raft.mut_store();
+        log.keep_fetched(&used);
+        for (follower, index) in needed.into_iter().filter(|(follower, _)| log.begin_fetch(*follower)) {
+            self.store.submit(Job::Read { follower, index });
+        }
+    }
+
+    /// The state machine can write another file.
+    pub(super) fn lose_snapshot(&mut self, index: u64) {
+        if self.replica.raft.mut_store().lose_file(index) {
+            self.replica.warn(Warning::SnapshotIsLost, || {
+                format!("snapshot {index} is missing or damaged, so a new one is taken: check the disk")
+            });
+            self.checkpoints.note_lost();
+        }
+    }
+
+    pub(super) fn note_snapshot(&mut self, to: u64, status: SnapshotStatus) {
+        if self.replica.peers.note_snapshot(to, status != SnapshotStatus::Finish) {
+            let url = self.replica.membership.url_of(to);
+            self.replica.warn(Warning::SnapshotIsNotSent, || {
+                format!("{url} needs a snapshot, and the transfers fail: see its log, and the events")
+            });
+        }
+        self.withhold_snapshots();
+    }
+
+    pub(super) fn withhold_snapshots(&mut self) {
+        // A shard whose snapshot hangs holds no permit, and must still try again.
+        let may_send = self.replica.allowance.may_send_snapshots || self.has_hanging_snapshot();
+        let Replica { raft, peers, .. } = &mut self.replica;
+        let withheld = peers.others().filter(|id| !may_send || peers.contact(*id).snapshot_pause > 0);
+        raft.mut_store().withhold_snapshots(withheld);
     }
 }

@@ -1,6 +1,6 @@
 //! What a member reports about itself and its cluster.
 
-use super::view::{Peer, View};
+use super::view::{Peer, ShardHealth, View};
 use crate::wire::membership::MemberInfo;
 
 /// The cluster as one member sees it. It is updated at each heartbeat and each election, and may be out of date. If the
@@ -41,6 +41,9 @@ pub struct Status {
     pub can_lose_voter: bool,
     /// At the leader, the other members, sorted by URL. Empty at other members.
     pub peers: Vec<Peer>,
+    /// Only in [`Shards::status`](crate::Shards::status), whose leader, term and indexes are those of the root group.
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
+    pub shards: Option<ShardHealth>,
 }
 
 impl Status {
@@ -70,6 +73,7 @@ impl Status {
             applied,
             can_lose_voter: view.can_lose_voter,
             peers: view.peers,
+            shards: view.shards.as_deref().cloned(),
         }
     }
 
@@ -81,6 +85,7 @@ impl Status {
             applied: 0,
             can_lose_voter: false,
             peers: Vec::new(),
+            shards: None,
             ..status.clone()
         };
         outline(self) != outline(other)

@@ -27,6 +27,23 @@ pub struct Peer {
     pub silence: Duration,
 }
 
+/// The shards of a cluster, as one member sees them. Each list has the numbers of shards, in order.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub struct ShardHealth {
+    /// The number of shards.
+    pub count: u16,
+    /// How many of them this member leads.
+    pub led: u16,
+    /// Those of which this member hears no leader, or whose replica here has not started. Calls wait for one.
+    pub leaderless: Vec<u16>,
+    /// Those that have a leader, and a replica that is down, lags or does not vote yet.
+    pub under_replicated: Vec<u16>,
+    /// Those whose state machine has failed at this member. Its log has the cause, and a restart tries them again.
+    pub failed: Vec<u16>,
+}
+
 #[derive(Clone, Default)]
 pub(crate) struct View {
     pub(crate) membership: Membership,
@@ -47,6 +64,10 @@ pub(crate) struct View {
     pub(crate) has_stopped: bool,
     pub(crate) progress: Arc<Progress>,
     pub(crate) can_lose_voter: bool,
+    /// [`Transfers::ready_voters`](super::leadership::Transfers::ready_voters).
+    pub(crate) ready_voters: u64,
+    /// In the root group of a cluster with shards.
+    pub(crate) shards: Option<Arc<ShardHealth>>,
     pub(crate) is_superseded: bool,
     pub(crate) peers: Vec<Peer>,
     /// When the node published it. The next view follows within a tick.
@@ -57,15 +78,21 @@ pub(crate) struct View {
 impl View {
     /// What still holds at this time. A thread that hangs cannot report that itself.
     pub(crate) fn at(mut self, now: Duration) -> Self {
-        let is_older =
-            |ticks: usize| now > self.time + self.tick * ticks as u32 && Rule::OldViewExpires.holds();
-        let (is_late, is_outdated) = (is_older(RECENT_TICKS + 1), is_older(ELECTION_TICKS));
-        self.can_lose_voter &= !is_late;
-        if is_outdated {
+        self.can_lose_voter &= !self.is_late(now);
+        if self.is_older(ELECTION_TICKS, now) {
             self.leader = raft::INVALID_ID;
             self.peers.clear();
         }
         self
+    }
+
+    /// True if it no longer vouches for the health of any member.
+    pub(crate) fn is_late(&self, now: Duration) -> bool {
+        self.is_older(RECENT_TICKS + 1, now)
+    }
+
+    fn is_older(&self, ticks: usize, now: Duration) -> bool {
+        now > self.time + self.tick * ticks as u32 && Rule::OldViewExpires.holds()
     }
 }
 

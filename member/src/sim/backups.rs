@@ -9,8 +9,8 @@ use super::{Broken, SimDir};
 use crate::cluster::gap::Origin;
 use crate::cluster::open::{self, Start};
 use crate::cluster::recover::recover_in;
-use crate::cluster::restore::restore_in;
 use crate::limits::PROTOCOL;
+use crate::shards::restore::restore_in;
 use crate::{Backup, Failure, verify_backup};
 
 const ANY_ORIGIN: Origin = Origin { cluster: 1, id: 1, time: EPOCH };

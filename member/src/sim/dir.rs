@@ -14,6 +14,8 @@ use crate::wal::segments::PROBE;
 #[derive(Clone, Default)]
 pub(crate) struct SimDir {
     pub(crate) disk: Disk,
+    /// What the names of a child's files begin with on that disk. A sync of any directory is one of all.
+    pub(crate) prefix: Rc<str>,
     /// The next write fails.
     pub(crate) is_full: Rc<Cell<bool>>,
     /// Other data leaves only so many bytes for the member's files.
@@ -50,6 +52,14 @@ impl SimDir {
         Ok(())
     }
 
+    fn path(&self, name: &str) -> String {
+        [&self.prefix, name].concat()
+    }
+
+    fn paths_below(&self, prefix: &str) -> Vec<String> {
+        self.disk.names().into_iter().filter(|path| path.starts_with(prefix)).collect()
+    }
+
     pub(crate) fn used_bytes(&self) -> u64 {
         self.disk.names().iter().filter_map(|name| self.disk.size(name)).sum::<usize>() as u64
     }
@@ -63,35 +73,55 @@ impl Dir for SimDir {
     type File = SimFile;
 
     fn names(&self) -> io::Result<Vec<String>> {
-        Ok(self.disk.names())
+        let first_part = |path: &String| path[self.prefix.len()..].split('/').next().map(str::to_owned);
+        let mut names: Vec<_> = self.paths_below(&self.prefix).iter().filter_map(first_part).collect();
+        names.dedup();
+        names.retain(|name| !name.is_empty());
+        Ok(names)
     }
 
     fn has(&self, name: &str) -> io::Result<bool> {
-        Ok(self.disk.size(name).is_some())
+        Ok([self.path(name), self.path(name) + "/"].iter().any(|path| self.disk.size(path).is_some()))
     }
 
     fn create(&self, name: &str) -> io::Result<SimFile> {
         self.begin_change()?;
-        self.disk.set_len(name, 0);
+        self.disk.set_len(&self.path(name), 0);
         self.open(name)
     }
 
     fn open(&self, name: &str) -> io::Result<SimFile> {
-        let file = SimFile { dir: self.clone(), name: name.to_owned() };
+        let file = SimFile { dir: self.clone(), name: self.path(name) };
         if self.has(name)? { Ok(file) } else { Err(io::ErrorKind::NotFound.into()) }
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.begin_change()?;
-        self.disk.rename(from, to);
-        self.only_cached.borrow_mut().take_if(|cached| cached.name == from);
+        self.disk.rename(&self.path(from), &self.path(to));
+        self.only_cached.borrow_mut().take_if(|cached| cached.name == self.path(from));
         Ok(())
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
         self.begin_change()?;
-        self.disk.remove(name);
-        self.only_cached.borrow_mut().take_if(|cached| cached.name == name);
+        self.disk.remove(&self.path(name));
+        self.only_cached.borrow_mut().take_if(|cached| cached.name == self.path(name));
+        Ok(())
+    }
+
+    fn child(&self, name: &str) -> Self {
+        Self { prefix: (self.path(name) + "/").into(), ..self.clone() }
+    }
+
+    /// An empty file with the name of the prefix stands for the directory.
+    fn create_child(&self, name: &str) -> io::Result<Self> {
+        let child = self.child(name);
+        child.create("").map(|_| child)
+    }
+
+    fn remove_child(&self, name: &str) -> io::Result<()> {
+        self.begin_change()?;
+        self.paths_below(&self.child(name).prefix).iter().rev().for_each(|path| self.disk.remove(path));
         Ok(())
     }
 
@@ -119,7 +149,7 @@ impl SimFile {
     }
 
     fn is_log(&self) -> bool {
-        self.name.ends_with(".wal") && self.name != manifest::NAME
+        self.name.ends_with(".wal") && !self.name.ends_with(manifest::NAME)
     }
 }
 
@@ -152,9 +182,9 @@ impl File for SimFile {
         let written = if is_full { &bytes[..bytes.len().saturating_sub(1).min(9)] } else { bytes };
         self.dir.disk.write_at(&self.name, offset as usize, written);
         cached.take_if(|cached| cached.name == self.name && cached.offset == offset as usize && !is_full);
-        if self.name == "state.part" {
+        if self.name.ends_with("state.part") {
             self.dir.left_by_snapshot.set(Some((self.dir.free(), offset + written.len() as u64)));
-        } else if is_full && self.name != PROBE {
+        } else if is_full && !self.name.ends_with(PROBE) {
             self.dir.has_failed_log.set(true);
         }
         if is_full { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }

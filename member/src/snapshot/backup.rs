@@ -3,7 +3,10 @@
 //! ```text
 //!   header | length of the label (4) | label | CRC-32 of everything before (4) | a snapshot file, with its own checksum
 //! ```
+//!
+//! The backup of a cluster with shards is those of all its shards, one after another in any order.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{self, Cursor, Read};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -14,33 +17,42 @@ use super::checkpoint::{Checkpoint, SnapshotMeta};
 use super::snapshot_file::{self, CopyError};
 use crate::Failure;
 use crate::disk::{Checksum, Dir, HEADER_BYTES, header, read_header};
-use crate::limits::PROTOCOL;
-use crate::wire::version::PROTOCOL_OF_PACKS;
+use crate::limits::{PROTOCOL, SHARDS_MAX};
+use crate::wire::hello::Identity;
+use crate::wire::version::{PROTOCOL_OF_PACKS, SHARDS_OFFSET};
 
 const MAGIC: &[u8; 8] = b"RAFTRBAK";
 const FORMAT: u32 = 1;
 
-/// A label has less than 128 bytes.
+/// A label has less than 256 bytes.
 const LABEL_BYTES_MAX: u32 = 4 << 10;
 
 #[derive(prost::Message)]
-struct Label {
+pub(crate) struct Label {
     /// The name of the cluster.
     #[prost(string, tag = "1")]
     name: String,
     /// The last entry in the snapshot.
     #[prost(uint64, tag = "2")]
-    index: u64,
+    pub(crate) index: u64,
     #[prost(uint64, tag = "3")]
-    term: u64,
+    pub(crate) term: u64,
+    /// In the backup of a shard, it is stored with `SHARDS_OFFSET`.
     #[prost(uint32, tag = "4")]
-    protocol: u32,
+    pub(crate) protocol: u32,
     #[prost(uint64, tag = "5")]
     file_bytes: u64,
+    /// Only in the backup of a shard: how many there are, which one it is, and the id of their cluster.
+    #[prost(uint32, tag = "6")]
+    pub(crate) shards: u32,
+    #[prost(uint32, tag = "7")]
+    pub(crate) shard: u32,
+    #[prost(fixed64, tag = "8")]
+    cluster: u64,
 }
 
 impl Label {
-    fn of_cluster(self, name: &str) -> Result<Self, Failure> {
+    pub(crate) fn of_cluster(self, name: &str) -> Result<Self, Failure> {
         if self.name == name {
             return Ok(self);
         }
@@ -61,11 +73,15 @@ pub struct Backup {
 }
 
 impl Backup {
-    pub(crate) fn new(name: &str, checkpoint: &Checkpoint, file: Box<dyn Read + Send>) -> Self {
+    pub(crate) fn new(identity: &Identity, checkpoint: &Checkpoint, file: Box<dyn Read + Send>) -> Self {
         let SnapshotMeta { index, term, ref membership } = checkpoint.snapshot;
         let file_bytes = checkpoint.file_bytes.expect("a backup has a snapshot");
         let protocol = membership.protocol().min(PROTOCOL_OF_PACKS);
-        let label = Label { name: name.to_owned(), index, term, protocol, file_bytes };
+        let mut label =
+            Label { name: identity.name.clone(), index, term, protocol, file_bytes, ..Label::default() };
+        if let Identity { shard: Some(shard), shards, cluster, .. } = *identity {
+            label = Label { protocol: protocol + SHARDS_OFFSET, shards, shard, cluster, ..label };
+        }
         let label = label.encode_to_vec();
         let mut start = [&header(MAGIC, FORMAT)[..], &(label.len() as u32).to_le_bytes(), &label].concat();
         start.extend(crc32fast::hash(&start).to_le_bytes());
@@ -134,10 +150,8 @@ impl<R: Read> Read for Checked<R> {
 /// # Errors
 /// [`Failure::OtherCluster`] unless it is a backup of the cluster `name`, and [`Failure::Backup`] unless it is whole.
 pub fn verify_backup(name: &str, mut backup: impl Read) -> Result<(), Failure> {
-    let label = read_label(&mut backup)?.of_cluster(name)?;
-    io::copy(&mut Checked::new(&mut backup, label.file_bytes), &mut io::sink())
-        .map_err(|error| unreadable(&error))?;
-    check_end(backup)
+    let first = read_label(&mut backup)?.of_cluster(name)?;
+    read_parts(first, backup, |_, file| skip(file))
 }
 
 /// What [`inspect_backup`] has found.
@@ -146,10 +160,12 @@ pub fn verify_backup(name: &str, mut backup: impl Read) -> Result<(), Failure> {
 pub struct InspectedBackup {
     /// The name of the cluster.
     pub name: String,
-    /// As [`Backup::index`].
+    /// As [`Backup::index`]. With shards, the highest one.
     pub index: u64,
     /// The [time](crate::Entry::time) of its last write, if it has one.
     pub last_write: Option<SystemTime>,
+    /// The number of its shards, or 0 for the backup of a [`Member`](crate::Member).
+    pub shards: u16,
 }
 
 /// Like [`verify_backup`] for a backup of any cluster, and describes it.
@@ -157,44 +173,73 @@ pub struct InspectedBackup {
 /// # Errors
 /// [`Failure::Backup`] unless it is whole.
 pub fn inspect_backup(mut backup: impl Read) -> Result<InspectedBackup, Failure> {
-    let label = read_label(&mut backup)?;
-    let (mut file, mut start) = (Checked::new(&mut backup, label.file_bytes), Vec::new());
-    file.by_ref()
-        .take(snapshot_file::START_BYTES_MAX)
-        .read_to_end(&mut start)
-        .map_err(|error| unreadable(&error))?;
-    io::copy(&mut file, &mut io::sink()).map_err(|error| unreadable(&error))?;
-    check_end(backup)?;
-    let head = snapshot_file::head_in(&start)?;
-    let last_write = (head.time > 0).then(|| UNIX_EPOCH + Duration::from_micros(head.time));
-    Ok(InspectedBackup { name: label.name, index: head.index.saturating_add(head.shift), last_write })
-}
-
-/// Stores the snapshot file in a backup of the cluster `name`. `prepare` runs once the label is read, and before the file is created.
-/// Returns the index and the term of its last entry, and its cluster's protocol.
-pub(crate) fn store(
-    dir: &impl Dir,
-    name: &str,
-    mut backup: impl Read,
-    prepare: impl FnOnce() -> Result<(), Failure>,
-) -> Result<(u64, u64, u32), Failure> {
-    let Label { index, term, protocol, file_bytes, .. } = read_label(&mut backup)?.of_cluster(name)?;
-    prepare()?;
-    snapshot_file::copy(dir, index, Checked::new(&mut backup, file_bytes)).map_err(|error| match error {
-        CopyError::Read(error) => unreadable(&error),
-        CopyError::Write(error) => error.into(),
+    let first = read_label(&mut backup)?;
+    let (name, shards) = (first.name.clone(), first.shards as u16);
+    let (mut index, mut time) = (0, 0);
+    read_parts(first, backup, |_, file| {
+        let mut start = Vec::new();
+        file.take(snapshot_file::START_BYTES_MAX)
+            .read_to_end(&mut start)
+            .map_err(|error| unreadable(&error))?;
+        skip(file)?;
+        let head = snapshot_file::head_in(&start)?;
+        index = head.index.saturating_add(head.shift).max(index);
+        time = head.time.max(time);
+        Ok(())
     })?;
-    check_end(backup).map(|()| (index, term, protocol))
+    let last_write = (time > 0).then(|| UNIX_EPOCH + Duration::from_micros(time));
+    Ok(InspectedBackup { name, index, last_write, shards })
 }
 
-fn check_end(backup: impl Read) -> Result<(), Failure> {
-    match io::copy(&mut backup.take(1), &mut io::sink()).map_err(|error| unreadable(&error))? {
-        0 => Ok(()),
-        _ => Err(Failure::Backup("other bytes follow it".to_owned())),
+/// Passes the label and the snapshot file of each shard to `visit`, which must read the file to its end. A backup without shards
+/// has one such part. `first` is the label that was read already.
+pub(crate) fn read_parts(
+    first: Label,
+    mut backup: impl Read,
+    mut visit: impl FnMut(&Label, &mut dyn Read) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let (shards, cluster, mut label) = (first.shards, first.cluster, first);
+    let mut missing = BTreeSet::from_iter(0..shards.max(1));
+    loop {
+        if (label.shards, label.cluster) != (shards, cluster) {
+            return Err(Failure::Backup(format!(
+                "its shard {} is of another cluster than its first",
+                label.shard
+            )));
+        }
+        if !missing.remove(&label.shard) {
+            return Err(Failure::Backup(format!("it has shard {} twice", label.shard)));
+        }
+        visit(&label, &mut Checked::new(&mut backup, label.file_bytes))?;
+        let mut next = Vec::new();
+        backup.by_ref().take(1).read_to_end(&mut next).map_err(|error| unreadable(&error))?;
+        match missing.first() {
+            None if next.is_empty() => return Ok(()),
+            None => return Err(Failure::Backup("other bytes follow it".to_owned())),
+            Some(shard) if next.is_empty() => {
+                let count = missing.len();
+                return Err(Failure::Backup(format!(
+                    "it lacks {count} of {shards} shards, such as shard {shard}"
+                )));
+            }
+            Some(_) => label = read_label(&mut next.chain(&mut backup))?,
+        }
     }
 }
 
-fn read_label(backup: &mut impl Read) -> Result<Label, Failure> {
+fn skip(file: &mut dyn Read) -> Result<(), Failure> {
+    io::copy(file, &mut io::sink()).map(drop).map_err(|error| unreadable(&error))
+}
+
+/// Stores the snapshot file of one part.
+pub(crate) fn store(dir: &impl Dir, label: &Label, file: impl Read) -> Result<(), Failure> {
+    snapshot_file::copy(dir, label.index, file).map_err(|error| match error {
+        CopyError::Read(error) => unreadable(&error),
+        CopyError::Write(error) => error.into(),
+    })
+}
+
+pub(crate) fn read_label(backup: &mut impl Read) -> Result<Label, Failure> {
     let mut bytes = vec![0; HEADER_BYTES + 4];
     backup.read_exact(&mut bytes).map_err(|error| unreadable(&error))?;
     match read_header("the backup", MAGIC, FORMAT, &bytes) {
@@ -206,10 +251,11 @@ fn read_label(backup: &mut impl Read) -> Result<Label, Failure> {
     bytes.resize(place.end + 4, 0);
     backup.read_exact(&mut bytes[place.start..]).map_err(|error| unreadable(&error))?;
     let is_whole = bytes.ends_with(&crc32fast::hash(&bytes[..place.end]).to_le_bytes());
-    match Label::decode(&bytes[place]).ok().filter(|_| is_whole) {
-        None => Err(Failure::Backup("its checksum is wrong".to_owned())),
-        Some(label) if label.protocol > PROTOCOL => Err(Failure::Format("the backup".to_owned())),
-        Some(label) => Ok(label),
+    let label = Label::decode(&bytes[place]).ok().filter(|_| is_whole);
+    let label = label.ok_or_else(|| Failure::Backup("its checksum is wrong".to_owned()))?;
+    match label.protocol.checked_sub(if label.shards > 0 { SHARDS_OFFSET } else { 0 }) {
+        Some(protocol @ ..=PROTOCOL) if label.shards <= SHARDS_MAX.into() => Ok(Label { protocol, ..label }),
+        _ => Err(Failure::Format("the backup".to_owned())),
     }
 }
 

@@ -43,6 +43,10 @@ impl Base for MemberBase {
         self.checkpoint.snapshot.membership.needs > PROTOCOL
     }
 
+    fn is_written_seldom(&self) -> bool {
+        self.identity.shard.is_some()
+    }
+
     fn remove_old_files(&self, dir: &impl Dir) -> io::Result<()> {
         let (own, has_file) = (self.checkpoint.snapshot.index, self.checkpoint.file_bytes.is_some());
         snapshot_file::remove_where(dir, |index| index < own || index == own && !has_file)

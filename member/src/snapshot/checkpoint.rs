@@ -41,6 +41,9 @@ pub(crate) struct SnapshotHead {
     /// [`Position::shift`](crate::apply::progress::Position::shift) after the entry at `index`.
     #[prost(uint64, tag = "5")]
     pub(crate) shift: u64,
+    /// In a shard, the highest id of a client that was displaced.
+    #[prost(uint64, tag = "6")]
+    pub(crate) expired_client: u64,
 }
 
 /// A client of `write_once`.

@@ -268,7 +268,7 @@ mod tests {
     #[test]
     fn a_state_is_read_as_it_was_written_and_every_change_is_found() {
         let (dir, state) = (SimDir::default(), "state ".repeat(100));
-        let head = SnapshotHead { index: 7, last_write: 5, time: 3, clients: Vec::new(), shift: 2 };
+        let head = SnapshotHead { index: 7, last_write: 5, time: 3, shift: 2, ..SnapshotHead::default() };
         write(&dir, &head, |to| to.write_all(state.as_bytes())).expect("a file");
         let read = |dir: &SimDir, index| read(dir, index, Arc::default());
         let (found, rest) = (open(&dir, 7).expect("a head").0, read(&dir, 7).expect("it is whole"));

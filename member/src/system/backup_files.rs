@@ -24,13 +24,14 @@ impl BackupFiles {
         BackupFile(shared)
     }
 
-    pub(super) fn is_empty(&mut self) -> bool {
+    /// If less than the reserve is free, fails the readers that keep more. Returns true if there was one.
+    pub(super) fn make_room(&mut self, free_bytes: impl FnOnce() -> io::Result<u64>, reserve: u64) -> bool {
         self.0.retain(|file| file.strong_count() > 0);
-        self.0.is_empty()
+        !self.0.is_empty() && free_bytes().is_ok_and(|free| free < reserve && self.close_larger_than(free))
     }
 
     /// Closes the files that only a backup keeps, and that are larger than this. Returns true if there was one.
-    pub(super) fn close_larger_than(&self, bytes: u64) -> bool {
+    fn close_larger_than(&self, bytes: u64) -> bool {
         let is_worth_it =
             |file: &mut File| file.metadata().is_ok_and(|it| it.nlink() == 0 && it.len() > bytes);
         // A file that is being read is closed at a later call.

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use raftring::metrics::{ListedMember, MemberStorage};
+use raftring::metrics::{ListedMember, MemberStorage, ShardCounts};
 use raftring::{MemberId, SnapshotHandle, Transport};
 
 use super::shared::Shared;
 use crate::StateMachine;
-use crate::group::view::View;
+use crate::group::view::{ShardHealth, View};
 
 /// Between two log lines about work that takes long.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -30,6 +30,7 @@ impl Meter {
         transport.metrics().member.report_storage(storage);
         transport.metrics().member.report_can_lose_voter(view.can_lose_voter);
         transport.metrics().member.report_members(list_members(view));
+        view.shards.iter().for_each(|health| transport.metrics().member.report_shards(count_shards(health)));
 
         let is_busy = view.is_restoring || !self.transfers.is_empty();
         if !is_busy || view.time < self.next_line {
@@ -47,6 +48,16 @@ impl Meter {
             slog::info!(logger, "restoring a snapshot: {} bytes are left", storage.unrestored_bytes);
         }
     }
+}
+
+fn count_shards(health: &ShardHealth) -> ShardCounts {
+    let mut counts = ShardCounts::default();
+    counts.all = health.count.into();
+    counts.led = health.led.into();
+    counts.leaderless = health.leaderless.len() as u64;
+    counts.under_replicated = health.under_replicated.len() as u64;
+    counts.failed = health.failed.len() as u64;
+    counts
 }
 
 fn list_members(view: &View) -> Vec<ListedMember> {

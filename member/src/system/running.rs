@@ -14,7 +14,7 @@ use super::directory::Directory;
 use super::host::{IS_OF_MEMBER, random_id, spawn, wall_clock};
 use super::join::JoinDriver;
 use super::network::MemberNetwork;
-use super::shared::Shared;
+use super::shared::{End, Guest, Shared};
 use super::start_control::StartControl;
 use super::status_waits::StatusWaits;
 use super::store::DiskStore;
@@ -63,6 +63,7 @@ impl<S: StateMachine> Running<S> {
         open_state: impl FnOnce(&Path) -> io::Result<S>,
         control: &StartControl,
         routes: Arc<dyn OperatorRoutes<S>>,
+        guest: Option<Arc<dyn Guest>>,
     ) -> Result<Self, Failure> {
         let dir = Directory::lock(path)?.with_reads(&control.reads);
         control.check()?;
@@ -93,7 +94,7 @@ impl<S: StateMachine> Running<S> {
         };
         // A `restore` may have ignored the error of a cancelled read.
         control.check()?;
-        let running = Self::start(&dir, config.clone(), &cores, start, routes)?;
+        let running = Self::start(&dir, config.clone(), &cores, start, routes, guest)?;
         let _ = control.transport.set(running.transport.clone());
         driver.become_voter(&running.shared, &running.transport, found)?;
         if own_state.zip(running.view().membership.initial_state).is_some_and(|(own, first)| own != first) {
@@ -120,6 +121,7 @@ impl<S: StateMachine> Running<S> {
         cores: &Cores,
         start: DiskStart<S>,
         routes: Arc<dyn OperatorRoutes<S>>,
+        guest: Option<Arc<dyn Guest>>,
     ) -> Result<Self, Failure> {
         let shared = Arc::new(Shared {
             config,
@@ -128,6 +130,7 @@ impl<S: StateMachine> Running<S> {
             shared_reads: Arc::default(),
             transport: Mutex::default(),
             routes: routes.clone(),
+            guest,
             began: Instant::now(),
             view: Mutex::default(),
             changed: Condvar::new(),
@@ -157,13 +160,13 @@ impl<S: StateMachine> Running<S> {
             drop(running_transport);
             routes.detach();
             dir.unlock();
-            running.finish(result);
+            End::finish(&running.end, result);
         })?;
         owner.thread = Some(thread);
         Ok(owner)
     }
 
-    fn without_thread(&self) -> Self {
+    pub(super) fn without_thread(&self) -> Self {
         Self {
             shared: Arc::clone(&self.shared),
             calls: Arc::clone(&self.calls),
@@ -193,20 +196,29 @@ impl<S: StateMachine> Running<S> {
         (reply, pending): (Option<Reply<T>>, Pending<T>),
         input: impl FnOnce(Reply<T>) -> Input<S>,
     ) -> Pending<T> {
-        let for_raft_thread = reply.map(input).and_then(|input| match input {
+        reply.map(input).into_iter().for_each(|input| self.push(input));
+        pending.answered_by(address_of(&self.shared.progress), || Error::WouldDeadlock)
+    }
+
+    /// For a call that a `Calls` has admitted.
+    pub(super) fn push(&self, input: Input<S>) {
+        let for_raft_thread = match input {
             Input::Read(Reader::State(read)) => {
                 self.shared.submit_read(read).err().map(Reader::State).map(Input::Read)
             }
             input => Some(input),
-        });
+        };
         if let Some(input) = for_raft_thread {
-            // `Calls` has the limit for these.
             self.shared.inbox.push_report(input);
             if self.shared.has_exited.load(SeqCst) {
                 self.shared.refuse_calls();
             }
         }
-        pending.answered_by(address_of(&self.shared.progress), || Error::WouldDeadlock)
+    }
+
+    /// The application's index of the last write that is applied.
+    pub(super) fn applied(&self) -> u64 {
+        self.shared.progress.write_index()
     }
 
     pub(crate) fn changed(&self, seen: &Status) -> Pending<Status> {
@@ -252,15 +264,9 @@ impl<S: StateMachine> Running<S> {
     }
 
     pub(crate) fn ended(&self) -> Pending<(), Failure> {
-        let (sender, pending) = Pending::new(Failure::Panicked("its thread has exited".to_owned()));
-        let mut end = lock(&self.shared.end);
-        if let Some(result) = end.result.clone() {
-            let _ = sender.send(result);
-        } else {
-            end.waiting.retain(|sender| !sender.is_canceled());
-            end.waiting.push(sender);
-        }
-        pending.answered_by(address_of(&self.shared.progress), || Failure::WouldDeadlock)
+        lock(&self.shared.end)
+            .wait()
+            .answered_by(address_of(&self.shared.progress), || Failure::WouldDeadlock)
     }
 }
 
@@ -307,23 +313,7 @@ impl<S: StateMachine> Shared<S> {
     }
 
     fn refuse_calls(&self) {
-        for input in self.inbox.wait(Instant::now()).tasks {
-            match input {
-                Input::Command(_, _, caller) => caller.fail(Refusal::Ended.into()),
-                Input::Order(_, _, reply) | Input::Transfer(_, reply) => {
-                    reply.send(Err(Refusal::Ended.into()))
-                }
-                _ => {}
-            }
-        }
-    }
-
-    fn finish(&self, result: Result<(), Failure>) {
-        let mut end = lock(&self.end);
-        end.result = Some(result.clone());
-        let waiting = mem::take(&mut end.waiting);
-        drop(end);
-        waiting.into_iter().for_each(|sender| _ = sender.send(result.clone()));
+        self.inbox.wait(Instant::now()).tasks.into_iter().for_each(|input| input.refuse(Refusal::Ended));
     }
 }
 

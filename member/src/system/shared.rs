@@ -1,12 +1,14 @@
 //! What the threads of a member share.
 
+use std::mem;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Condvar, Mutex, OnceLock};
 use std::time::Instant;
 
+use bytes::Bytes;
 use futures_channel::oneshot;
 use raftring::raft_rs::Inbox;
-use raftring::{Routes, Transport};
+use raftring::{MemberId, Responder, Routes, Transport};
 
 use super::status_waits::StatusWaits;
 use crate::apply::progress::Progress;
@@ -15,7 +17,16 @@ use crate::group::ports::Input;
 use crate::group::shared_reads::SharedReads;
 use crate::group::view::View;
 use crate::wire::hello::Identity;
-use crate::{Config, Failure, StateMachine, Status};
+use crate::{Config, Failure, Pending, StateMachine, Status};
+
+/// The shards that use the transport of a root group.
+pub(crate) trait Guest: Send + Sync {
+    /// Returns the responder if the request is for the root group.
+    fn serve(&self, from: MemberId, request: &Bytes, responder: Responder) -> Option<Responder>;
+    fn report_refused(&self, member: MemberId);
+    /// Lets a view of the root group speak for the shards, too.
+    fn amend(&self, view: &mut View);
+}
 
 pub(super) struct Shared<S: StateMachine> {
     pub(super) config: Config,
@@ -26,6 +37,7 @@ pub(super) struct Shared<S: StateMachine> {
     pub(super) transport: Mutex<Option<Transport>>,
     /// Serves all paths but that of the hello.
     pub(super) routes: Arc<dyn Routes>,
+    pub(super) guest: Option<Arc<dyn Guest>>,
     /// The node's time counts from here.
     pub(super) began: Instant,
     pub(super) view: Mutex<View>,
@@ -52,5 +64,27 @@ impl<S: StateMachine> Shared<S> {
 #[derive(Default)]
 pub(super) struct End {
     pub(super) result: Option<Result<(), Failure>>,
-    pub(super) waiting: Vec<oneshot::Sender<Result<(), Failure>>>,
+    waiting: Vec<oneshot::Sender<Result<(), Failure>>>,
+}
+
+impl End {
+    pub(super) fn wait(&mut self) -> Pending<(), Failure> {
+        let (sender, pending) = Pending::new(Failure::Panicked("its thread has exited".to_owned()));
+        if let Some(result) = self.result.clone() {
+            let _ = sender.send(result);
+        } else {
+            self.waiting.retain(|sender| !sender.is_canceled());
+            self.waiting.push(sender);
+        }
+        pending
+    }
+
+    /// Callers are woken after the lock is released.
+    pub(super) fn finish(end: &Mutex<Self>, result: Result<(), Failure>) {
+        let mut end = lock(end);
+        end.result = Some(result.clone());
+        let waiting = mem::take(&mut end.waiting);
+        drop(end);
+        waiting.into_iter().for_each(|sender| _ = sender.send(result.clone()));
+    }
 }

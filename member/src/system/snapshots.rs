@@ -19,28 +19,54 @@ pub(super) fn receive<S: StateMachine>(
     dir: &Directory,
     reserve: u64,
 ) -> io::Result<SnapshotFolder> {
-    let files = SnapshotFolder::open(dir.path())?.with_reserve(reserve, 0);
-    let (path, kib) = (dir.path().display(), reserve >> 10);
-    let no_room = format!("a snapshot does not fit into {path}, where {kib} KiB must stay free for the log");
     // The inbox owns these functions.
-    let weak = Arc::downgrade(shared);
-    let report: OnError = Arc::new(move |error| {
-        if let Some(shared) = weak.upgrade().filter(|_| *error == SinkError::Space)
-            && shared.no_room.set(no_room.clone()).is_ok()
+    let (weak, reported) = (Arc::downgrade(shared), Arc::downgrade(shared));
+    let sinks = Sinks::new(dir, reserve, move |text| {
+        if let Some(shared) = reported.upgrade().filter(|shared| shared.no_room.set(text.to_owned()).is_ok())
         {
-            slog::warn!(shared.config.logger, "{}: make room on the disk", no_room);
+            slog::warn!(shared.config.logger, "{}: make room on the disk", text);
         }
-    });
-    let (weak, dir, sinks) = (Arc::downgrade(shared), dir.clone(), files.clone());
-    shared.inbox.set_snapshot_sinks(move |index| {
-        if weak.upgrade().is_some_and(|shared| lock(&shared.view).is_restoring) {
+    })?;
+    let files = sinks.files.clone();
+    let is_restoring = move || weak.upgrade().is_some_and(|shared| lock(&shared.view).is_restoring);
+    shared.inbox.set_snapshot_sinks(move |index| sinks.open(index, is_restoring()));
+    Ok(files)
+}
+
+/// Receives snapshots into one directory.
+pub(super) struct Sinks {
+    files: SnapshotFolder,
+    dir: Directory,
+    reserve: u64,
+    report: OnError,
+}
+
+impl Sinks {
+    /// `no_room` gets the message whenever a snapshot does not fit.
+    pub(super) fn new(
+        dir: &Directory,
+        reserve: u64,
+        no_room: impl Fn(&str) + Send + Sync + 'static,
+    ) -> io::Result<Self> {
+        let files = SnapshotFolder::open(dir.path())?.with_reserve(reserve, 0);
+        let (path, kib) = (dir.path().display(), reserve >> 10);
+        let text = format!("a snapshot does not fit into {path}, where {kib} KiB must stay free for the log");
+        let report = Arc::new(move |error: &SinkError| {
+            if *error == SinkError::Space {
+                no_room(&text);
+            }
+        });
+        Ok(Self { files, dir: dir.clone(), reserve, report })
+    }
+
+    pub(super) fn open(&self, index: u64, is_restoring: bool) -> Result<CheckedSink, SinkError> {
+        if is_restoring {
             return Err(SinkError::Failed("the member is still restoring the last snapshot".to_owned()));
         }
-        let file = Box::new(sinks.sink(index).inspect_err(&*report)?);
-        let (dir, report) = (dir.clone(), Arc::clone(&report));
-        Ok(CheckedSink { file, checksum: Checksum::default(), dir, reserve, report })
-    });
-    Ok(files)
+        let file = Box::new(self.files.sink(index).inspect_err(&*self.report)?);
+        let (dir, report) = (self.dir.clone(), Arc::clone(&self.report));
+        Ok(CheckedSink { file, checksum: Checksum::default(), dir, reserve: self.reserve, report })
+    }
 }
 
 /// Opens a snapshot to send it. `report_loss` is called if the file is missing, or turns out to be damaged.
@@ -61,7 +87,7 @@ pub(super) fn source<F: Fn()>(path: PathBuf, report_loss: F) -> io::Result<Check
 type OnError = Arc<dyn Fn(&SinkError) + Send + Sync>;
 
 /// Refuses a damaged snapshot before the log is replaced by it.
-struct CheckedSink {
+pub(super) struct CheckedSink {
     file: Box<FileSink>,
     checksum: Checksum,
     dir: Directory,

@@ -104,8 +104,7 @@ impl<S: StateMachine> Store for DiskStore<S> {
     }
 
     fn cancel_backups(&mut self, reserve: u64) -> bool {
-        !self.backups.is_empty()
-            && self.dir.free_bytes().is_ok_and(|free| free < reserve && self.backups.close_larger_than(free))
+        self.backups.make_room(|| self.dir.free_bytes(), reserve)
     }
 
     fn remove_snapshot(&mut self, index: u64) -> io::Result<()> {

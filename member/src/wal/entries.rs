@@ -50,6 +50,10 @@ impl Entries {
         self.last
     }
 
+    pub(crate) const fn bytes_in_memory(&self) -> u64 {
+        self.tail_bytes
+    }
+
     /// Also knows the entry before the first one.
     pub(crate) fn term(&self, index: u64) -> Option<u64> {
         let later = self.terms.partition_point(|start| start.index <= index);

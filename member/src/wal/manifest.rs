@@ -21,6 +21,23 @@ const PART: &str = "member.wal.part";
 pub(super) const MAGIC: &[u8; 8] = b"RAFTRWAL";
 pub(super) const FORMAT: u32 = 2;
 
+/// In a data directory with shards, the file has only a header with this format. So no release takes the directory for an empty one.
+const FORMAT_OF_SHARDS: u32 = 1_001;
+
+pub(crate) fn mark_shards(dir: &impl Dir) -> io::Result<()> {
+    replace(dir, PART, NAME, |file| file.write_at(0, &header(MAGIC, FORMAT_OF_SHARDS)))
+}
+
+pub(crate) fn has_shards(dir: &impl Dir) -> io::Result<bool> {
+    if !dir.has(NAME)? {
+        return Ok(false);
+    }
+    let file = dir.open(NAME)?;
+    let mut start = vec![0; file.size()?.min(HEADER_BYTES as u64) as usize];
+    file.read_at(0, &mut start)?;
+    Ok(start == header(MAGIC, FORMAT_OF_SHARDS))
+}
+
 /// What the owner of a log keeps in the manifest, in the protobuf fields 1 and 2. The log knows only this of it.
 pub(crate) trait Base: prost::Message + Clone + Default {
     /// It differs between any two owners.
@@ -29,6 +46,8 @@ pub(crate) trait Base: prost::Message + Clone + Default {
     fn last_entry(&self) -> (u64, u64);
     /// True if a later release has written it. Such a log is refused, and not taken for one that lacks entries.
     fn is_of_later_release(&self) -> bool;
+    /// True if the log is one of many that are written seldom. It then has no spare segments, no zeros ahead, and no open file.
+    fn is_written_seldom(&self) -> bool;
     /// Removes the owner's files that are older than this base, which is durable.
     fn remove_old_files(&self, dir: &impl Dir) -> io::Result<()>;
     /// Converts the base in a log of [format 1](super::format1).

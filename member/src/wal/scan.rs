@@ -9,7 +9,7 @@ use std::sync::Mutex;
 use super::entries::{Entries, tail_bytes};
 use super::format1;
 use super::frame::{Place, alignment};
-use super::manifest::{Base, FORMAT, MAGIC, Manifest, NAME};
+use super::manifest::{Base, FORMAT, MAGIC, Manifest, NAME, has_shards};
 use super::record::{HardState, StoredEntry};
 use super::segments::{self, Index, Segments, damaged};
 use super::writer::Writer;
@@ -30,13 +30,17 @@ pub(crate) struct Scanned<B> {
     pub(crate) last_frame: Option<(Place, u64)>,
 }
 
-type Opened<D, B> = (Writer<D, B>, Manifest<B>, Entries);
+pub(crate) type Opened<D, B> = (Writer<D, B>, Manifest<B>, Entries);
 
 type Visit<'a> = &'a mut dyn FnMut(&StoredEntry) -> Result<ControlFlow<()>, Failure>;
 
 pub(crate) fn scan<B: Base>(dir: &impl Dir, log_bytes: u64) -> Result<Option<Scanned<B>>, Failure> {
     if !dir.has(NAME)? {
         return Ok(None);
+    }
+    if has_shards(dir)? {
+        let cause = "the directory has shards: open it with `Shards::open`; it cannot be inspected or recovered as a whole";
+        return Err(Failure::Layout(cause.to_owned()));
     }
     let file = dir.open(NAME)?;
     let mut bytes = vec![0; file.size()? as usize];
@@ -107,7 +111,7 @@ fn scan_segments<B: Base>(
 }
 
 /// The manifest has the hard state of some durable frame. It is later than the log's if the last frame was damaged.
-fn later(one: HardState, other: HardState) -> HardState {
+pub(crate) fn later(one: HardState, other: HardState) -> HardState {
     let voted = std::cmp::max_by_key(one, other, |state| (state.term, state.vote != raft::INVALID_ID));
     HardState { commit: one.commit.max(other.commit), start: one.start.max(other.start), ..voted }
 }

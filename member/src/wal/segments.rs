@@ -63,8 +63,8 @@ pub(super) struct Index {
     /// Ordered by index and by place. A truncation removes the first ones, and a write that replaces entries the last ones.
     chunks: VecDeque<Chunk>,
     /// The last durable entry, or 0 while no frame has one. It decreases only when a write replaces entries.
-    last_index: u64,
-    /// The base at the start. The log goes on after it if `last_index` is lower.
+    pub(super) last_index: u64,
+    /// The last entry of the base. If `last_index` is lower, the log goes on after a gap, at the entry after this one or earlier.
     base_index: u64,
     /// That of the last frame, or of the manifest if that is later. Its term and its commit index never decrease.
     pub(super) hard_state: HardState,
@@ -87,7 +87,7 @@ impl Index {
         assert!(new.term >= old.term && new.commit >= old.commit, "{new:?} follows {old:?}");
         let first = record.entries.first().map_or(last + 1, |entry| entry.index);
         assert!(first <= last + 1 && record.is_contiguous(), "the entries after {last} have a gap");
-        assert!(first > old.commit.min(last), "entry {first} is committed, and replaced");
+        assert!(first > old.commit.min(self.last_index), "entry {first} is committed, and replaced");
         self.end
     }
 
@@ -204,7 +204,7 @@ impl<D: Dir, B: Base> Segments<D, B> {
 
     /// The entries from `index` on, up to about a chunk of data. Each job waits its turn, so few entries per job would let
     /// a follower fall further behind.
-    fn read_ahead(&self, index: u64) -> Result<Vec<StoredEntry>, Failure> {
+    pub(crate) fn read_ahead(&self, index: u64) -> Result<Vec<StoredEntry>, Failure> {
         let (mut entries, mut bytes) = (Vec::new(), 0);
         for _ in 0..READ_CHUNKS_MAX {
             let next = index + entries.len() as u64;
@@ -261,6 +261,7 @@ impl<D: Dir, B: Base> Segments<D, B> {
         assert!(base.last_entry().0 >= manifest.base.last_entry().0, "the base goes back");
         let mut index = lock(&self.index);
         let first = index.truncate(base.last_entry().0, keep);
+        index.base_index = base.last_entry().0;
         manifest.hard_state = index.hard_state;
         drop(index);
         if let Some(chunk) = first {
@@ -278,7 +279,7 @@ impl<D: Dir, B: Base> Segments<D, B> {
         for old in numbers(&self.dir)?.into_iter().take_while(|old| *old < manifest.first_segment) {
             let current = lock(&self.index).end.segment;
             let mut unused = lock(&self.unused);
-            if *unused - current > SPARES_MAX {
+            if *unused - current > SPARES_MAX || manifest.base.is_written_seldom() {
                 drop(unused);
                 self.dir.remove(&name(old))?;
             } else {

@@ -44,6 +44,10 @@ impl Base for TestBase {
         false
     }
 
+    fn is_written_seldom(&self) -> bool {
+        false
+    }
+
     fn remove_old_files(&self, _: &impl Dir) -> io::Result<()> {
         Ok(())
     }

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::{Arc, Mutex};
 
-use super::frame;
+use super::frame::{self, Place};
 use super::manifest::{Base, Manifest};
 use super::record::{Record, StoredEntry};
 use super::segments::{self, Index, Segments};
@@ -23,7 +23,9 @@ pub(crate) struct Writer<D: Dir, B> {
     pub(crate) segments: Arc<Segments<D, B>>,
     log_bytes: u64,
     /// The segment with the end of the log. A frame that closes it moves the writer to the next one.
-    file: D::File,
+    file: Option<D::File>,
+    /// [`Base::is_written_seldom`]. Such a log has no `file` between two writes.
+    is_written_seldom: bool,
     /// Up to where the blocks of `file` are known to be allocated: at least the end of the log. Writes raise it.
     allocated: u64,
     buffer: Vec<u8>,
@@ -62,7 +64,7 @@ impl<D: Dir, B: Base> Writer<D, B> {
     pub(super) fn at_end(dir: &D, manifest: Manifest<B>, index: Index, log_bytes: u64) -> io::Result<Self> {
         let file = dir.open(&segments::name(index.end.segment))?;
         extend(&file, log_bytes)?;
-        let allocated = index.end.offset;
+        let (allocated, is_written_seldom) = (index.end.offset, manifest.base.is_written_seldom());
         let segments = Segments {
             dir: dir.clone(),
             salt: manifest.salt(),
@@ -70,7 +72,18 @@ impl<D: Dir, B: Base> Writer<D, B> {
             index: Mutex::new(index),
             unused: Mutex::new(segments::numbers(dir)?.last().map_or(0, |last| last + 1)),
         };
-        Ok(Self { segments: Arc::new(segments), log_bytes, allocated, file, buffer: Vec::new() })
+        let (segments, file) = (Arc::new(segments), (!is_written_seldom).then_some(file));
+        Ok(Self { segments, log_bytes, allocated, file, is_written_seldom, buffer: Vec::new() })
+    }
+
+    /// Where the next frame begins. It never goes back, not even in a later generation.
+    pub(crate) fn end(&self) -> Place {
+        lock(&self.segments.index).end
+    }
+
+    /// The last entry in the segments, or 0 if they have none.
+    pub(crate) fn last_index(&self) -> u64 {
+        lock(&self.segments.index).last_index
     }
 
     /// Replaces the log by an empty one after a received snapshot. No job may be under way.
@@ -101,25 +114,27 @@ impl<D: Dir, B: Base> Writer<D, B> {
         let next = head.closes_segment.then(|| self.claim(place.segment + 1)).transpose()?;
         // A new file is a hole, and an fsync is faster if it allocates no blocks. So zeros follow a small frame.
         let Limits { growth_bytes, block_bytes, .. } = limits();
-        let is_small = head.frame_bytes() < growth_bytes / 4;
+        let is_small = head.frame_bytes() < growth_bytes / 4 && !self.is_written_seldom;
         if is_small && place.offset + head.frame_bytes() > self.allocated && next.is_none() {
             let rest = segment_bytes.next_multiple_of(block_bytes) - place.offset;
             self.buffer.resize(growth_bytes.min(rest) as usize, 0);
         }
         assert!(self.buffer.len() as u64 >= head.frame_bytes(), "a frame is cut off");
-        self.file.write_at(place.offset, &self.buffer)?;
+        let mut file =
+            self.file.take().map_or_else(|| self.segments.dir.open(&segments::name(place.segment)), Ok)?;
+        file.write_at(place.offset, &self.buffer)?;
         if Rule::LogIsSynced.holds() {
-            self.file.sync()?;
+            file.sync()?;
         }
         lock(&self.segments.index).add(head, record);
         self.allocated = self.allocated.max(place.offset + self.buffer.len() as u64);
         self.buffer.clear();
-        self.buffer.shrink_to(BUFFER_BYTES_MAX);
-        if let Some((file, allocated)) = next {
-            self.file.uncache();
-            self.allocated = allocated;
-            self.file = file;
+        self.buffer.shrink_to(if self.is_written_seldom { 0 } else { BUFFER_BYTES_MAX });
+        if let Some(next) = next {
+            file.uncache();
+            (file, self.allocated) = next;
         }
+        self.file = (!self.is_written_seldom).then_some(file);
         Ok(())
     }
 

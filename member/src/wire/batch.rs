@@ -18,6 +18,20 @@ pub(crate) const REQUEST_BYTES_MAX: usize = BATCH_BYTES_MAX + WRITE_BYTES_MAX + 
 /// The first byte of a batch.
 const BATCH_FORMAT: u8 = 1;
 
+/// The first byte of the batch of a shard. The shard (2), the sender's replica (8) and a batch follow.
+const SHARD_FORMAT: u8 = 0x80;
+
+pub(crate) fn to_shard(shard: u16, from: u64, batch: &[u8]) -> Bytes {
+    [&[SHARD_FORMAT][..], &shard.to_le_bytes(), &from.to_le_bytes(), batch].concat().into()
+}
+
+/// Returns the shard, the sender's replica and the batch, if a request is for a shard.
+pub(crate) fn of_shard(request: &Bytes) -> Option<(u16, u64, Bytes)> {
+    let mut rest = request.strip_prefix(&[SHARD_FORMAT])?;
+    let (shard, from) = (rest.try_get_u16_le().ok()?, rest.try_get_u64_le().ok()?);
+    Some((shard, from, request.slice_ref(rest)))
+}
+
 /// The response to a batch that the leader cannot read. That to a batch in its log is empty.
 pub(crate) fn unreadable_batch() -> String {
     format!("the leader speaks protocol {PROTOCOL}, and cannot read this batch: upgrade it")

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use super::membership::{MemberInfo, Membership};
-use super::version::FIRST_PROTOCOL;
+use super::version::{FIRST_PROTOCOL, SHARDS_OFFSET};
 use crate::limits::PROTOCOL;
 use crate::{Config, MEMBERS_MAX, url};
 
@@ -28,6 +28,19 @@ pub(crate) struct Identity {
     /// [`MemberInfo::moves`] of the membership that gave it `url`. Only a later arrival takes that URL away.
     #[prost(uint64, tag = "5")]
     pub(crate) moves: u64,
+    /// The number of shards of its cluster, or 0 for a `Member`. It never changes.
+    #[prost(uint32, tag = "6")]
+    pub(crate) shards: u32,
+    /// Set in the replica of a shard, whose `id` is the replica's and whose `url` only names its member in messages.
+    #[prost(uint32, optional, tag = "7")]
+    pub(crate) shard: Option<u32>,
+}
+
+impl Identity {
+    pub(crate) fn new(config: &Config, cluster: u64, id: u64) -> Self {
+        let (name, url) = (config.name.clone(), config.url.clone());
+        Self { name, url, cluster, id, moves: 0, shards: config.shards.into(), shard: None }
+    }
 }
 
 /// What a member says about itself. As text it is a line for each fact; lines of later releases are ignored.
@@ -43,6 +56,8 @@ pub(crate) struct Hello {
     /// The list in its settings.
     pub(crate) listed: Vec<String>,
     pub(crate) is_replica: bool,
+    /// As [`Identity::shards`].
+    pub(crate) shards: u32,
     pub(crate) members: BTreeMap<u64, String>,
     /// `moves`, `arrived_at` and `moving_to` of the members that have had a move.
     pub(crate) moves: BTreeMap<u64, (u64, u64, Option<String>)>,
@@ -60,6 +75,7 @@ impl Hello {
             url: config.url.clone(),
             listed: config.members.clone(),
             is_replica: !config.votes,
+            shards: config.shards.into(),
             ..Self::default()
         }
     }
@@ -90,9 +106,13 @@ impl Hello {
     }
 
     pub(crate) fn to_text(&self) -> String {
-        let Self { protocol, needs, name, url, cluster, .. } = self;
-        let mut text =
-            format!("protocol {protocol}\nneeds {needs}\nname {name}\nurl {url}\ncluster {cluster:x}\n");
+        let Self { protocol, needs, name, url, cluster, shards, .. } = self;
+        let (mut text, needs) = match shards {
+            0 => (String::new(), *needs),
+            _ => (format!("shards {shards}\n"), needs + SHARDS_OFFSET),
+        };
+        let _ =
+            write!(text, "protocol {protocol}\nneeds {needs}\nname {name}\nurl {url}\ncluster {cluster:x}\n");
         if self.is_replica {
             text += "votes no\n";
         }
@@ -116,12 +136,14 @@ impl Hello {
             match line.split_once(' ') {
                 Some(("protocol", version)) => hello.protocol = version.parse().ok()?,
                 Some(("needs", version)) => {
-                    hello.needs = version.parse().ok()?;
+                    let offset = if hello.shards > 0 { SHARDS_OFFSET } else { 0 };
+                    hello.needs = version.parse::<u32>().ok()?.checked_sub(offset)?;
                     if hello.needs > PROTOCOL {
                         // The other lines may have changed.
                         return Some(hello);
                     }
                 }
+                Some(("shards", count)) => hello.shards = count.parse().ok()?,
                 Some(("name", name)) => hello.name = name.to_owned(),
                 Some(("url", url)) => hello.url = normal(url)?,
                 Some(("votes", "no")) => hello.is_replica = true,
@@ -258,7 +280,7 @@ mod tests {
             url: URLS[0].into(),
             cluster,
             id,
-            moves: 0,
+            ..Identity::default()
         };
         let (sender, superseded) = (member("shop", 0xc1, 1), Notice::Superseded(URLS[0].into()));
         let forms = [Notice::Removed(0x1e).to_form(&sender), superseded.to_form(&sender)];

@@ -16,6 +16,9 @@ use crate::{Failure, MEMBERS_MAX, Refusal, url};
 /// Ends the context of the change that adds a read replica. Needs protocol 2.
 pub(crate) const REPLICA: &str = " replica";
 
+/// In the context of the change that adds the replica of a shard, it stands between the URL and the [home](MemberInfo::home).
+const AT: &str = " at ";
+
 /// Removed members that are remembered, so that they learn of their removal.
 const REMOVED_MAX: usize = 1_024;
 
@@ -82,6 +85,9 @@ pub(crate) struct MemberInfo {
     /// `moves` after its last `Arrival`, or 0. A directory that got another URL before that is an old copy.
     #[prost(uint64, tag = "7")]
     pub(crate) arrived_at: u64,
+    /// For the replica of a shard, the id of the member that has it. `url` is then only a name for messages.
+    #[prost(fixed64, tag = "8")]
+    pub(crate) home: u64,
 }
 
 impl MemberInfo {
@@ -217,9 +223,11 @@ impl Membership {
     /// Adds a learner. The context of that change is its URL, and [`REPLICA`] for a read replica.
     pub(crate) fn add(&mut self, id: u64, context: &str) {
         let (url, is_replica) = context.strip_suffix(REPLICA).map_or((context, false), |url| (url, true));
+        let (url, home) = url.split_once(AT).unwrap_or((url, ""));
         self.departed.retain(|departed| departed.url != url);
         self.members.entry(id).or_insert_with(|| MemberInfo {
             url: url.to_owned(),
+            home: u64::from_str_radix(home, 16).unwrap_or(0),
             is_replica,
             ..MemberInfo::default()
         });
@@ -303,6 +311,11 @@ impl Membership {
         self.members.values_mut().for_each(|member| member.is_leaving |= member.has_url(url));
         Ok(id)
     }
+}
+
+/// The context of the change that adds the replica of a shard.
+pub(crate) fn replica_context(url: &str, home: u64) -> String {
+    format!("{url}{AT}{home:x}")
 }
 
 pub(crate) fn change_of(kind: ConfChangeType, id: u64, url: &str) -> ConfChange {

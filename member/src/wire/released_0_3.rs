@@ -203,7 +203,7 @@ fn a_snapshot_file() {
     let snapshot = SnapshotMeta { index: 7, ..SnapshotMeta::default() };
     let head = snapshot_file::checkpoint(&received, snapshot).expect("a head").head;
     assert_eq!([head.index, head.last_write, head.time, head.shift], [7, 8, 300, 2]);
-    let mut clients = Clients::from_list(head.clients.clone());
+    let mut clients = Clients::default().restored(head.clients.clone(), 0);
     assert_eq!(clients.admit(3, 4, 10), Err(Error::AppliedBefore));
     assert_eq!(clients.admit(3, 3, 10), Err(Refusal::OldNumber.into()));
 

@@ -15,7 +15,7 @@ use super::version::is_later_membership;
 use crate::Config;
 
 fn identity() -> Identity {
-    Identity { name: "shop".into(), url: "http://a:1".into(), cluster: 0xc1, id: 0x1d, moves: 0 }
+    Identity { name: "shop".into(), url: "http://a:1".into(), cluster: 0xc1, id: 0x1d, ..Identity::default() }
 }
 
 fn config() -> Config {

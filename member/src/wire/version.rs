@@ -23,6 +23,9 @@ pub(crate) const PROTOCOL_OF_PACKS: u32 = 2;
 
 pub(crate) const PROTOCOL_OF_MOVES: u32 = 3;
 
+/// Hellos and backups of a cluster with shards add this to the version that they need, so that releases without shards refuse them.
+pub(crate) const SHARDS_OFFSET: u32 = 1_000;
+
 /// The field of a membership that every release can read.
 #[derive(prost::Message)]
 struct Needs {

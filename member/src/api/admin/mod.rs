@@ -13,7 +13,8 @@ use raftring::metrics::TEXT_CONTENT_TYPE;
 use raftring::{Answer, Reply, Request, Routes};
 
 use self::access::Access;
-use self::operations::Operations;
+pub(super) use self::operations::ShardCalls;
+use self::operations::{Callee, Operations};
 use self::report::Reporter;
 use crate::error::lock;
 use crate::system::host::random_id;
@@ -28,6 +29,8 @@ pub(super) struct Admin<S: StateMachine> {
     progress: Mutex<Option<Arc<Mutex<StartProgress>>>>,
     /// While the raft thread runs. It does not keep the member running.
     member: Mutex<Option<Member<S>>>,
+    /// For a root group, from the end of the start until its raft thread exits.
+    shards: Mutex<Option<Arc<dyn ShardCalls>>>,
     operations: Operations,
 }
 
@@ -39,11 +42,14 @@ impl<S: StateMachine> Admin<S> {
             access,
             progress: Mutex::new(Some(Arc::clone(&control.progress))),
             member: Mutex::default(),
+            shards: Mutex::default(),
             operations: Operations::new(start, config.logger.clone()),
         })
     }
 
-    pub(super) fn note_started(&self) {
+    pub(super) fn note_started(&self, shards: Option<Arc<dyn ShardCalls>>) {
+        let member = lock(&self.member);
+        *lock(&self.shards) = shards.filter(|_| member.is_some());
         *lock(&self.progress) = None;
     }
 }
@@ -55,6 +61,7 @@ impl<S: StateMachine> OperatorRoutes<S> for Admin<S> {
 
     fn detach(&self) {
         *lock(&self.member) = None;
+        *lock(&self.shards) = None;
         self.operations.close_all();
     }
 }
@@ -74,10 +81,11 @@ impl<S: StateMachine> Routes for Admin<S> {
             }
             (_, Some(path)) => match self.access.check(&request) {
                 Ok(()) => {
+                    let callee = |member| Callee { member, shards: lock(&self.shards).clone() };
                     return self.operations.serve(
                         path,
                         &request,
-                        member.filter(|_| progress.is_none()),
+                        member.filter(|_| progress.is_none()).map(callee),
                         reply,
                     );
                 }

@@ -15,7 +15,7 @@ use serde_json::Value;
 use super::operation::{self, Ask, Question, Underway, rejection};
 use crate::error::lock;
 use crate::system::host::spawn;
-use crate::{Member, StateMachine};
+use crate::{Backup, Member, Pending, StateMachine};
 
 /// Open operations. Each has a thread.
 const OPERATIONS_MAX: usize = 16;
@@ -37,6 +37,19 @@ const ID_BYTES_MAX: usize = 64;
 /// An order has two URLs at most.
 const ORDER_BYTES_MAX: usize = 4 << 10;
 
+/// The calls that a member with shards does not leave to its root group.
+pub(crate) trait ShardCalls: Send + Sync {
+    fn count(&self) -> u16;
+    fn remove(&self, url: &str) -> Pending<()>;
+    fn backup(&self, shard: u16) -> Pending<Backup>;
+}
+
+/// A member that has started.
+pub(super) struct Callee<S: StateMachine> {
+    pub(super) member: Member<S>,
+    pub(super) shards: Option<Arc<dyn ShardCalls>>,
+}
+
 #[derive(Clone, Debug, PartialEq)]
 enum Call {
     Remove(String),
@@ -44,8 +57,9 @@ enum Call {
     Allow(String),
     TransferLeadership(String),
     Move(String, String),
-    Backup,
-    Snapshot,
+    /// These have the shard, in a cluster with shards.
+    Backup(Option<u64>),
+    Snapshot(Option<u64>),
 }
 
 struct OpenOperation {
@@ -79,7 +93,7 @@ impl Operations {
         &self,
         path: &str,
         request: &Request,
-        member: Option<Member<S>>,
+        member: Option<Callee<S>>,
         reply: Reply,
     ) {
         let mut open = lock(&self.open);
@@ -123,7 +137,7 @@ impl Operations {
         open: &mut BTreeMap<String, OpenOperation>,
         id: &str,
         request: &Request,
-        member: Option<Member<S>>,
+        member: Option<Callee<S>>,
     ) -> Result<(), Answer> {
         let order = Some(&request.body).filter(|body| body.len() <= ORDER_BYTES_MAX);
         let order: Value = order.and_then(|body| serde_json::from_slice(body).ok()).unwrap_or_default();
@@ -143,12 +157,14 @@ impl Operations {
         // The first copy of a repeated order may still arrive, so this is no final refusal.
         let unavailable =
             |cause: &str| if start.is_some() { rejection(429, cause) } else { operation::unavailable(cause) };
-        let member = member.ok_or_else(|| unavailable("this member is starting"))?;
-        if order["cluster"] != format!("{:x}", member.0.identity().cluster) {
+        let callee = member.ok_or_else(|| unavailable("this member is starting"))?;
+        if order["cluster"] != format!("{:x}", callee.member.0.identity().cluster) {
             return Err(rejection(412, "this member is not of the cluster that the request names"));
         }
-        let backups = open.values().filter(|operation| operation.call == Call::Backup).count();
-        if open.len() >= OPERATIONS_MAX || call == Call::Backup && backups >= BACKUPS_MAX {
+        call.check(callee.shards.as_ref().map(|shards| shards.count()))
+            .map_err(|cause| rejection(400, &cause))?;
+        let backups = open.values().filter(|operation| matches!(operation.call, Call::Backup(_))).count();
+        if open.len() >= OPERATIONS_MAX || matches!(call, Call::Backup(_)) && backups >= BACKUPS_MAX {
             return Err(unavailable(&format!(
                 "this member has {OPERATIONS_MAX} open operations, or {BACKUPS_MAX} open backups: try again; one that \
                  was abandoned is closed after {IDLE_MAX:?}"
@@ -159,7 +175,7 @@ impl Operations {
             (call.clone(), Arc::clone(&thread), self.logger.clone(), request.from);
         spawn("raft-operation", move || {
             slog::info!(logger, "an operator at {} calls {:?}", from, own_call);
-            operation::run(own_call.begin(member), &asked, IDLE_MAX);
+            operation::run(own_call.begin(callee), &asked, IDLE_MAX);
             drop(alive);
         })
         .map_err(|failure| unavailable(&failure.to_string()))?;
@@ -179,21 +195,50 @@ impl Call {
             "allow" => Self::Allow(text("url")?),
             "transfer-leadership" => Self::TransferLeadership(text("url")?),
             "move" => Self::Move(text("url")?, text("to")?),
-            "backup" => Self::Backup,
-            "snapshot" => Self::Snapshot,
+            "backup" => Self::Backup(order["shard"].as_u64()),
+            "snapshot" => Self::Snapshot(order["shard"].as_u64()),
             _ => return None,
         })
     }
 
-    fn begin<S: StateMachine>(self, member: Member<S>) -> Underway {
+    /// Returns why a cluster with so many shards, or without any, does not have this call.
+    fn check(&self, shards: Option<u16>) -> Result<(), String> {
+        Err(match (self, shards) {
+            (Self::Backup(Some(_)) | Self::Snapshot(Some(_)), None) => {
+                "this cluster has no shards".to_owned()
+            }
+            (Self::Backup(shard) | Self::Snapshot(shard), Some(count))
+                if shard.is_none_or(|it| it >= count.into()) =>
+            {
+                format!(
+                    "this cluster has {count} shards: name one of them in `shard`, or upgrade `raftring-ctl`"
+                )
+            }
+            (Self::CancelRemoval(_), Some(_)) => {
+                "in a cluster with shards, a removal that has begun is final".to_owned()
+            }
+            (Self::TransferLeadership(_), Some(_)) => {
+                "the leaders of shards spread by themselves, and leave a member when it is stopped".to_owned()
+            }
+            _ => return Ok(()),
+        })
+    }
+
+    fn begin<S: StateMachine>(self, Callee { member, shards }: Callee<S>) -> Underway {
+        let backup = |shard: Option<u64>| match shards.as_ref().zip(shard) {
+            Some((shards, shard)) => shards.backup(shard as u16),
+            None => member.backup(),
+        };
         match self {
-            Self::Remove(url) => Underway::Change(member.remove(&url)),
+            Self::Remove(url) => Underway::Change(
+                shards.as_ref().map_or_else(|| member.remove(&url), |shards| shards.remove(&url)),
+            ),
             Self::CancelRemoval(url) => Underway::Change(member.cancel_removal(&url)),
             Self::Allow(url) => Underway::Change(member.allow(&url)),
             Self::TransferLeadership(url) => Underway::Change(member.transfer_leadership(&url)),
             Self::Move(old, new) => Underway::Change(member.move_member(&old, &new)),
-            Self::Backup => Underway::Backup { pending: member.backup(), is_fetched: true },
-            Self::Snapshot => Underway::Backup { pending: member.backup(), is_fetched: false },
+            Self::Backup(shard) => Underway::Backup { pending: backup(shard), is_fetched: true },
+            Self::Snapshot(shard) => Underway::Backup { pending: backup(shard), is_fetched: false },
         }
     }
 }

@@ -9,7 +9,7 @@ use raftring::metrics::{self, Families};
 use serde_json::{Value, json};
 
 use crate::error::lock;
-use crate::{Config, Member, StartProgress, StateMachine, Status};
+use crate::{Config, Member, ShardHealth, StartProgress, StateMachine, Status};
 
 /// Metrics are collected at most once in this time, so that no client can keep the I/O thread busy with them.
 const COLLECT_INTERVAL: Duration = Duration::from_millis(100);
@@ -28,7 +28,7 @@ struct Collected {
 
 impl Reporter {
     pub(super) fn new(config: &Config, access: &str, start: &str) -> Self {
-        let blank = json!({
+        let mut blank = json!({
             "name": config.name, "url": config.url, "listed": config.members, "access": access, "start": start,
             "release": env!("CARGO_PKG_VERSION"), "protocol": config.protocol,
             "election_timeout_ms": config.election_timeout.as_millis() as u64,
@@ -37,6 +37,9 @@ impl Reporter {
             "voters": [], "learners": [], "replicas": [], "leaving": [], "moving": [], "peers": [],
             "log_bytes": null, "room_bytes": null, "snapshot_bytes": null, "certificate_expiry": null,
         });
+        if config.shards > 0 {
+            blank["shards"] = json!({"count": config.shards, "led": 0, "leaderless": [], "under_replicated": [], "failed": []});
+        }
         Self { blank, collected: Mutex::default() }
     }
 
@@ -81,7 +84,7 @@ impl Reporter {
         let moving = status.moving.iter().map(|(from, to)| json!({"from": from, "to": to}));
         let collected = self.collect(member.transport());
         let gauge = |name| least(&collected.families, name);
-        json!({
+        let mut fields = json!({
             "state": state, "cluster": format!("{:x}", identity.cluster), "cluster_protocol": protocol, "role": role,
             "leader": status.leader, "term": status.term, "committed": status.committed, "applied": status.applied,
             "can_lose_voter": status.can_lose_voter,
@@ -91,7 +94,13 @@ impl Reporter {
             "room_bytes": gauge("raftring_member_snapshot_room_bytes"),
             "snapshot_bytes": gauge("raftring_member_snapshot_size_bytes"),
             "certificate_expiry": gauge("raftring_tls_expiry_timestamp_seconds"),
-        })
+        });
+        if let Some(ShardHealth { count, led, leaderless, under_replicated, failed }) = &status.shards {
+            fields["shards"] = json!({
+                "count": count, "led": led, "leaderless": leaderless, "under_replicated": under_replicated, "failed": failed,
+            });
+        }
+        fields
     }
 
     fn collect(&self, transport: &Transport) -> Arc<Collected> {

@@ -1,0 +1,345 @@
+//! The handles of a running member with shards.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::{fmt, io};
+
+use raftring::Transport;
+
+use super::admin::{Admin, ShardCalls};
+use super::arena;
+use super::member::{answering, refused};
+use crate::apply::work::Caller;
+use crate::error::catching;
+use crate::group::ports::Input;
+use crate::group::reads::Reader;
+use crate::group::waits::Wait;
+use crate::pending::Reply;
+use crate::shards::table::Root;
+use crate::system::shards::running::{NewState, RunningShards};
+use crate::system::start_control::StartControl;
+use crate::wire::command::{Command, Kind};
+use crate::{
+    Backup, ClientId, Config, Error, Failure, Member, Pending, Refusal, SHARDS_MAX, Sharded, Starting,
+    Status, WRITE_BYTES_MAX, url,
+};
+
+/// How many shards a cluster has, and which members have them. Its bootstrap stores that for good.
+#[derive(Clone, Copy, Debug)]
+pub struct Layout {
+    shards: u16,
+    raft_threads: Option<usize>,
+}
+
+impl Layout {
+    /// Each member has a replica of each of so many shards: 1 to [`SHARDS_MAX`].
+    pub const fn everywhere(shards: u16) -> Self {
+        Self { shards, raft_threads: None }
+    }
+
+    /// For tests: the number of raft threads, which otherwise follows the CPUs.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_raft_threads(self, threads: usize) -> Self {
+        Self { raft_threads: Some(threads), ..self }
+    }
+}
+
+/// A member of a cluster with shards: many Raft groups behind one port, which share their fsyncs and their threads. Clones are the same
+/// member. Dropping the last one, and the last [`Shard`], stops it and waits for that.
+///
+/// Each shard is a linearizable state machine of its own. **There is no order, transaction or consistent backup across shards.**
+///
+/// ```no_run
+#[doc = include_str!("../../examples/names/program.rs")]
+/// ```
+pub struct Shards<S: Sharded>(Arc<RunningShards<S>>);
+
+/// One shard, from [`Shards::of`]. Every call works at every member and returns at once, with a [`Pending`] answer.
+pub struct Shard<S: Sharded> {
+    shards: Shards<S>,
+    number: u16,
+}
+
+/// This member's replica of a shard, from [`Shard::local`].
+pub struct LocalReplica<S: Sharded>(Shard<S>);
+
+impl<S: Sharded> Shards<S> {
+    /// Starts the member whose files are in `dir`. Like [`Member::open`] it bootstraps a cluster, joins one, or restarts.
+    ///
+    /// `new` opens the state of a shard, at each start. It gets the number of the shard, and a directory for the state's own files. For
+    /// an empty directory it must return the same state at all members. Several threads call it at once.
+    ///
+    /// Blocks until all replicas here have started and vote. If some make no progress for 20 s, it logs a warning and returns without
+    /// them: see [`Status::shards`].
+    ///
+    /// # Errors
+    /// As [`Member::open_with`], and [`Failure::Layout`] if the directory or a listed member has another number of shards, or none.
+    pub fn open(
+        dir: impl AsRef<Path>,
+        config: Config,
+        layout: Layout,
+        new: impl Fn(u16, &Path) -> io::Result<S> + Send + Sync + 'static,
+    ) -> Result<Self, Failure> {
+        Self::open_controlled(dir.as_ref(), config, layout, Box::new(new), &StartControl::default())
+    }
+
+    /// Like [`Shards::open`], but returns at once and starts the member on another thread.
+    pub fn start(
+        dir: impl AsRef<Path>,
+        config: Config,
+        layout: Layout,
+        new: impl Fn(u16, &Path) -> io::Result<S> + Send + Sync + 'static,
+    ) -> Starting<S, Self> {
+        let dir = dir.as_ref().to_owned();
+        Starting::run(Arc::default(), move |control| {
+            Self::open_controlled(&dir, config, layout, Box::new(new), control)
+        })
+    }
+
+    pub(crate) fn open_controlled(
+        dir: &Path,
+        config: Config,
+        Layout { shards, raft_threads }: Layout,
+        new: NewState<S>,
+        control: &StartControl,
+    ) -> Result<Self, Failure> {
+        if !(1..=SHARDS_MAX).contains(&shards) {
+            return Err(Failure::Layout(format!(
+                "a cluster cannot have {shards} shards: give 1 to {SHARDS_MAX}"
+            )));
+        }
+        catching(|| {
+            let config = Config { shards, ..config }.checked()?.with_observer()?;
+            let admin = Admin::new(&config, control);
+            let running = RunningShards::open(dir, config, raft_threads, new, control, admin.clone())?;
+            admin.note_started(Some(Arc::new(Self(Arc::new(running.without_thread())))));
+            Ok(Self(Arc::new(running)))
+        })
+    }
+
+    /// The shard of a key. Its number is the CRC-32 (IEEE) of the key modulo the number of shards, in every release.
+    pub fn of(&self, key: impl AsRef<[u8]>) -> Shard<S> {
+        self.shard((crc32fast::hash(key.as_ref()) % u32::from(self.0.count())) as u16)
+    }
+
+    /// All shards, in the order of their numbers.
+    pub fn all(&self) -> impl ExactSizeIterator<Item = Shard<S>> + use<S> {
+        let shards = self.clone();
+        (0..self.0.count()).map(move |number| shards.shard(number))
+    }
+
+    /// Creates a client for [`Shard::write_once`]. One id serves all shards.
+    pub fn new_client(&self) -> Pending<ClientId> {
+        self.root().new_client()
+    }
+
+    /// As [`Member::allow`].
+    pub fn allow(&self, url: &str) -> Pending<()> {
+        self.root().allow(url)
+    }
+
+    /// Removes the member at this URL, which need not run: first its replica from each shard, and then the member, which stops
+    /// with [`Failure::Removed`]. Meanwhile it is [leaving](Status::leaving), and refuses writes and queries.
+    ///
+    /// In every shard the voters that remain, and that run and keep up, must be a majority. Otherwise the call is refused as in
+    /// [`Member::remove`], and has no later effect. A removal that has begun cannot be cancelled, and goes on after [`Error::Unknown`].
+    pub fn remove(&self, url: &str) -> Pending<()> {
+        url::normalize(url).map_or_else(|cause| refused(Refusal::Url(cause)), |url| self.0.remove(url))
+    }
+
+    /// As [`Member::move_member`].
+    pub fn move_member(&self, old: &str, new: &str) -> Pending<()> {
+        self.root().move_member(old, new)
+    }
+
+    /// The members and the health of all [shards](Status::shards). [`Status::can_lose_voter`] holds only if it does for each one. It
+    /// never waits.
+    pub fn status(&self) -> Status {
+        self.root().status()
+    }
+
+    /// As [`Member::transport`]. Leave its groups to the member, too.
+    pub fn transport(&self) -> &Transport {
+        self.0.root.transport()
+    }
+
+    /// As [`Member::announce_stop`].
+    pub fn announce_stop(&self) {
+        self.0.announce_stop();
+    }
+
+    /// As [`Member::stop`], with the leadership of all shards.
+    pub fn stop(&self) -> Pending<(), Failure> {
+        self.0.stop();
+        self.ended()
+    }
+
+    /// As [`Member::ended`]. A shard whose state machine fails does not end the member: see [`Status::shards`].
+    pub fn ended(&self) -> Pending<(), Failure> {
+        self.0.ended()
+    }
+
+    fn shard(&self, number: u16) -> Shard<S> {
+        Shard { shards: self.clone(), number }
+    }
+
+    fn root(&self) -> Member<Root> {
+        Member(Arc::clone(&self.0.root))
+    }
+}
+
+impl<S: Sharded> Shard<S> {
+    /// From 0 up to the number of shards.
+    pub const fn number(&self) -> u16 {
+        self.number
+    }
+
+    /// As [`Member::write`]. The writes at one member to one shard are applied in the order of the calls.
+    pub fn write(&self, data: impl Into<Vec<u8>>) -> Pending<Vec<u8>> {
+        self.propose(None, data.into())
+    }
+
+    /// A linearizable read: [`Sharded::query`] sees all writes to this shard that any member has answered before this call. A query has
+    /// at most [`WRITE_BYTES_MAX`] bytes.
+    pub fn query(&self, query: impl Into<Vec<u8>>) -> Pending<Vec<u8>> {
+        let query = query.into();
+        if query.len() > WRITE_BYTES_MAX {
+            return refused(Refusal::TooLarge);
+        }
+        self.ask(query.len(), |reply| {
+            Input::Read(Reader::State(answering(reply, move |state: &S| state.query(&query))))
+        })
+    }
+
+    /// As [`Member::write_once`], with a client of [`Shards::new_client`]. Each shard keeps the client's last number, so one counter
+    /// can serve all shards. Repeat a write in the same shard.
+    ///
+    /// Until this member has heard of the client, its write waits for the root group, and later calls may overtake it.
+    pub fn write_once(&self, client: ClientId, number: u64, data: impl Into<Vec<u8>>) -> Pending<Vec<u8>> {
+        let command =
+            Command { client: client.0, number, ..Command::new(Kind::WriteOnce, arena::keep(data.into())) };
+        if command.data.len() > WRITE_BYTES_MAX {
+            return refused(Refusal::TooLarge);
+        }
+        self.shards.0.write_once(self.number, command)
+    }
+
+    /// As [`Member::leading`]. Each shard has its own leader and its own terms.
+    pub fn leading(&self) -> Pending<u64> {
+        self.shards.0.wait_for(self.number, Wait::Leading)
+    }
+
+    /// As [`Member::deposed`].
+    pub fn deposed(&self, term: u64) -> Pending<()> {
+        self.shards.0.wait_for(self.number, |reply| Wait::Deposed(term, reply))
+    }
+
+    /// As [`Member::write_in`].
+    pub fn write_in(&self, term: u64, data: impl Into<Vec<u8>>) -> Pending<Vec<u8>> {
+        self.propose(Some(term), data.into())
+    }
+
+    /// The replicas of this shard, its leader and its indexes. It never waits.
+    pub fn status(&self) -> Status {
+        Status::new(self.shards.0.root.url(), self.shards.0.view(self.number))
+    }
+
+    /// This member's replica, for calls that cannot be passed to another member. With [`Layout::everywhere`] there always is one.
+    pub fn local(&self) -> Option<LocalReplica<S>> {
+        Some(LocalReplica(self.clone()))
+    }
+
+    fn propose(&self, term: Option<u64>, data: Vec<u8>) -> Pending<Vec<u8>> {
+        let bytes = data.len();
+        if bytes > WRITE_BYTES_MAX {
+            return refused(Refusal::TooLarge);
+        }
+        let input =
+            |reply| Input::Command(Command::new(Kind::Write, arena::keep(data)), term, Caller::Write(reply));
+        self.shards.0.call(self.number, bytes, Error::Unknown, input)
+    }
+
+    /// Begins a call that changes nothing.
+    fn ask<T>(&self, bytes: usize, input: impl FnOnce(Reply<T>) -> Input<S>) -> Pending<T> {
+        self.shards.0.call(self.number, bytes, Refusal::Ended.into(), input)
+    }
+}
+
+impl<S: Sharded> LocalReplica<S> {
+    /// As [`Member::read`].
+    pub fn read<R: Send + 'static>(&self, read: impl FnOnce(&S) -> R + Send + 'static) -> Pending<R> {
+        self.0.ask(0, |reply| Input::Read(Reader::State(answering(reply, read))))
+    }
+
+    /// As [`Member::read_stale`].
+    pub fn read_stale<R: Send + 'static>(&self, read: impl FnOnce(&S) -> R + Send + 'static) -> Pending<R> {
+        self.0.ask(0, |reply| Input::StaleRead(answering(reply, read)))
+    }
+
+    /// As [`Member::backup`], for this shard. [`restore`](crate::restore) takes those of all shards, one after another. They are of
+    /// different moments, and so **no consistent cut**.
+    ///
+    /// ```no_run
+    /// # fn job(shards: raftring_member::Shards<impl raftring_member::Sharded>) -> Result<(), Box<dyn std::error::Error>> {
+    /// let mut file = std::fs::File::create("shop.backup")?;
+    /// for replica in shards.all().filter_map(|shard| shard.local()) {
+    ///     std::io::copy(&mut replica.backup().wait()?, &mut file)?;
+    /// }
+    /// file.sync_all()?;
+    /// # Ok(()) }
+    /// ```
+    pub fn backup(&self) -> Pending<Backup> {
+        self.0.ask(0, |reply| Input::Read(Reader::Backup(reply)))
+    }
+}
+
+impl<S: Sharded> ShardCalls for Shards<S> {
+    fn count(&self) -> u16 {
+        self.0.count()
+    }
+
+    fn remove(&self, url: &str) -> Pending<()> {
+        self.remove(url)
+    }
+
+    fn backup(&self, shard: u16) -> Pending<Backup> {
+        LocalReplica(self.shard(shard)).backup()
+    }
+}
+
+impl<S: Sharded> Clone for Shards<S> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<S: Sharded> Clone for Shard<S> {
+    fn clone(&self) -> Self {
+        self.shards.shard(self.number)
+    }
+}
+
+impl<S: Sharded> Clone for LocalReplica<S> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<S: Sharded> fmt::Debug for Shards<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Shards").field(&self.0.root.url()).finish()
+    }
+}
+
+impl<S: Sharded> fmt::Debug for Shard<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Shard").field(&self.shards.0.root.url()).field(&self.number).finish()
+    }
+}
+
+impl<S: Sharded> fmt::Debug for LocalReplica<S> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Replica").field(&self.0).finish()
+    }
+}

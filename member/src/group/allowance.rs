@@ -1,0 +1,44 @@
+//! How much memory and disk a node may use. A member has fixed limits, and shards get theirs from a common budget.
+
+use crate::limits::limits;
+use crate::wal::entries::tail_bytes;
+
+/// The log after the checkpoint, and the log that is kept for followers, each take at most this share of the volume.
+pub(super) const VOLUME_DIVISOR: u64 = 4;
+
+/// Limits the entries of a leader that are not committed.
+pub(super) const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
+
+/// Bytes of entries, in use or allowed.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct Footprint {
+    /// In the queue of the state machine. At the limit the node takes no more entries.
+    pub(crate) unapplied: u64,
+    /// At a leader. At the limit further writes wait.
+    pub(crate) uncommitted: u64,
+    /// In memory. Applied entries beyond the limit are evicted.
+    pub(crate) cached: u64,
+    /// After the checkpoint. A quarter of the limit makes a checkpoint due, and at the limit the node takes no more entries.
+    pub(crate) logged: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Allowance {
+    pub(crate) bytes: Footprint,
+    /// The node takes no entries, because the disk that it shares is behind.
+    pub(crate) is_disk_slow: bool,
+    pub(crate) may_send_snapshots: bool,
+}
+
+impl Allowance {
+    /// What a whole process may use.
+    pub(crate) fn whole(log_bytes: u64, volume_bytes: u64) -> Self {
+        let bytes = Footprint {
+            unapplied: limits().unapplied_bytes_min.max(2 * log_bytes),
+            uncommitted: UNCOMMITTED_BYTES_MAX,
+            cached: tail_bytes(log_bytes),
+            logged: (volume_bytes / VOLUME_DIVISOR).max(4 * log_bytes),
+        };
+        Self { bytes, is_disk_slow: false, may_send_snapshots: true }
+    }
+}

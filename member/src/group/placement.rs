@@ -1,0 +1,143 @@
+//! Brings the replicas and the leadership of a shard to where the table wants them. A group without a target gets no action.
+//!
+//! The table only states the target, and may be out of date here. The shard's own log decides, and an old target does no harm:
+//! ids of replicas count up, and each one that the table has dropped is marked as removed in that log, even if it was never added.
+
+use std::collections::BTreeMap;
+
+use raft::{INVALID_ID, StateRole};
+use raftring::raftpb::ConfChangeType::{ConfChangeAddLearnerNode, ConfChangeRemoveNode};
+
+use super::leadership::can_lead;
+use super::replica::{Action, Replica};
+use super::vitals;
+use crate::limits::{ELECTION_TICKS, MEMBERS_MAX};
+use crate::rules::Rule;
+use crate::wire::health::Health;
+use crate::wire::membership::{Membership, replica_context};
+
+/// The leadership goes to a preferred replica that has kept up for so long.
+pub(crate) const KEEP_UP_TICKS: u64 = 10 * ELECTION_TICKS as u64;
+
+/// That wait doubles so often while the leadership keeps coming back, as from a member that is slow only when it leads.
+const DOUBLINGS_MAX: u32 = 5;
+
+/// It is short again after so many waits without such a transfer.
+const CALM_WAITS: u64 = 4;
+
+/// Of the ids that were never added, so many of the latest are marked. A membership remembers more removals than that.
+const MARKED_IDS_MAX: u64 = 256;
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Target {
+    /// In the order of preference.
+    pub(crate) replicas: Vec<TargetReplica>,
+    /// The table has given out the ids below this one.
+    pub(crate) next_id: u64,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct TargetReplica {
+    pub(crate) id: u64,
+    /// The member that has it.
+    pub(crate) home: u64,
+    pub(crate) url: String,
+}
+
+/// The replicas that the table has dropped, and whose removal this membership lacks.
+pub(crate) fn unremoved<'a>(
+    membership: &'a Membership,
+    next_id: u64,
+    is_wanted: impl Fn(u64) -> bool + 'a,
+) -> impl Iterator<Item = u64> + 'a {
+    let latest = next_id.saturating_sub(MARKED_IDS_MAX).max(1)..next_id;
+    let members = membership.members.range(..next_id).map(|(id, _)| *id);
+    members.chain(latest).filter(move |id| !is_wanted(*id) && !membership.removed.contains(id))
+}
+
+pub(super) struct Placement {
+    target: Option<Target>,
+    /// The term at the start, until this replica hears of a leader or of another term.
+    first_term: Option<u64>,
+    /// At the leader, for how many ticks in a row each replica has kept up that is preferred to this one.
+    kept_up: BTreeMap<u64, u64>,
+    /// The transfers to a preferred replica that have followed each other closely, and the tick of the last one.
+    transfers: u32,
+    transferred_at: u64,
+}
+
+impl Placement {
+    pub(super) const fn new(term: u64) -> Self {
+        Self {
+            target: None,
+            first_term: Some(term),
+            kept_up: BTreeMap::new(),
+            transfers: 0,
+            transferred_at: 0,
+        }
+    }
+
+    pub(super) fn set_target(&mut self, target: Target) {
+        self.target = Some(target);
+    }
+
+    /// `own` is this replica's health.
+    pub(super) fn tick(&mut self, replica: &Replica, own: Health) -> Option<Action> {
+        let raft = &replica.raft.raft;
+        self.first_term.take_if(|term| *term != raft.term || raft.leader_id != INVALID_ID);
+        let target = self.target.as_ref()?;
+        if !replica.is_leader() {
+            self.kept_up.clear();
+            // After a start the first choice does not wait for the election timeout. Replicas that have a leader ignore it.
+            let is_first = target.replicas.first().is_some_and(|first| first.id == replica.id());
+            let may_campaign =
+                raft.promotable() && raft.state != StateRole::Candidate && !raft.prs().is_singleton();
+            return (is_first && may_campaign && self.first_term.is_some()).then_some(Action::Campaign);
+        }
+        let preferred = target.replicas.iter().map(|it| it.id).take_while(|id| *id != replica.id());
+        let ready: Vec<_> = preferred.filter(|id| can_lead(replica, *id)).collect();
+        let change = next_change(replica, own, target);
+        self.kept_up = ready.iter().map(|id| (*id, self.kept_up.get(id).unwrap_or(&0) + 1)).collect();
+        change.or_else(|| self.next_transfer(replica.ticks, &ready))
+    }
+
+    /// `ready` has the replicas that could lead in place of this one, the best first.
+    fn next_transfer(&mut self, ticks: u64, ready: &[u64]) -> Option<Action> {
+        let wait = KEEP_UP_TICKS << self.transfers.min(DOUBLINGS_MAX);
+        if ticks >= self.transferred_at + CALM_WAITS * wait {
+            self.transfers = 0;
+        }
+        let next =
+            ready.first().filter(|id| self.kept_up[id] >= wait || !Rule::PreferredReplicaWaits.holds())?;
+        self.kept_up.clear();
+        self.transfers = self.transfers.saturating_add(1);
+        self.transferred_at = ticks;
+        Some(Action::RequestTransfer(*next))
+    }
+}
+
+/// At the leader. A learner is promoted like that of any group.
+fn next_change(replica: &Replica, own: Health, target: &Target) -> Option<Action> {
+    let membership = &replica.membership;
+    if replica.raft.raft.has_pending_conf() {
+        return None;
+    }
+    let is_wanted = |id| target.replicas.iter().any(|it| it.id == id);
+    let is_spare = |id: &u64| !membership.is_voter(*id) || vitals::has_quorum_without(replica, own, *id);
+    match unremoved(membership, target.next_id, is_wanted).find(is_spare) {
+        // The next leader removes this one, and so knows that the removal is committed.
+        Some(id) if id == replica.id() => {
+            let mut wanted = target.replicas.iter().map(|it| it.id);
+            return wanted.find(|id| can_lead(replica, *id)).map(Action::RequestTransfer);
+        }
+        Some(id) => return Some(Action::Change(ConfChangeRemoveNode, id, String::new())),
+        None => {}
+    }
+    let is_known = |id| membership.members.contains_key(id) || membership.removed.contains(id);
+    let new = target
+        .replicas
+        .iter()
+        .find(|it| !is_known(&it.id))
+        .filter(|_| membership.members.len() < MEMBERS_MAX)?;
+    Some(Action::Change(ConfChangeAddLearnerNode, new.id, replica_context(&new.url, new.home)))
+}

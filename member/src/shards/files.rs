@@ -1,0 +1,92 @@
+//! Opens a data directory with shards, and replays the journal into their own logs. No code of the application runs here.
+//!
+//! The journal is created before the root group's log, and a replica after both. So a part that is missing was lost, and the member
+//! does not start: a replica that began again with an empty log could vote twice.
+
+use std::collections::BTreeMap;
+
+use super::journal::{Journal, JournalBase, Replicas};
+use super::logs::{ShardLogs, directory_name, inside};
+use super::own_log::{Dormant, Journaled, OwnLog};
+use crate::cluster::open::{UNFINISHED, find_log, read_log};
+use crate::disk::Dir;
+use crate::wal::manifest::{has_shards, mark_shards};
+use crate::wal::scan::scan;
+use crate::{Config, Failure};
+
+pub(crate) const ROOT: &str = "root";
+pub(super) const JOURNAL: &str = "journal";
+
+/// The root group's `log_bytes` at most. It writes only tables and ids of clients.
+const ROOT_LOG_BYTES_MAX: u64 = 4 << 20;
+
+pub(crate) struct Files<D: Dir> {
+    pub(crate) journal: Journal<D>,
+    pub(crate) logs: ShardLogs<D>,
+    pub(crate) replicas: Vec<Dormant<D>>,
+}
+
+pub(crate) fn root_config(config: &Config) -> Config {
+    Config { log_bytes: config.log_bytes.min(ROOT_LOG_BYTES_MAX), ..config.clone() }
+}
+
+pub(super) fn is_of_shard(name: &str) -> bool {
+    let numbers = name.strip_prefix("shard-").and_then(|numbers| numbers.split_once('-'));
+    numbers.is_some_and(|(shard, replica)| shard.parse::<u16>().is_ok() && replica.parse::<u64>().is_ok())
+}
+
+/// Refuses the directory of a member without shards, and marks an empty one. Returns the id of its member, if it has been in a cluster.
+pub(crate) fn find_member(dir: &impl Dir, config: &Config) -> Result<Option<u64>, Failure> {
+    if dir.has(UNFINISHED)? {
+        return Err(Failure::Unrestored);
+    }
+    if !has_shards(dir)? {
+        if find_log(dir, config.log_bytes)?.is_some() {
+            config.check_shards("the data directory", 0)?;
+        }
+        mark_shards(dir)?;
+    }
+    if !dir.has(ROOT)? {
+        return Ok(None);
+    }
+    let log = read_log(&dir.child(ROOT), &root_config(config), 0).map_err(|failure| inside(ROOT, failure))?;
+    Ok(log.map(|log| log.manifest.base.identity.id))
+}
+
+/// `member` is what `find_member` has returned.
+pub(crate) fn open<D: Dir>(dir: &D, log_bytes: u64, member: Option<u64>) -> Result<Files<D>, Failure> {
+    let lost = |name| Err(Failure::Damaged(format!("{name}/ is missing, or is that of another member")));
+    let log =
+        scan::<JournalBase>(&dir.child(JOURNAL), log_bytes).map_err(|failure| inside(JOURNAL, failure))?;
+    let known = log.as_ref().map(|log| log.manifest.base.replicas.clone()).unwrap_or_default();
+    let has_replicas = !known.marks.is_empty();
+    match member {
+        None if has_replicas || dir.names()?.iter().any(|name| is_of_shard(name)) => return lost(ROOT),
+        Some(id) if log.is_none() || has_replicas && known.member != id => return lost(JOURNAL),
+        _ => {}
+    }
+
+    let mut journaled: BTreeMap<u32, Journaled> = BTreeMap::new();
+    let journal = match log {
+        Some(log) => Journal::open(&dir.child(JOURNAL), log, log_bytes, |record| {
+            if known.marks.get(&record.shard).is_some_and(|mark| mark.replica == record.replica) {
+                journaled.entry(record.shard).or_default().add(record);
+            }
+        }),
+        None => Journal::create(&dir.create_child(JOURNAL)?, log_bytes, Replicas::default()),
+    };
+    let journal = journal.map_err(|failure| inside(JOURNAL, failure))?;
+    // After a kill, the names of the directories may be only in memory.
+    dir.sync()?;
+
+    let (mut logs, mut replicas) = (BTreeMap::new(), Vec::new());
+    for (shard, mark) in known.marks {
+        let (journaled, shard) = (journaled.remove(&shard).unwrap_or_default(), shard as u16);
+        let name = directory_name(shard, mark.replica);
+        let opened = OwnLog::open(shard, dir.child(&name), log_bytes, mark, journaled);
+        let (log, dormant) = opened.map_err(|failure| inside(&name, failure))?;
+        logs.insert(shard, log);
+        replicas.push(dormant);
+    }
+    Ok(Files { logs: ShardLogs::new(dir, log_bytes, &journal, known.member, logs)?, journal, replicas })
+}

@@ -1,0 +1,202 @@
+//! The own logs of all shards, and the recycling of the journal. One thread runs this, and no write waits for it.
+//!
+//! | a shard's oldest record is, in generations of the journal | then |
+//! |---|---|
+//! | 1 to 2, by the number of the shard | its node is advised, and makes a checkpoint if that is cheaper than a flush |
+//! | 2.5 | its backlog is flushed to its own log, whatever its state machine does |
+//!
+//! So nothing pins the journal, and an entry that a database has synced in time is never written again.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+use raftring::raftpb::Message;
+
+use super::board::Board;
+use super::journal::{Commit, Journal, JournalBase, Replicas, ShardRecord, Stamp, generation_bytes};
+use super::own_log::{Dormant, OwnLog};
+use crate::Failure;
+use crate::disk::Dir;
+use crate::rules::Rule;
+use crate::snapshot::base::MemberBase;
+use crate::snapshot::checkpoint::{Checkpoint, SnapshotMeta};
+use crate::snapshot::snapshot_file;
+use crate::wal::segments::{Done, Job, Keep, Segments};
+
+/// The backlogs are reviewed so often in a generation, and as many groups of shards are advised one after another.
+const REVIEWS: u64 = 8;
+
+/// The snapshot files of so many shards are looked for at a tick.
+const FILE_CHECKS: usize = 32;
+
+/// What a node asks of its own log.
+pub(crate) enum LogRequest {
+    Job(Job<MemberBase>),
+    /// Reads the head of the file that has come with this MsgSnap.
+    Examine(Box<Message>),
+}
+
+/// What a node learns from it.
+pub(crate) enum LogReport {
+    Done(Done),
+    /// The checkpoint lacks the term and the members, which the message has.
+    Examined(Box<(Message, Checkpoint)>),
+    FlushIsNear,
+    SnapshotIsLost(u64),
+}
+
+pub(crate) type Reports<'a> = &'a mut dyn FnMut(u16, LogReport);
+
+pub(crate) struct ShardLogs<D: Dir> {
+    dir: D,
+    log_bytes: u64,
+    journal: Arc<Segments<D, JournalBase>>,
+    member: u64,
+    logs: BTreeMap<u16, OwnLog<D>>,
+    /// The last commit, and the journal's position at the last review and at the last recycling.
+    last: Stamp,
+    reviewed_at: u64,
+    recycled_at: u64,
+    /// The first shard of the next look for snapshot files.
+    next_check: u16,
+}
+
+pub(crate) fn directory_name(shard: u16, replica: u64) -> String {
+    format!("shard-{shard}-{replica}")
+}
+
+/// Names the directory in a message about damage.
+pub(crate) fn inside(name: &str, failure: Failure) -> Failure {
+    if let Failure::Damaged(text) = failure { Failure::Damaged(format!("{name}: {text}")) } else { failure }
+}
+
+impl<D: Dir> ShardLogs<D> {
+    /// The logs have all that the journal has.
+    pub(super) fn new(
+        dir: &D,
+        log_bytes: u64,
+        journal: &Journal<D>,
+        member: u64,
+        logs: BTreeMap<u16, OwnLog<D>>,
+    ) -> Result<Self, Failure> {
+        let (dir, last, journal) = (dir.clone(), journal.last, journal.segments());
+        let (reviewed_at, recycled_at) = (last.position, last.position);
+        let logs =
+            Self { dir, log_bytes, journal, member, logs, last, reviewed_at, recycled_at, next_check: 0 };
+        logs.write_manifest().map(|()| logs)
+    }
+
+    /// Creates replicas for the member with this id.
+    pub(crate) fn create(
+        &mut self,
+        member: u64,
+        bases: Vec<(u16, MemberBase)>,
+    ) -> Result<Vec<Dormant<D>>, Failure> {
+        let mut created = Vec::new();
+        for (shard, base) in bases {
+            assert!(!self.logs.contains_key(&shard), "shard {shard} has a replica here");
+            let dir = self.dir.create_child(&directory_name(shard, base.identity.id))?;
+            let (log, dormant) = OwnLog::create(shard, dir, self.log_bytes, base)?;
+            self.logs.insert(shard, log);
+            created.push(dormant);
+        }
+        self.dir.sync()?;
+        self.member = member;
+        self.write_manifest().map(|()| created)
+    }
+
+    pub(crate) fn dir_of(&self, shard: u16) -> &D {
+        &self.logs[&shard].dir
+    }
+
+    /// Takes the next commit of the journal.
+    pub(crate) fn file(
+        &mut self,
+        commit: Commit,
+        board: &Board,
+        reports: Reports<'_>,
+    ) -> Result<(), Failure> {
+        board.budget.note_filed(commit.records.iter().map(ShardRecord::bytes).sum());
+        self.last = commit.stamp;
+        for record in commit.records {
+            self.log(record.shard as u16).add(commit.stamp, record)?;
+        }
+        let (generation, now) = (generation_bytes(self.log_bytes), self.last.position);
+        let age = |log: &OwnLog<D>| log.backlog.oldest().map_or(0, |oldest| now - oldest.position);
+        if now >= self.reviewed_at + generation / REVIEWS {
+            self.reviewed_at = now;
+            for (shard, log) in self.logs.iter_mut().filter(|(_, log)| !log.is_advised) {
+                log.is_advised =
+                    age(log) >= generation + u64::from(*shard) % REVIEWS * (generation / REVIEWS);
+                if log.is_advised {
+                    reports(*shard, LogReport::FlushIsNear);
+                }
+            }
+        }
+        if now >= self.recycled_at + generation / 2 {
+            self.recycled_at = now;
+            let is_old =
+                |log: &&mut OwnLog<D>| age(log) >= 5 * generation / 2 && Rule::OldRecordsAreFlushed.holds();
+            self.logs.values_mut().filter(is_old).try_for_each(OwnLog::flush)?;
+            self.write_manifest()?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn serve(
+        &mut self,
+        shard: u16,
+        request: LogRequest,
+        board: &Board,
+        reports: Reports<'_>,
+    ) -> Result<(), Failure> {
+        let log = self.log(shard);
+        match request {
+            LogRequest::Job(job) => {
+                let name = |log: &OwnLog<D>| directory_name(shard, log.mark().replica);
+                let done = log.run(job, board.count()).map_err(|failure| inside(&name(log), failure))?;
+                reports(shard, LogReport::Done(done));
+            }
+            LogRequest::Examine(message) => {
+                let snapshot = SnapshotMeta { index: message.snapshot_index(), ..SnapshotMeta::default() };
+                match snapshot_file::checkpoint(&log.dir, snapshot) {
+                    Ok(checkpoint) => reports(shard, LogReport::Examined(Box::new((*message, checkpoint)))),
+                    Err(failure @ Failure::Format(_)) => return Err(failure),
+                    // The leader sends it again.
+                    Err(_) => {}
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Measures the disk for the nodes, which must not wait for it.
+    pub(crate) fn tick(&mut self, board: &Board, reports: Reports<'_>) {
+        board.free_bytes.store(self.dir.free_bytes().unwrap_or(u64::MAX), Relaxed);
+        let own_bytes: u64 = self.logs.values().map(OwnLog::bytes).sum();
+        board.log_bytes.store(own_bytes + self.journal.usage().kept, Relaxed);
+        let mut unchecked = self.logs.range(self.next_check..);
+        for (shard, log) in unchecked.by_ref().take(FILE_CHECKS) {
+            log.lost_snapshot()
+                .into_iter()
+                .for_each(|index| reports(*shard, LogReport::SnapshotIsLost(index)));
+        }
+        self.next_check = unchecked.next().map_or(0, |(shard, _)| *shard);
+    }
+
+    fn log(&mut self, shard: u16) -> &mut OwnLog<D> {
+        self.logs.get_mut(&shard).expect("only a replica that was created runs")
+    }
+
+    /// Lists the replicas, and gives up the commits that no backlog needs.
+    fn write_manifest(&self) -> Result<(), Failure> {
+        let needed =
+            self.logs.values().filter_map(|log| log.backlog.oldest()).map(|oldest| oldest.index).min();
+        let index =
+            needed.filter(|_| Rule::JournalIsRecycledLast.holds()).map_or(self.last.index, |first| first - 1);
+        let marks = self.logs.iter().map(|(shard, log)| (u32::from(*shard), log.mark())).collect();
+        let base = Box::new(JournalBase { index, replicas: Replicas { member: self.member, marks } });
+        self.journal.run(Job::Truncate(base, Keep { from: u64::MAX, bytes_min: 0, bytes_max: 0 })).map(drop)
+    }
+}

@@ -1,0 +1,141 @@
+//! The thread of the journal, and that of the own logs.
+
+use std::error::Error;
+use std::io::{self, Read};
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
+use std::time::Instant;
+
+use raft::eraftpb::Message;
+use raftring::raft_rs::{SaveThread, from_raft_rs};
+use raftring::{MemberId, SnapshotStatus};
+
+use super::appliers::Appliers;
+use crate::disk::{Dir as _, reserve};
+use crate::group::ports::Input;
+use crate::shards::gate::Chore;
+use crate::shards::journal::{Commit, Journal, ShardRecord};
+use crate::shards::logs::ShardLogs;
+use crate::shards::worker::{Arrival, ShardEvent};
+use crate::snapshot::base::MemberBase;
+use crate::snapshot::snapshot_file;
+use crate::system::backup_files::BackupFiles;
+use crate::system::directory::Directory;
+use crate::system::snapshots;
+use crate::{Failure, StateMachine};
+
+/// The batches that share the next fsync.
+#[derive(Default)]
+pub(super) struct Batches {
+    pub(super) records: Vec<ShardRecord>,
+    /// The raft thread and the number of each.
+    pub(super) numbers: Vec<(usize, u64)>,
+}
+
+pub(super) enum LogTask {
+    Commit(Commit),
+    Chores(Vec<(u16, Chore)>),
+    Create(Vec<(u16, MemberBase)>),
+}
+
+pub(super) fn start_journal<S: StateMachine>(
+    mut journal: Journal<Directory>,
+    appliers: &Appliers<S>,
+    logs: Sender<LogTask>,
+) -> io::Result<SaveThread<Batches>> {
+    let (hub, metrics) = (Arc::clone(&appliers.hub), appliers.transport.metrics().member.clone());
+    let write = move |Batches { records, numbers }| {
+        let began = Instant::now();
+        let commit = journal.write(records).map_err(|error| {
+            let copy = io::Error::new(error.kind(), error.to_string());
+            hub.check(Err(error.into()));
+            copy
+        })?;
+        // First, because the jobs that follow from these records count on them.
+        if let Some(commit) = commit {
+            metrics.observe_sync(began.elapsed());
+            let _ = logs.send(LogTask::Commit(commit));
+        }
+        numbers
+            .into_iter()
+            .for_each(|(lane, number)| hub.lanes[lane].inbox.push_report(Arrival::Durable(number)));
+        Ok(())
+    };
+    SaveThread::start(write, || ())
+}
+
+pub(super) struct LogThread<S: StateMachine> {
+    pub(super) dir: Directory,
+    pub(super) logs: ShardLogs<Directory>,
+    pub(super) appliers: Arc<Appliers<S>>,
+    pub(super) backups: BackupFiles,
+}
+
+impl<S: StateMachine> LogThread<S> {
+    /// Returns when all senders are gone.
+    pub(super) fn run(mut self, tasks: &Receiver<LogTask>) -> Result<(), Failure> {
+        let (hub, mut next_tick) = (Arc::clone(&self.appliers.hub), Instant::now());
+        let reports = &mut |shard, report| hub.push(shard, ShardEvent::Log(report));
+        while !self.dir.is_cancelled() {
+            match tasks.recv_timeout(next_tick.saturating_duration_since(Instant::now())) {
+                Ok(LogTask::Commit(commit)) => self.logs.file(commit, &hub.board, reports)?,
+                Ok(LogTask::Chores(chores)) => {
+                    for (shard, chore) in chores {
+                        match chore {
+                            Chore::Request(request) => {
+                                self.logs.serve(shard, request, &hub.board, reports)?
+                            }
+                            Chore::SendSnapshot(message) => self.send_snapshot(shard, *message),
+                            Chore::OpenSnapshot(index, reader) => {
+                                _ = reader.send(self.open_snapshot(shard, index))
+                            }
+                        }
+                    }
+                }
+                Ok(LogTask::Create(bases)) => {
+                    self.appliers.open(self.logs.create(self.appliers.transport.id().0, bases)?)
+                }
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => break,
+            }
+            if Instant::now() >= next_tick {
+                next_tick = Instant::now() + hub.config.tick();
+                self.logs.tick(&hub.board, reports);
+                if self.backups.make_room(
+                    || self.dir.free_bytes(),
+                    reserve(hub.config.log_bytes, hub.board.volume_bytes),
+                ) {
+                    slog::warn!(
+                        hub.config.logger,
+                        "a backup is cancelled, because writes need its space: make room on the disk"
+                    );
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn send_snapshot(&self, shard: u16, message: Message) {
+        let (hub, to, index) = (&self.appliers.hub, message.to, message.get_snapshot().get_metadata().index);
+        let send = || -> Result<(), Box<dyn Error>> {
+            let reported = Arc::clone(hub);
+            let report_loss = move || reported.push(shard, ShardEvent::Input(Input::SnapshotIsLost(index)));
+            let source = snapshots::source(
+                self.logs.dir_of(shard).path().join(snapshot_file::name(index)),
+                report_loss,
+            )?;
+            // The transport reports the outcome to the mailbox.
+            drop(self.appliers.group(shard).send_snapshot(from_raft_rs(message)?, source));
+            Ok(())
+        };
+        if let Err(error) = send() {
+            slog::info!(hub.config.logger, "shard {}: a snapshot cannot be sent: {}", shard, error);
+            hub.push(shard, ShardEvent::SnapshotSent(MemberId(to), SnapshotStatus::Failure));
+        }
+    }
+
+    fn open_snapshot(&mut self, shard: u16, index: u64) -> io::Result<Box<dyn Read + Send>> {
+        let file = fs_err::File::open(self.logs.dir_of(shard).path().join(snapshot_file::name(index)))?;
+        Ok(Box::new(self.backups.add(file)))
+    }
+}

@@ -1,0 +1,200 @@
+//! The queues between the threads of a member with shards, and the ends at which the transport fills them.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed, Ordering::SeqCst};
+use std::sync::mpsc::Sender;
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use bytes::Bytes;
+use raftring::raft_rs::Inbox;
+use raftring::{MemberId, Message, Origin, Raft, Responder, SinkError, SnapshotSink, SnapshotStatus};
+
+use crate::error::lock;
+use crate::group::time::Now;
+use crate::group::view::View;
+use crate::pending::Reply;
+use crate::shards::board::{Board, Survey};
+use crate::shards::table::Table;
+use crate::shards::worker::{Arrival, ShardEvent};
+use crate::system::host::wall_clock;
+use crate::system::shared::Guest;
+use crate::system::snapshots::Sinks;
+use crate::wire::batch::{REQUEST_BYTES_MAX, of_shard};
+use crate::wire::membership::Membership;
+use crate::{Config, Failure, Refusal, StateMachine};
+
+/// Limits the messages and batches that wait for one raft thread. The transport keeps further messages, and a batch is sent again.
+const QUEUED_BYTES_MAX: usize = 64 << 20;
+
+/// For the thread that runs the coordinator.
+pub(super) enum Signal {
+    Table,
+    /// A call of `remove`, for the member with this id.
+    Remove(u64, Reply<()>),
+    Stop,
+    Failed(Failure),
+    RaftThreadExited,
+}
+
+pub(super) struct Hub<S: StateMachine> {
+    pub(super) config: Config,
+    pub(super) board: Arc<Board>,
+    /// One for each raft thread. The shards go round.
+    pub(super) lanes: Vec<Lane<S>>,
+    signals: Sender<Signal>,
+    /// The time of the nodes counts from here.
+    pub(super) began: Instant,
+    table: Mutex<Arc<Table>>,
+    pub(super) survey: Mutex<Survey>,
+    /// The raft threads must exit without finishing their calls.
+    pub(super) is_aborted: AtomicBool,
+}
+
+pub(super) struct Lane<S: StateMachine> {
+    pub(super) inbox: Arc<Inbox<Arrival<S>>>,
+    /// Of the messages and batches in it. The thread resets it before it takes them.
+    pub(super) queued_bytes: AtomicUsize,
+    has_exited: AtomicBool,
+}
+
+impl<S: StateMachine> Lane<S> {
+    fn has_room_for(&self, bytes: usize) -> bool {
+        self.queued_bytes.load(Relaxed) < QUEUED_BYTES_MAX && {
+            self.queued_bytes.fetch_add(bytes, Relaxed);
+            true
+        }
+    }
+
+    fn push(&self, arrival: Arrival<S>) {
+        self.inbox.push_report(arrival);
+        if self.has_exited.load(SeqCst) {
+            self.refuse_calls();
+        }
+    }
+
+    /// Its thread takes nothing more.
+    pub(super) fn close(&self) {
+        self.has_exited.store(true, SeqCst);
+        self.refuse_calls();
+    }
+
+    fn refuse_calls(&self) {
+        for arrival in self.inbox.wait(Instant::now()).tasks {
+            if let Arrival::Shard(_, ShardEvent::Input(input)) = arrival {
+                input.refuse(Refusal::Ended);
+            }
+        }
+    }
+}
+
+impl<S: StateMachine> Hub<S> {
+    pub(super) fn new(config: Config, volume_bytes: u64, threads: usize, signals: Sender<Signal>) -> Self {
+        let lane = |_| Lane { inbox: Arc::default(), queued_bytes: 0.into(), has_exited: false.into() };
+        let board = Arc::new(Board::new(&config, volume_bytes));
+        let survey = board.survey(0, &Table::default(), &Membership::default(), Default::default());
+        Self {
+            config,
+            board,
+            lanes: (0..threads).map(lane).collect(),
+            signals,
+            began: Instant::now(),
+            table: Mutex::default(),
+            survey: Mutex::new(survey),
+            is_aborted: false.into(),
+        }
+    }
+
+    pub(super) fn now(&self) -> Now {
+        Now { wall: wall_clock(), elapsed: self.began.elapsed() }
+    }
+
+    pub(super) fn lane_of(&self, shard: u16) -> &Lane<S> {
+        &self.lanes[usize::from(shard) % self.lanes.len()]
+    }
+
+    /// The sender limits the number of these events.
+    pub(super) fn push(&self, shard: u16, event: ShardEvent<S>) {
+        self.lane_of(shard).push(Arrival::Shard(shard, event));
+    }
+
+    pub(super) fn broadcast(&self, arrival: impl Fn() -> Arrival<S>) {
+        self.lanes.iter().for_each(|lane| lane.push(arrival()));
+    }
+
+    pub(super) fn signal(&self, signal: Signal) {
+        // The member has ended.
+        if let Err(unsent) = self.signals.send(signal)
+            && let Signal::Remove(_, reply) = unsent.0
+        {
+            reply.send(Err(Refusal::Ended.into()));
+        }
+    }
+
+    /// Stops the member, if this is an error.
+    pub(super) fn check(&self, result: Result<(), Failure>) {
+        result.unwrap_or_else(|failure| self.signal(Signal::Failed(failure)));
+    }
+
+    pub(super) fn table(&self) -> Arc<Table> {
+        Arc::clone(&lock(&self.table))
+    }
+
+    pub(super) fn set_table(&self, table: Arc<Table>) {
+        self.broadcast(|| Arrival::Table(Arc::clone(&table)));
+        *lock(&self.table) = table;
+        self.signal(Signal::Table);
+    }
+}
+
+impl<S: StateMachine> Guest for Hub<S> {
+    fn serve(&self, member: MemberId, request: &Bytes, responder: Responder) -> Option<Responder> {
+        let Some((shard, from, body)) = of_shard(request) else { return Some(responder) };
+        if body.len() <= REQUEST_BYTES_MAX && self.lane_of(shard).has_room_for(request.len()) {
+            let respond = Box::new(|body| responder.respond(body));
+            self.push(shard, ShardEvent::Batch { member: member.0, from, body, respond });
+        }
+        None
+    }
+
+    fn report_refused(&self, member: MemberId) {
+        self.broadcast(|| Arrival::Refused(member.0));
+    }
+
+    fn amend(&self, view: &mut View) {
+        lock(&self.survey).amend(view, &self.board, self.began.elapsed());
+    }
+}
+
+/// What the transport knows of one shard.
+pub(super) struct Mailbox<S: StateMachine> {
+    pub(super) hub: Arc<Hub<S>>,
+    pub(super) shard: u16,
+    pub(super) sinks: Sinks,
+}
+
+impl<S: StateMachine> Raft for Mailbox<S> {
+    fn process(&self, _: Origin, messages: &mut Vec<Message>) {
+        let bytes = messages.iter().map(|message| size_of::<Message>() + message.payload_bytes()).sum();
+        if self.hub.lane_of(self.shard).has_room_for(bytes) {
+            self.hub.push(self.shard, ShardEvent::Messages(messages.drain(..).collect()));
+        }
+    }
+
+    /// Only members are removed from the transport.
+    fn is_id_removed(&self, _: MemberId) -> bool {
+        false
+    }
+
+    fn report_unreachable(&self, id: MemberId) {
+        self.hub.push(self.shard, ShardEvent::Unreachable(id));
+    }
+
+    fn report_snapshot(&self, id: MemberId, status: SnapshotStatus) {
+        self.hub.push(self.shard, ShardEvent::SnapshotSent(id, status));
+    }
+
+    fn snapshot_sink(&self, snapshot: &Message) -> Result<Box<dyn SnapshotSink>, SinkError> {
+        let is_restoring = self.hub.board.of(self.shard).view.as_ref().is_some_and(|view| view.is_restoring);
+        Ok(Box::new(self.sinks.open(snapshot.snapshot_index(), is_restoring)?))
+    }
+}

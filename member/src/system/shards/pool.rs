@@ -1,0 +1,157 @@
+//! Threads for the application's code, which may hang. The pool grows while tasks wait and none begins.
+
+use std::collections::VecDeque;
+use std::mem;
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::time::Duration;
+
+use crate::error::{catching, lock};
+use crate::system::host::spawn;
+
+/// A thread beyond the usual number exits after this time without a task.
+const IDLE_MAX: Duration = Duration::from_secs(10);
+
+pub(super) type Task = Box<dyn FnOnce() + Send>;
+
+#[derive(Clone, Copy)]
+pub(super) struct PoolSize {
+    pub(super) usual: usize,
+    pub(super) most: usize,
+    /// It doubles after so many ticks in which no task has begun.
+    pub(super) patience_ticks: usize,
+}
+
+pub(super) struct Pool {
+    name: &'static str,
+    size: PoolSize,
+    state: Mutex<PoolState>,
+    arrived: Condvar,
+    exited: Condvar,
+}
+
+#[derive(Default)]
+struct PoolState {
+    queue: VecDeque<Task>,
+    threads: usize,
+    /// Those that wait for a task.
+    idle: usize,
+    /// The ticks since a task last began, or since the queue was last empty.
+    stuck_ticks: usize,
+    is_closed: bool,
+}
+
+impl Pool {
+    pub(super) fn new(name: &'static str, size: PoolSize) -> Arc<Self> {
+        Arc::new(Self {
+            name,
+            size,
+            state: Mutex::default(),
+            arrived: Condvar::new(),
+            exited: Condvar::new(),
+        })
+    }
+
+    pub(super) fn run(self: &Arc<Self>, tasks: impl IntoIterator<Item = Task>) {
+        let mut state = lock(&self.state);
+        state.queue.extend(tasks);
+        if state.threads < self.size.usual {
+            let more = (self.size.usual - state.threads).min(state.queue.len().saturating_sub(state.idle));
+            self.grow(&mut state, more);
+        }
+        let wakes = state.idle > 0 && !state.queue.is_empty();
+        drop(state);
+        if wakes {
+            self.arrived.notify_one();
+        }
+    }
+
+    pub(super) fn tick(self: &Arc<Self>) {
+        let mut state = lock(&self.state);
+        state.stuck_ticks = if state.queue.is_empty() { 0 } else { state.stuck_ticks + 1 };
+        if state.stuck_ticks > self.size.patience_ticks {
+            let more = state.threads.max(1).min(state.queue.len()).min(self.size.most - state.threads);
+            self.grow(&mut state, more);
+        }
+    }
+
+    /// Lets the threads exit when no task is left. Returns true if they have, within this time.
+    pub(super) fn finish(&self, timeout: Duration) -> bool {
+        let mut state = lock(&self.state);
+        state.is_closed = true;
+        self.arrived.notify_all();
+        let waited = self.exited.wait_timeout_while(state, timeout, |state| state.threads > 0);
+        let (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        state.threads == 0 && state.queue.is_empty()
+    }
+
+    /// If the system has no more threads, a later tick tries again.
+    fn grow(self: &Arc<Self>, state: &mut PoolState, more: usize) {
+        for _ in 0..more {
+            let pool = Arc::clone(self);
+            state.threads += usize::from(spawn(self.name, move || pool.work()).is_ok());
+        }
+    }
+
+    fn work(&self) {
+        while let Some(task) = self.next_task() {
+            // Tasks report their own failures. What is left is a panic in the `Drop` of a state.
+            let _ = catching(|| {
+                task();
+                Ok(())
+            });
+        }
+    }
+
+    /// `None` if the thread must exit. It no longer counts then.
+    fn next_task(&self) -> Option<Task> {
+        let (mut state, mut has_timed_out) = (lock(&self.state), false);
+        loop {
+            if let Some(task) = state.queue.pop_front() {
+                state.stuck_ticks = 0;
+                // This task may take long.
+                let wakes = state.idle > 0 && !state.queue.is_empty();
+                drop(state);
+                if wakes {
+                    self.arrived.notify_one();
+                }
+                return Some(task);
+            }
+            if state.is_closed || mem::take(&mut has_timed_out) && state.threads > self.size.usual {
+                state.threads -= 1;
+                self.exited.notify_all();
+                return None;
+            }
+            state.idle += 1;
+            let (woken, wait) =
+                self.arrived.wait_timeout(state, IDLE_MAX).unwrap_or_else(PoisonError::into_inner);
+            (state, has_timed_out) = (woken, wait.timed_out());
+            state.idle -= 1;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::channel;
+
+    use super::*;
+
+    #[test]
+    fn tasks_that_hang_delay_the_others_only_until_the_pool_has_grown() {
+        let pool = Pool::new("test", PoolSize { usual: 1, most: 4, patience_ticks: 1 });
+        let (gate, (done, finished)) = (Arc::new(Mutex::new(())), channel());
+        let closed = lock(&gate);
+        let hang = |_| {
+            let gate = Arc::clone(&gate);
+            Box::new(move || drop(lock(&gate))) as Task
+        };
+        pool.run((0..3).map(hang).chain([Box::new(move || _ = done.send(())) as Task]));
+        while finished.recv_timeout(Duration::from_millis(1)).is_err() {
+            pool.tick();
+        }
+        assert_eq!(lock(&pool.state).threads, 4);
+        assert!(!pool.finish(Duration::ZERO));
+        drop(closed);
+        assert!(pool.finish(Duration::from_secs(600)));
+    }
+}

@@ -1,0 +1,84 @@
+//! One raft thread: it runs a worker, and passes its outputs on. It never waits for a disk or a state machine.
+
+use std::mem;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::mpsc::Sender;
+
+use raftring::StreamKind;
+use raftring::raft_rs::SaveThread;
+
+use super::appliers::Appliers;
+use super::disk_threads::{Batches, LogTask};
+use crate::group::ports::Input;
+use crate::shards::worker::{Arrival, Forward, Outputs, ShardEvent, Worker};
+use crate::system::network::{BATCH_TIMEOUT, outcome_of, outcome_of_unsent};
+use crate::{Failure, StateMachine};
+
+pub(super) struct RaftThread<S: StateMachine> {
+    pub(super) number: usize,
+    pub(super) appliers: Arc<Appliers<S>>,
+    pub(super) journal: Arc<SaveThread<Batches>>,
+    pub(super) logs: Sender<LogTask>,
+}
+
+impl<S: StateMachine> RaftThread<S> {
+    pub(super) fn run(&self) -> Result<(), Failure> {
+        let Appliers { hub, transport, .. } = &*self.appliers;
+        let (lane, shards) =
+            (&hub.lanes[self.number], (self.number as u16..hub.board.count()).step_by(hub.lanes.len()));
+        let mut worker =
+            Worker::new(&hub.config, transport.id().0, Arc::clone(&hub.board), shards, hub.began.elapsed());
+        while !worker.has_stopped() && !hub.is_aborted.load(SeqCst) {
+            lane.queued_bytes.store(0, Relaxed);
+            let arrivals = lane.inbox.wait(hub.began + worker.next_tick()).tasks;
+            worker.turn(arrivals, hub.now(), |member| transport.active_since(member).is_some())?;
+            self.pass_on(&mut worker.outputs)?;
+        }
+        Ok(())
+    }
+
+    fn pass_on(&self, outputs: &mut Outputs<S>) -> Result<(), Failure> {
+        let appliers = &self.appliers;
+        // First, because it takes longest. The budget limits its size, so the thread never waits here.
+        if let Some((number, mut records)) = outputs.batch.take() {
+            self.journal.begin(0, 0, |batches| {
+                batches.records.append(&mut records);
+                batches.numbers.push((self.number, number));
+                Ok(())
+            })?;
+        }
+        for (shard, replica, home) in outputs.homes.drain(..) {
+            match home {
+                Some(home) => appliers.group(shard).add_replica(replica, home),
+                None => appliers.group(shard).remove_replica(replica),
+            }
+        }
+        if !outputs.messages.is_empty() {
+            let messages =
+                outputs.messages.drain(..).map(|(shard, message)| (appliers.group(shard), message));
+            let _ = appliers.transport.send_groups(messages);
+        }
+        outputs.forwards.drain(..).for_each(|forward| self.forward(forward));
+        appliers.submit(&mut outputs.work);
+        if !outputs.chores.is_empty() {
+            // A thread that has failed has reported why.
+            let _ = self.logs.send(LogTask::Chores(mem::take(&mut outputs.chores)));
+        }
+        Ok(())
+    }
+
+    fn forward(&self, Forward { shard, member, number, body }: Forward) {
+        let Appliers { hub, transport, .. } = &*self.appliers;
+        let inbox = &hub.lanes[self.number].inbox;
+        let responded =
+            move |outcome| Arrival::Shard(shard, ShardEvent::Input(Input::Responded { number, outcome }));
+        match transport.request(member, StreamKind::Msgapp, body, BATCH_TIMEOUT) {
+            Ok(response) => {
+                let logger = hub.config.logger.clone();
+                inbox.push_response(response, move |response| responded(outcome_of(response, &logger)));
+            }
+            Err(error) => inbox.push_report(responded(outcome_of_unsent(error))),
+        }
+    }
+}

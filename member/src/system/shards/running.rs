@@ -1,0 +1,284 @@
+//! A member with shards, from its start to its end, as its callers see it.
+
+use std::num::NonZero;
+use std::path::Path;
+use std::sync::mpsc::channel;
+use std::sync::{Arc, Mutex};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use super::appliers::Appliers;
+pub(crate) use super::appliers::NewState;
+use super::hub::{Hub, Signal};
+use super::supervisor::Supervisor;
+use crate::apply::work::Caller;
+use crate::error::{catching, lock};
+use crate::group::orders::Order;
+use crate::group::ports::Input;
+use crate::group::reads::Reader;
+use crate::group::view::View;
+use crate::group::waits::Wait;
+use crate::pending::{ANSWERS_FOR, Calls, Reply};
+use crate::shards::files::{self, ROOT, root_config};
+use crate::shards::table::{Root, Table};
+use crate::shards::worker::{Arrival, ShardEvent};
+use crate::system::directory::Directory;
+use crate::system::host::{IS_OF_MEMBER, spawn};
+use crate::system::running::{OperatorRoutes, Running};
+use crate::system::shared::End;
+use crate::system::start_control::StartControl;
+use crate::wire::command::Command;
+use crate::{Config, Error, Failure, Pending, Refusal, StartProgress, StateMachine};
+
+/// There is a raft thread for so many CPUs. The others are needed for the state machines, the sockets and the callers.
+const CPUS_PER_RAFT_THREAD: usize = 4;
+
+/// A start goes on without the shards that have made no progress for so long, because one that hangs must not stop the others.
+const SHARD_WAIT_MAX: Duration = Duration::from_secs(20);
+
+/// Between two looks at them.
+const POLL: Duration = Duration::from_millis(20);
+
+/// Without a `Reply` it was refused.
+type NewCall<T> = (Option<Reply<T>>, Pending<T>);
+
+/// Stops the member when it is dropped, if it has the thread.
+pub(crate) struct RunningShards<S: StateMachine> {
+    hub: Arc<Hub<S>>,
+    /// It does not keep the root group running.
+    pub(crate) root: Arc<Running<Root>>,
+    calls: Arc<Calls>,
+    shard_calls: Arc<[Arc<Calls>]>,
+    /// As in a member, waits for the leadership have their own limit.
+    waits: Arc<Calls>,
+    end: Arc<Mutex<End>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl<S: StateMachine> RunningShards<S> {
+    pub(crate) fn open(
+        path: &Path,
+        config: Config,
+        raft_threads: Option<usize>,
+        new_state: NewState<S>,
+        control: &StartControl,
+        routes: Arc<dyn OperatorRoutes<Root>>,
+    ) -> Result<Self, Failure> {
+        let dir = Directory::lock(path)?.with_reads(&control.reads);
+        let files = files::open(&dir, config.log_bytes, files::find_member(&dir, &config)?)?;
+
+        let cpus = thread::available_parallelism().map_or(1, NonZero::get);
+        let raft_threads = raft_threads.unwrap_or(cpus / CPUS_PER_RAFT_THREAD).clamp(1, config.shards.into());
+        let ((signal, signals), root_config) = (channel(), root_config(&config));
+        let hub = Arc::new(Hub::new(config, dir.volume_bytes()?, raft_threads, signal));
+        let reported = Arc::clone(&hub);
+        let state = Root::new(Table::default(), move |table| reported.set_table(table));
+        let root = Running::open(
+            &dir.path().join(ROOT),
+            root_config,
+            |_| Ok(state),
+            control,
+            routes,
+            Some(hub.clone()),
+        )?;
+
+        let calls = Arc::<Calls>::default();
+        let mut running = Self {
+            root: Arc::new(root.without_thread()),
+            shard_calls: (0..hub.board.count()).map(|_| calls.part()).collect(),
+            calls,
+            waits: Arc::default(),
+            end: Arc::default(),
+            hub,
+            thread: None,
+        };
+        let appliers = Appliers::new(&running.hub, root.transport().clone(), new_state, cpus);
+        let (end, address) = (Arc::clone(&running.end), running.address());
+        running.thread = Some(spawn("raft-table", move || {
+            ANSWERS_FOR.set(address);
+            let result = catching(|| Supervisor { dir: dir.clone(), root, appliers, signals }.run(files));
+            let result = result.and_then(|()| Ok(dir.check_log()?));
+            dir.unlock();
+            End::finish(&end, result);
+        })?);
+        running.wait_for_replicas(control).map(|()| running)
+    }
+
+    fn wait_for_replicas(&self, control: &StartControl) -> Result<(), Failure> {
+        let (hub, count) = (&self.hub, usize::from(self.hub.board.count()));
+        let (mut last, mut deadline) = (None, Instant::now());
+        loop {
+            control.check()?;
+            if let Some(result) = lock(&self.end).result.clone() {
+                return result;
+            }
+            let (table, root) = (hub.table(), self.root.view());
+            let survey =
+                hub.board.survey(self.root.identity().id, &table, &root.membership, hub.began.elapsed());
+            if survey.joining == 0 {
+                return Ok(());
+            }
+            let reason =
+                format!("{} of its {count} replicas have not started, or do not vote yet", survey.joining);
+            let received = self
+                .root
+                .transport()
+                .receiving_snapshots()
+                .iter()
+                .map(|snapshot| snapshot.bytes)
+                .sum::<u64>();
+            let progress = Some((survey.joining, survey.progress, received));
+            if std::mem::replace(&mut last, progress) != progress {
+                deadline = Instant::now() + SHARD_WAIT_MAX.max(hub.config.election_timeout * 10);
+            } else if Instant::now() >= deadline && table.version == 0 && survey.joining == count {
+                return Err(Failure::NotJoined(
+                    "no leader has placed the shards: check that a majority runs".to_owned(),
+                ));
+            } else if Instant::now() >= deadline {
+                slog::warn!(
+                    hub.config.logger,
+                    "the member serves, but {}: see the leaders' logs, and `Status::shards`",
+                    reason
+                );
+                return Ok(());
+            }
+            control.report(StartProgress::Joining(reason));
+            thread::sleep(POLL);
+        }
+    }
+
+    pub(crate) fn without_thread(&self) -> Self {
+        Self {
+            hub: Arc::clone(&self.hub),
+            root: Arc::clone(&self.root),
+            calls: Arc::clone(&self.calls),
+            shard_calls: Arc::clone(&self.shard_calls),
+            waits: Arc::clone(&self.waits),
+            end: Arc::clone(&self.end),
+            thread: None,
+        }
+    }
+
+    pub(crate) fn count(&self) -> u16 {
+        self.hub.board.count()
+    }
+
+    /// Begins a call to a shard that keeps `bytes` in memory.
+    pub(crate) fn call<T>(
+        &self,
+        shard: u16,
+        bytes: usize,
+        if_dropped: Error,
+        input: impl FnOnce(Reply<T>) -> Input<S>,
+    ) -> Pending<T> {
+        let call = self.shard_calls[usize::from(shard)].begin(bytes, if_dropped);
+        self.begin(call, |reply| self.hub.push(shard, ShardEvent::Input(input(reply))))
+    }
+
+    pub(crate) fn wait_for<T>(&self, shard: u16, wait: impl FnOnce(Reply<T>) -> Wait) -> Pending<T> {
+        let call = self.waits.begin(0, Refusal::Ended.into());
+        self.begin(call, |reply| self.hub.push(shard, ShardEvent::Input(Input::Wait(wait(reply)))))
+    }
+
+    /// A `WriteOnce`. An id that the root group has never given out is refused: once displaced, it would lock out all lower ones.
+    pub(crate) fn write_once(&self, shard: u16, command: Command) -> Pending<S::Answer> {
+        let (client, call) =
+            (command.client, self.shard_calls[usize::from(shard)].begin(command.data.len(), Error::Unknown));
+        let event = |reply| ShardEvent::Input(Input::Command(command, None, Caller::Write(reply)));
+        if client <= self.root.applied() {
+            return self.begin(call, |reply| self.hub.push(shard, event(reply)));
+        }
+        let (hub, root) = (Arc::clone(&self.hub), Arc::clone(&self.root));
+        self.after_root_read(call, move |reply| match client <= root.applied() {
+            true => hub.push(shard, event(reply)),
+            false => reply.send(Err(Refusal::UnknownClient.into())),
+        })
+    }
+
+    /// The root group is read first, because this member may not know one that has just joined.
+    pub(crate) fn remove(&self, url: String) -> Pending<()> {
+        let (hub, root) = (Arc::clone(&self.hub), Arc::clone(&self.root));
+        self.after_root_read(self.calls.begin(url.len(), Error::Unknown), move |reply| {
+            match root.view().membership.id_at(&url) {
+                Some(member) => hub.signal(Signal::Remove(member, reply)),
+                // It can only take an `allow` back.
+                None => root.push(Input::Order(Order::Remove, url, reply)),
+            }
+        })
+    }
+
+    /// Goes on with a call when this member has applied all that the root group has committed.
+    fn after_root_read<T: Send + 'static>(
+        &self,
+        call: NewCall<T>,
+        submit: impl FnOnce(Reply<T>) + Send + 'static,
+    ) -> Pending<T> {
+        self.begin(call, |reply| {
+            self.root.push(Input::Read(Reader::State(Box::new(move |read| match read {
+                Ok(_) => submit(reply),
+                Err(error) => reply.send(Err(error)),
+            }))));
+        })
+    }
+
+    fn begin<T>(&self, (reply, pending): NewCall<T>, submit: impl FnOnce(Reply<T>)) -> Pending<T> {
+        if let Some(reply) = reply {
+            submit(reply);
+        }
+        pending.answered_by(self.address(), || Error::WouldDeadlock)
+    }
+
+    /// The view of a shard, in which the replicas have the present URLs of their members.
+    pub(crate) fn view(&self, shard: u16) -> View {
+        let (root, posted) = (self.root.view(), self.hub.board.of(shard));
+        let (mut view, has_failed) = (posted.view.clone().unwrap_or_default(), posted.has_failed);
+        drop(posted);
+        for replica in view.membership.members.values_mut() {
+            let Some(url) = root.membership.members.get(&replica.home).map(|member| &member.url) else {
+                continue;
+            };
+            view.peers
+                .iter_mut()
+                .filter(|peer| peer.url == replica.url)
+                .for_each(|peer| peer.url.clone_from(url));
+            replica.url.clone_from(url);
+        }
+        view.has_stopped = has_failed || root.has_stopped;
+        let now = if view.has_stopped { Duration::MAX } else { self.hub.began.elapsed() };
+        view.at(now)
+    }
+
+    pub(crate) fn announce_stop(&self) {
+        if !self.root.is_stopping() {
+            self.root.announce_stop();
+            self.hub.broadcast(|| Arrival::AnnounceStop);
+        }
+    }
+
+    pub(crate) fn stop(&self) {
+        if !self.calls.is_closed() {
+            self.calls.close();
+            self.waits.close();
+            self.hub.signal(Signal::Stop);
+        }
+    }
+
+    pub(crate) fn ended(&self) -> Pending<(), Failure> {
+        lock(&self.end).wait().answered_by(self.address(), || Failure::WouldDeadlock)
+    }
+
+    /// Tells the members of a process apart.
+    fn address(&self) -> usize {
+        Arc::as_ptr(&self.hub).addr()
+    }
+}
+
+impl<S: StateMachine> Drop for RunningShards<S> {
+    fn drop(&mut self) {
+        let Some(thread) = self.thread.take() else { return };
+        self.stop();
+        if !IS_OF_MEMBER.get() {
+            let _ = thread.join();
+        }
+    }
+}

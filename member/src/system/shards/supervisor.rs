@@ -1,0 +1,155 @@
+//! The thread that starts the others, runs the coordinator, and stops them all in order.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use prost::Message as _;
+
+use super::appliers::Appliers;
+use super::disk_threads::{LogTask, LogThread, start_journal};
+use super::hub::Signal;
+use super::raft_thread::RaftThread;
+use crate::apply::work::Caller;
+use crate::error::{catching, lock};
+use crate::group::orders::Order;
+use crate::group::ports::Input;
+use crate::shards::coordinator::{Coordinator, Directive};
+use crate::shards::files::Files;
+use crate::shards::table::Root;
+use crate::shards::worker::Arrival;
+use crate::system::backup_files::BackupFiles;
+use crate::system::directory::Directory;
+use crate::system::host::spawn;
+use crate::system::running::Running;
+use crate::wire::command::{Command, Kind};
+use crate::{Error, Failure, StateMachine};
+
+/// A stop takes `Config::timeout` and so many election timeouts at most, even if the journal hangs. Then its calls are dropped.
+const STOP_ELECTIONS_MAX: u32 = 2;
+
+pub(super) struct Supervisor<S: StateMachine> {
+    pub(super) dir: Directory,
+    pub(super) root: Running<Root>,
+    pub(super) appliers: Arc<Appliers<S>>,
+    pub(super) signals: Receiver<Signal>,
+}
+
+impl<S: StateMachine> Supervisor<S> {
+    /// Returns when all threads have exited, and the states are dropped.
+    pub(super) fn run(self, files: Files<Directory>) -> Result<(), Failure> {
+        let hub = &self.appliers.hub;
+        let present = files.replicas.iter().map(|replica| replica.shard);
+        let mut coordinator = Coordinator::new(&hub.config, self.root.identity().clone(), present);
+        let mut threads = Vec::new();
+        let result = catching(|| {
+            let logs = self.start_threads(files, &mut threads)?;
+            self.coordinate(&mut coordinator, &logs)
+        });
+        if matches!(result, Err(Failure::Removed)) {
+            coordinator.note_removed();
+        }
+        drop(coordinator);
+        hub.is_aborted.store(true, SeqCst);
+        hub.lanes.iter().for_each(|lane| lane.inbox.close());
+        // The others notice the closed port at once, even if a disk or a state machine hangs here.
+        self.root.stop();
+        let root = self.root.ended().wait();
+        threads.into_iter().for_each(|thread| _ = thread.join());
+        hub.lanes.iter().for_each(|lane| lane.close());
+        self.appliers.finish(hub.config.tick());
+        let late = self
+            .signals
+            .try_iter()
+            .find_map(|signal| if let Signal::Failed(it) = signal { Some(it) } else { None });
+        result.and(root).and(late.filter(|_| !self.dir.is_cancelled()).map_or(Ok(()), Err))
+    }
+
+    fn start_threads(
+        &self,
+        files: Files<Directory>,
+        threads: &mut Vec<JoinHandle<()>>,
+    ) -> Result<Sender<LogTask>, Failure> {
+        let (Files { journal, logs, replicas }, (tasks, queue)) = (files, channel());
+        let (dir, appliers, hub) =
+            (self.dir.clone(), Arc::clone(&self.appliers), Arc::clone(&self.appliers.hub));
+        let thread = LogThread { dir, logs, appliers, backups: BackupFiles::default() };
+        threads.push(spawn("raft-logs", move || hub.check(catching(|| thread.run(&queue))))?);
+        let journal = Arc::new(start_journal(journal, &self.appliers, tasks.clone())?);
+        for number in 0..self.appliers.hub.lanes.len() {
+            let (appliers, journal) = (Arc::clone(&self.appliers), Arc::clone(&journal));
+            let thread = RaftThread { number, appliers, journal, logs: tasks.clone() };
+            threads.push(spawn("raft-shards", move || {
+                let hub = &thread.appliers.hub;
+                hub.check(catching(|| thread.run()));
+                hub.lanes[number].close();
+                hub.signal(Signal::RaftThreadExited);
+            })?);
+        }
+        self.appliers.open(replicas);
+        Ok(tasks)
+    }
+
+    /// Returns when the member must stop at once, or when the raft threads have finished a stop.
+    fn coordinate(&self, coordinator: &mut Coordinator, logs: &Sender<LogTask>) -> Result<(), Failure> {
+        let hub = &self.appliers.hub;
+        let (mut root_ended, mut running) = (self.root.ended(), hub.lanes.len());
+        let (mut next_tick, mut stop_deadline) = (Duration::ZERO, None);
+        while running > 0
+            && !self.dir.is_cancelled()
+            && stop_deadline.is_none_or(|end| hub.began.elapsed() < end)
+        {
+            let signal = self.signals.recv_timeout(next_tick.saturating_sub(hub.began.elapsed()));
+            let now = hub.began.elapsed();
+            match signal {
+                Ok(Signal::Failed(_)) if self.dir.is_cancelled() => break,
+                Ok(Signal::Failed(failure)) => return Err(failure),
+                Ok(Signal::RaftThreadExited) => running -= 1,
+                Ok(Signal::Remove(member, reply)) => coordinator.remove(member, reply, now),
+                Ok(Signal::Stop) if stop_deadline.is_none() => {
+                    stop_deadline =
+                        Some(now + hub.config.timeout + hub.config.election_timeout * STOP_ELECTIONS_MAX);
+                    self.root.announce_stop();
+                    hub.broadcast(|| Arrival::Stop);
+                }
+                Ok(Signal::Table) => self.direct(coordinator, logs, now),
+                _ => {}
+            }
+            if now >= next_tick {
+                next_tick = now + hub.config.tick();
+                self.appliers.tick();
+                self.direct(coordinator, logs, now);
+                root_ended = match root_ended.wait_timeout(Duration::ZERO) {
+                    Ok(result) => return result,
+                    Err(pending) => pending,
+                };
+            }
+        }
+        Ok(())
+    }
+
+    fn direct(&self, coordinator: &mut Coordinator, logs: &Sender<LogTask>, now: Duration) {
+        let hub = &self.appliers.hub;
+        // In this order, because the view must not be older than the table.
+        let (table, root) = (hub.table(), self.root.view());
+        let survey = hub.board.survey(self.root.identity().id, &table, &root.membership, now);
+        *lock(&hub.survey) = survey;
+        for directive in coordinator.tick(&table, &root, &hub.board, now) {
+            match directive {
+                Directive::Propose(table) => {
+                    let command = Command::new(Kind::Write, table.encode_to_vec());
+                    let bytes = command.data.len();
+                    drop(self.root.call(bytes, Error::Unknown, |reply| {
+                        Input::Command(command, None, Caller::Write(reply))
+                    }));
+                }
+                Directive::Remove(url) => {
+                    drop(self.root.call(0, Error::Unknown, |reply| Input::Order(Order::Remove, url, reply)))
+                }
+                Directive::Create(bases) => _ = logs.send(LogTask::Create(bases)),
+            }
+        }
+    }
+}
