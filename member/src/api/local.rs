@@ -1,5 +1,6 @@
 //! A cluster in one process, for the tests of applications.
 
+use std::marker::PhantomData;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -11,11 +12,11 @@ use std::{env, fmt, fs, future, io, thread};
 
 use raftring::{Fault, Injection, InjectionId};
 
-use super::power_cut::{Image, Synced};
+use super::local_member::{CrashPoint, LocalMember, POLL};
 use crate::error::lock;
 use crate::system::host::random_id;
 use crate::system::start_control::StartControl;
-use crate::{Config, Error, Failure, Member, Refusal, Starting, StateMachine};
+use crate::{Config, Failure, Layout, Member, Sharded, Shards, Starting, StateMachine, Status};
 
 /// A partition takes two of a transport's 64 faults for each member on the other side, and twice as many while it changes.
 const COUNT_MAX: usize = 9;
@@ -31,14 +32,11 @@ const ADDRESS_TRIES_MAX: usize = 16;
 /// How long [`LocalCluster::leader`] waits.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(120);
 
-/// Between two looks for a leader, or for room among a member's calls.
-const POLL: Duration = Duration::from_millis(5);
-
 /// A cluster for tests: real members in this process, with temporary data directories and their own loopback address.
 /// Any number of them can run at once, also in several processes.
 ///
 /// Members are numbered from 0, and a number out of range panics. The methods block, also in async code. Dropping the cluster
-/// stops its members and deletes their directories.
+/// stops its members and deletes their directories. `M` is [`Member`], or [`Shards`] after [`LocalCluster::start_sharded`].
 ///
 /// ```
 /// # use std::io;
@@ -58,36 +56,30 @@ const POLL: Duration = Duration::from_millis(5);
 /// # Ok(())
 /// # }
 /// ```
-pub struct LocalCluster<S: StateMachine> {
-    nodes: Vec<LocalNode<S>>,
+pub struct LocalCluster<S: StateMachine, M = Member<S>> {
+    nodes: Vec<LocalNode<M>>,
     /// The mutex only makes the cluster `Sync`.
-    new_state: Mutex<Box<NewState<S>>>,
+    prepare: Mutex<Box<Prepare<M>>>,
+    /// Instead of a bound on `M`, which would have to be public.
+    as_local: fn(&M) -> &dyn LocalMember,
     /// The members on one side of the partition.
     separated: Vec<usize>,
     // Dropped after the members.
     site: Site,
+    state: PhantomData<fn() -> S>,
 }
 
-type NewState<S> = dyn FnMut(&Path) -> S + Send;
+/// Gets the data directory before each start of a member.
+type Prepare<M> = dyn FnMut(PathBuf) -> Open<M> + Send;
+type Open<M> = Box<dyn FnOnce(Config, &StartControl) -> Result<M, Failure> + Send>;
 
-struct LocalNode<S: StateMachine> {
+struct LocalNode<M> {
     config: Config,
-    member: Member<S>,
+    member: M,
     control: Arc<StartControl>,
     /// The faults that make the partition.
     faults: Vec<InjectionId>,
-    /// What a crash can go back to. The thread of the state machine sets it, unless the files cannot be copied.
-    synced: Arc<Mutex<Option<Synced>>>,
-}
-
-impl<S: StateMachine> LocalNode<S> {
-    fn new(config: Config, member: Member<S>, control: Arc<StartControl>, dir: PathBuf) -> Self {
-        let synced = Arc::<Mutex<_>>::default();
-        let slot = Arc::clone(&synced);
-        // Later calls come after it, and a test may hold the state machine up meanwhile.
-        drop(member.read_stale(move |_| *lock(&slot) = Synced::take(&dir).ok()));
-        Self { config, member, control, faults: Vec::new(), synced }
-    }
+    crash_point: CrashPoint,
 }
 
 impl<S: StateMachine> LocalCluster<S> {
@@ -109,9 +101,70 @@ impl<S: StateMachine> LocalCluster<S> {
     /// As [`Member::open`].
     pub fn start_with(
         count: usize,
-        mut configure: impl FnMut(usize, &mut Config),
+        configure: impl FnMut(usize, &mut Config),
         mut state: impl FnMut(&Path) -> S + Send + 'static,
     ) -> Result<Self, Failure> {
+        Self::start_all(count, configure, move |dir| {
+            let state = state(&dir);
+            Box::new(move |config, control| Member::open_controlled(&dir, config, |_| Ok(state), control))
+        })
+    }
+}
+
+impl<S: Sharded> LocalCluster<S, Shards<S>> {
+    /// Starts 1 to 9 members with shards, and returns when all have joined. `configure` is as in [`LocalCluster::start_with`], and
+    /// `new` as in [`Shards::open`], for all members.
+    ///
+    /// ```
+    /// # use raftring_member::{Layout, LocalCluster, Sharded};
+    /// # fn test<State: Sharded + Default>() -> Result<(), Box<dyn std::error::Error>> {
+    /// let mut cluster = LocalCluster::start_sharded(3, Layout::everywhere(8), |_, _| (), |_shard, _dir| Ok(State::default()))?;
+    /// let shard = cluster.member(0).of("key").number();
+    /// cluster.crash(cluster.leader_of(shard))?;
+    /// cluster.member(cluster.leader_of(shard)).of("key").write("value").wait()?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`Shards::open`].
+    pub fn start_sharded(
+        count: usize,
+        layout: Layout,
+        configure: impl FnMut(usize, &mut Config),
+        new: impl Fn(u16, &Path) -> io::Result<S> + Send + Sync + 'static,
+    ) -> Result<Self, Failure> {
+        let new = Arc::new(new);
+        Self::start_all(count, configure, move |dir| {
+            let new = Arc::clone(&new);
+            let new = Box::new(move |shard, dir: &Path| new(shard, dir));
+            Box::new(move |config, control| Shards::open_controlled(&dir, config, layout, new, control))
+        })
+    }
+
+    /// Like [`LocalCluster::leader`], for one shard. After a start or a partition, members transfer leaderships until each has its share.
+    ///
+    /// # Panics
+    /// As [`LocalCluster::leader`], and if there is no such shard.
+    #[track_caller]
+    pub fn leader_of(&self, shard: u16) -> usize {
+        let count = self.member(0).all().len();
+        assert!(usize::from(shard) < count, "there is no shard {shard}: the cluster has {count}");
+        let replicas: Vec<_> =
+            self.nodes.iter().filter_map(|node| node.member.all().nth(shard.into())).collect();
+        self.wait_for_leader(|at| replicas[at].status())
+    }
+}
+
+impl<S: StateMachine, M> LocalCluster<S, M> {
+    fn start_all(
+        count: usize,
+        mut configure: impl FnMut(usize, &mut Config),
+        mut prepare: impl FnMut(PathBuf) -> Open<M> + Send + 'static,
+    ) -> Result<Self, Failure>
+    where
+        M: LocalMember + Send + 'static,
+    {
         check_count(count)?;
         let site = Site::reserve()?;
         let mut prepared = Vec::new();
@@ -119,46 +172,47 @@ impl<S: StateMachine> LocalCluster<S> {
             let config = Config::new("local", url, &site.urls[..count]);
             let config = configured(config, |config| configure(at, config))?;
             fs_err::create_dir(site.dir(at))?;
-            prepared.push((config, state(&site.dir(at)), Arc::new(StartControl::local())));
+            prepared.push((config, prepare(site.dir(at)), Arc::new(StartControl::local())));
         }
         // Read replicas join the cluster of the voters.
         let voters = prepared.iter().filter(|(config, ..)| config.votes);
         let voters: Vec<_> = voters.map(|(config, ..)| config.url.clone()).collect();
         prepared.iter_mut().for_each(|(config, ..)| config.members.clone_from(&voters));
-        let (starts, rest): (Vec<_>, Vec<_>) = (prepared.into_iter().enumerate())
-            .map(|(at, (config, state, control))| {
-                (
-                    Starting::new(&site.dir(at), config.clone(), |_| Ok(state), Arc::clone(&control)),
-                    (config, control),
-                )
+        let (starts, rest): (Vec<Starting<S, M>>, Vec<_>) = (prepared.into_iter())
+            .map(|(config, open, control)| {
+                let own = config.clone();
+                (Starting::run(Arc::clone(&control), |control| open(own, control)), (config, control))
             })
             .unzip();
-        let nodes = (wait_for_all(starts)?.into_iter().zip(rest).enumerate())
-            .map(|(at, (member, (config, control)))| LocalNode::new(config, member, control, site.dir(at)))
+        let members = wait_for_all(starts)?;
+        let mut cluster = Self {
+            nodes: Vec::new(),
+            prepare: Mutex::new(Box::new(prepare)),
+            as_local: |member| member,
+            separated: Vec::new(),
+            site,
+            state: PhantomData,
+        };
+        cluster.nodes = (members.into_iter().zip(rest).enumerate())
+            .map(|(at, (member, (config, control)))| cluster.node(at, config, member, control))
             .collect();
-        Ok(Self { nodes, new_state: Mutex::new(Box::new(state)), separated: Vec::new(), site })
+        Ok(cluster)
     }
 
     /// Returns a member. A stopped one refuses calls, and so do clones from before a restart.
     #[track_caller]
-    pub fn member(&self, at: usize) -> &Member<S> {
+    pub fn member(&self, at: usize) -> &M {
         &self.nodes[at].member
     }
 
     /// Waits until a majority of the voters runs on one side of the partition and follows one leader. Returns its number.
+    /// With shards it is the leader of the root group: see [`LocalCluster::leader_of`].
     ///
     /// # Panics
     /// If that has not happened after two minutes.
     #[track_caller]
     pub fn leader(&self) -> usize {
-        let deadline = Instant::now() + LEADER_WAIT_MAX;
-        loop {
-            if let Some(leader) = (0..self.nodes.len()).find(|at| self.is_followed(*at)) {
-                return leader;
-            }
-            assert!(Instant::now() < deadline, "no leader has a majority: restart members, or heal {self:?}");
-            thread::sleep(POLL);
-        }
+        self.wait_for_leader(|at| self.local(at).status())
     }
 
     /// Calls [`Member::stop`], and waits for it.
@@ -167,7 +221,7 @@ impl<S: StateMachine> LocalCluster<S> {
     /// If the member has failed, now or before.
     #[track_caller]
     pub fn stop(&mut self, at: usize) -> Result<(), Failure> {
-        self.member(at).stop().wait()
+        self.local(at).stop().wait()
     }
 
     /// Stops the member if it runs, and starts it with the same data directory and a new state. It stays on its side of the
@@ -204,29 +258,17 @@ impl<S: StateMachine> LocalCluster<S> {
     /// the state machine's thread has dirtied. It can be wrong only if every synced page was changed again, and other threads have
     /// left exactly as many pages dirty in the data directory.
     ///
+    /// **With shards it loses nothing, and returns `false`.** The member applies no further write and transfers no leadership, and closes
+    /// its port within a heartbeat. Calls of the state machines that have begun run to their end. Then the states are dropped, and
+    /// what their `Drop` does to their files stays.
+    ///
     /// # Errors
     /// If the state's files cannot be copied: they have more than 256 MiB, or other threads change them without a pause. The member
     /// has stopped then, too.
     #[track_caller]
     pub fn crash(&mut self, at: usize) -> Result<bool, Failure> {
-        let (node, dir) = (&self.nodes[at], self.site.dir(at));
-        let cut = loop {
-            let (control, synced, dir) = (Arc::clone(&node.control), Arc::clone(&node.synced), dir.clone());
-            let cut = node.member.read_stale(move |_| {
-                control.cancel();
-                Image::after_power_cut(&dir, lock(&synced).take())
-            });
-            match cut.wait() {
-                Err(Error::Refused(Refusal::Busy)) => thread::sleep(POLL),
-                cut => break cut,
-            }
-        };
-        let _ = node.member.ended().wait();
-        let Ok(cut) = cut else { return Ok(false) };
-        let put_back = cut.and_then(|(image, has_lost)| image.put_back(&dir).map(|()| has_lost));
-        put_back.map_err(|error| {
-            Failure::Start(format!("a crash cannot copy the state's files in {}: {error}", dir.display()))
-        })
+        let node = &self.nodes[at];
+        self.local(at).crash(&node.control, &node.crash_point, &self.site.dir(at))
     }
 
     /// Stops a member without a leadership transfer, and empties its data directory, like the loss of its disk.
@@ -239,7 +281,7 @@ impl<S: StateMachine> LocalCluster<S> {
     #[track_caller]
     pub fn wipe(&mut self, at: usize) -> Result<(), Failure> {
         self.nodes[at].control.cancel();
-        let _ = self.member(at).ended().wait();
+        let _ = self.local(at).ended().wait();
         Ok(self.site.empty_dir(at)?)
     }
 
@@ -267,9 +309,9 @@ impl<S: StateMachine> LocalCluster<S> {
         if at == 1 {
             self.restart(0)?;
         }
-        let leader = &self.nodes[self.leader()];
-        if leader.config.require_allow {
-            let allowed = leader.member.allow(&config.url).wait();
+        let leader = self.leader();
+        if self.nodes[leader].config.require_allow {
+            let allowed = self.local(leader).allow(&config.url).wait();
             allowed.map_err(|error| Failure::NotJoined(format!("`allow` has failed: {error}")))?;
         }
         // An earlier call may have failed.
@@ -293,11 +335,21 @@ impl<S: StateMachine> LocalCluster<S> {
         self.partition(&[]);
     }
 
-    fn open(&self, at: usize, config: Config) -> Result<LocalNode<S>, Failure> {
-        let (dir, control) = (self.site.dir(at), Arc::new(StartControl::local()));
-        let state = lock(&self.new_state)(&dir);
-        let member = Member::open_controlled(&dir, config.clone(), |_| Ok(state), &control)?;
-        Ok(LocalNode::new(config, member, control, dir))
+    #[track_caller]
+    fn local(&self, at: usize) -> &dyn LocalMember {
+        (self.as_local)(self.member(at))
+    }
+
+    fn open(&self, at: usize, config: Config) -> Result<LocalNode<M>, Failure> {
+        let control = Arc::new(StartControl::local());
+        let open = lock(&self.prepare)(self.site.dir(at));
+        let member = open(config.clone(), &control)?;
+        Ok(self.node(at, config, member, control))
+    }
+
+    fn node(&self, at: usize, config: Config, member: M, control: Arc<StartControl>) -> LocalNode<M> {
+        let crash_point = (self.as_local)(&member).crash_point(self.site.dir(at));
+        LocalNode { config, member, control, faults: Vec::new(), crash_point }
     }
 
     fn is_apart(&self, one: usize, other: usize) -> bool {
@@ -307,10 +359,10 @@ impl<S: StateMachine> LocalCluster<S> {
     /// The new faults begin before the old ones end, so that nothing passes between members that stay apart.
     fn inject_partition(&mut self) {
         for at in 0..self.nodes.len() {
-            let transport = self.member(at).transport().clone();
+            let transport = self.local(at).transport().clone();
             let others = (0..self.nodes.len()).filter(|other| self.is_apart(at, *other));
             // `Cut` takes effect at once, and only `Disconnect` refuses snapshots.
-            let faults = (others.map(|other| self.member(other).transport().id()))
+            let faults = (others.map(|other| self.local(other).transport().id()))
                 .flat_map(|id| [Fault::Cut, Fault::Disconnect].map(|fault| Injection::new(fault).peer(id)))
                 .map(|fault| transport.inject(fault).expect("the test has injected at most 32 other faults"))
                 .collect();
@@ -320,10 +372,23 @@ impl<S: StateMachine> LocalCluster<S> {
         }
     }
 
-    fn is_followed(&self, leader: usize) -> bool {
-        let own = self.member(leader).status();
+    /// `status_at` returns what a member knows of the group.
+    #[track_caller]
+    fn wait_for_leader(&self, status_at: impl Fn(usize) -> Status) -> usize {
+        let deadline = Instant::now() + LEADER_WAIT_MAX;
+        loop {
+            if let Some(leader) = (0..self.nodes.len()).find(|at| self.is_followed(*at, &status_at)) {
+                return leader;
+            }
+            assert!(Instant::now() < deadline, "no leader has a majority: restart members, or heal {self:?}");
+            thread::sleep(POLL);
+        }
+    }
+
+    fn is_followed(&self, leader: usize, status_at: impl Fn(usize) -> Status) -> bool {
+        let own = status_at(leader);
         let follows = |at: &usize| {
-            let status = self.member(*at).status();
+            let status = status_at(*at);
             status.is_running
                 && !self.is_apart(leader, *at)
                 && own.voters.contains(&status.url)
@@ -354,8 +419,10 @@ fn configured(mut config: Config, configure: impl FnOnce(&mut Config)) -> Result
 }
 
 /// Returns at the first failure, because the other members would wait for the failed one.
-fn wait_for_all<S: StateMachine>(mut starts: Vec<Starting<S>>) -> Result<Vec<Member<S>>, Failure> {
-    let mut members = vec![None; starts.len()];
+fn wait_for_all<S: StateMachine, M: Send + 'static>(
+    mut starts: Vec<Starting<S, M>>,
+) -> Result<Vec<M>, Failure> {
+    let mut members: Vec<_> = starts.iter().map(|_| None).collect();
     let outcome = futures_executor::block_on(future::poll_fn(|cx| {
         for (start, member) in starts.iter_mut().zip(&mut members).filter(|(_, member)| member.is_none()) {
             if let Poll::Ready(started) = Pin::new(start).poll(cx)? {
@@ -369,17 +436,17 @@ fn wait_for_all<S: StateMachine>(mut starts: Vec<Starting<S>>) -> Result<Vec<Mem
     outcome.map(|()| members.into_iter().flatten().collect())
 }
 
-impl<S: StateMachine> Drop for LocalCluster<S> {
+impl<S: StateMachine, M> Drop for LocalCluster<S, M> {
     /// A regular stop would transfer the leadership to members that stop, too.
     fn drop(&mut self) {
         self.nodes.iter().for_each(|node| node.control.cancel());
-        self.nodes.iter().for_each(|node| _ = node.member.stop().wait());
+        (0..self.nodes.len()).for_each(|at| _ = self.stop(at));
     }
 }
 
-impl<S: StateMachine> fmt::Debug for LocalCluster<S> {
+impl<S: StateMachine, M> fmt::Debug for LocalCluster<S, M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let members: Vec<_> = self.nodes.iter().map(|node| &node.member).collect();
+        let members: Vec<_> = (0..self.nodes.len()).map(|at| self.local(at)).collect();
         f.debug_struct("LocalCluster").field("members", &members).field("separated", &self.separated).finish()
     }
 }

@@ -4,6 +4,7 @@ pub(crate) mod admin;
 pub(crate) mod arena;
 pub(crate) mod events;
 pub(crate) mod local;
+pub(crate) mod local_member;
 #[cfg(feature = "tracing")]
 pub(crate) mod logging;
 pub(crate) mod member;
