@@ -126,6 +126,7 @@ fn code_in_documents_is_that_of_an_example() {
     assert_tidy(&documents::excerpts(readme, of("member/examples/notes/program.rs")));
     let machines = either(["member/examples/map.rs", "member/examples/sqlite/queue.rs"]);
     assert_tidy(&documents::excerpts(of("docs/member.md"), &machines));
+    assert_tidy(&documents::excerpts(of("docs/shards.md"), of("member/examples/names/program.rs")));
     let programs = either(["examples/two_members.rs", "examples/three_nodes.rs"]);
     assert_tidy(&documents::excerpts(integration, &programs));
     let openraft = either(["openraft/examples/server/mod.rs", "openraft/examples/map/mod.rs"]);

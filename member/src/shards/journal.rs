@@ -165,6 +165,11 @@ impl<D: Dir> Journal<D> {
         Arc::clone(&self.writer.segments)
     }
 
+    #[cfg(test)]
+    pub(crate) fn kept_bytes(&self) -> u64 {
+        self.writer.segments.usage().kept
+    }
+
     /// Returns when the records survive a crash. Without any it probes the disk, of which only a hang counts.
     pub(crate) fn write(&mut self, records: Vec<ShardRecord>) -> io::Result<Option<Commit>> {
         if records.is_empty() {

@@ -60,6 +60,10 @@ impl SimDir {
         self.disk.names().into_iter().filter(|path| path.starts_with(prefix)).collect()
     }
 
+    pub(crate) fn read(&self, name: &str) -> Option<Vec<u8>> {
+        self.disk.read(&self.path(name))
+    }
+
     pub(crate) fn used_bytes(&self) -> u64 {
         self.disk.names().iter().filter_map(|name| self.disk.size(name)).sum::<usize>() as u64
     }

@@ -26,6 +26,7 @@ mod probes;
 mod process;
 mod reads;
 mod scenarios;
+mod shards;
 mod steps;
 mod world;
 

@@ -1,0 +1,223 @@
+//! Bugs that other multi-raft systems have had. Each case passes, and fails without its rule.
+
+use super::process::Thread;
+use super::world::{SECOND, Tally, World};
+use crate::Failure;
+use crate::disk::Dir as _;
+use crate::error::catching;
+use crate::group::allowance::Allowance;
+use crate::limits::{Limits, limits};
+use crate::rules::Rule;
+use crate::shards::files;
+use crate::shards::worker::Arrival;
+use crate::sim::faults::End;
+use crate::sim::history::{Step, check};
+use crate::sim::liveness::FOR_EVER;
+use crate::sim::process::volume_bytes;
+use crate::sim::world::MS;
+use crate::sim::{Broken, without};
+use crate::wal::segments;
+
+const SHARDS: u16 = 5;
+const LOG_BYTES: u64 = 4 << 10;
+
+/// Runs a case in a healthy cluster of three. An even seed has one raft thread, and an odd one three.
+pub(super) fn in_cluster(
+    seed: u64,
+    case: impl FnOnce(&mut World<'_>) -> Result<(), Broken>,
+) -> Result<(), Broken> {
+    let run = || {
+        Limits::SMALLEST.set();
+        let mut tally = Tally::default();
+        let mut world = World::calm(seed, SHARDS, LOG_BYTES, &mut tally);
+        world.run_until_healthy()?;
+        case(&mut world)
+    };
+    catching(|| Ok(run())).unwrap_or_else(|panic| Err(panic.to_string()))
+}
+
+#[track_caller]
+fn assert_needs(rule: Rule, case: impl Fn(&mut World<'_>) -> Result<(), Broken>) {
+    for seed in 0..2 {
+        assert_eq!(in_cluster(seed, &case), Ok(()));
+        assert!(without(rule, || in_cluster(seed, &case)).is_err(), "{rule:?} is not noticed");
+    }
+}
+
+#[test]
+fn an_idle_shard_and_one_that_hangs_do_not_pin_the_journal() {
+    assert_needs(Rule::OldRecordsAreFlushed, |world| {
+        world.busy_shards = 2;
+        world.machines[0].hangs_until.insert(Thread::State(1), FOR_EVER);
+        world.run_for(20 * SECOND)?;
+        world.repair()
+    });
+}
+
+#[test]
+fn shards_that_hang_share_one_budget() {
+    assert_needs(Rule::BudgetIsShared, |world| {
+        world.machines[0].hangs_until.extend((0..SHARDS).map(|shard| (Thread::State(shard), FOR_EVER)));
+        world.run_for(30 * SECOND)?;
+        let nodes = world.process(0).workers.iter_mut().flat_map(|(worker, _)| worker.nodes());
+        let unapplied: u64 = nodes.map(|(_, node)| node.footprint().unapplied).sum();
+        let budget = Allowance::whole(LOG_BYTES, volume_bytes()).bytes.unapplied;
+        check(unapplied < 2 * budget, || format!("{unapplied} bytes wait for the state machines"))?;
+        world.repair()
+    });
+}
+
+#[test]
+fn a_member_that_returns_under_load_gets_one_snapshot_of_each_shard_and_few_at_a_time() {
+    assert_needs(Rule::SnapshotsAreRationed, |world| {
+        world.switch_off(0);
+        world.run_for(40 * SECOND)?;
+        world.snapshot_time = 500 * MS;
+        world.repair()?;
+        let (most, all) = (world.processes().map(|(_, it)| it.most_transfers).max(), world.tally.transfers);
+        check(most == Some(limits().snapshot_permits), || format!("{most:?} snapshots at a time"))?;
+        check(all == u64::from(SHARDS), || format!("{all} snapshots"))
+    });
+}
+
+#[test]
+fn the_leaders_at_a_member_whose_journal_hangs_yield_before_a_write_finds_that_out() {
+    assert_needs(Rule::HungJournalYields, |world| {
+        world.busy_shards = 0;
+        world.run_for(SECOND)?;
+        world.machines[0].hangs_until.insert(Thread::Journal, FOR_EVER);
+        world.run_for(6 * SECOND)?;
+        check(world.led()[1] + world.led()[2] == SHARDS, || format!("the leaders are {:?}", world.led()))?;
+        check(world.processes().all(|(_, it)| !it.survey.can_lose_voter), || "it counts as healthy".into())?;
+        world.repair()
+    });
+}
+
+#[test]
+fn the_others_serve_while_the_journal_or_the_own_logs_of_a_busy_member_hang() {
+    for (seed, thread) in [(0, Thread::Journal), (1, Thread::Journal), (0, Thread::Logs), (1, Thread::Logs)] {
+        let case = |world: &mut World<'_>| {
+            world.machines[0].hangs_until.insert(thread, FOR_EVER);
+            world.run_for(30 * SECOND)?;
+            let nodes = world.process(0).workers.iter_mut().flat_map(|(worker, _)| worker.nodes());
+            let cached: u64 = nodes.map(|(_, node)| node.footprint().cached).sum();
+            check(cached < 8 * LOG_BYTES, || format!("{cached} bytes are in memory"))?;
+            check(world.led()[0] == 0, || "it still leads".into())?;
+            world.machines[0].is_off = true;
+            world.run_until_served()?;
+            world.machines[0].is_off = false;
+            world.repair()
+        };
+        assert_eq!(in_cluster(seed, case), Ok(()), "{thread:?}");
+    }
+}
+
+#[test]
+fn a_rolling_restart_gives_no_shard_to_a_member_that_has_just_started() {
+    assert_needs(Rule::PreferredReplicaWaits, |world| {
+        for at in 0..3 {
+            let life = world.machines[at].life;
+            world.broadcast(at, || Arrival::Stop);
+            world.run_until(|world| world.machines[at].life != life)?;
+            world.run_until_healthy()?;
+            world.run_for(2 * SECOND)?;
+            check(world.led()[at] == 0, || format!("the leaders are {:?}", world.led()))?;
+        }
+        check(world.tally.unknown == 0, || "a write has an unknown outcome".into())?;
+        world.run_until_leaders_are_even()?;
+        world.run_for(30 * SECOND)?;
+        let terms = |world: &mut World<'_>| {
+            Vec::from_iter((0..SHARDS).map(|it| Some(world.process(0).board.of(it).view.as_ref()?.term)))
+        };
+        let before = terms(world);
+        world.run_for(60 * SECOND)?;
+        check(terms(world) == before, || "the leadership does not rest".into())
+    });
+}
+
+#[test]
+fn a_cluster_shrinks_to_one_member() {
+    assert_needs(Rule::ReplicasLeaveFirst, |world| {
+        for at in [2, 1] {
+            world.run_for(SECOND)?;
+            world.remove(0, world.machines[at].id.expect("a member"));
+            world.run_until(|world| world.machines[at].is_off)?;
+            world.run_until_healthy()?;
+        }
+        world.check_removals()
+    });
+}
+
+#[test]
+fn an_own_log_that_has_lost_what_the_journal_gave_up_is_refused() {
+    assert_needs(Rule::OwnLogIsChecked, |world| {
+        world.busy_shards = 1;
+        world.run_for(20 * SECOND)?;
+        let dir = world.process(0).dir_of(SHARDS - 1);
+        world.switch_off(0);
+        // Damage to the last frame looks like a torn write.
+        let names = segments::numbers(&dir).expect("names").into_iter().map(segments::name);
+        let mut ends =
+            names.filter_map(|name| Some((dir.read(&name)?.iter().rposition(|byte| *byte != 0)?, name)));
+        let (end, name) = ends.next_back().ok_or("nothing was flushed")?;
+        dir.disk.write_at(&[&dir.prefix, &*name].concat(), end, &[0]);
+        let machine = &world.machines[0];
+        let opened = files::open(&machine.dir, LOG_BYTES, machine.id);
+        check(matches!(opened, Err(Failure::Damaged(_))), || "the damage is not noticed".into())
+    });
+}
+
+#[test]
+fn a_member_that_has_lost_one_of_its_directories_does_not_start() {
+    for lost in ["journal", "shard-0-", "root"] {
+        let case = |world: &mut World<'_>| {
+            world.switch_off(0);
+            let (dir, id) = (&world.machines[0].dir, world.machines[0].id.filter(|_| lost != "root"));
+            dir.names()
+                .expect("names")
+                .iter()
+                .filter(|name| name.starts_with(lost))
+                .for_each(|name| _ = dir.remove_child(name));
+            check(matches!(files::open(dir, LOG_BYTES, id), Err(Failure::Damaged(_))), || "it starts".into())
+        };
+        assert_eq!(in_cluster(0, case), Ok(()), "{lost}");
+    }
+}
+
+#[test]
+fn a_state_machine_that_panics_at_all_members_stops_only_its_shard() {
+    let case = |world: &mut World<'_>| {
+        (0..3).for_each(|at| world.machines[at].fails = Some((SHARDS - 1, Step::Apply)));
+        world.run_for(5 * SECOND)?;
+        world.end(0, End::PowerCut);
+        world.run_for(5 * SECOND)?;
+        let first = world.next_number();
+        world.run_until(|world| {
+            world.machines[..3].iter().all(|it| it.served[..4].as_flattened().iter().all(|it| *it > first))
+        })?;
+        check(world.processes().any(|(_, it)| it.survey.health.failed == [SHARDS - 1]), || {
+            "no member reports it".into()
+        })?;
+        world.repair()
+    };
+    assert_eq!([0, 1].map(|seed| in_cluster(seed, case)), [Ok(()), Ok(())]);
+}
+
+#[test]
+fn the_survivors_of_a_kill_share_its_shards_without_waiting_for_the_election_timeout() {
+    for seed in 0..20 {
+        let case = |world: &mut World<'_>| {
+            world.run_for(seed * 7 * MS)?;
+            let killed_at = world.now;
+            world.switch_off(0);
+            let leads = |world: &World<'_>, shard| {
+                world.processes().any(|(_, it)| {
+                    it.board.of(shard).view.as_ref().is_some_and(|view| view.role == raft::StateRole::Leader)
+                })
+            };
+            world.run_until(|world| (0..SHARDS).all(|shard| leads(world, shard)))?;
+            check(world.now < killed_at + 700 * MS, || format!("it takes {} us", world.now - killed_at))
+        };
+        assert_eq!(in_cluster(seed, case), Ok(()), "seed {seed}");
+    }
+}

@@ -1,0 +1,176 @@
+//! The calls of simulated clients, and the checks of their answers.
+
+use std::mem;
+
+use super::world::{Removal, World};
+use crate::apply::work::Caller;
+use crate::group::ports::Input;
+use crate::group::reads::Reader;
+use crate::sim::Broken;
+use crate::sim::clients::{begin, poll};
+use crate::sim::history::List;
+use crate::wire::command::{Command, Kind};
+use crate::{Backup, Error, Pending, Refusal};
+
+/// The one client of `write_once`, which no shard knows at first.
+const CLIENT: u64 = 7;
+
+pub(super) enum Call {
+    Write(u64, Pending<usize>),
+    /// Has its number, and how many writes had been seen before it.
+    Read(u64, usize, Pending<usize>),
+    WriteOnce(u64, Pending<usize>),
+}
+
+/// Repeats each write, at any member and also while it waits, until it knows that it was applied. One counter serves all shards.
+#[derive(Default)]
+pub(super) struct Repeater {
+    number: u64,
+    /// The shard and the id of that write, until then.
+    write: Option<(u16, u64)>,
+}
+
+impl Repeater {
+    /// In a restored cluster the client goes on with its next number.
+    pub(super) const fn abandoned(&self) -> Self {
+        Self { number: self.number, write: None }
+    }
+}
+
+impl World<'_> {
+    pub(super) fn call(&mut self, at: usize) {
+        if self.busy_shards == 0 || self.machines[at].process.is_none() {
+            return;
+        }
+        let shard = self.random(self.busy_shards.into()) as u16;
+        match self.random(8) {
+            0..2 => self.read(at, shard),
+            2 => self.repeat_write(at),
+            3 => {
+                let term = self.process(at).board.of(shard).view.as_ref().map(|view| view.term);
+                self.write(at, shard, term.filter(|term| *term > 0));
+            }
+            4 => (0..1 + self.random(6)).for_each(|_| self.write(at, shard, None)),
+            _ => self.write(at, shard, None),
+        }
+    }
+
+    pub(super) fn write(&mut self, at: usize, shard: u16, term: Option<u64>) {
+        let (id, (reply, pending)) = (self.next_number(), begin());
+        self.histories[usize::from(shard)].origins.insert(id, self.machines[at].life);
+        self.machines[at].calls.push((shard, Call::Write(id, pending)));
+        let command = Command::new(Kind::Write, [id, term.unwrap_or(0)].map(u64::to_le_bytes).concat());
+        self.input(at, shard, Input::Command(command, term, Caller::Write(reply)));
+    }
+
+    fn repeat_write(&mut self, at: usize) {
+        if self.repeater.write.is_none() {
+            let write = Some((self.random(self.busy_shards.into()) as u16, self.next_number()));
+            self.repeater = Repeater { number: self.repeater.number + 1, write };
+        }
+        let (Repeater { number, write: Some((shard, id)) }, (reply, pending)) = (&self.repeater, begin())
+        else {
+            return;
+        };
+        let command = Command {
+            client: CLIENT,
+            number: *number,
+            ..Command::new(Kind::WriteOnce, id.to_le_bytes().to_vec())
+        };
+        self.machines[at].calls.push((*shard, Call::WriteOnce(*id, pending)));
+        self.input(at, *shard, Input::Command(command, None, Caller::Write(reply)));
+    }
+
+    fn read(&mut self, at: usize, shard: u16) {
+        let (number, (reply, pending)) = (self.next_number(), begin());
+        self.machines[at]
+            .calls
+            .push((shard, Call::Read(number, self.histories[usize::from(shard)].seen, pending)));
+        let read = move |state: Result<&List, Error>| reply.send(state.map(|state| state.writes.len()));
+        self.input(at, shard, Input::Read(Reader::State(Box::new(read))));
+    }
+
+    pub(super) fn back_up(&mut self, at: usize, shard: u16) -> Pending<Backup> {
+        let (reply, pending) = begin();
+        self.input(at, shard, Input::Read(Reader::Backup(reply)));
+        pending
+    }
+
+    pub(super) fn remove(&mut self, at: usize, member: u64) {
+        let (now, (reply, pending)) = (self.clocks().elapsed, begin());
+        let last = self.root.states.len() - 1;
+        // The real call reads the root group first.
+        if self.machines[at].process.as_ref().is_some_and(|process| process.seen == last) {
+            self.process(at).coordinator.remove(member, reply, now);
+            self.removals.push((member, Err(pending)));
+        }
+    }
+
+    /// A removal that has succeeded is complete, and one that was refused has no effect.
+    pub(super) fn check_removals(&mut self) -> Result<(), Broken> {
+        for (_, outcome) in &mut self.removals {
+            if let Some(answer) = outcome.as_mut().err().and_then(poll) {
+                *outcome = Ok(answer);
+            }
+        }
+        for (member, outcome) in &self.removals {
+            let is_refused =
+                |(other, outcome): &Removal| other != member || matches!(outcome, Ok(Err(Error::Refused(_))));
+            if matches!(outcome, Ok(Ok(()))) && self.root.membership().members.contains_key(member) {
+                return Err(format!("member {member} is removed, and still there"));
+            }
+            if self.removals.iter().all(is_refused)
+                && self.root.states.iter().any(|(table, _)| table.leaving.contains(member))
+            {
+                return Err(format!("the removal of member {member} was refused, and has begun"));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn check_answers(&mut self, at: usize) -> Result<(), Broken> {
+        let mut calls = mem::take(&mut self.machines[at].calls);
+        let mut result = Ok(());
+        calls.retain_mut(|(shard, call)| {
+            let (Call::Write(_, pending) | Call::Read(.., pending) | Call::WriteOnce(_, pending)) = call;
+            let Some(answer) = poll(pending) else { return true };
+            result =
+                mem::replace(&mut result, Ok(())).and_then(|()| self.check_answer(at, *shard, call, answer));
+            false
+        });
+        self.machines[at].calls = calls;
+        result
+    }
+
+    fn check_answer(
+        &mut self,
+        at: usize,
+        shard: u16,
+        call: &Call,
+        answer: Result<usize, Error>,
+    ) -> Result<(), Broken> {
+        let (history, served) =
+            (&mut self.histories[usize::from(shard)], &mut self.machines[at].served[usize::from(shard)]);
+        match (call, answer) {
+            (Call::Write(id, _), Ok(position)) => {
+                history.answered(*id, position)?;
+                served[0] = *id;
+                self.tally.writes += 1;
+            }
+            (Call::Write(id, _), Err(Error::Refused(_))) => history.refused(*id)?,
+            (Call::Read(number, seen, _), Ok(found)) => {
+                history.read(found, *seen)?;
+                served[1] = *number;
+                self.tally.reads += 1;
+            }
+            (Call::WriteOnce(id, _), answer @ (Ok(_) | Err(Error::AppliedBefore))) => {
+                self.tally.repetitions += u64::from(answer.is_err());
+                history.applied_before(*id)?;
+                self.repeater.write.take_if(|(_, open)| open == id);
+            }
+            (_, Err(Error::Refused(Refusal::UnknownClient))) => return Err("the client is unknown".into()),
+            (_, answer) => self.tally.unknown += u64::from(answer == Err(Error::Unknown)),
+        }
+        Ok(())
+    }
+}

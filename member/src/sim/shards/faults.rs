@@ -1,0 +1,157 @@
+//! What goes wrong, and what the operator does about it.
+
+use super::process::Thread;
+use super::world::{Event, MACHINES, SECOND, World};
+use crate::shards::worker::Arrival;
+use crate::sim::faults::End;
+use crate::sim::history::{List, Step};
+use crate::sim::world::MS;
+use crate::sim::{Broken, SimDir};
+
+impl World<'_> {
+    pub(super) fn fault(&mut self) {
+        let (at, shard) = (self.random(MACHINES as u64) as usize, self.random(self.shards.into()) as u16);
+        let (until, changes, kind) =
+            (self.now + self.random(3 * SECOND), 1 + self.random(40), self.random(24));
+        self.print(format_args!("fault {kind} at {at}, shard {shard}, until {until}"));
+        let (may_shrink, machine) = (self.may_shrink(), &mut self.machines[at]);
+        match kind {
+            _ if machine.is_off && kind < 8 => self.switch_on(at),
+            _ if machine.is_off => {}
+            0..2 => self.end(at, End::Kill),
+            2 => self.end(at, End::PowerCut),
+            3..6 => machine.dir.disk.fail_after(Some(changes)),
+            6 => machine.dir.changes_until_kill.set(Some(changes)),
+            // All lose their power at once, so only what is durable is left.
+            7 => (0..MACHINES).for_each(|at| self.end(at, End::PowerCut)),
+            8 => self.broadcast(at, || Arrival::Stop),
+            9 => machine.paused_until = until,
+            10 => machine.deaf_until = until,
+            11 => machine.mute_until = until,
+            12 => (machine.deaf_until, machine.mute_until) = (until, until),
+            13..15 => machine.cut_shard = (shard, until + 2 * SECOND),
+            15 => _ = machine.hangs_until.insert(Thread::Journal, until),
+            16 => _ = machine.hangs_until.insert(Thread::Logs, until),
+            17 => _ = machine.hangs_until.insert(Thread::State(shard), until),
+            18 => {
+                machine.fails =
+                    Some((shard, [Step::Apply, Step::Save, Step::Sync, Step::Restore][changes as usize % 4]))
+            }
+            19 => machine.dir.is_full.set(true),
+            20 => machine.dir.fails_sync.set(true),
+            21 if may_shrink => self.end(at, End::LostDisk),
+            22 if may_shrink => {
+                let caller = changes as usize % MACHINES;
+                machine.id.into_iter().for_each(|member| self.remove(caller, member));
+            }
+            _ => self.cut_power_twice(at),
+        }
+    }
+
+    /// Cuts the power, and again while the next start replays the journal.
+    fn cut_power_twice(&mut self, at: usize) {
+        let changes = 1 + self.random(30);
+        self.end(at, End::PowerCut);
+        self.machines[at].dir.disk.fail_after(Some(changes));
+    }
+
+    /// True if every shard has at least three voters that have their disks, and no other change is under way.
+    fn may_shrink(&self) -> bool {
+        let table = self.root.table();
+        let has_disk = |member: &u64| self.machines.iter().any(|machine| machine.id == Some(*member));
+        let is_placed = |shard: u16| {
+            self.processes().any(|(_, process)| {
+                process.board.of(shard).view.as_ref().is_some_and(|view| {
+                    let row = &table.shards[usize::from(shard)];
+                    view.membership.members.len() == row.replicas.len()
+                        && row.replicas.iter().all(|it| view.membership.is_voter(it.id))
+                })
+            })
+        };
+        let is_removing =
+            self.removals.iter().any(|(member, _)| self.root.membership().members.contains_key(member));
+        let is_current = self.root.membership().voters().eq(table.members.iter().copied());
+        table.members.len() >= 3
+            && is_current
+            && table.members.iter().all(has_disk)
+            && !is_removing
+            && (0..self.shards).all(is_placed)
+    }
+
+    pub(super) fn switch_on(&mut self, at: usize) {
+        self.machines[at].is_off = false;
+        self.soon(100 * MS, at, Event::Start);
+    }
+
+    pub(super) fn switch_off(&mut self, at: usize) {
+        self.machines[at].is_off = true;
+        self.end(at, End::Kill);
+    }
+
+    pub(super) fn end(&mut self, at: usize, end: End) {
+        let (seed, life, keeps_states) = (self.random(u64::MAX), self.next_number(), self.random(4) > 0);
+        let machine = &mut self.machines[at];
+        let end = if end == End::Kill && machine.dir.disk.has_failed() { End::PowerCut } else { end };
+        let (id, has_failed) =
+            (machine.process.as_ref().map(|process| process.id), machine.dir.disk.has_failed());
+        let states = machine.process.take().map(|process| process.states).unwrap_or_default();
+        for (kept, state) in machine.states.iter_mut().zip(states) {
+            if let Some(applier) =
+                state.applier.filter(|it| it.state.kinds.has_own_disk && keeps_states && !has_failed)
+            {
+                *kept = applier.state;
+            }
+            let synced = kept.synced.lock().expect("no panic").clone();
+            if synced.len() > kept.writes.len() {
+                kept.writes = synced;
+            }
+        }
+        machine.dir.changes_until_kill.set(None);
+        match end {
+            End::Kill => {}
+            End::PowerCut => {
+                machine.dir.disk = machine.dir.disk.after_power_cut(seed);
+                machine.dir.only_cached.take();
+                self.tally.power_cuts += 1;
+            }
+            End::LostDisk => {
+                (machine.dir, machine.id) = (SimDir::default(), None);
+                machine.states.iter_mut().for_each(|state| *state = List::new(state.kinds));
+                self.tally.lost_disks += 1;
+            }
+        }
+        machine.calls.clear();
+        machine.life = life;
+        self.print(format_args!("{end:?} at {at}"));
+        for other in (0..MACHINES).filter(|other| *other != at) {
+            if let Some(id) = id.filter(|_| end == End::Kill && self.machines[other].process.is_some()) {
+                self.soon(self.latency, other, Event::DialRefused(id));
+            }
+        }
+        let delay = [20 * MS, 200 * MS, 2 * SECOND][self.random(3) as usize];
+        self.soon(delay, at, Event::Start);
+    }
+
+    /// Ends all faults, and restarts the members at which a shard has failed. All members must then be healthy again.
+    pub(super) fn repair(&mut self) -> Result<(), Broken> {
+        self.lost_one_in = u64::MAX;
+        for at in 0..MACHINES {
+            let machine = &mut self.machines[at];
+            (machine.paused_until, machine.deaf_until, machine.mute_until, machine.cut_shard) =
+                (0, 0, 0, (0, 0));
+            machine.hangs_until.clear();
+            machine.dir.disk.fail_after(None);
+            machine.dir.changes_until_kill.set(None);
+            machine.dir.is_full.set(false);
+            machine.dir.fails_sync.set(false);
+            machine.dir.capacity.set(None);
+            if machine.fails.take().is_some() {
+                self.end(at, End::Kill);
+            } else if machine.is_off && machine.id.is_some() {
+                self.switch_on(at);
+            }
+        }
+        self.run_until_healthy()?;
+        self.check_removals()
+    }
+}

@@ -1,0 +1,64 @@
+//! Runs members with shards: their real workers, journal, own logs and coordinator, with 1 to 5 shards and 1 or 3 raft threads.
+//!
+//! The root group is a member like those of the other simulation, so here a model stands in for it, whose table reaches each machine
+//! late and is older after a restart. Each shard has the `history` of a whole cluster. `cases` has what a seed seldom brings.
+
+mod cases;
+mod clients;
+mod faults;
+mod mishaps;
+mod network;
+mod process;
+mod restores;
+mod root;
+mod world;
+
+use self::world::{Tally, World};
+use super::{Broken, seeds, without};
+use crate::error::catching;
+use crate::rules::Rule;
+
+fn run(seed: u64, tally: &mut Tally) -> Result<(), Broken> {
+    catching(|| Ok(World::new(seed, tally).run())).unwrap_or_else(|panic| Err(panic.to_string()))
+}
+
+#[test]
+fn no_shard_loses_a_write_and_all_serve_again() {
+    let (seeds, mut tally) = (seeds(), Tally::default());
+    let broken =
+        seeds.clone().filter_map(|seed| Some(format!("seed {seed}: {}", run(seed, &mut tally).err()?)));
+    let broken: Vec<_> = broken.take(5).collect();
+    println!("{tally:?}");
+    assert!(broken.is_empty(), "{broken:#?}");
+    assert!(seeds.count() < 40 || !format!("{tally:?}").contains(": 0"), "a part of the shards was not used");
+}
+
+#[test]
+fn a_seed_repeats_its_run() {
+    let runs = [(); 2].map(|()| {
+        let mut tally = Tally::default();
+        (run(1, &mut tally), tally)
+    });
+    assert_eq!(runs[0], runs[1]);
+}
+
+/// Each rule with a seed that notices it. `cases` has the other rules of shards.
+const RULES: [(Rule, u64); 4] = [
+    (Rule::OutputsWaitForJournal, 0),
+    (Rule::JournalIsRecycledLast, 0),
+    (Rule::ReplacementIsFlushed, 0),
+    (Rule::InstallIsReplayed, 0),
+];
+
+#[test]
+fn each_rule_that_is_switched_off_is_noticed() {
+    let is_noticed = |(rule, first): &(Rule, u64)| {
+        let found = (*first..first + super::SEARCHED_SEEDS).find_map(|seed| {
+            let broken = without(*rule, || run(seed, &mut Tally::default())).err()?;
+            run(seed, &mut Tally::default()).is_ok().then_some((seed, broken))
+        });
+        println!("{rule:?}: {found:?}");
+        found.is_some()
+    };
+    assert_eq!(Vec::from_iter(RULES.into_iter().filter(|rule| !is_noticed(rule))), []);
+}

@@ -1,0 +1,93 @@
+//! A new cluster from the backups of all shards.
+
+use std::io::Read;
+use std::mem;
+use std::sync::mpsc::channel;
+
+use super::root::RootModel;
+use super::world::{MACHINES, SECOND, URLS, World};
+use crate::cluster::gap::Origin;
+use crate::cluster::open::{Start, read_log};
+use crate::disk::Dir as _;
+use crate::shards::files::{ROOT, find_member, root_config};
+use crate::shards::restore::restore_in;
+use crate::shards::table::{Root, Table};
+use crate::sim::Broken;
+use crate::sim::clients::poll;
+use crate::sim::faults::End;
+use crate::sim::history::check;
+use crate::{Backup, Failure, Pending};
+
+impl World<'_> {
+    /// Returns the bytes of a backup that has succeeded, and the number of its writes. It must have the `seen` ones.
+    pub(super) fn read_backup(
+        &self,
+        shard: u16,
+        seen: usize,
+        mut backup: Pending<Backup>,
+    ) -> Result<Option<(Vec<u8>, usize)>, Broken> {
+        let Some(Ok(mut backup)) = poll(&mut backup) else { return Ok(None) };
+        let count =
+            self.histories[usize::from(shard)].writes.partition_point(|write| write[1] <= backup.index());
+        check(count >= seen, || format!("a backup has {count} of {seen} writes"))?;
+        let mut bytes = Vec::new();
+        Ok(backup.read_to_end(&mut bytes).ok().map(|_| (bytes, count)))
+    }
+
+    pub(super) fn restore_cluster(&mut self) -> Result<(), Broken> {
+        let (members, mut bytes, mut counts) =
+            (Vec::from_iter(self.processes().map(|(at, _)| at)), Vec::new(), Vec::new());
+        let shards = 0..self.shards;
+        let back_up = |shard| {
+            let at = members[self.random(members.len() as u64) as usize];
+            (shard, self.histories[usize::from(shard)].seen, self.back_up(at, shard))
+        };
+        let backups: Vec<_> = shards.map(back_up).collect();
+        self.run_for(4 * SECOND)?;
+        for (shard, seen, backup) in backups {
+            let (part, count) =
+                self.read_backup(shard, seen, backup)?.ok_or("a healthy cluster makes no backup")?;
+            bytes.splice(..0, part);
+            counts.push(count);
+        }
+
+        (0..MACHINES).for_each(|at| self.end(at, End::LostDisk));
+        let origin = Origin { cluster: 2, id: self.next_number(), time: self.clocks().wall };
+        let table = self.restore_with_power_cuts(origin, &bytes).map_err(|failure| failure.to_string())?;
+        let first_id = self.next_number();
+        let histories = mem::take(&mut self.histories).into_iter().zip(counts);
+        self.histories =
+            histories.map(|(history, count)| history.continued(origin.cluster, count, first_id)).collect();
+        (self.root, self.repeater, self.removals) =
+            (RootModel::new(origin.cluster, 3), self.repeater.abandoned(), Vec::new());
+        self.root.change(|first, members| {
+            *first = table.into();
+            members.add(origin.id, URLS[0]);
+            members.promote(origin.id);
+        });
+        self.machines[0].id = Some(origin.id);
+        (0..3).for_each(|at| self.switch_on(at));
+        self.tally.restores += 1;
+        self.run_until_healthy()
+    }
+
+    /// No member starts from what an interrupted restore has left. Returns the table in the restored root group.
+    fn restore_with_power_cuts(&mut self, origin: Origin, bytes: &[u8]) -> Result<Table, Failure> {
+        let config = self.machines[0].config.clone();
+        let (changes, seed) = (1 + self.random(40 + 25 * u64::from(self.shards)), self.random(u64::MAX));
+        let dir = &mut self.machines[0].dir;
+        dir.disk.fail_after(Some(changes));
+        restore_in(dir, &config, origin, bytes)?;
+        dir.disk = dir.disk.after_power_cut(seed);
+        match find_member(dir, &config) {
+            Ok(Some(_)) => {}
+            Ok(None) if dir.names()?.len() > 1 => return Err(Failure::NoData),
+            Ok(None) | Err(Failure::Unrestored) => _ = restore_in(dir, &config, origin, bytes)?,
+            Err(failure) => return Err(failure),
+        }
+        let ((report, tables), (dir, config)) = (channel(), (dir.child(ROOT), root_config(&config)));
+        let log = read_log(&dir, &config, 0)?.ok_or(Failure::NoData)?;
+        Start::resume(&dir, &config, log, Root::new(Table::default(), move |table| _ = report.send(table)))?;
+        Ok(Table::clone(&*tables.try_recv().map_err(|_| Failure::NoData)?))
+    }
+}

@@ -1,0 +1,133 @@
+//! A model of the root group, and the thread that runs the coordinator beside it.
+
+use std::sync::Arc;
+
+use raft::StateRole;
+
+use super::process::Thread;
+use super::world::{URLS, World};
+use crate::Failure;
+use crate::group::view::View;
+use crate::shards::coordinator::Directive;
+use crate::shards::table::Table;
+use crate::shards::worker::Arrival;
+use crate::sim::faults::End;
+use crate::wire::membership::Membership;
+
+pub(super) struct RootModel {
+    pub(super) cluster: u64,
+    /// Each state that it has had.
+    pub(super) states: Vec<(Arc<Table>, Membership)>,
+    /// It places no shards before it has so many members.
+    initial_members: usize,
+}
+
+impl RootModel {
+    pub(super) fn new(cluster: u64, initial_members: usize) -> Self {
+        Self { cluster, states: vec![Default::default()], initial_members }
+    }
+
+    pub(super) fn table(&self) -> &Table {
+        &self.states[self.states.len() - 1].0
+    }
+
+    pub(super) fn membership(&self) -> &Membership {
+        &self.states[self.states.len() - 1].1
+    }
+
+    pub(super) fn change(&mut self, change: impl FnOnce(&mut Arc<Table>, &mut Membership)) {
+        let (mut table, mut membership) = self.states[self.states.len() - 1].clone();
+        change(&mut table, &mut membership);
+        if membership.members.len() >= self.initial_members {
+            self.initial_members = 0;
+        }
+        self.states.push((table, membership));
+    }
+}
+
+impl World<'_> {
+    /// The members that run and reach each other.
+    fn connected_members(&self) -> Vec<u64> {
+        let connected =
+            self.processes().filter(|(at, _)| self.is_connected(*at)).map(|(_, process)| process.id);
+        connected.filter(|id| self.root.membership().is_voter(*id)).collect()
+    }
+
+    /// True if the root group can commit, also without this member.
+    fn has_majority_without(&self, absent: Option<u64>) -> bool {
+        let (connected, voters) = (self.connected_members(), || self.root.membership().voters());
+        let stays = |id: &u64| Some(*id) != absent;
+        let is_majority = |of: usize, count: usize| 2 * count > of;
+        is_majority(voters().count(), connected.len())
+            && is_majority(voters().filter(stays).count(), connected.iter().copied().filter(stays).count())
+    }
+
+    /// For a machine without a root log. Returns its id if it is admitted. It replaces a member that had its URL.
+    pub(super) fn join_root(&mut self, at: usize) -> Option<u64> {
+        let former = self.root.membership().id_at(URLS[at]);
+        if self.root.initial_members == 0 && !(self.is_connected(at) && self.has_majority_without(former)) {
+            return None;
+        }
+        let id = self.next_number();
+        former.into_iter().for_each(|former| self.root.change(|_, members| members.remove(former)));
+        self.root.change(|_, members| {
+            members.add(id, URLS[at]);
+            members.promote(id);
+        });
+        Some(id)
+    }
+
+    /// What `system` does at each tick, apart from the raft threads.
+    pub(super) fn tick(&mut self, at: usize) -> Result<(), Failure> {
+        if self.now < self.machines[at].paused_until {
+            return Ok(());
+        }
+        self.process(at).is_log_tick_due = true;
+        self.wake(at, Thread::Logs);
+        let (id, connected) = (self.process(at).id, self.connected_members());
+        let has_leader = self.is_connected(at) && self.has_majority_without(None);
+        if has_leader && self.root.membership().removed.contains(&id) {
+            self.process(at).coordinator.note_removed();
+            self.tally.removals += 1;
+            self.machines[at].is_off = true;
+            self.end(at, End::LostDisk);
+            return Ok(());
+        }
+        let (seen, last) = (self.process(at).seen, self.root.states.len() - 1);
+        let next = if has_leader && self.random(4) > 0 { last } else { seen };
+        let (table, membership) = self.root.states[next].clone();
+        if next != seen {
+            self.process(at).seen = next;
+            self.broadcast(at, || Arrival::Table(Arc::clone(&table)));
+        }
+
+        let leader = connected.first().copied().filter(|_| has_leader).unwrap_or(raft::INVALID_ID);
+        let ready = membership.voters().zip(0..).filter(|(id, _)| has_leader && connected.contains(id));
+        let ready_voters = ready.map(|(_, at)| 1 << at).sum();
+        let role = if leader == id && self.root.initial_members == 0 && next == last {
+            StateRole::Leader
+        } else {
+            StateRole::Follower
+        };
+        let (time, tick) = (self.clocks().elapsed, self.machines[at].config.tick());
+        let root = View { membership, role, leader, ready_voters, time, tick, ..View::default() };
+        let process = self.process(at);
+        process.survey = process.board.survey(id, &table, &root.membership, time);
+        for directive in process.coordinator.tick(&table, &root, &process.board, time) {
+            match directive {
+                Directive::Propose(next) if has_leader && next.version == self.root.table().version + 1 => {
+                    self.root.change(|table, _| *table = Arc::new(next));
+                }
+                Directive::Remove(url) => {
+                    let member = self.root.membership().id_at(&url);
+                    if let Some(member) = member.filter(|_| has_leader && self.has_majority_without(member)) {
+                        self.root.change(|_, members| members.remove(member));
+                    }
+                }
+                Directive::Create(bases) => self.create(at, bases),
+                Directive::Propose(_) => {}
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,396 @@
+//! The machines, and the order of events.
+
+use std::collections::BTreeMap;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::Duration;
+use std::{env, fmt, io, mem};
+
+use raftring::{MemberId, SnapshotStatus};
+
+use super::clients::{Call, Repeater};
+use super::network::{Packet, Request};
+use super::process::{Process, Thread};
+use super::root::RootModel;
+use crate::apply::applier::StateView;
+use crate::group::ports::Input;
+use crate::group::time::Now;
+use crate::group::writes::Forwarded;
+use crate::limits::Limits;
+use crate::shards::worker::ShardEvent;
+use crate::sim::faults::End;
+use crate::sim::history::{History, Kinds, List, Step, check};
+use crate::sim::world::{EPOCH, FAULTS_END, MS, mix};
+use crate::sim::{Broken, SimDir};
+use crate::{Config, Error, Failure, Pending};
+
+pub(super) const SECOND: u64 = 1_000 * MS;
+
+/// No wait for a cluster that is left alone takes longer.
+const PATIENCE: u64 = 150 * SECOND;
+
+/// Three initial members, and a spare machine.
+pub(super) const MACHINES: usize = 4;
+pub(super) const URLS: [&str; MACHINES] = ["http://a:1", "http://b:1", "http://c:1", "http://d:1"];
+
+/// What all seeds have done.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) struct Tally {
+    pub(super) writes: u64,
+    pub(super) reads: u64,
+    pub(super) repetitions: u64,
+    pub(super) unknown: u64,
+    pub(super) power_cuts: u64,
+    pub(super) stops: u64,
+    pub(super) lost_disks: u64,
+    pub(super) removals: u64,
+    pub(super) failed_shards: u64,
+    pub(super) transfers: u64,
+    pub(super) fetches: u64,
+    pub(super) advice: u64,
+    pub(super) restores: u64,
+}
+
+pub(super) enum Event {
+    // Of a machine:
+    Call,
+    Fault,
+    Arrival(u64, Packet),
+    // Of one process:
+    Start,
+    Tick,
+    Run(Thread),
+    SaveView(u16, Box<StateView>),
+    RequestFails(Request, Forwarded),
+    DialRefused(u64),
+    SnapshotSent(u16, MemberId, SnapshotStatus),
+}
+
+pub(super) struct Machine {
+    pub(super) config: Config,
+    pub(super) dir: SimDir,
+    /// The id in its root group's log, if it has one.
+    pub(super) id: Option<u64>,
+    /// What the next start gets for each shard.
+    pub(super) states: Vec<List>,
+    pub(super) process: Option<Process>,
+    /// Changes when a process ends.
+    pub(super) life: u64,
+    pub(super) is_off: bool,
+    pub(super) calls: Vec<(u16, Call)>,
+    /// For each shard, the numbers of its last write and its last read that have succeeded.
+    pub(super) served: Vec<[u64; 2]>,
+    pub(super) fails: Option<(u16, Step)>,
+    pub(super) hangs_until: BTreeMap<Thread, u64>,
+    pub(super) paused_until: u64,
+    pub(super) deaf_until: u64,
+    pub(super) mute_until: u64,
+    /// No message of this shard passes until then.
+    pub(super) cut_shard: (u16, u64),
+}
+
+/// A call of `remove`, with its member.
+pub(super) type Removal = (u64, Result<Result<(), Error>, Pending<()>>);
+
+pub(super) struct World<'a> {
+    pub(super) seed: u64,
+    random: u64,
+    number: u64,
+    pub(super) now: u64,
+    events: BTreeMap<(u64, u64), Box<(usize, u64, Event)>>,
+    pub(super) shards: u16,
+    pub(super) raft_threads: usize,
+    pub(super) machines: Vec<Machine>,
+    pub(super) root: RootModel,
+    pub(super) responses: (Sender<(Request, Forwarded)>, Receiver<(Request, Forwarded)>),
+    /// When the last request between two machines arrives. A link keeps them in order.
+    pub(super) last_requests: [[u64; MACHINES]; MACHINES],
+    pub(super) lost_one_in: u64,
+    pub(super) latency: u64,
+    pub(super) sync_time: u64,
+    pub(super) snapshot_time: u64,
+    pub(super) call_interval: u64,
+    /// Only so many shards get calls.
+    pub(super) busy_shards: u16,
+    is_printed: bool,
+
+    pub(super) histories: Vec<History>,
+    pub(super) repeater: Repeater,
+    pub(super) removals: Vec<Removal>,
+    pub(super) tally: &'a mut Tally,
+}
+
+impl<'a> World<'a> {
+    pub(super) fn new(seed: u64, tally: &'a mut Tally) -> Self {
+        let pick = |what: u64, from: [u64; 3]| from[(mix(mix(seed + 1) + what) % 3) as usize];
+        let mut drawn = mix(seed + 4);
+        let mut draw = |end| {
+            drawn = mix(drawn + 1);
+            drawn % end
+        };
+        let shards = 1 + draw(5) as u16;
+        if draw(8) == 0 { Limits::pick(&mut draw) } else { Limits::SMALLEST }.set();
+        let mut world = Self::calm(seed, shards, pick(1, [1_024, 2_048, 16_384]), tally);
+        world.busy_shards = if draw(3) == 0 { 1 + draw(shards.into()) as u16 } else { shards };
+        world.lost_one_in = pick(2, [20, 200, u64::MAX]);
+        world.latency = pick(3, [MS, 5 * MS, 30 * MS]);
+        world.sync_time = pick(4, [MS, 5 * MS, 30 * MS]);
+        world.snapshot_time = pick(5, [MS, 50 * MS, 400 * MS]);
+        world.call_interval = pick(6, [100 * MS, 200 * MS, 400 * MS]);
+        world
+    }
+
+    /// A world in which nothing goes wrong by itself. The limits must be set.
+    pub(super) fn calm(seed: u64, shards: u16, log_bytes: u64, tally: &'a mut Tally) -> Self {
+        let mut world = Self {
+            seed,
+            random: mix(seed),
+            number: 0,
+            now: 0,
+            events: BTreeMap::new(),
+            shards,
+            raft_threads: if seed.is_multiple_of(2) { 1 } else { shards.min(3).into() },
+            machines: Vec::new(),
+            root: RootModel::new(1, 3),
+            responses: channel(),
+            last_requests: Default::default(),
+            lost_one_in: u64::MAX,
+            latency: MS,
+            sync_time: MS,
+            snapshot_time: MS,
+            call_interval: 100 * MS,
+            busy_shards: shards,
+            is_printed: env::var_os("RAFTRING_SIM_PRINT").is_some(),
+            histories: (0..shards).map(|_| History::default()).collect(),
+            repeater: Repeater::default(),
+            removals: Vec::new(),
+            tally,
+        };
+        for (at, url) in URLS.into_iter().enumerate() {
+            let logger = slog::Logger::root(slog::Discard, slog::o!());
+            let config = Config { shards, log_bytes, logger, ..Config::new("sim", url, &URLS[..3]) };
+            let states = (0..shards).map(|_| List::new(Kinds::pick(|end| world.random(end)))).collect();
+            let life = world.next_number();
+            world.machines.push(Machine {
+                config: config.checked().expect("valid settings"),
+                dir: SimDir::default(),
+                id: None,
+                states,
+                process: None,
+                life,
+                is_off: at == MACHINES - 1,
+                calls: Vec::new(),
+                served: vec![[0; 2]; shards.into()],
+                fails: None,
+                hangs_until: BTreeMap::new(),
+                paused_until: 0,
+                deaf_until: 0,
+                mute_until: 0,
+                cut_shard: (0, 0),
+            });
+            world.soon(300 * MS, at, Event::Start);
+            world.soon(MS, at, Event::Call);
+        }
+        world
+    }
+
+    pub(super) fn run(mut self) -> Result<(), Broken> {
+        self.soon(2 * SECOND, 0, Event::Fault);
+        self.run_for(FAULTS_END)?;
+        self.repair()?;
+        match self.random(6) {
+            0 => self.run_until_leaders_are_even(),
+            1 => self.restore_cluster(),
+            _ => Ok(()),
+        }
+    }
+
+    /// Until each member that runs has served a new write and a new read in each shard.
+    pub(super) fn run_until_served(&mut self) -> Result<(), Broken> {
+        let (first, busy) = (self.next_number(), mem::replace(&mut self.busy_shards, self.shards));
+        let has_served =
+            |machine: &Machine| machine.served.as_flattened().iter().all(|number| *number > first);
+        self.run_until(|world| world.machines.iter().all(|machine| machine.is_off || has_served(machine)))?;
+        self.busy_shards = busy;
+        Ok(())
+    }
+
+    /// Until all machines that are switched on are members, serve, and report no trouble.
+    pub(super) fn run_until_healthy(&mut self) -> Result<(), Broken> {
+        self.run_until_served()?;
+        self.run_until(Self::is_healthy)
+    }
+
+    pub(super) fn is_healthy(&self) -> bool {
+        let count = self.root.membership().members.len();
+        let is_healthy = |machine: &Machine| {
+            machine.process.as_ref().map(|process| &process.survey).is_some_and(|survey| {
+                let health = &survey.health;
+                let is_whole = [&health.leaderless, &health.under_replicated, &health.failed]
+                    .iter()
+                    .all(|it| it.is_empty());
+                is_whole && survey.joining == 0 && survey.can_lose_voter == (count >= 3)
+            })
+        };
+        self.machines.iter().all(|machine| machine.is_off || is_healthy(machine))
+    }
+
+    /// How many shards each machine leads.
+    pub(super) fn led(&self) -> [u16; MACHINES] {
+        std::array::from_fn(|at| {
+            self.machines[at].process.as_ref().map_or(0, |process| process.survey.health.led)
+        })
+    }
+
+    pub(super) fn run_until_leaders_are_even(&mut self) -> Result<(), Broken> {
+        let busy = mem::take(&mut self.busy_shards);
+        self.run_until(|world| {
+            let members = world.root.membership().members.len() as u16;
+            let led = world.processes().map(|(at, _)| world.led()[at]);
+            let share = world.shards / members..=world.shards.div_ceil(members);
+            led.clone().sum::<u16>() == world.shards && led.clone().all(|led| share.contains(&led))
+        })?;
+        self.busy_shards = busy;
+        Ok(())
+    }
+
+    pub(super) fn run_for(&mut self, time: u64) -> Result<(), Broken> {
+        let end = self.now + time;
+        self.run_until(|world| world.now >= end)
+    }
+
+    pub(super) fn run_until(&mut self, is_over: impl Fn(&Self) -> bool) -> Result<(), Broken> {
+        let end = self.now + PATIENCE;
+        while !is_over(self) {
+            let ((now, _), event) = self.events.pop_first().expect("clients never end");
+            let (at, life, event) = *event;
+            self.now = now;
+            check(now < end, || format!("the cluster does not recover: {}", self.describe()))?;
+            if matches!(event, Event::Call | Event::Fault | Event::Arrival(..))
+                || life == self.machines[at].life
+            {
+                let result = self.handle(at, event);
+                self.follow_up(at, result).map_err(|broken| format!("{broken} (machine {at}, {now} us)"))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The outer error is that of the simulation, the inner one that of a member.
+    fn handle(&mut self, at: usize, event: Event) -> Result<Result<(), Failure>, Broken> {
+        match event {
+            Event::Call => {
+                self.call(at);
+                self.soon(self.call_interval, at, Event::Call);
+            }
+            Event::Fault if self.now < FAULTS_END => {
+                self.fault();
+                self.soon(800 * MS, 0, Event::Fault);
+            }
+            Event::Fault => {}
+            Event::Arrival(to, packet) => return Ok(self.arrive(at, to, packet)),
+            Event::Start if self.machines[at].is_off || self.machines[at].process.is_some() => {}
+            Event::Start => return Ok(self.start(at)),
+            Event::Tick => {
+                self.schedule(self.now + 100 * MS, at, Event::Tick);
+                return Ok(self.tick(at));
+            }
+            Event::Run(thread) => return self.run_thread(at, thread),
+            Event::SaveView(shard, view) => {
+                let report = view.save(&self.process(at).dir_of(shard));
+                self.input(at, shard, Input::Applier(report));
+            }
+            Event::RequestFails(request, outcome) => self.complete(at, request, outcome),
+            Event::DialRefused(member) => self.note_refused(at, member),
+            Event::SnapshotSent(shard, to, status) => {
+                self.process(at).transfers -= 1;
+                self.deliver(at, shard, ShardEvent::SnapshotSent(to, status));
+            }
+        }
+        Ok(Ok(()))
+    }
+
+    /// Ends a process that has failed, and checks the answers of one that has not.
+    fn follow_up(&mut self, at: usize, result: Result<Result<(), Failure>, Broken>) -> Result<(), Broken> {
+        let dir = &self.machines[at].dir;
+        if dir.disk.has_failed() || dir.changes_until_kill.get() == Some(0) {
+            self.end(at, End::Kill);
+            return Ok(());
+        }
+        match result? {
+            Err(Failure::Disk(error)) if error.kind() == io::ErrorKind::StorageFull => {
+                self.end(at, End::Kill)
+            }
+            Err(failure) if failure.to_string().contains(List::FAILURE) => self.end(at, End::Kill),
+            Err(failure) => return Err(failure.to_string()),
+            Ok(()) => {}
+        }
+        self.send_responses();
+        self.check_answers(at)?;
+        if self.machines[at].process.as_ref().is_some_and(Process::has_stopped) {
+            let has_calls = !self.machines[at].calls.is_empty();
+            self.tally.stops += 1;
+            self.end(at, End::Kill);
+            return check(!has_calls, || "a member stops without answering its calls".into());
+        }
+        Ok(())
+    }
+
+    pub(super) const fn clocks(&self) -> Now {
+        Now { elapsed: Duration::from_micros(self.now), wall: EPOCH + self.now }
+    }
+
+    pub(super) fn soon(&mut self, within: u64, at: usize, event: Event) {
+        let time = self.now + 1 + self.random(within);
+        self.schedule(time, at, event);
+    }
+
+    pub(super) fn schedule(&mut self, time: u64, at: usize, event: Event) {
+        let number = self.next_number();
+        self.events.insert((time, number), Box::new((at, self.machines[at].life, event)));
+    }
+
+    pub(super) const fn next_number(&mut self) -> u64 {
+        self.number += 1;
+        self.number
+    }
+
+    pub(super) const fn random(&mut self, end: u64) -> u64 {
+        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        mix(self.random) % end
+    }
+
+    pub(super) fn process(&mut self, at: usize) -> &mut Process {
+        self.machines[at].process.as_mut().expect("its events end with it")
+    }
+
+    pub(super) fn processes(&self) -> impl Iterator<Item = (usize, &Process)> + Clone {
+        self.machines.iter().enumerate().filter_map(|(at, machine)| Some((at, machine.process.as_ref()?)))
+    }
+
+    pub(super) fn print(&self, what: fmt::Arguments<'_>) {
+        if self.is_printed {
+            println!("{} us: {what}\n    {}", self.now, self.describe());
+        }
+    }
+
+    fn describe(&self) -> String {
+        let shard = |process: &Process, shard| match &*process.board.of(shard) {
+            posted if posted.has_failed => "failed".to_owned(),
+            posted => posted.view.as_ref().map_or_else(String::new, |view| {
+                let members =
+                    Vec::from_iter(view.membership.members.iter().map(|(id, it)| (id, it.is_voter)));
+                format!("{:?} in term {} at {} of {members:?}", view.role, view.term, view.committed)
+            }),
+        };
+        let describe = |(at, process): (usize, &Process)| {
+            format!("\n    {at}: {:?}", Vec::from_iter((0..self.shards).map(|it| shard(process, it))))
+        };
+        let table = self.root.table();
+        format!(
+            "{:?} without {:?}{}",
+            table.members,
+            table.leaving,
+            String::from_iter(self.processes().map(describe))
+        )
+    }
+}
