@@ -21,9 +21,10 @@ func (c *cluster) awaitRecovery() time.Duration {
 	obstacles := map[*member]string{}
 	for _, m := range c.current() {
 		obstacles[m] = "has not responded"
+		served := map[int]bool{}
 		c.spawn(func() {
 			for ; waiting && m.current && obstacles[m] != ""; c.sleep(50 * time.Millisecond) {
-				obstacles[m] = m.probe()
+				obstacles[m] = m.probe(served)
 			}
 		})
 	}
@@ -53,7 +54,7 @@ func (c *cluster) awaitRecovery() time.Duration {
 }
 
 // probe returns why the member does not serve, or "".
-func (m *member) probe() string {
+func (m *member) probe(servedShards map[int]bool) string {
 	c := m.cluster
 	// An injection that has waited in a socket may have overtaken its own heal.
 	if m.call("heal", readLimit).outcome != ok {
@@ -72,6 +73,9 @@ func (m *member) probe() string {
 	}
 	if !names(s.voters, false) || !names(s.replicas, true) {
 		return fmt.Sprint("names the voters ", s.voters, " and the replicas ", s.replicas)
+	}
+	if c.shards > 0 {
+		return m.probeShards(servedShards)
 	}
 	return ""
 }
@@ -105,11 +109,11 @@ func (c *cluster) finalState() (final *dump) {
 		final = nil
 		for _, m := range c.current() {
 			next := m.dump()
-			if next == nil || final != nil && next.lists[summaryKey][0] != final.lists[summaryKey][0] {
+			if next == nil || final != nil && !slices.Equal(next.indexes(), final.indexes()) {
 				return false
 			}
 			if final != nil && !maps.EqualFunc(next.lists, final.lists, slices.Equal) {
-				c.fail("m%d and %v have different states at index %d", final.member, m, next.lists[summaryKey][0])
+				c.fail("m%d and %v have different states at the indexes %v", final.member, m, next.indexes())
 			}
 			final = next
 		}
@@ -127,15 +131,34 @@ func (m *member) dump() *dump {
 	if r.outcome != ok {
 		return nil
 	}
-	d.returned, d.lists = m.cluster.now(), parseLists(r)
+	d.returned, d.lists = m.cluster.now(), m.cluster.parseLists(r.text)
 	return d
 }
 
-func parseLists(dump response) map[int][]int {
-	lists := map[int][]int{}
-	for numbers := dump.numbers(); len(numbers) > 0; {
-		key, length := numbers[0], numbers[1]
-		lists[key], numbers = numbers[2:2+length], numbers[2+length:]
+// indexes returns the index of the last write in each shard.
+func (d *dump) indexes() (indexes []int) {
+	for key := summaryKey; d.lists[key] != nil; key-- {
+		indexes = append(indexes, d.lists[key][0])
+	}
+	return indexes
+}
+
+// parseLists merges the states of all shards, and checks that each has only its own keys.
+func (c *cluster) parseLists(dump string) map[int][]int {
+	lists, states := map[int][]int{}, strings.Split(dump, "\t")
+	if len(states) != c.stateCount() {
+		c.fail("a dump has %d states instead of %d", len(states), c.stateCount())
+	}
+	for shard, state := range states {
+		for numbers := (response{ok, state}).numbers(); len(numbers) > 0; {
+			key, length := numbers[0], numbers[1]
+			if key == summaryKey {
+				key -= shard
+			} else if c.shardOf(key) != shard {
+				c.fail("shard %d has key %d, which belongs to shard %d", shard, key, c.shardOf(key))
+			}
+			lists[key], numbers = numbers[2:2+length], numbers[2+length:]
+		}
 	}
 	return lists
 }

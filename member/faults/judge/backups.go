@@ -8,28 +8,41 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"time"
 )
 
 // A run restores at most so many backups, apart from those that it takes after the faults.
 const backupsMax = 8
 
-// A backup is a read of all keys. Its lists are known once it is restored.
+// A backup is a read of each shard, and no cut across them. Without shards it is one read of all keys.
 type backup struct {
-	dump
-	path string
+	// Known once it is restored.
+	lists  map[int][]int
+	member int
+	// By shard.
+	calls []span
+	path  string
 	// The highest key that clients had used when it returned.
 	lastKey int
 }
 
-// backUp asks the member to write a backup to a file outside its volume.
-func (m *member) backUp() response {
+type span struct{ called, returned time.Duration }
+
+// backUp asks the member to write a backup to a file outside its volume, one shard after another.
+func (m *member) backUp() (r response) {
 	c := m.cluster
 	c.backupCalls++
-	b := &backup{dump: dump{member: m.number, called: c.now()}, path: fmt.Sprint(dataDirectory, "/backup-", c.backupCalls)}
-	r := m.call("backup "+b.path, writeLimit)
+	b := &backup{member: m.number, path: fmt.Sprint(dataDirectory, "/backup-", c.backupCalls)}
+	for shard := range c.stateCount() {
+		called := c.now()
+		if r = m.call(fmt.Sprint("backup ", b.path, " ", shard), writeLimit); r.outcome != ok {
+			break
+		}
+		b.calls = append(b.calls, span{called, c.now()})
+	}
 	c.logf("%s at %v: %v", b.path, m, r)
 	if r.outcome == ok && !c.closed {
-		b.returned, b.lastKey = c.now(), c.register()
+		b.lastKey = c.register()
 		c.backups = append(c.backups, b)
 	}
 	return r
@@ -48,16 +61,18 @@ func (c *cluster) restoreBackups() (restored []*backup) {
 			c.fail("%s of m%d cannot be restored (%v): %s", b.path, b.member, err, strings.TrimSpace(string(output)))
 			continue
 		}
-		b.lists = parseLists(response{ok, string(output)})
+		b.lists = c.parseLists(string(output))
 		restored = append(restored, b)
 	}
 	return restored
 }
 
 // reads adds the backup to a history. If that is linearizable, the backup has every write that was acknowledged before its call.
-func (b *backup) reads() (ops []operation) {
+func (b *backup) reads(l layout) (ops []operation) {
 	for key := 1; key <= b.lastKey; key++ {
-		ops = append(ops, b.asRead(key))
+		call := b.calls[l.shardOf(key)]
+		read := dump{b.lists, b.member, call.called, call.returned}
+		ops = append(ops, read.asRead(key))
 	}
 	return ops
 }

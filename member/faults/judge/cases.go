@@ -168,7 +168,7 @@ func provokeStaleRead(c *cluster) string {
 	if isolated == nil {
 		return ""
 	}
-	const list, register = 1, listCount + 1
+	list, register := 1, listCount+1
 	c.staleKeys = []int{list, register}
 	readBoth := func() bool { return isolated.get(list) && isolated.get(register) }
 	c.await("reads before the partition", readBoth)

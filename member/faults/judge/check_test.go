@@ -1,6 +1,8 @@
 package main
 
 import (
+	"io"
+	"math/rand/v2"
 	"os"
 	"regexp"
 	"slices"
@@ -10,7 +12,7 @@ import (
 	"time"
 )
 
-const list, register = 1, listCount + 1
+var list, register = 1, listCount + 1
 
 func appended(value, length int) operation {
 	return operation{kind: appendOp, key: list, value: value, length: length, outcome: ok}
@@ -122,26 +124,75 @@ func TestABackupHasEveryAcknowledgedWrite(t *testing.T) {
 		{map[int][]int{list: {7, 2}, register: {3}}, false},
 		{map[int][]int{list: {1, 2}}, false},
 	} {
-		b := backup{dump: dump{lists: test.lists, called: time.Second, returned: 2 * time.Second}, lastKey: register}
-		v := check(slices.Concat(history, b.reads()), final, time.Minute)
+		b := backup{lists: test.lists, calls: []span{{time.Second, 2 * time.Second}}, lastKey: register}
+		v := check(slices.Concat(history, b.reads(layout{})), final, time.Minute)
 		if passes := len(v.problems)+len(v.illegalKeys) == 0 && b.precedes(final); passes != test.isWhole {
 			t.Errorf("%v: got %+v", test.lists, v)
 		}
 	}
 }
 
+func TestABackupIsOneReadOfEachShard(t *testing.T) {
+	two := layout{shards: 2}
+	keys := two.listInEachShard()
+	early, late := keys[0], keys[1]
+	// Both writes are between the backups of the two shards.
+	history := []operation{
+		{kind: appendOp, key: early, value: 1, length: 1, outcome: ok, called: 3, returned: 4},
+		{kind: appendOp, key: late, value: 2, length: 1, outcome: ok, called: 5, returned: 6},
+	}
+	calls := make([]span, 2)
+	calls[two.shardOf(early)], calls[two.shardOf(late)] = span{1, 2}, span{7, 8}
+	for _, test := range []struct {
+		lists   map[int][]int
+		illegal []int
+	}{
+		{map[int][]int{late: {2}}, nil},
+		{map[int][]int{}, []int{late}},
+		{map[int][]int{early: {1}, late: {2}}, []int{early}},
+	} {
+		b := backup{lists: test.lists, calls: calls, lastKey: late}
+		v := check(slices.Concat(history, b.reads(two)), nil, time.Minute)
+		if len(v.problems) > 0 || !slices.Equal(v.illegalKeys, test.illegal) {
+			t.Errorf("%v: got %+v", test.lists, v)
+		}
+	}
+}
+
+func TestADumpHasEachKeyInItsShard(t *testing.T) {
+	// Key 1 belongs to shard 1.
+	for text, problems := range map[string]int{"0 3 7 0 0\t0 3 9 0 0 1 1 5": 0, "0 3 7 0 0 1 1 5\t0 3 9 0 0": 1} {
+		c := cluster{layout: layout{shards: 2}, log: io.Discard}
+		d := dump{lists: c.parseLists(text)}
+		if len(c.problems) != problems || !slices.Equal(d.indexes(), []int{7, 9}) || !slices.Equal(d.lists[1], []int{5}) {
+			t.Errorf("%q: got %v, %v", text, d.lists, c.problems)
+		}
+	}
+}
+
 func TestTheSeedsOfCIHaveEveryFamily(t *testing.T) {
+	checkSeedsOfCI(t, `set -- ([\d ]+)`, drawPlan, nil)
+}
+
+func TestTheShardedSeedsOfCIHaveEveryFamily(t *testing.T) {
+	draw := func(random *rand.Rand) plan { return drawPlan(random).withShards(random) }
+	checkSeedsOfCI(t, `judge -shards ([\d ]+)`, draw, operationsWithoutShards, "shards: 16", "raft threads: 1", "raft threads: 3")
+}
+
+func checkSeedsOfCI(t *testing.T, pattern string, draw func(*rand.Rand) plan, absent []string, wanted ...string) {
 	script, err := os.ReadFile("../run.sh")
 	must(err)
 	var plans string
-	for _, seed := range strings.Fields(string(regexp.MustCompile(`set -- ([\d ]+)`).FindSubmatch(script)[1])) {
+	for _, seed := range strings.Fields(string(regexp.MustCompile(pattern).FindSubmatch(script)[1])) {
 		number, err := strconv.ParseUint(seed, 10, 64)
 		must(err)
-		plans += drawPlan(newRandom(number)).String() + ",\n"
+		plans += draw(newRandom(number)).String() + ",\n"
 	}
-	wanted := []string{"3 members", "5 members", "in memory", "in a database"}
+	wanted = append(wanted, "3 members", "5 members", "in memory", "in a database")
 	for _, n := range slices.Concat(nemeses, operations) {
-		wanted = append(wanted, n.name+",")
+		if !slices.Contains(absent, n.name) {
+			wanted = append(wanted, n.name+",")
+		}
 	}
 	for _, part := range wanted {
 		if !strings.Contains(plans, part) {

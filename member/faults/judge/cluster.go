@@ -27,13 +27,15 @@ type cluster struct {
 	began time.Time
 	log   io.Writer
 
+	layout
 	members []*member
 	// Environment variables of the servers: see ../src/settings.rs.
 	settings []string
-	// The member that has last logged its election.
-	lastElected *member
-	// Receives a member at the moment that it logs an election, a snapshot or a membership change.
-	criticalMoments chan *member
+	// The member that has last logged its election: in any group, and by the prefix of the group's log lines.
+	lastElected   *member
+	lastElectedIn map[string]*member
+	// Receives the line at the moment that a member logs an election, a snapshot or a membership change.
+	criticalMoments chan logLine
 	// All initial members have served.
 	bootstrapped bool
 
@@ -49,13 +51,13 @@ type cluster struct {
 }
 
 func newCluster(log io.Writer) *cluster {
-	c := &cluster{began: time.Now(), log: log, criticalMoments: make(chan *member), faults: counts{}}
+	c := &cluster{began: time.Now(), log: log, lastElectedIn: map[string]*member{}, criticalMoments: make(chan logLine), faults: counts{}}
 	must(syscall.Mount("faults", "/run", "tmpfs", 0, ""))
 	must(os.Mkdir(dataDirectory, 0o700))
 	for number := range addressesMax {
 		m := &member{cluster: c, number: number, port: peerPort}
 		m.mountVolume()
-		m.setDisk(diskHealthy)
+		m.setDisk(diskHealthy, allFiles)
 		c.members = append(c.members, m)
 	}
 	c.createNetwork()
@@ -64,8 +66,8 @@ func newCluster(log io.Writer) *cluster {
 
 // start bootstraps the cluster. From then on, a member that exits is restarted unless a fault holds it down.
 func (c *cluster) start(size int, settings ...string) {
-	c.logf("%d members, settings %v", size, settings)
-	c.settings = settings
+	c.settings = slices.Concat(settings, c.environment())
+	c.logf("%d members, settings %v", size, c.settings)
 	for _, m := range c.members[:size] {
 		m.add()
 	}

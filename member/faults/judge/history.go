@@ -8,11 +8,11 @@ import (
 )
 
 // Keys 1 to listCount are lists, and higher keys are registers. Key 0 is the server's summary of all writes: the
-// index and the time of the last one, and a digest.
-const (
-	summaryKey = 0
-	listCount  = 4
-)
+// index and the time of the last one, and a digest. Each shard has its own, which a dump has at the key -shard.
+const summaryKey = 0
+
+// A run with shards may raise it before its first operation.
+var listCount = 4
 
 func isList(key int) bool { return 1 <= key && key <= listCount }
 
@@ -69,7 +69,7 @@ func (op operation) String() string {
 		op.called.Seconds(), op.returned.Seconds(), op.member, request, op.outcome, op.found, op.length)
 }
 
-// A dump is the whole state of a member, from one linearizable read.
+// A dump is the whole state of a member, from one linearizable read of each shard.
 type dump struct {
 	lists            map[int][]int
 	member           int

@@ -61,6 +61,8 @@ func expand(arguments []string) (names []string, err error) {
 		first, firstErr := strconv.ParseUint(firstText, 10, 64)
 		end, endErr := strconv.ParseUint(endText, 10, 64)
 		switch {
+		case *sharded && cases[argument] != nil && !slices.Contains(casesWithShards, argument):
+			return nil, fmt.Errorf("%q does not run with -shards: give seeds, or one of %v", argument, casesWithShards)
 		case cases[argument] != nil || firstErr == nil && !isRange:
 			names = append(names, argument)
 		case firstErr == nil && endErr == nil && first < end && end-first <= seedsMax:
@@ -110,7 +112,7 @@ func runAll(names []string) bool {
 // runIsolated gives a run its own network, mounts and processes. The kernel removes all of them when the run exits.
 func runIsolated(name string) result {
 	child := exec.Command("unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc",
-		"./judge", "-isolated", "-patience", patience.String(), "-kills", fmt.Sprint(*kills), name)
+		"./judge", "-isolated", "-patience", patience.String(), "-kills", fmt.Sprint(*kills), fmt.Sprint("-shards=", *sharded), name)
 	child.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	var stderr bytes.Buffer
 	child.Stderr = &stderr

@@ -10,12 +10,13 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
 )
 
-// Exit statuses of ../src/main.rs, and modes of ../disk.c.
+// Exit statuses of ../src/main.rs, and modes and scopes of ../disk.c.
 const (
 	exitRemoved    = 3
 	exitDiskFailed = 4
@@ -25,10 +26,22 @@ const (
 	diskHealthy = 0
 	diskFails   = 254
 	diskHangs   = 255
+
+	allFiles     = 0
+	journalFiles = 1
+	shardFiles   = 2
+	rootFiles    = 3
 )
 
 // Log lines of raft-rs and of the transport.
 var criticalMoment = regexp.MustCompile(`became leader|cast vote|MsgTimeoutNow|switched to conf|snapshot`)
+
+type logLine struct {
+	member *member
+	// The prefix of a shard, or "".
+	group string
+	text  string
+}
 
 // A member is an address, and the server that runs there if there is one.
 type member struct {
@@ -111,20 +124,21 @@ func (m *member) followLog(output io.Reader) (lastLine string) {
 		}
 		lastLine = strings.TrimSpace(line)
 		c.logf("%v %s", m, lastLine)
+		group := shardPrefix.FindString(line)
 		switch {
 		case lastLine == "READY":
 			m.ready, m.joined, m.lostVote = true, true, false
-		case strings.HasPrefix(line, "became leader"):
-			c.lastElected = m
+		case strings.HasPrefix(line, group+"became leader"):
+			c.lastElected, c.lastElectedIn[group] = m, m
 			if m.isReplica {
 				c.fail("%v is a read replica, and leads", m)
 			}
-		case strings.Contains(line, "panicked"):
+		case strings.Contains(line, "panicked") || shardFailure.MatchString(line):
 			c.fail("%v: %s", m, lastLine)
 		}
 		if criticalMoment.MatchString(line) {
 			select {
-			case c.criticalMoments <- m:
+			case c.criticalMoments <- logLine{m, group, lastLine}:
 			default:
 			}
 		}
@@ -194,14 +208,14 @@ func (m *member) pause() heal {
 	}
 }
 
-func (m *member) setDisk(mode byte) heal {
+func (m *member) setDisk(mode, scope byte) heal {
 	// Not truncated, because the server has it mapped.
 	file, err := os.OpenFile(m.modeFile(), os.O_CREATE|os.O_WRONLY, 0o600)
 	must(err)
 	defer file.Close()
-	_, err = file.Write([]byte{mode})
+	_, err = file.Write([]byte{mode, scope})
 	must(err)
-	return func() { m.setDisk(diskHealthy) }
+	return func() { m.setDisk(diskHealthy, allFiles) }
 }
 
 func (m *member) wipe() heal {
@@ -222,6 +236,7 @@ func (m *member) add() {
 // remove asks random members in the background, until one confirms the removal.
 //
 // If the member runs and the first request is refused, there is no second one. The member must then stay, like any other.
+// With shards a removal goes on by itself once it has begun, so no member that reports that is asked again.
 func (m *member) remove() {
 	c := m.cluster
 	m.leaving, m.retired = true, true
@@ -229,6 +244,9 @@ func (m *member) remove() {
 	c.spawn(func() {
 		for mayBeApplied := false; ; c.sleep(50 * time.Millisecond) {
 			asked := c.randomMember()
+			if c.shards > 0 && mayBeApplied && slices.Contains(strings.Fields(asked.call("leaving", readLimit).text), m.url()) {
+				continue
+			}
 			r := asked.call("remove "+m.url(), writeLimit)
 			c.logf("remove %v at %v: %v", m, asked, r)
 			if r.outcome == ok || r.text == "NotAMember" {

@@ -103,8 +103,13 @@ func injectNetworkFault(c *cluster, random *rand.Rand) heal {
 func injectDiskFault(c *cluster, random *rand.Rand) heal {
 	victims, _ := c.victims(random)
 	mode := pick[byte](random.IntN, 1, 3, 10, 30, 90, 150, diskFails, diskHangs)
-	c.note("disk", victims, "mode", mode)
-	return injectAt(victims, func(m *member) heal { return m.setDisk(mode) })
+	var scope byte = allFiles
+	if c.shards > 0 {
+		// A fault of all files nearly always hits the journal first, and then hides the others.
+		scope = pick[byte](random.IntN, allFiles, allFiles, journalFiles, shardFiles, shardFiles, rootFiles)
+	}
+	c.note("disk", victims, "mode", mode, "scope", scope)
+	return injectAt(victims, func(m *member) heal { return m.setDisk(mode, scope) })
 }
 
 func takeSpace(c *cluster, random *rand.Rand) heal {
@@ -175,22 +180,23 @@ func changeMembership(c *cluster, random *rand.Rand) heal {
 	return nil
 }
 
-// ambush kills or pauses a member, or the leader, within milliseconds of a critical moment.
+// ambush kills or pauses a member, or the leader of the same group, within milliseconds of a critical moment.
 func ambush(c *cluster, random *rand.Rand) heal {
-	var m *member
+	var line logLine
 	c.unlocked(func() {
 		select {
-		case m = <-c.criticalMoments:
+		case line = <-c.criticalMoments:
 		case <-time.After(time.Second):
 		}
 	})
+	m := line.member
 	if m == nil {
 		return nil
 	}
 	c.sleep(time.Duration(random.IntN(3)*random.IntN(4)) * time.Millisecond)
-	if random.IntN(3) == 0 && c.lastElected != nil {
-		m = c.lastElected
+	if leader := c.lastElectedIn[line.group]; random.IntN(3) == 0 && leader != nil {
+		m = leader
 	}
-	c.note("ambush", m)
+	c.note("ambush", m, "after", line.member, line.text)
 	return pick(random.IntN, m.kill, m.kill, m.pause)()
 }

@@ -20,7 +20,11 @@ func run(name string) result {
 		limit += time.Duration(*kills) * 5 * time.Second
 	}
 	time.AfterFunc(limit, func() { panic("the run hangs") })
-	log, err := os.Create("logs/" + name + ".log")
+	path := "logs/" + name + ".log"
+	if *sharded {
+		path = "logs/shards-" + name + ".log"
+	}
+	log, err := os.Create(path)
 	must(err)
 	c := newCluster(log)
 	c.mutex.Lock()
@@ -29,6 +33,9 @@ func run(name string) result {
 	if seed, err := strconv.ParseUint(name, 10, 64); err == nil {
 		r.Summary = runSeed(c, seed)
 	} else {
+		if *sharded {
+			c.useLayout(layoutOfCases)
+		}
 		r.Summary = cases[name](c)
 	}
 	history := c.closeHistory()
@@ -36,7 +43,7 @@ func run(name string) result {
 	c.shutDown()
 	for _, b := range c.restoreBackups() {
 		c.faults["restore"]++
-		history = append(history, b.reads()...)
+		history = append(history, b.reads(c.layout)...)
 		if final != nil && !b.precedes(final) {
 			c.fail("%s of m%d has a list that is not the beginning of the final one", b.path, b.member)
 		}

@@ -14,6 +14,7 @@ var schedules = [][]time.Duration{{6, 6, 6}, {9, 9}, {4, 14}, {4, 6, 8}}
 
 // A plan is what a seed fixes before the run begins.
 type plan struct {
+	layout
 	size        int
 	settings    []string
 	hasDatabase bool
@@ -54,7 +55,11 @@ func (p plan) String() string {
 	if p.hasDatabase {
 		state = "in a database"
 	}
-	return fmt.Sprintf("%d members, state %s; %s", p.size, state, strings.Join(names, ", "))
+	size := fmt.Sprint(p.size, " members")
+	if p.shards > 0 {
+		size += fmt.Sprintf(", shards: %d, raft threads: %d", p.shards, p.raftThreads)
+	}
+	return fmt.Sprintf("%s, state %s; %s", size, state, strings.Join(names, ", "))
 }
 
 func newRandom(seed uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, 0)) }
@@ -62,6 +67,10 @@ func newRandom(seed uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, 0)) }
 func runSeed(c *cluster, seed uint64) (summary string) {
 	random := newRandom(seed)
 	p := drawPlan(random)
+	if *sharded {
+		p = p.withShards(random)
+		c.useLayout(p.layout)
+	}
 	c.start(p.size, p.settings...)
 	c.startClients(p.pace)
 	// In a quarter of the seeds, faults hit the bootstrap.

@@ -44,6 +44,9 @@ func (m *member) begin(op operation) *operation {
 // finish records a response, and reports whether it is a success.
 func (c *cluster) finish(op *operation, r response) bool {
 	op.returned, op.outcome = c.now(), r.outcome
+	if c.shards > 0 && r.outcome == refused && r.text != noConnection {
+		c.logf("m%d REFUSED %s in shard %d: %s", op.member, op.kind, c.shardOf(op.key), r.text)
+	}
 	if r.outcome != ok {
 		return false
 	}

@@ -8,10 +8,13 @@
 //! | `append-padded KEY VALUE BYTES`, `append-once KEY VALUE CLIENT NUMBER` | the same |
 //! | `burst KEY VALUE...` | the responses to appends that are in flight together, separated by tabs |
 //! | `new-client` | an id for `append-once` |
-//! | `dump` | the whole state |
+//! | `dump` | the whole state, or the states of all shards, separated by tabs |
 //! | `status` | the term, the leader's URL or `-`, the voters' URLs, `/`, and the replicas' URLs |
+//! | `leaving` | the URLs of the members whose removal has begun |
+//! | `unhealthy` | what is wrong with which shards, or nothing |
+//! | `backup FILE SHARD` | nothing. It appends to the file. Without shards, `SHARD` is 0 |
 //! | `ping` | nothing, from the state machine's thread by way of the raft thread |
-//! | `remove URL`, `move OLD NEW`, `transfer URL`, `backup FILE` | nothing |
+//! | `remove URL`, `move OLD NEW`, `transfer URL` | nothing |
 //! | `stop`, `inject FAULT SIDE DELAY_MS`, `heal` | nothing |
 
 use std::collections::BTreeMap;
@@ -21,84 +24,104 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use raftring_member::raftring::{Fault, Injection, Side};
-use raftring_member::{ClientId, Error, Member};
+use raftring_member::{Error, Pending};
 
+use crate::node::{Node, text};
 use crate::settings::Settings;
-use crate::state::{State, numbers};
+use crate::state::numbers;
 
 pub(crate) struct Service {
-    member: Member<State>,
+    node: Node,
     /// The last result for each key, with [`Settings::stale_reads`].
     cache: Option<Mutex<BTreeMap<u64, String>>>,
 }
 
 impl Service {
-    pub(crate) fn new(member: Member<State>, settings: Settings) -> Self {
-        Self { member, cache: settings.stale_reads.then(Mutex::default) }
+    pub(crate) fn new(node: Node, settings: Settings) -> Self {
+        Self { node, cache: settings.stale_reads.then(Mutex::default) }
     }
 
     pub(crate) fn respond(&self, request: &str) -> String {
         let (name, arguments) = request.split_once(' ').unwrap_or((request, ""));
         match name {
             "status" => return format!("ok {}", self.status()),
-            "ping" => return response(self.member.read_stale(|_| "").wait()),
-            "remove" => return response(self.member.remove(arguments).wait().map(|()| "")),
+            "leaving" => return format!("ok {}", self.node.status().leaving.join(" ")),
+            "unhealthy" => return format!("ok {}", self.unhealthy_shards()),
+            "ping" => return response(self.node.plain().read_stale(|_| "").wait()),
+            "remove" => return response(self.node.remove(arguments).wait().map(|()| "")),
             "move" => {
                 let (old, new) = arguments.split_once(' ').expect("two URLs");
-                return response(self.member.move_member(old, new).wait().map(|()| ""));
+                return response(self.node.move_member(old, new).wait().map(|()| ""));
             }
-            "transfer" => return response(self.member.transfer_leadership(arguments).wait().map(|()| "")),
+            "transfer" => {
+                return response(self.node.plain().transfer_leadership(arguments).wait().map(|()| ""));
+            }
             "backup" => return response(self.back_up(arguments).map(|()| "")),
-            "stop" => drop(self.member.stop()),
+            "stop" => drop(self.node.stop()),
             "inject" => self.inject(arguments),
-            "heal" => self.member.transport().mend_all(),
+            "heal" => self.node.transport().mend_all(),
             _ => return self.read_or_write(request, name, &numbers(arguments)),
         }
         "ok".to_owned()
     }
 
     fn read_or_write(&self, request: &str, name: &str, arguments: &[u64]) -> String {
-        let member = &self.member;
+        let node = &self.node;
         let append = |key, value| format!("append {key} {value}\n");
+        let written = |write: Pending<Vec<u8>>| response(write.wait().map(text));
         match (name, arguments) {
             ("get", &[key]) => response(self.get(key)),
-            ("dump", []) => response(member.read(State::dump).wait()),
-            ("put" | "cas" | "append", _) => response(member.write(request).wait()),
+            ("dump", []) => response(node.dump()),
+            ("put" | "cas" | "append", &[key, ..]) => written(node.write(key, request.to_owned())),
             ("append-padded", &[key, value, bytes]) => {
-                response(member.write(append(key, value) + &" ".repeat(bytes as usize)).wait())
+                written(node.write(key, append(key, value) + &" ".repeat(bytes as usize)))
             }
             ("append-once", &[key, value, client, number]) => {
-                response(member.write_once(ClientId(client), number, append(key, value)).wait())
+                written(node.write_once(key, client, number, append(key, value)))
             }
             ("burst", &[key, ref values @ ..]) => {
-                let calls: Vec<_> = values.iter().map(|value| member.write(append(key, *value))).collect();
-                let responses: Vec<_> = calls.into_iter().map(|call| response(call.wait())).collect();
-                responses.join("\t")
+                let calls: Vec<_> = values.iter().map(|value| node.write(key, append(key, *value))).collect();
+                calls.into_iter().map(written).collect::<Vec<_>>().join("\t")
             }
-            ("new-client", []) => response(member.new_client().wait().map(|client| client.0)),
+            ("new-client", []) => response(node.new_client().wait().map(|client| client.0)),
             _ => panic!("unknown request: {request}"),
         }
     }
 
     fn get(&self, key: u64) -> Result<String, Error> {
-        let read = || self.member.read(move |state| state.get(key)).wait();
-        let Some(cache) = &self.cache else { return read() };
+        let Some(cache) = &self.cache else { return self.node.get(key) };
         let cache = || cache.lock().expect("no thread has panicked");
-        if self.member.status().leader.is_none() {
+        if !self.node.knows_leader_of(key) {
             return cache().get(&key).cloned().ok_or(Error::Unknown);
         }
-        read().inspect(|result| drop(cache().insert(key, result.clone())))
+        self.node.get(key).inspect(|result| drop(cache().insert(key, result.clone())))
     }
 
     fn status(&self) -> String {
-        let status = self.member.status();
+        let status = self.node.status();
         let leader = status.leader.as_deref().unwrap_or("-");
         format!("{} {leader} {} / {}", status.term, status.voters.join(" "), status.replicas.join(" "))
     }
 
-    fn back_up(&self, path: &str) -> Result<(), Error> {
-        let mut backup = self.member.backup().wait()?;
-        let size = io::copy(&mut backup, &mut File::create(path).expect("a file")).expect("a whole backup");
+    fn unhealthy_shards(&self) -> String {
+        let status = self.node.status();
+        let health = status.shards.expect("the health of the shards");
+        let differing = self.node.shards().all().filter(|shard| shard.status().voters != status.voters);
+        let lists = [
+            ("leaderless", health.leaderless),
+            ("under-replicated", health.under_replicated),
+            ("failed", health.failed),
+            ("with other voters than the root group", differing.map(|shard| shard.number()).collect()),
+        ];
+        let lists = lists.iter().filter(|(_, shards)| !shards.is_empty());
+        lists.map(|(name, shards)| format!("{shards:?} {name}")).collect::<Vec<_>>().join(", ")
+    }
+
+    fn back_up(&self, arguments: &str) -> Result<(), Error> {
+        let (path, shard) = arguments.split_once(' ').expect("a file and a shard");
+        let mut backup = self.node.backup(numbers(shard)[0] as usize).wait()?;
+        let mut file = File::options().create(true).append(true).open(path).expect("a file");
+        let size = io::copy(&mut backup, &mut file).expect("a whole backup");
         assert_eq!(size, backup.size());
         Ok(())
     }
@@ -118,7 +141,7 @@ impl Service {
             _ => panic!("unknown fault: {fault}"),
         };
         let side = if side == "sending" { Side::Sending } else { Side::Receiving };
-        self.member.transport().inject(Injection::new(fault).side(side)).expect("a valid fault");
+        self.node.transport().inject(Injection::new(fault).side(side)).expect("a valid fault");
     }
 }
 

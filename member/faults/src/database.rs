@@ -18,8 +18,8 @@ pub(crate) struct Database {
 
 impl Database {
     /// Also returns the contents of the last commit.
-    pub(crate) fn open(volume: &Path) -> (Self, Option<String>) {
-        let path = volume.join("database");
+    pub(crate) fn open(directory: &Path) -> (Self, Option<String>) {
+        let path = directory.join("database");
         let contents = path.exists().then(|| fs::read_to_string(&path).expect("a readable database"));
         (Self { path, writes: 0 }, contents)
     }

@@ -1,13 +1,15 @@
 //! A server with registers and lists on raftring-member, which the judge starts and injects faults into.
 //!
 //! `raftring-faults-server VOLUME URL CLIENT_ADDRESS MEMBER_URL...` logs to the standard output, and prints `READY` when it accepts
-//! clients. On the volume, `data` is the member's directory, and `database` and `bulk` are files of the state.
+//! clients. On the volume, `data` is the member's directory, and `database` and `bulk` are files of the state. The database of
+//! a shard is in that shard's directory.
 //!
 //! `raftring-faults-server restore BACKUP VOLUME URL` starts a cluster of one from a backup, and prints its state.
 
 mod calls;
 mod database;
 mod log;
+mod node;
 mod settings;
 mod state;
 
@@ -21,9 +23,10 @@ use std::time::Duration;
 use std::{env, thread};
 
 use raftring_member::raftring::{Level, LogObserver};
-use raftring_member::{Config, Failure, Member};
+use raftring_member::{Config, Failure};
 
 use crate::calls::Service;
+use crate::node::Node;
 use crate::settings::Settings;
 use crate::state::State;
 
@@ -55,11 +58,15 @@ fn main() -> ExitCode {
 }
 
 fn restore(backup: &str, volume: &Path, url: &str) -> Result<(), Failure> {
-    let (directory, config) = (volume.join("data"), Config::new(CLUSTER, url, [url]));
-    raftring_member::restore(&directory, &config, File::open(backup)?)?;
+    let config = Config::new(CLUSTER, url, [url]);
+    raftring_member::restore(volume.join("data"), &config, File::open(backup)?)?;
     let settings = Settings { restore_delay: Duration::ZERO, ..Settings::from_environment() };
-    let member = Member::open(directory, config, State::open(volume, settings))?;
-    println!("{}", member.read_stale(State::dump).wait().expect("the member runs"));
+    let node = Node::open(volume, config, settings)?;
+    let dump = match &node {
+        Node::Plain(member) => member.read_stale(State::dump).wait(),
+        Node::Sharded(_) => node.dump(),
+    };
+    println!("{}", dump.expect("the member runs"));
     Ok(())
 }
 
@@ -72,10 +79,10 @@ fn run(volume: &Path, url: &str, client_address: &str, members: &[String]) -> Re
     config.logger = log::logger();
     config.observer = Arc::new(LogObserver::spawn(Level::Info, |line| println!("{line}")).expect("a thread"));
 
-    let member = Member::open(volume.join("data"), config, State::open(volume, settings))?;
-    let ended = member.ended();
+    let node = Node::open(volume, config, settings)?;
+    let ended = node.ended();
     let listener = TcpListener::bind(client_address).expect("a free address for clients");
-    let service = Arc::new(Service::new(member, settings));
+    let service = Arc::new(Service::new(node, settings));
     println!("READY");
     thread::spawn(move || {
         for client in listener.incoming().flatten() {

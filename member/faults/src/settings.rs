@@ -3,8 +3,12 @@
 use std::env;
 use std::time::Duration;
 
+use raftring_member::Layout;
+
 #[derive(Clone, Copy)]
 pub(crate) struct Settings {
+    /// The member has shards.
+    pub(crate) layout: Option<Layout>,
     pub(crate) log_bytes: Option<u64>,
     pub(crate) timeout: Option<Duration>,
     /// Snapshots are taken from a copy of the state, on another thread.
@@ -24,6 +28,9 @@ impl Settings {
     pub(crate) fn from_environment() -> Self {
         let number = |name| env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
         Self {
+            layout: number("SHARDS").zip(number("RAFT_THREADS")).map(|(shards, threads)| {
+                Layout::everywhere(shards as u16).with_raft_threads(threads as usize)
+            }),
             log_bytes: number("LOG_BYTES"),
             timeout: number("TIMEOUT_MS").map(Duration::from_millis),
             copy: number("COPY") == Some(1),

@@ -7,12 +7,13 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::UNIX_EPOCH;
 
-use raftring_member::{Entry, FrozenView, StateMachine};
+use raftring_member::{Entry, FrozenView, Sharded, StateMachine};
 
 use crate::database::Database;
 use crate::settings::Settings;
 
-/// This key has the index and the time of the last write, and a digest of all writes with their indexes and times.
+/// This key has the index and the time of the last write, and a digest of all writes with their indexes and times. Each shard
+/// has its own.
 const SUMMARY: u64 = 0;
 
 /// The multiplier of the hash function FNV.
@@ -30,15 +31,16 @@ pub(crate) struct State {
 }
 
 impl State {
-    pub(crate) fn open(volume: &Path, settings: Settings) -> Self {
-        let (database, stored) = settings.database.then(|| Database::open(volume)).unzip();
+    /// The database, if there is one, is in `directory`.
+    pub(crate) fn open(volume: &Path, directory: &Path, settings: Settings) -> Self {
+        let (database, stored) = settings.database.then(|| Database::open(directory)).unzip();
         let lists =
             stored.flatten().map_or_else(|| Lists::from([(SUMMARY, vec![0; 3])]), |dump| parse(&dump));
         Self { lists, database, bulk: volume.join("bulk"), settings }
     }
 
     /// The last value of a list, or 0, and its length.
-    pub(crate) fn get(&self, key: u64) -> String {
+    fn get(&self, key: u64) -> String {
         let list = self.lists.get(&key).map_or(&[][..], Vec::as_slice);
         format!("{} {}", list.last().unwrap_or(&0), list.len())
     }
@@ -79,15 +81,15 @@ impl State {
 }
 
 impl StateMachine for State {
-    /// The new length of a list, or the former value of a register.
-    type Answer = u64;
+    /// The new length of a list, or the former value of a register, as text.
+    type Answer = Vec<u8>;
 
-    fn apply(&mut self, write: Entry<'_>) -> u64 {
+    fn apply(&mut self, write: Entry<'_>) -> Vec<u8> {
         let answer = self.change(write);
         if let Some(database) = &mut self.database {
             database.note_write(|| dump(&self.lists));
         }
-        answer
+        answer.to_string().into()
     }
 
     fn save(&self, to: &mut dyn Write) -> io::Result<()> {
@@ -122,6 +124,16 @@ impl StateMachine for State {
 
     fn applied(&self) -> u64 {
         if self.database.is_some() { self.lists[&SUMMARY][0] } else { 0 }
+    }
+}
+
+impl Sharded for State {
+    /// A query is a key, or `dump`.
+    fn query(&self, query: &[u8]) -> Vec<u8> {
+        match &*String::from_utf8_lossy(query) {
+            "dump" => self.dump().into(),
+            key => self.get(numbers(key)[0]).into(),
+        }
     }
 }
 
