@@ -21,6 +21,7 @@
 #   perf/run.sh black-hole             the effect of one unresponsive follower on seven others
 #   perf/run.sh member                 raftring-member as a library beside dragonboat and hashicorp/raft, with 3, 5 and 9
 #                                      members (16 minutes); `--quick` takes a minute, `--commit 03b039b` adds that commit
+#   perf/run.sh member --shards 16     the same with 16 shards, beside dragonboat: rates, idle cost, restart, failover and disk
 #   perf/run.sh servers                three raft servers compared with three etcd members
 #   perf/run.sh servers --member       raftring-member and openraft beside them, with all clients at the leader
 #   perf/run.sh servers --slow-disk    the same servers, with each fsync 1 ms slower; also after --member
@@ -155,6 +156,14 @@ build_load_of() {
         say "this checkout has no commit $1: check the name, or run git fetch --unshallow"
         exit 2
     fi
+    shards=--no-default-features
+    if has --shards; then
+        shards=--features=shards
+        if ! git -C "$root" cat-file -e "$hash:member/src/shards" 2>/dev/null; then
+            say "commit $1 has no shards: give a later commit, or leave out --shards"
+            exit 2
+        fi
+    fi
     source=$target/member-commits/$hash
     mkdir -p "$source"
     git -C "$root" archive "$hash" | tar -x -C "$source"
@@ -167,7 +176,7 @@ build_load_of() {
         echo '[workspace]'
         sed -n '/^\[profile\./,$p' "$root/member/Cargo.toml"
     } >"$load/Cargo.toml"
-    build --manifest-path "$load/Cargo.toml"
+    build --manifest-path "$load/Cargo.toml" "$shards"
 }
 
 # Compares raftring-member with other libraries. Flags as in `perf/run.sh member --help`.

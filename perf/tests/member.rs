@@ -5,8 +5,17 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
-/// Process 1 leads. It reports 100 calls for each one in flight, or 50 as `slow`. As `broken` it fails at writes.
+/// Process 1 leads. It reports 100 calls for each one in flight, or 50 as `slow`. As `broken` it fails at writes. With shards,
+/// each process leads a third.
 const PROGRAM: &str = r#"#!/bin/sh
+[ "$1" = shards ] && while read -r request in_flight rest; do
+    case $request in
+    status) echo "led=$(($3 / 3)) ready=true applied=0" ;;
+    balance) echo moving=0 ;;
+    probe) echo written ;;
+    write) printf 'measuring\ncalls=%d elapsed_ns=500000000 p50_ns=1500000 p99_ns=20000000 snapshots=1\n' $((in_flight * 100)) ;;
+    esac
+done
 while read -r mode in_flight rest; do
     case $mode-$1-$2 in
     status-*-1) echo "leads=true applied=0 about=$1 with $(($# - 2)) members" ;;
@@ -70,9 +79,29 @@ fn systems_are_interleaved_and_compared_and_failures_are_reported() {
     );
     assert!(text.contains("RESULT impl=broken mode=read members=5"), "{text}");
 
-    for (flags, cure) in
-        [("--systems etcd", "choose from member,"), ("--loads 128", "128x256"), ("--loads 0x1", "give 1 to")]
-    {
+    let (is_ok, text) = run("--quick --shards 6 --loads 1x16,20x16,restart,kill");
+    assert!(is_ok && !text.contains("impl=floor"), "{text}");
+    for expected in [
+        "RESULT impl=member mode=write members=3 in_flight=6 size=16 round=1 calls_per_s=600 p50_us=1500.0 ",
+        "RESULT impl=member mode=write members=3 in_flight=18 size=16 round=1 calls_per_s=1800 ",
+        " shards=6\n",
+        "RESULT impl=member mode=restart members=3 shards=6 round=1 restart_s=",
+        "RESULT impl=member mode=kill members=3 shards=6 round=3 pause_ms=",
+        "per shard, ms median [min..max] runs member/this\n member 1.50 [1.50..1.50] 1\n",
+    ] {
+        assert!(text.contains(expected), "{expected}: {text}");
+    }
+
+    for (flags, cure) in [
+        ("--systems etcd", "choose from member,"),
+        ("--loads 128", "128x256"),
+        ("--loads 0x1", "give 1 to"),
+        ("--loads idle", "add --shards"),
+        ("--shards 1025", "1..=1024"),
+        ("--shards 3 --loads 1xread", "leave out --shards"),
+        ("--shards 3 --members 2", "without kill"),
+        ("--shards 3 --systems floor", "choose from member"),
+    ] {
         let (is_ok, text) = run(flags);
         assert!(!is_ok && text.contains(cure), "{flags}: {text}");
     }

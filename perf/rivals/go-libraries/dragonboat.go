@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"log"
@@ -17,39 +18,54 @@ import (
 	sm "github.com/lni/dragonboat/v4/statemachine"
 )
 
-const (
-	shard = 1
-	// 400 is no faster, and 1,600 is slower.
-	dragonboatGCPercent = 100
-)
+// 400 is no faster, and 1,600 is slower.
+const dragonboatGCPercent = 100
 
-// The default queues refuse more than 2,048 writes in flight.
-const softSettings = `{"IncomingProposalQueueLength": 16384, "IncomingReadIndexQueueLength": 16384}`
-
+// dragonboatMember is a replica of one shard.
 type dragonboatMember struct {
-	host    *dragonboat.NodeHost
-	session *client.Session
-	id      uint64
+	host      *dragonboat.NodeHost
+	session   *client.Session
+	shard, id uint64
 }
 
 func startDragonboat(state *sum, number int, addresses []string) system {
-	// dragonboat reads this file before main starts, so the program writes it and starts again.
-	const settings = "dragonboat-soft-settings.json"
-	if _, err := os.Stat(settings); err != nil {
-		check(os.WriteFile(settings, []byte(softSettings), 0o600))
+	// The default queues refuse more than 2,048 writes in flight.
+	useSoftSettings(map[string]int{"IncomingProposalQueueLength": 16384, "IncomingReadIndexQueueLength": 16384})
+	debug.SetGCPercent(dragonboatGCPercent)
+	return startReplica(startHost(addresses[number], withTan(oneWorker())), 1, state, number, addresses)
+}
+
+// useSoftSettings writes a file that dragonboat reads before main starts, and so starts the program again.
+func useSoftSettings(settings map[string]int) {
+	const name = "dragonboat-soft-settings.json"
+	if _, err := os.Stat(name); err != nil {
+		check(os.WriteFile(name, must(json.Marshal(settings)), 0o600))
 		check(syscall.Exec(must(os.Executable()), os.Args, os.Environ()))
 	}
-	debug.SetGCPercent(dragonboatGCPercent)
-	// The defaults are for many groups. One group needs one worker of each kind.
+}
+
+// oneWorker has one worker of each kind, and one log. The defaults are for many groups on many cores.
+func oneWorker() config.ExpertConfig {
 	expert := config.GetDefaultExpertConfig()
 	expert.Engine = config.EngineConfig{ExecShards: 1, CommitShards: 1, ApplyShards: 1, SnapshotShards: 1, CloseShards: 1}
 	expert.LogDB.Shards = 1
+	return expert
+}
+
+func withTan(expert config.ExpertConfig) config.ExpertConfig {
 	// tan allocates 16 of these buffers. With the default of 2 GiB in all, the collector never runs, and all garbage takes fresh pages.
 	expert.LogDB.KVWriteBufferSize = 4 << 20
 	expert.LogDBFactory = tan.Factory
-	host := must(dragonboat.NewNodeHost(config.NodeHostConfig{
-		NodeHostDir: "data", RTTMillisecond: 100, RaftAddress: addresses[number], Expert: expert,
+	return expert
+}
+
+func startHost(address string, expert config.ExpertConfig) *dragonboat.NodeHost {
+	return must(dragonboat.NewNodeHost(config.NodeHostConfig{
+		NodeHostDir: "data", RTTMillisecond: 100, RaftAddress: address, Expert: expert,
 	}))
+}
+
+func startReplica(host *dragonboat.NodeHost, shard uint64, state *sum, number int, addresses []string) *dragonboatMember {
 	members, id := map[uint64]string{}, uint64(number+1)
 	for n, address := range addresses {
 		members[uint64(n+1)] = address
@@ -58,7 +74,7 @@ func startDragonboat(state *sum, number int, addresses []string) system {
 	check(host.StartConcurrentReplica(members, false, machine, config.Config{
 		ReplicaID: id, ShardID: shard, ElectionRTT: 10, HeartbeatRTT: 1, CheckQuorum: true, PreVote: true,
 	}))
-	return &dragonboatMember{host, host.GetNoOPSession(shard), id}
+	return &dragonboatMember{host, host.GetNoOPSession(shard), shard, id}
 }
 
 func (m *dragonboatMember) about() string {
@@ -66,14 +82,19 @@ func (m *dragonboatMember) about() string {
 		version("github.com/lni/dragonboat/v4"), runtime.Version(), dragonboatGCPercent)
 }
 
-func (m *dragonboatMember) leads() bool {
-	leader, _, isKnown, _ := m.host.GetLeaderID(shard)
-	return isKnown && leader == m.id
+// leader returns 0 if the leader is unknown.
+func (m *dragonboatMember) leader() uint64 {
+	if leader, _, isKnown, _ := m.host.GetLeaderID(m.shard); isKnown {
+		return leader
+	}
+	return 0
 }
+
+func (m *dragonboatMember) leads() bool { return m.leader() == m.id }
 
 func (m *dragonboatMember) begin(data []byte) any {
 	if data == nil {
-		return must(m.host.ReadIndex(shard, callTimeout))
+		return must(m.host.ReadIndex(m.shard, callTimeout))
 	}
 	return must(m.host.Propose(m.session, data, callTimeout))
 }
@@ -95,7 +116,7 @@ func (m *dragonboatMember) compact(keep uint64) error {
 	limit, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
 	option := dragonboat.SnapshotOption{OverrideCompactionOverhead: true, CompactionOverhead: keep}
-	_, err := m.host.SyncRequestSnapshot(limit, shard, option)
+	_, err := m.host.SyncRequestSnapshot(limit, m.shard, option)
 	return err
 }
 

@@ -1,6 +1,7 @@
 // go-libraries is one process of a cluster that `perf/run.sh member` measures:
 //
 //	go-libraries dragonboat|hashicorp NUMBER ADDRESS...
+//	go-libraries shards dragonboat SHARDS NUMBER ADDRESS...
 //
 // perf/src/member/cluster.rs describes its requests and responses.
 package main
@@ -51,11 +52,15 @@ func version(path string) string {
 }
 
 func main() {
+	if len(os.Args) > 5 && os.Args[1] == "shards" && os.Args[2] == "dragonboat" {
+		startShards(must(strconv.Atoi(os.Args[3])), must(strconv.Atoi(os.Args[4])), os.Args[5:]).serve()
+		return
+	}
 	starts := map[string]func(*sum, int, []string) system{"dragonboat": startDragonboat, "hashicorp": startHashicorp}
 	if len(os.Args) < 4 || starts[os.Args[1]] == nil {
 		log.Fatal("this program is started by `perf/run.sh member`")
 	}
-	state := newSum()
+	state := newSum(snapshotBytes)
 	s := starts[os.Args[1]](state, must(strconv.Atoi(os.Args[2])), os.Args[3:])
 	go state.compactWhenDue(s)
 	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
@@ -130,8 +135,7 @@ func load(s system, state *sum, inFlight int, data []byte, writer *writer, warmu
 		default:
 			check(latencies.RecordValue(int64(now - began[n])))
 			if stopped = now-since >= duration; stopped {
-				fmt.Printf("calls=%d elapsed_ns=%d p50_ns=%d p99_ns=%d snapshots=%d\n", latencies.TotalCount(), now-since,
-					latencies.ValueAtPercentile(50), latencies.ValueAtPercentile(99), state.snapshots.Load()-snapshots)
+				report(latencies, now-since, state.snapshots.Load()-snapshots)
 			}
 		}
 		if calls[n] = nil; !stopped {
@@ -141,4 +145,9 @@ func load(s system, state *sum, inFlight int, data []byte, writer *writer, warmu
 			began[n], calls[n] = now, s.begin(data)
 		}
 	}
+}
+
+func report(latencies *hdr.Histogram, elapsed time.Duration, snapshots uint64) {
+	fmt.Printf("calls=%d elapsed_ns=%d p50_ns=%d p99_ns=%d snapshots=%d\n", latencies.TotalCount(), elapsed,
+		latencies.ValueAtPercentile(50), latencies.ValueAtPercentile(99), snapshots)
 }

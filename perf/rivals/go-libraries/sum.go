@@ -10,25 +10,27 @@ import (
 const (
 	// The default of raftring-member's log_bytes. Both libraries count entries instead, so the program requests the snapshots.
 	snapshotBytes = 64 << 20
-	// So much of the log stays for a slow follower.
-	keptBytes = 16 << 20
+	// One of so many parts of the log stays for a slow follower.
+	keptParts = 4
 )
 
 // sum is the replicated state: the number of bytes written.
 type sum struct {
 	bytes, snapshots atomic.Uint64
+	// The bytes between two snapshots.
+	interval uint64
 	// Receives the number of entries to keep when a snapshot is due.
 	due chan uint64
 }
 
-func newSum() *sum { return &sum{due: make(chan uint64, 1)} }
+func newSum(interval uint64) *sum { return &sum{interval: interval, due: make(chan uint64, 1)} }
 
 func (s *sum) add(data []byte) uint64 {
 	size := uint64(len(data))
 	after := s.bytes.Add(size)
-	if after/snapshotBytes != (after-size)/snapshotBytes {
+	if after%s.interval < size {
 		select {
-		case s.due <- keptBytes / size:
+		case s.due <- s.interval / keptParts / size:
 		default:
 		}
 	}

@@ -14,6 +14,12 @@ use crate::quantity::{count, duration, size_in_memory};
 pub(super) const OWN: &str = "member";
 pub(super) const FLOOR: &str = "floor";
 
+/// Beside [`OWN`], the only system with shards.
+const DRAGONBOAT: &str = "dragonboat";
+
+/// The limit of raftring-member.
+const SHARDS_MAX: u64 = 1024;
+
 /// What the programs have queues for.
 const IN_FLIGHT_MAX: usize = 16_384;
 const SIZE_MAX: usize = 1 << 20;
@@ -21,16 +27,23 @@ const SIZE_MAX: usize = 1 << 20;
 /// The flags of `member`.
 #[derive(Args, Clone, Debug)]
 pub struct MemberArgs {
-    /// Numbers of members. [default: 3,5,9]
+    /// Numbers of members. [default: 3,5,9, and 3 with --shards]
     #[arg(long, value_delimiter = ',', value_parser = RangedU64ValueParser::<usize>::new().range(1..=15))]
     members: Vec<usize>,
+    /// Numbers of shards, such as 16,256. Each member has a replica of each shard, and leads an equal part of them.
+    #[arg(long, value_delimiter = ',', value_parser = RangedU64ValueParser::<usize>::new().range(1..=SHARDS_MAX))]
+    pub(super) shards: Vec<usize>,
     /// Writes in flight and their size, such as 128x256 or 128x16KiB, or reads in flight, such as 128xread. 1xread+write
     /// reads beside one writer of 256 bytes.
     ///
     /// The default is 1x256,16x256,128x256,4096x256,4096x16,128x16KiB,1xread,128xread,1xread+write, and 1x256,128x256 with
     /// more than three members.
-    #[arg(long, value_delimiter = ',', value_parser = load)]
-    loads: Vec<Load>,
+    ///
+    /// With --shards the writes are divided among the shards, and each gets at least one. There are no reads, but these loads: idle
+    /// (CPU time and memory), restart (of all members), kill (the pause after each of 20 kills), and disk (bytes written, with states in
+    /// files). The default is idle,1x256,4096x16,4096x256,restart,kill,disk.
+    #[arg(long, value_delimiter = ',', value_parser = step)]
+    loads: Vec<Step>,
     /// Only these of member, dragonboat, hashicorp, floor and the commits of --commit.
     #[arg(long, value_delimiter = ',')]
     systems: Vec<String>,
@@ -43,7 +56,7 @@ pub struct MemberArgs {
     /// Duration of each measurement. A tenth is added as warm-up. [default: 3s]
     #[arg(long, value_parser = duration)]
     duration: Option<Duration>,
-    /// Other defaults: three members, one round of 1 s.
+    /// Other defaults: three members, one round of 1 s, three kills.
     #[arg(long)]
     quick: bool,
     /// Where the data directories are created: on the disk to measure.
@@ -67,6 +80,16 @@ pub(super) struct Load {
     pub(super) has_writer: bool,
 }
 
+/// A value of `--loads`. All but the calls need shards.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Step {
+    Calls(Load),
+    Idle,
+    Restart,
+    Kill,
+    Disk,
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct System {
     pub(super) name: String,
@@ -76,9 +99,23 @@ pub(super) struct System {
 }
 
 impl MemberArgs {
+    /// Refuses flags that do not go together.
+    pub(super) fn check(&self) -> Result<()> {
+        if self.shards.is_empty() {
+            if let Some(step) = self.loads.iter().find(|step| step.load().is_none()) {
+                bail!("the load {step} needs shards: add --shards 16");
+            }
+        } else if self.loads.iter().filter_map(|step| step.load()).any(|load| load.size.is_none()) {
+            bail!("reads are not measured with shards: give writes such as 4096x256, or leave out --shards");
+        } else if self.steps(1).contains(&Step::Kill) && self.members().iter().any(|members| *members < 3) {
+            bail!("fewer than 3 members do not survive a kill: give more --members, or --loads without kill");
+        }
+        Ok(())
+    }
+
     pub(super) fn members(&self) -> &[usize] {
         match &self.members[..] {
-            [] if self.quick => &[3],
+            [] if self.quick || !self.shards.is_empty() => &[3],
             [] => &[3, 5, 9],
             given => given,
         }
@@ -88,13 +125,39 @@ impl MemberArgs {
         let writes = |(in_flight, size)| Load { in_flight, size: Some(size), has_writer: false };
         let reads = |(in_flight, has_writer)| Load { in_flight, size: None, has_writer };
         if !self.loads.is_empty() {
-            self.loads.clone()
+            self.loads.iter().filter_map(|step| step.load()).collect()
         } else if members > 3 {
             [(1, 256), (128, 256)].map(writes).into()
         } else {
             let all = [(1, 256), (16, 256), (128, 256), (4096, 256), (4096, 16), (128, 16 << 10)].map(writes);
             all.into_iter().chain([(1, false), (128, false), (1, true)].map(reads)).collect()
         }
+    }
+
+    /// The loads with so many shards.
+    pub(super) fn steps(&self, shards: usize) -> Vec<Step> {
+        let writes = |in_flight, size| Step::Calls(Load { in_flight, size: Some(size), has_writer: false });
+        let all = [
+            Step::Idle,
+            writes(1, 256),
+            writes(4096, 16),
+            writes(4096, 256),
+            Step::Restart,
+            Step::Kill,
+            Step::Disk,
+        ];
+        let mut steps = Vec::new();
+        for &step in if self.loads.is_empty() { &all[..] } else { &self.loads } {
+            let step = step.load().map_or(step, |load| Step::Calls(load.spread_over(shards)));
+            if !steps.contains(&step) {
+                steps.push(step);
+            }
+        }
+        steps
+    }
+
+    pub(super) const fn kills(&self) -> usize {
+        if self.quick { 3 } else { 20 }
     }
 
     pub(super) fn rounds(&self) -> usize {
@@ -111,6 +174,7 @@ impl MemberArgs {
         for commit in all.iter_mut().filter(|system| self.commit.contains(&system.name)) {
             commit.kind = OWN.to_owned();
         }
+        all.retain(|system| self.shards.is_empty() || [OWN, DRAGONBOAT].contains(&system.kind.as_str()));
         all.sort_by_key(|system| (system.name != OWN, system.kind != OWN, system.name == FLOOR));
         let names: Vec<_> = all.iter().map(|system| system.name.clone()).collect();
         if names.is_empty() {
@@ -125,7 +189,30 @@ impl MemberArgs {
     }
 }
 
+impl Step {
+    pub(super) const fn load(self) -> Option<Load> {
+        if let Self::Calls(load) = self { Some(load) } else { None }
+    }
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Calls(load) => return load.fmt(f),
+            Self::Idle => "idle",
+            Self::Restart => "restart",
+            Self::Kill => "kill",
+            Self::Disk => "disk",
+        })
+    }
+}
+
 impl Load {
+    /// Rounds the calls down to the same number for each shard, but not to none.
+    pub(super) fn spread_over(self, shards: usize) -> Self {
+        Self { in_flight: (self.in_flight / shards).max(1) * shards, ..self }
+    }
+
     pub(super) fn mode(self) -> &'static str {
         match self.size {
             Some(_) => "write",
@@ -145,9 +232,16 @@ impl fmt::Display for Load {
     }
 }
 
+fn step(text: &str) -> Result<Step, String> {
+    let named =
+        [Step::Idle, Step::Restart, Step::Kill, Step::Disk].into_iter().find(|step| step.to_string() == text);
+    named.map_or_else(|| load(text).map(Step::Calls), Ok)
+}
+
 fn load(text: &str) -> Result<Load, String> {
-    let (in_flight, size) =
-        text.split_once('x').ok_or("write a load such as 128x256, 128x16KiB or 128xread")?;
+    let (in_flight, size) = text.split_once('x').ok_or(
+        "write a load such as 128x256, 128x16KiB or 128xread, or with --shards idle, restart, kill or disk",
+    )?;
     let has_writer = size == "read+write";
     let size = if size == "read" || has_writer { None } else { Some(size_in_memory(size)?) };
     let in_flight = count(in_flight)?;

@@ -29,7 +29,7 @@ use crate::machine::{Machine, cpu_ns_of};
 use crate::results::origin::OTHERS_PERCENT_MAX;
 
 /// The limit for a response, an election, and followers that catch up.
-const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const PATIENCE: Duration = Duration::from_secs(30);
 const POLL_PAUSE: Duration = Duration::from_millis(10);
 
 /// Attempts to find a port.
@@ -88,43 +88,62 @@ impl Cluster {
 
     /// Runs a load at the leader, and leaves the cluster idle.
     pub(super) fn measure(&mut self, load: Load, duration: Duration, cores: &[usize]) -> Result<Run> {
-        let (leader, warmup, size) = (self.settle()?, duration / 10, load.size.unwrap_or(0));
-        let request = format!(
-            "{} {} {size} {} {}",
-            load.mode(),
-            load.in_flight,
-            warmup.as_micros(),
-            duration.as_micros()
-        );
-        let response = self.processes[leader].request(&request, warmup + PATIENCE)?;
+        let leader = self.settle()?;
+        let run = run_load(&mut self.processes, &[leader], load, duration, cores)?;
+        self.settle().map(|_| run)
+    }
+}
+
+/// Runs a load in each of the `leaders` at once.
+pub(super) fn run_load(
+    processes: &mut [Process],
+    leaders: &[usize],
+    load: Load,
+    duration: Duration,
+    cores: &[usize],
+) -> Result<Run> {
+    let (warmup, size) = (duration / 10, load.size.unwrap_or(0));
+    let request =
+        format!("{} {} {size} {} {}", load.mode(), load.in_flight, warmup.as_micros(), duration.as_micros());
+    leaders.iter().for_each(|leader| processes[*leader].send(&request));
+    let responses =
+        |limit| leaders.iter().map(|leader| processes[*leader].response(limit)).collect::<Result<Vec<_>>>();
+    for response in responses(warmup + PATIENCE)? {
         ensure!(response == "measuring", "unexpected response: {response}");
-        let (cpu_before, stolen_before, machine) = (self.cpu_ns(), stolen(), Machine::watch(cores));
-        let response = self.processes[leader].response(duration + PATIENCE)?;
-        let (cpu_ns, stolen) =
-            (self.cpu_ns().saturating_sub(cpu_before) as f64, stolen().saturating_sub(stolen_before));
-        let all_percent = machine.origin(None).others_percent.unwrap_or(0.0);
-        self.settle()?;
-
-        let number = |name| field::<f64>(&response, name);
-        let (calls, elapsed_ns) = (number("calls")?, number("elapsed_ns")?);
-        // `Machine` counts running children as other programs.
-        let others_percent = (all_percent - 100.0 * cpu_ns / elapsed_ns / cores.len() as f64).max(0.0);
-        let stolen_part = stolen.as_nanos() as f64 / elapsed_ns;
-        Ok(Run {
-            calls_per_s: calls * 1e9 / elapsed_ns,
-            samples: calls as u64,
-            p50_us: number("p50_ns")? / 1e3,
-            p99_us: number("p99_ns")? / 1e3,
-            cpu_us_per_call: cpu_ns / 1e3 / calls,
-            snapshots: field(&response, "snapshots")?,
-            others_percent,
-            is_disturbed: stolen_part >= STOLEN_PART_MAX || others_percent >= OTHERS_PERCENT_MAX,
-        })
     }
+    let cpu_ns = || processes.iter().map(|process| cpu_ns_of(process.id())).sum::<u64>();
+    let (cpu_before, stolen_before, machine) = (cpu_ns(), stolen(), Machine::watch(cores));
+    let responses = responses(duration + PATIENCE)?;
+    let (cpu_ns, stolen) =
+        (cpu_ns().saturating_sub(cpu_before) as f64, stolen().saturating_sub(stolen_before));
+    let all_percent = machine.origin(None).others_percent.unwrap_or(0.0);
 
-    fn cpu_ns(&self) -> u64 {
-        self.processes.iter().map(|process| cpu_ns_of(process.child.id())).sum()
+    let run = combine(&responses)?;
+    let elapsed_ns = run.samples as f64 * 1e9 / run.calls_per_s;
+    // `Machine` counts running children as other programs.
+    let others_percent = (all_percent - 100.0 * cpu_ns / elapsed_ns / cores.len() as f64).max(0.0);
+    let stolen_part = stolen.as_nanos() as f64 / elapsed_ns;
+    Ok(Run {
+        cpu_us_per_call: cpu_ns / 1e3 / run.samples as f64,
+        others_percent,
+        is_disturbed: stolen_part >= STOLEN_PART_MAX || others_percent >= OTHERS_PERCENT_MAX,
+        ..run
+    })
+}
+
+/// Adds up the responses of the leaders. The p50 is the mean of theirs, weighted by calls, and the p99 is the highest.
+fn combine(responses: &[String]) -> Result<Run> {
+    let mut run = Run::default();
+    for response in responses {
+        let number = |name| field::<f64>(response, name);
+        let calls = number("calls")?;
+        run.calls_per_s += calls * 1e9 / number("elapsed_ns")?;
+        run.samples += calls as u64;
+        run.p50_us += calls * number("p50_ns")? / 1e3;
+        run.p99_us = run.p99_us.max(number("p99_ns")? / 1e3);
+        run.snapshots += field::<u64>(response, "snapshots")?;
     }
+    Ok(Run { p50_us: run.p50_us / run.samples as f64, ..run })
 }
 
 impl Drop for Cluster {
@@ -134,7 +153,8 @@ impl Drop for Cluster {
     }
 }
 
-struct Process {
+/// Dropping it kills the process, and waits for its exit.
+pub(super) struct Process {
     child: Child,
     requests: ChildStdin,
     responses: Receiver<String>,
@@ -142,7 +162,7 @@ struct Process {
 }
 
 impl Process {
-    fn start(mut command: Command, dir: &Path) -> Result<Self> {
+    pub(super) fn start(mut command: Command, dir: &Path) -> Result<Self> {
         fs::create_dir_all(dir)?;
         let log = dir.join("stderr");
         command.current_dir(dir).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(File::create(&log)?);
@@ -155,10 +175,18 @@ impl Process {
         Ok(Self { child, requests, responses, log })
     }
 
-    fn request(&mut self, line: &str, limit: Duration) -> Result<String> {
+    pub(super) fn id(&self) -> u32 {
+        self.child.id()
+    }
+
+    pub(super) fn request(&mut self, line: &str, limit: Duration) -> Result<String> {
+        self.send(line);
+        self.response(limit)
+    }
+
+    fn send(&mut self, line: &str) {
         // If the process has exited, `response` reports why.
         let _ = self.requests.write_all(format!("{line}\n").as_bytes());
-        self.response(limit)
     }
 
     fn response(&self, limit: Duration) -> Result<String> {
@@ -180,7 +208,7 @@ impl Drop for Process {
 }
 
 /// An address that no earlier call has returned. The kernel may choose a port again before its process listens on it.
-fn free_address() -> Result<String> {
+pub(super) fn free_address() -> Result<String> {
     static USED: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
     for _ in 0..BINDS_MAX {
         let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
@@ -191,7 +219,23 @@ fn free_address() -> Result<String> {
     Err(anyhow!("there is no free port on 127.0.0.1"))
 }
 
-fn field<T: FromStr>(response: &str, name: &str) -> Result<T> {
+pub(super) fn field<T: FromStr>(response: &str, name: &str) -> Result<T> {
     let value = response.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
     value.and_then(|value| value.parse().ok()).with_context(|| format!("no valid {name}= in {response:?}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rates_of_several_leaders_add_up() {
+        let responses = [
+            "calls=300 elapsed_ns=1000000000 p50_ns=1000 p99_ns=9000 snapshots=1",
+            "calls=100 elapsed_ns=2000000000 p50_ns=5000 p99_ns=7000 snapshots=2",
+        ];
+        let run = combine(&responses.map(str::to_owned)).expect("they have all fields");
+        assert_eq!((run.calls_per_s, run.p50_us, run.p99_us), (350.0, 2.0, 9.0));
+        assert_eq!((run.samples, run.snapshots), (400, 3));
+    }
 }

@@ -4,10 +4,11 @@
 
 mod args;
 mod cluster;
+mod shards;
 mod table;
 
 use std::collections::BTreeMap;
-use std::io::Write;
+use std::io::{self, Write};
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
@@ -36,6 +37,10 @@ const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 /// # Errors
 /// If a cluster does not start. A failed run does not stop the others, and is an error at the end.
 pub fn run(args: &MemberArgs, progress: &Progress) -> Result<()> {
+    args.check()?;
+    if !args.shards.is_empty() {
+        return shards::run(args, progress);
+    }
     let (systems, cores, scratch) = (args.systems()?, affinity::allowed()?, Scratch::new(&args.dir)?);
     let cases = cases(args, &systems);
     ensure!(!cases.is_empty(), "the floor and hashicorp have no reads: add a system, or a load of writes");
@@ -82,11 +87,24 @@ pub fn run(args: &MemberArgs, progress: &Progress) -> Result<()> {
     if cases.iter().any(|case| case.load.size.is_none()) && systems.iter().any(|it| it.name == HASHICORP) {
         writeln!(out, "{NO_READ_INDEX}")?;
     }
-    let origin = Origin { build: args.build.clone(), ..Machine::watch(&cores).origin(None) };
+    print_origin(&mut out, args, &cores, abouts.values())?;
+    writeln!(out, "Each library takes a snapshot and compacts its log after 64 MiB of writes.")?;
+    end(out, args, &scratch, failed)
+}
+
+fn print_origin<'a>(
+    out: &mut Output,
+    args: &MemberArgs,
+    cores: &[usize],
+    mut abouts: impl Iterator<Item = &'a String>,
+) -> io::Result<()> {
+    let origin = Origin { build: args.build.clone(), ..Machine::watch(cores).origin(None) };
     writeln!(out, "Rounds: {} of {:?}, interleaved. {}", args.rounds(), args.duration(), origin.machine())?;
     writeln!(out, "{}", origin.software())?;
-    abouts.values().try_for_each(|about| writeln!(out, "{about}"))?;
-    writeln!(out, "Each library takes a snapshot and compacts its log after 64 MiB of writes.")?;
+    abouts.try_for_each(|about| writeln!(out, "{about}"))
+}
+
+fn end(mut out: Output, args: &MemberArgs, scratch: &Scratch, failed: usize) -> Result<()> {
     if rustix::fs::statfs(scratch.path())?.f_type == TMPFS_MAGIC {
         writeln!(out, "{} is in memory, so no write was durable: give --dir on a disk.", args.dir.display())?;
     }
@@ -102,7 +120,7 @@ fn cases<'a>(args: &MemberArgs, systems: &'a [System]) -> Vec<Case<'a>> {
     for &members in args.members() {
         for load in args.loads(members) {
             let able = systems.iter().filter(|system| load.size.is_some() || has_reads(system));
-            cases.extend(able.map(|system| Case { members, load, system: &system.name }));
+            cases.extend(able.map(|system| Case { members, shards: None, load, system: &system.name }));
         }
     }
     cases

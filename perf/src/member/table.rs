@@ -11,6 +11,7 @@ use crate::results::spread::Spread;
 #[derive(Clone, Copy, PartialEq)]
 pub(super) struct Case<'a> {
     pub(super) members: usize,
+    pub(super) shards: Option<usize>,
     pub(super) load: Load,
     pub(super) system: &'a str,
 }
@@ -24,7 +25,7 @@ pub(super) struct Run {
     pub(super) p99_us: f64,
     /// Of all processes of the cluster, with the load.
     pub(super) cpu_us_per_call: f64,
-    /// At the leader.
+    /// At the leaders.
     pub(super) snapshots: u64,
     pub(super) others_percent: f64,
     /// By steal time or other programs.
@@ -38,7 +39,7 @@ impl fmt::Display for Case<'_> {
 }
 
 pub(super) fn print_result(out: &mut impl Write, case: Case<'_>, round: usize, run: Run) -> io::Result<()> {
-    let Case { members, load, system } = case;
+    let Case { members, shards, load, system } = case;
     write!(out, "RESULT impl={system} mode={} members={members} in_flight={}", load.mode(), load.in_flight)?;
     write!(out, " size={} round={round} calls_per_s={:.0}", load.size.unwrap_or(0), run.calls_per_s)?;
     write!(
@@ -47,17 +48,16 @@ pub(super) fn print_result(out: &mut impl Write, case: Case<'_>, round: usize, r
         run.p50_us, run.p99_us, run.cpu_us_per_call
     )?;
     write!(out, " samples={}", run.samples)?;
-    writeln!(
+    write!(
         out,
         " snapshots={} others_percent={:.0} disturbed={}",
         run.snapshots, run.others_percent, run.is_disturbed
-    )
+    )?;
+    writeln!(out, "{}", shards.map_or(String::new(), |shards| format!(" shards={shards}")))
 }
 
 /// Prints a row for each case that has runs.
 pub(super) fn print(out: &mut impl Write, cases: &[Case<'_>], runs: &[(Case<'_>, Run)]) -> io::Result<()> {
-    let counted_of =
-        |case: Case<'_>| counted(runs.iter().filter(|(of, _)| *of == case).map(|(_, run)| *run).collect());
     for group in cases.chunk_by(|a, b| (a.members, a.load) == (b.members, b.load)) {
         let title = format!("{} members, {}", group[0].members, group[0].load);
         let rate = if group[0].load.size.is_some() { "writes/s" } else { "reads/s" };
@@ -66,9 +66,9 @@ pub(super) fn print(out: &mut impl Write, cases: &[Case<'_>], runs: &[(Case<'_>,
             out,
             [&title, rate, "[min..max]", "p50 ms", "p99 ms", "cpu us", "snapshots", "runs", "member/this"],
         )?;
-        let own = spread(&counted_of(Case { system: OWN, ..group[0] }), |run| run.calls_per_s);
+        let own = spread(&counted_of(Case { system: OWN, ..group[0] }, runs), |run| run.calls_per_s);
         for &case in group {
-            let runs = counted_of(case);
+            let runs = counted_of(case, runs);
             let Some(rate) = spread(&runs, |run| run.calls_per_s) else { continue };
             let median = |figure| spread(&runs, figure).map_or(String::new(), |spread| digits(spread.median));
             let mark = if runs.iter().any(|run| run.is_disturbed) { "*" } else { "" };
@@ -114,8 +114,9 @@ fn print_row(
     writeln!(out, "{}", row.trim_end())
 }
 
-/// The undisturbed runs, or all if these are fewer than half.
-fn counted(runs: Vec<Run>) -> Vec<Run> {
+/// The undisturbed runs of a case, or all if these are fewer than half.
+pub(super) fn counted_of(case: Case<'_>, runs: &[(Case<'_>, Run)]) -> Vec<Run> {
+    let runs: Vec<_> = runs.iter().filter(|(of, _)| *of == case).map(|(_, run)| *run).collect();
     let quiet: Vec<_> = runs.iter().filter(|run| !run.is_disturbed).copied().collect();
     if 2 * quiet.len() >= runs.len() { quiet } else { runs }
 }
@@ -124,7 +125,7 @@ fn spread(runs: &[Run], figure: fn(&Run) -> f64) -> Option<Spread> {
     Spread::of(runs.iter().map(figure).collect())
 }
 
-fn digits(value: f64) -> String {
+pub(super) fn digits(value: f64) -> String {
     let decimals = usize::from(value < 100.0) + usize::from(value < 10.0);
     format!("{value:.decimals$}")
 }
@@ -137,6 +138,7 @@ mod tests {
     fn disturbed_runs_are_dropped_or_marked() {
         let cases = [OWN, "other"].map(|system| Case {
             members: 3,
+            shards: None,
             load: Load { in_flight: 1, size: None, has_writer: false },
             system,
         });

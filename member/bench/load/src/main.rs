@@ -1,10 +1,13 @@
-//! One process of a cluster that `perf/run.sh member` measures: `raftring-member-load member|floor NUMBER ADDRESS...`.
+//! One process of a cluster that `perf/run.sh member` measures: `raftring-member-load member|floor NUMBER ADDRESS...`,
+//! or `raftring-member-load shards member|database SHARDS NUMBER ADDRESS...`.
 //!
 //! `perf/src/member/cluster.rs` describes its requests and responses.
 
 mod floor;
 mod member;
 mod meter;
+#[cfg(feature = "shards")]
+mod shards;
 
 use std::error::Error;
 use std::time::Duration;
@@ -32,6 +35,10 @@ fn main() -> Outcome {
     match &arguments[..] {
         [_, name, number, all @ ..] if name == "member" => serve(member::start(number.parse()?, all)?),
         [_, name, number, all @ ..] if name == "floor" => serve(floor::start(number.parse()?, all)?),
+        #[cfg(feature = "shards")]
+        [_, name, kind, count, number, all @ ..] if name == "shards" => {
+            shards::run(kind, count.parse()?, number.parse()?, all)
+        }
         _ => Err("this program is started by `perf/run.sh member`".into()),
     }
 }

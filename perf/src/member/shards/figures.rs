@@ -1,0 +1,84 @@
+//! The figures of shards other than rates, and their table.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+
+use crate::member::args::OWN;
+use crate::member::table::digits;
+use crate::results::spread::Spread;
+
+/// In the order of the table. Less is better in each.
+#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) enum Figure {
+    /// The p50 with one write per shard, of so many bytes.
+    Latency(usize),
+    IdleCpu,
+    IdleMemory,
+    Restart,
+    Pause,
+    DiskBytes,
+}
+
+impl Figure {
+    fn title(self) -> String {
+        match self {
+            Self::Latency(size) => return format!("p50 with one write of {size} B per shard, ms"),
+            Self::IdleCpu => "CPU time of an idle process, % of a core",
+            Self::IdleMemory => "memory of an idle process, MiB",
+            Self::Restart => "restart until every shard has taken a write, s",
+            Self::Pause => "pause after kill -9, ms",
+            Self::DiskBytes => "bytes written for each byte of the user's",
+        }
+        .to_owned()
+    }
+}
+
+/// The values of all runs. The systems of a figure are in the order of their first runs.
+#[derive(Default)]
+pub(super) struct Figures<'a>(BTreeMap<Figure, Vec<(&'a str, Vec<f64>)>>);
+
+impl<'a> Figures<'a> {
+    pub(super) fn add(&mut self, figure: Figure, system: &'a str, value: f64) {
+        let rows = self.0.entry(figure).or_default();
+        match rows.iter_mut().find(|(name, _)| *name == system) {
+            Some((_, values)) => values.push(value),
+            None => rows.push((system, vec![value])),
+        }
+    }
+
+    pub(super) fn print(&self, out: &mut impl Write) -> io::Result<()> {
+        for (figure, rows) in &self.0 {
+            writeln!(out)?;
+            print_row(out, [&figure.title(), "median", "[min..max]", "runs", "member/this"])?;
+            let spreads = rows.iter().filter_map(|(name, values)| Some((*name, Spread::of(values.clone())?)));
+            let own = spreads.clone().find(|(name, _)| *name == OWN).map(|(_, own)| own.median);
+            for (name, Spread { median, min, max, runs }) in spreads {
+                let range = format!("[{}..{}]", digits(min), digits(max));
+                let ratio =
+                    own.filter(|_| name != OWN).map_or(String::new(), |own| format!("{:.2} x", own / median));
+                print_row(out, [&format!("  {name}"), &digits(median), &range, &runs.to_string(), &ratio])?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn print_row(out: &mut impl Write, [name, median, range, runs, ratio]: [&str; 5]) -> io::Result<()> {
+    writeln!(out, "{}", format!("{name:<48}{median:>7} {range:<16}{runs:>5}{ratio:>12}").trim_end())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_row_has_the_median_the_worst_run_and_the_ratio() {
+        let (mut figures, mut out) = (Figures::default(), Vec::new());
+        for (system, value) in [(OWN, 20.0), ("other", 100.0), (OWN, 700.0), (OWN, 25.0)] {
+            figures.add(Figure::Pause, system, value);
+        }
+        figures.print(&mut out).expect("memory takes everything");
+        let text = String::from_utf8_lossy(&out).split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(text.ends_with("member 25.0 [20.0..700] 3 other 100 [100..100] 1 0.25 x"), "{text}");
+    }
+}

@@ -1,0 +1,221 @@
+//! Measures clusters with shards, beside dragonboat.
+//!
+//! Only one cluster runs at a time, because hundreds of idle shards would take CPU time from the measured ones.
+
+mod cluster;
+mod figures;
+
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+
+use self::cluster::Cluster;
+use self::figures::{Figure, Figures};
+use super::args::{Load, MemberArgs, OWN, Step, System};
+use super::table::{self, Case, Run};
+use crate::affinity;
+use crate::measure::scratch::Scratch;
+use crate::output::Output;
+use crate::progress::Progress;
+
+/// The kind of raftring-member whose states are files.
+const DATABASE: &str = "database";
+
+/// `disk` repeats this load. It warms up until the journal has been recycled, at the default `log_bytes` of 64 MiB.
+const DISK_LOAD: Load = Load { in_flight: 4096, size: Some(256), has_writer: false };
+const DISK_LOAD_DURATION: Duration = Duration::from_millis(500);
+const DISK_WARMUP_BYTES: u64 = 3 * (64 << 20);
+const DISK_BYTES: u64 = 6 * (64 << 20);
+
+/// What runs on one new cluster.
+struct Visit<'a> {
+    system: &'a System,
+    round: usize,
+    steps: Vec<Step>,
+}
+
+/// The runs with one number of members and of shards.
+struct Series<'a> {
+    args: &'a MemberArgs,
+    cores: &'a [usize],
+    members: usize,
+    shards: usize,
+    runs: Vec<(Case<'a>, Run)>,
+    figures: Figures<'a>,
+}
+
+/// Prints a `RESULT` line for each run, and the medians after each number of shards.
+pub(super) fn run(args: &MemberArgs, progress: &Progress) -> Result<()> {
+    let (systems, cores, scratch) = (args.systems()?, affinity::allowed()?, Scratch::new(&args.dir)?);
+    let mut plan = Vec::new();
+    for &members in args.members() {
+        for &shards in &args.shards {
+            plan.push((members, shards, visits(&systems, &args.steps(shards), args.rounds())));
+        }
+    }
+    let all = plan.iter().map(|(_, _, visits)| visits.len()).sum();
+    ensure!(all > 0, "only raftring-member has the load disk: add member to --systems");
+    let (mut out, began) = (Output::standard(), Instant::now());
+    let (mut done, mut failed, mut abouts) = (0, 0, BTreeSet::new());
+    for (members, shards, visits) in plan {
+        let mut series =
+            Series { args, cores: &cores, members, shards, runs: Vec::new(), figures: Figures::default() };
+        for visit in visits {
+            let name = format!("{}, {members} members, {shards} shards", visit.system.name);
+            progress.step(done, all, began.elapsed(), &name);
+            let mut lines = Vec::new();
+            let outcome = series.visit(&visit, scratch.path(), &mut lines);
+            progress.clear();
+            out.write_all(&lines)?;
+            match outcome {
+                Ok(about) => abouts.extend(about),
+                Err(error) => {
+                    writeln!(out, "FAILED: {name}: {error:#}")?;
+                    failed += 1;
+                }
+            }
+            done += 1;
+        }
+        series.print(&systems, &mut out)?;
+    }
+    super::print_origin(&mut out, args, &cores, abouts.iter())?;
+    super::end(out, args, &scratch, failed)
+}
+
+/// Another system is the first in each round. `kill` and `disk` take long, so they run once, each on a new cluster.
+fn visits<'a>(systems: &'a [System], steps: &[Step], rounds: usize) -> Vec<Visit<'a>> {
+    let (once, repeated): (Vec<_>, Vec<_>) =
+        steps.iter().partition(|step| [Step::Kill, Step::Disk].contains(step));
+    let mut visits = Vec::new();
+    for round in (1..=rounds).filter(|_| !repeated.is_empty()) {
+        let order = systems.iter().cycle().skip(round - 1).take(systems.len());
+        visits.extend(order.map(|system| Visit { system, round, steps: repeated.clone() }));
+    }
+    for step in once {
+        let able = systems.iter().filter(|system| step != Step::Disk || system.kind == OWN);
+        visits.extend(able.map(|system| Visit { system, round: 1, steps: vec![step] }));
+    }
+    visits
+}
+
+impl<'a> Series<'a> {
+    /// Returns what the system reports about itself.
+    fn visit(&mut self, visit: &Visit<'a>, dir: &Path, out: &mut Vec<u8>) -> Result<Option<String>> {
+        let mut system = visit.system.clone();
+        if visit.steps == [Step::Disk] {
+            system.kind = DATABASE.to_owned();
+        }
+        let mut cluster = Cluster::start(system, self.members, self.shards, dir.join("cluster"))?;
+        for &step in &visit.steps {
+            self.measure(&mut cluster, visit, step, out).map_err(|error| error.context(step))?;
+        }
+        Ok(cluster.about.take())
+    }
+
+    fn measure(
+        &mut self,
+        cluster: &mut Cluster,
+        visit: &Visit<'a>,
+        step: Step,
+        out: &mut Vec<u8>,
+    ) -> Result<()> {
+        let (system, round, duration) = (visit.system.name.as_str(), visit.round, self.args.duration());
+        let (members, shards) = (self.members, self.shards);
+        let head = format!("RESULT impl={system} mode={step} members={members} shards={shards}");
+        match step {
+            Step::Calls(load) => {
+                let (case, run) = (self.case(load, system), cluster.write(load, duration, self.cores)?);
+                table::print_result(out, case, round, run)?;
+                self.runs.push((case, run));
+            }
+            Step::Idle => {
+                let (cpu_percent, memory_mib) = cluster.idle(duration)?;
+                writeln!(
+                    out,
+                    "{head} round={round} cpu_percent={cpu_percent:.2} memory_mib={memory_mib:.1}"
+                )?;
+                self.figures.add(Figure::IdleCpu, system, cpu_percent);
+                self.figures.add(Figure::IdleMemory, system, memory_mib);
+            }
+            Step::Restart => {
+                let seconds = cluster.restart()?.as_secs_f64();
+                writeln!(out, "{head} round={round} restart_s={seconds:.3}")?;
+                self.figures.add(Figure::Restart, system, seconds);
+            }
+            Step::Kill => {
+                for round in 1..=self.args.kills() {
+                    let (pause, led) = cluster.kill()?;
+                    let pause_ms = pause.as_secs_f64() * 1e3;
+                    writeln!(out, "{head} round={round} pause_ms={pause_ms:.1} led={led}")?;
+                    self.figures.add(Figure::Pause, system, pause_ms);
+                }
+            }
+            Step::Disk => {
+                let warmup = self.disk_bytes_per_byte(cluster, DISK_WARMUP_BYTES)?;
+                let ratio = self.disk_bytes_per_byte(cluster, DISK_BYTES)?;
+                writeln!(out, "{head} round={round} bytes_per_byte={ratio:.3} in_warmup={warmup:.3}")?;
+                self.figures.add(Figure::DiskBytes, system, ratio);
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes at least `bytes`.
+    fn disk_bytes_per_byte(&self, cluster: &mut Cluster, bytes: u64) -> Result<f64> {
+        let (applied_before, written_before) = cluster.bytes()?;
+        loop {
+            cluster.write_unsynced(DISK_LOAD.spread_over(self.shards), DISK_LOAD_DURATION, self.cores)?;
+            let (applied, written) = cluster.bytes()?;
+            if applied >= applied_before + bytes {
+                return Ok((written - written_before) / (applied - applied_before) as f64);
+            }
+        }
+    }
+
+    const fn case(&self, load: Load, system: &'a str) -> Case<'a> {
+        Case { members: self.members, shards: Some(self.shards), load, system }
+    }
+
+    fn print(mut self, systems: &'a [System], out: &mut impl Write) -> Result<()> {
+        writeln!(out, "\nWith {} members and {} shards:", self.members, self.shards)?;
+        let loads = self.args.steps(self.shards).into_iter().filter_map(Step::load);
+        let cases = loads.flat_map(|load| systems.iter().map(move |system| (load, &system.name)));
+        let cases: Vec<_> = cases.map(|(load, system)| self.case(load, system)).collect();
+        if !cases.is_empty() {
+            table::print(out, &cases, &self.runs)?;
+        }
+        for &case in cases.iter().filter(|case| case.load.in_flight == self.shards) {
+            for run in table::counted_of(case, &self.runs) {
+                self.figures.add(Figure::Latency(case.load.size.unwrap_or(0)), case.system, run.p50_us / 1e3);
+            }
+        }
+        self.figures.print(out)?;
+        Ok(writeln!(out)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rounds_are_interleaved_and_long_loads_run_once() {
+        let systems =
+            [OWN, "other"].map(|name| System { name: name.into(), program: name.into(), kind: name.into() });
+        let visits = visits(&systems, &[Step::Disk, Step::Idle, Step::Kill, Step::Restart], 2);
+        let describe = |visit: &Visit<'_>| format!("{} {:?}", visit.system.name, visit.steps);
+        let expected = [
+            "member [Idle, Restart]",
+            "other [Idle, Restart]",
+            "other [Idle, Restart]",
+            "member [Idle, Restart]",
+            "member [Disk]",
+            "member [Kill]",
+            "other [Kill]",
+        ];
+        assert_eq!(visits.iter().map(describe).collect::<Vec<_>>(), expected);
+    }
+}
