@@ -97,7 +97,7 @@ impl Board {
                 }
                 _ => {}
             }
-            health.led += u16::from(view.role == raft::StateRole::Leader);
+            health.led += u16::from(view.role == raft::StateRole::Leader && !view.is_late(now));
             survey.can_lose_voter &= is_placed && view.can_lose_voter && !view.is_late(now);
             survey.snapshot_bytes = view.snapshot_bytes.max(survey.snapshot_bytes);
             let votes = membership.members.values().any(|it| it.home == own && it.is_voter);

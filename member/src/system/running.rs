@@ -33,7 +33,9 @@ use crate::group::waits::Wait;
 use crate::pending::{self, Calls, Reply};
 use crate::snapshot::snapshot_file;
 use crate::wire::hello::Identity;
-use crate::{Config, Error, Failure, Pending, Refusal, StartProgress, StateMachine, Status, url};
+use crate::{
+    Config, Error, Failure, MEMBERS_MAX, Pending, Refusal, StartProgress, StateMachine, Status, url,
+};
 
 type DiskStart<S> = Start<S, Directory>;
 
@@ -70,7 +72,7 @@ impl<S: StateMachine> Running<S> {
         // After each failure the state is dropped before `dir` releases the lock.
         let state = open_state(dir.path()).map_err(|error| Failure::Open(Arc::new(error)))?;
         control.check()?;
-        let cores = config.cores.clone().map_or_else(|| Cores::start(&CoresConfig::unpinned(1)), Ok)?;
+        let cores = config.cores.clone().map_or_else(|| start_cores(&config), Ok)?;
         let driver = JoinDriver { config: &config, cores: &cores, control };
         let (mut found, mut own_state) = (None, None);
         let start = match open::read_log(&dir, &config, state.applied())? {
@@ -348,6 +350,15 @@ fn apply<S: StateMachine>(
         result.map(drop).inspect_err(|failure| inbox.push_report(Input::Applier(Err(failure.clone()))));
     let _ = snapshot_thread.map(JoinHandle::join);
     result
+}
+
+fn start_cores(config: &Config) -> Result<Cores, raftring::StartError> {
+    let mut settings = CoresConfig::unpinned(1);
+    if config.shards > 0 {
+        // All other members lead shards, and send their snapshots at the same time.
+        settings.snapshots_max = MEMBERS_MAX;
+    }
+    Cores::start(&settings)
 }
 
 /// Tells the members of a process apart.

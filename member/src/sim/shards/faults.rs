@@ -125,7 +125,9 @@ impl World<'_> {
         self.print(format_args!("{end:?} at {at}"));
         for other in (0..MACHINES).filter(|other| *other != at) {
             if let Some(id) = id.filter(|_| end == End::Kill && self.machines[other].process.is_some()) {
-                self.soon(self.latency, other, Event::DialRefused(id));
+                // The transport dials again when it has read all that the process has sent.
+                let time = self.now + self.latency + 1 + self.random(self.latency);
+                self.schedule(time, other, Event::DialRefused(id));
             }
         }
         let delay = [20 * MS, 200 * MS, 2 * SECOND][self.random(3) as usize];

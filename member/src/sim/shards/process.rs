@@ -101,6 +101,9 @@ impl World<'_> {
         let machine = &self.machines[at];
         let Files { journal, logs, replicas } =
             files::open(&machine.dir, machine.config.log_bytes, machine.id)?;
+        if machine.dir.disk.has_failed() {
+            return Ok(());
+        }
         let Some(id) = machine.id.or_else(|| self.join_root(at)) else {
             self.soon(200 * MS, at, Event::Start);
             return Ok(());
