@@ -65,6 +65,30 @@ groups:
         annotations:
           summary: "The member at {{ $labels.Url }} is over 1,000 entries behind: check its process, disk and network."
 
+      # With shards, the alerts on leaders, lag and indexes see only the root group. These three cover the shards.
+      - alert: RaftringShardsLeaderless
+        expr: raftring_member_shards_leaderless > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Member {{ $labels.Local }} hears no leader of some shards: `raftring-ctl status` lists them. Check that a majority of their replicas runs."
+          url: *url_of_local
+
+      - alert: RaftringShardsFailed
+        expr: raftring_member_shards_failed > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The state machines of some shards have failed at member {{ $labels.Local }}: see its log, fix the cause, and restart it."
+          url: *url_of_local
+
+      # All members report the same shards, so a cluster has one alert.
+      - alert: RaftringShardsUnderReplicated
+        expr: max by (job) (raftring_member_shards_under_replicated) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Some shards of cluster {{ $labels.job }} have a replica that is down or lags: `raftring-ctl status` lists them. Stop no member."
+
       - alert: RaftringLittleSnapshotRoom
         expr: raftring_member_snapshot_room_bytes < 1.5 * raftring_member_snapshot_size_bytes
         for: 15m

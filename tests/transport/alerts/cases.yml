@@ -228,6 +228,33 @@ tests:
         exp_samples:
           - {labels: '{alertname="RaftringMemberLags",Member="3"}', value: 1}
 
+  - name: leaderless and failed shards, but not elections
+    interval: 1m
+    input_series:
+      - {series: 'raftring_member_shards_leaderless{Local="1"}', values: 0x2 3x2}
+      - {series: 'raftring_member_shards_leaderless{Local="2"}', values: 0 300 0x2 300}
+      - {series: 'raftring_member_shards_failed{Local="1"}', values: 0x5}
+      - {series: 'raftring_member_shards_failed{Local="3"}', values: 0x4 1}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="RaftringShardsLeaderless",Local="1"}', value: 1}
+          - {labels: '{alertname="RaftringShardsFailed",Local="3"}', value: 1}
+
+  - name: under-replicated shards, once for their cluster, but not in a rolling restart
+    interval: 1m
+    input_series:
+      - {series: 'raftring_member_shards_under_replicated{job="degraded",Local="1"}', values: 0x4 64x15}
+      - {series: 'raftring_member_shards_under_replicated{job="degraded",Local="2"}', values: 0x4 64x15}
+      - {series: 'raftring_member_shards_under_replicated{job="rolling",Local="1"}', values: 64x7 0 64x6 0 64x3}
+      - {series: 'raftring_member_shards_under_replicated{job="healthy",Local="1"}', values: 0x20}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{alertname="RaftringShardsUnderReplicated",job="degraded"}', value: 1}
+
   - name: little room while a snapshot still fits, but not during a backup; a failed snapshot; a superseded cluster
     interval: 1m
     input_series:
