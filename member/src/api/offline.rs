@@ -5,33 +5,39 @@ use std::ops::ControlFlow;
 use std::path::Path;
 
 use crate::cluster::gap::Origin;
-use crate::cluster::listing::read_log_in;
-use crate::cluster::recover::{inspect_in, recover_in};
+use crate::cluster::listing::{NO_LISTING, read_log_in};
+use crate::cluster::recover::{NO_RECOVERY, inspect_in, recover_in};
 use crate::config::LOG_BYTES;
+use crate::disk::Dir as _;
+use crate::shards::files::{JOURNAL, ROOT, is_of_shard};
 use crate::shards::restore::{self, restore_in};
+use crate::snapshot::base::MemberBase;
 use crate::system::directory::Directory;
 use crate::system::host::{random_id, wall_clock};
+use crate::wal::manifest;
+use crate::wal::scan::scan;
 use crate::{Config, Failure, Inspected, LogEntry, Recovered, url};
 
 /// Reads and verifies the data directory of a stopped member, without changing it. Pass the directory with the highest
 /// `(last_term, last_index)` to [`recover`].
 ///
 /// # Errors
-/// If the directory is in use, empty or damaged.
+/// If the directory is in use, empty or damaged, and [`Failure::Layout`] if it has shards.
 pub fn inspect(dir: impl AsRef<Path>) -> Result<Inspected, Failure> {
-    inspect_in(&Directory::lock_to_read(existing(dir.as_ref())?)?)
+    inspect_in(&Directory::lock_to_read(without_shards(dir.as_ref(), NO_RECOVERY)?)?)
 }
 
 /// Passes the entries in the log of a stopped member to `visit`, in order, until that breaks. It changes nothing, and holds
 /// only a part of the log in memory. The member cannot start meanwhile.
 ///
 /// # Errors
-/// If the directory is in use or empty, or its log is damaged.
+/// If the directory is in use or empty, or its log is damaged. [`Failure::Layout`] for a member with shards and for each of its shards,
+/// whose latest entries are only in the journal. Its subdirectory `root` can be listed: it has the changes of members.
 pub fn read_log(
     dir: impl AsRef<Path>,
     visit: impl FnMut(LogEntry<'_>) -> ControlFlow<()>,
 ) -> Result<(), Failure> {
-    read_log_in(&Directory::lock_to_read(existing(dir.as_ref())?)?, visit)
+    read_log_in(&Directory::lock_to_read(without_shards(dir.as_ref(), NO_LISTING)?)?, visit)
 }
 
 /// Turns the data directory of a stopped member into a new cluster, whose only member is at `url`. This is for a cluster
@@ -45,10 +51,12 @@ pub fn read_log(
 /// New files get their mode and their owner as in [`restore`].
 ///
 /// # Errors
-/// If the URL is invalid, or the directory is in use, empty or damaged. It has not been converted then.
+/// If the URL is invalid, or the directory is in use, empty or damaged. It has not been converted then. [`Failure::Layout`] if
+/// it has shards: such a cluster can only be [restored](restore).
 pub fn recover(dir: impl AsRef<Path>, url: &str) -> Result<Recovered, Failure> {
     let url = url::normalize_new(url).map_err(|advice| Failure::Config { setting: "url", advice })?;
-    recover_in(&Directory::lock_to_prepare(existing(dir.as_ref())?)?, url, new_origin(), LOG_BYTES)
+    let dir = without_shards(dir.as_ref(), NO_RECOVERY)?;
+    recover_in(&Directory::lock_to_prepare(dir)?, url, new_origin(), LOG_BYTES)
 }
 
 /// Prepares the data directory of one initial member of a new cluster from a [`Backup`](crate::Backup), and returns the backup's index.
@@ -79,6 +87,33 @@ pub fn restore(dir: impl AsRef<Path>, config: &Config, backup: impl Read) -> Res
     }
     let config = config?;
     restore_in(&Directory::lock_to_prepare(path)?, &config, new_origin(), backup)
+}
+
+/// Returns the number of shards in the data directory of a stopped member, as after a [`restore`], or 0 for that of a
+/// [`Member`](crate::Member). It changes nothing.
+///
+/// # Errors
+/// If the directory is missing or in use, or the log of its root group is missing or damaged.
+pub fn count_shards(dir: impl AsRef<Path>) -> Result<u16, Failure> {
+    let dir = Directory::lock_to_read(existing(dir.as_ref())?)?;
+    if !manifest::has_shards(&dir)? {
+        return Ok(0);
+    }
+    let root = scan::<MemberBase>(&dir.child(ROOT), LOG_BYTES)?.ok_or(Failure::NoData)?;
+    Ok(root.manifest.base.identity.shards as u16)
+}
+
+/// Refuses the directory of a member with shards, its journal and its shards. It takes no lock, so that no operator stops a member for a
+/// call that is then refused.
+fn without_shards<'a>(dir: &'a Path, cause: &str) -> Result<&'a Path, Failure> {
+    let has_shards =
+        |dir: &Path| [ROOT, JOURNAL].iter().all(|part| dir.join(part).join(manifest::NAME).exists());
+    let path = fs_err::canonicalize(existing(dir)?)?;
+    let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+    if has_shards(&path) || (name == JOURNAL || is_of_shard(name)) && path.parent().is_some_and(has_shards) {
+        return Err(Failure::Layout(cause.to_owned()));
+    }
+    Ok(dir)
 }
 
 fn existing(dir: &Path) -> Result<&Path, Failure> {

@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
-use raftring_member::{Inspected, inspect, recover};
+use raftring_member::{Failure, Inspected, inspect, recover};
 
 const USAGE: &str = "usage: raftring-recover --compare DIRECTORY...
        raftring-recover DIRECTORY URL
@@ -15,7 +15,9 @@ const USAGE: &str = "usage: raftring-recover --compare DIRECTORY...
 The first form names the data directory with the latest writes, and changes nothing.
 
 The second form turns that directory into a new cluster, whose only member is at URL. Writes that this member had not
-received are lost. Stop all members first, and keep copies of their directories.";
+received are lost. Stop all members first, and keep copies of their directories.
+
+Neither works for a cluster with shards: restore a backup with raftring-restore.";
 
 fn main() -> ExitCode {
     let arguments: Vec<_> = env::args_os().skip(1).collect();
@@ -48,6 +50,7 @@ fn compare(dirs: &[OsString]) -> Result<(), Box<dyn Error>> {
                 );
                 usable.push((dir, found));
             }
+            Err(failure @ Failure::Layout(_)) => return Err(format!("{}: {failure}", dir.display()).into()),
             Err(failure) => println!("{}: cannot be used: {failure}", dir.display()),
         }
     }

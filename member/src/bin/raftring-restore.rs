@@ -5,7 +5,7 @@ use std::ffi::OsStr;
 use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 
-use raftring_member::{Config, Failure, restore, verify_backup};
+use raftring_member::{Config, Failure, count_shards, restore, verify_backup};
 
 const USAGE: &str = "usage: raftring-restore NAME DIRECTORY URL [OTHER_URL...] < BACKUP
        raftring-restore --verify NAME < BACKUP
@@ -13,6 +13,7 @@ const USAGE: &str = "usage: raftring-restore NAME DIRECTORY URL [OTHER_URL...] <
 
 Prepares the empty DIRECTORY for the member at URL of a new cluster, which has the state in BACKUP. NAME is that of the cluster
 that was backed up. The other URLs are those of the other initial members, which start with empty directories.
+For a cluster with shards, BACKUP is the backups of all shards, one after another.
 
 --verify only reads BACKUP. Run it before you delete the data that BACKUP replaces.";
 
@@ -48,8 +49,13 @@ fn verify(name: &OsStr) -> Result<(), Failure> {
 
 fn restore_into(dir: &OsStr, config: &Config) -> Result<(), Failure> {
     let index = restore(dir, config, io::stdin().lock())?;
-    println!(
-        "Restored all writes up to index {index}. Start this member, and the others with empty directories."
-    );
+    let next = "Start this member, and the others with empty directories.";
+    match count_shards(dir)? {
+        0 => println!("Restored all writes up to index {index}. {next}"),
+        shards => println!(
+            "Restored {shards} shards, each from its own moment: this is no consistent cut across shards. {next}
+All members need the same number of shards. Until the others have joined, this directory has the only replica of each."
+        ),
+    }
     Ok(())
 }

@@ -16,6 +16,9 @@ use crate::wire::command::{Command, Kind};
 use crate::wire::pack::{self, PackedWrite};
 use crate::wire::verdict::Verdict;
 
+pub(crate) const NO_LISTING: &str = "the logs of shards cannot be listed, because their latest entries are only in the \
+    shared journal: see the member's log output for the cause of a failed shard, or list root/ for changes of members";
+
 /// A write or another entry, from [`read_log`](crate::read_log).
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
@@ -43,6 +46,9 @@ pub(crate) fn read_log_in(
     mut visit: impl FnMut(LogEntry<'_>) -> ControlFlow<()>,
 ) -> Result<(), Failure> {
     let log = scan::<MemberBase>(dir, LOG_BYTES)?.ok_or(Failure::NoData)?;
+    if log.manifest.base.identity.shard.is_some() {
+        return Err(Failure::Layout(NO_LISTING.to_owned()));
+    }
     let (checkpoint, commit) = (&log.manifest.base.checkpoint, log.manifest.hard_state.commit);
     let (base, mut shift) = (checkpoint.snapshot.index, checkpoint.head.shift);
     let (first, last) = (log.entries.first(), log.entries.last());

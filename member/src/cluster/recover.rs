@@ -20,6 +20,9 @@ use crate::wire::membership::{MemberInfo, Membership};
 use crate::wire::version::PROTOCOL_OF_PACKS;
 use crate::{Failure, MEMBERS_MAX};
 
+pub(crate) const NO_RECOVERY: &str = "a member with shards cannot be compared or recovered, because each shard may have its \
+    latest writes at another member: start a majority of the members with their data, or restore a backup";
+
 /// What [`inspect`](crate::inspect) has found in a data directory.
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[non_exhaustive]
@@ -68,11 +71,6 @@ pub(crate) fn recover_in(
     log_bytes: u64,
 ) -> Result<Recovered, Failure> {
     let log = read(dir, log_bytes)?;
-    if log.manifest.base.identity.shards > 0 {
-        let cause =
-            "the directory is a part of a member with shards, which cannot be recovered: restore a backup";
-        return Err(Failure::Layout(cause.to_owned()));
-    }
     let (old, manifest, entries) = log.open(dir, log_bytes)?;
     let (last_term, last_index) = last_entry(&entries);
     let Manifest { base: MemberBase { identity, mut checkpoint }, hard_state, .. } = manifest;
@@ -122,6 +120,9 @@ fn read(dir: &impl Dir, log_bytes: u64) -> Result<Scanned<MemberBase>, Failure> 
         return Err(Failure::Unrestored);
     }
     let log = log.ok_or(Failure::NoData)?;
+    if log.manifest.base.identity.shards > 0 {
+        return Err(Failure::Layout(NO_RECOVERY.to_owned()));
+    }
     let checkpoint = &log.manifest.base.checkpoint;
     if checkpoint.file_bytes.is_some() {
         snapshot_file::verify(dir, checkpoint.snapshot.index)?;

@@ -15,7 +15,7 @@ use crate::wal::scan::scan;
 use crate::{Config, Failure};
 
 pub(crate) const ROOT: &str = "root";
-pub(super) const JOURNAL: &str = "journal";
+pub(crate) const JOURNAL: &str = "journal";
 
 /// The root group's `log_bytes` at most. It writes only tables and ids of clients.
 const ROOT_LOG_BYTES_MAX: u64 = 4 << 20;
@@ -30,7 +30,7 @@ pub(crate) fn root_config(config: &Config) -> Config {
     Config { log_bytes: config.log_bytes.min(ROOT_LOG_BYTES_MAX), ..config.clone() }
 }
 
-pub(super) fn is_of_shard(name: &str) -> bool {
+pub(crate) fn is_of_shard(name: &str) -> bool {
     let numbers = name.strip_prefix("shard-").and_then(|numbers| numbers.split_once('-'));
     numbers.is_some_and(|(shard, replica)| shard.parse::<u16>().is_ok() && replica.parse::<u64>().is_ok())
 }

@@ -42,6 +42,13 @@ pub(super) fn unavailable(message: &str) -> Answer {
     Answer::json(json!({"state": "refused", "message": message, "try_another": true}).to_string())
 }
 
+/// The same if it has too many open operations. The order may be repeated under the same id.
+pub(super) fn full(message: &str) -> Answer {
+    Answer::json(
+        json!({"state": "refused", "message": message, "try_another": true, "full": true}).to_string(),
+    )
+}
+
 /// Returns when the operation is closed, or has had no question for `idle_max`. That does not cancel a change.
 pub(super) fn run(mut call: Underway, questions: &Receiver<Question>, idle_max: Duration) {
     let (outcome, mut download, first) = loop {

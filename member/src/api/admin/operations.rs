@@ -72,8 +72,8 @@ struct OpenOperation {
 
 pub(super) struct Operations {
     open: Mutex<BTreeMap<String, OpenOperation>>,
-    /// It is locked after `open`.
-    used_ids: Mutex<VecDeque<String>>,
+    /// It is locked after `open`. The second list is for calls of single shards, of which one backup has enough to displace all others.
+    used_ids: Mutex<[VecDeque<String>; 2]>,
     /// It differs at each start of the member.
     start: String,
     logger: slog::Logger,
@@ -151,12 +151,15 @@ impl Operations {
             };
         }
         let (mut used_ids, start) = (lock(&self.used_ids), order["start"].as_str());
-        if start.is_some_and(|start| start != self.start) || used_ids.iter().any(|used| used == id) {
+        if start.is_some_and(|start| start != self.start) || used_ids.iter().flatten().any(|used| used == id)
+        {
             return Err(missing());
         }
         // The first copy of a repeated order may still arrive, so this is no final refusal.
-        let unavailable =
-            |cause: &str| if start.is_some() { rejection(429, cause) } else { operation::unavailable(cause) };
+        let refuse = |cause: &str, answer: fn(&str) -> Answer| {
+            if start.is_some() { rejection(429, cause) } else { answer(cause) }
+        };
+        let unavailable = |cause: &str| refuse(cause, operation::unavailable);
         let callee = member.ok_or_else(|| unavailable("this member is starting"))?;
         if order["cluster"] != format!("{:x}", callee.member.0.identity().cluster) {
             return Err(rejection(412, "this member is not of the cluster that the request names"));
@@ -165,10 +168,11 @@ impl Operations {
             .map_err(|cause| rejection(400, &cause))?;
         let backups = open.values().filter(|operation| matches!(operation.call, Call::Backup(_))).count();
         if open.len() >= OPERATIONS_MAX || matches!(call, Call::Backup(_)) && backups >= BACKUPS_MAX {
-            return Err(unavailable(&format!(
+            let cause = format!(
                 "this member has {OPERATIONS_MAX} open operations, or {BACKUPS_MAX} open backups: try again; one that \
                  was abandoned is closed after {IDLE_MAX:?}"
-            )));
+            );
+            return Err(refuse(&cause, operation::full));
         }
         let ((questions, asked), thread) = (sync_channel(QUESTIONS_MAX), Arc::new(()));
         let (own_call, alive, logger, from) =
@@ -179,6 +183,8 @@ impl Operations {
             drop(alive);
         })
         .map_err(|failure| unavailable(&failure.to_string()))?;
+        let used_ids =
+            &mut used_ids[usize::from(matches!(call, Call::Backup(Some(_)) | Call::Snapshot(Some(_))))];
         used_ids.truncate(USED_IDS_MAX - 1);
         used_ids.push_front(id.to_owned());
         open.insert(id.to_owned(), OpenOperation { call, questions: Some(questions), thread });
@@ -215,10 +221,10 @@ impl Call {
                 )
             }
             (Self::CancelRemoval(_), Some(_)) => {
-                "in a cluster with shards, a removal that has begun is final".to_owned()
+                "in a cluster with shards, a removal that has begun is final: let it finish, and add the member again".to_owned()
             }
             (Self::TransferLeadership(_), Some(_)) => {
-                "the leaders of shards spread by themselves, and leave a member when it is stopped".to_owned()
+                "the leaders of shards spread by themselves: stop a member to move them off it".to_owned()
             }
             _ => return Ok(()),
         })
