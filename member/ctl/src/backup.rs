@@ -1,10 +1,13 @@
-//! The commands `backup` and `snapshot`.
+//! The command `backup`.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, BufReader, Read as _, Seek as _, Write as _};
+use std::io::{self, BufReader, Read as _, Seek as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::thread;
-use std::time::Instant;
+use std::sync::{Condvar, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+use std::{mem, thread};
 
 use indicatif::{HumanBytes, ProgressBar, ProgressFinish, ProgressStyle};
 use raftring_member::verify_backup;
@@ -15,9 +18,13 @@ use crate::client::Client;
 use crate::exit::{Exit, Problem};
 use crate::interrupt::DroppedAtSignal;
 use crate::operation::{Operation, Outcome, RETRY_PAUSE, RETRY_TIME, Setback, at_any_member};
-use crate::output::{Output, table};
+use crate::output::Output;
 use crate::partial;
+use crate::shard_calls::{Sources, WORKERS, call_shard, each_shard, lock};
+use crate::shard_health::counted;
 use crate::survey::Survey;
+
+pub(crate) const NO_CUT: &str = "This is no consistent cut across shards: the backup may have a write to one shard, and lack an earlier write to another.";
 
 /// The size of a chunk. After a failure it is divided by 8, down to the least, so that a slow link gets one through in time.
 const CHUNK_BYTES_MAX: usize = 4 << 20;
@@ -26,10 +33,33 @@ const CHUNK_BYTES_MIN: usize = 64 << 10;
 /// The first bytes of a backup, in all releases.
 const MAGIC: &[u8] = b"RAFTRBAK";
 
-/// Dropping it deletes the file, and frees the snapshot at the member.
+/// Between two requests for a shard that waits for the download of another. A member closes an operation after a minute without one.
+const KEEP_OPEN_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Dropping it deletes the file, and frees the snapshots at the members.
 struct Unfinished {
     file: NamedTempFile,
-    operation: Option<Operation>,
+    operations: [Option<Operation>; WORKERS],
+}
+
+/// The hidden file, to which one download at a time appends.
+struct Target<'a> {
+    unfinished: &'a DroppedAtSignal<Unfinished>,
+    /// The name for messages.
+    given: &'a Path,
+    file: &'a File,
+    /// The end of the last whole download. `None` while a download runs.
+    end: Mutex<Option<u64>>,
+    is_free: Condvar,
+}
+
+#[derive(Default)]
+struct Fetched {
+    /// The number of downloads from each member, by its URL.
+    sources: BTreeMap<String, u16>,
+    /// With shards, the highest one.
+    index: u64,
+    bytes: u64,
 }
 
 pub(crate) fn save(client: &Client, out: &Output, given: &Path) -> Result<(), Problem> {
@@ -38,72 +68,143 @@ pub(crate) fn save(client: &Client, out: &Output, given: &Path) -> Result<(), Pr
     let directory = path.parent().expect("the path of a file is absolute");
     // Before a member takes a snapshot for nothing.
     partial::remove_abandoned(directory);
-    let unfinished =
-        DroppedAtSignal::new(|| Ok(Unfinished { file: partial::create(directory)?, operation: None }))
-            .map_err(failed)?;
+    let unfinished = DroppedAtSignal::new(|| {
+        Ok(Unfinished { file: partial::create(directory)?, operations: Default::default() })
+    })
+    .map_err(failed)?;
     let mut file = unfinished.lock().as_ref().expect("it is not taken").file.reopen().map_err(failed)?;
 
     let survey = Survey::take(client)?;
-    let (member, Outcome { index, bytes, .. }) =
-        at_any_member(client, &survey, None, |operation, report| {
-            unfinished.lock().as_mut().expect("it is not taken").operation = Some(operation.clone());
-            let outcome = operation.run(json!({"call": "backup"})).map_err(harmless)?;
-            download(operation, outcome.bytes, &mut file, &failed)?;
-            Ok((report.url.clone(), outcome))
-        })?;
+    let target = Target {
+        unfinished: &unfinished,
+        given,
+        file: &file,
+        end: Mutex::new(Some(0)),
+        is_free: Condvar::new(),
+    };
+    let Fetched { sources, index, bytes } = match survey.view.shard_count() {
+        None => fetch_whole(client, &survey, &target)?,
+        Some(count) => fetch_shards(client, &survey, count, &target)
+            .map_err(|problem| problem.at("nothing was saved"))?,
+    };
+    let member =
+        sources.iter().max_by_key(|(_, parts)| **parts).map(|(url, _)| url.as_str()).unwrap_or_default();
     file.sync_all().and_then(|()| file.rewind()).map_err(failed)?;
     let reader = progress("verifying", bytes).wrap_read(BufReader::with_capacity(CHUNK_BYTES_MIN, file));
-    verify_backup(&survey.view.name, reader)
-        .map_err(|failure| Problem::of_file(given, failure).at(format!("nothing was saved from {member}")))?;
+    verify_backup(&survey.view.name, reader).map_err(|failure| {
+        let members = Vec::from_iter(sources.keys().map(String::as_str)).join(", ");
+        Problem::of_file(given, failure).at(format!("nothing was saved from {members}"))
+    })?;
 
     let mut locked = unfinished.lock();
     locked.take().expect("it is not taken").file.persist(&path).map_err(|error| failed(error.error))?;
     File::open(directory).and_then(|directory| directory.sync_all()).map_err(failed)?;
     drop(locked);
     let (name, file, size) = (&survey.view.name, given.to_string_lossy(), HumanBytes(bytes));
+    let mut json = json!({"file": file, "name": name, "member": member, "index": index, "bytes": bytes});
+    let Some(count) = survey.view.shard_count() else {
+        let done =
+            format!("Saved {file}: {size} from {member}, with all writes of {name:?} up to index {index}.");
+        out.report_done(&json, &[&done]);
+        return Ok(());
+    };
+    json["shards"] = count.into();
+    json["sources"] = sources.iter().map(|(url, shards)| json!({"url": url, "shards": shards})).collect();
+    let sources =
+        Vec::from_iter(sources.iter().map(|(url, shards)| format!("{shards} from {url}"))).join(", ");
     out.report_done(
-        &json!({"file": file, "name": name, "member": member, "index": index, "bytes": bytes}),
-        &[&format!("Saved {file}: {size} from {member}, with all writes of {name:?} up to index {index}.")],
+        &json,
+        &[&format!("Saved {file}: {size} with the {} of {name:?}, {sources}.", counted(count)), NO_CUT],
     );
     Ok(())
 }
 
-pub(crate) fn renew_snapshots(client: &Client, out: &Output) -> Result<(), Problem> {
-    let survey = Survey::take(client)?;
-    // One at a time, because a snapshot may hold up the calls of its member.
-    let renew = |url: &str| {
-        let (address, report) = survey.find(url)?;
-        let outcome = Operation::new(client, address, report)?.run(json!({"call": "snapshot"}));
-        outcome.map(|outcome| outcome.index).map_err(|setback| harmless(setback).problem)
-    };
-    let results = Vec::from_iter(survey.members().into_iter().map(|url| (url, renew(url))));
-    let (mut members, mut rows, mut failed) = (Vec::new(), Vec::new(), Vec::new());
-    for (url, result) in &results {
-        let (index, problem) = (result.as_ref().ok(), result.as_ref().err());
-        let error = problem.map(|problem| problem.message.clone());
-        members.push(json!({"url": url, "index": index, "error": error}));
-        rows.push([
-            url.to_string(),
-            index.map(u64::to_string).unwrap_or_default(),
-            error.unwrap_or_default(),
-        ]);
-        failed.extend(problem.map(|problem| (url.as_str(), problem.exit)));
-    }
-    let lines = table(["URL", "SNAPSHOT INDEX", "ERROR"], &rows);
-    out.report_done(&json!({"members": members}), &Vec::from_iter(lines.iter().map(String::as_str)));
-    let Some(&(_, first)) = failed.first() else { return Ok(()) };
-    let is_alike = failed.len() == results.len() && failed.iter().all(|(_, exit)| *exit == first);
-    let urls = Vec::from_iter(failed.iter().map(|(url, _)| *url)).join(", ");
-    Err(if is_alike { first } else { Exit::Unhealthy }.because(format!("no new snapshot at {urls}")))
+fn fetch_whole(client: &Client, survey: &Survey, target: &Target<'_>) -> Result<Fetched, Problem> {
+    at_any_member(client, survey, None, |operation, report| {
+        target.close_at_signal(0, operation);
+        let Outcome { index, bytes, .. } =
+            operation.run(json!({"call": "backup"})).map_err(Setback::of_snapshot)?;
+        target.append(operation, bytes, &progress("downloading", bytes))?;
+        Ok(Fetched { sources: BTreeMap::from([(report.url.clone(), 1)]), index, bytes })
+    })
 }
 
-/// A snapshot changes nothing, so one with an unknown outcome can be taken elsewhere.
-fn harmless(setback: Setback) -> Setback {
-    match setback.problem.exit {
-        Exit::Unknown => {
-            Setback::local(Exit::Unreachable.because("the member has stopped responding, or restarted"))
+/// Several shards take their snapshots at once, and each is appended when it is ready.
+fn fetch_shards(
+    client: &Client,
+    survey: &Survey,
+    count: u16,
+    target: &Target<'_>,
+) -> Result<Fetched, Problem> {
+    let (members, fetched) = (Sources::new(client, survey)?, Mutex::<Fetched>::default());
+    each_shard("downloading", count, |worker, shard| {
+        let (member, Outcome { index, bytes, .. }) = members.at_any(shard, |operation| {
+            target.close_at_signal(worker, operation);
+            let outcome = call_shard(operation, "backup", shard)?;
+            target.append(operation, outcome.bytes, &ProgressBar::hidden()).map(|()| outcome)
+        })?;
+        let mut fetched = lock(&fetched);
+        *fetched.sources.entry(member.to_owned()).or_default() += 1;
+        (fetched.index, fetched.bytes) = (fetched.index.max(index), fetched.bytes + bytes);
+        Ok(())
+    })?;
+    Ok(mem::take(&mut *lock(&fetched)))
+}
+
+impl Target<'_> {
+    fn close_at_signal(&self, worker: usize, operation: &Operation) {
+        self.unfinished.lock().as_mut().expect("it is not taken").operations[worker] =
+            Some(operation.clone());
+    }
+
+    /// Waits until no other download runs. After a setback, the next download overwrites what this one has written.
+    fn append(&self, operation: &Operation, size: u64, bar: &ProgressBar) -> Result<(), Setback> {
+        let start = loop {
+            let waited =
+                self.is_free.wait_timeout_while(lock(&self.end), KEEP_OPEN_INTERVAL, |end| end.is_none());
+            let end = waited.unwrap_or_else(PoisonError::into_inner).0.take();
+            match end {
+                Some(end) => break end,
+                None => operation.keep_open(),
+            }
+        };
+        let result = self.download(operation, start, size, bar);
+        *lock(&self.end) = Some(if result.is_ok() { start + size } else { start });
+        self.is_free.notify_one();
+        result
+    }
+
+    fn download(
+        &self,
+        operation: &Operation,
+        start: u64,
+        size: u64,
+        bar: &ProgressBar,
+    ) -> Result<(), Setback> {
+        let failed = |error| Setback::last(Exit::Failed.because(error).at(self.given.display()));
+        self.file.set_len(start).map_err(failed)?;
+        let (mut offset, mut length, mut heard) = (0, CHUNK_BYTES_MAX, Instant::now());
+        while offset < size {
+            let problem = match operation.fetch(offset, length) {
+                Ok(reply) if reply.status == 200 && !reply.body.is_empty() => {
+                    self.file.write_all_at(&reply.body, start + offset).map_err(failed)?;
+                    (offset, heard) = (offset + reply.body.len() as u64, Instant::now());
+                    bar.set_position(offset);
+                    continue;
+                }
+                Ok(reply) if matches!(reply.status, 429 | 500..) => {
+                    Exit::Unreachable.because(Outcome::of(&reply).message)
+                }
+                Ok(reply) => return Err(Setback::local(Exit::Refused.because(Outcome::of(&reply).message))),
+                Err(none) => none.problem,
+            };
+            if heard.elapsed() >= RETRY_TIME && length == CHUNK_BYTES_MIN {
+                return Err(Setback::local(problem.at(format!("the download has stopped at byte {offset}"))));
+            }
+            length = CHUNK_BYTES_MIN.max(length / 8);
+            thread::sleep(RETRY_PAUSE);
         }
-        _ => setback,
+        Ok(())
     }
 }
 
@@ -129,39 +230,6 @@ fn may_replace(path: &Path) -> io::Result<bool> {
     let mut start = Vec::new();
     File::open(path)?.take(MAGIC.len() as u64).read_to_end(&mut start)?;
     Ok(MAGIC.starts_with(&start))
-}
-
-fn download(
-    operation: &Operation,
-    size: u64,
-    file: &mut File,
-    failed: &impl Fn(io::Error) -> Problem,
-) -> Result<(), Setback> {
-    let failed = |error| Setback::last(failed(error));
-    file.set_len(0).and_then(|()| file.rewind()).map_err(failed)?;
-    let (bar, mut length) = (progress("downloading", size), CHUNK_BYTES_MAX);
-    let (mut offset, mut heard) = (0, Instant::now());
-    while offset < size {
-        let problem = match operation.fetch(offset, length) {
-            Ok(reply) if reply.status == 200 && !reply.body.is_empty() => {
-                file.write_all(&reply.body).map_err(failed)?;
-                (offset, heard) = (offset + reply.body.len() as u64, Instant::now());
-                bar.set_position(offset);
-                continue;
-            }
-            Ok(reply) if matches!(reply.status, 429 | 500..) => {
-                Exit::Unreachable.because(Outcome::of(&reply).message)
-            }
-            Ok(reply) => return Err(Setback::local(Exit::Refused.because(Outcome::of(&reply).message))),
-            Err(none) => none.problem,
-        };
-        if heard.elapsed() >= RETRY_TIME && length == CHUNK_BYTES_MIN {
-            return Err(Setback::local(problem.at(format!("the download has stopped at byte {offset}"))));
-        }
-        length = CHUNK_BYTES_MIN.max(length / 8);
-        thread::sleep(RETRY_PAUSE);
-    }
-    Ok(())
 }
 
 /// It is drawn only if standard error is a terminal.

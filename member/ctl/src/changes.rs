@@ -24,7 +24,13 @@ pub(crate) fn remove(client: &Client, out: &Output, url: &str, is_confirmed: boo
         }
     }
     // A member that removes itself stops, and its response may be lost.
-    send(client, &survey, Some(&url), &json!({"call": "remove", "url": url}))?;
+    send(client, &survey, Some(&url), &json!({"call": "remove", "url": url})).map_err(|mut problem| {
+        if problem.exit == Exit::Unknown && survey.view.shards.is_some() {
+            problem.message +=
+                ". If that shows the removal, it goes on by itself; otherwise repeat the command";
+        }
+        problem
+    })?;
     let done = match is_member {
         true => {
             format!("Removed {url}. Delete its directory, and take it out of the lists of the other members.")
@@ -40,6 +46,10 @@ pub(crate) fn remove(client: &Client, out: &Output, url: &str, is_confirmed: boo
 
 pub(crate) fn cancel_removal(client: &Client, out: &Output, url: &str) -> Result<(), Problem> {
     let (survey, url) = survey_for(client, url)?;
+    refuse_with_shards(
+        &survey,
+        "a removal that has begun is final: let it finish, and then start that member with an empty directory",
+    )?;
     send(client, &survey, None, &json!({"call": "cancel-removal", "url": url}))?;
     out.report_done(&json!({"stays": url}), &[&format!("No removal of {url} is pending.")]);
     Ok(())
@@ -57,6 +67,10 @@ pub(crate) fn allow(client: &Client, out: &Output, url: &str) -> Result<(), Prob
 
 pub(crate) fn transfer_leadership(client: &Client, out: &Output, url: &str) -> Result<(), Problem> {
     let (survey, url) = survey_for(client, url)?;
+    refuse_with_shards(
+        &survey,
+        "each has its own leader, and the leaders spread by themselves: to move them off a member, stop it",
+    )?;
     send(client, &survey, None, &json!({"call": "transfer-leadership", "url": url}))?;
     out.report_done(&json!({"leader": url}), &[&format!("{url} leads.")]);
     Ok(())
@@ -97,6 +111,13 @@ fn survey_for(client: &Client, url: &str) -> Result<(Survey, String), Problem> {
     Ok((survey, url))
 }
 
+fn refuse_with_shards(survey: &Survey, cause: &str) -> Result<(), Problem> {
+    match survey.view.shards {
+        Some(_) => Err(Exit::Refused.because(format!("refused: this cluster has shards, so {cause}"))),
+        None => Ok(()),
+    }
+}
+
 fn send(client: &Client, survey: &Survey, last: Option<&str>, order: &Value) -> Result<(), Problem> {
     at_any_member(client, survey, last, |operation, _| operation.run(order.clone()).map(drop))
 }
@@ -113,6 +134,9 @@ fn describe_removal(survey: &Survey, url: &String, voters: &[String]) {
         ));
     } else if survey.find(url).is_ok() {
         note(&format!("{url} is running, and will stop."));
+    }
+    if survey.view.shards.is_some() && survey.members().contains(url) {
+        note("Its replicas are removed from all shards first. Once that has begun, it cannot be cancelled.");
     }
     note("The voters will be:");
     for voter in voters {

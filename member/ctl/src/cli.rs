@@ -79,7 +79,7 @@ pub(crate) enum Command {
         #[arg(long, short)]
         yes: bool,
     },
-    /// Take back a removal that `status` shows as pending
+    /// Take back a removal that `status` shows as pending. Not with shards
     CancelRemoval {
         /// The URL of that member
         url: String,
@@ -89,7 +89,7 @@ pub(crate) enum Command {
         /// The URL of the new member
         url: String,
     },
-    /// Make a voter the leader
+    /// Make a voter the leader. Not with shards
     #[command(alias = "move-leader")]
     TransferLeadership {
         /// The URL of that voter
@@ -102,7 +102,7 @@ pub(crate) enum Command {
         /// Its new URL. OLD again takes a pending move back
         new: String,
     },
-    /// Save a verified backup. An existing file is replaced only by a whole one
+    /// Save a verified backup, with all shards if there are any. An existing file is replaced only by a whole one
     Backup {
         /// Where to save it
         file: PathBuf,
@@ -117,7 +117,7 @@ pub(crate) enum Command {
         #[arg(long)]
         name: Option<String>,
     },
-    /// Print the log of a stopped member (offline)
+    /// Print the log of a stopped member (offline). With shards, only that of the root group
     Log {
         /// Its data directory
         directory: PathBuf,
@@ -131,13 +131,13 @@ pub(crate) enum Command {
         #[arg(long)]
         full: bool,
     },
-    /// Name the data directory with the latest writes (offline)
+    /// Name the data directory with the latest writes (offline). Not with shards
     Compare {
         /// Data directories of stopped members, or copies of them
         #[arg(required = true)]
         directories: Vec<PathBuf>,
     },
-    /// Turn a data directory into a new cluster of one, after a majority was lost (offline)
+    /// Turn a data directory into a new cluster of one, after a majority was lost (offline). Not with shards
     Recover {
         /// The data directory with the latest writes
         directory: PathBuf,

@@ -12,6 +12,9 @@ mod operation;
 mod output;
 mod partial;
 mod report;
+mod shard_calls;
+mod shard_health;
+mod snapshot;
 mod status;
 mod survey;
 mod urls;
@@ -50,7 +53,7 @@ fn run(cli: Cli, out: &Output) -> Result<(), Problem> {
         Command::TransferLeadership { url } => changes::transfer_leadership(&client()?, out, &url),
         Command::Move { old, new } => changes::move_member(&client()?, out, &old, &new),
         Command::Backup { file } => backup::save(&client()?, out, &file),
-        Command::Snapshot => backup::renew_snapshots(&client()?, out),
+        Command::Snapshot => snapshot::run(&client()?, out),
         Command::Verify { file, name } => offline::verify(out, &file, name.as_deref()),
         Command::Log { directory, from, limit, full } => log::run(out, &directory, from, limit, full),
         Command::Compare { directories } => offline::compare(out, &directories),

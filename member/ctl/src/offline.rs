@@ -4,12 +4,13 @@ use std::fs::File;
 use std::io::{self, BufReader, IsTerminal as _, Read};
 use std::path::{Path, PathBuf};
 
-use raftring_member::{Config, Failure, Inspected, InspectedBackup, inspect, inspect_backup};
+use raftring_member::{Config, Failure, Inspected, InspectedBackup, count_shards, inspect, inspect_backup};
 use serde_json::json;
 
-use crate::backup::progress;
+use crate::backup::{NO_CUT, progress};
 use crate::exit::{Exit, Problem};
 use crate::output::{Output, confirm, date, escape, note, table};
+use crate::shard_health::counted;
 use crate::urls;
 
 const READ_BYTES: usize = 256 << 10;
@@ -17,7 +18,7 @@ const READ_BYTES: usize = 256 << 10;
 pub(crate) fn verify(out: &Output, file: &Path, expected: Option<&str>) -> Result<(), Problem> {
     let found =
         inspect_backup(open(file, "verifying")?).map_err(|failure| Problem::of_file(file, failure))?;
-    let InspectedBackup { name, index, last_write, .. } = found;
+    let InspectedBackup { name, index, last_write, shards, .. } = found;
     if let Some(expected) = expected.filter(|expected| *expected != name) {
         return Err(Exit::Failed
             .because(format!("it is of cluster {name:?}, not of {expected:?}"))
@@ -25,9 +26,19 @@ pub(crate) fn verify(out: &Output, file: &Path, expected: Option<&str>) -> Resul
     }
     let last_write = last_write.map(date);
     let last = last_write.as_ref().map(|time| format!(", the last one at {time}")).unwrap_or_default();
+    let mut json = json!({"name": name, "index": index, "last_write": last_write});
+    if shards == 0 {
+        return out.say(
+            &json,
+            &[&format!("The backup is whole. It has all writes of {name:?} up to index {index}{last}.")],
+        );
+    }
+    json["shards"] = shards.into();
+    let last =
+        last_write.map(|time| format!(" The latest write in any shard is of {time}.")).unwrap_or_default();
     out.say(
-        &json!({"name": name, "index": index, "last_write": last_write}),
-        &[&format!("The backup is whole. It has all writes of {name:?} up to index {index}{last}.")],
+        &json,
+        &[&format!("The backup is whole. It has the {} of {name:?}.{last}", counted(shards)), NO_CUT],
     )
 }
 
@@ -70,13 +81,30 @@ pub(crate) fn restore(
             "Warning: the new cluster will not use TLS. If it should, empty the directory, and restore again with https:// URLs.",
         );
     }
-    let mut done =
-        format!("Restored all writes up to index {index}. Start the member in {path} at {}", config.url);
+    let mut start = format!("Start the member in {path} at {}", config.url);
     if urls.len() > 1 {
-        done += &format!(", and the others with empty directories at {}", urls[1..].join(", "));
+        start += &format!(", and the others with empty directories at {}", urls[1..].join(", "));
     }
-    done.push('.');
-    out.report_done(&json!({"name": name, "index": index, "urls": urls}), &[&done]);
+    let mut json = json!({"name": name, "index": index, "urls": urls});
+    // The restore has succeeded, also if the member has started already.
+    let shards = count_shards(directory).unwrap_or(0);
+    if shards == 0 {
+        out.report_done(&json, &[&format!("Restored all writes up to index {index}. {start}.")]);
+        return Ok(());
+    }
+    json["shards"] = shards.into();
+    let count = counted(shards);
+    out.report_done(
+        &json,
+        &[
+            &format!("Restored {count}."),
+            NO_CUT,
+            "Next:",
+            &format!("1. {start}. Each member must open {count}."),
+            "2. Wait until `raftring-ctl status` shows all members as voters, and no under-replicated shard.",
+            "3. Keep the backup until then: at first this directory has the only replica of each shard.",
+        ],
+    );
     Ok(())
 }
 
@@ -84,8 +112,10 @@ pub(crate) fn compare(out: &Output, directories: &[PathBuf]) -> Result<(), Probl
     let (mut listed, mut rows, mut all) = (Vec::new(), Vec::new(), Vec::new());
     for directory in directories {
         // It may have the latest writes, so only the operator can decide to do without it.
-        let found = inspect(directory).map_err(|failure| {
-            Problem::of_file(directory, failure).at("nothing was compared; correct or leave out a directory")
+        let found = inspect(directory).map_err(|failure| match failure {
+            Failure::Layout(_) => Problem::of_file(directory, failure),
+            _ => Problem::of_file(directory, failure)
+                .at("nothing was compared; correct or leave out a directory"),
         })?;
         let Inspected { name, url, last_term, last_index, .. } = found.clone();
         let (path, cluster) = (directory.to_string_lossy().into_owned(), format!("{:x}", found.cluster));

@@ -41,6 +41,7 @@ pub(crate) struct Operation {
     cluster: Option<String>,
     /// That of the member, unless the address is not its own and so may lead to any member.
     start: Option<String>,
+    has_shards: bool,
     is_open: Arc<AtomicBool>,
 }
 
@@ -51,6 +52,7 @@ pub(crate) struct Outcome {
     state: String,
     pub(crate) message: String,
     try_another: bool,
+    full: bool,
     pub(crate) index: u64,
     pub(crate) bytes: u64,
 }
@@ -60,15 +62,27 @@ pub(crate) struct Setback {
     pub(crate) problem: Problem,
     /// It surely had no effect, and the cause may lie with this member.
     pub(crate) try_another: bool,
+    /// The member has too many open operations. This one may be run again.
+    pub(crate) is_full: bool,
 }
 
 impl Setback {
     pub(crate) const fn local(problem: Problem) -> Self {
-        Self { problem, try_another: true }
+        Self { problem, try_another: true, is_full: false }
+    }
+
+    /// A snapshot changes nothing, so one with an unknown outcome can be taken elsewhere.
+    pub(crate) fn of_snapshot(self) -> Self {
+        match self.problem.exit {
+            Exit::Unknown => {
+                Self::local(Exit::Unreachable.because("the member has stopped responding, or restarted"))
+            }
+            _ => self,
+        }
     }
 
     pub(crate) const fn last(problem: Problem) -> Self {
-        Self { problem, try_another: false }
+        Self { problem, try_another: false, is_full: false }
     }
 }
 
@@ -80,14 +94,8 @@ pub(crate) fn at_any_member<T>(
     last: Option<&str>,
     mut attempt: impl FnMut(&Operation, &Report) -> Result<T, Setback>,
 ) -> Result<T, Problem> {
-    let mut members = Vec::from_iter(survey.members().into_iter().filter_map(|url| survey.find(url).ok()));
-    members.sort_by_key(|(_, report)| {
-        let is_it = |endpoint| survey.answers[endpoint].as_ref().is_ok_and(|it| it.url == report.url);
-        let position = client.endpoints.iter().position(is_it).unwrap_or(usize::MAX);
-        (report.leader.is_none(), Some(&*report.url) == last, position)
-    });
     let (mut tried, mut skipped) = (None, None);
-    for (address, report) in members {
+    for (address, report) in in_order(client, survey, last) {
         match Operation::new(client, address, report) {
             Err(problem) => {
                 skipped = skipped.filter(|_| report.is_old()).or_else(|| Some(problem.at_member(address)))
@@ -98,7 +106,9 @@ pub(crate) fn at_any_member<T>(
                 }
                 match attempt(&operation, report) {
                     Ok(done) => return Ok(done),
-                    Err(Setback { problem, try_another: true }) => tried = Some(problem.at_member(address)),
+                    Err(Setback { problem, try_another: true, .. }) => {
+                        tried = Some(problem.at_member(address))
+                    }
                     Err(Setback { problem, .. }) => return Err(problem.at_member(address)),
                 }
             }
@@ -107,6 +117,21 @@ pub(crate) fn at_any_member<T>(
     Err(tried
         .or(skipped)
         .unwrap_or_else(|| Exit::Unreachable.because("no member responds: see `raftring-ctl status`")))
+}
+
+/// The members that have responded, with their addresses, in the order of [`at_any_member`].
+pub(crate) fn in_order<'a>(
+    client: &Client,
+    survey: &'a Survey,
+    last: Option<&str>,
+) -> Vec<(&'a String, &'a Report)> {
+    let mut members = Vec::from_iter(survey.members().into_iter().filter_map(|url| survey.find(url).ok()));
+    members.sort_by_key(|(_, report)| {
+        let is_it = |endpoint| survey.answers[endpoint].as_ref().is_ok_and(|it| it.url == report.url);
+        let position = client.endpoints.iter().position(is_it).unwrap_or(usize::MAX);
+        (report.leader.is_none(), Some(&*report.url) == last, position)
+    });
+    members
 }
 
 impl Operation {
@@ -130,6 +155,7 @@ impl Operation {
             path,
             cluster: report.cluster.clone(),
             start: report.start.clone().filter(|_| address == report.url),
+            has_shards: report.shards.is_some(),
             is_open: Arc::default(),
         })
     }
@@ -153,9 +179,10 @@ impl Operation {
                     "running" => None,
                     "done" => return Ok(outcome),
                     "refused" => {
-                        let problem =
-                            Exit::Refused.because(format!("refused: {}", for_operators(&outcome.message)));
-                        return Err(Setback { problem, try_another: outcome.try_another });
+                        let Outcome { message, try_another, full: is_full, .. } = outcome;
+                        let message = if self.has_shards { for_shards(&message) } else { message };
+                        let problem = Exit::Refused.because(format!("refused: {}", for_operators(&message)));
+                        return Err(Setback { problem, try_another, is_full });
                     }
                     _ => return Err(unknown("the cluster has not decided in time")),
                 },
@@ -206,6 +233,11 @@ impl Operation {
         self.client.request(&options, &self.address, &path, None)
     }
 
+    /// Keeps the member from closing it as abandoned. A later request shows whether that has succeeded.
+    pub(crate) fn keep_open(&self) {
+        let _ = self.request("", None);
+    }
+
     fn request(&self, part: &str, body: Option<&str>) -> Result<GetReply, NoResponse> {
         self.client.request(&self.options, &self.address, &format!("{}{part}", self.path), body)
     }
@@ -213,7 +245,8 @@ impl Operation {
 
 impl Drop for Operation {
     fn drop(&mut self) {
-        if self.is_open.swap(false, Relaxed) {
+        // It counts as open meanwhile, so that a signal does not end the process before the member has the request.
+        if self.is_open.load(Relaxed) {
             // Otherwise the member closes it after a minute.
             for _ in 0..CLOSES_MAX {
                 let response = self.request("/close", Some(""));
@@ -222,6 +255,7 @@ impl Drop for Operation {
                 }
                 thread::sleep(RETRY_PAUSE);
             }
+            self.is_open.store(false, Relaxed);
         }
     }
 }
@@ -264,9 +298,17 @@ fn for_operators(message: &str) -> String {
         .replace("`cancel_removal`", "`cancel-removal`")
 }
 
+/// Replaces the library's advice to use calls that a cluster with shards does not have.
+pub(crate) fn for_shards(message: &str) -> String {
+    message
+        .replace("see `recover`", "restore a backup")
+        .replace("take it back with `cancel_removal` first", "wait until it is over")
+}
+
 #[cfg(test)]
 mod tests {
     use clap::Parser as _;
+    use raftring_member::Refusal;
 
     use super::*;
     use crate::cli::Cli;
@@ -297,6 +339,14 @@ mod tests {
         };
         assert_eq!([ports(None, Setback::local), ports(None, Setback::last)], ["321", "3"]);
         assert_eq!(ports(Some("http://a:3"), Setback::local), "213");
+    }
+
+    #[test]
+    fn no_refusal_recommends_a_call_that_shards_lack() {
+        for refusal in [Refusal::NoLeader, Refusal::RemovalPending("http://a:1".to_owned())] {
+            let message = for_shards(&refusal.to_string());
+            assert!(!message.contains("recover") && !message.contains("cancel"), "{message}");
+        }
     }
 
     #[test]

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::client::{Client, NEEDS_CERTIFICATE, is_overloaded};
 use crate::exit::{Exit, Problem};
-use crate::operation::RETRY_PAUSE;
+use crate::operation::{RETRY_PAUSE, for_shards};
 
 pub(crate) const REQUIRES_TLS: &str = "it requires TLS: its URL begins with https://";
 
@@ -48,9 +48,23 @@ pub(crate) struct Report {
     pub(crate) room_bytes: Option<u64>,
     pub(crate) snapshot_bytes: Option<u64>,
     pub(crate) certificate_expiry: Option<u64>,
+    /// With shards, the fields about the leader, the term and the indexes are those of the root group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) shards: Option<Shards>,
     /// The members that an earlier release lists, without their roles.
     #[serde(skip)]
     pub(crate) others: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct Shards {
+    pub(crate) count: u16,
+    pub(crate) led: u16,
+    pub(crate) leaderless: Vec<u16>,
+    pub(crate) under_replicated: Vec<u16>,
+    /// Only of this member's own replicas.
+    pub(crate) failed: Vec<u16>,
 }
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -83,7 +97,7 @@ impl Report {
             503 => return Err(Exit::Unreachable.because("it is overloaded or stopping (status 503)")),
             _ => None,
         };
-        report.filter(Self::is_valid).ok_or_else(|| {
+        report.filter(Self::is_valid).map(Self::with_valid_advice).ok_or_else(|| {
             let cause =
                 format!("status {}, and not the response of a member: give its peer URL", reply.status);
             Exit::Unreachable.because(cause)
@@ -116,6 +130,18 @@ impl Report {
         let lengths = [self.members().count(), self.listed.len(), self.moving.len()];
         lengths.iter().all(|length| *length <= MEMBERS_MAX)
             && self.urls().chain(&self.listed).chain([&self.url]).all(is_normal)
+    }
+
+    fn with_valid_advice(mut self) -> Self {
+        if self.shards.is_some() {
+            self.waits_for = self.waits_for.as_deref().map(for_shards);
+        }
+        self
+    }
+
+    /// `None` for a cluster without shards.
+    pub(crate) fn shard_count(&self) -> Option<u16> {
+        self.shards.as_ref().map(|shards| shards.count)
     }
 
     pub(crate) fn members(&self) -> impl Iterator<Item = &String> {

@@ -10,6 +10,7 @@ use crate::client::Client;
 use crate::exit::{Exit, Problem};
 use crate::output::{Output, date, escape, table};
 use crate::report::Report;
+use crate::shard_health::ShardHealth;
 use crate::survey::{Survey, cluster_of};
 use crate::wait;
 
@@ -57,7 +58,10 @@ pub(crate) fn run(client: &Client, out: &Output) -> Result<(), Problem> {
     } else if view.leader.is_none() {
         problems.push("no member that responds knows a leader".to_owned());
     }
-    let mut notes = Vec::from_iter(rows.iter().flat_map(Row::notes));
+    let mut notes = Vec::from_iter(rows.iter().flat_map(|row| row.notes(view)));
+    let shards = ShardHealth::of(&survey);
+    problems.extend(shards.iter().flat_map(ShardHealth::problems));
+    notes.extend(shards.iter().flat_map(ShardHealth::notes));
     for endpoint in client.endpoints.iter().filter(is_outside) {
         notes.extend(
             survey.answers[endpoint].clone().err().map(|it| format!("endpoint {endpoint}: {}", it.message)),
@@ -65,24 +69,37 @@ pub(crate) fn run(client: &Client, out: &Output) -> Result<(), Problem> {
     }
     let can_lose_voter = wait::can_lose_voter(&survey);
     let known = (!view.is_old()).then_some(view);
-    let json = json!({
+    let mut json = json!({
         "name": view.name, "cluster": view.cluster, "protocol": view.cluster_protocol,
         "leader": view.leader, "term": known.map(|it| it.term), "committed": known.map(|it| it.committed),
         "can_lose_voter": can_lose_voter.is_ok(), "members": rows, "problems": problems, "notes": notes,
     });
+    if let Some(shards) = &shards {
+        json["shards"] = shards.json();
+    }
 
-    let headings =
-        ["URL", "ROLE", "STATE", "RELEASE", "APPLIED", "LAG", "SILENCE", "LOG", "ROOM", "CERT EXPIRES"];
-    let mut lines = table(headings, &Vec::from_iter(rows.iter().map(Row::cells)));
-    let summary = [
-        String::new(),
-        cluster_of(view)
-            + &known.map(|it| format!(", term {}, committed {}", it.term, it.committed)).unwrap_or_default(),
-        format!(
-            "can lose a voter: {}",
-            can_lose_voter.map_or_else(|why| format!("no: {why}"), |()| "yes".into())
-        ),
+    let headings = [
+        "URL",
+        "ROLE",
+        "LEADS",
+        "STATE",
+        "RELEASE",
+        "APPLIED",
+        "LAG",
+        "SILENCE",
+        "LOG",
+        "ROOM",
+        "CERT EXPIRES",
     ];
+    let mut lines = table(headings, &Vec::from_iter(rows.iter().map(Row::cells)));
+    let group = if shards.is_some() { "root group: " } else { "" };
+    let position = known.map(|it| format!(", {group}term {}, committed {}", it.term, it.committed));
+    let mut summary = vec![String::new(), cluster_of(view) + &position.unwrap_or_default()];
+    summary.extend(shards.as_ref().map(ShardHealth::summary));
+    summary.push(format!(
+        "can lose a voter: {}",
+        can_lose_voter.map_or_else(|why| format!("no: {why}"), |()| "yes".into())
+    ));
     lines.extend(summary.iter().chain(&problems).chain(&notes).map(escape));
     out.result(&json, &lines)?;
     if problems.is_empty() {
@@ -121,11 +138,12 @@ impl<'a> Row<'a> {
         }
     }
 
-    fn cells(&self) -> [String; 10] {
+    fn cells(&self) -> [String; 11] {
         let own = |field: fn(&Report) -> Option<String>| self.status.and_then(field).unwrap_or_default();
         [
             self.url.to_owned(),
             self.role.unwrap_or("unknown").to_owned(),
+            own(|it| Some(it.shards.as_ref()?.led.to_string())),
             self.report.map_or("no response", |report| &report.state).to_owned(),
             self.report.map_or("", |_| self.release.unwrap_or("<= 0.3.0")).to_owned(),
             own(|it| Some(it.applied.to_string())),
@@ -155,9 +173,13 @@ impl<'a> Row<'a> {
         }
     }
 
-    fn notes(&self) -> Vec<String> {
+    fn notes(&self, view: &Report) -> Vec<String> {
         let (url, mut notes) = (self.url, Vec::new());
-        if self.leaving {
+        if self.leaving && view.shards.is_some() {
+            notes.push(format!(
+                "the removal of {url} has begun, and goes on by itself: its replicas are removed first"
+            ));
+        } else if self.leaving {
             notes.push(format!("the removal of {url} is pending: `cancel-removal` takes it back"));
         }
         notes.extend(self.moving_to.map(|new| format!("{url} may move: restart it at {new}")));

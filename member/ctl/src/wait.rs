@@ -8,6 +8,7 @@ use serde_json::json;
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
 use crate::output::{Output, note};
+use crate::shard_health::ShardHealth;
 use crate::survey::Survey;
 
 /// Between two rounds of questions.
@@ -23,7 +24,7 @@ pub(crate) fn run(client: &Client, out: &Output, timeout: Duration) -> Result<()
     let (began, mut noted) = (Instant::now(), Instant::now());
     loop {
         let problem = match Survey::take(client).and_then(|survey| hold(client, survey)) {
-            Ok(()) => return out.say(&json!({"can_lose_voter": true}), &["The cluster can lose a voter."]),
+            Ok(survey) => return report(out, &survey),
             Err(problem) if matches!(problem.exit, Exit::Unhealthy | Exit::Unreachable) => problem,
             Err(problem) => return Err(problem),
         };
@@ -39,8 +40,18 @@ pub(crate) fn run(client: &Client, out: &Output, timeout: Duration) -> Result<()
     }
 }
 
-/// Succeeds if the condition lasts for an election timeout, because a member may notice a loss only after that time.
-fn hold(client: &Client, mut survey: Survey) -> Result<(), Problem> {
+fn report(out: &Output, survey: &Survey) -> Result<(), Problem> {
+    let (mut json, mut lines) =
+        (json!({"can_lose_voter": true}), vec!["The cluster can lose a voter.".to_owned()]);
+    if let Some(shards) = ShardHealth::of(survey) {
+        json["shards"] = shards.json();
+        lines.push(shards.summary());
+    }
+    out.say(&json, &Vec::from_iter(lines.iter().map(String::as_str)))
+}
+
+/// Returns the last survey if the condition lasts for an election timeout, because a member may notice a loss only after that time.
+fn hold(client: &Client, mut survey: Survey) -> Result<Survey, Problem> {
     // A silent member may be the first one that is upgraded.
     let is_old = |url: &&String| survey.find(url).is_ok_and(|(_, report)| report.is_old());
     if survey.members().iter().all(is_old) && survey.view.is_old() {
@@ -57,7 +68,7 @@ fn hold(client: &Client, mut survey: Survey) -> Result<(), Problem> {
         if survey.view.term != term {
             return Err(Exit::Unhealthy.because("the leader has changed"));
         } else if is_last {
-            return Ok(());
+            return Ok(survey);
         }
         thread::sleep(PAUSE);
         is_last = began.elapsed() >= time;
@@ -91,6 +102,10 @@ pub(crate) fn can_lose_voter(survey: &Survey) -> Result<(), String> {
         return Ok(());
     }
     objections.retain(|objection| !objection.is_empty());
+    // A member that is down explains the state of the shards.
+    if let Some(shards) = ShardHealth::of(survey).filter(|_| objections.is_empty()) {
+        objections.extend(shards.obstacle());
+    }
     Err(if objections.is_empty() {
         "a voter lags, or lacks connections".to_owned()
     } else {

@@ -6,6 +6,7 @@ mod fixtures;
 mod offline;
 mod readme;
 mod released;
+mod shards;
 mod usage;
 
 #[path = "../../../../tests/common/skip.rs"]

@@ -1,0 +1,136 @@
+//! The health of all shards, from what each member reports.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use crate::report::Shards;
+use crate::survey::Survey;
+
+/// A list of shards in a text has so many numbers or ranges, and then only a count.
+const RANGES_MAX: usize = 8;
+
+/// Selects one of a member's lists.
+type List = fn(&Shards) -> &[u16];
+
+const LEADERLESS: List = |shards| &shards.leaderless;
+const UNDER_REPLICATED: List = |shards| &shards.under_replicated;
+const FAILED: List = |shards| &shards.failed;
+
+pub(crate) struct ShardHealth<'a> {
+    count: u16,
+    /// Of each member that responds, with its URL.
+    reports: Vec<(&'a str, &'a Shards)>,
+}
+
+impl<'a> ShardHealth<'a> {
+    /// `None` for a cluster without shards.
+    pub(crate) fn of(survey: &'a Survey) -> Option<Self> {
+        let report = |url: &'a String| Some((url.as_str(), survey.find(url).ok()?.1.shards.as_ref()?));
+        Some(Self {
+            count: survey.view.shard_count()?,
+            reports: survey.members().into_iter().filter_map(report).collect(),
+        })
+    }
+
+    pub(crate) fn json(&self) -> Value {
+        json!({
+            "count": self.count, "leaderless": self.anywhere(LEADERLESS),
+            "under_replicated": self.anywhere(UNDER_REPLICATED), "failed": self.anywhere(FAILED),
+        })
+    }
+
+    pub(crate) fn summary(&self) -> String {
+        let [leaderless, under_replicated, failed] =
+            [LEADERLESS, UNDER_REPLICATED, FAILED].map(|list| self.anywhere(list).len());
+        format!(
+            "{}: {leaderless} leaderless, {under_replicated} under-replicated, {failed} failed",
+            counted(self.count)
+        )
+    }
+
+    pub(crate) fn problems(&self) -> Vec<String> {
+        let cure = |line| line + "; the member's log has the cause, and a restart tries again";
+        self.lines("failed", FAILED).map(cure).chain(self.lines("leaderless", LEADERLESS)).collect()
+    }
+
+    /// The members agree on these but for a moment, so the line does not name them.
+    pub(crate) fn notes(&self) -> Option<String> {
+        let shards = self.anywhere(UNDER_REPLICATED);
+        (!shards.is_empty())
+            .then(|| format!("{} under-replicated: {}", counted(shards.len()), short_list(&shards)))
+    }
+
+    /// The gravest reason among the shards why no voter can be lost.
+    pub(crate) fn obstacle(&self) -> Option<String> {
+        self.lines("failed", FAILED).chain(self.lines("leaderless", LEADERLESS)).chain(self.notes()).next()
+    }
+
+    /// The shards that any member has in this list, in order.
+    fn anywhere(&self, list: List) -> Vec<u16> {
+        let shards = self.reports.iter().flat_map(|(_, shards)| list(shards)).copied();
+        BTreeSet::from_iter(shards).into_iter().collect()
+    }
+
+    /// Members that report the same shards share a line.
+    fn lines(&self, state: &str, list: List) -> impl Iterator<Item = String> {
+        let mut members = BTreeMap::<_, Vec<_>>::new();
+        for (url, shards) in self.reports.iter().filter(|(_, shards)| !list(shards).is_empty()) {
+            members.entry(list(shards)).or_default().push(*url);
+        }
+        members.into_iter().map(move |(shards, urls)| {
+            format!("{} {state} at {}: {}", counted(shards.len()), urls.join(", "), short_list(shards))
+        })
+    }
+}
+
+/// Such as "1 shard" and "64 shards".
+pub(crate) fn counted(count: impl Into<usize>) -> String {
+    match count.into() {
+        1 => "1 shard".to_owned(),
+        count => format!("{count} shards"),
+    }
+}
+
+/// Such as "0-3, 7, 9-1023". The shards are in order.
+pub(crate) fn short_list(shards: &[u16]) -> String {
+    let mut ranges = shards.chunk_by(|one, next| one.checked_add(1) == Some(*next));
+    let text = |range: &[u16]| match range {
+        [first, .., last] => format!("{first}-{last}"),
+        _ => range[0].to_string(),
+    };
+    let shown = Vec::from_iter(ranges.by_ref().take(RANGES_MAX).map(text)).join(", ");
+    match ranges.map(<[u16]>::len).sum::<usize>() {
+        0 => shown,
+        more => format!("{shown} and {more} more"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_of_any_shards_is_short() {
+        assert_eq!(short_list(&[]), "");
+        assert_eq!(short_list(&[0, 1, 2, 7, 9, 10, u16::MAX]), "0-2, 7, 9-10, 65535");
+        assert_eq!(short_list(&Vec::from_iter(0..1024)), "0-1023");
+        assert_eq!(
+            short_list(&Vec::from_iter((0..1024).step_by(2))),
+            "0, 2, 4, 6, 8, 10, 12, 14 and 504 more"
+        );
+    }
+
+    #[test]
+    fn members_that_agree_share_a_line_and_each_shard_counts_once() {
+        let agreeing = Shards { leaderless: vec![1, 2], under_replicated: vec![5], ..Shards::default() };
+        let other = Shards { leaderless: vec![2], failed: vec![5], ..Shards::default() };
+        let health =
+            ShardHealth { count: 8, reports: vec![("a", &agreeing), ("b", &other), ("c", &agreeing)] };
+        assert_eq!(health.summary(), "8 shards: 2 leaderless, 1 under-replicated, 1 failed");
+        let problems = health.problems();
+        assert!(problems[0].starts_with("1 shard failed at b: 5; "), "{problems:?}");
+        assert_eq!(problems[1..], ["2 shards leaderless at a, c: 1-2", "1 shard leaderless at b: 2"]);
+        assert_eq!(health.notes().as_deref(), Some("1 shard under-replicated: 5"));
+    }
+}
