@@ -1,7 +1,7 @@
 //! What goes wrong, and what the operator does about it.
 
 use super::process::Thread;
-use super::world::{Event, MACHINES, SECOND, World};
+use super::world::{Event, MACHINES, SECOND, URLS, World};
 use crate::shards::worker::Arrival;
 use crate::sim::faults::End;
 use crate::sim::history::{List, Step};
@@ -149,7 +149,7 @@ impl World<'_> {
             machine.dir.capacity.set(None);
             if machine.fails.take().is_some() {
                 self.end(at, End::Kill);
-            } else if machine.is_off && machine.id.is_some() {
+            } else if machine.is_off && self.root.membership().id_at(URLS[at]).is_some() {
                 self.switch_on(at);
             }
         }

@@ -44,10 +44,10 @@ fn a_seed_repeats_its_run() {
 
 /// Each rule with a seed that notices it. `cases` has the other rules of shards.
 const RULES: [(Rule, u64); 4] = [
-    (Rule::OutputsWaitForJournal, 0),
+    (Rule::OutputsWaitForJournal, 2),
     (Rule::JournalIsRecycledLast, 0),
-    (Rule::ReplacementIsFlushed, 0),
-    (Rule::InstallIsReplayed, 0),
+    (Rule::ReplacementIsFlushed, 154),
+    (Rule::InstallIsReplayed, 10),
 ];
 
 #[test]
