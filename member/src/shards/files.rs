@@ -10,7 +10,7 @@ use super::logs::{ShardLogs, directory_name, inside};
 use super::own_log::{Dormant, Journaled, OwnLog};
 use crate::cluster::open::{UNFINISHED, find_log, read_log};
 use crate::disk::Dir;
-use crate::wal::manifest::{has_shards, mark_shards};
+use crate::wal::manifest::{self, has_shards, mark_shards};
 use crate::wal::scan::scan;
 use crate::{Config, Failure};
 
@@ -51,6 +51,14 @@ pub(crate) fn find_member(dir: &impl Dir, config: &Config) -> Result<Option<u64>
     }
     let log = read_log(&dir.child(ROOT), &root_config(config), 0).map_err(|failure| inside(ROOT, failure))?;
     Ok(log.map(|log| log.manifest.base.identity.id))
+}
+
+/// Empties the directory of a member that has never been in a cluster, so that a `Member` can start in it.
+pub(crate) fn unmark(dir: &impl Dir) -> Result<(), Failure> {
+    [ROOT, JOURNAL].into_iter().try_for_each(|name| dir.remove_child(name))?;
+    dir.sync()?;
+    dir.remove(manifest::NAME)?;
+    Ok(dir.sync()?)
 }
 
 /// `member` is what `find_member` has returned.

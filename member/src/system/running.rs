@@ -87,7 +87,10 @@ impl<S: StateMachine> Running<S> {
                 control.report(StartProgress::Joining("it prepares its data directory".to_owned()));
                 match &found {
                     Some(hello) => {
-                        own_state = snapshot_file::checksum_of(io::sink(), |to| state.save(to)).ok();
+                        // The state of a root group is not the application's.
+                        if config.shards == 0 {
+                            own_state = snapshot_file::checksum_of(io::sink(), |to| state.save(to)).ok();
+                        }
                         Start::join(&dir, &config, hello.cluster, random_id(), state)?
                     }
                     None => Start::bootstrap(&dir, &config, random_id(), random_id(), state)?,

@@ -65,7 +65,8 @@ impl<S: StateMachine> RunningShards<S> {
         routes: Arc<dyn OperatorRoutes<Root>>,
     ) -> Result<Self, Failure> {
         let dir = Directory::lock(path)?.with_reads(&control.reads);
-        let files = files::open(&dir, config.log_bytes, files::find_member(&dir, &config)?)?;
+        let member = files::find_member(&dir, &config)?;
+        let files = files::open(&dir, config.log_bytes, member)?;
 
         let cpus = thread::available_parallelism().map_or(1, NonZero::get);
         let raft_threads = raft_threads.unwrap_or(cpus / CPUS_PER_RAFT_THREAD).clamp(1, config.shards.into());
@@ -80,7 +81,11 @@ impl<S: StateMachine> RunningShards<S> {
             control,
             routes,
             Some(hub.clone()),
-        )?;
+        );
+        if member.is_none() && matches!(root, Err(Failure::Layout(_))) {
+            files::unmark(&dir)?;
+        }
+        let root = root?;
 
         let calls = Arc::<Calls>::default();
         let mut running = Self {
