@@ -57,15 +57,19 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn start(programs: [&Path; 3]) -> Self {
+        let mut cluster = Self::without_members();
+        programs.into_iter().enumerate().for_each(|(at, program)| cluster.launch(at, program));
+        cluster
+    }
+
+    pub(crate) fn without_members() -> Self {
         // Each cluster has its own loopback address, so no port is ever in use.
         static NEXT: AtomicU8 = AtomicU8::new(1);
         let [low, high, ..] = process::id().to_le_bytes();
         let host = format!("127.{}.{low}.{}", high | 128, NEXT.fetch_add(1, Ordering::Relaxed));
         let urls = [0, 1, 2, REPLICA].map(|at| format!("http://{host}:{}", 23_900 + at));
         let root = TempDir::new().expect("a directory");
-        let mut cluster = Self { members: Default::default(), root, urls, starts: 0, acked: Arc::default() };
-        programs.into_iter().enumerate().for_each(|(at, program)| cluster.launch(at, program));
-        cluster
+        Self { members: Default::default(), root, urls, starts: 0, acked: Arc::default() }
     }
 
     pub(crate) fn launch(&mut self, at: usize, program: &Path) {
@@ -217,7 +221,7 @@ impl Cluster {
         command
     }
 
-    fn directory(&self, at: usize) -> PathBuf {
+    pub(crate) fn directory(&self, at: usize) -> PathBuf {
         self.root.path().join(at.to_string())
     }
 }

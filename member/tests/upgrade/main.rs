@@ -1,6 +1,7 @@
 //! Members of an earlier release and today's in one cluster, under writes at every member: `tests/run.sh upgrades`.
 
 mod cluster;
+mod shards;
 #[path = "../../../tests/common/skip.rs"]
 mod skip;
 
