@@ -24,6 +24,7 @@ mod processes;
 mod recovery;
 mod released_routes;
 mod restores;
+mod shards;
 #[path = "../../../tests/common/skip.rs"]
 mod skip;
 mod snapshots;

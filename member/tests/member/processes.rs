@@ -15,7 +15,7 @@ pub(crate) struct Process {
     lines: Receiver<String>,
 }
 
-fn example(name: &str) -> Command {
+pub(crate) fn example(name: &str) -> Command {
     let test = env::current_exe().expect("a path");
     let path = test.ancestors().nth(2).expect("cargo's directory").join("examples").join(name);
     assert!(path.exists(), "run `cargo test` without a target, so that it builds the examples");
@@ -23,7 +23,7 @@ fn example(name: &str) -> Command {
 }
 
 impl Process {
-    fn start(command: &mut Command) -> Self {
+    pub(crate) fn start(command: &mut Command) -> Self {
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("a process");
         let (output, (sender, lines)) = (BufReader::new(child.stdout.take().expect("a pipe")), channel());
         thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));

@@ -1,0 +1,77 @@
+//! The data directory and the backup of a member with two shards, in their first format. `released/shards-1.tar.gz` must never change.
+//!
+//! The only member of a cluster wrote it, with [`List`] and [`config`]. Each step wrote the [`words`] of its number to both shards:
+//!
+//! 1. The first client writes number 7. Both shards take a snapshot for `backup`.
+//! 2. The member restarts afterwards, which moves these writes from the journal to the shards' own logs.
+//! 3. The second client writes number 1. These writes are only in the journal. `data` is a copy of the running member's directory.
+
+use std::fs::File;
+use std::process::Command;
+
+use raftring_member::{ClientId, Config, Error, Layout, Shards, restore};
+use tempfile::TempDir;
+
+use super::{List, configure, query, retry};
+use crate::cluster::Site;
+
+/// Each client with the number of its last write. The backup has only the first.
+const CLIENTS: [(ClientId, u64); 2] = [(ClientId(5), 7), (ClientId(9), 1)];
+const BACKUP_INDEX: u64 = 22;
+
+const URL: &str = "http://127.0.59.5:23800";
+
+fn config(url: &str) -> Config {
+    let mut config = Config::new("words", url, [url]);
+    configure(&mut config);
+    config.log_bytes = 64 << 10;
+    config
+}
+
+fn words(step: usize, shard: u16) -> impl Iterator<Item = String> {
+    (0..20).map(move |number| format!("{step}-{shard}-{number}"))
+}
+
+fn open(root: &TempDir, url: &str, name: &str) -> Shards<List> {
+    let new = |_, _: &_| Ok(List::default());
+    Shards::open(root.path().join(name), config(url), Layout::everywhere(2), new).expect("a member")
+}
+
+fn unpack() -> TempDir {
+    let (root, archive) = (TempDir::new().expect("a directory"), "/tests/released/shards-1.tar.gz");
+    let mut tar = Command::new("tar");
+    tar.arg("-xzf").arg([env!("CARGO_MANIFEST_DIR"), archive].concat()).current_dir(&root);
+    assert!(tar.status().expect("tar is installed").success());
+    root
+}
+
+/// Each shard has exactly the words of so many steps, knows these clients, and takes a write.
+fn check(member: &Shards<List>, steps: usize, clients: &[(ClientId, u64)]) {
+    for shard in member.all() {
+        let expected = Vec::from_iter((1..=steps).flat_map(|step| words(step, shard.number())));
+        assert_eq!(query(&shard, ""), expected.join(" "));
+        for (client, number) in clients {
+            assert_eq!(shard.write_once(*client, *number, "again").wait(), Err(Error::AppliedBefore));
+        }
+        let (client, number) = clients[0];
+        assert_eq!(
+            shard.write_once(client, number + 1, "new").wait(),
+            Ok((expected.len() + 1).to_string().into())
+        );
+    }
+    assert!(retry(|| member.new_client()) > CLIENTS[1].0);
+}
+
+#[test]
+fn the_data_directory_of_the_first_format_opens_whole() {
+    let root = unpack();
+    check(&open(&root, URL, "data"), 3, &CLIENTS);
+}
+
+#[test]
+fn the_backup_of_the_first_format_is_restored() {
+    let (root, url) = (unpack(), Site::new(1).url(0));
+    let backup = File::open(root.path().join("backup")).expect("a file");
+    assert_eq!(restore(root.path().join("restored"), &config(&url), backup).expect("a backup"), BACKUP_INDEX);
+    check(&open(&root, &url, "restored"), 1, &CLIENTS[..1]);
+}
