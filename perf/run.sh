@@ -21,7 +21,7 @@
 #   perf/run.sh black-hole             the effect of one unresponsive follower on seven others
 #   perf/run.sh member                 raftring-member as a library beside dragonboat and hashicorp/raft, with 3, 5 and 9
 #                                      members (16 minutes); `--quick` takes a minute, `--commit 03b039b` adds that commit
-#   perf/run.sh member --shards 16     the same with 16 shards, beside dragonboat: rates, idle cost, restart, failover and disk
+#   perf/run.sh member --shards 16     16 shards, beside dragonboat: rates, idle cost, restart, failover and bytes written
 #   perf/run.sh servers                three raft servers compared with three etcd members
 #   perf/run.sh servers --member       raftring-member and openraft beside them, with all clients at the leader
 #   perf/run.sh servers --slow-disk    the same servers, with each fsync 1 ms slower; also after --member
