@@ -4,7 +4,7 @@
 #   run.sh ci                    what CI runs
 #   run.sh -jobs 6 1..101        the seeds 1 to 100, six at a time
 #   run.sh 17 hello failover     any seeds and cases
-#   run.sh -shards 1..101        the same with shards
+#   run.sh -shards 1..21         the seeds 1 to 20, with shards
 #
 # The exit status is 0 if all runs pass, and 77 if this machine cannot run them.
 set -euo pipefail
@@ -49,7 +49,7 @@ if [ "$*" = ci ]; then
     go vet .
     go test .
     # Between them, the seeds of each line have every family of faults and every operation.
-    (cd "$output" && ./judge -shards 1 9 12 stale-read)
+    (cd "$output" && ./judge -jobs 1 -shards 1 9 12 stale-read)
     set -- 3 6 9 24 hello slow-link live-leader no-room stale-read
 fi
 cd "$output"

@@ -176,7 +176,7 @@ func TestTheSeedsOfCIHaveEveryFamily(t *testing.T) {
 
 func TestTheShardedSeedsOfCIHaveEveryFamily(t *testing.T) {
 	draw := func(random *rand.Rand) plan { return drawPlan(random).withShards(random) }
-	checkSeedsOfCI(t, `judge -shards ([\d ]+)`, draw, operationsWithoutShards, "shards: 16", "raft threads: 1", "raft threads: 3")
+	checkSeedsOfCI(t, `-jobs 1 -shards ([\d ]+)`, draw, operationsWithoutShards, "shards: 16", "raft threads: 1", "raft threads: 3")
 }
 
 func checkSeedsOfCI(t *testing.T, pattern string, draw func(*rand.Rand) plan, absent []string, wanted ...string) {
