@@ -143,7 +143,7 @@ impl<S: Sharded> Shards<S> {
     /// with [`Failure::Removed`]. Meanwhile it is [leaving](Status::leaving), and refuses writes and queries.
     ///
     /// In every shard the voters that remain, and that run and keep up, must be a majority. Otherwise the call is refused as in
-    /// [`Member::remove`], and has no later effect. A removal that has begun cannot be cancelled, and goes on after [`Error::Unknown`].
+    /// [`Member::remove`], or with [`Refusal::NoMajorityInShard`], and has no later effect. A removal that has begun cannot be cancelled, and goes on after [`Error::Unknown`].
     pub fn remove(&self, url: &str) -> Pending<()> {
         url::normalize(url).map_or_else(|cause| refused(Refusal::Url(cause)), |url| self.0.remove(url))
     }

@@ -30,7 +30,7 @@ const BATCH_BYTES_MAX: usize = 4 << 20;
 pub(crate) enum Outcome {
     Report(Report),
     /// Another thread must save this.
-    View(StateView),
+    View(Box<StateView>),
 }
 
 pub(crate) struct StateView {
@@ -296,11 +296,11 @@ impl<S: StateMachine> Applier<S> {
         };
         let checkpoint = Checkpoint { snapshot, head, file_bytes: None };
         if file != WithFile::Always && is_synced {
-            return Ok(Outcome::Report(Report::Checkpoint(checkpoint)));
+            return Ok(Outcome::Report(Report::Checkpoint(Box::new(checkpoint))));
         }
         let attempt = Attempt { checkpoint, reserve, saving: Arc::clone(&self.progress.saving) };
         Ok(match catching(|| Ok(self.state.frozen_view().or_else(|| self.view_of_copy(may_copy)))) {
-            Ok(Some(save)) => Outcome::View(StateView { save, attempt }),
+            Ok(Some(save)) => Outcome::View(Box::new(StateView { save, attempt })),
             Ok(None) => Outcome::Report(attempt.run(dir, |to| self.state.save(to))?),
             Err(failure) => Outcome::Report(saving::report_of(failure)?),
         })

@@ -37,7 +37,9 @@ impl Attempt {
         save: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> Result<Report, Failure> {
         match catching(|| Ok(self.write(dir, save)?)) {
-            Ok(bytes) => Ok(Report::Checkpoint(Checkpoint { file_bytes: Some(bytes), ..self.checkpoint })),
+            Ok(bytes) => {
+                Ok(Report::Checkpoint(Box::new(Checkpoint { file_bytes: Some(bytes), ..self.checkpoint })))
+            }
             Err(failure) => {
                 // If even that fails, the next snapshot or the next start removes the file.
                 let _ = snapshot_file::remove_part(dir);

@@ -43,7 +43,8 @@ pub(crate) enum WithFile {
 
 /// Reports to the node that work has finished.
 pub(crate) enum Report {
-    Checkpoint(Checkpoint),
+    /// In a box, because each call is moved in an input as large as any report.
+    Checkpoint(Box<Checkpoint>),
     /// The state machine cannot sync, and no file was wanted.
     NotSynced,
     /// The file was discarded. Has the cause.

@@ -147,7 +147,7 @@ mod tests {
     }
 
     fn view(membership: Membership, committed: u64) -> View {
-        View { membership, committed, has_started: true, ..View::default() }
+        View { membership: membership.into(), committed, has_started: true, ..View::default() }
     }
 
     fn hello(cluster: u64, members: u64) -> Hello {

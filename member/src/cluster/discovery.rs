@@ -161,7 +161,9 @@ fn decide_by_list(config: &Config, answers: &Hellos) -> Result<Decision, Failure
             let (own, other) = (config.name.clone(), hello.name.clone());
             return Err(Failure::OtherCluster { own, other, place: asked.clone() });
         }
-        config.check_shards(&format!("the member at {asked}"), hello.shards)?;
+        if hello.cluster != 0 {
+            config.check_shards(&format!("the member at {asked}"), hello.shards)?;
+        }
         // A new member with this URL is this member itself, behind a load balancer or another name.
         if hello.url == config.url && hello.cluster != 0 {
             let advice =
@@ -206,6 +208,10 @@ fn decide_by_list(config: &Config, answers: &Hellos) -> Result<Decision, Failure
         }
         Ok(hello) if hello.url == config.url => Some(format!(
             "{asked} leads to this member itself: list each initial member by its own URL, once"
+        )),
+        Ok(hello) if hello.shards != u32::from(config.shards) => Some(format!(
+            "{asked} has {} shards, and this member {}: give all initial members the same number",
+            hello.shards, config.shards
         )),
         Ok(hello) if hello.is_replica => {
             Some(format!("{asked} is a read replica: take it out of the list of initial members"))

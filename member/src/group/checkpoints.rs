@@ -12,6 +12,7 @@ use crate::limits::limits;
 use crate::rules::Rule;
 use crate::snapshot::checkpoint::{Checkpoint, SnapshotMeta};
 use crate::wal::segments::{Done, Keep};
+use crate::wire::membership::Membership;
 use crate::{Refusal, disk};
 
 /// Single writes take a block each. A checkpoint is also due when they have filled an interval, and at least this, on disk.
@@ -149,7 +150,7 @@ impl Checkpoints {
         let file = (!self.is_changing()).then(|| self.next(replica, has_backups, is_wanted))??;
         let Position { index, term, bytes, .. } = replica.applied;
         self.pending = Some(Mark { applied_bytes: bytes, written: written(), time: replica.now.elapsed });
-        let snapshot = SnapshotMeta { index, term, membership: replica.membership.clone() };
+        let snapshot = SnapshotMeta { index, term, membership: Membership::clone(&replica.membership) };
         Some(CheckpointRequest { snapshot, file, may_copy: !self.has_unfrozen_copy, reserve: self.reserve() })
     }
 

@@ -364,7 +364,7 @@ impl<S: StateMachine> Node<S> {
         }
         let (replica, raft) = (&self.replica, &self.replica.raft.raft);
         self.network.publish(View {
-            membership: replica.membership.clone(),
+            membership: Arc::clone(&replica.membership),
             role: raft.state,
             leader: raft.leader_id,
             term: raft.term,
@@ -613,7 +613,7 @@ impl<S: StateMachine> Node<S> {
 
     fn handle_report(&mut self, report: Report) {
         match report {
-            Report::Checkpoint(checkpoint) => self.finish_checkpoint(checkpoint),
+            Report::Checkpoint(checkpoint) => self.finish_checkpoint(*checkpoint),
             Report::NotSynced => self.checkpoints.note_declined(),
             Report::Notified => self.checkpoints.note_applier_done(),
             Report::SnapshotFailed(cause) => {

@@ -67,13 +67,12 @@ impl ReadRounds {
         has_ended && self.begun.take().is_some()
     }
 
-    /// Returns true if that ends the rounds under way.
-    pub(super) fn set_voters(&mut self, voters: impl Iterator<Item = u64>) -> bool {
-        let voters: BTreeMap<_, _> = voters.map(|id| (id, 0)).collect();
-        if voters.keys().eq(self.confirmed.keys()) {
+    /// Takes the voters in the order of their ids. Returns true if that ends the rounds under way.
+    pub(super) fn set_voters(&mut self, voters: impl Iterator<Item = u64> + Clone) -> bool {
+        if voters.clone().eq(self.confirmed.keys().copied()) {
             return false;
         }
-        self.confirmed = voters;
+        self.confirmed = voters.map(|id| (id, 0)).collect();
         self.begun.take().is_some()
     }
 

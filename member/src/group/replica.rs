@@ -67,8 +67,8 @@ pub(super) struct Replica {
     pub(super) raft: RawNode<Log>,
     /// The last entry in the applier's queue. It never decreases, and lies between `progress` and raft's commit index.
     pub(super) applied: Position,
-    /// The members after that entry. `peers` has the same ids.
-    pub(super) membership: Membership,
+    /// The members after that entry. `peers` has the same ids. Each view shares them.
+    pub(super) membership: Arc<Membership>,
     pub(super) peers: Peers,
     pub(super) progress: Arc<Progress>,
     pub(super) allowance: Allowance,
@@ -112,7 +112,7 @@ impl Replica {
             raft: raft.map_err(|error| Failure::Damaged(format!("raft refuses the log ({error})")))?,
             applied,
             peers: Peers::new(id, &membership),
-            membership,
+            membership: Arc::new(membership),
             progress,
             allowance: Allowance::whole(config.log_bytes, volume_bytes),
             warnings: Warnings::new(config.logger.clone()),
@@ -269,7 +269,7 @@ mod tests {
         assert!(replica.stays(2, Health::good()));
         assert!(!replica.stays(2, Health { is_stopping: true, ..Health::good() }));
         assert!(!replica.stays(2, Health { is_disk_broken: true, ..Health::good() }));
-        assert_eq!(replica.membership.request_removal("http://m2:1"), Ok(Some(2)));
+        assert_eq!(Arc::make_mut(&mut replica.membership).request_removal("http://m2:1"), Ok(Some(2)));
         assert!(!replica.stays(2, Health::good()));
     }
 }

@@ -1,6 +1,7 @@
 //! The node's side of raftring's rounds: it steps, sends, persists, installs and applies, and provides for followers that lag.
 
 use std::mem;
+use std::sync::Arc;
 
 use raft::eraftpb::{self, ConfChangeType as Change, Entry, HardState, Message};
 use raft::{ProgressState, RawNode, ReadState, SoftState};
@@ -81,7 +82,7 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
         let (index, term) = (snapshot.get_metadata().index, snapshot.get_metadata().term);
         let membership =
             Membership::read(&snapshot.data).ok_or_else(|| Failure::Format(format!("snapshot {index}")))?;
-        self.replica.membership = membership.clone();
+        self.replica.membership = Arc::new(membership.clone());
         let checkpoint = self.store.read_checkpoint(SnapshotMeta { index, term, membership })?;
         self.replica.raft.mut_store().install(&checkpoint, state);
         let base = MemberBase { identity: self.identity.clone(), checkpoint: checkpoint.clone() };
@@ -238,7 +239,7 @@ impl<S: StateMachine> Node<S> {
             Change::RemoveNode => ConfChangeType::ConfChangeRemoveNode,
         };
         let is_admitted = kind == ConfChangeType::ConfChangeAddLearnerNode && entry.term == raft.raft.term;
-        self.replica.membership.apply(kind, id, url);
+        Arc::make_mut(&mut self.replica.membership).apply(kind, id, url);
         // A removed member stops once it learns of its removal. This member must then not restart with the old
         // membership, because that quorum may need the removed member.
         self.persist_commit()?;
@@ -258,7 +259,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Applies a command that is about members.
     fn apply_request(&mut self, command: &Command, caller: Option<Caller<S::Answer>>) -> Result<(), Failure> {
-        let marked = self.replica.membership.apply_request(command);
+        let marked = Arc::make_mut(&mut self.replica.membership).apply_request(command);
         // A start decides by the committed entries where a member may run.
         if matches!(command.kind(), Kind::Move | Kind::Arrival) && Rule::MoveIsDurable.holds() {
             self.persist_commit()?;

@@ -138,7 +138,7 @@ impl<S: StateMachine> SharedReads<S> {
         }
     }
 
-    pub(super) fn set_voters(&mut self, voters: impl Iterator<Item = u64>) {
+    pub(super) fn set_voters(&mut self, voters: impl Iterator<Item = u64> + Clone) {
         if self.rounds.set_voters(voters) {
             self.reads.retry();
         }

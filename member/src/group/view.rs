@@ -46,7 +46,7 @@ pub struct ShardHealth {
 
 #[derive(Clone, Default)]
 pub(crate) struct View {
-    pub(crate) membership: Membership,
+    pub(crate) membership: Arc<Membership>,
     pub(crate) role: StateRole,
     pub(crate) leader: u64,
     pub(crate) term: u64,

@@ -90,15 +90,17 @@ impl Board {
             let is_placed = row.is_some_and(|row| {
                 is_drained(membership, row) && row.replicas.iter().all(|it| membership.is_voter(it.id))
             });
-            match ready_voters(view, now).count() {
+            // Under load a voter may lag too much for a transfer, and still count for the majority.
+            let (ready, can_lose_voter) =
+                (ready_voters(view, now).count(), view.can_lose_voter && !view.is_late(now));
+            let healthy = if can_lose_voter { ready.max(membership.voters().count() / 2 + 2) } else { ready };
+            match healthy {
                 0 => health.leaderless.push(shard),
-                ready if !is_placed || ready < membership.members.len() => {
-                    health.under_replicated.push(shard)
-                }
+                _ if !is_placed || healthy < membership.members.len() => health.under_replicated.push(shard),
                 _ => {}
             }
             health.led += u16::from(view.role == raft::StateRole::Leader && !view.is_late(now));
-            survey.can_lose_voter &= is_placed && view.can_lose_voter && !view.is_late(now);
+            survey.can_lose_voter &= is_placed && can_lose_voter;
             survey.snapshot_bytes = view.snapshot_bytes.max(survey.snapshot_bytes);
             let votes = membership.members.values().any(|it| it.home == own && it.is_voter);
             if !(votes && membership.voters().count() >= voters_min || table.leaving.contains(&own)) {
@@ -119,7 +121,10 @@ impl Survey {
         root.log_bytes += board.log_bytes.load(Relaxed);
         root.snapshot_bytes = root.snapshot_bytes.max(self.snapshot_bytes);
         for id in &self.leaving {
-            root.membership.members.entry(*id).and_modify(|member| member.is_leaving = true);
+            Arc::make_mut(&mut root.membership)
+                .members
+                .entry(*id)
+                .and_modify(|member| member.is_leaving = true);
         }
     }
 }

@@ -131,7 +131,7 @@ impl<D: Dir> OwnLog<D> {
         }
         backlog.drop_before(manifest.hard_state.commit + 1);
         if let Some(mut record) = backlog.take() {
-            let last = record.entries.last().map_or(entries.last(), |entry| entry.index);
+            let last = record.entries.last().map_or_else(|| entries.last(), |entry| entry.index);
             if record.entries.first().is_some_and(|first| first.index > entries.last() + 1)
                 || record.hard_state.commit > last
             {

@@ -104,11 +104,15 @@ impl RemovalCall {
             })
         });
         // The root group's view has its own time, and has expired if it is old.
-        let may_leave = self.unconfirmed.is_empty() && are_majority(root, root.time, stays);
+        let obstacle = match are_majority(root, root.time, stays) {
+            true => self.unconfirmed.first().map(|shard| Refusal::NoMajorityInShard(*shard)),
+            false => Some(Refusal::NoMajorityWithout),
+        };
+        let may_leave = obstacle.is_none();
         if self.proposed <= table.version
             && (now >= self.deadline || !may_leave && now >= self.majority_deadline)
         {
-            return Some(Err(if may_leave { Refusal::Changing } else { Refusal::NoMajorityWithout }.into()));
+            return Some(Err(obstacle.unwrap_or(Refusal::Changing).into()));
         }
         if may_leave && wanted.is_none() {
             *wanted = planner::plan(table, board.count(), &root.membership, Some(self.member));

@@ -31,6 +31,7 @@ use crate::wire::batch::{Batch, BatchId, LEADER_IS_BEHIND, unreadable_batch};
 use crate::wire::command::{Command, Kind};
 use crate::wire::health::CHECKS_TRANSFERS;
 use crate::wire::hello::Joiner;
+use crate::wire::membership::Membership;
 use crate::{Config, Failure, StateMachine as _};
 
 const URLS: [&str; 2] = ["http://a:1", "http://b:1"];
@@ -141,7 +142,7 @@ fn what_a_later_release_sends_is_refused_with_the_cure() {
     assert!(asks_to_upgrade(leader.turn()));
 
     let mut leader = Leader::asked_to_admit(&URLS);
-    let mut membership = leader.process.view().membership.clone();
+    let mut membership = Membership::clone(&leader.process.view().membership);
     membership.needs = PROTOCOL + 1;
     let snapshot = Snapshot { data: Some(membership.encode_to_vec().into()), ..Snapshot::default() };
     let message = Message { snapshot: Some(Box::new(snapshot)), ..Message::default() };

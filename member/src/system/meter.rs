@@ -30,7 +30,7 @@ impl Meter {
         transport.metrics().member.report_storage(storage);
         transport.metrics().member.report_can_lose_voter(view.can_lose_voter);
         transport.metrics().member.report_members(list_members(view));
-        view.shards.iter().for_each(|health| transport.metrics().member.report_shards(count_shards(health)));
+        view.shards.iter().for_each(|health| transport.metrics().member.report_shards(counts_of(health)));
 
         let is_busy = view.is_restoring || !self.transfers.is_empty();
         if !is_busy || view.time < self.next_line {
@@ -50,7 +50,7 @@ impl Meter {
     }
 }
 
-fn count_shards(health: &ShardHealth) -> ShardCounts {
+fn counts_of(health: &ShardHealth) -> ShardCounts {
     let mut counts = ShardCounts::default();
     counts.all = health.count.into();
     counts.led = health.led.into();

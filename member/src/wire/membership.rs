@@ -140,7 +140,7 @@ impl Membership {
         self.members.get(&id).is_some_and(|member| member.is_voter || member.is_replica)
     }
 
-    pub(crate) fn voters(&self) -> impl Iterator<Item = u64> {
+    pub(crate) fn voters(&self) -> impl Iterator<Item = u64> + Clone {
         self.members.iter().filter(|(_, member)| member.is_voter).map(|(id, _)| *id)
     }
 

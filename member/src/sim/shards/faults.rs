@@ -137,7 +137,7 @@ impl World<'_> {
     /// Ends all faults, and restarts the members at which a shard has failed. All members must then be healthy again.
     pub(super) fn repair(&mut self) -> Result<(), Broken> {
         self.lost_one_in = u64::MAX;
-        for at in 0..MACHINES {
+        for (at, url) in URLS.into_iter().enumerate() {
             let machine = &mut self.machines[at];
             (machine.paused_until, machine.deaf_until, machine.mute_until, machine.cut_shard) =
                 (0, 0, 0, (0, 0));
@@ -149,7 +149,7 @@ impl World<'_> {
             machine.dir.capacity.set(None);
             if machine.fails.take().is_some() {
                 self.end(at, End::Kill);
-            } else if machine.is_off && self.root.membership().id_at(URLS[at]).is_some() {
+            } else if machine.is_off && self.root.membership().id_at(url).is_some() {
                 self.switch_on(at);
             }
         }

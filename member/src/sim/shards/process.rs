@@ -383,9 +383,7 @@ impl World<'_> {
         for outcome in outcomes {
             match outcome {
                 Outcome::Report(report) => self.input(at, shard, Input::Applier(Ok(report))),
-                Outcome::View(view) => {
-                    self.soon(10 * self.sync_time, at, Event::SaveView(shard, Box::new(view)))
-                }
+                Outcome::View(view) => self.soon(10 * self.sync_time, at, Event::SaveView(shard, view)),
             }
         }
         Ok(())

@@ -110,7 +110,8 @@ impl World<'_> {
             StateRole::Follower
         };
         let (time, tick) = (self.clocks().elapsed, self.machines[at].config.tick());
-        let root = View { membership, role, leader, ready_voters, time, tick, ..View::default() };
+        let root =
+            View { membership: membership.into(), role, leader, ready_voters, time, tick, ..View::default() };
         let process = self.process(at);
         process.survey = process.board.survey(id, &table, &root.membership, time);
         for directive in process.coordinator.tick(&table, &root, &process.board, time) {

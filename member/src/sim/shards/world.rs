@@ -88,6 +88,11 @@ pub(super) struct Machine {
     pub(super) cut_shard: (u16, u64),
 }
 
+/// A machine, the life of its process, and what happens to it.
+type Scheduled = (usize, u64, Event);
+
+type Response = (Request, Forwarded);
+
 /// A call of `remove`, with its member.
 pub(super) type Removal = (u64, Result<Result<(), Error>, Pending<()>>);
 
@@ -96,12 +101,12 @@ pub(super) struct World<'a> {
     random: u64,
     number: u64,
     pub(super) now: u64,
-    events: BTreeMap<(u64, u64), Box<(usize, u64, Event)>>,
+    events: BTreeMap<(u64, u64), Box<Scheduled>>,
     pub(super) shards: u16,
     pub(super) raft_threads: usize,
     pub(super) machines: Vec<Machine>,
     pub(super) root: RootModel,
-    pub(super) responses: (Sender<(Request, Forwarded)>, Receiver<(Request, Forwarded)>),
+    pub(super) responses: (Sender<Response>, Receiver<Response>),
     /// When the last request between two machines arrives. A link keeps them in order.
     pub(super) last_requests: [[u64; MACHINES]; MACHINES],
     pub(super) lost_one_in: u64,

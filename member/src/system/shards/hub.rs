@@ -176,7 +176,8 @@ impl<S: StateMachine> Raft for Mailbox<S> {
     fn process(&self, _: Origin, messages: &mut Vec<Message>) {
         let bytes = messages.iter().map(|message| size_of::<Message>() + message.payload_bytes()).sum();
         if self.hub.lane_of(self.shard).has_room_for(bytes) {
-            self.hub.push(self.shard, ShardEvent::Messages(messages.drain(..).collect()));
+            // The transport keeps its vector for the next group.
+            self.hub.push(self.shard, ShardEvent::Messages(Vec::from_iter(messages.drain(..))));
         }
     }
 

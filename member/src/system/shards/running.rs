@@ -238,7 +238,7 @@ impl<S: StateMachine> RunningShards<S> {
         let (root, posted) = (self.root.view(), self.hub.board.of(shard));
         let (mut view, has_failed) = (posted.view.clone().unwrap_or_default(), posted.has_failed);
         drop(posted);
-        for replica in view.membership.members.values_mut() {
+        for replica in Arc::make_mut(&mut view.membership).members.values_mut() {
             let Some(url) = root.membership.members.get(&replica.home).map(|member| &member.url) else {
                 continue;
             };

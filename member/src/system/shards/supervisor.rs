@@ -64,7 +64,8 @@ impl<S: StateMachine> Supervisor<S> {
             .signals
             .try_iter()
             .find_map(|signal| if let Signal::Failed(it) = signal { Some(it) } else { None });
-        result.and(root).and(late.filter(|_| !self.dir.is_cancelled()).map_or(Ok(()), Err))
+        result.and(root)?;
+        late.filter(|_| !self.dir.is_cancelled()).map_or(Ok(()), Err)
     }
 
     fn start_threads(

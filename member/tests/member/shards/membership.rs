@@ -13,7 +13,9 @@ use crate::cluster::{LONG, Site, eventually, together};
 fn remove(cluster: &Cluster, caller: usize, removed: usize) {
     let url = cluster.member(removed).status().url;
     eventually(|| match cluster.member(caller).remove(&url).wait() {
-        Err(Error::Refused(Refusal::NoMajorityWithout | Refusal::Changing)) => false,
+        Err(Error::Refused(
+            Refusal::NoMajorityWithout | Refusal::NoMajorityInShard(_) | Refusal::Changing,
+        )) => false,
         answer => answer.map(|()| true).expect("a removal"),
     });
 }
