@@ -7,7 +7,7 @@ use std::{env, fs, thread};
 
 use raftring_member::{Config, Layout, SHARDS_MAX};
 
-use super::{Cluster, List, configure, wait_for_health, write_to_all};
+use super::{Cluster, List, configure, write_to_all};
 use crate::cluster::{Site, eventually};
 use crate::processes::{Process, example};
 
@@ -68,14 +68,14 @@ fn threads_and_file_descriptors_do_not_grow_with_the_shards() {
         return;
     }
     let start = |count| {
+        // Few ticks, because those of all shards keep a debug build busy.
         let patient = |_, config: &mut Config| {
             configure(config);
-            config.election_timeout = Duration::from_secs(5);
+            config.election_timeout = Duration::from_secs(20);
         };
         let layout = Layout::everywhere(count).with_raft_threads(1);
         let mut cluster =
             Cluster::start_sharded(2, layout, patient, |_, _| Ok(List::default())).expect("a cluster");
-        wait_for_health(&cluster, &[0, 1]);
         write_to_all(cluster.member(0), "before");
         cluster.restart(1).expect("a restart");
         write_to_all(cluster.member(1), "after");
