@@ -36,7 +36,10 @@ pub(crate) trait Dir: Clone {
     fn remove(&self, name: &str) -> io::Result<()>;
     /// Makes the names of all files durable.
     fn sync(&self) -> io::Result<()>;
+    /// Without the bytes that are set aside.
     fn free_bytes(&self) -> io::Result<u64>;
+    /// So many bytes are needed for writes that cannot be refused any more. That holds for the children, too.
+    fn set_aside(&self, bytes: u64);
     /// A directory in this one, which need not exist. It keeps no descriptor open.
     fn child(&self, name: &str) -> Self;
     /// Creates it unless it exists. Its name is durable after the next `sync` of this directory.

@@ -140,6 +140,8 @@ pub(crate) enum Rule {
     OwnLogIsChecked,
     /// The old records of a shard are moved to its own log, so that no shard pins the journal.
     OldRecordsAreFlushed,
+    /// The room for the records that only the journal has is set aside.
+    BacklogKeepsItsRoom,
     /// The shards share one budget for their entries in memory.
     BudgetIsShared,
     /// Only a few shards at a time take and send snapshots for other members.

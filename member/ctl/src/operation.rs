@@ -301,6 +301,7 @@ fn for_operators(message: &str) -> String {
 /// Replaces the library's advice to use calls that a cluster with shards does not have.
 pub(crate) fn for_shards(message: &str) -> String {
     message
+        .replace("see `recover`, or with shards `restore`", "restore a backup")
         .replace("see `recover`", "restore a backup")
         .replace("take it back with `cancel_removal` first", "wait until it is over")
 }

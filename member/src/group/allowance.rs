@@ -1,5 +1,6 @@
 //! How much memory and disk a node may use. A member has fixed limits, and shards get theirs from a common budget.
 
+use crate::Refusal;
 use crate::limits::limits;
 use crate::wal::entries::tail_bytes;
 
@@ -25,9 +26,24 @@ pub(crate) struct Footprint {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Allowance {
     pub(crate) bytes: Footprint,
-    /// The node takes no entries, because the disk that it shares is behind.
-    pub(crate) is_disk_slow: bool,
+    /// The node takes no entries, because of the disk that it shares.
+    pub(crate) disk: Option<DiskTrouble>,
     pub(crate) may_send_snapshots: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum DiskTrouble {
+    Slow,
+    Full,
+}
+
+impl DiskTrouble {
+    pub(super) const fn refusal(self) -> Refusal {
+        match self {
+            Self::Slow => Refusal::SlowDisk,
+            Self::Full => Refusal::FullDisk,
+        }
+    }
 }
 
 impl Allowance {
@@ -39,6 +55,6 @@ impl Allowance {
             cached: tail_bytes(log_bytes),
             logged: (volume_bytes / VOLUME_DIVISOR).max(4 * log_bytes),
         };
-        Self { bytes, is_disk_slow: false, may_send_snapshots: true }
+        Self { bytes, disk: None, may_send_snapshots: true }
     }
 }

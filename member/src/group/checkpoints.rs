@@ -3,7 +3,7 @@
 use std::mem;
 use std::time::Duration;
 
-use super::allowance::{Footprint, VOLUME_DIVISOR};
+use super::allowance::{DiskTrouble, Footprint, VOLUME_DIVISOR};
 use super::catch_up;
 use super::replica::Replica;
 use crate::apply::progress::Position;
@@ -111,7 +111,8 @@ impl Checkpoints {
     /// True if the queue of the state machine is full, or the log on disk.
     pub(super) fn is_behind(&self, replica: &Replica) -> bool {
         let is_full = self.footprint(replica).unapplied >= replica.allowance.bytes.unapplied;
-        (is_full || self.is_log_full(replica)) && Rule::LogIsBounded.holds() || replica.allowance.is_disk_slow
+        (is_full || self.is_log_full(replica)) && Rule::LogIsBounded.holds()
+            || replica.allowance.disk.is_some()
     }
 
     /// That happens if a snapshot fails, or does not finish.
@@ -124,7 +125,7 @@ impl Checkpoints {
     pub(super) fn obstacle(&self, replica: &Replica) -> Option<Refusal> {
         match &self.failed {
             Some(failed) if self.is_log_full(replica) => Some(Refusal::Snapshot(failed.cause.clone())),
-            _ if replica.allowance.is_disk_slow => Some(Refusal::SlowDisk),
+            _ if replica.allowance.disk.is_some() => replica.allowance.disk.map(DiskTrouble::refusal),
             _ => self.is_behind(replica).then_some(Refusal::Behind),
         }
     }

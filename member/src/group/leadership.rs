@@ -155,7 +155,7 @@ impl Transfers {
         let (&next, _) = self.ahead_ticks.iter().find(|(_, ticks)| **ticks >= wait)?;
         let cause = match hangs {
             true => "a follower needs a snapshot or old entries, and this member fails to provide them",
-            false if replica.allowance.is_disk_slow => "the disk hangs or is too slow",
+            false if replica.allowance.disk.is_some() => "the disk hangs, is too slow or is nearly full",
             false => "the state machine hangs or is too slow",
         };
         let url = replica.membership.url_of(next);

@@ -563,7 +563,7 @@ impl<S: StateMachine> Node<S> {
         let has_failed = self.writes.tick(replica.now.elapsed, &obstacle);
         match obstacle {
             // A member that catches up is behind by nature.
-            Refusal::Behind | Refusal::Snapshot(_) | Refusal::SlowDisk
+            Refusal::Behind | Refusal::Snapshot(_) | Refusal::SlowDisk | Refusal::FullDisk
                 if has_failed || replica.is_leader() =>
             {
                 replica.warn(Warning::Behind, || obstacle.to_string())

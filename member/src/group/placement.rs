@@ -59,7 +59,7 @@ pub(super) struct Placement {
     target: Option<Target>,
     /// The term at the start, until this replica hears of a leader or of another term.
     first_term: Option<u64>,
-    /// At the leader, for how many ticks in a row each replica has kept up that is preferred to this one.
+    /// At the leader, for how many ticks each replica that is preferred to this one has kept up, less those in which it has lagged.
     kept_up: BTreeMap<u64, u64>,
     /// The transfers to a preferred replica that have followed each other closely, and the tick of the last one.
     transfers: u32,
@@ -94,10 +94,16 @@ impl Placement {
                 raft.promotable() && raft.state != StateRole::Candidate && !raft.prs().is_singleton();
             return (is_first && may_campaign && self.first_term.is_some()).then_some(Action::Campaign);
         }
-        let preferred = target.replicas.iter().map(|it| it.id).take_while(|id| *id != replica.id());
-        let ready: Vec<_> = preferred.filter(|id| can_lead(replica, *id)).collect();
+        let preferred = || target.replicas.iter().map(|it| it.id).take_while(|id| *id != replica.id());
+        let ready: Vec<_> = preferred().filter(|id| can_lead(replica, *id)).collect();
         let change = next_change(replica, own, target);
-        self.kept_up = ready.iter().map(|id| (*id, self.kept_up.get(id).unwrap_or(&0) + 1)).collect();
+        // Under load each replica lags now and then, so that only takes a tick back.
+        let count = |id| {
+            let ticks = self.kept_up.get(&id).copied().unwrap_or(0);
+            (id, if ready.contains(&id) { ticks + 1 } else { ticks.saturating_sub(1) })
+        };
+        let runs = |id: &u64| replica.peers.responds(*id) && !replica.peers.health(*id).is_stopping;
+        self.kept_up = preferred().filter(runs).map(count).collect();
         change.or_else(|| self.next_transfer(replica.ticks, &ready))
     }
 
@@ -107,8 +113,9 @@ impl Placement {
         if ticks >= self.transferred_at + CALM_WAITS * wait {
             self.transfers = 0;
         }
-        let next =
-            ready.first().filter(|id| self.kept_up[id] >= wait || !Rule::PreferredReplicaWaits.holds())?;
+        let next = ready
+            .first()
+            .filter(|id| self.kept_up.get(id) >= Some(&wait) || !Rule::PreferredReplicaWaits.holds())?;
         self.kept_up.clear();
         self.transfers = self.transfers.saturating_add(1);
         self.transferred_at = ticks;

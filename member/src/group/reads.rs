@@ -162,7 +162,10 @@ impl<S> Reads<S> {
     pub(super) fn take_expired(&mut self, now: Duration, refusal: &Refusal) -> Vec<(Reader<S>, Refusal)> {
         let mut expired = Vec::new();
         // The leader has confirmed these, and this member lacks their entries.
-        let lacks = if matches!(refusal, Refusal::Behind | Refusal::Snapshot(_) | Refusal::SlowDisk) {
+        let lacks = if matches!(
+            refusal,
+            Refusal::Behind | Refusal::Snapshot(_) | Refusal::SlowDisk | Refusal::FullDisk
+        ) {
             refusal
         } else {
             &Refusal::CatchingUp

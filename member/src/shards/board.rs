@@ -18,8 +18,7 @@ pub(crate) struct Board {
     shards: Vec<Mutex<Posted>>,
     pub(crate) budget: Budget,
     pub(crate) volume_bytes: u64,
-    /// The thread of the own logs measures these: the free bytes of the volume, and the size of the journal and the own logs.
-    pub(crate) free_bytes: AtomicU64,
+    /// The size of the journal and the own logs, as their thread has last measured it.
     pub(crate) log_bytes: AtomicU64,
 }
 
@@ -52,7 +51,6 @@ impl Board {
             shards: (0..config.shards).map(|_| Mutex::default()).collect(),
             budget: Budget::new(config, volume_bytes),
             volume_bytes,
-            free_bytes: u64::MAX.into(),
             log_bytes: 0.into(),
         }
     }

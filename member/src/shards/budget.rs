@@ -7,7 +7,8 @@ use std::array;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use crate::Config;
-use crate::group::allowance::{Allowance, Footprint};
+use crate::disk::reserve;
+use crate::group::allowance::{Allowance, DiskTrouble, Footprint};
 use crate::limits::limits;
 use crate::rules::Rule;
 
@@ -21,6 +22,9 @@ pub(crate) struct Budget {
     /// The bytes of the records that have left the shards, and that the thread of the own logs has not seen yet.
     unfiled: AtomicU64,
     unfiled_max: u64,
+    /// Of the volume, without the room for the backlogs. Below the minimum the shards take no entries.
+    pub(super) free_bytes: AtomicU64,
+    free_bytes_min: u64,
 }
 
 /// What the budget has counted for one shard.
@@ -44,6 +48,9 @@ impl Budget {
             permits: limits().snapshot_permits.into(),
             unfiled: 0.into(),
             unfiled_max: whole.unapplied / 2,
+            free_bytes: u64::MAX.into(),
+            // The journal grows by so many zeros at a time.
+            free_bytes_min: reserve(config.log_bytes, volume_bytes) / 2 + limits().growth_bytes,
         }
     }
 
@@ -71,9 +78,17 @@ impl Budget {
         };
         Allowance {
             bytes: Footprint { unapplied, uncommitted, cached, logged },
-            is_disk_slow: self.unfiled.load(Relaxed) > self.unfiled_max,
+            disk: match self.unfiled.load(Relaxed) > self.unfiled_max {
+                true => Some(DiskTrouble::Slow),
+                false => self.is_disk_full().then_some(DiskTrouble::Full),
+            },
             may_send_snapshots: share.has_permit || !Rule::SnapshotsAreRationed.holds(),
         }
+    }
+
+    /// Each record on its way needs room in the journal, and in a backlog.
+    pub(super) fn is_disk_full(&self) -> bool {
+        self.free_bytes.load(Relaxed) < self.free_bytes_min + 2 * self.unfiled.load(Relaxed)
     }
 
     pub(super) fn note_unfiled(&self, bytes: u64) {

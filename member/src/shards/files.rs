@@ -20,10 +20,20 @@ pub(crate) const JOURNAL: &str = "journal";
 /// The root group's `log_bytes` at most. It writes only tables and ids of clients.
 const ROOT_LOG_BYTES_MAX: u64 = 4 << 20;
 
+/// `log_bytes` counts as this share of the volume at most.
+const VOLUME_DIVISOR: u64 = 16;
+
 pub(crate) struct Files<D: Dir> {
     pub(crate) journal: Journal<D>,
     pub(crate) logs: ShardLogs<D>,
     pub(crate) replicas: Vec<Dormant<D>>,
+}
+
+/// The journal, and the room for its records in the own logs, take up to seven times `log_bytes`.
+pub(crate) fn fit_to_volume(config: Config, volume_bytes: u64) -> Config {
+    // Some file systems report no sizes.
+    let most = Some(volume_bytes / VOLUME_DIVISOR).filter(|bytes| *bytes > 0).unwrap_or(u64::MAX);
+    Config { log_bytes: config.log_bytes.min(most), ..config }
 }
 
 pub(crate) fn root_config(config: &Config) -> Config {

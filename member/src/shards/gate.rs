@@ -241,7 +241,7 @@ impl<S: StateMachine> Store for Port<S> {
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        Ok(self.0.borrow().common.borrow().board.free_bytes.load(Relaxed))
+        Ok(self.0.borrow().common.borrow().board.budget.free_bytes.load(Relaxed))
     }
 
     /// A received file was examined, and the thread of the own logs reports the loss of the checkpoint's file.

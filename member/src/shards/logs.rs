@@ -5,9 +5,11 @@
 //! | 1 to 2, by the number of the shard | its node is advised, and makes a checkpoint if that is cheaper than a flush |
 //! | 2.5 | its backlog is flushed to its own log, whatever its state machine does |
 //!
-//! So nothing pins the journal, and an entry that a database has synced in time is never written again.
+//! So nothing pins the journal, and an entry that a database has synced in time is never written again. A flush and the replay at a
+//! start cannot be refused, so the room for the backlogs is set aside: no snapshot takes it, and the shards take no entries without it.
 
 use std::collections::BTreeMap;
+use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -60,6 +62,8 @@ pub(crate) struct ShardLogs<D: Dir> {
     recycled_at: u64,
     /// The first shard of the next look for snapshot files.
     next_check: u16,
+    /// The room for all backlogs. Each commit raises it, and each review and each tick counts it again.
+    room: u64,
 }
 
 pub(crate) fn directory_name(shard: u16, replica: u64) -> String {
@@ -82,8 +86,18 @@ impl<D: Dir> ShardLogs<D> {
     ) -> Result<Self, Failure> {
         let (dir, last, journal) = (dir.clone(), journal.last, journal.segments());
         let (reviewed_at, recycled_at) = (last.position, last.position);
-        let logs =
-            Self { dir, log_bytes, journal, member, logs, last, reviewed_at, recycled_at, next_check: 0 };
+        let logs = Self {
+            dir,
+            log_bytes,
+            journal,
+            member,
+            logs,
+            last,
+            reviewed_at,
+            recycled_at,
+            next_check: 0,
+            room: 0,
+        };
         logs.write_manifest().map(|()| logs)
     }
 
@@ -120,12 +134,17 @@ impl<D: Dir> ShardLogs<D> {
         board.budget.note_filed(commit.records.iter().map(ShardRecord::bytes).sum());
         self.last = commit.stamp;
         for record in commit.records {
-            self.log(record.shard as u16).add(commit.stamp, record)?;
+            let log = self.log(record.shard as u16);
+            let before = log.backlog.room();
+            log.add(commit.stamp, record)?;
+            self.room += log.backlog.room().saturating_sub(before);
         }
+        self.measure_room(board);
         let (generation, now) = (generation_bytes(self.log_bytes), self.last.position);
         let age = |log: &OwnLog<D>| log.backlog.oldest().map_or(0, |oldest| now - oldest.position);
         if now >= self.reviewed_at + generation / REVIEWS {
             self.reviewed_at = now;
+            self.count_room();
             for (shard, log) in self.logs.iter_mut().filter(|(_, log)| !log.is_advised) {
                 log.is_advised =
                     age(log) >= generation + u64::from(*shard) % REVIEWS * (generation / REVIEWS);
@@ -173,7 +192,16 @@ impl<D: Dir> ShardLogs<D> {
 
     /// Measures the disk for the nodes, which must not wait for it.
     pub(crate) fn tick(&mut self, board: &Board, reports: Reports<'_>) {
-        board.free_bytes.store(self.dir.free_bytes().unwrap_or(u64::MAX), Relaxed);
+        self.count_room();
+        self.measure_room(board);
+        if board.budget.is_disk_full() {
+            // The journal stands still, and only checkpoints can release room.
+            for (shard, log) in self.logs.iter_mut().filter(|(_, log)| log.backlog.first_index().is_some()) {
+                if !mem::replace(&mut log.is_advised, true) {
+                    reports(*shard, LogReport::FlushIsNear);
+                }
+            }
+        }
         let own_bytes: u64 = self.logs.values().map(OwnLog::bytes).sum();
         board.log_bytes.store(own_bytes + self.journal.usage().kept, Relaxed);
         let mut unchecked = self.logs.range(self.next_check..);
@@ -183,6 +211,15 @@ impl<D: Dir> ShardLogs<D> {
                 .for_each(|index| reports(*shard, LogReport::SnapshotIsLost(index)));
         }
         self.next_check = unchecked.next().map_or(0, |(shard, _)| *shard);
+    }
+
+    fn count_room(&mut self) {
+        self.room = self.logs.values().map(|log| log.backlog.room()).sum();
+    }
+
+    fn measure_room(&self, board: &Board) {
+        self.dir.set_aside(if Rule::BacklogKeepsItsRoom.holds() { self.room } else { 0 });
+        board.budget.free_bytes.store(self.dir.free_bytes().unwrap_or(u64::MAX), Relaxed);
     }
 
     fn log(&mut self, shard: u16) -> &mut OwnLog<D> {

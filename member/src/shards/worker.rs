@@ -22,7 +22,7 @@ use super::table::Table;
 use crate::apply::progress::Progress;
 use crate::apply::work::Work;
 use crate::error::lock;
-use crate::group::allowance::{Allowance, Footprint};
+use crate::group::allowance::{Allowance, DiskTrouble, Footprint};
 use crate::group::node::Node;
 use crate::group::ports::{Input, Ports};
 use crate::group::read_rounds::round_of;
@@ -410,7 +410,10 @@ impl<S: StateMachine> Worker<S> {
         let Phase::Running(live) = phase else { return Ok(()) };
         let needs_permit = (has_ticked || live.share.has_permit) && live.node.has_snapshot_to_send();
         let allowance = self.board.budget.renew(&mut live.share, live.node.footprint(), needs_permit);
-        live.node.allow(Allowance { is_disk_slow: allowance.is_disk_slow || journal_hangs, ..allowance });
+        live.node.allow(Allowance {
+            disk: if journal_hangs { Some(DiskTrouble::Slow) } else { allowance.disk },
+            ..allowance
+        });
         let turned = live.node.turn(mem::take(mail), now);
         let gate = &mut *live.gate.borrow_mut();
         turned.map_err(|failure| inside(&directory_name(shard, gate.replica), failure))?;

@@ -99,14 +99,14 @@ impl Underway {
 
 fn outcome_of(error: &Error) -> Value {
     use Refusal::{
-        Behind, Busy, CatchingUp, Changing, Ended, Leaving, NoLeader, NoLink, ShardFailed, SlowDisk,
-        SlowLink, Snapshot,
+        Behind, Busy, CatchingUp, Changing, Ended, FullDisk, Leaving, NoLeader, NoLink, ShardFailed,
+        SlowDisk, SlowLink, Snapshot,
     };
     let Error::Refused(refusal) = error else { return json!({"state": "unknown"}) };
     let is_local = matches!(
         refusal,
         NoLeader | CatchingUp | Changing | NoLink | SlowLink | Busy | Behind | Ended | Snapshot(_)
-    ) || matches!(refusal, ShardFailed(_) | SlowDisk | Leaving);
+    ) || matches!(refusal, ShardFailed(_) | SlowDisk | FullDisk | Leaving);
     json!({"state": "refused", "message": refusal.to_string(), "try_another": is_local})
 }
 

@@ -68,6 +68,42 @@ fn shards_that_hang_share_one_budget() {
 }
 
 #[test]
+fn members_that_fill_their_disks_refuse_writes_and_still_serve_reads_and_restart() {
+    assert_needs(Rule::BacklogKeepsItsRoom, |world| {
+        for machine in &mut world.machines[..3] {
+            machine.dir.capacity.set(Some(machine.dir.used_bytes() + 8 * LOG_BYTES));
+            // Such a state needs snapshots.
+            let appliers = machine
+                .process
+                .iter_mut()
+                .flat_map(|process| &mut process.states)
+                .flat_map(|it| &mut it.applier);
+            appliers
+                .map(|it| &mut it.state)
+                .chain(&mut machine.states)
+                .for_each(|state| state.kinds.syncs = false);
+        }
+        let lives = |world: &World<'_>| Vec::from_iter(world.machines.iter().map(|machine| machine.life));
+        let before = lives(world);
+        world.run_for(40 * SECOND)?;
+        check(lives(world) == before, || "a member has stopped".into())?;
+        let writes = world.tally.writes;
+        world.run_for(2 * SECOND)?;
+        check(world.tally.writes == writes, || "the disks are not full".into())?;
+
+        (0..3).for_each(|at| world.end(at, End::PowerCut));
+        let (before, first) = (lives(world), world.next_number());
+        // The member whose disk was full first lacks entries.
+        let readers = |world: &World<'_>, shard: usize| {
+            world.machines.iter().filter(|it| it.served[shard][1] > first).count()
+        };
+        world.run_until(|world| (0..SHARDS.into()).all(|shard| readers(world, shard) >= 2))?;
+        check(lives(world) == before, || "a member has not started".into())?;
+        world.repair()
+    });
+}
+
+#[test]
 fn a_member_that_returns_under_load_gets_one_snapshot_of_each_shard_and_few_at_a_time() {
     assert_needs(Rule::SnapshotsAreRationed, |world| {
         world.switch_off(0);

@@ -4,6 +4,7 @@ use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::mpsc::Sender;
+use std::time::Duration;
 
 use raftring::StreamKind;
 use raftring::raft_rs::SaveThread;
@@ -14,6 +15,10 @@ use crate::group::ports::Input;
 use crate::shards::worker::{Arrival, Forward, Outputs, ShardEvent, Worker};
 use crate::system::network::{BATCH_TIMEOUT, outcome_of, outcome_of_unsent};
 use crate::{Failure, StateMachine};
+
+/// After so many turns in a row that each take longer than a tick, the thread warns that it is overloaded.
+const SLOW_TURNS_MAX: u32 = 5;
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct RaftThread<S: StateMachine> {
     pub(super) number: usize,
@@ -29,11 +34,24 @@ impl<S: StateMachine> RaftThread<S> {
             (&hub.lanes[self.number], (self.number as u16..hub.board.count()).step_by(hub.lanes.len()));
         let mut worker =
             Worker::new(&hub.config, transport.id().0, Arc::clone(&hub.board), shards, hub.began.elapsed());
+        let (mut slow_turns, mut next_warning) = (0, Duration::ZERO);
         while !worker.has_stopped() && !hub.is_aborted.load(SeqCst) {
             lane.queued_bytes.store(0, Relaxed);
             let arrivals = lane.inbox.wait(hub.began + worker.next_tick()).tasks;
-            worker.turn(arrivals, hub.now(), |member| transport.active_since(member).is_some())?;
+            let now = hub.now();
+            worker.turn(arrivals, now, |member| transport.active_since(member).is_some())?;
             self.pass_on(&mut worker.outputs)?;
+            let took = hub.began.elapsed() - now.elapsed;
+            slow_turns = if took > hub.config.tick() { slow_turns + 1 } else { 0 };
+            if slow_turns >= SLOW_TURNS_MAX && now.elapsed >= next_warning {
+                next_warning = now.elapsed + WARNING_INTERVAL;
+                slog::warn!(
+                    hub.config.logger,
+                    "a turn of the shards takes {:.1?}, so heartbeats are late: give the process more CPU time, use a release \
+                     build, or raise `election_timeout`",
+                    took
+                );
+            }
         }
         Ok(())
     }

@@ -65,6 +65,7 @@ impl<S: StateMachine> RunningShards<S> {
         routes: Arc<dyn OperatorRoutes<Root>>,
     ) -> Result<Self, Failure> {
         let dir = Directory::lock(path)?.with_reads(&control.reads);
+        let config = files::fit_to_volume(config, dir.volume_bytes()?);
         let member = files::find_member(&dir, &config)?;
         let files = files::open(&dir, config.log_bytes, member)?;
 
@@ -111,7 +112,7 @@ impl<S: StateMachine> RunningShards<S> {
 
     fn wait_for_replicas(&self, control: &StartControl) -> Result<(), Failure> {
         let (hub, count) = (&self.hub, usize::from(self.hub.board.count()));
-        let (mut last, mut deadline) = (None, Instant::now());
+        let (mut last, mut most_received, mut deadline) = (None, 0, Instant::now());
         loop {
             control.check()?;
             if let Some(result) = lock(&self.end).result.clone() {
@@ -125,15 +126,13 @@ impl<S: StateMachine> RunningShards<S> {
             }
             let reason =
                 format!("{} of its {count} replicas have not started, or do not vote yet", survey.joining);
-            let received = self
-                .root
-                .transport()
-                .receiving_snapshots()
-                .iter()
-                .map(|snapshot| snapshot.bytes)
-                .sum::<u64>();
-            let progress = Some((survey.joining, survey.progress, received));
-            if std::mem::replace(&mut last, progress) != progress {
+            let receiving = self.root.transport().receiving_snapshots();
+            let received: u64 = receiving.iter().map(|snapshot| snapshot.bytes).sum();
+            let has_changed =
+                last.replace((survey.joining, survey.progress)) != Some((survey.joining, survey.progress));
+            // A transfer that fails again and again is no progress.
+            if has_changed || received > most_received {
+                most_received = received;
                 deadline = Instant::now() + SHARD_WAIT_MAX.max(hub.config.election_timeout * 10);
             } else if Instant::now() >= deadline && table.version == 0 && survey.joining == count {
                 return Err(Failure::NotJoined(
