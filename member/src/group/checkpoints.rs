@@ -293,6 +293,7 @@ mod tests {
     #[test]
     fn a_failed_snapshot_is_retried_after_a_pause_and_named_once_the_log_is_full() {
         let (mut checkpoints, mut replica) = (Checkpoints::new(LOG_BYTES, 0), Replica::follower());
+        replica.allowance.bytes.logged = 4 * LOG_BYTES;
         replica.applied.bytes = LOG_BYTES;
         for pause in [10, 20] {
             assert!(request(&mut checkpoints, &replica, false) == Some(WithFile::UnlessSynced));

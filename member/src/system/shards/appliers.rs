@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 use std::{io, mem};
 
-use raftring::{Group, Transport};
+use raftring::{Group, GroupError, Transport};
 
 use super::hub::{Hub, Mailbox};
 use super::logger::ShardLoggers;
@@ -100,16 +100,17 @@ impl<S: StateMachine> Appliers<S> {
         self.states.run(replicas.into_iter().map(|replica| {
             let (this, shard) = (Arc::clone(self), replica.shard);
             Box::new(move || {
-                if !this.is_closed.load(SeqCst) {
-                    let event =
-                        catching(|| this.resume(replica)).map_or_else(ShardEvent::Failed, ShardEvent::Start);
-                    this.hub.push(shard, event);
+                match catching(|| if this.is_closed.load(SeqCst) { Ok(None) } else { this.resume(replica) }) {
+                    Ok(None) => {}
+                    Ok(Some(resumed)) => this.hub.push(shard, ShardEvent::Start(resumed)),
+                    Err(failure) => this.hub.push(shard, ShardEvent::Failed(failure)),
                 }
             }) as Task
         }));
     }
 
-    fn resume(&self, replica: Dormant<Directory>) -> Result<Box<Resumed>, Failure> {
+    /// Returns `None` if the root group has ended meanwhile. That has the cause.
+    fn resume(&self, replica: Dormant<Directory>) -> Result<Option<Box<Resumed>>, Failure> {
         let (shard, id, dir, logger) =
             (replica.shard, replica.replica(), replica.dir.clone(), self.loggers.of(replica.shard));
         if !dir.has(STATE)? {
@@ -126,11 +127,14 @@ impl<S: StateMachine> Appliers<S> {
         let sinks = Sinks::new(&dir, reserve(hub.config.log_bytes, hub.board.volume_bytes), no_room)?;
         let group =
             self.transport.open_group(u64::from(shard) + 1, id, Arc::new(Mailbox { hub, shard, sinks }));
-        let group = group.map_err(|error| Failure::Start(error.to_string()))?;
+        let group = match group {
+            Err(GroupError::Stopped) => return Ok(None),
+            group => group.map_err(|error| Failure::Start(error.to_string()))?,
+        };
         let progress = Arc::clone(&applier.progress);
         let _ = self.slots[usize::from(shard)].opened.set((dir, group, Arc::clone(&progress.saving)));
         self.queue(shard).applier = Some(Box::new(applier));
-        Ok(Box::new(Resumed { log, progress, logger }))
+        Ok(Some(Box::new(Resumed { log, progress, logger })))
     }
 
     pub(super) fn submit(self: &Arc<Self>, all: &mut Vec<(u16, Vec<Work<S>>)>) {

@@ -66,8 +66,8 @@ fn a_directory_with_shards_opens_only_with_their_number() {
         assert_refused(dir, "`Shards::open`", || Member::open(part, site.config(0), Words::default()));
         assert_refused(dir, "recovered", || recover(part, &site.url(1)));
     }
-    assert_refused(dir, "has shards", || inspect(dir));
-    assert_refused(dir, "has shards", || read_log(dir, |_| ControlFlow::Continue(())));
+    assert_refused(dir, "with shards", || inspect(dir));
+    assert_refused(dir, "logs of shards", || read_log(dir, |_| ControlFlow::Continue(())));
 
     let member = open(&site, 0);
     assert!(matches!(try_open(&site, 0, config(&site, 0), LAYOUT), Err(Failure::Locked)));

@@ -242,3 +242,22 @@ fn a_state_in_a_database_gets_only_the_writes_that_it_lacks_and_reaches_a_new_me
         assert_all_have(cluster.member(1), &count.to_string());
     }
 }
+
+#[test]
+#[ignore = "long"]
+fn a_start_goes_on_without_a_state_that_does_not_open_and_a_stop_still_succeeds() {
+    let (site, gate) = (Site::new(1), Arc::new(RwLock::new(())));
+    let (closed, waiting) = (gate.write().expect("no panic"), Arc::clone(&gate));
+    let new = move |shard, _: &Path| {
+        drop((shard == 0).then(|| waiting.read()));
+        Ok(List::default())
+    };
+    let member = Shards::open(site.dir(0), config(&site, 0), LAYOUT, new).expect("a member");
+    assert_eq!(shard(&member, 0).query("").wait(), Err(Refusal::CatchingUp.into()));
+    assert_eq!(shard(&member, 1).write("one").wait(), Ok(b"1".into()));
+
+    let ended = member.stop();
+    eventually(|| member.transport().is_stopped());
+    drop(closed);
+    ended.wait().expect("a stop");
+}
