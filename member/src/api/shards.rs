@@ -48,7 +48,7 @@ impl Layout {
 /// A member of a cluster with shards: many Raft groups behind one port, which share their fsyncs and their threads. Clones are the same
 /// member. Dropping the last one, and the last [`Shard`], stops it and waits for that.
 ///
-/// Each shard is a linearizable state machine of its own. **There is no order, transaction or consistent backup across shards.**
+/// Each shard is a separate linearizable state machine. **There is no order, transaction or consistent backup across shards.**
 ///
 /// ```no_run
 #[doc = include_str!("../../examples/names/program.rs")]

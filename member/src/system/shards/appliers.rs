@@ -39,14 +39,14 @@ pub(super) struct Appliers<S: StateMachine> {
     pub(super) transport: Transport,
     new_state: NewState<S>,
     loggers: ShardLoggers,
-    slots: Vec<Slot<S>>,
+    slots: Vec<StateSlot<S>>,
     states: Arc<Pool>,
     views: Arc<Pool>,
     /// The member stops, so no further state machine is opened.
     is_closed: AtomicBool,
 }
 
-struct Slot<S: StateMachine> {
+struct StateSlot<S: StateMachine> {
     /// Set before its node starts.
     opened: OnceLock<(Directory, Group, Arc<Saving>)>,
     queue: Mutex<WorkQueue<S>>,
@@ -72,7 +72,9 @@ impl<S: StateMachine> Appliers<S> {
             transport,
             new_state,
             loggers: ShardLoggers::new(hub.config.logger.clone()),
-            slots: (0..hub.board.count()).map(|_| Slot { opened: OnceLock::new(), queue: queue() }).collect(),
+            slots: (0..hub.board.count())
+                .map(|_| StateSlot { opened: OnceLock::new(), queue: queue() })
+                .collect(),
             states: Pool::new(
                 "raft-state",
                 PoolSize { usual: cpus, most: cpus + HANGING_MAX, patience_ticks: 1 },
