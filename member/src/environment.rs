@@ -12,13 +12,14 @@ use crate::{Config, Failure};
 const TOKEN_FILE_BYTES_MAX: u64 = 8 << 10;
 
 impl Config {
-    /// Sets [`Config::admin_token`] and [`Config::tls`] from the environment variables that `raftring-ctl` reads, too. A setting
-    /// stays as it is if its variables are unset or empty.
+    /// Sets [`Config::admin_token`] and [`Config::tls`] from the environment variables that `raftring-ctl` reads, too, and
+    /// [`Config::zone`]. A setting stays as it is if its variables are unset or empty.
     ///
     /// | variable | has |
     /// |---|---|
     /// | `RAFTRING_TOKEN` or `RAFTRING_TOKEN_FILE` | the token, or the path of a file with it |
     /// | `RAFTRING_CERT`, `RAFTRING_KEY`, `RAFTRING_CACERT` | the paths for [`Tls::new`]: all three or none |
+    /// | `RAFTRING_ZONE` | the zone |
     ///
     /// # Errors
     /// [`Failure::Config`] if the variables contradict each other, or the token's file cannot be read.
@@ -44,6 +45,8 @@ impl Config {
             }
             _ => return wrong("tls", "set all of RAFTRING_CERT, RAFTRING_KEY and RAFTRING_CACERT, or none"),
         }
+        let zone = get("RAFTRING_ZONE").map(|zone| zone.to_string_lossy().trim().to_owned());
+        self.zone = zone.filter(|zone| !zone.is_empty()).or(self.zone);
         Ok(self)
     }
 }
@@ -96,6 +99,7 @@ mod tests {
             ("c".into(), "k".into(), Some("a".into()))
         );
         assert_eq!(with(&[("RAFTRING_TOKEN", "t\r")]).expect("valid").admin_token.as_deref(), Some("t"));
+        assert_eq!(with(&[("RAFTRING_ZONE", " eu-1\r")]).expect("valid").zone.as_deref(), Some("eu-1"));
         let both = [("RAFTRING_TOKEN", "t"), ("RAFTRING_TOKEN_FILE", "f")];
         for wrong in [&files[..2], &both, &both[1..], &[("RAFTRING_TOKEN_FILE", "/dev/zero")]] {
             assert!(matches!(with(wrong), Err(Failure::Config { .. })), "{wrong:?}");

@@ -152,6 +152,26 @@ pub(crate) enum Rule {
     PreferredReplicaWaits,
     /// A member is removed only after all shards have removed its replicas.
     ReplicasLeaveFirst,
+    /// A change of a shard's replicas counts for the table only when a majority of them has applied it.
+    ChangeIsSettled,
+    /// A replica is deleted only when a table that is newer than it no longer lists it.
+    OnlyDroppedReplicaIsDeleted,
+    /// A replica that was deleted is not created again, whatever an old table says.
+    DeletedReplicaStaysDeleted,
+    /// A start replays only the records of the present replica of a shard.
+    RecordsNameTheirReplica,
+    /// A move whose target is silent or in trouble is given up.
+    StuckMoveIsCancelled,
+    /// A replica that is moved away stays a voter until its calls are answered.
+    RetiredReplicaFinishesCalls,
+    /// No replica is replaced while many members are silent.
+    PartitionMovesNothing,
+    /// A relayed write whose response is lost is not sent again.
+    LostRelayIsUnknown,
+    /// A leader takes no relayed batch after a later one of the same member.
+    RelayedBatchesKeepOrder,
+    /// The writes of a member to a shard wait either at its replica or in its relay.
+    WritesTakeOneWay,
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! The handle of a running member.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, io};
@@ -8,7 +7,7 @@ use std::{fmt, io};
 use raftring::Transport;
 
 use super::arena;
-use crate::apply::work::{Caller, Read};
+use crate::apply::work::{Caller, answering};
 use crate::group::orders::Order;
 use crate::group::ports::Input;
 use crate::group::reads::Reader;
@@ -269,15 +268,6 @@ impl<S: StateMachine> Member<S> {
             }
         }
     }
-}
-
-pub(super) fn answering<S, R: Send + 'static>(
-    reply: Reply<R>,
-    read: impl FnOnce(&S) -> R + Send + 'static,
-) -> Read<S> {
-    let read =
-        |state: &S| catch_unwind(AssertUnwindSafe(|| read(state))).map_err(|_| Refusal::Panicked.into());
-    Box::new(move |state| reply.send(state.and_then(read)))
 }
 
 pub(super) fn refused<T>(refusal: Refusal) -> Pending<T> {

@@ -10,7 +10,8 @@ use crate::cluster::recover::{NO_RECOVERY, inspect_in, recover_in};
 use crate::config::LOG_BYTES;
 use crate::disk::Dir as _;
 use crate::shards::files::{JOURNAL, ROOT, is_of_shard};
-use crate::shards::restore::{self, restore_in};
+use crate::shards::part::Part;
+use crate::shards::restore::{self, restore_in, restore_part_in};
 use crate::snapshot::base::MemberBase;
 use crate::system::directory::Directory;
 use crate::system::host::{random_id, wall_clock};
@@ -79,14 +80,32 @@ pub fn recover(dir: impl AsRef<Path>, url: &str) -> Result<Recovered, Failure> {
 /// [`Failure::Backup`] unless `backup` is a whole backup. The call can be repeated. Until it has succeeded, a start in this directory
 /// fails with [`Failure::Unrestored`].
 pub fn restore(dir: impl AsRef<Path>, config: &Config, backup: impl Read) -> Result<u64, Failure> {
-    let (path, config) = (dir.as_ref(), config.clone().checked_without_tls());
-    let config = config.and_then(|config| config.check_scheme().map(|()| config));
+    let (dir, config) = prepare(dir.as_ref(), config)?;
+    restore_in(&dir, &config, new_origin(), backup)
+}
+
+/// Like [`restore`] for [spread shards](crate::Layout::spread) that no machine can hold. Call it at **every** initial member, each with the
+/// same URLs in `config.members`, and then start them all. Returns the shards that this member has got.
+///
+/// These are the shards whose number modulo the count of the URLs is this member's place among the sorted URLs. `backup` must have them,
+/// and may have any others, which are verified and skipped.
+///
+/// # Errors
+/// As [`restore`], and [`Failure::Layout`] if the shards of the backup were not spread.
+pub fn restore_part(dir: impl AsRef<Path>, config: &Config, backup: impl Read) -> Result<Vec<u16>, Failure> {
+    let (dir, config) = prepare(dir.as_ref(), config)?;
+    restore_part_in(&dir, &config, new_origin(), backup)
+}
+
+fn prepare(path: &Path, config: &Config) -> Result<(Directory, Config), Failure> {
+    let config =
+        config.clone().checked_without_tls().and_then(|config| config.check_scheme().map(|()| config));
     if config.is_err() && path.is_dir() {
         // Once the setting is corrected, a start would succeed.
         let _ = Directory::lock_to_prepare(path).and_then(|dir| restore::mark(&dir, LOG_BYTES));
     }
     let config = config?;
-    restore_in(&Directory::lock_to_prepare(path)?, &config, new_origin(), backup)
+    Ok((Directory::lock_to_prepare(path)?, config))
 }
 
 /// Returns the number of shards in the data directory of a stopped member, as after a [`restore`], or 0 for that of a
@@ -98,6 +117,9 @@ pub fn count_shards(dir: impl AsRef<Path>) -> Result<u16, Failure> {
     let dir = Directory::lock_to_read(existing(dir.as_ref())?)?;
     if !manifest::has_shards(&dir)? {
         return Ok(0);
+    }
+    if let Some(part) = Part::read(&dir)? {
+        return Ok(part.shards as u16);
     }
     let root = scan::<MemberBase>(&dir.child(ROOT), LOG_BYTES)?.ok_or(Failure::NoData)?;
     Ok(root.manifest.base.identity.shards as u16)

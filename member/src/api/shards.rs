@@ -2,39 +2,53 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 use std::{fmt, io};
 
 use raftring::Transport;
 
 use super::admin::{Admin, ShardCalls};
 use super::arena;
-use super::member::{answering, refused};
-use crate::apply::work::Caller;
+use super::member::refused;
+use crate::apply::work::answering;
 use crate::error::catching;
 use crate::group::ports::Input;
 use crate::group::reads::Reader;
 use crate::group::waits::Wait;
 use crate::pending::Reply;
+use crate::shards::edits::Edit;
+use crate::shards::recovery::Recovery;
 use crate::shards::table::Root;
+use crate::system::host::wall_clock;
 use crate::system::shards::running::{NewState, RunningShards};
 use crate::system::start_control::StartControl;
-use crate::wire::command::{Command, Kind};
+use crate::wire::relay::RelayedCall;
 use crate::{
-    Backup, ClientId, Config, Error, Failure, Member, Pending, Refusal, SHARDS_MAX, Sharded, Starting,
-    Status, WRITE_BYTES_MAX, url,
+    Backup, ClientId, Config, Failure, Member, Pending, RecoveredShard, Refusal, SHARDS_MAX, Sharded,
+    Starting, Status, WRITE_BYTES_MAX, url,
 };
+
+/// A suspension of moves ends after this time at the latest.
+const SUSPENSION_MAX: Duration = Duration::from_secs(365 * 86_400);
 
 /// How many shards a cluster has, and which members have them. Its bootstrap stores that for good.
 #[derive(Clone, Copy, Debug)]
 pub struct Layout {
     shards: u16,
+    replicas: Option<u8>,
     raft_threads: Option<usize>,
 }
 
 impl Layout {
     /// Each member has a replica of each of so many shards: 1 to [`SHARDS_MAX`].
     pub const fn everywhere(shards: u16) -> Self {
-        Self { shards, raft_threads: None }
+        Self { shards, replicas: None, raft_threads: None }
+    }
+
+    /// Each of so many shards has 3, 5 or 7 replicas, which the cluster places on its members, moves and repairs by itself. So each further
+    /// member adds capacity. With fewer members than replicas, each has all shards. `docs/spread.md` in raftring's repository is the guide.
+    pub const fn spread(shards: u16, replicas: u8) -> Self {
+        Self { shards, replicas: Some(replicas), raft_threads: None }
     }
 
     /// For tests: the number of raft threads, which otherwise follows the CPUs.
@@ -71,10 +85,10 @@ impl<S: Sharded> Shards<S> {
     /// an empty directory it must return the same state at all members. Several threads call it at once.
     ///
     /// Blocks until all replicas here have started and vote. If some make no progress for 20 s, it logs a warning and returns without
-    /// them: see [`Status::shards`].
+    /// them: see [`Status::shards`]. With [`Layout::spread`] a new member does not wait for its share, and relays calls meanwhile.
     ///
     /// # Errors
-    /// As [`Member::open_with`], and [`Failure::Layout`] if the directory or a listed member has another number of shards, or none.
+    /// As [`Member::open_with`], and [`Failure::Layout`] if the directory or a listed member has another layout, or none.
     pub fn open(
         dir: impl AsRef<Path>,
         config: Config,
@@ -100,7 +114,7 @@ impl<S: Sharded> Shards<S> {
     pub(crate) fn open_controlled(
         dir: &Path,
         config: Config,
-        Layout { shards, raft_threads }: Layout,
+        Layout { shards, replicas, raft_threads }: Layout,
         new: NewState<S>,
         control: &StartControl,
     ) -> Result<Self, Failure> {
@@ -109,8 +123,12 @@ impl<S: Sharded> Shards<S> {
                 "a cluster cannot have {shards} shards: give 1 to {SHARDS_MAX}"
             )));
         }
+        if let Some(replicas) = replicas.filter(|replicas| ![3, 5, 7].contains(replicas)) {
+            return Err(Failure::Layout(format!("a shard cannot have {replicas} replicas: give 3, 5 or 7")));
+        }
         catching(|| {
-            let config = Config { shards, ..config }.checked()?.with_observer()?;
+            let config =
+                Config { shards, replicas: replicas.unwrap_or(0), ..config }.checked()?.with_observer()?;
             let admin = Admin::new(&config, control);
             let running = RunningShards::open(dir, config, raft_threads, new, control, admin.clone())?;
             admin.note_started(Some(Arc::new(Self(Arc::new(running.without_thread())))));
@@ -140,12 +158,34 @@ impl<S: Sharded> Shards<S> {
     }
 
     /// Removes the member at this URL, which need not run: first its replica from each shard, and then the member, which stops
-    /// with [`Failure::Removed`]. Meanwhile it is [leaving](Status::leaving), and refuses writes and queries.
+    /// with [`Failure::Removed`]. Meanwhile it is [leaving](Status::leaving).
+    ///
+    /// With [`Layout::spread`] each replica first moves to another member. The member serves meanwhile, and the call waits until no
+    /// replica has moved for [`Config::replace_after`]. With [`Layout::everywhere`] the member refuses writes and queries meanwhile.
     ///
     /// In every shard the voters that remain, and that run and keep up, must be a majority. Otherwise the call is refused as in
-    /// [`Member::remove`], or with [`Refusal::NoMajorityInShard`], and has no later effect. A removal that has begun cannot be cancelled, and goes on after [`Error::Unknown`].
+    /// [`Member::remove`], or with [`Refusal::NoMajorityInShard`] or [`Refusal::NoRoom`], and has no later effect. A removal that has begun
+    /// goes on after [`Error::Unknown`](crate::Error::Unknown).
     pub fn remove(&self, url: &str) -> Pending<()> {
         url::normalize(url).map_or_else(|cause| refused(Refusal::Url(cause)), |url| self.0.remove(url))
+    }
+
+    /// Keeps a member that is [leaving](Status::leaving), which then gets its share of the replicas again. It does nothing for another member.
+    ///
+    /// It is refused with [`Refusal::RemovalIsFinal`] once the member has no replica left, and with [`Layout::everywhere`].
+    pub fn cancel_removal(&self, url: &str) -> Pending<()> {
+        url::normalize(url)
+            .map_or_else(|cause| refused(Refusal::Url(cause)), |url| self.0.cancel_removal(url))
+    }
+
+    /// For maintenance: for this time, at most a year, no silent member is replaced and no replica moves to even out the members. Moves
+    /// that have begun go on, and so do removals and the repair of lost disks. It replaces an earlier suspension, and zero ends one.
+    ///
+    /// It is refused with [`Refusal::NotSpread`] unless the shards are spread.
+    pub fn suspend_moves(&self, time: Duration) -> Pending<()> {
+        let until =
+            if time.is_zero() { 0 } else { wall_clock() + time.min(SUSPENSION_MAX).as_micros() as u64 };
+        self.edit(move |reply| Edit::Suspend(until, reply))
     }
 
     /// As [`Member::move_member`].
@@ -180,6 +220,10 @@ impl<S: Sharded> Shards<S> {
         self.0.ended()
     }
 
+    fn edit<T: Send + 'static>(&self, edit: impl FnOnce(Reply<T>) -> Edit + Send + 'static) -> Pending<T> {
+        if self.0.is_spread() { self.0.edit(edit) } else { refused(Refusal::NotSpread) }
+    }
+
     fn shard(&self, number: u16) -> Shard<S> {
         Shard { shards: self.clone(), number }
     }
@@ -197,19 +241,13 @@ impl<S: Sharded> Shard<S> {
 
     /// As [`Member::write`]. The writes at one member to one shard are applied in the order of the calls.
     pub fn write(&self, data: impl Into<Vec<u8>>) -> Pending<Vec<u8>> {
-        self.propose(None, data.into())
+        self.call(write_of(data.into()), false, None)
     }
 
     /// A linearizable read: [`Sharded::query`] sees all writes to this shard that any member has answered before this call. A query has
     /// at most [`WRITE_BYTES_MAX`] bytes.
     pub fn query(&self, query: impl Into<Vec<u8>>) -> Pending<Vec<u8>> {
-        let query = query.into();
-        if query.len() > WRITE_BYTES_MAX {
-            return refused(Refusal::TooLarge);
-        }
-        self.ask(query.len(), |reply| {
-            Input::Read(Reader::State(answering(reply, move |state: &S| state.query(&query))))
-        })
+        self.call(RelayedCall { data: query.into().into(), ..RelayedCall::default() }, true, None)
     }
 
     /// As [`Member::write_once`], with a client of [`Shards::new_client`]. Each shard keeps the client's last number, so one counter
@@ -217,12 +255,7 @@ impl<S: Sharded> Shard<S> {
     ///
     /// Until this member has heard of the client, its write waits for the root group, and later calls may overtake it.
     pub fn write_once(&self, client: ClientId, number: u64, data: impl Into<Vec<u8>>) -> Pending<Vec<u8>> {
-        let command =
-            Command { client: client.0, number, ..Command::new(Kind::WriteOnce, arena::keep(data.into())) };
-        if command.data.len() > WRITE_BYTES_MAX {
-            return refused(Refusal::TooLarge);
-        }
-        self.shards.0.write_once(self.number, command)
+        self.call(RelayedCall { client: Some(client.0), number, ..write_of(data.into()) }, false, None)
     }
 
     /// As [`Member::leading`]. Each shard has its own leader and its own terms.
@@ -237,48 +270,61 @@ impl<S: Sharded> Shard<S> {
 
     /// As [`Member::write_in`].
     pub fn write_in(&self, term: u64, data: impl Into<Vec<u8>>) -> Pending<Vec<u8>> {
-        self.propose(Some(term), data.into())
+        self.call(write_of(data.into()), false, Some(term))
     }
 
-    /// The replicas of this shard, its leader and its indexes. It never waits.
+    /// The replicas of this shard, its leader and its indexes. It never waits. At a member without a replica the indexes are 0.
     pub fn status(&self) -> Status {
         Status::new(self.shards.0.root.url(), self.shards.0.view(self.number))
     }
 
-    /// This member's replica, for calls that cannot be passed to another member. With [`Layout::everywhere`] there always is one.
+    /// This member's replica, for calls that cannot be passed to another member. With [`Layout::everywhere`] there always is one. A spread
+    /// one may move away at any time, and its calls are then refused with [`Refusal::NoReplica`].
     pub fn local(&self) -> Option<LocalReplica<S>> {
-        Some(LocalReplica(self.clone()))
+        self.shards.0.has_replica(self.number).then(|| LocalReplica(self.clone()))
     }
 
-    fn propose(&self, term: Option<u64>, data: Vec<u8>) -> Pending<Vec<u8>> {
-        let bytes = data.len();
-        if bytes > WRITE_BYTES_MAX {
+    /// Lets a [spread](Layout::spread) shard that has lost its majority for good go on from its most up-to-date replica that runs. The
+    /// cluster then repairs it. The other shards serve meanwhile, and a majority of all members must run.
+    ///
+    /// **Writes that this replica had not received are lost**, and its indexes and terms [jump](crate::INDEX_GAP_MIN). Do not start the members
+    /// with the other replicas again with their data: until they learn of the recovery they could be a majority, and then they delete them.
+    ///
+    /// It is refused with [`Refusal::NotLost`], [`Refusal::NoSurvivor`] or [`Refusal::NotSpread`].
+    pub fn recover(&self) -> Pending<RecoveredShard> {
+        let shard = self.number;
+        self.shards.edit(move |reply| Edit::Recover(Recovery::new(shard, reply)))
+    }
+
+    fn call(&self, body: RelayedCall, is_query: bool, term: Option<u64>) -> Pending<Vec<u8>> {
+        if body.data.len() > WRITE_BYTES_MAX {
             return refused(Refusal::TooLarge);
         }
-        let input =
-            |reply| Input::Command(Command::new(Kind::Write, arena::keep(data)), term, Caller::Write(reply));
-        self.shards.0.call(self.number, bytes, Error::Unknown, input)
+        self.shards.0.call(self.number, body, is_query, term)
     }
 
-    /// Begins a call that changes nothing.
-    fn ask<T>(&self, bytes: usize, input: impl FnOnce(Reply<T>) -> Input<S>) -> Pending<T> {
-        self.shards.0.call(self.number, bytes, Refusal::Ended.into(), input)
+    fn ask<T>(&self, input: impl FnOnce(Reply<T>) -> Input<S>) -> Pending<T> {
+        self.shards.0.ask(self.number, input)
     }
+}
+
+fn write_of(data: Vec<u8>) -> RelayedCall {
+    RelayedCall { data: arena::keep(data), ..RelayedCall::default() }
 }
 
 impl<S: Sharded> LocalReplica<S> {
     /// As [`Member::read`].
     pub fn read<R: Send + 'static>(&self, read: impl FnOnce(&S) -> R + Send + 'static) -> Pending<R> {
-        self.0.ask(0, |reply| Input::Read(Reader::State(answering(reply, read))))
+        self.0.ask(|reply| Input::Read(Reader::State(answering(reply, read))))
     }
 
     /// As [`Member::read_stale`].
     pub fn read_stale<R: Send + 'static>(&self, read: impl FnOnce(&S) -> R + Send + 'static) -> Pending<R> {
-        self.0.ask(0, |reply| Input::StaleRead(answering(reply, read)))
+        self.0.ask(|reply| Input::StaleRead(answering(reply, read)))
     }
 
     /// As [`Member::backup`], for this shard. [`restore`](crate::restore) takes those of all shards, one after another. They are of
-    /// different moments, and so **no consistent cut**.
+    /// different moments, and so **no consistent cut**. With spread shards, this loop gets only those of one member.
     ///
     /// ```no_run
     /// # fn job(shards: raftring_member::Shards<impl raftring_member::Sharded>) -> Result<(), Box<dyn std::error::Error>> {
@@ -290,7 +336,7 @@ impl<S: Sharded> LocalReplica<S> {
     /// # Ok(()) }
     /// ```
     pub fn backup(&self) -> Pending<Backup> {
-        self.0.ask(0, |reply| Input::Read(Reader::Backup(reply)))
+        self.0.ask(|reply| Input::Read(Reader::Backup(reply)))
     }
 }
 

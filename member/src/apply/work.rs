@@ -1,5 +1,6 @@
 //! What the raft thread passes to the applier, and what the applier reports back.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc::Sender;
 
 use super::progress::Position;
@@ -10,6 +11,16 @@ use crate::{ClientId, Error, Refusal, StateMachine};
 
 /// Answers a read from the state, or with an error.
 pub(crate) type Read<S> = Box<dyn FnOnce(Result<&S, Error>) + Send>;
+
+/// A panic in `read` fails only its call.
+pub(crate) fn answering<S, R: Send + 'static>(
+    reply: Reply<R>,
+    read: impl FnOnce(&S) -> R + Send + 'static,
+) -> Read<S> {
+    let read =
+        |state: &S| catch_unwind(AssertUnwindSafe(|| read(state))).map_err(|_| Refusal::Panicked.into());
+    Box::new(move |state| reply.send(state.and_then(read)))
+}
 
 pub(crate) enum Work<S: StateMachine> {
     /// The command of an entry, with the callers of its last calls. The others have timed out, or wait at another member.

@@ -162,7 +162,7 @@ fn decide_by_list(config: &Config, answers: &Hellos) -> Result<Decision, Failure
             return Err(Failure::OtherCluster { own, other, place: asked.clone() });
         }
         if hello.cluster != 0 {
-            config.check_shards(&format!("the member at {asked}"), hello.shards)?;
+            config.check_shards(&format!("the member at {asked}"), hello.shards, hello.replicas)?;
         }
         // A new member with this URL is this member itself, behind a load balancer or another name.
         if hello.url == config.url && hello.cluster != 0 {
@@ -212,6 +212,9 @@ fn decide_by_list(config: &Config, answers: &Hellos) -> Result<Decision, Failure
         Ok(hello) if hello.shards != u32::from(config.shards) => Some(format!(
             "{asked} has {} shards, and this member {}: give all initial members the same number",
             hello.shards, config.shards
+        )),
+        Ok(hello) if hello.replicas != u32::from(config.replicas) => Some(format!(
+            "{asked} has another number of replicas: give all initial members the same `Layout`"
         )),
         Ok(hello) if hello.is_replica => {
             Some(format!("{asked} is a read replica: take it out of the list of initial members"))

@@ -58,12 +58,12 @@ pub(crate) fn read_log(
 ) -> Result<Option<Scanned<MemberBase>>, Failure> {
     let log = find_log(dir, config.log_bytes)?;
     if let Some(log) = &log {
-        let Identity { name, url, shards, .. } = &log.manifest.base.identity;
+        let Identity { name, url, shards, replicas, .. } = &log.manifest.base.identity;
         if *name != config.name {
             let (own, other) = (config.name.clone(), name.clone());
             return Err(Failure::OtherCluster { own, other, place: "its data directory".to_owned() });
         }
-        config.check_shards("the data directory", *shards)?;
+        config.check_shards("the data directory", *shards, *replicas)?;
         // Otherwise the member may have moved. A log of format 1 has not, and must stay unchanged.
         if *url != config.url && log.is_format_1() {
             return Err(Failure::OtherUrl(url.clone()));

@@ -21,7 +21,7 @@ use crate::wire::version::PROTOCOL_OF_PACKS;
 use crate::{Failure, MEMBERS_MAX};
 
 pub(crate) const NO_RECOVERY: &str = "a member with shards cannot be compared or recovered, because each shard may have its \
-    latest writes at another member: start a majority of the members with their data, or restore a backup";
+    latest writes at another member: start a majority of the members with their data and recover single spread shards while they run, or restore a backup";
 
 /// What [`inspect`](crate::inspect) has found in a data directory.
 #[derive(Clone, Debug, Eq, PartialEq)]

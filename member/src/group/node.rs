@@ -75,11 +75,11 @@ pub(crate) struct Node<S: StateMachine> {
     pub(super) vitals: Vitals,
     pub(super) clock: Clock,
     pub(super) saves: Saves,
-    waits: Waits,
-    backups: Backups,
+    pub(super) waits: Waits,
+    pub(super) backups: Backups,
     admissions: Admissions,
     arrivals: Arrivals,
-    placement: Placement,
+    pub(super) placement: Placement,
     stop: Stop,
     ticker: Ticker<Duration>,
     failover: Failover,
@@ -297,9 +297,7 @@ impl<S: StateMachine> Node<S> {
         }
         self.flush_work();
         self.request_checkpoint();
-        let has_calls =
-            !self.writes.is_empty() || self.shared_reads().reads.has_callers() || !self.orders.is_empty();
-        let action = self.stop.advance(now, has_calls, !self.backups.is_empty());
+        let action = self.stop.advance(now, self.has_calls(), !self.backups.is_empty());
         self.act(action);
         self.flush_work();
     }
@@ -378,6 +376,8 @@ impl<S: StateMachine> Node<S> {
             progress: replica.progress.clone(),
             can_lose_voter: self.vitals.can_lose_voter(),
             ready_voters: self.transfers.ready_voters(replica),
+            is_settled: self.placement.is_settled(replica),
+            last_entry: (raft.raft_log.last_term(), raft.raft_log.last_index()),
             shards: None,
             is_superseded: self
                 .superseded_at
@@ -393,7 +393,8 @@ impl<S: StateMachine> Node<S> {
     }
 
     pub(super) fn health(&self) -> Health {
-        self.vitals.health(&self.replica, self.is_behind(), self.stop.is_announced())
+        let health = self.vitals.health(&self.replica, self.is_behind(), self.stop.is_announced());
+        Health { is_released: self.placement.is_retired(&self.replica) && !self.has_calls(), ..health }
     }
 
     fn announce_stop(&mut self) {

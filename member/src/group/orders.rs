@@ -22,6 +22,8 @@ pub(crate) const MAJORITY_WAIT_TICKS: usize = 5 * ELECTION_TICKS;
 #[derive(Clone, PartialEq)]
 pub(crate) enum Order {
     Remove,
+    /// Leaves another member alone that has taken over the URL.
+    RemoveId(u64),
     Cancel,
     /// Has the new URL.
     Move(String),
@@ -163,7 +165,8 @@ impl OrderCall {
     fn request(&self, replica: &Replica) -> Result<(Command, Option<u64>), Refusal> {
         let id = replica.membership.id_at(&self.url).ok_or(Refusal::NotAMember);
         match &self.order {
-            Order::Remove => Ok((Verdict::request_to_remove(&self.url), None)),
+            Order::RemoveId(wanted) if id != Ok(*wanted) => Err(Refusal::NotAMember),
+            Order::Remove | Order::RemoveId(_) => Ok((Verdict::request_to_remove(&self.url), None)),
             Order::Cancel => Ok((Verdict::request_to_cancel(id?), None)),
             Order::Move(url) => {
                 moves::request(replica, id?, url).map(|(request, term)| (request, Some(term)))

@@ -4,6 +4,7 @@
 //! ids of replicas count up, and each one that the table has dropped is marked as removed in that log, even if it was never added.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use raft::{INVALID_ID, StateRole};
 use raftring::raftpb::ConfChangeType::{ConfChangeAddLearnerNode, ConfChangeRemoveNode};
@@ -25,6 +26,9 @@ const DOUBLINGS_MAX: u32 = 5;
 /// It is short again after so many waits without such a transfer.
 const CALM_WAITS: u64 = 4;
 
+/// A voter that the table has dropped gets so long to learn of that, and to finish its calls.
+const RELEASE_TICKS_MAX: u64 = 5 * ELECTION_TICKS as u64;
+
 /// Of the ids that were never added, so many of the latest are marked. A membership remembers more removals than that.
 const MARKED_IDS_MAX: u64 = 256;
 
@@ -44,15 +48,17 @@ pub(crate) struct TargetReplica {
     pub(crate) url: String,
 }
 
+impl Target {
+    fn has(&self, id: u64) -> bool {
+        self.replicas.iter().any(|replica| replica.id == id)
+    }
+}
+
 /// The replicas that the table has dropped, and whose removal this membership lacks.
-pub(crate) fn unremoved<'a>(
-    membership: &'a Membership,
-    next_id: u64,
-    is_wanted: impl Fn(u64) -> bool + 'a,
-) -> impl Iterator<Item = u64> + 'a {
-    let latest = next_id.saturating_sub(MARKED_IDS_MAX).max(1)..next_id;
-    let members = membership.members.range(..next_id).map(|(id, _)| *id);
-    members.chain(latest).filter(move |id| !is_wanted(*id) && !membership.removed.contains(id))
+fn unremoved<'a>(membership: &'a Membership, target: &'a Target) -> impl Iterator<Item = u64> + 'a {
+    let latest = target.next_id.saturating_sub(MARKED_IDS_MAX).max(1)..target.next_id;
+    let members = membership.members.range(..target.next_id).map(|(id, _)| *id);
+    members.chain(latest).filter(|id| !target.has(*id) && !membership.removed.contains(id))
 }
 
 pub(super) struct Placement {
@@ -64,6 +70,10 @@ pub(super) struct Placement {
     /// The transfers to a preferred replica that have followed each other closely, and the tick of the last one.
     transfers: u32,
     transferred_at: u64,
+    /// The members at the last tick, and an entry since which they are the same.
+    seen: Option<(Arc<Membership>, u64)>,
+    /// For how many ticks this leader has had a replica to remove.
+    retiring_ticks: u64,
 }
 
 impl Placement {
@@ -74,6 +84,8 @@ impl Placement {
             kept_up: BTreeMap::new(),
             transfers: 0,
             transferred_at: 0,
+            seen: None,
+            retiring_ticks: 0,
         }
     }
 
@@ -81,13 +93,36 @@ impl Placement {
         self.target = Some(target);
     }
 
+    /// True if the table has dropped this replica.
+    pub(super) fn is_retired(&self, replica: &Replica) -> bool {
+        self.target.as_ref().is_some_and(|target| replica.id() < target.next_id && !target.has(replica.id()))
+    }
+
+    /// True at a leader whose members a majority of them has applied. A voter that has not would still ask removed ones for votes.
+    pub(super) fn is_settled(&self, replica: &Replica) -> bool {
+        let seen = self.seen.as_ref().filter(|(seen, _)| Arc::ptr_eq(seen, &replica.membership));
+        let Some((membership, index)) = seen.filter(|_| replica.is_leader()) else { return false };
+        let knows = |id: &u64| *id == replica.id() || replica.peers.health(*id).applied >= *index;
+        2 * membership.voters().filter(knows).count() > membership.voters().count()
+            || !Rule::ChangeIsSettled.holds()
+    }
+
     /// `own` is this replica's health.
     pub(super) fn tick(&mut self, replica: &Replica, own: Health) -> Option<Action> {
         let raft = &replica.raft.raft;
         self.first_term.take_if(|term| *term != raft.term || raft.leader_id != INVALID_ID);
         let target = self.target.as_ref()?;
+        if self.seen.as_ref().is_none_or(|(seen, _)| !Arc::ptr_eq(seen, &replica.membership)) {
+            self.seen = Some((Arc::clone(&replica.membership), replica.applied.index));
+        }
+        let is_retiring = replica.is_leader() && unremoved(&replica.membership, target).next().is_some();
+        self.retiring_ticks = if is_retiring { self.retiring_ticks + 1 } else { 0 };
         if !replica.is_leader() {
             self.kept_up.clear();
+            // As after a recovery. No other replica could lead.
+            if replica.membership.voters().eq([replica.id()]) {
+                return Some(Action::Campaign);
+            }
             // After a start the first choice does not wait for the election timeout. Replicas that have a leader ignore it.
             let is_first = target.replicas.first().is_some_and(|first| first.id == replica.id());
             let may_campaign =
@@ -96,7 +131,7 @@ impl Placement {
         }
         let preferred = || target.replicas.iter().map(|it| it.id).take_while(|id| *id != replica.id());
         let ready: Vec<_> = preferred().filter(|id| can_lead(replica, *id)).collect();
-        let change = next_change(replica, own, target);
+        let change = next_change(replica, own, target, self.retiring_ticks < RELEASE_TICKS_MAX);
         // Under load each replica lags now and then, so that only takes a tick back.
         let count = |id| {
             let ticks = self.kept_up.get(&id).copied().unwrap_or(0);
@@ -124,14 +159,22 @@ impl Placement {
 }
 
 /// At the leader. A learner is promoted like that of any group.
-fn next_change(replica: &Replica, own: Health, target: &Target) -> Option<Action> {
+fn next_change(replica: &Replica, own: Health, target: &Target, awaits_release: bool) -> Option<Action> {
     let membership = &replica.membership;
     if replica.raft.raft.has_pending_conf() {
         return None;
     }
-    let is_wanted = |id| target.replicas.iter().any(|it| it.id == id);
-    let is_spare = |id: &u64| !membership.is_voter(*id) || vitals::has_quorum_without(replica, own, *id);
-    match unremoved(membership, target.next_id, is_wanted).find(is_spare) {
+    // A removed replica would not learn the outcome of its calls.
+    let may_have_calls = |id| {
+        let runs = id != replica.id() && !replica.peers.is_silent(id);
+        runs && awaits_release
+            && !replica.peers.health(id).is_released
+            && Rule::RetiredReplicaFinishesCalls.holds()
+    };
+    let is_spare = |id: &u64| {
+        !membership.is_voter(*id) || vitals::has_quorum_without(replica, own, *id) && !may_have_calls(*id)
+    };
+    match unremoved(membership, target).find(is_spare) {
         // The next leader removes this one, and so knows that the removal is committed.
         Some(id) if id == replica.id() => {
             let mut wanted = target.replicas.iter().map(|it| it.id);

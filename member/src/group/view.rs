@@ -1,7 +1,8 @@
 //! What other threads see of a node.
 
+use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use raft::StateRole;
 
@@ -36,12 +37,60 @@ pub struct ShardHealth {
     pub count: u16,
     /// How many of them this member leads.
     pub led: u16,
-    /// Those of which this member hears no leader, or whose replica here has not started. Calls wait for one.
+    /// Those of which this member hears no leader, or whose replica here has not started unless they are spread. Calls wait for one.
     pub leaderless: Vec<u16>,
     /// Those that have a leader, and a replica that is down, lags or does not vote yet.
     pub under_replicated: Vec<u16>,
     /// Those whose state machine has failed at this member. Its log has the cause, and a restart tries them again.
     pub failed: Vec<u16>,
+    /// The replicas of each shard with [`Layout::spread`](crate::Layout::spread), and otherwise 0. The fields after `local` are then empty.
+    pub replicas: u8,
+    /// Those of which this member has a replica that votes.
+    pub local: Vec<u16>,
+    /// The [zone](crate::Config::zone) of this member.
+    pub zone: Option<String>,
+    /// Those that are gaining or losing a replica.
+    pub moving: Vec<u16>,
+    /// About how many replicas have still to move, with those under way. It is 0 when all shards are repaired and spread evenly.
+    pub moves_left: usize,
+    /// Why moves that are due do not begin.
+    pub obstacle: Option<MoveObstacle>,
+    /// The URLs of the members that have been silent for [too long](crate::Config::replace_after), sorted. They lose their replicas, and
+    /// stay members until they return or are removed.
+    pub absent: Vec<String>,
+    /// The end of a [suspension](crate::Shards::suspend_moves) that is in force.
+    pub suspended_until: Option<SystemTime>,
+}
+
+/// Why replicas of spread shards do not move. `Display` prints the cause and the cure.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub enum MoveObstacle {
+    /// An operator has [suspended](crate::Shards::suspend_moves) the moves.
+    Suspended,
+    /// So many members are silent that the cause may be a partition.
+    ManySilent,
+    /// A member is silent, and may return before it is replaced.
+    Silent,
+    /// No member that could take a replica has the disk space, a working disk, and no failed state machine.
+    NoRoom,
+    /// A shard that must move has no leader.
+    NoLeader,
+}
+
+impl fmt::Display for MoveObstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Suspended => "moves are suspended: wait, or resume them",
+            Self::ManySilent => "many members are silent, as in a partition: start them, or remove those that are lost",
+            Self::Silent => "a member is silent: start it, remove it, or wait until it is replaced",
+            Self::NoRoom => {
+                "no member can take a replica: make room on the disks, restart members with failed shards, or add a member"
+            }
+            Self::NoLeader => "a shard has no leader: start the members with its replicas, or recover it",
+        })
+    }
 }
 
 #[derive(Clone, Default)]
@@ -66,6 +115,10 @@ pub(crate) struct View {
     pub(crate) can_lose_voter: bool,
     /// [`Transfers::ready_voters`](super::leadership::Transfers::ready_voters).
     pub(crate) ready_voters: u64,
+    /// [`Placement::is_settled`](super::placement::Placement::is_settled).
+    pub(crate) is_settled: bool,
+    /// Its term and its index.
+    pub(crate) last_entry: (u64, u64),
     /// In the root group of a cluster with shards.
     pub(crate) shards: Option<Arc<ShardHealth>>,
     pub(crate) is_superseded: bool,

@@ -77,6 +77,7 @@ impl Vitals {
             is_disk_broken: self.disk.is_disk_broken(replica.now.elapsed),
             is_isolated: self.is_isolated,
             has_tls: self.has_tls,
+            is_released: false,
         }
     }
 

@@ -19,6 +19,10 @@ impl Waits {
         self.0.push(wait);
     }
 
+    pub(super) fn take(&mut self) -> Vec<Wait> {
+        mem::take(&mut self.0)
+    }
+
     /// Ends the waits that are over, and those that their callers have dropped: a loop may drop one at each of its rounds.
     /// Returns the callers that learn of this member's leadership, once the state machine has applied what is in its queue.
     pub(super) fn advance(&mut self, replica: &Replica, is_stopping: bool) -> Vec<Reply<u64>> {

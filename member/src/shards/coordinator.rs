@@ -1,69 +1,106 @@
-//! Connects the root group with the shards of this member: it proposes tables, creates replicas, and completes removals.
+//! Connects the root group with the shards of this member: it reports, proposes tables, creates replicas, and completes removals.
 
-use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use raft::StateRole;
 
-use super::board::{Board, is_drained};
-use super::planner;
-use super::removals::Removals;
+use super::board::Board;
+use super::census::Census;
+use super::edits::{Edit, Edits};
+use super::files::Holdings;
+use super::part::Part;
+use super::planner::{self, Plan, Situation};
+use super::reporter::{self, Reporter};
+use super::silence::Silence;
+use super::survey::Survey;
 use super::table::Table;
-use crate::Config;
+use crate::error::lock;
+use crate::group::time::Now;
 use crate::group::view::View;
-use crate::pending::Reply;
 use crate::rules::Rule;
 use crate::snapshot::base::MemberBase;
 use crate::wire::hello::Identity;
+use crate::{Config, Failure};
 
 /// So many replicas are created with one write of the journal's manifest. They start while the next ones are created.
 const CREATED_AT_ONCE: usize = 64;
 
+/// A follower of the root group plans only for its health, after so many ticks or a change.
+const FOLLOWER_PLAN_TICKS: u32 = 5;
+
 pub(crate) enum Directive {
     /// Writes the table to the root group. It is repeated if it has no effect.
-    Propose(Table),
-    /// Removes the member at this URL from the root group. That is repeated too.
-    Remove(String),
+    Propose(Box<Table>),
+    /// Removes the member with this id and URL from the root group. That is repeated too.
+    Remove(u64, String),
     Create(Vec<(u16, MemberBase)>),
+    /// The replicas of the restored part have been created.
+    ForgetPart,
+    /// Sends this request to all other members.
+    Report(Bytes),
+}
+
+/// What the parts of the coordinator read.
+#[derive(Clone, Copy)]
+pub(super) struct Context<'a> {
+    pub(super) config: &'a Config,
+    pub(super) table: &'a Table,
+    pub(super) root: &'a View,
+    pub(super) board: &'a Board,
+    pub(super) census: &'a Arc<Census>,
+    pub(super) now: Now,
 }
 
 pub(crate) struct Coordinator {
+    config: Config,
     /// That of this member in the root group.
     identity: Identity,
-    timeout: Duration,
-    tick: Duration,
-    retry: Duration,
-    /// The shards of which this member has no replica.
-    missing: BTreeSet<u16>,
-    removals: Removals,
+    /// For each shard, the highest id of a replica that this member has had.
+    created: Vec<u64>,
+    part: Option<Part>,
+    reporter: Reporter,
+    silence: Silence,
+    edits: Edits,
+    /// The last plan, the version of its table with the number of voters, and its time.
+    plan: Plan,
+    planned: Option<((u64, usize), Duration)>,
     /// The version of the last proposed table, and when it may be proposed again.
     proposed: (u64, Duration),
     next_removal: Duration,
 }
 
 impl Coordinator {
-    /// This member has replicas of the shards `present`.
-    pub(crate) fn new(config: &Config, identity: Identity, present: impl Iterator<Item = u16>) -> Self {
-        let mut missing: BTreeSet<_> = (0..config.shards).collect();
-        present.for_each(|shard| _ = missing.remove(&shard));
+    pub(crate) fn new(config: &Config, identity: Identity, board: &Board, holdings: Holdings) -> Self {
+        let mut created = vec![0; config.shards.into()];
+        for (shard, id) in holdings.deleted.iter().filter(|_| Rule::DeletedReplicaStaysDeleted.holds()) {
+            created[usize::from(*shard)] = *id;
+        }
+        for (shard, id) in holdings.replicas {
+            (created[usize::from(shard)], board.of(shard).replica) = (id, Some(id));
+        }
         Self {
+            config: config.clone(),
             identity,
-            timeout: config.timeout,
-            tick: config.tick(),
-            retry: config.election_timeout,
-            missing,
-            removals: Removals::default(),
+            created,
+            part: holdings.part,
+            reporter: Reporter::default(),
+            silence: Silence::default(),
+            edits: Edits::default(),
+            plan: Plan::default(),
+            planned: None,
             proposed: (0, Duration::ZERO),
             next_removal: Duration::ZERO,
         }
     }
 
-    pub(crate) fn remove(&mut self, member: u64, reply: Reply<()>, now: Duration) {
-        self.removals.add(member, reply, self.timeout, self.tick, now);
+    pub(crate) fn edit(&mut self, edit: Edit, now: Duration) {
+        self.edits.add(edit, now + self.config.timeout);
     }
 
     pub(crate) fn note_removed(&mut self) {
-        self.removals.answer_own(self.identity.id);
+        self.edits.answer_own(self.identity.id);
     }
 
     /// `root` must be at least as recent as `table`, or a member that the table has would seem to be gone.
@@ -72,37 +109,88 @@ impl Coordinator {
         table: &Table,
         root: &View,
         board: &Board,
-        now: Duration,
-    ) -> Vec<Directive> {
-        let mut directives = Vec::new();
-        let plans = root.role == StateRole::Leader && root.membership.is_bootstrapped();
-        let next = self.removals.tick(table, root, board, now);
-        let next =
-            next.or_else(|| plans.then(|| planner::plan(table, board.count(), &root.membership, None))?);
-        if let Some(next) = next.filter(|next| next.version != self.proposed.0 || now >= self.proposed.1) {
-            self.proposed = (next.version, now + self.retry);
-            directives.push(Directive::Propose(next));
+        now: Now,
+    ) -> Result<(Survey, Vec<Directive>), Failure> {
+        let mut directives = self.create(table, board)?;
+        // Without spread shards, reports only say that replicas are removed.
+        if self.config.is_spread() || table.shards.iter().any(|row| !row.retired.is_empty()) {
+            let report =
+                Arc::new(reporter::report(&self.config, board, table, self.part.as_ref(), now.elapsed));
+            let is_due = self.reporter.is_due(&report, self.config.tick(), now.elapsed);
+            directives.extend(is_due.then(|| Directive::Report(report.to_request())));
+            board.note_report(self.identity.id, report, now.elapsed);
         }
+        let mut reports = lock(&board.reports);
+        reports.retain(|member, _| root.membership.members.contains_key(member));
+        let census = &Arc::new(Census::new(&self.config, &reports, now.elapsed));
+        drop(reports);
 
-        let bases =
-            self.missing.iter().filter_map(|shard| Some((*shard, table.first_base(*shard, &self.identity)?)));
-        let bases: Vec<_> = bases.collect();
-        bases.iter().for_each(|(shard, _)| _ = self.missing.remove(shard));
-        directives.extend(bases.chunks(CREATED_AT_ONCE).map(|some| Directive::Create(some.to_vec())));
-
-        // Each member that has applied the removals in all shards may finish the work.
-        let is_empty = |shard| board.holds(shard, table, |view, row| is_drained(&view.membership, row));
-        let leaving = table
-            .leaving
-            .iter()
-            .filter(|id| **id != self.identity.id)
-            .find_map(|id| root.membership.members.get(id));
-        if let Some(member) = leaving.filter(|_| now >= self.next_removal)
-            && ((0..board.count()).all(is_empty) || !Rule::ReplicasLeaveFirst.holds())
+        let leads = root.role == StateRole::Leader
+            && root.leader != raft::INVALID_ID
+            && root.membership.is_bootstrapped();
+        self.replan(table, root, census, leads, now);
+        let context = Context { config: &self.config, table, root, board, census, now };
+        let next = self.edits.tick(&context).or_else(|| self.plan.next.take().filter(|_| leads));
+        let retry = now.elapsed + self.config.election_timeout;
+        if let Some(next) =
+            next.filter(|next| next.version != self.proposed.0 || now.elapsed >= self.proposed.1)
         {
-            self.next_removal = now + self.retry;
-            directives.push(Directive::Remove(member.url.clone()));
+            self.proposed = (next.version, retry);
+            directives.push(Directive::Propose(Box::new(next)));
         }
-        directives
+
+        let is_empty = |id: &&u64| table.count_at(**id) == 0 || !Rule::ReplicasLeaveFirst.holds();
+        let mut empty =
+            table.leaving.iter().filter(|_| leads && now.elapsed >= self.next_removal).filter(is_empty);
+        if let Some((id, member)) = empty.find_map(|id| root.membership.members.get_key_value(id)) {
+            self.next_removal = retry;
+            directives.push(Directive::Remove(*id, member.url.clone()));
+        }
+        Ok((Survey::new(&context, &self.plan), directives))
+    }
+
+    fn create(&mut self, table: &Table, board: &Board) -> Result<Vec<Directive>, Failure> {
+        let part = self.part.take_if(|_| !table.shards.is_empty());
+        part.as_ref().map_or(Ok(()), |part| part.check_cluster(table))?;
+        let mut bases = Vec::new();
+        for ((row, created), shard) in table.shards.iter().zip(&mut self.created).zip(0..) {
+            let own = row.replicas.iter().find(|it| it.home == self.identity.id && it.id > *created);
+            // An earlier replica must be deleted first.
+            if let Some(own) = own.filter(|_| board.of(shard).replica.is_none()) {
+                (*created, board.of(shard).replica) = (own.id, Some(own.id));
+                bases.extend(table.first_base(shard, &self.identity).map(|base| (shard, base)));
+            }
+        }
+        let batches = bases.chunks(CREATED_AT_ONCE).map(|some| Directive::Create(some.to_vec()));
+        Ok(batches.chain(part.map(|_| Directive::ForgetPart)).collect())
+    }
+
+    fn replan(&mut self, table: &Table, root: &View, census: &Census, leads: bool, now: Now) {
+        let Config { shards, replicas, .. } = self.config;
+        let overdue = self.silence.review(&self.config, table, &root.membership, census, now.elapsed);
+        let inputs = (table.version, root.membership.voters().count());
+        let is_fresh = |(former, time)| {
+            former == inputs && now.elapsed < time + self.config.tick() * FOLLOWER_PLAN_TICKS
+        };
+        self.plan.next = None;
+        let is_due = match self.config.is_spread() {
+            true => leads || !self.planned.is_some_and(is_fresh),
+            false => leads && planner::is_due_everywhere(table, &root.membership),
+        };
+        if is_due {
+            let (root, silent, stalled, time) =
+                (&*root.membership, &*overdue.silent, &*overdue.moves, now.wall);
+            let situation = Situation {
+                shards,
+                replicas,
+                root,
+                census,
+                silent,
+                overdue: &overdue.members,
+                stalled,
+                time,
+            };
+            (self.plan, self.planned) = (planner::plan(table, &situation), Some((inputs, now.elapsed)));
+        }
     }
 }

@@ -6,10 +6,12 @@
 use std::collections::BTreeMap;
 
 use super::journal::{Journal, JournalBase, Replicas};
-use super::logs::{ShardLogs, directory_name, inside};
+use super::logs::{ShardLogs, directory_name, inside, replica_of};
 use super::own_log::{Dormant, Journaled, OwnLog};
+use super::part::Part;
 use crate::cluster::open::{UNFINISHED, find_log, read_log};
 use crate::disk::Dir;
+use crate::rules::Rule;
 use crate::wal::manifest::{self, has_shards, mark_shards};
 use crate::wal::scan::scan;
 use crate::{Config, Failure};
@@ -27,6 +29,16 @@ pub(crate) struct Files<D: Dir> {
     pub(crate) journal: Journal<D>,
     pub(crate) logs: ShardLogs<D>,
     pub(crate) replicas: Vec<Dormant<D>>,
+    pub(crate) holdings: Holdings,
+}
+
+/// What the coordinator must know of the directory. The lists have shards, each with the id of a replica.
+#[derive(Default)]
+pub(crate) struct Holdings {
+    pub(super) replicas: Vec<(u16, u64)>,
+    /// The last one of each shard.
+    pub(super) deleted: Vec<(u16, u64)>,
+    pub(crate) part: Option<Part>,
 }
 
 /// The journal, and the room for its records in the own logs, take up to seven times `log_bytes`.
@@ -41,8 +53,7 @@ pub(crate) fn root_config(config: &Config) -> Config {
 }
 
 pub(crate) fn is_of_shard(name: &str) -> bool {
-    let numbers = name.strip_prefix("shard-").and_then(|numbers| numbers.split_once('-'));
-    numbers.is_some_and(|(shard, replica)| shard.parse::<u16>().is_ok() && replica.parse::<u64>().is_ok())
+    replica_of(name).is_some()
 }
 
 /// Refuses the directory of a member without shards, and marks an empty one. Returns the id of its member, if it has been in a cluster.
@@ -52,10 +63,11 @@ pub(crate) fn find_member(dir: &impl Dir, config: &Config) -> Result<Option<u64>
     }
     if !has_shards(dir)? {
         if find_log(dir, config.log_bytes)?.is_some() {
-            config.check_shards("the data directory", 0)?;
+            config.check_shards("the data directory", 0, 0)?;
         }
         mark_shards(dir)?;
     }
+    Part::read(dir)?.map_or(Ok(()), |part| part.check_settings(config))?;
     if !dir.has(ROOT)? {
         return Ok(None);
     }
@@ -77,28 +89,35 @@ pub(crate) fn open<D: Dir>(dir: &D, log_bytes: u64, member: Option<u64>) -> Resu
     let log =
         scan::<JournalBase>(&dir.child(JOURNAL), log_bytes).map_err(|failure| inside(JOURNAL, failure))?;
     let known = log.as_ref().map(|log| log.manifest.base.replicas.clone()).unwrap_or_default();
-    let has_replicas = !known.marks.is_empty();
+    let has_replicas = !known.marks.is_empty() || !known.deleted.is_empty();
+    let part = Part::read(dir)?;
+    let is_lost = |(shard, id)| part.as_ref().is_none_or(|part| !part.has(shard, id));
     match member {
-        None if has_replicas || dir.names()?.iter().any(|name| is_of_shard(name)) => return lost(ROOT),
+        None if has_replicas || dir.names()?.iter().any(|name| replica_of(name).is_some_and(is_lost)) => {
+            return lost(ROOT);
+        }
         Some(id) if log.is_none() || has_replicas && known.member != id => return lost(JOURNAL),
         _ => {}
     }
 
     let mut journaled: BTreeMap<u32, Journaled> = BTreeMap::new();
-    let journal = match log {
-        Some(log) => Journal::open(&dir.child(JOURNAL), log, log_bytes, |record| {
-            if known.marks.get(&record.shard).is_some_and(|mark| mark.replica == record.replica) {
-                journaled.entry(record.shard).or_default().add(record);
-            }
-        }),
-        None => Journal::create(&dir.create_child(JOURNAL)?, log_bytes, Replicas::default()),
-    };
+    let journal =
+        match log {
+            Some(log) => Journal::open(&dir.child(JOURNAL), log, log_bytes, |record| {
+                if known.marks.get(&record.shard).is_some_and(|mark| {
+                    mark.replica == record.replica || !Rule::RecordsNameTheirReplica.holds()
+                }) {
+                    journaled.entry(record.shard).or_default().add(record);
+                }
+            }),
+            None => Journal::create(&dir.create_child(JOURNAL)?, log_bytes, Replicas::default()),
+        };
     let journal = journal.map_err(|failure| inside(JOURNAL, failure))?;
     // After a kill, the names of the directories may be only in memory.
     dir.sync()?;
 
     let (mut logs, mut replicas) = (BTreeMap::new(), Vec::new());
-    for (shard, mark) in known.marks {
+    for (&shard, &mark) in &known.marks {
         let (journaled, shard) = (journaled.remove(&shard).unwrap_or_default(), shard as u16);
         let name = directory_name(shard, mark.replica);
         let opened = OwnLog::open(shard, dir.child(&name), log_bytes, mark, journaled);
@@ -106,5 +125,15 @@ pub(crate) fn open<D: Dir>(dir: &D, log_bytes: u64, member: Option<u64>) -> Resu
         logs.insert(shard, log);
         replicas.push(dormant);
     }
-    Ok(Files { logs: ShardLogs::new(dir, log_bytes, &journal, known.member, logs)?, journal, replicas })
+    let holdings = Holdings {
+        replicas: replicas.iter().map(|it| (it.shard, it.replica())).collect(),
+        deleted: known.deleted.iter().map(|(shard, id)| (*shard as u16, *id)).collect(),
+        part: part.clone(),
+    };
+    Ok(Files {
+        logs: ShardLogs::new(dir, log_bytes, &journal, known, logs, part)?,
+        journal,
+        replicas,
+        holdings,
+    })
 }

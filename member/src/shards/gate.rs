@@ -139,6 +139,10 @@ impl<S: StateMachine> Gate<S> {
         self.held.is_empty()
     }
 
+    pub(super) fn holds_forward(&self) -> bool {
+        self.held.iter().any(|(_, output)| matches!(output, Held::Forward { .. }))
+    }
+
     fn write(&mut self, record: Record, installed: Option<Box<MemberBase>>) -> u64 {
         let mut common = self.common.borrow_mut();
         common.records.push(ShardRecord {

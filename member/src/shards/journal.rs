@@ -87,6 +87,9 @@ pub(super) struct Replicas {
     /// A replica runs only after it is listed here, so one that is listed is never created again.
     #[prost(btree_map = "uint32, message", tag = "2")]
     pub(super) marks: BTreeMap<u32, LogMark>,
+    /// For each shard, the id of the last replica that was deleted here. None up to that id is created again.
+    #[prost(btree_map = "uint32, uint64", tag = "3")]
+    pub(super) deleted: BTreeMap<u32, u64>,
 }
 
 /// How far the own log of a replica was when the manifest was written.

@@ -17,7 +17,8 @@ use raftring::raftpb::Message;
 
 use super::board::Board;
 use super::journal::{Commit, Journal, JournalBase, Replicas, ShardRecord, Stamp, generation_bytes};
-use super::own_log::{Dormant, OwnLog};
+use super::own_log::{Dormant, Journaled, OwnLog};
+use super::part::Part;
 use crate::Failure;
 use crate::disk::Dir;
 use crate::rules::Rule;
@@ -46,6 +47,8 @@ pub(crate) enum LogReport {
     Examined(Box<(Message, Checkpoint)>),
     FlushIsNear,
     SnapshotIsLost(u64),
+    /// The replica is gone, and no further report follows.
+    Deleted,
 }
 
 pub(crate) type Reports<'a> = &'a mut dyn FnMut(u16, LogReport);
@@ -56,6 +59,10 @@ pub(crate) struct ShardLogs<D: Dir> {
     journal: Arc<Segments<D, JournalBase>>,
     member: u64,
     logs: BTreeMap<u16, OwnLog<D>>,
+    deleted: BTreeMap<u32, u64>,
+    /// The directories of deleted replicas that are still there.
+    litter: Vec<String>,
+    part: Option<Part>,
     /// The last commit, and the journal's position at the last review and at the last recycling.
     last: Stamp,
     reviewed_at: u64,
@@ -70,6 +77,12 @@ pub(crate) fn directory_name(shard: u16, replica: u64) -> String {
     format!("shard-{shard}-{replica}")
 }
 
+/// The shard and the replica whose directory has this name.
+pub(super) fn replica_of(name: &str) -> Option<(u16, u64)> {
+    let (shard, replica) = name.strip_prefix("shard-")?.split_once('-')?;
+    Some((shard.parse().ok()?, replica.parse().ok()?))
+}
+
 /// Names the directory in a message about damage.
 pub(crate) fn inside(name: &str, failure: Failure) -> Failure {
     if let Failure::Damaged(text) = failure { Failure::Damaged(format!("{name}: {text}")) } else { failure }
@@ -81,17 +94,24 @@ impl<D: Dir> ShardLogs<D> {
         dir: &D,
         log_bytes: u64,
         journal: &Journal<D>,
-        member: u64,
+        Replicas { member, deleted, .. }: Replicas,
         logs: BTreeMap<u16, OwnLog<D>>,
+        part: Option<Part>,
     ) -> Result<Self, Failure> {
         let (dir, last, journal) = (dir.clone(), journal.last, journal.segments());
         let (reviewed_at, recycled_at) = (last.position, last.position);
+        let is_deleted = |(shard, id): (u16, u64)| deleted.get(&shard.into()).is_some_and(|last| id <= *last);
+        let litter =
+            dir.names()?.into_iter().filter(|name| replica_of(name).is_some_and(is_deleted)).collect();
         let logs = Self {
             dir,
             log_bytes,
             journal,
             member,
             logs,
+            deleted,
+            litter,
+            part,
             last,
             reviewed_at,
             recycled_at,
@@ -111,13 +131,42 @@ impl<D: Dir> ShardLogs<D> {
         for (shard, base) in bases {
             assert!(!self.logs.contains_key(&shard), "shard {shard} has a replica here");
             let dir = self.dir.create_child(&directory_name(shard, base.identity.id))?;
-            let (log, dormant) = OwnLog::create(shard, dir, self.log_bytes, base)?;
+            let (log, dormant) = match self.part.as_ref().filter(|part| part.has(shard, base.identity.id)) {
+                Some(part) => {
+                    let mark = part.create_log(&dir, self.log_bytes, base)?;
+                    OwnLog::open(shard, dir, self.log_bytes, mark, Journaled::default())?
+                }
+                None => OwnLog::create(shard, dir, self.log_bytes, base)?,
+            };
             self.logs.insert(shard, log);
             created.push(dormant);
         }
         self.dir.sync()?;
         self.member = member;
         self.write_manifest().map(|()| created)
+    }
+
+    /// The manifest comes first, because a start refuses a replica that it lists and that is not whole.
+    pub(crate) fn delete(&mut self, shard: u16, reports: Reports<'_>) -> Result<(), Failure> {
+        let replica =
+            self.logs.remove(&shard).expect("only a replica that was created is closed").mark().replica;
+        self.deleted.insert(shard.into(), replica);
+        self.write_manifest()?;
+        self.litter.push(directory_name(shard, replica));
+        self.remove_litter();
+        reports(shard, LogReport::Deleted);
+        Ok(())
+    }
+
+    /// Removes the list of the restored part, and the shards in it that another member has got.
+    pub(crate) fn forget_part(&mut self) -> Result<(), Failure> {
+        let Some(part) = self.part.take() else { return Ok(()) };
+        part.remove(&self.dir, |shard, id| self.logs.get(&shard).is_some_and(|log| log.mark().replica == id))
+    }
+
+    /// It fails while a snapshot is still being received there, and is repeated at the next tick.
+    fn remove_litter(&mut self) {
+        self.litter.retain(|name| self.dir.remove_child(name).is_err() && self.dir.has(name).unwrap_or(true));
     }
 
     pub(crate) fn dir_of(&self, shard: u16) -> &D {
@@ -134,7 +183,8 @@ impl<D: Dir> ShardLogs<D> {
         board.budget.note_filed(commit.records.iter().map(ShardRecord::bytes).sum());
         self.last = commit.stamp;
         for record in commit.records {
-            let log = self.log(record.shard as u16);
+            let is_its_own = |log: &&mut OwnLog<D>| log.mark().replica == record.replica;
+            let Some(log) = self.logs.get_mut(&(record.shard as u16)).filter(is_its_own) else { continue };
             let before = log.backlog.room();
             log.add(commit.stamp, record)?;
             self.room += log.backlog.room().saturating_sub(before);
@@ -192,6 +242,7 @@ impl<D: Dir> ShardLogs<D> {
 
     /// Measures the disk for the nodes, which must not wait for it.
     pub(crate) fn tick(&mut self, board: &Board, reports: Reports<'_>) {
+        self.remove_litter();
         self.count_room();
         self.measure_room(board);
         if board.budget.is_disk_full() {
@@ -233,7 +284,10 @@ impl<D: Dir> ShardLogs<D> {
         let index =
             needed.filter(|_| Rule::JournalIsRecycledLast.holds()).map_or(self.last.index, |first| first - 1);
         let marks = self.logs.iter().map(|(shard, log)| (u32::from(*shard), log.mark())).collect();
-        let base = Box::new(JournalBase { index, replicas: Replicas { member: self.member, marks } });
+        let base = Box::new(JournalBase {
+            index,
+            replicas: Replicas { member: self.member, marks, deleted: self.deleted.clone() },
+        });
         self.journal.run(Job::Truncate(base, Keep { from: u64::MAX, bytes_min: 0, bytes_max: 0 })).map(drop)
     }
 }

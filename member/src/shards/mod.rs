@@ -6,22 +6,34 @@
 //!   journal/         the recent records of all shards, which share its fsyncs
 //!   shard-7-2/       replica 2 of shard 7: its own log and its snapshots
 //!   shard-7-2/state/ the files of its state machine
+//!   restored         lists the shards that were restored here, until they run
 //! ```
 //!
-//! A `worker` is the part of a raft thread. Its records go to the `journal`, and from there to `logs`, which keeps them in memory until a
-//! checkpoint covers them or the journal needs their space. The `coordinator` keeps the table in step with the root group's members.
+//! A `worker` is the part of a raft thread, with a `slot` for each shard. Its records go to the `journal`, and from there to `logs`, which
+//! keeps them in memory until a checkpoint covers them or the journal needs their space. A slot without a replica passes its calls to its
+//! `relay`. The `coordinator` exchanges reports with the other members, and keeps the table in step with them through the `planner`.
 
 mod backlog;
 pub(crate) mod board;
 pub(crate) mod budget;
+pub(crate) mod census;
 pub(crate) mod coordinator;
+pub(crate) mod edits;
 pub(crate) mod files;
 pub(crate) mod gate;
 pub(crate) mod journal;
 pub(crate) mod logs;
 pub(crate) mod own_log;
+pub(crate) mod part;
 mod planner;
-mod removals;
+pub(crate) mod recovery;
+pub(crate) mod relay;
+pub(crate) mod relay_server;
+pub(crate) mod removals;
+mod reporter;
 pub(crate) mod restore;
+mod silence;
+mod slot;
+pub(crate) mod survey;
 pub(crate) mod table;
 pub(crate) mod worker;

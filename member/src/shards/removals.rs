@@ -1,130 +1,139 @@
-//! The calls of `remove` at this member.
+//! When a member may begin to leave, and until when that can be cancelled.
 //!
 //! The shards remove a member's replicas before the root group removes the member, which ends its process. In the other order a shard
-//! would have to remove a dead voter, and might lack the majority for that. A call either marks its member as leaving in the table,
-//! which is final, or is refused and has no effect.
+//! would have to remove a dead voter, and might lack the majority for that.
 
 use std::collections::BTreeSet;
-use std::mem;
 use std::time::Duration;
 
-use super::board::{Board, ready_voters};
-use super::planner;
-use super::table::Table;
+use super::coordinator::Context;
+use super::edits::Step;
+use super::reporter::describe;
+use crate::Refusal;
 use crate::group::orders::{MAJORITY_WAIT, MAJORITY_WAIT_TICKS};
-use crate::group::view::View;
-use crate::limits::ELECTION_TICKS;
-use crate::pending::Reply;
-use crate::{Error, Refusal};
+use crate::wire::report::Led;
 
-struct RemovalCall {
-    member: u64,
-    reply: Reply<()>,
-    deadline: Duration,
+/// One call of `remove`.
+pub(crate) struct Removal {
+    pub(super) member: u64,
     /// The call is refused at this time unless the others were a majority.
-    majority_deadline: Duration,
+    majority_deadline: Option<Duration>,
     /// The shards in which they have not been seen to be one since `checks_end` was last moved. Under load a voter lags now and then.
     unconfirmed: BTreeSet<u16>,
     checks_end: Duration,
-    /// The version of the table that it has proposed. That takes effect until another table has this version.
-    proposed: u64,
+    /// The replicas of the member, since it is leaving.
+    left: Option<usize>,
 }
 
-#[derive(Default)]
-pub(super) struct Removals(Vec<RemovalCall>);
-
-impl Removals {
-    pub(super) fn add(
-        &mut self,
-        member: u64,
-        reply: Reply<()>,
-        timeout: Duration,
-        tick: Duration,
-        now: Duration,
-    ) {
-        self.0.push(RemovalCall {
+impl Removal {
+    pub(crate) const fn new(member: u64) -> Self {
+        Self {
             member,
-            reply,
-            deadline: now + timeout,
-            majority_deadline: now + MAJORITY_WAIT.max(tick * MAJORITY_WAIT_TICKS as u32),
+            majority_deadline: None,
             unconfirmed: BTreeSet::new(),
             checks_end: Duration::ZERO,
-            proposed: 0,
-        });
-    }
-
-    /// This member was removed, and will not see that in its root group.
-    pub(super) fn answer_own(&mut self, own: u64) {
-        self.0.extract_if(.., |call| call.member == own).for_each(|call| call.reply.send(Ok(())));
-    }
-
-    /// Answers the calls that are over. Returns a table that one of the others wants.
-    pub(super) fn tick(&mut self, table: &Table, root: &View, board: &Board, now: Duration) -> Option<Table> {
-        let mut wanted = None;
-        for mut call in mem::take(&mut self.0) {
-            match call.advance(table, root, board, now, &mut wanted) {
-                Some(answer) => call.reply.send(answer),
-                None => self.0.push(call),
-            }
+            left: None,
         }
-        wanted
+    }
+
+    pub(super) fn step(&mut self, context: &Context<'_>) -> Step {
+        let (Context { config, table, root, now, .. }, member) = (*context, self.member);
+        if !root.membership.members.contains_key(&member) {
+            return Step::Done;
+        }
+        if table.leaving.contains(&member) {
+            let left = table.count_at(member);
+            let has_progress = self.left.replace(left) != Some(left) && config.is_spread();
+            return Step::Underway(
+                has_progress.then(|| now.elapsed + config.timeout.max(config.replace_after)),
+            );
+        }
+        if self.left.is_some() {
+            return Step::Refused(Refusal::Cancelled);
+        }
+        if !root.membership.voters().any(|id| self.stays(id, context)) {
+            return Step::Refused(Refusal::LastVoter);
+        }
+        let wait = MAJORITY_WAIT.max(config.tick() * MAJORITY_WAIT_TICKS as u32);
+        let deadline = *self.majority_deadline.get_or_insert(now.elapsed + wait);
+        match self.obstacle(context) {
+            Some(obstacle) if now.elapsed >= deadline => Step::Refused(obstacle),
+            Some(obstacle) => Step::NotYet(obstacle),
+            None => Step::propose(table, |table| {
+                table.members.retain(|id| *id != member);
+                table.leaving.push(member);
+                table.leaving.sort_unstable();
+            }),
+        }
+    }
+
+    fn stays(&self, member: u64, context: &Context<'_>) -> bool {
+        member != self.member && !context.table.leaving.contains(&member)
+    }
+
+    fn obstacle(&mut self, context: &Context<'_>) -> Option<Refusal> {
+        let Context { config, root, now, .. } = *context;
+        if now.elapsed >= self.checks_end {
+            self.checks_end = now.elapsed + config.election_timeout;
+            self.unconfirmed = (0..config.shards).collect();
+        }
+        let unconfirmed = self.unconfirmed.iter().copied().filter(|shard| !self.can_spare(*shard, context));
+        self.unconfirmed = unconfirmed.collect();
+        // The root group's view has its own time, and has expired if it is old.
+        if root.leader == raft::INVALID_ID
+            || !are_majority(&describe(0, root, None, root.time), |id| self.stays(id, context))
+        {
+            return Some(Refusal::NoMajorityWithout);
+        }
+        let shard = self.unconfirmed.first().map(|shard| Refusal::NoMajorityInShard(*shard));
+        shard.or_else(|| (config.is_spread() && !self.has_room(context)).then_some(Refusal::NoRoom))
+    }
+
+    fn can_spare(&self, shard: u16, context: &Context<'_>) -> bool {
+        let Context { config, table, board, census, now, .. } = *context;
+        let Some(row) = table.row(shard) else { return false };
+        let stays = |id| row.replicas.iter().any(|it| it.id == id && self.stays(it.home, context));
+        if config.is_spread() {
+            // A leader can add a replica first.
+            let can_replace = |led| {
+                are_majority(led, |_| true)
+                    && table.members.iter().any(|id| !row.is_at(*id) && census.hears(*id))
+            };
+            return !row.is_at(self.member)
+                || census.led(shard).is_some_and(|(_, led)| are_majority(led, stays) || can_replace(led));
+        }
+        board
+            .of(shard)
+            .running()
+            .is_some_and(|(_, view)| are_majority(&describe(shard, view, None, now.elapsed), stays))
+    }
+
+    /// True unless the replicas that must move are larger than the room of all others.
+    fn has_room(&self, Context { config, table, census, .. }: &Context<'_>) -> bool {
+        let others = || table.members.iter().filter(|id| **id != self.member);
+        let own = table.shards.iter().zip(0..).filter(|(row, _)| row.is_at(self.member));
+        let bytes = own
+            .filter_map(|(_, shard)| census.led(shard))
+            .fold(0, |sum, (_, led)| led.bytes.saturating_add(sum));
+        let room = others()
+            .filter_map(|id| census.heard.get(id))
+            .fold(0, |sum, report| report.room.saturating_add(sum));
+        others().count() < config.replicas.into() || bytes <= room
     }
 }
 
-impl RemovalCall {
-    fn advance(
-        &mut self,
-        table: &Table,
-        root: &View,
-        board: &Board,
-        now: Duration,
-        wanted: &mut Option<Table>,
-    ) -> Option<Result<(), Error>> {
-        if !root.membership.members.contains_key(&self.member) {
-            return Some(Ok(()));
-        }
-        let is_leaving = table.leaving.contains(&self.member);
-        if now >= self.deadline && (is_leaving || self.proposed > table.version) {
-            return Some(Err(Error::Unknown));
-        }
-        if is_leaving {
-            return None;
-        }
-        let stays = |id: u64| id != self.member && !table.leaving.contains(&id);
-        if !root.membership.voters().any(stays) {
-            return Some(Err(Refusal::LastVoter.into()));
-        }
-        if now >= self.checks_end {
-            self.checks_end = now + root.tick * ELECTION_TICKS as u32;
-            self.unconfirmed = (0..board.count()).collect();
-        }
-        self.unconfirmed.retain(|shard| {
-            !board.holds(*shard, table, |view, row| {
-                are_majority(view, now, |id| row.replicas.iter().any(|it| it.id == id && stays(it.home)))
-            })
-        });
-        // The root group's view has its own time, and has expired if it is old.
-        let obstacle = match are_majority(root, root.time, stays) {
-            true => self.unconfirmed.first().map(|shard| Refusal::NoMajorityInShard(*shard)),
-            false => Some(Refusal::NoMajorityWithout),
-        };
-        let may_leave = obstacle.is_none();
-        if self.proposed <= table.version
-            && (now >= self.deadline || !may_leave && now >= self.majority_deadline)
-        {
-            return Some(Err(obstacle.unwrap_or(Refusal::Changing).into()));
-        }
-        if may_leave && wanted.is_none() {
-            *wanted = planner::plan(table, board.count(), &root.membership, Some(self.member));
-            self.proposed = table.version + 1;
-        }
-        None
+/// The root group's leader removes a member once a table gives it no replica, so that table is the end.
+pub(super) fn cancel(member: u64, Context { config, table, root, .. }: &Context<'_>) -> Step {
+    match table.leaving.contains(&member) {
+        _ if !root.membership.members.contains_key(&member) => Step::Refused(Refusal::NotAMember),
+        false => Step::Done,
+        true if table.count_at(member) == 0 || !config.is_spread() => Step::Refused(Refusal::RemovalIsFinal),
+        true => Step::propose(table, |table| table.leaving.retain(|id| *id != member)),
     }
 }
 
 /// True if the voters that stay, and that respond and keep up, are a majority of those that stay.
-fn are_majority(view: &View, now: Duration, stays: impl Fn(u64) -> bool) -> bool {
-    let (ready, all) =
-        (ready_voters(view, now).filter(|id| stays(*id)), view.membership.voters().filter(|id| stays(*id)));
-    view.leader != raft::INVALID_ID && 2 * ready.count() > all.count()
+fn are_majority(led: &Led, stays: impl Fn(u64) -> bool) -> bool {
+    let count = |ids: &[u64]| ids.iter().filter(|id| stays(**id)).count();
+    2 * count(&led.ready) > count(&led.voters)
 }

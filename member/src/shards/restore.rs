@@ -1,23 +1,22 @@
-//! Makes the first member of a new cluster from a backup, with or without shards.
+//! Makes the initial members of a new cluster from a backup, with or without shards.
 //!
-//! With shards it has the only replica of each. The other members join the root group, and get their replicas like any new member.
+//! A member has the only replica of each shard that it has restored. The others join the root group, and get replicas like any new member.
 
 use std::collections::BTreeMap;
 use std::io::Read;
 
 use super::files::{JOURNAL, ROOT, is_of_shard, root_config};
-use super::journal::{Journal, LogMark, Replicas};
+use super::journal::{Journal, Replicas};
 use super::logs::directory_name;
-use super::own_log::own_log_bytes;
+use super::part::{self, LastEntry, Part, RESTORED_REPLICA};
 use super::planner;
 use super::table::{Root, Table};
 use crate::apply::progress::Position;
-use crate::cluster::gap::Origin;
+use crate::cluster::gap::{self, Origin};
 use crate::cluster::open::{Start, UNFINISHED};
 use crate::cluster::restore::{self, create_after_gap};
 use crate::disk::{Dir, File as _};
 use crate::snapshot::backup::{self, Label};
-use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::SnapshotMeta;
 use crate::snapshot::snapshot_file;
 use crate::wal::manifest::{self, has_shards, mark_shards};
@@ -43,13 +42,67 @@ pub(crate) fn restore_in(
     if label.shards == 0 {
         return restore::restore_member(dir, config, origin, label, backup);
     }
+    let config = with_layout(config, &label);
+    fill(dir, || restore_shards(dir, &config, origin, label, backup))
+}
+
+/// Restores the shards that fall to this member by its place in `config.members`, and returns them.
+pub(crate) fn restore_part_in(
+    dir: &impl Dir,
+    config: &Config,
+    origin: Origin,
+    mut backup: impl Read,
+) -> Result<Vec<u16>, Failure> {
+    forget_shards(dir)?;
+    let label = restore::begin(dir, config, &mut backup)?;
+    if label.replicas == 0 {
+        let text = "the backup is of a cluster without spread shards, whose members have all data: restore it whole, at one member";
+        return Err(Failure::Layout(text.to_owned()));
+    }
+    // The clock is checked now, and not at the start.
+    gap::entry(Position::default(), 0, 0, origin.time)?;
+    let config = with_layout(config, &label);
+    let place = config.members.iter().position(|url| *url == config.url).expect("it lists itself");
+    let is_own = |shard| shard as usize % config.members.len() == place;
+    let Label { shards, replicas, cluster, .. } = label;
+    let mut part = Part {
+        name: config.name.clone(),
+        cluster,
+        shards,
+        replicas,
+        time: origin.time,
+        snapshots: BTreeMap::new(),
+    };
+    fill(dir, || {
+        backup::read_some_parts(label, backup, is_own, |label, file| {
+            backup::store(
+                &dir.create_child(&directory_name(label.shard as u16, RESTORED_REPLICA))?,
+                label,
+                file,
+            )?;
+            part.snapshots.insert(label.shard, LastEntry { index: label.index, term: label.term });
+            Ok(())
+        })?;
+        if place == 0 {
+            Journal::create(&dir.create_child(JOURNAL)?, config.log_bytes, Replicas::default())?;
+            create_root(dir, &config, origin, Table { restored_from: cluster, ..Table::default() })?;
+        }
+        part.write(dir)
+    })?;
+    Ok(part.snapshots.into_keys().map(|shard| shard as u16).collect())
+}
+
+fn with_layout(config: &Config, label: &Label) -> Config {
+    Config { shards: label.shards as u16, replicas: label.replicas as u8, ..config.clone() }
+}
+
+/// Lets `write` fill a directory whose restore has begun, and finishes that.
+fn fill<T>(dir: &impl Dir, write: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
     remove_parts(dir)?;
-    let config = Config { shards: label.shards as u16, ..config.clone() };
     // They may have filled the disk.
-    let index =
-        restore_shards(dir, &config, origin, label, backup).inspect_err(|_| drop(remove_parts(dir)))?;
+    let result = write().inspect_err(|_| drop(remove_parts(dir)))?;
     mark_shards(dir)?;
-    restore::finish(dir).map(|()| index)
+    restore::finish(dir).map(|()| result)
 }
 
 /// Takes back the mark of a directory whose member has never had a cluster, or whose restore has not succeeded.
@@ -69,6 +122,9 @@ fn forget_shards(dir: &impl Dir) -> Result<(), Failure> {
 }
 
 fn remove_parts(dir: &impl Dir) -> Result<(), Failure> {
+    if dir.has(part::NAME)? {
+        dir.remove(part::NAME)?;
+    }
     let mut parts =
         dir.names()?.into_iter().filter(|name| [ROOT, JOURNAL].contains(&&**name) || is_of_shard(name));
     Ok(parts.try_for_each(|name| dir.remove_child(&name))?)
@@ -83,32 +139,27 @@ fn restore_shards(
 ) -> Result<u64, Failure> {
     let root = Identity::new(config, origin.cluster, origin.id);
     let alone = Membership::bootstrap(root.id, &config.url, &[]);
-    let table = planner::plan(&Table::default(), config.shards, &alone, None).expect("it has a member");
+    let table = planner::plan_alone(config.shards, &alone);
     let (mut marks, mut highest) = (BTreeMap::new(), 0);
     backup::read_parts(first, backup, |label, file| {
-        let shard = label.shard as u16;
-        let MemberBase { identity, checkpoint } = table.first_base(shard, &root).expect("it has all shards");
-        let (replica, membership) = (identity.id, checkpoint.snapshot.membership);
-        let dir = dir.create_child(&directory_name(shard, replica))?;
+        let (shard, last) = (label.shard as u16, LastEntry { index: label.index, term: label.term });
+        let base = table.first_base(shard, &root).expect("it has all shards");
+        let dir = dir.create_child(&directory_name(shard, base.identity.id))?;
         backup::store(&dir, label, file)?;
-        let checkpoint = snapshot_file::checkpoint(
-            &dir,
-            SnapshotMeta { index: label.index, term: label.term, membership },
-        )?;
+        let checkpoint =
+            snapshot_file::checkpoint(&dir, SnapshotMeta { index: last.index, ..SnapshotMeta::default() })?;
         highest = Position::of(&checkpoint, 0).write_index().max(highest);
-        let base = MemberBase { identity, checkpoint };
-        let end = create_after_gap(&dir, own_log_bytes(config.log_bytes), base, origin.time)?.end();
-        marks.insert(
-            label.shard,
-            LogMark { replica, segment: end.segment, offset: end.offset, checkpoint: label.index },
-        );
+        marks.insert(label.shard, part::create_log(&dir, config.log_bytes, last, base, origin.time)?);
         Ok(())
     })?;
-    Journal::create(&dir.create_child(JOURNAL)?, config.log_bytes, Replicas { member: root.id, marks })?;
+    let replicas = Replicas { member: root.id, marks, ..Replicas::default() };
+    Journal::create(&dir.create_child(JOURNAL)?, config.log_bytes, replicas)?;
+    create_root(dir, config, origin, table).map(|()| highest)
+}
 
-    // The ids of clients are indexes of the root group, so these jump too.
+/// The ids of clients are indexes of the root group, so these jump too.
+fn create_root(dir: &impl Dir, config: &Config, origin: Origin, table: Table) -> Result<(), Failure> {
     let (dir, config) = (dir.create_child(ROOT)?, root_config(config));
-    let start = Start::bootstrap(&dir, &config, root.cluster, root.id, Root::new(table, drop))?;
-    create_after_gap(&dir, config.log_bytes, start.log.manifest.base, origin.time)?;
-    Ok(highest)
+    let start = Start::bootstrap(&dir, &config, origin.cluster, origin.id, Root::new(table, drop))?;
+    create_after_gap(&dir, config.log_bytes, start.log.manifest.base, origin.time).map(drop)
 }

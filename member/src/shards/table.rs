@@ -8,6 +8,7 @@ use prost::Message as _;
 
 use crate::cluster::open::FIRST;
 use crate::group::placement::{Target, TargetReplica};
+use crate::rules::Rule;
 use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::{Checkpoint, SnapshotHead, SnapshotMeta};
 use crate::wire::hello::Identity;
@@ -32,9 +33,21 @@ pub(crate) struct Table {
     pub(crate) urls: BTreeMap<u64, String>,
     #[prost(message, repeated, tag = "5")]
     pub(crate) shards: Vec<Row>,
+    /// The zone that each member has last reported, if it has one.
+    #[prost(btree_map = "fixed64, string", tag = "6")]
+    pub(crate) zones: BTreeMap<u64, String>,
+    /// The `members` that have been silent for too long. Their replicas are replaced.
+    #[prost(fixed64, repeated, tag = "7")]
+    pub(crate) absent: Vec<u64>,
+    /// Until then only removals move replicas. In microseconds since 1970.
+    #[prost(uint64, tag = "8")]
+    pub(crate) suspended_until: u64,
+    /// The cluster whose backup the initial members have restored in parts, or 0.
+    #[prost(fixed64, tag = "9")]
+    pub(crate) restored_from: u64,
 }
 
-/// One shard.
+/// One shard. A replica moves in three tables: another one is `joining`, then it is `retired`, then it is not listed.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Row {
     /// In the order of preference for the leadership.
@@ -46,6 +59,24 @@ pub(crate) struct Row {
     /// The voters with which the shard's log begins. They never change.
     #[prost(message, repeated, tag = "3")]
     pub(crate) initial: Vec<Placed>,
+    /// The replicas that the shard must remove. They run until it has.
+    #[prost(message, repeated, tag = "4")]
+    pub(crate) retired: Vec<Placed>,
+    #[prost(message, optional, tag = "5")]
+    pub(crate) joining: Option<Joining>,
+    /// The only one of `replicas` removes the retired ones without a majority.
+    #[prost(bool, tag = "6")]
+    pub(crate) is_recovering: bool,
+}
+
+/// The last of the `replicas` of a spread shard, until it votes.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct Joining {
+    #[prost(uint64, tag = "1")]
+    pub(crate) id: u64,
+    /// The replica that is retired then, unless the shard has too few.
+    #[prost(uint64, optional, tag = "2")]
+    pub(crate) replaces: Option<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]
@@ -61,22 +92,62 @@ impl Row {
     pub(crate) fn has(&self, id: u64) -> bool {
         self.replicas.iter().any(|replica| replica.id == id)
     }
+
+    /// The replicas that may still be in the shard.
+    pub(crate) fn listed(&self) -> impl Iterator<Item = &Placed> + Clone {
+        self.replicas.iter().chain(&self.retired)
+    }
+
+    pub(super) fn is_at(&self, member: u64) -> bool {
+        self.listed().any(|replica| replica.home == member)
+    }
+
+    pub(super) const fn is_moving(&self) -> bool {
+        self.joining.is_some() || !self.retired.is_empty()
+    }
+
+    /// Returns the id of the new replica.
+    pub(super) fn add(&mut self, home: u64) -> u64 {
+        self.replicas.push(Placed { id: self.next_id, home });
+        self.next_id += 1;
+        self.next_id - 1
+    }
+
+    pub(super) fn retire(&mut self, is_retired: impl Fn(&Placed) -> bool) {
+        self.retired.extend(self.replicas.extract_if(.., |replica| is_retired(replica)));
+        self.joining = self.joining.filter(|joining| self.has(joining.id));
+    }
 }
 
 impl Table {
-    fn url(&self, home: u64) -> String {
+    pub(crate) fn row(&self, shard: u16) -> Option<&Row> {
+        self.shards.get(usize::from(shard))
+    }
+
+    /// True if this replica can be deleted. A table from before its creation says nothing about it.
+    pub(super) fn has_dropped(&self, shard: u16, replica: u64) -> bool {
+        let is_newer = |row: &Row| replica < row.next_id || !Rule::OnlyDroppedReplicaIsDeleted.holds();
+        self.row(shard).is_some_and(|row| is_newer(row) && row.listed().all(|it| it.id != replica))
+    }
+
+    /// The number of shards in which this member has a replica.
+    pub(super) fn count_at(&self, member: u64) -> usize {
+        self.shards.iter().filter(|row| row.is_at(member)).count()
+    }
+
+    pub(crate) fn url(&self, home: u64) -> String {
         self.urls.get(&home).cloned().unwrap_or_default()
     }
 
     pub(crate) fn target(&self, shard: u16) -> Option<Target> {
-        let row = self.shards.get(usize::from(shard))?;
+        let row = self.row(shard)?;
         let replica = |&Placed { id, home }| TargetReplica { id, home, url: self.url(home) };
         Some(Target { replicas: row.replicas.iter().map(replica).collect(), next_id: row.next_id })
     }
 
     /// What the replica of a shard at the member `root` begins with. An initial one is a voter. A later one waits for a snapshot.
     pub(crate) fn first_base(&self, shard: u16, root: &Identity) -> Option<MemberBase> {
-        let row = self.shards.get(usize::from(shard))?;
+        let row = self.row(shard)?;
         let own = row.replicas.iter().find(|replica| replica.home == root.id)?;
         let identity = Identity {
             id: own.id,

@@ -48,7 +48,10 @@ pub(crate) struct Label {
     #[prost(uint32, tag = "7")]
     pub(crate) shard: u32,
     #[prost(fixed64, tag = "8")]
-    cluster: u64,
+    pub(crate) cluster: u64,
+    /// Only for a spread shard.
+    #[prost(uint32, tag = "9")]
+    pub(crate) replicas: u32,
 }
 
 impl Label {
@@ -79,8 +82,8 @@ impl Backup {
         let protocol = membership.protocol().min(PROTOCOL_OF_PACKS);
         let mut label =
             Label { name: identity.name.clone(), index, term, protocol, file_bytes, ..Label::default() };
-        if let Identity { shard: Some(shard), shards, cluster, .. } = *identity {
-            label = Label { protocol: protocol + SHARDS_OFFSET, shards, shard, cluster, ..label };
+        if let Identity { shard: Some(shard), shards, cluster, replicas, .. } = *identity {
+            label = Label { protocol: protocol + SHARDS_OFFSET, shards, shard, cluster, replicas, ..label };
         }
         let label = label.encode_to_vec();
         let mut start = [&header(MAGIC, FORMAT)[..], &(label.len() as u32).to_le_bytes(), &label].concat();
@@ -166,6 +169,8 @@ pub struct InspectedBackup {
     pub last_write: Option<SystemTime>,
     /// The number of its shards, or 0 for the backup of a [`Member`](crate::Member).
     pub shards: u16,
+    /// The replicas of each shard if they are [spread](crate::Layout::spread), and otherwise 0.
+    pub replicas: u8,
 }
 
 /// Like [`verify_backup`] for a backup of any cluster, and describes it.
@@ -174,7 +179,7 @@ pub struct InspectedBackup {
 /// [`Failure::Backup`] unless it is whole.
 pub fn inspect_backup(mut backup: impl Read) -> Result<InspectedBackup, Failure> {
     let first = read_label(&mut backup)?;
-    let (name, shards) = (first.name.clone(), first.shards as u16);
+    let (name, shards, replicas) = (first.name.clone(), first.shards as u16, first.replicas as u8);
     let (mut index, mut time) = (0, 0);
     read_parts(first, backup, |_, file| {
         let mut start = Vec::new();
@@ -188,14 +193,24 @@ pub fn inspect_backup(mut backup: impl Read) -> Result<InspectedBackup, Failure>
         Ok(())
     })?;
     let last_write = (time > 0).then(|| UNIX_EPOCH + Duration::from_micros(time));
-    Ok(InspectedBackup { name, index, last_write, shards })
+    Ok(InspectedBackup { name, index, last_write, shards, replicas })
 }
 
 /// Passes the label and the snapshot file of each shard to `visit`, which must read the file to its end. A backup without shards
 /// has one such part. `first` is the label that was read already.
 pub(crate) fn read_parts(
     first: Label,
+    backup: impl Read,
+    visit: impl FnMut(&Label, &mut dyn Read) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    read_some_parts(first, backup, |_| true, visit)
+}
+
+/// The same for the shards that are needed. The others are only verified, and may be missing.
+pub(crate) fn read_some_parts(
+    first: Label,
     mut backup: impl Read,
+    is_needed: impl Fn(u32) -> bool,
     mut visit: impl FnMut(&Label, &mut dyn Read) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let (shards, cluster, mut label) = (first.shards, first.cluster, first);
@@ -210,19 +225,21 @@ pub(crate) fn read_parts(
         if !missing.remove(&label.shard) {
             return Err(Failure::Backup(format!("it has shard {} twice", label.shard)));
         }
-        visit(&label, &mut Checked::new(&mut backup, label.file_bytes))?;
+        let file = &mut Checked::new(&mut backup, label.file_bytes);
+        if is_needed(label.shard) { visit(&label, file) } else { skip(file) }?;
         let mut next = Vec::new();
         backup.by_ref().take(1).read_to_end(&mut next).map_err(|error| unreadable(&error))?;
-        match missing.first() {
-            None if next.is_empty() => return Ok(()),
-            None => return Err(Failure::Backup("other bytes follow it".to_owned())),
-            Some(shard) if next.is_empty() => {
-                let count = missing.len();
+        let mut lacking = missing.iter().filter(|shard| next.is_empty() && is_needed(**shard));
+        match lacking.next() {
+            Some(shard) => {
+                let count = lacking.count() + 1;
                 return Err(Failure::Backup(format!(
                     "it lacks {count} of {shards} shards, such as shard {shard}"
                 )));
             }
-            Some(_) => label = read_label(&mut next.chain(&mut backup))?,
+            None if next.is_empty() => return Ok(()),
+            None if missing.is_empty() => return Err(Failure::Backup("other bytes follow it".to_owned())),
+            None => label = read_label(&mut next.chain(&mut backup))?,
         }
     }
 }

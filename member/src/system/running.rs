@@ -360,6 +360,7 @@ fn start_cores(config: &Config) -> Result<Cores, raftring::StartError> {
     if config.shards > 0 {
         // All other members lead shards, and send their snapshots at the same time.
         settings.snapshots_max = MEMBERS_MAX;
+        settings.snapshot_bytes_per_second_max = config.is_spread().then_some(config.move_bytes_per_second);
     }
     Cores::start(&settings)
 }

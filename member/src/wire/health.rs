@@ -61,6 +61,8 @@ pub(crate) struct Health {
     pub(crate) is_isolated: bool,
     /// It has a certificate, and so can connect to `https://` URLs.
     pub(crate) has_tls: bool,
+    /// It is the replica of a shard, knows that the table has dropped it, and has no calls left.
+    pub(crate) is_released: bool,
 }
 
 /// The flags of a `Health`. The version is in the upper half of the same field.
@@ -72,6 +74,7 @@ const IS_REPEATED: u64 = 16;
 const IS_DISK_BROKEN: u64 = 32;
 const IS_ISOLATED: u64 = 64;
 const HAS_TLS: u64 = 128;
+const IS_RELEASED: u64 = 256;
 
 impl Health {
     pub(crate) fn write(&self, response: &mut eraftpb::Message) {
@@ -86,7 +89,8 @@ impl Health {
             | flag(self.is_repeated, IS_REPEATED)
             | flag(self.is_disk_broken, IS_DISK_BROKEN)
             | flag(self.is_isolated, IS_ISOLATED)
-            | flag(self.has_tls, HAS_TLS);
+            | flag(self.has_tls, HAS_TLS)
+            | flag(self.is_released, IS_RELEASED);
     }
 
     pub(crate) fn read(response: &raftpb::Message) -> Option<Self> {
@@ -102,6 +106,7 @@ impl Health {
             is_disk_broken: has(IS_DISK_BROKEN),
             is_isolated: has(IS_ISOLATED),
             has_tls: has(HAS_TLS),
+            is_released: has(IS_RELEASED),
         })
     }
 }

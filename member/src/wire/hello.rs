@@ -34,12 +34,16 @@ pub(crate) struct Identity {
     /// Set in the replica of a shard, whose `id` is the replica's and whose `url` only names its member in messages.
     #[prost(uint32, optional, tag = "7")]
     pub(crate) shard: Option<u32>,
+    /// The replicas of each spread shard, or 0. It never changes.
+    #[prost(uint32, tag = "8")]
+    pub(crate) replicas: u32,
 }
 
 impl Identity {
     pub(crate) fn new(config: &Config, cluster: u64, id: u64) -> Self {
         let (name, url) = (config.name.clone(), config.url.clone());
-        Self { name, url, cluster, id, moves: 0, shards: config.shards.into(), shard: None }
+        let (shards, replicas) = (config.shards.into(), config.replicas.into());
+        Self { name, url, cluster, id, moves: 0, shards, shard: None, replicas }
     }
 }
 
@@ -56,8 +60,9 @@ pub(crate) struct Hello {
     /// The list in its settings.
     pub(crate) listed: Vec<String>,
     pub(crate) is_replica: bool,
-    /// As [`Identity::shards`].
+    /// As in an [`Identity`].
     pub(crate) shards: u32,
+    pub(crate) replicas: u32,
     pub(crate) members: BTreeMap<u64, String>,
     /// `moves`, `arrived_at` and `moving_to` of the members that have had a move.
     pub(crate) moves: BTreeMap<u64, (u64, u64, Option<String>)>,
@@ -76,6 +81,7 @@ impl Hello {
             listed: config.members.clone(),
             is_replica: !config.votes,
             shards: config.shards.into(),
+            replicas: config.replicas.into(),
             ..Self::default()
         }
     }
@@ -113,6 +119,9 @@ impl Hello {
         };
         let _ =
             write!(text, "protocol {protocol}\nneeds {needs}\nname {name}\nurl {url}\ncluster {cluster:x}\n");
+        if self.replicas > 0 {
+            let _ = writeln!(text, "replicas {}", self.replicas);
+        }
         if self.is_replica {
             text += "votes no\n";
         }
@@ -144,6 +153,7 @@ impl Hello {
                     }
                 }
                 Some(("shards", count)) => hello.shards = count.parse().ok()?,
+                Some(("replicas", count)) => hello.replicas = count.parse().ok()?,
                 Some(("name", name)) => hello.name = name.to_owned(),
                 Some(("url", url)) => hello.url = normal(url)?,
                 Some(("votes", "no")) => hello.is_replica = true,

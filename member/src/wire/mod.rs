@@ -7,9 +7,11 @@ pub(crate) mod health;
 pub(crate) mod hello;
 pub(crate) mod membership;
 pub(crate) mod pack;
+pub(crate) mod relay;
 #[cfg(test)]
 mod released_0_3;
 #[cfg(test)]
 mod released_versions;
+pub(crate) mod report;
 pub(crate) mod verdict;
 pub(crate) mod version;

@@ -95,7 +95,7 @@ impl Reporter {
             "snapshot_bytes": gauge("raftring_member_snapshot_size_bytes"),
             "certificate_expiry": gauge("raftring_tls_expiry_timestamp_seconds"),
         });
-        if let Some(ShardHealth { count, led, leaderless, under_replicated, failed }) = &status.shards {
+        if let Some(ShardHealth { count, led, leaderless, under_replicated, failed, .. }) = &status.shards {
             fields["shards"] = json!({
                 "count": count, "led": led, "leaderless": leaderless, "under_replicated": under_replicated, "failed": failed,
             });

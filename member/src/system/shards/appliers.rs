@@ -2,13 +2,13 @@
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 use std::{io, mem};
 
 use raftring::{Group, GroupError, Transport};
 
-use super::hub::{Hub, Mailbox};
+use super::hub::{Hub, Mailbox, Signal};
 use super::logger::ShardLoggers;
 use super::pool::{Pool, PoolSize, Task};
 use crate::apply::applier::{Applier, Outcome};
@@ -22,7 +22,7 @@ use crate::shards::own_log::Dormant;
 use crate::shards::worker::{Resumed, ShardEvent};
 use crate::system::directory::Directory;
 use crate::system::snapshots::Sinks;
-use crate::{Failure, StateMachine};
+use crate::{Failure, Sharded};
 
 /// The directory of a state machine, in that of its replica.
 const STATE: &str = "state";
@@ -34,47 +34,61 @@ const VIEW_THREADS: PoolSize = PoolSize { usual: 2, most: 16, patience_ticks: 2 
 
 pub(crate) type NewState<S> = Box<dyn Fn(u16, &Path) -> io::Result<S> + Send + Sync>;
 
-pub(super) struct Appliers<S: StateMachine> {
+pub(super) struct Appliers<S: Sharded> {
     pub(super) hub: Arc<Hub<S>>,
     pub(super) transport: Transport,
     new_state: NewState<S>,
     loggers: ShardLoggers,
-    slots: Vec<StateSlot<S>>,
+    /// For each shard, from before its node starts until it is closed.
+    slots: Vec<Mutex<Option<Arc<Opened<S>>>>>,
     states: Arc<Pool>,
     views: Arc<Pool>,
     /// The member stops, so no further state machine is opened.
     is_closed: AtomicBool,
 }
 
-struct StateSlot<S: StateMachine> {
-    /// Set before its node starts.
-    opened: OnceLock<(Directory, Group, Arc<Saving>)>,
+/// Its tasks share it, and the last one drops the state.
+struct Opened<S: Sharded> {
+    shard: u16,
+    dir: Directory,
+    group: Group,
+    saving: Arc<Saving>,
     queue: Mutex<WorkQueue<S>>,
+    /// Set if the table has dropped the replica, whose directory is then deleted.
+    closed_at: OnceLock<Arc<Hub<S>>>,
 }
 
-struct WorkQueue<S: StateMachine> {
+impl<S: Sharded> Drop for Opened<S> {
+    fn drop(&mut self) {
+        let applier = lock(&self.queue).applier.take();
+        let _ = catching(|| {
+            drop(applier);
+            Ok(())
+        });
+        self.closed_at.get().into_iter().for_each(|hub| hub.signal(Signal::Closed(self.shard)));
+    }
+}
+
+struct WorkQueue<S: Sharded> {
     /// `None` while a task has it, and after its failure.
     applier: Option<Box<Applier<S>>>,
     work: Vec<Vec<Work<S>>>,
     has_failed: bool,
 }
 
-impl<S: StateMachine> Appliers<S> {
+impl<S: Sharded> Appliers<S> {
     pub(super) fn new(
         hub: &Arc<Hub<S>>,
         transport: Transport,
         new_state: NewState<S>,
         cpus: usize,
     ) -> Arc<Self> {
-        let queue = || Mutex::new(WorkQueue { applier: None, work: Vec::new(), has_failed: false });
         Arc::new(Self {
             hub: Arc::clone(hub),
             transport,
             new_state,
             loggers: ShardLoggers::new(hub.config.logger.clone()),
-            slots: (0..hub.board.count())
-                .map(|_| StateSlot { opened: OnceLock::new(), queue: queue() })
-                .collect(),
+            slots: (0..hub.board.count()).map(|_| Mutex::default()).collect(),
             states: Pool::new(
                 "raft-state",
                 PoolSize { usual: cpus, most: cpus + HANGING_MAX, patience_ticks: 1 },
@@ -84,17 +98,21 @@ impl<S: StateMachine> Appliers<S> {
         })
     }
 
-    /// For a shard whose node has started.
-    pub(super) fn group(&self, shard: u16) -> &Group {
-        &self.opened(shard).1
+    pub(super) fn group(&self, shard: u16) -> Option<Group> {
+        self.slot(shard).as_ref().map(|opened| opened.group.clone())
     }
 
-    fn opened(&self, shard: u16) -> &(Directory, Group, Arc<Saving>) {
-        self.slots[usize::from(shard)].opened.get().expect("it is set before the node starts")
+    fn slot(&self, shard: u16) -> MutexGuard<'_, Option<Arc<Opened<S>>>> {
+        lock(&self.slots[usize::from(shard)])
     }
 
-    fn queue(&self, shard: u16) -> std::sync::MutexGuard<'_, WorkQueue<S>> {
-        lock(&self.slots[usize::from(shard)].queue)
+    /// The state machine finishes its work, and is dropped on the pool. A [`Signal::Closed`] follows.
+    pub(super) fn close(&self, shard: u16) {
+        let Some(opened) = self.slot(shard).take() else { return self.hub.signal(Signal::Closed(shard)) };
+        opened.saving.cancel();
+        opened.group.close();
+        let _ = opened.closed_at.set(Arc::clone(&self.hub));
+        self.states.run([Box::new(move || drop(opened)) as Task]);
     }
 
     /// Each replica then starts at its raft thread, or fails there.
@@ -134,18 +152,22 @@ impl<S: StateMachine> Appliers<S> {
             group => group.map_err(|error| Failure::Start(error.to_string()))?,
         };
         let progress = Arc::clone(&applier.progress);
-        let _ = self.slots[usize::from(shard)].opened.set((dir, group, Arc::clone(&progress.saving)));
-        self.queue(shard).applier = Some(Box::new(applier));
+        let queue =
+            Mutex::new(WorkQueue { applier: Some(Box::new(applier)), work: Vec::new(), has_failed: false });
+        let saving = Arc::clone(&progress.saving);
+        *self.slot(shard) =
+            Some(Arc::new(Opened { shard, dir, group, saving, queue, closed_at: OnceLock::new() }));
         Ok(Some(Box::new(Resumed { log, progress, logger })))
     }
 
     pub(super) fn submit(self: &Arc<Self>, all: &mut Vec<(u16, Vec<Work<S>>)>) {
         let mut tasks = Vec::new();
         for (shard, work) in all.drain(..) {
-            let mut queue = self.queue(shard);
+            let Some(opened) = &*self.slot(shard) else { continue };
+            let mut queue = lock(&opened.queue);
             if !queue.has_failed {
                 queue.work.push(work);
-                tasks.extend(queue.applier.take().map(|applier| self.task(shard, applier)));
+                tasks.extend(queue.applier.take().map(|applier| self.task(opened, applier)));
             }
         }
         if !tasks.is_empty() {
@@ -153,21 +175,23 @@ impl<S: StateMachine> Appliers<S> {
         }
     }
 
-    fn task(self: &Arc<Self>, shard: u16, applier: Box<Applier<S>>) -> Task {
-        let this = Arc::clone(self);
-        Box::new(move || this.apply(shard, applier))
+    fn task(self: &Arc<Self>, opened: &Arc<Opened<S>>, applier: Box<Applier<S>>) -> Task {
+        let (this, opened) = (Arc::clone(self), Arc::clone(opened));
+        Box::new(move || this.apply(&opened, applier))
     }
 
     /// Does the work that is waiting. Later work goes to the end of the pool's queue, so that a busy shard starves no other.
-    fn apply(self: &Arc<Self>, shard: u16, mut applier: Box<Applier<S>>) {
-        let (dir, began) = (&self.opened(shard).0, Instant::now());
-        let work =
-            mem::take(&mut self.queue(shard).work).into_iter().flatten().take_while(|_| !dir.is_cancelled());
+    fn apply(self: &Arc<Self>, opened: &Arc<Opened<S>>, mut applier: Box<Applier<S>>) {
+        let (shard, dir, began) = (opened.shard, &opened.dir, Instant::now());
+        let work = mem::take(&mut lock(&opened.queue).work)
+            .into_iter()
+            .flatten()
+            .take_while(|_| !dir.is_cancelled());
         let done = |outcome| match outcome {
             Outcome::Report(report) => self.report(shard, Ok(report), began),
             Outcome::View(view) => {
-                let this = Arc::clone(self);
-                let save = move || this.report(shard, catching(|| view.save(&this.opened(shard).0)), began);
+                let (this, opened) = (Arc::clone(self), Arc::clone(opened));
+                let save = move || this.report(shard, catching(|| view.save(&opened.dir)), began);
                 self.views.run([Box::new(save) as Task]);
             }
         };
@@ -175,12 +199,12 @@ impl<S: StateMachine> Appliers<S> {
             *applier = applier.run(work, dir, done)?;
             Ok(applier)
         });
-        let mut queue = self.queue(shard);
+        let mut queue = lock(&opened.queue);
         match applied {
             Ok(applier) if queue.work.is_empty() => queue.applier = Some(applier),
             Ok(applier) => {
                 drop(queue);
-                self.states.run([self.task(shard, applier)]);
+                self.states.run([self.task(opened, applier)]);
             }
             Err(failure) => {
                 queue.has_failed = true;
@@ -212,20 +236,12 @@ impl<S: StateMachine> Appliers<S> {
     /// Cancels the snapshots, waits for the rest of the work, and drops the states.
     pub(super) fn finish(&self, tick: Duration) {
         self.is_closed.store(true, SeqCst);
-        let opened = || self.slots.iter().filter_map(|slot| slot.opened.get());
-        opened().for_each(|(_, _, saving)| saving.cancel());
+        self.slots.iter().for_each(|slot| lock(slot).iter().for_each(|opened| opened.saving.cancel()));
         for pool in [&self.states, &self.views] {
             while !pool.finish(tick) {
                 pool.tick();
             }
         }
-        opened().for_each(|(_, group, _)| group.close());
-        for slot in &self.slots {
-            let applier = lock(&slot.queue).applier.take();
-            let _ = catching(|| {
-                drop(applier);
-                Ok(())
-            });
-        }
+        self.slots.iter().filter_map(|slot| lock(slot).take()).for_each(|opened| opened.group.close());
     }
 }

@@ -22,7 +22,7 @@ use crate::snapshot::snapshot_file;
 use crate::system::backup_files::BackupFiles;
 use crate::system::directory::Directory;
 use crate::system::snapshots;
-use crate::{Failure, StateMachine};
+use crate::{Failure, Sharded};
 
 /// The batches that share the next fsync.
 #[derive(Default)]
@@ -36,9 +36,11 @@ pub(super) enum LogTask {
     Commit(Commit),
     Chores(Vec<(u16, Chore)>),
     Create(Vec<(u16, MemberBase)>),
+    Delete(u16),
+    ForgetPart,
 }
 
-pub(super) fn start_journal<S: StateMachine>(
+pub(super) fn start_journal<S: Sharded>(
     mut journal: Journal<Directory>,
     appliers: &Appliers<S>,
     logs: Sender<LogTask>,
@@ -64,14 +66,14 @@ pub(super) fn start_journal<S: StateMachine>(
     SaveThread::start(write, || ())
 }
 
-pub(super) struct LogThread<S: StateMachine> {
+pub(super) struct LogThread<S: Sharded> {
     pub(super) dir: Directory,
     pub(super) logs: ShardLogs<Directory>,
     pub(super) appliers: Arc<Appliers<S>>,
     pub(super) backups: BackupFiles,
 }
 
-impl<S: StateMachine> LogThread<S> {
+impl<S: Sharded> LogThread<S> {
     /// Returns when all senders are gone.
     pub(super) fn run(mut self, tasks: &Receiver<LogTask>) -> Result<(), Failure> {
         let (hub, mut next_tick) = (Arc::clone(&self.appliers.hub), Instant::now());
@@ -95,6 +97,8 @@ impl<S: StateMachine> LogThread<S> {
                 Ok(LogTask::Create(bases)) => {
                     self.appliers.open(self.logs.create(self.appliers.transport.id().0, bases)?)
                 }
+                Ok(LogTask::Delete(shard)) => self.logs.delete(shard, reports)?,
+                Ok(LogTask::ForgetPart) => self.logs.forget_part()?,
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,
             }
@@ -125,7 +129,12 @@ impl<S: StateMachine> LogThread<S> {
                 report_loss,
             )?;
             // The transport reports the outcome to the mailbox.
-            drop(self.appliers.group(shard).send_snapshot(from_raft_rs(message)?, source));
+            drop(
+                self.appliers
+                    .group(shard)
+                    .ok_or("its replica has moved away")?
+                    .send_snapshot(from_raft_rs(message)?, source),
+            );
             Ok(())
         };
         if let Err(error) = send() {

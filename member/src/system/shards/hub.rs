@@ -12,16 +12,19 @@ use raftring::{MemberId, Message, Origin, Raft, Responder, SinkError, SnapshotSi
 use crate::error::lock;
 use crate::group::time::Now;
 use crate::group::view::View;
-use crate::pending::Reply;
-use crate::shards::board::{Board, Survey};
+use crate::shards::board::Board;
+use crate::shards::edits::Edit;
+use crate::shards::relay_server::Incoming;
+use crate::shards::survey::Survey;
 use crate::shards::table::Table;
 use crate::shards::worker::{Arrival, ShardEvent};
 use crate::system::host::wall_clock;
 use crate::system::shared::Guest;
 use crate::system::snapshots::Sinks;
 use crate::wire::batch::{REQUEST_BYTES_MAX, of_shard};
-use crate::wire::membership::Membership;
-use crate::{Config, Failure, Refusal, StateMachine};
+use crate::wire::relay::RelayRequest;
+use crate::wire::report::Report;
+use crate::{Config, Failure, Refusal, Sharded};
 
 /// Limits the messages and batches that wait for one raft thread. The transport keeps further messages, and a batch is sent again.
 const QUEUED_BYTES_MAX: usize = 64 << 20;
@@ -29,14 +32,15 @@ const QUEUED_BYTES_MAX: usize = 64 << 20;
 /// For the thread that runs the coordinator.
 pub(super) enum Signal {
     Table,
-    /// A call of `remove`, for the member with this id.
-    Remove(u64, Reply<()>),
+    Edit(Edit),
+    /// The state machine of a dropped replica is gone.
+    Closed(u16),
     Stop,
     Failed(Failure),
     RaftThreadExited,
 }
 
-pub(super) struct Hub<S: StateMachine> {
+pub(super) struct Hub<S: Sharded> {
     pub(super) config: Config,
     pub(super) board: Arc<Board>,
     /// One for each raft thread. The shards go round.
@@ -50,14 +54,14 @@ pub(super) struct Hub<S: StateMachine> {
     pub(super) is_aborted: AtomicBool,
 }
 
-pub(super) struct Lane<S: StateMachine> {
+pub(super) struct Lane<S: Sharded> {
     pub(super) inbox: Arc<Inbox<Arrival<S>>>,
     /// Of the messages and batches in it. The thread resets it before it takes them.
     pub(super) queued_bytes: AtomicUsize,
     has_exited: AtomicBool,
 }
 
-impl<S: StateMachine> Lane<S> {
+impl<S: Sharded> Lane<S> {
     fn has_room_for(&self, bytes: usize) -> bool {
         self.queued_bytes.load(Relaxed) < QUEUED_BYTES_MAX && {
             self.queued_bytes.fetch_add(bytes, Relaxed);
@@ -80,18 +84,20 @@ impl<S: StateMachine> Lane<S> {
 
     fn refuse_calls(&self) {
         for arrival in self.inbox.wait(Instant::now()).tasks {
-            if let Arrival::Shard(_, ShardEvent::Input(input)) = arrival {
-                input.refuse(Refusal::Ended);
+            match arrival {
+                Arrival::Shard(_, ShardEvent::Input(input)) => input.refuse(Refusal::Ended),
+                Arrival::Shard(_, ShardEvent::Call(call)) => call.refuse(Refusal::Ended),
+                _ => {}
             }
         }
     }
 }
 
-impl<S: StateMachine> Hub<S> {
+impl<S: Sharded> Hub<S> {
     pub(super) fn new(config: Config, volume_bytes: u64, threads: usize, signals: Sender<Signal>) -> Self {
         let lane = |_| Lane { inbox: Arc::default(), queued_bytes: 0.into(), has_exited: false.into() };
         let board = Arc::new(Board::new(&config, volume_bytes));
-        let survey = board.survey(0, &Table::default(), &Membership::default(), Default::default());
+        let survey = Survey::blank(&config);
         Self {
             config,
             board,
@@ -124,9 +130,9 @@ impl<S: StateMachine> Hub<S> {
     pub(super) fn signal(&self, signal: Signal) {
         // The member has ended.
         if let Err(unsent) = self.signals.send(signal)
-            && let Signal::Remove(_, reply) = unsent.0
+            && let Signal::Edit(edit) = unsent.0
         {
-            reply.send(Err(Refusal::Ended.into()));
+            edit.answer(Err(Refusal::Ended.into()));
         }
     }
 
@@ -146,17 +152,30 @@ impl<S: StateMachine> Hub<S> {
     }
 }
 
-impl<S: StateMachine> Guest for Hub<S> {
+impl<S: Sharded> Guest for Hub<S> {
     fn serve(&self, member: MemberId, request: &Bytes, responder: Responder) -> Option<Responder> {
-        let Some((shard, from, body)) = of_shard(request) else { return Some(responder) };
-        if body.len() <= REQUEST_BYTES_MAX && self.lane_of(shard).has_room_for(request.len()) {
-            let respond = Box::new(|body| responder.respond(body));
-            self.push(shard, ShardEvent::Batch { member: member.0, from, body, respond });
+        if let Some((shard, from, body)) = of_shard(request) {
+            if body.len() <= REQUEST_BYTES_MAX && self.lane_of(shard).has_room_for(request.len()) {
+                let respond = Box::new(|body| responder.respond(body));
+                self.push(shard, ShardEvent::Batch { member: member.0, from, body, respond });
+            }
+        } else if let Some(relayed) = RelayRequest::decode(request) {
+            let shard = relayed.head.shard.try_into().unwrap_or(u16::MAX);
+            let incoming = Incoming::new(member.0, relayed, |body| responder.respond(body));
+            if self.lane_of(shard).has_room_for(request.len()) {
+                self.push(shard, ShardEvent::Relay(incoming));
+            }
+        } else if let Some(report) = Report::of_request(request) {
+            self.board.note_report(member.0, Arc::new(report), self.began.elapsed());
+            responder.respond(Bytes::new());
+        } else {
+            return Some(responder);
         }
         None
     }
 
     fn report_refused(&self, member: MemberId) {
+        self.board.note_refused(member.0);
         self.broadcast(|| Arrival::Refused(member.0));
     }
 
@@ -166,13 +185,13 @@ impl<S: StateMachine> Guest for Hub<S> {
 }
 
 /// What the transport knows of one shard.
-pub(super) struct Mailbox<S: StateMachine> {
+pub(super) struct Mailbox<S: Sharded> {
     pub(super) hub: Arc<Hub<S>>,
     pub(super) shard: u16,
     pub(super) sinks: Sinks,
 }
 
-impl<S: StateMachine> Raft for Mailbox<S> {
+impl<S: Sharded> Raft for Mailbox<S> {
     fn process(&self, _: Origin, messages: &mut Vec<Message>) {
         let bytes = messages.iter().map(|message| size_of::<Message>() + message.payload_bytes()).sum();
         if self.hub.lane_of(self.shard).has_room_for(bytes) {

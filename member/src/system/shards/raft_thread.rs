@@ -6,41 +6,43 @@ use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
-use raftring::StreamKind;
 use raftring::raft_rs::SaveThread;
+use raftring::{Group, StreamKind};
 
 use super::appliers::Appliers;
 use super::disk_threads::{Batches, LogTask};
-use crate::group::ports::Input;
-use crate::shards::worker::{Arrival, Forward, Outputs, ShardEvent, Worker};
+use crate::shards::relay::Relayed;
+use crate::shards::relay_server::Incoming;
+use crate::shards::worker::{Arrival, Forward, Outputs, RelayBatch, ShardEvent, Worker};
 use crate::system::network::{BATCH_TIMEOUT, outcome_of, outcome_of_unsent};
-use crate::{Failure, StateMachine};
+use crate::{Failure, Sharded};
 
 /// After so many turns in a row that each take longer than a tick, the thread warns that it is overloaded.
 const SLOW_TURNS_MAX: u32 = 5;
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-pub(super) struct RaftThread<S: StateMachine> {
+pub(super) struct RaftThread<S: Sharded> {
     pub(super) number: usize,
     pub(super) appliers: Arc<Appliers<S>>,
     pub(super) journal: Arc<SaveThread<Batches>>,
     pub(super) logs: Sender<LogTask>,
 }
 
-impl<S: StateMachine> RaftThread<S> {
+impl<S: Sharded> RaftThread<S> {
     pub(super) fn run(&self) -> Result<(), Failure> {
         let Appliers { hub, transport, .. } = &*self.appliers;
         let (lane, shards) =
             (&hub.lanes[self.number], (self.number as u16..hub.board.count()).step_by(hub.lanes.len()));
         let mut worker =
-            Worker::new(&hub.config, transport.id().0, Arc::clone(&hub.board), shards, hub.began.elapsed());
+            Worker::new(&hub.config, transport.id().0, Arc::clone(&hub.board), shards, hub.now());
+        let mut groups = vec![None; hub.board.count().into()];
         let (mut slow_turns, mut next_warning) = (0, Duration::ZERO);
         while !worker.has_stopped() && !hub.is_aborted.load(SeqCst) {
             lane.queued_bytes.store(0, Relaxed);
             let arrivals = lane.inbox.wait(hub.began + worker.next_tick()).tasks;
             let now = hub.now();
             worker.turn(arrivals, now, |member| transport.active_since(member).is_some())?;
-            self.pass_on(&mut worker.outputs)?;
+            self.pass_on(worker.outputs(), &mut groups)?;
             let took = hub.began.elapsed() - now.elapsed;
             slow_turns = if took > hub.config.tick() { slow_turns + 1 } else { 0 };
             if slow_turns >= SLOW_TURNS_MAX && now.elapsed >= next_warning {
@@ -56,7 +58,8 @@ impl<S: StateMachine> RaftThread<S> {
         Ok(())
     }
 
-    fn pass_on(&self, outputs: &mut Outputs<S>) -> Result<(), Failure> {
+    /// `groups` remembers the group of each replica that knows another one.
+    fn pass_on(&self, outputs: &mut Outputs<S>, groups: &mut [Option<Group>]) -> Result<(), Failure> {
         let appliers = &self.appliers;
         // First, because it takes longest. The budget limits its size, so the thread never waits here.
         if let Some((number, mut records)) = outputs.batch.take() {
@@ -67,30 +70,55 @@ impl<S: StateMachine> RaftThread<S> {
             })?;
         }
         for (shard, replica, home) in outputs.homes.drain(..) {
+            let group = &mut groups[usize::from(shard)];
+            *group = group.take().or_else(|| appliers.group(shard));
             match home {
-                Some(home) => appliers.group(shard).add_replica(replica, home),
-                None => appliers.group(shard).remove_replica(replica),
+                Some(home) => group.iter().for_each(|group| group.add_replica(replica, home)),
+                None => group.iter().for_each(|group| group.remove_replica(replica)),
             }
         }
         if !outputs.messages.is_empty() {
-            let messages =
-                outputs.messages.drain(..).map(|(shard, message)| (appliers.group(shard), message));
-            let _ = appliers.transport.send_groups(messages);
+            let with_group =
+                |(shard, message): (u16, _)| Some((groups[usize::from(shard)].as_ref()?, message));
+            let _ = appliers.transport.send_groups(outputs.messages.drain(..).filter_map(with_group));
         }
         outputs.forwards.drain(..).for_each(|forward| self.forward(forward));
+        outputs.relays.drain(..).for_each(|batch| self.relay(batch));
         appliers.submit(&mut outputs.work);
         if !outputs.chores.is_empty() {
             // A thread that has failed has reported why.
             let _ = self.logs.send(LogTask::Chores(mem::take(&mut outputs.chores)));
         }
+        for shard in outputs.closed.drain(..) {
+            groups[usize::from(shard)] = None;
+            appliers.close(shard);
+        }
         Ok(())
     }
 
-    fn forward(&self, Forward { shard, member, number, body }: Forward) {
+    fn relay(&self, RelayBatch { member, request }: RelayBatch) {
+        let Appliers { hub, transport, .. } = &*self.appliers;
+        let (inbox, shard, number) =
+            (&hub.lanes[self.number].inbox, request.head.shard as u16, request.head.number);
+        let relayed = move |outcome| Arrival::Shard(shard, ShardEvent::Relayed(number, outcome));
+        if member == transport.id().0 {
+            let own = Arc::clone(inbox);
+            let respond = move |body| own.push_report(relayed(Relayed::Response(body)));
+            return hub.push(shard, ShardEvent::Relay(Incoming::new(member, request, respond)));
+        }
+        match transport.request(member, StreamKind::Msgapp, request.encode(), hub.config.timeout) {
+            Ok(response) => {
+                inbox.push_response(response, move |it| relayed(it.map_or(Relayed::Lost, Relayed::Response)))
+            }
+            Err(_) => inbox.push_report(relayed(Relayed::NotSent)),
+        }
+    }
+
+    fn forward(&self, Forward { shard, replica, member, number, body }: Forward) {
         let Appliers { hub, transport, .. } = &*self.appliers;
         let inbox = &hub.lanes[self.number].inbox;
         let responded =
-            move |outcome| Arrival::Shard(shard, ShardEvent::Input(Input::Responded { number, outcome }));
+            move |outcome| Arrival::Shard(shard, ShardEvent::Responded { replica, number, outcome });
         match transport.request(member, StreamKind::Msgapp, body, BATCH_TIMEOUT) {
             Ok(response) => {
                 let logger = hub.config.logger.clone();

@@ -11,7 +11,6 @@ use super::appliers::Appliers;
 pub(crate) use super::appliers::NewState;
 use super::hub::{Hub, Signal};
 use super::supervisor::Supervisor;
-use crate::apply::work::Caller;
 use crate::error::{catching, lock};
 use crate::group::orders::Order;
 use crate::group::ports::Input;
@@ -19,7 +18,11 @@ use crate::group::reads::Reader;
 use crate::group::view::View;
 use crate::group::waits::Wait;
 use crate::pending::{ANSWERS_FOR, Calls, Reply};
+use crate::shards::edits::Edit;
 use crate::shards::files::{self, ROOT, root_config};
+use crate::shards::relay::Call;
+use crate::shards::removals::Removal;
+use crate::shards::survey::awaited;
 use crate::shards::table::{Root, Table};
 use crate::shards::worker::{Arrival, ShardEvent};
 use crate::system::directory::Directory;
@@ -27,8 +30,8 @@ use crate::system::host::{IS_OF_MEMBER, spawn};
 use crate::system::running::{OperatorRoutes, Running};
 use crate::system::shared::End;
 use crate::system::start_control::StartControl;
-use crate::wire::command::Command;
-use crate::{Config, Error, Failure, Pending, Refusal, StartProgress, StateMachine};
+use crate::wire::relay::RelayedCall;
+use crate::{Config, Error, Failure, Pending, Refusal, Sharded, StartProgress};
 
 /// There is a raft thread for so many CPUs. The others are needed for the state machines, the sockets and the callers.
 const CPUS_PER_RAFT_THREAD: usize = 4;
@@ -43,7 +46,7 @@ const POLL: Duration = Duration::from_millis(20);
 type NewCall<T> = (Option<Reply<T>>, Pending<T>);
 
 /// Stops the member when it is dropped, if it has the thread.
-pub(crate) struct RunningShards<S: StateMachine> {
+pub(crate) struct RunningShards<S: Sharded> {
     hub: Arc<Hub<S>>,
     /// It does not keep the root group running.
     pub(crate) root: Arc<Running<Root>>,
@@ -55,7 +58,7 @@ pub(crate) struct RunningShards<S: StateMachine> {
     thread: Option<JoinHandle<()>>,
 }
 
-impl<S: StateMachine> RunningShards<S> {
+impl<S: Sharded> RunningShards<S> {
     pub(crate) fn open(
         path: &Path,
         config: Config,
@@ -83,7 +86,7 @@ impl<S: StateMachine> RunningShards<S> {
             routes,
             Some(hub.clone()),
         );
-        if member.is_none() && matches!(root, Err(Failure::Layout(_))) {
+        if member.is_none() && files.holdings.part.is_none() && matches!(root, Err(Failure::Layout(_))) {
             files::unmark(&dir)?;
         }
         let root = root?;
@@ -119,25 +122,25 @@ impl<S: StateMachine> RunningShards<S> {
                 return result;
             }
             let (table, root) = (hub.table(), self.root.view());
-            let survey =
-                hub.board.survey(self.root.identity().id, &table, &root.membership, hub.began.elapsed());
-            if survey.joining == 0 {
+            let (awaited, progress) =
+                awaited(&hub.config, self.root.identity().id, &hub.board, &table, &root.membership);
+            if awaited == 0 {
                 return Ok(());
             }
-            let reason =
-                format!("{} of its {count} replicas have not started, or do not vote yet", survey.joining);
+            let unplaced = lock(&hub.survey).unplaced.clone();
+            let reason = unplaced
+                .clone()
+                .unwrap_or_else(|| format!("{awaited} of its replicas have not started, or do not vote yet"));
             let receiving = self.root.transport().receiving_snapshots();
             let received: u64 = receiving.iter().map(|snapshot| snapshot.bytes).sum();
-            let has_changed =
-                last.replace((survey.joining, survey.progress)) != Some((survey.joining, survey.progress));
+            let has_changed = last.replace((awaited, progress)) != Some((awaited, progress));
             // A transfer that fails again and again is no progress.
             if has_changed || received > most_received {
                 most_received = received;
                 deadline = Instant::now() + SHARD_WAIT_MAX.max(hub.config.election_timeout * 10);
-            } else if Instant::now() >= deadline && table.version == 0 && survey.joining == count {
-                return Err(Failure::NotJoined(
-                    "no leader has placed the shards: check that a majority runs".to_owned(),
-                ));
+            } else if Instant::now() >= deadline && table.version == 0 && awaited == count {
+                let cause = unplaced.as_deref().unwrap_or("check that a majority runs");
+                return Err(Failure::NotJoined(format!("no leader has placed the shards: {cause}")));
             } else if Instant::now() >= deadline {
                 slog::warn!(
                     hub.config.logger,
@@ -167,15 +170,17 @@ impl<S: StateMachine> RunningShards<S> {
         self.hub.board.count()
     }
 
-    /// Begins a call to a shard that keeps `bytes` in memory.
-    pub(crate) fn call<T>(
-        &self,
-        shard: u16,
-        bytes: usize,
-        if_dropped: Error,
-        input: impl FnOnce(Reply<T>) -> Input<S>,
-    ) -> Pending<T> {
-        let call = self.shard_calls[usize::from(shard)].begin(bytes, if_dropped);
+    pub(crate) fn is_spread(&self) -> bool {
+        self.hub.config.is_spread()
+    }
+
+    pub(crate) fn has_replica(&self, shard: u16) -> bool {
+        !self.is_spread() || self.hub.board.of(shard).votes()
+    }
+
+    /// Begins a call that changes nothing, for the replica here.
+    pub(crate) fn ask<T>(&self, shard: u16, input: impl FnOnce(Reply<T>) -> Input<S>) -> Pending<T> {
+        let call = self.shard_calls[usize::from(shard)].begin(0, Refusal::Ended.into());
         self.begin(call, |reply| self.hub.push(shard, ShardEvent::Input(input(reply))))
     }
 
@@ -184,14 +189,21 @@ impl<S: StateMachine> RunningShards<S> {
         self.begin(call, |reply| self.hub.push(shard, ShardEvent::Input(Input::Wait(wait(reply)))))
     }
 
-    /// A `WriteOnce`. An id that the root group has never given out is refused: once displaced, it would lock out all lower ones.
-    pub(crate) fn write_once(&self, shard: u16, command: Command) -> Pending<S::Answer> {
+    /// Begins a write or a query. A client that the root group has never given out is refused: once displaced, it would lock out all lower ids.
+    pub(crate) fn call(
+        &self,
+        shard: u16,
+        body: RelayedCall,
+        is_query: bool,
+        term: Option<u64>,
+    ) -> Pending<Vec<u8>> {
+        let if_dropped = if is_query { Refusal::Ended.into() } else { Error::Unknown };
         let (client, call) =
-            (command.client, self.shard_calls[usize::from(shard)].begin(command.data.len(), Error::Unknown));
-        let event = |reply| ShardEvent::Input(Input::Command(command, None, Caller::Write(reply)));
-        if client <= self.root.applied() {
+            (body.client, self.shard_calls[usize::from(shard)].begin(body.data.len(), if_dropped));
+        let event = move |reply| ShardEvent::Call(Call { body, is_query, term, reply });
+        let Some(client) = client.filter(|client| *client > self.root.applied()) else {
             return self.begin(call, |reply| self.hub.push(shard, event(reply)));
-        }
+        };
         let (hub, root) = (Arc::clone(&self.hub), Arc::clone(&self.root));
         self.after_root_read(call, move |reply| match client <= root.applied() {
             true => hub.push(shard, event(reply)),
@@ -204,10 +216,31 @@ impl<S: StateMachine> RunningShards<S> {
         let (hub, root) = (Arc::clone(&self.hub), Arc::clone(&self.root));
         self.after_root_read(self.calls.begin(url.len(), Error::Unknown), move |reply| {
             match root.view().membership.id_at(&url) {
-                Some(member) => hub.signal(Signal::Remove(member, reply)),
+                Some(member) => hub.signal(Signal::Edit(Edit::Remove(Removal::new(member), reply))),
                 // It can only take an `allow` back.
                 None => root.push(Input::Order(Order::Remove, url, reply)),
             }
+        })
+    }
+
+    pub(crate) fn cancel_removal(&self, url: String) -> Pending<()> {
+        let (hub, root) = (Arc::clone(&self.hub), Arc::clone(&self.root));
+        self.after_root_read(self.calls.begin(url.len(), Error::Unknown), move |reply| {
+            match root.view().membership.id_at(&url) {
+                None => reply.send(Err(Refusal::NotAMember.into())),
+                Some(member) => hub.signal(Signal::Edit(Edit::CancelRemoval(member, reply))),
+            }
+        })
+    }
+
+    /// Begins a change of the table, once this member has the latest one.
+    pub(crate) fn edit<T: Send + 'static>(
+        &self,
+        edit: impl FnOnce(Reply<T>) -> Edit + Send + 'static,
+    ) -> Pending<T> {
+        let hub = Arc::clone(&self.hub);
+        self.after_root_read(self.calls.begin(0, Error::Unknown), move |reply| {
+            hub.signal(Signal::Edit(edit(reply)))
         })
     }
 
@@ -235,8 +268,14 @@ impl<S: StateMachine> RunningShards<S> {
     /// The view of a shard, in which the replicas have the present URLs of their members.
     pub(crate) fn view(&self, shard: u16) -> View {
         let (root, posted) = (self.root.view(), self.hub.board.of(shard));
-        let (mut view, has_failed) = (posted.view.clone().unwrap_or_default(), posted.has_failed);
+        let (has_failed, is_near) =
+            (posted.has_failed, posted.has_failed || posted.votes() || !self.is_spread());
+        let near = is_near.then(|| posted.view.clone().unwrap_or_default());
         drop(posted);
+        let from_afar = || {
+            lock(&self.hub.survey).clone().view_from_afar(shard, &self.hub.table(), self.hub.config.tick())
+        };
+        let mut view = near.unwrap_or_else(from_afar);
         for replica in Arc::make_mut(&mut view.membership).members.values_mut() {
             let Some(url) = root.membership.members.get(&replica.home).map(|member| &member.url) else {
                 continue;
@@ -277,7 +316,7 @@ impl<S: StateMachine> RunningShards<S> {
     }
 }
 
-impl<S: StateMachine> Drop for RunningShards<S> {
+impl<S: Sharded> Drop for RunningShards<S> {
     fn drop(&mut self) {
         let Some(thread) = self.thread.take() else { return };
         self.stop();

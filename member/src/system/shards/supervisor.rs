@@ -1,5 +1,6 @@
 //! The thread that starts the others, runs the coordinator, and stops them all in order.
 
+use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -7,6 +8,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use prost::Message as _;
+use raftring::StreamKind;
 
 use super::appliers::Appliers;
 use super::disk_threads::{LogTask, LogThread, start_journal};
@@ -25,24 +27,24 @@ use crate::system::directory::Directory;
 use crate::system::host::spawn;
 use crate::system::running::Running;
 use crate::wire::command::{Command, Kind};
-use crate::{Error, Failure, StateMachine};
+use crate::{Error, Failure, ShardHealth, Sharded};
 
 /// A stop takes `Config::timeout` and so many election timeouts at most, even if the journal hangs. Then its calls are dropped.
 const STOP_ELECTIONS_MAX: u32 = 2;
 
-pub(super) struct Supervisor<S: StateMachine> {
+pub(super) struct Supervisor<S: Sharded> {
     pub(super) dir: Directory,
     pub(super) root: Running<Root>,
     pub(super) appliers: Arc<Appliers<S>>,
     pub(super) signals: Receiver<Signal>,
 }
 
-impl<S: StateMachine> Supervisor<S> {
+impl<S: Sharded> Supervisor<S> {
     /// Returns when all threads have exited, and the states are dropped.
-    pub(super) fn run(self, files: Files<Directory>) -> Result<(), Failure> {
+    pub(super) fn run(self, mut files: Files<Directory>) -> Result<(), Failure> {
         let hub = &self.appliers.hub;
-        let present = files.replicas.iter().map(|replica| replica.shard);
-        let mut coordinator = Coordinator::new(&hub.config, self.root.identity().clone(), present);
+        let (identity, holdings) = (self.root.identity().clone(), mem::take(&mut files.holdings));
+        let mut coordinator = Coordinator::new(&hub.config, identity, &hub.board, holdings);
         let mut threads = Vec::new();
         let result = catching(|| {
             let logs = self.start_threads(files, &mut threads)?;
@@ -73,7 +75,7 @@ impl<S: StateMachine> Supervisor<S> {
         files: Files<Directory>,
         threads: &mut Vec<JoinHandle<()>>,
     ) -> Result<Sender<LogTask>, Failure> {
-        let (Files { journal, logs, replicas }, (tasks, queue)) = (files, channel());
+        let (Files { journal, logs, replicas, .. }, (tasks, queue)) = (files, channel());
         let (dir, appliers, hub) =
             (self.dir.clone(), Arc::clone(&self.appliers), Arc::clone(&self.appliers.hub));
         let thread = LogThread { dir, logs, appliers, backups: BackupFiles::default() };
@@ -108,20 +110,24 @@ impl<S: StateMachine> Supervisor<S> {
                 Ok(Signal::Failed(_)) if self.dir.is_cancelled() => break,
                 Ok(Signal::Failed(failure)) => return Err(failure),
                 Ok(Signal::RaftThreadExited) => running -= 1,
-                Ok(Signal::Remove(member, reply)) => coordinator.remove(member, reply, now),
+                Ok(Signal::Edit(edit)) => {
+                    coordinator.edit(edit, now);
+                    self.direct(coordinator, logs)?;
+                }
+                Ok(Signal::Closed(shard)) => _ = logs.send(LogTask::Delete(shard)),
                 Ok(Signal::Stop) if stop_deadline.is_none() => {
                     stop_deadline =
                         Some(now + hub.config.timeout + hub.config.election_timeout * STOP_ELECTIONS_MAX);
                     self.root.announce_stop();
                     hub.broadcast(|| Arrival::Stop);
                 }
-                Ok(Signal::Table) => self.direct(coordinator, logs, now),
+                Ok(Signal::Table) => self.direct(coordinator, logs)?,
                 _ => {}
             }
             if now >= next_tick {
                 next_tick = now + hub.config.tick();
                 self.appliers.tick();
-                self.direct(coordinator, logs, now);
+                self.direct(coordinator, logs)?;
                 root_ended = match root_ended.wait_timeout(Duration::ZERO) {
                     Ok(result) => return result,
                     Err(pending) => pending,
@@ -131,13 +137,17 @@ impl<S: StateMachine> Supervisor<S> {
         Ok(())
     }
 
-    fn direct(&self, coordinator: &mut Coordinator, logs: &Sender<LogTask>, now: Duration) {
+    fn direct(&self, coordinator: &mut Coordinator, logs: &Sender<LogTask>) -> Result<(), Failure> {
         let hub = &self.appliers.hub;
         // In this order, because the view must not be older than the table.
         let (table, root) = (hub.table(), self.root.view());
-        let survey = hub.board.survey(self.root.identity().id, &table, &root.membership, now);
-        *lock(&hub.survey) = survey;
-        for directive in coordinator.tick(&table, &root, &hub.board, now) {
+        let (survey, directives) = coordinator.tick(&table, &root, &hub.board, hub.now())?;
+        if hub.config.is_spread() {
+            hub.broadcast(|| Arrival::Census(Arc::clone(&survey.census)));
+        }
+        let former = mem::replace(&mut *lock(&hub.survey), survey.clone());
+        log_changes(&hub.config.logger, &former.health, &survey.health);
+        for directive in directives {
             match directive {
                 Directive::Propose(table) => {
                     let command = Command::new(Kind::Write, table.encode_to_vec());
@@ -146,11 +156,39 @@ impl<S: StateMachine> Supervisor<S> {
                         Input::Command(command, None, Caller::Write(reply))
                     }));
                 }
-                Directive::Remove(url) => {
-                    drop(self.root.call(0, Error::Unknown, |reply| Input::Order(Order::Remove, url, reply)))
-                }
+                Directive::Remove(id, url) => drop(
+                    self.root.call(0, Error::Unknown, |reply| Input::Order(Order::RemoveId(id), url, reply)),
+                ),
                 Directive::Create(bases) => _ = logs.send(LogTask::Create(bases)),
+                Directive::ForgetPart => _ = logs.send(LogTask::ForgetPart),
+                Directive::Report(report) => {
+                    // The next report makes up for a lost one.
+                    for id in root.membership.members.keys().filter(|id| **id != self.root.identity().id) {
+                        drop(self.root.transport().request(
+                            *id,
+                            StreamKind::Message,
+                            report.clone(),
+                            hub.config.election_timeout,
+                        ));
+                    }
+                }
             }
         }
+        Ok(())
+    }
+}
+
+fn log_changes(logger: &slog::Logger, former: &ShardHealth, health: &ShardHealth) {
+    for url in health.absent.iter().filter(|url| !former.absent.contains(url)) {
+        slog::warn!(
+            logger,
+            "{} has been silent for too long, so its replicas are replaced: start it, or remove it",
+            url
+        );
+    }
+    match (former.moves_left, health.moves_left) {
+        (0, left @ 1..) => slog::info!(logger, "about {} replicas must move", left),
+        (1.., 0) => slog::info!(logger, "no further replica must move"),
+        _ => {}
     }
 }

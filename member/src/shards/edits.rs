@@ -1,0 +1,121 @@
+//! The calls at this member that change the table. Each proposes its change until a table has it, or is refused and has no effect.
+
+use std::mem;
+use std::time::Duration;
+
+use super::coordinator::Context;
+use super::recovery::Recovery;
+use super::removals::{self, Removal};
+use super::table::Table;
+use crate::pending::Reply;
+use crate::{Error, Refusal};
+
+pub(crate) enum Edit {
+    Remove(Removal, Reply<()>),
+    /// Has the member.
+    CancelRemoval(u64, Reply<()>),
+    /// Has the end, in microseconds since 1970.
+    Suspend(u64, Reply<()>),
+    Recover(Recovery),
+}
+
+/// Where an edit stands with the present table.
+pub(super) enum Step {
+    Done,
+    Refused(Refusal),
+    /// It has no effect so far. Has the refusal, should the time be over.
+    NotYet(Refusal),
+    Propose(Box<Table>),
+    /// The table has it, and its caller waits for the result. It may set a new deadline.
+    Underway(Option<Duration>),
+}
+
+struct EditCall {
+    edit: Edit,
+    deadline: Duration,
+    /// The version of the table that it has proposed. That may take effect until another table has this version.
+    proposed: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Edits(Vec<EditCall>);
+
+impl Edit {
+    pub(crate) fn answer(self, result: Result<(), Error>) {
+        match self {
+            Self::Remove(_, reply) | Self::CancelRemoval(_, reply) | Self::Suspend(_, reply) => {
+                reply.send(result)
+            }
+            Self::Recover(recovery) => recovery.answer(result),
+        }
+    }
+
+    fn step(&mut self, context: &Context<'_>) -> Step {
+        match self {
+            Self::Remove(removal, _) => removal.step(context),
+            Self::CancelRemoval(member, _) => removals::cancel(*member, context),
+            Self::Suspend(until, _) if context.table.suspended_until == *until => Step::Done,
+            Self::Suspend(until, _) => Step::propose(context.table, |table| table.suspended_until = *until),
+            Self::Recover(recovery) => recovery.step(context),
+        }
+    }
+}
+
+impl Step {
+    pub(super) fn propose(table: &Table, change: impl FnOnce(&mut Table)) -> Self {
+        let mut next = Box::new(Table { version: table.version + 1, ..table.clone() });
+        change(&mut next);
+        Self::Propose(next)
+    }
+}
+
+impl Edits {
+    pub(super) fn add(&mut self, edit: Edit, deadline: Duration) {
+        self.0.push(EditCall { edit, deadline, proposed: 0 });
+    }
+
+    /// This member was removed, and will not see that in its root group.
+    pub(super) fn answer_own(&mut self, own: u64) {
+        let is_own =
+            |call: &mut EditCall| matches!(&call.edit, Edit::Remove(removal, _) if removal.member == own);
+        self.0.extract_if(.., is_own).for_each(|call| call.edit.answer(Ok(())));
+    }
+
+    /// Answers the calls that are over. Returns a table that one of the others wants.
+    pub(super) fn tick(&mut self, context: &Context<'_>) -> Option<Table> {
+        let mut wanted = None;
+        for mut call in mem::take(&mut self.0) {
+            match call.advance(context, &mut wanted) {
+                Some(result) => call.edit.answer(result),
+                None => self.0.push(call),
+            }
+        }
+        wanted
+    }
+}
+
+impl EditCall {
+    fn advance(&mut self, context: &Context<'_>, wanted: &mut Option<Table>) -> Option<Result<(), Error>> {
+        let (is_over, is_open) =
+            (context.now.elapsed >= self.deadline, self.proposed > context.table.version);
+        let error = match self.edit.step(context) {
+            Step::Done => return Some(Ok(())),
+            Step::Underway(Some(deadline)) => {
+                self.deadline = deadline;
+                return None;
+            }
+            Step::Propose(next) if !is_over => {
+                if wanted.is_none() {
+                    (self.proposed, *wanted) = (next.version, Some(*next));
+                }
+                return None;
+            }
+            Step::Underway(None) => Error::Unknown,
+            _ if is_open => Error::Unknown,
+            Step::Refused(refusal) => return Some(Err(refusal.into())),
+            Step::NotYet(refusal) => refusal.into(),
+            Step::Propose(_) => Refusal::Changing.into(),
+        };
+        is_over.then_some(Err(error))
+    }
+}

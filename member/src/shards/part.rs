@@ -1,0 +1,133 @@
+//! The shards that one initial member has restored from a backup. They wait as snapshot files until the first table gives them to it.
+
+use std::collections::BTreeMap;
+
+use prost::Message as _;
+
+use super::journal::LogMark;
+use super::logs::directory_name;
+use super::own_log::own_log_bytes;
+use super::table::Table;
+use crate::cluster::restore::create_after_gap;
+use crate::disk::{Dir, File as _, HEADER_BYTES, header, read_header, replace};
+use crate::snapshot::base::MemberBase;
+use crate::snapshot::checkpoint::SnapshotMeta;
+use crate::snapshot::snapshot_file;
+use crate::{Config, Failure};
+
+pub(super) const NAME: &str = "restored";
+const MAGIC: &[u8; 8] = b"RAFTRPRT";
+const FORMAT: u32 = 1;
+
+/// The file has less than 32 KiB.
+const BYTES_MAX: u64 = 64 << 10;
+
+/// A restored shard begins with one replica, which has this id.
+pub(super) const RESTORED_REPLICA: u64 = 1;
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Part {
+    /// The name, the id and the layout of the cluster that was backed up.
+    #[prost(string, tag = "1")]
+    pub(super) name: String,
+    #[prost(fixed64, tag = "2")]
+    pub(super) cluster: u64,
+    #[prost(uint32, tag = "3")]
+    pub(crate) shards: u32,
+    #[prost(uint32, tag = "4")]
+    pub(super) replicas: u32,
+    /// That of the restore, in microseconds since 1970.
+    #[prost(uint64, tag = "5")]
+    pub(super) time: u64,
+    #[prost(btree_map = "uint32, message", tag = "6")]
+    pub(super) snapshots: BTreeMap<u32, LastEntry>,
+}
+
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(super) struct LastEntry {
+    #[prost(uint64, tag = "1")]
+    pub(super) index: u64,
+    #[prost(uint64, tag = "2")]
+    pub(super) term: u64,
+}
+
+impl Part {
+    pub(crate) fn read(dir: &impl Dir) -> Result<Option<Self>, Failure> {
+        if !dir.has(NAME)? {
+            return Ok(None);
+        }
+        let file = dir.open(NAME)?;
+        let mut bytes = vec![0; file.size()?.min(BYTES_MAX) as usize];
+        file.read_at(0, &mut bytes)?;
+        read_header(NAME, MAGIC, FORMAT, &bytes)?;
+        let whole = bytes
+            .split_last_chunk()
+            .filter(|(body, checksum)| crc32fast::hash(body).to_le_bytes() == **checksum);
+        let part = whole.and_then(|(body, _)| Self::decode(body.get(HEADER_BYTES..)?).ok());
+        part.map(Some).ok_or_else(|| Failure::Damaged(format!("{NAME} is damaged")))
+    }
+
+    pub(super) fn write(&self, dir: &impl Dir) -> Result<(), Failure> {
+        let mut bytes = [header(MAGIC, FORMAT), self.encode_to_vec()].concat();
+        bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
+        Ok(replace(dir, &format!("{NAME}.part"), NAME, |file| file.write_at(0, &bytes))?)
+    }
+
+    /// Removes its file, and the directories for which `is_used` returns false.
+    pub(super) fn remove(&self, dir: &impl Dir, is_used: impl Fn(u16, u64) -> bool) -> Result<(), Failure> {
+        for shard in
+            self.snapshots.keys().map(|shard| *shard as u16).filter(|it| !is_used(*it, RESTORED_REPLICA))
+        {
+            let name = directory_name(shard, RESTORED_REPLICA);
+            if dir.has(&name)? {
+                dir.remove_child(&name)?;
+            }
+        }
+        dir.remove(NAME)?;
+        Ok(dir.sync()?)
+    }
+
+    pub(super) fn has(&self, shard: u16, replica: u64) -> bool {
+        replica == RESTORED_REPLICA && self.snapshots.contains_key(&shard.into())
+    }
+
+    pub(super) fn check_settings(&self, config: &Config) -> Result<(), Failure> {
+        if self.name != config.name {
+            let (own, other) = (config.name.clone(), self.name.clone());
+            return Err(Failure::OtherCluster { own, other, place: "its data directory".to_owned() });
+        }
+        config.check_shards("the restored backup", self.shards, self.replicas)
+    }
+
+    pub(super) fn check_cluster(&self, table: &Table) -> Result<(), Failure> {
+        let text = "this member has restored a part of a backup, but has joined a cluster that did not begin with that backup: \
+                    stop that cluster and restore again, or delete this member's directory";
+        if table.restored_from == self.cluster { Ok(()) } else { Err(Failure::Layout(text.to_owned())) }
+    }
+
+    /// Creates the log of a replica that it `has`.
+    pub(super) fn create_log(
+        &self,
+        dir: &impl Dir,
+        log_bytes: u64,
+        base: MemberBase,
+    ) -> Result<LogMark, Failure> {
+        create_log(dir, log_bytes, self.snapshots[&base.identity.shard()], base, self.time)
+    }
+}
+
+/// Gives the initial replica `base` a log that goes on from the snapshot file in its directory.
+pub(super) fn create_log(
+    dir: &impl Dir,
+    log_bytes: u64,
+    LastEntry { index, term }: LastEntry,
+    base: MemberBase,
+    time: u64,
+) -> Result<LogMark, Failure> {
+    let MemberBase { identity, checkpoint } = base;
+    let checkpoint = snapshot_file::checkpoint(dir, SnapshotMeta { index, term, ..checkpoint.snapshot })?;
+    let replica = identity.id;
+    let end =
+        create_after_gap(dir, own_log_bytes(log_bytes), MemberBase { identity, checkpoint }, time)?.end();
+    Ok(LogMark { replica, segment: end.segment, offset: end.offset, checkpoint: index })
+}

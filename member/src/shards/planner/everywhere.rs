@@ -1,0 +1,31 @@
+//! A replica of every shard on every member.
+
+use super::leaders;
+use crate::shards::table::{Placed, Row, Table};
+
+pub(super) fn place(Table { members, shards: rows, .. }: &mut Table, shards: u16) {
+    if rows.is_empty() {
+        *rows = (0..shards.into()).map(|shard| first_row(shard, members)).collect();
+    }
+    for row in &mut *rows {
+        row.retire(|replica| !members.contains(&replica.home));
+        if row.replicas.len() < members.len() {
+            let lacking = members.iter().filter(|home| row.replicas.iter().all(|it| it.home != **home));
+            Vec::from_iter(lacking).into_iter().for_each(|home| _ = row.add(*home));
+        }
+    }
+    leaders::even_out(rows, members);
+}
+
+/// The second choices differ too, so that all survivors share the shards of a member that fails. They campaign in the order of their ids.
+fn first_row(shard: usize, members: &[u64]) -> Row {
+    let mut homes = members.to_vec();
+    homes.rotate_left(shard % members.len());
+    homes[1..].rotate_left((shard / members.len()).checked_rem(members.len() - 1).unwrap_or(0));
+    initial_row(homes)
+}
+
+pub(super) fn initial_row(homes: Vec<u64>) -> Row {
+    let replicas: Vec<_> = homes.into_iter().zip(1..).map(|(home, id)| Placed { id, home }).collect();
+    Row { next_id: replicas.len() as u64 + 1, initial: replicas.clone(), replicas, ..Row::default() }
+}

@@ -1,0 +1,65 @@
+//! The first table of a cluster with spread shards.
+
+use super::everywhere::initial_row;
+use super::hosts::{Hosts, lot};
+use super::{Situation, leaders};
+use crate::shards::table::{Row, Table};
+
+const RESTORE_CURE: &str =
+    "restore the part of one backup at every initial member, each with the same list of members";
+
+/// Fails with what it waits for.
+pub(super) fn place(table: &mut Table, situation: &Situation<'_>) -> Result<(), String> {
+    let Situation { census, root, silent, shards, replicas, .. } = *situation;
+    // Their zones and their parts of a backup must be known.
+    if let Some(id) = table.members.iter().find(|id| !census.hears(**id) && !silent.contains(id)) {
+        return Err(format!("{} has not reported yet", root.url_of(*id)));
+    }
+    let restored = census.heard.values().map(|report| report.restored_from);
+    match restored.chain([table.restored_from]).find(|cluster| *cluster != 0) {
+        Some(cluster) => {
+            table.shards =
+                (0..shards).map(|shard| restored_row(shard, cluster, situation)).collect::<Result<_, _>>()?;
+            table.restored_from = cluster;
+        }
+        None => {
+            let mut hosts = Hosts::new(table, shards, replicas);
+            table.shards = (0..shards).map(|shard| new_row(shard, shards, &mut hosts)).collect();
+            leaders::even_out(&mut table.shards, &table.members);
+        }
+    }
+    Ok(())
+}
+
+fn restored_row(
+    shard: u16,
+    cluster: u64,
+    Situation { census, root, .. }: &Situation<'_>,
+) -> Result<Row, String> {
+    let mut homes = census.heard.iter().filter(|(_, report)| report.restored.contains(&shard.into()));
+    match homes.next() {
+        Some((home, report)) if report.restored_from == cluster => Ok(initial_row(vec![*home])),
+        Some((home, _)) => {
+            Err(format!("{} has restored a backup of another cluster: {RESTORE_CURE}", root.url_of(*home)))
+        }
+        None => Err(format!("no member that runs has restored shard {shard}: {RESTORE_CURE}")),
+    }
+}
+
+fn new_row(shard: u16, shards: u16, hosts: &mut Hosts) -> Row {
+    let (mut row, later) = (Row::default(), usize::from(shards - shard - 1));
+    for _ in 0..hosts.replicas {
+        let mut deficits = vec![0; hosts.all.len()];
+        hosts.all.iter().for_each(|host| deficits[host.zone] += host.deficit());
+        // A zone that the later shards cannot fill comes first.
+        let rank = |at: &usize| {
+            let host = &hosts.all[*at];
+            (deficits[host.zone] > (later * hosts.zone_max) as isize, host.deficit(), lot(shard, host.id))
+        };
+        let best = (0..hosts.all.len()).filter(|at| hosts.fits(*at, &row, None)).max_by_key(rank);
+        let host = &mut hosts.all[best.expect("the zones have room for all replicas")];
+        host.load += 1;
+        row.add(host.id);
+    }
+    initial_row(row.replicas.iter().map(|replica| replica.home).collect())
+}

@@ -1,0 +1,95 @@
+//! Makes the reports of this member, and decides when to send them.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use raft::StateRole;
+
+use super::board::Board;
+use super::census::REPORT_TICKS;
+use super::part::Part;
+use super::table::{Row, Table};
+use crate::Config;
+use crate::group::view::View;
+use crate::wire::report::{Led, Orphan, Report};
+
+/// New replicas leave so many times `log_bytes` free for the journal and its records, or this share of the volume if that is less.
+const LOG_BYTES_FACTOR: u64 = 7;
+const VOLUME_DIVISOR: u64 = 10;
+
+#[derive(Default)]
+pub(super) struct Reporter {
+    /// The last report that was sent, and its time.
+    sent: Option<(Arc<Report>, Duration)>,
+}
+
+impl Reporter {
+    /// True if this report must be sent. A change is sent after a tick, unless only the room has changed.
+    pub(super) fn is_due(&mut self, report: &Arc<Report>, tick: Duration, now: Duration) -> bool {
+        let is_due = self.sent.as_ref().is_none_or(|(sent, time)| {
+            let has_changed = || **sent != Report { room: sent.room, ..Report::clone(report) };
+            let age = now + tick / 2 - *time;
+            age >= tick * REPORT_TICKS || age >= tick && has_changed()
+        });
+        if is_due {
+            self.sent = Some((Arc::clone(report), now));
+        }
+        is_due
+    }
+}
+
+pub(super) fn report(
+    config: &Config,
+    board: &Board,
+    table: &Table,
+    part: Option<&Part>,
+    now: Duration,
+) -> Report {
+    let kept = (LOG_BYTES_FACTOR * config.log_bytes).min(board.volume_bytes / VOLUME_DIVISOR);
+    let mut report = Report {
+        zone: config.zone.clone(),
+        room: board.budget.free_bytes.load(Relaxed).saturating_sub(kept),
+        is_troubled: board.journal_hangs.swap(false, Relaxed)
+            || board.has_failure.load(Relaxed)
+            || board.budget.is_disk_full(),
+        restored_from: part.map_or(0, |part| part.cluster),
+        restored: part.iter().flat_map(|part| part.snapshots.keys()).copied().collect(),
+        ..Report::default()
+    };
+    for shard in 0..board.count() {
+        let posted = board.of(shard);
+        report
+            .lingering
+            .extend(posted.replica.filter(|id| table.has_dropped(shard, *id)).map(|_| u32::from(shard)));
+        let Some((replica, view)) = posted.running().filter(|(_, view)| !view.is_late(now)) else { continue };
+        if view.role == StateRole::Leader {
+            report.led.push(describe(shard, view, table.row(shard), now));
+        } else if view.ready_voters == 0 && !view.membership.members.is_empty() {
+            let ((last_term, last_index), voters) = (view.last_entry, view.membership.voters().collect());
+            report.orphans.push(Orphan { shard: shard.into(), replica, last_term, last_index, voters });
+        }
+    }
+    report
+}
+
+/// A follower knows most of this, too.
+pub(super) fn describe(shard: u16, view: &View, row: Option<&Row>, now: Duration) -> Led {
+    let retired = row.iter().flat_map(|row| &row.retired).map(|replica| replica.id);
+    Led {
+        shard: shard.into(),
+        term: view.term,
+        voters: view.membership.voters().collect(),
+        ready: ready_voters(view, now).collect(),
+        removed: retired.filter(|id| view.membership.removed.contains(id)).collect(),
+        is_settled: view.is_settled,
+        can_lose_voter: view.can_lose_voter && !view.is_late(now),
+        bytes: view.snapshot_bytes,
+    }
+}
+
+/// The leader, and the voters that respond to it and keep up.
+pub(super) fn ready_voters(view: &View, now: Duration) -> impl Iterator<Item = u64> {
+    let ready = if view.is_late(now) { 0 } else { view.ready_voters };
+    view.membership.voters().zip(0..u64::BITS).filter(move |(_, at)| ready >> at & 1 == 1).map(|(id, _)| id)
+}

@@ -1,0 +1,158 @@
+//! How a member without a replica passes calls to the leader of their shard, and what comes back.
+//!
+//! A request and a response are each a head and a list of items, all of them protobuf messages with their lengths.
+
+use bytes::{Buf as _, Bytes};
+use prost::Message;
+
+use super::batch::{BATCH_COMMANDS_MAX, REQUEST_BYTES_MAX};
+use crate::WRITE_BYTES_MAX;
+
+/// The first byte of a request.
+const FORMAT: u8 = 0x82;
+
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct RelayHead {
+    #[prost(uint32, tag = "1")]
+    pub(crate) shard: u32,
+    /// Only the leader of this term takes the calls, and the writes are applied in this term or never.
+    #[prost(uint64, tag = "2")]
+    pub(crate) term: u64,
+    /// Which start of the sender has sent it, and which request of that start it is.
+    #[prost(fixed64, tag = "3")]
+    pub(crate) start: u64,
+    #[prost(uint64, tag = "4")]
+    pub(crate) number: u64,
+    /// Otherwise the calls are writes.
+    #[prost(bool, tag = "5")]
+    pub(crate) has_queries: bool,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct RelayedCall {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(crate) data: Bytes,
+    /// Only for `write_once`.
+    #[prost(uint64, optional, tag = "2")]
+    pub(crate) client: Option<u64>,
+    #[prost(uint64, tag = "3")]
+    pub(crate) number: u64,
+}
+
+#[derive(Debug, PartialEq)]
+pub(crate) struct RelayRequest {
+    pub(crate) head: RelayHead,
+    pub(crate) calls: Vec<RelayedCall>,
+}
+
+/// The leader of a shard.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct Route {
+    #[prost(uint64, tag = "1")]
+    pub(crate) term: u64,
+    /// 0 if it is not known.
+    #[prost(fixed64, tag = "2")]
+    pub(crate) member: u64,
+}
+
+#[derive(Clone, Copy, Debug, Eq, PartialEq, prost::Enumeration)]
+pub(crate) enum Ending {
+    /// So is an ending of a later release.
+    Unknown = 0,
+    Answered = 1,
+    AppliedBefore = 2,
+    UnknownClient = 3,
+    OldNumber = 4,
+    Panicked = 5,
+    /// After these the call has had no effect, and may be sent again: at once, or after a pause.
+    Again = 6,
+    LeaderIsBehind = 7,
+    Later = 8,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Outcome {
+    #[prost(enumeration = "Ending", tag = "1")]
+    pub(crate) ending: i32,
+    #[prost(bytes = "vec", tag = "2")]
+    pub(crate) answer: Vec<u8>,
+}
+
+/// The calls beyond its outcomes have had no effect.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct RelayResponse {
+    pub(crate) leader: Route,
+    pub(crate) outcomes: Vec<Outcome>,
+}
+
+impl RelayRequest {
+    pub(crate) fn encode(&self) -> Bytes {
+        encode(vec![FORMAT], &self.head, &self.calls)
+    }
+
+    pub(crate) fn decode(request: &Bytes) -> Option<Self> {
+        let body = request.strip_prefix(&[FORMAT]).filter(|body| body.len() <= REQUEST_BYTES_MAX)?;
+        let (head, calls) = decode::<_, RelayedCall>(request.slice_ref(body))?;
+        calls.iter().all(|call| call.data.len() <= WRITE_BYTES_MAX).then_some(Self { head, calls })
+    }
+}
+
+impl RelayResponse {
+    pub(crate) fn encode(&self) -> Bytes {
+        encode(Vec::new(), &self.leader, &self.outcomes)
+    }
+
+    pub(crate) fn decode(body: Bytes) -> Option<Self> {
+        decode(body).map(|(leader, outcomes)| Self { leader, outcomes })
+    }
+}
+
+fn encode(mut body: Vec<u8>, head: &impl Message, items: &[impl Message]) -> Bytes {
+    body.extend(head.encode_length_delimited_to_vec());
+    items.iter().for_each(|item| item.encode_length_delimited(&mut body).expect("a vector grows"));
+    body.into()
+}
+
+fn decode<H: Message + Default, I: Message + Default>(mut body: Bytes) -> Option<(H, Vec<I>)> {
+    let (head, mut items) = (H::decode_length_delimited(&mut body).ok()?, Vec::new());
+    while body.has_remaining() && items.len() < BATCH_COMMANDS_MAX {
+        items.push(I::decode_length_delimited(&mut body).ok()?);
+    }
+    body.is_empty().then_some((head, items))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn requests_and_responses_keep_their_bytes_and_no_change_of_them_panics() {
+        let head = RelayHead { shard: 1, term: 2, number: 3, ..RelayHead::default() };
+        let call = RelayedCall { data: "w".into(), client: Some(0), number: 4 };
+        let request = RelayRequest { head, calls: vec![call] };
+        let bytes = Bytes::from_static(b"\x82\x06\x08\x01\x10\x02\x20\x03\x07\x0a\x01w\x10\x00\x18\x04");
+        assert_eq!((request.encode(), RelayRequest::decode(&bytes)), (bytes.clone(), Some(request)));
+        for (at, byte) in (0..bytes.len()).flat_map(|at| (0..=255).map(move |byte| (at, byte))) {
+            let mut changed = bytes.to_vec();
+            changed[at] = byte;
+            let changed = Bytes::from(changed);
+            drop((RelayRequest::decode(&changed), RelayResponse::decode(changed.slice(1..))));
+        }
+
+        let outcome = Outcome { ending: Ending::Answered.into(), answer: b"a".into() };
+        let response = RelayResponse { leader: Route { term: 2, member: 0 }, outcomes: vec![outcome] };
+        let bytes = Bytes::from_static(b"\x02\x08\x02\x05\x08\x01\x12\x01a");
+        assert_eq!((response.encode(), RelayResponse::decode(bytes.clone())), (bytes, Some(response)));
+    }
+
+    #[test]
+    fn a_request_with_too_many_or_too_large_calls_is_refused() {
+        let large = RelayedCall { data: vec![0; WRITE_BYTES_MAX + 1].into(), ..RelayedCall::default() };
+        for calls in [vec![RelayedCall::default(); BATCH_COMMANDS_MAX + 1], vec![large]] {
+            assert_eq!(
+                RelayRequest::decode(&RelayRequest { head: RelayHead::default(), calls }.encode()),
+                None
+            );
+        }
+    }
+}

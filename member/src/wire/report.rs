@@ -1,0 +1,117 @@
+//! What each member with shards tells all others about itself and its replicas, a few times in an election timeout.
+
+use bytes::Bytes;
+use prost::Message as _;
+
+use crate::config::is_name;
+use crate::{MEMBERS_MAX, SHARDS_MAX};
+
+/// The first byte of a report.
+const FORMAT: u8 = 0x81;
+
+/// A report at all its limits has less than this.
+const BYTES_MAX: usize = 1 << 20;
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Report {
+    #[prost(string, optional, tag = "1")]
+    pub(crate) zone: Option<String>,
+    /// The bytes of its disk that new replicas may take.
+    #[prost(uint64, tag = "2")]
+    pub(crate) room: u64,
+    /// Its disk is full, slow or hangs, or a state machine has failed since its start. It gets no new replicas.
+    #[prost(bool, tag = "3")]
+    pub(crate) is_troubled: bool,
+    #[prost(message, repeated, tag = "4")]
+    pub(crate) led: Vec<Led>,
+    #[prost(message, repeated, tag = "5")]
+    pub(crate) orphans: Vec<Orphan>,
+    /// The shards whose dropped replicas it has not deleted yet.
+    #[prost(uint32, repeated, tag = "6")]
+    pub(crate) lingering: Vec<u32>,
+    /// Until the shards are placed: the cluster from whose backup it has restored a part, and the shards of that part.
+    #[prost(fixed64, tag = "7")]
+    pub(crate) restored_from: u64,
+    #[prost(uint32, repeated, tag = "8")]
+    pub(crate) restored: Vec<u32>,
+}
+
+/// A shard that the sender leads. The lists have ids of replicas.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Led {
+    #[prost(uint32, tag = "1")]
+    pub(crate) shard: u32,
+    #[prost(uint64, tag = "2")]
+    pub(crate) term: u64,
+    #[prost(uint64, repeated, tag = "3")]
+    pub(crate) voters: Vec<u64>,
+    /// The leader, and the voters that respond and keep up.
+    #[prost(uint64, repeated, tag = "4")]
+    pub(crate) ready: Vec<u64>,
+    /// The retired replicas in the sender's table that the shard has removed.
+    #[prost(uint64, repeated, tag = "5")]
+    pub(crate) removed: Vec<u64>,
+    /// A majority of the voters has applied the changes that `voters` and `removed` show.
+    #[prost(bool, tag = "6")]
+    pub(crate) is_settled: bool,
+    #[prost(bool, tag = "7")]
+    pub(crate) can_lose_voter: bool,
+    /// About the size of its state.
+    #[prost(uint64, tag = "8")]
+    pub(crate) bytes: u64,
+}
+
+/// A replica at the sender that has a log, and hears no leader.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Orphan {
+    #[prost(uint32, tag = "1")]
+    pub(crate) shard: u32,
+    #[prost(uint64, tag = "2")]
+    pub(crate) replica: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) last_term: u64,
+    #[prost(uint64, tag = "4")]
+    pub(crate) last_index: u64,
+    #[prost(uint64, repeated, tag = "5")]
+    pub(crate) voters: Vec<u64>,
+}
+
+impl Report {
+    pub(crate) fn to_request(&self) -> Bytes {
+        [&[FORMAT][..], &self.encode_to_vec()].concat().into()
+    }
+
+    /// Returns `None` unless this is a report within all limits.
+    pub(crate) fn of_request(request: &[u8]) -> Option<Self> {
+        let body = request.strip_prefix(&[FORMAT]).filter(|body| body.len() <= BYTES_MAX)?;
+        Self::decode(body).ok().filter(Self::is_within_limits)
+    }
+
+    fn is_within_limits(&self) -> bool {
+        let shards = [self.led.len(), self.orphans.len(), self.lingering.len(), self.restored.len()];
+        let ids = self.led.iter().flat_map(|led| [&led.voters, &led.ready, &led.removed]);
+        shards.into_iter().all(|count| count <= SHARDS_MAX.into())
+            && ids.chain(self.orphans.iter().map(|it| &it.voters)).all(|ids| ids.len() <= MEMBERS_MAX)
+            && self.zone.as_deref().is_none_or(is_name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_keeps_its_bytes_and_one_beyond_a_limit_is_refused() {
+        let led = Led { shard: 7, term: 2, voters: vec![1, 2], is_settled: true, ..Led::default() };
+        let report = Report { zone: Some("a".into()), room: 9, led: vec![led.clone()], ..Report::default() };
+        let bytes = b"\x81\x0a\x01a\x10\x09\x22\x0a\x08\x07\x10\x02\x1a\x02\x01\x02\x30\x01";
+        assert_eq!((&*report.to_request(), Report::of_request(bytes)), (&bytes[..], Some(report)));
+        for wrong in [
+            Report { zone: Some("a\nb".into()), ..Report::default() },
+            Report { led: vec![Led { ready: vec![1; MEMBERS_MAX + 1], ..led }], ..Report::default() },
+            Report { lingering: vec![0; usize::from(SHARDS_MAX) + 1], ..Report::default() },
+        ] {
+            assert_eq!(Report::of_request(&wrong.to_request()), None);
+        }
+    }
+}
