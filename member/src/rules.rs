@@ -168,8 +168,6 @@ pub(crate) enum Rule {
     PartitionMovesNothing,
     /// A relayed write whose response is lost is not sent again.
     LostRelayIsUnknown,
-    /// A leader takes no relayed batch after a later one of the same member.
-    RelayedBatchesKeepOrder,
     /// The writes of a member to a shard wait either at its replica or in its relay.
     WritesTakeOneWay,
 }

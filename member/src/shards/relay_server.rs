@@ -10,7 +10,6 @@ use bytes::Bytes;
 use super::relay::Call;
 use crate::error::lock;
 use crate::pending::Calls;
-use crate::rules::Rule;
 use crate::wire::relay::{Ending, Outcome, RelayHead, RelayRequest, RelayResponse, Route};
 use crate::{Error, Pending, Refusal};
 
@@ -86,7 +85,7 @@ impl RelayServer {
                 .last_batches
                 .get(&incoming.member)
                 .is_some_and(|last| last.0 == start && last.1 >= number);
-            if is_late && Rule::RelayedBatchesKeepOrder.holds() {
+            if is_late {
                 return;
             }
             self.last_batches.insert(incoming.member, (start, number));
@@ -142,4 +141,59 @@ fn outcome_of(result: Result<Vec<u8>, Error>) -> Outcome {
         Err(Error::Refused(_)) => Ending::Later,
     };
     Outcome { ending: ending.into(), answer: result.unwrap_or_default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::channel;
+
+    use super::*;
+    use crate::wire::relay::RelayedCall;
+
+    /// Returns the calls of the batch, and a function that returns the endings of its response.
+    fn serve(
+        server: &mut RelayServer,
+        head: RelayHead,
+        count: usize,
+    ) -> (Vec<Call>, impl Fn() -> Option<Vec<Ending>> + use<>) {
+        let (request, (respond, response)) =
+            (RelayRequest { head, calls: vec![RelayedCall::default(); count] }, channel());
+        let mut calls = Vec::new();
+        server.serve(&mut Incoming::new(1, request, move |body| _ = respond.send(body)), |call| {
+            calls.push(call)
+        });
+        (calls, move || {
+            Some(
+                RelayResponse::decode(response.try_recv().ok()?)?
+                    .outcomes
+                    .iter()
+                    .map(Outcome::ending)
+                    .collect(),
+            )
+        })
+    }
+
+    #[test]
+    fn a_batch_of_writes_is_answered_as_a_whole_and_not_taken_after_a_later_one() {
+        let (mut server, head) =
+            (RelayServer::new(&Arc::default()), RelayHead { number: 5, ..RelayHead::default() });
+        let (mut calls, response) = serve(&mut server, head, 3);
+        calls.remove(2).refuse(Refusal::Deposed);
+        calls.remove(0).reply.send(Ok(Vec::new()));
+        assert_eq!(response(), None);
+        drop(calls);
+        assert_eq!(response(), Some(vec![Ending::Answered, Ending::Unknown, Ending::Again]));
+
+        let (calls, response) = serve(&mut server, RelayHead { number: 4, ..head }, 1);
+        assert_eq!((calls.len(), response()), (0, Some(Vec::new())));
+        assert_eq!(serve(&mut server, RelayHead { start: 1, number: 1, ..head }, 1).0.len(), 1);
+    }
+
+    #[test]
+    fn queries_beyond_a_large_answer_are_sent_again() {
+        let head = RelayHead { has_queries: true, ..RelayHead::default() };
+        let (calls, response) = serve(&mut RelayServer::new(&Arc::default()), head, 3);
+        calls.into_iter().for_each(|call| call.reply.send(Ok(vec![0; QUERY_ANSWER_BYTES_MAX])));
+        assert_eq!(response(), Some(vec![Ending::Answered, Ending::Again]));
+    }
 }

@@ -1,7 +1,7 @@
 //! Bugs that other multi-raft systems have had. Each case passes, and fails without its rule.
 
 use super::process::Thread;
-use super::world::{SECOND, Tally, World};
+use super::world::{SECOND, Shape, Tally, World};
 use crate::Failure;
 use crate::disk::Dir as _;
 use crate::error::catching;
@@ -18,18 +18,23 @@ use crate::sim::world::MS;
 use crate::sim::{Broken, without};
 use crate::wal::segments;
 
-const SHARDS: u16 = 5;
+pub(super) const SHARDS: u16 = 5;
 const LOG_BYTES: u64 = 4 << 10;
 
 /// Runs a case in a healthy cluster of three. An even seed has one raft thread, and an odd one three.
-pub(super) fn in_cluster(
+fn in_cluster(seed: u64, case: impl FnOnce(&mut World<'_>) -> Result<(), Broken>) -> Result<(), Broken> {
+    in_shape(Shape::EVERYWHERE, seed, case)
+}
+
+pub(super) fn in_shape(
+    shape: Shape,
     seed: u64,
     case: impl FnOnce(&mut World<'_>) -> Result<(), Broken>,
 ) -> Result<(), Broken> {
     let run = || {
         Limits::SMALLEST.set();
         let mut tally = Tally::default();
-        let mut world = World::calm(seed, SHARDS, LOG_BYTES, &mut tally);
+        let mut world = World::calm(seed, shape, SHARDS, LOG_BYTES, &mut tally);
         world.run_until_healthy()?;
         case(&mut world)
     };
@@ -79,7 +84,7 @@ fn members_that_fill_their_disks_refuse_writes_and_still_serve_reads_and_restart
                 .flat_map(|process| &mut process.states)
                 .flat_map(|it| &mut it.applier);
             appliers
-                .map(|it| &mut it.state)
+                .map(|it| &mut it.state.0)
                 .chain(&mut machine.states)
                 .for_each(|state| state.kinds.syncs = false);
         }
@@ -181,6 +186,21 @@ fn a_cluster_shrinks_to_one_member() {
             world.run_until_healthy()?;
         }
         world.check_removals()
+    });
+}
+
+#[test]
+fn a_member_is_not_removed_before_a_majority_of_each_shard_knows_that() {
+    assert_needs(Rule::ChangeIsSettled, |world| {
+        world.run_for(SECOND)?;
+        let id = world.process(2).id;
+        world.remove(0, id);
+        world.run_until(|world| !world.root.table().shards[0].retired.is_empty())?;
+        // This member persists the removal, but its state machine does not get to it.
+        world.machines[1].hangs_until.insert(Thread::State(0), world.now + 3 * SECOND);
+        world.run_for(2 * SECOND)?;
+        check(world.root.membership().members.contains_key(&id), || "it is removed".into())?;
+        world.run_until(|world| world.machines[2].is_off)
     });
 }
 

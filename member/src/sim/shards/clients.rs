@@ -2,24 +2,25 @@
 
 use std::mem;
 
-use super::world::{Removal, World};
-use crate::apply::work::Caller;
+use super::state::number_in;
+use super::world::World;
 use crate::group::ports::Input;
 use crate::group::reads::Reader;
+use crate::shards::relay;
+use crate::shards::worker::ShardEvent;
 use crate::sim::Broken;
 use crate::sim::clients::{begin, poll};
-use crate::sim::history::List;
-use crate::wire::command::{Command, Kind};
+use crate::wire::relay::RelayedCall;
 use crate::{Backup, Error, Pending, Refusal};
 
 /// The one client of `write_once`, which no shard knows at first.
 const CLIENT: u64 = 7;
 
 pub(super) enum Call {
-    Write(u64, Pending<usize>),
+    Write(u64, Pending<Vec<u8>>),
     /// Has its number, and how many writes had been seen before it.
-    Read(u64, usize, Pending<usize>),
-    WriteOnce(u64, Pending<usize>),
+    Read(u64, usize, Pending<Vec<u8>>),
+    WriteOnce(u64, Pending<Vec<u8>>),
 }
 
 /// Repeats each write, at any member and also while it waits, until it knows that it was applied. One counter serves all shards.
@@ -59,8 +60,9 @@ impl World<'_> {
         let (id, (reply, pending)) = (self.next_number(), begin());
         self.histories[usize::from(shard)].origins.insert(id, self.machines[at].life);
         self.machines[at].calls.push((shard, Call::Write(id, pending)));
-        let command = Command::new(Kind::Write, [id, term.unwrap_or(0)].map(u64::to_le_bytes).concat());
-        self.input(at, shard, Input::Command(command, term, Caller::Write(reply)));
+        let data = [id, term.unwrap_or(0)].map(u64::to_le_bytes).concat().into();
+        let body = RelayedCall { data, ..RelayedCall::default() };
+        self.deliver(at, shard, ShardEvent::Call(relay::Call { body, is_query: false, term, reply }));
     }
 
     fn repeat_write(&mut self, at: usize) {
@@ -72,13 +74,10 @@ impl World<'_> {
         else {
             return;
         };
-        let command = Command {
-            client: CLIENT,
-            number: *number,
-            ..Command::new(Kind::WriteOnce, id.to_le_bytes().to_vec())
-        };
+        let body =
+            RelayedCall { data: id.to_le_bytes().to_vec().into(), client: Some(CLIENT), number: *number };
         self.machines[at].calls.push((*shard, Call::WriteOnce(*id, pending)));
-        self.input(at, *shard, Input::Command(command, None, Caller::Write(reply)));
+        self.deliver(at, *shard, ShardEvent::Call(relay::Call { body, is_query: false, term: None, reply }));
     }
 
     fn read(&mut self, at: usize, shard: u16) {
@@ -86,8 +85,8 @@ impl World<'_> {
         self.machines[at]
             .calls
             .push((shard, Call::Read(number, self.histories[usize::from(shard)].seen, pending)));
-        let read = move |state: Result<&List, Error>| reply.send(state.map(|state| state.writes.len()));
-        self.input(at, shard, Input::Read(Reader::State(Box::new(read))));
+        let call = relay::Call { body: RelayedCall::default(), is_query: true, term: None, reply };
+        self.deliver(at, shard, ShardEvent::Call(call));
     }
 
     pub(super) fn back_up(&mut self, at: usize, shard: u16) -> Pending<Backup> {
@@ -96,44 +95,13 @@ impl World<'_> {
         pending
     }
 
-    pub(super) fn remove(&mut self, at: usize, member: u64) {
-        let (now, (reply, pending)) = (self.clocks().elapsed, begin());
-        let last = self.root.states.len() - 1;
-        // The real call reads the root group first.
-        if self.machines[at].process.as_ref().is_some_and(|process| process.seen == last) {
-            self.process(at).coordinator.remove(member, reply, now);
-            self.removals.push((member, Err(pending)));
-        }
-    }
-
-    /// A removal that has succeeded is complete, and one that was refused has no effect.
-    pub(super) fn check_removals(&mut self) -> Result<(), Broken> {
-        for (_, outcome) in &mut self.removals {
-            if let Some(answer) = outcome.as_mut().err().and_then(poll) {
-                *outcome = Ok(answer);
-            }
-        }
-        for (member, outcome) in &self.removals {
-            let is_refused =
-                |(other, outcome): &Removal| other != member || matches!(outcome, Ok(Err(Error::Refused(_))));
-            if matches!(outcome, Ok(Ok(()))) && self.root.membership().members.contains_key(member) {
-                return Err(format!("member {member} is removed, and still there"));
-            }
-            if self.removals.iter().all(is_refused)
-                && self.root.states.iter().any(|(table, _)| table.leaving.contains(member))
-            {
-                return Err(format!("the removal of member {member} was refused, and has begun"));
-            }
-        }
-        Ok(())
-    }
-
     pub(super) fn check_answers(&mut self, at: usize) -> Result<(), Broken> {
         let mut calls = mem::take(&mut self.machines[at].calls);
         let mut result = Ok(());
         calls.retain_mut(|(shard, call)| {
             let (Call::Write(_, pending) | Call::Read(.., pending) | Call::WriteOnce(_, pending)) = call;
             let Some(answer) = poll(pending) else { return true };
+            let answer = answer.map(|bytes| number_in(&bytes));
             result =
                 mem::replace(&mut result, Ok(())).and_then(|()| self.check_answer(at, *shard, call, answer));
             false

@@ -1,7 +1,7 @@
 //! What goes wrong, and what the operator does about it.
 
 use super::process::Thread;
-use super::world::{Event, MACHINES, SECOND, URLS, World};
+use super::world::{Event, REPLACE_AFTER, SECOND, URLS, World};
 use crate::shards::worker::Arrival;
 use crate::sim::faults::End;
 use crate::sim::history::{List, Step};
@@ -10,20 +10,21 @@ use crate::sim::{Broken, SimDir};
 
 impl World<'_> {
     pub(super) fn fault(&mut self) {
-        let (at, shard) = (self.random(MACHINES as u64) as usize, self.random(self.shards.into()) as u16);
+        let (machines, kinds) = (self.machines.len(), if self.is_spread() { 32 } else { 24 });
+        let (at, shard) = (self.random(machines as u64) as usize, self.random(self.shards.into()) as u16);
         let (until, changes, kind) =
-            (self.now + self.random(3 * SECOND), 1 + self.random(40), self.random(24));
+            (self.now + self.random(3 * SECOND), 1 + self.random(40), self.random(kinds));
         self.print(format_args!("fault {kind} at {at}, shard {shard}, until {until}"));
         let (may_shrink, machine) = (self.may_shrink(), &mut self.machines[at]);
         match kind {
-            _ if machine.is_off && kind < 8 => self.switch_on(at),
+            _ if machine.is_off && (kind < 8 || kind >= 24) => self.switch_on(at),
             _ if machine.is_off => {}
             0..2 => self.end(at, End::Kill),
             2 => self.end(at, End::PowerCut),
             3..6 => machine.dir.disk.fail_after(Some(changes)),
             6 => machine.dir.changes_until_kill.set(Some(changes)),
             // All lose their power at once, so only what is durable is left.
-            7 => (0..MACHINES).for_each(|at| self.end(at, End::PowerCut)),
+            7 => (0..machines).for_each(|at| self.end(at, End::PowerCut)),
             8 => self.broadcast(at, || Arrival::Stop),
             9 => machine.paused_until = until,
             10 => machine.deaf_until = until,
@@ -40,10 +41,22 @@ impl World<'_> {
             19 => machine.dir.is_full.set(true),
             20 => machine.dir.fails_sync.set(true),
             21 if may_shrink => self.end(at, End::LostDisk),
-            22 if may_shrink => {
-                let caller = changes as usize % MACHINES;
+            22 | 24..27 if may_shrink => {
+                let caller = changes as usize % machines;
                 machine.id.into_iter().for_each(|member| self.remove(caller, member));
             }
+            27 => self
+                .root
+                .table()
+                .leaving
+                .clone()
+                .into_iter()
+                .for_each(|member| self.cancel_removal(at, member)),
+            28 => self.suspend_moves(at, until - self.now),
+            29..31 => {
+                (machine.deaf_until, machine.mute_until) = (until + REPLACE_AFTER, until + REPLACE_AFTER)
+            }
+            31 => self.machines.iter().position(|it| it.is_off).into_iter().for_each(|at| self.switch_on(at)),
             _ => self.cut_power_twice(at),
         }
     }
@@ -64,6 +77,8 @@ impl World<'_> {
                 process.board.of(shard).view.as_ref().is_some_and(|view| {
                     let row = &table.shards[usize::from(shard)];
                     view.membership.members.len() == row.replicas.len()
+                        && row.replicas.len() >= 3
+                        && row.retired.is_empty()
                         && row.replicas.iter().all(|it| view.membership.is_voter(it.id))
                 })
             })
@@ -97,9 +112,9 @@ impl World<'_> {
         let states = machine.process.take().map(|process| process.states).unwrap_or_default();
         for (kept, state) in machine.states.iter_mut().zip(states) {
             if let Some(applier) =
-                state.applier.filter(|it| it.state.kinds.has_own_disk && keeps_states && !has_failed)
+                state.applier.filter(|it| it.state.0.kinds.has_own_disk && keeps_states && !has_failed)
             {
-                *kept = applier.state;
+                *kept = applier.state.0;
             }
             let synced = kept.synced.lock().expect("no panic").clone();
             if synced.len() > kept.writes.len() {
@@ -117,13 +132,14 @@ impl World<'_> {
             End::LostDisk => {
                 (machine.dir, machine.id) = (SimDir::default(), None);
                 machine.states.iter_mut().for_each(|state| *state = List::new(state.kinds));
+                machine.deleted.fill(0);
                 self.tally.lost_disks += 1;
             }
         }
         machine.calls.clear();
         machine.life = life;
         self.print(format_args!("{end:?} at {at}"));
-        for other in (0..MACHINES).filter(|other| *other != at) {
+        for other in (0..self.machines.len()).filter(|other| *other != at) {
             if let Some(id) = id.filter(|_| end == End::Kill && self.machines[other].process.is_some()) {
                 // The transport dials again when it has read all that the process has sent.
                 let time = self.now + self.latency + 1 + self.random(self.latency);
@@ -137,7 +153,7 @@ impl World<'_> {
     /// Ends all faults, and restarts the members at which a shard has failed. All members must then be healthy again.
     pub(super) fn repair(&mut self) -> Result<(), Broken> {
         self.lost_one_in = u64::MAX;
-        for (at, url) in URLS.into_iter().enumerate() {
+        for (at, url) in URLS.into_iter().take(self.machines.len()).enumerate() {
             let machine = &mut self.machines[at];
             (machine.paused_until, machine.deaf_until, machine.mute_until, machine.cut_shard) =
                 (0, 0, 0, (0, 0));
@@ -147,7 +163,7 @@ impl World<'_> {
             machine.dir.is_full.set(false);
             machine.dir.fails_sync.set(false);
             machine.dir.capacity.set(None);
-            if machine.fails.take().is_some() {
+            if machine.fails.take().is_some() && !machine.is_off {
                 self.end(at, End::Kill);
             } else if machine.is_off && self.root.membership().id_at(url).is_some() {
                 self.switch_on(at);

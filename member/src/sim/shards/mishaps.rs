@@ -1,8 +1,8 @@
-//! Every operation against every mishap, in a cluster of three members with shards.
+//! Every operation against every mishap, in a cluster of three members with shards, and in one of five with spread shards.
 
-use super::cases::in_cluster;
+use super::cases::in_shape;
 use super::process::Thread;
-use super::world::{MACHINES, SECOND, World};
+use super::world::{REPLACE_AFTER, SECOND, Shape, World};
 use crate::shards::worker::Arrival;
 use crate::sim::Broken;
 use crate::sim::faults::End;
@@ -14,7 +14,6 @@ use crate::{Backup, Pending};
 /// Machine 0 takes the call, and machine 2 is the target, unless the spare machine joins.
 const CALLER: usize = 0;
 const TARGET: usize = 2;
-const SPARE: usize = MACHINES - 1;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Operation {
@@ -23,10 +22,17 @@ enum Operation {
     Remove,
     Stop,
     Backup,
+    /// These are for spread shards.
+    CancelRemoval,
+    Suspend,
+    Die,
 }
 
-const OPERATIONS: [Operation; 5] =
-    [Operation::Join, Operation::ReplaceDisk, Operation::Remove, Operation::Stop, Operation::Backup];
+fn operations(shape: Shape) -> impl Iterator<Item = Operation> {
+    use Operation::{Backup, CancelRemoval, Die, Join, Remove, ReplaceDisk, Stop, Suspend};
+    let spread = [CancelRemoval, Suspend, Die].into_iter().filter(move |_| shape.replicas > 0);
+    [Join, ReplaceDisk, Remove, Stop, Backup].into_iter().chain(spread)
+}
 
 /// Most of them have their machine.
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +46,7 @@ enum Mishap {
     Beside(Operation),
 }
 
-fn mishaps(operation: Operation) -> impl Iterator<Item = Mishap> {
+fn mishaps(shape: Shape, operation: Operation) -> impl Iterator<Item = Mishap> {
     let at_machine = |at| {
         let kills = [0, 3 * MS, 60 * MS, 161 * MS, 320 * MS, 501 * MS, 900 * MS]
             .map(|delay| Mishap::Killed(at, delay));
@@ -49,16 +55,22 @@ fn mishaps(operation: Operation) -> impl Iterator<Item = Mishap> {
             [Step::Apply, Step::Save, Step::Sync, Step::Restore].map(|step| Mishap::Fails(at, step));
         kills.into_iter().chain(hangs).chain(failures).chain([Mishap::Dead(at), Mishap::DiskFull(at)])
     };
-    let target = if operation == Operation::Join { SPARE } else { TARGET };
-    [CALLER, 1, target].into_iter().flat_map(at_machine).chain(OPERATIONS.map(Mishap::Beside))
+    let target = if operation == Operation::Join { shape.initial } else { TARGET };
+    [CALLER, 1, target].into_iter().flat_map(at_machine).chain(operations(shape).map(Mishap::Beside))
 }
 
 type Backups = Vec<(u16, usize, Pending<Backup>)>;
 
-fn begin(world: &mut World<'_>, operation: Operation, target: u64, backups: &mut Backups) {
+fn begin(
+    world: &mut World<'_>,
+    operation: Operation,
+    target: u64,
+    backups: &mut Backups,
+) -> Result<(), Broken> {
+    let spare = world.shape.initial;
     match operation {
-        Operation::Join if world.machines[SPARE].is_off => world.switch_on(SPARE),
-        Operation::Join => world.end(SPARE, End::LostDisk),
+        Operation::Join if world.machines[spare].is_off => world.switch_on(spare),
+        Operation::Join => world.end(spare, End::LostDisk),
         Operation::ReplaceDisk => world.end(TARGET, End::LostDisk),
         Operation::Remove => world.remove(CALLER, target),
         Operation::Stop => world.broadcast(TARGET, || Arrival::Stop),
@@ -68,7 +80,18 @@ fn begin(world: &mut World<'_>, operation: Operation, target: u64, backups: &mut
                 |shard| (shard, world.histories[usize::from(shard)].seen, world.back_up(CALLER, shard));
             backups.extend(shards.map(back_up));
         }
+        Operation::CancelRemoval => {
+            world.remove(CALLER, target);
+            world.run_for(400 * MS)?;
+            world.cancel_removal(CALLER, target);
+        }
+        Operation::Suspend => world.suspend_moves(CALLER, REPLACE_AFTER),
+        Operation::Die => {
+            world.switch_off(TARGET);
+            world.run_for(REPLACE_AFTER + SECOND)?;
+        }
     }
+    Ok(())
 }
 
 fn run(world: &mut World<'_>, operation: Operation, mishap: Mishap) -> Result<(), Broken> {
@@ -89,7 +112,7 @@ fn run(world: &mut World<'_>, operation: Operation, mishap: Mishap) -> Result<()
     {
         hit = at;
     }
-    begin(world, operation, target, &mut backups);
+    begin(world, operation, target, &mut backups)?;
     match mishap {
         Mishap::Killed(at, delay) => {
             world.run_for(delay)?;
@@ -97,7 +120,7 @@ fn run(world: &mut World<'_>, operation: Operation, mishap: Mishap) -> Result<()
         }
         Mishap::Beside(other) => {
             world.run_for(150 * MS)?;
-            begin(world, other, target, &mut backups);
+            begin(world, other, target, &mut backups)?;
         }
         _ => {}
     }
@@ -109,15 +132,23 @@ fn run(world: &mut World<'_>, operation: Operation, mishap: Mishap) -> Result<()
     backups.into_iter().try_for_each(|(shard, seen, backup)| world.read_backup(shard, seen, backup).map(drop))
 }
 
-#[test]
-fn each_operation_survives_each_mishap() {
-    let cases = OPERATIONS
-        .into_iter()
-        .flat_map(|operation| mishaps(operation).map(move |mishap| (operation, mishap)));
+fn survive_all(shape: Shape) {
+    let cases = operations(shape)
+        .flat_map(|operation| mishaps(shape, operation).map(move |mishap| (operation, mishap)));
     let broken = cases.zip(0..).filter_map(|((operation, mishap), seed)| {
-        let broken = in_cluster(seed, |world| run(world, operation, mishap)).err()?;
-        Some(format!("{operation:?}, {mishap:?}: {broken}"))
+        let broken = in_shape(shape, seed, |world| run(world, operation, mishap)).err()?;
+        Some(format!("{operation:?}, {mishap:?}, seed {seed}: {broken}"))
     });
     let broken: Vec<_> = broken.take(5).collect();
     assert!(broken.is_empty(), "{broken:#?}");
+}
+
+#[test]
+fn each_operation_survives_each_mishap() {
+    survive_all(Shape::EVERYWHERE);
+}
+
+#[test]
+fn each_operation_survives_each_mishap_with_spread_shards() {
+    survive_all(Shape::SPREAD);
 }

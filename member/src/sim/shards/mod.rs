@@ -1,16 +1,21 @@
 //! Runs members with shards: their real workers, journal, own logs and coordinator, with 1 to 5 shards and 1 or 3 raft threads.
+//! In half of the seeds the shards are on every one of three or four members, and in the others spread over five to seven.
 //!
 //! The root group is a member like those of the other simulation, so here a model stands in for it, whose table reaches each machine
-//! late and is older after a restart. Each shard has the `history` of a whole cluster. `cases` has what a seed seldom brings.
+//! late and is older after a restart. Each shard has the `history` of a whole cluster. `cases` and `moves` have what a seed seldom brings.
 
 mod cases;
 mod clients;
+mod edits;
 mod faults;
+mod health;
 mod mishaps;
+mod moves;
 mod network;
 mod process;
 mod restores;
 mod root;
+mod state;
 mod world;
 
 use self::world::{Tally, World};
@@ -42,8 +47,10 @@ fn a_seed_repeats_its_run() {
     assert_eq!(runs[0], runs[1]);
 }
 
-/// Each rule with a seed that notices it. `cases` has the other rules of shards.
-const RULES: [(Rule, u64); 4] = [
+/// Each rule with a seed that notices it. `cases` and `moves` have the other rules of shards.
+const RULES: [(Rule, u64); 6] = [
+    (Rule::LostRelayIsUnknown, 0),
+    (Rule::WritesTakeOneWay, 0),
     (Rule::OutputsWaitForJournal, 2),
     (Rule::JournalIsRecycledLast, 0),
     (Rule::ReplacementIsFlushed, 154),

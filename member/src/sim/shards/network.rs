@@ -1,5 +1,6 @@
 //! The network between the machines. It loses, delays and repeats messages, and keeps requests in order.
 
+use std::sync::Arc;
 use std::sync::mpsc::Sender;
 
 use bytes::Bytes;
@@ -12,17 +13,23 @@ use crate::Failure;
 use crate::disk::{Dir as _, File as _, replace};
 use crate::group::ports::Input;
 use crate::group::writes::Forwarded;
-use crate::shards::worker::{Arrival, Forward, ShardEvent};
+use crate::shards::relay::Relayed;
+use crate::shards::relay_server::Incoming;
+use crate::shards::worker::{Arrival, Forward, RelayBatch, ShardEvent};
 use crate::sim::Broken;
 use crate::snapshot::snapshot_file;
 use crate::wire::batch::of_shard;
+use crate::wire::relay::RelayRequest;
+use crate::wire::report::Report;
 
 #[derive(Clone)]
 pub(super) enum Packet {
     /// A MsgSnap has its file.
     Message(u16, Box<Message>, Option<Vec<u8>>),
-    Batch(Request, Bytes),
-    Response(Request, Forwarded),
+    Request(Request, Bytes),
+    Response(Request, Result<Bytes, Forwarded>),
+    /// Has its sender.
+    Report(u64, Arc<Report>),
 }
 
 /// The request of a member for a batch of one of its shards.
@@ -31,21 +38,23 @@ pub(super) struct Request {
     id: u64,
     member: u64,
     shard: u16,
+    /// The replica that forwards the batch, unless it is relayed.
+    replica: Option<u64>,
     batch: u64,
 }
 
 /// Refuses the request if it is dropped, like the transport's.
-struct Responder(Request, Forwarded, Sender<(Request, Forwarded)>);
+struct Responder(Request, Result<Bytes, Forwarded>, Sender<(Request, Result<Bytes, Forwarded>)>);
 
 impl Responder {
-    fn respond(mut self, body: &Bytes) {
-        self.1 = if body.is_empty() { Forwarded::Accepted } else { Forwarded::LeaderIsBehind };
+    fn respond(mut self, body: Bytes) {
+        self.1 = Ok(body);
     }
 }
 
 impl Drop for Responder {
     fn drop(&mut self) {
-        let _ = self.2.send((self.0, self.1));
+        let _ = self.2.send((self.0, self.1.clone()));
     }
 }
 
@@ -112,21 +121,71 @@ impl World<'_> {
         self.schedule(time, at, Event::SnapshotSent(shard, MemberId(replica), status));
     }
 
-    pub(super) fn forward(&mut self, at: usize, Forward { shard, member, number, body }: Forward) {
-        let request = Request { id: self.next_number(), member: self.process(at).id, shard, batch: number };
+    pub(super) fn forward(&mut self, at: usize, Forward { shard, replica, member, number, body }: Forward) {
+        let request = Request {
+            id: self.next_number(),
+            member: self.process(at).id,
+            shard,
+            replica: Some(replica),
+            batch: number,
+        };
+        self.send_request(at, member, request, body, 2 * SECOND);
+    }
+
+    pub(super) fn relay(&mut self, at: usize, RelayBatch { member, request: relayed }: RelayBatch) {
+        let (shard, batch, own) = (relayed.head.shard as u16, relayed.head.number, self.process(at).id);
+        let request = Request { id: self.next_number(), member: own, shard, replica: None, batch };
+        self.tally.relayed += relayed.calls.len() as u64;
+        if member != own {
+            return self.send_request(at, member, request, relayed.encode(), 5 * SECOND);
+        }
         self.process(at).requests.insert(request);
-        match self.route(at, shard, member) {
+        self.serve(at, request, &relayed.encode());
+    }
+
+    fn send_request(&mut self, at: usize, member: u64, request: Request, body: Bytes, timeout: u64) {
+        self.process(at).requests.insert(request);
+        match self.route(at, request.shard, member) {
             Some(to) => {
-                let time = self.last_requests[at][to].max(self.now + self.random(self.latency));
-                self.last_requests[at][to] = time;
-                self.schedule(time, to, Event::Arrival(member, Packet::Batch(request, body)));
-                self.schedule(self.now + 2 * SECOND, at, Event::RequestFails(request, Forwarded::TimedOut));
+                self.send_in_order(at, to, member, Packet::Request(request, body));
+                self.schedule(self.now + timeout, at, Event::RequestEnds(request, Err(Forwarded::TimedOut)));
             }
             None => {
                 let outcome = [Forwarded::NoLink, Forwarded::LinkLost][self.random(2) as usize];
-                self.soon(self.latency, at, Event::RequestFails(request, outcome));
+                self.soon(self.latency, at, Event::RequestEnds(request, Err(outcome)));
             }
         }
+    }
+
+    fn send_in_order(&mut self, at: usize, to: usize, member: u64, packet: Packet) {
+        let time = self.last_requests[at][to].max(self.now + self.random(self.latency));
+        self.last_requests[at][to] = time;
+        self.schedule(time, to, Event::Arrival(member, packet));
+    }
+
+    pub(super) fn send_report(&mut self, at: usize, request: &[u8]) {
+        let (own, report) =
+            (self.process(at).id, Arc::new(Report::of_request(request).expect("a valid report")));
+        for member in Vec::from_iter(self.processes().map(|(_, it)| it.id).filter(|id| *id != own)) {
+            if let Some(to) = self.route(at, u16::MAX, member) {
+                self.send_in_order(at, to, member, Packet::Report(own, Arc::clone(&report)));
+            }
+        }
+    }
+
+    fn serve(&mut self, at: usize, request: Request, body: &Bytes) {
+        let (responder, member) =
+            (Responder(request, Err(Forwarded::Refused), self.responses.0.clone()), request.member);
+        let respond = Box::new(move |body| responder.respond(body));
+        let event = match of_shard(body) {
+            Some((_, from, body)) => ShardEvent::Batch { member, from, body, respond },
+            None => ShardEvent::Relay(Incoming::new(
+                member,
+                RelayRequest::decode(body).expect("a valid request"),
+                respond,
+            )),
+        };
+        self.deliver(at, request.shard, event);
     }
 
     pub(super) fn send_responses(&mut self) {
@@ -145,13 +204,30 @@ impl World<'_> {
     }
 
     /// A request has one outcome.
-    pub(super) fn complete(&mut self, at: usize, request: Request, outcome: Forwarded) {
+    pub(super) fn complete(&mut self, at: usize, request: Request, response: Result<Bytes, Forwarded>) {
+        let number = request.batch;
+        let event = match (request.replica, response) {
+            (Some(replica), response) => {
+                let judge = |body: Bytes| {
+                    if body.is_empty() { Forwarded::Accepted } else { Forwarded::LeaderIsBehind }
+                };
+                ShardEvent::Responded {
+                    replica,
+                    number,
+                    outcome: response.map_or_else(|outcome| outcome, judge),
+                }
+            }
+            (None, Ok(body)) => ShardEvent::Relayed(number, Relayed::Response(body)),
+            (None, Err(Forwarded::NoLink)) => ShardEvent::Relayed(number, Relayed::NotSent),
+            (None, Err(_)) => ShardEvent::Relayed(number, Relayed::Lost),
+        };
         if self.process(at).requests.remove(&request) {
-            self.input(at, request.shard, Input::Responded { number: request.batch, outcome });
+            self.deliver(at, request.shard, event);
         }
     }
 
     pub(super) fn note_refused(&mut self, at: usize, member: u64) {
+        self.process(at).board.note_refused(member);
         self.broadcast(at, || Arrival::Refused(member));
     }
 
@@ -170,12 +246,8 @@ impl World<'_> {
                     self.deliver(at, shard, ShardEvent::Messages(vec![*message]));
                 }
             }
-            Packet::Batch(request, body) => {
-                let (shard, from, body) = of_shard(&body).expect("a request for a shard");
-                let responder = Responder(request, Forwarded::Refused, self.responses.0.clone());
-                let respond = Box::new(move |body: Bytes| responder.respond(&body));
-                self.deliver(at, shard, ShardEvent::Batch { member: request.member, from, body, respond });
-            }
+            Packet::Request(request, body) => self.serve(at, request, &body),
+            Packet::Report(from, report) => process.board.note_report(from, report, self.clocks().elapsed),
             Packet::Response(request, outcome) => self.complete(at, request, outcome),
         }
         Ok(())

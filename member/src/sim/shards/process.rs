@@ -8,6 +8,7 @@ use raft::StateRole;
 use raftring::raft_rs::Member as _;
 
 use super::network::Request;
+use super::state::ShardList;
 use super::world::{Event, SECOND, World};
 use crate::Failure;
 use crate::apply::applier::{Applier, Outcome};
@@ -15,13 +16,14 @@ use crate::apply::work::Work;
 use crate::error::catching;
 use crate::group::ports::Input;
 use crate::limits::{ELECTION_TICKS, limits};
-use crate::shards::board::{Board, Survey};
+use crate::shards::board::Board;
 use crate::shards::coordinator::Coordinator;
 use crate::shards::files::{self, Files};
 use crate::shards::gate::Chore;
 use crate::shards::journal::{Commit, Journal, ShardRecord, generation_bytes};
 use crate::shards::logs::{LogReport, ShardLogs};
 use crate::shards::own_log::Dormant;
+use crate::shards::survey::Survey;
 use crate::shards::worker::{Arrival, Resumed, ShardEvent, Worker};
 use crate::sim::history::{List, check};
 use crate::sim::process::volume_bytes;
@@ -44,20 +46,24 @@ pub(super) enum Thread {
     State(u16),
 }
 
-enum LogTask {
+pub(super) enum LogTask {
     Commit(Commit),
     Chore(u16, Chore),
     Create(Vec<(u16, MemberBase)>),
+    Delete(u16),
+    ForgetPart,
 }
 
 pub(super) struct Process {
     pub(super) id: u64,
     pub(super) board: Arc<Board>,
-    pub(super) workers: Vec<(Worker<List>, Vec<Arrival<List>>)>,
+    pub(super) workers: Vec<(Worker<ShardList>, Vec<Arrival<ShardList>>)>,
     pub(super) coordinator: Coordinator,
     /// The last state of the root group that it has applied, and the survey after that.
     pub(super) seen: usize,
     pub(super) survey: Survey,
+    /// The replicas for which its start would wait.
+    pub(super) awaited: usize,
     due: BTreeSet<Thread>,
 
     journal: Journal<SimDir>,
@@ -81,8 +87,11 @@ pub(super) struct State {
     dormant: Option<Dormant<SimDir>>,
     /// Set once its group is open.
     pub(super) replica: Option<u64>,
-    pub(super) applier: Option<Applier<List>>,
-    work: Vec<Work<List>>,
+    pub(super) applier: Option<Applier<ShardList>>,
+    work: Vec<Work<ShardList>>,
+    /// The frozen views that are being saved.
+    pub(super) views: usize,
+    is_closed: bool,
 }
 
 impl Process {
@@ -91,7 +100,8 @@ impl Process {
     }
 
     pub(super) fn has_stopped(&self) -> bool {
-        let has_stopped = |(worker, inbox): &(Worker<List>, Vec<_>)| worker.has_stopped() && inbox.is_empty();
+        let has_stopped =
+            |(worker, inbox): &(Worker<ShardList>, Vec<_>)| worker.has_stopped() && inbox.is_empty();
         self.workers.iter().all(has_stopped) && self.states.iter().all(|state| state.work.is_empty())
     }
 }
@@ -99,7 +109,7 @@ impl Process {
 impl World<'_> {
     pub(super) fn start(&mut self, at: usize) -> Result<(), Failure> {
         let machine = &self.machines[at];
-        let Files { journal, logs, replicas } =
+        let Files { journal, logs, replicas, holdings } =
             files::open(&machine.dir, machine.config.log_bytes, machine.id)?;
         if machine.dir.disk.has_failed() {
             return Ok(());
@@ -113,7 +123,7 @@ impl World<'_> {
         let first =
             self.root.states.iter().position(|(_, members)| members.is_voter(id)).expect("it has joined");
         let seen = first + self.random((self.root.states.len() - first) as u64) as usize;
-        let (config, now) = (&self.machines[at].config, self.clocks().elapsed);
+        let (config, now) = (&self.machines[at].config, self.clocks());
         let board = Arc::new(Board::new(config, volume_bytes()));
         let worker = |number: usize| {
             let shards = (number as u16..self.shards).step_by(self.raft_threads);
@@ -124,9 +134,10 @@ impl World<'_> {
         self.machines[at].process = Some(Process {
             id,
             workers: (0..self.raft_threads).map(worker).collect(),
-            coordinator: Coordinator::new(config, identity, replicas.iter().map(|replica| replica.shard)),
+            coordinator: Coordinator::new(config, identity, &board, holdings),
             seen,
-            survey: Survey { joining: 1, ..Survey::default() },
+            survey: Survey::blank(config),
+            awaited: 1,
             board,
             due: BTreeSet::new(),
             journal,
@@ -155,24 +166,24 @@ impl World<'_> {
         }
     }
 
-    pub(super) fn create(&mut self, at: usize, bases: Vec<(u16, MemberBase)>) {
-        self.process(at).log_tasks.push_back(LogTask::Create(bases));
+    pub(super) fn add_log_task(&mut self, at: usize, task: LogTask) {
+        self.process(at).log_tasks.push_back(task);
         self.wake(at, Thread::Logs);
     }
 
-    pub(super) fn deliver(&mut self, at: usize, shard: u16, event: ShardEvent<List>) {
+    pub(super) fn deliver(&mut self, at: usize, shard: u16, event: ShardEvent<ShardList>) {
         self.push(at, usize::from(shard) % self.raft_threads, Arrival::Shard(shard, event));
     }
 
-    pub(super) fn input(&mut self, at: usize, shard: u16, input: Input<List>) {
+    pub(super) fn input(&mut self, at: usize, shard: u16, input: Input<ShardList>) {
         self.deliver(at, shard, ShardEvent::Input(input));
     }
 
-    pub(super) fn broadcast(&mut self, at: usize, arrival: impl Fn() -> Arrival<List>) {
+    pub(super) fn broadcast(&mut self, at: usize, arrival: impl Fn() -> Arrival<ShardList>) {
         (0..self.raft_threads).for_each(|number| self.push(at, number, arrival()));
     }
 
-    fn push(&mut self, at: usize, number: usize, arrival: Arrival<List>) {
+    fn push(&mut self, at: usize, number: usize, arrival: Arrival<ShardList>) {
         if let Some(process) = &mut self.machines[at].process {
             process.workers[number].1.push(arrival);
             self.wake(at, Thread::Raft(number));
@@ -248,7 +259,7 @@ impl World<'_> {
             }
         }
 
-        let (has_more, outputs) = (!inbox.is_empty(), &mut worker.outputs);
+        let (has_more, outputs) = (!inbox.is_empty(), worker.outputs());
         for (shard, replica, home) in outputs.homes.drain(..) {
             process.homes.remove(&(shard, replica));
             process.homes.extend(home.map(|home| ((shard, replica), home)));
@@ -269,10 +280,25 @@ impl World<'_> {
             woken.push(Thread::Logs);
         }
         let (messages, forwards) = (mem::take(&mut outputs.messages), mem::take(&mut outputs.forwards));
+        let (relays, closed) = (mem::take(&mut outputs.relays), mem::take(&mut outputs.closed));
         woken.into_iter().for_each(|thread| self.wake(at, thread));
         messages.into_iter().try_for_each(|(shard, message)| self.send_message(at, shard, message))?;
         forwards.into_iter().for_each(|forward| self.forward(at, forward));
-        Ok(Ok(()))
+        relays.into_iter().for_each(|batch| self.relay(at, batch));
+        closed.into_iter().try_for_each(|shard| self.close(at, shard)).map(Ok)
+    }
+
+    /// The latest table must have dropped the replica.
+    fn close(&mut self, at: usize, shard: u16) -> Result<(), Broken> {
+        let process = self.process(at);
+        let (replica, state) = (process.board.of(shard).replica, &mut process.states[usize::from(shard)]);
+        (state.replica, state.is_closed) = (None, true);
+        process.homes.retain(|(of, _), _| *of != shard);
+        self.wake(at, Thread::State(shard));
+        let mut listed = self.root.table().shards[usize::from(shard)].listed();
+        check(listed.all(|it| Some(it.id) != replica), || {
+            format!("replica {replica:?} of shard {shard} is deleted")
+        })
     }
 
     fn write_journal(&mut self, at: usize) -> Result<Result<(), Failure>, Broken> {
@@ -323,6 +349,15 @@ impl World<'_> {
                 let created = process.logs.create(process.id, bases)?;
                 self.open_states(at, created);
             }
+            Some(LogTask::Delete(shard)) => {
+                let replica = process.board.of(shard).replica.expect("it is closed");
+                process.logs.delete(shard, reports)?;
+                if !self.machines[at].dir.disk.has_failed() {
+                    self.machines[at].deleted[usize::from(shard)] = replica;
+                }
+                self.tally.deleted_replicas += 1;
+            }
+            Some(LogTask::ForgetPart) => process.logs.forget_part()?,
             Some(LogTask::Commit(_)) | None => {}
         }
         if !self.process(at).log_tasks.is_empty() {
@@ -338,17 +373,35 @@ impl World<'_> {
 
     /// Opens the state machine of a shard, or does its work.
     fn run_state(&mut self, at: usize, shard: u16) -> Result<(), Broken> {
+        let state = &self.process(at).states[usize::from(shard)];
+        if state.dormant.is_some() || state.applier.is_some() {
+            self.do_work(at, shard)?;
+        }
+        let state = &mut self.process(at).states[usize::from(shard)];
+        if state.is_closed && state.views == 0 {
+            *state = State::default();
+            self.add_log_task(at, LogTask::Delete(shard));
+        }
+        Ok(())
+    }
+
+    fn do_work(&mut self, at: usize, shard: u16) -> Result<(), Broken> {
         let (machine, history) = (&mut self.machines[at], &mut self.histories[usize::from(shard)]);
         let fails = machine.fails.filter(|(failing, _)| *failing == shard).map(|(_, step)| step);
         let process = machine.process.as_mut().expect("it runs");
         let (dir, mut outcomes, mut resumed) = (process.dir_of(shard), Vec::new(), None);
         let state = &mut process.states[usize::from(shard)];
         let result = if let Some(dormant) = state.dormant.take() {
-            let (logger, mut list) =
-                (machine.config.logger.clone(), machine.states[usize::from(shard)].reopen());
+            let (replica, kept) = (dormant.replica(), &mut machine.states[usize::from(shard)]);
+            check(replica > machine.deleted[usize::from(shard)], || {
+                format!("replica {replica} of shard {shard} is back")
+            })?;
+            if mem::replace(&mut machine.state_replicas[usize::from(shard)], replica) != replica {
+                *kept = List::new(kept.kinds);
+            }
+            let (logger, mut list) = (machine.config.logger.clone(), kept.reopen());
             list.fails = fails;
-            let replica = dormant.replica();
-            catching(|| dormant.resume(list, logger.clone())).map(|(log, applier)| {
+            catching(|| dormant.resume(ShardList(list), logger.clone())).map(|(log, applier)| {
                 resumed = Some(Box::new(Resumed { log, progress: Arc::clone(&applier.progress), logger }));
                 state.replica = Some(replica);
                 applier
@@ -362,14 +415,14 @@ impl World<'_> {
                     history.entry(*position, command.count())?;
                 }
             }
-            applier.state.fails = fails;
+            applier.state.0.fails = fails;
             applier.run(state.work.drain(..), &dir, |outcome| outcomes.push(outcome))
         };
         if dir.disk.has_failed() {
             return Ok(());
         }
         match result {
-            Ok(applier) => history.state(&state.applier.insert(applier).state)?,
+            Ok(applier) => history.state(&state.applier.insert(applier).state.0)?,
             Err(failure) => {
                 // Its callers may have got answers, which the history cannot check without the state.
                 machine.calls.retain(|(called, _)| *called != shard);
@@ -383,7 +436,10 @@ impl World<'_> {
         for outcome in outcomes {
             match outcome {
                 Outcome::Report(report) => self.input(at, shard, Input::Applier(Ok(report))),
-                Outcome::View(view) => self.soon(10 * self.sync_time, at, Event::SaveView(shard, view)),
+                Outcome::View(view) => {
+                    self.process(at).states[usize::from(shard)].views += 1;
+                    self.soon(10 * self.sync_time, at, Event::SaveView(shard, view));
+                }
             }
         }
         Ok(())

@@ -5,12 +5,13 @@ use std::mem;
 use std::sync::mpsc::channel;
 
 use super::root::RootModel;
-use super::world::{MACHINES, SECOND, URLS, World};
+use super::world::{SECOND, URLS, World};
 use crate::cluster::gap::Origin;
 use crate::cluster::open::{Start, read_log};
 use crate::disk::Dir as _;
 use crate::shards::files::{ROOT, find_member, root_config};
-use crate::shards::restore::restore_in;
+use crate::shards::part::Part;
+use crate::shards::restore::{restore_in, restore_part_in};
 use crate::shards::table::{Root, Table};
 use crate::sim::Broken;
 use crate::sim::clients::poll;
@@ -35,10 +36,10 @@ impl World<'_> {
     }
 
     pub(super) fn restore_cluster(&mut self) -> Result<(), Broken> {
-        let (members, mut bytes, mut counts) =
-            (Vec::from_iter(self.processes().map(|(at, _)| at)), Vec::new(), Vec::new());
+        let (mut bytes, mut counts) = (Vec::new(), Vec::new());
         let shards = 0..self.shards;
         let back_up = |shard| {
+            let members = self.homes_of(shard);
             let at = members[self.random(members.len() as u64) as usize];
             (shard, self.histories[usize::from(shard)].seen, self.back_up(at, shard))
         };
@@ -51,41 +52,60 @@ impl World<'_> {
             counts.push(count);
         }
 
-        (0..MACHINES).for_each(|at| self.end(at, End::LostDisk));
+        (0..self.machines.len()).for_each(|at| self.end(at, End::LostDisk));
         let origin = Origin { cluster: 2, id: self.next_number(), time: self.clocks().wall };
-        let table = self.restore_with_power_cuts(origin, &bytes).map_err(|failure| failure.to_string())?;
+        let (initial, in_parts) = (self.shape.initial, self.is_spread() && self.random(2) == 0);
+        let restoring = if in_parts { initial } else { 1 };
+        let restored =
+            (0..restoring).try_for_each(|at| self.restore_with_power_cuts(at, origin, &bytes, in_parts));
+        let table = restored.and_then(|()| self.restored_table()).map_err(|failure| failure.to_string())?;
+        self.tally.restores_in_parts += u64::from(in_parts);
         let first_id = self.next_number();
         let histories = mem::take(&mut self.histories).into_iter().zip(counts);
         self.histories =
             histories.map(|(history, count)| history.continued(origin.cluster, count, first_id)).collect();
         (self.root, self.repeater, self.removals) =
-            (RootModel::new(origin.cluster, 3), self.repeater.abandoned(), Vec::new());
+            (RootModel::new(origin.cluster, initial), self.repeater.abandoned(), Vec::new());
         self.root.change(|first, members| {
             *first = table.into();
             members.add(origin.id, URLS[0]);
             members.promote(origin.id);
         });
         self.machines[0].id = Some(origin.id);
-        (0..3).for_each(|at| self.switch_on(at));
+        (0..initial).for_each(|at| self.switch_on(at));
         self.tally.restores += 1;
         self.run_until_healthy()
     }
 
-    /// No member starts from what an interrupted restore has left. Returns the table in the restored root group.
-    fn restore_with_power_cuts(&mut self, origin: Origin, bytes: &[u8]) -> Result<Table, Failure> {
-        let config = self.machines[0].config.clone();
+    /// No member starts from what an interrupted restore has left.
+    fn restore_with_power_cuts(
+        &mut self,
+        at: usize,
+        origin: Origin,
+        bytes: &[u8],
+        in_parts: bool,
+    ) -> Result<(), Failure> {
+        let config = self.machines[at].config.clone();
         let (changes, seed) = (1 + self.random(40 + 25 * u64::from(self.shards)), self.random(u64::MAX));
-        let dir = &mut self.machines[0].dir;
+        let restore = |dir: &_| match in_parts {
+            true => restore_part_in(dir, &config, origin, bytes).map(drop),
+            false => restore_in(dir, &config, origin, bytes).map(drop),
+        };
+        let dir = &mut self.machines[at].dir;
         dir.disk.fail_after(Some(changes));
-        restore_in(dir, &config, origin, bytes)?;
+        restore(dir)?;
         dir.disk = dir.disk.after_power_cut(seed);
         match find_member(dir, &config) {
-            Ok(Some(_)) => {}
-            Ok(None) if dir.names()?.len() > 1 => return Err(Failure::NoData),
-            Ok(None) | Err(Failure::Unrestored) => _ = restore_in(dir, &config, origin, bytes)?,
-            Err(failure) => return Err(failure),
+            Ok(member) if member.is_some() || Part::read(dir)?.is_some() => Ok(()),
+            Ok(_) if dir.names()?.len() > 1 => Err(Failure::NoData),
+            Ok(_) | Err(Failure::Unrestored) => restore(dir),
+            Err(failure) => Err(failure),
         }
-        let ((report, tables), (dir, config)) = (channel(), (dir.child(ROOT), root_config(&config)));
+    }
+
+    fn restored_table(&self) -> Result<Table, Failure> {
+        let (dir, config) = (&self.machines[0].dir, &self.machines[0].config);
+        let ((report, tables), (dir, config)) = (channel(), (dir.child(ROOT), root_config(config)));
         let log = read_log(&dir, &config, 0)?.ok_or(Failure::NoData)?;
         Start::resume(&dir, &config, log, Root::new(Table::default(), move |table| _ = report.send(table)))?;
         Ok(Table::clone(&*tables.try_recv().map_err(|_| Failure::NoData)?))

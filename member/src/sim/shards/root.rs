@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use raft::StateRole;
 
-use super::process::Thread;
+use super::process::{LogTask, Thread};
 use super::world::{URLS, World};
 use crate::Failure;
 use crate::group::view::View;
 use crate::shards::coordinator::Directive;
+use crate::shards::survey::awaited;
 use crate::shards::table::Table;
 use crate::shards::worker::Arrival;
 use crate::sim::faults::End;
@@ -112,20 +113,28 @@ impl World<'_> {
         let (time, tick) = (self.clocks().elapsed, self.machines[at].config.tick());
         let root =
             View { membership: membership.into(), role, leader, ready_voters, time, tick, ..View::default() };
-        let process = self.process(at);
-        process.survey = process.board.survey(id, &table, &root.membership, time);
-        for directive in process.coordinator.tick(&table, &root, &process.board, time) {
+        let (now, machine) = (self.clocks(), &mut self.machines[at]);
+        let process = machine.process.as_mut().expect("it runs");
+        let (survey, directives) = process.coordinator.tick(&table, &root, &process.board, now)?;
+        process.awaited = awaited(&machine.config, id, &process.board, &table, &root.membership).0;
+        process.survey = survey.clone();
+        if self.is_spread() {
+            self.broadcast(at, || Arrival::Census(Arc::clone(&survey.census)));
+        }
+        for directive in directives {
             match directive {
                 Directive::Propose(next) if has_leader && next.version == self.root.table().version + 1 => {
-                    self.root.change(|table, _| *table = Arc::new(next));
+                    self.root.change(|table, _| *table = next.into());
                 }
-                Directive::Remove(url) => {
-                    let member = self.root.membership().id_at(&url);
+                Directive::Remove(id, url) => {
+                    let member = self.root.membership().id_at(&url).filter(|member| *member == id);
                     if let Some(member) = member.filter(|_| has_leader && self.has_majority_without(member)) {
                         self.root.change(|_, members| members.remove(member));
                     }
                 }
-                Directive::Create(bases) => self.create(at, bases),
+                Directive::Create(bases) => self.add_log_task(at, LogTask::Create(bases)),
+                Directive::ForgetPart => self.add_log_task(at, LogTask::ForgetPart),
+                Directive::Report(report) => self.send_report(at, &report),
                 Directive::Propose(_) => {}
             }
         }

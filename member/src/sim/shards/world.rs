@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::Duration;
-use std::{env, fmt, io, mem};
+use std::{env, fmt, io};
 
+use bytes::Bytes;
 use raftring::{MemberId, SnapshotStatus};
 
 use super::clients::{Call, Repeater};
+use super::edits::Removal;
 use super::network::{Packet, Request};
 use super::process::{Process, Thread};
 use super::root::RootModel;
@@ -21,16 +23,34 @@ use crate::sim::faults::End;
 use crate::sim::history::{History, Kinds, List, Step, check};
 use crate::sim::world::{EPOCH, FAULTS_END, MS, mix};
 use crate::sim::{Broken, SimDir};
-use crate::{Config, Error, Failure, Pending};
+use crate::{Config, Failure};
 
 pub(super) const SECOND: u64 = 1_000 * MS;
 
 /// No wait for a cluster that is left alone takes longer.
 const PATIENCE: u64 = 150 * SECOND;
 
-/// Three initial members, and a spare machine.
-pub(super) const MACHINES: usize = 4;
-pub(super) const URLS: [&str; MACHINES] = ["http://a:1", "http://b:1", "http://c:1", "http://d:1"];
+pub(super) const URLS: [&str; 7] =
+    ["http://a:1", "http://b:1", "http://c:1", "http://d:1", "http://e:1", "http://f:1", "http://g:1"];
+
+/// A silent member is replaced after this time.
+pub(super) const REPLACE_AFTER: u64 = 6 * SECOND;
+
+/// The machines of a cluster, and its layout.
+#[derive(Clone, Copy)]
+pub(super) struct Shape {
+    pub(super) machines: usize,
+    /// The others are spare, and switched off.
+    pub(super) initial: usize,
+    pub(super) replicas: u8,
+    /// The machines are in them by turns. With 0 they name none.
+    pub(super) zones: usize,
+}
+
+impl Shape {
+    pub(super) const EVERYWHERE: Self = Self { machines: 4, initial: 3, replicas: 0, zones: 0 };
+    pub(super) const SPREAD: Self = Self { machines: 6, initial: 5, replicas: 3, zones: 0 };
+}
 
 /// What all seeds have done.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -48,6 +68,10 @@ pub(super) struct Tally {
     pub(super) fetches: u64,
     pub(super) advice: u64,
     pub(super) restores: u64,
+    pub(super) restores_in_parts: u64,
+    pub(super) relayed: u64,
+    pub(super) deleted_replicas: u64,
+    pub(super) recoveries: u64,
 }
 
 pub(super) enum Event {
@@ -60,7 +84,7 @@ pub(super) enum Event {
     Tick,
     Run(Thread),
     SaveView(u16, Box<StateView>),
-    RequestFails(Request, Forwarded),
+    RequestEnds(Request, Result<Bytes, Forwarded>),
     DialRefused(u64),
     SnapshotSent(u16, MemberId, SnapshotStatus),
 }
@@ -70,8 +94,11 @@ pub(super) struct Machine {
     pub(super) dir: SimDir,
     /// The id in its root group's log, if it has one.
     pub(super) id: Option<u64>,
-    /// What the next start gets for each shard.
+    /// What the next start gets for each shard, and the replica whose directory has that.
     pub(super) states: Vec<List>,
+    pub(super) state_replicas: Vec<u64>,
+    /// For each shard, the last replica that it has deleted.
+    pub(super) deleted: Vec<u64>,
     pub(super) process: Option<Process>,
     /// Changes when a process ends.
     pub(super) life: u64,
@@ -91,10 +118,7 @@ pub(super) struct Machine {
 /// A machine, the life of its process, and what happens to it.
 type Scheduled = (usize, u64, Event);
 
-type Response = (Request, Forwarded);
-
-/// A call of `remove`, with its member.
-pub(super) type Removal = (u64, Result<Result<(), Error>, Pending<()>>);
+type Response = (Request, Result<Bytes, Forwarded>);
 
 pub(super) struct World<'a> {
     pub(super) seed: u64,
@@ -103,12 +127,13 @@ pub(super) struct World<'a> {
     pub(super) now: u64,
     events: BTreeMap<(u64, u64), Box<Scheduled>>,
     pub(super) shards: u16,
+    pub(super) shape: Shape,
     pub(super) raft_threads: usize,
     pub(super) machines: Vec<Machine>,
     pub(super) root: RootModel,
     pub(super) responses: (Sender<Response>, Receiver<Response>),
     /// When the last request between two machines arrives. A link keeps them in order.
-    pub(super) last_requests: [[u64; MACHINES]; MACHINES],
+    pub(super) last_requests: [[u64; URLS.len()]; URLS.len()],
     pub(super) lost_one_in: u64,
     pub(super) latency: u64,
     pub(super) sync_time: u64,
@@ -134,7 +159,11 @@ impl<'a> World<'a> {
         };
         let shards = 1 + draw(5) as u16;
         if draw(8) == 0 { Limits::pick(&mut draw) } else { Limits::SMALLEST }.set();
-        let mut world = Self::calm(seed, shards, pick(1, [1_024, 2_048, 16_384]), tally);
+        let machines = 5 + draw(3) as usize;
+        let (initial, zones) = (3 + draw(machines as u64 - 3) as usize, 3 * draw(2) as usize);
+        let spread = Shape { machines, initial, replicas: if draw(6) == 0 { 5 } else { 3 }, zones };
+        let shape = if seed % 4 < 2 { Shape::EVERYWHERE } else { spread };
+        let mut world = Self::calm(seed, shape, shards, pick(1, [1_024, 2_048, 16_384]), tally);
         world.busy_shards = if draw(3) == 0 { 1 + draw(shards.into()) as u16 } else { shards };
         world.lost_one_in = pick(2, [20, 200, u64::MAX]);
         world.latency = pick(3, [MS, 5 * MS, 30 * MS]);
@@ -145,7 +174,7 @@ impl<'a> World<'a> {
     }
 
     /// A world in which nothing goes wrong by itself. The limits must be set.
-    pub(super) fn calm(seed: u64, shards: u16, log_bytes: u64, tally: &'a mut Tally) -> Self {
+    pub(super) fn calm(seed: u64, shape: Shape, shards: u16, log_bytes: u64, tally: &'a mut Tally) -> Self {
         let mut world = Self {
             seed,
             random: mix(seed),
@@ -153,9 +182,10 @@ impl<'a> World<'a> {
             now: 0,
             events: BTreeMap::new(),
             shards,
+            shape,
             raft_threads: if seed.is_multiple_of(2) { 1 } else { shards.min(3).into() },
             machines: Vec::new(),
-            root: RootModel::new(1, 3),
+            root: RootModel::new(1, shape.initial),
             responses: channel(),
             last_requests: Default::default(),
             lost_one_in: u64::MAX,
@@ -170,9 +200,17 @@ impl<'a> World<'a> {
             removals: Vec::new(),
             tally,
         };
-        for (at, url) in URLS.into_iter().enumerate() {
+        for (at, url) in URLS.into_iter().take(shape.machines).enumerate() {
             let logger = slog::Logger::root(slog::Discard, slog::o!());
-            let config = Config { shards, log_bytes, logger, ..Config::new("sim", url, &URLS[..3]) };
+            let config = Config {
+                shards,
+                replicas: shape.replicas,
+                zone: at.checked_rem(shape.zones).map(|zone| zone.to_string()),
+                replace_after: Duration::from_micros(REPLACE_AFTER),
+                log_bytes,
+                logger,
+                ..Config::new("sim", url, &URLS[..shape.initial])
+            };
             let states = (0..shards).map(|_| List::new(Kinds::pick(|end| world.random(end)))).collect();
             let life = world.next_number();
             world.machines.push(Machine {
@@ -180,9 +218,11 @@ impl<'a> World<'a> {
                 dir: SimDir::default(),
                 id: None,
                 states,
+                state_replicas: vec![0; shards.into()],
+                deleted: vec![0; shards.into()],
                 process: None,
                 life,
-                is_off: at == MACHINES - 1,
+                is_off: at >= shape.initial,
                 calls: Vec::new(),
                 served: vec![[0; 2]; shards.into()],
                 fails: None,
@@ -205,57 +245,14 @@ impl<'a> World<'a> {
         match self.random(6) {
             0 => self.run_until_leaders_are_even(),
             1 => self.restore_cluster(),
+            2 if self.is_spread() => self.replace_member(),
+            3 if self.is_spread() => self.lose_and_recover(),
             _ => Ok(()),
         }
     }
 
-    /// Until each member that runs has served a new write and a new read in each shard.
-    pub(super) fn run_until_served(&mut self) -> Result<(), Broken> {
-        let (first, busy) = (self.next_number(), mem::replace(&mut self.busy_shards, self.shards));
-        let has_served =
-            |machine: &Machine| machine.served.as_flattened().iter().all(|number| *number > first);
-        self.run_until(|world| world.machines.iter().all(|machine| machine.is_off || has_served(machine)))?;
-        self.busy_shards = busy;
-        Ok(())
-    }
-
-    /// Until all machines that are switched on are members, serve, and report no trouble.
-    pub(super) fn run_until_healthy(&mut self) -> Result<(), Broken> {
-        self.run_until_served()?;
-        self.run_until(Self::is_healthy)
-    }
-
-    pub(super) fn is_healthy(&self) -> bool {
-        let count = self.root.membership().members.len();
-        let is_healthy = |machine: &Machine| {
-            machine.process.as_ref().map(|process| &process.survey).is_some_and(|survey| {
-                let health = &survey.health;
-                let is_whole = [&health.leaderless, &health.under_replicated, &health.failed]
-                    .iter()
-                    .all(|it| it.is_empty());
-                is_whole && survey.joining == 0 && survey.can_lose_voter == (count >= 3)
-            })
-        };
-        self.machines.iter().all(|machine| machine.is_off || is_healthy(machine))
-    }
-
-    /// How many shards each machine leads.
-    pub(super) fn led(&self) -> [u16; MACHINES] {
-        std::array::from_fn(|at| {
-            self.machines[at].process.as_ref().map_or(0, |process| process.survey.health.led)
-        })
-    }
-
-    pub(super) fn run_until_leaders_are_even(&mut self) -> Result<(), Broken> {
-        let busy = mem::take(&mut self.busy_shards);
-        self.run_until(|world| {
-            let members = world.root.membership().members.len() as u16;
-            let led = world.processes().map(|(at, _)| world.led()[at]);
-            let share = world.shards / members..=world.shards.div_ceil(members);
-            led.clone().sum::<u16>() == world.shards && led.clone().all(|led| share.contains(&led))
-        })?;
-        self.busy_shards = busy;
-        Ok(())
+    pub(super) const fn is_spread(&self) -> bool {
+        self.shape.replicas > 0
     }
 
     pub(super) fn run_for(&mut self, time: u64) -> Result<(), Broken> {
@@ -302,9 +299,11 @@ impl<'a> World<'a> {
             Event::Run(thread) => return self.run_thread(at, thread),
             Event::SaveView(shard, view) => {
                 let report = view.save(&self.process(at).dir_of(shard));
+                self.process(at).states[usize::from(shard)].views -= 1;
+                self.wake(at, Thread::State(shard));
                 self.input(at, shard, Input::Applier(report));
             }
-            Event::RequestFails(request, outcome) => self.complete(at, request, outcome),
+            Event::RequestEnds(request, outcome) => self.complete(at, request, outcome),
             Event::DialRefused(member) => self.note_refused(at, member),
             Event::SnapshotSent(shard, to, status) => {
                 self.process(at).transfers -= 1;
@@ -388,13 +387,20 @@ impl<'a> World<'a> {
             }),
         };
         let describe = |(at, process): (usize, &Process)| {
-            format!("\n    {at}: {:?}", Vec::from_iter((0..self.shards).map(|it| shard(process, it))))
+            format!(
+                "\n    {at} ({}, {:?}): {:?}",
+                process.id,
+                process.survey.health,
+                Vec::from_iter((0..self.shards).map(|it| shard(process, it)))
+            )
         };
         let table = self.root.table();
         format!(
-            "{:?} without {:?}{}",
+            "{:?} without {:?} and {:?}: {:?}{}",
             table.members,
             table.leaving,
+            table.absent,
+            Vec::from_iter(table.shards.iter().map(|row| (&row.replicas, &row.retired, row.joining))),
             String::from_iter(self.processes().map(describe))
         )
     }

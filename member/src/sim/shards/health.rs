@@ -1,0 +1,74 @@
+//! What a cluster must come to when it is left alone.
+
+use std::mem;
+
+use super::world::{Machine, URLS, World};
+use crate::disk::Dir as _;
+use crate::shards::files::is_of_shard;
+use crate::sim::Broken;
+
+impl World<'_> {
+    /// Until each member that runs has served a new write and a new read in each shard.
+    pub(super) fn run_until_served(&mut self) -> Result<(), Broken> {
+        let (first, busy) = (self.next_number(), mem::replace(&mut self.busy_shards, self.shards));
+        let has_served =
+            |machine: &Machine| machine.served.as_flattened().iter().all(|number| *number > first);
+        self.run_until(|world| world.machines.iter().all(|machine| machine.is_off || has_served(machine)))?;
+        self.busy_shards = busy;
+        Ok(())
+    }
+
+    /// Until all machines that are switched on are members, serve, and report no trouble.
+    pub(super) fn run_until_healthy(&mut self) -> Result<(), Broken> {
+        self.run_until_served()?;
+        self.run_until(Self::is_healthy)
+    }
+
+    pub(super) fn is_healthy(&self) -> bool {
+        let (count, table) = (self.root.membership().members.len(), self.root.table());
+        let is_healthy = |machine: &Machine| {
+            machine.process.as_ref().is_some_and(|process| {
+                let health = &process.survey.health;
+                let lists = [&health.leaderless, &health.under_replicated, &health.failed, &health.moving];
+                let own =
+                    table.shards.iter().filter(|row| row.listed().any(|it| it.home == process.id)).count();
+                let directories =
+                    || machine.dir.names().expect("names").iter().filter(|it| is_of_shard(it)).count();
+                lists.iter().all(|it| it.is_empty())
+                    && (process.awaited, health.moves_left) == (0, 0)
+                    && process.survey.can_lose_voter == (count >= 3)
+                    && (health.local.len(), directories()) == (own, own)
+            })
+        };
+        table.leaving.is_empty() && self.machines.iter().all(|machine| machine.is_off || is_healthy(machine))
+    }
+
+    /// How many shards each machine leads.
+    pub(super) fn led(&self) -> [u16; URLS.len()] {
+        let led = |machine: &Machine| Some(machine.process.as_ref()?.survey.health.led);
+        std::array::from_fn(|at| self.machines.get(at).and_then(led).unwrap_or(0))
+    }
+
+    pub(super) fn run_until_leaders_are_even(&mut self) -> Result<(), Broken> {
+        let busy = mem::take(&mut self.busy_shards);
+        self.run_until(|world| {
+            let members = world.root.membership().members.len() as u16;
+            let led = world.processes().map(|(at, _)| world.led()[at]);
+            // A member can lead only the shards that it has.
+            let slack = u16::from(world.is_spread());
+            let share =
+                (world.shards / members).saturating_sub(slack)..=world.shards.div_ceil(members) + slack;
+            led.clone().sum::<u16>() == world.shards && led.clone().all(|led| share.contains(&led))
+        })?;
+        self.busy_shards = busy;
+        Ok(())
+    }
+
+    /// The machines with the replicas that the table wants for a shard.
+    pub(super) fn homes_of(&self, shard: u16) -> Vec<usize> {
+        let replicas = self.root.table().row(shard).into_iter().flat_map(|row| &row.replicas);
+        replicas
+            .filter_map(|replica| self.machines.iter().position(|it| it.id == Some(replica.home)))
+            .collect()
+    }
+}
