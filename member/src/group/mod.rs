@@ -9,7 +9,6 @@ mod changes;
 mod checkpoints;
 mod clock;
 mod disk_probes;
-mod hosting;
 mod leadership;
 pub(crate) mod log;
 mod moves;

@@ -5,16 +5,16 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use super::budget::Budget;
-use super::census::Reports;
+use super::census::LastReports;
 use crate::Config;
 use crate::error::lock;
 use crate::group::view::View;
 use crate::pending::Calls;
-use crate::wire::report::Report;
+use crate::wire::report::MemberReport;
 
 pub(crate) struct Board {
     shards: Vec<Mutex<Posted>>,
-    pub(super) reports: Mutex<Reports>,
+    pub(super) reports: Mutex<LastReports>,
     pub(crate) budget: Budget,
     /// The calls that other members have relayed to this one.
     pub(super) relayed: Arc<Calls>,
@@ -70,7 +70,7 @@ impl Board {
         lock(&self.shards[usize::from(shard)])
     }
 
-    pub(crate) fn note_report(&self, member: u64, report: Arc<Report>, now: Duration) {
+    pub(crate) fn note_report(&self, member: u64, report: Arc<MemberReport>, now: Duration) {
         lock(&self.reports).insert(member, (now, report));
     }
 

@@ -7,19 +7,19 @@ use std::time::Duration;
 use crate::Config;
 use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
 use crate::wire::relay::Route;
-use crate::wire::report::{Led, Report};
+use crate::wire::report::{Led, MemberReport};
 
 /// A member repeats an unchanged report after so many ticks.
 pub(super) const REPORT_TICKS: u32 = 3;
 
 /// Each with its time of arrival. The coordinator drops those of former members.
-pub(super) type Reports = BTreeMap<u64, (Duration, Arc<Report>)>;
+pub(super) type LastReports = BTreeMap<u64, (Duration, Arc<MemberReport>)>;
 
 /// What one member knows of all others at one time.
 #[derive(Default)]
 pub(crate) struct Census {
     /// The members that were heard within an election timeout, with this one.
-    pub(super) heard: BTreeMap<u64, Arc<Report>>,
+    pub(super) heard: BTreeMap<u64, Arc<MemberReport>>,
     /// Those whose next report is overdue.
     late: Vec<u64>,
     /// For each shard the leader with the highest term: its member, and the place in that member's report.
@@ -27,7 +27,7 @@ pub(crate) struct Census {
 }
 
 impl Census {
-    pub(super) fn new(config: &Config, reports: &Reports, now: Duration) -> Self {
+    pub(super) fn new(config: &Config, reports: &LastReports, now: Duration) -> Self {
         let is_within = |time: &Duration, ticks| now <= *time + config.tick() * ticks;
         let mut census = Self { leaders: vec![None; config.shards.into()], ..Self::default() };
         for (member, (time, report)) in

@@ -8,11 +8,12 @@ use raft::StateRole;
 
 use super::board::Board;
 use super::census::Census;
+use super::context::Context;
 use super::edits::{Edit, Edits};
 use super::files::Holdings;
 use super::part::Part;
 use super::planner::{self, Plan, Situation};
-use super::reporter::{self, Reporter};
+use super::reporter::{self, ReportTimer};
 use super::silence::Silence;
 use super::survey::Survey;
 use super::table::Table;
@@ -42,17 +43,6 @@ pub(crate) enum Directive {
     Report(Bytes),
 }
 
-/// What the parts of the coordinator read.
-#[derive(Clone, Copy)]
-pub(super) struct Context<'a> {
-    pub(super) config: &'a Config,
-    pub(super) table: &'a Table,
-    pub(super) root: &'a View,
-    pub(super) board: &'a Board,
-    pub(super) census: &'a Arc<Census>,
-    pub(super) now: Now,
-}
-
 pub(crate) struct Coordinator {
     config: Config,
     /// That of this member in the root group.
@@ -60,7 +50,7 @@ pub(crate) struct Coordinator {
     /// For each shard, the highest id of a replica that this member has had.
     created: Vec<u64>,
     part: Option<Part>,
-    reporter: Reporter,
+    report_timer: ReportTimer,
     silence: Silence,
     edits: Edits,
     /// The last plan, the version of its table with the number of voters, and its time.
@@ -85,7 +75,7 @@ impl Coordinator {
             identity,
             created,
             part: holdings.part,
-            reporter: Reporter::default(),
+            report_timer: ReportTimer::default(),
             silence: Silence::default(),
             edits: Edits::default(),
             plan: Plan::default(),
@@ -116,7 +106,7 @@ impl Coordinator {
         if self.config.is_spread() || table.shards.iter().any(|row| !row.retired.is_empty()) {
             let report =
                 Arc::new(reporter::report(&self.config, board, table, self.part.as_ref(), now.elapsed));
-            let is_due = self.reporter.is_due(&report, self.config.tick(), now.elapsed);
+            let is_due = self.report_timer.is_due(&report, self.config.tick(), now.elapsed);
             directives.extend(is_due.then(|| Directive::Report(report.to_request())));
             board.note_report(self.identity.id, report, now.elapsed);
         }

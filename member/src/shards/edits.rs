@@ -3,7 +3,7 @@
 use std::mem;
 use std::time::Duration;
 
-use super::coordinator::Context;
+use super::context::{Context, Step};
 use super::recovery::Recovery;
 use super::removals::{self, Removal};
 use super::table::Table;
@@ -17,17 +17,6 @@ pub(crate) enum Edit {
     /// Has the end, in microseconds since 1970.
     Suspend(u64, Reply<()>),
     Recover(Recovery),
-}
-
-/// Where an edit stands with the present table.
-pub(super) enum Step {
-    Done,
-    Refused(Refusal),
-    /// It has no effect so far. Has the refusal, should the time be over.
-    NotYet(Refusal),
-    Propose(Box<Table>),
-    /// The table has it, and its caller waits for the result. It may set a new deadline.
-    Underway(Option<Duration>),
 }
 
 struct EditCall {
@@ -58,14 +47,6 @@ impl Edit {
             Self::Suspend(until, _) => Step::propose(context.table, |table| table.suspended_until = *until),
             Self::Recover(recovery) => recovery.step(context),
         }
-    }
-}
-
-impl Step {
-    pub(super) fn propose(table: &Table, change: impl FnOnce(&mut Table)) -> Self {
-        let mut next = Box::new(Table { version: table.version + 1, ..table.clone() });
-        change(&mut next);
-        Self::Propose(next)
     }
 }
 

@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 
 use super::journal::{Journal, JournalBase, Replicas};
-use super::logs::{ShardLogs, directory_name, inside, replica_of};
+use super::logs::ShardLogs;
+use super::names::{directory_name, inside, replica_of};
 use super::own_log::{Dormant, Journaled, OwnLog};
 use super::part::Part;
 use crate::cluster::open::{UNFINISHED, find_log, read_log};

@@ -17,6 +17,7 @@ use raftring::raftpb::Message;
 
 use super::board::Board;
 use super::journal::{Commit, Journal, JournalBase, Replicas, ShardRecord, Stamp, generation_bytes};
+use super::names::{directory_name, inside, replica_of};
 use super::own_log::{Dormant, Journaled, OwnLog};
 use super::part::Part;
 use crate::Failure;
@@ -71,21 +72,6 @@ pub(crate) struct ShardLogs<D: Dir> {
     next_check: u16,
     /// The room for all backlogs. Each commit raises it, and each review and each tick counts it again.
     room: u64,
-}
-
-pub(crate) fn directory_name(shard: u16, replica: u64) -> String {
-    format!("shard-{shard}-{replica}")
-}
-
-/// The shard and the replica whose directory has this name.
-pub(super) fn replica_of(name: &str) -> Option<(u16, u64)> {
-    let (shard, replica) = name.strip_prefix("shard-")?.split_once('-')?;
-    Some((shard.parse().ok()?, replica.parse().ok()?))
-}
-
-/// Names the directory in a message about damage.
-pub(crate) fn inside(name: &str, failure: Failure) -> Failure {
-    if let Failure::Damaged(text) = failure { Failure::Damaged(format!("{name}: {text}")) } else { failure }
 }
 
 impl<D: Dir> ShardLogs<D> {

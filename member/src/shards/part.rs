@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use prost::Message as _;
 
 use super::journal::LogMark;
-use super::logs::directory_name;
+use super::names::directory_name;
 use super::own_log::own_log_bytes;
 use super::table::Table;
 use crate::cluster::restore::create_after_gap;

@@ -7,8 +7,7 @@ use prost::Message as _;
 use raftring::raftpb::ConfChangeType::{ConfChangeAddNode, ConfChangeRemoveNode};
 use raftring::raftpb::{Entry, EntryType, Message, MessageType};
 
-use super::coordinator::Context;
-use super::edits::Step;
+use super::context::{Context, Step};
 use super::table::Row;
 use crate::cluster::gap;
 use crate::group::node::Node;

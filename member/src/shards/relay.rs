@@ -15,11 +15,11 @@ use crate::pending::Reply;
 use crate::rules::Rule;
 use crate::wire::batch::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use crate::wire::command::{Command, Kind};
-use crate::wire::relay::{Ending, Outcome, RelayResponse, RelayedCall, Route};
+use crate::wire::relay::{CallOutcome, Ending, RelayResponse, RelayedCall, Route};
 use crate::{Error, Refusal, Sharded};
 
 /// A call that works at every member.
-pub(crate) struct Call {
+pub(crate) struct ShardCall {
     pub(crate) body: RelayedCall,
     pub(crate) is_query: bool,
     /// The term of a `write_in`.
@@ -40,14 +40,14 @@ pub(super) struct Relay {
     /// The leader with the highest term that this member has heard of.
     route: Route,
     /// The writes, and the queries.
-    lanes: [Lane; 2],
+    queues: [CallQueue; 2],
 }
 
 #[derive(Default)]
-struct Lane {
+struct CallQueue {
     /// The calls of the batch that is on its way, and those after it, each in order and with its deadline.
-    sent: VecDeque<(Call, Duration)>,
-    waiting: VecDeque<(Call, Duration)>,
+    sent: VecDeque<(ShardCall, Duration)>,
+    waiting: VecDeque<(ShardCall, Duration)>,
     /// The number and the route of that batch, and how many of its first calls have timed out.
     number: u64,
     route: Route,
@@ -58,7 +58,7 @@ struct Lane {
     obstacle: Option<Refusal>,
 }
 
-impl Call {
+impl ShardCall {
     pub(super) fn into_input<S: Sharded>(self) -> Input<S> {
         let Self { body: RelayedCall { data, client, number }, is_query, term, reply } = self;
         if is_query {
@@ -78,56 +78,57 @@ impl Call {
 
 impl Relay {
     pub(super) fn is_empty(&self) -> bool {
-        self.lanes.iter().all(Lane::is_empty)
+        self.queues.iter().all(CallQueue::is_empty)
     }
 
     pub(super) fn has_writes(&self) -> bool {
-        !self.lanes[0].is_empty()
+        !self.queues[0].is_empty()
     }
 
-    pub(super) fn add(&mut self, call: Call, deadline: Duration) {
-        self.lanes[usize::from(call.is_query)].waiting.push_back((call, deadline));
+    pub(super) fn add(&mut self, call: ShardCall, deadline: Duration) {
+        self.queues[usize::from(call.is_query)].waiting.push_back((call, deadline));
     }
 
     pub(super) fn learn(&mut self, route: Route) {
         if route.member != 0 && route.term > self.route.term {
             self.route = route;
-            self.lanes.iter_mut().for_each(|lane| lane.is_paused = false);
+            self.queues.iter_mut().for_each(|queue| queue.is_paused = false);
         }
     }
 
     /// The calls that can go to the replica here instead, because no earlier one is on its way.
-    pub(super) fn take_unsent(&mut self) -> impl Iterator<Item = Call> {
-        let lanes =
-            self.lanes.iter_mut().filter(|lane| lane.sent.is_empty() || !Rule::WritesTakeOneWay.holds());
-        lanes.flat_map(|lane| lane.waiting.drain(..)).map(|(call, _)| call)
+    pub(super) fn take_unsent(&mut self) -> impl Iterator<Item = ShardCall> {
+        let queues =
+            self.queues.iter_mut().filter(|queue| queue.sent.is_empty() || !Rule::WritesTakeOneWay.holds());
+        queues.flat_map(|queue| queue.waiting.drain(..)).map(|(call, _)| call)
     }
 
     /// Begins the next batch of one kind under this number, if one is due.
     pub(super) fn next_batch(&mut self, has_queries: bool, number: u64) -> Option<(Route, Vec<RelayedCall>)> {
-        let (lane, route) = (&mut self.lanes[usize::from(has_queries)], self.route);
-        if route.member == 0 || lane.is_paused || !lane.sent.is_empty() {
+        let (queue, route) = (&mut self.queues[usize::from(has_queries)], self.route);
+        if route.member == 0 || queue.is_paused || !queue.sent.is_empty() {
             return None;
         }
         let mut bytes = 0;
-        while lane.sent.len() < BATCH_COMMANDS_MAX
+        while queue.sent.len() < BATCH_COMMANDS_MAX
             && bytes < BATCH_BYTES_MAX
-            && let Some((call, deadline)) = lane.waiting.pop_front()
+            && let Some((call, deadline)) = queue.waiting.pop_front()
         {
             if call.term.is_some_and(|term| term != route.term) {
                 call.refuse(Refusal::Deposed);
                 continue;
             }
             bytes += call.body.data.len();
-            lane.sent.push_back((call, deadline));
+            queue.sent.push_back((call, deadline));
         }
-        (lane.number, lane.route, lane.expired) = (number, route, 0);
-        (!lane.sent.is_empty())
-            .then(|| (route, lane.sent.iter().map(|(call, _)| call.body.clone()).collect()))
+        (queue.number, queue.route, queue.expired) = (number, route, 0);
+        (!queue.sent.is_empty())
+            .then(|| (route, queue.sent.iter().map(|(call, _)| call.body.clone()).collect()))
     }
 
     pub(super) fn complete(&mut self, number: u64, relayed: Relayed) {
-        let Some(lane) = self.lanes.iter_mut().find(|lane| lane.number == number && !lane.sent.is_empty())
+        let Some(queue) =
+            self.queues.iter_mut().find(|queue| queue.number == number && !queue.sent.is_empty())
         else {
             return;
         };
@@ -137,37 +138,37 @@ impl Relay {
             Relayed::Lost => None,
         };
         let Some(RelayResponse { leader, outcomes }) = response else {
-            lane.is_paused = lane.route == self.route;
-            return lane.lose_batch();
+            queue.is_paused = queue.route == self.route;
+            return queue.lose_batch();
         };
-        lane.is_paused = !lane.answer(outcomes) && lane.route == self.route;
+        queue.is_paused = !queue.answer(outcomes) && queue.route == self.route;
         self.learn(leader);
     }
 
     /// `hears` tells whether a member still reports.
     pub(super) fn tick(&mut self, now: Duration, hears: impl Fn(u64) -> bool) {
-        for lane in &mut self.lanes {
-            lane.is_paused = false;
+        for queue in &mut self.queues {
+            queue.is_paused = false;
             // A leader that is cut off closes no connection.
-            if lane.route.term < self.route.term && !hears(lane.route.member) {
-                lane.lose_batch();
+            if queue.route.term < self.route.term && !hears(queue.route.member) {
+                queue.lose_batch();
             }
-            lane.expire(now, &lane.obstacle.clone().unwrap_or(Refusal::NoLeader));
+            queue.expire(now, &queue.obstacle.clone().unwrap_or(Refusal::NoLeader));
         }
     }
 }
 
-impl Lane {
+impl CallQueue {
     fn is_empty(&self) -> bool {
         self.sent.is_empty() && self.waiting.is_empty()
     }
 
     /// Answers the calls of the batch, and lets the last ones wait again if they have had no effect. Returns false if a pause is due.
-    fn answer(&mut self, mut outcomes: Vec<Outcome>) -> bool {
+    fn answer(&mut self, mut outcomes: Vec<CallOutcome>) -> bool {
         let is_repeated =
-            |it: &Outcome| matches!(it.ending(), Ending::Again | Ending::LeaderIsBehind | Ending::Later);
+            |it: &CallOutcome| matches!(it.ending(), Ending::Again | Ending::LeaderIsBehind | Ending::Later);
         let decided = outcomes.iter().rposition(|it| !is_repeated(it)).map_or(0, |last| last + 1);
-        let next = outcomes.get(decided).map(Outcome::ending);
+        let next = outcomes.get(decided).map(CallOutcome::ending);
         self.obstacle = (next == Some(Ending::LeaderIsBehind)).then_some(Refusal::LeaderBehind);
         outcomes.truncate(decided);
         let mut queries = Vec::new();
@@ -206,14 +207,14 @@ impl Lane {
     }
 }
 
-impl Drop for Lane {
+impl Drop for CallQueue {
     fn drop(&mut self) {
         self.expire(Duration::MAX, &Refusal::Ended);
     }
 }
 
 /// A write that has had no effect is refused if a later one has had its own.
-fn result_of(outcome: Outcome) -> Result<Vec<u8>, Error> {
+fn result_of(outcome: CallOutcome) -> Result<Vec<u8>, Error> {
     Err(match outcome.ending() {
         Ending::Answered => return Ok(outcome.answer),
         Ending::Unknown => Error::Unknown,

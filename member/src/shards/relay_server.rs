@@ -7,10 +7,10 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use bytes::Bytes;
 
-use super::relay::Call;
+use super::relay::ShardCall;
 use crate::error::lock;
 use crate::pending::Calls;
-use crate::wire::relay::{Ending, Outcome, RelayHead, RelayRequest, RelayResponse, Route};
+use crate::wire::relay::{CallOutcome, Ending, RelayHead, RelayRequest, RelayResponse, Route};
 use crate::{Error, Pending, Refusal};
 
 /// A response ends with the answer to a query that reaches this size. The later queries are sent again.
@@ -39,7 +39,7 @@ struct Collector(Mutex<Collecting>);
 struct Collecting {
     pending: Vec<Pending<Vec<u8>>>,
     /// The last one first, so that the earlier answers wake nothing.
-    outcomes: Vec<Outcome>,
+    outcomes: Vec<CallOutcome>,
     has_queries: bool,
     respond: Option<Respond>,
 }
@@ -77,7 +77,7 @@ impl RelayServer {
     }
 
     /// This member leads in the term of the request. Calls beyond the limit get no outcome, and are sent again.
-    pub(super) fn serve(&mut self, incoming: &mut Incoming, mut submit: impl FnMut(Call)) {
+    pub(super) fn serve(&mut self, incoming: &mut Incoming, mut submit: impl FnMut(ShardCall)) {
         let RelayHead { term, start, number, has_queries, .. } = incoming.request.head;
         if !has_queries {
             // It was given up, and has come late over an old connection.
@@ -96,7 +96,7 @@ impl RelayServer {
             let (reply, answer) = self.calls.begin(body.data.len(), if_dropped);
             pending.push(answer);
             let Some(reply) = reply else { break };
-            submit(Call { body, is_query: has_queries, term: (!has_queries).then_some(term), reply });
+            submit(ShardCall { body, is_query: has_queries, term: (!has_queries).then_some(term), reply });
         }
         let collecting =
             Collecting { pending, outcomes: Vec::new(), has_queries, respond: incoming.respond.take() };
@@ -115,7 +115,7 @@ impl Wake for Collector {
         let (mut outcomes, mut bytes) = (Vec::new(), 0);
         while let Some(outcome) = collecting.outcomes.pop() {
             if collecting.has_queries && bytes >= QUERY_ANSWER_BYTES_MAX {
-                outcomes.push(Outcome { ending: Ending::Again.into(), answer: Vec::new() });
+                outcomes.push(CallOutcome { ending: Ending::Again.into(), answer: Vec::new() });
                 break;
             }
             bytes += outcome.answer.len();
@@ -127,7 +127,7 @@ impl Wake for Collector {
     }
 }
 
-fn outcome_of(result: Result<Vec<u8>, Error>) -> Outcome {
+fn outcome_of(result: Result<Vec<u8>, Error>) -> CallOutcome {
     use Refusal::{Behind, Busy, FullDisk, SlowDisk, Snapshot};
     let ending = match &result {
         Ok(_) => Ending::Answered,
@@ -140,7 +140,7 @@ fn outcome_of(result: Result<Vec<u8>, Error>) -> Outcome {
         Err(Error::Refused(Behind | Busy | FullDisk | SlowDisk | Snapshot(_))) => Ending::LeaderIsBehind,
         Err(Error::Refused(_)) => Ending::Later,
     };
-    Outcome { ending: ending.into(), answer: result.unwrap_or_default() }
+    CallOutcome { ending: ending.into(), answer: result.unwrap_or_default() }
 }
 
 #[cfg(test)]
@@ -155,7 +155,7 @@ mod tests {
         server: &mut RelayServer,
         head: RelayHead,
         count: usize,
-    ) -> (Vec<Call>, impl Fn() -> Option<Vec<Ending>> + use<>) {
+    ) -> (Vec<ShardCall>, impl Fn() -> Option<Vec<Ending>> + use<>) {
         let (request, (respond, response)) =
             (RelayRequest { head, calls: vec![RelayedCall::default(); count] }, channel());
         let mut calls = Vec::new();
@@ -167,7 +167,7 @@ mod tests {
                 RelayResponse::decode(response.try_recv().ok()?)?
                     .outcomes
                     .iter()
-                    .map(Outcome::ending)
+                    .map(CallOutcome::ending)
                     .collect(),
             )
         })

@@ -6,8 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::coordinator::Context;
-use super::edits::Step;
+use super::context::{Context, Step};
 use super::reporter::describe;
 use crate::Refusal;
 use crate::group::orders::{MAJORITY_WAIT, MAJORITY_WAIT_TICKS};

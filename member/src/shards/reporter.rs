@@ -12,23 +12,23 @@ use super::part::Part;
 use super::table::{Row, Table};
 use crate::Config;
 use crate::group::view::View;
-use crate::wire::report::{Led, Orphan, Report};
+use crate::wire::report::{Led, MemberReport, Orphan};
 
 /// New replicas leave so many times `log_bytes` free for the journal and its records, or this share of the volume if that is less.
 const LOG_BYTES_FACTOR: u64 = 7;
 const VOLUME_DIVISOR: u64 = 10;
 
 #[derive(Default)]
-pub(super) struct Reporter {
+pub(super) struct ReportTimer {
     /// The last report that was sent, and its time.
-    sent: Option<(Arc<Report>, Duration)>,
+    sent: Option<(Arc<MemberReport>, Duration)>,
 }
 
-impl Reporter {
+impl ReportTimer {
     /// True if this report must be sent. A change is sent after a tick, unless only the room has changed.
-    pub(super) fn is_due(&mut self, report: &Arc<Report>, tick: Duration, now: Duration) -> bool {
+    pub(super) fn is_due(&mut self, report: &Arc<MemberReport>, tick: Duration, now: Duration) -> bool {
         let is_due = self.sent.as_ref().is_none_or(|(sent, time)| {
-            let has_changed = || **sent != Report { room: sent.room, ..Report::clone(report) };
+            let has_changed = || **sent != MemberReport { room: sent.room, ..MemberReport::clone(report) };
             let age = now + tick / 2 - *time;
             age >= tick * REPORT_TICKS || age >= tick && has_changed()
         });
@@ -45,9 +45,9 @@ pub(super) fn report(
     table: &Table,
     part: Option<&Part>,
     now: Duration,
-) -> Report {
+) -> MemberReport {
     let kept = (LOG_BYTES_FACTOR * config.log_bytes).min(board.volume_bytes / VOLUME_DIVISOR);
-    let mut report = Report {
+    let mut report = MemberReport {
         zone: config.zone.clone(),
         room: board.budget.free_bytes.load(Relaxed).saturating_sub(kept),
         is_troubled: board.journal_hangs.swap(false, Relaxed)
@@ -55,7 +55,7 @@ pub(super) fn report(
             || board.budget.is_disk_full(),
         restored_from: part.map_or(0, |part| part.cluster),
         restored: part.iter().flat_map(|part| part.snapshots.keys()).copied().collect(),
-        ..Report::default()
+        ..MemberReport::default()
     };
     for shard in 0..board.count() {
         let posted = board.of(shard);

@@ -7,7 +7,7 @@ use std::io::Read;
 
 use super::files::{JOURNAL, ROOT, is_of_shard, root_config};
 use super::journal::{Journal, Replicas};
-use super::logs::directory_name;
+use super::names::directory_name;
 use super::part::{self, LastEntry, Part, RESTORED_REPLICA};
 use super::planner;
 use super::table::{Root, Table};

@@ -1,6 +1,7 @@
 //! One shard at a worker: its replica, if this member has one, and the way that its calls take.
 
 use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::mem;
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -11,15 +12,17 @@ use raftring::MemberId;
 use raftring::raft_rs::{Mail, drop_superseded_acks, from_raft_rs};
 use raftring::raftpb::{Message, MessageType};
 
-use super::board::Posted;
+use super::board::{Board, Posted};
 use super::budget::Share;
-use super::gate::{Chore, Gate, Held, Port};
-use super::logs::{LogReport, LogRequest, directory_name, inside};
+use super::census::Census;
+use super::gate::{Chore, Common, Gate, Held, Port};
+use super::logs::{LogReport, LogRequest};
+use super::names::{directory_name, inside};
 use super::recovery::forced_append;
-use super::relay::{Call, Relay};
+use super::relay::{Relay, ShardCall};
 use super::relay_server::{Incoming, RelayServer};
 use super::table::Table;
-use super::worker::{Forward, RelayBatch, Resumed, ShardEvent, Surroundings};
+use super::traffic::{Forward, Outputs, RelayBatch, Resumed, ShardEvent};
 use crate::apply::work::Work;
 use crate::error::lock;
 use crate::group::allowance::{Allowance, DiskTrouble, Footprint};
@@ -35,6 +38,25 @@ use crate::wal::segments::Done;
 use crate::wire::batch::to_shard;
 use crate::wire::relay::{RelayHead, RelayRequest, Route};
 use crate::{Config, Failure, Refusal, Sharded};
+
+/// What the slots of a worker share.
+pub(super) struct Surroundings<S: Sharded> {
+    pub(super) config: Config,
+    /// The id of this member.
+    pub(super) own: u64,
+    pub(super) board: Arc<Board>,
+    pub(super) common: Rc<RefCell<Common>>,
+    pub(super) table: Arc<Table>,
+    pub(super) census: Arc<Census>,
+    /// The shards with records in each batch that is not durable, in the order of the batches.
+    pub(super) waiting: VecDeque<(u64, u16)>,
+    pub(super) journal_hangs: bool,
+    pub(super) is_stopping: bool,
+    /// What tells this start from others in a relayed request, and the number of the last one.
+    pub(super) start: u64,
+    pub(super) last_relayed: u64,
+    pub(super) outputs: Outputs<S>,
+}
 
 pub(super) struct Slot<S: Sharded> {
     shard: u16,
@@ -219,7 +241,7 @@ impl<S: Sharded> Slot<S> {
         matches!(&self.phase, Phase::Running(live) if live.takes_calls)
     }
 
-    fn route(&mut self, call: Call, around: &Surroundings<S>, now: Now) {
+    fn route(&mut self, call: ShardCall, around: &Surroundings<S>, now: Now) {
         match self.takes_calls() && (call.is_query || !self.relay.has_writes()) {
             true => self.mail.tasks.push(call.into_input()),
             false => self.relay.add(call, now.elapsed + around.config.timeout),
@@ -252,7 +274,7 @@ impl<S: Sharded> Slot<S> {
         has_ticked: bool,
     ) -> Result<(), Failure> {
         if self.takes_calls() {
-            self.mail.tasks.extend(self.relay.take_unsent().map(Call::into_input));
+            self.mail.tasks.extend(self.relay.take_unsent().map(ShardCall::into_input));
         }
         if let Phase::Running(live) = &mut self.phase {
             let row = around.table.row(self.shard).filter(|_| has_ticked);

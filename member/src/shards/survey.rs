@@ -6,7 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use super::board::Board;
 use super::census::Census;
-use super::coordinator::Context;
+use super::context::Context;
 use super::planner::{self, Plan};
 use super::reporter::ready_voters;
 use super::table::{Row, Table};

@@ -10,12 +10,12 @@ use super::host::spawn;
 use crate::error::lock;
 
 /// `None` once the member has taken the file back.
-type Slot = Mutex<Option<File>>;
+type SharedFile = Mutex<Option<File>>;
 
 #[derive(Default)]
-pub(super) struct BackupFiles(Vec<Weak<Slot>>);
+pub(super) struct BackupFiles(Vec<Weak<SharedFile>>);
 
-pub(super) struct BackupFile(Arc<Slot>);
+pub(super) struct BackupFile(Arc<SharedFile>);
 
 impl BackupFiles {
     pub(super) fn add(&mut self, file: File) -> BackupFile {
@@ -35,7 +35,7 @@ impl BackupFiles {
         let is_worth_it =
             |file: &mut File| file.metadata().is_ok_and(|it| it.nlink() == 0 && it.len() > bytes);
         // A file that is being read is closed at a later call.
-        let take = |file: Arc<Slot>| file.try_lock().ok()?.take_if(is_worth_it);
+        let take = |file: Arc<SharedFile>| file.try_lock().ok()?.take_if(is_worth_it);
         let files: Vec<_> = self.0.iter().filter_map(Weak::upgrade).filter_map(take).collect();
         let has_any = !files.is_empty();
         if has_any {

@@ -71,7 +71,7 @@ pub(crate) enum Ending {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct Outcome {
+pub(crate) struct CallOutcome {
     #[prost(enumeration = "Ending", tag = "1")]
     pub(crate) ending: i32,
     #[prost(bytes = "vec", tag = "2")]
@@ -82,7 +82,7 @@ pub(crate) struct Outcome {
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct RelayResponse {
     pub(crate) leader: Route,
-    pub(crate) outcomes: Vec<Outcome>,
+    pub(crate) outcomes: Vec<CallOutcome>,
 }
 
 impl RelayRequest {
@@ -139,7 +139,7 @@ mod tests {
             drop((RelayRequest::decode(&changed), RelayResponse::decode(changed.slice(1..))));
         }
 
-        let outcome = Outcome { ending: Ending::Answered.into(), answer: b"a".into() };
+        let outcome = CallOutcome { ending: Ending::Answered.into(), answer: b"a".into() };
         let response = RelayResponse { leader: Route { term: 2, member: 0 }, outcomes: vec![outcome] };
         let bytes = Bytes::from_static(b"\x02\x08\x02\x05\x08\x01\x12\x01a");
         assert_eq!((response.encode(), RelayResponse::decode(bytes.clone())), (bytes, Some(response)));

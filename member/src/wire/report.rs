@@ -13,7 +13,7 @@ const FORMAT: u8 = 0x81;
 const BYTES_MAX: usize = 1 << 20;
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct Report {
+pub(crate) struct MemberReport {
     #[prost(string, optional, tag = "1")]
     pub(crate) zone: Option<String>,
     /// The bytes of its disk that new replicas may take.
@@ -76,7 +76,7 @@ pub(crate) struct Orphan {
     pub(crate) voters: Vec<u64>,
 }
 
-impl Report {
+impl MemberReport {
     pub(crate) fn to_request(&self) -> Bytes {
         [&[FORMAT][..], &self.encode_to_vec()].concat().into()
     }
@@ -103,15 +103,23 @@ mod tests {
     #[test]
     fn a_report_keeps_its_bytes_and_one_beyond_a_limit_is_refused() {
         let led = Led { shard: 7, term: 2, voters: vec![1, 2], is_settled: true, ..Led::default() };
-        let report = Report { zone: Some("a".into()), room: 9, led: vec![led.clone()], ..Report::default() };
+        let report = MemberReport {
+            zone: Some("a".into()),
+            room: 9,
+            led: vec![led.clone()],
+            ..MemberReport::default()
+        };
         let bytes = b"\x81\x0a\x01a\x10\x09\x22\x0a\x08\x07\x10\x02\x1a\x02\x01\x02\x30\x01";
-        assert_eq!((&*report.to_request(), Report::of_request(bytes)), (&bytes[..], Some(report)));
+        assert_eq!((&*report.to_request(), MemberReport::of_request(bytes)), (&bytes[..], Some(report)));
         for wrong in [
-            Report { zone: Some("a\nb".into()), ..Report::default() },
-            Report { led: vec![Led { ready: vec![1; MEMBERS_MAX + 1], ..led }], ..Report::default() },
-            Report { lingering: vec![0; usize::from(SHARDS_MAX) + 1], ..Report::default() },
+            MemberReport { zone: Some("a\nb".into()), ..MemberReport::default() },
+            MemberReport {
+                led: vec![Led { ready: vec![1; MEMBERS_MAX + 1], ..led }],
+                ..MemberReport::default()
+            },
+            MemberReport { lingering: vec![0; usize::from(SHARDS_MAX) + 1], ..MemberReport::default() },
         ] {
-            assert_eq!(Report::of_request(&wrong.to_request()), None);
+            assert_eq!(MemberReport::of_request(&wrong.to_request()), None);
         }
     }
 }

@@ -8,9 +8,9 @@ use super::hosts::lot;
 use super::spread::INCOMING_MAX;
 use super::*;
 use crate::Config;
-use crate::shards::census::Reports;
+use crate::shards::census::LastReports;
 use crate::shards::table::Placed;
-use crate::wire::report::{Led, Report};
+use crate::wire::report::{Led, MemberReport};
 
 const SHARD_BYTES: u64 = 1 << 20;
 
@@ -19,7 +19,7 @@ struct Cluster {
     table: Table,
     root: Membership,
     /// The members that run, each with its report without shards.
-    running: BTreeMap<u64, Report>,
+    running: BTreeMap<u64, MemberReport>,
     overdue: Vec<u64>,
     last: Plan,
 }
@@ -44,7 +44,7 @@ impl Cluster {
         self.root.add(id, &format!("http://m{id}:1"));
         self.root.promote(id);
         let zone = id.checked_rem(zones).map(|zone| format!("zone-{zone}"));
-        self.running.insert(id, Report { zone, room: u64::MAX, ..Report::default() });
+        self.running.insert(id, MemberReport { zone, room: u64::MAX, ..MemberReport::default() });
     }
 
     /// Returns false if the table stays.
@@ -61,7 +61,7 @@ impl Cluster {
                 reports.entry(ready[0].home).or_default().led.push(led);
             }
         }
-        let reports: Reports =
+        let reports: LastReports =
             reports.into_iter().map(|(id, it)| (id, (Duration::ZERO, Arc::new(it)))).collect();
         let (census, Config { shards, replicas, .. }) =
             (&Census::new(&self.config, &reports, Duration::ZERO), self.config.clone());
@@ -241,8 +241,8 @@ fn nothing_moves_during_a_partition_or_a_suspension_except_for_a_removal() {
 #[test]
 fn a_member_without_room_or_in_trouble_gets_no_replica() {
     for report in [
-        Report { room: 3 * SHARD_BYTES, ..Report::default() },
-        Report { room: u64::MAX, is_troubled: true, ..Report::default() },
+        MemberReport { room: 3 * SHARD_BYTES, ..MemberReport::default() },
+        MemberReport { room: u64::MAX, is_troubled: true, ..MemberReport::default() },
     ] {
         let mut cluster = Cluster::new(8, 3, 3, 0);
         cluster.add(4, 0);

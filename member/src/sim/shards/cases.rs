@@ -9,7 +9,7 @@ use crate::group::allowance::Allowance;
 use crate::limits::{Limits, limits};
 use crate::rules::Rule;
 use crate::shards::files;
-use crate::shards::worker::Arrival;
+use crate::shards::traffic::Arrival;
 use crate::sim::faults::End;
 use crate::sim::history::{Step, check};
 use crate::sim::liveness::FOR_EVER;

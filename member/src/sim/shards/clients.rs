@@ -6,8 +6,8 @@ use super::state::number_in;
 use super::world::World;
 use crate::group::ports::Input;
 use crate::group::reads::Reader;
-use crate::shards::relay;
-use crate::shards::worker::ShardEvent;
+use crate::shards::relay::ShardCall;
+use crate::shards::traffic::ShardEvent;
 use crate::sim::Broken;
 use crate::sim::clients::{begin, poll};
 use crate::wire::relay::RelayedCall;
@@ -62,7 +62,7 @@ impl World<'_> {
         self.machines[at].calls.push((shard, Call::Write(id, pending)));
         let data = [id, term.unwrap_or(0)].map(u64::to_le_bytes).concat().into();
         let body = RelayedCall { data, ..RelayedCall::default() };
-        self.deliver(at, shard, ShardEvent::Call(relay::Call { body, is_query: false, term, reply }));
+        self.deliver(at, shard, ShardEvent::Call(ShardCall { body, is_query: false, term, reply }));
     }
 
     fn repeat_write(&mut self, at: usize) {
@@ -77,7 +77,7 @@ impl World<'_> {
         let body =
             RelayedCall { data: id.to_le_bytes().to_vec().into(), client: Some(CLIENT), number: *number };
         self.machines[at].calls.push((*shard, Call::WriteOnce(*id, pending)));
-        self.deliver(at, *shard, ShardEvent::Call(relay::Call { body, is_query: false, term: None, reply }));
+        self.deliver(at, *shard, ShardEvent::Call(ShardCall { body, is_query: false, term: None, reply }));
     }
 
     fn read(&mut self, at: usize, shard: u16) {
@@ -85,7 +85,7 @@ impl World<'_> {
         self.machines[at]
             .calls
             .push((shard, Call::Read(number, self.histories[usize::from(shard)].seen, pending)));
-        let call = relay::Call { body: RelayedCall::default(), is_query: true, term: None, reply };
+        let call = ShardCall { body: RelayedCall::default(), is_query: true, term: None, reply };
         self.deliver(at, shard, ShardEvent::Call(call));
     }
 

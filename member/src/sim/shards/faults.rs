@@ -2,7 +2,7 @@
 
 use super::process::Thread;
 use super::world::{Event, REPLACE_AFTER, SECOND, URLS, World};
-use crate::shards::worker::Arrival;
+use crate::shards::traffic::Arrival;
 use crate::sim::faults::End;
 use crate::sim::history::{List, Step};
 use crate::sim::world::MS;
@@ -17,7 +17,7 @@ impl World<'_> {
         self.print(format_args!("fault {kind} at {at}, shard {shard}, until {until}"));
         let (may_shrink, machine) = (self.may_shrink(), &mut self.machines[at]);
         match kind {
-            _ if machine.is_off && (kind < 8 || kind >= 24) => self.switch_on(at),
+            _ if machine.is_off && !(8..24).contains(&kind) => self.switch_on(at),
             _ if machine.is_off => {}
             0..2 => self.end(at, End::Kill),
             2 => self.end(at, End::PowerCut),

@@ -3,7 +3,7 @@
 use super::cases::in_shape;
 use super::process::Thread;
 use super::world::{REPLACE_AFTER, SECOND, Shape, World};
-use crate::shards::worker::Arrival;
+use crate::shards::traffic::Arrival;
 use crate::sim::Broken;
 use crate::sim::faults::End;
 use crate::sim::history::{Step, check};
@@ -140,7 +140,7 @@ fn survive_all(shape: Shape) {
         Some(format!("{operation:?}, {mishap:?}, seed {seed}: {broken}"))
     });
     let broken: Vec<_> = broken.take(5).collect();
-    assert!(broken.is_empty(), "{broken:#?}");
+    assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
 
 #[test]

@@ -34,7 +34,7 @@ fn no_shard_loses_a_write_and_all_serve_again() {
         seeds.clone().filter_map(|seed| Some(format!("seed {seed}: {}", run(seed, &mut tally).err()?)));
     let broken: Vec<_> = broken.take(5).collect();
     println!("{tally:?}");
-    assert!(broken.is_empty(), "{broken:#?}");
+    assert!(broken.is_empty(), "{}", broken.join("\n"));
     assert!(seeds.count() < 40 || !format!("{tally:?}").contains(": 0"), "a part of the shards was not used");
 }
 

@@ -15,12 +15,12 @@ use crate::group::ports::Input;
 use crate::group::writes::Forwarded;
 use crate::shards::relay::Relayed;
 use crate::shards::relay_server::Incoming;
-use crate::shards::worker::{Arrival, Forward, RelayBatch, ShardEvent};
+use crate::shards::traffic::{Arrival, Forward, RelayBatch, ShardEvent};
 use crate::sim::Broken;
 use crate::snapshot::snapshot_file;
 use crate::wire::batch::of_shard;
 use crate::wire::relay::RelayRequest;
-use crate::wire::report::Report;
+use crate::wire::report::MemberReport;
 
 #[derive(Clone)]
 pub(super) enum Packet {
@@ -29,7 +29,7 @@ pub(super) enum Packet {
     Request(Request, Bytes),
     Response(Request, Result<Bytes, Forwarded>),
     /// Has its sender.
-    Report(u64, Arc<Report>),
+    Report(u64, Arc<MemberReport>),
 }
 
 /// The request of a member for a batch of one of its shards.
@@ -165,7 +165,7 @@ impl World<'_> {
 
     pub(super) fn send_report(&mut self, at: usize, request: &[u8]) {
         let (own, report) =
-            (self.process(at).id, Arc::new(Report::of_request(request).expect("a valid report")));
+            (self.process(at).id, Arc::new(MemberReport::of_request(request).expect("a valid report")));
         for member in Vec::from_iter(self.processes().map(|(_, it)| it.id).filter(|id| *id != own)) {
             if let Some(to) = self.route(at, u16::MAX, member) {
                 self.send_in_order(at, to, member, Packet::Report(own, Arc::clone(&report)));

@@ -11,7 +11,7 @@ use crate::group::view::View;
 use crate::shards::coordinator::Directive;
 use crate::shards::survey::awaited;
 use crate::shards::table::Table;
-use crate::shards::worker::Arrival;
+use crate::shards::traffic::Arrival;
 use crate::sim::faults::End;
 use crate::wire::membership::Membership;
 

@@ -18,7 +18,9 @@ use crate::group::ports::Input;
 use crate::group::time::Now;
 use crate::group::writes::Forwarded;
 use crate::limits::Limits;
-use crate::shards::worker::ShardEvent;
+use crate::shards::survey::Survey;
+use crate::shards::table::{Placed, Row, Table};
+use crate::shards::traffic::ShardEvent;
 use crate::sim::faults::End;
 use crate::sim::history::{History, Kinds, List, Step, check};
 use crate::sim::world::{EPOCH, FAULTS_END, MS, mix};
@@ -381,26 +383,28 @@ impl<'a> World<'a> {
         let shard = |process: &Process, shard| match &*process.board.of(shard) {
             posted if posted.has_failed => "failed".to_owned(),
             posted => posted.view.as_ref().map_or_else(String::new, |view| {
-                let members =
-                    Vec::from_iter(view.membership.members.iter().map(|(id, it)| (id, it.is_voter)));
-                format!("{:?} in term {} at {} of {members:?}", view.role, view.term, view.committed)
+                let members = &view.membership.members;
+                let members = String::from_iter(
+                    members.iter().map(|(id, it)| format!(" {id}{}", if it.is_voter { "" } else { "?" })),
+                );
+                format!("{:?} in term {} at {} of{members}", view.role, view.term, view.committed)
             }),
         };
         let describe = |(at, process): (usize, &Process)| {
-            format!(
-                "\n    {at} ({}, {:?}): {:?}",
-                process.id,
-                process.survey.health,
-                Vec::from_iter((0..self.shards).map(|it| shard(process, it)))
-            )
+            let (id, Survey { health, can_lose_voter, .. }) = (process.id, &process.survey);
+            let lists = [&health.leaderless, &health.under_replicated, &health.moving];
+            let shards = Vec::from_iter((0..self.shards).map(|it| shard(process, it)));
+            let (left, obstacle) = (health.moves_left, health.obstacle);
+            format!("\n    {at} ({id}): {shards:?}, {can_lose_voter}, {lists:?}, {left} moves, {obstacle:?}")
         };
-        let table = self.root.table();
+        let list = |replicas: &[Placed]| {
+            String::from_iter(replicas.iter().map(|it| format!("{}@{} ", it.id, it.home)))
+        };
+        let row = |row: &Row| format!("{}- {}{:?}", list(&row.replicas), list(&row.retired), row.joining);
+        let Table { members, leaving, absent, shards, .. } = self.root.table();
         format!(
-            "{:?} without {:?} and {:?}: {:?}{}",
-            table.members,
-            table.leaving,
-            table.absent,
-            Vec::from_iter(table.shards.iter().map(|row| (&row.replicas, &row.retired, row.joining))),
+            "{members:?} without {leaving:?} and {absent:?}: {:?}{}",
+            Vec::from_iter(shards.iter().map(row)),
             String::from_iter(self.processes().map(describe))
         )
     }

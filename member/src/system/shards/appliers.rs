@@ -19,7 +19,7 @@ use crate::error::{catching, lock};
 use crate::group::ports::Input;
 use crate::limits::ELECTION_TICKS;
 use crate::shards::own_log::Dormant;
-use crate::shards::worker::{Resumed, ShardEvent};
+use crate::shards::traffic::{Resumed, ShardEvent};
 use crate::system::directory::Directory;
 use crate::system::snapshots::Sinks;
 use crate::{Failure, Sharded};
@@ -40,7 +40,7 @@ pub(super) struct Appliers<S: Sharded> {
     new_state: NewState<S>,
     loggers: ShardLoggers,
     /// For each shard, from before its node starts until it is closed.
-    slots: Vec<Mutex<Option<Arc<Opened<S>>>>>,
+    slots: Vec<Mutex<Option<Arc<OpenState<S>>>>>,
     states: Arc<Pool>,
     views: Arc<Pool>,
     /// The member stops, so no further state machine is opened.
@@ -48,7 +48,7 @@ pub(super) struct Appliers<S: Sharded> {
 }
 
 /// Its tasks share it, and the last one drops the state.
-struct Opened<S: Sharded> {
+struct OpenState<S: Sharded> {
     shard: u16,
     dir: Directory,
     group: Group,
@@ -58,7 +58,7 @@ struct Opened<S: Sharded> {
     closed_at: OnceLock<Arc<Hub<S>>>,
 }
 
-impl<S: Sharded> Drop for Opened<S> {
+impl<S: Sharded> Drop for OpenState<S> {
     fn drop(&mut self) {
         let applier = lock(&self.queue).applier.take();
         let _ = catching(|| {
@@ -102,7 +102,7 @@ impl<S: Sharded> Appliers<S> {
         self.slot(shard).as_ref().map(|opened| opened.group.clone())
     }
 
-    fn slot(&self, shard: u16) -> MutexGuard<'_, Option<Arc<Opened<S>>>> {
+    fn slot(&self, shard: u16) -> MutexGuard<'_, Option<Arc<OpenState<S>>>> {
         lock(&self.slots[usize::from(shard)])
     }
 
@@ -156,7 +156,7 @@ impl<S: Sharded> Appliers<S> {
             Mutex::new(WorkQueue { applier: Some(Box::new(applier)), work: Vec::new(), has_failed: false });
         let saving = Arc::clone(&progress.saving);
         *self.slot(shard) =
-            Some(Arc::new(Opened { shard, dir, group, saving, queue, closed_at: OnceLock::new() }));
+            Some(Arc::new(OpenState { shard, dir, group, saving, queue, closed_at: OnceLock::new() }));
         Ok(Some(Box::new(Resumed { log, progress, logger })))
     }
 
@@ -175,13 +175,13 @@ impl<S: Sharded> Appliers<S> {
         }
     }
 
-    fn task(self: &Arc<Self>, opened: &Arc<Opened<S>>, applier: Box<Applier<S>>) -> Task {
+    fn task(self: &Arc<Self>, opened: &Arc<OpenState<S>>, applier: Box<Applier<S>>) -> Task {
         let (this, opened) = (Arc::clone(self), Arc::clone(opened));
         Box::new(move || this.apply(&opened, applier))
     }
 
     /// Does the work that is waiting. Later work goes to the end of the pool's queue, so that a busy shard starves no other.
-    fn apply(self: &Arc<Self>, opened: &Arc<Opened<S>>, mut applier: Box<Applier<S>>) {
+    fn apply(self: &Arc<Self>, opened: &Arc<OpenState<S>>, mut applier: Box<Applier<S>>) {
         let (shard, dir, began) = (opened.shard, &opened.dir, Instant::now());
         let work = mem::take(&mut lock(&opened.queue).work)
             .into_iter()

@@ -16,7 +16,7 @@ use crate::group::ports::Input;
 use crate::shards::gate::Chore;
 use crate::shards::journal::{Commit, Journal, ShardRecord};
 use crate::shards::logs::ShardLogs;
-use crate::shards::worker::{Arrival, ShardEvent};
+use crate::shards::traffic::{Arrival, ShardEvent};
 use crate::snapshot::base::MemberBase;
 use crate::snapshot::snapshot_file;
 use crate::system::backup_files::BackupFiles;

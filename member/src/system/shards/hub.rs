@@ -17,13 +17,13 @@ use crate::shards::edits::Edit;
 use crate::shards::relay_server::Incoming;
 use crate::shards::survey::Survey;
 use crate::shards::table::Table;
-use crate::shards::worker::{Arrival, ShardEvent};
+use crate::shards::traffic::{Arrival, ShardEvent};
 use crate::system::host::wall_clock;
 use crate::system::shared::Guest;
 use crate::system::snapshots::Sinks;
 use crate::wire::batch::{REQUEST_BYTES_MAX, of_shard};
 use crate::wire::relay::RelayRequest;
-use crate::wire::report::Report;
+use crate::wire::report::MemberReport;
 use crate::{Config, Failure, Refusal, Sharded};
 
 /// Limits the messages and batches that wait for one raft thread. The transport keeps further messages, and a batch is sent again.
@@ -165,7 +165,7 @@ impl<S: Sharded> Guest for Hub<S> {
             if self.lane_of(shard).has_room_for(request.len()) {
                 self.push(shard, ShardEvent::Relay(incoming));
             }
-        } else if let Some(report) = Report::of_request(request) {
+        } else if let Some(report) = MemberReport::of_request(request) {
             self.board.note_report(member.0, Arc::new(report), self.began.elapsed());
             responder.respond(Bytes::new());
         } else {

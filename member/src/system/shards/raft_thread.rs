@@ -13,7 +13,8 @@ use super::appliers::Appliers;
 use super::disk_threads::{Batches, LogTask};
 use crate::shards::relay::Relayed;
 use crate::shards::relay_server::Incoming;
-use crate::shards::worker::{Arrival, Forward, Outputs, RelayBatch, ShardEvent, Worker};
+use crate::shards::traffic::{Arrival, Forward, Outputs, RelayBatch, ShardEvent};
+use crate::shards::worker::Worker;
 use crate::system::network::{BATCH_TIMEOUT, outcome_of, outcome_of_unsent};
 use crate::{Failure, Sharded};
 

@@ -20,11 +20,11 @@ use crate::group::waits::Wait;
 use crate::pending::{ANSWERS_FOR, Calls, Reply};
 use crate::shards::edits::Edit;
 use crate::shards::files::{self, ROOT, root_config};
-use crate::shards::relay::Call;
+use crate::shards::relay::ShardCall;
 use crate::shards::removals::Removal;
 use crate::shards::survey::awaited;
 use crate::shards::table::{Root, Table};
-use crate::shards::worker::{Arrival, ShardEvent};
+use crate::shards::traffic::{Arrival, ShardEvent};
 use crate::system::directory::Directory;
 use crate::system::host::{IS_OF_MEMBER, spawn};
 use crate::system::running::{OperatorRoutes, Running};
@@ -200,7 +200,7 @@ impl<S: Sharded> RunningShards<S> {
         let if_dropped = if is_query { Refusal::Ended.into() } else { Error::Unknown };
         let (client, call) =
             (body.client, self.shard_calls[usize::from(shard)].begin(body.data.len(), if_dropped));
-        let event = move |reply| ShardEvent::Call(Call { body, is_query, term, reply });
+        let event = move |reply| ShardEvent::Call(ShardCall { body, is_query, term, reply });
         let Some(client) = client.filter(|client| *client > self.root.applied()) else {
             return self.begin(call, |reply| self.hub.push(shard, event(reply)));
         };

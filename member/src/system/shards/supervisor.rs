@@ -21,7 +21,7 @@ use crate::group::ports::Input;
 use crate::shards::coordinator::{Coordinator, Directive};
 use crate::shards::files::Files;
 use crate::shards::table::Root;
-use crate::shards::worker::Arrival;
+use crate::shards::traffic::Arrival;
 use crate::system::backup_files::BackupFiles;
 use crate::system::directory::Directory;
 use crate::system::host::spawn;

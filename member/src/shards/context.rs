@@ -1,0 +1,40 @@
+//! What the parts of the coordinator read at a tick, and what an edit of the table returns.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::board::Board;
+use super::census::Census;
+use super::table::Table;
+use crate::group::time::Now;
+use crate::group::view::View;
+use crate::{Config, Refusal};
+
+#[derive(Clone, Copy)]
+pub(super) struct Context<'a> {
+    pub(super) config: &'a Config,
+    pub(super) table: &'a Table,
+    pub(super) root: &'a View,
+    pub(super) board: &'a Board,
+    pub(super) census: &'a Arc<Census>,
+    pub(super) now: Now,
+}
+
+/// Where an edit stands with the present table.
+pub(super) enum Step {
+    Done,
+    Refused(Refusal),
+    /// It has no effect so far. Has the refusal, should the time be over.
+    NotYet(Refusal),
+    Propose(Box<Table>),
+    /// The table has it, and its caller waits for the result. It may set a new deadline.
+    Underway(Option<Duration>),
+}
+
+impl Step {
+    pub(super) fn propose(table: &Table, change: impl FnOnce(&mut Table)) -> Self {
+        let mut next = Box::new(Table { version: table.version + 1, ..table.clone() });
+        change(&mut next);
+        Self::Propose(next)
+    }
+}

@@ -1,0 +1,18 @@
+//! The names of the replicas' directories.
+
+use crate::Failure;
+
+pub(super) fn directory_name(shard: u16, replica: u64) -> String {
+    format!("shard-{shard}-{replica}")
+}
+
+/// The shard and the replica whose directory has this name.
+pub(super) fn replica_of(name: &str) -> Option<(u16, u64)> {
+    let (shard, replica) = name.strip_prefix("shard-")?.split_once('-')?;
+    Some((shard.parse().ok()?, replica.parse().ok()?))
+}
+
+/// Names the directory in a message about damage.
+pub(super) fn inside(name: &str, failure: Failure) -> Failure {
+    if let Failure::Damaged(text) = failure { Failure::Damaged(format!("{name}: {text}")) } else { failure }
+}
