@@ -89,6 +89,30 @@ groups:
         annotations:
           summary: "Some shards of cluster {{ $labels.job }} have a replica that is down or lags: `raftring-ctl status` lists them. Stop no member."
 
+      # These three are for spread shards. A silent member blocks a rebalance until it is replaced, so keep `for` above `replace_after`.
+      - alert: RaftringMovesBlocked
+        expr: max by (job) (raftring_member_moves_blocked) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Replicas of cluster {{ $labels.job }} must move, and cannot: `raftring-ctl status` shows the cause and the cure."
+
+      - alert: RaftringRebalanceStuck
+        expr: >-
+          (max by (job) (raftring_member_moves_left) > 0) >= max by (job) (raftring_member_moves_left offset 15m)
+          unless max by (job) (raftring_member_moves_suspended + raftring_member_moves_blocked) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "The moves of cluster {{ $labels.job }} make no progress: `raftring-ctl status` lists their shards. See the logs of their members."
+
+      - alert: RaftringMemberAbsent
+        expr: max by (job) (raftring_member_absent_members) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A member of cluster {{ $labels.job }} has been silent for too long, and loses its replicas: `raftring-ctl status` names it. Start or remove it."
+
       - alert: RaftringLittleSnapshotRoom
         expr: raftring_member_snapshot_room_bytes < 1.5 * raftring_member_snapshot_size_bytes
         for: 15m

@@ -31,6 +31,26 @@ pub struct ShardCounts {
     pub under_replicated: u64,
     /// Those whose state machine has failed at this member.
     pub failed: u64,
+    /// `None` if every member has every shard.
+    pub spread: Option<SpreadCounts>,
+}
+
+/// The placement of shards that are spread over the members, for [`ShardCounts::spread`].
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct SpreadCounts {
+    /// The shards of which this member has a replica that votes.
+    pub local: u64,
+    /// The shards that are gaining or losing a replica.
+    pub moving: u64,
+    /// The replicas that have still to move.
+    pub moves_left: u64,
+    /// The members that have been silent for too long to keep their replicas.
+    pub absent_members: u64,
+    /// An operator has suspended the moves.
+    pub is_suspended: bool,
+    /// Moves that are due cannot begin, for another cause than a suspension.
+    pub is_blocked: bool,
 }
 
 /// A field is `None` or empty until the member reports it.
@@ -47,6 +67,7 @@ pub(super) struct Health {
 impl Health {
     pub(super) fn export(&self, families: &mut Families, local: MemberId) {
         let shards = |count: fn(ShardCounts) -> u64| self.shards.map(count);
+        let spread = |count: fn(SpreadCounts) -> u64| self.shards?.spread.map(count);
         for (name, help, level) in [
             (
                 "raftring_member_can_lose_voter",
@@ -84,6 +105,32 @@ impl Health {
                 "raftring_member_shards_failed",
                 "Shards whose state machine has failed at this member.",
                 shards(|it| it.failed),
+            ),
+            (
+                "raftring_member_shards_local",
+                "Spread shards of which this member has a replica that votes.",
+                spread(|it| it.local),
+            ),
+            (
+                "raftring_member_shards_moving",
+                "Shards that are gaining or losing a replica.",
+                spread(|it| it.moving),
+            ),
+            ("raftring_member_moves_left", "Replicas that have still to move.", spread(|it| it.moves_left)),
+            (
+                "raftring_member_moves_suspended",
+                "1 while an operator has suspended the moves of replicas.",
+                spread(|it| it.is_suspended.into()),
+            ),
+            (
+                "raftring_member_moves_blocked",
+                "1 if moves that are due cannot begin, for another cause than a suspension.",
+                spread(|it| it.is_blocked.into()),
+            ),
+            (
+                "raftring_member_absent_members",
+                "Members that have been silent for too long to keep their replicas.",
+                spread(|it| it.absent_members),
             ),
         ] {
             families.begin(Kind::Gauge, name, &["Local"], help);

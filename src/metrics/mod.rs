@@ -20,7 +20,7 @@ mod stage;
 mod traffic;
 
 pub use family::{Families, Family, Kind, Sample, TEXT_CONTENT_TYPE, Value};
-pub use health::{ListedMember, ShardCounts};
+pub use health::{ListedMember, ShardCounts, SpreadCounts};
 pub use member::{MemberMetrics, MemberState, MemberStorage};
 pub use number::{Counter, Gauge, Histogram, ROUND_TRIP_SECONDS, SNAPSHOT_SECONDS};
 pub use peer::{ByReason, Dropped, PeerMetrics, Rejected};

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use raftring::metrics::{ListedMember, MemberStorage, ShardCounts};
+use raftring::metrics::{ListedMember, MemberStorage, ShardCounts, SpreadCounts};
 use raftring::{MemberId, SnapshotHandle, Transport};
 
 use super::shared::Shared;
 use crate::StateMachine;
-use crate::group::view::{ShardHealth, View};
+use crate::group::view::{MoveObstacle, ShardHealth, View};
 
 /// Between two log lines about work that takes long.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
@@ -57,6 +57,18 @@ fn counts_of(health: &ShardHealth) -> ShardCounts {
     counts.leaderless = health.leaderless.len() as u64;
     counts.under_replicated = health.under_replicated.len() as u64;
     counts.failed = health.failed.len() as u64;
+    counts.spread = (health.replicas > 0).then(|| spread_counts_of(health));
+    counts
+}
+
+fn spread_counts_of(health: &ShardHealth) -> SpreadCounts {
+    let mut counts = SpreadCounts::default();
+    counts.local = health.local.len() as u64;
+    counts.moving = health.moving.len() as u64;
+    counts.moves_left = health.moves_left as u64;
+    counts.absent_members = health.absent.len() as u64;
+    counts.is_suspended = health.suspended_until.is_some();
+    counts.is_blocked = health.obstacle.is_some_and(|obstacle| obstacle != MoveObstacle::Suspended);
     counts
 }
 

@@ -255,6 +255,41 @@ tests:
         exp_samples:
           - {labels: '{alertname="RaftringShardsUnderReplicated",job="degraded"}', value: 1}
 
+  - name: a stuck and a blocked rebalance, but not a slow or a suspended one, or one that waits for a restart
+    interval: 1m
+    input_series:
+      - {series: 'raftring_member_moves_left{job="stuck",Local="1"}', values: 0x19 9x40}
+      - {series: 'raftring_member_moves_left{job="stuck",Local="2"}', values: 0x19 9x40}
+      - {series: 'raftring_member_moves_suspended{job="stuck",Local="1"}', values: 0x60}
+      - {series: 'raftring_member_moves_blocked{job="stuck",Local="1"}', values: 0x60}
+      - {series: 'raftring_member_moves_left{job="full",Local="1"}', values: 9x60}
+      - {series: 'raftring_member_moves_suspended{job="full",Local="1"}', values: 0x60}
+      - {series: 'raftring_member_moves_blocked{job="full",Local="1"}', values: 1x60}
+      - {series: 'raftring_member_moves_left{job="slow",Local="1"}', values: 0x19 9x9 8x9 7x9 6x10}
+      - {series: 'raftring_member_moves_left{job="suspended",Local="1"}', values: 9x60}
+      - {series: 'raftring_member_moves_suspended{job="suspended",Local="1"}', values: 1x60}
+      - {series: 'raftring_member_moves_blocked{job="suspended",Local="1"}', values: 0x60}
+      - {series: 'raftring_member_moves_blocked{job="restart",Local="1"}', values: 0x54 1x5}
+      - {series: 'raftring_member_moves_left{job="even",Local="1"}', values: 0x60}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 60m
+        exp_samples:
+          - {labels: '{alertname="RaftringRebalanceStuck",job="stuck"}', value: 1}
+          - {labels: '{alertname="RaftringMovesBlocked",job="full"}', value: 1}
+
+  - name: an absent member, once for its cluster, but not one that has returned
+    interval: 1m
+    input_series:
+      - {series: 'raftring_member_absent_members{job="lost",Local="1"}', values: 0x2 1x2}
+      - {series: 'raftring_member_absent_members{job="lost",Local="2"}', values: 0x2 1x2}
+      - {series: 'raftring_member_absent_members{job="back",Local="1"}', values: 1x3 0x1}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - {labels: '{alertname="RaftringMemberAbsent",job="lost"}', value: 1}
+
   - name: little room while a snapshot still fits, but not during a backup; a failed snapshot; a superseded cluster
     interval: 1m
     input_series:
