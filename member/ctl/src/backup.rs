@@ -19,9 +19,11 @@ use crate::exit::{Exit, Problem};
 use crate::interrupt::DroppedAtSignal;
 use crate::operation::{Operation, Outcome, RETRY_PAUSE, RETRY_TIME, Setback, at_any_member};
 use crate::output::Output;
+use crate::part::Part;
 use crate::partial;
 use crate::shard_calls::{Sources, WORKERS, call_shard, each_shard, lock};
 use crate::shard_health::counted;
+use crate::spread::require_spread;
 use crate::survey::Survey;
 
 pub(crate) const NO_CUT: &str = "This is no consistent cut across shards: the backup may have a write to one shard, and lack an earlier write to another.";
@@ -62,7 +64,7 @@ struct Fetched {
     bytes: u64,
 }
 
-pub(crate) fn save(client: &Client, out: &Output, given: &Path) -> Result<(), Problem> {
+pub(crate) fn save(client: &Client, out: &Output, given: &Path, part: Option<Part>) -> Result<(), Problem> {
     let failed = |error: io::Error| Exit::Failed.because(error).at(given.display());
     let path = destination(given)?;
     let directory = path.parent().expect("the path of a file is absolute");
@@ -75,6 +77,7 @@ pub(crate) fn save(client: &Client, out: &Output, given: &Path) -> Result<(), Pr
     let mut file = unfinished.lock().as_ref().expect("it is not taken").file.reopen().map_err(failed)?;
 
     let survey = Survey::take(client)?;
+    let shards = shards_to_save(&survey, part)?;
     let target = Target {
         unfinished: &unfinished,
         given,
@@ -84,14 +87,18 @@ pub(crate) fn save(client: &Client, out: &Output, given: &Path) -> Result<(), Pr
     };
     let Fetched { sources, index, bytes } = match survey.view.shard_count() {
         None => fetch_whole(client, &survey, &target)?,
-        Some(count) => fetch_shards(client, &survey, count, &target)
+        Some(_) => fetch_shards(client, &survey, &shards, &target)
             .map_err(|problem| problem.at("nothing was saved"))?,
     };
     let member =
         sources.iter().max_by_key(|(_, parts)| **parts).map(|(url, _)| url.as_str()).unwrap_or_default();
     file.sync_all().and_then(|()| file.rewind()).map_err(failed)?;
     let reader = progress("verifying", bytes).wrap_read(BufReader::with_capacity(CHUNK_BYTES_MIN, file));
-    verify_backup(&survey.view.name, reader).map_err(|failure| {
+    let verified = match part {
+        Some(part) => part.inspect(reader).map(drop),
+        None => verify_backup(&survey.view.name, reader),
+    };
+    verified.map_err(|failure| {
         let members = Vec::from_iter(sources.keys().map(String::as_str)).join(", ");
         Problem::of_file(given, failure).at(format!("nothing was saved from {members}"))
     })?;
@@ -112,11 +119,24 @@ pub(crate) fn save(client: &Client, out: &Output, given: &Path) -> Result<(), Pr
     json["sources"] = sources.iter().map(|(url, shards)| json!({"url": url, "shards": shards})).collect();
     let sources =
         Vec::from_iter(sources.iter().map(|(url, shards)| format!("{shards} from {url}"))).join(", ");
-    out.report_done(
-        &json,
-        &[&format!("Saved {file}: {size} with the {} of {name:?}, {sources}.", counted(count)), NO_CUT],
-    );
+    let mut contents = format!("the {} of {name:?}", counted(count));
+    if let Some(part) = part {
+        json["part"] = part.to_string().into();
+        contents = format!("part {part} of {contents}");
+    }
+    out.report_done(&json, &[&format!("Saved {file}: {size} with {contents}, {sources}."), NO_CUT]);
     Ok(())
+}
+
+fn shards_to_save(survey: &Survey, part: Option<Part>) -> Result<Vec<u16>, Problem> {
+    let Some(part) = part else { return Ok((0..survey.view.shard_count().unwrap_or(0)).collect()) };
+    let count = require_spread(survey, "--part")?;
+    let shards = part.shards(count);
+    if shards.is_empty() {
+        return Err(Exit::Usage
+            .because(format!("part {part} of {} is empty: give {count} parts at most", counted(count))));
+    }
+    Ok(shards)
 }
 
 fn fetch_whole(client: &Client, survey: &Survey, target: &Target<'_>) -> Result<Fetched, Problem> {
@@ -133,18 +153,18 @@ fn fetch_whole(client: &Client, survey: &Survey, target: &Target<'_>) -> Result<
 fn fetch_shards(
     client: &Client,
     survey: &Survey,
-    count: u16,
+    shards: &[u16],
     target: &Target<'_>,
 ) -> Result<Fetched, Problem> {
     let (members, fetched) = (Sources::new(client, survey)?, Mutex::<Fetched>::default());
-    each_shard("downloading", count, |worker, shard| {
+    each_shard("downloading", shards, |worker, shard| {
         let (member, Outcome { index, bytes, .. }) = members.at_any(shard, |operation| {
             target.close_at_signal(worker, operation);
             let outcome = call_shard(operation, "backup", shard)?;
             target.append(operation, outcome.bytes, &ProgressBar::hidden()).map(|()| outcome)
         })?;
         let mut fetched = lock(&fetched);
-        *fetched.sources.entry(member.to_owned()).or_default() += 1;
+        *fetched.sources.entry(member).or_default() += 1;
         (fetched.index, fetched.bytes) = (fetched.index.max(index), fetched.bytes + bytes);
         Ok(())
     })?;

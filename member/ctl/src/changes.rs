@@ -2,12 +2,13 @@
 
 use serde_json::{Value, json};
 
+use crate::advice::Layout;
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
 use crate::operation::{Operation, at_any_member};
 use crate::output::{Output, confirm, note};
 use crate::survey::{Survey, cluster_of};
-use crate::urls;
+use crate::{drain, urls};
 
 pub(crate) fn remove(client: &Client, out: &Output, url: &str, is_confirmed: bool) -> Result<(), Problem> {
     let (mut survey, url) = survey_for(client, url)?;
@@ -24,7 +25,12 @@ pub(crate) fn remove(client: &Client, out: &Output, url: &str, is_confirmed: boo
         }
     }
     // A member that removes itself stops, and its response may be lost.
-    send(client, &survey, Some(&url), &json!({"call": "remove", "url": url})).map_err(|mut problem| {
+    let order = |survey: &Survey| send(client, survey, Some(&url), &json!({"call": "remove", "url": url}));
+    let result = match survey.view.layout() {
+        Layout::Spread if is_member => drain::run(client, survey.clone(), &url, order),
+        _ => order(&survey),
+    };
+    result.map_err(|mut problem| {
         if problem.exit == Exit::Unknown && survey.view.shards.is_some() {
             problem.message +=
                 ". If that shows the removal, it goes on by itself; otherwise repeat the command";
@@ -46,10 +52,12 @@ pub(crate) fn remove(client: &Client, out: &Output, url: &str, is_confirmed: boo
 
 pub(crate) fn cancel_removal(client: &Client, out: &Output, url: &str) -> Result<(), Problem> {
     let (survey, url) = survey_for(client, url)?;
-    refuse_with_shards(
-        &survey,
-        "a removal that has begun is final: let it finish, and then start that member with an empty directory",
-    )?;
+    if survey.view.layout() == Layout::Everywhere {
+        refuse_with_shards(
+            &survey,
+            "a removal that has begun is final: let it finish, and then start that member with an empty directory",
+        )?;
+    }
     send(client, &survey, None, &json!({"call": "cancel-removal", "url": url}))?;
     out.report_done(&json!({"stays": url}), &[&format!("No removal of {url} is pending.")]);
     Ok(())
@@ -118,12 +126,17 @@ fn refuse_with_shards(survey: &Survey, cause: &str) -> Result<(), Problem> {
     }
 }
 
-fn send(client: &Client, survey: &Survey, last: Option<&str>, order: &Value) -> Result<(), Problem> {
+pub(crate) fn send(
+    client: &Client,
+    survey: &Survey,
+    last: Option<&str>,
+    order: &Value,
+) -> Result<(), Problem> {
     at_any_member(client, survey, last, |operation, _| operation.run(order.clone()).map(drop))
 }
 
 /// Fails if no member would accept a change, so that the user is not asked in vain.
-fn check_access(client: &Client, survey: &Survey) -> Result<(), Problem> {
+pub(crate) fn check_access(client: &Client, survey: &Survey) -> Result<(), Problem> {
     at_any_member(client, survey, None, |_: &Operation, _| Ok(()))
 }
 
@@ -135,7 +148,12 @@ fn describe_removal(survey: &Survey, url: &String, voters: &[String]) {
     } else if survey.find(url).is_ok() {
         note(&format!("{url} is running, and will stop."));
     }
-    if survey.view.shards.is_some() && survey.members().contains(url) {
+    if let Some(spread) = survey.view.spread().filter(|_| survey.members().contains(url)) {
+        note("Its replicas move to the other members first. Until then `cancel-removal` keeps it.");
+        if voters.len() < spread.replicas.into() {
+            note(&format!("Each shard will have only {} of its {} replicas.", voters.len(), spread.replicas));
+        }
+    } else if survey.view.shards.is_some() && survey.members().contains(url) {
         note("Its replicas are removed from all shards first. Once that has begun, it cannot be cancelled.");
     }
     note("The voters will be:");
@@ -143,5 +161,6 @@ fn describe_removal(survey: &Survey, url: &String, voters: &[String]) {
         note(&format!("  {voter}{}", if survey.find(voter).is_ok() { "" } else { " (no response)" }));
     }
     let (count, majority) = (voters.len(), voters.len() / 2 + 1);
-    note(&format!("Writes will need {majority} of these {count}."));
+    let what = if survey.view.spread().is_some() { "Changes of members and repairs" } else { "Writes" };
+    note(&format!("{what} will need {majority} of these {count}."));
 }

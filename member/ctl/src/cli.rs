@@ -6,6 +6,11 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 use jiff::SignedDuration;
 
+use crate::part::Part;
+
+/// The members suspend their moves for a year at most.
+const SUSPENSION_MAX: Duration = Duration::from_secs(365 * 86_400);
+
 const EXIT_CODES: &str = "Exit codes:
   0  success
   1  a file or a directory cannot be used
@@ -64,14 +69,13 @@ pub(crate) enum Command {
     Status,
     /// Wait for a condition, as before each step of a rolling restart
     Wait {
-        /// The cluster would go on serving if any one voter stopped
-        #[arg(long, required = true)]
-        can_lose_voter: bool,
+        #[command(flatten)]
+        conditions: Conditions,
         /// Give up after this time, such as 90s or 10m
         #[arg(long, default_value = "5m", value_name = "TIME", value_parser = time)]
         timeout: Duration,
     },
-    /// Remove a member, running or dead, or take back `allow`
+    /// Remove a member, running or dead, or take back `allow`. Its spread shards move to the others first
     Remove {
         /// The URL of that member
         url: String,
@@ -79,7 +83,7 @@ pub(crate) enum Command {
         #[arg(long, short)]
         yes: bool,
     },
-    /// Take back a removal that `status` shows as pending. Not with shards
+    /// Take back a removal that `status` shows as pending. With shards, only if they are spread
     CancelRemoval {
         /// The URL of that member
         url: String,
@@ -102,10 +106,30 @@ pub(crate) enum Command {
         /// Its new URL. OLD again takes a pending move back
         new: String,
     },
+    /// For maintenance of spread shards: replace no silent member, and do not rebalance
+    SuspendMoves {
+        /// For how long, such as 30m or 48h. It replaces an earlier suspension
+        #[arg(value_parser = suspension)]
+        time: Duration,
+    },
+    /// End a suspension of moves
+    ResumeMoves,
+    /// Let spread shards that have lost their majority for good go on from their best replicas. This may lose writes
+    RecoverShard {
+        /// Numbers or ranges, such as 3 7-9
+        #[arg(required = true)]
+        shards: Vec<String>,
+        /// Do not ask
+        #[arg(long, short)]
+        yes: bool,
+    },
     /// Save a verified backup, with all shards if there are any. An existing file is replaced only by a whole one
     Backup {
         /// Where to save it
         file: PathBuf,
+        /// Save only the spread shards that the K-th of N members restores, such as 2/6
+        #[arg(long, value_name = "K/N")]
+        part: Option<Part>,
     },
     /// Take a new snapshot at each member, one at a time
     Snapshot,
@@ -116,6 +140,9 @@ pub(crate) enum Command {
         /// Also check that it is of the cluster with this name
         #[arg(long)]
         name: Option<String>,
+        /// Require only the shards of this part, such as 2/6
+        #[arg(long, value_name = "K/N")]
+        part: Option<Part>,
     },
     /// Print the log of a stopped member (offline). With shards, only that of the root group
     Log {
@@ -137,7 +164,7 @@ pub(crate) enum Command {
         #[arg(required = true)]
         directories: Vec<PathBuf>,
     },
-    /// Turn a data directory into a new cluster of one, after a majority was lost (offline). Not with shards
+    /// Turn a data directory into a new cluster of one, after a majority was lost (offline). For shards see `recover-shard`
     Recover {
         /// The data directory with the latest writes
         directory: PathBuf,
@@ -148,24 +175,41 @@ pub(crate) enum Command {
         yes: bool,
     },
     /// Prepare one member of a new cluster from a backup (offline)
-    Restore {
-        /// The name of the cluster that was backed up
-        #[arg(long)]
-        name: String,
-        /// The backup, or - for standard input
-        file: PathBuf,
-        /// An empty data directory
-        directory: PathBuf,
-        /// The URL at which its member will run. If no URL has a scheme, it is https with --cert, and otherwise http
-        url: String,
-        /// The URLs of the other initial members, which start with empty directories
-        others: Vec<String>,
-    },
+    Restore(Restore),
     /// Print completions for a shell
     Completions {
         /// The shell
         shell: clap_complete::Shell,
     },
+}
+
+#[derive(Args, Clone, Copy)]
+#[group(required = true)]
+pub(crate) struct Conditions {
+    /// The cluster would go on serving if any one voter stopped
+    #[arg(long)]
+    pub(crate) can_lose_voter: bool,
+    /// All spread shards have a leader and all their replicas, and no replica has to move
+    #[arg(long)]
+    pub(crate) balanced: bool,
+}
+
+#[derive(Args)]
+pub(crate) struct Restore {
+    /// The name of the cluster that was backed up
+    #[arg(long)]
+    pub(crate) name: String,
+    /// The backup, or - for standard input
+    pub(crate) file: PathBuf,
+    /// An empty data directory
+    pub(crate) directory: PathBuf,
+    /// The URL at which its member will run. If no URL has a scheme, it is https with --cert, and otherwise http
+    pub(crate) url: String,
+    /// The URLs of the other initial members, which start with empty directories unless --part is given
+    pub(crate) others: Vec<String>,
+    /// Restore only this member's part of the spread shards. Do that at every initial member, with the same URLs
+    #[arg(long)]
+    pub(crate) part: bool,
 }
 
 /// A number without a unit is seconds.
@@ -174,6 +218,11 @@ fn time(text: &str) -> Result<Duration, String> {
     let with_unit = if text.parse::<f64>().is_ok() { format!("{text}s") } else { text.to_owned() };
     let time = with_unit.parse::<SignedDuration>().ok().and_then(|time| time.try_into().ok());
     time.ok_or_else(|| "write a time like 500ms, 90s, 10m or 1h30m".to_owned())
+}
+
+fn suspension(text: &str) -> Result<Duration, String> {
+    let is_in_range = |time: &Duration| (Duration::from_secs(1)..=SUSPENSION_MAX).contains(time);
+    Some(time(text)?).filter(is_in_range).ok_or_else(|| "give 1s to 8760h, or use `resume-moves`".to_owned())
 }
 
 fn response_time(text: &str) -> Result<Duration, String> {

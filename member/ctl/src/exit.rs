@@ -57,6 +57,7 @@ impl Problem {
                 "this is no data directory of a member: give the one with member.wal".to_owned()
             }
             Failure::Format(what) => format!("{what} is of a later release: upgrade raftring-ctl"),
+            Failure::Layout(cause) => cause.replace("recover single", "use `recover-shard` for single"),
             Failure::Damaged(damage) => damage,
             failure => failure.to_string(),
         };

@@ -1,20 +1,24 @@
 //! Operates a cluster of `raftring-member` through the peer port of any member. See `README.md` beside the manifest.
 
+mod advice;
 mod backup;
 mod changes;
 mod cli;
 mod client;
+mod drain;
 mod exit;
 mod interrupt;
 mod log;
 mod offline;
 mod operation;
 mod output;
+mod part;
 mod partial;
 mod report;
 mod shard_calls;
 mod shard_health;
 mod snapshot;
+mod spread;
 mod status;
 mod survey;
 mod urls;
@@ -46,21 +50,22 @@ fn run(cli: Cli, out: &Output) -> Result<(), Problem> {
     let client = || Client::new(&cli.connection);
     match cli.command {
         Command::Status => status::run(&client()?, out),
-        Command::Wait { timeout, .. } => wait::run(&client()?, out, timeout),
+        Command::Wait { conditions, timeout } => wait::run(&client()?, out, conditions, timeout),
         Command::Remove { url, yes } => changes::remove(&client()?, out, &url, yes),
         Command::CancelRemoval { url } => changes::cancel_removal(&client()?, out, &url),
         Command::Allow { url } => changes::allow(&client()?, out, &url),
         Command::TransferLeadership { url } => changes::transfer_leadership(&client()?, out, &url),
         Command::Move { old, new } => changes::move_member(&client()?, out, &old, &new),
-        Command::Backup { file } => backup::save(&client()?, out, &file),
+        Command::SuspendMoves { time } => spread::suspend_moves(&client()?, out, time),
+        Command::ResumeMoves => spread::resume_moves(&client()?, out),
+        Command::RecoverShard { shards, yes } => spread::recover_shards(&client()?, out, &shards, yes),
+        Command::Backup { file, part } => backup::save(&client()?, out, &file, part),
         Command::Snapshot => snapshot::run(&client()?, out),
-        Command::Verify { file, name } => offline::verify(out, &file, name.as_deref()),
+        Command::Verify { file, name, part } => offline::verify(out, &file, name.as_deref(), part),
         Command::Log { directory, from, limit, full } => log::run(out, &directory, from, limit, full),
         Command::Compare { directories } => offline::compare(out, &directories),
         Command::Recover { directory, url, yes } => offline::recover(out, &directory, &url, yes),
-        Command::Restore { name, file, directory, url, others } => {
-            offline::restore(out, &name, &file, &directory, &url, &others, default_scheme(&cli.connection))
-        }
+        Command::Restore(arguments) => offline::restore(out, &arguments, default_scheme(&cli.connection)),
         Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "raftring-ctl", &mut script);

@@ -1,24 +1,38 @@
 //! The commands for backups, and for the data directories of stopped members.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, BufReader, IsTerminal as _, Read};
 use std::path::{Path, PathBuf};
 
-use raftring_member::{Config, Failure, Inspected, InspectedBackup, count_shards, inspect, inspect_backup};
+use raftring_member::{
+    Config, Failure, Inspected, InspectedBackup, count_shards, inspect, inspect_backup, restore_part,
+};
 use serde_json::json;
 
 use crate::backup::{NO_CUT, progress};
+use crate::cli::Restore;
 use crate::exit::{Exit, Problem};
 use crate::output::{Output, confirm, date, escape, note, table};
-use crate::shard_health::counted;
+use crate::part::Part;
+use crate::shard_health::{counted, short_list};
 use crate::urls;
 
 const READ_BYTES: usize = 256 << 10;
 
-pub(crate) fn verify(out: &Output, file: &Path, expected: Option<&str>) -> Result<(), Problem> {
-    let found =
-        inspect_backup(open(file, "verifying")?).map_err(|failure| Problem::of_file(file, failure))?;
-    let InspectedBackup { name, index, last_write, shards, .. } = found;
+pub(crate) fn verify(
+    out: &Output,
+    file: &Path,
+    expected: Option<&str>,
+    part: Option<Part>,
+) -> Result<(), Problem> {
+    let backup = open(file, "verifying")?;
+    let found = match part {
+        Some(part) => part.inspect(backup),
+        None => inspect_backup(backup).map_err(suggest_part),
+    };
+    let found = found.map_err(|failure| Problem::of_file(file, failure))?;
+    let InspectedBackup { name, index, last_write, shards, replicas, .. } = found;
     if let Some(expected) = expected.filter(|expected| *expected != name) {
         return Err(Exit::Failed
             .because(format!("it is of cluster {name:?}, not of {expected:?}"))
@@ -36,21 +50,33 @@ pub(crate) fn verify(out: &Output, file: &Path, expected: Option<&str>) -> Resul
     json["shards"] = shards.into();
     let last =
         last_write.map(|time| format!(" The latest write in any shard is of {time}.")).unwrap_or_default();
-    out.say(
-        &json,
-        &[&format!("The backup is whole. It has the {} of {name:?}.{last}", counted(shards)), NO_CUT],
-    )
+    let mut contents = format!("the {} of {name:?}", counted(shards));
+    if replicas > 0 {
+        json["replicas"] = replicas.into();
+        contents += &format!(", which are spread with {replicas} replicas each");
+    }
+    let verdict = match part {
+        Some(part) => {
+            json["part"] = part.to_string().into();
+            format!("Part {part} is whole. It has {} of {contents}.{last}", part.shards(shards).len())
+        }
+        None => format!("The backup is whole. It has {contents}.{last}"),
+    };
+    out.say(&json, &[&verdict, NO_CUT])
 }
 
-pub(crate) fn restore(
-    out: &Output,
-    name: &str,
-    file: &Path,
-    directory: &Path,
-    url: &str,
-    others: &[String],
-    scheme: &str,
-) -> Result<(), Problem> {
+/// For a file that was read as a whole backup.
+fn suggest_part(failure: Failure) -> Failure {
+    match failure {
+        Failure::Backup(cause) if cause.contains("shards of part") => {
+            Failure::Backup(format!("{cause}: give --part, or join all parts with `cat`"))
+        }
+        failure => failure,
+    }
+}
+
+pub(crate) fn restore(out: &Output, arguments: &Restore, scheme: &str) -> Result<(), Problem> {
+    let Restore { name, file, directory, url, others, part } = arguments;
     let path = directory.to_string_lossy();
     // The members would then start in their real directories, and bootstrap an empty cluster.
     if !directory.is_dir() && urls::complete(&path, "http").is_ok() {
@@ -64,16 +90,28 @@ pub(crate) fn restore(
             drop(raftring_member::restore(directory, &Config::new(name, url, others), io::empty()));
         }
     };
-    let texts = Vec::from_iter([url].into_iter().chain(urls::split(others)));
+    let texts = Vec::from_iter([url.as_str()].into_iter().chain(urls::split(others)));
     let urls = urls::of_new_cluster(&texts, scheme).inspect_err(block_start)?;
     let config = Config::new(name, &urls[0], &urls);
     let backup = open(file, "restoring").inspect_err(block_start)?;
-    let index = raftring_member::restore(directory, &config, backup).map_err(|failure| match failure {
+    let failed = |failure| match failure {
         Failure::Backup(_) | Failure::OtherCluster { .. } | Failure::Format(_) => {
             Problem::of_file(file, failure)
         }
         failure => Problem::of_file(directory, failure),
-    })?;
+    };
+    if *part {
+        let needs = format!("{} needs part {}", urls[0], Part::of_member(&urls[0], &urls));
+        let shards = restore_part(directory, &config, backup).map_err(|failure| match failure {
+            Failure::Backup(_) => failed(failure).at(needs),
+            failure => failed(failure),
+        })?;
+        report_part(out, name, directory, &urls, &shards);
+    } else {
+        let index =
+            raftring_member::restore(directory, &config, backup).map_err(suggest_part).map_err(failed)?;
+        report_whole(out, name, directory, &urls, index);
+    }
     // A backup has no URLs, so it cannot say whether its cluster used TLS.
     let has_chosen_http = scheme == "http" && texts.iter().any(|text| urls::has_scheme(text));
     if urls::scheme_of(&config.url) == "http" && !has_chosen_http {
@@ -81,7 +119,31 @@ pub(crate) fn restore(
             "Warning: the new cluster will not use TLS. If it should, empty the directory, and restore again with https:// URLs.",
         );
     }
-    let mut start = format!("Start the member in {path} at {}", config.url);
+    Ok(())
+}
+
+/// The first URL is that of the restored member.
+fn report_part(out: &Output, name: &str, directory: &Path, urls: &[String], restored: &[u16]) {
+    let part = Part::of_member(&urls[0], urls);
+    let mut lines = vec![
+        format!("Restored part {part}, with {}: {}", counted(restored.len()), short_list(restored)),
+        NO_CUT.to_owned(),
+        "Next:".to_owned(),
+        "1. Restore each part at its member, with the same URLs:".to_owned(),
+    ];
+    lines.extend(
+        BTreeSet::from_iter(urls)
+            .into_iter()
+            .map(|url| format!("   {} at {url}", Part::of_member(url, urls))),
+    );
+    lines.push(format!("2. Start all members with the former layout, this one in {}.", directory.display()));
+    lines.push("3. Keep the backup until `raftring-ctl wait --balanced` succeeds.".to_owned());
+    let json = json!({"name": name, "urls": urls, "part": part.to_string(), "restored": restored});
+    out.report_done(&json, &Vec::from_iter(lines.iter().map(String::as_str)));
+}
+
+fn report_whole(out: &Output, name: &str, directory: &Path, urls: &[String], index: u64) {
+    let mut start = format!("Start the member in {} at {}", directory.display(), urls[0]);
     if urls.len() > 1 {
         start += &format!(", and the others with empty directories at {}", urls[1..].join(", "));
     }
@@ -90,7 +152,7 @@ pub(crate) fn restore(
     let shards = count_shards(directory).unwrap_or(0);
     if shards == 0 {
         out.report_done(&json, &[&format!("Restored all writes up to index {index}. {start}.")]);
-        return Ok(());
+        return;
     }
     json["shards"] = shards.into();
     let count = counted(shards);
@@ -105,7 +167,6 @@ pub(crate) fn restore(
             "3. Keep the backup until then: at first this directory has the only replica of each shard.",
         ],
     );
-    Ok(())
 }
 
 pub(crate) fn compare(out: &Output, directories: &[PathBuf]) -> Result<(), Problem> {

@@ -10,6 +10,7 @@ use raftring_member::raftring::{GetOptions, GetReply};
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::advice::{Layout, for_operators};
 use crate::client::{Client, NoResponse, is_overloaded};
 use crate::exit::{Exit, Problem};
 use crate::output::note;
@@ -41,7 +42,7 @@ pub(crate) struct Operation {
     cluster: Option<String>,
     /// That of the member, unless the address is not its own and so may lead to any member.
     start: Option<String>,
-    has_shards: bool,
+    layout: Layout,
     is_open: Arc<AtomicBool>,
 }
 
@@ -55,6 +56,9 @@ pub(crate) struct Outcome {
     full: bool,
     pub(crate) index: u64,
     pub(crate) bytes: u64,
+    /// After a recovery: the member whose replica goes on, and the term of its entry at `index`.
+    pub(crate) url: String,
+    pub(crate) term: u64,
 }
 
 /// An operation has not succeeded.
@@ -155,7 +159,7 @@ impl Operation {
             path,
             cluster: report.cluster.clone(),
             start: report.start.clone().filter(|_| address == report.url),
-            has_shards: report.shards.is_some(),
+            layout: report.layout(),
             is_open: Arc::default(),
         })
     }
@@ -180,8 +184,8 @@ impl Operation {
                     "done" => return Ok(outcome),
                     "refused" => {
                         let Outcome { message, try_another, full: is_full, .. } = outcome;
-                        let message = if self.has_shards { for_shards(&message) } else { message };
-                        let problem = Exit::Refused.because(format!("refused: {}", for_operators(&message)));
+                        let message = for_operators(&message, self.layout);
+                        let problem = Exit::Refused.because(format!("refused: {message}"));
                         return Err(Setback { problem, try_another, is_full });
                     }
                     _ => return Err(unknown("the cluster has not decided in time")),
@@ -290,26 +294,9 @@ fn token_for(
     Err(Exit::Unauthorized.because(advice))
 }
 
-/// The library's messages name its calls.
-fn for_operators(message: &str) -> String {
-    message
-        .replace("`Member::status`", "`raftring-ctl status`")
-        .replace("`Member::ended` returns", "its log says")
-        .replace("`cancel_removal`", "`cancel-removal`")
-}
-
-/// Replaces the library's advice to use calls that a cluster with shards does not have.
-pub(crate) fn for_shards(message: &str) -> String {
-    message
-        .replace("see `recover`, or with shards `restore`", "restore a backup")
-        .replace("see `recover`", "restore a backup")
-        .replace("take it back with `cancel_removal` first", "wait until it is over")
-}
-
 #[cfg(test)]
 mod tests {
     use clap::Parser as _;
-    use raftring_member::Refusal;
 
     use super::*;
     use crate::cli::Cli;
@@ -340,14 +327,6 @@ mod tests {
         };
         assert_eq!([ports(None, Setback::local), ports(None, Setback::last)], ["321", "3"]);
         assert_eq!(ports(Some("http://a:3"), Setback::local), "213");
-    }
-
-    #[test]
-    fn no_refusal_recommends_a_call_that_shards_lack() {
-        for refusal in [Refusal::NoLeader, Refusal::RemovalPending("http://a:1".to_owned())] {
-            let message = for_shards(&refusal.to_string());
-            assert!(!message.contains("recover") && !message.contains("cancel"), "{message}");
-        }
     }
 
     #[test]

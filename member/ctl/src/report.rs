@@ -7,9 +7,10 @@ use raftring_member::raftring::GetReply;
 use raftring_member::{MEMBERS_MAX, normalize_url};
 use serde::{Deserialize, Serialize};
 
+use crate::advice::{Layout, for_operators};
 use crate::client::{Client, NEEDS_CERTIFICATE, is_overloaded};
 use crate::exit::{Exit, Problem};
-use crate::operation::{RETRY_PAUSE, for_shards};
+use crate::operation::RETRY_PAUSE;
 
 pub(crate) const REQUIRES_TLS: &str = "it requires TLS: its URL begins with https://";
 
@@ -65,6 +66,31 @@ pub(crate) struct Shards {
     pub(crate) under_replicated: Vec<u16>,
     /// Only of this member's own replicas.
     pub(crate) failed: Vec<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) spread: Option<Spread>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(crate) struct Spread {
+    /// Of each shard.
+    pub(crate) replicas: u8,
+    pub(crate) zone: Option<String>,
+    /// The shards of which this member has a replica that votes.
+    pub(crate) local: Vec<u16>,
+    pub(crate) moving: Vec<u16>,
+    pub(crate) moves_left: usize,
+    pub(crate) obstacle: Option<Obstacle>,
+    pub(crate) absent: Vec<String>,
+    /// In seconds since 1970.
+    pub(crate) suspended_until: Option<u64>,
+}
+
+/// Why moves that are due do not begin.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(crate) struct Obstacle {
+    pub(crate) kind: String,
+    pub(crate) message: String,
 }
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -134,7 +160,7 @@ impl Report {
 
     fn with_valid_advice(mut self) -> Self {
         if self.shards.is_some() {
-            self.waits_for = self.waits_for.as_deref().map(for_shards);
+            self.waits_for = self.waits_for.as_deref().map(|text| for_operators(text, self.layout()));
         }
         self
     }
@@ -142,6 +168,27 @@ impl Report {
     /// `None` for a cluster without shards.
     pub(crate) fn shard_count(&self) -> Option<u16> {
         self.shards.as_ref().map(|shards| shards.count)
+    }
+
+    pub(crate) fn spread(&self) -> Option<&Spread> {
+        self.shards.as_ref()?.spread.as_ref()
+    }
+
+    pub(crate) const fn layout(&self) -> Layout {
+        match self.shards {
+            None => Layout::NoShards,
+            Some(Shards { spread: None, .. }) => Layout::Everywhere,
+            Some(_) => Layout::Spread,
+        }
+    }
+
+    /// True if it has a replica of the shard, even a failed one.
+    pub(crate) fn has_replica(&self, shard: u16) -> bool {
+        self.spread().is_none_or(|spread| spread.local.contains(&shard)) || self.has_failed(shard)
+    }
+
+    pub(crate) fn has_failed(&self, shard: u16) -> bool {
+        self.shards.as_ref().is_some_and(|shards| shards.failed.contains(&shard))
     }
 
     pub(crate) fn members(&self) -> impl Iterator<Item = &String> {

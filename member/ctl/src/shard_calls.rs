@@ -1,7 +1,8 @@
 //! A backup or a snapshot of each shard: a few at once, and at another member after a setback.
 
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -24,32 +25,29 @@ const FULL_TIME: Duration = Duration::from_secs(2);
 /// If no other member has the shard, a backup waits so long for a full one. That closes abandoned operations after a minute.
 const ALL_FULL_TIME: Duration = Duration::from_secs(70);
 
+/// When no known replica has delivered a spread shard, the members are asked so many times where it has moved.
+const SEARCHES_MAX: usize = 5;
+
 /// The members from which a backup takes its shards.
 pub(crate) struct Sources<'a> {
     client: &'a Client,
-    /// In the order in which they are tried.
-    members: Mutex<Vec<Source<'a>>>,
-}
-
-#[derive(Clone, Copy)]
-struct Source<'a> {
-    address: &'a str,
-    report: &'a Report,
-    /// The last setback: whether the member was unreachable, and the time.
-    setback: Option<(bool, Instant)>,
+    /// The latest one, which says where the replicas are.
+    survey: Mutex<Arc<Survey>>,
+    /// The last setback at each address: whether the member was unreachable, and the time.
+    setbacks: Mutex<BTreeMap<String, (bool, Instant)>>,
 }
 
 /// Calls `call` with the number of a worker and that of a shard. After the first problem, no further call begins.
 pub(crate) fn each_shard(
     what: &'static str,
-    count: u16,
+    shards: &[u16],
     call: impl Fn(usize, u16) -> Result<(), Problem> + Sync,
 ) -> Result<(), Problem> {
     let style = ProgressStyle::with_template("{msg} {wide_bar} {pos} of {len} shards, {eta} left");
-    let bar = ProgressBar::new(count.into()).with_style(style.expect("the template is valid"));
+    let bar = ProgressBar::new(shards.len() as u64).with_style(style.expect("the template is valid"));
     let bar = bar.with_message(what).with_finish(ProgressFinish::AndClear);
-    let (next, first_problem) = (AtomicU32::new(0), OnceLock::new());
-    let take = || u16::try_from(next.fetch_add(1, Relaxed)).ok().filter(|shard| *shard < count);
+    let (next, first_problem) = (AtomicUsize::new(0), OnceLock::new());
+    let take = || shards.get(next.fetch_add(1, Relaxed)).copied();
     let work = |worker| {
         while let Some(shard) = take().filter(|_| first_problem.get().is_none()) {
             match call(worker, shard) {
@@ -82,13 +80,9 @@ pub(crate) fn call_shard(operation: &Operation, call: &str, shard: u16) -> Resul
 
 impl<'a> Sources<'a> {
     /// Fails if no member would accept a call.
-    pub(crate) fn new(client: &'a Client, survey: &'a Survey) -> Result<Self, Problem> {
+    pub(crate) fn new(client: &'a Client, survey: &Survey) -> Result<Self, Problem> {
         at_any_member(client, survey, None, |_, _| Ok(()))?;
-        let members = in_order(client, survey, None)
-            .into_iter()
-            .filter(|(address, report)| Operation::new(client, address, report).is_ok())
-            .map(|(address, report)| Source { address, report, setback: None });
-        Ok(Self { client, members: Mutex::new(members.collect()) })
+        Ok(Self { client, survey: Mutex::new(Arc::new(survey.clone())), setbacks: Mutex::default() })
     }
 
     /// Runs `attempt` at one member after the other. Also returns the URL of the one at which it has succeeded.
@@ -96,16 +90,19 @@ impl<'a> Sources<'a> {
         &self,
         shard: u16,
         attempt: impl Fn(&Operation) -> Result<T, Setback>,
-    ) -> Result<(&'a str, T), Problem> {
+    ) -> Result<(String, T), Problem> {
         let began = Instant::now();
+        let mut problems = BTreeMap::new();
+        let mut given_up = BTreeSet::new();
+        let mut searches = 0;
         loop {
-            let (mut members, mut problems, mut is_full) = (lock(&self.members).clone(), Vec::new(), false);
-            // These would refuse it, which says nothing about their other shards.
-            members
-                .sort_by_key(|it| it.report.shards.as_ref().is_some_and(|own| own.failed.contains(&shard)));
-            for Source { address, report, .. } in members {
+            let survey = Arc::clone(&lock(&self.survey));
+            let mut members = self.with_replica(&survey, shard);
+            members.retain(|(address, _)| !given_up.contains(*address));
+            let mut is_full = false;
+            for (address, report) in members {
                 let setback = match attempt(&Operation::new(self.client, address, report)?) {
-                    Ok(done) => return Ok((&report.url, done)),
+                    Ok(done) => return Ok((report.url.clone(), done)),
                     Err(setback) => setback,
                 };
                 let problem = setback.problem.at_member(address);
@@ -116,26 +113,50 @@ impl<'a> Sources<'a> {
                     note(&format!("shard {shard}: {}; any other member is tried first now", problem.message));
                 }
                 is_full |= setback.is_full;
-                problems.push(problem);
+                if !setback.is_full {
+                    given_up.insert(address.clone());
+                }
+                problems.insert(address.clone(), problem);
             }
-            if !is_full || began.elapsed() >= ALL_FULL_TIME {
-                let exit = problems.iter().map(|it| it.exit).find(|exit| *exit != Exit::Unreachable);
-                let causes = Vec::from_iter(problems.into_iter().map(|problem| problem.message)).join("; ");
-                let message = format!("no member has delivered shard {shard}: {causes}");
-                return Err(exit.unwrap_or(Exit::Unreachable).because(message));
+            if is_full && began.elapsed() < ALL_FULL_TIME {
+                continue;
             }
+            if survey.view.spread().is_none() || searches == SEARCHES_MAX {
+                return Err(undelivered(shard, problems));
+            }
+            searches += 1;
+            thread::sleep(RETRY_PAUSE);
+            let renewed = survey.renew(self.client)?;
+            *lock(&self.survey) = Arc::new(renewed);
         }
+    }
+
+    /// The members that could deliver the shard, with their addresses, in the order in which they are tried.
+    fn with_replica<'s>(&self, survey: &'s Survey, shard: u16) -> Vec<(&'s String, &'s Report)> {
+        let mut members = in_order(self.client, survey, None);
+        members.retain(|(address, report)| {
+            report.has_replica(shard) && Operation::new(self.client, address, report).is_ok()
+        });
+        let setbacks = lock(&self.setbacks);
+        // A failed replica would refuse it, which says nothing about the other shards of its member.
+        members.sort_by_key(|(address, report)| (report.has_failed(shard), setbacks.get(*address)));
+        members
     }
 
     /// Keeps later shards from waiting for the same member. Returns true at its first setback.
     fn demote(&self, address: &str, is_unreachable: bool) -> bool {
-        let mut members = lock(&self.members);
-        let member = members.iter_mut().find(|member| member.address == address);
-        let is_first =
-            member.is_some_and(|it| it.setback.replace((is_unreachable, Instant::now())).is_none());
-        members.sort_by_key(|member| member.setback);
-        is_first
+        lock(&self.setbacks).insert(address.to_owned(), (is_unreachable, Instant::now())).is_none()
     }
+}
+
+fn undelivered(shard: u16, problems: BTreeMap<String, Problem>) -> Problem {
+    if problems.is_empty() {
+        return Exit::Unreachable
+            .because(format!("no member that responds has shard {shard}: see `raftring-ctl status`"));
+    }
+    let exit = problems.values().map(|it| it.exit).find(|exit| *exit != Exit::Unreachable);
+    let causes = Vec::from_iter(problems.into_values().map(|problem| problem.message)).join("; ");
+    exit.unwrap_or(Exit::Unreachable).because(format!("no member has delivered shard {shard}: {causes}"))
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::report::Shards;
+use crate::advice::{Layout, for_operators};
+use crate::report::{Shards, Spread};
 use crate::survey::Survey;
 
 /// A list of shards in a text has so many numbers or ranges, and then only a count.
@@ -19,6 +21,8 @@ const FAILED: List = |shards| &shards.failed;
 
 pub(crate) struct ShardHealth<'a> {
     count: u16,
+    /// As the leader of the root group sees it, which plans the moves.
+    spread: Option<&'a Spread>,
     /// Of each member that responds, with its URL.
     reports: Vec<(&'a str, &'a Shards)>,
 }
@@ -29,24 +33,38 @@ impl<'a> ShardHealth<'a> {
         let report = |url: &'a String| Some((url.as_str(), survey.find(url).ok()?.1.shards.as_ref()?));
         Some(Self {
             count: survey.view.shard_count()?,
+            spread: survey.view.spread(),
             reports: survey.members().into_iter().filter_map(report).collect(),
         })
     }
 
     pub(crate) fn json(&self) -> Value {
-        json!({
+        let mut json = json!({
             "count": self.count, "leaderless": self.anywhere(LEADERLESS),
             "under_replicated": self.anywhere(UNDER_REPLICATED), "failed": self.anywhere(FAILED),
-        })
+        });
+        if let Some(Spread { replicas, moving, moves_left, obstacle, absent, suspended_until, .. }) =
+            self.spread
+        {
+            json["spread"] = json!({
+                "replicas": replicas, "moving": moving, "moves_left": moves_left, "obstacle": obstacle,
+                "absent": absent, "suspended_until": suspended_until,
+            });
+        }
+        json
     }
 
     pub(crate) fn summary(&self) -> String {
         let [leaderless, under_replicated, failed] =
             [LEADERLESS, UNDER_REPLICATED, FAILED].map(|list| self.anywhere(list).len());
-        format!(
-            "{}: {leaderless} leaderless, {under_replicated} under-replicated, {failed} failed",
-            counted(self.count)
-        )
+        let states = format!("{leaderless} leaderless, {under_replicated} under-replicated, {failed} failed");
+        let shards = counted(self.count);
+        match self.spread {
+            Some(Spread { replicas, moving, .. }) => {
+                format!("{shards} with {replicas} replicas each: {states}, {} moving", moving.len())
+            }
+            None => format!("{shards}: {states}"),
+        }
     }
 
     pub(crate) fn problems(&self) -> Vec<String> {
@@ -54,8 +72,23 @@ impl<'a> ShardHealth<'a> {
         self.lines("failed", FAILED).map(cure).chain(self.lines("leaderless", LEADERLESS)).collect()
     }
 
+    pub(crate) fn notes(&self) -> Vec<String> {
+        let mut notes = Vec::from_iter(self.under_replicated());
+        let Some(Spread { moving, absent, suspended_until, .. }) = self.spread else { return notes };
+        if !moving.is_empty() {
+            notes.push(format!("{} moving: {}", counted(moving.len()), short_list(moving)));
+        }
+        for url in absent {
+            notes.push(format!("{url} is absent, so others take its replicas: start it, or `remove` it"));
+        }
+        if let Some(end) = suspended_until.and_then(|end| Timestamp::from_second(end.try_into().ok()?).ok()) {
+            notes.push(format!("moves are suspended until {end}: `resume-moves` ends that"));
+        }
+        notes
+    }
+
     /// The members agree on these but for a moment, so the line does not name them.
-    pub(crate) fn notes(&self) -> Option<String> {
+    fn under_replicated(&self) -> Option<String> {
         let shards = self.anywhere(UNDER_REPLICATED);
         (!shards.is_empty())
             .then(|| format!("{} under-replicated: {}", counted(shards.len()), short_list(&shards)))
@@ -63,7 +96,10 @@ impl<'a> ShardHealth<'a> {
 
     /// The gravest reason among the shards why no voter can be lost.
     pub(crate) fn obstacle(&self) -> Option<String> {
-        self.lines("failed", FAILED).chain(self.lines("leaderless", LEADERLESS)).chain(self.notes()).next()
+        self.lines("failed", FAILED)
+            .chain(self.lines("leaderless", LEADERLESS))
+            .chain(self.under_replicated())
+            .next()
     }
 
     /// The shards that any member has in this list, in order.
@@ -82,6 +118,20 @@ impl<'a> ShardHealth<'a> {
             format!("{} {state} at {}: {}", counted(shards.len()), urls.join(", "), short_list(shards))
         })
     }
+}
+
+/// How far a rebalance has come, and what holds it up. `None` if no replica has to move.
+pub(crate) fn moves_left(spread: &Spread) -> Option<String> {
+    let mut text = match spread.moves_left {
+        0 => return None,
+        1 => "1 move left".to_owned(),
+        count => format!("{count} moves left"),
+    };
+    text += &format!(", {} under way", spread.moving.len());
+    if let Some(obstacle) = &spread.obstacle {
+        text += &format!("; {}", for_operators(&obstacle.message, Layout::Spread));
+    }
+    Some(text)
 }
 
 /// Such as "1 shard" and "64 shards".
@@ -125,12 +175,15 @@ mod tests {
     fn members_that_agree_share_a_line_and_each_shard_counts_once() {
         let agreeing = Shards { leaderless: vec![1, 2], under_replicated: vec![5], ..Shards::default() };
         let other = Shards { leaderless: vec![2], failed: vec![5], ..Shards::default() };
-        let health =
-            ShardHealth { count: 8, reports: vec![("a", &agreeing), ("b", &other), ("c", &agreeing)] };
+        let health = ShardHealth {
+            count: 8,
+            spread: None,
+            reports: vec![("a", &agreeing), ("b", &other), ("c", &agreeing)],
+        };
         assert_eq!(health.summary(), "8 shards: 2 leaderless, 1 under-replicated, 1 failed");
         let problems = health.problems();
         assert!(problems[0].starts_with("1 shard failed at b: 5; "), "{problems:?}");
         assert_eq!(problems[1..], ["2 shards leaderless at a, c: 1-2", "1 shard leaderless at b: 2"]);
-        assert_eq!(health.notes().as_deref(), Some("1 shard under-replicated: 5"));
+        assert_eq!(health.notes(), ["1 shard under-replicated: 5"]);
     }
 }

@@ -24,6 +24,8 @@ struct Renewed {
     index: Option<u64>,
     /// Those that have a new snapshot.
     shards: BTreeSet<u16>,
+    /// The spread shards of which the member has no replica.
+    elsewhere: BTreeSet<u16>,
     problem: Option<Problem>,
 }
 
@@ -39,16 +41,23 @@ pub(crate) fn run(client: &Client, out: &Output) -> Result<(), Problem> {
     };
     let results = Vec::from_iter(survey.members().into_iter().map(|url| (url, renew(url))));
     let (mut members, mut rows, mut failed) = (Vec::new(), Vec::new(), Vec::new());
-    for (url, Renewed { index, shards, problem }) in &results {
+    for (url, Renewed { index, shards, elsewhere, problem }) in &results {
         let error = problem.as_ref().map(|problem| problem.message.clone());
         let mut member = json!({"url": url, "index": index, "error": error});
         let mut row =
             [url.to_string(), String::new(), String::new(), String::new(), error.unwrap_or_default()];
         match survey.view.shard_count() {
             None => row[1] = index.map(|index| index.to_string()).unwrap_or_default(),
+            // Only a member itself says which spread shards it has.
+            Some(_) if survey.view.spread().is_some() && survey.find(url).is_err() => {
+                member["shards"] = 0.into();
+                member["missing"] = json!(null);
+            }
             Some(count) => {
-                let missing = Vec::from_iter((0..count).filter(|shard| !shards.contains(shard)));
-                (row[2], row[3]) = (format!("{} of {count}", shards.len()), short_list(&missing));
+                let own = (0..count).filter(|shard| !elsewhere.contains(shard));
+                let missing = Vec::from_iter(own.filter(|shard| !shards.contains(shard)));
+                row[2] = format!("{} of {}", shards.len(), shards.len() + missing.len());
+                row[3] = short_list(&missing);
                 (member["shards"], member["missing"]) = (shards.len().into(), missing.into());
             }
         }
@@ -74,8 +83,14 @@ fn renew_whole(client: &Client, address: &str, report: &Report) -> Result<Renewe
 
 /// Goes on after a refusal, which may concern only that shard.
 fn renew_shards(client: &Client, address: &str, report: &Report, shards: &Shards) -> Renewed {
-    let state = Mutex::new((Renewed::default(), 0));
-    let ended = each_shard("snapshots", shards.count, |_, shard| {
+    let (own, elsewhere): (Vec<_>, _) = (0..shards.count).partition(|shard| report.has_replica(*shard));
+    let has_moved = |shard| {
+        report.spread().is_some()
+            && Report::fetch(client, address)
+                .is_ok_and(|now| now.state == "running" && !now.has_replica(shard))
+    };
+    let state = Mutex::new((Renewed { elsewhere: BTreeSet::from_iter(elsewhere), ..Renewed::default() }, 0));
+    let ended = each_shard("snapshots", &own, |_, shard| {
         let result = call_shard(&Operation::new(client, address, report)?, "snapshot", shard);
         let (renewed, refusals) = &mut *lock(&state);
         match result {
@@ -84,6 +99,7 @@ fn renew_shards(client: &Client, address: &str, report: &Report, shards: &Shards
                 renewed.shards.insert(shard);
             }
             Err(setback) if setback.problem.exit != Exit::Refused => return Err(setback.problem),
+            Err(_) if has_moved(shard) => _ = renewed.elsewhere.insert(shard),
             Err(setback) => {
                 let problem = setback.problem.at(format!("shard {shard}"));
                 *refusals += usize::from(!shards.failed.contains(&shard));

@@ -6,6 +6,7 @@ use indicatif::HumanBytes;
 use serde::Serialize;
 use serde_json::json;
 
+use crate::advice::Layout;
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
 use crate::output::{Output, date, escape, table};
@@ -77,10 +78,16 @@ pub(crate) fn run(client: &Client, out: &Output) -> Result<(), Problem> {
     if let Some(shards) = &shards {
         json["shards"] = shards.json();
     }
+    let balanced = view.spread().map(|_| wait::balanced(&survey));
+    if let Some(balanced) = &balanced {
+        json["balanced"] = balanced.is_ok().into();
+    }
 
     let headings = [
         "URL",
+        "ZONE",
         "ROLE",
+        "REPLICAS",
         "LEADS",
         "STATE",
         "RELEASE",
@@ -96,10 +103,8 @@ pub(crate) fn run(client: &Client, out: &Output) -> Result<(), Problem> {
     let position = known.map(|it| format!(", {group}term {}, committed {}", it.term, it.committed));
     let mut summary = vec![String::new(), cluster_of(view) + &position.unwrap_or_default()];
     summary.extend(shards.as_ref().map(ShardHealth::summary));
-    summary.push(format!(
-        "can lose a voter: {}",
-        can_lose_voter.map_or_else(|why| format!("no: {why}"), |()| "yes".into())
-    ));
+    summary.extend(balanced.map(|balanced| verdict("balanced", balanced)));
+    summary.push(verdict("can lose a voter", can_lose_voter));
     lines.extend(summary.iter().chain(&problems).chain(&notes).map(escape));
     out.result(&json, &lines)?;
     if problems.is_empty() {
@@ -138,11 +143,13 @@ impl<'a> Row<'a> {
         }
     }
 
-    fn cells(&self) -> [String; 11] {
+    fn cells(&self) -> [String; 13] {
         let own = |field: fn(&Report) -> Option<String>| self.status.and_then(field).unwrap_or_default();
         [
             self.url.to_owned(),
+            own(|it| it.spread()?.zone.clone()),
             self.role.unwrap_or("unknown").to_owned(),
+            own(|it| Some(it.spread()?.local.len().to_string())),
             own(|it| Some(it.shards.as_ref()?.led.to_string())),
             self.report.map_or("no response", |report| &report.state).to_owned(),
             self.report.map_or("", |_| self.release.unwrap_or("<= 0.3.0")).to_owned(),
@@ -175,7 +182,9 @@ impl<'a> Row<'a> {
 
     fn notes(&self, view: &Report) -> Vec<String> {
         let (url, mut notes) = (self.url, Vec::new());
-        if self.leaving && view.shards.is_some() {
+        if self.leaving && view.layout() == Layout::Spread {
+            notes.push(format!("{url} is removed once its replicas have moved: `cancel-removal` keeps it"));
+        } else if self.leaving && view.shards.is_some() {
             notes.push(format!(
                 "the removal of {url} has begun, and goes on by itself: its replicas are removed first"
             ));
@@ -198,6 +207,10 @@ impl<'a> Row<'a> {
         }
         notes
     }
+}
+
+fn verdict(condition: &str, result: Result<(), String>) -> String {
+    result.map_or_else(|why| format!("{condition}: no: {why}"), |()| format!("{condition}: yes"))
 }
 
 fn expiry_date(seconds: u64) -> String {

@@ -13,6 +13,7 @@ use crate::report::{REQUIRES_TLS, Report};
 /// The endpoints with both schemes, and two URLs for each member.
 const ADDRESSES_MAX: usize = 4 * MEMBERS_MAX;
 
+#[derive(Clone)]
 pub(crate) struct Survey {
     /// By the address that was asked, which behind a proxy is not the member's URL.
     pub(crate) answers: BTreeMap<String, Result<Report, Problem>>,
@@ -56,12 +57,22 @@ impl Survey {
     /// Asks only those that have responded, so no answer grows old while a silent member is awaited.
     pub(crate) fn repeat(&self, client: &Client) -> Result<Self, Problem> {
         let addresses = Vec::from_iter(self.reports().map(|(address, _)| address.clone()));
+        Ok(self.updated(ask(client, &addresses, false)?))
+    }
+
+    /// Asks all known members and any new ones, so a long command goes on when its endpoints have stopped.
+    pub(crate) fn renew(&self, client: &Client) -> Result<Self, Problem> {
+        let addresses = Vec::from_iter(self.answers.keys().cloned());
+        Ok(self.updated(ask(client, &addresses, true)?))
+    }
+
+    fn updated(&self, newer: BTreeMap<String, Result<Report, Problem>>) -> Self {
         let mut answers = self.answers.clone();
-        answers.extend(ask(client, &addresses, false)?);
+        answers.extend(newer);
         answers.retain(|_, answer| {
             answer.as_ref().is_ok_and(|it| is_same_cluster(&self.view, it)) || answer.is_err()
         });
-        Ok(Self::of(answers, self.view.clone()))
+        Self::of(answers, self.view.clone())
     }
 
     fn of(answers: BTreeMap<String, Result<Report, Problem>>, fallback: Report) -> Self {

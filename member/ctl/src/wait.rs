@@ -1,14 +1,16 @@
-//! The command `wait --can-lose-voter`.
+//! The command `wait`.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::json;
 
+use crate::cli::Conditions;
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
 use crate::output::{Output, note};
-use crate::shard_health::ShardHealth;
+use crate::shard_health::{ShardHealth, moves_left};
+use crate::spread::require_spread;
 use crate::survey::Survey;
 
 /// Between two rounds of questions.
@@ -20,17 +22,27 @@ const NOTE_INTERVAL: Duration = Duration::from_secs(5);
 /// The highest `Config::election_timeout`.
 const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(30);
 
-pub(crate) fn run(client: &Client, out: &Output, timeout: Duration) -> Result<(), Problem> {
+pub(crate) fn run(
+    client: &Client,
+    out: &Output,
+    conditions: Conditions,
+    timeout: Duration,
+) -> Result<(), Problem> {
     let (began, mut noted) = (Instant::now(), Instant::now());
     loop {
-        let problem = match Survey::take(client).and_then(|survey| hold(client, survey)) {
-            Ok(survey) => return report(out, &survey),
+        let problem = match Survey::take(client).and_then(|survey| hold(client, survey, conditions)) {
+            Ok(survey) => return report(out, &survey, conditions),
             Err(problem) if matches!(problem.exit, Exit::Unhealthy | Exit::Unreachable) => problem,
             Err(problem) => return Err(problem),
         };
         if began.elapsed() >= timeout {
             let problem = Exit::Unhealthy.because(problem.message);
-            return Err(problem.at(format!("after {timeout:?} the cluster cannot lose a voter")));
+            let lack = match conditions {
+                Conditions { balanced: false, .. } => "cannot lose a voter",
+                Conditions { can_lose_voter: false, .. } => "is not balanced",
+                _ => "is not balanced, or cannot lose a voter",
+            };
+            return Err(problem.at(format!("after {timeout:?} the cluster {lack}")));
         }
         if noted.elapsed() >= NOTE_INTERVAL {
             note(&format!("waiting: {}", problem.message));
@@ -40,9 +52,17 @@ pub(crate) fn run(client: &Client, out: &Output, timeout: Duration) -> Result<()
     }
 }
 
-fn report(out: &Output, survey: &Survey) -> Result<(), Problem> {
-    let (mut json, mut lines) =
-        (json!({"can_lose_voter": true}), vec!["The cluster can lose a voter.".to_owned()]);
+fn report(out: &Output, survey: &Survey, conditions: Conditions) -> Result<(), Problem> {
+    let mut json = json!({});
+    let mut lines = Vec::new();
+    if conditions.can_lose_voter {
+        json["can_lose_voter"] = true.into();
+        lines.push("The cluster can lose a voter.".to_owned());
+    }
+    if conditions.balanced {
+        json["balanced"] = true.into();
+        lines.push("The shards are balanced.".to_owned());
+    }
     if let Some(shards) = ShardHealth::of(survey) {
         json["shards"] = shards.json();
         lines.push(shards.summary());
@@ -51,7 +71,10 @@ fn report(out: &Output, survey: &Survey) -> Result<(), Problem> {
 }
 
 /// Returns the last survey if the condition lasts for an election timeout, because a member may notice a loss only after that time.
-fn hold(client: &Client, mut survey: Survey) -> Result<Survey, Problem> {
+fn hold(client: &Client, mut survey: Survey, conditions: Conditions) -> Result<Survey, Problem> {
+    if conditions.balanced {
+        require_spread(&survey, "--balanced")?;
+    }
     // A silent member may be the first one that is upgraded.
     let is_old = |url: &&String| survey.find(url).is_ok_and(|(_, report)| report.is_old());
     if survey.members().iter().all(is_old) && survey.view.is_old() {
@@ -64,7 +87,12 @@ fn hold(client: &Client, mut survey: Survey) -> Result<Survey, Problem> {
     let time = Duration::from_millis(survey.view.election_timeout_ms).min(ELECTION_TIMEOUT_MAX);
     let mut is_last = false;
     loop {
-        can_lose_voter(&survey).map_err(|obstacle| Exit::Unhealthy.because(obstacle))?;
+        if conditions.balanced {
+            balanced(&survey).map_err(|obstacle| Exit::Unhealthy.because(obstacle))?;
+        }
+        if conditions.can_lose_voter {
+            can_lose_voter(&survey).map_err(|obstacle| Exit::Unhealthy.because(obstacle))?;
+        }
         if survey.view.term != term {
             return Err(Exit::Unhealthy.because("the leader has changed"));
         } else if is_last {
@@ -74,6 +102,26 @@ fn hold(client: &Client, mut survey: Survey) -> Result<Survey, Problem> {
         is_last = began.elapsed() >= time;
         survey = survey.repeat(client)?;
     }
+}
+
+/// Succeeds if all members but the absent ones run, and report healthy shards and no move. Otherwise returns the obstacle.
+pub(crate) fn balanced(survey: &Survey) -> Result<(), String> {
+    let view = &survey.view;
+    let spread = view.spread().filter(|_| view.leader.is_some()).ok_or("there is no leader")?;
+    moves_left(spread).map_or(Ok(()), Err)?;
+    // A new member may be an endpoint before the others know it.
+    let starting = survey.reports().filter(|(_, it)| it.state == "starting").map(|(_, it)| &it.url);
+    let objection = |url: &String| match survey.find(url) {
+        _ if view.leaving.contains(url) => Some(format!("{url} is being removed")),
+        Err(_) if spread.absent.contains(url) => None,
+        Err(_) => Some(format!("{url} does not respond")),
+        Ok((_, report)) if report.state != "running" => Some(format!("{url} is {}", report.state)),
+        Ok(_) if !view.voters.contains(url) => Some(format!("{url} is joining")),
+        Ok(_) if spread.absent.contains(url) => Some(format!("{url} runs, but still counts as absent")),
+        Ok((_, report)) => moves_left(report.spread()?),
+    };
+    let obstacle = view.members().chain(starting).find_map(objection);
+    obstacle.or_else(|| ShardHealth::of(survey)?.obstacle()).map_or(Ok(()), Err)
 }
 
 /// Succeeds if the leader says so, and if more than a majority of the voters respond and agree. Otherwise returns the obstacle.

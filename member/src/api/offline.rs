@@ -25,7 +25,7 @@ use crate::{Config, Failure, Inspected, LogEntry, Recovered, url};
 /// # Errors
 /// If the directory is in use, empty or damaged, and [`Failure::Layout`] if it has shards.
 pub fn inspect(dir: impl AsRef<Path>) -> Result<Inspected, Failure> {
-    inspect_in(&Directory::lock_to_read(without_shards(dir.as_ref(), NO_RECOVERY)?)?)
+    inspect_in(&without_part(Directory::lock_to_read(without_shards(dir.as_ref(), NO_RECOVERY)?)?)?)
 }
 
 /// Passes the entries in the log of a stopped member to `visit`, in order, until that breaks. It changes nothing, and holds
@@ -38,7 +38,7 @@ pub fn read_log(
     dir: impl AsRef<Path>,
     visit: impl FnMut(LogEntry<'_>) -> ControlFlow<()>,
 ) -> Result<(), Failure> {
-    read_log_in(&Directory::lock_to_read(without_shards(dir.as_ref(), NO_LISTING)?)?, visit)
+    read_log_in(&without_part(Directory::lock_to_read(without_shards(dir.as_ref(), NO_LISTING)?)?)?, visit)
 }
 
 /// Turns the data directory of a stopped member into a new cluster, whose only member is at `url`. This is for a cluster
@@ -53,11 +53,11 @@ pub fn read_log(
 ///
 /// # Errors
 /// If the URL is invalid, or the directory is in use, empty or damaged. It has not been converted then. [`Failure::Layout`] if
-/// it has shards: such a cluster can only be [restored](restore).
+/// it has shards: [restore](restore) such a cluster, or [recover](crate::Shard::recover) single spread shards while it runs.
 pub fn recover(dir: impl AsRef<Path>, url: &str) -> Result<Recovered, Failure> {
     let url = url::normalize_new(url).map_err(|advice| Failure::Config { setting: "url", advice })?;
     let dir = without_shards(dir.as_ref(), NO_RECOVERY)?;
-    recover_in(&Directory::lock_to_prepare(dir)?, url, new_origin(), LOG_BYTES)
+    recover_in(&without_part(Directory::lock_to_prepare(dir)?)?, url, new_origin(), LOG_BYTES)
 }
 
 /// Prepares the data directory of one initial member of a new cluster from a [`Backup`](crate::Backup), and returns the backup's index.
@@ -134,6 +134,15 @@ fn without_shards<'a>(dir: &'a Path, cause: &str) -> Result<&'a Path, Failure> {
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     if has_shards(&path) || (name == JOURNAL || is_of_shard(name)) && path.parent().is_some_and(has_shards) {
         return Err(Failure::Layout(cause.to_owned()));
+    }
+    Ok(dir)
+}
+
+/// Refuses a directory from [`restore_part`] that has no root group yet.
+fn without_part(dir: Directory) -> Result<Directory, Failure> {
+    if manifest::has_shards(&dir)? && Part::read(&dir)?.is_some() {
+        let text = "the directory has a restored part of a backup, and no log yet: restore the other parts, and start all initial members";
+        return Err(Failure::Layout(text.to_owned()));
     }
     Ok(dir)
 }

@@ -349,6 +349,18 @@ impl<S: Sharded> ShardCalls for Shards<S> {
         self.remove(url)
     }
 
+    fn cancel_removal(&self, url: &str) -> Pending<()> {
+        self.cancel_removal(url)
+    }
+
+    fn suspend_moves(&self, time: Duration) -> Pending<()> {
+        self.suspend_moves(time)
+    }
+
+    fn recover(&self, shard: u16) -> Pending<RecoveredShard> {
+        self.shard(shard).recover()
+    }
+
     fn backup(&self, shard: u16) -> Pending<Backup> {
         LocalReplica(self.shard(shard)).backup()
     }

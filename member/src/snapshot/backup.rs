@@ -178,10 +178,38 @@ pub struct InspectedBackup {
 /// # Errors
 /// [`Failure::Backup`] unless it is whole.
 pub fn inspect_backup(mut backup: impl Read) -> Result<InspectedBackup, Failure> {
+    inspect_shards(read_label(&mut backup)?, backup, |_| true)
+}
+
+/// Like [`inspect_backup`] for the shards that [`restore_part`](crate::restore_part) gives to one of so many `members`. `place` is that of
+/// its URL among the sorted URLs, from 0. Other shards are verified if they are there, and do not count for the index and the time.
+///
+/// # Errors
+/// [`Failure::Backup`] unless these shards are whole. [`Failure::Layout`] unless they were spread, and `place` is below `members`.
+pub fn inspect_backup_part(
+    mut backup: impl Read,
+    place: usize,
+    members: usize,
+) -> Result<InspectedBackup, Failure> {
+    if place >= members {
+        return Err(Failure::Layout(format!("{members} members have no place {place}: count from 0")));
+    }
     let first = read_label(&mut backup)?;
+    if first.replicas == 0 {
+        let text = "the backup is of a cluster without spread shards, and has no parts: verify it whole";
+        return Err(Failure::Layout(text.to_owned()));
+    }
+    inspect_shards(first, backup, |shard| shard as usize % members == place)
+}
+
+fn inspect_shards(
+    first: Label,
+    backup: impl Read,
+    is_needed: impl Fn(u32) -> bool,
+) -> Result<InspectedBackup, Failure> {
     let (name, shards, replicas) = (first.name.clone(), first.shards as u16, first.replicas as u8);
     let (mut index, mut time) = (0, 0);
-    read_parts(first, backup, |_, file| {
+    read_some_parts(first, backup, is_needed, |_, file| {
         let mut start = Vec::new();
         file.take(snapshot_file::START_BYTES_MAX)
             .read_to_end(&mut start)
@@ -233,15 +261,27 @@ pub(crate) fn read_some_parts(
         match lacking.next() {
             Some(shard) => {
                 let count = lacking.count() + 1;
-                return Err(Failure::Backup(format!(
-                    "it lacks {count} of {shards} shards, such as shard {shard}"
-                )));
+                let needed = (0..shards).filter(|shard| is_needed(*shard)).count();
+                let mut cause = format!("it lacks {count} of {needed} shards, such as shard {shard}");
+                if let Some((place, members)) = part_without(&missing, shards).filter(|_| label.replicas > 0)
+                {
+                    cause += &format!(", and has the shards of part {}/{members}", place + 1);
+                }
+                return Err(Failure::Backup(cause));
             }
             None if next.is_empty() => return Ok(()),
             None if missing.is_empty() => return Err(Failure::Backup("other bytes follow it".to_owned())),
             None => label = read_label(&mut next.chain(&mut backup))?,
         }
     }
+}
+
+/// The place and the number of members of the part that lacks exactly these shards. A single shard fits many parts.
+fn part_without(missing: &BTreeSet<u32>, shards: u32) -> Option<(u32, u32)> {
+    let found = Vec::from_iter((0..shards).filter(|shard| !missing.contains(shard)));
+    let [place, second, ..] = found[..] else { return None };
+    let members = second - place;
+    (0..shards).filter(|shard| shard % members == place).eq(found).then_some((place, members))
 }
 
 fn skip(file: &mut dyn Read) -> Result<(), Failure> {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use raftring::{Answer, Reply};
 use serde_json::{Value, json};
 
-use crate::{Backup, Error, Pending, Refusal};
+use crate::{Backup, Error, Pending, RecoveredShard, Refusal};
 
 /// A request waits so long for the outcome, and then gets "running".
 const POLL_WAIT: Duration = Duration::from_millis(500);
@@ -25,6 +25,7 @@ pub(super) type Question = (Ask, Reply);
 
 pub(super) enum Underway {
     Change(Pending<()>),
+    Recovery(Pending<RecoveredShard>),
     /// Unless it is fetched, it only renews the snapshot.
     Backup {
         pending: Pending<Backup>,
@@ -83,6 +84,12 @@ impl Underway {
                 .wait_timeout(POLL_WAIT)
                 .map_err(Self::Change)?
                 .map(|()| (json!({"state": "done"}), None)),
+            Self::Recovery(pending) => {
+                let result = pending.wait_timeout(POLL_WAIT).map_err(Self::Recovery)?;
+                result.map(|RecoveredShard { url, last_term, last_index }| {
+                    (json!({"state": "done", "url": url, "term": last_term, "index": last_index}), None)
+                })
+            }
             Self::Backup { pending, is_fetched } => {
                 let result = pending
                     .wait_timeout(POLL_WAIT)
@@ -99,14 +106,14 @@ impl Underway {
 
 fn outcome_of(error: &Error) -> Value {
     use Refusal::{
-        Behind, Busy, CatchingUp, Changing, Ended, FullDisk, Leaving, NoLeader, NoLink, ShardFailed,
-        SlowDisk, SlowLink, Snapshot,
+        Behind, Busy, CatchingUp, Changing, Ended, FullDisk, Leaving, NoLeader, NoLink, NoReplica,
+        ShardFailed, SlowDisk, SlowLink, Snapshot,
     };
     let Error::Refused(refusal) = error else { return json!({"state": "unknown"}) };
     let is_local = matches!(
         refusal,
         NoLeader | CatchingUp | Changing | NoLink | SlowLink | Busy | Behind | Ended | Snapshot(_)
-    ) || matches!(refusal, ShardFailed(_) | SlowDisk | FullDisk | Leaving);
+    ) || matches!(refusal, ShardFailed(_) | SlowDisk | FullDisk | Leaving | NoReplica);
     json!({"state": "refused", "message": refusal.to_string(), "try_another": is_local})
 }
 

@@ -15,7 +15,7 @@ use serde_json::Value;
 use super::operation::{self, Ask, Question, Underway, rejection};
 use crate::error::lock;
 use crate::system::host::spawn;
-use crate::{Backup, Member, Pending, StateMachine};
+use crate::{Backup, Member, Pending, RecoveredShard, StateMachine};
 
 /// Open operations. Each has a thread.
 const OPERATIONS_MAX: usize = 16;
@@ -41,6 +41,9 @@ const ORDER_BYTES_MAX: usize = 4 << 10;
 pub(crate) trait ShardCalls: Send + Sync {
     fn count(&self) -> u16;
     fn remove(&self, url: &str) -> Pending<()>;
+    fn cancel_removal(&self, url: &str) -> Pending<()>;
+    fn suspend_moves(&self, time: Duration) -> Pending<()>;
+    fn recover(&self, shard: u16) -> Pending<RecoveredShard>;
     fn backup(&self, shard: u16) -> Pending<Backup>;
 }
 
@@ -57,6 +60,9 @@ enum Call {
     Allow(String),
     TransferLeadership(String),
     Move(String, String),
+    /// Zero resumes them.
+    SuspendMoves(Duration),
+    RecoverShard(u64),
     /// These have the shard, in a cluster with shards.
     Backup(Option<u64>),
     Snapshot(Option<u64>),
@@ -201,6 +207,9 @@ impl Call {
             "allow" => Self::Allow(text("url")?),
             "transfer-leadership" => Self::TransferLeadership(text("url")?),
             "move" => Self::Move(text("url")?, text("to")?),
+            "suspend-moves" => Self::SuspendMoves(Duration::from_millis(order["time_ms"].as_u64()?)),
+            "resume-moves" => Self::SuspendMoves(Duration::ZERO),
+            "recover-shard" => Self::RecoverShard(order["shard"].as_u64()?),
             "backup" => Self::Backup(order["shard"].as_u64()),
             "snapshot" => Self::Snapshot(order["shard"].as_u64()),
             _ => return None,
@@ -210,9 +219,13 @@ impl Call {
     /// Returns why a cluster with so many shards, or without any, does not have this call.
     fn check(&self, shards: Option<u16>) -> Result<(), String> {
         Err(match (self, shards) {
-            (Self::Backup(Some(_)) | Self::Snapshot(Some(_)), None) => {
-                "this cluster has no shards".to_owned()
-            }
+            (
+                Self::Backup(Some(_))
+                | Self::Snapshot(Some(_))
+                | Self::SuspendMoves(_)
+                | Self::RecoverShard(_),
+                None,
+            ) => "this cluster has no shards".to_owned(),
             (Self::Backup(shard) | Self::Snapshot(shard), Some(count))
                 if shard.is_none_or(|it| it >= count.into()) =>
             {
@@ -220,8 +233,8 @@ impl Call {
                     "this cluster has {count} shards: name one of them in `shard`, or upgrade `raftring-ctl`"
                 )
             }
-            (Self::CancelRemoval(_), Some(_)) => {
-                "in a cluster with shards, a removal that has begun is final: let it finish, and add the member again".to_owned()
+            (Self::RecoverShard(shard), Some(count)) if *shard >= count.into() => {
+                format!("there is no shard {shard}: give 0 to {}", count - 1)
             }
             (Self::TransferLeadership(_), Some(_)) => {
                 "the leaders of shards spread by themselves: stop a member to move them off it".to_owned()
@@ -235,11 +248,18 @@ impl Call {
             Some((shards, shard)) => shards.backup(shard as u16),
             None => member.backup(),
         };
+        let checked = || shards.as_ref().expect("`check` refuses this call without shards");
         match self {
             Self::Remove(url) => Underway::Change(
                 shards.as_ref().map_or_else(|| member.remove(&url), |shards| shards.remove(&url)),
             ),
-            Self::CancelRemoval(url) => Underway::Change(member.cancel_removal(&url)),
+            Self::CancelRemoval(url) => Underway::Change(
+                shards
+                    .as_ref()
+                    .map_or_else(|| member.cancel_removal(&url), |shards| shards.cancel_removal(&url)),
+            ),
+            Self::SuspendMoves(time) => Underway::Change(checked().suspend_moves(time)),
+            Self::RecoverShard(shard) => Underway::Recovery(checked().recover(shard as u16)),
             Self::Allow(url) => Underway::Change(member.allow(&url)),
             Self::TransferLeadership(url) => Underway::Change(member.transfer_leadership(&url)),
             Self::Move(old, new) => Underway::Change(member.move_member(&old, &new)),

@@ -1,7 +1,7 @@
 //! The responses to `GET /status` and `GET /metrics`.
 
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use bytes::Bytes;
 use raftring::Transport;
@@ -9,7 +9,7 @@ use raftring::metrics::{self, Families};
 use serde_json::{Value, json};
 
 use crate::error::lock;
-use crate::{Config, Member, ShardHealth, StartProgress, StateMachine, Status};
+use crate::{Config, Member, MoveObstacle, ShardHealth, StartProgress, StateMachine, Status};
 
 /// Metrics are collected at most once in this time, so that no client can keep the I/O thread busy with them.
 const COLLECT_INTERVAL: Duration = Duration::from_millis(100);
@@ -38,7 +38,12 @@ impl Reporter {
             "log_bytes": null, "room_bytes": null, "snapshot_bytes": null, "certificate_expiry": null,
         });
         if config.shards > 0 {
-            blank["shards"] = json!({"count": config.shards, "led": 0, "leaderless": [], "under_replicated": [], "failed": []});
+            blank["shards"] = describe_shards(&ShardHealth {
+                count: config.shards,
+                replicas: config.replicas,
+                zone: config.zone.clone(),
+                ..ShardHealth::default()
+            });
         }
         Self { blank, collected: Mutex::default() }
     }
@@ -95,10 +100,8 @@ impl Reporter {
             "snapshot_bytes": gauge("raftring_member_snapshot_size_bytes"),
             "certificate_expiry": gauge("raftring_tls_expiry_timestamp_seconds"),
         });
-        if let Some(ShardHealth { count, led, leaderless, under_replicated, failed, .. }) = &status.shards {
-            fields["shards"] = json!({
-                "count": count, "led": led, "leaderless": leaderless, "under_replicated": under_replicated, "failed": failed,
-            });
+        if let Some(health) = &status.shards {
+            fields["shards"] = describe_shards(health);
         }
         fields
     }
@@ -110,6 +113,33 @@ impl Reporter {
             let families = transport.families();
             Arc::new(Collected { time: Instant::now(), text: families.to_text().into(), families })
         }))
+    }
+}
+
+fn describe_shards(health: &ShardHealth) -> Value {
+    let mut fields = json!({
+        "count": health.count, "led": health.led, "leaderless": health.leaderless,
+        "under_replicated": health.under_replicated, "failed": health.failed,
+    });
+    if health.replicas > 0 {
+        let obstacle = health.obstacle.map(|it| json!({"kind": name_of(it), "message": it.to_string()}));
+        let until = health.suspended_until.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+        fields["spread"] = json!({
+            "replicas": health.replicas, "zone": health.zone, "local": health.local, "moving": health.moving,
+            "moves_left": health.moves_left, "obstacle": obstacle, "absent": health.absent,
+            "suspended_until": until.map(|time| time.as_secs()),
+        });
+    }
+    fields
+}
+
+const fn name_of(obstacle: MoveObstacle) -> &'static str {
+    match obstacle {
+        MoveObstacle::Suspended => "suspended",
+        MoveObstacle::ManySilent => "many_silent",
+        MoveObstacle::Silent => "silent",
+        MoveObstacle::NoRoom => "no_room",
+        MoveObstacle::NoLeader => "no_leader",
     }
 }
 
