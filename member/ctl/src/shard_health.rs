@@ -102,6 +102,11 @@ impl<'a> ShardHealth<'a> {
             .next()
     }
 
+    /// The shards that any member reports as failed, leaderless or under-replicated.
+    pub(crate) fn unhealthy(&self) -> BTreeSet<u16> {
+        [FAILED, LEADERLESS, UNDER_REPLICATED].into_iter().flat_map(|list| self.anywhere(list)).collect()
+    }
+
     /// The shards that any member has in this list, in order.
     fn anywhere(&self, list: List) -> Vec<u16> {
         let shards = self.reports.iter().flat_map(|(_, shards)| list(shards)).copied();

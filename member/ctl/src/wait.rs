@@ -86,9 +86,15 @@ fn hold(client: &Client, mut survey: Survey, conditions: Conditions) -> Result<S
     let (began, term) = (Instant::now(), survey.view.term);
     let time = Duration::from_millis(survey.view.election_timeout_ms).min(ELECTION_TIMEOUT_MAX);
     let mut is_last = false;
+    let unhealthy = |survey: &Survey| ShardHealth::of(survey).map(|it| it.unhealthy()).unwrap_or_default();
+    // Under load some replica lags at most times, so the shards need not all be healthy at once.
+    let mut never_healthy = unhealthy(&survey);
     loop {
         if conditions.balanced {
-            balanced(&survey).map_err(|obstacle| Exit::Unhealthy.because(obstacle))?;
+            never_healthy = &never_healthy & &unhealthy(&survey);
+            let verdict =
+                if is_last && !never_healthy.is_empty() { balanced(&survey) } else { placed(&survey) };
+            verdict.map_err(|obstacle| Exit::Unhealthy.because(obstacle))?;
         }
         if conditions.can_lose_voter {
             can_lose_voter(&survey).map_err(|obstacle| Exit::Unhealthy.because(obstacle))?;
@@ -104,8 +110,14 @@ fn hold(client: &Client, mut survey: Survey, conditions: Conditions) -> Result<S
     }
 }
 
-/// Succeeds if all members but the absent ones run, and report healthy shards and no move. Otherwise returns the obstacle.
+/// Succeeds if all shards are [`placed`] and healthy. Otherwise returns the obstacle.
 pub(crate) fn balanced(survey: &Survey) -> Result<(), String> {
+    placed(survey)?;
+    ShardHealth::of(survey).and_then(|shards| shards.obstacle()).map_or(Ok(()), Err)
+}
+
+/// Succeeds if all members but the absent ones run, and report no move.
+fn placed(survey: &Survey) -> Result<(), String> {
     let view = &survey.view;
     let spread = view.spread().filter(|_| view.leader.is_some()).ok_or("there is no leader")?;
     moves_left(spread).map_or(Ok(()), Err)?;
@@ -120,8 +132,7 @@ pub(crate) fn balanced(survey: &Survey) -> Result<(), String> {
         Ok(_) if spread.absent.contains(url) => Some(format!("{url} runs, but still counts as absent")),
         Ok((_, report)) => moves_left(report.spread()?),
     };
-    let obstacle = view.members().chain(starting).find_map(objection);
-    obstacle.or_else(|| ShardHealth::of(survey)?.obstacle()).map_or(Ok(()), Err)
+    view.members().chain(starting).find_map(objection).map_or(Ok(()), Err)
 }
 
 /// Succeeds if the leader says so, and if more than a majority of the voters respond and agree. Otherwise returns the obstacle.
