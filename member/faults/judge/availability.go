@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -13,8 +14,11 @@ import (
 // The time in which a run that has failed tries to read a final state.
 const lastReadLimit = 10 * time.Second
 
+// The pause between two checks of a cluster that has not recovered.
+const probeInterval = 150 * time.Millisecond
+
 // awaitRecovery waits until every member has served a read and a write and names the right voters and replicas, and
-// until removed members have exited. While the clients rest, it makes no write either.
+// until removed members have exited and spread replicas are in place. While the clients rest, it makes no write either.
 func (c *cluster) awaitRecovery() time.Duration {
 	began, waiting := c.now(), true
 	// Why each member does not count as recovered.
@@ -23,7 +27,7 @@ func (c *cluster) awaitRecovery() time.Duration {
 		obstacles[m] = "has not responded"
 		served := map[int]bool{}
 		c.spawn(func() {
-			for ; waiting && m.current && obstacles[m] != ""; c.sleep(50 * time.Millisecond) {
+			for ; waiting && m.current && obstacles[m] != ""; c.sleep(probeInterval) {
 				obstacles[m] = m.probe(served)
 			}
 		})
@@ -37,7 +41,7 @@ func (c *cluster) awaitRecovery() time.Duration {
 				reasons = append(reasons, fmt.Sprint(m, " has not completed its move"))
 			case m.current && obstacles[m] != "":
 				reasons = append(reasons, fmt.Sprint(m, " ", obstacles[m]))
-			case m.lostVote:
+			case m.lostVote && !m.isDead():
 				reasons = append(reasons, fmt.Sprint(m, " is dead and has not been removed"))
 			}
 		}
@@ -50,6 +54,9 @@ func (c *cluster) awaitRecovery() time.Duration {
 		c.fail("not available %v after the faults have healed: %s", *patience, strings.Join(pending(), "; "))
 	}
 	waiting = false
+	if c.isSpread && !c.failed() {
+		c.awaitPlacement()
+	}
 	return c.now() - began
 }
 
@@ -68,14 +75,14 @@ func (m *member) probe(servedShards map[int]bool) string {
 	}
 	s := m.status()
 	names := func(urls []string, areReplicas bool) bool {
-		members := c.where(func(m *member) bool { return m.current && m.isReplica == areReplicas })
-		return slices.EqualFunc(urls, members, func(url string, m *member) bool { return url == m.url() })
+		members := c.where(func(m *member) bool { return (m.current || m.isDead()) && m.isReplica == areReplicas })
+		return slices.Equal(urls, urlsOf(members))
 	}
 	if !names(s.voters, false) || !names(s.replicas, true) {
 		return fmt.Sprint("names the voters ", s.voters, " and the replicas ", s.replicas)
 	}
 	if c.shards > 0 {
-		return m.probeShards(servedShards)
+		return cmp.Or(m.probeShards(servedShards), m.probeHealth())
 	}
 	return ""
 }

@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"os/exec"
 	"slices"
 	"strings"
@@ -35,7 +36,7 @@ func (m *member) backUp() (r response) {
 	b := &backup{member: m.number, path: fmt.Sprint(dataDirectory, "/backup-", c.backupCalls)}
 	for shard := range c.stateCount() {
 		called := c.now()
-		if r = m.call(fmt.Sprint("backup ", b.path, " ", shard), writeLimit); r.outcome != ok {
+		if r = m.backUpShard(shard, b.path); r.outcome != ok {
 			break
 		}
 		b.calls = append(b.calls, span{called, c.now()})
@@ -44,6 +45,22 @@ func (m *member) backUp() (r response) {
 	if r.outcome == ok && !c.closed {
 		b.lastKey = c.register()
 		c.backups = append(c.backups, b)
+	}
+	return r
+}
+
+// backUpShard turns to the other members if this one has no replica of the shard.
+func (m *member) backUpShard(shard int, path string) response {
+	request := fmt.Sprint("backup ", path, " ", shard)
+	r := m.call(request, writeLimit)
+	if !m.cluster.isSpread || r.text != "NoReplica" {
+		return r
+	}
+	others := m.cluster.others(m)
+	for _, i := range rand.Perm(len(others)) {
+		if r = others[i].call(request, writeLimit); r.outcome != refused {
+			break
+		}
 	}
 	return r
 }

@@ -16,6 +16,8 @@ var cases = map[string]func(*cluster) string{
 	"no-room":     lackRoomForSnapshots,
 	"stale-read":  provokeStaleRead,
 	"failover":    measureFailover,
+	"dead-member": loseMember,
+	"zone":        cutOffZone,
 }
 
 // startThree returns a follower of a new cluster of three, or nil if the run has failed.

@@ -171,12 +171,18 @@ func TestADumpHasEachKeyInItsShard(t *testing.T) {
 }
 
 func TestTheSeedsOfCIHaveEveryFamily(t *testing.T) {
-	checkSeedsOfCI(t, `set -- ([\d ]+)`, drawPlan, nil)
+	checkSeedsOfCI(t, `set -- ([\d ]+)`, drawPlan, nil, "3 members", "5 members")
 }
 
 func TestTheShardedSeedsOfCIHaveEveryFamily(t *testing.T) {
 	draw := func(random *rand.Rand) plan { return drawPlan(random).withShards(random) }
-	checkSeedsOfCI(t, `-jobs 1 -shards ([\d ]+)`, draw, operationsWithoutShards, "shards: 16", "raft threads: 1", "raft threads: 3")
+	checkSeedsOfCI(t, `-jobs 1 -shards ([\d ]+)`, draw, operationsWithoutShards,
+		"3 members", "5 members", "shards: 16", "raft threads: 1", "raft threads: 3")
+}
+
+func TestTheSpreadSeedsOfCIHaveEveryFamily(t *testing.T) {
+	draw := func(random *rand.Rand) plan { return drawPlan(random).withSpreadShards(random) }
+	checkSeedsOfCI(t, `-jobs \d -spread ([\d ]+)`, draw, operationsWithoutShards, "6 members", "zones: 3")
 }
 
 func checkSeedsOfCI(t *testing.T, pattern string, draw func(*rand.Rand) plan, absent []string, wanted ...string) {
@@ -188,7 +194,7 @@ func checkSeedsOfCI(t *testing.T, pattern string, draw func(*rand.Rand) plan, ab
 		must(err)
 		plans += draw(newRandom(number)).String() + ",\n"
 	}
-	wanted = append(wanted, "3 members", "5 members", "in memory", "in a database")
+	wanted = append(wanted, "in memory", "in a database")
 	for _, n := range slices.Concat(nemeses, operations) {
 		if !slices.Contains(absent, n.name) {
 			wanted = append(wanted, n.name+",")

@@ -38,20 +38,25 @@ type cluster struct {
 	criticalMoments chan logLine
 	// All initial members have served.
 	bootstrapped bool
+	// The replicas of spread shards after the last recovery, and whether a disk has been lost since.
+	placed       placement
+	awaitsRepair bool
 
 	workload
 	// The backups that members have completed, and the number of requests.
 	backups     []*backup
 	backupCalls int
 
-	faults   counts
+	faults counts
+	// What shows that spread shards were put to the test.
+	coverage counts
 	problems []string
 	// The keys of which a case has provoked a stale read. The check must reject these, and may reject others.
 	staleKeys []int
 }
 
 func newCluster(log io.Writer) *cluster {
-	c := &cluster{began: time.Now(), log: log, lastElectedIn: map[string]*member{}, criticalMoments: make(chan logLine), faults: counts{}}
+	c := &cluster{began: time.Now(), log: log, lastElectedIn: map[string]*member{}, criticalMoments: make(chan logLine), faults: counts{}, coverage: counts{}}
 	must(syscall.Mount("faults", "/run", "tmpfs", 0, ""))
 	must(os.Mkdir(dataDirectory, 0o700))
 	for number := range addressesMax {

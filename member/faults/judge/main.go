@@ -7,6 +7,7 @@ package main
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"maps"
@@ -32,7 +33,7 @@ const (
 
 func main() {
 	flag.Usage = func() {
-		fmt.Fprintln(os.Stderr, "usage: run.sh ci\n       run.sh [OPTION]... (SEED | FIRST..END | CASE)...")
+		fmt.Fprintln(os.Stderr, "usage: run.sh ci\n       run.sh [-optimized] [OPTION]... (SEED | FIRST..END | CASE)...")
 		fmt.Fprintln(os.Stderr, "cases:", strings.Join(slices.Sorted(maps.Keys(cases)), ", "))
 		flag.PrintDefaults()
 	}
@@ -56,6 +57,9 @@ func main() {
 
 // expand replaces each range by its seeds. As in Rust, a range excludes its end.
 func expand(arguments []string) (names []string, err error) {
+	if *sharded && *spread {
+		return nil, errors.New("a cluster has one layout: give -shards or -spread")
+	}
 	for _, argument := range arguments {
 		firstText, endText, isRange := strings.Cut(argument, "..")
 		first, firstErr := strconv.ParseUint(firstText, 10, 64)
@@ -63,6 +67,8 @@ func expand(arguments []string) (names []string, err error) {
 		switch {
 		case *sharded && cases[argument] != nil && !slices.Contains(casesWithShards, argument):
 			return nil, fmt.Errorf("%q does not run with -shards: give seeds, or one of %v", argument, casesWithShards)
+		case *spread && cases[argument] != nil && !slices.Contains(spreadCases, argument):
+			return nil, fmt.Errorf("%q does not run with -spread: give seeds, or one of %v", argument, spreadCases)
 		case cases[argument] != nil || firstErr == nil && !isRange:
 			names = append(names, argument)
 		case firstErr == nil && endErr == nil && first < end && end-first <= seedsMax:
@@ -89,19 +95,25 @@ func runAll(names []string) bool {
 			}()
 		}
 	}()
-	calls, faults := counts{}, counts{}
+	calls, faults, coverage := counts{}, counts{}, counts{}
+	var cpu time.Duration
 	var failed []string
 	for range names {
 		r := <-results
 		r.print()
 		calls.add(r.Calls)
 		faults.add(r.Faults)
+		coverage.add(r.Coverage)
+		cpu += r.cpu
 		if len(r.Problems) > 0 {
 			failed = append(failed, r.Name)
 		}
 	}
 	fmt.Printf("%d calls: %v\n%d faults: %v\n", calls.sum(), calls, faults.sum(), faults)
-	fmt.Printf("%d of %d runs passed\n", len(names)-len(failed), len(names))
+	if len(coverage) > 0 {
+		fmt.Println("at least", coverage)
+	}
+	fmt.Printf("%d of %d runs passed, in %.0f s of CPU time\n", len(names)-len(failed), len(names), cpu.Seconds())
 	if len(failed) > 0 {
 		directory, _ := os.Getwd()
 		fmt.Printf("FAILED: %s; see %s/logs\n", strings.Join(failed, " "), directory)
@@ -112,13 +124,15 @@ func runAll(names []string) bool {
 // runIsolated gives a run its own network, mounts and processes. The kernel removes all of them when the run exits.
 func runIsolated(name string) result {
 	child := exec.Command("unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc",
-		"./judge", "-isolated", "-patience", patience.String(), "-kills", fmt.Sprint(*kills), fmt.Sprint("-shards=", *sharded), name)
+		"./judge", "-isolated", "-patience", patience.String(), "-kills", fmt.Sprint(*kills),
+		fmt.Sprint("-shards=", *sharded), fmt.Sprint("-spread=", *spread), name)
 	child.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	var stderr bytes.Buffer
 	child.Stderr = &stderr
 	began, r := time.Now(), result{Name: name}
 	output, err := child.Output()
 	if err == nil {
+		r.cpu = child.ProcessState.UserTime() + child.ProcessState.SystemTime()
 		err = json.Unmarshal(output, &r)
 	}
 	if err != nil {
@@ -130,17 +144,20 @@ func runIsolated(name string) result {
 
 // A result is what a run reports.
 type result struct {
-	Name          string
-	Summary       string
-	Problems      []string
-	Calls, Faults counts
-	took          time.Duration
+	Name                    string
+	Summary                 string
+	Problems                []string
+	Calls, Faults, Coverage counts
+	took, cpu               time.Duration
 }
 
 func (r result) print() {
 	verdict := "ok"
 	if len(r.Problems) > 0 {
 		verdict = "FAILED"
+	}
+	if len(r.Coverage) > 0 {
+		r.Summary += fmt.Sprint("; ", r.Coverage)
 	}
 	fmt.Printf("%-11s %-6s %3.0f s %5d calls %3d faults  %s\n",
 		r.Name, verdict, r.took.Seconds(), r.Calls.sum(), r.Faults.sum(), r.Summary)

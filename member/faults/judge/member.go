@@ -74,6 +74,8 @@ type member struct {
 	mayMoveLate bool
 	// Its volume has no free space, or has had none since its process was started.
 	isFull, wasFull bool
+	// A burst of writeAcrossMove is in flight.
+	writesAcrossMove bool
 }
 
 // A heal ends a fault.
@@ -98,6 +100,9 @@ func (m *member) start() {
 	server.Env = append([]string{"LD_PRELOAD=./disk.so", "DISK_MODE=" + m.modeFile()}, c.settings...)
 	if m.isReplica {
 		server.Env = append(server.Env, "REPLICA=1")
+	}
+	if c.zones > 0 {
+		server.Env = append(server.Env, "ZONE="+m.zone())
 	}
 	output, err := server.StdoutPipe()
 	must(err)
@@ -133,6 +138,8 @@ func (m *member) followLog(output io.Reader) (lastLine string) {
 			if m.isReplica {
 				c.fail("%v is a read replica, and leads", m)
 			}
+		case c.isSpread && group != "" && strings.HasPrefix(line, group+"switched to conf"):
+			m.writeAcrossMove(shardOfGroup(group))
 		case strings.Contains(line, "panicked") || shardFailure.MatchString(line):
 			c.fail("%v: %s", m, lastLine)
 		}
@@ -220,6 +227,7 @@ func (m *member) setDisk(mode, scope byte) heal {
 
 func (m *member) wipe() heal {
 	restart := m.kill()
+	m.cluster.awaitsRepair = m.cluster.isSpread
 	// Set before the wait for other faults to see, and after it because a last READY may have been in the pipe.
 	m.lostVote, m.joined = true, false
 	m.awaitExit()

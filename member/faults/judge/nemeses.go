@@ -138,8 +138,11 @@ func injectMessageFault(c *cluster, random *rand.Rand) heal {
 }
 
 // canSpareVoter reports whether the voters with intact disks stay a majority if one of them leaves, or loses its disk.
-// Until the bootstrap is complete, all initial members are needed.
+// Until the bootstrap is complete, all initial members are needed. Any two disks may be the majority of a spread shard.
 func (c *cluster) canSpareVoter(losesDisk bool) bool {
+	if losesDisk && c.awaitsRepair {
+		return false
+	}
 	lost := len(c.where(func(m *member) bool { return m.lostVote }))
 	if losesDisk {
 		lost++

@@ -23,13 +23,15 @@ func run(name string) result {
 	path := "logs/" + name + ".log"
 	if *sharded {
 		path = "logs/shards-" + name + ".log"
+	} else if *spread {
+		path = "logs/spread-" + name + ".log"
 	}
 	log, err := os.Create(path)
 	must(err)
 	c := newCluster(log)
 	c.mutex.Lock()
 
-	r := result{Name: name, Calls: counts{}, Faults: c.faults}
+	r := result{Name: name, Calls: counts{}, Faults: c.faults, Coverage: c.coverage}
 	if seed, err := strconv.ParseUint(name, 10, 64); err == nil {
 		r.Summary = runSeed(c, seed)
 	} else {
@@ -40,6 +42,9 @@ func run(name string) result {
 	}
 	history := c.closeHistory()
 	final := c.finalState()
+	if c.isSpread && !c.failed() && c.coverage[relayedCalls] == 0 {
+		c.fail("no call was relayed")
+	}
 	c.shutDown()
 	for _, b := range c.restoreBackups() {
 		c.faults["restore"]++

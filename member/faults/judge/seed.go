@@ -59,6 +59,9 @@ func (p plan) String() string {
 	if p.shards > 0 {
 		size += fmt.Sprintf(", shards: %d, raft threads: %d", p.shards, p.raftThreads)
 	}
+	if p.zones > 0 {
+		size += fmt.Sprint(", zones: ", p.zones)
+	}
 	return fmt.Sprintf("%s, state %s; %s", size, state, strings.Join(names, ", "))
 }
 
@@ -69,8 +72,10 @@ func runSeed(c *cluster, seed uint64) (summary string) {
 	p := drawPlan(random)
 	if *sharded {
 		p = p.withShards(random)
-		c.useLayout(p.layout)
+	} else if *spread {
+		p = p.withSpreadShards(random)
 	}
+	c.useLayout(p.layout)
 	c.start(p.size, p.settings...)
 	c.startClients(p.pace)
 	// In a quarter of the seeds, faults hit the bootstrap.

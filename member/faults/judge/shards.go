@@ -27,7 +27,12 @@ var (
 )
 
 // A layout without shards is that of a plain member.
-type layout struct{ shards, raftThreads int }
+type layout struct {
+	shards, raftThreads int
+	isSpread            bool
+	// The number of zones, or 0 if the members name none.
+	zones int
+}
 
 // withShards draws a layout, and leaves out the operations that shards lack.
 func (p plan) withShards(random *rand.Rand) plan {
@@ -47,12 +52,27 @@ func (l layout) shardOf(key int) int {
 
 // listInEachShard returns the lowest key of each shard, in ascending order.
 func (l layout) listInEachShard() (keys []int) {
-	for key := 1; len(keys) < l.stateCount(); key++ {
-		if !slices.ContainsFunc(keys, func(other int) bool { return l.shardOf(other) == l.shardOf(key) }) {
-			keys = append(keys, key)
-		}
+	for shard := range l.stateCount() {
+		keys = append(keys, l.listIn(shard))
 	}
+	slices.Sort(keys)
 	return keys
+}
+
+// listIn returns the lowest key of a shard.
+func (l layout) listIn(shard int) int {
+	key := 1
+	for l.shardOf(key) != shard {
+		key++
+	}
+	return key
+}
+
+// shardOfGroup takes a match of shardPrefix.
+func shardOfGroup(prefix string) (shard int) {
+	_, err := fmt.Sscanf(prefix, "shard %d:", &shard)
+	must(err)
+	return shard
 }
 
 // useLayout comes before the start of the cluster. It adds lists until each shard has one.
@@ -65,10 +85,14 @@ func (l layout) environment() []string {
 	if l.shards == 0 {
 		return nil
 	}
-	return []string{fmt.Sprint("SHARDS=", l.shards), fmt.Sprint("RAFT_THREADS=", l.raftThreads)}
+	variables := []string{fmt.Sprint("SHARDS=", l.shards), fmt.Sprint("RAFT_THREADS=", l.raftThreads)}
+	if l.isSpread {
+		variables = append(variables, fmt.Sprint("SHARD_REPLICAS=", replicasPerShard), fmt.Sprint("REPLACE_AFTER_MS=", replaceAfter.Milliseconds()))
+	}
+	return variables
 }
 
-// probeShards returns why a shard has not served at this member or is not healthy, or "". It leaves out the shards in
+// probeShards returns why a shard has not served at this member, or "". It leaves out the shards in
 // served, and adds those that serve a read and a write now.
 func (m *member) probeShards(served map[int]bool) string {
 	c := m.cluster
@@ -83,6 +107,11 @@ func (m *member) probeShards(served map[int]bool) string {
 	if len(waiting) > 0 {
 		return fmt.Sprint("serves no read or no write in the shards ", waiting)
 	}
+	return ""
+}
+
+// probeHealth returns what the member reports to be wrong with the shards, or "".
+func (m *member) probeHealth() string {
 	if r := m.call("unhealthy", readLimit); r.outcome != ok {
 		return "reports no health of its shards"
 	} else if r.text != "" {

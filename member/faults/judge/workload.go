@@ -101,9 +101,9 @@ func (m *member) appendPadded(key, bytes int) bool {
 	return m.cluster.finish(op, m.call(fmt.Sprint("append-padded ", key, op.value, bytes), *patience))
 }
 
-// burst makes appends that are in flight together.
-func (m *member) burst(key, count int) {
-	request, id := fmt.Sprint("burst ", key), m.cluster.lastValue+1
+// burst makes appends that do not wait for each other, with a gap between their calls.
+func (m *member) burst(key, count int, gap time.Duration) {
+	request, id := fmt.Sprint("burst ", key, gap.Milliseconds()), m.cluster.lastValue+1
 	ops := make([]*operation, count)
 	for i := range ops {
 		ops[i] = m.begin(operation{kind: appendOp, key: key, burst: id})
@@ -162,7 +162,7 @@ func (m *member) repeat(pace time.Duration, step func()) {
 func (c *cluster) startClients(pace time.Duration) {
 	for _, m := range c.members {
 		m.repeat(pace, func() { m.get(pick(rand.IntN, c.register(), randomList())) })
-		m.repeat(8*pace, func() { m.burst(randomList(), 1+rand.IntN(10)) })
+		m.repeat(8*pace, func() { m.burst(randomList(), 1+rand.IntN(10), 0) })
 		m.repeat(pace, func() {
 			if rand.IntN(2) == 0 {
 				m.put(c.register())
@@ -170,6 +170,9 @@ func (c *cluster) startClients(pace time.Duration) {
 				m.cas(c.register(), c.lastSeen)
 			}
 		})
+		if c.isSpread {
+			m.repeat(tallyInterval, m.collectTally)
+		}
 	}
 	for range 2 {
 		var client response

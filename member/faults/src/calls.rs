@@ -6,12 +6,14 @@
 //! | `put KEY VALUE`, `cas KEY VALUE EXPECTED` | the former value |
 //! | `append KEY VALUE` | the new length |
 //! | `append-padded KEY VALUE BYTES`, `append-once KEY VALUE CLIENT NUMBER` | the same |
-//! | `burst KEY VALUE...` | the responses to appends that are in flight together, separated by tabs |
+//! | `burst KEY GAP_MS VALUE...` | the responses to appends that do not wait for each other, separated by tabs |
 //! | `new-client` | an id for `append-once` |
 //! | `dump` | the whole state, or the states of all shards, separated by tabs |
 //! | `status` | the term, the leader's URL or `-`, the voters' URLs, `/`, and the replicas' URLs |
 //! | `leaving` | the URLs of the members whose removal has begun |
 //! | `unhealthy` | what is wrong with which shards, or nothing |
+//! | `placement` | the voters' URLs of each shard, separated by commas |
+//! | `tally` | the counts of [`Tally`] since the last such request |
 //! | `backup FILE SHARD` | nothing. It appends to the file. Without shards, `SHARD` is 0 |
 //! | `ping` | nothing, from the state machine's thread by way of the raft thread |
 //! | `remove URL`, `move OLD NEW`, `transfer URL` | nothing |
@@ -19,9 +21,9 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io;
 use std::sync::Mutex;
 use std::time::Duration;
+use std::{io, thread};
 
 use raftring_member::raftring::{Fault, Injection, Side};
 use raftring_member::{Error, Pending};
@@ -29,16 +31,18 @@ use raftring_member::{Error, Pending};
 use crate::node::{Node, text};
 use crate::settings::Settings;
 use crate::state::numbers;
+use crate::tally::Tally;
 
 pub(crate) struct Service {
     node: Node,
+    tally: Tally,
     /// The last result for each key, with [`Settings::stale_reads`].
     cache: Option<Mutex<BTreeMap<u64, String>>>,
 }
 
 impl Service {
     pub(crate) fn new(node: Node, settings: Settings) -> Self {
-        Self { node, cache: settings.stale_reads.then(Mutex::default) }
+        Self { node, tally: Tally::default(), cache: settings.stale_reads.then(Mutex::default) }
     }
 
     pub(crate) fn respond(&self, request: &str) -> String {
@@ -47,6 +51,10 @@ impl Service {
             "status" => return format!("ok {}", self.status()),
             "leaving" => return format!("ok {}", self.node.status().leaving.join(" ")),
             "unhealthy" => return format!("ok {}", self.unhealthy_shards()),
+            "placement" => return format!("ok {}", self.placement()),
+            "tally" => return format!("ok {}", self.tally.take()),
+            "dump" => return response(self.node.dump()),
+            "new-client" => return response(self.node.new_client().wait().map(|client| client.0)),
             "ping" => return response(self.node.plain().read_stale(|_| "").wait()),
             "remove" => return response(self.node.remove(arguments).wait().map(|()| "")),
             "move" => {
@@ -69,9 +77,10 @@ impl Service {
         let node = &self.node;
         let append = |key, value| format!("append {key} {value}\n");
         let written = |write: Pending<Vec<u8>>| response(write.wait().map(text));
-        match (name, arguments) {
+        let is_local = || node.has_replica_of(arguments[0]);
+        let was_local = is_local();
+        let responses = match (name, arguments) {
             ("get", &[key]) => response(self.get(key)),
-            ("dump", []) => response(node.dump()),
             ("put" | "cas" | "append", &[key, ..]) => written(node.write(key, request.to_owned())),
             ("append-padded", &[key, value, bytes]) => {
                 written(node.write(key, append(key, value) + &" ".repeat(bytes as usize)))
@@ -79,13 +88,18 @@ impl Service {
             ("append-once", &[key, value, client, number]) => {
                 written(node.write_once(key, client, number, append(key, value)))
             }
-            ("burst", &[key, ref values @ ..]) => {
-                let calls: Vec<_> = values.iter().map(|value| node.write(key, append(key, *value))).collect();
+            ("burst", &[key, gap, ref values @ ..]) => {
+                let call = |value: &u64| {
+                    thread::sleep(Duration::from_millis(gap));
+                    node.write(key, append(key, *value))
+                };
+                let calls: Vec<_> = values.iter().map(call).collect();
                 calls.into_iter().map(written).collect::<Vec<_>>().join("\t")
             }
-            ("new-client", []) => response(node.new_client().wait().map(|client| client.0)),
             _ => panic!("unknown request: {request}"),
-        }
+        };
+        self.tally.note(&responses, was_local, is_local());
+        responses
     }
 
     fn get(&self, key: u64) -> Result<String, Error> {
@@ -106,20 +120,32 @@ impl Service {
     fn unhealthy_shards(&self) -> String {
         let status = self.node.status();
         let health = status.shards.expect("the health of the shards");
-        let differing = self.node.shards().all().filter(|shard| shard.status().voters != status.voters);
+        let is_spread = health.replicas > 0;
+        let differing =
+            self.node.shards().all().filter(|shard| !is_spread && shard.status().voters != status.voters);
         let lists = [
             ("leaderless", health.leaderless),
             ("under-replicated", health.under_replicated),
             ("failed", health.failed),
+            ("moving", health.moving),
             ("with other voters than the root group", differing.map(|shard| shard.number()).collect()),
         ];
         let lists = lists.iter().filter(|(_, shards)| !shards.is_empty());
-        lists.map(|(name, shards)| format!("{shards:?} {name}")).collect::<Vec<_>>().join(", ")
+        let mut flaws: Vec<_> = lists.map(|(name, shards)| format!("{shards:?} {name}")).collect();
+        if health.moves_left > 0 {
+            flaws.push(format!("with {} moves left (obstacle: {:?})", health.moves_left, health.obstacle));
+        }
+        flaws.join(", ")
+    }
+
+    fn placement(&self) -> String {
+        let voters = self.node.shards().all().map(|shard| shard.status().voters.join(" "));
+        voters.collect::<Vec<_>>().join(",")
     }
 
     fn back_up(&self, arguments: &str) -> Result<(), Error> {
         let (path, shard) = arguments.split_once(' ').expect("a file and a shard");
-        let mut backup = self.node.backup(numbers(shard)[0] as usize).wait()?;
+        let mut backup = self.node.backup(numbers(shard)[0] as usize)?;
         let mut file = File::options().create(true).append(true).open(path).expect("a file");
         let size = io::copy(&mut backup, &mut file).expect("a whole backup");
         assert_eq!(size, backup.size());

@@ -12,6 +12,7 @@ mod log;
 mod node;
 mod settings;
 mod state;
+mod tally;
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, ErrorKind, Write};
@@ -76,6 +77,8 @@ fn run(volume: &Path, url: &str, client_address: &str, members: &[String]) -> Re
     config.votes = !settings.replica;
     config.log_bytes = settings.log_bytes.unwrap_or(config.log_bytes);
     config.timeout = settings.timeout.unwrap_or(config.timeout);
+    config.zone = env::var("ZONE").ok();
+    config.replace_after = settings.replace_after.unwrap_or(config.replace_after);
     config.logger = log::logger();
     config.observer = Arc::new(LogObserver::spawn(Level::Info, |line| println!("{line}")).expect("a thread"));
 

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use raftring_member::raftring::Transport;
 use raftring_member::{
-    Backup, ClientId, Config, Error, Failure, Member, Pending, Shard, Sharded, Shards, Status,
+    Backup, ClientId, Config, Error, Failure, Member, Pending, Refusal, Shard, Sharded, Shards, Status,
 };
 
 use crate::settings::Settings;
@@ -63,23 +63,34 @@ impl Node {
         .map(text)
     }
 
-    /// One read of each shard. Tabs separate the results.
+    /// One read of each shard, from this member's replica if it has one. Tabs separate the results.
     pub(crate) fn dump(&self) -> Result<String, Error> {
         match self {
             Self::Plain(member) => member.read(State::dump).wait(),
             Self::Sharded(shards) => {
-                let dumps = shards.all().map(|shard| shard.query("dump").wait().map(text));
+                let dumps = shards.all().map(|shard| match shard.local() {
+                    Some(replica) => replica.read(State::dump).wait(),
+                    None => shard.query("dump").wait().map(text),
+                });
                 Ok(dumps.collect::<Result<Vec<_>, _>>()?.join("\t"))
             }
         }
     }
 
-    pub(crate) fn backup(&self, shard: usize) -> Pending<Backup> {
+    pub(crate) fn backup(&self, shard: usize) -> Result<Backup, Error> {
         match self {
-            Self::Plain(member) => member.backup(),
+            Self::Plain(member) => member.backup().wait(),
             Self::Sharded(shards) => {
-                shards.all().nth(shard).as_ref().and_then(Shard::local).expect("a replica").backup()
+                let replica = shards.all().nth(shard).as_ref().and_then(Shard::local);
+                replica.ok_or(Error::Refused(Refusal::NoReplica))?.backup().wait()
             }
+        }
+    }
+
+    pub(crate) fn has_replica_of(&self, key: u64) -> bool {
+        match self {
+            Self::Plain(_) => true,
+            Self::Sharded(shards) => shards.of(key.to_string()).local().is_some(),
         }
     }
 

@@ -11,6 +11,7 @@ pub(crate) struct Settings {
     pub(crate) layout: Option<Layout>,
     pub(crate) log_bytes: Option<u64>,
     pub(crate) timeout: Option<Duration>,
+    pub(crate) replace_after: Option<Duration>,
     /// Snapshots are taken from a copy of the state, on another thread.
     pub(crate) copy: bool,
     /// The state has its own storage, and a frozen view where another state has a copy.
@@ -29,10 +30,15 @@ impl Settings {
         let number = |name| env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
         Self {
             layout: number("SHARDS").zip(number("RAFT_THREADS")).map(|(shards, threads)| {
-                Layout::everywhere(shards as u16).with_raft_threads(threads as usize)
+                let layout = match number("SHARD_REPLICAS") {
+                    Some(replicas) => Layout::spread(shards as u16, replicas as u8),
+                    None => Layout::everywhere(shards as u16),
+                };
+                layout.with_raft_threads(threads as usize)
             }),
             log_bytes: number("LOG_BYTES"),
             timeout: number("TIMEOUT_MS").map(Duration::from_millis),
+            replace_after: number("REPLACE_AFTER_MS").map(Duration::from_millis),
             copy: number("COPY") == Some(1),
             database: number("DATABASE") == Some(1),
             replica: number("REPLICA") == Some(1),

@@ -1,0 +1,146 @@
+// Where the replicas of spread shards must be once all faults have healed.
+
+package main
+
+import (
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// A replica is a directory on a member's volume.
+type replica struct {
+	home      *member
+	shard, id int
+}
+
+func (r replica) String() string { return fmt.Sprintf("%v/shard-%d-%d", r.home, r.shard, r.id) }
+
+// A placement is in the order of the members.
+type placement []replica
+
+// placementOnDisk does not rely on what the members report.
+func (c *cluster) placementOnDisk() (p placement) {
+	for _, m := range c.current() {
+		paths, err := filepath.Glob(m.volume() + "/data/shard-*")
+		must(err)
+		for _, path := range paths {
+			r := replica{home: m}
+			_, err := fmt.Sscanf(filepath.Base(path), "shard-%d-%d", &r.shard, &r.id)
+			must(err)
+			p = append(p, r)
+		}
+	}
+	return p
+}
+
+func (p placement) where(matches func(replica) bool) placement {
+	return slices.DeleteFunc(slices.Clone(p), func(r replica) bool { return !matches(r) })
+}
+
+func (p placement) of(shard int) placement {
+	return p.where(func(r replica) bool { return r.shard == shard })
+}
+
+func (p placement) at(m *member) placement {
+	return p.where(func(r replica) bool { return r.home == m })
+}
+
+func (p placement) without(other placement) placement {
+	return p.where(func(r replica) bool { return !slices.Contains(other, r) })
+}
+
+func (p placement) homes() (homes []*member) {
+	for _, r := range p {
+		homes = append(homes, r.home)
+	}
+	return homes
+}
+
+func countByZone(members []*member) counts {
+	zones := counts{}
+	for _, m := range members {
+		zones[m.zone()]++
+	}
+	return zones
+}
+
+func urlsOf(members []*member) (urls []string) {
+	for _, m := range members {
+		urls = append(urls, m.url())
+	}
+	return urls
+}
+
+// flawOf returns the rule that a placement breaks, or "".
+func (c *cluster) flawOf(p placement) string {
+	members := c.current()
+	hasEnoughZones := len(countByZone(members)) >= replicasPerShard
+	for shard := range c.shards {
+		own := p.of(shard)
+		if len(own) != replicasPerShard {
+			return fmt.Sprintf("shard %d has %d directories: %v", shard, len(own), own)
+		}
+		if most := slices.Max(slices.Collect(maps.Values(countByZone(own.homes())))); hasEnoughZones && 2*most > len(own) {
+			return fmt.Sprintf("one zone has a majority of shard %d: %v", shard, own)
+		}
+	}
+	for _, m := range members {
+		for _, other := range members {
+			// A member of a small zone may need more replicas than one of a large zone.
+			if (c.zones == 0 || m.zone() == other.zone()) && len(p.at(m)) > len(p.at(other))+1 {
+				return fmt.Sprintf("%v and %v have uneven shares: %v", m, other, p)
+			}
+		}
+	}
+	return ""
+}
+
+// disagreement returns how the member's view differs from a placement at rest, or "".
+func (m *member) disagreement(p placement) string {
+	if flaw := m.probeHealth(); flaw != "" {
+		return flaw
+	}
+	r := m.call("placement", readLimit)
+	if r.outcome != ok {
+		return "reports no placement"
+	}
+	for shard, voters := range strings.Split(r.text, ",") {
+		if own := p.of(shard); !slices.Equal(strings.Fields(voters), urlsOf(own.homes())) {
+			return fmt.Sprintf("names the voters [%s] in shard %d, whose directories are %v", voters, shard, own)
+		}
+	}
+	return ""
+}
+
+// awaitPlacement waits until the directories obey all rules, and all members agree with them and plan no move.
+func (c *cluster) awaitPlacement() {
+	var p placement
+	var flaw string
+	isAtRest := func() bool {
+		c.sleep(probeInterval)
+		p = c.placementOnDisk()
+		if flaw = c.flawOf(p); flaw != "" {
+			return false
+		}
+		for _, m := range c.current() {
+			if view := m.disagreement(p); view != "" {
+				flaw = fmt.Sprint(m, " ", view)
+				return false
+			}
+		}
+		return true
+	}
+	if c.poll(isAtRest) {
+		c.logf("PLACED %v", p)
+		if c.placed != nil {
+			c.coverage[movedReplicas] += len(p.without(c.placed))
+		}
+		c.placed = p
+		c.awaitsRepair = false
+	} else if !c.failed() {
+		c.fail("the replicas are not in place after %v: %s", *patience, flaw)
+	}
+}

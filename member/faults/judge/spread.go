@@ -1,0 +1,115 @@
+// What is different in a cluster with spread shards: its plan, its changing members and its clients.
+
+package main
+
+import (
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+)
+
+var spread = flag.Bool("spread", false, "run clusters with spread shards")
+
+const (
+	replicasPerShard = 3
+	// The shortest that a member accepts with the default election timeout.
+	replaceAfter = 5 * time.Second
+
+	spreadMembersMin = 5
+	spreadMembersMax = 7
+
+	// The appends of writeAcrossMove, which span the steps of a move without faults.
+	pacedAppends = 30
+	pacedGap     = 15 * time.Millisecond
+
+	// A kill loses a server's counts of this time at most.
+	tallyInterval = 500 * time.Millisecond
+)
+
+// The keys of cluster.coverage.
+const (
+	movedReplicas     = "replicas moved"
+	relayedCalls      = "calls relayed"
+	burstsAcrossMoves = "bursts across a move"
+)
+
+// withSpreadShards draws a layout. Members come and go in every seed.
+func (p plan) withSpreadShards(random *rand.Rand) plan {
+	p = p.withShards(random)
+	p.isSpread = true
+	p.zones = pick(random.IntN, 0, 0, 3, 4)
+	size := spreadMembersMin + random.IntN(spreadMembersMax-spreadMembersMin+1)
+	// The cluster gets as many calls as a smaller one.
+	p.pace = p.pace * time.Duration(size) / time.Duration(p.size)
+	p.size = size
+	p.chosen = slices.DeleteFunc(p.chosen, func(n nemesis) bool { return n.name == "membership" })
+	p.chosen = append(p.chosen, nemesis{"membership", changeSpreadMembership, nil})
+	return p
+}
+
+// zone is the member's own name in a cluster without zones.
+func (m *member) zone() string {
+	if m.cluster.zones == 0 {
+		return m.String()
+	}
+	return fmt.Sprint("zone-", m.number%m.cluster.zones)
+}
+
+// changeSpreadMembership lets a member join, leave or die, or removes a dead one.
+func changeSpreadMembership(c *cluster, random *rand.Rand) heal {
+	m, free, dead := c.victim(random), c.free(), c.dead()
+	canAdd := len(free) > 0 && len(c.current()) < spreadMembersMax
+	canGo := m.isVoter() && !m.isMoving() && len(c.where((*member).isVoter)) > spreadMembersMin
+	switch {
+	case !c.bootstrapped:
+	case len(dead) > 0 && random.IntN(5) == 0:
+		c.note("remove-dead", dead[0])
+		dead[0].remove()
+	case canAdd && (!canGo || random.IntN(3) == 0):
+		m = pick(random.IntN, free...)
+		c.note("add", m)
+		m.add()
+	case canGo && c.canSpareVoter(true) && random.IntN(3) == 0:
+		m.die()
+	case canGo && c.canSpareVoter(false):
+		c.note("remove", m)
+		m.remove()
+	}
+	return nil
+}
+
+// die destroys the member and its disk. The cluster is not notified.
+func (m *member) die() {
+	m.cluster.note("death", m)
+	m.current = false
+	m.wipe()()
+}
+
+// isDead reports whether the member has died, and its removal has not been requested.
+func (m *member) isDead() bool { return !m.current && m.lostVote && !m.leaving }
+
+func (c *cluster) dead() []*member { return c.where((*member).isDead) }
+
+// writeAcrossMove follows a change of a shard's membership with a slow burst, so that writes of this member are in flight
+// when it gains or loses the replica. The bursts of other clients are too short for that.
+func (m *member) writeAcrossMove(shard int) {
+	c := m.cluster
+	if !m.ready || m.writesAcrossMove || c.resting {
+		return
+	}
+	m.writesAcrossMove = true
+	c.spawn(func() {
+		m.burst(c.listIn(shard), pacedAppends, pacedGap)
+		m.writesAcrossMove = false
+	})
+}
+
+// collectTally adds the server's counts to those of the run.
+func (m *member) collectTally() {
+	if r := m.call("tally", readLimit); r.outcome == ok {
+		numbers := r.numbers()
+		m.cluster.coverage.add(counts{relayedCalls: numbers[0], burstsAcrossMoves: numbers[1]})
+	}
+}

@@ -1,0 +1,80 @@
+// The cases with spread shards.
+
+package main
+
+import (
+	"fmt"
+	"slices"
+	"time"
+)
+
+// These always run with spread shards.
+var spreadCases = []string{"dead-member", "zone"}
+
+// startSix starts a cluster with clients, and reports whether its replicas are in place.
+func (c *cluster) startSix(zones int) bool {
+	c.useLayout(layout{shards: 8, raftThreads: 1, isSpread: true, zones: zones})
+	c.start(6, fmt.Sprint("LOG_BYTES=", 64<<10))
+	c.startClients(200 * time.Millisecond)
+	c.awaitRecovery()
+	return !c.failed()
+}
+
+// loseMember destroys the leader of the root group, so the repair also needs a new planner.
+func loseMember(c *cluster) string {
+	if !c.startSix(0) {
+		return ""
+	}
+	victim, _ := c.awaitLeader()
+	if victim == nil {
+		return ""
+	}
+	lost := len(c.placed.at(victim))
+	victim.die()
+	recovery := c.awaitRecovery()
+	c.await("a backup", func() bool { return c.randomMember().backUp().outcome == ok })
+	return fmt.Sprintf("%d replicas lost, and replaced after %.1f s", lost, recovery.Seconds())
+}
+
+// cutOffZone isolates the zone of the root group's leader. The other zones must serve every shard, and no replica may be
+// created or deleted on either side, also when the partition heals.
+func cutOffZone(c *cluster) string {
+	if !c.startSix(3) {
+		return ""
+	}
+	leader, _ := c.awaitLeader()
+	if leader == nil {
+		return ""
+	}
+	before := c.placed
+	checkPlacement := func() {
+		if now := c.placementOnDisk(); !c.failed() && !slices.Equal(now, before) {
+			c.fail("replicas have moved: %v are new, and %v are gone", now.without(before), before.without(now))
+		}
+	}
+	c.repeat(100*time.Millisecond, checkPlacement)
+
+	inside := c.where(func(m *member) bool { return m.current && m.zone() == leader.zone() })
+	outside := c.where(func(m *member) bool { return m.current && m.zone() != leader.zone() })
+	awaitService := func() {
+		for _, m := range outside {
+			served := map[int]bool{}
+			c.await("every shard to serve at "+m.String(), func() bool { return m.probeShards(served) == "" })
+		}
+	}
+	c.note("partition", inside, "and", outside)
+	began := c.now()
+	heal := c.filterBothWays(dropAll, inside, outside)
+	c.await("a dropped packet in each direction", c.everyRuleHasMatched)
+	awaitService()
+	served := c.now() - began
+	// Without a leader the root group could move nothing anyway.
+	c.await("a new leader of the root group", func() bool { return slices.Contains(urlsOf(outside), outside[0].status().leader) })
+	c.sleep(replaceAfter * 3 / 2)
+	awaitService()
+	heal()
+	lasted := c.now() - began
+	c.awaitRecovery()
+	checkPlacement()
+	return fmt.Sprintf("cut off for %.1f s, all shards served after %.1f s", lasted.Seconds(), served.Seconds())
+}
