@@ -6,7 +6,9 @@ mod fixtures;
 mod offline;
 mod readme;
 mod released;
+mod sharded;
 mod shards;
+mod spread;
 mod usage;
 
 #[path = "../../../../tests/common/skip.rs"]

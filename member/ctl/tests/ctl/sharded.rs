@@ -1,0 +1,133 @@
+//! Members with shards in this process, whose state machines can fail or wait.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{self, BufRead, Write};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+
+use raftring_member::{Config, Entry, Layout, Sharded, Shards, StateMachine};
+use serde_json::Value;
+
+use crate::fixtures::{Process, Site, eventually};
+
+/// What a test injects into the state machines of one member.
+#[derive(Default)]
+pub(crate) struct Faults {
+    pub(crate) panics: AtomicBool,
+    pub(crate) refuses_snapshots: AtomicBool,
+    pub(crate) holds_snapshots: AtomicBool,
+    /// The snapshots that have begun.
+    pub(crate) snapshots: AtomicUsize,
+}
+
+/// All writes to one shard, one after the other.
+pub(crate) struct Part(pub(crate) Vec<u8>, pub(crate) Arc<Faults>);
+
+impl StateMachine for Part {
+    type Answer = Vec<u8>;
+
+    fn apply(&mut self, write: Entry<'_>) -> Vec<u8> {
+        assert!(write.data != b"poison" || !self.1.panics.load(SeqCst), "a bad write");
+        self.0.extend(write.data);
+        Vec::new()
+    }
+
+    fn save(&self, to: &mut dyn Write) -> io::Result<()> {
+        self.1.snapshots.fetch_add(1, SeqCst);
+        eventually("the snapshot may go on", || (!self.1.holds_snapshots.load(SeqCst)).then_some(()));
+        if self.1.refuses_snapshots.load(SeqCst) {
+            return Err(io::Error::other("no snapshots today"));
+        }
+        to.write_all(&self.0)
+    }
+
+    fn restore(mut self, from: &mut dyn BufRead) -> io::Result<Self> {
+        self.0.clear();
+        from.read_to_end(&mut self.0).map(|_| self)
+    }
+}
+
+impl Sharded for Part {
+    fn query(&self, _: &[u8]) -> Vec<u8> {
+        self.0.clone()
+    }
+}
+
+pub(crate) struct Running {
+    pub(crate) shards: Shards<Part>,
+    pub(crate) faults: Arc<Faults>,
+}
+
+impl Running {
+    pub(crate) fn write(&self, shard: usize, data: impl Into<Vec<u8>>) {
+        self.shards.all().nth(shard).expect("a shard").write(data).wait().expect("a write");
+    }
+
+    /// So each shard has another state than its last snapshot.
+    pub(crate) fn write_all(&self) {
+        let writes =
+            Vec::from_iter(self.shards.all().map(|shard| shard.write(format!("{};", shard.number()))));
+        writes.into_iter().for_each(|write| drop(write.wait().expect("a write")));
+    }
+
+    pub(crate) fn states(&self) -> Vec<Vec<u8>> {
+        self.shards.all().map(|shard| shard.query("").wait().expect("a query")).collect()
+    }
+}
+
+/// The directories are `prefix` and a number.
+pub(crate) fn start(site: &Site, prefix: &str, members: usize, shards: u16) -> Vec<Running> {
+    start_with(site, prefix, 0..members, Layout::everywhere(shards), |_, _| {})
+}
+
+/// The members before these run already.
+pub(crate) fn start_with(
+    site: &Site,
+    prefix: &str,
+    members: Range<usize>,
+    layout: Layout,
+    configure: impl Fn(usize, &mut Config),
+) -> Vec<Running> {
+    let start = |at: usize| {
+        let mut config = site.config(at, if members.start > 0 { members.start } else { members.end });
+        configure(at, &mut config);
+        let faults = Arc::<Faults>::default();
+        let (own, path) = (Arc::clone(&faults), site.path(&format!("{prefix}{at}")));
+        let new = move |_, _: &Path| Ok(Part(Vec::new(), Arc::clone(&own)));
+        (Shards::start(path, config, layout, new), faults)
+    };
+    let starts = Vec::from_iter(members.clone().map(start));
+    starts
+        .into_iter()
+        .map(|(start, faults)| Running { shards: start.wait().expect("it starts"), faults })
+        .collect()
+}
+
+#[track_caller]
+pub(crate) fn status_when(site: &Site, is_awaited: impl Fn(&Value) -> bool) -> Value {
+    eventually("the status changes", || Some(site.run("status --json").json()).filter(&is_awaited))
+}
+
+/// Starts a backup, and returns when it waits for a snapshot of this member.
+pub(crate) fn begin_held_backup(site: &Site, member: &Running) -> Process {
+    member.write_all();
+    member.faults.snapshots.store(0, SeqCst);
+    member.faults.holds_snapshots.store(true, SeqCst);
+    let process =
+        Process(site.command("backup file --json").stdout(Stdio::piped()).spawn().expect("it starts"));
+    eventually("a snapshot begins", || (member.faults.snapshots.load(SeqCst) > 0).then_some(()));
+    process
+}
+
+pub(crate) fn contents(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let paths = fs::read_dir(directory).expect("a directory").map(|entry| entry.expect("an entry").path());
+    let read = |path: PathBuf| match path.is_dir() {
+        true => contents(&path),
+        false => BTreeMap::from([(path.clone(), fs::read(path).expect("a file"))]),
+    };
+    paths.flat_map(read).collect()
+}
