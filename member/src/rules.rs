@@ -164,6 +164,10 @@ pub(crate) enum Rule {
     StuckMoveIsCancelled,
     /// A replica that is moved away stays a voter until its calls are answered.
     RetiredReplicaFinishesCalls,
+    /// A member that has given up its spread replicas is removed only after it has answered its calls.
+    RemovedMemberFinishesCalls,
+    /// A member that stops responds to relayed calls until the others know its successors.
+    StopWaitsForRelays,
     /// No replica is replaced while many members are silent.
     PartitionMovesNothing,
     /// A relayed write whose response is lost is not sent again.

@@ -160,8 +160,9 @@ impl<S: Sharded> Shards<S> {
     /// Removes the member at this URL, which need not run: first its replica from each shard, and then the member, which stops
     /// with [`Failure::Removed`]. Meanwhile it is [leaving](Status::leaving).
     ///
-    /// With [`Layout::spread`] each replica first moves to another member. The member serves meanwhile, and the call waits until no
-    /// replica has moved for [`Config::replace_after`]. With [`Layout::everywhere`] the member refuses writes and queries meanwhile.
+    /// With [`Layout::spread`] each replica first moves to another member. The member serves until it has none left, and the call
+    /// gives up waiting when no replica has moved for [`Config::replace_after`].
+    /// With [`Layout::everywhere`] the member refuses writes and queries meanwhile.
     ///
     /// In every shard the voters that remain, and that run and keep up, must be a majority. Otherwise the call is refused as in
     /// [`Member::remove`], or with [`Refusal::NoMajorityInShard`] or [`Refusal::NoRoom`], and has no later effect. A removal that has begun

@@ -144,7 +144,7 @@ impl View {
         self.is_older(RECENT_TICKS + 1, now)
     }
 
-    fn is_older(&self, ticks: usize, now: Duration) -> bool {
+    pub(crate) fn is_older(&self, ticks: usize, now: Duration) -> bool {
         now > self.time + self.tick * ticks as u32 && Rule::OldViewExpires.holds()
     }
 }

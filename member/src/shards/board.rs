@@ -1,6 +1,6 @@
 //! What the threads of a process know about all its shards.
 
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -25,6 +25,8 @@ pub(crate) struct Board {
     pub(super) journal_hangs: AtomicBool,
     /// A state machine has failed since the start, even if its replica is deleted by now.
     pub(super) has_failure: AtomicBool,
+    /// At the end of this member's removal, the shards of which it has no replica and no call left.
+    pub(super) drained_shards: AtomicUsize,
 }
 
 /// The replica of one shard.
@@ -35,12 +37,19 @@ pub(crate) struct Posted {
     /// All that it says is durable. `None` unless the replica has started.
     pub(crate) view: Option<View>,
     pub(crate) has_failed: bool,
+    /// The size of the files of its state machine, as last measured.
+    pub(crate) file_bytes: u64,
 }
 
 impl Posted {
     /// The id and the view of a replica that runs.
     pub(crate) fn running(&self) -> Option<(u64, &View)> {
         self.replica.zip(self.view.as_ref()).filter(|_| !self.has_failed)
+    }
+
+    /// About the size of its next snapshot. A state in a database takes none until another member needs it.
+    pub(super) fn state_bytes(&self) -> u64 {
+        self.view.as_ref().map_or(0, |view| view.snapshot_bytes).max(self.file_bytes)
     }
 
     pub(crate) fn votes(&self) -> bool {
@@ -59,6 +68,7 @@ impl Board {
             log_bytes: 0.into(),
             journal_hangs: false.into(),
             has_failure: false.into(),
+            drained_shards: 0.into(),
         }
     }
 

@@ -32,8 +32,8 @@ const CREATED_AT_ONCE: usize = 64;
 const FOLLOWER_PLAN_TICKS: u32 = 5;
 
 pub(crate) enum Directive {
-    /// Writes the table to the root group. It is repeated if it has no effect.
-    Propose(Box<Table>),
+    /// A write of the next table to the root group. It is repeated if it has no effect.
+    Propose(Vec<u8>),
     /// Removes the member with this id and URL from the root group. That is repeated too.
     Remove(u64, String),
     Create(Vec<(u16, MemberBase)>),
@@ -58,6 +58,8 @@ pub(crate) struct Coordinator {
     planned: Option<((u64, usize), Duration)>,
     /// The version of the last proposed table, and when it may be proposed again.
     proposed: (u64, Duration),
+    /// The next member to remove, and until when its calls are waited for.
+    draining: Option<(u64, Duration)>,
     next_removal: Duration,
 }
 
@@ -81,6 +83,7 @@ impl Coordinator {
             plan: Plan::default(),
             planned: None,
             proposed: (0, Duration::ZERO),
+            draining: None,
             next_removal: Duration::ZERO,
         }
     }
@@ -126,17 +129,37 @@ impl Coordinator {
             next.filter(|next| next.version != self.proposed.0 || now.elapsed >= self.proposed.1)
         {
             self.proposed = (next.version, retry);
-            directives.push(Directive::Propose(Box::new(next)));
+            directives.push(Directive::Propose(next.into_write(table)));
         }
 
-        let is_empty = |id: &&u64| table.count_at(**id) == 0 || !Rule::ReplicasLeaveFirst.holds();
-        let mut empty =
-            table.leaving.iter().filter(|_| leads && now.elapsed >= self.next_removal).filter(is_empty);
-        if let Some((id, member)) = empty.find_map(|id| root.membership.members.get_key_value(id)) {
-            self.next_removal = retry;
-            directives.push(Directive::Remove(*id, member.url.clone()));
+        let survey = Survey::new(&context, &self.plan);
+        if leads {
+            directives.extend(self.complete_removal(table, root, census, now.elapsed));
         }
-        Ok((Survey::new(&context, &self.plan), directives))
+        Ok((survey, directives))
+    }
+
+    /// The root group's removal closes the member's connections, so one that runs gets the time of a call to finish those that it relays.
+    fn complete_removal(
+        &mut self,
+        table: &Table,
+        root: &View,
+        census: &Census,
+        now: Duration,
+    ) -> Option<Directive> {
+        let mut departing =
+            table.leaving.iter().filter(|id| table.is_departing(**id) || !Rule::ReplicasLeaveFirst.holds());
+        let (&id, member) = departing.find_map(|id| root.membership.members.get_key_value(id))?;
+        self.draining.take_if(|(member, _)| *member != id);
+        let (_, deadline) = *self.draining.get_or_insert((id, now + self.config.timeout));
+        let has_calls =
+            self.config.is_spread() && census.heard.get(&id).is_some_and(|report| !report.is_drained);
+        if now < self.next_removal || has_calls && now < deadline && Rule::RemovedMemberFinishesCalls.holds()
+        {
+            return None;
+        }
+        self.next_removal = now + self.config.election_timeout;
+        Some(Directive::Remove(id, member.url.clone()))
     }
 
     fn create(&mut self, table: &Table, board: &Board) -> Result<Vec<Directive>, Failure> {

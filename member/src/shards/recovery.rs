@@ -138,7 +138,7 @@ pub(super) fn forced_append<S: StateMachine>(
         log_term: Some(log_term),
         index: Some(index),
         commit: Some(index + entries.len() as u64),
-        entries: entries.into(),
+        entries,
         ..Message::default()
     })
 }

@@ -126,7 +126,7 @@ pub(super) fn cancel(member: u64, Context { config, table, root, .. }: &Context<
     match table.leaving.contains(&member) {
         _ if !root.membership.members.contains_key(&member) => Step::Refused(Refusal::NotAMember),
         false => Step::Done,
-        true if table.count_at(member) == 0 || !config.is_spread() => Step::Refused(Refusal::RemovalIsFinal),
+        true if table.is_departing(member) || !config.is_spread() => Step::Refused(Refusal::RemovalIsFinal),
         true => Step::propose(table, |table| table.leaving.retain(|id| *id != member)),
     }
 }

@@ -12,6 +12,7 @@ use super::part::Part;
 use super::table::{Row, Table};
 use crate::Config;
 use crate::group::view::View;
+use crate::limits::ELECTION_TICKS;
 use crate::wire::report::{Led, MemberReport, Orphan};
 
 /// New replicas leave so many times `log_bytes` free for the journal and its records, or this share of the volume if that is less.
@@ -53,6 +54,7 @@ pub(super) fn report(
         is_troubled: board.journal_hangs.swap(false, Relaxed)
             || board.has_failure.load(Relaxed)
             || board.budget.is_disk_full(),
+        is_drained: board.drained_shards.load(Relaxed) == usize::from(board.count()),
         restored_from: part.map_or(0, |part| part.cluster),
         restored: part.iter().flat_map(|part| part.snapshots.keys()).copied().collect(),
         ..MemberReport::default()
@@ -62,9 +64,15 @@ pub(super) fn report(
         report
             .lingering
             .extend(posted.replica.filter(|id| table.has_dropped(shard, *id)).map(|_| u32::from(shard)));
-        let Some((replica, view)) = posted.running().filter(|(_, view)| !view.is_late(now)) else { continue };
+        let Some((replica, view)) = posted.running().filter(|(_, view)| !view.is_older(ELECTION_TICKS, now))
+        else {
+            continue;
+        };
         if view.role == StateRole::Leader {
-            report.led.push(describe(shard, view, table.row(shard), now));
+            // A busy leader still leads, but vouches for no health.
+            let led = describe(shard, view, table.row(shard), view.time);
+            let can_lose_voter = led.can_lose_voter && !view.is_late(now);
+            report.led.push(Led { can_lose_voter, bytes: posted.state_bytes(), ..led });
         } else if view.ready_voters == 0 && !view.membership.members.is_empty() {
             let ((last_term, last_index), voters) = (view.last_entry, view.membership.voters().collect());
             report.orphans.push(Orphan { shard: shard.into(), replica, last_term, last_index, voters });

@@ -52,6 +52,8 @@ pub(super) struct Surroundings<S: Sharded> {
     pub(super) waiting: VecDeque<(u64, u16)>,
     pub(super) journal_hangs: bool,
     pub(super) is_stopping: bool,
+    /// [`Table::is_departing`] for this member.
+    pub(super) is_departing: bool,
     /// What tells this start from others in a relayed request, and the number of the last one.
     pub(super) start: u64,
     pub(super) last_relayed: u64,
@@ -101,6 +103,11 @@ impl<S: Sharded> Slot<S> {
         matches!(self.phase, Phase::Empty | Phase::Closed)
             && self.relay.is_empty()
             && self.mail.tasks.is_empty()
+    }
+
+    /// True if it has neither a replica nor a call.
+    pub(super) fn is_drained(&self) -> bool {
+        matches!(self.phase, Phase::Empty) && self.relay.is_empty()
     }
 
     pub(super) fn is_relaying(&self) -> bool {
@@ -244,6 +251,8 @@ impl<S: Sharded> Slot<S> {
     fn route(&mut self, call: ShardCall, around: &Surroundings<S>, now: Now) {
         match self.takes_calls() && (call.is_query || !self.relay.has_writes()) {
             true => self.mail.tasks.push(call.into_input()),
+            false if around.is_stopping => call.refuse(Refusal::Ended),
+            false if around.is_departing => call.refuse(Refusal::Leaving),
             false => self.relay.add(call, now.elapsed + around.config.timeout),
         }
     }

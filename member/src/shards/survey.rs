@@ -24,7 +24,7 @@ pub(crate) struct Survey {
     /// Why there is no first table.
     pub(crate) unplaced: Option<String>,
     leaving: Vec<u64>,
-    /// The largest snapshot of a shard.
+    /// The largest state of a shard.
     snapshot_bytes: u64,
     time: Duration,
 }
@@ -70,7 +70,7 @@ impl Survey {
             health.led += u16::from(
                 view.is_some_and(|it| it.role == raft::StateRole::Leader && !it.is_late(now.elapsed)),
             );
-            survey.snapshot_bytes = view.map_or(0, |view| view.snapshot_bytes).max(survey.snapshot_bytes);
+            survey.snapshot_bytes = posted.state_bytes().max(survey.snapshot_bytes);
             let standing = match config.is_spread() {
                 true => row.and_then(|row| reported(shard, row, context)),
                 false => view.map(|view| seen(view, row, now.elapsed)),

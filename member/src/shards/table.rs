@@ -16,7 +16,7 @@ use crate::wire::membership::{Membership, replica_context};
 use crate::wire::version::PROTOCOL_OF_PACKS;
 use crate::{Entry, StateMachine};
 
-/// A write to the root group is a whole table, which replaces the one whose version is lower by 1.
+/// A write to the root group is a table, which replaces the one whose version is lower by 1. The rows that it keeps are empty in it.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Table {
     /// It is 0 until all initial members vote in the root group. The table is empty until then.
@@ -98,22 +98,22 @@ impl Row {
         self.replicas.iter().chain(&self.retired)
     }
 
-    pub(super) fn is_at(&self, member: u64) -> bool {
+    pub(crate) fn is_at(&self, member: u64) -> bool {
         self.listed().any(|replica| replica.home == member)
     }
 
-    pub(super) const fn is_moving(&self) -> bool {
+    pub(crate) const fn is_moving(&self) -> bool {
         self.joining.is_some() || !self.retired.is_empty()
     }
 
     /// Returns the id of the new replica.
-    pub(super) fn add(&mut self, home: u64) -> u64 {
+    pub(crate) fn add(&mut self, home: u64) -> u64 {
         self.replicas.push(Placed { id: self.next_id, home });
         self.next_id += 1;
         self.next_id - 1
     }
 
-    pub(super) fn retire(&mut self, is_retired: impl Fn(&Placed) -> bool) {
+    pub(crate) fn retire(&mut self, is_retired: impl Fn(&Placed) -> bool) {
         self.retired.extend(self.replicas.extract_if(.., |replica| is_retired(replica)));
         self.joining = self.joining.filter(|joining| self.has(joining.id));
     }
@@ -124,6 +124,23 @@ impl Table {
         self.shards.get(usize::from(shard))
     }
 
+    /// The write that turns `former` into this table. A rebalance makes several a second, and each goes to all members.
+    pub(crate) fn into_write(mut self, former: &Self) -> Vec<u8> {
+        for (row, _) in self.shards.iter_mut().zip(&former.shards).filter(|(row, former)| row == former) {
+            *row = Row::default();
+        }
+        self.encode_to_vec()
+    }
+
+    /// Returns `None` if the write was made for another table.
+    pub(crate) fn after_write(&self, write: &[u8]) -> Option<Self> {
+        let mut next = Self::decode(write).ok().filter(|next| next.version == self.version + 1)?;
+        for (row, former) in next.shards.iter_mut().zip(&self.shards).filter(|(row, _)| row.next_id == 0) {
+            row.clone_from(former);
+        }
+        Some(next)
+    }
+
     /// True if this replica can be deleted. A table from before its creation says nothing about it.
     pub(super) fn has_dropped(&self, shard: u16, replica: u64) -> bool {
         let is_newer = |row: &Row| replica < row.next_id || !Rule::OnlyDroppedReplicaIsDeleted.holds();
@@ -131,8 +148,13 @@ impl Table {
     }
 
     /// The number of shards in which this member has a replica.
-    pub(super) fn count_at(&self, member: u64) -> usize {
+    pub(crate) fn count_at(&self, member: u64) -> usize {
         self.shards.iter().filter(|row| row.is_at(member)).count()
+    }
+
+    /// True if a member that is leaving has no replica left. No later table takes that back.
+    pub(super) fn is_departing(&self, member: u64) -> bool {
+        self.leaving.contains(&member) && self.count_at(member) == 0
     }
 
     pub(crate) fn url(&self, home: u64) -> String {
@@ -193,8 +215,7 @@ impl StateMachine for Root {
     type Answer = ();
 
     fn apply(&mut self, write: Entry<'_>) {
-        if let Some(table) = Table::decode(write.data).ok().filter(|it| it.version == self.table.version + 1)
-        {
+        if let Some(table) = self.table.after_write(write.data) {
             self.set(table);
         }
     }

@@ -21,6 +21,10 @@ use crate::limits::ELECTION_TICKS;
 use crate::rules::Rule;
 use crate::{Config, Failure, Sharded};
 
+/// A member with spread shards exits when nothing has been relayed to it for so many ticks, or after an election timeout. By then the others
+/// have the reports of its successors. A write that met its closing connection would have an unknown outcome.
+const QUIET_TICKS: usize = 4;
+
 pub(crate) struct Worker<S: Sharded> {
     around: Surroundings<S>,
     slots: BTreeMap<u16, Slot<S>>,
@@ -31,6 +35,11 @@ pub(crate) struct Worker<S: Sharded> {
     journal_ticks: usize,
     /// What a replica that starts late has missed.
     is_stop_announced: bool,
+    /// The ticks since all its nodes have stopped, and those of them since a relayed batch last arrived.
+    stopped_ticks: usize,
+    quiet_ticks: usize,
+    /// Its shards count in [`Board::drained_shards`].
+    is_drained: bool,
 }
 
 impl<S: Sharded> Worker<S> {
@@ -68,6 +77,7 @@ impl<S: Sharded> Worker<S> {
             waiting: VecDeque::new(),
             journal_hangs: false,
             is_stopping: false,
+            is_departing: false,
             start: now.wall,
             last_relayed: 0,
             outputs,
@@ -79,6 +89,9 @@ impl<S: Sharded> Worker<S> {
             ticker: Ticker::new(now.elapsed, config.tick()),
             journal_ticks: 0,
             is_stop_announced: false,
+            stopped_ticks: 0,
+            quiet_ticks: 0,
+            is_drained: false,
         }
     }
 
@@ -89,9 +102,14 @@ impl<S: Sharded> Worker<S> {
 
     /// True once all nodes have stopped, all that they did has left, and all relayed calls are answered.
     pub(crate) fn has_stopped(&self) -> bool {
-        self.around.is_stopping
-            && self.slots.values().all(Slot::has_stopped)
+        let is_quiet = self.quiet_ticks >= QUIET_TICKS || self.stopped_ticks >= ELECTION_TICKS;
+        self.have_slots_stopped()
             && self.around.board.relayed.is_empty()
+            && (is_quiet || !self.around.config.is_spread() || !Rule::StopWaitsForRelays.holds())
+    }
+
+    fn have_slots_stopped(&self) -> bool {
+        self.around.is_stopping && self.slots.values().all(Slot::has_stopped)
     }
 
     /// The caller must empty them after each turn.
@@ -109,11 +127,7 @@ impl<S: Sharded> Worker<S> {
         arrivals.into_iter().try_for_each(|arrival| self.take(arrival, now))?;
         let has_ticked = self.ticker.take_tick(now.elapsed);
         if has_ticked {
-            let members = self.around.table.members.iter().chain(&self.around.table.leaving).copied();
-            self.around.common.borrow_mut().connected =
-                members.filter(|member| is_connected(*member)).collect();
-            self.journal_ticks += 1;
-            self.for_all(|slot| !slot.is_idle());
+            self.tick(is_connected);
         }
         self.around.journal_hangs =
             self.has_batch() && self.journal_ticks > ELECTION_TICKS && Rule::HungJournalYields.holds();
@@ -127,6 +141,21 @@ impl<S: Sharded> Worker<S> {
         }
         self.end_batch();
         Ok(())
+    }
+
+    fn tick(&mut self, is_connected: impl Fn(u64) -> bool) {
+        let members = self.around.table.members.iter().chain(&self.around.table.leaving).copied();
+        self.around.common.borrow_mut().connected = members.filter(|member| is_connected(*member)).collect();
+        self.journal_ticks += 1;
+        if self.have_slots_stopped() {
+            self.stopped_ticks += 1;
+            self.quiet_ticks += 1;
+        }
+        if self.around.is_departing && !self.is_drained && self.slots.values().all(Slot::is_drained) {
+            self.is_drained = true;
+            self.around.board.drained_shards.fetch_add(self.slots.len(), Relaxed);
+        }
+        self.for_all(|slot| !slot.is_idle());
     }
 
     /// True while the journal has a batch of this worker.
@@ -168,6 +197,9 @@ impl<S: Sharded> Worker<S> {
         match arrival {
             Arrival::Shard(shard, event) => {
                 let Some(slot) = self.slots.get_mut(&shard) else { return Ok(()) };
+                if matches!(event, ShardEvent::Relay(_)) {
+                    self.quiet_ticks = 0;
+                }
                 match event {
                     ShardEvent::Start(_) if self.around.is_stopping => {}
                     ShardEvent::Start(resumed) => {
@@ -196,6 +228,7 @@ impl<S: Sharded> Worker<S> {
             }
             Arrival::Refused(member) => self.for_all(|slot| slot.note_refused(member)),
             Arrival::Table(table) => {
+                self.around.is_departing = table.is_departing(self.around.own);
                 let former = mem::replace(&mut self.around.table, Arc::clone(&table));
                 self.for_all(|slot| slot.has_other_row(&former, &table) && slot.place(&table));
             }

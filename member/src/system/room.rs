@@ -10,7 +10,7 @@ use crate::disk::Dir as _;
 use crate::error::lock;
 use crate::wal::segments::PROBE;
 
-const INTERVAL: Duration = Duration::from_secs(2);
+pub(super) const INTERVAL: Duration = Duration::from_secs(2);
 
 /// The application's files count up to this number.
 const FILES_MAX: usize = 100_000;
@@ -58,7 +58,7 @@ pub(crate) fn is_own(name: &str) -> bool {
 }
 
 /// Files that vanish or cannot be read count as empty, and links are not followed.
-fn application_bytes(root: &Path) -> u64 {
+pub(super) fn application_bytes(root: &Path) -> u64 {
     let (mut directories, mut bytes, mut left) = (vec![root.to_owned()], 0, FILES_MAX);
     while let Some(directory) = directories.pop() {
         for entry in std::fs::read_dir(&directory).into_iter().flatten().flatten().take(left) {

@@ -34,6 +34,9 @@ pub(crate) struct MemberReport {
     pub(crate) restored_from: u64,
     #[prost(uint32, repeated, tag = "8")]
     pub(crate) restored: Vec<u32>,
+    /// It is leaving, has deleted its replicas, and has answered its last call.
+    #[prost(bool, tag = "9")]
+    pub(crate) is_drained: bool,
 }
 
 /// A shard that the sender leads. The lists have ids of replicas.

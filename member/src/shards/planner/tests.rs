@@ -76,6 +76,8 @@ impl Cluster {
         for row in &next.shards {
             assert_eq!(BTreeSet::from_iter(row.listed().map(|it| it.home)).len(), row.listed().count());
         }
+        let write = next.clone().into_write(&self.table);
+        assert!(self.table.after_write(&write).as_ref() == Some(&next) && next.after_write(&write).is_none());
         self.table = next;
         true
     }

@@ -117,11 +117,18 @@ impl World<'_> {
         call: &Call,
         answer: Result<usize, Error>,
     ) -> Result<(), Broken> {
+        if let Err(error @ (Error::Unknown | Error::Refused(_))) = &answer
+            && !matches!(error, Error::Refused(Refusal::Deposed | Refusal::OldNumber | Refusal::Leaving))
+        {
+            self.print(format_args!("a call of shard {shard} fails at {at}: {error}"));
+            self.tally.failed_calls += 1;
+        }
         let (history, served) =
             (&mut self.histories[usize::from(shard)], &mut self.machines[at].served[usize::from(shard)]);
         match (call, answer) {
             (Call::Write(id, _), Ok(position)) => {
-                history.answered(*id, position)?;
+                history.seen = history.seen.max(position + 1);
+                self.early_answers.push((shard, *id, Some(position)));
                 served[0] = *id;
                 self.tally.writes += 1;
             }
@@ -133,11 +140,24 @@ impl World<'_> {
             }
             (Call::WriteOnce(id, _), answer @ (Ok(_) | Err(Error::AppliedBefore))) => {
                 self.tally.repetitions += u64::from(answer.is_err());
-                history.applied_before(*id)?;
+                self.early_answers.push((shard, *id, answer.ok()));
                 self.repeater.write.take_if(|(_, open)| open == id);
             }
             (_, Err(Error::Refused(Refusal::UnknownClient))) => return Err("the client is unknown".into()),
             (_, answer) => self.tally.unknown += u64::from(answer == Err(Error::Unknown)),
+        }
+        self.check_early_answers()
+    }
+
+    /// A state machine that fails takes its list with it, so its last answers can be checked only when another replica has their writes.
+    pub(super) fn check_early_answers(&mut self) -> Result<(), Broken> {
+        for (shard, id, position) in mem::take(&mut self.early_answers) {
+            let history = &mut self.histories[usize::from(shard)];
+            match position {
+                Some(position) if position < history.writes.len() => _ = history.answered(id, position)?,
+                None if history.applied_before(id).is_ok() => {}
+                _ => self.early_answers.push((shard, id, position)),
+            }
         }
         Ok(())
     }

@@ -14,6 +14,13 @@ use crate::{Error, Pending, RecoveredShard, Refusal};
 /// A call of `remove`, with its member.
 pub(super) type Removal = (u64, Result<Result<(), Error>, Pending<()>>);
 
+/// The machines that have died, one that still has a replica of shard 0, and the shards without a majority.
+pub(super) struct Loss {
+    pub(super) dead: Vec<usize>,
+    pub(super) survivor: usize,
+    shards: Vec<u16>,
+}
+
 impl World<'_> {
     /// The real calls read the root group first, so a member that is behind makes none.
     fn edit<T>(&mut self, at: usize, edit: impl FnOnce(Reply<T>) -> Edit) -> Option<Pending<T>> {
@@ -37,10 +44,13 @@ impl World<'_> {
         drop(self.edit(at, |reply| Edit::Suspend(until, reply)));
     }
 
+    pub(super) fn begin_recovery(&mut self, at: usize, shard: u16) -> Option<Pending<RecoveredShard>> {
+        self.edit(at, |reply| Edit::Recover(Recovery::new(shard, reply)))
+    }
+
     /// Returns when the call is over, or has not begun.
-    pub(super) fn recover(&mut self, at: usize, shard: u16) -> Result<Result<RecoveredShard, Error>, Broken> {
-        let pending = self.edit(at, |reply| Edit::Recover(Recovery::new(shard, reply)));
-        let Some(mut pending) = pending else {
+    fn recover(&mut self, at: usize, shard: u16) -> Result<Result<RecoveredShard, Error>, Broken> {
+        let Some(mut pending) = self.begin_recovery(at, shard) else {
             return self.run_for(SECOND / 4).map(|()| Err(Refusal::Changing.into()));
         };
         loop {
@@ -90,43 +100,61 @@ impl World<'_> {
         self.run_until_healthy()
     }
 
-    /// Two of five or more members die for good. The shards that have lost their majority are recovered, through a power cut.
+    /// In a cluster that outlives the loss of a majority of one shard.
     pub(super) fn lose_and_recover(&mut self) -> Result<(), Broken> {
-        let homes = self.homes_of(0);
-        if self.root.membership().members.len() < 5 || homes.len() != 3 {
+        let replicas = self.homes_of(0).len();
+        if replicas < 3 || self.root.membership().members.len() < replicas + 2 {
             return Ok(());
         }
+        let loss = self.lose_majority()?;
+        self.recover_from(&loss)
+    }
+
+    /// The members with a majority of the replicas of shard 0 die.
+    pub(super) fn lose_majority(&mut self) -> Result<Loss, Broken> {
         // The survivors then have all writes, so the histories go on.
-        let (busy, dead) = (std::mem::take(&mut self.busy_shards), &homes[..2]);
+        let busy = std::mem::take(&mut self.busy_shards);
         self.run_for(8 * SECOND)?;
+        let mut dead = self.homes_of(0);
+        let survivor = dead.split_off(dead.len() / 2 + 1)[0];
         let is_lost = |shard: &u16| dead.iter().all(|at| self.homes_of(*shard).contains(at));
-        let (lost, ids) =
-            (Vec::from_iter((0..self.shards).filter(is_lost)), [0, 1].map(|at| self.machines[dead[at]].id));
-        let healthy = self.recover(homes[2], 0)?;
+        let shards = (0..self.shards).filter(is_lost).collect();
+        let healthy = self.recover(survivor, 0)?;
         check(matches!(healthy, Err(Error::Refused(_))), || {
             format!("a healthy shard is recovered: {healthy:?}")
         })?;
         dead.iter().for_each(|at| self.switch_off(*at));
         self.busy_shards = busy;
-        for shard in lost {
-            let mut tries = 0..20;
-            while self.recover(homes[2], shard)?.is_err()
+        Ok(Loss { dead, survivor, shards })
+    }
+
+    /// Recovers the shards, through a power cut. Then one dead member may return with its old replicas, and the others are removed.
+    pub(super) fn recover_from(&mut self, Loss { dead, survivor, shards }: &Loss) -> Result<(), Broken> {
+        for &shard in shards {
+            let mut tries = 0..40;
+            while self.recover(*survivor, shard)?.is_err()
                 && self.homes_of(shard).iter().any(|at| dead.contains(at))
             {
                 tries.next().ok_or_else(|| format!("shard {shard} is not recovered"))?;
             }
             self.tally.recoveries += 1;
         }
-        self.end(homes[2], End::PowerCut);
+        let (returning, removed) = dead.split_at(self.random(2) as usize);
+        returning.iter().for_each(|at| self.switch_on(*at));
+        self.end(*survivor, End::PowerCut);
         self.run_until_served()?;
-        for id in ids.into_iter().flatten() {
-            let mut tries = 0..100;
-            while self.root.membership().members.contains_key(&id) {
-                tries.next().ok_or_else(|| format!("member {id} is not removed"))?;
-                self.remove(homes[2], id);
-                self.run_for(SECOND)?;
-            }
-        }
+        removed.iter().try_for_each(|at| self.remove_until_gone(*survivor, *at))?;
         self.run_until_healthy()
+    }
+
+    /// Repeats the call while it is refused.
+    pub(super) fn remove_until_gone(&mut self, caller: usize, at: usize) -> Result<(), Broken> {
+        let (id, mut tries) = (self.machines[at].id.ok_or("it is no member")?, 0..100);
+        while self.root.membership().members.contains_key(&id) {
+            tries.next().ok_or_else(|| format!("member {id} is not removed: {}", self.describe()))?;
+            self.remove(caller, id);
+            self.run_for(SECOND)?;
+        }
+        Ok(())
     }
 }

@@ -2,6 +2,7 @@
 
 use super::process::Thread;
 use super::world::{Event, REPLACE_AFTER, SECOND, URLS, World};
+use crate::shards::table::Joining;
 use crate::shards::traffic::Arrival;
 use crate::sim::faults::End;
 use crate::sim::history::{List, Step};
@@ -10,7 +11,7 @@ use crate::sim::{Broken, SimDir};
 
 impl World<'_> {
     pub(super) fn fault(&mut self) {
-        let (machines, kinds) = (self.machines.len(), if self.is_spread() { 32 } else { 24 });
+        let (machines, kinds) = (self.machines.len(), if self.is_spread() { 42 } else { 24 });
         let (at, shard) = (self.random(machines as u64) as usize, self.random(self.shards.into()) as u16);
         let (until, changes, kind) =
             (self.now + self.random(3 * SECOND), 1 + self.random(40), self.random(kinds));
@@ -57,7 +58,20 @@ impl World<'_> {
                 (machine.deaf_until, machine.mute_until) = (until + REPLACE_AFTER, until + REPLACE_AFTER)
             }
             31 => self.machines.iter().position(|it| it.is_off).into_iter().for_each(|at| self.switch_on(at)),
+            32.. => self.move_replica(shard, changes as usize, at),
             _ => self.cut_power_twice(at),
+        }
+    }
+
+    /// Begins a move that the planner has no reason for, so that many more faults meet one.
+    pub(super) fn move_replica(&mut self, shard: u16, rank: usize, to: usize) {
+        let table = self.root.table();
+        let is_free = |home: &u64| table.row(shard).is_some_and(|row| !row.is_moving() && !row.is_at(*home));
+        if let Some(home) = self.machines[to].id.filter(|id| table.members.contains(id) && is_free(id)) {
+            self.root.change_row(shard, |row| {
+                let replaces = Some(row.replicas[rank % row.replicas.len()].id);
+                row.joining = Some(Joining { id: row.add(home), replaces });
+            });
         }
     }
 
@@ -150,8 +164,15 @@ impl World<'_> {
         self.soon(delay, at, Event::Start);
     }
 
-    /// Ends all faults, and restarts the members at which a shard has failed. All members must then be healthy again.
+    /// Ends all faults. All members must then be healthy again.
     pub(super) fn repair(&mut self) -> Result<(), Broken> {
+        self.end_faults(&[]);
+        self.run_until_healthy()?;
+        self.check_removals()
+    }
+
+    /// Also restarts the members at which a shard has failed, and those that are switched off and not `dead`.
+    pub(super) fn end_faults(&mut self, dead: &[usize]) {
         self.lost_one_in = u64::MAX;
         for (at, url) in URLS.into_iter().take(self.machines.len()).enumerate() {
             let machine = &mut self.machines[at];
@@ -165,11 +186,9 @@ impl World<'_> {
             machine.dir.capacity.set(None);
             if machine.fails.take().is_some() && !machine.is_off {
                 self.end(at, End::Kill);
-            } else if machine.is_off && self.root.membership().id_at(url).is_some() {
+            } else if machine.is_off && self.root.membership().id_at(url).is_some() && !dead.contains(&at) {
                 self.switch_on(at);
             }
         }
-        self.run_until_healthy()?;
-        self.check_removals()
     }
 }

@@ -6,6 +6,7 @@ use super::world::{Machine, URLS, World};
 use crate::disk::Dir as _;
 use crate::shards::files::is_of_shard;
 use crate::sim::Broken;
+use crate::sim::history::check;
 
 impl World<'_> {
     /// Until each member that runs has served a new write and a new read in each shard.
@@ -21,6 +22,9 @@ impl World<'_> {
     /// Until all machines that are switched on are members, serve, and report no trouble.
     pub(super) fn run_until_healthy(&mut self) -> Result<(), Broken> {
         self.run_until_served()?;
+        check(self.early_answers.is_empty(), || {
+            format!("answered writes are lost: {:?}", self.early_answers)
+        })?;
         self.run_until(Self::is_healthy)
     }
 

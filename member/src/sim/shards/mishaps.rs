@@ -46,17 +46,42 @@ enum Mishap {
     Beside(Operation),
 }
 
+fn mishaps_at(at: usize) -> impl Iterator<Item = Mishap> {
+    let kills =
+        [0, 3 * MS, 60 * MS, 161 * MS, 320 * MS, 501 * MS, 900 * MS].map(|delay| Mishap::Killed(at, delay));
+    let hangs = [Thread::Journal, Thread::Logs, Thread::State(0)].map(|thread| Mishap::Hangs(at, thread));
+    let failures = [Step::Apply, Step::Save, Step::Sync, Step::Restore].map(|step| Mishap::Fails(at, step));
+    kills.into_iter().chain(hangs).chain(failures).chain([Mishap::Dead(at), Mishap::DiskFull(at)])
+}
+
 fn mishaps(shape: Shape, operation: Operation) -> impl Iterator<Item = Mishap> {
-    let at_machine = |at| {
-        let kills = [0, 3 * MS, 60 * MS, 161 * MS, 320 * MS, 501 * MS, 900 * MS]
-            .map(|delay| Mishap::Killed(at, delay));
-        let hangs = [Thread::Journal, Thread::Logs, Thread::State(0)].map(|thread| Mishap::Hangs(at, thread));
-        let failures =
-            [Step::Apply, Step::Save, Step::Sync, Step::Restore].map(|step| Mishap::Fails(at, step));
-        kills.into_iter().chain(hangs).chain(failures).chain([Mishap::Dead(at), Mishap::DiskFull(at)])
-    };
     let target = if operation == Operation::Join { shape.initial } else { TARGET };
-    [CALLER, 1, target].into_iter().flat_map(at_machine).chain(operations(shape).map(Mishap::Beside))
+    [CALLER, 1, target].into_iter().flat_map(mishaps_at).chain(operations(shape).map(Mishap::Beside))
+}
+
+impl Mishap {
+    /// Lets it happen before the operation begins, or after.
+    fn strike(
+        self,
+        world: &mut World<'_>,
+        begin: impl FnOnce(&mut World<'_>) -> Result<(), Broken>,
+    ) -> Result<(), Broken> {
+        match self {
+            Self::Dead(at) => world.switch_off(at),
+            Self::DiskFull(at) => {
+                world.machines[at].dir.capacity.set(Some(world.machines[at].dir.used_bytes()))
+            }
+            Self::Hangs(at, thread) => _ = world.machines[at].hangs_until.insert(thread, FOR_EVER),
+            Self::Fails(at, step) => world.machines[at].fails = Some((0, step)),
+            Self::Killed(..) | Self::Beside(_) => {}
+        }
+        begin(world)?;
+        if let Self::Killed(at, delay) = self {
+            world.run_for(delay)?;
+            world.end(at, if delay.is_multiple_of(2 * MS) { End::PowerCut } else { End::Kill });
+        }
+        Ok(())
+    }
 }
 
 type Backups = Vec<(u16, usize, Pending<Backup>)>;
@@ -97,32 +122,15 @@ fn begin(
 fn run(world: &mut World<'_>, operation: Operation, mishap: Mishap) -> Result<(), Broken> {
     world.run_for(SECOND)?;
     let (lives, target) = (Vec::from_iter(world.machines.iter().map(|it| it.life)), world.process(TARGET).id);
-    let (mut backups, mut hit) = (Vec::new(), TARGET);
-    match mishap {
-        Mishap::Dead(at) => world.switch_off(at),
-        Mishap::DiskFull(at) => {
-            world.machines[at].dir.capacity.set(Some(world.machines[at].dir.used_bytes()))
-        }
-        Mishap::Hangs(at, thread) => _ = world.machines[at].hangs_until.insert(thread, FOR_EVER),
-        Mishap::Fails(at, step) => world.machines[at].fails = Some((0, step)),
-        _ => {}
-    }
-    if let Mishap::Killed(at, _) | Mishap::Dead(at) | Mishap::DiskFull(at) | Mishap::Fails(at, Step::Sync) =
-        mishap
-    {
-        hit = at;
-    }
-    begin(world, operation, target, &mut backups)?;
-    match mishap {
-        Mishap::Killed(at, delay) => {
-            world.run_for(delay)?;
-            world.end(at, if delay.is_multiple_of(2 * MS) { End::PowerCut } else { End::Kill });
-        }
-        Mishap::Beside(other) => {
-            world.run_for(150 * MS)?;
-            begin(world, other, target, &mut backups)?;
-        }
-        _ => {}
+    let hit = match mishap {
+        Mishap::Killed(at, _) | Mishap::Dead(at) | Mishap::DiskFull(at) | Mishap::Fails(at, Step::Sync) => at,
+        _ => TARGET,
+    };
+    let mut backups = Vec::new();
+    mishap.strike(world, |world| begin(world, operation, target, &mut backups))?;
+    if let Mishap::Beside(other) = mishap {
+        world.run_for(150 * MS)?;
+        begin(world, other, target, &mut backups)?;
     }
     world.run_for(8 * SECOND)?;
     let ended = (0..TARGET).find(|at| *at != hit && world.machines[*at].life != lives[*at]);
@@ -151,4 +159,27 @@ fn each_operation_survives_each_mishap() {
 #[test]
 fn each_operation_survives_each_mishap_with_spread_shards() {
     survive_all(Shape::SPREAD);
+}
+
+/// Two members call it at once. The mishap hits the one with the surviving replica, or the other.
+#[test]
+fn each_operation_survives_each_mishap_in_the_recovery_of_a_shard() {
+    for seed in 0..2 * mishaps_at(0).count() {
+        let case = |world: &mut World<'_>| {
+            let loss = world.lose_majority()?;
+            world.run_for(2 * SECOND)?;
+            let other = world.processes().map(|(at, _)| at).find(|at| *at != loss.survivor);
+            let callers = [loss.survivor, other.ok_or("no other member")?];
+            let mishap = callers.into_iter().flat_map(mishaps_at).nth(seed).ok_or("no mishap")?;
+            mishap.strike(world, |world| {
+                callers.into_iter().for_each(|at| drop(world.begin_recovery(at, 0)));
+                Ok(())
+            })?;
+            world.run_for(8 * SECOND)?;
+            world.end_faults(&loss.dead);
+            world.recover_from(&loss).map_err(|broken| format!("{mishap:?}: {broken}"))
+        };
+        let shape = Shape { machines: 7, initial: 7, ..Shape::SPREAD };
+        in_shape(shape, seed as u64, case).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
+    }
 }

@@ -6,36 +6,37 @@ use super::cases::{SHARDS, in_shape};
 use super::process::Thread;
 use super::world::{REPLACE_AFTER, SECOND, Shape, World};
 use crate::rules::Rule;
-use crate::shards::table::Row;
+use crate::shards::traffic::Arrival;
 use crate::sim::faults::End;
 use crate::sim::history::check;
 use crate::sim::liveness::FOR_EVER;
 use crate::sim::{Broken, without};
 
+const GROWING: Shape = Shape { initial: 3, ..Shape::SPREAD };
+
 const SEEDS: std::ops::Range<u64> = 0..4;
+const SEARCHED_SEEDS: u64 = 20;
 
 #[track_caller]
 fn assert_passes(shape: Shape, case: impl Fn(&mut World<'_>) -> Result<(), Broken>) {
-    SEEDS.for_each(|seed| assert_eq!(in_shape(shape, seed, &case), Ok(()), "seed {seed}"));
+    SEEDS.for_each(|seed| {
+        in_shape(shape, seed, &case).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"))
+    });
 }
 
 #[track_caller]
-fn assert_needs(rule: Rule, shape: Shape, case: impl Fn(&mut World<'_>) -> Result<(), Broken>) {
+fn assert_needs(rules: &[Rule], shape: Shape, case: impl Fn(&mut World<'_>) -> Result<(), Broken>) {
     assert_passes(shape, &case);
-    assert!(
-        SEEDS.into_iter().any(|seed| without(rule, || in_shape(shape, seed, &case)).is_err()),
-        "{rule:?} is not noticed"
-    );
+    for &rule in rules {
+        let is_noticed = |seed| {
+            without(rule, || in_shape(shape, seed, &case)).is_err() && in_shape(shape, seed, &case).is_ok()
+        };
+        assert!((0..SEARCHED_SEEDS).any(is_noticed), "{rule:?} is not noticed");
+    }
 }
 
 fn has_replica(world: &World<'_>, at: usize) -> bool {
-    world
-        .root
-        .table()
-        .shards
-        .iter()
-        .flat_map(Row::listed)
-        .any(|replica| Some(replica.home) == world.machines[at].id)
+    world.machines[at].id.is_some_and(|id| world.root.table().count_at(id) > 0)
 }
 
 fn cut_off(world: &mut World<'_>, at: usize, until: u64) {
@@ -53,19 +54,23 @@ fn move_away_and_back(world: &mut World<'_>, at: usize) -> Result<(), Broken> {
 /// tikv/tikv#10533.
 #[test]
 fn a_replica_that_was_cut_off_while_all_others_were_replaced_elects_no_second_leader() {
-    assert_passes(Shape { machines: 7, initial: 7, ..Shape::SPREAD }, |world| {
-        let homes = world.homes_of(0);
-        let caller = (0..7).find(|at| !homes.contains(at)).ok_or("no other member")?;
-        world.machines[homes[0]].cut_shard = (0, FOR_EVER);
-        for at in [homes[1], homes[2]] {
-            while !world.machines[at].is_off {
-                world.machines[at].id.into_iter().for_each(|id| world.remove(caller, id));
+    assert_passes(Shape::SPREAD, |world| {
+        world.busy_shards = 1;
+        let (isolated, row) =
+            (world.homes_of(0)[0], |world: &World<'_>| world.root.table().shards[0].clone());
+        let first = row(world).replicas;
+        world.suspend_moves(0, 100 * SECOND);
+        world.machines[isolated].cut_shard = (0, FOR_EVER);
+        // Each other replica moves away and back, so the members that the isolated one asks have the shard again.
+        for rank in [1, 2] {
+            let homes = world.homes_of(0);
+            for to in [(0..5).find(|at| !homes.contains(at)).ok_or("no other member")?, homes[rank]] {
                 world.run_for(2 * SECOND)?;
-                // Without it the shard would have no majority for the second removal.
-                world.machines[homes[0]].cut_shard.1 =
-                    world.machines[homes[0]].cut_shard.1.min(world.now + 4 * SECOND);
+                world.move_replica(0, rank, to);
+                world.run_until(|world| !row(world).is_moving())?;
             }
         }
+        check(first.iter().map(|it| row(world).has(it.id)).eq([true, false, false]), || world.describe())?;
         world.repair()
     });
 }
@@ -73,17 +78,18 @@ fn a_replica_that_was_cut_off_while_all_others_were_replaced_elects_no_second_le
 /// scylladb/scylladb#16752.
 #[test]
 fn a_shard_that_has_moved_away_and_back_does_not_replay_its_old_records() {
-    assert_needs(Rule::RecordsNameTheirReplica, Shape::SPREAD, |world| {
-        // The journal of a quiet member keeps them for long.
+    assert_needs(&[Rule::RecordsNameTheirReplica], GROWING, |world| {
+        // The journal keeps the records of shard 0 while it has earlier ones of a quiet shard.
         world.busy_shards = 0;
-        let at = world.homes_of(0)[0];
-        cut_off(world, at, FOR_EVER);
-        (0..SHARDS).flat_map(|shard| [shard; 20]).for_each(|shard| world.write(at, shard, None));
-        world.run_until(|world| !has_replica(world, at))?;
-        cut_off(world, at, 0);
-        world.run_until(|world| has_replica(world, at))?;
-        world.run_until(|world| world.machines[at].state_replicas.iter().any(|id| *id > 3))?;
-        world.end(at, End::PowerCut);
+        for shard in [1, 0] {
+            world.write(0, shard, None);
+            world.run_for(SECOND)?;
+        }
+        let home = world.process(0).id;
+        world.snapshot_time = 2 * SECOND;
+        world.root.change_row(0, |row| row.retire(|replica| replica.home == home));
+        world.run_until(|world| world.machines[0].state_replicas[0] > 3)?;
+        world.end(0, End::PowerCut);
         world.repair()
     });
 }
@@ -91,23 +97,22 @@ fn a_shard_that_has_moved_away_and_back_does_not_replay_its_old_records() {
 /// nats-io/nats-server#5382. A start has a table of any earlier time.
 #[test]
 fn a_start_with_an_old_table_deletes_no_replica_and_revives_none() {
-    for rule in [Rule::OnlyDroppedReplicaIsDeleted, Rule::DeletedReplicaStaysDeleted] {
-        assert_needs(rule, Shape::SPREAD, |world| {
-            move_away_and_back(world, 4)?;
-            for _ in 0..6 {
-                world.end(4, End::PowerCut);
-                cut_off(world, 4, world.now + 3 * SECOND);
-                world.run_for(4 * SECOND)?;
-            }
-            world.repair()
-        });
-    }
+    let rules = [Rule::OnlyDroppedReplicaIsDeleted, Rule::DeletedReplicaStaysDeleted];
+    assert_needs(&rules, Shape::SPREAD, |world| {
+        move_away_and_back(world, 4)?;
+        for _ in 0..6 {
+            world.end(4, End::PowerCut);
+            cut_off(world, 4, world.now + 3 * SECOND);
+            world.run_for(4 * SECOND)?;
+        }
+        world.repair()
+    });
 }
 
 /// redpanda-data/redpanda#8322.
 #[test]
 fn a_move_whose_target_hangs_is_given_up() {
-    assert_needs(Rule::StuckMoveIsCancelled, Shape::SPREAD, |world| {
+    assert_needs(&[Rule::StuckMoveIsCancelled], Shape::SPREAD, |world| {
         world.snapshot_time = 5 * SECOND;
         world.switch_on(5);
         world.run_until(|world| has_replica(world, 5))?;
@@ -118,21 +123,47 @@ fn a_move_whose_target_hangs_is_given_up() {
     });
 }
 
+/// nats-io/nats-server#8432. The target is removed, dies or loses its disk when the table has not yet learned that it votes.
 #[test]
-fn no_write_fails_while_a_cluster_grows_and_shrinks() {
-    assert_needs(Rule::RetiredReplicaFinishesCalls, Shape { initial: 3, ..Shape::SPREAD }, |world| {
-        (world.call_interval, world.latency) = (SECOND / 50, SECOND / 100);
+fn a_move_that_is_called_off_as_it_completes_leaves_three_replicas() {
+    let mishaps: [fn(&mut World<'_>, u64); 3] = [
+        |world, id| world.remove(0, id),
+        |world, _| world.switch_off(5),
+        |world, _| world.end(5, End::LostDisk),
+    ];
+    for mishap in mishaps {
+        assert_passes(Shape::SPREAD, |world| {
+            world.switch_on(5);
+            world.run_until(|world| {
+                world.machines[5]
+                    .process
+                    .as_ref()
+                    .is_some_and(|it| (0..SHARDS).any(|shard| it.board.of(shard).votes()))
+            })?;
+            let id = world.process(5).id;
+            mishap(world, id);
+            world.run_until(|world| world.root.table().count_at(id) == 0)?;
+            world.run_until_healthy()?;
+            check((0..SHARDS).all(|shard| world.homes_of(shard).len() == 3), || world.describe())
+        });
+    }
+}
+
+#[test]
+fn any_member_can_be_stopped_during_a_rebalance_when_the_health_says_so() {
+    assert_needs(&[Rule::StopWaitsForRelays], GROWING, |world| {
+        world.snapshot_time = SECOND;
         (3..6).for_each(|at| world.switch_on(at));
-        world.run_until_healthy()?;
-        let loads = Vec::from_iter(world.processes().map(|(_, it)| it.survey.health.local.len()));
-        check(loads.iter().all(|load| (2..=3).contains(load)), || {
-            format!("the members have {loads:?} replicas")
-        })?;
-        for at in 0..3 {
-            while !world.machines[at].is_off {
-                world.machines[at].id.into_iter().for_each(|id| world.remove(5, id));
-                world.run_for(SECOND)?;
-            }
+        for at in 0..6 {
+            world.run_for(SECOND)?;
+            world.run_until(|world| {
+                world.machines[at].process.as_ref().is_some_and(|it| it.survey.can_lose_voter)
+            })?;
+            world.broadcast(at, || Arrival::Stop);
+            world.machines[at].is_off = true;
+            world.run_until(|world| world.machines[at].process.is_none())?;
+            world.run_until_served()?;
+            world.switch_on(at);
         }
         world.run_until_healthy()?;
         check(world.tally.unknown == 0, || format!("{} writes have an unknown outcome", world.tally.unknown))
@@ -140,8 +171,25 @@ fn no_write_fails_while_a_cluster_grows_and_shrinks() {
 }
 
 #[test]
+fn no_write_fails_while_a_cluster_grows_and_shrinks() {
+    let rules = [Rule::RetiredReplicaFinishesCalls, Rule::RemovedMemberFinishesCalls];
+    assert_needs(&rules, GROWING, |world| {
+        (world.call_interval, world.latency) = (SECOND / 50, SECOND / 100);
+        (3..6).for_each(|at| world.switch_on(at));
+        world.run_until_healthy()?;
+        let loads = Vec::from_iter(world.processes().map(|(_, it)| it.survey.health.local.len()));
+        check(loads.iter().all(|load| (2..=3).contains(load)), || {
+            format!("the members have {loads:?} replicas")
+        })?;
+        (0..3).try_for_each(|at| world.remove_until_gone(5, at))?;
+        world.run_until_healthy()?;
+        check(world.tally.failed_calls == 0, || format!("{} calls have failed", world.tally.failed_calls))
+    });
+}
+
+#[test]
 fn all_shards_serve_and_none_moves_while_one_of_three_zones_is_cut_off() {
-    assert_needs(Rule::PartitionMovesNothing, Shape { initial: 6, zones: 3, ..Shape::SPREAD }, |world| {
+    assert_needs(&[Rule::PartitionMovesNothing], Shape { initial: 6, zones: 3, ..Shape::SPREAD }, |world| {
         let replicas = |world: &World<'_>| {
             Vec::from_iter(
                 world.root.table().shards.iter().map(|row| BTreeSet::from_iter(row.listed().map(|it| it.id))),

@@ -423,10 +423,11 @@ impl World<'_> {
             return Ok(());
         }
         match result {
-            Ok(applier) => history.state(&state.applier.insert(applier).state.0)?,
+            Ok(applier) => {
+                history.state(&state.applier.insert(applier).state.0)?;
+                self.check_early_answers()?;
+            }
             Err(failure) => {
-                // Its callers may have got answers, which the history cannot check without the state.
-                machine.calls.retain(|(called, _)| *called != shard);
                 self.tally.failed_shards += 1;
                 check(fails.is_some() || matches!(failure, Failure::Disk(_)), || failure.to_string())?;
                 self.deliver(at, shard, ShardEvent::Failed(failure));

@@ -10,7 +10,7 @@ use crate::Failure;
 use crate::group::view::View;
 use crate::shards::coordinator::Directive;
 use crate::shards::survey::awaited;
-use crate::shards::table::Table;
+use crate::shards::table::{Row, Table};
 use crate::shards::traffic::Arrival;
 use crate::sim::faults::End;
 use crate::wire::membership::Membership;
@@ -34,6 +34,14 @@ impl RootModel {
 
     pub(super) fn membership(&self) -> &Membership {
         &self.states[self.states.len() - 1].1
+    }
+
+    pub(super) fn change_row(&mut self, shard: u16, change: impl FnOnce(&mut Row)) {
+        self.change(|table, _| {
+            let table = Arc::make_mut(table);
+            table.version += 1;
+            change(&mut table.shards[usize::from(shard)]);
+        });
     }
 
     pub(super) fn change(&mut self, change: impl FnOnce(&mut Arc<Table>, &mut Membership)) {
@@ -123,8 +131,10 @@ impl World<'_> {
         }
         for directive in directives {
             match directive {
-                Directive::Propose(next) if has_leader && next.version == self.root.table().version + 1 => {
-                    self.root.change(|table, _| *table = next.into());
+                Directive::Propose(write) => {
+                    if let Some(next) = self.root.table().after_write(&write).filter(|_| has_leader) {
+                        self.root.change(|table, _| *table = next.into());
+                    }
                 }
                 Directive::Remove(id, url) => {
                     let member = self.root.membership().id_at(&url).filter(|member| *member == id);
@@ -135,7 +145,6 @@ impl World<'_> {
                 Directive::Create(bases) => self.add_log_task(at, LogTask::Create(bases)),
                 Directive::ForgetPart => self.add_log_task(at, LogTask::ForgetPart),
                 Directive::Report(report) => self.send_report(at, &report),
-                Directive::Propose(_) => {}
             }
         }
         Ok(())

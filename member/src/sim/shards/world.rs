@@ -61,6 +61,7 @@ pub(super) struct Tally {
     pub(super) reads: u64,
     pub(super) repetitions: u64,
     pub(super) unknown: u64,
+    pub(super) failed_calls: u64,
     pub(super) power_cuts: u64,
     pub(super) stops: u64,
     pub(super) lost_disks: u64,
@@ -146,6 +147,8 @@ pub(super) struct World<'a> {
     is_printed: bool,
 
     pub(super) histories: Vec<History>,
+    /// Answered writes that no history has yet: the shard, the id, and the position unless it was applied before.
+    pub(super) early_answers: Vec<(u16, u64, Option<usize>)>,
     pub(super) repeater: Repeater,
     pub(super) removals: Vec<Removal>,
     pub(super) tally: &'a mut Tally,
@@ -198,6 +201,7 @@ impl<'a> World<'a> {
             busy_shards: shards,
             is_printed: env::var_os("RAFTRING_SIM_PRINT").is_some(),
             histories: (0..shards).map(|_| History::default()).collect(),
+            early_answers: Vec::new(),
             repeater: Repeater::default(),
             removals: Vec::new(),
             tally,
@@ -379,7 +383,7 @@ impl<'a> World<'a> {
         }
     }
 
-    fn describe(&self) -> String {
+    pub(super) fn describe(&self) -> String {
         let shard = |process: &Process, shard| match &*process.board.of(shard) {
             posted if posted.has_failed => "failed".to_owned(),
             posted => posted.view.as_ref().map_or_else(String::new, |view| {

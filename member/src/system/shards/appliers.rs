@@ -21,6 +21,7 @@ use crate::limits::ELECTION_TICKS;
 use crate::shards::own_log::Dormant;
 use crate::shards::traffic::{Resumed, ShardEvent};
 use crate::system::directory::Directory;
+use crate::system::room::application_bytes;
 use crate::system::snapshots::Sinks;
 use crate::{Failure, Sharded};
 
@@ -226,6 +227,19 @@ impl<S: Sharded> Appliers<S> {
             _ => {}
         }
         self.hub.push(shard, ShardEvent::Input(Input::Applier(report)));
+    }
+
+    /// Returns the work of posting the size of each state's files, which waits for the disk.
+    pub(super) fn measure_states(&self) -> impl FnOnce() + Send + use<S> {
+        let path_of = |shard| Some((shard, self.slot(shard).as_ref()?.dir.path().join(STATE)));
+        let paths = Vec::from_iter((0..self.hub.board.count()).filter_map(path_of));
+        let board = Arc::clone(&self.hub.board);
+        move || {
+            for (shard, path) in paths {
+                let bytes = application_bytes(&path);
+                board.of(shard).file_bytes = bytes;
+            }
+        }
     }
 
     pub(super) fn tick(&self) {

@@ -7,7 +7,6 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use prost::Message as _;
 use raftring::StreamKind;
 
 use super::appliers::Appliers;
@@ -25,6 +24,8 @@ use crate::shards::traffic::Arrival;
 use crate::system::backup_files::BackupFiles;
 use crate::system::directory::Directory;
 use crate::system::host::spawn;
+use crate::system::periodic::Periodic;
+use crate::system::room;
 use crate::system::running::Running;
 use crate::wire::command::{Command, Kind};
 use crate::{Error, Failure, ShardHealth, Sharded};
@@ -100,6 +101,7 @@ impl<S: Sharded> Supervisor<S> {
         let hub = &self.appliers.hub;
         let (mut root_ended, mut running) = (self.root.ended(), hub.lanes.len());
         let (mut next_tick, mut stop_deadline) = (Duration::ZERO, None);
+        let mut measurements = Periodic::new("raft-room", room::INTERVAL);
         while running > 0
             && !self.dir.is_cancelled()
             && stop_deadline.is_none_or(|end| hub.began.elapsed() < end)
@@ -127,6 +129,9 @@ impl<S: Sharded> Supervisor<S> {
             if now >= next_tick {
                 next_tick = now + hub.config.tick();
                 self.appliers.tick();
+                if measurements.is_due() {
+                    measurements.start(self.appliers.measure_states());
+                }
                 self.direct(coordinator, logs)?;
                 root_ended = match root_ended.wait_timeout(Duration::ZERO) {
                     Ok(result) => return result,
@@ -149,8 +154,8 @@ impl<S: Sharded> Supervisor<S> {
         log_changes(&hub.config.logger, &former.health, &survey.health);
         for directive in directives {
             match directive {
-                Directive::Propose(table) => {
-                    let command = Command::new(Kind::Write, table.encode_to_vec());
+                Directive::Propose(write) => {
+                    let command = Command::new(Kind::Write, write);
                     let bytes = command.data.len();
                     drop(self.root.call(bytes, Error::Unknown, |reply| {
                         Input::Command(command, None, Caller::Write(reply))
