@@ -23,7 +23,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         let line = line?;
         let answer = match line.strip_prefix('?') {
             Some(name) => shards.of(name).query(name), // linearizable, at any member
-            None => shards.of(&line).write(&*line),    // persisted on a majority, and applied here
+            None => shards.of(&line).write(&*line),    // persisted on a majority, and applied
         };
         println!("{line}: {}", answer.wait().map_or_else(|error| error.to_string(), |it| String::from_utf8_lossy(&it).into()));
     }
