@@ -168,6 +168,8 @@ pub(crate) enum Rule {
     RemovedMemberFinishesCalls,
     /// A member that stops responds to relayed calls until the others know its successors.
     StopWaitsForRelays,
+    /// After a start, a spread replica takes no calls until it has heard of a leader.
+    CallsAwaitLeader,
     /// No replica is replaced while many members are silent.
     PartitionMovesNothing,
     /// A relayed write whose response is lost is not sent again.

@@ -3,6 +3,7 @@
 
 use std::mem;
 use std::sync::Arc;
+use std::time::Duration;
 
 use raft::eraftpb::{self, ConfChangeType as Change, Entry, HardState, Message};
 use raft::{ProgressState, RawNode, ReadState, SoftState};
@@ -33,7 +34,7 @@ use crate::wire::command::{Command, Kind};
 use crate::wire::health::{CAN_LOSE_VOTER, NAMES_SUCCESSORS};
 use crate::wire::membership::Membership;
 use crate::wire::version::is_later_membership;
-use crate::{Failure, StateMachine};
+use crate::{Failure, Refusal, StateMachine};
 
 impl<S: StateMachine> raft_rs::Member for Node<S> {
     type Storage = Log;
@@ -380,8 +381,12 @@ impl<S: StateMachine> Node<S> {
         self.replica.membership.is_voter(self.replica.id()) && !self.placement.is_retired(&self.replica)
     }
 
-    pub(crate) fn is_idle(&self) -> bool {
-        !self.has_calls() && self.backups.is_empty()
+    /// Fails the writes and reads of a replica that its shard has removed. Returns false while a backup is still being saved.
+    pub(crate) fn give_up_calls(&mut self) -> bool {
+        let reads = self.shared_reads().reads.take_expired(Duration::MAX, &Refusal::Changing);
+        reads.into_iter().for_each(|(read, _)| read.fail(Refusal::Changing));
+        self.writes.tick(Duration::MAX, &Refusal::Changing);
+        self.backups.is_empty()
     }
 
     /// They go on without this node.

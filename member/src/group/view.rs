@@ -53,7 +53,7 @@ pub struct ShardHealth {
     pub moving: Vec<u16>,
     /// About how many replicas have still to move, with those under way. It is 0 when all shards are repaired and spread evenly.
     pub moves_left: usize,
-    /// Why moves that are due do not begin.
+    /// Why moves that are due do not begin, or a silent member is not replaced.
     pub obstacle: Option<MoveObstacle>,
     /// The URLs of the members that have been silent for [too long](crate::Config::replace_after), sorted. They lose their replicas, and
     /// stay members until they return or are removed.

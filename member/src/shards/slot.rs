@@ -87,7 +87,7 @@ struct Live<S: Sharded> {
     share: Share,
     /// The last batch for which it is in `Surroundings::waiting`.
     awaited: u64,
-    /// [`Node::takes_calls`] after its last turn.
+    /// [`Node::takes_calls`] after its last turn, once it has heard of a leader. It may have been removed while this member was down.
     takes_calls: bool,
     server: RelayServer,
     logger: slog::Logger,
@@ -334,8 +334,11 @@ impl<S: Sharded> Slot<S> {
             Phase::Failed(_) => around.board.of(self.shard).replica,
             _ => None,
         };
-        if !replica.is_some_and(|replica| around.table.has_dropped(self.shard, replica))
-            || matches!(&self.phase, Phase::Running(live) if !live.node.is_idle() || !live.gate.borrow().is_empty())
+        if !replica.is_some_and(|replica| around.table.has_dropped(self.shard, replica)) {
+            return;
+        }
+        if let Phase::Running(live) = &mut self.phase
+            && !(live.node.give_up_calls() && live.gate.borrow().is_empty())
         {
             return;
         }
@@ -438,7 +441,9 @@ impl<S: Sharded> Live<S> {
             ..allowance
         });
         let turned = self.node.turn(mem::take(mail), now);
-        self.takes_calls = around.config.is_spread() && self.node.takes_calls();
+        let has_heard =
+            self.takes_calls || self.node.leader().0 != raft::INVALID_ID || !Rule::CallsAwaitLeader.holds();
+        self.takes_calls = around.config.is_spread() && has_heard && self.node.takes_calls();
         let gate = &mut *self.gate.borrow_mut();
         turned.map_err(|failure| inside(&directory_name(shard, gate.replica), failure))?;
 

@@ -26,7 +26,7 @@ pub(crate) struct Survey {
     leaving: Vec<u64>,
     /// The largest state of a shard.
     snapshot_bytes: u64,
-    time: Duration,
+    pub(crate) time: Duration,
 }
 
 /// One shard with a leader.
@@ -178,6 +178,7 @@ pub(crate) fn awaited(
     table: &Table,
     root: &Membership,
 ) -> (usize, u64) {
+    let has_replicas = (0..board.count()).any(|shard| board.of(shard).replica.is_some());
     let (voters_min, mut count, mut progress) = (root.voters().take(2).count(), 0, 0_u64);
     for shard in 0..board.count() {
         let posted = board.of(shard);
@@ -187,7 +188,9 @@ pub(crate) fn awaited(
                 let is_own = |it: &&_| row.initial.contains(it) || posted.replica.is_some();
                 view.is_some() || !row.replicas.iter().filter(is_own).any(|it| it.home == own)
             }
-            (Some(View { membership, .. }), _) if !config.is_spread() => {
+            // After a crash the root group may not know that its first table was committed.
+            (view, None) if config.is_spread() => view.is_some() || has_replicas && posted.replica.is_none(),
+            (Some(View { membership, .. }), _) => {
                 posted.votes() && membership.voters().count() >= voters_min || table.leaving.contains(&own)
             }
             _ => false,

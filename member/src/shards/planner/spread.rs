@@ -58,7 +58,10 @@ pub(super) fn place(table: &mut Table, situation: &Situation<'_>) -> Plan {
     if moves_left == 0 && pause.is_none() {
         leaders::even_out(&mut table.shards, &Vec::from_iter(planner.hosts.all.iter().map(|host| host.id)));
     }
-    Plan { moves_left, obstacle: planner.obstacle, ..Plan::default() }
+    // The replicas of a silent member wait for their repair, although no move is due yet.
+    let is_missed = |id: &u64| !census.hears(*id) && table.count_at(*id) > 0;
+    let obstacle = planner.obstacle.or_else(|| pause.filter(|_| table.members.iter().any(is_missed)));
+    Plan { moves_left, obstacle, ..Plan::default() }
 }
 
 /// Updates the absent members. Returns why moves should wait.

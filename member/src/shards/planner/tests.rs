@@ -228,8 +228,9 @@ fn repairs_begin_before_any_other_move() {
 #[test]
 fn nothing_moves_during_a_partition_or_a_suspension_except_for_a_removal() {
     let mut cluster = Cluster::new(64, 3, 6, 3);
-    cluster.add(7, 3);
     [3, 6].into_iter().for_each(|id| cluster.kill(id));
+    assert_eq!((cluster.settle(), cluster.last.obstacle), (0, Some(MoveObstacle::ManySilent)));
+    cluster.add(7, 3);
     assert_eq!((cluster.settle(), cluster.last.obstacle), (0, Some(MoveObstacle::ManySilent)));
 
     let mut cluster = Cluster::new(64, 3, 6, 0);

@@ -225,6 +225,19 @@ fn a_silent_member_is_replaced_only_after_a_suspension() {
 }
 
 #[test]
+fn a_member_that_was_replaced_serves_at_once_when_it_returns() {
+    assert_needs(&[Rule::CallsAwaitLeader], Shape::SPREAD, |world| {
+        world.switch_off(4);
+        world.run_until(|world| !has_replica(world, 4))?;
+        let failed = world.tally.failed_calls;
+        world.switch_on(4);
+        cut_off(world, 4, world.now + SECOND);
+        world.run_until_healthy()?;
+        check(world.tally.failed_calls == failed, || "a call has failed".into())
+    });
+}
+
+#[test]
 fn shards_without_a_majority_are_recovered() {
     assert_passes(Shape::SPREAD, |world| world.lose_and_recover());
 }

@@ -116,6 +116,7 @@ impl<S: Sharded> RunningShards<S> {
     fn wait_for_replicas(&self, control: &StartControl) -> Result<(), Failure> {
         let (hub, count) = (&self.hub, usize::from(self.hub.board.count()));
         let (mut last, mut most_received, mut deadline) = (None, 0, Instant::now());
+        let mut ready_since = None;
         loop {
             control.check()?;
             if let Some(result) = lock(&self.end).result.clone() {
@@ -125,7 +126,14 @@ impl<S: Sharded> RunningShards<S> {
             let (awaited, progress) =
                 awaited(&hub.config, self.root.identity().id, &hub.board, &table, &root.membership);
             if awaited == 0 {
-                return Ok(());
+                // The first status of a new member must already count the moves to it.
+                let since = *ready_since.get_or_insert_with(|| hub.began.elapsed());
+                if !self.is_spread() || lock(&hub.survey).time > since {
+                    return Ok(());
+                }
+                hub.signal(Signal::Table);
+                thread::sleep(POLL);
+                continue;
             }
             let unplaced = lock(&hub.survey).unplaced.clone();
             let reason = unplaced
