@@ -58,21 +58,21 @@ step_member() {
     step "raftring-member" with RAFTRING_SIM_SEEDS=0..4 test_member -- "${without_sweeps[@]}"
 }
 
-# Only what the simulator spends its time in is optimised, and assertions stay on. Each half of the seeds gets a CPU.
+# simulate_member <seeds> <seeds with shards>: only what the simulator spends its time in is optimised, and assertions stay on.
 simulate_member() {
     local package optimised=(with RUSTC_WORKSPACE_WRAPPER= test_member --lib)
     for package in raftring-member raftring raft raft-proto crc32fast; do
         optimised+=(--config "profile.dev.package.$package.opt-level=2")
     done
     "${optimised[@]}" --no-run || return
-    RAFTRING_SIM_SEEDS=0..$(($1 / 2)) "${optimised[@]}" sim:: &
-    local first_half=$! status=0
-    RAFTRING_SIM_SEEDS=$(($1 / 2))..$1 "${optimised[@]}" sim:: -- "${without_sweeps[@]}" || status=1
-    wait "$first_half" && return $status
+    RAFTRING_SIM_SEEDS=$2 "${optimised[@]}" sim::shards:: &
+    local with_shards=$! status=0
+    RAFTRING_SIM_SEEDS=$1 "${optimised[@]}" sim:: -- --skip sim::shards:: || status=1
+    wait "$with_shards" && return $status
 }
 
 step_member_simulator() {
-    step "raftring-member: simulator and the test of its rules" simulate_member 2000
+    step "raftring-member: simulator and the test of its rules" simulate_member 2000 $((all ? 2000 : 300))
 }
 
 step_long_member() {
