@@ -16,6 +16,9 @@ const (
 	replicasPerShard = 3
 	// The shortest that a member accepts with the default election timeout.
 	replaceAfter = 5 * time.Second
+	// An absent member returns with its disk, during or after the replacement of its replicas.
+	absenceMin = replaceAfter + time.Second
+	absenceMax = replaceAfter + 4*time.Second
 
 	spreadMembersMin = 5
 	spreadMembersMax = 7
@@ -57,13 +60,18 @@ func (m *member) zone() string {
 	return fmt.Sprint("zone-", m.number%m.cluster.zones)
 }
 
-// changeSpreadMembership lets a member join, leave or die, or removes a dead one.
+// changeSpreadMembership lets a member join, leave, die or stay away for too long, or removes a dead one.
 func changeSpreadMembership(c *cluster, random *rand.Rand) heal {
 	m, free, dead := c.victim(random), c.free(), c.dead()
 	canAdd := len(free) > 0 && len(c.current()) < spreadMembersMax
 	canGo := m.isVoter() && !m.isMoving() && len(c.where((*member).isVoter)) > spreadMembersMin
 	switch {
 	case !c.bootstrapped:
+	case random.IntN(12) == 0:
+		c.note("absence", m)
+		heal := pick(random.IntN, m.kill, m.pause)()
+		c.sleep(absenceMin + time.Duration(random.Int64N(int64(absenceMax-absenceMin))))
+		heal()
 	case len(dead) > 0 && random.IntN(5) == 0:
 		c.note("remove-dead", dead[0])
 		dead[0].remove()
