@@ -146,6 +146,8 @@ pub(crate) enum Rule {
     BudgetIsShared,
     /// Only a few shards at a time take and send snapshots for other members.
     SnapshotsAreRationed,
+    /// A shard drops the appends that arrive while a received snapshot is on its way to its node.
+    NoAppendOvertakesSnapshot,
     /// The leaders at a member whose journal hangs transfer their leadership.
     HungJournalYields,
     /// The leadership returns only to a replica that has kept up for a while.

@@ -44,8 +44,8 @@ pub(crate) enum LogRequest {
 /// What a node learns from it.
 pub(crate) enum LogReport {
     Done(Done),
-    /// The checkpoint lacks the term and the members, which the message has.
-    Examined(Box<(Message, Checkpoint)>),
+    /// The checkpoint lacks the term and the members, which the message has. `None` if the file cannot be read.
+    Examined(Option<Box<(Message, Checkpoint)>>),
     FlushIsNear,
     SnapshotIsLost(u64),
     /// The replica is gone, and no further report follows.
@@ -215,12 +215,13 @@ impl<D: Dir> ShardLogs<D> {
             }
             LogRequest::Examine(message) => {
                 let snapshot = SnapshotMeta { index: message.snapshot_index(), ..SnapshotMeta::default() };
-                match snapshot_file::checkpoint(&log.dir, snapshot) {
-                    Ok(checkpoint) => reports(shard, LogReport::Examined(Box::new((*message, checkpoint)))),
+                let examined = match snapshot_file::checkpoint(&log.dir, snapshot) {
+                    Ok(checkpoint) => Some(Box::new((*message, checkpoint))),
                     Err(failure @ Failure::Format(_)) => return Err(failure),
                     // The leader sends it again.
-                    Err(_) => {}
-                }
+                    Err(_) => None,
+                };
+                reports(shard, LogReport::Examined(examined));
             }
         }
         Ok(())

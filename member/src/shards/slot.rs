@@ -89,6 +89,8 @@ struct Live<S: Sharded> {
     awaited: u64,
     /// [`Node::takes_calls`] after its last turn, once it has heard of a leader. It may have been removed while this member was down.
     takes_calls: bool,
+    /// The received snapshots that wait for the thread of the own logs.
+    examining: usize,
     server: RelayServer,
     logger: slog::Logger,
 }
@@ -176,6 +178,7 @@ impl<S: Sharded> Slot<S> {
             share,
             awaited: 0,
             takes_calls: false,
+            examining: 0,
             server,
             logger,
         }));
@@ -373,7 +376,7 @@ impl<S: Sharded> Live<S> {
     }
 
     fn deliver(
-        &self,
+        &mut self,
         shard: u16,
         event: ShardEvent<S>,
         mail: &mut Mail<Input<S>>,
@@ -387,11 +390,12 @@ impl<S: Sharded> Live<S> {
                 // The others are for an earlier replica at this member.
                 for message in messages.into_iter().filter(|message| message.to() == own) {
                     if message.is(MessageType::MsgSnap) {
+                        self.examining += 1;
                         around
                             .outputs
                             .chores
                             .push((shard, Chore::Request(LogRequest::Examine(Box::new(message)))));
-                    } else if !self.take_for_round(&message, now) {
+                    } else if !self.overtakes_snapshot(&message) && !self.take_for_round(&message, now) {
                         mail.messages.push(message);
                     }
                 }
@@ -411,11 +415,19 @@ impl<S: Sharded> Live<S> {
                 mail.tasks.push(Input::SnapshotIsLost(index))
             }
             ShardEvent::Log(LogReport::Examined(examined)) => {
-                mail.messages.push(examined.0);
-                self.gate.borrow_mut().examined.push(examined.1);
+                self.examining -= 1;
+                if let Some((message, checkpoint)) = examined.map(|it| *it) {
+                    mail.messages.push(message);
+                    self.gate.borrow_mut().examined.push(checkpoint);
+                }
             }
             _ => unreachable!("the slot takes the other events"),
         }
+    }
+
+    /// The node would reject such an append, and the leader would send the snapshot again.
+    fn overtakes_snapshot(&self, message: &Message) -> bool {
+        self.examining > 0 && message.is(MessageType::MsgApp) && Rule::NoAppendOvertakesSnapshot.holds()
     }
 
     /// Does what the I/O thread of a member does for a read round. Returns false if the node must get the message.

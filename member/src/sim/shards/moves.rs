@@ -238,6 +238,20 @@ fn a_member_that_was_replaced_serves_at_once_when_it_returns() {
 }
 
 #[test]
+fn a_move_to_a_member_with_a_slow_disk_takes_one_snapshot() {
+    assert_needs(&[Rule::NoAppendOvertakesSnapshot], Shape::SPREAD, |world| {
+        world.busy_shards = 0;
+        world.snapshot_time = SECOND / 10;
+        world.switch_on(5);
+        world.run_until(|world| world.tally.transfers > 0)?;
+        world.machines[5].hangs_until.insert(Thread::Logs, world.now + SECOND);
+        world.run_until(World::is_healthy)?;
+        let (sent, moved) = (world.tally.transfers, world.tally.deleted_replicas);
+        check(sent == moved, || format!("{sent} snapshots for {moved} moves"))
+    });
+}
+
+#[test]
 fn shards_without_a_majority_are_recovered() {
     assert_passes(Shape::SPREAD, |world| world.lose_and_recover());
 }
