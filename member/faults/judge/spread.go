@@ -44,8 +44,8 @@ func (p plan) withSpreadShards(random *rand.Rand) plan {
 	p.isSpread = true
 	p.zones = pick(random.IntN, 0, 0, 3, 4)
 	size := spreadMembersMin + random.IntN(spreadMembersMax-spreadMembersMin+1)
-	// The cluster gets as many calls as a smaller one.
-	p.pace = p.pace * time.Duration(size) / time.Duration(p.size)
+	// Half the calls of a smaller cluster, which leaves CPU time for the relay and for writeAcrossMove.
+	p.pace = 2 * p.pace * time.Duration(size) / time.Duration(p.size)
 	p.size = size
 	p.chosen = slices.DeleteFunc(p.chosen, func(n nemesis) bool { return n.name == "membership" })
 	p.chosen = append(p.chosen, nemesis{"membership", changeSpreadMembership, nil})
