@@ -150,9 +150,13 @@ impl<S: Sharded> LocalCluster<S, Shards<S>> {
     pub fn leader_of(&self, shard: u16) -> usize {
         let count = self.member(0).all().len();
         assert!(usize::from(shard) < count, "there is no shard {shard}: the cluster has {count}");
-        let replicas: Vec<_> =
+        let views: Vec<_> =
             self.nodes.iter().filter_map(|node| node.member.all().nth(shard.into())).collect();
-        self.wait_for_leader(|at| replicas[at].status())
+        self.wait_for_leader(|at| {
+            // A wiped member has the URL of a voter and hears of the leader, but has no replica that could follow.
+            let status = views[at].status();
+            Status { is_running: status.is_running && views[at].local().is_some(), ..status }
+        })
     }
 }
 
@@ -290,6 +294,9 @@ impl<S: StateMachine, M> LocalCluster<S, M> {
     /// `configure` gets the settings of member 0 as those of a voter at the new URL, and must leave `url`, `listen` and `members`
     /// as they are. The member is [allowed](Member::allow) if the cluster requires that. The member of a cluster of one is
     /// restarted first, to list the new one. A partition holds for the new member once it has joined.
+    ///
+    /// With [`Layout::spread`] it is in the [zone](Config::zone) of member 0 unless `configure` names another. Its replicas arrive after
+    /// this call: wait until its [`moves_left`](crate::ShardHealth::moves_left) is 0.
     ///
     /// # Errors
     /// As [`Member::open`].
