@@ -1,4 +1,4 @@
-//! The public items of `raftring-member` in releases 03b039b and 0.3.0. This test passes if it compiles.
+//! The public items of `raftring-member` in releases 03b039b and 0.3.0, and those of shards. This test passes if it compiles.
 //! Change it only by adding.
 #![allow(dead_code, deprecated, reason = "nothing here runs, and released names keep working")]
 
@@ -20,8 +20,10 @@ use raftring_member::raftring::{Cores, Observer, StartError, Tls, Transport};
 use raftring_member::slog::Logger;
 use raftring_member::{
     Backup, CALL_BYTES_MAX, CALLS_MAX, CLIENTS_MAX, ClientId, Config, Entry, Error, Failure, FrozenView,
-    Inspected, LocalCluster, MEMBERS_MAX, Member, Peer, Pending, Recovered, Refusal, StartProgress,
-    StartWatch, Starting, StateMachine, Status, WRITE_BYTES_MAX, inspect, recover, restore,
+    Inspected, Layout, LocalCluster, MEMBERS_MAX, Member, MoveObstacle, Peer, Pending, Recovered,
+    RecoveredShard, Refusal, Replica, SHARDS_MAX, Shard, ShardHealth, Sharded, Shards, StartProgress,
+    StartWatch, Starting, StateMachine, Status, WRITE_BYTES_MAX, count_shards, inspect, recover, restore,
+    restore_part,
 };
 
 const _: usize = CALLS_MAX;
@@ -163,6 +165,68 @@ fields!(Status { is_running: bool, replicas: Vec<String>, applied: u64, can_lose
 
 function!(fn inspect(dir: impl AsRef<Path>) -> Result<Inspected, Failure>);
 function!(fn restore(dir: impl AsRef<Path>, config: &Config, backup: impl Read) -> Result<u64, Failure>);
+
+// Shards.
+
+const _: u16 = SHARDS_MAX;
+
+fields!(Config { zone: Option<String>, replace_after: Duration, move_bytes_per_second: u64 } ..);
+fields!(Status { leaving: Vec<String>, shards: Option<ShardHealth> } ..);
+variants!(Failure { Layout { 0: String } } ..);
+variants!(Refusal { NoMajorityInShard { 0: u16 }, NoReplica, NoRoom, NotSpread, RemovalIsFinal, Cancelled,
+    NotLost, NoSurvivor } ..);
+
+implements!(impl for Layout: Copy + Debug + Send + Sync + Unpin);
+function!(const fn Layout::everywhere(shards: u16) -> Layout);
+function!(const fn Layout::spread(shards: u16, replicas: u8) -> Layout);
+
+variants!(MoveObstacle { Suspended, ManySilent, Silent, NoRoom, NoLeader }..);
+implements!(impl for MoveObstacle: Copy + Debug + Display + Eq + Send + Sync + Unpin);
+
+fields!(RecoveredShard { url: String, last_term: u64, last_index: u64 }..);
+implements!(impl for RecoveredShard: Clone + Debug + Eq + Send + Sync + Unpin);
+
+implements!(impl[S: Sharded] for Replica<S>: Clone + Debug + Send + Sync + Unpin);
+function!(fn Replica::read[S: Sharded, R: Send + 'static](this: &Replica<S>,
+    read: impl FnOnce(&S) -> R + Send + 'static) -> Pending<R>);
+function!(fn Replica::read_stale[S: Sharded, R: Send + 'static](this: &Replica<S>,
+    read: impl FnOnce(&S) -> R + Send + 'static) -> Pending<R>);
+function!(fn Replica::backup[S: Sharded](this: &Replica<S>) -> Pending<Backup>);
+
+implements!(impl[S: Sharded] for Shard<S>: Clone + Debug + Send + Sync + Unpin);
+function!(const fn Shard::number[S: Sharded](this: &Shard<S>) -> u16);
+function!(fn Shard::write[S: Sharded](this: &Shard<S>, data: impl Into<Vec<u8>>) -> Pending<Vec<u8>>);
+function!(fn Shard::query[S: Sharded](this: &Shard<S>, query: impl Into<Vec<u8>>) -> Pending<Vec<u8>>);
+function!(fn Shard::write_once[S: Sharded](this: &Shard<S>, client: ClientId, number: u64,
+    data: impl Into<Vec<u8>>) -> Pending<Vec<u8>>);
+function!(fn Shard::write_in[S: Sharded](this: &Shard<S>, term: u64,
+    data: impl Into<Vec<u8>>) -> Pending<Vec<u8>>);
+function!(fn Shard::leading[S: Sharded](this: &Shard<S>) -> Pending<u64>);
+function!(fn Shard::deposed[S: Sharded](this: &Shard<S>, term: u64) -> Pending<()>);
+function!(fn Shard::status[S: Sharded](this: &Shard<S>) -> Status);
+function!(fn Shard::local[S: Sharded](this: &Shard<S>) -> Option<Replica<S>>);
+function!(fn Shard::recover[S: Sharded](this: &Shard<S>) -> Pending<RecoveredShard>);
+
+fields!(ShardHealth { count: u16, led: u16, leaderless: Vec<u16>, under_replicated: Vec<u16>, failed: Vec<u16>,
+    replicas: u8, local: Vec<u16>, zone: Option<String>, moving: Vec<u16>, moves_left: usize,
+    obstacle: Option<MoveObstacle>, absent: Vec<String>, suspended_until: Option<SystemTime> } ..);
+implements!(impl for ShardHealth: Clone + Debug + Default + Eq + Send + Sync + Unpin);
+
+implements!(impl[S: Sharded] for Shards<S>: Clone + Debug + Send + Sync + Unpin);
+function!(fn Shards::open[S: Sharded](dir: impl AsRef<Path>, config: Config, layout: Layout,
+    new: impl Fn(u16, &Path) -> io::Result<S> + Send + Sync + 'static) -> Result<Shards<S>, Failure>);
+function!(fn Shards::start[S: Sharded](dir: impl AsRef<Path>, config: Config, layout: Layout,
+    new: impl Fn(u16, &Path) -> io::Result<S> + Send + Sync + 'static) -> Starting<S, Shards<S>>);
+function!(fn Shards::of[S: Sharded](this: &Shards<S>, key: impl AsRef<[u8]>) -> Shard<S>);
+function!(fn Shards::new_client[S: Sharded](this: &Shards<S>) -> Pending<ClientId>);
+function!(fn Shards::remove[S: Sharded](this: &Shards<S>, url: &str) -> Pending<()>);
+function!(fn Shards::cancel_removal[S: Sharded](this: &Shards<S>, url: &str) -> Pending<()>);
+function!(fn Shards::suspend_moves[S: Sharded](this: &Shards<S>, time: Duration) -> Pending<()>);
+function!(fn Shards::status[S: Sharded](this: &Shards<S>) -> Status);
+
+function!(fn count_shards(dir: impl AsRef<Path>) -> Result<u16, Failure>);
+function!(fn restore_part(dir: impl AsRef<Path>, config: &Config,
+    backup: impl Read) -> Result<Vec<u16>, Failure>);
 
 /// Implements only the required items of each trait.
 struct Required;

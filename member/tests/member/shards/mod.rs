@@ -8,6 +8,7 @@ mod membership;
 mod processes;
 mod released;
 mod restores;
+mod spread;
 
 use std::io::{self, BufRead, Write};
 use std::time::Duration;

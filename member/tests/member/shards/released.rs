@@ -19,6 +19,7 @@ use crate::cluster::Site;
 const CLIENTS: [(ClientId, u64); 2] = [(ClientId(5), 7), (ClientId(9), 1)];
 const BACKUP_INDEX: u64 = 22;
 
+const ARCHIVE: &str = "shards-1.tar.gz";
 const URL: &str = "http://127.0.59.5:23800";
 
 fn config(url: &str) -> Config {
@@ -37,10 +38,12 @@ fn open(root: &TempDir, url: &str, name: &str) -> Shards<List> {
     Shards::open(root.path().join(name), config(url), Layout::everywhere(2), new).expect("a member")
 }
 
-fn unpack() -> TempDir {
-    let (root, archive) = (TempDir::new().expect("a directory"), "/tests/released/shards-1.tar.gz");
+pub(super) fn unpack(archive: &str) -> TempDir {
+    let root = TempDir::new().expect("a directory");
     let mut tar = Command::new("tar");
-    tar.arg("-xzf").arg([env!("CARGO_MANIFEST_DIR"), archive].concat()).current_dir(&root);
+    tar.arg("-xzf")
+        .arg([env!("CARGO_MANIFEST_DIR"), "/tests/released/", archive].concat())
+        .current_dir(&root);
     assert!(tar.status().expect("tar is installed").success());
     root
 }
@@ -64,13 +67,13 @@ fn check(member: &Shards<List>, steps: usize, clients: &[(ClientId, u64)]) {
 
 #[test]
 fn the_data_directory_of_the_first_format_opens_whole() {
-    let root = unpack();
+    let root = unpack(ARCHIVE);
     check(&open(&root, URL, "data"), 3, &CLIENTS);
 }
 
 #[test]
 fn the_backup_of_the_first_format_is_restored() {
-    let (root, url) = (unpack(), Site::new(1).url(0));
+    let (root, url) = (unpack(ARCHIVE), Site::new(1).url(0));
     let backup = File::open(root.path().join("backup")).expect("a file");
     assert_eq!(restore(root.path().join("restored"), &config(&url), backup).expect("a backup"), BACKUP_INDEX);
     check(&open(&root, &url, "restored"), 1, &CLIENTS[..1]);
