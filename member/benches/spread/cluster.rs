@@ -200,10 +200,10 @@ impl Drop for Process {
     }
 }
 
-/// Each run has its own loopback address, and ports below those that Linux gives to connections.
+/// The ports are below those that Linux gives to connections. Members at another loopback address would still connect from this one, and
+/// their snapshots would share the one slot for unknown senders.
 fn url(at: usize) -> String {
-    let [low, middle, high, _] = process::id().to_le_bytes();
-    format!("http://127.{}.{middle}.{low}:{}", high + 1, 30_100 + at)
+    format!("http://127.0.0.1:{}", 10_000 + process::id() as usize % 100 * 200 + at)
 }
 
 fn is_even(counts: &[usize], total: usize) -> bool {
