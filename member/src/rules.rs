@@ -160,6 +160,8 @@ pub(crate) enum Rule {
     OnlyDroppedReplicaIsDeleted,
     /// A replica that was deleted is not created again, whatever an old table says.
     DeletedReplicaStaysDeleted,
+    /// A start removes the directory of a replica whose creation was interrupted.
+    UnlistedReplicaIsRemoved,
     /// A start replays only the records of the present replica of a shard.
     RecordsNameTheirReplica,
     /// A move whose target is silent or in trouble is given up.

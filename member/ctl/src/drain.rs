@@ -42,8 +42,7 @@ pub(crate) fn run(
         };
         stalls = if spread.moves_left < fewest_left { 1 } else { stalls + 1 };
         fewest_left = fewest_left.min(spread.moves_left);
-        let is_blocked = spread.moving.is_empty() && spread.obstacle.is_some();
-        if problem.exit != Exit::Unknown || is_blocked || stalls >= STALLS_MAX {
+        if problem.exit != Exit::Unknown || stalls >= STALLS_MAX {
             let cause =
                 moves_left(spread).filter(|_| problem.exit == Exit::Unknown).unwrap_or(problem.message);
             return Err(Exit::Unknown

@@ -177,6 +177,11 @@ impl Checkpoints {
         }
     }
 
+    /// True from a snapshot that has failed until one succeeds.
+    pub(super) const fn has_failed(&self) -> bool {
+        self.failed.is_some()
+    }
+
     /// True while a snapshot file may be written or removed.
     pub(super) const fn is_changing(&self) -> bool {
         self.pending.is_some() || self.truncations > 0

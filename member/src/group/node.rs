@@ -377,7 +377,8 @@ impl<S: StateMachine> Node<S> {
             can_lose_voter: self.vitals.can_lose_voter(),
             ready_voters: self.transfers.ready_voters(replica),
             is_settled: self.placement.is_settled(replica),
-            last_entry: (raft.raft_log.last_term(), raft.raft_log.last_index()),
+            has_failed_snapshot: self.checkpoints.has_failed(),
+            last_entry: self.last_entry(),
             shards: None,
             is_superseded: self
                 .superseded_at

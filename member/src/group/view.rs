@@ -53,7 +53,7 @@ pub struct ShardHealth {
     pub moving: Vec<u16>,
     /// About how many replicas have still to move, with those under way. It is 0 when all shards are repaired and spread evenly.
     pub moves_left: usize,
-    /// Why moves that are due do not begin, or a silent member is not replaced.
+    /// Why moves that are due do not go on, or a silent member is not replaced.
     pub obstacle: Option<MoveObstacle>,
     /// The URLs of the members that have been silent for [too long](crate::Config::replace_after), sorted. They lose their replicas, and
     /// stay members until they return or are removed.
@@ -75,6 +75,8 @@ pub enum MoveObstacle {
     Silent,
     /// No member that could take a replica has the disk space, a working disk, and no failed state machine.
     NoRoom,
+    /// The leader of a moving shard fails to take the snapshot for the new replica.
+    NoSnapshot,
     /// A shard that must move has no leader.
     NoLeader,
 }
@@ -88,6 +90,7 @@ impl fmt::Display for MoveObstacle {
             Self::NoRoom => {
                 "no member can take a replica: make room on the disks, restart members with failed shards, or add a member"
             }
+Self::NoSnapshot => "the leader of a moving shard cannot take a snapshot: make room on its disk, and see its log",
             Self::NoLeader => "a shard has no leader: start the members with its replicas, or recover it",
         })
     }
@@ -117,6 +120,7 @@ pub(crate) struct View {
     pub(crate) ready_voters: u64,
     /// [`Placement::is_settled`](super::placement::Placement::is_settled).
     pub(crate) is_settled: bool,
+    pub(crate) has_failed_snapshot: bool,
     /// Its term and its index.
     pub(crate) last_entry: (u64, u64),
     /// In the root group of a cluster with shards.

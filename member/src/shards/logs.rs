@@ -17,7 +17,7 @@ use raftring::raftpb::Message;
 
 use super::board::Board;
 use super::journal::{Commit, Journal, JournalBase, Replicas, ShardRecord, Stamp, generation_bytes};
-use super::names::{directory_name, inside, replica_of};
+use super::names::{STATE, directory_name, inside, replica_of};
 use super::own_log::{Dormant, Journaled, OwnLog};
 use super::part::Part;
 use crate::Failure;
@@ -89,6 +89,16 @@ impl<D: Dir> ShardLogs<D> {
         let is_deleted = |(shard, id): (u16, u64)| deleted.get(&shard.into()).is_some_and(|last| id <= *last);
         let litter =
             dir.names()?.into_iter().filter(|name| replica_of(name).is_some_and(is_deleted)).collect();
+        // A crash has interrupted their creation, and the table may have dropped them since.
+        let is_unlisted = |(shard, id)| {
+            logs.get(&shard).is_none_or(|log| log.mark().replica != id)
+                && part.as_ref().is_none_or(|part| !part.has(shard, id))
+        };
+        for name in dir.names()?.iter().filter(|name| replica_of(name).is_some_and(is_unlisted)) {
+            if !dir.child(name).has(STATE)? && Rule::UnlistedReplicaIsRemoved.holds() {
+                dir.remove_child(name)?;
+            }
+        }
         let logs = Self {
             dir,
             log_bytes,

@@ -24,7 +24,7 @@ pub(crate) mod files;
 pub(crate) mod gate;
 pub(crate) mod journal;
 pub(crate) mod logs;
-mod names;
+pub(crate) mod names;
 pub(crate) mod own_log;
 pub(crate) mod part;
 mod planner;

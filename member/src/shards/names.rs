@@ -2,6 +2,9 @@
 
 use crate::Failure;
 
+/// The directory of a state machine, in that of its replica. A replica without it has never run.
+pub(crate) const STATE: &str = "state";
+
 pub(super) fn directory_name(shard: u16, replica: u64) -> String {
     format!("shard-{shard}-{replica}")
 }

@@ -93,6 +93,7 @@ pub(super) fn describe(shard: u16, view: &View, row: Option<&Row>, now: Duration
         is_settled: view.is_settled,
         can_lose_voter: view.can_lose_voter && !view.is_late(now),
         bytes: view.snapshot_bytes,
+        has_failed_snapshot: view.has_failed_snapshot,
     }
 }
 

@@ -62,6 +62,8 @@ pub(crate) struct Led {
     /// About the size of its state.
     #[prost(uint64, tag = "8")]
     pub(crate) bytes: u64,
+    #[prost(bool, tag = "9")]
+    pub(crate) has_failed_snapshot: bool,
 }
 
 /// A replica at the sender that has a log, and hears no leader.

@@ -139,6 +139,7 @@ const fn name_of(obstacle: MoveObstacle) -> &'static str {
         MoveObstacle::ManySilent => "many_silent",
         MoveObstacle::Silent => "silent",
         MoveObstacle::NoRoom => "no_room",
+        MoveObstacle::NoSnapshot => "no_snapshot",
         MoveObstacle::NoLeader => "no_leader",
     }
 }

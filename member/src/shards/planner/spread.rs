@@ -48,6 +48,9 @@ pub(super) fn place(table: &mut Table, situation: &Situation<'_>) -> Plan {
         Planner { situation, hosts, incoming: BTreeMap::new(), outgoing: BTreeMap::new(), obstacle: None };
     for (row, shard) in table.shards.iter().zip(0..).filter(|(row, _)| row.joining.is_some()) {
         planner.count_move(shard, row.replicas[row.replicas.len() - 1].home);
+        if census.led(shard).is_some_and(|(_, led)| led.has_failed_snapshot) {
+            planner.obstacle = Some(MoveObstacle::NoSnapshot);
+        }
     }
     let waiting = planner.repair(table, pause);
     let uneven = match waiting {

@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use super::cases::{SHARDS, in_shape};
 use super::process::Thread;
 use super::world::{REPLACE_AFTER, SECOND, Shape, World};
+use crate::MoveObstacle;
 use crate::rules::Rule;
 use crate::shards::traffic::Arrival;
 use crate::sim::faults::End;
-use crate::sim::history::check;
+use crate::sim::history::{Step, check};
 use crate::sim::liveness::FOR_EVER;
 use crate::sim::{Broken, without};
 
@@ -248,6 +249,38 @@ fn a_move_to_a_member_with_a_slow_disk_takes_one_snapshot() {
         world.run_until(World::is_healthy)?;
         let (sent, moved) = (world.tally.transfers, world.tally.deleted_replicas);
         check(sent == moved, || format!("{sent} snapshots for {moved} moves"))
+    });
+}
+
+#[test]
+fn a_member_that_is_killed_while_it_creates_a_replica_keeps_nothing_of_it() {
+    assert_needs(&[Rule::UnlistedReplicaIsRemoved], Shape::SPREAD, |world| {
+        world.busy_shards = 0;
+        world.switch_on(5);
+        world.run_until(|world| has_replica(world, 5))?;
+        world.machines[5].dir.changes_until_kill.set(Some(3 + world.seed));
+        world.run_until(|world| world.machines[5].process.is_none())?;
+        world.switch_off(5);
+        world.run_until(|world| !has_replica(world, 5))?;
+        world.repair()
+    });
+}
+
+#[test]
+fn a_move_whose_snapshot_fails_is_reported() {
+    assert_passes(GROWING, |world| {
+        world.busy_shards = 0;
+        world.suspend_moves(0, 100 * SECOND);
+        world.switch_on(3);
+        world.run_for(2 * SECOND)?;
+        (0..3).for_each(|at| world.machines[at].fails = Some((0, Step::Save)));
+        world.move_replica(0, 0, 3);
+        world.run_for(SECOND)?;
+        world.suspend_moves(0, 0);
+        world.run_until(|world| {
+            world.processes().all(|(_, it)| it.survey.health.obstacle == Some(MoveObstacle::NoSnapshot))
+        })?;
+        world.repair()
     });
 }
 

@@ -18,15 +18,13 @@ use crate::disk::{Dir as _, reserve};
 use crate::error::{catching, lock};
 use crate::group::ports::Input;
 use crate::limits::ELECTION_TICKS;
+use crate::shards::names::STATE;
 use crate::shards::own_log::Dormant;
 use crate::shards::traffic::{Resumed, ShardEvent};
 use crate::system::directory::Directory;
 use crate::system::room::application_bytes;
 use crate::system::snapshots::Sinks;
 use crate::{Failure, Sharded};
-
-/// The directory of a state machine, in that of its replica.
-const STATE: &str = "state";
 
 /// So many state machines may hang at once, beyond the usual threads, before the other shards wait.
 const HANGING_MAX: usize = 64;
