@@ -47,7 +47,7 @@ if [ "${1-}" = -optimized ]; then
     built=$target/optimized
 else
     # With an example and the service selected, cargo resolves features as `cargo test` does, and reuses what that has built.
-    build --features tls-ring,tracing,serde --package raftring-member --example map --package raftring-service
+    build --features tls-ring,tracing,serde --package raftring-member --example map --package raftring-service --package raftring-ctl
     built=$target/debug
 fi
 mkdir -p "$output"

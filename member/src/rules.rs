@@ -154,6 +154,8 @@ pub(crate) enum Rule {
     PreferredReplicaWaits,
     /// A member is removed only after all shards have removed its replicas.
     ReplicasLeaveFirst,
+    /// A member that the root group still needs does not hold up the removal of others.
+    SpareMemberLeavesFirst,
     /// A change of a shard's replicas counts for the table only when a majority of them has applied it.
     ChangeIsSettled,
     /// A replica is deleted only when a table that is newer than it no longer lists it.

@@ -380,6 +380,7 @@ impl<S: StateMachine> Node<S> {
             has_failed_snapshot: self.checkpoints.has_failed(),
             last_entry: self.last_entry(),
             shards: None,
+            surveyed_at: Duration::ZERO,
             is_superseded: self
                 .superseded_at
                 .is_some_and(|time| replica.now.elapsed < time + SUPERSEDED_TIME),

@@ -123,8 +123,9 @@ pub(crate) struct View {
     pub(crate) has_failed_snapshot: bool,
     /// Its term and its index.
     pub(crate) last_entry: (u64, u64),
-    /// In the root group of a cluster with shards.
+    /// In the root group of a cluster with shards: their health, and its time on their clock.
     pub(crate) shards: Option<Arc<ShardHealth>>,
+    pub(crate) surveyed_at: Duration,
     pub(crate) is_superseded: bool,
     pub(crate) peers: Vec<Peer>,
     /// When the node published it. The next view follows within a tick.

@@ -13,6 +13,7 @@ use super::edits::{Edit, Edits};
 use super::files::Holdings;
 use super::part::Part;
 use super::planner::{self, Plan, Situation};
+use super::removals::has_root_majority;
 use super::reporter::{self, ReportTimer};
 use super::silence::Silence;
 use super::survey::Survey;
@@ -147,9 +148,14 @@ impl Coordinator {
         census: &Census,
         now: Duration,
     ) -> Option<Directive> {
-        let mut departing =
+        // The root group may need a member that runs until it has removed dead ones.
+        let is_spare = |id: &&u64| {
+            has_root_majority(root, |other| other != **id) || !Rule::SpareMemberLeavesFirst.holds()
+        };
+        let departing =
             table.leaving.iter().filter(|id| table.is_departing(**id) || !Rule::ReplicasLeaveFirst.holds());
-        let (&id, member) = departing.find_map(|id| root.membership.members.get_key_value(id))?;
+        let (&id, member) =
+            departing.filter(is_spare).find_map(|id| root.membership.members.get_key_value(id))?;
         self.draining.take_if(|(member, _)| *member != id);
         let (_, deadline) = *self.draining.get_or_insert((id, now + self.config.timeout));
         let has_calls =

@@ -10,6 +10,7 @@ use super::context::{Context, Step};
 use super::reporter::describe;
 use crate::Refusal;
 use crate::group::orders::{MAJORITY_WAIT, MAJORITY_WAIT_TICKS};
+use crate::group::view::View;
 use crate::wire::report::Led;
 
 /// One call of `remove`.
@@ -78,10 +79,7 @@ impl Removal {
         }
         let unconfirmed = self.unconfirmed.iter().copied().filter(|shard| !self.can_spare(*shard, context));
         self.unconfirmed = unconfirmed.collect();
-        // The root group's view has its own time, and has expired if it is old.
-        if root.leader == raft::INVALID_ID
-            || !are_majority(&describe(0, root, None, root.time), |id| self.stays(id, context))
-        {
+        if !has_root_majority(root, |id| self.stays(id, context)) {
             return Some(Refusal::NoMajorityWithout);
         }
         let shard = self.unconfirmed.first().map(|shard| Refusal::NoMajorityInShard(*shard));
@@ -129,6 +127,11 @@ pub(super) fn cancel(member: u64, Context { config, table, root, .. }: &Context<
         true if table.is_departing(member) || !config.is_spread() => Step::Refused(Refusal::RemovalIsFinal),
         true => Step::propose(table, |table| table.leaving.retain(|id| *id != member)),
     }
+}
+
+/// The root group's view has its own time, and has no leader if it is old.
+pub(super) fn has_root_majority(root: &View, stays: impl Fn(u64) -> bool) -> bool {
+    root.leader != raft::INVALID_ID && are_majority(&describe(0, root, None, root.time), stays)
 }
 
 /// True if the voters that stay, and that respond and keep up, are a majority of those that stay.

@@ -26,7 +26,7 @@ pub(crate) struct Survey {
     leaving: Vec<u64>,
     /// The largest state of a shard.
     snapshot_bytes: u64,
-    pub(crate) time: Duration,
+    time: Duration,
 }
 
 /// One shard with a leader.
@@ -108,6 +108,7 @@ impl Survey {
         let is_recent = now <= self.time + root.tick * RECENT_TICKS as u32;
         root.can_lose_voter &= self.can_lose_voter && is_recent;
         root.shards = Some(Arc::clone(&self.health));
+        root.surveyed_at = self.time;
         root.log_bytes += board.log_bytes.load(Relaxed);
         root.snapshot_bytes = root.snapshot_bytes.max(self.snapshot_bytes);
         for id in &self.leaving {

@@ -53,11 +53,10 @@ pub(super) fn place(table: &mut Table, situation: &Situation<'_>) -> Plan {
         }
     }
     let waiting = planner.repair(table, pause);
-    let uneven = match waiting {
-        0 => planner.balance(&mut table.shards, pause),
-        _ => 0,
-    };
-    let moves_left = table.shards.iter().filter(|row| row.is_moving()).count() + waiting + uneven;
+    // A shard that has lost its majority may wait for good, and must not hold up the others.
+    let is_repairing = waiting.iter().any(|shard| census.led(*shard).is_some());
+    let uneven = if is_repairing { 0 } else { planner.balance(&mut table.shards, pause) };
+    let moves_left = table.shards.iter().filter(|row| row.is_moving()).count() + waiting.len() + uneven;
     if moves_left == 0 && pause.is_none() {
         leaders::even_out(&mut table.shards, &Vec::from_iter(planner.hosts.all.iter().map(|host| host.id)));
     }
@@ -111,13 +110,13 @@ fn advance_move(table: &mut Table, shard: u16, Situation { census, silent, stall
 }
 
 impl Planner<'_> {
-    /// Begins the moves that single shards need, and returns how many others wait. The shards with the fewest replicas come first.
-    fn repair(&mut self, table: &mut Table, pause: Option<MoveObstacle>) -> usize {
+    /// Begins the moves that single shards need, and returns the shards that wait. The shards with the fewest replicas come first.
+    fn repair(&mut self, table: &mut Table, pause: Option<MoveObstacle>) -> Vec<u16> {
         let needs = |(row, shard)| Some((shard, self.need_of(row, &table.absent)?));
         let mut needs = Vec::from_iter(table.shards.iter().zip(0..).filter_map(needs));
         let live = |row: &Row| row.replicas.iter().filter(|it| self.situation.census.hears(it.home)).count();
         needs.sort_by_cached_key(|(shard, _): &(u16, _)| live(&table.shards[usize::from(*shard)]));
-        let mut waiting = 0;
+        let mut waiting = Vec::new();
         for (shard, Need { replaces, is_certain }) in needs {
             let row = &mut table.shards[usize::from(shard)];
             let is_at_host = replaces.is_some_and(|replica| self.hosts.find(replica.home).is_some());
@@ -144,7 +143,7 @@ impl Planner<'_> {
             } else {
                 self.begin_best_move(row, shard, replaces)
             };
-            waiting += usize::from(!has_begun);
+            waiting.extend((!has_begun).then_some(shard));
         }
         waiting
     }
@@ -171,8 +170,13 @@ impl Planner<'_> {
         need(Some(crowded), false)
     }
 
+    /// The removal of one dead member does not wait for a place at another.
     fn has_place(&self, row: &Row, replaces: Option<Placed>) -> bool {
-        (0..self.hosts.all.len()).any(|at| self.hosts.fits(at, row, replaces.map(|it| it.id)))
+        let silent = self.situation.silent;
+        let is_dead = replaces.is_some_and(|replica| silent.contains(&replica.home));
+        let mut hosts =
+            self.hosts.all.iter().enumerate().filter(|(_, host)| !(is_dead && silent.contains(&host.id)));
+        hosts.any(|(at, _)| self.hosts.fits(at, row, replaces.map(|it| it.id)))
     }
 
     /// A host that is above its share gets the replica only if all that fit are. So no replica moves twice.

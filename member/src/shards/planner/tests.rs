@@ -242,6 +242,25 @@ fn nothing_moves_during_a_partition_or_a_suspension_except_for_a_removal() {
 }
 
 #[test]
+fn a_dead_member_is_drained_although_the_only_other_place_is_dead_too() {
+    let mut cluster = Cluster::new(8, 3, 6, 3);
+    cluster.table.suspended_until = 2;
+    [1, 4].into_iter().for_each(|id| cluster.kill(id));
+    cluster.table.leaving.push(1);
+    assert_eq!((cluster.settle(), cluster.table.count_at(1)), (0, 0));
+}
+
+#[test]
+fn a_shard_without_replicas_keeps_no_new_member_from_its_share() {
+    let mut cluster = Cluster::new(64, 3, 4, 0);
+    cluster.table.shards[0].replicas.iter_mut().for_each(|replica| replica.home += 100);
+    cluster.add(5, 0);
+    cluster.settle();
+    assert!(cluster.table.count_at(5) >= 63 * 3 / 5 - 3, "{:?}", cluster.loads());
+    assert_eq!(cluster.last.obstacle, Some(MoveObstacle::NoLeader));
+}
+
+#[test]
 fn a_member_without_room_or_in_trouble_gets_no_replica() {
     for report in [
         MemberReport { room: 3 * SHARD_BYTES, ..MemberReport::default() },

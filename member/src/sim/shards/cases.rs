@@ -194,10 +194,12 @@ fn a_member_is_not_removed_before_a_majority_of_each_shard_knows_that() {
     assert_needs(Rule::ChangeIsSettled, |world| {
         world.run_for(SECOND)?;
         let id = world.process(2).id;
+        let shard =
+            (0..SHARDS).find(|shard| world.homes_of(*shard)[0] == 0).ok_or("machine 0 leads no shard")?;
         world.remove(0, id);
         world.run_until(|world| !world.root.table().shards[0].retired.is_empty())?;
-        // This member persists the removal, but its state machine does not get to it.
-        world.machines[1].hangs_until.insert(Thread::State(0), world.now + 3 * SECOND);
+        // This follower persists the removal, but its state machine does not get to it.
+        world.machines[1].hangs_until.insert(Thread::State(shard), world.now + 3 * SECOND);
         world.run_for(2 * SECOND)?;
         check(world.root.membership().members.contains_key(&id), || "it is removed".into())?;
         world.run_until(|world| world.machines[2].is_off)

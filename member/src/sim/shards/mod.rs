@@ -49,12 +49,12 @@ fn a_seed_repeats_its_run() {
 
 /// Each rule with a seed that notices it. `cases` and `moves` have the other rules of shards.
 const RULES: [(Rule, u64); 6] = [
-    (Rule::LostRelayIsUnknown, 0),
-    (Rule::WritesTakeOneWay, 0),
-    (Rule::OutputsWaitForJournal, 2),
-    (Rule::JournalIsRecycledLast, 0),
-    (Rule::ReplacementIsFlushed, 154),
-    (Rule::InstallIsReplayed, 10),
+    (Rule::LostRelayIsUnknown, 6),
+    (Rule::WritesTakeOneWay, 35),
+    (Rule::OutputsWaitForJournal, 17),
+    (Rule::JournalIsRecycledLast, 1),
+    (Rule::ReplacementIsFlushed, 211),
+    (Rule::InstallIsReplayed, 26),
 ];
 
 #[test]

@@ -285,6 +285,21 @@ fn a_move_whose_snapshot_fails_is_reported() {
 }
 
 #[test]
+fn a_drain_during_which_two_members_die_ends_after_their_removal() {
+    assert_needs(&[Rule::SpareMemberLeavesFirst], Shape { zones: 3, ..Shape::SPREAD }, |world| {
+        world.busy_shards = 0;
+        world.run_for(SECOND)?;
+        let id = world.process(1).id;
+        world.remove(2, id);
+        world.run_until(|world| !has_replica(world, 1))?;
+        // They share a zone, and so no shard.
+        [0, 3].into_iter().for_each(|at| world.switch_off(at));
+        [0, 3].into_iter().try_for_each(|at| world.remove_until_gone(2, at))?;
+        world.run_until_healthy()
+    });
+}
+
+#[test]
 fn shards_without_a_majority_are_recovered() {
     assert_passes(Shape::SPREAD, |world| world.lose_and_recover());
 }

@@ -116,7 +116,6 @@ impl<S: Sharded> RunningShards<S> {
     fn wait_for_replicas(&self, control: &StartControl) -> Result<(), Failure> {
         let (hub, count) = (&self.hub, usize::from(self.hub.board.count()));
         let (mut last, mut most_received, mut deadline) = (None, 0, Instant::now());
-        let mut ready_since = None;
         loop {
             control.check()?;
             if let Some(result) = lock(&self.end).result.clone() {
@@ -126,14 +125,10 @@ impl<S: Sharded> RunningShards<S> {
             let (awaited, progress) =
                 awaited(&hub.config, self.root.identity().id, &hub.board, &table, &root.membership);
             if awaited == 0 {
-                // The first status of a new member must already count the moves to it.
-                let since = *ready_since.get_or_insert_with(|| hub.began.elapsed());
-                if !self.is_spread() || lock(&hub.survey).time > since {
-                    return Ok(());
+                if self.is_spread() {
+                    self.wait_for_health();
                 }
-                hub.signal(Signal::Table);
-                thread::sleep(POLL);
-                continue;
+                return Ok(());
             }
             let unplaced = lock(&hub.survey).unplaced.clone();
             let reason = unplaced
@@ -158,6 +153,15 @@ impl<S: Sharded> RunningShards<S> {
                 return Ok(());
             }
             control.report(StartProgress::Joining(reason));
+            thread::sleep(POLL);
+        }
+    }
+
+    /// The first status of a new member must already count the moves to it. A survey gets there with the root group's next view.
+    fn wait_for_health(&self) {
+        let (hub, since) = (&self.hub, self.hub.began.elapsed());
+        let is_outdated = |view: View| view.surveyed_at <= since && !view.has_stopped;
+        while is_outdated(self.root.view()) && hub.began.elapsed() < since + SHARD_WAIT_MAX {
             thread::sleep(POLL);
         }
     }

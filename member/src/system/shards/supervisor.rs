@@ -144,9 +144,9 @@ impl<S: Sharded> Supervisor<S> {
 
     fn direct(&self, coordinator: &mut Coordinator, logs: &Sender<LogTask>) -> Result<(), Failure> {
         let hub = &self.appliers.hub;
-        // In this order, because the view must not be older than the table.
-        let (table, root) = (hub.table(), self.root.view());
-        let (survey, directives) = coordinator.tick(&table, &root, &hub.board, hub.now())?;
+        // In this order, because the view must not be older than the table, nor either older than the time.
+        let (now, table, root) = (hub.now(), hub.table(), self.root.view());
+        let (survey, directives) = coordinator.tick(&table, &root, &hub.board, now)?;
         if hub.config.is_spread() {
             hub.broadcast(|| Arrival::Census(Arc::clone(&survey.census)));
         }
