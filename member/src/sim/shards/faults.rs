@@ -93,7 +93,7 @@ impl World<'_> {
                     view.membership.members.len() == row.replicas.len()
                         && row.replicas.len() >= 3
                         && row.retired.is_empty()
-                        && row.replicas.iter().all(|it| view.membership.is_voter(it.id))
+                        && row.replicas.iter().all(|it| view.membership.is_voter(it.id) && has_disk(&it.home))
                 })
             })
         };
