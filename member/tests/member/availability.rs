@@ -125,8 +125,9 @@ fn a_member_that_restores_refuses_the_next_snapshot_before_its_transfer() {
         eventually(|| {
             one.transport().cut_peer(id);
             (0..2).for_each(|_| pass_ticks(&one));
-            // As much as the state has, so that it is due for a snapshot.
-            one.write(words(&one).concat() + &"x".repeat(64 << 10)).wait().expect("a write");
+            // The last segments outlast a checkpoint, so what the other member lacks must be in earlier ones.
+            (0..4).for_each(|_| _ = one.write("x".repeat(64 << 10)).wait().expect("a write"));
+            one.backup().wait().expect("a checkpoint");
             one.transport().mend_peer(id);
             pass_ticks(&one);
             refusals.try_recv().is_ok()
