@@ -51,7 +51,8 @@ build_member_examples() {
 }
 
 # They run once, optimised.
-without_sweeps=(--skip each_rule_that_is_switched_off --skip each_operation_survives --skip sim::shards::cases --skip sim::shards::moves)
+without_sweeps=(--skip each_rule_that_is_switched_off --skip each_operation_survives --skip sim::scenarios
+    --skip sim::shards::cases --skip sim::shards::moves)
 
 step_member() {
     step "raftring-member: build and lints" without_warnings test_member --no-run

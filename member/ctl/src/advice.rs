@@ -1,6 +1,7 @@
 //! The library's messages name its calls. This gives them the names of the commands that the cluster has.
 
-const COMMANDS: [(&str, &str); 7] = [
+const COMMANDS: [(&str, &str); 8] = [
+    ("`Shard::recover`", "`recover-shard`"),
     ("`Member::status`", "`raftring-ctl status`"),
     ("`Status::shards` of each member", "`raftring-ctl status`"),
     ("`Member::ended` returns", "its log says"),

@@ -86,7 +86,7 @@ impl fmt::Display for MoveObstacle {
         f.write_str(match self {
             Self::Suspended => "moves are suspended: wait, or resume them",
             Self::ManySilent => "many members are silent, as in a partition: start them, or remove those that are lost",
-            Self::Silent => "a member is silent: start it, remove it, or wait until it is replaced",
+            Self::Silent => "a member is silent: start it, or remove it if it is lost, or wait until it is replaced",
             Self::NoRoom => {
                 "no member can take a replica: make room on the disks, restart members with failed shards, or add a member"
             }

@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use super::backlog::Backlog;
 use super::journal::{LogMark, ShardRecord, Stamp};
+use super::names::{directory_name, inside};
 use crate::apply::applier::Applier;
 use crate::apply::clients::Clients;
 use crate::cluster::open::{create_log, replay};
@@ -85,7 +86,9 @@ impl<D: Dir> Dormant<D> {
     ) -> Result<(StartLog, Applier<S>), Failure> {
         let mut applier = Applier::new(state, 0, logger);
         applier.clients = Clients::of_shard(self.manifest.base.identity.shards as usize);
+        let name = directory_name(self.shard, self.replica());
         replay(&self.dir, &self.segments, self.manifest, self.entries, applier)
+            .map_err(|failure| inside(&name, failure))
     }
 }
 
