@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::hosts::{Hosts, lot, staying};
+use super::hosts::{Host, Hosts, lot, staying};
 use super::{Plan, Situation, are_many, first, leaders};
 use crate::group::view::MoveObstacle;
 use crate::rules::Rule;
@@ -201,7 +201,7 @@ impl Planner<'_> {
         let mut left = 0;
         for to in 0..self.hosts.all.len() {
             while self.hosts.all[to].deficit() > 0 {
-                let offers = Vec::from_iter(self.offers_for(to, rows));
+                let offers = Vec::from_iter(self.offers_for(to, rows, |from| from.deficit() < 0));
                 let is_idle = |shard: u16| {
                     !rows[usize::from(shard)].is_moving() && self.situation.census.led(shard).is_some()
                 };
@@ -225,7 +225,24 @@ impl Planner<'_> {
                 break;
             }
         }
+        if left == 0 && pause.is_none() && !rows.iter().any(Row::is_moving) {
+            self.begin_detour(rows);
+        }
         left
+    }
+
+    /// The zones may let no host above its share give to one below. A move over a third host then brings them closer.
+    fn begin_detour(&mut self, rows: &mut [Row]) {
+        let hosts = &self.hosts.all;
+        let detour = hosts.iter().enumerate().find_map(|(at, to)| {
+            let gives = |from: &Host| from.load >= to.load + 2 && (from.deficit() < 0 || to.deficit() > 0);
+            let mut offers = hosts.iter().any(gives).then(|| self.offers_for(at, rows, gives))?;
+            let can_begin = |shard| self.situation.census.led(shard).is_some() && self.can_take(at, shard);
+            offers.find(|(shard, ..)| can_begin(*shard)).map(|(shard, replica, _)| (shard, replica, at))
+        });
+        if let Some((shard, replica, to)) = detour {
+            self.begin_move(&mut rows[usize::from(shard)], shard, Some(replica), to);
+        }
     }
 
     /// The replicas that could move to this host, each with its shard and its present host.
@@ -233,11 +250,12 @@ impl Planner<'_> {
         &'a self,
         to: usize,
         rows: &'a [Row],
+        gives: impl Fn(&Host) -> bool + 'a,
     ) -> impl Iterator<Item = (u16, Placed, usize)> + 'a {
         let replicas =
             rows.iter().zip(0..).flat_map(|(row, shard)| staying(row).map(move |it| (row, shard, *it)));
         replicas.filter_map(move |(row, shard, replica)| {
-            let from = self.hosts.find(replica.home).filter(|from| self.hosts.all[*from].deficit() < 0)?;
+            let from = self.hosts.find(replica.home).filter(|from| gives(&self.hosts.all[*from]))?;
             self.hosts.fits(to, row, Some(replica.id)).then_some((shard, replica, from))
         })
     }

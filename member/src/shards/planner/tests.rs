@@ -200,6 +200,33 @@ fn no_zone_has_a_majority_while_there_are_enough_zones() {
 }
 
 #[test]
+fn the_members_of_a_zone_are_even_after_any_joins_and_removals() {
+    for seed in 0..150 {
+        let draw = |what, end: u64| u64::from(lot(seed, what)) % end;
+        let zones = 3 + draw(0, 3);
+        let mut cluster = Cluster::new(4 + draw(1, 20) as u16, 3, 6, zones);
+        for step in 1..8 {
+            let members = Vec::from_iter(cluster.running.keys().copied());
+            if members.len() > 5 && draw(10 + step, 2) == 0 {
+                let id = members[draw(20 + step, members.len() as u64) as usize];
+                cluster.root.remove(id);
+                cluster.running.remove(&id);
+            } else {
+                cluster.add(10 * step + draw(30 + step, 10), zones);
+            }
+            cluster.settle();
+            let (table, ids) = (&cluster.table, || cluster.running.keys().copied());
+            let is_even = |id| {
+                ids().all(|other| {
+                    id % zones != other % zones || table.count_at(id) <= table.count_at(other) + 1
+                })
+            };
+            assert!(ids().all(is_even), "seed {seed}, step {step}: {:?}", cluster.loads());
+        }
+    }
+}
+
+#[test]
 fn a_third_zone_takes_a_replica_of_every_shard() {
     let mut cluster = Cluster::new(64, 3, 4, 2);
     assert_eq!(cluster.most_in_a_zone(), 2);
