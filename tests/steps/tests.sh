@@ -51,7 +51,7 @@ build_member_examples() {
 }
 
 # They run once, optimised.
-without_sweeps=(--skip each_rule_that_is_switched_off --skip each_operation_survives --skip sim::scenarios
+without_sweeps=(--skip each_rule_that_is_switched_off --skip each_operation_survives --skip sim::scenarios --skip sim::operations
     --skip sim::shards::cases --skip sim::shards::moves)
 
 step_member() {
