@@ -23,7 +23,9 @@ struct EditCall {
     edit: Edit,
     deadline: Duration,
     /// The version of the table that it has proposed. That may take effect until another table has this version.
-    proposed: u64,
+    proposed: Option<u64>,
+    /// This member has skipped such a version, so the edit may have had its effect until another call took that back.
+    has_skipped: bool,
 }
 
 #[derive(Default)]
@@ -52,7 +54,7 @@ impl Edit {
 
 impl Edits {
     pub(super) fn add(&mut self, edit: Edit, deadline: Duration) {
-        self.0.push(EditCall { edit, deadline, proposed: 0 });
+        self.0.push(EditCall { edit, deadline, proposed: None, has_skipped: false });
     }
 
     /// This member was removed, and will not see that in its root group.
@@ -77,8 +79,11 @@ impl Edits {
 
 impl EditCall {
     fn advance(&mut self, context: &Context<'_>, wanted: &mut Option<Table>) -> Option<Result<(), Error>> {
-        let (is_over, is_open) =
-            (context.now.elapsed >= self.deadline, self.proposed > context.table.version);
+        let (is_over, version) = (context.now.elapsed >= self.deadline, context.table.version);
+        if let Some(decided) = self.proposed.take_if(|proposed| *proposed <= version) {
+            let can_be_undone = context.config.is_spread() && !matches!(self.edit, Edit::Recover(_));
+            self.has_skipped |= decided < version && can_be_undone;
+        }
         let error = match self.edit.step(context) {
             Step::Done => return Some(Ok(())),
             Step::Underway(Some(deadline)) => {
@@ -87,12 +92,14 @@ impl EditCall {
             }
             Step::Propose(next) if !is_over => {
                 if wanted.is_none() {
-                    (self.proposed, *wanted) = (next.version, Some(*next));
+                    self.proposed = Some(next.version);
+                    *wanted = Some(*next);
                 }
                 return None;
             }
             Step::Underway(None) => Error::Unknown,
-            _ if is_open => Error::Unknown,
+            Step::Refused(Refusal::Cancelled) => return Some(Err(Refusal::Cancelled.into())),
+            _ if self.proposed.is_some() || self.has_skipped => Error::Unknown,
             Step::Refused(refusal) => return Some(Err(refusal.into())),
             Step::NotYet(refusal) => refusal.into(),
             Step::Propose(_) => Refusal::Changing.into(),

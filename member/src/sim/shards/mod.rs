@@ -38,6 +38,12 @@ fn no_shard_loses_a_write_and_all_serve_again() {
     assert!(seeds.count() < 40 || !format!("{tally:?}").contains(": 0"), "a part of the shards was not used");
 }
 
+/// The member with the call of `remove` is cut off until that removal has begun and was cancelled.
+#[test]
+fn a_removal_whose_table_its_member_has_skipped_is_not_refused() {
+    assert_eq!(run(7_118, &mut Tally::default()), Ok(()));
+}
+
 #[test]
 fn a_seed_repeats_its_run() {
     let runs = [(); 2].map(|()| {
