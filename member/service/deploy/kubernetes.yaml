@@ -57,7 +57,7 @@ spec:
                 matchLabels: {app: kv}
       containers:
         - name: kv
-          image: raftring-service:0.3.0
+          image: raftring-service:0.4.0
           env:
             - name: POD
               valueFrom:

@@ -25,7 +25,7 @@ spec:
     seccompProfile: {type: RuntimeDefault}
   containers:
     - name: kv
-      image: raftring-service:0.3.0
+      image: raftring-service:0.4.0
       command: [sleep, infinity]
       env:
         - name: NAMESPACE
