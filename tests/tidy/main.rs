@@ -5,6 +5,7 @@
 
 mod documents;
 mod imports;
+mod packages;
 mod prose;
 mod shape;
 mod source;
@@ -90,6 +91,15 @@ fn no_file_is_too_long() {
 fn no_text_names_a_machine_or_how_it_was_written() {
     let complaints: Vec<_> = Tree::read().files.iter().flat_map(words::of_no_concern).collect();
     assert_tidy(&complaints);
+}
+
+#[test]
+fn published_crates_have_settings_for_docs_rs_and_a_readme_that_stands_alone() {
+    let tree = Tree::read();
+    assert!(packages::published(&tree).count() >= 7, "the manifests were not found");
+    for manifest in packages::published(&tree) {
+        assert_tidy(&[packages::docs_rs(manifest), packages::readme_links(&tree, manifest)].concat());
+    }
 }
 
 #[test]
