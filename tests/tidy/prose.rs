@@ -3,10 +3,18 @@
 use crate::source::{File, has_word};
 
 /// The most words of one guide, as `wc -w` counts them.
-const WORDS_MAX: usize = 5_200;
+const WORDS_MAX: usize = 4_200;
 
 /// Documents for look-up, which grow with their subject.
-const REFERENCES: [&str; 2] = ["CHANGELOG.md", "docs/protocol.md"];
+const REFERENCES: [&str; 7] = [
+    "CHANGELOG.md",
+    "docs/benchmarks.md",
+    "docs/limits.md",
+    "docs/member-reference.md",
+    "docs/metrics-and-events.md",
+    "docs/protocol.md",
+    "docs/troubleshooting.md",
+];
 
 /// Words that a reader would not search for, each with the term of the field. Plurals are banned too.
 const BANNED: [(&str, &str); 14] = [
