@@ -4,6 +4,7 @@
 # `increase` misses: `m unless m offset ...` catches it.
 #
 # Labels name members by raft id. The annotation `url` has the member's URL, if the cluster exports raftring_member_info.
+# The annotation `runbook` is the path of the alert's cause and cure in raftring's repository.
 groups:
   # For members that export raftring_member_*: see "Metrics" in raft-rs.md.
   - name: raftring-member
@@ -14,6 +15,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Member {{ $labels.Local }} has no leader: check that a majority is running and reachable."
+          runbook: docs/troubleshooting.md#raftringnoleader
           url: &url_of_local >-
             {{ with printf "raftring_member_info{Member=%q}" $labels.Local | query }}{{ . | first | label "Url" }}{{ end }}
 
@@ -28,6 +30,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Member {{ $labels.Local }} has stopped or cannot be scraped: see its log, and check its disk space."
+          runbook: docs/troubleshooting.md#raftringmemberstopped
           url: *url_of_local
 
       # The gauges of a blocked member keep their values. Needs two samples a minute.
@@ -37,6 +40,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The raft loop of member {{ $labels.Local }} is blocked: check its disk and its state machine."
+          runbook: docs/troubleshooting.md#raftringmemberhangs
           url: *url_of_local
 
       - alert: RaftringSuperseded
@@ -44,6 +48,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The cluster of member {{ $labels.Local }} was recovered elsewhere, so two clusters may serve: see its log, and stop the outdated one."
+          runbook: docs/troubleshooting.md#raftringsuperseded
           url: *url_of_local
 
       # A cluster of one voter is taken to be intended.
@@ -55,6 +60,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Cluster {{ $labels.job }} would not survive the loss of a voter: stop none, and start, repair or add one."
+          runbook: docs/troubleshooting.md#raftringcannotlosevoter
 
       # A learner lags until it has joined. The maximum keeps the alert while two members report as leaders. A new
       # leader reports no lag for a member that is down: RaftringPeerUnreachable covers that.
@@ -64,6 +70,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The member at {{ $labels.Url }} is over 1,000 entries behind: check its process, disk and network."
+          runbook: docs/troubleshooting.md#raftringmemberlags
 
       # With shards, the alerts on leaders, lag and indexes see only the root group. These three cover the shards.
       - alert: RaftringShardsLeaderless
@@ -72,6 +79,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Member {{ $labels.Local }} hears no leader of some shards: `raftring-ctl status` lists them. Check that a majority of their replicas runs."
+          runbook: docs/troubleshooting.md#raftringshardsleaderless
           url: *url_of_local
 
       - alert: RaftringShardsFailed
@@ -79,6 +87,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The state machines of some shards have failed at member {{ $labels.Local }}: see its log, fix the cause, and restart it."
+          runbook: docs/troubleshooting.md#raftringshardsfailed
           url: *url_of_local
 
       # All members report the same shards, so a cluster has one alert.
@@ -88,6 +97,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Some shards of cluster {{ $labels.job }} have a replica that is down or lags: `raftring-ctl status` lists them. Stop no member."
+          runbook: docs/troubleshooting.md#raftringshardsunderreplicated
 
       # These three are for spread shards. A silent member blocks a rebalance until it is replaced, so keep `for` above `replace_after`.
       - alert: RaftringMovesBlocked
@@ -96,6 +106,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Replicas of cluster {{ $labels.job }} must move, and cannot: `raftring-ctl status` shows the cause and the cure."
+          runbook: docs/troubleshooting.md#raftringmovesblocked
 
       - alert: RaftringRebalanceStuck
         expr: >-
@@ -105,6 +116,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The moves of cluster {{ $labels.job }} make no progress: `raftring-ctl status` lists their shards. See the logs of their members."
+          runbook: docs/troubleshooting.md#raftringrebalancestuck
 
       - alert: RaftringMemberAbsent
         expr: max by (job) (raftring_member_absent_members) > 0
@@ -112,6 +124,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A member of cluster {{ $labels.job }} has been silent for too long, and loses its replicas: `raftring-ctl status` names it. Start or remove it."
+          runbook: docs/troubleshooting.md#raftringmemberabsent
 
       - alert: RaftringLittleSnapshotRoom
         expr: raftring_member_snapshot_room_bytes < 1.5 * raftring_member_snapshot_size_bytes
@@ -119,6 +132,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Member {{ $labels.Local }} has room for less than 1.5 snapshots, which backups and lagging members need: enlarge its volume."
+          runbook: docs/troubleshooting.md#raftringlittlesnapshotroom
           url: *url_of_local
 
       - alert: RaftringSnapshotNotTaken
@@ -126,6 +140,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Member {{ $labels.Local }} could not take a snapshot: see its log, and check its disk space."
+          runbook: docs/troubleshooting.md#raftringsnapshotnottaken
           url: *url_of_local
 
       # With multi-raft the counter is the sum of all groups: multiply the 3 by their number.
@@ -135,6 +150,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Member {{ $labels.Local }} sees frequent leader changes: check fsync latency and round trips."
+          runbook: docs/troubleshooting.md#raftringfrequentelections
           url: *url_of_local
 
       - alert: RaftringApplyBehind
@@ -143,6 +159,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Member {{ $labels.Local }} applies entries more slowly than they are committed: check its state machine."
+          runbook: docs/troubleshooting.md#raftringapplybehind
           url: *url_of_local
 
       - alert: RaftringApplyStalled
@@ -153,6 +170,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Member {{ $labels.Local }} has applied no committed entry for 5 minutes: its state machine hangs."
+          runbook: docs/troubleshooting.md#raftringapplystalled
           url: *url_of_local
 
       - alert: RaftringSlowSyncs
@@ -161,6 +179,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The p99 fsync latency of member {{ $labels.Local }} is above 0.5 s: check its disk."
+          runbook: docs/troubleshooting.md#raftringslowsyncs
           url: *url_of_local
 
       - alert: RaftringSlowRounds
@@ -169,6 +188,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The p99 raft loop round of member {{ $labels.Local }} is above 0.5 s: check its CPU, disk and state machine."
+          runbook: docs/troubleshooting.md#raftringslowrounds
           url: *url_of_local
 
   - name: raftring-transport
@@ -182,6 +202,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Member {{ $labels.Local }} cannot reach peer {{ $labels.To }}: check the peer's process and URL."
+          runbook: docs/troubleshooting.md#raftringpeerunreachable
           url: &url_of_to >-
             {{ with printf "raftring_member_info{Member=%q}" $labels.To | query }}{{ . | first | label "Url" }}{{ end }}
 
@@ -194,6 +215,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Follower {{ $labels.To }} acks appends ten times slower than the fastest follower: check its disk, CPU and network."
+          runbook: docs/troubleshooting.md#raftringslowfollower
           url: *url_of_to
 
       - alert: RaftringSlowRoundTrips
@@ -204,6 +226,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Round trips to peer {{ $labels.To }} take over 0.1 s, which may cause elections: check the network."
+          runbook: docs/troubleshooting.md#raftringslowroundtrips
           url: *url_of_to
 
       - alert: RaftringQueuesOverflow
@@ -214,6 +237,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Member {{ $labels.Local }} drops messages to peer {{ $labels.To }}: that peer or the network is too slow."
+          runbook: docs/troubleshooting.md#raftringqueuesoverflow
           url: *url_of_to
 
       - alert: RaftringApplicationBehind
@@ -224,6 +248,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The raft thread of {{ $labels.instance }} does not keep up with received messages: check its disk."
+          runbook: docs/troubleshooting.md#raftringapplicationbehind
 
       # After the replacement of a disk, the new member briefly gets messages for the former id. So `wrong_to` must last.
       - alert: RaftringInvalidMessages
@@ -236,6 +261,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Peer {{ $labels.From }} sends invalid messages ({{ $labels.Reason }}): check the URLs of all members."
+          runbook: docs/troubleshooting.md#raftringinvalidmessages
           url: &url_of_from >-
             {{ with printf "raftring_member_info{Member=%q}" $labels.From | query }}{{ . | first | label "Url" }}{{ end }}
 
@@ -246,6 +272,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A snapshot to peer {{ $labels.To }} has failed: the log of {{ $labels.instance }} has the cause."
+          runbook: docs/troubleshooting.md#raftringsnapshotfailed
           url: *url_of_to
 
       # Open connections outlast a certificate, so an expiry shows only at the next restart. Lower both times for short-lived
@@ -255,6 +282,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The {{ $labels.File }} of member {{ $labels.Local }} expires within 14 days: rotate it."
+          runbook: docs/troubleshooting.md#raftringcertificateexpiressoon
           url: *url_of_local
 
       - alert: RaftringCertificateExpires
@@ -262,6 +290,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The {{ $labels.File }} of member {{ $labels.Local }} expires within a day, or has expired: rotate it before any restart."
+          runbook: docs/troubleshooting.md#raftringcertificateexpires
           url: *url_of_local
 
       # The gauge is the maximum since startup, so this fires on each new maximum.
@@ -270,9 +299,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Core {{ $labels.Core }} of {{ $labels.instance }} was over 0.1 s late: a callback blocked, or it got no CPU."
+          runbook: docs/troubleshooting.md#raftringcoreblocked
 
       - alert: RaftringPanic
         expr: increase(raftring_core_panics_total[10m]) > 0
         labels: {severity: critical}
         annotations:
           summary: "A callback or a task of {{ $labels.instance }} has panicked: see its standard error output."
+          runbook: docs/troubleshooting.md#raftringpanic

@@ -174,6 +174,7 @@ tests:
           - exp_labels: {job: a, instance: four, Local: "4", severity: critical}
             exp_annotations:
               summary: "Member 4 has stopped or cannot be scraped: see its log, and check its disk space."
+              runbook: docs/troubleshooting.md#raftringmemberstopped
               url: http://four
 
   - name: all members have stopped, so none lists the others
