@@ -272,3 +272,23 @@ fn unprocessed_messages_are_reported_when_the_peer_moves_or_the_transport_stops(
     assert!(two.stop().wait(PATIENCE), "stop does not wait for the application");
     assert!(stalled.reported(RejectReason::Stopped) > moved || cores == 1);
 }
+
+/// The member could be added again on another core, whose messages would overtake these.
+#[test]
+fn a_removed_peer_delivers_nothing_more() {
+    let stalled = Stalled::start(is_msgapp);
+    let two = stalled.pair.two.transport();
+    stalled.send((1..=100).map(|index| append(index, &Bytes::new())));
+    wait_until("the backlog waits", || stalled.waits() == 1);
+    let (transport, application) = (two.clone(), Arc::clone(&stalled.application));
+    // On the peer's core, so that the application is ready before the core learns of the removal.
+    let remove = move || async move {
+        drop(transport.remove_peer(1));
+        application.take(usize::MAX);
+    };
+    stalled.pair.cores.spawn(two.core_of(1).expect("a peer"), remove).expect("a core");
+    wait_until("the peer is removed", || two.core_of(1).is_none());
+    assert!(two.remove_peer(1).wait(PATIENCE));
+    assert!(stalled.pair.two.application.next(Duration::ZERO).is_none());
+    assert!(stalled.reported(RejectReason::Stopped) > 0);
+}

@@ -84,9 +84,11 @@ impl<'a> Chaos<'a> {
 
     /// Starts and ends random faults for this long; none is in force afterwards.
     pub(crate) fn run(&mut self, time: Duration) {
-        let (until, mut in_force) = (Instant::now() + time, VecDeque::new());
-        while Instant::now() < until {
+        let began = Instant::now();
+        let mut in_force = VecDeque::new();
+        while began.elapsed() < time {
             let fault = self.draw();
+            println!("{:>8.3?} {:?} at {} of {}", began.elapsed(), fault.kind, fault.at + 1, fault.other + 1);
             self.begin(fault);
             in_force.push_back(fault);
             if in_force.len() > IN_FORCE_MAX {
