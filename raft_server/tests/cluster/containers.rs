@@ -54,9 +54,9 @@ fn write_and_restart_one(cluster: &mut Cluster) {
 }
 
 /// The page with the recipe.
-const PAGE: &str = include_str!("../../../docs/runtime.md");
+const PAGE: &str = include_str!("../../README.md");
 
-/// Goal: the servers of docs/runtime.md start with the arguments that are there, and are one cluster.
+/// Goal: the servers of the README start with the arguments that are there, and are one cluster.
 ///
 /// Method: network namespaces instead of containers, the members' names in /etc/hosts, and a seccomp filter.
 #[test]

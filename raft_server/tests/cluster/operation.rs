@@ -147,7 +147,7 @@ fn two_processes_with_one_id_are_reported() {
     assert!(log.lines().any(|line| line.contains("ending: ") && line.contains(advice)), "{log}");
 }
 
-/// Goal: the bound on memory in docs/runtime.md.
+/// Goal: the bound on memory in the README.
 #[test]
 #[ignore = "long"]
 fn a_member_catches_up_on_60_megabytes_in_bounded_memory() {
