@@ -4,8 +4,9 @@ use std::io::{self, Write};
 
 use raftring_member::Failure;
 
-const TERMS: [(&str, &str); 18] = [
+const TERMS: [(&str, &str); 20] = [
     ("`Member::ended` returns why", "its log says why"),
+    ("`ended()` returns why", "its log says why"),
     ("`admin_token`", "RAFTRING_TOKEN"),
     ("`Config::admin_token`", "RAFTRING_TOKEN"),
     ("`cancel_removal`", "`raftring-ctl cancel-removal`"),
@@ -22,6 +23,7 @@ const TERMS: [(&str, &str); 18] = [
     ("tls.key_file", "KV_TLS_DIR"),
     ("tls.trusted_ca_file", "KV_TLS_DIR"),
     ("`Member::status`", "/status"),
+    ("`status()`", "/status"),
     ("`recover`", "`raftring-ctl recover`"),
 ];
 
