@@ -175,7 +175,7 @@ impl<S: StateMachine> Member<S> {
     /// URL. A further move replaces a pending one, and a move from `old` to `old` takes it back. Before a move to `https://`, give
     /// all other members a [certificate](Config::tls).
     ///
-    /// All members must be of a release after 0.3.0, and after the first move none can go back.
+    /// All members must run 0.4.0 or later, and after the first move none can go back.
     pub fn move_member(&self, old: &str, new: &str) -> Pending<()> {
         match url::normalize_new(new) {
             Ok(new) => {
