@@ -14,10 +14,11 @@ pub(crate) fn remove(client: &Client, out: &Output, url: &str, is_confirmed: boo
     let (mut survey, url) = survey_for(client, url)?;
     let url = survey.view.moving.iter().find(|it| it.to == url).map_or(url, |it| it.from.clone());
     let is_member = survey.members().contains(&url);
-    let voters = Vec::from_iter(survey.view.voters.iter().filter(|voter| **voter != url).cloned());
+    let other_voters =
+        |survey: &Survey| Vec::from_iter(survey.view.voters.iter().filter(|voter| **voter != url).cloned());
     if !is_confirmed {
         check_access(client, &survey)?;
-        describe_removal(&survey, &url, &voters);
+        describe_removal(&survey, &url, &other_voters(&survey));
         confirm(&format!("Remove {url} from {}?", cluster_of(&survey.view)))?;
         let shown = std::mem::replace(&mut survey, Survey::take(client)?).view;
         if shown.cluster != survey.view.cluster || !shown.members().eq(survey.view.members()) {
@@ -37,6 +38,11 @@ pub(crate) fn remove(client: &Client, out: &Output, url: &str, is_confirmed: boo
         }
         problem
     })?;
+    if survey.view.layout() == Layout::Spread {
+        // Other members may have joined or left during the drain.
+        survey = survey.renew(client).unwrap_or(survey);
+    }
+    let voters = other_voters(&survey);
     let done = match is_member {
         true => {
             format!("Removed {url}. Delete its directory, and take it out of the lists of the other members.")
@@ -59,7 +65,12 @@ pub(crate) fn cancel_removal(client: &Client, out: &Output, url: &str) -> Result
         )?;
     }
     send(client, &survey, None, &json!({"call": "cancel-removal", "url": url}))?;
-    out.report_done(&json!({"stays": url}), &[&format!("No removal of {url} is pending.")]);
+    let was_pending = survey.view.leaving.contains(&url);
+    let done = match was_pending {
+        true => format!("Cancelled the removal of {url}. It stays a member."),
+        false => format!("No removal of {url} is pending, so there was nothing to cancel."),
+    };
+    out.report_done(&json!({"stays": url, "was_pending": was_pending}), &[&done]);
     Ok(())
 }
 
@@ -96,7 +107,11 @@ pub(crate) fn move_member(client: &Client, out: &Output, old: &str, new: &str) -
     send(client, &survey, None, &json!({"call": "move", "url": old, "to": new}))?;
     let json = json!({"from": old, "to": new});
     if old == new {
-        out.report_done(&json, &[&format!("No move of {old} is pending.")]);
+        let done = match survey.view.moves_to(&old) {
+            Some(target) => format!("Cancelled the move of {old} to {target}."),
+            None => format!("No move of {old} is pending."),
+        };
+        out.report_done(&json, &[&done]);
         return Ok(());
     }
     out.report_done(

@@ -31,7 +31,12 @@ fn the_token_comes_from_a_flag_a_variable_or_a_file() {
     fs::write(site.path("token"), format!("\u{feff}{TOKEN}\r\n")).expect("a file");
     assert_eq!(site.json(0, "allow a:1"), json!({"allowed": "http://a:1"}));
     has(&site.expect(0, "remove -y a:1"), "no longer allowed");
-    assert_eq!(site.json(0, &format!("cancel-removal {}", site.url(0))), json!({"stays": site.url(0)}));
+    assert_eq!(
+        site.json(0, &format!("cancel-removal {}", site.url(0))),
+        json!({"stays": site.url(0), "was_pending": false})
+    );
+    site.expect(0, &format!("move {} {}", site.url(0), site.url(1)));
+    has(&site.expect(0, &format!("move {0} {0}", site.url(0))), "Cancelled the move");
     assert_eq!(site.json(6, "allow a:1 --token 0123456789abcdef")["error"], "unauthorized");
     site.set("RAFTRING_TOKEN", "");
     has(&site.expect(6, "allow a:1"), "RAFTRING_TOKEN");

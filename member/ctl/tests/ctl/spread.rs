@@ -147,9 +147,10 @@ fn a_removal_can_be_interrupted_repeated_and_cancelled() {
     drop(begin_removal(&site, 3, ""));
     await_text(&site, "status", &["`cancel-removal` keeps it", " moving: "]);
 
-    for _ in 0..2 {
-        assert_eq!(site.json(0, &format!("cancel-removal {url}"))["stays"], url);
-    }
+    let cancel = format!("cancel-removal {url}");
+    has(&site.expect(0, &cancel), "Cancelled the removal");
+    await_text(&site, &cancel, &["nothing to cancel"]);
+    assert_eq!(site.json(0, &cancel)["stays"], url);
     members.iter().for_each(|member| member.faults.holds_snapshots.store(false, SeqCst));
     site.expect(0, BALANCED);
     await_gauge(&members[3], "shards_local", 6);
@@ -161,6 +162,24 @@ fn a_removal_can_be_interrupted_repeated_and_cancelled() {
     for command in ["remove --yes", "cancel-removal"] {
         has(&site.expect(3, &format!("{command} {url}")), "no member has this URL: `raftring-ctl status`");
     }
+}
+
+#[test]
+#[ignore = "long"]
+fn a_removal_lists_a_voter_that_has_joined_during_the_drain() {
+    let _turn = take_turn();
+    let site = Site::new();
+    let mut members = spread(&site, "", 0..4);
+    members[0].write_all();
+    members.iter().for_each(|member| member.faults.holds_snapshots.store(true, SeqCst));
+    let mut removal = begin_removal(&site, 3, "");
+    members.extend(start_with(&site, "", 4..5, LAYOUT, |_, _| {}));
+    members.iter().for_each(|member| member.faults.holds_snapshots.store(false, SeqCst));
+    eventually("it exits", || removal.0.try_wait().expect("a status"));
+    let notes = notes_of_removal(&site);
+    let (_, voters) = notes.split_once("Voters: ").expect(&notes);
+    assert!(voters.contains(&site.url(4)) && !voters.contains(&site.url(3)), "{notes}");
+    site.expect(0, BALANCED);
 }
 
 #[test]
