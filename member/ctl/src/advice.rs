@@ -2,9 +2,9 @@
 
 const COMMANDS: [(&str, &str); 8] = [
     ("`Shard::recover`", "`recover-shard`"),
-    ("`Member::status`", "`raftring-ctl status`"),
+    ("`status()`", "`raftring-ctl status`"),
     ("`Status::shards` of each member", "`raftring-ctl status`"),
-    ("`Member::ended` returns", "its log says"),
+    ("`ended()` returns", "its log says"),
     ("`cancel_removal`", "`cancel-removal`"),
     ("use `Shard::query`, or a member that `Shard::status` lists", "it has moved"),
     ("`Layout::spread`", "spread shards"),
@@ -63,7 +63,7 @@ mod tests {
         {
             for layout in [Layout::NoShards, Layout::Everywhere, Layout::Spread] {
                 let message = for_operators(&refusal.to_string(), layout);
-                assert!(!message.contains("::") && !message.contains('_'), "{message}");
+                assert!(!message.contains("::") && !message.contains(['_', '(']), "{message}");
             }
         }
     }

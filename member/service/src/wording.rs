@@ -4,8 +4,7 @@ use std::io::{self, Write};
 
 use raftring_member::Failure;
 
-const TERMS: [(&str, &str); 20] = [
-    ("`Member::ended` returns why", "its log says why"),
+const TERMS: [(&str, &str); 18] = [
     ("`ended()` returns why", "its log says why"),
     ("`admin_token`", "RAFTRING_TOKEN"),
     ("`Config::admin_token`", "RAFTRING_TOKEN"),
@@ -22,7 +21,6 @@ const TERMS: [(&str, &str); 20] = [
     ("tls.cert_file", "KV_TLS_DIR"),
     ("tls.key_file", "KV_TLS_DIR"),
     ("tls.trusted_ca_file", "KV_TLS_DIR"),
-    ("`Member::status`", "/status"),
     ("`status()`", "/status"),
     ("`recover`", "`raftring-ctl recover`"),
 ];

@@ -111,7 +111,8 @@ impl Admission {
         } else if config.votes {
             format!(
                 "no leader has admitted it: check that a majority runs with its data and reaches {url}, and call \
-                 `Member::allow` if the cluster requires it. If most disks are lost, {}",
+                 `{}::allow` if the cluster requires it. If most disks are lost, {}",
+                if config.shards > 0 { "Shards" } else { "Member" },
                 if config.shards > 0 { "restore a backup" } else { "see `recover`" }
             )
         } else {

@@ -62,7 +62,9 @@ impl Clock {
         if stamp > time.saturating_add(SKEW_MAX) {
             let seconds = (stamp - time) / 1_000_000;
             replica.warn(Warning::TimeIsAhead, || {
-                format!("`Entry::time` is {seconds} s ahead of the clocks, which have stepped back")
+                format!(
+                    "`Entry::time` is {seconds} s ahead of the clocks, which have stepped back: check them"
+                )
             });
         }
         Some(stamp)

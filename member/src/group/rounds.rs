@@ -330,7 +330,7 @@ impl<S: StateMachine> Node<S> {
         if self.replica.peers.note_snapshot(to, status != SnapshotStatus::Finish) {
             let url = self.replica.membership.url_of(to);
             self.replica.warn(Warning::SnapshotIsNotSent, || {
-                format!("{url} needs a snapshot, and the transfers fail: see its log, and the events")
+                format!("{url} needs a snapshot, and the transfers fail: see its log, and this one")
             });
         }
         self.withhold_snapshots();

@@ -90,7 +90,7 @@ impl fmt::Display for MoveObstacle {
             Self::NoRoom => {
                 "no member can take a replica: make room on the disks, restart members with failed shards, or add a member"
             }
-Self::NoSnapshot => "the leader of a moving shard cannot take a snapshot: make room on its disk, and see its log",
+            Self::NoSnapshot => "the leader of a moving shard cannot take a snapshot: make room on its disk, and see its log",
             Self::NoLeader => "a shard has no leader: start the members with its replicas, or recover it",
         })
     }
