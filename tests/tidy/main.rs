@@ -9,6 +9,7 @@ mod packages;
 mod prose;
 mod shape;
 mod source;
+mod troubleshooting;
 mod words;
 
 use source::Tree;
