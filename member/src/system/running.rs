@@ -14,7 +14,7 @@ use super::directory::Directory;
 use super::host::{IS_OF_MEMBER, random_id, spawn, wall_clock};
 use super::join::JoinDriver;
 use super::network::MemberNetwork;
-use super::shared::{End, Guest, Shared};
+use super::shared::{End, Guest, Shared, log_failure};
 use super::start_control::StartControl;
 use super::status_waits::StatusWaits;
 use super::store::DiskStore;
@@ -165,6 +165,10 @@ impl<S: StateMachine> Running<S> {
             drop(running_transport);
             routes.detach();
             dir.unlock();
+            // The shards log the failure of their root group.
+            if running.guest.is_none() && !dir.is_cancelled() {
+                log_failure(&running.config.logger, &result);
+            }
             End::finish(&running.end, result);
         })?;
         owner.thread = Some(thread);

@@ -12,7 +12,7 @@ use raftring::{MemberId, Responder, Routes, Transport};
 
 use super::status_waits::StatusWaits;
 use crate::apply::progress::Progress;
-use crate::error::lock;
+use crate::error::{catching, lock};
 use crate::group::ports::Input;
 use crate::group::shared_reads::SharedReads;
 use crate::group::view::View;
@@ -59,6 +59,16 @@ impl<S: StateMachine> Shared<S> {
     pub(super) fn status(&self) -> Status {
         Status::new(&self.identity.url, self.current_view())
     }
+}
+
+/// Logs why a member has stopped, because its program may never ask.
+pub(super) fn log_failure(logger: &slog::Logger, result: &Result<(), Failure>) {
+    let Err(failure) = result else { return };
+    // A panic of the logger may be that failure, and `ended` must still complete.
+    let _ = catching(|| {
+        slog::error!(logger, "the member has stopped: {}", failure);
+        Ok(())
+    });
 }
 
 #[derive(Default)]

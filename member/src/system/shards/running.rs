@@ -28,7 +28,7 @@ use crate::shards::traffic::{Arrival, ShardEvent};
 use crate::system::directory::Directory;
 use crate::system::host::{IS_OF_MEMBER, spawn};
 use crate::system::running::{OperatorRoutes, Running};
-use crate::system::shared::End;
+use crate::system::shared::{End, log_failure};
 use crate::system::start_control::StartControl;
 use crate::wire::relay::RelayedCall;
 use crate::{Config, Error, Failure, Pending, Refusal, Sharded, StartProgress};
@@ -103,11 +103,15 @@ impl<S: Sharded> RunningShards<S> {
         };
         let appliers = Appliers::new(&running.hub, root.transport().clone(), new_state, cpus);
         let (end, address) = (Arc::clone(&running.end), running.address());
+        let logger = running.hub.config.logger.clone();
         running.thread = Some(spawn("raft-table", move || {
             ANSWERS_FOR.set(address);
             let result = catching(|| Supervisor { dir: dir.clone(), root, appliers, signals }.run(files));
             let result = result.and_then(|()| Ok(dir.check_log()?));
             dir.unlock();
+            if !dir.is_cancelled() {
+                log_failure(&logger, &result);
+            }
             End::finish(&end, result);
         })?);
         running.wait_for_replicas(control).map(|()| running)

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use raftring_member::{Failure, Layout, Member, SHARDS_MAX, inspect, read_log, recover};
 
 use super::{LAYOUT, SHARDS, assert_all_have, config, open, try_open, write_to_all};
-use crate::cluster::{Site, Words, together, words};
+use crate::cluster::{Log, Site, Words, together, words};
 
 /// All directories and files below `dir`, with the bytes of the files.
 fn contents(dir: &Path) -> BTreeMap<PathBuf, Option<Vec<u8>>> {
@@ -123,5 +123,31 @@ fn a_directory_that_lacks_a_part_is_damaged_until_that_is_back() {
         }
         fs::rename(away, part).expect("a part");
         assert_all_have(&open(&site, 0), "kept");
+    }
+}
+
+#[test]
+fn both_kinds_of_member_log_a_failure_once_and_an_orderly_stop_never() {
+    for (has_shards, fails) in [(false, false), (false, true), (true, false), (true, true)] {
+        let site = Site::new(1);
+        let mut config = config(&site, 0);
+        let log = Log::of(&mut config);
+        let harm = |file| {
+            if fails {
+                fs::remove_file(site.dir(0).join(file)).expect("a manifest");
+            }
+        };
+        let end = if has_shards {
+            let member = try_open(&site, 0, config, LAYOUT).expect("a member");
+            harm("root/member.wal");
+            member.stop().wait()
+        } else {
+            let member = site.try_open(0, config).expect("a member");
+            harm("member.wal");
+            member.stop().wait()
+        };
+        assert_eq!(end.is_err(), fails, "{end:?}");
+        let lines = Vec::from_iter(log.warnings().into_iter().filter(|line| line.contains("has stopped")));
+        assert_eq!(lines, Vec::from_iter(end.err().map(|it| format!("the member has stopped: {it}"))));
     }
 }
