@@ -79,7 +79,7 @@ pub(crate) fn run(minutes: u64) -> Result<()> {
     check(&all)
 }
 
-/// The section "Spread shards" of `docs/limits.md`. The allocator keeps the memory of replicas that have
+/// The section "Shards" of `docs/sizing.md`. The allocator keeps the memory of replicas that have
 /// left, so memory counts the most replicas that the process has had.
 fn budgets(replicas: u64, most_replicas: u64) -> [u64; 5] {
     let log = 64;
