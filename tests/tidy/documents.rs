@@ -35,6 +35,30 @@ pub(crate) fn dead_headings(tree: &Tree, file: &File) -> Vec<String> {
     complaints
 }
 
+/// Finds commit hashes, which mean nothing to the user of a release. A command may pass one to `--commit`.
+pub(crate) fn commit_hashes(file: &File) -> Vec<String> {
+    if file.path == "docs/upgrade.md" {
+        return Vec::new();
+    }
+    let mut complaints = Vec::new();
+    for (number, line) in (1..).zip(file.text.lines()) {
+        for hash in line.split(|c: char| !c.is_alphanumeric()).filter(|word| is_hash(word)) {
+            if !line.contains(&format!("--commit {hash}")) {
+                complaints.push(file.complain(number, format!("`{hash}`: name the version instead")));
+            }
+        }
+    }
+    complaints
+}
+
+/// Hexadecimal, and neither a number nor a word. IDs of members and clusters have other lengths.
+fn is_hash(word: &str) -> bool {
+    matches!(word.len(), 7..=12 | 40)
+        && word.chars().all(|c| matches!(c, '0'..='9' | 'a'..='f'))
+        && word.contains(char::is_numeric)
+        && word.contains(char::is_alphabetic)
+}
+
 /// The headings of a document as links name them.
 fn headings(document: &File) -> impl Iterator<Item = String> {
     let titles = document.text.lines().filter(|line| line.starts_with('#'));
@@ -154,6 +178,14 @@ fn exists(tree: &Tree, document: &str, target: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_commit_hash_is_found_outside_the_upgrade_guide() {
+        let count = |path, text| commit_hashes(&File::new(path, text)).len();
+        assert_eq!(count("README.md", "since `03b039b` (commit bc0ce962)"), 2);
+        assert_eq!(count("README.md", "67108864 defaced 3b6b019bd14b6318 --commit 03b039b"), 0);
+        assert_eq!(count("docs/upgrade.md", "03b039b"), 0);
+    }
 
     #[test]
     fn a_missing_test_named_in_a_table_is_found() {

@@ -116,6 +116,11 @@ fn documents_and_settings_name_only_what_is_there() {
 }
 
 #[test]
+fn documents_name_versions_instead_of_commits() {
+    assert_tidy(&Tree::read().documents().flat_map(documents::commit_hashes).collect::<Vec<_>>());
+}
+
+#[test]
 fn documents_use_the_terms_of_the_field() {
     assert_tidy(&Tree::read().documents().flat_map(prose::banned_words).collect::<Vec<_>>());
 }
