@@ -386,18 +386,21 @@ impl<S: Sharded> Live<S> {
         let own = self.replica();
         match event {
             ShardEvent::Input(input) => mail.tasks.push(input),
-            ShardEvent::Messages(messages) => {
+            ShardEvent::Messages(mut messages) => {
                 // The others are for an earlier replica at this member.
-                for message in messages.into_iter().filter(|message| message.to() == own) {
-                    if message.is(MessageType::MsgSnap) {
-                        self.examining += 1;
-                        around
-                            .outputs
-                            .chores
-                            .push((shard, Chore::Request(LogRequest::Examine(Box::new(message)))));
-                    } else if !self.overtakes_snapshot(&message) && !self.take_for_round(&message, now) {
-                        mail.messages.push(message);
+                messages.retain(|message| message.to() == own);
+                messages.retain_mut(|message| {
+                    if !message.is(MessageType::MsgSnap) {
+                        return !self.overtakes_snapshot(message) && !self.take_for_round(message, now);
                     }
+                    self.examining += 1;
+                    let request = LogRequest::Examine(Box::new(mem::take(message)));
+                    around.outputs.chores.push((shard, Chore::Request(request)));
+                    false
+                });
+                match mail.messages.is_empty() {
+                    true => mail.messages = messages,
+                    false => mail.messages.append(&mut messages),
                 }
             }
             ShardEvent::Batch { member, from, body, respond } => {

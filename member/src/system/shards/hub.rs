@@ -1,5 +1,6 @@
 //! The queues between the threads of a member with shards, and the ends at which the transport fills them.
 
+use std::mem;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed, Ordering::SeqCst};
 use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex};
@@ -195,8 +196,7 @@ impl<S: Sharded> Raft for Mailbox<S> {
     fn process(&self, _: Origin, messages: &mut Vec<Message>) {
         let bytes = messages.iter().map(|message| size_of::<Message>() + message.payload_bytes()).sum();
         if self.hub.lane_of(self.shard).has_room_for(bytes) {
-            // The transport keeps its vector for the next group.
-            self.hub.push(self.shard, ShardEvent::Messages(Vec::from_iter(messages.drain(..))));
+            self.hub.push(self.shard, ShardEvent::Messages(mem::take(messages)));
         }
     }
 
