@@ -207,7 +207,7 @@ function!(fn Shard::status[S: Sharded](this: &Shard<S>) -> Status);
 function!(fn Shard::local[S: Sharded](this: &Shard<S>) -> Option<Replica<S>>);
 function!(fn Shard::recover[S: Sharded](this: &Shard<S>) -> Pending<RecoveredShard>);
 
-fields!(ShardHealth { count: u16, led: u16, leaderless: Vec<u16>, under_replicated: Vec<u16>, failed: Vec<u16>,
+fields!(ShardHealth { count: u16, led: u16, leaderless: Vec<u16>, under_replicated: Vec<u16>, failed: Vec<u16>, is_disk_full: bool,
     replicas: u8, local: Vec<u16>, zone: Option<String>, moving: Vec<u16>, moves_left: usize,
     obstacle: Option<MoveObstacle>, absent: Vec<String>, suspended_until: Option<SystemTime> } ..);
 implements!(impl for ShardHealth: Clone + Debug + Default + Eq + Send + Sync + Unpin);

@@ -66,6 +66,7 @@ pub(crate) struct Shards {
     pub(crate) under_replicated: Vec<u16>,
     /// Only of this member's own replicas.
     pub(crate) failed: Vec<u16>,
+    pub(crate) disk_full: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) spread: Option<Spread>,
 }

@@ -69,7 +69,9 @@ impl<'a> ShardHealth<'a> {
 
     pub(crate) fn problems(&self) -> Vec<String> {
         let cure = |line| line + "; the member's log has the cause, and a restart tries again";
-        self.lines("failed", FAILED).map(cure).chain(self.lines("leaderless", LEADERLESS)).collect()
+        let full = self.reports.iter().filter(|(_, shards)| shards.disk_full);
+        let full = full.map(|(url, _)| format!("{url} takes no writes, because its disk is nearly full: make room on it"));
+        self.lines("failed", FAILED).map(cure).chain(self.lines("leaderless", LEADERLESS)).chain(full).collect()
     }
 
     pub(crate) fn notes(&self) -> Vec<String> {
@@ -174,6 +176,13 @@ mod tests {
             short_list(&Vec::from_iter((0..1024).step_by(2))),
             "0, 2, 4, 6, 8, 10, 12, 14 and 504 more"
         );
+    }
+
+    #[test]
+    fn a_full_disk_is_a_problem() {
+        let (full, other) = (Shards { disk_full: true, ..Shards::default() }, Shards::default());
+        let health = ShardHealth { count: 8, spread: None, reports: vec![("a", &other), ("b", &full)] };
+        assert!(matches!(&health.problems()[..], [line] if line.starts_with("b takes no writes")));
     }
 
     #[test]

@@ -53,7 +53,11 @@ impl DiskProbes {
     }
 
     pub(super) fn is_disk_broken(&self, now: Duration) -> bool {
-        self.has_failed || self.is_probing && now >= self.used_at + self.timeout
+        self.has_failed || self.hangs(now)
+    }
+
+    pub(super) fn hangs(&self, now: Duration) -> bool {
+        self.is_probing && now >= self.used_at + self.timeout
     }
 }
 

@@ -381,6 +381,7 @@ impl<S: StateMachine> Node<S> {
             last_entry: self.last_entry(),
             shards: None,
             surveyed_at: Duration::ZERO,
+            shard_room: None,
             is_superseded: self
                 .superseded_at
                 .is_some_and(|time| replica.now.elapsed < time + SUPERSEDED_TIME),
@@ -668,7 +669,7 @@ impl<S: StateMachine> Node<S> {
         self.checkpoints.note_job(&done);
         let (is_leader, raft) = (self.replica.is_leader(), &mut self.replica.raft);
         match done {
-            Done::Probed(has_worked) => self.vitals.note_probe(has_worked),
+            Done::Probed(outcome) => self.vitals.note_probe(&self.replica, outcome),
             Done::Truncated(first) => raft.mut_store().entries.truncate_disk(first),
             Done::Read { follower, entries } => {
                 let has_entries = raft.mut_store().finish_fetch(follower, entries);

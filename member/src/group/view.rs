@@ -43,6 +43,8 @@ pub struct ShardHealth {
     pub under_replicated: Vec<u16>,
     /// Those whose state machine has failed at this member. Its log has the cause, and a restart tries them again.
     pub failed: Vec<u16>,
+    /// This member's disk is so full that its replicas take no writes.
+    pub is_disk_full: bool,
     /// The replicas of each shard with [`Layout::spread`](crate::Layout::spread), and otherwise 0. The fields after `local` are then empty.
     pub replicas: u8,
     /// Those of which this member has a replica that votes.
@@ -126,6 +128,8 @@ pub(crate) struct View {
     /// In the root group of a cluster with shards: their health, and its time on their clock.
     pub(crate) shards: Option<Arc<ShardHealth>>,
     pub(crate) surveyed_at: Duration,
+    /// The free bytes that a snapshot of a shard may take. The root group does not know what is set aside for the journal.
+    pub(crate) shard_room: Option<u64>,
     pub(crate) is_superseded: bool,
     pub(crate) peers: Vec<Peer>,
     /// When the node published it. The next view follows within a tick.

@@ -1,8 +1,11 @@
 //! This member's health, and whether the cluster can lose a voter. `own` is always this member's health.
 
+use std::io;
+
 use super::disk_probes::DiskProbes;
 use super::replica::Replica;
 use super::warnings::Warning;
+use crate::Failure;
 use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
 use crate::wire::health::{CAN_LOSE_VOTER, Health};
 
@@ -40,8 +43,8 @@ impl Vitals {
         is_connected: impl Fn(u64) -> bool,
     ) -> bool {
         let must_probe = self.disk.tick(replica.now.elapsed, written);
-        if self.disk.is_disk_broken(replica.now.elapsed) {
-            replica.warn(Warning::DiskIsBroken, || "the disk hangs or refuses writes: check it".to_owned());
+        if self.disk.hangs(replica.now.elapsed) {
+            replica.warn(Warning::DiskHangs, || "the disk hangs: check it".to_owned());
         }
         // Followers exchange no messages until an election, so only the transport knows whether they could.
         let voters = || replica.membership.voters();
@@ -50,8 +53,13 @@ impl Vitals {
         must_probe
     }
 
-    pub(super) const fn note_probe(&mut self, has_worked: bool) {
-        self.disk.finish(has_worked);
+    pub(super) fn note_probe(&mut self, replica: &Replica, outcome: io::Result<()>) {
+        self.disk.finish(outcome.is_ok());
+        if let Err(error) = outcome {
+            replica.warn(Warning::ProbeFails, || {
+                format!("a probe of the disk has failed: {}", Failure::from(error))
+            });
+        }
     }
 
     /// The raft thread was blocked after this tick, or its process was paused.

@@ -22,9 +22,10 @@ pub(crate) struct Budget {
     /// The bytes of the records that have left the shards, and that the thread of the own logs has not seen yet.
     unfiled: AtomicU64,
     unfiled_max: u64,
-    /// Of the volume, without the room for the backlogs. Below the minimum the shards take no entries.
+    /// Of the volume, without the room for the backlogs.
     pub(super) free_bytes: AtomicU64,
-    free_bytes_min: u64,
+    /// What a snapshot leaves free.
+    reserve: u64,
 }
 
 /// What the budget has counted for one shard.
@@ -49,8 +50,7 @@ impl Budget {
             unfiled: 0.into(),
             unfiled_max: whole.unapplied / 2,
             free_bytes: u64::MAX.into(),
-            // The journal grows by so many zeros at a time.
-            free_bytes_min: reserve(config.log_bytes, volume_bytes) / 2 + limits().growth_bytes,
+            reserve: reserve(config.log_bytes, volume_bytes),
         }
     }
 
@@ -86,9 +86,15 @@ impl Budget {
         }
     }
 
-    /// Each record on its way needs room in the journal, and in a backlog.
+    /// True if the shards must take no entries. Each record on its way needs room in the journal, and in a backlog.
     pub(super) fn is_disk_full(&self) -> bool {
-        self.free_bytes.load(Relaxed) < self.free_bytes_min + 2 * self.unfiled.load(Relaxed)
+        // The journal grows by so many zeros at a time.
+        let bytes_min = self.reserve / 2 + limits().growth_bytes;
+        self.free_bytes.load(Relaxed) < bytes_min + 2 * self.unfiled.load(Relaxed)
+    }
+
+    pub(super) fn snapshot_room(&self) -> u64 {
+        if self.is_disk_full() { 0 } else { self.free_bytes.load(Relaxed).saturating_sub(self.reserve) }
     }
 
     pub(super) fn note_unfiled(&self, bytes: u64) {

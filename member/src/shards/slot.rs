@@ -465,7 +465,7 @@ impl<S: Sharded> Live<S> {
         gate.examined.clear();
         self.work.try_iter().for_each(|work| gate.hold(Held::Work(work)));
         if mem::take(&mut gate.is_probing) {
-            mail.tasks.push(Input::Store(Ok(Done::Probed(true))));
+            mail.tasks.push(Input::Store(Ok(Done::Probed(Ok(())))));
         }
         if mem::replace(&mut self.awaited, gate.last_batch) < gate.last_batch {
             around.waiting.push_back((gate.last_batch, shard));

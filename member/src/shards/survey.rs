@@ -52,7 +52,7 @@ impl Survey {
 
     pub(super) fn new(context: &Context<'_>, plan: &Plan) -> Self {
         let Context { config, table, root, board, census, now } = *context;
-        let mut health = blank_health(config);
+        let mut health = ShardHealth { is_disk_full: board.budget.is_disk_full(), ..blank_health(config) };
         let mut survey = Self {
             can_lose_voter: planner::is_current(table, &root.membership)
                 && (config.is_spread() || table.leaving.is_empty()),
@@ -109,6 +109,7 @@ impl Survey {
         root.can_lose_voter &= self.can_lose_voter && is_recent;
         root.shards = Some(Arc::clone(&self.health));
         root.surveyed_at = self.time;
+        root.shard_room = Some(board.budget.snapshot_room());
         root.log_bytes += board.log_bytes.load(Relaxed);
         root.snapshot_bytes = root.snapshot_bytes.max(self.snapshot_bytes);
         for id in &self.leaving {

@@ -154,8 +154,8 @@ pub(crate) enum Job<B> {
 }
 
 pub(crate) enum Done {
-    /// Has whether it worked. A member that has nothing to write need not stop.
-    Probed(bool),
+    /// Has its outcome. A member that has nothing to write need not stop.
+    Probed(io::Result<()>),
     /// The log on disk begins with this entry or an earlier one.
     Truncated(u64),
     /// No entries if they were truncated meanwhile.
@@ -187,7 +187,7 @@ impl<D: Dir, B: Base> Segments<D, B> {
         match job {
             Job::Truncate(base, keep) => Ok(Done::Truncated(self.truncate(*base, &keep)?)),
             Job::Read { follower, index } => Ok(Done::Read { follower, entries: self.read_ahead(index)? }),
-            Job::Probe => Ok(Done::Probed(self.probe().is_ok())),
+            Job::Probe => Ok(Done::Probed(self.probe())),
         }
     }
 

@@ -134,6 +134,20 @@ fn a_leader_whose_disk_hangs_is_replaced() {
 }
 
 #[test]
+fn a_probe_that_fails_is_logged_with_its_cause() {
+    let site = Site::new(3);
+    let mut members = [0, 1, 2].map(|at| Process::map(&site, at, &site.dir(at)));
+    members[0].ask("set before failure");
+    let probe = site.dir(0).join("member.probe");
+    eventually(|| fs::remove_file(&probe).and_then(|()| fs::create_dir(&probe)).is_ok());
+    eventually(|| {
+        let errors = fs::read_to_string(site.dir(0).with_extension("errors")).expect("a file");
+        errors.lines().any(|line| line.contains("a probe of the disk") && line.contains("Is a directory"))
+    });
+    assert_eq!(members[0].ask("get before"), "failure");
+}
+
+#[test]
 fn a_disk_that_hangs_in_an_idle_cluster_is_noticed() {
     let site = Site::new(3);
     let Some(image) = Image::new(&site) else { return };

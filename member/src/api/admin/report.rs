@@ -119,7 +119,7 @@ impl Reporter {
 fn describe_shards(health: &ShardHealth) -> Value {
     let mut fields = json!({
         "count": health.count, "led": health.led, "leaderless": health.leaderless,
-        "under_replicated": health.under_replicated, "failed": health.failed,
+        "under_replicated": health.under_replicated, "failed": health.failed, "disk_full": health.is_disk_full,
     });
     if health.replicas > 0 {
         let obstacle = health.obstacle.map(|it| json!({"kind": name_of(it), "message": it.to_string()}));

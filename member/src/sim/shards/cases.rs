@@ -95,6 +95,8 @@ fn members_that_fill_their_disks_refuse_writes_and_still_serve_reads_and_restart
         let writes = world.tally.writes;
         world.run_for(2 * SECOND)?;
         check(world.tally.writes == writes, || "the disks are not full".into())?;
+        let reported = world.processes().filter(|(_, it)| it.survey.health.is_disk_full).count();
+        check(reported >= 2, || format!("only {reported} members report a full disk"))?;
 
         (0..3).for_each(|at| world.end(at, End::PowerCut));
         let (before, first) = (lives(world), world.next_number());
