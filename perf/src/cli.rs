@@ -339,7 +339,7 @@ pub enum Suite {
     Full,
     /// One load with 1 to 127 followers.
     Followers,
-    /// The loads of `docs/benchmarks.md`.
+    /// Message rates and round trips, with few and many followers.
     Figures,
     /// Quorum latency: 3 and 15 followers at 2,000 and 20,000 proposals/s, also with `--spin never`.
     Quorum,

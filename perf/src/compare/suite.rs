@@ -96,7 +96,7 @@ const MORE: [&str; 19] = [
 /// The same load for groups of 2 to 128 members.
 const FOLLOWERS: [usize; 7] = [1, 2, 4, 8, 16, 64, 127];
 
-/// The loads of `docs/benchmarks.md`.
+/// Message rates and round trips, with few and many followers.
 const FIGURES: [&str; 9] = [
     "push",
     "push --followers 16",

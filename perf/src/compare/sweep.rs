@@ -25,15 +25,18 @@ pub(super) const HIGHEST_RATE: Panel = ("Highest sustained proposals/s", "", SAT
 
 const PANELS: [Panel; 3] = [P50, P99, HIGHEST_RATE];
 
+/// A p99 varies too much between rounds for a plot. The table marks where it ranks nothing.
+const PLOTTED: [Panel; 2] = [HIGHEST_RATE, P50];
+
 /// The figures of a program, by the number of followers.
 pub(super) type Points = Vec<(f64, Spread)>;
 
 const COLOURS: [&str; 4] = ["#0067b0", "#c44e00", "#00805a", "#a8457f"];
 
 /// The size of a plot without its labels, and the distance from one to the next, in pixels.
-const WIDTH: f64 = 230.0;
+const WIDTH: f64 = 380.0;
 const HEIGHT: f64 = 240.0;
-const STEP: f64 = 305.0;
+const STEP: f64 = 460.0;
 
 /// The loads of a sweep.
 pub fn loads() -> impl Iterator<Item = String> {
@@ -117,7 +120,7 @@ pub fn svg(reports: &[Report], programs: &[&str], baseline: &str) -> String {
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 920 390\" font-family=\"sans-serif\" \
                    font-size=\"13\" fill=\"#333\">\n<rect width=\"920\" height=\"390\" fill=\"#fff\"/>\n"
             .to_owned();
-    for (number, panel) in PANELS.into_iter().enumerate() {
+    for (number, panel) in PLOTTED.into_iter().enumerate() {
         let lines: Vec<Points> = programs.iter().map(|program| points(&loads, program, panel)).collect();
         let left = 62.0 + STEP * number as f64;
         svg += &format!("<g transform=\"translate({left} 40)\">\n{}</g>\n", draw(panel, &lines));
