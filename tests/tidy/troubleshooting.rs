@@ -22,7 +22,7 @@ const INDIRECT: [(&str, &str, &str); 7] = [
     ("group/node.rs", "CopyIsNotFrozen", "writes have changed the copy of the state"),
     ("group/node.rs", "Warning::Behind", "the state machine is too far behind the log"),
     ("group/node.rs", "Warning::NoLink", "this member has no link to the leader"),
-    ("group/warnings.rs", "text()", "the disk hangs or refuses writes"),
+    ("group/warnings.rs", "text()", "the disk hangs: check it"),
 ];
 
 /// Further calls and functions whose messages the page must all quote.
@@ -210,7 +210,7 @@ fn a_change_on_either_side_is_found() {
     check(variants, "\nLocked,", "\nLocked,\nWet(u8),", "error.rs", "entry for Failure::Wet");
     check(variants, "\nBusy,", "", "error.rs", "Refusal::Busy does not exist");
     check(variants, "=> Level::Debug", "=> Level::Warn", "text.rs", "entry for Event::StreamUp");
-    check(unquoted_messages, "hangs or refuses", "spins or loses", "vitals.rs", "the disk spins");
+    check(unquoted_messages, "disk hangs:", "disk spins:", "vitals.rs", "the disk spins");
     check(unquoted_messages, "so heartbeats are late", "gone", PAGE, "a turn of the shards");
     check(unquoted_messages, "may have no room", "has no space", "status.rs", "has no space");
     check(unquoted_messages, "Warning::NoLink", "Warning::Wet", "node.rs", "add it to `INDIRECT`");
