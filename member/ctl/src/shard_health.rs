@@ -70,8 +70,14 @@ impl<'a> ShardHealth<'a> {
     pub(crate) fn problems(&self) -> Vec<String> {
         let cure = |line| line + "; the member's log has the cause, and a restart tries again";
         let full = self.reports.iter().filter(|(_, shards)| shards.disk_full);
-        let full = full.map(|(url, _)| format!("{url} takes no writes, because its disk is nearly full: make room on it"));
-        self.lines("failed", FAILED).map(cure).chain(self.lines("leaderless", LEADERLESS)).chain(full).collect()
+        let full = full.map(|(url, _)| {
+            format!("{url} takes no writes, because its disk is nearly full: make room on it")
+        });
+        self.lines("failed", FAILED)
+            .map(cure)
+            .chain(self.lines("leaderless", LEADERLESS))
+            .chain(full)
+            .collect()
     }
 
     pub(crate) fn notes(&self) -> Vec<String> {
