@@ -182,6 +182,28 @@ pub(crate) enum Rule {
     LostRelayIsUnknown,
     /// The writes of a member to a shard wait either at its replica or in its relay.
     WritesTakeOneWay,
+    /// A member counts as lost only if no member that the asked one hears reaches it.
+    AllWitnessesAreAsked,
+    /// Those members must be a majority.
+    WitnessesAreMajority,
+    /// A member that the operator has reached does not count as lost either.
+    OperatorIsWitness,
+    /// A member counts as silent or stopped only after several election timeouts.
+    OutageMustLast,
+    /// A silent member may be cut off, so it counts as lost only if the operator declares that.
+    SilenceIsNoLoss,
+    /// A shard whose running replicas could elect a leader is not recovered.
+    RunningMajorityIsKept,
+    /// A recovery counts on a replica that is still starting.
+    StartingReplicaCounts,
+    /// The survivor of a recovery removes all other replicas that it knows, and not only those in the table.
+    RecoveryRemovesAllOthers,
+    /// A replica that a recovery has retired takes no messages.
+    RecoveryIsolatesOthers,
+    /// Such a replica is set aside if it has entries that the survivor lacked.
+    LaterReplicaIsSetAside,
+    /// A dropped replica is deleted only while its member hears a leader that goes on without it.
+    DroppedReplicaAwaitsLeader,
 }
 
 #[cfg(test)]

@@ -52,7 +52,7 @@ build_member_examples() {
 
 # They run once, optimised.
 without_sweeps=(--skip each_rule_that_is_switched_off --skip each_operation_survives --skip sim::scenarios --skip sim::operations
-    --skip sim::shards::cases --skip sim::shards::moves)
+    --skip sim::shards::cases --skip sim::shards::moves --skip sim::shards::recoveries)
 
 step_member() {
     step "raftring-member: build and lints" without_warnings test_member --no-run

@@ -1,6 +1,7 @@
 //! The library's messages name its calls. This gives them the names of the commands that the cluster has.
 
-const COMMANDS: [(&str, &str); 8] = [
+const COMMANDS: [(&str, &str); 9] = [
+    ("`Shards::declare_lost`", "`recover-shard --lost`"),
     ("`Shard::recover`", "`recover-shard`"),
     ("`status()`", "`raftring-ctl status`"),
     ("`Status::shards` of each member", "`raftring-ctl status`"),

@@ -14,6 +14,7 @@ pub(crate) fn remove(client: &Client, out: &Output, url: &str, is_confirmed: boo
     let (mut survey, url) = survey_for(client, url)?;
     let url = survey.view.moving.iter().find(|it| it.to == url).map_or(url, |it| it.from.clone());
     let is_member = survey.members().contains(&url);
+    let was_running = survey.find(&url).is_ok();
     let other_voters =
         |survey: &Survey| Vec::from_iter(survey.view.voters.iter().filter(|voter| **voter != url).cloned());
     if !is_confirmed {
@@ -44,6 +45,9 @@ pub(crate) fn remove(client: &Client, out: &Output, url: &str, is_confirmed: boo
     }
     let voters = other_voters(&survey);
     let done = match is_member {
+        true if survey.view.layout() == Layout::Spread && !was_running => format!(
+            "Removed {url}. Take it out of the lists of the other members. If a shard was recovered without it, keep its directory."
+        ),
         true => {
             format!("Removed {url}. Delete its directory, and take it out of the lists of the other members.")
         }

@@ -119,6 +119,9 @@ pub(crate) enum Command {
         /// Numbers or ranges, such as 3 7-9
         #[arg(required = true)]
         shards: Vec<String>,
+        /// First remove these members for good, separated by commas. It is needed if their machines are off or unreachable
+        #[arg(long, value_name = "URLS")]
+        lost: Vec<String>,
         /// Do not ask
         #[arg(long, short)]
         yes: bool,
@@ -144,7 +147,7 @@ pub(crate) enum Command {
         #[arg(long, value_name = "K/N")]
         part: Option<Part>,
     },
-    /// Print the log of a stopped member (offline). With shards, only that of the root group
+    /// Print the log of a stopped member (offline). With shards, only that of the root group, or of a replica that is set aside
     Log {
         /// Its data directory
         directory: PathBuf,

@@ -14,6 +14,7 @@ mod operation;
 mod output;
 mod part;
 mod partial;
+mod recover_shards;
 mod report;
 mod shard_calls;
 mod shard_health;
@@ -58,7 +59,9 @@ fn run(cli: Cli, out: &Output) -> Result<(), Problem> {
         Command::Move { old, new } => changes::move_member(&client()?, out, &old, &new),
         Command::SuspendMoves { time } => spread::suspend_moves(&client()?, out, time),
         Command::ResumeMoves => spread::resume_moves(&client()?, out),
-        Command::RecoverShard { shards, yes } => spread::recover_shards(&client()?, out, &shards, yes),
+        Command::RecoverShard { shards, lost, yes } => {
+            recover_shards::run(&client()?, out, &shards, &lost, yes)
+        }
         Command::Backup { file, part } => backup::save(&client()?, out, &file, part),
         Command::Snapshot => snapshot::run(&client()?, out),
         Command::Verify { file, name, part } => offline::verify(out, &file, name.as_deref(), part),

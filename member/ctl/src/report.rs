@@ -85,6 +85,8 @@ pub(crate) struct Spread {
     pub(crate) absent: Vec<String>,
     /// In seconds since 1970.
     pub(crate) suspended_until: Option<u64>,
+    /// The directories of the replicas that this member has set aside. `None` for 0.4.0, which deletes them.
+    pub(crate) set_aside: Option<Vec<String>>,
 }
 
 /// Why moves that are due do not begin.
@@ -169,6 +171,11 @@ impl Report {
     /// `None` for a cluster without shards.
     pub(crate) fn shard_count(&self) -> Option<u16> {
         self.shards.as_ref().map(|shards| shards.count)
+    }
+
+    /// `None` also while the member starts, when it does not know the health of the shards yet.
+    pub(crate) fn running_shards(&self) -> Option<&Shards> {
+        self.shards.as_ref().filter(|_| self.state != "starting")
     }
 
     pub(crate) fn spread(&self) -> Option<&Spread> {

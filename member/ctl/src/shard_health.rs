@@ -73,10 +73,19 @@ impl<'a> ShardHealth<'a> {
         let full = full.map(|(url, _)| {
             format!("{url} takes no writes, because its disk is nearly full: make room on it")
         });
+        let set_aside = self.reports.iter().filter_map(|(url, shards)| {
+            let names = shards.spread.as_ref()?.set_aside.as_ref().filter(|names| !names.is_empty())?;
+            Some(format!(
+                "{url} keeps replicas in its data directory that may have writes which a recovery has lost: {}; list those \
+                 with `log DIRECTORY` on its machine, and then delete the directory or move it away",
+                short_names(names)
+            ))
+        });
         self.lines("failed", FAILED)
             .map(cure)
             .chain(self.lines("leaderless", LEADERLESS))
             .chain(full)
+            .chain(set_aside)
             .collect()
     }
 
@@ -166,6 +175,13 @@ pub(crate) fn short_list(shards: &[u16]) -> String {
     match ranges.map(<[u16]>::len).sum::<usize>() {
         0 => shown,
         more => format!("{shown} and {more} more"),
+    }
+}
+
+fn short_names(names: &[String]) -> String {
+    match names.split_at_checked(RANGES_MAX) {
+        Some((shown, more @ [_, ..])) => format!("{} and {} more", shown.join(", "), more.len()),
+        _ => names.join(", "),
     }
 }
 

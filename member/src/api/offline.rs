@@ -1,8 +1,9 @@
 //! What an operator does with the data directory of a member that does not run.
 
-use std::io::Read;
+use std::io::{self, Read};
 use std::ops::ControlFlow;
 use std::path::Path;
+use std::sync::Arc;
 
 use crate::cluster::gap::Origin;
 use crate::cluster::listing::{NO_LISTING, read_log_in};
@@ -10,14 +11,16 @@ use crate::cluster::recover::{NO_RECOVERY, inspect_in, recover_in};
 use crate::config::LOG_BYTES;
 use crate::disk::Dir as _;
 use crate::shards::files::{JOURNAL, ROOT, is_of_shard};
+use crate::shards::names::STATE;
 use crate::shards::part::Part;
 use crate::shards::restore::{self, restore_in, restore_part_in};
+use crate::shards::set_aside;
 use crate::snapshot::base::MemberBase;
 use crate::system::directory::Directory;
 use crate::system::host::{random_id, wall_clock};
 use crate::wal::manifest;
 use crate::wal::scan::scan;
-use crate::{Config, Failure, Inspected, LogEntry, Recovered, url};
+use crate::{Config, Failure, Inspected, LogEntry, Recovered, StateMachine, url};
 
 /// Reads and verifies the data directory of a stopped member, without changing it. Pass the directory with the highest
 /// `(last_term, last_index)` to [`recover`].
@@ -33,12 +36,30 @@ pub fn inspect(dir: impl AsRef<Path>) -> Result<Inspected, Failure> {
 ///
 /// # Errors
 /// If the directory is in use or empty, or its log is damaged. [`Failure::Layout`] for a member with shards and for each of its shards,
-/// whose latest entries are only in the journal. Its subdirectory `root` can be listed: it has the changes of members.
+/// whose latest entries are only in the journal. Its subdirectory `root` can be listed: it has the changes of members. So can a replica
+/// that was [set aside](read_set_aside), also while its member runs.
 pub fn read_log(
     dir: impl AsRef<Path>,
     visit: impl FnMut(LogEntry<'_>) -> ControlFlow<()>,
 ) -> Result<(), Failure> {
     read_log_in(&without_part(Directory::lock_to_read(without_shards(dir.as_ref(), NO_LISTING)?)?)?, visit)
+}
+
+/// Returns the state of a replica that was [set aside](crate::ShardHealth::set_aside), to salvage writes that a
+/// [recovery](crate::Shard::recover) has lost. The member may run meanwhile.
+///
+/// `open` is the function that [`Shards::open`](crate::Shards::open) gets, for this shard. The state then gets all writes in the replica's
+/// log, also those that were never acknowledged. A state with its own files stores them there, and nothing else in `dir` changes.
+///
+/// # Errors
+/// If the directory is damaged or `open` fails, and [`Failure::Layout`] if it is no replica that was set aside.
+pub fn read_set_aside<S: StateMachine>(
+    dir: impl AsRef<Path>,
+    open: impl FnOnce(&Path) -> io::Result<S>,
+) -> Result<S, Failure> {
+    let path = existing(dir.as_ref())?;
+    let open = || open(&path.join(STATE)).map_err(|error| Failure::Open(Arc::new(error)));
+    set_aside::read_state(&Directory::lock_to_read(path)?, open)
 }
 
 /// Turns the data directory of a stopped member into a new cluster, whose only member is at `url`. This is for a cluster

@@ -17,6 +17,7 @@ use crate::group::reads::Reader;
 use crate::group::waits::Wait;
 use crate::pending::Reply;
 use crate::shards::edits::Edit;
+use crate::shards::evidence::OperatorProbe;
 use crate::shards::recovery::Recovery;
 use crate::shards::table::Root;
 use crate::system::host::wall_clock;
@@ -179,6 +180,20 @@ impl<S: Sharded> Shards<S> {
             .map_or_else(|cause| refused(Refusal::Url(cause)), |url| self.0.cancel_removal(url))
     }
 
+    /// Fences members with [spread](Layout::spread) shards that are lost for good. They are removed at once, without a drain, and can
+    /// never take part again. Their replicas are replaced, and shards that have lost their majority with them can then be
+    /// [recovered](Shard::recover).
+    ///
+    /// **Make sure first that these members do not run.** One that is only cut off serves on until it reaches another member. Then it
+    /// [sets its replicas aside](crate::read_set_aside), and stops with [`Failure::Removed`].
+    ///
+    /// The call waits until no member that this one hears has heard them for seven election timeouts. It is refused with
+    /// [`Refusal::StillReached`], [`Refusal::TooFewWitnesses`], [`Refusal::NotAMember`], [`Refusal::Outdated`] or [`Refusal::NotSpread`].
+    /// After [`Error::Unknown`](crate::Error::Unknown) some of them may be removed: repeat it for the others.
+    pub fn declare_lost(&self, urls: impl IntoIterator<Item = impl AsRef<str>>) -> Pending<()> {
+        self.declare_lost_after(urls, None)
+    }
+
     /// For maintenance: for this time, at most a year, no silent member is replaced and no replica moves to even out the members. Moves
     /// that have begun go on, and so do removals and the repair of lost disks. It replaces an earlier suspension, and zero ends one.
     ///
@@ -219,6 +234,22 @@ impl<S: Sharded> Shards<S> {
     /// As [`Member::ended`]. A shard whose state machine fails does not end the member: see [`Status::shards`].
     pub fn ended(&self) -> Pending<(), Failure> {
         self.0.ended()
+    }
+
+    fn declare_lost_after(
+        &self,
+        urls: impl IntoIterator<Item = impl AsRef<str>>,
+        probe: Option<OperatorProbe>,
+    ) -> Pending<()> {
+        match urls.into_iter().map(|url| url::normalize(url.as_ref())).collect() {
+            _ if !self.0.is_spread() => refused(Refusal::NotSpread),
+            Ok(urls) => self.0.declare_lost(urls, probe),
+            Err(cause) => refused(Refusal::Url(cause)),
+        }
+    }
+
+    fn recover_after(&self, shard: u16, probe: Option<OperatorProbe>) -> Pending<RecoveredShard> {
+        self.edit(move |reply| Edit::Recover(Recovery::new(shard, probe, reply)))
     }
 
     fn edit<T: Send + 'static>(&self, edit: impl FnOnce(Reply<T>) -> Edit + Send + 'static) -> Pending<T> {
@@ -288,13 +319,17 @@ impl<S: Sharded> Shard<S> {
     /// Lets a [spread](Layout::spread) shard that has lost its majority for good go on from its most up-to-date replica that runs. The
     /// cluster then repairs it. The other shards serve meanwhile, and a majority of all members must run.
     ///
-    /// **Writes that this replica had not received are lost**, and its indexes and terms [jump](crate::INDEX_GAP_MIN). Do not start the members
-    /// with the other replicas again with their data: until they learn of the recovery they could be a majority, and then they delete them.
+    /// **Writes that this replica had not received are lost**, and a write that was refused with [`Refusal::Deposed`] may appear. The indexes
+    /// and terms [jump](crate::INDEX_GAP_MIN). A replica that returns with later entries is [set aside](crate::ShardHealth::set_aside).
     ///
-    /// It is refused with [`Refusal::NotLost`], [`Refusal::NoSurvivor`] or [`Refusal::NotSpread`].
+    /// Each member with a replica must be heard, or be evidently lost: it was removed or [declared lost](Shards::declare_lost), or its host
+    /// has refused the connections of all members for five election timeouts. The call waits for that, for seven election timeouts beyond
+    /// [`Config::timeout`]. **A member that is only stopped counts as lost too**, so start those that still have their data first.
+    ///
+    /// It is refused with [`Refusal::NotLost`], [`Refusal::StillReached`], [`Refusal::MaybeCutOff`], [`Refusal::TooFewWitnesses`],
+    /// [`Refusal::NoSurvivor`], [`Refusal::NotSpread`], or with [`Refusal::Outdated`] while a member of 0.4.0 runs.
     pub fn recover(&self) -> Pending<RecoveredShard> {
-        let shard = self.number;
-        self.shards.edit(move |reply| Edit::Recover(Recovery::new(shard, reply)))
+        self.shards.recover_after(self.number, None)
     }
 
     fn call(&self, body: RelayedCall, is_query: bool, term: Option<u64>) -> Pending<Vec<u8>> {
@@ -358,8 +393,12 @@ impl<S: Sharded> ShardCalls for Shards<S> {
         self.suspend_moves(time)
     }
 
-    fn recover(&self, shard: u16) -> Pending<RecoveredShard> {
-        self.shard(shard).recover()
+    fn declare_lost(&self, urls: &[String], probe: Option<OperatorProbe>) -> Pending<()> {
+        self.declare_lost_after(urls, probe)
+    }
+
+    fn recover(&self, shard: u16, probe: Option<OperatorProbe>) -> Pending<RecoveredShard> {
+        self.recover_after(shard, probe)
     }
 
     fn backup(&self, shard: u16) -> Pending<Backup> {

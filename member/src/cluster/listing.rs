@@ -19,6 +19,9 @@ use crate::wire::verdict::Verdict;
 pub(crate) const NO_LISTING: &str = "the logs of shards cannot be listed, because their latest entries are only in the \
     shared journal: see the member's log output for the cause of a failed shard, or list root/ for changes of members";
 
+/// This file is in the directory of a replica that was set aside. Its log is whole without the journal.
+pub(crate) const SET_ASIDE_MARKER: &str = "set-aside";
+
 /// A write or another entry, from [`read_log`](crate::read_log).
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
@@ -46,7 +49,7 @@ pub(crate) fn read_log_in(
     mut visit: impl FnMut(LogEntry<'_>) -> ControlFlow<()>,
 ) -> Result<(), Failure> {
     let log = scan::<MemberBase>(dir, LOG_BYTES)?.ok_or(Failure::NoData)?;
-    if log.manifest.base.identity.shard.is_some() {
+    if log.manifest.base.identity.shard.is_some() && !dir.has(SET_ASIDE_MARKER)? {
         return Err(Failure::Layout(NO_LISTING.to_owned()));
     }
     let (checkpoint, commit) = (&log.manifest.base.checkpoint, log.manifest.hard_state.commit);

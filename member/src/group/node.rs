@@ -378,7 +378,7 @@ impl<S: StateMachine> Node<S> {
             ready_voters: self.transfers.ready_voters(replica),
             is_settled: self.placement.is_settled(replica),
             has_failed_snapshot: self.checkpoints.has_failed(),
-            last_entry: self.last_entry(),
+            last_durable_entry: self.last_durable_entry(),
             shards: None,
             surveyed_at: Duration::ZERO,
             shard_room: None,

@@ -55,7 +55,10 @@ impl Target {
 }
 
 /// The replicas that the table has dropped, and whose removal this membership lacks.
-fn unremoved<'a>(membership: &'a Membership, target: &'a Target) -> impl Iterator<Item = u64> + 'a {
+pub(crate) fn unremoved<'a>(
+    membership: &'a Membership,
+    target: &'a Target,
+) -> impl Iterator<Item = u64> + 'a {
     let latest = target.next_id.saturating_sub(MARKED_IDS_MAX).max(1)..target.next_id;
     let members = membership.members.range(..target.next_id).map(|(id, _)| *id);
     members.chain(latest).filter(|id| !target.has(*id) && !membership.removed.contains(id))
@@ -111,7 +114,9 @@ impl Placement {
     pub(super) fn tick(&mut self, replica: &Replica, own: Health) -> Option<Action> {
         let raft = &replica.raft.raft;
         self.first_term.take_if(|term| *term != raft.term || raft.leader_id != INVALID_ID);
-        let target = self.target.as_ref()?;
+        // A table from before this replica may drop the survivor of a later recovery, which has taken a retired replica back.
+        let is_current = |target: &&Target| replica.id() < target.next_id;
+        let target = self.target.as_ref().filter(is_current)?;
         if self.seen.as_ref().is_none_or(|(seen, _)| !Arc::ptr_eq(seen, &replica.membership)) {
             self.seen = Some((Arc::clone(&replica.membership), replica.applied.index));
         }

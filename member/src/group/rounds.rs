@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft::eraftpb::{self, ConfChangeType as Change, Entry, HardState, Message};
-use raft::{ProgressState, RawNode, ReadState, SoftState};
+use raft::{GetEntriesContext, ProgressState, RawNode, ReadState, SoftState};
 use raftring::SnapshotStatus;
 use raftring::metrics::MemberMetrics;
 use raftring::raft_rs::{self, Saves, SnapshotOutcome};
@@ -359,6 +359,24 @@ impl<S: StateMachine> Node<S> {
     pub(crate) fn last_entry(&self) -> (u64, u64) {
         let log = &self.replica.raft.raft.raft_log;
         (log.last_term(), log.last_index())
+    }
+
+    /// The same without the entries whose asynchronous writes have not finished.
+    pub(super) fn last_durable_entry(&self) -> (u64, u64) {
+        let log = &self.replica.raft.raft.raft_log;
+        (log.term(log.persisted).unwrap_or(0), log.persisted)
+    }
+
+    /// The members once all entries in the log are applied. Returns `None` if one of them cannot be read.
+    pub(crate) fn membership_at_last_entry(&self) -> Option<Membership> {
+        let log = &self.replica.raft.raft.raft_log;
+        let unapplied =
+            log.entries(self.replica.applied.index + 1, None, GetEntriesContext::empty(false)).ok()?;
+        let mut membership = self.membership().clone();
+        for entry in &unapplied {
+            membership.replay(&StoredEntry::from_raft(entry)).ok()?;
+        }
+        Some(membership)
     }
 
     /// The last committed entry and the time of the last write, unless that entry has not been passed to the state machine.

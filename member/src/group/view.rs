@@ -62,6 +62,9 @@ pub struct ShardHealth {
     pub absent: Vec<String>,
     /// The end of a [suspension](crate::Shards::suspend_moves) that is in force.
     pub suspended_until: Option<SystemTime>,
+    /// The directories, in this member's data directory, of replicas that may have writes which a [recovery](crate::Shard::recover) has
+    /// lost. They stay until an operator has [read](crate::read_set_aside) and deleted them.
+    pub set_aside: Vec<String>,
 }
 
 /// Why replicas of spread shards do not move. `Display` prints the cause and the cure.
@@ -93,7 +96,7 @@ impl fmt::Display for MoveObstacle {
                 "no member can take a replica: make room on the disks, restart members with failed shards, or add a member"
             }
             Self::NoSnapshot => "the leader of a moving shard cannot take a snapshot: make room on its disk, and see its log",
-            Self::NoLeader => "a shard has no leader: start the members with its replicas, or recover it",
+            Self::NoLeader => "a shard has no leader: start or reconnect the members with its replicas, or recover it if they are lost",
         })
     }
 }
@@ -123,8 +126,8 @@ pub(crate) struct View {
     /// [`Placement::is_settled`](super::placement::Placement::is_settled).
     pub(crate) is_settled: bool,
     pub(crate) has_failed_snapshot: bool,
-    /// Its term and its index.
-    pub(crate) last_entry: (u64, u64),
+    /// The term and the index of the last entry that survives a crash.
+    pub(crate) last_durable_entry: (u64, u64),
     /// In the root group of a cluster with shards: their health, and its time on their clock.
     pub(crate) shards: Option<Arc<ShardHealth>>,
     pub(crate) surveyed_at: Duration,

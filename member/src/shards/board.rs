@@ -27,6 +27,8 @@ pub(crate) struct Board {
     pub(super) has_failure: AtomicBool,
     /// At the end of this member's removal, the shards of which it has no replica and no call left.
     pub(super) drained_shards: AtomicUsize,
+    /// The directories of the replicas that are set aside, as the thread of the own logs has last seen them.
+    pub(super) set_aside: Mutex<Vec<String>>,
 }
 
 /// The replica of one shard.
@@ -69,6 +71,7 @@ impl Board {
             journal_hangs: false.into(),
             has_failure: false.into(),
             drained_shards: 0.into(),
+            set_aside: Mutex::default(),
         }
     }
 
@@ -82,6 +85,10 @@ impl Board {
 
     pub(crate) fn note_report(&self, member: u64, report: Arc<MemberReport>, now: Duration) {
         lock(&self.reports).insert(member, (now, report));
+    }
+
+    pub(super) fn has_report_since(&self, member: u64, time: Duration) -> bool {
+        lock(&self.reports).get(&member).is_some_and(|(arrival, _)| *arrival >= time)
     }
 
     /// The process of this member has ended, so its last report no longer holds.

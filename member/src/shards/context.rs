@@ -13,6 +13,8 @@ use crate::{Config, Refusal};
 #[derive(Clone, Copy)]
 pub(super) struct Context<'a> {
     pub(super) config: &'a Config,
+    /// The id of this member.
+    pub(super) own: u64,
     pub(super) table: &'a Table,
     pub(super) root: &'a View,
     pub(super) board: &'a Board,
@@ -27,11 +29,18 @@ pub(super) enum Step {
     /// It has no effect so far. Has the refusal, should the time be over.
     NotYet(Refusal),
     Propose(Box<Table>),
+    /// The root group must remove this member. That may take effect at any later time.
+    Remove(u64),
     /// The table has it, and its caller waits for the result. It may set a new deadline.
     Underway(Option<Duration>),
 }
 
 impl Step {
+    /// Refuses the edit now if its cause is certain, and otherwise at its deadline.
+    pub(super) const fn refuse_if(is_certain: bool, refusal: Refusal) -> Self {
+        if is_certain { Self::Refused(refusal) } else { Self::NotYet(refusal) }
+    }
+
     pub(super) fn propose(table: &Table, change: impl FnOnce(&mut Table)) -> Self {
         let mut next = Box::new(Table { version: table.version + 1, ..table.clone() });
         change(&mut next);

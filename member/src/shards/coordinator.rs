@@ -18,12 +18,14 @@ use super::reporter::{self, ReportTimer};
 use super::silence::Silence;
 use super::survey::Survey;
 use super::table::Table;
+use super::witness::{Connectivity, Witness};
 use crate::error::lock;
 use crate::group::time::Now;
 use crate::group::view::View;
 use crate::rules::Rule;
 use crate::snapshot::base::MemberBase;
 use crate::wire::hello::Identity;
+use crate::wire::report::MemberReport;
 use crate::{Config, Failure};
 
 /// So many replicas are created with one write of the journal's manifest. They start while the next ones are created.
@@ -53,6 +55,7 @@ pub(crate) struct Coordinator {
     part: Option<Part>,
     report_timer: ReportTimer,
     silence: Silence,
+    witness: Witness,
     edits: Edits,
     /// The last plan, the version of its table with the number of voters, and its time.
     plan: Plan,
@@ -80,6 +83,7 @@ impl Coordinator {
             part: holdings.part,
             report_timer: ReportTimer::default(),
             silence: Silence::default(),
+            witness: Witness::default(),
             edits: Edits::default(),
             plan: Plan::default(),
             planned: None,
@@ -90,7 +94,7 @@ impl Coordinator {
     }
 
     pub(crate) fn edit(&mut self, edit: Edit, now: Duration) {
-        self.edits.add(edit, now + self.config.timeout);
+        self.edits.add(edit, &self.config, now);
     }
 
     pub(crate) fn note_removed(&mut self) {
@@ -103,13 +107,13 @@ impl Coordinator {
         table: &Table,
         root: &View,
         board: &Board,
+        connectivity: impl Fn(u64) -> Connectivity,
         now: Now,
     ) -> Result<(Survey, Vec<Directive>), Failure> {
         let mut directives = self.create(table, board)?;
         // Without spread shards, reports only say that replicas are removed.
         if self.config.is_spread() || table.shards.iter().any(|row| !row.retired.is_empty()) {
-            let report =
-                Arc::new(reporter::report(&self.config, board, table, self.part.as_ref(), now.elapsed));
+            let report = Arc::new(self.report(table, root, board, connectivity, now.elapsed));
             let is_due = self.report_timer.is_due(&report, self.config.tick(), now.elapsed);
             directives.extend(is_due.then(|| Directive::Report(report.to_request())));
             board.note_report(self.identity.id, report, now.elapsed);
@@ -123,8 +127,13 @@ impl Coordinator {
             && root.leader != raft::INVALID_ID
             && root.membership.is_bootstrapped();
         self.replan(table, root, census, leads, now);
-        let context = Context { config: &self.config, table, root, board, census, now };
-        let next = self.edits.tick(&context).or_else(|| self.plan.next.take().filter(|_| leads));
+        let context =
+            Context { config: &self.config, own: self.identity.id, table, root, board, census, now };
+        let requests = self.edits.tick(&context);
+        for member in requests.removals {
+            directives.push(Directive::Remove(member, root.membership.url_of(member).to_owned()));
+        }
+        let next = requests.table.or_else(|| self.plan.next.take().filter(|_| leads));
         let retry = now.elapsed + self.config.election_timeout;
         if let Some(next) =
             next.filter(|next| next.version != self.proposed.0 || now.elapsed >= self.proposed.1)
@@ -138,6 +147,29 @@ impl Coordinator {
             directives.extend(self.complete_removal(table, root, census, now.elapsed));
         }
         Ok((survey, directives))
+    }
+
+    fn report(
+        &mut self,
+        table: &Table,
+        root: &View,
+        board: &Board,
+        connectivity: impl Fn(u64) -> Connectivity,
+        now: Duration,
+    ) -> MemberReport {
+        let mut report = reporter::report(&self.config, board, table, self.part.as_ref(), now);
+        if self.config.is_spread() {
+            let own = self.identity.id;
+            let since = now.saturating_sub(self.config.election_timeout);
+            let observe = |id: u64| {
+                (id, if board.has_report_since(id, since) { Connectivity::Up } else { connectivity(id) })
+            };
+            let others = root.membership.members.keys().copied().filter(|id| *id != own);
+            report.is_witness = true;
+            report.unheard = self.witness.observe(&self.config, others.map(observe), now);
+            report.empty = reporter::empty_replicas(board, table, own);
+        }
+        report
     }
 
     /// The root group's removal closes the member's connections, so one that runs gets the time of a call to finish those that it relays.

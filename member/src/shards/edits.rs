@@ -1,14 +1,19 @@
-//! The calls at this member that change the table. Each proposes its change until a table has it, or is refused and has no effect.
+//! The calls at this member that change the table or fence members. Each proposes its change until a table has it, or is refused and has no effect.
 
 use std::mem;
 use std::time::Duration;
 
 use super::context::{Context, Step};
+use super::fencing::Fencing;
 use super::recovery::Recovery;
 use super::removals::{self, Removal};
 use super::table::Table;
+use super::witness::silence_time;
 use crate::pending::Reply;
-use crate::{Error, Refusal};
+use crate::{Config, Error, Refusal};
+
+/// After this many election timeouts, all reports at this member are newer than a call, and so is what their senders have heard.
+const SETTLING_ELECTIONS: u32 = 2;
 
 pub(crate) enum Edit {
     Remove(Removal, Reply<()>),
@@ -17,44 +22,66 @@ pub(crate) enum Edit {
     /// Has the end, in microseconds since 1970.
     Suspend(u64, Reply<()>),
     Recover(Recovery),
+    Fence(Fencing, Reply<()>),
 }
 
 struct EditCall {
     edit: Edit,
+    began: Duration,
     deadline: Duration,
     /// The version of the table that it has proposed. That may take effect until another table has this version.
     proposed: Option<u64>,
-    /// This member has skipped such a version, so the edit may have had its effect until another call took that back.
-    has_skipped: bool,
+    /// The edit may have had an effect that the present table does not show, so it is never refused. Either this member has skipped such a
+    /// version, or it has asked the root group for a removal.
+    may_have_effect: bool,
 }
 
 #[derive(Default)]
 pub(super) struct Edits(Vec<EditCall>);
 
+/// What the edits ask of the root group at one tick.
+#[derive(Default)]
+pub(super) struct Requests {
+    pub(super) table: Option<Table>,
+    pub(super) removals: Vec<u64>,
+}
+
 impl Edit {
     pub(crate) fn answer(self, result: Result<(), Error>) {
         match self {
-            Self::Remove(_, reply) | Self::CancelRemoval(_, reply) | Self::Suspend(_, reply) => {
-                reply.send(result)
-            }
+            Self::Remove(_, reply)
+            | Self::CancelRemoval(_, reply)
+            | Self::Suspend(_, reply)
+            | Self::Fence(_, reply) => reply.send(result),
             Self::Recover(recovery) => recovery.answer(result),
         }
     }
 
-    fn step(&mut self, context: &Context<'_>) -> Step {
+    /// The time after which the call gives up.
+    fn timeout(&self, config: &Config) -> Duration {
+        match self {
+            // The witnesses may only have begun to listen.
+            Self::Recover(_) | Self::Fence(..) => config.timeout + silence_time(config),
+            _ => config.timeout,
+        }
+    }
+
+    fn step(&mut self, context: &Context<'_>, is_settled: bool) -> Step {
         match self {
             Self::Remove(removal, _) => removal.step(context),
             Self::CancelRemoval(member, _) => removals::cancel(*member, context),
             Self::Suspend(until, _) if context.table.suspended_until == *until => Step::Done,
             Self::Suspend(until, _) => Step::propose(context.table, |table| table.suspended_until = *until),
-            Self::Recover(recovery) => recovery.step(context),
+            Self::Recover(recovery) => recovery.step(context, is_settled),
+            Self::Fence(fencing, _) => fencing.step(context, is_settled),
         }
     }
 }
 
 impl Edits {
-    pub(super) fn add(&mut self, edit: Edit, deadline: Duration) {
-        self.0.push(EditCall { edit, deadline, proposed: None, has_skipped: false });
+    pub(super) fn add(&mut self, edit: Edit, config: &Config, now: Duration) {
+        let deadline = now + edit.timeout(config);
+        self.0.push(EditCall { edit, began: now, deadline, proposed: None, may_have_effect: false });
     }
 
     /// This member was removed, and will not see that in its root group.
@@ -64,45 +91,52 @@ impl Edits {
         self.0.extract_if(.., is_own).for_each(|call| call.edit.answer(Ok(())));
     }
 
-    /// Answers the calls that are over. Returns a table that one of the others wants.
-    pub(super) fn tick(&mut self, context: &Context<'_>) -> Option<Table> {
-        let mut wanted = None;
+    /// Answers the calls that are over, and returns what the others ask for.
+    pub(super) fn tick(&mut self, context: &Context<'_>) -> Requests {
+        let mut requests = Requests::default();
         for mut call in mem::take(&mut self.0) {
-            match call.advance(context, &mut wanted) {
+            match call.advance(context, &mut requests) {
                 Some(result) => call.edit.answer(result),
                 None => self.0.push(call),
             }
         }
-        wanted
+        requests
     }
 }
 
 impl EditCall {
-    fn advance(&mut self, context: &Context<'_>, wanted: &mut Option<Table>) -> Option<Result<(), Error>> {
-        let (is_over, version) = (context.now.elapsed >= self.deadline, context.table.version);
-        if let Some(decided) = self.proposed.take_if(|proposed| *proposed <= version) {
-            let can_be_undone = context.config.is_spread() && !matches!(self.edit, Edit::Recover(_));
-            self.has_skipped |= decided < version && can_be_undone;
+    fn advance(&mut self, context: &Context<'_>, requests: &mut Requests) -> Option<Result<(), Error>> {
+        let Context { config, table, now, .. } = context;
+        let is_over = now.elapsed >= self.deadline;
+        let is_settled = now.elapsed >= self.began + config.election_timeout * SETTLING_ELECTIONS;
+        if let Some(decided) = self.proposed.take_if(|proposed| *proposed <= table.version) {
+            // Only with spread shards can a later table take an edit back.
+            self.may_have_effect |= decided < table.version && config.is_spread();
         }
-        let error = match self.edit.step(context) {
+        let error = match self.edit.step(context, is_settled) {
             Step::Done => return Some(Ok(())),
             Step::Underway(Some(deadline)) => {
                 self.deadline = deadline;
                 return None;
             }
             Step::Propose(next) if !is_over => {
-                if wanted.is_none() {
+                if requests.table.is_none() {
                     self.proposed = Some(next.version);
-                    *wanted = Some(*next);
+                    requests.table = Some(*next);
                 }
+                return None;
+            }
+            Step::Remove(member) if !is_over => {
+                self.may_have_effect = true;
+                requests.removals.push(member);
                 return None;
             }
             Step::Underway(None) => Error::Unknown,
             Step::Refused(Refusal::Cancelled) => return Some(Err(Refusal::Cancelled.into())),
-            _ if self.proposed.is_some() || self.has_skipped => Error::Unknown,
+            _ if self.proposed.is_some() || self.may_have_effect => Error::Unknown,
             Step::Refused(refusal) => return Some(Err(refusal.into())),
             Step::NotYet(refusal) => refusal.into(),
-            Step::Propose(_) => Refusal::Changing.into(),
+            Step::Propose(_) | Step::Remove(_) => Refusal::Changing.into(),
         };
         is_over.then_some(Err(error))
     }

@@ -10,6 +10,7 @@ use super::logs::ShardLogs;
 use super::names::{directory_name, inside, replica_of};
 use super::own_log::{Dormant, Journaled, OwnLog};
 use super::part::Part;
+use super::set_aside;
 use crate::cluster::open::{UNFINISHED, find_log, read_log};
 use crate::disk::Dir;
 use crate::rules::Rule;
@@ -82,6 +83,12 @@ pub(crate) fn unmark(dir: &impl Dir) -> Result<(), Failure> {
     dir.sync()?;
     dir.remove(manifest::NAME)?;
     Ok(dir.sync()?)
+}
+
+/// Sets all replicas of a removed member aside. Returns the names of all directories that are set aside.
+pub(crate) fn set_all_aside(dir: &impl Dir, log_bytes: u64, member: u64) -> Result<Vec<String>, Failure> {
+    open(dir, log_bytes, Some(member))?.logs.set_all_aside()?;
+    Ok(set_aside::list(dir)?)
 }
 
 /// `member` is what `find_member` has returned.

@@ -9,9 +9,9 @@
 //! start cannot be refused, so the room for the backlogs is set aside: no snapshot takes it, and the shards take no entries without it.
 
 use std::collections::BTreeMap;
-use std::mem;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::{io, mem};
 
 use raftring::raftpb::Message;
 
@@ -20,8 +20,11 @@ use super::journal::{Commit, Journal, JournalBase, Replicas, ShardRecord, Stamp,
 use super::names::{STATE, directory_name, inside, replica_of};
 use super::own_log::{Dormant, Journaled, OwnLog};
 use super::part::Part;
+use super::set_aside;
+use super::table::Table;
 use crate::Failure;
 use crate::disk::Dir;
+use crate::error::lock;
 use crate::rules::Rule;
 use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::{Checkpoint, SnapshotMeta};
@@ -63,6 +66,8 @@ pub(crate) struct ShardLogs<D: Dir> {
     deleted: BTreeMap<u32, u64>,
     /// The directories of deleted replicas that are still there.
     litter: Vec<String>,
+    /// The board may lack a replica that was set aside.
+    must_list_set_aside: bool,
     part: Option<Part>,
     /// The last commit, and the journal's position at the last review and at the last recycling.
     last: Stamp,
@@ -95,7 +100,11 @@ impl<D: Dir> ShardLogs<D> {
                 && part.as_ref().is_none_or(|part| !part.has(shard, id))
         };
         for name in dir.names()?.iter().filter(|name| replica_of(name).is_some_and(is_unlisted)) {
-            if !dir.child(name).has(STATE)? && Rule::UnlistedReplicaIsRemoved.holds() {
+            let replica = dir.child(name);
+            if !replica.has(STATE)?
+                && !set_aside::is_marked(&replica)?
+                && Rule::UnlistedReplicaIsRemoved.holds()
+            {
                 dir.remove_child(name)?;
             }
         }
@@ -107,6 +116,7 @@ impl<D: Dir> ShardLogs<D> {
             logs,
             deleted,
             litter,
+            must_list_set_aside: true,
             part,
             last,
             reviewed_at,
@@ -142,15 +152,41 @@ impl<D: Dir> ShardLogs<D> {
         self.write_manifest().map(|()| created)
     }
 
-    /// The manifest comes first, because a start refuses a replica that it lists and that is not whole.
-    pub(crate) fn delete(&mut self, shard: u16, reports: Reports<'_>) -> Result<(), Failure> {
-        let replica =
-            self.logs.remove(&shard).expect("only a replica that was created is closed").mark().replica;
-        self.deleted.insert(shard.into(), replica);
-        self.write_manifest()?;
-        self.litter.push(directory_name(shard, replica));
-        self.remove_litter();
+    /// Deletes a closed replica, or sets it aside if a recovery has gone on without some of its entries.
+    pub(crate) fn delete(&mut self, shard: u16, table: &Table, reports: Reports<'_>) -> Result<(), Failure> {
+        let log = self.log(shard);
+        if let Some(recovery) = table.row(shard).and_then(|row| row.retiring_recovery(log.mark().replica)) {
+            log.flush()?;
+            // A log that cannot be read may have any entries.
+            let is_covered = log.read_last_entry().is_some_and(|entry| recovery.covers(entry));
+            if !is_covered && Rule::LaterReplicaIsSetAside.holds() {
+                set_aside::mark(&log.dir)?;
+            }
+        }
+        self.release(&[shard])?;
         reports(shard, LogReport::Deleted);
+        Ok(())
+    }
+
+    /// For a member that was removed, and so cannot learn what has become of its shards.
+    pub(super) fn set_all_aside(mut self) -> Result<(), Failure> {
+        for log in self.logs.values_mut() {
+            log.flush()?;
+            set_aside::mark(&log.dir)?;
+        }
+        self.release(&Vec::from_iter(self.logs.keys().copied()))
+    }
+
+    /// Gives up these replicas. The manifest comes first, because a start refuses a replica that it lists and that is not whole.
+    fn release(&mut self, shards: &[u16]) -> Result<(), Failure> {
+        for &shard in shards {
+            let replica =
+                self.logs.remove(&shard).expect("only a replica that was created is closed").mark().replica;
+            self.deleted.insert(shard.into(), replica);
+            self.litter.push(directory_name(shard, replica));
+        }
+        self.write_manifest()?;
+        self.remove_litter();
         Ok(())
     }
 
@@ -162,7 +198,29 @@ impl<D: Dir> ShardLogs<D> {
 
     /// It fails while a snapshot is still being received there, and is repeated at the next tick.
     fn remove_litter(&mut self) {
-        self.litter.retain(|name| self.dir.remove_child(name).is_err() && self.dir.has(name).unwrap_or(true));
+        for name in mem::take(&mut self.litter) {
+            if self.remove_directory(&name).is_err() && self.dir.has(&name).unwrap_or(true) {
+                self.litter.push(name);
+            }
+        }
+    }
+
+    fn remove_directory(&mut self, name: &str) -> io::Result<()> {
+        if !set_aside::is_marked(&self.dir.child(name))? {
+            return self.dir.remove_child(name);
+        }
+        self.must_list_set_aside = true;
+        set_aside::rename(&self.dir, name)
+    }
+
+    /// The directory is listed for as long as it has such replicas, because an operator deletes them while the member runs.
+    fn list_set_aside(&mut self, board: &Board) {
+        if self.must_list_set_aside
+            && let Ok(names) = set_aside::list(&self.dir)
+        {
+            self.must_list_set_aside = !names.is_empty();
+            *lock(&board.set_aside) = names;
+        }
     }
 
     pub(crate) fn dir_of(&self, shard: u16) -> &D {
@@ -240,6 +298,7 @@ impl<D: Dir> ShardLogs<D> {
     /// Measures the disk for the nodes, which must not wait for it.
     pub(crate) fn tick(&mut self, board: &Board, reports: Reports<'_>) {
         self.remove_litter();
+        self.list_set_aside(board);
         self.count_room();
         self.measure_room(board);
         if board.budget.is_disk_full() {

@@ -1,12 +1,13 @@
 //! Many groups in one process, without I/O. Each shard is a node, an applier and a log like those of a member.
 //!
 //! ```text
-//!   member.wal       only says that the directory has shards
-//!   root/            the root group: a member whose state is the `table`
-//!   journal/         the recent records of all shards, which share its fsyncs
-//!   shard-7-2/       replica 2 of shard 7: its own log and its snapshots
-//!   shard-7-2/state/ the files of its state machine
-//!   restored         lists the shards that were restored here, until they run
+//!   member.wal             only says that the directory has shards
+//!   root/                  the root group: a member whose state is the `table`
+//!   journal/               the recent records of all shards, which share its fsyncs
+//!   shard-7-2/             replica 2 of shard 7: its own log and its snapshots
+//!   shard-7-2/state/       the files of its state machine
+//!   set-aside-shard-7-1/   a former replica that may have writes which its shard has lost
+//!   restored               lists the shards that were restored here, until they run
 //! ```
 //!
 //! A `worker` is the part of a raft thread, with a `slot` for each shard. Its records go to the `journal`, and from there to `logs`, which
@@ -20,7 +21,10 @@ pub(crate) mod census;
 mod context;
 pub(crate) mod coordinator;
 pub(crate) mod edits;
+pub(crate) mod evidence;
+pub(crate) mod fencing;
 pub(crate) mod files;
+mod forced_append;
 pub(crate) mod gate;
 pub(crate) mod journal;
 pub(crate) mod logs;
@@ -34,9 +38,11 @@ pub(crate) mod relay_server;
 pub(crate) mod removals;
 mod reporter;
 pub(crate) mod restore;
+pub(crate) mod set_aside;
 mod silence;
 mod slot;
 pub(crate) mod survey;
 pub(crate) mod table;
 pub(crate) mod traffic;
+pub(crate) mod witness;
 pub(crate) mod worker;

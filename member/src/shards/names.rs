@@ -10,7 +10,7 @@ pub(super) fn directory_name(shard: u16, replica: u64) -> String {
 }
 
 /// The shard and the replica whose directory has this name.
-pub(super) fn replica_of(name: &str) -> Option<(u16, u64)> {
+pub(crate) fn replica_of(name: &str) -> Option<(u16, u64)> {
     let (shard, replica) = name.strip_prefix("shard-")?.split_once('-')?;
     Some((shard.parse().ok()?, replica.parse().ok()?))
 }

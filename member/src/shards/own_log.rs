@@ -205,6 +205,12 @@ impl<D: Dir> OwnLog<D> {
         Ok(self.backlog.take().map_or(Ok(()), |record| self.writer.write(&record))?)
     }
 
+    /// The term and the index of the last entry in the files, which are read for that.
+    pub(super) fn read_last_entry(&self) -> Option<(u64, u64)> {
+        let entries = scan::<MemberBase>(&self.dir, LOG_BYTES_MAX).ok()??.entries;
+        Some((entries.term(entries.last())?, entries.last()))
+    }
+
     /// Does a job of a node whose process has so many shards.
     pub(super) fn run(&mut self, job: Job<MemberBase>, shards: u16) -> Result<Done, Failure> {
         match job {

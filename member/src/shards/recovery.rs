@@ -1,19 +1,21 @@
-//! Recovers a spread shard that has lost its majority.
+//! Decides whether a spread shard has lost its majority, and from which replica it goes on.
 //!
-//! The table names the best surviving replica, and retires all others. That replica then gets an append as if from a leader of a far
-//! later term. It commits all that the replica has, removes the others, and lets the indexes [jump](crate::cluster::gap).
-
-use prost::Message as _;
-use raftring::raftpb::ConfChangeType::{ConfChangeAddNode, ConfChangeRemoveNode};
-use raftring::raftpb::{Entry, EntryType, Message, MessageType};
+//! Every replica must be accounted for first: its member is [evidently lost](super::evidence), or has reported the replica's log. The
+//! table then keeps the best replica, retires all others, and records how far the survivor's log went. The rest follows from that table:
+//!
+//! | who | does |
+//! |---|---|
+//! | the survivor | becomes the only voter, by a [forced append](super::forced_append) |
+//! | a retired replica | takes no more messages. It is deleted, or [set aside](super::set_aside) if it has entries that the survivor lacked |
+//! | the planner | drops the retired replicas, and repairs the shard |
 
 use super::context::{Context, Step};
-use super::table::Row;
-use crate::cluster::gap;
-use crate::group::node::Node;
+use super::evidence::{Evidence, Liveness, OperatorProbe};
+use super::table::{Placed, RecoveryRecord, Row};
 use crate::pending::Reply;
-use crate::wire::membership::change_of;
-use crate::{Error, Refusal, StateMachine};
+use crate::rules::Rule;
+use crate::wire::report::Orphan;
+use crate::{Error, Refusal};
 
 /// What [`Shard::recover`](crate::Shard::recover) has done.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -30,37 +32,58 @@ pub struct RecoveredShard {
 /// One call of `recover`.
 pub(crate) struct Recovery {
     shard: u16,
+    probe: Option<OperatorProbe>,
     reply: Reply<RecoveredShard>,
-    /// The replica that it has proposed last.
-    chosen: Option<(u64, RecoveredShard)>,
-    has_begun: bool,
+    /// The version of the table when the call began. A recovery in a later table answers this call, whichever call has proposed it.
+    first_version: Option<u64>,
+    /// That recovery, once the table has it.
+    outcome: Option<RecoveredShard>,
+}
+
+/// A replica at a member that this one hears.
+struct Reachable<'a> {
+    placed: Placed,
+    /// `None` while the replica starts, hangs or follows a leader, and after it has failed.
+    log: Option<&'a Orphan>,
+    /// False for a replica that an earlier recovery has retired.
+    takes_messages: bool,
 }
 
 impl Recovery {
-    pub(crate) const fn new(shard: u16, reply: Reply<RecoveredShard>) -> Self {
-        Self { shard, reply, chosen: None, has_begun: false }
+    pub(crate) const fn new(shard: u16, probe: Option<OperatorProbe>, reply: Reply<RecoveredShard>) -> Self {
+        Self { shard, probe, reply, first_version: None, outcome: None }
     }
 
     pub(super) fn answer(self, result: Result<(), Error>) {
-        self.reply
-            .send(result.and_then(|()| self.chosen.map(|(_, recovered)| recovered).ok_or(Error::Unknown)));
+        self.reply.send(result.and_then(|()| self.outcome.ok_or(Error::Unknown)));
     }
 
-    pub(super) fn step(&mut self, Context { table, root, census, .. }: &Context<'_>) -> Step {
-        let (Some(row), led) = (table.row(self.shard), census.led(self.shard)) else {
-            return Step::NotYet(Refusal::NoSurvivor);
-        };
-        if let Some((chosen, _)) = &self.chosen {
-            self.has_begun |= row.is_recovering && row.has(*chosen);
-            if led.is_some_and(|(_, led)| led.voters == [*chosen] || self.has_begun && !row.is_recovering) {
-                return Step::Done;
-            }
+    /// `is_settled` says that the reports are newer than the call, so that a refusal which rests on them is final.
+    pub(super) fn step(&mut self, context: &Context<'_>, is_settled: bool) -> Step {
+        let Context { table, root, census, .. } = context;
+        let Some(row) = table.row(self.shard) else { return Step::NotYet(Refusal::NoSurvivor) };
+        let first_version = *self.first_version.get_or_insert(table.version);
+        let Some(record) = row.recoveries.last() else { return self.decide(row, context, is_settled) };
+
+        // A call also joins an earlier recovery that can still finish.
+        let can_finish =
+            row.is_recovering && row.has(record.survivor.id) && census.hears(record.survivor.home);
+        if record.version <= first_version && !can_finish && self.outcome.is_none() {
+            return self.decide(row, context, is_settled);
         }
-        if self.has_begun {
-            return Step::Underway(None);
-        }
-        // A leader without a majority steps down soon.
-        if let Some((_, led)) = led {
+        self.outcome = Some(RecoveredShard {
+            url: root.membership.url_of(record.survivor.home).to_owned(),
+            last_term: record.last_term,
+            last_index: record.last_index,
+        });
+        let survivor_leads =
+            census.led(self.shard).is_some_and(|(_, led)| led.voters == [record.survivor.id]);
+        if survivor_leads || !row.is_recovering { Step::Done } else { Step::Underway(None) }
+    }
+
+    fn decide(&self, row: &Row, context: &Context<'_>, is_settled: bool) -> Step {
+        if let Some((_, led)) = context.census.led(self.shard) {
+            // A leader without a majority steps down soon.
             let has_majority = 2 * led.ready.len() > led.voters.len();
             return if has_majority {
                 Step::Refused(Refusal::NotLost)
@@ -68,77 +91,98 @@ impl Recovery {
                 Step::NotYet(Refusal::Changing)
             };
         }
-        let orphans = census
-            .heard
-            .values()
-            .flat_map(|report| &report.orphans)
-            .filter(|it| it.shard == u32::from(self.shard));
-        let candidates = orphans
-            .clone()
-            .filter_map(|orphan| Some((orphan, row.replicas.iter().find(|it| it.id == orphan.replica)?)));
-        let Some((best, placed)) = candidates.max_by_key(|(orphan, _)| (orphan.last_term, orphan.last_index))
-        else {
-            return Step::NotYet(Refusal::NoSurvivor);
+        let evidence = match Evidence::gather(context, self.probe.as_ref()) {
+            Ok(evidence) => evidence,
+            Err(refusal) => return Step::refuse_if(is_settled, refusal),
         };
-        // A replica at a member that runs may only be starting, or may still count on its leader.
-        let running =
-            Vec::from_iter(row.listed().filter(|it| census.hears(it.home) && best.voters.contains(&it.id)));
-        if 2 * running.len() > best.voters.len() {
-            return Step::NotYet(Refusal::NotLost);
+        let reachable = reachable_replicas(self.shard, row, context);
+        if could_elect_leader(row, &reachable) {
+            return Step::refuse_if(is_settled, Refusal::NotLost);
         }
-        if running.iter().any(|it| {
-            orphans.clone().all(|orphan| orphan.replica != it.id) && !census.heard[&it.home].is_troubled
-        }) {
+        if let Some(objection) = object_to_loss(row, &evidence, context, is_settled) {
+            return objection;
+        }
+        // A replica that is starting may have the best log. One at a troubled member may never report it.
+        let will_report =
+            |it: &Reachable<'_>| it.log.is_none() && !context.census.heard[&it.placed.home].is_troubled;
+        if reachable.iter().any(will_report) && Rule::StartingReplicaCounts.holds() {
             return Step::NotYet(Refusal::Changing);
         }
-        let url = root.membership.url_of(placed.home).to_owned();
-        self.chosen =
-            Some((placed.id, RecoveredShard { url, last_term: best.last_term, last_index: best.last_index }));
-        Step::propose(table, |table| {
-            let row = &mut table.shards[usize::from(self.shard)];
-            row.retire(|replica| replica != placed);
-            (row.joining, row.is_recovering) = (None, true);
+        let Some((survivor, log)) = best_log(row, &reachable) else {
+            return Step::refuse_if(is_settled, Refusal::NoSurvivor);
+        };
+        Step::propose(context.table, |table| {
+            table.shards[usize::from(self.shard)].begin_recovery(RecoveryRecord {
+                version: table.version,
+                survivor,
+                next_id: row.next_id,
+                last_term: log.last_term,
+                last_index: log.last_index,
+                committed: log.committed,
+            });
         })
     }
 }
 
-/// The append that this node must get now, if the table has chosen it. Returns `None` also while the clock is not set.
-pub(super) fn forced_append<S: StateMachine>(
-    node: &Node<S>,
-    own: u64,
+/// Returns why the call cannot go on, unless every member with a replica is either heard or evidently lost.
+fn object_to_loss(
     row: &Row,
-    time: u64,
-) -> Option<Message> {
-    if !row.is_recovering || !row.has(own) {
-        return None;
+    evidence: &Evidence<'_>,
+    context: &Context<'_>,
+    is_settled: bool,
+) -> Option<Step> {
+    let mut doubtful = Vec::from_iter(row.listed().map(|replica| replica.home));
+    doubtful.retain(|home| !context.census.hears(*home) && !evidence.liveness(*home).is_lost());
+
+    let sightings = Vec::from_iter(doubtful.iter().filter_map(|home| evidence.sighting(*home)));
+    if !sightings.is_empty() {
+        let is_certain = is_settled || doubtful.iter().any(|home| evidence.has_operator_reached(*home));
+        return Some(Step::refuse_if(is_certain, Refusal::StillReached(sightings)));
     }
-    let lost = Vec::from_iter(
-        row.retired.iter().map(|it| it.id).filter(|id| !node.membership().removed.contains(id)),
-    );
-    let (from, (committed, last_time), (log_term, index)) =
-        (*lost.first()?, node.committed()?, node.last_entry());
-    let gap = gap::entry(committed, node.leader().1, last_time, time).ok()?;
-    let changes =
-        [(ConfChangeAddNode, own)].into_iter().chain(lost.into_iter().map(|id| (ConfChangeRemoveNode, id)));
-    let changes = changes
-        .map(|(kind, id)| (EntryType::EntryConfChange, change_of(kind, id, "").encode_to_vec().into()));
-    // The gap comes first, so that no replica votes alone without it.
-    let entries = [(EntryType::EntryNormal, gap.data)].into_iter().chain(changes).zip(index + 1..);
-    let entries = Vec::from_iter(entries.map(|((kind, data), index)| Entry {
-        term: Some(gap.term),
-        index: Some(index),
-        r#type: Some(kind as i32),
-        data: Some(data),
-    }));
-    Some(Message {
-        r#type: Some(MessageType::MsgApp as i32),
-        from: Some(from),
-        to: Some(own),
-        term: Some(gap.term),
-        log_term: Some(log_term),
-        index: Some(index),
-        commit: Some(index + entries.len() as u64),
-        entries,
-        ..Message::default()
-    })
+    if doubtful.iter().any(|home| evidence.liveness(*home) == Liveness::Undecided) {
+        return Some(Step::NotYet(Refusal::Changing));
+    }
+    let silent = Vec::from_iter(doubtful.iter().map(|home| context.root.membership.url_of(*home).to_owned()));
+    (!silent.is_empty()).then_some(Step::Refused(Refusal::MaybeCutOff(silent)))
+}
+
+fn reachable_replicas<'a>(shard: u16, row: &Row, context: &Context<'a>) -> Vec<Reachable<'a>> {
+    let mut reachable = Vec::new();
+    for &placed in row.listed() {
+        let Some(report) = context.census.heard.get(&placed.home) else { continue };
+        let mut logs = report.orphans.iter().chain(&report.empty);
+        let log = logs.find(|it| it.shard == u32::from(shard) && it.replica == placed.id);
+        reachable.push(Reachable { placed, log, takes_messages: row.retiring_recovery(placed.id).is_none() });
+    }
+    reachable
+}
+
+/// True if these replicas may be a majority, and so need no recovery.
+fn could_elect_leader(row: &Row, reachable: &[Reachable<'_>]) -> bool {
+    let active = Vec::from_iter(reachable.iter().filter(|it| it.takes_messages));
+    let could_win = |candidate: &Orphan| {
+        let would_vote = |voter: &&&Reachable<'_>| {
+            let is_not_ahead = voter.log.is_none_or(|log| log.last_entry() <= candidate.last_entry());
+            candidate.voters.contains(&voter.placed.id) && is_not_ahead
+        };
+        let votes = active.iter().filter(would_vote).count();
+        candidate.voters.contains(&candidate.replica) && 2 * votes > candidate.voters.len()
+    };
+    if active.iter().filter_map(|it| it.log).any(could_win) && Rule::RunningMajorityIsKept.holds() {
+        return true;
+    }
+    // A replica that has not reported may know later voters than the others. Then only the table can tell: any replica that runs may
+    // vote, and of those that are gone, all but the joining and the retired ones do.
+    let is_gone_voter = |replica: &&Placed| {
+        active.iter().all(|it| it.placed != **replica) && row.joining.is_none_or(|it| it.id != replica.id)
+    };
+    let has_unknown_log = active.iter().any(|it| it.log.is_none()) && Rule::StartingReplicaCounts.holds();
+    has_unknown_log && active.len() > row.replicas.iter().filter(is_gone_voter).count()
+}
+
+/// The most up-to-date replica that has a log. Of equal ones, a replica that no move is removing comes first.
+fn best_log<'a>(row: &Row, reachable: &[Reachable<'a>]) -> Option<(Placed, &'a Orphan)> {
+    let with_log =
+        reachable.iter().filter_map(|it| Some((it.placed, it.log.filter(|log| log.last_index > 0)?)));
+    with_log.max_by_key(|(placed, log)| (log.last_entry(), row.has(placed.id)))
 }

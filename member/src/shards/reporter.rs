@@ -74,11 +74,32 @@ pub(super) fn report(
             let can_lose_voter = led.can_lose_voter && !view.is_late(now);
             report.led.push(Led { can_lose_voter, bytes: posted.state_bytes(), ..led });
         } else if view.ready_voters == 0 && !view.membership.members.is_empty() {
-            let ((last_term, last_index), voters) = (view.last_entry, view.membership.voters().collect());
-            report.orphans.push(Orphan { shard: shard.into(), replica, last_term, last_index, voters });
+            let (last_term, last_index) = view.last_durable_entry;
+            report.orphans.push(Orphan {
+                shard: shard.into(),
+                replica,
+                last_term,
+                last_index,
+                voters: view.membership.voters().collect(),
+                committed: view.committed.min(last_index),
+            });
         }
     }
     report
+}
+
+/// The replicas that the table places at the member `own`, and that are not created yet or still wait for their first snapshot.
+pub(super) fn empty_replicas(board: &Board, table: &Table, own: u64) -> Vec<Orphan> {
+    let mut empty = Vec::new();
+    for (row, shard) in table.shards.iter().zip(0..) {
+        let Some(placed) = row.listed().find(|replica| replica.home == own) else { continue };
+        let posted = board.of(shard);
+        let awaits_snapshot = posted.running().is_some_and(|(_, view)| view.membership.members.is_empty());
+        if posted.replica != Some(placed.id) || awaits_snapshot {
+            empty.push(Orphan { shard: shard.into(), replica: placed.id, ..Orphan::default() });
+        }
+    }
+    empty
 }
 
 /// A follower knows most of this, too.

@@ -15,10 +15,10 @@ use raftring::raftpb::{Message, MessageType};
 use super::board::{Board, Posted};
 use super::budget::Share;
 use super::census::Census;
+use super::forced_append::forced_append;
 use super::gate::{Chore, Common, Gate, Held, Port};
 use super::logs::{LogReport, LogRequest};
 use super::names::{directory_name, inside};
-use super::recovery::forced_append;
 use super::relay::{Relay, ShardCall};
 use super::relay_server::{Incoming, RelayServer};
 use super::table::Table;
@@ -289,10 +289,10 @@ impl<S: Sharded> Slot<S> {
             self.mail.tasks.extend(self.relay.take_unsent().map(ShardCall::into_input));
         }
         if let Phase::Running(live) = &mut self.phase {
-            let row = around.table.row(self.shard).filter(|_| has_ticked);
-            self.mail
-                .messages
-                .extend(row.and_then(|row| forced_append(&live.node, live.replica(), row, now.wall)));
+            if has_ticked {
+                let append = forced_append(&live.node, live.replica(), self.shard, &around.table, now.wall);
+                self.mail.messages.extend(append);
+            }
             live.run(self.shard, &mut self.mail, around, now, has_ticked)?;
         }
         if has_ticked && around.config.is_spread() {
@@ -337,7 +337,10 @@ impl<S: Sharded> Slot<S> {
             Phase::Failed(_) => around.board.of(self.shard).replica,
             _ => None,
         };
-        if !replica.is_some_and(|replica| around.table.has_dropped(self.shard, replica)) {
+        let Some(dropped) = replica.filter(|id| around.table.has_dropped(self.shard, *id)) else { return };
+        // The shard may have lost its other replicas since it dropped this one, which is then the last copy.
+        let goes_on = around.census.led(self.shard).is_some_and(|(_, led)| !led.voters.contains(&dropped));
+        if !goes_on && Rule::DroppedReplicaAwaitsLeader.holds() {
             return;
         }
         if let Phase::Running(live) = &mut self.phase
@@ -386,6 +389,10 @@ impl<S: Sharded> Live<S> {
         let own = self.replica();
         match event {
             ShardEvent::Input(input) => mail.tasks.push(input),
+            // Otherwise the replicas that a recovery has retired could elect a second leader, and acknowledge writes.
+            ShardEvent::Messages(_)
+                if around.table.is_retired_by_recovery(shard, own)
+                    && Rule::RecoveryIsolatesOthers.holds() => {}
             ShardEvent::Messages(mut messages) => {
                 // The others are for an earlier replica at this member.
                 messages.retain(|message| message.to() == own);

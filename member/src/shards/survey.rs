@@ -11,6 +11,7 @@ use super::planner::{self, Plan};
 use super::reporter::ready_voters;
 use super::table::{Row, Table};
 use crate::Config;
+use crate::error::lock;
 use crate::group::view::{ShardHealth, View};
 use crate::limits::RECENT_TICKS;
 use crate::wire::membership::{Membership, replica_context};
@@ -51,7 +52,7 @@ impl Survey {
     }
 
     pub(super) fn new(context: &Context<'_>, plan: &Plan) -> Self {
-        let Context { config, table, root, board, census, now } = *context;
+        let Context { config, table, root, board, census, now, .. } = *context;
         let mut health = ShardHealth { is_disk_full: board.budget.is_disk_full(), ..blank_health(config) };
         let mut survey = Self {
             can_lose_voter: planner::is_current(table, &root.membership)
@@ -97,6 +98,7 @@ impl Survey {
                 .filter_map(|id| Some(root.membership.members.get(id)?.url.clone()))
                 .collect();
             health.absent.sort();
+            health.set_aside.clone_from(&lock(&board.set_aside));
             let suspension = Some(table.suspended_until).filter(|until| now.wall < *until);
             health.suspended_until = suspension.map(|until| UNIX_EPOCH + Duration::from_micros(until));
         }

@@ -16,6 +16,9 @@ use crate::wire::membership::{Membership, replica_context};
 use crate::wire::version::PROTOCOL_OF_PACKS;
 use crate::{Entry, StateMachine};
 
+/// A row remembers this many recoveries. Older ones are merged, so their replicas may be set aside without need.
+const RECOVERIES_MAX: usize = 8;
+
 /// A write to the root group is a table, which replaces the one whose version is lower by 1. The rows that it keeps are empty in it.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Table {
@@ -67,6 +70,38 @@ pub(crate) struct Row {
     /// The only one of `replicas` removes the retired ones without a majority.
     #[prost(bool, tag = "6")]
     pub(crate) is_recovering: bool,
+    /// The oldest comes first. A member that returns much later still finds the recovery that has retired its replica.
+    #[prost(message, repeated, tag = "7")]
+    pub(crate) recoveries: Vec<RecoveryRecord>,
+}
+
+/// From which replica a recovery has gone on, and how far the log of that replica went.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct RecoveryRecord {
+    /// The version of the first table that has this record.
+    #[prost(uint64, tag = "1")]
+    pub(crate) version: u64,
+    #[prost(message, required, tag = "2")]
+    pub(crate) survivor: Placed,
+    /// The recovery has retired all other replicas whose ids are below this one.
+    #[prost(uint64, tag = "3")]
+    pub(crate) next_id: u64,
+    #[prost(uint64, tag = "4")]
+    pub(crate) last_term: u64,
+    #[prost(uint64, tag = "5")]
+    pub(crate) last_index: u64,
+    #[prost(uint64, tag = "6")]
+    pub(crate) committed: u64,
+}
+
+impl RecoveryRecord {
+    /// True if the survivor had every entry that may have been committed in a log with this last entry.
+    pub(super) const fn covers(&self, (term, index): (u64, u64)) -> bool {
+        let is_prefix = term == self.last_term && index <= self.last_index;
+        // The survivor has the committed entry at each of these indexes, so an entry that differs from it was never committed.
+        let is_superseded = term < self.last_term && index <= self.committed;
+        is_prefix || is_superseded
+    }
 }
 
 /// The last of the `replicas` of a spread shard, until it votes.
@@ -103,7 +138,7 @@ impl Row {
     }
 
     pub(crate) const fn is_moving(&self) -> bool {
-        self.joining.is_some() || !self.retired.is_empty()
+        self.joining.is_some() || !self.retired.is_empty() || self.is_recovering
     }
 
     /// Returns the id of the new replica.
@@ -116,6 +151,27 @@ impl Row {
     pub(crate) fn retire(&mut self, is_retired: impl Fn(&Placed) -> bool) {
         self.retired.extend(self.replicas.extract_if(.., |replica| is_retired(replica)));
         self.joining = self.joining.filter(|joining| self.has(joining.id));
+    }
+
+    /// Keeps the survivor, even if a move has retired it, and retires all other replicas.
+    pub(super) fn begin_recovery(&mut self, record: RecoveryRecord) {
+        assert!(self.listed().any(|replica| *replica == record.survivor), "the survivor is not listed");
+        self.retire(|_| true);
+        self.retired.retain(|replica| *replica != record.survivor);
+        self.replicas.push(record.survivor);
+        self.is_recovering = true;
+        self.recoveries.push(record);
+        if self.recoveries.len() > RECOVERIES_MAX {
+            // The shorter log of the oldest record stands for both.
+            let RecoveryRecord { last_term, last_index, committed, .. } = self.recoveries.remove(0);
+            self.recoveries[0] = RecoveryRecord { last_term, last_index, committed, ..self.recoveries[0] };
+        }
+    }
+
+    /// The recovery since which the shard has gone on without this replica, if there is one.
+    pub(crate) fn retiring_recovery(&self, replica: u64) -> Option<&RecoveryRecord> {
+        let since_it_survived = self.recoveries.iter().rev().take_while(|it| it.survivor.id != replica);
+        since_it_survived.filter(|it| replica < it.next_id).last()
     }
 }
 
@@ -145,6 +201,10 @@ impl Table {
     pub(super) fn has_dropped(&self, shard: u16, replica: u64) -> bool {
         let is_newer = |row: &Row| replica < row.next_id || !Rule::OnlyDroppedReplicaIsDeleted.holds();
         self.row(shard).is_some_and(|row| is_newer(row) && row.listed().all(|it| it.id != replica))
+    }
+
+    pub(super) fn is_retired_by_recovery(&self, shard: u16, replica: u64) -> bool {
+        self.row(shard).is_some_and(|row| row.retiring_recovery(replica).is_some())
     }
 
     /// The number of shards in which this member has a replica.
@@ -229,5 +289,62 @@ impl StateMachine for Root {
         from.read_to_end(&mut bytes)?;
         self.set(Table::decode(&*bytes)?);
         Ok(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Adds a replica and recovers the shard from it. The survivor's log ends at ten times its id, in the term of its id.
+    fn recover_from_new_replica(row: &mut Row) -> u64 {
+        let id = row.add(row.next_id);
+        let survivor = Placed { id, home: id };
+        row.begin_recovery(RecoveryRecord {
+            version: id,
+            survivor,
+            next_id: row.next_id,
+            last_term: id,
+            last_index: 10 * id,
+            committed: 10 * id - 2,
+        });
+        id
+    }
+
+    #[test]
+    fn a_replica_is_compared_with_the_first_recovery_that_it_has_not_survived() {
+        let mut row = Row { next_id: 1, ..Row::default() };
+        let first = row.add(1);
+        let second = recover_from_new_replica(&mut row);
+        let third = recover_from_new_replica(&mut row);
+        let later = row.add(9);
+        let versions = [first, second, third, later].map(|id| row.retiring_recovery(id).map(|it| it.version));
+        assert_eq!(versions, [Some(second), Some(third), None, None]);
+    }
+
+    #[test]
+    fn a_merged_record_covers_no_more_than_each_of_its_recoveries() {
+        let mut row = Row { next_id: 1, ..Row::default() };
+        for _ in 0..3 * RECOVERIES_MAX {
+            recover_from_new_replica(&mut row);
+        }
+        assert_eq!(row.recoveries.len(), RECOVERIES_MAX);
+        for retired in &row.retired {
+            let record = row.retiring_recovery(retired.id).expect("a recovery has retired it");
+            assert!(record.last_term <= retired.id + 1, "replica {}", retired.id);
+        }
+        assert!(row.retiring_recovery(row.replicas[0].id).is_none());
+    }
+
+    #[test]
+    fn a_log_is_covered_only_if_none_of_its_entries_can_be_a_lost_write() {
+        let record =
+            RecoveryRecord { last_term: 5, last_index: 50, committed: 48, ..RecoveryRecord::default() };
+        for covered in [(0, 0), (4, 48), (5, 50)] {
+            assert!(record.covers(covered), "{covered:?}");
+        }
+        for later in [(4, 49), (5, 51), (6, 10)] {
+            assert!(!record.covers(later), "{later:?}");
+        }
     }
 }

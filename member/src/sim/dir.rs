@@ -102,7 +102,8 @@ impl Dir for SimDir {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.begin_change()?;
-        self.disk.rename(&self.path(from), &self.path(to));
+        let slash = if self.disk.size(&self.child(from).prefix).is_some() { "/" } else { "" };
+        self.disk.rename(&(self.path(from) + slash), &(self.path(to) + slash));
         self.only_cached.borrow_mut().take_if(|cached| cached.name == self.path(from));
         Ok(())
     }

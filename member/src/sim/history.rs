@@ -111,6 +111,12 @@ impl List {
         Self { writes: self.writes.clone(), synced: Arc::clone(&self.synced), shared, ..*self }
     }
 
+    /// What the files of this state have at least after a crash.
+    pub(super) fn after_crash(&self) -> Self {
+        let synced = self.synced.lock().expect("no panic").clone();
+        Self { writes: synced, kinds: self.kinds, ..Self::default() }
+    }
+
     fn try_step(&self, step: Step) -> io::Result<()> {
         if self.fails == Some(step) { Err(io::Error::other(Self::FAILURE)) } else { Ok(()) }
     }

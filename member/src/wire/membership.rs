@@ -225,6 +225,8 @@ impl Membership {
         let (url, is_replica) = context.strip_suffix(REPLICA).map_or((context, false), |url| (url, true));
         let (url, home) = url.split_once(AT).unwrap_or((url, ""));
         self.departed.retain(|departed| departed.url != url);
+        // Only the recovery of a shard adds a removed replica again.
+        self.removed.retain(|removed| *removed != id);
         self.members.entry(id).or_insert_with(|| MemberInfo {
             url: url.to_owned(),
             home: u64::from_str_radix(home, 16).unwrap_or(0),

@@ -37,6 +37,28 @@ pub(crate) struct MemberReport {
     /// It is leaving, has deleted its replicas, and has answered its last call.
     #[prost(bool, tag = "9")]
     pub(crate) is_drained: bool,
+    /// The sender fills the next two lists, which 0.4.0 does not.
+    #[prost(bool, tag = "10")]
+    pub(crate) is_witness: bool,
+    /// The sender hears all members that are not in this list.
+    #[prost(message, repeated, tag = "11")]
+    pub(crate) unheard: Vec<Unheard>,
+    /// The replicas that the sender's table places at the sender, and that have no log there. Each has only its shard and its id.
+    #[prost(message, repeated, tag = "12")]
+    pub(crate) empty: Vec<Orphan>,
+}
+
+/// A member from which the sender has neither a connection nor a recent report.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Unheard {
+    #[prost(fixed64, tag = "1")]
+    pub(crate) member: u64,
+    /// That has lasted for several election timeouts, during which the sender has run.
+    #[prost(bool, tag = "2")]
+    pub(crate) is_silent: bool,
+    /// The member's host has refused every dial for several election timeouts.
+    #[prost(bool, tag = "3")]
+    pub(crate) is_stopped: bool,
 }
 
 /// A shard that the sender leads. The lists have ids of replicas.
@@ -73,12 +95,23 @@ pub(crate) struct Orphan {
     pub(crate) shard: u32,
     #[prost(uint64, tag = "2")]
     pub(crate) replica: u64,
+    /// The term and the index of its last durable entry.
     #[prost(uint64, tag = "3")]
     pub(crate) last_term: u64,
     #[prost(uint64, tag = "4")]
     pub(crate) last_index: u64,
     #[prost(uint64, repeated, tag = "5")]
     pub(crate) voters: Vec<u64>,
+    /// The entries up to this index are committed, and durable at this replica.
+    #[prost(uint64, tag = "6")]
+    pub(crate) committed: u64,
+}
+
+impl Orphan {
+    /// Of two logs, the one with the higher value is more up to date.
+    pub(crate) const fn last_entry(&self) -> (u64, u64) {
+        (self.last_term, self.last_index)
+    }
 }
 
 impl MemberReport {
@@ -93,10 +126,13 @@ impl MemberReport {
     }
 
     fn is_within_limits(&self) -> bool {
-        let shards = [self.led.len(), self.orphans.len(), self.lingering.len(), self.restored.len()];
+        let shards =
+            [self.led.len(), self.orphans.len(), self.empty.len(), self.lingering.len(), self.restored.len()];
         let ids = self.led.iter().flat_map(|led| [&led.voters, &led.ready, &led.removed]);
+        let voters = self.orphans.iter().chain(&self.empty).map(|it| &it.voters);
         shards.into_iter().all(|count| count <= SHARDS_MAX.into())
-            && ids.chain(self.orphans.iter().map(|it| &it.voters)).all(|ids| ids.len() <= MEMBERS_MAX)
+            && ids.chain(voters).all(|ids| ids.len() <= MEMBERS_MAX)
+            && self.unheard.len() <= MEMBERS_MAX
             && self.zone.as_deref().is_none_or(is_name)
     }
 }
@@ -122,6 +158,7 @@ mod tests {
                 led: vec![Led { ready: vec![1; MEMBERS_MAX + 1], ..led }],
                 ..MemberReport::default()
             },
+            MemberReport { unheard: vec![Unheard::default(); MEMBERS_MAX + 1], ..MemberReport::default() },
             MemberReport { lingering: vec![0; usize::from(SHARDS_MAX) + 1], ..MemberReport::default() },
         ] {
             assert_eq!(MemberReport::of_request(&wrong.to_request()), None);

@@ -81,11 +81,15 @@ impl Disk {
         self.change(name, |file| file.resize(length, 0));
     }
 
-    /// Renames a file, replacing any file that has the new name.
+    /// Renames a file, replacing any file that has the new name. A name that ends with `/` stands for a
+    /// subdirectory: all files whose names begin with it are renamed in one step.
     pub fn rename(&self, from: &str, to: &str) {
         self.0.borrow_mut().change_names(|names| {
-            let file = names.remove(from);
-            names.extend(file.map(|file| (to.to_owned(), file)));
+            let is_renamed = |name: &&String| *name == from || from.ends_with('/') && name.starts_with(from);
+            for name in Vec::from_iter(names.keys().filter(is_renamed).cloned()) {
+                let file = names.remove(&name);
+                names.extend(file.map(|file| ([to, &name[from.len()..]].concat(), file)));
+            }
         });
     }
 

@@ -107,13 +107,14 @@ impl Underway {
 fn outcome_of(error: &Error) -> Value {
     use Refusal::{
         Behind, Busy, CatchingUp, Changing, Ended, FullDisk, Leaving, NoLeader, NoLink, NoReplica,
-        ShardFailed, SlowDisk, SlowLink, Snapshot,
+        ShardFailed, SlowDisk, SlowLink, Snapshot, TooFewWitnesses,
     };
     let Error::Refused(refusal) = error else { return json!({"state": "unknown"}) };
-    let is_local = matches!(
-        refusal,
-        NoLeader | CatchingUp | Changing | NoLink | SlowLink | Busy | Behind | Ended | Snapshot(_)
-    ) || matches!(refusal, ShardFailed(_) | SlowDisk | FullDisk | Leaving | NoReplica);
+    let is_local =
+        matches!(
+            refusal,
+            NoLeader | CatchingUp | Changing | NoLink | SlowLink | Busy | Behind | Ended | Snapshot(_)
+        ) || matches!(refusal, ShardFailed(_) | SlowDisk | FullDisk | Leaving | NoReplica | TooFewWitnesses);
     json!({"state": "refused", "message": refusal.to_string(), "try_another": is_local})
 }
 

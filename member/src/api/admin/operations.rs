@@ -14,6 +14,7 @@ use serde_json::Value;
 
 use super::operation::{self, Ask, Question, Underway, rejection};
 use crate::error::lock;
+use crate::shards::evidence::OperatorProbe;
 use crate::system::host::spawn;
 use crate::{Backup, Member, Pending, RecoveredShard, StateMachine};
 
@@ -34,8 +35,8 @@ const USED_IDS_MAX: usize = 1024;
 
 const ID_BYTES_MAX: usize = 64;
 
-/// An order has two URLs at most.
-const ORDER_BYTES_MAX: usize = 4 << 10;
+/// An order has two lists of members' URLs at most.
+const ORDER_BYTES_MAX: usize = 64 << 10;
 
 /// The calls that a member with shards does not leave to its root group.
 pub(crate) trait ShardCalls: Send + Sync {
@@ -43,7 +44,8 @@ pub(crate) trait ShardCalls: Send + Sync {
     fn remove(&self, url: &str) -> Pending<()>;
     fn cancel_removal(&self, url: &str) -> Pending<()>;
     fn suspend_moves(&self, time: Duration) -> Pending<()>;
-    fn recover(&self, shard: u16) -> Pending<RecoveredShard>;
+    fn declare_lost(&self, urls: &[String], probe: Option<OperatorProbe>) -> Pending<()>;
+    fn recover(&self, shard: u16, probe: Option<OperatorProbe>) -> Pending<RecoveredShard>;
     fn backup(&self, shard: u16) -> Pending<Backup>;
 }
 
@@ -62,7 +64,8 @@ enum Call {
     Move(String, String),
     /// Zero resumes them.
     SuspendMoves(Duration),
-    RecoverShard(u64),
+    DeclareLost(Vec<String>, Option<OperatorProbe>),
+    RecoverShard(u64, Option<OperatorProbe>),
     /// These have the shard, in a cluster with shards.
     Backup(Option<u64>),
     Snapshot(Option<u64>),
@@ -201,6 +204,8 @@ impl Operations {
 impl Call {
     fn read(order: &Value) -> Option<Self> {
         let text = |field: &str| order[field].as_str().map(str::to_owned);
+        let texts = |field: &str| serde_json::from_value::<Vec<String>>(order[field].clone()).ok();
+        let probe = texts("unreached").map(|unreached| OperatorProbe { unreached });
         Some(match order["call"].as_str()? {
             "remove" => Self::Remove(text("url")?),
             "cancel-removal" => Self::CancelRemoval(text("url")?),
@@ -209,7 +214,8 @@ impl Call {
             "move" => Self::Move(text("url")?, text("to")?),
             "suspend-moves" => Self::SuspendMoves(Duration::from_millis(order["time_ms"].as_u64()?)),
             "resume-moves" => Self::SuspendMoves(Duration::ZERO),
-            "recover-shard" => Self::RecoverShard(order["shard"].as_u64()?),
+            "declare-lost" => Self::DeclareLost(texts("urls")?, probe),
+            "recover-shard" => Self::RecoverShard(order["shard"].as_u64()?, probe),
             "backup" => Self::Backup(order["shard"].as_u64()),
             "snapshot" => Self::Snapshot(order["shard"].as_u64()),
             _ => return None,
@@ -223,7 +229,8 @@ impl Call {
                 Self::Backup(Some(_))
                 | Self::Snapshot(Some(_))
                 | Self::SuspendMoves(_)
-                | Self::RecoverShard(_),
+                | Self::DeclareLost(..)
+                | Self::RecoverShard(..),
                 None,
             ) => "this cluster has no shards".to_owned(),
             (Self::Backup(shard) | Self::Snapshot(shard), Some(count))
@@ -233,7 +240,7 @@ impl Call {
                     "this cluster has {count} shards: name one of them in `shard`, or upgrade `raftring-ctl`"
                 )
             }
-            (Self::RecoverShard(shard), Some(count)) if *shard >= count.into() => {
+            (Self::RecoverShard(shard, _), Some(count)) if *shard >= count.into() => {
                 format!("there is no shard {shard}: give 0 to {}", count - 1)
             }
             (Self::TransferLeadership(_), Some(_)) => {
@@ -259,7 +266,8 @@ impl Call {
                     .map_or_else(|| member.cancel_removal(&url), |shards| shards.cancel_removal(&url)),
             ),
             Self::SuspendMoves(time) => Underway::Change(checked().suspend_moves(time)),
-            Self::RecoverShard(shard) => Underway::Recovery(checked().recover(shard as u16)),
+            Self::DeclareLost(urls, probe) => Underway::Change(checked().declare_lost(&urls, probe)),
+            Self::RecoverShard(shard, probe) => Underway::Recovery(checked().recover(shard as u16, probe)),
             Self::Allow(url) => Underway::Change(member.allow(&url)),
             Self::TransferLeadership(url) => Underway::Change(member.transfer_leadership(&url)),
             Self::Move(old, new) => Underway::Change(member.move_member(&old, &new)),

@@ -127,7 +127,7 @@ fn describe_shards(health: &ShardHealth) -> Value {
         fields["spread"] = json!({
             "replicas": health.replicas, "zone": health.zone, "local": health.local, "moving": health.moving,
             "moves_left": health.moves_left, "obstacle": obstacle, "absent": health.absent,
-            "suspended_until": until.map(|time| time.as_secs()),
+            "suspended_until": until.map(|time| time.as_secs()), "set_aside": health.set_aside,
         });
     }
     fields

@@ -101,9 +101,12 @@ pub(super) fn plan_alone(shards: u16, root: &Membership) -> Table {
 /// The last step of a move. The members then delete these replicas.
 fn drop_removed(table: &mut Table, census: &Census) {
     for (row, shard) in table.shards.iter_mut().zip(0..) {
-        if let Some((_, led)) = census.led(shard).filter(|(_, led)| led.is_settled) {
-            row.retired.retain(|replica| !led.removed.contains(&replica.id));
-            row.is_recovering &= !row.retired.is_empty();
+        let Some((_, led)) = census.led(shard).filter(|(_, led)| led.is_settled) else { continue };
+        // Retired replicas that have not heard of a recovery may have elected a leader.
+        if row.is_recovering && !led.voters.iter().all(|id| row.has(*id)) {
+            continue;
         }
+        row.retired.retain(|replica| !led.removed.contains(&replica.id));
+        row.is_recovering &= !row.retired.is_empty();
     }
 }

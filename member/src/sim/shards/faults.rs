@@ -1,5 +1,6 @@
 //! What goes wrong, and what the operator does about it.
 
+use super::network::Cut;
 use super::process::Thread;
 use super::world::{Event, REPLACE_AFTER, SECOND, URLS, World};
 use crate::shards::table::Joining;
@@ -11,7 +12,7 @@ use crate::sim::{Broken, SimDir};
 
 impl World<'_> {
     pub(super) fn fault(&mut self) {
-        let (machines, kinds) = (self.machines.len(), if self.is_spread() { 42 } else { 24 });
+        let (machines, kinds) = (self.machines.len(), if self.is_spread() { 48 } else { 24 });
         let (at, shard) = (self.random(machines as u64) as usize, self.random(self.shards.into()) as u16);
         let (until, changes, kind) =
             (self.now + self.random(3 * SECOND), 1 + self.random(40), self.random(kinds));
@@ -58,9 +59,39 @@ impl World<'_> {
                 (machine.deaf_until, machine.mute_until) = (until + REPLACE_AFTER, until + REPLACE_AFTER)
             }
             31 => self.machines.iter().position(|it| it.is_off).into_iter().for_each(|at| self.switch_on(at)),
-            32.. => self.move_replica(shard, changes as usize, at),
+            32..42 => self.move_replica(shard, changes as usize, at),
+            42.. => self.cut_at_random(at),
             _ => self.cut_power_twice(at),
         }
+        if self.is_spread() {
+            let asked = self.random(machines as u64) as usize;
+            self.recover_without_reason(asked);
+        }
+    }
+
+    /// Cuts this machine off from one or two others, in one direction or in both.
+    fn cut_at_random(&mut self, at: usize) {
+        let until = self.now + self.random(10 * SECOND);
+        for _ in 0..1 + self.random(2) {
+            let other = self.random(self.machines.len() as u64) as usize;
+            match self.random(4) {
+                _ if other == at => {}
+                0 => _ = self.cuts.insert((at, other), (Cut::Drops, until)),
+                1 => self.cut_pair(at, other, Cut::Refuses, until),
+                _ => self.cut_pair(at, other, Cut::Drops, until),
+            }
+        }
+    }
+
+    pub(super) fn cut_pair(&mut self, one: usize, other: usize, cut: Cut, until: u64) {
+        self.cuts.insert((one, other), (cut, until));
+        self.cuts.insert((other, one), (cut, until));
+    }
+
+    /// No packet from or to this machine passes until then.
+    pub(super) fn cut_off(&mut self, at: usize, until: u64) {
+        self.machines[at].deaf_until = until;
+        self.machines[at].mute_until = until;
     }
 
     /// Begins a move that the planner has no reason for, so that many more faults meet one.
@@ -146,6 +177,7 @@ impl World<'_> {
             End::LostDisk => {
                 (machine.dir, machine.id) = (SimDir::default(), None);
                 machine.states.iter_mut().for_each(|state| *state = List::new(state.kinds));
+                machine.state_files.clear();
                 machine.deleted.fill(0);
                 self.tally.lost_disks += 1;
             }
@@ -168,12 +200,14 @@ impl World<'_> {
     pub(super) fn repair(&mut self) -> Result<(), Broken> {
         self.end_faults(&[]);
         self.run_until_healthy()?;
+        self.await_idle_recoveries()?;
         self.check_removals()
     }
 
     /// Also restarts the members at which a shard has failed, and those that are switched off and not `dead`.
     pub(super) fn end_faults(&mut self, dead: &[usize]) {
         self.lost_one_in = u64::MAX;
+        self.cuts.clear();
         for (at, url) in URLS.into_iter().take(self.machines.len()).enumerate() {
             let machine = &mut self.machines[at];
             (machine.paused_until, machine.deaf_until, machine.mute_until, machine.cut_shard) =

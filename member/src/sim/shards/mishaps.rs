@@ -167,12 +167,13 @@ fn each_operation_survives_each_mishap_in_the_recovery_of_a_shard() {
     for seed in 0..2 * mishaps_at(0).count() {
         let case = |world: &mut World<'_>| {
             let loss = world.lose_majority()?;
-            world.run_for(2 * SECOND)?;
+            // The loss is evident by then, so the mishap meets the recovery itself.
+            world.run_for(6 * SECOND)?;
             let other = world.processes().map(|(at, _)| at).find(|at| *at != loss.survivor);
             let callers = [loss.survivor, other.ok_or("no other member")?];
             let mishap = callers.into_iter().flat_map(mishaps_at).nth(seed).ok_or("no mishap")?;
             mishap.strike(world, |world| {
-                callers.into_iter().for_each(|at| drop(world.begin_recovery(at, 0)));
+                callers.into_iter().for_each(|at| drop(world.begin_recovery(at, 0, None)));
                 Ok(())
             })?;
             world.run_for(8 * SECOND)?;

@@ -2,17 +2,20 @@
 //! In half of the seeds the shards are on every one of three or four members, and in the others spread over five to seven.
 //!
 //! The root group is a member like those of the other simulation, so here a model stands in for it, whose table reaches each machine
-//! late and is older after a restart. Each shard has the `history` of a whole cluster. `cases` and `moves` have what a seed seldom brings.
+//! late and is older after a restart. Each shard has the `history` of a whole cluster. `cases`, `moves` and `recoveries` have what a seed
+//! seldom brings.
 
 mod cases;
 mod clients;
 mod edits;
 mod faults;
 mod health;
+mod losses;
 mod mishaps;
 mod moves;
 mod network;
 mod process;
+mod recoveries;
 mod restores;
 mod root;
 mod state;
@@ -53,14 +56,14 @@ fn a_seed_repeats_its_run() {
     assert_eq!(runs[0], runs[1]);
 }
 
-/// Each rule with a seed that notices it. `cases` and `moves` have the other rules of shards.
+/// Each rule with a seed that notices it. `cases`, `moves` and `recoveries` have the other rules of shards.
 const RULES: [(Rule, u64); 6] = [
     (Rule::LostRelayIsUnknown, 6),
-    (Rule::WritesTakeOneWay, 35),
+    (Rule::WritesTakeOneWay, 74),
     (Rule::OutputsWaitForJournal, 17),
     (Rule::JournalIsRecycledLast, 1),
-    (Rule::ReplacementIsFlushed, 211),
-    (Rule::InstallIsReplayed, 26),
+    (Rule::ReplacementIsFlushed, 333),
+    (Rule::InstallIsReplayed, 28),
 ];
 
 #[test]

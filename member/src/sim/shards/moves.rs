@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::cases::{SHARDS, in_shape};
+use super::network::Cut;
 use super::process::Thread;
 use super::world::{REPLACE_AFTER, SECOND, Shape, World};
 use crate::MoveObstacle;
@@ -19,14 +20,18 @@ const SEEDS: std::ops::Range<u64> = 0..4;
 const SEARCHED_SEEDS: u64 = 20;
 
 #[track_caller]
-fn assert_passes(shape: Shape, case: impl Fn(&mut World<'_>) -> Result<(), Broken>) {
+pub(super) fn assert_passes(shape: Shape, case: impl Fn(&mut World<'_>) -> Result<(), Broken>) {
     SEEDS.for_each(|seed| {
         in_shape(shape, seed, &case).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"))
     });
 }
 
 #[track_caller]
-fn assert_needs(rules: &[Rule], shape: Shape, case: impl Fn(&mut World<'_>) -> Result<(), Broken>) {
+pub(super) fn assert_needs(
+    rules: &[Rule],
+    shape: Shape,
+    case: impl Fn(&mut World<'_>) -> Result<(), Broken>,
+) {
     assert_passes(shape, &case);
     for &rule in rules {
         let is_noticed = |seed| {
@@ -40,13 +45,9 @@ fn has_replica(world: &World<'_>, at: usize) -> bool {
     world.machines[at].id.is_some_and(|id| world.root.table().count_at(id) > 0)
 }
 
-fn cut_off(world: &mut World<'_>, at: usize, until: u64) {
-    (world.machines[at].deaf_until, world.machines[at].mute_until) = (until, until);
-}
-
 /// A member loses its replicas while it is cut off, and gets new ones when it is back.
 fn move_away_and_back(world: &mut World<'_>, at: usize) -> Result<(), Broken> {
-    cut_off(world, at, FOR_EVER);
+    world.cut_off(at, FOR_EVER);
     world.run_until(|world| !has_replica(world, at))?;
     world.repair()?;
     check(has_replica(world, at), || "it gets no replica".into())
@@ -98,14 +99,30 @@ fn a_shard_that_has_moved_away_and_back_does_not_replay_its_old_records() {
 /// nats-io/nats-server#5382. A start has a table of any earlier time.
 #[test]
 fn a_start_with_an_old_table_deletes_no_replica_and_revives_none() {
-    let rules = [Rule::OnlyDroppedReplicaIsDeleted, Rule::DeletedReplicaStaysDeleted];
-    assert_needs(&rules, Shape::SPREAD, |world| {
+    assert_needs(&[Rule::DeletedReplicaStaysDeleted], Shape::SPREAD, |world| {
         move_away_and_back(world, 4)?;
         for _ in 0..6 {
             world.end(4, End::PowerCut);
-            cut_off(world, 4, world.now + 3 * SECOND);
+            world.cut_off(4, world.now + 3 * SECOND);
             world.run_for(4 * SECOND)?;
         }
+        world.repair()
+    });
+}
+
+/// The member hears the leaders of its new replicas, but not that of the root group.
+#[test]
+fn a_start_with_an_old_table_deletes_no_replica_that_is_still_joining() {
+    assert_needs(&[Rule::OnlyDroppedReplicaIsDeleted], Shape::SPREAD, |world| {
+        world.snapshot_time = 20 * SECOND;
+        world.switch_on(5);
+        world.run_until(|world| world.machines[5].state_replicas.iter().any(|id| *id > 0))?;
+        world.cut_pair(5, world.root.preferred_leader, Cut::Drops, FOR_EVER);
+        for _ in 0..3 {
+            world.end(5, End::PowerCut);
+            world.run_for(3 * SECOND)?;
+        }
+        world.snapshot_time = SECOND / 10;
         world.repair()
     });
 }
@@ -198,13 +215,13 @@ fn all_shards_serve_and_none_moves_while_one_of_three_zones_is_cut_off() {
         };
         let before = replicas(world);
         for at in [0, 3] {
-            cut_off(world, at, FOR_EVER);
+            world.cut_off(at, FOR_EVER);
             world.machines[at].is_off = true;
         }
         world.run_until_served()?;
         world.run_for(3 * REPLACE_AFTER)?;
         // The first to return does not get the other one replaced.
-        cut_off(world, 0, 0);
+        world.cut_off(0, 0);
         world.run_for(REPLACE_AFTER / 2)?;
         [0, 3].into_iter().for_each(|at| world.machines[at].is_off = false);
         world.repair()?;
@@ -232,7 +249,7 @@ fn a_member_that_was_replaced_serves_at_once_when_it_returns() {
         world.run_until(|world| !has_replica(world, 4))?;
         let failed = world.tally.failed_calls;
         world.switch_on(4);
-        cut_off(world, 4, world.now + SECOND);
+        world.cut_off(4, world.now + SECOND);
         world.run_until_healthy()?;
         check(world.tally.failed_calls == failed, || "a call has failed".into())
     });
@@ -297,9 +314,4 @@ fn a_drain_during_which_two_members_die_ends_after_their_removal() {
         [0, 3].into_iter().try_for_each(|at| world.remove_until_gone(2, at))?;
         world.run_until_healthy()
     });
-}
-
-#[test]
-fn shards_without_a_majority_are_recovered() {
-    assert_passes(Shape::SPREAD, |world| world.lose_and_recover());
 }

@@ -8,7 +8,7 @@ use raft::eraftpb;
 use raftring::raft_rs::from_raft_rs;
 use raftring::{MemberId, Message, SnapshotStatus};
 
-use super::world::{Event, SECOND, World};
+use super::world::{Event, SECOND, URLS, World};
 use crate::Failure;
 use crate::disk::{Dir as _, File as _, replace};
 use crate::group::ports::Input;
@@ -16,11 +16,20 @@ use crate::group::writes::Forwarded;
 use crate::shards::relay::Relayed;
 use crate::shards::relay_server::Incoming;
 use crate::shards::traffic::{Arrival, Forward, RelayBatch, ShardEvent};
+use crate::shards::witness::Connectivity;
 use crate::sim::Broken;
 use crate::snapshot::snapshot_file;
 use crate::wire::batch::of_shard;
 use crate::wire::relay::RelayRequest;
 use crate::wire::report::MemberReport;
+
+/// What a broken link between two machines does.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Cut {
+    Drops,
+    /// A firewall refuses the dials, as a host without the process does.
+    Refuses,
+}
 
 #[derive(Clone)]
 pub(super) enum Packet {
@@ -64,6 +73,29 @@ impl World<'_> {
         self.now >= machine.deaf_until.max(machine.mute_until).max(machine.paused_until)
     }
 
+    fn cut(&self, from: usize, to: usize) -> Option<Cut> {
+        self.cuts.get(&(from, to)).filter(|(_, until)| self.now < *until).map(|(cut, _)| *cut)
+    }
+
+    /// True if packets pass between these machines in both directions.
+    pub(super) fn are_linked(&self, one: usize, other: usize) -> bool {
+        self.is_connected(one)
+            && self.is_connected(other)
+            && self.cut(one, other).or_else(|| self.cut(other, one)).is_none()
+    }
+
+    /// What the transport at this machine knows of its connections to a member.
+    pub(super) fn connectivity(&self, at: usize, member: u64, url: &str) -> Connectivity {
+        let other = URLS.iter().position(|it| *it == url).expect("a machine has this URL");
+        match &self.machines[other].process {
+            _ if self.cut(at, other) == Some(Cut::Refuses) => Connectivity::Refused,
+            _ if !self.are_linked(at, other) => Connectivity::Down,
+            Some(process) if process.id == member => Connectivity::Up,
+            Some(_) => Connectivity::Down,
+            None => Connectivity::Refused,
+        }
+    }
+
     /// The machine of a member, if a packet of this shard gets there. The transport has no removed peers.
     fn route(&mut self, at: usize, shard: u16, member: u64) -> Option<usize> {
         let (to, _) = self.processes().find(|(_, process)| process.id == member)?;
@@ -72,7 +104,10 @@ impl World<'_> {
         let is_removed = [sender, receiver]
             .iter()
             .any(|it| it.id.is_some_and(|id| self.root.membership().removed.contains(&id)));
-        let passes = self.now >= sender.mute_until.max(receiver.deaf_until) && !is_cut && !is_removed;
+        let passes = self.now >= sender.mute_until.max(receiver.deaf_until)
+            && !is_cut
+            && !is_removed
+            && self.cut(at, to).is_none();
         (passes && self.random(self.lost_one_in) > 0).then_some(to)
     }
 

@@ -65,6 +65,8 @@ pub(super) struct Process {
     pub(super) survey: Survey,
     /// The replicas for which its start would wait.
     pub(super) awaited: usize,
+    /// The operator calls `recover` here as soon as the member can begin a call.
+    pub(super) is_recovery_due: bool,
     due: BTreeSet<Thread>,
 
     journal: Journal<SimDir>,
@@ -124,6 +126,7 @@ impl World<'_> {
         let first =
             self.root.states.iter().position(|(_, members)| members.is_voter(id)).expect("it has joined");
         let seen = first + self.random((self.root.states.len() - first) as u64) as usize;
+        let is_recovery_due = self.losses.recovers_at_each_start;
         let (config, now) = (&self.machines[at].config, self.clocks());
         let board = Arc::new(Board::new(config, volume_bytes()));
         let worker = |number: usize| {
@@ -140,6 +143,7 @@ impl World<'_> {
             survey: Survey::blank(config),
             awaited: 1,
             board,
+            is_recovery_due,
             due: BTreeSet::new(),
             journal,
             batches: Default::default(),
@@ -228,10 +232,10 @@ impl World<'_> {
     }
 
     fn turn(&mut self, at: usize, number: usize) -> Result<Result<(), Failure>, Broken> {
-        let (now, salt, is_connected) =
-            (self.clocks(), self.seed ^ (self.now / (3 * SECOND)), self.is_connected(at));
+        let now = self.clocks();
+        let salt = self.seed ^ (self.now / (3 * SECOND));
         let connected: Vec<_> =
-            self.processes().filter(|(other, _)| self.is_connected(*other)).map(|(_, it)| it.id).collect();
+            self.processes().filter(|(other, _)| self.are_linked(at, *other)).map(|(_, it)| it.id).collect();
         let process = self.machines[at].process.as_mut().expect("it runs");
         let (worker, inbox) = &mut process.workers[number];
         // raft-rs draws its timeouts from the system, also when a message resets them. So only the first arrival may count from one.
@@ -246,9 +250,7 @@ impl World<'_> {
             let spread = mix(salt ^ mix(raft.id << 16 | u64::from(shard))) as usize % ELECTION_TICKS;
             raft.set_randomized_election_timeout(ELECTION_TICKS + spread);
         }
-        if let Err(failure) =
-            worker.turn(inbox.drain(..count), now, |member| is_connected && connected.contains(&member))
-        {
+        if let Err(failure) = worker.turn(inbox.drain(..count), now, |member| connected.contains(&member)) {
             return Ok(Err(failure));
         }
         for (shard, node) in worker.nodes() {
@@ -323,6 +325,8 @@ impl World<'_> {
 
     /// Does all commits up to the next other task, and that one.
     fn do_log_tasks(&mut self, at: usize) -> Result<(), Failure> {
+        let seen = self.process(at).seen;
+        let table = Arc::clone(&self.root.states[seen].0);
         let (process, mut reported) = (self.process(at), Vec::new());
         let reports = &mut |shard, report| reported.push((shard, report));
         if mem::take(&mut process.is_log_tick_due) {
@@ -352,7 +356,7 @@ impl World<'_> {
             }
             Some(LogTask::Delete(shard)) => {
                 let replica = process.board.of(shard).replica.expect("it is closed");
-                process.logs.delete(shard, reports)?;
+                process.logs.delete(shard, &table, reports)?;
                 if !self.machines[at].dir.disk.has_failed() {
                     self.machines[at].deleted[usize::from(shard)] = replica;
                 }
@@ -387,18 +391,24 @@ impl World<'_> {
     }
 
     fn do_work(&mut self, at: usize, shard: u16) -> Result<(), Broken> {
-        let (machine, history) = (&mut self.machines[at], &mut self.histories[usize::from(shard)]);
+        let replica = self.process(at).board.of(shard).replica.expect("a state has its replica");
+        let is_retired =
+            self.root.table().row(shard).is_some_and(|row| row.retiring_recovery(replica).is_some());
+        let former = self.losses.former_histories.iter_mut().find(|(of, _)| *of == shard && is_retired);
+        let history = former.map_or(&mut self.histories[usize::from(shard)], |(_, history)| history);
+        let machine = &mut self.machines[at];
         let fails = machine.fails.filter(|(failing, _)| *failing == shard).map(|(_, step)| step);
         let process = machine.process.as_mut().expect("it runs");
         let (dir, mut outcomes, mut resumed) = (process.dir_of(shard), Vec::new(), None);
         let state = &mut process.states[usize::from(shard)];
         let result = if let Some(dormant) = state.dormant.take() {
-            let (replica, kept) = (dormant.replica(), &mut machine.states[usize::from(shard)]);
+            let kept = &mut machine.states[usize::from(shard)];
             check(replica > machine.deleted[usize::from(shard)], || {
                 format!("replica {replica} of shard {shard} is back")
             })?;
             if mem::replace(&mut machine.state_replicas[usize::from(shard)], replica) != replica {
                 *kept = List::new(kept.kinds);
+                machine.state_files.insert((shard, replica), kept.reopen());
             }
             let (logger, mut list) = (machine.config.logger.clone(), kept.reopen());
             list.fails = fails;

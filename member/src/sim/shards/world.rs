@@ -10,7 +10,8 @@ use raftring::{MemberId, SnapshotStatus};
 
 use super::clients::{Call, Repeater};
 use super::edits::Removal;
-use super::network::{Packet, Request};
+use super::losses::Losses;
+use super::network::{Cut, Packet, Request};
 use super::process::{Process, Thread};
 use super::root::RootModel;
 use crate::apply::applier::StateView;
@@ -75,6 +76,8 @@ pub(super) struct Tally {
     pub(super) relayed: u64,
     pub(super) deleted_replicas: u64,
     pub(super) recoveries: u64,
+    pub(super) refused_recoveries: u64,
+    pub(super) set_aside: u64,
 }
 
 pub(super) enum Event {
@@ -100,6 +103,8 @@ pub(super) struct Machine {
     /// What the next start gets for each shard, and the replica whose directory has that.
     pub(super) states: Vec<List>,
     pub(super) state_replicas: Vec<u64>,
+    /// The files of each state machine that it has opened, by shard and replica.
+    pub(super) state_files: BTreeMap<(u16, u64), List>,
     /// For each shard, the last replica that it has deleted.
     pub(super) deleted: Vec<u64>,
     pub(super) process: Option<Process>,
@@ -137,6 +142,8 @@ pub(super) struct World<'a> {
     pub(super) responses: (Sender<Response>, Receiver<Response>),
     /// When the last request between two machines arrives. A link keeps them in order.
     pub(super) last_requests: [[u64; URLS.len()]; URLS.len()],
+    /// What happens to the packets from one machine to another, and until when.
+    pub(super) cuts: BTreeMap<(usize, usize), (Cut, u64)>,
     pub(super) lost_one_in: u64,
     pub(super) latency: u64,
     pub(super) sync_time: u64,
@@ -151,6 +158,7 @@ pub(super) struct World<'a> {
     pub(super) early_answers: Vec<(u16, u64, Option<usize>)>,
     pub(super) repeater: Repeater,
     pub(super) removals: Vec<Removal>,
+    pub(super) losses: Losses,
     pub(super) tally: &'a mut Tally,
 }
 
@@ -193,6 +201,7 @@ impl<'a> World<'a> {
             root: RootModel::new(1, shape.initial),
             responses: channel(),
             last_requests: Default::default(),
+            cuts: BTreeMap::new(),
             lost_one_in: u64::MAX,
             latency: MS,
             sync_time: MS,
@@ -204,6 +213,7 @@ impl<'a> World<'a> {
             early_answers: Vec::new(),
             repeater: Repeater::default(),
             removals: Vec::new(),
+            losses: Losses::default(),
             tally,
         };
         for (at, url) in URLS.into_iter().take(shape.machines).enumerate() {
@@ -225,6 +235,7 @@ impl<'a> World<'a> {
                 id: None,
                 states,
                 state_replicas: vec![0; shards.into()],
+                state_files: BTreeMap::new(),
                 deleted: vec![0; shards.into()],
                 process: None,
                 life,
@@ -246,13 +257,17 @@ impl<'a> World<'a> {
 
     pub(super) fn run(mut self) -> Result<(), Broken> {
         self.soon(2 * SECOND, 0, Event::Fault);
+        self.losses.recovers_at_each_start = self.is_spread();
         self.run_for(FAULTS_END)?;
+        self.losses.recovers_at_each_start = false;
         self.repair()?;
         match self.random(6) {
             0 => self.run_until_leaders_are_even(),
             1 => self.restore_cluster(),
             2 if self.is_spread() => self.replace_member(),
-            3 if self.is_spread() => self.lose_and_recover(),
+            3 if self.is_spread() && self.can_lose_majority() => self.lose_and_recover(),
+            4 if self.is_spread() && self.can_lose_majority() => self.lose_writes_at_random(),
+            3.. if self.is_spread() => self.partition_and_try_recoveries(),
             _ => Ok(()),
         }
     }
@@ -300,7 +315,7 @@ impl<'a> World<'a> {
             Event::Start => return Ok(self.start(at)),
             Event::Tick => {
                 self.schedule(self.now + 100 * MS, at, Event::Tick);
-                return Ok(self.tick(at));
+                return self.tick(at);
             }
             Event::Run(thread) => return self.run_thread(at, thread),
             Event::SaveView(shard, view) => {

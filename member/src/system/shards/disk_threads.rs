@@ -97,7 +97,7 @@ impl<S: Sharded> LogThread<S> {
                 Ok(LogTask::Create(bases)) => {
                     self.appliers.open(self.logs.create(self.appliers.transport.id().0, bases)?)
                 }
-                Ok(LogTask::Delete(shard)) => self.logs.delete(shard, reports)?,
+                Ok(LogTask::Delete(shard)) => self.logs.delete(shard, &hub.table(), reports)?,
                 Ok(LogTask::ForgetPart) => self.logs.forget_part()?,
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,

@@ -147,8 +147,9 @@ impl<S: Sharded> Hub<S> {
     }
 
     pub(super) fn set_table(&self, table: Arc<Table>) {
+        // It is stored first, because a replica that a raft thread closes is deleted by a table that is at least as recent.
+        *lock(&self.table) = Arc::clone(&table);
         self.broadcast(|| Arrival::Table(Arc::clone(&table)));
-        *lock(&self.table) = table;
         self.signal(Signal::Table);
     }
 }

@@ -19,6 +19,8 @@ use crate::group::view::View;
 use crate::group::waits::Wait;
 use crate::pending::{ANSWERS_FOR, Calls, Reply};
 use crate::shards::edits::Edit;
+use crate::shards::evidence::OperatorProbe;
+use crate::shards::fencing::Fencing;
 use crate::shards::files::{self, ROOT, root_config};
 use crate::shards::relay::ShardCall;
 use crate::shards::removals::Removal;
@@ -89,6 +91,11 @@ impl<S: Sharded> RunningShards<S> {
         if member.is_none() && files.holdings.part.is_none() && matches!(root, Err(Failure::Layout(_))) {
             files::unmark(&dir)?;
         }
+        if let (Some(member), Err(Failure::Removed)) = (member, &root) {
+            drop(files);
+            keep_replicas_of_removed(&dir, &hub.config, member);
+            return Err(Failure::Removed);
+        }
         let root = root?;
 
         let calls = Arc::<Calls>::default();
@@ -103,14 +110,18 @@ impl<S: Sharded> RunningShards<S> {
         };
         let appliers = Appliers::new(&running.hub, root.transport().clone(), new_state, cpus);
         let (end, address) = (Arc::clone(&running.end), running.address());
-        let logger = running.hub.config.logger.clone();
+        let config = running.hub.config.clone();
+        let own = root.identity().id;
         running.thread = Some(spawn("raft-table", move || {
             ANSWERS_FOR.set(address);
             let result = catching(|| Supervisor { dir: dir.clone(), root, appliers, signals }.run(files));
             let result = result.and_then(|()| Ok(dir.check_log()?));
+            if matches!(result, Err(Failure::Removed)) {
+                keep_replicas_of_removed(&dir, &config, own);
+            }
             dir.unlock();
             if !dir.is_cancelled() {
-                log_failure(&logger, &result);
+                log_failure(&config.logger, &result);
             }
             End::finish(&end, result);
         })?);
@@ -249,6 +260,23 @@ impl<S: Sharded> RunningShards<S> {
         })
     }
 
+    pub(crate) fn declare_lost(&self, urls: Vec<String>, probe: Option<OperatorProbe>) -> Pending<()> {
+        let hub = Arc::clone(&self.hub);
+        let root = Arc::clone(&self.root);
+        self.after_root_read(
+            self.calls.begin(urls.iter().map(String::len).sum(), Error::Unknown),
+            move |reply| {
+                let membership = root.view().membership;
+                match urls.iter().map(|url| membership.id_at(url)).collect() {
+                    None => reply.send(Err(Refusal::NotAMember.into())),
+                    Some(members) => {
+                        hub.signal(Signal::Edit(Edit::Fence(Fencing::new(members, probe), reply)))
+                    }
+                }
+            },
+        )
+    }
+
     /// Begins a change of the table, once this member has the latest one.
     pub(crate) fn edit<T: Send + 'static>(
         &self,
@@ -329,6 +357,27 @@ impl<S: Sharded> RunningShards<S> {
     /// Tells the members of a process apart.
     fn address(&self) -> usize {
         Arc::as_ptr(&self.hub).addr()
+    }
+}
+
+/// A member that was removed without a drain still has spread replicas, whose shards may have been recovered without them.
+fn keep_replicas_of_removed(dir: &Directory, config: &Config, member: u64) {
+    if !config.is_spread() {
+        return;
+    }
+    match catching(|| files::set_all_aside(dir, config.log_bytes, member)) {
+        Ok(names) if names.is_empty() => {}
+        Ok(_) => slog::warn!(
+            config.logger,
+            "this member was removed with replicas, which are set aside in {}/set-aside-*: if their shards were recovered, they may \
+             have the only copy of some writes; list those with `raftring-ctl log`, or read a state with `read_set_aside`",
+            dir.path().display()
+        ),
+        Err(failure) => slog::warn!(
+            config.logger,
+            "the replicas of this removed member cannot be set aside, and stay where they are: {}",
+            failure
+        ),
     }
 }
 

@@ -1,6 +1,7 @@
 //! The thread that starts the others, runs the coordinator, and stops them all in order.
 
 use std::mem;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -21,6 +22,7 @@ use crate::shards::coordinator::{Coordinator, Directive};
 use crate::shards::files::Files;
 use crate::shards::table::Root;
 use crate::shards::traffic::Arrival;
+use crate::shards::witness::Connectivity;
 use crate::system::backup_files::BackupFiles;
 use crate::system::directory::Directory;
 use crate::system::host::spawn;
@@ -146,12 +148,13 @@ impl<S: Sharded> Supervisor<S> {
         let hub = &self.appliers.hub;
         // In this order, because the view must not be older than the table, nor either older than the time.
         let (now, table, root) = (hub.now(), hub.table(), self.root.view());
-        let (survey, directives) = coordinator.tick(&table, &root, &hub.board, now)?;
+        let (survey, directives) =
+            coordinator.tick(&table, &root, &hub.board, |member| self.connectivity(member), now)?;
         if hub.config.is_spread() {
             hub.broadcast(|| Arrival::Census(Arc::clone(&survey.census)));
         }
         let former = mem::replace(&mut *lock(&hub.survey), survey.clone());
-        log_changes(&hub.config.logger, &former.health, &survey.health);
+        log_changes(&hub.config.logger, self.dir.path(), &former.health, &survey.health);
         for directive in directives {
             match directive {
                 Directive::Propose(write) => {
@@ -181,9 +184,30 @@ impl<S: Sharded> Supervisor<S> {
         }
         Ok(())
     }
+
+    fn connectivity(&self, member: u64) -> Connectivity {
+        let transport = self.root.transport();
+        if transport.is_refusing(member) {
+            Connectivity::Refused
+        } else if transport.active_since(member).is_some() {
+            Connectivity::Up
+        } else {
+            Connectivity::Down
+        }
+    }
 }
 
-fn log_changes(logger: &slog::Logger, former: &ShardHealth, health: &ShardHealth) {
+fn log_changes(logger: &slog::Logger, dir: &Path, former: &ShardHealth, health: &ShardHealth) {
+    if health.set_aside != former.set_aside {
+        for name in health.set_aside.iter().filter(|name| !former.set_aside.contains(name)) {
+            slog::warn!(
+                logger,
+                "{} may have writes that a recovery of its shard has lost: list them with `raftring-ctl log`, or read its state \
+                 with `read_set_aside`, and then delete it",
+                dir.join(name).display()
+            );
+        }
+    }
     for url in health.absent.iter().filter(|url| !former.absent.contains(url)) {
         slog::warn!(
             logger,

@@ -1,0 +1,218 @@
+//! The command `recover-shard`.
+//!
+//! The members decide whether a shard is lost. Each order tells them which members this command has not reached, so a member that only
+//! the command reaches does not count as lost.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use crate::changes::check_access;
+use crate::client::Client;
+use crate::exit::{Exit, Problem};
+use crate::operation::{Outcome, at_any_member};
+use crate::output::{Output, confirm, note};
+use crate::report::Report;
+use crate::shard_health::{counted, short_list};
+use crate::spread::require_spread;
+use crate::survey::{Survey, cluster_of};
+use crate::urls;
+
+/// The members are asked again before an order if their responses are older than this.
+const SURVEY_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// Sends orders that say which members respond now.
+struct Orders<'a> {
+    client: &'a Client,
+    survey: Survey,
+    surveyed_at: Instant,
+}
+
+/// A refusal may concern only one shard, so the others are still recovered. Any other problem ends the command.
+pub(crate) fn run(
+    client: &Client,
+    out: &Output,
+    lists: &[String],
+    lost: &[String],
+    is_confirmed: bool,
+) -> Result<(), Problem> {
+    for url in urls::split(lost) {
+        urls::complete(url, "http")?;
+    }
+    let survey = Survey::take(client)?;
+    let surveyed_at = Instant::now();
+    let shards = read_shards(lists, require_spread(&survey, "`recover-shard`")?)?;
+    check_access(client, &survey)?;
+    check_cluster(&survey)?;
+    let lost = read_lost(&survey, lost, &shards)?;
+    warn_of_loss(&survey, &shards, &lost);
+    if !is_confirmed {
+        confirm(&format!("Recover {} of {}?", counted(shards.len()), cluster_of(&survey.view)))?;
+    }
+
+    let mut orders = Orders { client, survey, surveyed_at };
+    if !lost.is_empty() {
+        orders.send(json!({"call": "declare-lost", "urls": lost}))?;
+        note(&format!("removed for good: {}", lost.join(", ")));
+    }
+    let mut results = Vec::new();
+    for &shard in &shards {
+        let result = orders.send(json!({"call": "recover-shard", "shard": shard}));
+        // At once, so that an interruption does not hide what was done.
+        note(&match &result {
+            Ok(Outcome { url, index, term, .. }) => {
+                format!("shard {shard} goes on from its replica at {url}, after entry {index} of term {term}")
+            }
+            Err(problem) => format!("shard {shard}: {}", problem.message),
+        });
+        let is_last = result.as_ref().is_err_and(|problem| problem.exit != Exit::Refused);
+        results.push(result);
+        if is_last {
+            break;
+        }
+    }
+    report_recoveries(out, &shards, &lost, &results)
+}
+
+impl Orders<'_> {
+    fn send(&mut self, mut order: Value) -> Result<Outcome, Problem> {
+        if self.surveyed_at.elapsed() > SURVEY_AGE_MAX {
+            self.survey = self.survey.renew(self.client)?;
+            self.surveyed_at = Instant::now();
+            check_releases(&self.survey)?;
+        }
+        let mut unreached = self.survey.members();
+        unreached.retain(|url| self.survey.find(url).is_err());
+        order["unreached"] = json!(unreached);
+        at_any_member(self.client, &self.survey, None, |operation, _| operation.run(order.clone()))
+    }
+}
+
+fn check_cluster(survey: &Survey) -> Result<(), Problem> {
+    if survey.view.leader.is_none() {
+        return Err(Exit::Refused.because(
+            "refused: the root group has no leader: start a majority of all members, or restore a backup",
+        ));
+    }
+    check_releases(survey)
+}
+
+/// A member of 0.4.0 would decide from its own view, and could destroy a shard that serves.
+fn check_releases(survey: &Survey) -> Result<(), Problem> {
+    let is_unsafe = |report: &&Report| report.spread().is_some_and(|spread| spread.set_aside.is_none());
+    match survey.reports().map(|(_, report)| report).find(is_unsafe) {
+        Some(Report { url, .. }) => Err(Exit::Refused.because(format!(
+            "refused: {url} is of 0.4.0, whose recovery can destroy a shard that serves: upgrade it first"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Returns the members that `--lost` names. They are fenced only if one of the shards may need that.
+fn read_lost(survey: &Survey, lists: &[String], shards: &[u16]) -> Result<Vec<String>, Problem> {
+    let members = Vec::from_iter(survey.members());
+    let mut lost = BTreeSet::new();
+    for text in urls::split(lists) {
+        let url = urls::among(text, &members)?;
+        if !members.contains(&&url) {
+            // The command may be repeated after an interruption.
+            note(&format!("{url} is no member: it is removed already, or misspelled"));
+        } else if survey.find(&url).is_ok() {
+            return Err(Exit::Refused
+                .because(format!("refused: {url} responds to this command, so it is not lost: repair the network, or stop it first")));
+        } else {
+            lost.insert(url);
+        }
+    }
+    let healths = Vec::from_iter(survey.reports().filter_map(|(_, report)| report.running_shards()));
+    let is_leaderless = |shard: &u16| healths.iter().all(|health| health.leaderless.contains(shard));
+    if !lost.is_empty() && !shards.iter().any(is_leaderless) {
+        return Err(Exit::Refused.because(
+            "refused: each of these shards has a leader, so no member was declared lost: to replace a dead member, `remove` it",
+        ));
+    }
+    Ok(Vec::from_iter(lost))
+}
+
+fn warn_of_loss(survey: &Survey, shards: &[u16], lost: &[String]) {
+    for url in survey.members() {
+        match survey.find(url) {
+            Err(_) if lost.contains(url) => note(&format!(
+                "Warning: {url} will be removed for good. Make sure that it does not run: behind a partition it would serve on."
+            )),
+            Err(_) => {
+                note(&format!("{url} does not respond. If it can start with its data, do that instead."))
+            }
+            Ok((_, report)) => {
+                let own = Vec::from_iter(shards.iter().copied().filter(|shard| report.has_replica(*shard)));
+                if !own.is_empty() {
+                    note(&format!("{url} has a replica of {}: {}", counted(own.len()), short_list(&own)));
+                }
+            }
+        }
+    }
+    note("Warning: writes that the best running replica lacks are lost, even acknowledged ones.");
+}
+
+/// `results` are those of the first `shards`.
+fn report_recoveries(
+    out: &Output,
+    shards: &[u16],
+    fenced: &[String],
+    results: &[Result<Outcome, Problem>],
+) -> Result<(), Problem> {
+    let mut recovered = Vec::new();
+    let mut failed = Vec::new();
+    for (at, shard) in shards.iter().enumerate() {
+        match results.get(at) {
+            Some(Ok(Outcome { url, index, term, .. })) => {
+                recovered.push(json!({"shard": shard, "url": url, "last_term": term, "last_index": index}))
+            }
+            Some(Err(Problem { exit, message })) => {
+                failed.push(json!({"shard": shard, "error": exit, "message": message}))
+            }
+            None => failed.push(json!({"shard": shard, "error": Exit::Refused, "message": "not tried"})),
+        }
+    }
+    let done = format!("Recovered {} of {}.", recovered.len(), counted(shards.len()));
+    let mut lines = vec![&*done];
+    if !recovered.is_empty() {
+        lines.push("Next: `remove` the lost members that `status` still lists, and `wait --balanced`.");
+        lines.push("Keep their data directories, which may have the only copy of the last writes.");
+    }
+    out.report_done(&json!({"recovered": recovered, "failed": failed, "lost": fenced}), &lines);
+    let Some(last) = results.iter().rev().find_map(|result| result.as_ref().err()) else { return Ok(()) };
+    // The other exit codes say that the command has had no effect.
+    let has_effect = !recovered.is_empty() || !fenced.is_empty();
+    let exit = if has_effect && last.exit != Exit::Unknown { Exit::Unhealthy } else { last.exit };
+    Err(exit.because(format!("the recovery of {} has not succeeded", counted(failed.len()))))
+}
+
+/// Reads lists as `status` prints them. Returns each shard once, in order.
+fn read_shards(lists: &[String], count: u16) -> Result<Vec<u16>, Problem> {
+    let advice = format!("give shards from 0 to {}, as numbers or ranges", count.saturating_sub(1));
+    let mut shards = BTreeSet::new();
+    for item in urls::split(lists) {
+        let (first, last) = item.split_once('-').unwrap_or((item, item));
+        match (first.parse::<u16>(), last.parse()) {
+            (Ok(first), Ok(last)) if first <= last && last < count => shards.extend(first..=last),
+            _ => return Err(Exit::Usage.because(advice).at(item)),
+        }
+    }
+    if shards.is_empty() { Err(Exit::Usage.because(advice)) } else { Ok(Vec::from_iter(shards)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shards_are_read_as_status_lists_them() {
+        let read = |text: &str| read_shards(&[text.to_owned()], 8).ok();
+        assert_eq!(read("7, 0-2, 1"), Some(vec![0, 1, 2, 7]));
+        for text in ["", "8", "6-8", "2-1", "-1", "all", "1 and 5 more", "65536"] {
+            assert_eq!(read(text), None, "{text}");
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! Decides from the reports of all members whether a member is lost. One member's silence is no evidence of that.
+//!
+//! The witnesses are the members that this one hears, with itself, and they must be a majority. A single witness that hears a member
+//! outweighs all others. So does an operator who has reached it.
+
+use super::context::Context;
+use crate::Refusal;
+use crate::rules::Rule;
+use crate::wire::report::MemberReport;
+
+/// How a refusal names the operator as a witness.
+const OPERATOR: &str = "raftring-ctl";
+
+/// What is known of one member.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Liveness {
+    /// This member has a recent report of it.
+    Heard,
+    /// This member has none, but the witness with this id hears it.
+    HeardBy(u64),
+    ReachedByOperator,
+    /// No witness hears it, but some have not listened for long enough.
+    Undecided,
+    /// No witness has heard it for long. It may be dead, or serve behind a partition.
+    Silent,
+    /// Its host has refused the connections of every witness for long, so its process is gone.
+    Stopped,
+    /// It is no longer in the root group, and can never take part again.
+    Removed,
+}
+
+/// The result of an operator's own attempt to reach all members, just before a call.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct OperatorProbe {
+    /// The URLs of the members that have not responded. All other members count as reached.
+    pub(crate) unreached: Vec<String>,
+}
+
+pub(super) struct Evidence<'a> {
+    context: &'a Context<'a>,
+    probe: Option<&'a OperatorProbe>,
+}
+
+impl Liveness {
+    pub(super) const fn is_lost(self) -> bool {
+        matches!(self, Self::Stopped | Self::Removed)
+    }
+}
+
+impl<'a> Evidence<'a> {
+    /// Fails if the witnesses are too few, or if one is of a release that does not testify.
+    pub(super) fn gather(
+        context: &'a Context<'a>,
+        probe: Option<&'a OperatorProbe>,
+    ) -> Result<Self, Refusal> {
+        let Context { root, census, .. } = context;
+        if let Some((member, _)) = census.heard.iter().find(|(_, report)| !report.is_witness) {
+            return Err(Refusal::Outdated(root.membership.url_of(*member).to_owned()));
+        }
+        let voters = root.membership.voters();
+        let witnesses = voters.clone().filter(|id| census.hears(*id)).count();
+        if 2 * witnesses <= voters.count() && Rule::WitnessesAreMajority.holds() {
+            return Err(Refusal::TooFewWitnesses);
+        }
+        Ok(Self { context, probe })
+    }
+
+    pub(super) fn liveness(&self, member: u64) -> Liveness {
+        let Context { root, census, .. } = self.context;
+        let Some(info) = root.membership.members.get(&member) else { return Liveness::Removed };
+        if census.hears(member) {
+            return Liveness::Heard;
+        }
+        let mut testimony = Vec::new();
+        for (witness, report) in self.witnesses() {
+            match report.unheard.iter().find(|it| it.member == member) {
+                Some(unheard) => testimony.push(unheard),
+                None => return Liveness::HeardBy(witness),
+            }
+        }
+        let has_reached = |probe: &OperatorProbe| !probe.unreached.iter().any(|url| info.has_url(url));
+        if self.probe.is_some_and(has_reached) && Rule::OperatorIsWitness.holds() {
+            Liveness::ReachedByOperator
+        } else if !testimony.iter().all(|it| it.is_silent) {
+            Liveness::Undecided
+        } else if testimony.iter().all(|it| it.is_stopped) || !Rule::SilenceIsNoLoss.holds() {
+            Liveness::Stopped
+        } else {
+            Liveness::Silent
+        }
+    }
+
+    /// True if the operator has reached this member. That is newer than any report, so waiting would not change it.
+    pub(super) fn has_operator_reached(&self, member: u64) -> bool {
+        let url = self.context.root.membership.members.get(&member).map(|info| &info.url);
+        self.probe.zip(url).is_some_and(|(probe, url)| !probe.unreached.contains(url))
+    }
+
+    /// The URL of a member that runs, and the name of a witness that reaches it.
+    pub(super) fn sighting(&self, member: u64) -> Option<(String, String)> {
+        let url = |id| self.context.root.membership.url_of(id).to_owned();
+        let witness = match self.liveness(member) {
+            Liveness::Heard => url(self.context.own),
+            Liveness::HeardBy(witness) => url(witness),
+            Liveness::ReachedByOperator => OPERATOR.to_owned(),
+            _ => return None,
+        };
+        Some((url(member), witness))
+    }
+
+    fn witnesses(&self) -> impl Iterator<Item = (u64, &'a MemberReport)> {
+        let own = self.context.own;
+        let all = self.context.census.heard.iter().map(|(id, report)| (*id, &**report));
+        all.filter(move |(id, _)| *id == own || Rule::AllWitnessesAreAsked.holds())
+    }
+}

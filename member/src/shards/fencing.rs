@@ -1,0 +1,48 @@
+//! Removes the members that an operator has declared lost, without waiting for their replicas to move.
+//!
+//! The root group remembers removed ids, and every member refuses their connections. So such a member never votes or replicates again.
+
+use std::time::Duration;
+
+use super::context::{Context, Step};
+use super::evidence::{Evidence, Liveness, OperatorProbe};
+use crate::Refusal;
+
+/// One call of `declare_lost`.
+pub(crate) struct Fencing {
+    members: Vec<u64>,
+    probe: Option<OperatorProbe>,
+    /// The member whose removal was requested last, and when that request may be repeated.
+    requested: Option<(u64, Duration)>,
+}
+
+impl Fencing {
+    pub(crate) const fn new(members: Vec<u64>, probe: Option<OperatorProbe>) -> Self {
+        Self { members, probe, requested: None }
+    }
+
+    /// The evidence is checked before each removal, so a member that is heard meanwhile stays.
+    pub(super) fn step(&mut self, context: &Context<'_>, is_settled: bool) -> Step {
+        let Context { config, root, now, .. } = context;
+        let mut remaining = self.members.clone();
+        remaining.retain(|id| root.membership.members.contains_key(id));
+        let Some(&next) = remaining.first() else { return Step::Done };
+
+        let evidence = match Evidence::gather(context, self.probe.as_ref()) {
+            Ok(evidence) => evidence,
+            Err(refusal) => return Step::refuse_if(is_settled, refusal),
+        };
+        let sightings = Vec::from_iter(remaining.iter().filter_map(|id| evidence.sighting(*id)));
+        if !sightings.is_empty() {
+            return Step::refuse_if(is_settled, Refusal::StillReached(sightings));
+        }
+        if remaining.iter().any(|id| evidence.liveness(*id) == Liveness::Undecided) {
+            return Step::NotYet(Refusal::Changing);
+        }
+        if self.requested.is_some_and(|(member, retry)| member == next && now.elapsed < retry) {
+            return Step::Underway(None);
+        }
+        self.requested = Some((next, now.elapsed + config.election_timeout));
+        Step::Remove(next)
+    }
+}

@@ -1,0 +1,79 @@
+//! Keeps the directory of a replica that may have the only copy of a write, and reads it for the operator.
+//!
+//! The replica's backlog is flushed first, so that the directory is whole without the journal. Then it gets a marker file, and the
+//! journal's manifest lists it as deleted. Last it is renamed, which a start completes after a crash. No member touches it again.
+
+use std::io;
+use std::ops::ControlFlow;
+
+use crate::apply::applier::Applier;
+use crate::apply::clients::Clients;
+use crate::apply::progress::Position;
+use crate::apply::work::Work;
+use crate::cluster::listing::SET_ASIDE_MARKER;
+use crate::config::LOG_BYTES;
+use crate::disk::{Dir, File as _};
+use crate::shards::names::replica_of;
+use crate::snapshot::base::MemberBase;
+use crate::wal::scan::scan;
+use crate::{Failure, StateMachine};
+
+/// The name of the replica's directory follows this.
+const PREFIX: &str = "set-aside-";
+
+/// Marks the directory of a replica whose own log has all its records.
+pub(super) fn mark(replica: &impl Dir) -> io::Result<()> {
+    replica.create(SET_ASIDE_MARKER)?.sync()?;
+    replica.sync()
+}
+
+pub(super) fn is_marked(replica: &impl Dir) -> io::Result<bool> {
+    replica.has(SET_ASIDE_MARKER)
+}
+
+/// Gives the marked directory with this name its final name.
+pub(super) fn rename(data: &impl Dir, name: &str) -> io::Result<()> {
+    data.rename(name, &format!("{PREFIX}{name}"))?;
+    data.sync()
+}
+
+/// The names of the replicas that are set aside in a data directory, in the order of their shards.
+pub(crate) fn list(data: &impl Dir) -> io::Result<Vec<String>> {
+    let replica = |name: &String| name.strip_prefix(PREFIX).and_then(replica_of);
+    let mut names = data.names()?;
+    names.retain(|name| replica(name).is_some());
+    names.sort_by_key(replica);
+    Ok(names)
+}
+
+/// Restores the last snapshot of a replica that was set aside, and applies all later entries, also those not known to be committed.
+pub(crate) fn read_state<S: StateMachine>(
+    dir: &impl Dir,
+    open: impl FnOnce() -> Result<S, Failure>,
+) -> Result<S, Failure> {
+    if !is_marked(dir)? {
+        let text = format!(
+            "the directory is no replica that was set aside: give one whose name begins with {PREFIX}"
+        );
+        return Err(Failure::Layout(text));
+    }
+    let log = scan::<MemberBase>(dir, LOG_BYTES)?.ok_or(Failure::NoData)?;
+    let MemberBase { identity, checkpoint } = log.manifest.base.clone();
+    let mut position = Position::of(&checkpoint, 0);
+    let mut membership = checkpoint.snapshot.membership.clone();
+    let mut applier = Applier::new(open()?, 0, slog::Logger::root(slog::Discard, slog::o!()));
+    applier.clients = Clients::of_shard(identity.shards as usize);
+
+    // The applier is passed by value, so it waits in an option between two entries.
+    let mut applier = Some(applier.restore(dir, checkpoint)?);
+    let entries = position.index + 1..log.entries.last() + 1;
+    log.into_reader(dir)(entries, &mut |entry| {
+        let command = membership.replay(entry)?;
+        position.advance(entry, command.as_ref());
+        let write = command.map(|command| Work::Apply(position, command, Vec::new()));
+        let work = write.into_iter().chain([Work::Advance(position)]);
+        applier = applier.take().map(|applier| applier.run(work, dir, drop)).transpose()?;
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(applier.expect("only an error drops the applier").state)
+}
