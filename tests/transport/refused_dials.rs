@@ -123,6 +123,8 @@ fn an_injected_disconnect_and_a_peer_that_was_never_active_are_not_reported() {
     wait_for_more_failed_dials(&pair.one);
     wait_for_more_failed_dials(&pair.two);
     assert_eq!((reports(&pair.one), reports(&pair.two)), (vec![], vec![]));
+    wait_until("the new peer refuses", || pair.one.transport().is_refusing(3));
+    assert!(!pair.one.transport().is_refusing(2) && !pair.two.transport().is_refusing(1));
 }
 
 #[test]
@@ -136,6 +138,7 @@ fn a_peer_that_refuses_dials_and_has_dialled_is_not_reported() {
     wait_until("it has dialled", || one.application.saw(|event| matches!(event, Event::StreamUp { .. })));
     wait_for_more_failed_dials(&one);
     assert_eq!(reports(&one), []);
+    assert!(!one.transport().is_refusing(2));
     assert!(two.transport().stop().wait(PATIENCE));
     wait_until("it is reported", || !reports(&one).is_empty());
     assert!(one.transport().stop().wait(PATIENCE));

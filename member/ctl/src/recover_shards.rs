@@ -206,6 +206,28 @@ fn read_shards(lists: &[String], count: u16) -> Result<Vec<u16>, Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::report::Shards;
+
+    /// The members at the ports 1 and 2 respond, and list these shards as leaderless. The member at port 3 does not respond.
+    fn survey(leaderless: [&[u16]; 2]) -> Survey {
+        let urls = [1, 2, 3].map(|port| format!("http://127.0.0.1:{port}"));
+        let report = |at: usize| Report {
+            url: urls[at].clone(),
+            voters: urls.to_vec(),
+            shards: Some(Shards { leaderless: leaderless[at].to_vec(), ..Shards::default() }),
+            ..Report::default()
+        };
+        Survey { answers: [0, 1].map(|at| (urls[at].clone(), Ok(report(at)))).into(), view: report(0) }
+    }
+
+    #[test]
+    fn only_a_silent_member_is_declared_lost_and_only_for_a_shard_without_any_leader() {
+        let survey = survey([&[4, 5], &[5]]);
+        let read = |list: &str, shard| read_lost(&survey, &[list.to_owned()], &[shard]).map_err(|it| it.exit);
+        assert_eq!(read("3, localhost:3 http://localhost:9", 5), Ok(vec!["http://127.0.0.1:3".to_owned()]));
+        assert_eq!(read("3,2", 5), Err(Exit::Refused));
+        assert_eq!(read("3", 4), Err(Exit::Refused));
+    }
 
     #[test]
     fn shards_are_read_as_status_lists_them() {

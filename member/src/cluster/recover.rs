@@ -153,7 +153,8 @@ Warning: writes that it does not have are lost, even if they were acknowledged. 
 Next:
 1. Start this member as a voter, with the URLs of the others in its list, and check its data.
 2. Add {url} to the list of every other member. Otherwise they can bootstrap a second, empty cluster.
-3. Start the others with empty data directories. With `require_allow`, call `allow` for each URL that was no member before.
+3. Move the data directories of the others away, because they may have later writes. Then start them with empty ones.
+   With `require_allow`, call `allow` for each URL that was no member before.
 4. Keep the former members from starting with their old data, and clients from reaching them. They would be a second cluster."
         )
     }

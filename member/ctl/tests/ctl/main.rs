@@ -5,6 +5,7 @@ mod faults;
 mod fixtures;
 mod offline;
 mod readme;
+mod recover_shards;
 mod released;
 mod sharded;
 mod shards;

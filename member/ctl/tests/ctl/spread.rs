@@ -15,10 +15,10 @@ use crate::sharded::{Running, begin_held_backup, contents, start, start_with, st
 
 const SHARDS: u16 = 8;
 const LAYOUT: Layout = Layout::spread(SHARDS, 3);
-const BALANCED: &str = "wait --balanced --timeout 2m";
+pub(crate) const BALANCED: &str = "wait --balanced --timeout 2m";
 
 /// Several of these clusters at once would starve each other on a small machine.
-fn take_turn() -> MutexGuard<'static, ()> {
+pub(crate) fn take_turn() -> MutexGuard<'static, ()> {
     static TURN: Mutex<()> = Mutex::new(());
     TURN.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -53,7 +53,7 @@ fn await_text(site: &Site, arguments: &str, parts: &[&str]) {
 
 /// A removal is rightly refused while replicas lag, as on a busy machine.
 #[track_caller]
-fn remove(site: &Site, arguments: &str) {
+pub(crate) fn remove(site: &Site, arguments: &str) {
     let attempt = || {
         Some(site.run(&format!("remove --yes {arguments}"))).filter(|run| !run.err.contains("no majority"))
     };
