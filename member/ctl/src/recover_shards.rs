@@ -20,7 +20,7 @@ use crate::survey::{Survey, cluster_of};
 use crate::urls;
 
 /// The members are asked again before an order if their responses are older than this.
-const SURVEY_AGE_MAX: Duration = Duration::from_secs(1);
+const SURVEY_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// Sends orders that say which members respond now.
 struct Orders<'a> {

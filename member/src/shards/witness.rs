@@ -16,6 +16,9 @@ const STOP_ELECTIONS_MIN: u32 = 5;
 /// A member counts as silent this many election timeouts later, so that a member that was killed counts as stopped first.
 const SILENCE_ELECTIONS_EXTRA: u32 = 2;
 
+/// A witness begins to count again if it has not run for this share of the time until a member counts as stopped.
+const PAUSE_DIVISOR: u32 = 5;
+
 /// The state of this member's connections to another one.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Connectivity {
@@ -59,7 +62,7 @@ impl Witness {
         now: Duration,
     ) -> Vec<Unheard> {
         // A member that was paused has not listened, so that time is no evidence.
-        if now > self.observed_at + config.election_timeout {
+        if now > self.observed_at + stop_time(config) / PAUSE_DIVISOR {
             self.outages.clear();
         }
         self.observed_at = now;
