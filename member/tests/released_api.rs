@@ -1,4 +1,4 @@
-//! The public items of `raftring-member` in releases 03b039b and 0.3.0, and those of shards. This test passes if it compiles.
+//! The public items of `raftring-member` in releases 03b039b, 0.3.0 and 0.4.0. This test passes if it compiles.
 //! Change it only by adding.
 #![allow(dead_code, deprecated, reason = "nothing here runs, and released names keep working")]
 
@@ -11,6 +11,7 @@ use std::hash::Hash;
 use std::io;
 use std::io::{BufRead, Read};
 use std::net::SocketAddr;
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -20,10 +21,11 @@ use raftring_member::raftring::{Cores, Observer, StartError, Tls, Transport};
 use raftring_member::slog::Logger;
 use raftring_member::{
     Backup, CALL_BYTES_MAX, CALLS_MAX, CLIENTS_MAX, ClientId, Config, Entry, Error, Failure, FrozenView,
-    Inspected, Layout, LocalCluster, MEMBERS_MAX, Member, MoveObstacle, Peer, Pending, Recovered,
-    RecoveredShard, Refusal, Replica, SHARDS_MAX, Shard, ShardHealth, Sharded, Shards, StartProgress,
-    StartWatch, Starting, StateMachine, Status, WRITE_BYTES_MAX, count_shards, inspect, recover, restore,
-    restore_part,
+    INDEX_GAP_MIN, Inspected, InspectedBackup, Layout, LocalCluster, LogEntry, MEMBERS_MAX, Member,
+    MoveObstacle, Peer, Pending, Recovered, RecoveredShard, Refusal, Replica, SHARDS_MAX, Shard, ShardHealth,
+    Sharded, Shards, StartProgress, StartWatch, Starting, StateMachine, Status, WRITE_BYTES_MAX,
+    count_shards, inspect, inspect_backup, inspect_backup_part, normalize_url, read_log, read_token, recover,
+    restore, restore_part, verify_backup,
 };
 
 const _: usize = CALLS_MAX;
@@ -166,7 +168,66 @@ fields!(Status { is_running: bool, replicas: Vec<String>, applied: u64, can_lose
 function!(fn inspect(dir: impl AsRef<Path>) -> Result<Inspected, Failure>);
 function!(fn restore(dir: impl AsRef<Path>, config: &Config, backup: impl Read) -> Result<u64, Failure>);
 
-// Shards.
+// Added in 0.4.0 (a152860e).
+
+const _: u64 = INDEX_GAP_MIN;
+
+fields!(Config { admin_token: Option<String> } ..);
+function!(fn Config::with_env(this: Config) -> Result<Config, Failure>);
+
+variants!(Error { WouldDeadlock }..);
+
+variants!(Failure { Unrestored, Clock, Diverged { 0: u64 }, Open { 0: Arc<io::Error> }, WouldDeadlock,
+    Elsewhere { 0: String } } ..);
+
+fields!(InspectedBackup { name: String, index: u64, last_write: Option<SystemTime>, shards: u16,
+    replicas: u8 } ..);
+implements!(impl for InspectedBackup: Clone + Debug + Eq + Send + Sync + Unpin);
+
+function!(fn LocalCluster::crash[S: StateMachine](this: &mut LocalCluster<S>, at: usize)
+    -> Result<bool, Failure>);
+function!(fn LocalCluster::wipe[S: StateMachine](this: &mut LocalCluster<S>, at: usize) -> Result<(), Failure>);
+function!(fn LocalCluster::add[S: StateMachine](this: &mut LocalCluster<S>, configure: impl FnOnce(&mut Config))
+    -> Result<usize, Failure>);
+
+fields!(LogEntry<'a>['a] { index: u64, raft_index: u64, term: u64, is_committed: bool, kind: &'static str,
+    time: Option<SystemTime>, once: Option<(u64, u64)>, data: &'a [u8] } ..);
+implements!(impl['a] for LogEntry<'a>: Copy + Debug + Send + Sync + Unpin);
+
+function!(fn Member::open_with[S: StateMachine](dir: impl AsRef<Path>, config: Config,
+    open: impl FnOnce(&Path) -> io::Result<S>) -> Result<Member<S>, Failure>);
+function!(fn Member::start_with[S: StateMachine](dir: impl AsRef<Path>, config: Config,
+    open: impl FnOnce(&Path) -> io::Result<S> + Send + 'static) -> Starting<S>);
+function!(fn Member::cancel_removal[S: StateMachine](this: &Member<S>, url: &str) -> Pending<()>);
+function!(fn Member::move_member[S: StateMachine](this: &Member<S>, old: &str, new: &str) -> Pending<()>);
+function!(fn Member::changed[S: StateMachine](this: &Member<S>, seen: &Status) -> Pending<Status>);
+function!(fn Member::announce_stop[S: StateMachine](this: &Member<S>));
+
+fields!(Peer { is_lag_known: bool }..);
+
+variants!(Refusal { NoMajorityWithout, RemovalPending { 0: String }, Changing, CannotLead { 0: String },
+    Outdated { 0: String }, UrlInUse, NoCertificate { 0: String } } ..);
+
+variants!(StartProgress { OpeningState }..);
+
+fields!(Status { moving: Vec<(String, String)> } ..);
+
+function!(fn inspect_backup(backup: impl Read) -> Result<InspectedBackup, Failure>);
+function!(fn normalize_url(text: &str) -> Result<String, Refusal>);
+function!(fn read_log(dir: impl AsRef<Path>, visit: impl FnMut(LogEntry<'_>) -> ControlFlow<()>)
+    -> Result<(), Failure>);
+function!(fn read_token(path: impl AsRef<Path>) -> Result<String, Failure>);
+function!(fn verify_backup(name: &str, backup: impl Read) -> Result<(), Failure>);
+
+#[cfg(feature = "serde")]
+const _: () = {
+    implements!(impl for MoveObstacle: serde::Serialize);
+    implements!(impl for Peer: serde::Serialize);
+    implements!(impl for ShardHealth: serde::Serialize);
+    implements!(impl for Status: serde::Serialize);
+};
+
+// Shards, also added in 0.4.0.
 
 const _: u16 = SHARDS_MAX;
 
@@ -175,12 +236,30 @@ fields!(Status { leaving: Vec<String>, shards: Option<ShardHealth> } ..);
 variants!(Failure { Layout { 0: String } } ..);
 variants!(Refusal { NoMajorityInShard { 0: u16 }, NoReplica, NoRoom, NotSpread, RemovalIsFinal, Cancelled,
     NotLost, NoSurvivor } ..);
+variants!(Refusal { ShardFailed { 0: String }, SlowDisk, FullDisk, Leaving } ..);
 
 implements!(impl for Layout: Copy + Debug + Send + Sync + Unpin);
 function!(const fn Layout::everywhere(shards: u16) -> Layout);
 function!(const fn Layout::spread(shards: u16, replicas: u8) -> Layout);
 
-variants!(MoveObstacle { Suspended, ManySilent, Silent, NoRoom, NoLeader }..);
+type ShardedCluster<S> = LocalCluster<S, Shards<S>>;
+implements!(impl[S: Sharded] for ShardedCluster<S>: Debug + Send + Sync);
+function!(fn LocalCluster::start_sharded[S: Sharded](count: usize, layout: Layout,
+    configure: impl FnMut(usize, &mut Config), new: impl Fn(u16, &Path) -> io::Result<S> + Send + Sync + 'static)
+    -> Result<ShardedCluster<S>, Failure>);
+function!(fn LocalCluster::leader_of[S: Sharded](this: &ShardedCluster<S>, shard: u16) -> usize);
+function!(fn LocalCluster::member[S: Sharded](this: &ShardedCluster<S>, at: usize) -> &Shards<S>);
+function!(fn LocalCluster::leader[S: Sharded](this: &ShardedCluster<S>) -> usize);
+function!(fn LocalCluster::stop[S: Sharded](this: &mut ShardedCluster<S>, at: usize) -> Result<(), Failure>);
+function!(fn LocalCluster::restart[S: Sharded](this: &mut ShardedCluster<S>, at: usize) -> Result<(), Failure>);
+function!(fn LocalCluster::crash[S: Sharded](this: &mut ShardedCluster<S>, at: usize) -> Result<bool, Failure>);
+function!(fn LocalCluster::wipe[S: Sharded](this: &mut ShardedCluster<S>, at: usize) -> Result<(), Failure>);
+function!(fn LocalCluster::add[S: Sharded](this: &mut ShardedCluster<S>, configure: impl FnOnce(&mut Config))
+    -> Result<usize, Failure>);
+function!(fn LocalCluster::partition[S: Sharded](this: &mut ShardedCluster<S>, members: &[usize]));
+function!(fn LocalCluster::heal[S: Sharded](this: &mut ShardedCluster<S>));
+
+variants!(MoveObstacle { Suspended, ManySilent, Silent, NoRoom, NoSnapshot, NoLeader }..);
 implements!(impl for MoveObstacle: Copy + Debug + Display + Eq + Send + Sync + Unpin);
 
 fields!(RecoveredShard { url: String, last_term: u64, last_index: u64 }..);
@@ -223,8 +302,24 @@ function!(fn Shards::remove[S: Sharded](this: &Shards<S>, url: &str) -> Pending<
 function!(fn Shards::cancel_removal[S: Sharded](this: &Shards<S>, url: &str) -> Pending<()>);
 function!(fn Shards::suspend_moves[S: Sharded](this: &Shards<S>, time: Duration) -> Pending<()>);
 function!(fn Shards::status[S: Sharded](this: &Shards<S>) -> Status);
+function!(fn Shards::all[S: Sharded](this: &Shards<S>) -> impl ExactSizeIterator<Item = Shard<S>> + use<S>);
+function!(fn Shards::allow[S: Sharded](this: &Shards<S>, url: &str) -> Pending<()>);
+function!(fn Shards::move_member[S: Sharded](this: &Shards<S>, old: &str, new: &str) -> Pending<()>);
+function!(fn Shards::transport[S: Sharded](this: &Shards<S>) -> &Transport);
+function!(fn Shards::announce_stop[S: Sharded](this: &Shards<S>));
+function!(fn Shards::stop[S: Sharded](this: &Shards<S>) -> Pending<(), Failure>);
+function!(fn Shards::ended[S: Sharded](this: &Shards<S>) -> Pending<(), Failure>);
+
+type StartingShards<S> = Starting<S, Shards<S>>;
+implements!(impl[S: Sharded] for StartingShards<S>: Debug + Send + Sync + Unpin);
+implements!(impl for StartingShards<RequiredShard>: Future<Output = Result<Shards<RequiredShard>, Failure>>);
+function!(fn Starting::wait[S: Sharded](this: StartingShards<S>) -> Result<Shards<S>, Failure>);
+function!(fn Starting::watch[S: Sharded](this: &StartingShards<S>) -> StartWatch);
+function!(fn Starting::cancel[S: Sharded](this: StartingShards<S>) -> Pending<(), Failure>);
 
 function!(fn count_shards(dir: impl AsRef<Path>) -> Result<u16, Failure>);
+function!(fn inspect_backup_part(backup: impl Read, place: usize, members: usize)
+    -> Result<InspectedBackup, Failure>);
 function!(fn restore_part(dir: impl AsRef<Path>, config: &Config,
     backup: impl Read) -> Result<Vec<u16>, Failure>);
 
@@ -243,6 +338,28 @@ impl StateMachine for Required {
         unreachable!()
     }
     fn restore(self, _: &mut dyn BufRead) -> io::Result<Self> {
+        unreachable!()
+    }
+}
+
+/// Implements only the required items of [`Sharded`].
+struct RequiredShard;
+
+impl StateMachine for RequiredShard {
+    type Answer = Vec<u8>;
+    fn apply(&mut self, _: Entry<'_>) -> Self::Answer {
+        unreachable!()
+    }
+    fn save(&self, _: &mut dyn io::Write) -> io::Result<()> {
+        unreachable!()
+    }
+    fn restore(self, _: &mut dyn BufRead) -> io::Result<Self> {
+        unreachable!()
+    }
+}
+
+impl Sharded for RequiredShard {
+    fn query(&self, _: &[u8]) -> Vec<u8> {
         unreachable!()
     }
 }

@@ -5,11 +5,18 @@
 //! first lease, and was killed, so those are durable only in the log. That is the directory `0`. A copy of it was started to take `backup`.
 
 use std::fs::File;
+use std::path::Path;
 use std::process::Command;
 
+use redb::backends::InMemoryBackend;
+use redb::{Builder, Database, DatabaseError};
 use serde_json::Value;
 
 use crate::cluster::{Cluster, Host};
+
+// These are the public items of `raftring-redb` 0.4.0, with which the service opens its database.
+const _: fn(&Builder, &Path) -> Result<Database, DatabaseError> = raftring_redb::open;
+const _: fn(&Builder, InMemoryBackend) -> Result<Database, DatabaseError> = raftring_redb::with_backend;
 
 /// Each has a TTL of a day.
 const LEASES: [u64; 3] = [7, 80, 82];
@@ -77,4 +84,13 @@ fn the_backup_of_0_3_0_is_restored() {
     let backup = File::open(cluster.root.path().join("backup")).expect("a file");
     assert!(cluster.command(0).arg("restore").stdin(backup).status().expect("it starts").success());
     check(cluster);
+}
+
+#[test]
+fn the_metrics_of_0_4_0_keep_their_names() {
+    let mut cluster = Cluster::of_one();
+    cluster.start(&[0]);
+    assert_eq!(cluster.gauge(0, "kv_started"), 1);
+    assert_eq!(cluster.gauge(0, "kv_watches"), 0);
+    assert!(cluster.gauge(0, "kv_watches_max") > 0);
 }

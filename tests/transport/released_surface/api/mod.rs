@@ -1,4 +1,4 @@
-//! The documented items of releases 03b039b and 0.3.0, but for the signatures that `handles.rs` has. This passes if it compiles.
+//! The documented items of releases 03b039b, 0.3.0 and 0.4.0, but for the signatures that `handles.rs` has. This passes if it compiles.
 #![allow(dead_code, reason = "nothing here runs")]
 
 #[macro_use]
@@ -6,6 +6,7 @@
 mod released;
 
 mod added_in_0_3;
+mod added_in_0_4;
 mod data;
 mod enums;
 mod proto;
