@@ -35,6 +35,8 @@ mod planner;
 pub(crate) mod recovery;
 pub(crate) mod relay;
 pub(crate) mod relay_server;
+#[cfg(test)]
+mod released_0_4;
 pub(crate) mod removals;
 mod reporter;
 pub(crate) mod restore;

@@ -11,6 +11,8 @@ pub(crate) mod relay;
 #[cfg(test)]
 mod released_0_3;
 #[cfg(test)]
+pub(crate) mod released_0_4;
+#[cfg(test)]
 mod released_versions;
 pub(crate) mod report;
 pub(crate) mod verdict;
