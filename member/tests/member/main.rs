@@ -22,6 +22,8 @@ mod moves;
 mod opening;
 mod processes;
 mod recovery;
+#[path = "../../../tests/common/released_json.rs"]
+mod released_json;
 mod released_routes;
 mod restores;
 mod shards;

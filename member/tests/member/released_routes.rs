@@ -6,9 +6,9 @@ use serde_json::{Value, json};
 
 use crate::cluster::{LONG, Site, Words, eventually};
 
-const TOKEN: &str = "0123456789abcdef";
+pub(crate) const TOKEN: &str = "0123456789abcdef";
 
-struct Operator {
+pub(crate) struct Operator {
     cores: Cores,
     options: GetOptions,
     url: String,
@@ -20,10 +20,14 @@ impl Operator {
         (config.admin_token, config.timeout) = (token.map(str::to_owned), LONG);
         let member = Member::open(site.dir(0), config, Words::default()).expect("it starts");
         member.write("milk").wait().expect("a write");
+        (Self::at(site.url(0)), member)
+    }
+
+    pub(crate) fn at(url: String) -> Self {
         let mut options = GetOptions::within(LONG);
         options.bearer_token = Some(TOKEN.to_owned());
         let cores = Cores::start(&CoresConfig::unpinned(1)).expect("a thread");
-        (Self { cores, options, url: site.url(0) }, member)
+        Self { cores, options, url }
     }
 
     fn get(&self, path: &str) -> (u16, Vec<u8>) {
@@ -31,11 +35,11 @@ impl Operator {
         (reply.status, reply.body)
     }
 
-    fn status(&self) -> Value {
+    pub(crate) fn status(&self) -> Value {
         serde_json::from_slice(&self.get("/status").1).expect("JSON")
     }
 
-    fn post(&self, id: &str, mut order: Value) -> (u16, Value) {
+    pub(crate) fn post(&self, id: &str, mut order: Value) -> (u16, Value) {
         if order["cluster"].is_null() {
             order["cluster"] = self.status()["cluster"].take();
         }
@@ -45,7 +49,7 @@ impl Operator {
     }
 
     /// Repeats the order until it has an outcome.
-    fn call(&self, id: &str, order: &Value) -> Value {
+    pub(crate) fn call(&self, id: &str, order: &Value) -> Value {
         let outcomes = std::iter::repeat_with(|| self.post(id, order.clone()).1);
         outcomes.into_iter().find(|outcome| outcome["state"] != "running").expect("it is endless")
     }
@@ -138,6 +142,7 @@ fn open_backups_are_fetched_in_chunks_are_limited_and_keep_no_member_alive() {
     eventually(|| operator.call("5", &backup)["state"] == "done");
     let snapshot = |number: usize| operator.call(&format!("s{number}"), &json!({"call": "snapshot"}));
     assert_eq!((0..13).filter(|number| snapshot(*number)["state"] == "done").count(), 12);
+    assert_eq!(snapshot(13)["full"], true);
 
     drop(member);
     let (operator, _member) = Operator::start(&site, Some(TOKEN));

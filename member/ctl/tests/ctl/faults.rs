@@ -18,8 +18,8 @@ type Fault = Box<dyn FnMut(&str, &mut Vec<u8>) + Send>;
 /// The next requests that begin so do not reach the member, and get these responses.
 type TurnedAway = VecDeque<(&'static str, Vec<u8>)>;
 
-struct Proxied {
-    site: Site,
+pub(crate) struct Proxied {
+    pub(crate) site: Site,
     member: Member<Blob>,
     fault: Arc<Mutex<Fault>>,
     turned_away: Arc<Mutex<TurnedAway>>,
@@ -29,7 +29,7 @@ struct Proxied {
 
 impl Proxied {
     /// A cluster of one, whose backup has three chunks.
-    fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let site = Site::new();
         let (mut config, inner) = (site.config(0, 1), format!("{}:9100", site.host));
         config.listen = inner.parse().ok();
@@ -59,7 +59,7 @@ impl Proxied {
         Self { site, member, fault, turned_away, requests }
     }
 
-    fn inject(&self, fault: impl FnMut(&str, &mut Vec<u8>) + Send + 'static) {
+    pub(crate) fn inject(&self, fault: impl FnMut(&str, &mut Vec<u8>) + Send + 'static) {
         *self.fault.lock().expect("no panic") = Box::new(fault);
         self.requests.lock().expect("no panic").clear();
     }
@@ -85,7 +85,7 @@ fn forward(request: &str, member: &str) -> Option<Vec<u8>> {
     Some(response)
 }
 
-fn is_order(line: &str) -> bool {
+pub(crate) fn is_order(line: &str) -> bool {
     line.starts_with("POST") && !is_close(line)
 }
 
@@ -93,7 +93,7 @@ fn is_close(line: &str) -> bool {
     line.contains("/close")
 }
 
-fn response(status: u16, body: &str) -> Vec<u8> {
+pub(crate) fn response(status: u16, body: &str) -> Vec<u8> {
     format!("HTTP/1.1 {status} X\r\nContent-Length: {}\r\n\r\n{body}", body.len()).into_bytes()
 }
 

@@ -7,10 +7,13 @@ mod offline;
 mod readme;
 mod recover_shards;
 mod released;
+mod released_0_4;
 mod sharded;
 mod shards;
 mod spread;
 mod usage;
 
+#[path = "../../../../tests/common/released_json.rs"]
+mod released_json;
 #[path = "../../../../tests/common/skip.rs"]
 mod skip;

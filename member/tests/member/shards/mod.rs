@@ -7,6 +7,7 @@ mod machines;
 mod membership;
 mod processes;
 mod released;
+mod released_0_4;
 mod restores;
 mod spread;
 

@@ -1,0 +1,44 @@
+//! Compares JSON with what a release has printed. Later releases may add fields.
+
+use serde_json::Value;
+
+/// These stand for any value of their type.
+pub(crate) const BOOL: &str = "<bool>";
+pub(crate) const LIST: &str = "<list>";
+pub(crate) const NUMBER: &str = "<number>";
+pub(crate) const TEXT: &str = "<text>";
+
+/// Checks that `found` has each field of `released`, at any depth and with the same value. A field that is `null` must be there, too.
+#[track_caller]
+pub(crate) fn assert_has_fields(found: &Value, released: &Value) {
+    if let Err(path) = compare(found, released) {
+        panic!("`{path}` is missing or has changed.\nfound:    {found}\nreleased: {released}");
+    }
+}
+
+/// Returns the path of the first difference.
+fn compare(found: &Value, released: &Value) -> Result<(), String> {
+    let is_same = match (found, released) {
+        (Value::Object(found), Value::Object(released)) => {
+            for (name, released) in released {
+                let found = found.get(name).ok_or_else(|| format!(".{name}"))?;
+                compare(found, released).map_err(|path| format!(".{name}{path}"))?;
+            }
+            true
+        }
+        (Value::Array(found), Value::Array(released)) => {
+            for (at, (found, released)) in found.iter().zip(released).enumerate() {
+                compare(found, released).map_err(|path| format!("[{at}]{path}"))?;
+            }
+            found.len() == released.len()
+        }
+        _ => match released.as_str() {
+            Some(BOOL) => found.is_boolean(),
+            Some(LIST) => found.is_array(),
+            Some(NUMBER) => found.is_u64(),
+            Some(TEXT) => found.is_string(),
+            _ => found == released,
+        },
+    };
+    if is_same { Ok(()) } else { Err(String::new()) }
+}
