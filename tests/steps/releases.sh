@@ -19,12 +19,15 @@ step_build_first_release() {
     export RAFTRING_RELEASED_SERVER=$source/target/debug/raft_server
 }
 
-# Builds two of today's test programs against 03b039b and 0.3.0, as examples of their raftring-member.
+# Builds two of today's test programs against 03b039b, 0.3.0 and 0.4.0, as examples of their raftring-member, and the
+# raftring-ctl of 0.4.0.
 step_build_release() {
     local status=0
-    rm -f "$target"/debug/examples/released_{echo,member}_*
+    rm -f "$target"/debug/examples/released_{echo,member,ctl}_*
     build_programs_of 03b039b server.rs --features tls-ring || status=1
     build_programs_of bc0ce962 server_0_3.rs --package raftring-member --package raftring-service --features tls-ring,tracing || status=1
+    build_programs_of a152860e server_0_4.rs --package raftring-member --package raftring-service --package raftring-ctl \
+        --features tls-ring,tracing,serde || status=1
     return $status
 }
 
@@ -39,10 +42,16 @@ build_programs_of() {
     cp member/Cargo.lock "$source/"
     cp tests/transport/rolling_upgrade/echo.rs "$source/examples/released_echo_$commit.rs"
     mkdir -p "$source/examples/released_member_$commit"
-    cp member/tests/upgrade/server.rs "$source/examples/released_member_$commit/"
+    cp member/tests/upgrade/server*.rs "$source/examples/released_member_$commit/"
     cp "member/tests/upgrade/$main" "$source/examples/released_member_$commit/main.rs"
-    step "programs of $commit" with RUSTC_WORKSPACE_WRAPPER= cargo build --manifest-path "$source/Cargo.toml" "$@" \
-        --example "released_echo_$commit" --example "released_member_$commit"
+    local programs=(--example "released_echo_$commit" --example "released_member_$commit")
+    if [ -d "$source/ctl" ]; then
+        # It is built as an example, because its binary would replace today's.
+        mkdir -p "$source/ctl/examples"
+        cp -pRT "$source/ctl/src" "$source/ctl/examples/released_ctl_$commit"
+        programs+=(--example "released_ctl_$commit")
+    fi
+    step "programs of $commit" with RUSTC_WORKSPACE_WRAPPER= cargo build --manifest-path "$source/Cargo.toml" "$@" "${programs[@]}"
 }
 
 # with_release <command...>: the tests of upgrades are among the long ones. They skip without these programs.
@@ -55,5 +64,5 @@ step_upgrades() {
     step_build_release || return
     step "upgrade of the transport" with_release test_all --test transport rolling_upgrade:: -- --include-ignored
     build_member_examples && step "upgrade of raftring-member" with_release test_member --test upgrade -- --ignored
-    step "raftring-ctl with members of 0.3.0" with_release test_member --test ctl -- --ignored
+    step "raftring-ctl with members and files of earlier releases" with_release test_member --test ctl -- --ignored
 }

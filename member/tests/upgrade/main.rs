@@ -1,6 +1,10 @@
 //! Members of an earlier release and today's in one cluster, under writes at every member: `tests/run.sh upgrades`.
 
 mod cluster;
+mod ctl;
+mod process;
+mod released_0_4;
+mod sharded_cluster;
 mod shards;
 #[path = "../../../tests/common/skip.rs"]
 mod skip;
@@ -9,11 +13,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, thread};
 
-use cluster::{Backup, Cluster, REPLICA, wait_until};
+use cluster::{Backup, Cluster, REPLICA};
+use process::wait_until;
 use skip::{Need, skip};
 
-/// The commits of 0.2.0 and 0.3.0.
-const RELEASES: [&str; 2] = ["03b039b", "bc0ce962"];
+/// The commits of 0.2.0, 0.3.0 and 0.4.0.
+const RELEASES: [&str; 3] = ["03b039b", "bc0ce962", "a152860e"];
 
 /// Writes at each of two members, after which their logs have been compacted several times.
 const WRITES_BEYOND_LOG: usize = 100;

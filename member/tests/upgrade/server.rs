@@ -16,11 +16,17 @@ use std::{env, thread};
 use raftring_member::{Config, Entry, Error, Failure, Member, Refusal, StateMachine};
 
 /// The log is compacted after about 16 writes.
-const LOG_BYTES: u64 = 8 << 10;
-const WRITE_BYTES: usize = 512;
+pub(crate) const LOG_BYTES: u64 = 8 << 10;
+pub(crate) const WRITE_BYTES: usize = 512;
 
 #[derive(Clone, Default)]
 pub(crate) struct Words(Vec<String>);
+
+impl Words {
+    pub(crate) fn text(&self) -> String {
+        self.0.join(" ")
+    }
+}
 
 impl StateMachine for Words {
     type Answer = ();
@@ -95,7 +101,7 @@ pub(crate) fn serve(
         for command in io::stdin().lines().map_while(Result::ok) {
             let reply = match &*command {
                 "leader" => member.status().leader,
-                "read" => retry(|| member.read(|words| words.0.join(" ")).wait()),
+                "read" => retry(|| member.read(Words::text).wait()),
                 other => execute(&member, other),
             };
             println!("reply {}", reply.unwrap_or_default());

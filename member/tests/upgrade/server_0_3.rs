@@ -9,12 +9,12 @@
 //! | `replicas` | `reply URL URL ...` |
 //! | `can_lose_voter` | `reply true` or `reply false` |
 
-mod server;
+pub(crate) mod server;
 
 use std::fs::File;
 use std::{env, io};
 
-use raftring_member::{Error, Failure, Member, Refusal};
+use raftring_member::{Config, Error, Failure, Member, Refusal};
 use server::{Words, retry};
 
 pub(crate) fn outcome(result: Result<(), Error>) -> String {
@@ -41,11 +41,11 @@ pub(crate) fn execute(member: &Member<Words>, command: &str) -> Option<String> {
     Some("done".to_owned())
 }
 
-pub(crate) fn serve(execute: fn(&Member<Words>, &str) -> Option<String>) -> Result<(), Failure> {
-    server::serve(|config| config.votes = env::var_os("READ_REPLICA").is_none(), execute)
+pub(crate) fn configure(config: &mut Config) {
+    config.votes = env::var_os("READ_REPLICA").is_none();
 }
 
-#[allow(dead_code, reason = "`server_today.rs` has its own")]
+#[allow(dead_code, reason = "`server_0_4.rs` has its own")]
 fn main() -> Result<(), Failure> {
-    serve(execute)
+    server::serve(configure, execute)
 }

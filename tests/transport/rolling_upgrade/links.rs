@@ -122,6 +122,12 @@ fn a_member_of_0_3_0_is_upgraded_beside_todays() {
     upgrade_from("bc0ce962");
 }
 
+#[test]
+#[ignore = "long"]
+fn a_member_of_0_4_0_is_upgraded_beside_todays() {
+    upgrade_from("a152860e");
+}
+
 /// Goal: appends, other messages, groups, requests and snapshots pass in both directions between the release and today's
 /// transport, and again once that member is upgraded. Either release has the lower id once.
 fn upgrade_from(commit: &str) {

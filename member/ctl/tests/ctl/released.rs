@@ -22,7 +22,7 @@ fn program(commit: &str) -> Option<PathBuf> {
 #[test]
 #[ignore = "long"]
 fn the_directory_of_each_release_is_listed_compared_and_recovered() {
-    for old in ["03b039b", "bc0ce962"].into_iter().filter_map(program) {
+    for old in ["03b039b", "bc0ce962", "a152860e"].into_iter().filter_map(program) {
         let site = Site::new();
         let mut command = site.program(&old);
         command
