@@ -44,7 +44,8 @@ impl Ctl {
         });
     }
 
-    fn run(&self, arguments: &[&str]) -> (i32, Value) {
+    /// Returns the exit code and the JSON.
+    pub(crate) fn run(&self, arguments: &[&str]) -> (i32, Value) {
         let mut command = Command::new(&self.program);
         command.env_clear().env("RAFTRING_ENDPOINTS", &self.endpoint).env("RAFTRING_TOKEN", TOKEN);
         command.args(arguments).args(["--json", "--response-timeout=1m"]).stdin(Stdio::null());

@@ -128,6 +128,44 @@ fn members_of_both_releases_bootstrap_a_cluster_with_shards() {
     ShardedCluster::start(Spread, &[&new.server, &old.server, &old.server, &new.server]).check();
 }
 
+/// In 0.4.0 the recovery from a replica that has missed a move leaves its shard without a leader.
+#[test]
+#[ignore = "long"]
+fn no_recovery_begins_beside_0_4_0_and_one_that_it_has_left_unfinished_ends_after_an_upgrade() {
+    let Some((old, new)) = builds() else { return };
+    let mut cluster = ShardedCluster::start(Spread, &[&*old.server; 6]);
+    cluster.wait_for_writes(1);
+    let (homes, _) = cluster.homes(0);
+    let (survivor, moved, stays) = (homes[0], homes[1], homes[2]);
+    let state = cluster.ask(survivor, "read 0");
+    cluster.kill(survivor);
+    cluster.remove(stays, moved);
+    let (dead, others) = cluster.homes(0);
+    let upgraded = others[0];
+    cluster.kill(upgraded);
+    for at in dead {
+        cluster.kill(at);
+    }
+    cluster.launch(survivor, &old.server);
+    cluster.launch(upgraded, &new.server);
+
+    wait_until("the member refuses", || cluster.ask(upgraded, "recover 0").contains("of an earlier release"));
+    let ctl = Ctl::new(&new.ctl, &cluster.urls[survivor]);
+    wait_until("the command refuses", || {
+        let (code, json) = ctl.run(&["recover-shard", "0", "--yes"]);
+        assert_eq!(code, 3, "{json}");
+        json["message"].as_str().is_some_and(|message| message.contains("upgrade it first"))
+    });
+
+    wait_until("0.4.0 begins a recovery", || {
+        cluster.ask(survivor, "recover 0").contains("outcome is unknown")
+    });
+    assert!(cluster.ask(survivor, "leaderless").split(' ').any(|shard| shard == "0"));
+    cluster.kill(survivor);
+    cluster.launch(survivor, &new.server);
+    assert!(cluster.ask(survivor, "read 0").starts_with(&state));
+}
+
 /// Starts the members of a restored cluster, and checks that they have all writes of the backup.
 fn check_restored(mut cluster: ShardedCluster, program: &Path) {
     cluster.launch_all(program);

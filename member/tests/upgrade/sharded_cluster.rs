@@ -12,7 +12,7 @@ use crate::process::{Acked, Process, TOKEN, check_state, loopback_urls, wait_unt
 /// With four members and spread shards, each member has three replicas and relays its calls to one shard.
 pub(crate) const SHARDS: usize = 4;
 
-const MEMBERS_MAX: usize = 5;
+const MEMBERS_MAX: usize = 6;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Placement {
@@ -203,6 +203,13 @@ impl ShardedCluster {
 
     fn take(&mut self, at: usize) -> Process {
         self.members[at].take().expect("it runs").process
+    }
+
+    /// The members that run, with a replica of this shard and without one.
+    pub(crate) fn homes(&mut self, shard: usize) -> (Vec<usize>, Vec<usize>) {
+        let running = self.running();
+        let has_replica = |at: &usize| self.ask(*at, "local").split(' ').any(|it| it == shard.to_string());
+        running.into_iter().partition(has_replica)
     }
 
     fn running(&self) -> Vec<usize> {

@@ -395,7 +395,10 @@ impl World<'_> {
         let is_retired =
             self.root.table().row(shard).is_some_and(|row| row.retiring_recovery(replica).is_some());
         let former = self.losses.former_histories.iter_mut().find(|(of, _)| *of == shard && is_retired);
-        let history = former.map_or(&mut self.histories[usize::from(shard)], |(_, history)| history);
+        let history = match former {
+            Some((_, history)) => history,
+            None => &mut self.histories[usize::from(shard)],
+        };
         let machine = &mut self.machines[at];
         let fails = machine.fails.filter(|(failing, _)| *failing == shard).map(|(_, step)| step);
         let process = machine.process.as_mut().expect("it runs");
