@@ -13,10 +13,12 @@
 //! | `leaving` | the URLs of the members whose removal has begun |
 //! | `unhealthy` | what is wrong with which shards, or nothing |
 //! | `placement` | the voters' URLs of each shard, separated by commas |
+//! | `set-aside` | the directories that the health lists as set aside |
+//! | `recover SHARD` | the URL of the member whose replica goes on |
 //! | `tally` | the counts of [`Tally`] since the last such request |
 //! | `backup FILE SHARD` | nothing. It appends to the file. Without shards, `SHARD` is 0 |
 //! | `ping` | nothing, from the state machine's thread by way of the raft thread |
-//! | `remove URL`, `move OLD NEW`, `transfer URL` | nothing |
+//! | `remove URL`, `move OLD NEW`, `transfer URL`, `declare-lost URL...` | nothing |
 //! | `stop`, `inject FAULT SIDE DELAY_MS`, `heal` | nothing |
 
 use std::collections::BTreeMap;
@@ -26,9 +28,10 @@ use std::time::Duration;
 use std::{io, thread};
 
 use raftring_member::raftring::{Fault, Injection, Side};
-use raftring_member::{Error, Pending};
+use raftring_member::{Error, Pending, ShardHealth};
 
 use crate::node::{Node, text};
+use crate::recovery::recover;
 use crate::settings::Settings;
 use crate::state::numbers;
 use crate::tally::Tally;
@@ -52,6 +55,11 @@ impl Service {
             "leaving" => return format!("ok {}", self.node.status().leaving.join(" ")),
             "unhealthy" => return format!("ok {}", self.unhealthy_shards()),
             "placement" => return format!("ok {}", self.placement()),
+            "set-aside" => return format!("ok {}", self.health().set_aside.join(" ")),
+            "recover" => return recover(self.node.shards(), arguments.parse().expect("a shard")),
+            "declare-lost" => {
+                return response(self.node.shards().declare_lost(arguments.split(' ')).wait().map(|()| ""));
+            }
             "tally" => return format!("ok {}", self.tally.take()),
             "dump" => return response(self.node.dump()),
             "new-client" => return response(self.node.new_client().wait().map(|client| client.0)),
@@ -117,6 +125,10 @@ impl Service {
         format!("{} {leader} {} / {}", status.term, status.voters.join(" "), status.replicas.join(" "))
     }
 
+    fn health(&self) -> ShardHealth {
+        self.node.status().shards.expect("the health of the shards")
+    }
+
     fn unhealthy_shards(&self) -> String {
         let status = self.node.status();
         let health = status.shards.expect("the health of the shards");
@@ -171,7 +183,7 @@ impl Service {
     }
 }
 
-fn response(result: Result<impl ToString, Error>) -> String {
+pub(crate) fn response(result: Result<impl ToString, Error>) -> String {
     match result {
         Ok(result) => format!("ok {}", result.to_string()),
         Err(Error::Refused(cause)) => format!("refused {cause:?}"),

@@ -5,11 +5,14 @@
 //! a shard is in that shard's directory.
 //!
 //! `raftring-faults-server restore BACKUP VOLUME URL` starts a cluster of one from a backup, and prints its state.
+//!
+//! `raftring-faults-server read-set-aside DIRECTORY` prints the state of a replica that was set aside.
 
 mod calls;
 mod database;
 mod log;
 mod node;
+mod recovery;
 mod settings;
 mod state;
 mod tally;
@@ -20,7 +23,6 @@ use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::Duration;
 use std::{env, thread};
 
 use raftring_member::raftring::{Level, LogObserver};
@@ -44,8 +46,11 @@ fn main() -> ExitCode {
     let arguments: Vec<_> = env::args().skip(1).collect();
     let result = match &arguments[..] {
         [command, backup, volume, url] if command == "restore" => restore(backup, volume.as_ref(), url),
+        [command, replica] if command == "read-set-aside" => recovery::print_set_aside(replica.as_ref()),
         [volume, url, client_address, members @ ..] => run(volume.as_ref(), url, client_address, members),
-        _ => panic!("give VOLUME URL CLIENT_ADDRESS MEMBER_URL..., or restore BACKUP VOLUME URL"),
+        _ => panic!(
+            "give VOLUME URL CLIENT_ADDRESS MEMBER_URL..., restore BACKUP VOLUME URL, or read-set-aside DIRECTORY"
+        ),
     };
     let Err(failure) = result else { return ExitCode::SUCCESS };
     println!("FAILURE {failure}");
@@ -61,8 +66,7 @@ fn main() -> ExitCode {
 fn restore(backup: &str, volume: &Path, url: &str) -> Result<(), Failure> {
     let config = Config::new(CLUSTER, url, [url]);
     raftring_member::restore(volume.join("data"), &config, File::open(backup)?)?;
-    let settings = Settings { restore_delay: Duration::ZERO, ..Settings::from_environment() };
-    let node = Node::open(volume, config, settings)?;
+    let node = Node::open(volume, config, Settings::offline())?;
     let dump = match &node {
         Node::Plain(member) => member.read_stale(State::dump).wait(),
         Node::Sharded(_) => node.dump(),
@@ -83,6 +87,9 @@ fn run(volume: &Path, url: &str, client_address: &str, members: &[String]) -> Re
     config.observer = Arc::new(LogObserver::spawn(Level::Info, |line| println!("{line}")).expect("a thread"));
 
     let node = Node::open(volume, config, settings)?;
+    if settings.recover_at_start {
+        recovery::recover_all(node.shards());
+    }
     let ended = node.ended();
     let listener = TcpListener::bind(client_address).expect("a free address for clients");
     let service = Arc::new(Service::new(node, settings));

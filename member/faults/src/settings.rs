@@ -21,11 +21,18 @@ pub(crate) struct Settings {
     pub(crate) snapshot_padding: usize,
     /// Makes each restore slower by this time.
     pub(crate) restore_delay: Duration,
+    /// The server calls `recover` for every shard as soon as `Shards::open` has returned.
+    pub(crate) recover_at_start: bool,
     /// A deliberate bug, which the judge must find: without a leader, a read returns the last result for its key.
     pub(crate) stale_reads: bool,
 }
 
 impl Settings {
+    /// The settings of the commands that only print a state.
+    pub(crate) fn offline() -> Self {
+        Self { restore_delay: Duration::ZERO, ..Self::from_environment() }
+    }
+
     pub(crate) fn from_environment() -> Self {
         let number = |name| env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
         Self {
@@ -44,6 +51,7 @@ impl Settings {
             replica: number("REPLICA") == Some(1),
             snapshot_padding: number("SNAPSHOT_PADDING").unwrap_or(0) as usize,
             restore_delay: Duration::from_millis(number("RESTORE_DELAY_MS").unwrap_or(0)),
+            recover_at_start: number("RECOVER_AT_START") == Some(1),
             stale_reads: number("STALE_READS") == Some(1),
         }
     }
