@@ -96,6 +96,10 @@ func injectNetworkFault(c *cluster, random *rand.Rand) heal {
 	if random.IntN(2) == 0 {
 		name, rule = "reset", pick(random.IntN, reset, resetSome, resetData)
 	}
+	if c.isSpread && rule == reset {
+		// A member that refuses the dials of all others counts as stopped, so its shards could be recovered.
+		rule = resetOpen
+	}
 	c.note(name, from, "to", to, rule)
 	return c.filter(rule, from, to)
 }

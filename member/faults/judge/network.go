@@ -27,7 +27,14 @@ const (
 	dropSome   = "numgen random mod 10 < 3 drop"
 	resetSome  = "numgen random mod 10 < 2 " + reset
 	resetData  = "tcp flags & psh != 0 " + reset
+	resetOpen  = "tcp flags & syn == 0 " + reset                     // like reset, but no dial is refused
 	resetHello = "meta l4proto tcp @th,256,40 0x1800000000 " + reset // after 32 bytes of TCP: a frame of size 24 and type 0
+)
+
+// Chains of nftables. A heal removes the rules of one chain.
+const (
+	mainChain = "forward"
+	cutsChain = "cuts"
 )
 
 var (
@@ -42,7 +49,8 @@ func (c *cluster) createNetwork() {
 	must(os.WriteFile("/proc/sys/net/ipv4/ip_forward", []byte("1"), 0))
 	execute(exec.Command("nft", "-f", "-"),
 		"add table faults",
-		"add chain faults forward { type filter hook forward priority 0; }")
+		"add chain faults "+mainChain+" { type filter hook forward priority 0; }",
+		"add chain faults "+cutsChain+" { type filter hook forward priority 1; }")
 	execute(exec.Command("ip", "link", "set", "lo", "up"))
 	for _, m := range c.members {
 		router := fmt.Sprintf("10.77.%d.1", m.number)
@@ -58,13 +66,17 @@ func (c *cluster) createNetwork() {
 	}
 }
 
-// filter applies a rule to the packets from some members to others. Its heal removes all rules.
+// filter applies a rule to the packets from some members to others. Its heal removes all rules of the main chain.
 func (c *cluster) filter(rule string, from, to []*member) heal {
+	return c.filterIn(mainChain, rule, from, to)
+}
+
+func (c *cluster) filterIn(chain, rule string, from, to []*member) heal {
 	// The counter goes between the conditions and the verdict.
 	verdict := max(strings.LastIndex(rule, "drop"), strings.LastIndex(rule, "reject"))
-	c.nft(fmt.Sprintf("add rule faults forward ip saddr %s ip daddr %s %s counter %s",
-		addressSet(from), addressSet(to), rule[:verdict], rule[verdict:]))
-	return func() { c.nft("flush chain faults forward") }
+	c.nft(fmt.Sprintf("add rule faults %s ip saddr %s ip daddr %s %s counter %s",
+		chain, addressSet(from), addressSet(to), rule[:verdict], rule[verdict:]))
+	return func() { c.nft("flush chain faults " + chain) }
 }
 
 func (c *cluster) filterBothWays(rule string, these, those []*member) heal {
@@ -74,7 +86,7 @@ func (c *cluster) filterBothWays(rule string, these, those []*member) heal {
 
 // everyRuleHasMatched shows that a fault was really injected.
 func (c *cluster) everyRuleHasMatched() bool {
-	counters := packetCounter.FindAllStringSubmatch(c.nft("list chain faults forward"), -1)
+	counters := packetCounter.FindAllStringSubmatch(c.nft("list chain faults "+mainChain), -1)
 	for _, counter := range counters {
 		if counter[1] == "0" {
 			return false

@@ -49,6 +49,9 @@ func (p plan) withSpreadShards(random *rand.Rand) plan {
 	p.size = size
 	p.chosen = slices.DeleteFunc(p.chosen, func(n nemesis) bool { return n.name == "membership" })
 	p.chosen = append(p.chosen, nemesis{"membership", changeSpreadMembership, nil})
+	if random.IntN(3) > 0 {
+		p.chosen = append(p.chosen, nemesis{"cuts", injectCut, nil})
+	}
 	return p
 }
 

@@ -1,0 +1,65 @@
+// Partitions after which the members disagree about which of them run.
+
+package main
+
+import (
+	"math/rand/v2"
+	"time"
+)
+
+// A long cut outlasts the 7 s after which the members count a peer as silent.
+const (
+	longCutMin = 8500 * time.Millisecond
+	longCutMax = 11 * time.Second
+)
+
+// injectCut separates a pair, one member from two others, or two sides. It has its own chain, so it overlaps with other network faults.
+func injectCut(c *cluster, random *rand.Rand) heal {
+	members := c.shuffledWithShardFirst(random)
+	name, rule, these, those := "cut-from-two", dropAll, members[:1], members[1:3]
+	switch random.IntN(6) {
+	case 0:
+		name, those = "cut-pair", members[1:2]
+	case 1:
+		// Only a pair is rejected, because a member that refuses all others counts as stopped.
+		name, rule, those = "reject-pair", reset, members[1:2]
+	case 2, 3:
+		// Two replicas of the shard are on the smaller side, where they go on serving.
+		name, these, those = "split", members[:2], members[2:]
+	}
+	isLong := random.IntN(3) == 0
+	if isLong {
+		name = "long-" + name
+	}
+	c.note(name, these, "and", those)
+	c.filterIn(cutsChain, rule, these, those)
+	heal := c.filterIn(cutsChain, rule, those, these)
+	if !isLong {
+		return heal
+	}
+	// The round waits for the end of a long cut.
+	c.sleep(between(random, longCutMin, longCutMax))
+	c.logf("HEAL cuts")
+	heal()
+	return nil
+}
+
+// shuffledWithShardFirst returns all members. Those with a replica of one random shard come first.
+func (c *cluster) shuffledWithShardFirst(random *rand.Rand) []*member {
+	replicas := c.placementOnDisk().of(random.IntN(c.shards))
+	members := c.current()
+	random.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
+	var homes, others []*member
+	for _, m := range members {
+		if len(replicas.at(m)) > 0 {
+			homes = append(homes, m)
+		} else {
+			others = append(others, m)
+		}
+	}
+	return append(homes, others...)
+}
+
+func between(random *rand.Rand, shortest, longest time.Duration) time.Duration {
+	return shortest + time.Duration(random.Int64N(int64(longest-shortest)))
+}
