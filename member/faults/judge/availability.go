@@ -150,22 +150,29 @@ func (d *dump) indexes() (indexes []int) {
 	return indexes
 }
 
-// parseLists merges the states of all shards, and checks that each has only its own keys.
+// parseLists merges the states of all shards.
 func (c *cluster) parseLists(dump string) map[int][]int {
 	lists, states := map[int][]int{}, strings.Split(dump, "\t")
 	if len(states) != c.stateCount() {
 		c.fail("a dump has %d states instead of %d", len(states), c.stateCount())
 	}
 	for shard, state := range states {
-		for numbers := (response{ok, state}).numbers(); len(numbers) > 0; {
-			key, length := numbers[0], numbers[1]
-			if key == summaryKey {
-				key -= shard
-			} else if c.shardOf(key) != shard {
-				c.fail("shard %d has key %d, which belongs to shard %d", shard, key, c.shardOf(key))
-			}
-			lists[key], numbers = numbers[2:2+length], numbers[2+length:]
+		maps.Copy(lists, c.parseState(shard, state))
+	}
+	return lists
+}
+
+// parseState returns the lists of one shard, and checks that it has only its own keys.
+func (c *cluster) parseState(shard int, state string) map[int][]int {
+	lists := map[int][]int{}
+	for numbers := (response{ok, state}).numbers(); len(numbers) > 0; {
+		key, length := numbers[0], numbers[1]
+		if key == summaryKey {
+			key -= shard
+		} else if c.shardOf(key) != shard {
+			c.fail("shard %d has key %d, which belongs to shard %d", shard, key, c.shardOf(key))
 		}
+		lists[key], numbers = numbers[2:2+length], numbers[2+length:]
 	}
 	return lists
 }

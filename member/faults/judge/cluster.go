@@ -42,6 +42,8 @@ type cluster struct {
 	placed       placement
 	awaitsRepair bool
 
+	outages
+	recoveries
 	workload
 	// The backups that members have completed, and the number of requests.
 	backups     []*backup
@@ -57,6 +59,7 @@ type cluster struct {
 
 func newCluster(log io.Writer) *cluster {
 	c := &cluster{began: time.Now(), log: log, lastElectedIn: map[string]*member{}, criticalMoments: make(chan logLine), faults: counts{}, coverage: counts{}}
+	c.setAsideValues = map[int]bool{}
 	must(syscall.Mount("faults", "/run", "tmpfs", 0, ""))
 	must(os.Mkdir(dataDirectory, 0o700))
 	for number := range addressesMax {
@@ -75,6 +78,9 @@ func (c *cluster) start(size int, settings ...string) {
 	c.logf("%d members, settings %v", size, c.settings)
 	for _, m := range c.members[:size] {
 		m.add()
+	}
+	if c.isSpread {
+		c.spawn(c.watchOutages)
 	}
 	c.spawn(func() {
 		for ; ; c.sleep(pollInterval) {

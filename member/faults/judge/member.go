@@ -76,6 +76,8 @@ type member struct {
 	isFull, wasFull bool
 	// A burst of writeAcrossMove is in flight.
 	writesAcrossMove bool
+	// The last times at which recordOutages has found it down, and running for uptimeMin.
+	lastSeenDown, lastSeenUp time.Duration
 }
 
 // A heal ends a fault.
@@ -138,6 +140,11 @@ func (m *member) followLog(output io.Reader) (lastLine string) {
 			if m.isReplica {
 				c.fail("%v is a read replica, and leads", m)
 			}
+			if termAfterRecovery.MatchString(line) && !slices.Contains(c.recovered, shardOfGroup(group)) {
+				m.judgeRecovery(shardOfGroup(group), lastLine)
+			}
+		case recoverResponse.MatchString(line):
+			m.noteRecoverResponse(lastLine)
 		case c.isSpread && group != "" && strings.HasPrefix(line, group+"switched to conf"):
 			m.writeAcrossMove(shardOfGroup(group))
 		case strings.Contains(line, "panicked") || shardFailure.MatchString(line):
@@ -232,6 +239,7 @@ func (m *member) wipe() heal {
 	m.lostVote, m.joined = true, false
 	m.awaitExit()
 	m.lostVote, m.joined = true, false
+	m.cluster.lostReplicas = append(m.cluster.lostReplicas, m.replicasOnDisk()...)
 	m.deleteData()
 	return restart
 }

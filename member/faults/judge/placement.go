@@ -10,6 +10,9 @@ import (
 	"strings"
 )
 
+// The directory of a replica gets this prefix when it is set aside.
+const setAsidePrefix = "set-aside-"
+
 // A replica is a directory on a member's volume.
 type replica struct {
 	home      *member
@@ -18,20 +21,32 @@ type replica struct {
 
 func (r replica) String() string { return fmt.Sprintf("%v/shard-%d-%d", r.home, r.shard, r.id) }
 
+func (r replica) nameSetAside() string {
+	return fmt.Sprintf("%sshard-%d-%d", setAsidePrefix, r.shard, r.id)
+}
+
 // A placement is in the order of the members.
 type placement []replica
 
 // placementOnDisk does not rely on what the members report.
 func (c *cluster) placementOnDisk() (p placement) {
 	for _, m := range c.current() {
-		paths, err := filepath.Glob(m.volume() + "/data/shard-*")
+		p = append(p, m.replicasOnDisk()...)
+	}
+	return p
+}
+
+func (m *member) replicasOnDisk() placement { return m.listReplicas("") }
+func (m *member) setAsideOnDisk() placement { return m.listReplicas(setAsidePrefix) }
+
+func (m *member) listReplicas(prefix string) (p placement) {
+	paths, err := filepath.Glob(m.dataPath(prefix + "shard-*"))
+	must(err)
+	for _, path := range paths {
+		r := replica{home: m}
+		_, err := fmt.Sscanf(filepath.Base(path), prefix+"shard-%d-%d", &r.shard, &r.id)
 		must(err)
-		for _, path := range paths {
-			r := replica{home: m}
-			_, err := fmt.Sscanf(filepath.Base(path), "shard-%d-%d", &r.shard, &r.id)
-			must(err)
-			p = append(p, r)
-		}
+		p = append(p, r)
 	}
 	return p
 }
@@ -112,6 +127,22 @@ func (m *member) disagreement(p placement) string {
 			return fmt.Sprintf("names the voters [%s] in shard %d, whose directories are %v", voters, shard, own)
 		}
 	}
+	return m.probeSetAside()
+}
+
+// probeSetAside returns how the member's health differs from the replicas that it has set aside, or "".
+func (m *member) probeSetAside() string {
+	var names []string
+	for _, r := range m.setAsideOnDisk() {
+		if !slices.Contains(m.cluster.recovered, r.shard) {
+			return fmt.Sprint("has set aside ", r, " without a recovery")
+		}
+		names = append(names, r.nameSetAside())
+	}
+	r := m.call("set-aside", readLimit)
+	if r.outcome != ok || !slices.Equal(slices.Sorted(slices.Values(strings.Fields(r.text))), names) {
+		return fmt.Sprintf("has set aside %v, and its health says: %v", names, r)
+	}
 	return ""
 }
 
@@ -140,6 +171,7 @@ func (c *cluster) awaitPlacement() {
 		}
 		c.placed = p
 		c.awaitsRepair = false
+		c.outages = outages{}
 	} else if !c.failed() {
 		c.fail("the replicas are not in place after %v: %s", *patience, flaw)
 	}

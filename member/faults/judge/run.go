@@ -4,6 +4,7 @@ package main
 
 import (
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"strconv"
@@ -45,16 +46,21 @@ func run(name string) result {
 	if c.isSpread && !c.failed() && c.coverage[relayedCalls] == 0 {
 		c.fail("no call was relayed")
 	}
+	if c.isSpread && !c.failed() && c.coverage[triedRecoveries] == 0 {
+		c.fail("no recovery was tried")
+	}
 	c.shutDown()
 	for _, b := range c.restoreBackups() {
 		c.faults["restore"]++
 		history = append(history, b.reads(c.layout)...)
+		// A backup may have writes that a later recovery has lost.
+		maps.DeleteFunc(b.lists, func(key int, _ []int) bool { return c.isInRecoveredShard(key) })
 		if final != nil && !b.precedes(final) {
 			c.fail("%s of m%d has a list that is not the beginning of the final one", b.path, b.member)
 		}
 	}
 
-	v := check(history, final, *patience)
+	v := check(c.checkRecoveredShards(history, final), final, *patience)
 	for _, problem := range v.problems {
 		c.fail("%s", problem)
 	}

@@ -5,6 +5,7 @@ package main
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"time"
 )
@@ -78,6 +79,9 @@ func runSeed(c *cluster, seed uint64) (summary string) {
 	c.useLayout(p.layout)
 	c.start(p.size, p.settings...)
 	c.startClients(p.pace)
+	if c.isSpread {
+		c.startOperator()
+	}
 	// In a quarter of the seeds, faults hit the bootstrap.
 	if random.IntN(4) > 0 {
 		c.awaitRecovery()
@@ -109,14 +113,18 @@ func (c *cluster) runRound(random *rand.Rand, chosen []nemesis, end time.Duratio
 	running := len(chosen)
 	for _, n := range chosen {
 		random := newRandom(random.Uint64())
-		sleepUpTo := func(milliseconds ...int) {
+		upTo := func(milliseconds ...int) time.Duration {
 			duration := time.Duration(random.IntN(pick(random.IntN, milliseconds...))) * time.Millisecond
-			c.sleep(min(duration, end-c.now()))
+			return min(duration, end-c.now())
+		}
+		hold := c.sleep
+		if slices.Contains(stoppingFamilies, n.name) {
+			hold = c.holdOutage
 		}
 		c.spawn(func() {
-			for sleepUpTo(2000); c.now() < end; sleepUpTo(300, 2000, 4000) {
+			for c.sleep(upTo(2000)); c.now() < end; c.sleep(upTo(300, 2000, 4000)) {
 				if heal := n.inject(c, random); heal != nil {
-					sleepUpTo(200, 2500, 4000, 9000)
+					hold(upTo(200, 2500, 4000, 9000))
 					c.logf("HEAL %s", n.name)
 					heal()
 				}

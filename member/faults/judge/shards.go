@@ -32,6 +32,8 @@ type layout struct {
 	isSpread            bool
 	// The number of zones, or 0 if the members name none.
 	zones int
+	// No silent member is replaced during the run.
+	keepsAbsentMembers bool
 }
 
 // withShards draws a layout, and leaves out the operations that shards lack.
@@ -87,7 +89,10 @@ func (l layout) environment() []string {
 	}
 	variables := []string{fmt.Sprint("SHARDS=", l.shards), fmt.Sprint("RAFT_THREADS=", l.raftThreads)}
 	if l.isSpread {
-		variables = append(variables, fmt.Sprint("SHARD_REPLICAS=", replicasPerShard), fmt.Sprint("REPLACE_AFTER_MS=", replaceAfter.Milliseconds()))
+		variables = append(variables, fmt.Sprint("SHARD_REPLICAS=", replicasPerShard))
+	}
+	if l.isSpread && !l.keepsAbsentMembers {
+		variables = append(variables, fmt.Sprint("REPLACE_AFTER_MS=", replaceAfter.Milliseconds()))
 	}
 	return variables
 }

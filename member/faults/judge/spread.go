@@ -36,6 +36,11 @@ const (
 	movedReplicas     = "replicas moved"
 	relayedCalls      = "calls relayed"
 	burstsAcrossMoves = "bursts across a move"
+	triedRecoveries   = "recoveries tried"
+	refusedRecoveries = "recoveries refused"
+	lostMajorities    = "majorities lost"
+	recoveredShards   = "shards recovered"
+	salvagedAppends   = "appends salvaged"
 )
 
 // withSpreadShards draws a layout. Members come and go in every seed.
@@ -52,6 +57,7 @@ func (p plan) withSpreadShards(random *rand.Rand) plan {
 	if random.IntN(3) > 0 {
 		p.chosen = append(p.chosen, nemesis{"cuts", injectCut, nil})
 	}
+	p.settings = append(p.settings, recoverAtStart)
 	return p
 }
 
@@ -73,7 +79,7 @@ func changeSpreadMembership(c *cluster, random *rand.Rand) heal {
 	case random.IntN(12) == 0:
 		c.note("absence", m)
 		heal := pick(random.IntN, m.kill, m.pause)()
-		c.sleep(absenceMin + time.Duration(random.Int64N(int64(absenceMax-absenceMin))))
+		c.holdOutage(between(random, absenceMin, absenceMax))
 		heal()
 	case len(dead) > 0 && random.IntN(5) == 0:
 		c.note("remove-dead", dead[0])

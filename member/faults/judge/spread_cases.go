@@ -12,8 +12,9 @@ import (
 var spreadCases = []string{"dead-member", "zone"}
 
 // startSix starts a cluster with clients, and reports whether its replicas are in place.
-func (c *cluster) startSix(zones int) bool {
-	c.useLayout(layout{shards: 8, raftThreads: 1, isSpread: true, zones: zones})
+func (c *cluster) startSix(l layout) bool {
+	l.raftThreads, l.isSpread = 1, true
+	c.useLayout(l)
 	c.start(6, fmt.Sprint("LOG_BYTES=", 64<<10))
 	c.startClients(200 * time.Millisecond)
 	c.awaitRecovery()
@@ -22,9 +23,10 @@ func (c *cluster) startSix(zones int) bool {
 
 // loseMember destroys the leader of the root group, so the repair also needs a new planner.
 func loseMember(c *cluster) string {
-	if !c.startSix(0) {
+	if !c.startSix(layout{shards: 8}) {
 		return ""
 	}
+	c.startOperator()
 	victim, _ := c.awaitLeader()
 	if victim == nil {
 		return ""
@@ -39,9 +41,10 @@ func loseMember(c *cluster) string {
 // cutOffZone isolates the zone of the root group's leader. The other zones must serve every shard, and no replica may be
 // created or deleted on either side, also when the partition heals.
 func cutOffZone(c *cluster) string {
-	if !c.startSix(3) {
+	if !c.startSix(layout{shards: 8, zones: 3}) {
 		return ""
 	}
+	c.startOperator()
 	leader, _ := c.awaitLeader()
 	if leader == nil {
 		return ""

@@ -24,14 +24,17 @@ const (
 func (m *member) volume() string   { return dataDirectory + "/" + m.String() }
 func (m *member) bulkFile() string { return m.volume() + "/bulk" }
 
+func (m *member) dataPath(name string) string { return m.volume() + "/data/" + name }
+
 func (m *member) mountVolume() {
 	must(os.Mkdir(m.volume(), 0o700))
 	must(syscall.Mount("volume", m.volume(), "tmpfs", 0, "size="+strconv.Itoa(volumeBytes)))
 	must(os.WriteFile(m.bulkFile(), nil, 0o600))
 }
 
-// deleteData leaves the faults of the volume as they are.
+// deleteData leaves the faults of the volume as they are. Like an operator, it first reads the replicas that were set aside.
 func (m *member) deleteData() {
+	m.readSetAside()
 	must(os.RemoveAll(m.volume() + "/data"))
 	must(os.RemoveAll(m.volume() + "/database"))
 }
