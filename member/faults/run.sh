@@ -63,7 +63,7 @@ if [ "$*" = ci ]; then
     go test .
     # Between them, the seeds of each line have every family of faults and every operation.
     (cd "$output" && ./judge -jobs 1 -shards 1 9 12 stale-read)
-    (cd "$output" && ./judge -jobs 2 -spread 296 880 zone dead-member)
+    (cd "$output" && ./judge -jobs 2 -spread 296 880 zone majority-cut-off majority-killed dead-member)
     set -- 3 6 9 24 hello slow-link live-leader no-room stale-read
 fi
 cd "$output"

@@ -10,14 +10,16 @@ import (
 
 // Each case returns a summary for its line of the output.
 var cases = map[string]func(*cluster) string{
-	"hello":       resetHellos,
-	"slow-link":   writeOverSlowLink,
-	"live-leader": disturbLiveLeader,
-	"no-room":     lackRoomForSnapshots,
-	"stale-read":  provokeStaleRead,
-	"failover":    measureFailover,
-	"dead-member": loseMember,
-	"zone":        cutOffZone,
+	"hello":            resetHellos,
+	"slow-link":        writeOverSlowLink,
+	"live-leader":      disturbLiveLeader,
+	"no-room":          lackRoomForSnapshots,
+	"stale-read":       provokeStaleRead,
+	"failover":         measureFailover,
+	"dead-member":      loseMember,
+	"zone":             cutOffZone,
+	"majority-killed":  recoverFromKilled,
+	"majority-cut-off": recoverFromCutOff,
 }
 
 // startThree returns a follower of a new cluster of three, or nil if the run has failed.

@@ -159,7 +159,7 @@ func (r result) print() {
 	if len(r.Coverage) > 0 {
 		r.Summary += fmt.Sprint("; ", r.Coverage)
 	}
-	fmt.Printf("%-11s %-6s %3.0f s %5d calls %3d faults  %s\n",
+	fmt.Printf("%-16s %-6s %3.0f s %5d calls %3d faults  %s\n",
 		r.Name, verdict, r.took.Seconds(), r.Calls.sum(), r.Faults.sum(), r.Summary)
 	for _, problem := range r.Problems[:min(len(r.Problems), problemsShownMax)] {
 		fmt.Println("   ", problem)

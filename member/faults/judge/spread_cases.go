@@ -9,7 +9,7 @@ import (
 )
 
 // These always run with spread shards.
-var spreadCases = []string{"dead-member", "zone"}
+var spreadCases = []string{"dead-member", "zone", "majority-killed", "majority-cut-off"}
 
 // startSix starts a cluster with clients, and reports whether its replicas are in place.
 func (c *cluster) startSix(l layout) bool {
