@@ -196,6 +196,8 @@ pub(crate) enum Rule {
     RunningMajorityIsKept,
     /// A recovery counts on a replica that is still starting.
     StartingReplicaCounts,
+    /// A recovery does not begin while its survivor has a full disk, or is cut off from the root group's leader.
+    SurvivorCanFinish,
     /// The survivor of a recovery removes all other replicas that it knows, and not only those in the table.
     RecoveryRemovesAllOthers,
     /// A replica that a recovery has retired takes no messages.

@@ -14,7 +14,6 @@ pub(crate) fn remove(client: &Client, out: &Output, url: &str, is_confirmed: boo
     let (mut survey, url) = survey_for(client, url)?;
     let url = survey.view.moving.iter().find(|it| it.to == url).map_or(url, |it| it.from.clone());
     let is_member = survey.members().contains(&url);
-    let was_running = survey.find(&url).is_ok();
     let other_voters =
         |survey: &Survey| Vec::from_iter(survey.view.voters.iter().filter(|voter| **voter != url).cloned());
     if !is_confirmed {
@@ -45,8 +44,9 @@ pub(crate) fn remove(client: &Client, out: &Output, url: &str, is_confirmed: boo
     }
     let voters = other_voters(&survey);
     let done = match is_member {
-        true if survey.view.layout() == Layout::Spread && !was_running => format!(
-            "Removed {url}. Take it out of the lists of the other members. If a shard was recovered without it, keep its directory."
+        true if survey.view.layout() == Layout::Spread => format!(
+            "Removed {url}. Take it out of the lists of the other members. Delete its directory, unless a shard was recovered without \
+             it: then that may have the only copy of some writes."
         ),
         true => {
             format!("Removed {url}. Delete its directory, and take it out of the lists of the other members.")
@@ -166,6 +166,11 @@ fn describe_removal(survey: &Survey, url: &String, voters: &[String]) {
         ));
     } else if survey.find(url).is_ok() {
         note(&format!("{url} is running, and will stop."));
+    }
+    if survey.find(url).is_ok_and(|(_, report)| !report.set_aside().is_empty()) {
+        note(&format!(
+            "Warning: {url} has replicas that are set aside. After the removal `status` no longer reports them."
+        ));
     }
     if let Some(spread) = survey.view.spread().filter(|_| survey.members().contains(url)) {
         note("Its replicas move to the other members first. Until then `cancel-removal` keeps it.");

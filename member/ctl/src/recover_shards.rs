@@ -55,6 +55,11 @@ pub(crate) fn run(
     if !lost.is_empty() {
         orders.send(json!({"call": "declare-lost", "urls": lost}))?;
         note(&format!("removed for good: {}", lost.join(", ")));
+        // Otherwise each further survey would wait for them.
+        orders
+            .survey
+            .answers
+            .retain(|address, _| !lost.contains(address) || client.endpoints.contains(address));
     }
     let mut results = Vec::new();
     for &shard in &shards {
@@ -151,6 +156,16 @@ fn warn_of_loss(survey: &Survey, shards: &[u16], lost: &[String]) {
                 }
             }
         }
+    }
+    let has_survivor = |shard: &u16| survey.reports().any(|(_, report)| report.has_replica(*shard));
+    let without_survivor =
+        Vec::from_iter((0..survey.view.shard_count().unwrap_or(0)).filter(|it| !has_survivor(it)));
+    if !lost.is_empty() && !without_survivor.is_empty() {
+        note(&format!(
+            "Warning: no member that responds has a replica of {}: {}. If all their members are removed, only a backup brings them back.",
+            counted(without_survivor.len()),
+            short_list(&without_survivor)
+        ));
     }
     note("Warning: writes that the best running replica lacks are lost, even acknowledged ones.");
 }

@@ -195,6 +195,10 @@ impl Report {
         self.spread().is_none_or(|spread| spread.local.contains(&shard)) || self.has_failed(shard)
     }
 
+    pub(crate) fn set_aside(&self) -> &[String] {
+        self.spread().and_then(|spread| spread.set_aside.as_deref()).unwrap_or_default()
+    }
+
     pub(crate) fn has_failed(&self, shard: u16) -> bool {
         self.shards.as_ref().is_some_and(|shards| shards.failed.contains(&shard))
     }

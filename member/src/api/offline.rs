@@ -48,16 +48,22 @@ pub fn read_log(
 /// Returns the state of a replica that was [set aside](crate::ShardHealth::set_aside), to salvage writes that a
 /// [recovery](crate::Shard::recover) has lost. The member may run meanwhile.
 ///
-/// `open` is the function that [`Shards::open`](crate::Shards::open) gets, for this shard. The state then gets all writes in the replica's
+/// `open` gets the directory of the state's own files, like the function of [`Shards::open`](crate::Shards::open). The state then gets all writes in the replica's
 /// log, also those that were never acknowledged. A state with its own files stores them there, and nothing else in `dir` changes.
 ///
+/// ```no_run
+/// # fn salvage<S: raftring_member::Sharded>(open_state: fn(u16, &std::path::Path) -> std::io::Result<S>) -> Result<(), raftring_member::Failure> {
+/// let state = raftring_member::read_set_aside("data/set-aside-shard-7-2", |files| open_state(7, files))?;
+/// # Ok(()) }
+/// ```
+///
 /// # Errors
-/// If the directory is damaged or `open` fails, and [`Failure::Layout`] if it is no replica that was set aside.
+/// If the directory is damaged, another reader has it, or `open` fails, and [`Failure::Layout`] if it is no replica that was set aside.
 pub fn read_set_aside<S: StateMachine>(
     dir: impl AsRef<Path>,
     open: impl FnOnce(&Path) -> io::Result<S>,
 ) -> Result<S, Failure> {
-    let path = existing(dir.as_ref())?;
+    let path = existing(dir.as_ref()).map_err(|_| set_aside::not_set_aside())?;
     let open = || open(&path.join(STATE)).map_err(|error| Failure::Open(Arc::new(error)));
     set_aside::read_state(&Directory::lock_to_read(path)?, open)
 }

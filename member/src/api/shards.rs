@@ -327,7 +327,8 @@ impl<S: Sharded> Shard<S> {
     /// [`Config::timeout`]. **A member that is only stopped counts as lost too**, so start those that still have their data first.
     ///
     /// It is refused with [`Refusal::NotLost`], [`Refusal::StillReached`], [`Refusal::MaybeCutOff`], [`Refusal::TooFewWitnesses`],
-    /// [`Refusal::NoSurvivor`], [`Refusal::NotSpread`], or with [`Refusal::Outdated`] while a member of 0.4.0 runs.
+    /// [`Refusal::NoSurvivor`], [`Refusal::SurvivorIsImpaired`], [`Refusal::NotSpread`], or with [`Refusal::Outdated`] while a member of 0.4.0 runs.
+    /// A recovery that has begun goes on after [`Error::Unknown`](crate::Error::Unknown), also if the other replicas return.
     pub fn recover(&self) -> Pending<RecoveredShard> {
         self.shards.recover_after(self.number, None)
     }

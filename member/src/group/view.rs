@@ -84,6 +84,8 @@ pub enum MoveObstacle {
     NoSnapshot,
     /// A shard that must move has no leader.
     NoLeader,
+    /// A [recovery](crate::Shard::recover) has begun, and its surviving replica does not lead yet.
+    Recovering,
 }
 
 impl fmt::Display for MoveObstacle {
@@ -97,6 +99,9 @@ impl fmt::Display for MoveObstacle {
             }
             Self::NoSnapshot => "the leader of a moving shard cannot take a snapshot: make room on its disk, and see its log",
             Self::NoLeader => "a shard has no leader: start or reconnect the members with its replicas, or recover it if they are lost",
+            Self::Recovering => {
+ "a recovery of a moving shard waits for its surviving replica: check that member's disk and links, or recover the shard again if it is lost too"
+ }
         })
     }
 }

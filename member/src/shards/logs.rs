@@ -160,7 +160,7 @@ impl<D: Dir> ShardLogs<D> {
             // A log that cannot be read may have any entries.
             let is_covered = log.read_last_entry().is_some_and(|entry| recovery.covers(entry));
             if !is_covered && Rule::LaterReplicaIsSetAside.holds() {
-                set_aside::mark(&log.dir)?;
+                set_aside::mark(&log.dir, Some(recovery))?;
             }
         }
         self.release(&[shard])?;
@@ -172,7 +172,7 @@ impl<D: Dir> ShardLogs<D> {
     pub(super) fn set_all_aside(mut self) -> Result<(), Failure> {
         for log in self.logs.values_mut() {
             log.flush()?;
-            set_aside::mark(&log.dir)?;
+            set_aside::mark(&log.dir, None)?;
         }
         self.release(&Vec::from_iter(self.logs.keys().copied()))
     }

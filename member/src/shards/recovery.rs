@@ -111,6 +111,10 @@ impl Recovery {
         let Some((survivor, log)) = best_log(row, &reachable) else {
             return Step::refuse_if(is_settled, Refusal::NoSurvivor);
         };
+        if is_impaired(survivor.home, context) && Rule::SurvivorCanFinish.holds() {
+            let url = context.root.membership.url_of(survivor.home).to_owned();
+            return Step::refuse_if(is_settled, Refusal::SurvivorIsImpaired(url));
+        }
         Step::propose(context.table, |table| {
             table.shards[usize::from(self.shard)].begin_recovery(RecoveryRecord {
                 version: table.version,
@@ -178,6 +182,13 @@ fn could_elect_leader(row: &Row, reachable: &[Reachable<'_>]) -> bool {
     };
     let has_unknown_log = active.iter().any(|it| it.log.is_none()) && Rule::StartingReplicaCounts.holds();
     has_unknown_log && active.len() > row.replicas.iter().filter(is_gone_voter).count()
+}
+
+/// True if this member would not get the table, or could not take the forced append. A recovery cannot be taken back, so the shard
+/// would wait for that member even after all others have returned.
+fn is_impaired(member: u64, context: &Context<'_>) -> bool {
+    let report = &context.census.heard[&member];
+    report.is_disk_full || report.unheard.iter().any(|it| it.member == context.root.leader)
 }
 
 /// The most up-to-date replica that has a log. Of equal ones, a replica that no move is removing comes first.

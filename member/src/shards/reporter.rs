@@ -54,6 +54,7 @@ pub(super) fn report(
         is_troubled: board.journal_hangs.swap(false, Relaxed)
             || board.has_failure.load(Relaxed)
             || board.budget.is_disk_full(),
+        is_disk_full: board.budget.is_disk_full(),
         is_drained: board.drained_shards.load(Relaxed) == usize::from(board.count()),
         restored_from: part.map_or(0, |part| part.cluster),
         restored: part.iter().flat_map(|part| part.snapshots.keys()).copied().collect(),

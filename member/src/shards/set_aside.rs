@@ -6,6 +6,8 @@
 use std::io;
 use std::ops::ControlFlow;
 
+use super::names::replica_of;
+use super::table::RecoveryRecord;
 use crate::apply::applier::Applier;
 use crate::apply::clients::Clients;
 use crate::apply::progress::Position;
@@ -13,7 +15,6 @@ use crate::apply::work::Work;
 use crate::cluster::listing::SET_ASIDE_MARKER;
 use crate::config::LOG_BYTES;
 use crate::disk::{Dir, File as _};
-use crate::shards::names::replica_of;
 use crate::snapshot::base::MemberBase;
 use crate::wal::scan::scan;
 use crate::{Failure, StateMachine};
@@ -21,9 +22,20 @@ use crate::{Failure, StateMachine};
 /// The name of the replica's directory follows this.
 const PREFIX: &str = "set-aside-";
 
-/// Marks the directory of a replica whose own log has all its records.
-pub(super) fn mark(replica: &impl Dir) -> io::Result<()> {
-    replica.create(SET_ASIDE_MARKER)?.sync()?;
+/// Marks the directory of a replica whose own log has all its records. The marker tells the operator why.
+pub(super) fn mark(replica: &impl Dir, recovery: Option<&RecoveryRecord>) -> io::Result<()> {
+    let cause = match recovery {
+        Some(RecoveryRecord { last_index, last_term, .. }) => {
+            format!(
+                "A recovery has gone on from another replica, after entry {last_index} of term {last_term}.\n"
+            )
+        }
+        None => "The member was removed while it had this replica.\n".to_owned(),
+    };
+    let marker = replica.create(SET_ASIDE_MARKER)?;
+    // The file counts even if a full disk leaves it empty.
+    let _ = marker.write_at(0, cause.as_bytes());
+    marker.sync()?;
     replica.sync()
 }
 
@@ -46,16 +58,19 @@ pub(crate) fn list(data: &impl Dir) -> io::Result<Vec<String>> {
     Ok(names)
 }
 
+pub(crate) fn not_set_aside() -> Failure {
+    Failure::Layout(format!(
+        "this is no replica that was set aside: give a directory whose name begins with {PREFIX}"
+    ))
+}
+
 /// Restores the last snapshot of a replica that was set aside, and applies all later entries, also those not known to be committed.
 pub(crate) fn read_state<S: StateMachine>(
     dir: &impl Dir,
     open: impl FnOnce() -> Result<S, Failure>,
 ) -> Result<S, Failure> {
     if !is_marked(dir)? {
-        let text = format!(
-            "the directory is no replica that was set aside: give one whose name begins with {PREFIX}"
-        );
-        return Err(Failure::Layout(text));
+        return Err(not_set_aside());
     }
     let log = scan::<MemberBase>(dir, LOG_BYTES)?.ok_or(Failure::NoData)?;
     let MemberBase { identity, checkpoint } = log.manifest.base.clone();

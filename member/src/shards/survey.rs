@@ -67,7 +67,9 @@ impl Survey {
             let (posted, row) = (board.of(shard), table.row(shard));
             let view = posted.running().map(|(_, view)| view);
             health.failed.extend(posted.has_failed.then_some(shard));
-            health.local.extend(posted.votes().then_some(shard));
+            let is_dropped =
+                config.is_spread() && posted.replica.is_some_and(|id| table.has_dropped(shard, id));
+            health.local.extend((posted.votes() && !is_dropped).then_some(shard));
             health.led += u16::from(
                 view.is_some_and(|it| it.role == raft::StateRole::Leader && !it.is_late(now.elapsed)),
             );

@@ -46,6 +46,9 @@ pub(crate) struct MemberReport {
     /// The replicas that the sender's table places at the sender, and that have no log there. Each has only its shard and its id.
     #[prost(message, repeated, tag = "12")]
     pub(crate) empty: Vec<Orphan>,
+    /// Its replicas take no more entries. `is_troubled` is set too.
+    #[prost(bool, tag = "13")]
+    pub(crate) is_disk_full: bool,
 }
 
 /// A member from which the sender has neither a connection nor a recent report.

@@ -10,7 +10,7 @@ use raftring_member::raftring::{Fault, Injection};
 use raftring_member::{ClientId, Config, Error, Failure, Layout, Refusal, Shard, read_set_aside};
 use serde_json::json;
 
-use crate::fixtures::{Site, eventually, has};
+use crate::fixtures::{Run, Site, eventually, has};
 use crate::sharded::{Part, Running, start_with, status_when};
 use crate::spread::{BALANCED, remove, take_turn};
 
@@ -200,6 +200,12 @@ fn a_survivor_that_has_missed_a_move_goes_on_and_the_later_writes_are_set_aside(
     let directory = site.path(&format!("{returning}/{name}"));
     has(&site.expect(0, &format!("log {returning}/{name}")), "later;");
     assert_eq!(read_state(&directory), "kept;later;");
+    let entry = format!(
+        "after entry {} of term {}",
+        result["recovered"][0]["last_index"], result["recovered"][0]["last_term"]
+    );
+    has(&fs::read_to_string(directory.join("set-aside")).expect("a file"), &entry);
+    has(&site.expect(2, &format!("remove {}", site.url(returning))), "has replicas that are set aside");
     let not_set_aside =
         read_set_aside(site.path(&gone.to_string()), |_| Ok(Part(Vec::new(), Arc::default())));
     assert!(matches!(not_set_aside, Err(Failure::Layout(_))));
@@ -243,4 +249,19 @@ fn members_that_are_declared_lost_never_return_and_keep_their_writes() {
     let mut paths = fs::read_dir(&directory).expect("a directory").flatten().map(|entry| entry.path());
     let kept = paths.find(|path| path.to_string_lossy().contains("set-aside-shard-0-")).expect("a replica");
     assert_eq!(read_state(&kept), "kept;later;");
+}
+
+#[test]
+#[ignore = "long"]
+fn the_command_warns_before_it_removes_all_members_of_a_shard() {
+    let _turn = take_turn();
+    let mut cluster = Cluster::start(7);
+    let (homes, _) = cluster.homes();
+    for &at in &homes {
+        cluster.members[at] = None;
+    }
+    let lost = Vec::from_iter(homes.iter().map(|at| cluster.site.url(*at))).join(",");
+    let is_unconfirmed = |run: &Run| run.code == Some(2);
+    let attempt = || Some(cluster.site.run(&format!("recover-shard 0 --lost {lost}"))).filter(is_unconfirmed);
+    has(&eventually("it asks", attempt).err, "no member that responds has a replica of 1 shard: 0.");
 }

@@ -141,6 +141,7 @@ const fn name_of(obstacle: MoveObstacle) -> &'static str {
         MoveObstacle::NoRoom => "no_room",
         MoveObstacle::NoSnapshot => "no_snapshot",
         MoveObstacle::NoLeader => "no_leader",
+        MoveObstacle::Recovering => "recovering",
     }
 }
 

@@ -63,6 +63,12 @@ pub(super) fn place(table: &mut Table, situation: &Situation<'_>) -> Plan {
     // The replicas of a silent member wait for their repair, although no move is due yet.
     let is_missed = |id: &u64| !census.hears(*id) && table.count_at(*id) > 0;
     let obstacle = planner.obstacle.or_else(|| pause.filter(|_| table.members.iter().any(is_missed)));
+    let awaits_survivor = |(row, shard): (&Row, u16)| row.is_recovering && census.led(shard).is_none();
+    let obstacle = if table.shards.iter().zip(0..).any(awaits_survivor) {
+        Some(MoveObstacle::Recovering)
+    } else {
+        obstacle
+    };
     Plan { moves_left, obstacle, ..Plan::default() }
 }
 

@@ -12,12 +12,15 @@ use crate::sim::Broken;
 use crate::sim::faults::End;
 use crate::sim::history::check;
 use crate::sim::liveness::FOR_EVER;
-use crate::{Error, Refusal};
+use crate::{Error, MoveObstacle, Refusal};
 
 const SEVEN: Shape = Shape { machines: 7, initial: 7, ..Shape::SPREAD };
 
 /// Longer than any witness needs to call a member silent.
 const LONG_OUTAGE: u64 = 10 * SECOND;
+
+/// With this many free bytes a member runs, and takes no entries.
+const NEARLY_FULL: u64 = 2 << 10;
 
 /// Returns the three machines with shard 0, and the other members. No replica moves by itself from now on.
 fn hold_placement(world: &mut World<'_>) -> Result<([usize; 3], Vec<usize>), Broken> {
@@ -159,6 +162,31 @@ fn a_replica_that_is_still_restoring_counts_for_the_majority() {
         world.release_moves();
         world.repair()
     });
+}
+
+#[test]
+fn no_recovery_begins_that_its_survivor_could_not_finish() {
+    let impairments: [fn(&mut World<'_>, usize); 2] = [
+        |world, at| {
+            world.machines[at].dir.capacity.set(Some(world.machines[at].dir.used_bytes() + NEARLY_FULL))
+        },
+        |world, at| world.cut_pair(at, world.root.preferred_leader, Cut::Drops, FOR_EVER),
+    ];
+    for impair in impairments {
+        assert_needs(&[Rule::SurvivorCanFinish], SEVEN, |world| {
+            let ([survivor, one, other], others) = hold_placement(world)?;
+            world.root.preferred_leader = others[0];
+            world.pause_clients()?;
+            world.switch_off(one);
+            world.switch_off(other);
+            impair(world, survivor);
+            world.run_for(LONG_OUTAGE)?;
+            expect_refusal(&world.recover(others[1], 0)?, |it| {
+                *it == Refusal::SurvivorIsImpaired(URLS[survivor].into())
+            })?;
+            world.repair()
+        });
+    }
 }
 
 #[test]
@@ -315,6 +343,9 @@ fn a_second_recovery_goes_on_from_a_replica_that_the_first_has_retired() {
         let first = world.homes_of(0)[0];
         world.switch_off(first);
         let (asked, _) = world.processes().next().ok_or("no member")?;
+        world.run_until(|world| {
+            world.processes().all(|(_, it)| it.survey.health.obstacle == Some(MoveObstacle::Recovering))
+        })?;
         let recovered = world.recover(asked, 0)?.map_err(|error| error.to_string())?;
         check(recovered.url != URLS[first], || format!("{recovered:?}"))?;
         let writes = world.tally.writes;
