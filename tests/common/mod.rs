@@ -19,7 +19,7 @@ pub mod follower;
 pub mod own_process;
 pub mod scripted;
 pub mod skip;
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 pub mod tls;
 
 pub const CLUSTER: u64 = 0x1a2b;
@@ -148,9 +148,9 @@ impl Member {
         let events = Arc::clone(&application);
         config.observer =
             Arc::new(move |event: &Event| events.events.lock().expect("no panic").push(event.clone()));
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         let secure = tls::is_requested().then(|| tls::listen_beside(&mut config, address));
-        #[cfg(not(feature = "tls"))]
+        #[cfg(not(feature = "rustls"))]
         let secure = None;
         adjust(&mut config);
         if std::env::var_os("RAFTRING_TEST_LINK_RUNTIME").is_some() && config.link_runtime.is_none() {
@@ -160,7 +160,7 @@ impl Member {
         let secure = secure.filter(|secure| is_plain && config.listen_urls == [format!("https://{secure}")]);
         let scheme = if config.listen_tls || secure.is_some() { "https" } else { "http" };
         let transport = Transport::start(config, cores, raft).expect("it starts");
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         tls::remember(transport.local_addr(), secure);
         Self { id, application, scheme, secure, transport: Some(transport) }
     }

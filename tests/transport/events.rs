@@ -61,7 +61,7 @@ fn a_healthy_start_reports_no_connections_that_ended() {
     assert_quiet_start(|_| ());
 }
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 #[test]
 fn a_healthy_start_with_tls_reports_no_connections_that_ended() {
     let files = crate::common::tls::Files::new(&crate::common::tls::Authority::new(), &["127.0.0.1"]);

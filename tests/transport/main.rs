@@ -43,7 +43,7 @@ mod signals;
 mod slow_follower;
 mod snapshot;
 mod statistics;
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 mod tls;
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 mod tls_addresses;

@@ -31,12 +31,12 @@ pub fn make_for(folder: &Path, hosts: impl IntoIterator<Item = String>) -> Resul
     Ok(settings(&made.cert_file, &made.key_file))
 }
 
-#[cfg(feature = "tls")]
+#[cfg(any(feature = "tls", feature = "tls-ring"))]
 fn self_signed(folder: &Path, hosts: impl IntoIterator<Item = String>) -> Result<Tls> {
     Ok(Tls::self_signed(folder, hosts)?)
 }
 
-#[cfg(not(feature = "tls"))]
+#[cfg(not(any(feature = "tls", feature = "tls-ring")))]
 fn self_signed(_: &Path, _: impl IntoIterator<Item = String>) -> Result<Tls> {
     anyhow::bail!(
         "this build has no TLS: call it by perf/run.sh, or build it by `cargo build --release -p raftring-perf`"

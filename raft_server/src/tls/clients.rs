@@ -11,7 +11,10 @@ use fs_err as fs;
 use raftring::{Tls, TlsVersion};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
+#[cfg(feature = "tls")]
 use tokio_rustls::rustls::crypto::aws_lc_rs::default_provider;
+#[cfg(not(feature = "tls"))]
+use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::server::{ServerConfig, WebPkiClientVerifier};

@@ -8,7 +8,10 @@ use std::sync::Arc;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
 };
+#[cfg(feature = "tls")]
 use tokio_rustls::rustls::crypto::aws_lc_rs::default_provider;
+#[cfg(not(feature = "tls"))]
+use tokio_rustls::rustls::crypto::ring::default_provider;
 use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
 
 pub struct Certificates {

@@ -15,7 +15,7 @@ use super::follower::Follower;
 use super::kv;
 use super::member::{Application, Member, Who};
 use super::server::{self, Etcd};
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 use crate::common::tls;
 use crate::common::{PATIENCE, wait_until};
 
@@ -34,14 +34,14 @@ pub struct Cluster {
     pub follower: Arc<Mutex<Follower>>,
     member: Option<Member>,
     /// The certificate of both members; `None` without TLS.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     pub files: Option<tls::Files>,
 }
 
 impl Cluster {
     /// Creates the cluster without starting a member.
     pub fn new() -> Self {
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         if tls::is_requested() {
             return Self::secure(&tls::Authority::new());
         }
@@ -54,7 +54,7 @@ impl Cluster {
     }
 
     /// A cluster whose members connect with TLS.
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     pub fn secure(authority: &tls::Authority) -> Self {
         let mut cluster = Self::with_scheme("https");
         let files = tls::Files::new(authority, &[&cluster.us.listen.ip().to_string(), "127.0.0.1"]);
@@ -78,7 +78,7 @@ impl Cluster {
             us,
             follower,
             member: None,
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "rustls")]
             files: None,
         }
     }
@@ -89,13 +89,13 @@ impl Cluster {
     }
 
     /// What all members of this cluster have in common.
-    #[cfg_attr(not(feature = "tls"), expect(clippy::needless_pass_by_ref_mut, reason = "TLS changes it"))]
+    #[cfg_attr(not(feature = "rustls"), expect(clippy::needless_pass_by_ref_mut, reason = "TLS changes it"))]
     pub fn configure(&self, config: &mut Config) {
-        #[cfg(feature = "tls")]
+        #[cfg(feature = "rustls")]
         if let Some(files) = &self.files {
             tls::secure_with(config, &files.settings());
         }
-        #[cfg(not(feature = "tls"))]
+        #[cfg(not(feature = "rustls"))]
         let _ = config;
     }
 

@@ -18,7 +18,7 @@
 
 mod api;
 mod cluster;
-#[cfg(feature = "raft-rs")]
+#[cfg(feature = "raft-rs-any-codec")]
 mod engine;
 mod events;
 mod handles;

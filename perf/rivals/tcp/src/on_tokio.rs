@@ -1,6 +1,6 @@
 //! Connections on tokio, plain or with tokio-rustls: a current-thread runtime on each core, two tasks a connection.
 
-#[cfg(feature = "tls")]
+#[cfg(feature = "rustls")]
 mod tls;
 
 use std::io::ErrorKind;
@@ -27,13 +27,13 @@ pub const EVENT_INTERVAL: u32 = 16;
 /// # Errors
 /// If a connection fails, or receives what is no message.
 pub fn serve(share: Share) -> Result<()> {
-    #[cfg(feature = "tls")]
+    #[cfg(feature = "rustls")]
     let security = share.tls.as_ref().map(tls::Security::load).transpose()?.map(Arc::new);
     Builder::new_current_thread().event_interval(EVENT_INTERVAL).enable_io().build()?.block_on(async {
         let mut readers = Vec::new();
         for end in share.ends {
             end.socket.set_nonblocking(true)?;
-            #[cfg(feature = "tls")]
+            #[cfg(feature = "rustls")]
             if let Some(security) = security.clone() {
                 readers.push(tokio::spawn(tls::exchange(end, security)));
                 continue;

@@ -24,7 +24,7 @@ function!(fn MemberMetrics::report_storage(this: &MemberMetrics, storage: Member
 function!(fn MemberMetrics::report_can_lose_voter(this: &MemberMetrics, can: bool));
 function!(fn MemberMetrics::observe_snapshot(this: &MemberMetrics, took: Duration, bytes: u64));
 
-#[cfg(feature = "raft-rs")]
+#[cfg(feature = "raft-rs-any-codec")]
 mod raft_rs {
     use std::collections::BTreeSet;
 

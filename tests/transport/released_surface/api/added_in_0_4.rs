@@ -32,7 +32,7 @@ function!(fn MemberMetrics::report_snapshot_room(this: &MemberMetrics, room_byte
 function!(fn MemberMetrics::report_shards(this: &MemberMetrics, shards: ShardCounts));
 function!(fn MemberMetrics::count_snapshot_failure(this: &MemberMetrics));
 
-#[cfg(feature = "raft-rs")]
+#[cfg(feature = "raft-rs-any-codec")]
 mod raft_rs {
     use std::fmt::Debug;
 

@@ -10,7 +10,7 @@ mod added_in_0_4;
 mod data;
 mod enums;
 mod proto;
-#[cfg(feature = "raft-rs")]
+#[cfg(feature = "raft-rs-any-codec")]
 mod raft_rs;
 mod root;
 mod streams;

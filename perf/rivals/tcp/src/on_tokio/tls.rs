@@ -5,7 +5,10 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use raftring::Tls;
+#[cfg(feature = "tls")]
 use rustls::crypto::aws_lc_rs::{cipher_suite, default_provider};
+#[cfg(not(feature = "tls"))]
+use rustls::crypto::ring::{cipher_suite, default_provider};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;

@@ -1,6 +1,6 @@
 //! The map of openraft's examples, with the network and the disk of raftring-openraft.
 
-#[path = "../../../../openraft/examples/map/mod.rs"]
+#[path = "../../../../../openraft/examples/map/mod.rs"]
 mod map;
 
 use std::collections::BTreeMap;
