@@ -10,16 +10,12 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, Write};
-use std::net::{SocketAddr, TcpListener};
 use std::process::Command;
-use std::thread;
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use raftring_member::{ClientId, Config, Entry, Error, Member, StateMachine, inspect, recover, restore};
+use raftring_testkit::{PATIENCE, own_host, wait_until};
 use tempfile::TempDir;
-
-/// Only a failing test waits so long.
-const LONG: Duration = Duration::from_secs(90);
 
 /// Each client with the number of its last write. The backup has only the first.
 const CLIENTS: [(ClientId, u64); 2] = [(ClientId(7), 7), (ClientId(71), 1)];
@@ -53,7 +49,7 @@ fn url(at: usize) -> String {
 
 fn config(at: usize) -> Config {
     let mut config = Config::new("lines", url(at), [url(0), url(1)]);
-    (config.timeout, config.log_bytes, config.votes) = (LONG, 256 << 10, at < 2);
+    (config.timeout, config.log_bytes, config.votes) = (PATIENCE, 256 << 10, at < 2);
     config
 }
 
@@ -66,10 +62,9 @@ fn unpack() -> TempDir {
 }
 
 /// A cluster of one at a free address.
-fn alone(host: u8) -> Config {
-    let free = TcpListener::bind(SocketAddr::from(([127, 0, 59, host], 0))).and_then(|it| it.local_addr());
-    let mut config = Config::new("lines", format!("http://{}", free.expect("a free port")), [""; 0]);
-    config.timeout = LONG;
+fn alone() -> Config {
+    let mut config = Config::new("lines", format!("http://{}:23800", own_host()), [""; 0]);
+    config.timeout = PATIENCE;
     config
 }
 
@@ -91,11 +86,10 @@ fn the_data_directories_of_0_3_0_open_whole() {
     let open = |at: usize| Member::open(root.path().join(at.to_string()), config(at), Lines::default());
     // Alone, so that no other member can make up for what this one fails to read.
     for at in 0..4 {
-        let (member, deadline) = (open(at).expect("a member"), Instant::now() + LONG);
-        while member.read_stale(|lines| lines.0.clone()).wait().expect("a read") != state {
-            assert!(Instant::now() < deadline, "member {at} has another state");
-            thread::sleep(Duration::from_millis(20));
-        }
+        let member = open(at).expect("a member");
+        wait_until(format!("member {at} has the state"), || {
+            member.read_stale(|lines| lines.0.clone()).wait().expect("a read") == state
+        });
         let status = member.status();
         assert_eq!([status.voters, status.replicas], [[url(0), url(1)], [url(2), url(3)]]);
     }
@@ -106,7 +100,7 @@ fn the_data_directories_of_0_3_0_open_whole() {
 
 #[test]
 fn a_data_directory_of_0_3_0_is_recovered() {
-    let (root, config) = (unpack(), alone(3));
+    let (root, config) = (unpack(), alone());
     let dir = root.path().join("1");
     let found = inspect(&dir).expect("a log");
     assert_eq!((&*found.name, found.url, found.last_term, found.last_index), ("lines", url(1), 3, 21));
@@ -117,7 +111,7 @@ fn a_data_directory_of_0_3_0_is_recovered() {
 
 #[test]
 fn the_backup_of_0_3_0_is_restored() {
-    let (root, config) = (unpack(), alone(4));
+    let (root, config) = (unpack(), alone());
     let (dir, backup) =
         (root.path().join("restored"), File::open(root.path().join("backup")).expect("a file"));
     assert_eq!(restore(&dir, &config, backup).expect("a backup"), BACKUP_INDEX);

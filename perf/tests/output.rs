@@ -1,20 +1,15 @@
 //! What a run prints and saves, wherever its output goes and whatever its process may use.
 
-#[path = "../../tests/common/skip.rs"]
-mod skip;
-
 use std::fs::File;
 use std::io::{BufRead, BufReader, pipe};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::time::{Duration, Instant};
 
 use raftring_perf::report::Report;
 use raftring_perf::{affinity, saved};
+use raftring_testkit::{Need, skip, wait_for};
 use rustix::process::{Pid, Signal, kill_process_group};
-
-use crate::skip::{Need, skip};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_raftring-perf");
 
@@ -140,17 +135,6 @@ impl Drop for Group {
     }
 }
 
-fn until<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let began = Instant::now();
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(began.elapsed() < Duration::from_secs(60), "waited a minute for {what}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
-}
-
 #[test]
 fn an_interrupted_comparison_leaves_results_for_a_report() {
     let folder = file("interrupted");
@@ -158,7 +142,7 @@ fn an_interrupted_comparison_leaves_results_for_a_report() {
     let mut compare = Command::new(PROGRAM);
     compare.args(["compare", "--rounds", "1000", "--results"]).arg(&folder);
     let compare = Group::start(compare.args("-- push --duration 50ms --warmup 0".split(' ')));
-    until("the first result", || saved::read(&folder).ok());
+    wait_for("the first result", || saved::read(&folder).ok());
     drop(compare);
     let report = Command::new(PROGRAM).args(["report", "--output", "-"]).arg(&folder).output();
     let report = report.expect("it starts");
@@ -198,5 +182,5 @@ fn sigterm_ends_process_1_of_a_container() {
     let mut output = BufReader::new(follower.0.stdout.take().expect("it is piped"));
     assert!(output.read_line(&mut String::new()).expect("it says where it listens") > 0);
     follower.signal(Signal::TERM);
-    assert_eq!(until("its end", || follower.0.try_wait().expect("a child")).code(), Some(128 + 15));
+    assert_eq!(wait_for("its end", || follower.0.try_wait().expect("a child")).code(), Some(128 + 15));
 }

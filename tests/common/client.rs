@@ -5,9 +5,10 @@ use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
+use raftring_testkit::PATIENCE;
 use socket2::{Domain, Socket, Type};
 
-use super::{CLUSTER, PATIENCE};
+use super::CLUSTER;
 
 /// Connects from an unused loopback address, because rejections are counted per address.
 pub(crate) fn connect(to: SocketAddr) -> TcpStream {

@@ -5,9 +5,10 @@ use std::net::TcpStream;
 
 use raftring::raftpb::{Entry, Message};
 use raftring::{Cores, Event, MemberId};
+use raftring_testkit::wait_until;
 
 use super::client::{Request, connect, read_head};
-use super::{Member, app, wait_until};
+use super::{Member, app};
 
 /// A leader for followers that do not read.
 pub(crate) fn start_leader(cores: &Cores) -> Member {

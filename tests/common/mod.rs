@@ -5,20 +5,20 @@ use std::net::{SocketAddr, TcpStream};
 use std::os::fd::AsFd;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raftring::raftpb::{Entry, Message, MessageType};
 use raftring::{
     Config, CoreStats, Cores, CoresConfig, Event, LinkReader, Listen, MemberId, Origin, PeerStats, Placement,
     Raft, SnapshotStatus, Transport,
 };
+use raftring_testkit::{PATIENCE, wait_until};
 
 pub mod client;
 pub mod dead_endpoint;
 pub mod follower;
 pub mod own_process;
 pub mod scripted;
-pub mod skip;
 #[cfg(feature = "rustls")]
 pub mod tls;
 
@@ -26,9 +26,6 @@ pub const CLUSTER: u64 = 0x1a2b;
 
 /// Operations that every core keeps pending in its ring: the polls of its doorbell and of its timer.
 pub const CORE_OPERATIONS: usize = 2;
-
-/// How long a test waits for something that must happen. Only a failing test waits that long.
-pub const PATIENCE: Duration = Duration::from_secs(120);
 
 /// A timeout that no test reaches: code that waits for it exceeds [`PATIENCE`].
 pub const NEVER: Duration = Duration::from_secs(3_600);
@@ -312,18 +309,6 @@ pub fn peer_stats(transport: &Transport, id: u64) -> PeerStats {
 
 /// Each attempt takes up to one second.
 const ANSWERS_MAX: usize = PATIENCE.as_secs() as usize;
-
-pub fn wait_until(what: &str, condition: impl FnMut() -> bool) {
-    wait_within(PATIENCE, what, condition);
-}
-
-pub fn wait_within(timeout: Duration, what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + timeout;
-    while !condition() {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        std::thread::sleep(Duration::from_millis(2));
-    }
-}
 
 /// Number of open descriptors of this process. The first call may count one more, which the test harness
 /// opens briefly, so tests check that there are no more than before.

@@ -9,8 +9,7 @@ use std::time::Instant;
 
 use prost::Message as _;
 use raftring::raftpb::Message;
-
-use super::PATIENCE;
+use raftring_testkit::PATIENCE;
 
 /// How to answer a post.
 #[derive(Clone, Debug)]

@@ -1,11 +1,17 @@
-//! The one way for a test to leave out what this machine cannot run. Every test program includes this file.
-#![allow(dead_code, unreachable_pub, reason = "each test program has only some of the needs")]
+//! The one way for a test to leave out what this machine cannot run. Tests have it from `raftring-testkit`.
+#![allow(
+    dead_code,
+    unreachable_pub,
+    reason = "the unit tests of raftring include it, and have only some of the needs"
+)]
 
 use std::fmt::Display;
+use std::fs::File;
 use std::io::Write;
 
 /// What a test needs of the machine.
 #[derive(Clone, Copy, Debug)]
+#[allow(missing_docs, reason = "most names say it all")]
 pub enum Need {
     Curl,
     /// A temporary directory on a disk, and a kernel that counts the pages that a thread dirties.
@@ -60,4 +66,8 @@ pub fn skip(need: Need, why: impl Display) {
     let line = format!("\nSKIPPED: {}: {why}\n", std::thread::current().name().unwrap_or("a test"));
     // The test harness would hide `eprintln!`. One write keeps the line whole.
     let _ = std::io::stderr().write_all(line.as_bytes());
+    // nextest hides that too, so `tests/run.sh` collects the reports in a file.
+    if let Some(path) = std::env::var_os("RAFTRING_SKIPPED_FILE") {
+        let _ = File::options().append(true).open(path).and_then(|mut file| file.write_all(line.as_bytes()));
+    }
 }

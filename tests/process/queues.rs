@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use crate::common::follower::{Follower, entry, message, start_leader};
 use crate::common::own_process::is_alone;
-use crate::common::{Member, app, peer_stats, wait_until};
+use crate::common::{Member, app, peer_stats};
 use crate::counting::live_bytes;
 use raftring::cores::SPARE_ITEMS;
 use raftring::proto::stream::ENCODED_BYTES_MAX;
 use raftring::raftpb::Message;
 use raftring::{Cores, CoresConfig};
+use raftring_testkit::wait_until;
 
 /// The capacity of a queue.
 const BURST: usize = 4096;

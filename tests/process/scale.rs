@@ -8,8 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::common::own_process::is_alone;
 use crate::common::{
-    CLUSTER, CORE_OPERATIONS, PATIENCE, app, core_stats, descriptors, disable_timeouts, resident_bytes,
-    wait_until,
+    CLUSTER, CORE_OPERATIONS, app, core_stats, descriptors, disable_timeouts, resident_bytes,
 };
 use crate::counting;
 use raftring::raftpb::{Message, MessageType};
@@ -17,6 +16,7 @@ use raftring::{
     Config, CoreStats, Cores, CoresConfig, Direction, Event, Listen, MemberId, Origin, Placement, Raft,
     SnapshotStatus, Transport, Via,
 };
+use raftring_testkit::{PATIENCE, wait_until};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Pairs of members that are each other's only peer.

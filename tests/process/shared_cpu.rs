@@ -5,14 +5,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use crate::common::core_stats;
 use crate::common::own_process::is_alone;
-use crate::common::skip::{Need, skip};
-use crate::common::{core_stats, wait_until};
 use raftring::cores::available_cpus;
 use raftring::raftpb::{Message, MessageType};
 use raftring::{
     Config, Cores, CoresConfig, Listen, MemberId, Origin, Placement, Raft, SnapshotStatus, Spin, Transport,
 };
+use raftring_testkit::{Need, skip, wait_until};
 use rustix::thread::{CpuSet, Pid, sched_setaffinity};
 
 /// Answers each message on the core that received it.

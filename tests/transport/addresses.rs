@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 
 use crate::common;
 use crate::common::dead_endpoint::DeadEndpoint;
-use crate::common::skip::{Need, skip};
-use crate::common::{Member, PATIENCE, app, wait_until};
+use crate::common::{Member, app};
 use raftring::raftpb::{Message, MessageType};
 use raftring::{Config, Cores, CoresConfig, Direction, Event, Listen, StartError, Transport};
+use raftring_testkit::{Need, PATIENCE, skip, wait_until};
 use socket2::SockRef;
 
 const LOOPBACK: &str = "127.0.0.1:0";

@@ -4,9 +4,10 @@ use std::future::Future;
 use std::time::Duration;
 
 use crate::common;
-use crate::common::{Member, PATIENCE, Pair};
+use crate::common::{Member, Pair};
 use raftring::raftpb::{Message, MessageType};
 use raftring::{Config, Cores, CoresConfig, SnapshotError, StreamKind, Transport, WaitError};
+use raftring_testkit::PATIENCE;
 use tokio::time::timeout;
 
 fn run<T>(future: impl Future<Output = T>) -> T {

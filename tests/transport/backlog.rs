@@ -1,9 +1,10 @@
 //! Queued bytes of a whole process: they have one common limit, and a shared payload counts once.
 
 use crate::common::follower::{Follower, entry, message, start_leader};
-use crate::common::{Member, PATIENCE, peer_stats, wait_until};
+use crate::common::{Member, peer_stats};
 use raftring::cores::Refused;
 use raftring::{Cores, CoresConfig, DropReason, MemberId};
+use raftring_testkit::{PATIENCE, wait_until};
 
 const ENTRY_BYTES: usize = 64 << 10;
 

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::common::{Application, Member, PATIENCE, Pair, app, core_stats, wait_until};
+use crate::common::{Application, Member, Pair, app, core_stats};
 use bytes::Bytes;
 use raftring::proto::stream::HOLD_MAX;
 use raftring::raftpb::{Message, MessageType};
 use raftring::{
     Config, Cores, CoresConfig, Event, MemberId, Origin, Raft, RejectReason, SnapshotStatus, Via,
 };
+use raftring_testkit::{PATIENCE, wait_until};
 
 /// The documented capacity of the backlog.
 const BACKLOG_MESSAGES: u64 = 4096;

@@ -10,8 +10,9 @@ use raftring::raftpb::{Entry, Message, MessageType};
 use raftring::{
     Config, Cores, CoresConfig, Driver, Listen, MemberId, Origin, Raft, SnapshotStatus, Transport,
 };
+use raftring_testkit::{PATIENCE, wait_until};
 
-use crate::common::{PATIENCE, app, disable_timeouts, peer_stats, wait_until};
+use crate::common::{app, disable_timeouts, peer_stats};
 
 const PEERS: usize = 16;
 const APPEND_BYTES: usize = 16 << 10;

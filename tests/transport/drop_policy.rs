@@ -7,11 +7,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::common::follower::{Follower, entry, message, start_leader};
-use crate::common::{Application, Member, PATIENCE, Pair, app, peer_stats, wait_until};
+use crate::common::{Application, Member, Pair, app, peer_stats};
 use prost::Message as _;
 use raftring::cores::{Rank, Refused};
 use raftring::raftpb::{ClassCounts, Message, MessageClass, MessageType};
 use raftring::{Cores, CoresConfig, DropReason, Event, MemberId, Origin, Raft, RejectReason, SnapshotStatus};
+use raftring_testkit::{PATIENCE, wait_until};
 
 /// The capacity of a send queue, and of the backlog for an application.
 const ROOM: usize = 4096;

@@ -5,12 +5,13 @@ use std::sync::{Arc, Mutex};
 
 use crate::common::client::{Request, connect, read_head};
 use crate::common::dead_endpoint::DeadEndpoint;
-use crate::common::{Member, PATIENCE, app, core_stats, wait_until};
+use crate::common::{Member, app, core_stats};
 use raftring::raftpb::{Message, MessageType};
 use raftring::{
     ClusterId, Config, Cores, CoresConfig, DialError, DialRefusal, Event, Level, LogObserver, MemberId,
     Observer, TransportId,
 };
+use raftring_testkit::{PATIENCE, wait_until};
 
 fn start(id: u64, cores: &Cores, adjust: impl FnOnce(&mut Config)) -> Member {
     Member::start(id, cores, "127.0.0.1:0".parse().expect("an address"), adjust)

@@ -8,8 +8,9 @@ use std::task::Poll;
 
 use raftring::raftpb::Message;
 use raftring::{Cores, CoresConfig, Event, Transport};
+use raftring_testkit::{PATIENCE, wait_until};
 
-use crate::common::{Member, PATIENCE, app, disable_timeouts, peer_stats, wait_until};
+use crate::common::{Member, app, disable_timeouts, peer_stats};
 
 const FOLLOWERS: u64 = 15;
 const PROPOSALS: u64 = 200;

@@ -5,14 +5,14 @@ use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use crate::common::client::{Request, answer};
-use crate::common::skip::{Need, skip};
-use crate::common::{Application, Member, PATIENCE, Pair, app, peer_stats, wait_until};
+use crate::common::{Application, Member, Pair, app, peer_stats};
 use prost::Message as _;
 use raftring::raftpb::{ClassCounts, Message, MessageClass, MessageType};
 use raftring::{
     DropReason, Event, Fault, Injection, InjectionId, MemberId, Placement, RejectReason, Side,
     SnapshotStatus, Via,
 };
+use raftring_testkit::{Need, PATIENCE, skip, wait_until};
 
 /// A message from 1 to 2 that is identified by its number.
 fn of_type(kind: MessageType, number: u64) -> Message {

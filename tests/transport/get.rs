@@ -9,12 +9,12 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::common::dead_endpoint::DeadEndpoint;
-use crate::common::skip::{Need, skip};
-use crate::common::{CLUSTER, Member, PATIENCE, core_stats, wait_until};
+use crate::common::{CLUSTER, Member, core_stats};
 use raftring::{
     Answer, ClusterId, Config, Cores, CoresConfig, Event, GetError, GetOptions, GetReply, Listen, Refusal,
     Reply, Request, RouteServer, Transport, get, post,
 };
+use raftring_testkit::{Need, PATIENCE, skip, wait_until};
 
 const LOOPBACK: &str = "127.0.0.1:0";
 

@@ -4,12 +4,13 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::common::{PATIENCE, Pair, app, wait_until};
+use crate::common::{Pair, app};
 use raftring::raftpb::{Entry, Message, MessageType, Snapshot};
 use raftring::{
     DropReason, Event, Fault, Group, GroupError, GroupId, Injection, MemberId, Origin, Raft, RejectReason,
     SnapshotError, SnapshotStatus, Transport, Via,
 };
+use raftring_testkit::{PATIENCE, wait_until};
 
 /// A replica that remembers what it gets.
 #[derive(Default)]

@@ -7,9 +7,10 @@ use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::common::{CLUSTER, Member, PATIENCE, Pair, app, core_stats, peer_stats, wait_until};
+use crate::common::{CLUSTER, Member, Pair, app, core_stats, peer_stats};
 use raftring::raftpb::{Message, MessageType};
 use raftring::{Cores, CoresConfig, DropReason, Event, MemberId, PeerError, Placement, Transport, Via};
+use raftring_testkit::{PATIENCE, wait_until};
 
 /// Two members, each listening on core 0 with its peer on the last core. With one CPU nothing is handed over.
 fn apart() -> Pair {

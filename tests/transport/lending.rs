@@ -3,9 +3,10 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
-use crate::common::{Application, Member, Pair, app, normalised, wait_until};
+use crate::common::{Application, Member, Pair, app, normalised};
 use raftring::raftpb::{Entry, Message, MessageType};
 use raftring::{Cores, CoresConfig, MemberId, Origin, Raft, SnapshotStatus, Via};
+use raftring_testkit::wait_until;
 
 /// Number of messages, of all shapes.
 const MESSAGES: u64 = 20_000;

@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftring::{Cores, CoresConfig, Event, Level, MemberId, NoLinkReason, Responder, StreamKind, Via};
+use raftring_testkit::{PATIENCE, wait_until};
 
-use crate::common::{Member, NEVER, PATIENCE, app, wait_until};
+use crate::common::{Member, NEVER, app};
 
 /// What a proxy does with the offer of a link. It forwards everything else.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -5,9 +5,10 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::common::{CLUSTER, Member, NEVER, PATIENCE, Pair, app, normalised, peer_stats, wait_until};
+use crate::common::{CLUSTER, Member, NEVER, Pair, app, normalised, peer_stats};
 use raftring::raftpb::{Message, MessageType};
 use raftring::{Cores, CoresConfig, Direction, Event, Fault, Injection, Side, StreamKind, Via};
+use raftring_testkit::{PATIENCE, wait_until};
 
 /// Whether the `msgapp` and the `message` stream to this peer are links.
 fn links(member: &Member, peer: u64) -> [bool; 2] {

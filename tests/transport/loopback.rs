@@ -7,11 +7,12 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use crate::common;
-use crate::common::{Application, CORE_OPERATIONS, Member, PATIENCE, Pair, app, core_stats, wait_until};
+use crate::common::{Application, CORE_OPERATIONS, Member, Pair, app, core_stats};
 use raftring::raftpb::{Entry, Message, MessageType};
 use raftring::{
     Cores, CoresConfig, DropReason, Event, MemberId, RejectReason, Spin, StopHandle, Transport, Via,
 };
+use raftring_testkit::{PATIENCE, wait_until};
 
 const EVERY_TYPE: [MessageType; 12] = [
     MessageType::MsgProp,

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use crate::common::client::{Request, exchange};
 use crate::common::follower::{Follower, entry, message, start_leader};
-use crate::common::{PATIENCE, Pair, app, wait_until};
+use crate::common::{Pair, app};
 use raftring::metrics::{FOREIGN_IDS_MAX, Metrics, Stage};
 use raftring::proto::codec::message_size;
 use raftring::raftpb::{Message, MessageType};
 use raftring::{
     Cores, CoresConfig, Dialect, DropReason, Event, MemberId, RejectReason, Transport, metrics_of,
 };
+use raftring_testkit::{PATIENCE, wait_until};
 
 /// Parses the text into sample names with labels and their values.
 fn lines(text: &str) -> BTreeMap<String, f64> {

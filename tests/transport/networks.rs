@@ -9,15 +9,13 @@ use std::os::fd::AsFd;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::common::skip::{Need, skip};
-use crate::common::{
-    CORE_OPERATIONS, Member, NEVER, PATIENCE, Pair, app, core_stats, own_process, wait_until,
-};
+use crate::common::{CORE_OPERATIONS, Member, NEVER, Pair, app, core_stats, own_process};
 use raftring::raftpb::{Message, MessageType, Snapshot, SnapshotMetadata};
 use raftring::snapshot::FileSource;
 use raftring::{
     Config, Cores, CoresConfig, Direction, Event, RoundTripper, SnapshotError, SnapshotStatus, Via,
 };
+use raftring_testkit::{Need, PATIENCE, skip, wait_until};
 use rustix::process::{PidfdFlags, PidfdGetfdFlags, getpid, pidfd_getfd, pidfd_open};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use socket2::{SockRef, Type};

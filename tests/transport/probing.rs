@@ -6,9 +6,10 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use crate::common::dead_endpoint::DeadEndpoint;
-use crate::common::{Member, PATIENCE, Pair, wait_until};
+use crate::common::{Member, Pair};
 use raftring::proto::probe::Warning;
 use raftring::{Config, Cores, CoresConfig, Event, Fault, Injection, ProbeStats, RoundTripper};
+use raftring_testkit::{PATIENCE, wait_until};
 
 const INTERVAL: Duration = Duration::from_millis(200);
 

@@ -47,9 +47,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use crate::common::client::read_head;
-use crate::common::{Member, PATIENCE, Pair, app, wait_until};
+use crate::common::{Member, Pair, app};
 use raftring::raftpb::{Message, MessageType};
 use raftring::{Cores, CoresConfig, DialError, DropReason, Event, MemberId};
+use raftring_testkit::{PATIENCE, wait_until};
 
 fn to(id: u64, number: u64) -> Message {
     Message { to: Some(id), ..app(number, 1) }

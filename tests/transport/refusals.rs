@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::common::skip::{Need, skip};
-use crate::common::{Application, PATIENCE, core_stats, own_process};
+use crate::common::{Application, core_stats, own_process};
 use raftring::cores::available_cpus;
 use raftring::proto::version::Version;
 use raftring::raftpb::{Message, MessageType};
@@ -14,6 +13,7 @@ use raftring::{
     Config, Cores, CoresConfig, Driver, Listen, MemberId, PeerError, Placement, SnapshotStatus, Spin,
     StartError, Transport,
 };
+use raftring_testkit::{Need, PATIENCE, skip};
 
 /// The error of a transport that is started with these settings.
 fn refused(adjust: impl FnOnce(&mut Config)) -> String {

@@ -4,10 +4,11 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 
 use raftring::{Cores, CoresConfig, Event, Fault, Injection, MemberId};
+use raftring_testkit::{PATIENCE, wait_until};
 use socket2::SockRef;
 
 use crate::common::dead_endpoint::DeadEndpoint;
-use crate::common::{Member, PATIENCE, Pair, wait_until};
+use crate::common::{Member, Pair};
 
 fn reports(member: &Member) -> Vec<MemberId> {
     member.application.refused.lock().expect("no panic").clone()

@@ -7,10 +7,11 @@ use std::net::TcpStream;
 use std::time::Instant;
 
 use crate::common::scripted::{Reply, Scripted};
-use crate::common::{Member, PATIENCE, app, core_stats, wait_until};
+use crate::common::{Member, app, core_stats};
 use prost::Message as _;
 use raftring::raftpb::{Message, MessageType, Snapshot};
 use raftring::{Cores, CoresConfig, DropReason, Event, MemberId, PeerError, SnapshotStatus};
+use raftring_testkit::{PATIENCE, wait_until};
 
 /// A member that member 1 does not know.
 const UNKNOWN: u64 = 9;

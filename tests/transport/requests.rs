@@ -9,12 +9,13 @@ use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use crate::common::scripted::{Reply, Scripted};
-use crate::common::{NEVER, PATIENCE, Pair, app, wait_until};
+use crate::common::{NEVER, Pair, app};
 use bytes::Bytes;
 use raftring::{
     Event, Fault, Injection, LinkReader, LinkRuntime, MemberId, PeerRequests, RejectReason, RequestError,
     Responder, Response, Side, StreamKind, WaitError,
 };
+use raftring_testkit::{PATIENCE, wait_until};
 
 /// As many requests as may wait for one member, see `docs/limits.md`.
 const REQUESTS_MAX: usize = 4096;

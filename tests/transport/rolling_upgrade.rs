@@ -9,7 +9,7 @@ use std::net::{TcpListener, TcpStream};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::common::{Member, PATIENCE, app, peer_stats, wait_until};
+use crate::common::{Member, app, peer_stats};
 use prost::Message as _;
 use raftring::buf::Pool;
 use raftring::proto::http::body::BodyDecoder;
@@ -17,6 +17,7 @@ use raftring::proto::http::head::Framing;
 use raftring::proto::stream::{StreamReader, StreamReaderConfig};
 use raftring::raftpb::{Message, MessageType};
 use raftring::{Config, Cores, CoresConfig, Dialect, FrameLimits, StreamKind, Version, Via};
+use raftring_testkit::{PATIENCE, wait_until};
 
 /// The members of the recording.
 const RELEASED: u64 = 0x1c6f_c0e1_5519_d5ec;

@@ -6,9 +6,10 @@ use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::common::{PATIENCE, Pair, app, peer_stats, wait_until};
+use crate::common::{Pair, app, peer_stats};
 use raftring::raftpb::{Entry, Message};
 use raftring::{Event, RoundTrips};
+use raftring_testkit::{PATIENCE, wait_until};
 
 fn round_trips(pair: &Pair) -> [Option<RoundTrips>; 2] {
     [(&pair.one, 2), (&pair.two, 1)].map(|(member, peer)| peer_stats(member.transport(), peer).round_trips)

@@ -6,10 +6,11 @@ use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::common::{Application, Member, NEVER, PATIENCE, core_stats, wait_until};
+use crate::common::{Application, Member, NEVER, core_stats};
 use raftring::proto::handshake::Refusal;
 use raftring::routes::{Answer, Reply, Request};
 use raftring::{Config, Cores, CoresConfig, Event};
+use raftring_testkit::{PATIENCE, wait_until};
 
 /// An application that answers some paths immediately and passes all other requests to the test.
 struct Site {

@@ -6,11 +6,11 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant};
 
-use crate::common::skip::{Need, skip};
-use crate::common::{CLUSTER, Member, PATIENCE, Pair, app, core_stats, peer_stats, wait_until};
+use crate::common::{CLUSTER, Member, Pair, app, core_stats, peer_stats};
 use bytes::Bytes;
 use raftring::raftpb::{Entry, Message, MessageType};
 use raftring::{Config, Cores, CoresConfig, Direction, DropReason, Event, Placement, ReadError, Sent};
+use raftring_testkit::{Need, PATIENCE, skip, wait_until};
 
 fn message(kind: MessageType, data: impl Into<Bytes>) -> Message {
     let entries = vec![Entry { data: Some(data.into()), ..Entry::default() }];

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use raftring::{CoresConfig, Driver, Event};
+use raftring_testkit::PATIENCE;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::common::own_process::is_alone;
-use crate::common::{PATIENCE, Pair, app};
+use crate::common::{Pair, app};
 
 /// Signals each thread of this process: the kernel prefers the one whose id is given.
 fn interrupt_all_threads() {

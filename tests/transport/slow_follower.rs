@@ -4,8 +4,9 @@ use std::time::{Duration, Instant};
 
 use raftring::raftpb::{Message, MessageType};
 use raftring::{Cores, CoresConfig, Event, Level, MemberId};
+use raftring_testkit::{PATIENCE, wait_until};
 
-use crate::common::{Member, PATIENCE, app, peer_stats, wait_until};
+use crate::common::{Member, app, peer_stats};
 
 /// Sends the follower the entry `index`, which it answers after `pause`. Returns when the leader has the answer.
 fn replicate(leader: &Member, follower: &Member, index: u64, pause: Duration) {

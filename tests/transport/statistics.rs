@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use crate::common::client::{Request, exchange};
-use crate::common::{PATIENCE, Pair, app, peer_stats, wait_until};
+use crate::common::{Pair, app, peer_stats};
 use bytes::Bytes;
 use raftring::proto::stats::{MINIMUM_START, RaftState};
 use raftring::raftpb::{Message, MessageType};
 use raftring::{Dialect, MemberId, Responder, Response, StreamKind};
+use raftring_testkit::{PATIENCE, wait_until};
 use serde_json::Value;
 
 fn parse(json: &str) -> Value {

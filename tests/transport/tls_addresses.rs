@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use crate::common::skip::{Need, skip};
 use crate::common::tls::Authority;
-use crate::common::{Member, PATIENCE, Pair, wait_until};
+use crate::common::{Member, Pair};
 use raftring::{Config, Cores, CoresConfig, Event, Tls};
+use raftring_testkit::{Need, PATIENCE, skip, wait_until};
 
 /// A directory that is removed at the end of a test.
 struct Folder(PathBuf);

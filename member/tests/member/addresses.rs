@@ -1,13 +1,13 @@
 //! Members behind mapped ports, host names and load balancers.
 
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::mpsc::channel;
 use std::{io, thread};
 
 use raftring_member::{Config, Failure, Member};
+use raftring_testkit::{Need, PATIENCE, eventually, free_port, skip};
 
-use crate::cluster::{LONG, Site, Words, eventually, together, words};
-use crate::skip::{Need, skip};
+use crate::cluster::{Site, Words, together, words};
 
 fn address(site: &Site, at: usize) -> SocketAddr {
     site.url(at)["http://".len()..].parse().expect("an address")
@@ -56,9 +56,7 @@ fn a_url_with_the_address_of_another_machine_names_the_setting() {
 fn a_member_whose_name_does_not_resolve_yet_listens_on_both_families() {
     let Ok(free) = TcpListener::bind("[::1]:0") else { return skip(Need::Ipv6, "there is no address ::1") };
     drop(free);
-    // Below the ports that the system gives to connections.
-    let is_free = |port: &u16| TcpListener::bind(("::", *port)).is_ok();
-    let port = (18_000 + (std::process::id() % 2_000) as u16..).find(is_free).expect("a port");
+    let port = free_port(Ipv6Addr::UNSPECIFIED).port();
     let site = Site::new(1);
     let _member = site
         .try_open(0, Config::new("words", format!("http://later.invalid:{port}"), [""; 0]))
@@ -77,7 +75,7 @@ fn a_member_joins_by_a_load_balancer_that_first_picks_the_member_itself() {
     let mut config = site.config(2);
     config.members = site.urls([9]);
     assert_eq!(words(&site.try_open(2, config).expect("a member")), ["before"]);
-    assert_eq!(picks.recv_timeout(LONG), Ok(address(&site, 2)));
+    assert_eq!(picks.recv_timeout(PATIENCE), Ok(address(&site, 2)));
 }
 
 #[test]

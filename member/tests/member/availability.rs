@@ -8,8 +8,9 @@ use std::{fs, thread};
 
 use raftring_member::raftring::{Cores, CoresConfig, Event, GetOptions, get};
 use raftring_member::{Entry, Failure, Member, StateMachine};
+use raftring_testkit::{PATIENCE, eventually};
 
-use crate::cluster::{LONG, Log, Site, Words, eventually, leader, metric, together, words};
+use crate::cluster::{Log, Site, Words, leader, metric, together, words};
 
 /// Words that wait for the test.
 #[derive(Default)]
@@ -71,7 +72,7 @@ fn priorities(name: &str) -> BTreeSet<String> {
 fn member_id(member: &Member<Words>, url: &str) -> u64 {
     let cores = Cores::start(&CoresConfig::unpinned(1)).expect("cores");
     let hello =
-        get(&cores, &GetOptions::within(LONG), &member.status().url, "/member").expect("a hello").body;
+        get(&cores, &GetOptions::within(PATIENCE), &member.status().url, "/member").expect("a hello").body;
     let hello = String::from_utf8_lossy(&hello);
     let id = hello.lines().find_map(|line| line.strip_prefix("member ")?.strip_suffix(url));
     u64::from_str_radix(id.expect("a member").trim(), 16).expect("an id")
@@ -85,7 +86,7 @@ fn a_member_whose_restore_fails_has_never_voted() {
     let (state, begun, result) = Gated::with_slow_restore();
     thread::scope(|scope| {
         let joins = scope.spawn(|| Member::open(site.dir(3), site.config(3), state));
-        begun.recv_timeout(LONG).expect("a snapshot");
+        begun.recv_timeout(PATIENCE).expect("a snapshot");
         pass_ticks(&one);
         result.send(Err(io::ErrorKind::OutOfMemory.into())).expect("it waits");
         assert!(matches!(joins.join().expect("no panic"), Err(Failure::Restore(_))));

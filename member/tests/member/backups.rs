@@ -6,8 +6,9 @@ use std::io::{self, Read, Write};
 use std::process::{Command, Stdio};
 
 use raftring_member::{Config, Error, Failure, restore};
+use raftring_testkit::eventually;
 
-use crate::cluster::{Site, eventually, together, words};
+use crate::cluster::{Site, together, words};
 
 #[test]
 fn a_backup_under_writes_becomes_a_cluster_that_refuses_the_old_members() {

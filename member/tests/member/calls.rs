@@ -7,8 +7,9 @@ use std::time::Duration;
 use raftring_member::{
     ClientId, Entry, Error, Failure, FrozenView, Member, Pending, Refusal, StateMachine, WRITE_BYTES_MAX,
 };
+use raftring_testkit::eventually;
 
-use crate::cluster::{Site, eventually, leader, metric, together, words};
+use crate::cluster::{Site, leader, metric, together, words};
 
 #[test]
 fn every_member_writes_in_order_and_reads_all_writes() {

@@ -3,14 +3,15 @@
 use std::time::Duration;
 
 use raftring_member::{Failure, Member, Refusal, Status};
+use raftring_testkit::PATIENCE;
 
-use crate::cluster::{LONG, Site, Words, leader, together};
+use crate::cluster::{Site, Words, leader, together};
 
 /// Follows the changes after `seen`, without `status`, until one has the property.
 #[track_caller]
 fn follow(member: &Member<Words>, mut seen: Status, holds: impl Fn(&Status) -> bool) -> Status {
     while !holds(&seen) {
-        seen = member.changed(&seen).wait_timeout(LONG).expect("a change").expect("it runs");
+        seen = member.changed(&seen).wait_timeout(PATIENCE).expect("a change").expect("it runs");
     }
     seen
 }
@@ -30,7 +31,7 @@ fn every_member_learns_of_a_leader_a_replica_and_a_removal() {
     let begun_before = members[0].changed(&seen);
     config.votes = false;
     let replica = site.try_open(3, config).expect("a replica");
-    assert!(begun_before.wait_timeout(LONG).is_ok_and(|status| status.is_ok()));
+    assert!(begun_before.wait_timeout(PATIENCE).is_ok_and(|status| status.is_ok()));
     follow(&members[0], seen, |status| status.replicas == [site.url(3)]);
 
     let seen = replica.status();
@@ -72,7 +73,7 @@ fn a_status_is_serialized_with_the_names_of_its_fields() {
     let site = Site::new(2);
     let members = together::<_, 2>(|at| site.open(at));
     let mut status = members[0].status();
-    crate::cluster::eventually(|| {
+    raftring_testkit::eventually(|| {
         status = members[leader(&members)].status();
         !status.peers.is_empty()
     });

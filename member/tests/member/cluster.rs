@@ -2,17 +2,13 @@
 
 use std::io::{self, BufRead, Write};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
-use std::{process, thread};
+use std::thread;
 
 use raftring_member::slog::{self, Drain, Logger, Never, OwnedKVList, Record};
 use raftring_member::{Config, Entry, Failure, Member, StateMachine};
+use raftring_testkit::{PATIENCE, eventually, own_host};
 use tempfile::TempDir;
-
-/// Only a test that fails waits so long.
-pub(crate) const LONG: Duration = Duration::from_secs(90);
 
 #[derive(Clone, Default)]
 pub(crate) struct Words(pub(crate) Vec<String>);
@@ -50,10 +46,7 @@ pub(crate) struct Site {
 
 impl Site {
     pub(crate) fn new(first: usize) -> Self {
-        static NEXT: AtomicU32 = AtomicU32::new(1);
-        let [low, high, ..] = process::id().to_le_bytes();
-        let host = format!("127.{}.{low}.{}", high | 128, NEXT.fetch_add(1, Ordering::Relaxed));
-        Self { root: TempDir::new().expect("a directory"), host, first }
+        Self { root: TempDir::new().expect("a directory"), host: own_host().to_string(), first }
     }
 
     pub(crate) fn url(&self, at: usize) -> String {
@@ -81,7 +74,7 @@ impl Site {
 
     pub(crate) fn config(&self, at: usize) -> Config {
         let mut config = Config::new("words", self.url(at), self.urls(0..self.first));
-        (config.timeout, config.log_bytes) = (LONG, 16 << 10);
+        (config.timeout, config.log_bytes) = (PATIENCE, 16 << 10);
         config
     }
 
@@ -167,13 +160,4 @@ pub(crate) fn together<T: Send, const N: usize>(start: impl Fn(usize) -> T + Syn
 
 pub(crate) fn words(member: &Member<Words>) -> Vec<String> {
     member.read(|words| words.0.clone()).wait().expect("a read")
-}
-
-#[track_caller]
-pub(crate) fn eventually(mut holds: impl FnMut() -> bool) {
-    let end = Instant::now() + LONG;
-    while !holds() {
-        assert!(Instant::now() < end, "it never happened");
-        thread::sleep(Duration::from_millis(20));
-    }
 }

@@ -8,13 +8,13 @@ use std::sync::mpsc::channel;
 use std::thread;
 
 use raftring_member::{CALLS_MAX, Config, Entry, Failure, LocalCluster, Refusal, StateMachine};
+use raftring_testkit::{Need, PATIENCE, eventually, skip};
 
-use crate::cluster::{LONG, Words, eventually, words};
-use crate::skip::{Need, skip};
+use crate::cluster::{Words, words};
 
 /// A few writes make a checkpoint.
 pub(crate) fn small_log(_: usize, config: &mut Config) {
-    (config.timeout, config.log_bytes) = (LONG, 1 << 10);
+    (config.timeout, config.log_bytes) = (PATIENCE, 1 << 10);
 }
 
 /// Repeats a test until its crash has lost something: the kernel, or a `sync` of another process, may write pages back at any time.
@@ -183,7 +183,7 @@ fn a_state_that_syncs_survives_although_all_its_pages_are_dirty_again() {
 
 #[test]
 fn a_leader_that_crashes_under_load_loses_no_answered_write() {
-    let patient = |_, config: &mut Config| config.timeout = LONG;
+    let patient = |_, config: &mut Config| config.timeout = PATIENCE;
     let mut cluster = LocalCluster::start_with(3, patient, |_| Words::default()).expect("a cluster");
     let old = cluster.leader();
     let writes: Vec<_> = (0..500).map(|number| cluster.member(old).write(number.to_string())).collect();

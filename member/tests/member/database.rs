@@ -5,9 +5,10 @@ use std::io::{self, BufRead, Write};
 use std::thread;
 
 use raftring_member::{Entry, Failure, FrozenView, Member, StateMachine};
+use raftring_testkit::eventually;
 use redb::{Database, Durability, ReadTransaction, ReadableTable, TableDefinition};
 
-use crate::cluster::{Log, Site, eventually, metric, together};
+use crate::cluster::{Log, Site, metric, together};
 
 /// Its only row has the index of the last write, and the number of writes.
 const ROW: TableDefinition<'_, (), (u64, u64)> = TableDefinition::new("counter");

@@ -2,11 +2,11 @@
 
 use std::fs;
 use std::path::Path;
-use std::sync::Mutex;
 
 use raftring_member::{ClientId, Config, Error, Failure, inspect, recover};
+use raftring_testkit::{PATIENCE, take_turn};
 
-use crate::cluster::{LONG, Site, together, words};
+use crate::cluster::{Site, together, words};
 
 /// `tests/released/` has a directory for each format. None of them may ever change.
 #[test]
@@ -23,9 +23,6 @@ fn a_directory_of_format_2_opens() {
     check_released(&site);
 }
 
-/// Both are at one URL, so they take turns.
-static RELEASED_URL: Mutex<()> = Mutex::new(());
-
 fn released(format: &str) -> Site {
     let site = Site::new(1);
     fs::create_dir(site.dir(0)).expect("a directory");
@@ -39,9 +36,10 @@ fn released(format: &str) -> Site {
 }
 
 fn check_released(site: &Site) {
-    let _alone = RELEASED_URL.lock();
+    // The directories of both formats have this URL.
+    let _turn = take_turn("127.0.59.1");
     let mut config = Config::new("words", "http://127.0.59.1:23800", [""; 0]);
-    config.timeout = LONG;
+    config.timeout = PATIENCE;
     let member = site.try_open(0, config).expect("a member");
     assert_eq!(words(&member), ["in", "the snapshot", "and in", "the log"]);
     assert_eq!(member.write_once(ClientId(3), 7, "again").wait(), Err(Error::AppliedBefore));

@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use raftring_member::{Config, Failure, Member, restore};
+use raftring_testkit::{Need, eventually, skip};
 
-use crate::cluster::{Site, Words, eventually, metric, together};
-use crate::processes::Process;
-use crate::skip::{Need, skip};
+use crate::cluster::{Site, Words, metric, together};
+use crate::processes::Example;
 use crate::snapshots::Database;
 
 /// It is unmounted when it is dropped.
@@ -75,15 +75,15 @@ impl Drop for Frozen<'_> {
 }
 
 /// The first member, which bootstraps the cluster and leads it, is on the image.
-fn start(site: &Site, image: &Image, at: usize) -> Process {
-    Process::map(site, at, &if at == 0 { image.mounted.join("0") } else { site.dir(at) })
+fn start(site: &Site, image: &Image, at: usize) -> Example {
+    Example::map(site, at, &if at == 0 { image.mounted.join("0") } else { site.dir(at) })
 }
 
 #[test]
 fn a_power_cut_of_all_members_loses_no_write() {
     let site = Site::new(3);
     let Some(image) = Image::new(&site) else { return };
-    let start = |at: usize| Process::map(&site, at, &image.mounted.join(format!("new/{at}")));
+    let start = |at: usize| Example::map(&site, at, &image.mounted.join(format!("new/{at}")));
     let mut members = [0, 1, 2].map(start);
     (0..30).for_each(|number| _ = members[number % 3].ask(&format!("set {number} kept")));
     drop(members);
@@ -136,7 +136,7 @@ fn a_leader_whose_disk_hangs_is_replaced() {
 #[test]
 fn a_probe_that_fails_is_logged_with_its_cause() {
     let site = Site::new(3);
-    let mut members = [0, 1, 2].map(|at| Process::map(&site, at, &site.dir(at)));
+    let mut members = [0, 1, 2].map(|at| Example::map(&site, at, &site.dir(at)));
     members[0].ask("set before failure");
     let probe = site.dir(0).join("member.probe");
     eventually(|| fs::remove_file(&probe).and_then(|()| fs::create_dir(&probe)).is_ok());

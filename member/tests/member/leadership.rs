@@ -4,8 +4,9 @@ use std::sync::mpsc::channel;
 use std::time::Duration;
 
 use raftring_member::{CALLS_MAX, Failure, Member, Refusal, recover};
+use raftring_testkit::{PATIENCE, eventually};
 
-use crate::cluster::{LONG, Site, Words, eventually, leader, metric, together, words};
+use crate::cluster::{Site, Words, leader, metric, together, words};
 
 /// Makes `next` the leader, and writes a word in its term. Returns the term, and the number of words.
 ///
@@ -24,7 +25,7 @@ fn lead_and_write(asked: &Member<Words>, next: &Member<Words>, word: &str) -> (u
             }
             Err(error) => {
                 assert_eq!(error, Refusal::Deposed.into());
-                assert_eq!(next.deposed(term).wait_timeout(LONG).ok(), Some(Ok(())), "it still leads");
+                assert_eq!(next.deposed(term).wait_timeout(PATIENCE).ok(), Some(Ok(())), "it still leads");
             }
         }
         written.is_some()

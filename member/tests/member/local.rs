@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use raftring_member::raftring::{Fault, Injection};
 use raftring_member::{Config, Failure, LocalCluster, Refusal};
+use raftring_testkit::{PATIENCE, eventually};
 
-use crate::cluster::{LONG, Words, eventually, together, words};
+use crate::cluster::{Words, together, words};
 
 fn patient(_: usize, config: &mut Config) {
-    config.timeout = LONG;
+    config.timeout = PATIENCE;
 }
 
 /// Three members, and the directories of their starts.
@@ -56,7 +57,7 @@ fn clusters_of_several_sizes_run_side_by_side() {
 
 #[test]
 fn a_read_replica_joins_the_voters() {
-    let configure = |at, config: &mut Config| (config.timeout, config.votes) = (LONG, at < 2);
+    let configure = |at, config: &mut Config| (config.timeout, config.votes) = (PATIENCE, at < 2);
     let mut cluster = LocalCluster::start_with(3, configure, |_| Words::default()).expect("a cluster");
     let status = cluster.member(2).status();
     assert_eq!((status.voters.len(), status.replicas), (2, vec![status.url]));
@@ -130,7 +131,7 @@ fn a_mistake_in_one_member_fails_the_start() {
 
 #[test]
 fn a_cluster_of_one_grows_and_replaces_a_wiped_member() -> Result<(), Box<dyn std::error::Error>> {
-    let strict = |_, config: &mut Config| (config.timeout, config.require_allow) = (LONG, true);
+    let strict = |_, config: &mut Config| (config.timeout, config.require_allow) = (PATIENCE, true);
     let mut cluster = LocalCluster::start_with(1, strict, |_| Words::default())?;
     cluster.member(0).write("a").wait()?;
     assert!(matches!(cluster.add(|config| config.url.clear()), Err(Failure::Config { setting: "url", .. })));

@@ -4,11 +4,12 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 
 use raftring_member::LocalCluster;
+use raftring_testkit::eventually;
 use tracing::field::Field;
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
 
-use crate::cluster::{Words, eventually};
+use crate::cluster::Words;
 
 /// Collects events as text.
 #[derive(Clone, Default)]

@@ -8,8 +8,9 @@ use std::thread;
 use std::time::{Duration, SystemTime};
 
 use raftring_member::{Config, Entry, Failure, Member, Refusal, StateMachine};
+use raftring_testkit::eventually;
 
-use crate::cluster::{Log, Site, eventually, metric, together};
+use crate::cluster::{Log, Site, metric, together};
 
 /// Stands for a database: it outlives its member, and blocks it while it is locked.
 #[derive(Clone, Default)]

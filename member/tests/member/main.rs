@@ -22,13 +22,9 @@ mod moves;
 mod opening;
 mod processes;
 mod recovery;
-#[path = "../../../tests/common/released_json.rs"]
-mod released_json;
 mod released_routes;
 mod restores;
 mod shards;
-#[path = "../../../tests/common/skip.rs"]
-mod skip;
 mod snapshots;
 mod sqlite;
 mod starting;

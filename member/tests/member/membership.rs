@@ -6,10 +6,11 @@ use std::thread;
 use std::time::Duration;
 
 use raftring_member::raftring::Event;
+use raftring_testkit::{PATIENCE, eventually};
 
 use raftring_member::{Config, Failure, Member, Refusal};
 
-use crate::cluster::{LONG, Log, Site, Words, eventually, metric, together, words};
+use crate::cluster::{Log, Site, Words, metric, together, words};
 use crate::snapshots::{Database, Saves};
 
 #[test]
@@ -84,8 +85,9 @@ fn a_removed_member_is_notified_although_it_knows_no_present_member() {
     for (at, former) in [one, two].into_iter().enumerate() {
         eventually(|| three.remove(&site.url(at)).wait().is_ok() || !former.status().is_running);
     }
-    let ended =
-        site.try_open(2, site.config(2)).and_then(|lost| lost.ended().wait_timeout(LONG).expect("it stops"));
+    let ended = site
+        .try_open(2, site.config(2))
+        .and_then(|lost| lost.ended().wait_timeout(PATIENCE).expect("it stops"));
     assert!(matches!(ended, Err(Failure::Removed)));
 }
 
@@ -169,7 +171,7 @@ fn initial_members_that_all_lose_their_disks_bootstrap_no_second_cluster_beside_
     });
     thread::scope(|scope| {
         let bootstraps = scope.spawn(|| site.try_open(0, config));
-        dials.recv_timeout(LONG).expect("the later member connects");
+        dials.recv_timeout(PATIENCE).expect("the later member connects");
         let _joins = scope.spawn(|| site.open(1));
         log.wait_for("members of an existing cluster connect");
         drop(later);

@@ -1,8 +1,9 @@
 //! What routine operations show in the metrics and in the default log.
 
 use raftring_member::Member;
+use raftring_testkit::eventually;
 
-use crate::cluster::{Log, Site, Words, eventually, leader, together};
+use crate::cluster::{Log, Site, Words, leader, together};
 
 fn open(site: &Site, at: usize) -> (Member<Words>, Log) {
     let mut config = site.config(at);

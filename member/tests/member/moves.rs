@@ -3,8 +3,9 @@
 use std::fs;
 
 use raftring_member::{Config, Failure, Member, Refusal};
+use raftring_testkit::eventually;
 
-use crate::cluster::{Site, Words, eventually, together, words};
+use crate::cluster::{Site, Words, together, words};
 
 /// The settings of a member at the URL with this number. Its list stays as it was.
 fn at_url(site: &Site, number: usize) -> Config {

@@ -1,50 +1,44 @@
 //! The examples as processes, which are killed.
 
-use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
+use std::fs;
+use std::net::Ipv4Addr;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::sync::mpsc::{Receiver, channel};
-use std::{env, fs, thread};
+use std::process::{Command, Stdio};
+use std::sync::mpsc::Receiver;
 
-use crate::cluster::{LONG, Site, eventually};
+use raftring_testkit::{PATIENCE, Process, eventually, example, free_port};
 
-/// It gets SIGKILL when it is dropped.
-pub(crate) struct Process {
-    child: Child,
+use crate::cluster::Site;
+
+/// An example that answers each line of its input with a line.
+pub(crate) struct Example {
+    process: Process,
     lines: Receiver<String>,
 }
 
-pub(crate) fn example(name: &str) -> Command {
-    let test = env::current_exe().expect("a path");
-    let path = test.ancestors().nth(2).expect("cargo's directory").join("examples").join(name);
-    assert!(path.exists(), "run `cargo test` without a target, so that it builds the examples");
-    Command::new(path)
-}
-
-impl Process {
+impl Example {
     pub(crate) fn start(command: &mut Command) -> Self {
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("a process");
-        let (output, (sender, lines)) = (BufReader::new(child.stdout.take().expect("a pipe")), channel());
-        thread::spawn(move || output.lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
-        Self { child, lines }
+        let mut process = Process::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()));
+        Self { lines: process.take_lines(), process }
     }
 
     /// One of three members of the example `map`. Its errors go to a file beside the site's directories.
     pub(crate) fn map(site: &Site, at: usize, dir: &Path) -> Self {
         let errors = fs::File::create(site.dir(at).with_extension("errors")).expect("a file");
-        Self::start(example("map").arg(dir).arg(site.url(at)).args(site.urls(0..3)).stderr(errors))
+        Self::start(
+            Command::new(example("map")).arg(dir).arg(site.url(at)).args(site.urls(0..3)).stderr(errors),
+        )
     }
 
     pub(crate) fn tell(&mut self, line: &str) {
         // It may have ended.
-        let _ = writeln!(self.child.stdin.as_mut().expect("a pipe"), "{line}");
+        let _ = self.process.tell(line);
     }
 
     /// `None` if it has ended.
     pub(crate) fn answer(&self) -> Option<String> {
         self.lines
-            .recv_timeout(LONG)
+            .recv_timeout(PATIENCE)
             .ok()
             .and_then(|line| if line == "ready" { self.answer() } else { Some(line) })
     }
@@ -61,13 +55,7 @@ impl Process {
     }
 
     pub(crate) fn has_failed(&mut self) -> bool {
-        self.child.try_wait().expect("a status").is_some_and(|status| !status.success())
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.child.kill().and_then(|()| self.child.wait());
+        self.process.exit_status().is_some_and(|status| !status.success())
     }
 }
 
@@ -79,13 +67,11 @@ fn the_program_of_the_readme_keeps_its_notes_through_kills_and_gets_a_fourth_mem
     assert!(readme.contains(&format!("\n{program}```")), "the README prints another program");
 
     let dir = tempfile::tempdir().expect("a directory");
-    // Below the ports that the system gives to connections, which could take one between two starts.
-    let is_free = |port: &u16| TcpListener::bind(("127.0.0.1", *port)).is_ok();
-    let first = 10_000 + (std::process::id() % 2_000) as u16 * 4;
-    let ports: Vec<_> = (first..).filter(is_free).take(4).map(|port| port.to_string()).collect();
-    let start =
-        |at: usize| Process::start(example("notes").arg(&ports[at]).args(&ports[..3]).current_dir(&dir));
-    let note = |member: &mut Process, line: &str| {
+    let ports = [(); 4].map(|()| free_port(Ipv4Addr::LOCALHOST).port().to_string());
+    let start = |at: usize| {
+        Example::start(Command::new(example("notes")).arg(&ports[at]).args(&ports[..3]).current_dir(&dir))
+    };
+    let note = |member: &mut Example, line: &str| {
         member.tell(line);
         member.answer().expect("it runs")
     };
@@ -103,7 +89,7 @@ fn the_program_of_the_readme_keeps_its_notes_through_kills_and_gets_a_fourth_mem
 #[test]
 fn no_acknowledged_write_is_lost_when_members_are_killed_under_load() {
     let site = Site::new(3);
-    let start = |at| Process::map(&site, at, &site.dir(at));
+    let start = |at| Example::map(&site, at, &site.dir(at));
     let mut members = Vec::from([0, 1, 2].map(start));
     let mut acknowledged = Vec::new();
     for round in 0..4 {
@@ -133,7 +119,8 @@ fn no_acknowledged_write_is_lost_when_members_are_killed_under_load() {
 #[test]
 fn the_queue_on_sqlite_keeps_its_jobs_through_a_kill() {
     let site = Site::new(1);
-    let start = || Process::start(example("sqlite").arg(site.dir(0)).arg(site.url(0)).arg(site.url(0)));
+    let start =
+        || Example::start(Command::new(example("sqlite")).arg(site.dir(0)).arg(site.url(0)).arg(site.url(0)));
     let mut queue = start();
     assert!(queue.ask("add mow").starts_with("job") && queue.ask("add rake").starts_with("job"));
     drop(queue);

@@ -10,10 +10,11 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use raftring::{Answer, Cores, CoresConfig, Listen, Reply, Request, RouteServer};
+use raftring_testkit::{PATIENCE, eventually};
 
 use raftring_member::{Error, inspect, recover};
 
-use crate::cluster::{LONG, Log, Site, eventually, leader, metric, together, words};
+use crate::cluster::{Log, Site, leader, metric, together, words};
 
 #[test]
 fn one_directory_becomes_a_new_cluster_at_new_addresses() {
@@ -137,7 +138,8 @@ fn former_members_that_do_not_list_the_recovered_one_bootstrap_no_second_cluster
 
         log.wait_for(&format!("the cluster was recovered at {}", site.url(2)));
         let (new, questions) = answer_as_new(&site, 1);
-        (0..10).for_each(|_| questions.recv_timeout(LONG).expect("it has not bootstrapped, and asks again"));
+        (0..10)
+            .for_each(|_| questions.recv_timeout(PATIENCE).expect("it has not bootstrapped, and asks again"));
         drop(new);
         let mut config = site.config(1);
         config.members.push(site.url(2));

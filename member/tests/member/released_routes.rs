@@ -2,9 +2,10 @@
 
 use raftring_member::raftring::{Cores, CoresConfig, GetOptions, get, post};
 use raftring_member::{Config, Member, verify_backup};
+use raftring_testkit::{PATIENCE, eventually};
 use serde_json::{Value, json};
 
-use crate::cluster::{LONG, Site, Words, eventually};
+use crate::cluster::{Site, Words};
 
 pub(crate) const TOKEN: &str = "0123456789abcdef";
 
@@ -17,14 +18,14 @@ pub(crate) struct Operator {
 impl Operator {
     fn start(site: &Site, token: Option<&str>) -> (Self, Member<Words>) {
         let mut config = Config::new("shop", site.url(0), [site.url(0)]);
-        (config.admin_token, config.timeout) = (token.map(str::to_owned), LONG);
+        (config.admin_token, config.timeout) = (token.map(str::to_owned), PATIENCE);
         let member = Member::open(site.dir(0), config, Words::default()).expect("it starts");
         member.write("milk").wait().expect("a write");
         (Self::at(site.url(0)), member)
     }
 
     pub(crate) fn at(url: String) -> Self {
-        let mut options = GetOptions::within(LONG);
+        let mut options = GetOptions::within(PATIENCE);
         options.bearer_token = Some(TOKEN.to_owned());
         let cores = Cores::start(&CoresConfig::unpinned(1)).expect("a thread");
         Self { cores, options, url }

@@ -9,8 +9,9 @@ use raftring_member::{
     ClientId, Config, Entry, Failure, FrozenView, INDEX_GAP_MIN, Member, Refusal, StateMachine, recover,
     restore, verify_backup,
 };
+use raftring_testkit::eventually;
 
-use crate::cluster::{Log, Site, Words, eventually, metric, together, words};
+use crate::cluster::{Log, Site, Words, metric, together, words};
 use crate::snapshots::Database;
 
 fn bytes_of<S: StateMachine>(member: &Member<S>) -> Vec<u8> {

@@ -7,8 +7,9 @@ use std::thread;
 use std::time::Duration;
 
 use raftring_member::{Config, Entry, Error, FrozenView, Member, Refusal, StateMachine};
+use raftring_testkit::eventually;
 
-use crate::cluster::{Log, Site, eventually, leader, metric, together};
+use crate::cluster::{Log, Site, leader, metric, together};
 
 #[derive(Clone, Copy, Default, PartialEq)]
 pub(crate) enum Saves {

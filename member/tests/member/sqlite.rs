@@ -11,9 +11,10 @@ use std::time::UNIX_EPOCH;
 
 use queue::{Answer, Queue, replace_rows, write_rows};
 use raftring_member::{Entry, Failure, FrozenView, LocalCluster, Member, StateMachine};
+use raftring_testkit::eventually;
 use rusqlite::Connection;
 
-use crate::cluster::{Site, eventually, metric};
+use crate::cluster::{Site, metric};
 use crate::crashes::{fails_if_lost, small_log, until_lost};
 
 type Outcome = Result<(), Box<dyn std::error::Error>>;

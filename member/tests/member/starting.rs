@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 
 use raftring_member::{Config, Entry, Failure, Member, StartProgress, StartWatch, Starting, StateMachine};
+use raftring_testkit::eventually;
 
-use crate::cluster::{Site, Words, eventually, together, words};
+use crate::cluster::{Site, Words, together, words};
 
 /// Several times what `restore` gets from one read of the file.
 const STATE_BYTES: u64 = 2 << 20;

@@ -7,9 +7,10 @@ use std::{fs, thread};
 
 use raftring_member::raftring::{Cores, CoresConfig, Event, GetOptions, Tls, get};
 use raftring_member::{Config, Error, Member, Refusal};
+use raftring_testkit::{PATIENCE, eventually};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
 
-use crate::cluster::{LONG, Log, Site, Words, eventually, together, words};
+use crate::cluster::{Log, Site, Words, together, words};
 
 /// Times are in seconds since 1970.
 const YEAR_2100: u64 = 4_102_444_800;
@@ -59,7 +60,7 @@ fn url(site: &Site, at: usize) -> String {
 /// Opens one of `count` members, without an observer.
 fn open(site: &Site, at: usize, count: usize, tls: &Tls) -> (Member<Words>, Log) {
     let mut config = Config::new("words", url(site, at), (0..count).map(|at| url(site, at)));
-    (config.tls, config.timeout) = (Some(tls.clone()), LONG);
+    (config.tls, config.timeout) = (Some(tls.clone()), PATIENCE);
     let log = Log::of(&mut config);
     (site.try_open(at, config).expect("a member"), log)
 }
@@ -72,7 +73,7 @@ fn expiry(member: &Member<Words>, file: &str) -> Option<u64> {
 
 /// A member that joins asks for this path.
 fn responds(cores: &Cores, url: &str, tls: Option<&Tls>) -> bool {
-    let mut options = GetOptions::within(LONG);
+    let mut options = GetOptions::within(PATIENCE);
     options.tls = tls.cloned();
     get(cores, &options, url, "/member").is_ok_and(|reply| reply.status == 200)
 }
@@ -84,7 +85,7 @@ fn members_with_certificates_form_a_cluster_that_others_cannot_ask() {
     let [(one, log), (two, _)] = together(|at| {
         let (mut config, failed) =
             (Config::new("words", url(&site, at), [url(&site, 0), url(&site, 1)]), failed.clone());
-        (config.tls, config.cores, config.timeout) = (Some(tls.clone()), Some(cores.clone()), LONG);
+        (config.tls, config.cores, config.timeout) = (Some(tls.clone()), Some(cores.clone()), PATIENCE);
         config.observer = Arc::new(move |event: &Event| {
             if matches!(event, Event::TlsFailed { .. }) {
                 let _ = failed.send(());
@@ -100,7 +101,7 @@ fn members_with_certificates_form_a_cluster_that_others_cannot_ask() {
     foreign.trusted_ca_file = tls.trusted_ca_file.clone();
     assert!(responds(&cores, &url(&site, 0), Some(&tls)));
     assert!(!responds(&cores, &url(&site, 0), Some(&foreign)) && !responds(&cores, &site.url(0), None));
-    failures.recv_timeout(LONG).expect("the observer gets the transport's events");
+    failures.recv_timeout(PATIENCE).expect("the observer gets the transport's events");
     assert!(!log.has("is active") && !log.has("TLS"), "the observer replaces the log lines");
 }
 

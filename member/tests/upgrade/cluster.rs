@@ -6,10 +6,11 @@ use std::process::Command;
 
 use raftring_member::raftring::{Cores, CoresConfig, GetOptions, get};
 use raftring_member::{Config, restore};
+use raftring_testkit::{PATIENCE, wait_until};
 use tempfile::TempDir;
 
 use crate::ctl::Ctl;
-use crate::process::{Acked, PATIENCE, Process, TOKEN, check_state, loopback_urls, wait_until};
+use crate::process::{Acked, Server, TOKEN, check_state, loopback_urls};
 
 /// The position of the read replica, after the voters.
 pub(crate) const REPLICA: usize = 3;
@@ -21,7 +22,7 @@ pub(crate) struct Backup {
 }
 
 pub(crate) struct Cluster {
-    members: [Option<Process>; 4],
+    members: [Option<Server>; 4],
     root: TempDir,
     pub(crate) urls: [String; 4],
     starts: usize,
@@ -43,7 +44,7 @@ impl Cluster {
 
     pub(crate) fn launch(&mut self, at: usize, program: &Path) {
         self.starts += 1;
-        let process = Process::spawn(self.command(at, program), &self.acked);
+        let process = Server::spawn(self.command(at, program), &self.acked);
         assert!(self.members[at].replace(process).is_none(), "member {at} runs already");
     }
 

@@ -3,9 +3,10 @@
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use raftring_testkit::wait_until;
 use serde_json::Value;
 
-use crate::process::{TOKEN, wait_until};
+use crate::process::TOKEN;
 
 /// The exit codes after which a command is repeated: a refusal, and a cluster that is not healthy yet.
 const NOT_YET: [i32; 2] = [3, 7];
@@ -24,7 +25,7 @@ impl Ctl {
     #[track_caller]
     pub(crate) fn until_done(&self, arguments: &[&str]) -> Value {
         let mut result = Value::Null;
-        wait_until(&format!("{arguments:?} succeeds"), || {
+        wait_until(format!("{arguments:?} succeeds"), || {
             let (code, json) = self.run(arguments);
             assert!(code == 0 || NOT_YET.contains(&code), "{arguments:?} has exited with {code}: {json}");
             result = json;

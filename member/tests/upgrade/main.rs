@@ -6,16 +6,14 @@ mod process;
 mod released_0_4;
 mod sharded_cluster;
 mod shards;
-#[path = "../../../tests/common/skip.rs"]
-mod skip;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, thread};
 
+use raftring_testkit::{Need, skip, wait_until};
+
 use cluster::{Backup, Cluster, REPLICA};
-use process::wait_until;
-use skip::{Need, skip};
 
 /// The commits of 0.2.0, 0.3.0 and 0.4.0.
 const RELEASES: [&str; 3] = ["03b039b", "bc0ce962", "a152860e"];

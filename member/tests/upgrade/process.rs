@@ -1,25 +1,20 @@
 //! The process of one member, and the writes that the members have acknowledged.
 
 use std::collections::HashSet;
-use std::io::{BufRead, BufReader, Write};
-use std::process::{self, Child, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
 use std::{array, thread};
 
-/// Only a failing test waits so long.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+use raftring_testkit::{PATIENCE, Process, own_host};
 
 /// Members of 0.4.0 and later accept this token from `raftring-ctl`.
 pub(crate) const TOKEN: &str = "0123456789abcdef";
 
 /// Each cluster has its own loopback address, so no port is ever in use.
 pub(crate) fn loopback_urls<const N: usize>() -> [String; N] {
-    static NEXT: AtomicU8 = AtomicU8::new(1);
-    let [low, high, ..] = process::id().to_le_bytes();
-    let host = format!("127.{}.{low}.{}", high | 128, NEXT.fetch_add(1, Ordering::Relaxed));
+    let host = own_host();
     array::from_fn(|at| format!("http://{host}:{}", 23_900 + at))
 }
 
@@ -42,11 +37,9 @@ impl Acked {
     }
 }
 
-/// It gets SIGKILL when it is dropped.
-pub(crate) struct Process {
-    child: Child,
-    /// The command line, for messages.
-    name: String,
+/// A member in another process.
+pub(crate) struct Server {
+    process: Process,
     replies: Receiver<String>,
     counts: Arc<Counts>,
 }
@@ -57,16 +50,16 @@ struct Counts {
     restored: AtomicUsize,
 }
 
-impl Process {
+impl Server {
     pub(crate) fn spawn(mut command: Command, acked: &Acked) -> Self {
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it starts");
-        let output = BufReader::new(child.stdout.take().expect("a pipe"));
+        let mut process = Process::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()));
+        let lines = process.take_lines();
         let (sender, replies) = channel();
-        let process = Self { child, name: format!("{command:?}"), replies, counts: Arc::default() };
-        let counts = Arc::clone(&process.counts);
+        let server = Self { process, replies, counts: Arc::default() };
+        let counts = Arc::clone(&server.counts);
         let acked = acked.clone();
         thread::spawn(move || {
-            for line in output.lines().map_while(Result::ok) {
+            for line in lines {
                 match line.split_once(' ') {
                     Some(("acked", word)) => {
                         acked.0.lock().expect("no panic").push(word.to_owned());
@@ -80,7 +73,7 @@ impl Process {
                 }
             }
         });
-        process
+        server
     }
 
     /// The number of writes that it has acknowledged.
@@ -95,19 +88,19 @@ impl Process {
 
     #[track_caller]
     pub(crate) fn ask(&mut self, command: &str) -> String {
-        writeln!(self.child.stdin.as_mut().expect("a pipe"), "{command}").expect("it reads");
+        self.process.tell(command).expect("it reads");
         let reply = self.replies.recv_timeout(PATIENCE);
-        assert!(reply.is_ok(), "no reply to `{command}` from {}", self.name);
+        assert!(reply.is_ok(), "no reply to `{command}` from {}", self.process);
         reply.unwrap_or_default()
     }
 
     pub(crate) fn assert_runs(&mut self) {
-        assert_eq!(self.child.try_wait().expect("a status"), None, "{} has exited", self.name);
+        assert_eq!(self.process.exit_status(), None, "{} has exited", self.process);
     }
 
     pub(crate) fn stop(mut self) {
-        drop(self.child.stdin.take());
-        assert!(self.wait("it exits").success(), "{} has failed", self.name);
+        self.process.close_input();
+        assert!(self.process.wait().success(), "{} has failed", self.process);
     }
 
     pub(crate) fn kill(mut self) {
@@ -115,18 +108,7 @@ impl Process {
     }
 
     pub(crate) fn wait_for_removal(mut self) {
-        assert_eq!(self.wait("it learns of its removal").code(), Some(1), "`main` returns a failure");
-    }
-
-    fn wait(&mut self, what: &str) -> ExitStatus {
-        wait_until(what, || self.child.try_wait().expect("a status").is_some());
-        self.child.wait().expect("a status")
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.child.kill().and_then(|()| self.child.wait());
+        assert_eq!(self.process.wait().code(), Some(1), "`main` returns a failure");
     }
 }
 
@@ -142,13 +124,4 @@ pub(crate) fn check_state(at: usize, state: &str, earlier: &str, acked: &[String
     }
     let lost: Vec<_> = acked.iter().filter(|word| !words.contains(word.as_str())).collect();
     assert!(lost.is_empty(), "member {at} has lost {lost:?}");
-}
-
-#[track_caller]
-pub(crate) fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !holds() {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        thread::sleep(Duration::from_millis(20));
-    }
 }

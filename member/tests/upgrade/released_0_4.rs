@@ -4,11 +4,11 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use raftring_member::{restore, restore_part};
+use raftring_testkit::wait_until;
 use serde_json::Value;
 
 use crate::cluster::{Cluster, REPLICA};
 use crate::ctl::{Ctl, urls_in};
-use crate::process::wait_until;
 use crate::sharded_cluster::Placement::{self, Everywhere, Spread};
 use crate::sharded_cluster::{SHARDS, ShardedCluster};
 use crate::{WRITES_BEYOND_LOG, follow_the_other_release, programs, use_the_calls_of_0_3_0};

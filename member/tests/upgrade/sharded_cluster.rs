@@ -5,9 +5,10 @@ use std::path::Path;
 use std::process::Command;
 
 use raftring_member::Config;
+use raftring_testkit::wait_until;
 use tempfile::TempDir;
 
-use crate::process::{Acked, Process, TOKEN, check_state, loopback_urls, wait_until};
+use crate::process::{Acked, Server, TOKEN, check_state, loopback_urls};
 
 /// With four members and spread shards, each member has three replicas and relays its calls to one shard.
 pub(crate) const SHARDS: usize = 4;
@@ -22,7 +23,7 @@ pub(crate) enum Placement {
 }
 
 struct Running {
-    process: Process,
+    process: Server,
     /// Each start has another prefix for its writes.
     prefix: usize,
 }
@@ -197,11 +198,11 @@ impl ShardedCluster {
         if self.placement == Placement::Spread {
             command.env("REPLICAS", "3");
         }
-        let running = Running { process: Process::spawn(command, &self.acked), prefix: self.starts };
+        let running = Running { process: Server::spawn(command, &self.acked), prefix: self.starts };
         assert!(self.members[at].replace(running).is_none(), "member {at} runs already");
     }
 
-    fn take(&mut self, at: usize) -> Process {
+    fn take(&mut self, at: usize) -> Server {
         self.members[at].take().expect("it runs").process
     }
 

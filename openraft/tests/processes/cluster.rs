@@ -5,14 +5,14 @@ use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use raftring_testkit::{PATIENCE, example, own_host, wait_for};
+
 /// The arguments of a member, one in each line.
 pub(crate) const ARGUMENTS: &str = "RAFTRING_TEST_MEMBER";
-
-const PATIENCE: Duration = Duration::from_secs(120);
 
 /// The pause between two tries.
 const PAUSE: Duration = Duration::from_millis(40);
@@ -25,38 +25,12 @@ pub(crate) enum Version {
     V010WithPreVotes,
 }
 
-/// An IP address of one test alone, whatever else runs on the machine.
-pub(crate) fn new_host() -> String {
-    static NEXT: AtomicU8 = AtomicU8::new(1);
-    let (process, test) = (std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
-    format!("127.{}.{}.{}", 1 + process / 250 % 250, 1 + process % 250, 1 + test % 250)
-}
-
 /// An empty directory for the test on this host.
 pub(crate) fn new_folder(host: &str) -> PathBuf {
     let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("processes-{host}"));
     let _ = std::fs::remove_dir_all(&folder);
     std::fs::create_dir_all(&folder).expect("a folder");
     folder
-}
-
-/// The program of an example. Only long tests use them, because each takes long to build.
-pub(crate) fn example(name: &str) -> PathBuf {
-    let this = std::env::current_exe().expect("this program");
-    let path = this.ancestors().nth(2).expect("the folder of the profile").join("examples").join(name);
-    assert!(path.exists(), "build it first: cargo build --workspace --all-features --example {name}");
-    path
-}
-
-pub(crate) fn wait_for<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
-    let began = Instant::now();
-    loop {
-        if let Some(found) = found() {
-            return found;
-        }
-        assert!(began.elapsed() < PATIENCE, "{what}");
-        thread::sleep(PAUSE);
-    }
 }
 
 /// Sends requests to the members on one host.
@@ -104,7 +78,7 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Bootstraps a cluster of the members 1 to 3.
     pub(crate) fn new(version: Version) -> Self {
-        let host = new_host();
+        let host = own_host().to_string();
         let mut cluster = Self { folder: new_folder(&host), client: Client(host), members: BTreeMap::new() };
         (1..=3).for_each(|id| cluster.start(id, version));
         let nodes: String = (1..=3).map(|id| format!("{id}={} ", cluster.client.address(id))).collect();
@@ -194,7 +168,7 @@ impl Cluster {
 
     /// Waits until a member has these writes.
     pub(crate) fn check(&self, id: u64, writes: &Writes) {
-        wait_for(&format!("member {id} has all acknowledged writes"), || {
+        wait_for(format!("member {id} has all acknowledged writes"), || {
             let map = self.client.ask(id, "GET /map", "")?;
             let found: BTreeSet<_> = map.lines().collect();
             writes.keys.iter().all(|key| found.contains(&*format!("{key}={key}"))).then_some(())

@@ -5,8 +5,9 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 
-use crate::cluster::{example, new_folder, new_host, wait_for};
-use crate::skip::{Need, skip};
+use raftring_testkit::{Need, example, own_host, skip, wait_for};
+
+use crate::cluster::new_folder;
 
 /// A process group, and its directory.
 struct Group(Child, PathBuf);
@@ -49,10 +50,10 @@ fn those_of_the_example_work() {
     if !has_curl() {
         return;
     }
-    let host = new_host();
+    let host = own_host().to_string();
     let mut example = Group::start(Command::new(example("three_processes")).arg(&host), &host);
     let script = example.lines().take(5).collect::<Vec<_>>().join("\n");
-    let mut shell = Group::start(Command::new("bash").args(["-ec", &script]), &new_host());
+    let mut shell = Group::start(Command::new("bash").args(["-ec", &script]), &own_host().to_string());
     assert!(shell.succeeds() && example.succeeds());
     assert_eq!(shell.lines().collect::<Vec<_>>(), ["ok", "ok", "blue"]);
 }
@@ -66,7 +67,7 @@ fn those_of_the_page_work() {
     let page = include_str!("../../../docs/openraft.md");
     let blocks = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
     let script: String = blocks.filter(|block| block.contains("# prints ")).collect();
-    let host = new_host();
+    let host = own_host().to_string();
     // The example has the modules that the page copies.
     let program = example("three_processes").display().to_string();
     let script = script.replace("target/debug/map", &program).replace("127.0.0.1", &host);

@@ -6,13 +6,13 @@ mod commands;
 mod map;
 #[path = "../../examples/server/mod.rs"]
 mod server;
-#[path = "../../../tests/common/skip.rs"]
-mod skip;
 mod upgrade;
 
 use std::process::Command;
 
-use cluster::{ARGUMENTS, Cluster, Load, Version, wait_for};
+use raftring_testkit::wait_for;
+
+use cluster::{ARGUMENTS, Cluster, Load, Version};
 
 /// The test program is also the program of its members with openraft 0.10.
 #[test]

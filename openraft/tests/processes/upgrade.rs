@@ -4,8 +4,10 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
 
+use raftring_testkit::wait_for;
+
 use crate::cluster::Version::{self, V09, V010, V010WithPreVotes};
-use crate::cluster::{Cluster, Load, wait_for};
+use crate::cluster::{Cluster, Load};
 
 /// Other seeds than the first one, as `1..=50`.
 const SEEDS: &str = "RAFTRING_UPGRADE_SEEDS";

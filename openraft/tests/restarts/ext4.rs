@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use raftring_openraft::Disk;
+use raftring_testkit::{Need, skip};
 
 use super::{append, entries};
-use crate::skip::{Need, skip};
 
 /// A directory with mount points, which are unmounted when it is dropped.
 struct Mounts(PathBuf);

@@ -2,12 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use raftring_testkit::wait_until;
+
 use crate::cluster::Cluster;
 use crate::history::History;
 use crate::load::{self, Load};
 use crate::member::Kind;
 use crate::tell::tell;
-use crate::wait::until_so;
 
 const CLIENTS: usize = 16;
 const WRITES: usize = 20_000;
@@ -25,7 +26,7 @@ fn kill_leader(cluster: &mut Cluster, load: &Load) {
     let leader = cluster.wait_for_leader();
     cluster[leader].kill();
     let (began, before) = (Instant::now(), load.acknowledged());
-    until_so("a write without the old leader", || load.acknowledged() > before + CLIENTS);
+    wait_until("a write without the old leader", || load.acknowledged() > before + CLIENTS);
     println!("{} killed after {before} writes; the others went on in {:?}", leader, began.elapsed());
     cluster[leader].start();
 }

@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
+use raftring_testkit::{wait_for, wait_until};
 use serde_json::Value;
 
 use crate::cluster::{Cluster, PATIENT};
 use crate::door::Failed;
 use crate::member::Kind::Raftring;
-use crate::stage;
 use crate::tell::tell;
-use crate::wait::{until, until_so};
 
 /// Keys as clients have them: any bytes, and slashes wherever they like.
 const KEYS: [&str; 5] = ["plain", "/registry/pods/default/a", "a//b/", "with%20space%3F", "%00%FF%2F"];
@@ -17,7 +16,7 @@ const KEYS: [&str; 5] = ["plain", "/registry/pods/default/a", "a//b/", "with%20s
 /// Goal: `/kv`, `/status` and `/metrics` are what the README says.
 #[test]
 fn clients_are_served_by_any_member_and_operators_see_how_it_is() {
-    let mut cluster = Cluster::start_on(stage::shared(), &[Raftring; 3], &PATIENT);
+    let mut cluster = Cluster::start(&[Raftring; 3], &PATIENT);
     cluster.under_one_leader(check_requests);
     cluster.under_one_leader(check_status_and_metrics);
 }
@@ -44,7 +43,7 @@ fn check_requests(cluster: &Cluster, leader: usize) {
 
 fn check_status_and_metrics(cluster: &Cluster, leader: usize) {
     for member in 0..3 {
-        let status = until("peers with round trips", || peers_known(cluster, member));
+        let status = wait_for("peers with round trips", || peers_known(cluster, member));
         assert_eq!(status["role"] == "leader", member == leader, "{status}");
         let peers = status["peers"].as_array().expect("a list");
         assert!(peers.iter().all(|peer| peer["match"].is_u64() == (member == leader)), "{status}");
@@ -65,12 +64,12 @@ fn check_status_and_metrics(cluster: &Cluster, leader: usize) {
 #[test]
 #[ignore = "long"]
 fn a_log_has_one_line_for_each_peer_and_cause() {
-    let mut cluster = Cluster::new_on(stage::shared(), &[Raftring; 3], &[]);
+    let mut cluster = Cluster::new(&[Raftring; 3], &[]);
     cluster[0].url = Some(format!("http://0.0.0.0:{}", cluster[0].peer.port()));
     cluster.introduce();
     cluster[0].start();
     let lines = |part: &str| cluster[0].log().lines().filter(|line| line.contains(part)).count();
-    until_so("a line for each peer", || lines("was never reached: ") == 2);
+    wait_until("a line for each peer", || lines("was never reached: ") == 2);
     // A stream is dialled every 100 ms.
     std::thread::sleep(Duration::from_secs(1));
     assert_eq!((lines("was never reached: "), lines("0.0.0.0")), (2, 1), "{}", cluster[0].log());

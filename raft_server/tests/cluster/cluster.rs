@@ -6,17 +6,15 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
 use std::sync::Arc;
 
+use raftring_testkit::{own_host, wait_for, wait_until};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::address;
 use crate::certificates::Certificates;
 use crate::door::Door;
 use crate::etcdctl::etcdctl;
 use crate::member::{Kind, Member};
-use crate::stage::{self, Stage};
 use crate::status::Status;
-use crate::wait::{until, until_so};
 
 /// A busy machine or a slow disk may delay a member for longer than a transfer lasts, but not often.
 const TRANSFERS_FAILED_MAX: u32 = 3;
@@ -26,24 +24,18 @@ const TRANSFERS_FAILED_MAX: u32 = 3;
 pub const PATIENT: [&str; 2] = ["--election-timeout", "3000"];
 
 pub struct Cluster {
-    // Dropped before their directory, and before the next test's members start.
+    // Dropped before their directory.
     pub members: Vec<Member>,
     /// How often leadership has not moved when asked to.
     transfers_failed: u32,
     folder: TempDir,
-    _stage: Stage,
 }
 
 impl Cluster {
-    /// Creates the members without starting them. Every flag is given to every member. The cluster has the
-    /// machine to itself.
+    /// Creates the members without starting them. Every flag is given to every member.
     pub fn new(kinds: &[Kind], flags: &[&str]) -> Self {
-        Self::new_on(stage::alone(), kinds, flags)
-    }
-
-    pub fn new_on(stage: Stage, kinds: &[Kind], flags: &[&str]) -> Self {
         let folder = tempfile::Builder::new().prefix("raftring-cluster-").tempdir().expect("a folder");
-        let mut cluster = Self { members: Vec::new(), transfers_failed: 0, folder, _stage: stage };
+        let mut cluster = Self { members: Vec::new(), transfers_failed: 0, folder };
         for kind in kinds {
             cluster.add(*kind, flags);
         }
@@ -54,7 +46,7 @@ impl Cluster {
     /// Adds a member, which knows no other member yet.
     pub fn add(&mut self, kind: Kind, flags: &[&str]) -> &mut Member {
         let name = format!("m{}", self.members.len());
-        let mut member = Member::new(&name, kind, address::two_free(address::own()), self.folder.path());
+        let mut member = Member::new(&name, kind, self.folder.path());
         member.flags = flags.iter().map(|&flag| flag.to_owned()).collect();
         self.members.push(member);
         self.members.last_mut().expect("just added")
@@ -71,7 +63,7 @@ impl Cluster {
 
     /// The environment of all names a proxy at which nothing listens.
     pub fn set_dead_proxy(&mut self) {
-        let proxy = format!("http://{}:1", address::own());
+        let proxy = format!("http://{}:1", own_host());
         for member in &mut self.members {
             let names = ["http_proxy", "HTTP_PROXY", "all_proxy", "ALL_PROXY"];
             member.environment.extend(names.map(|name| (name, proxy.clone())));
@@ -80,11 +72,7 @@ impl Cluster {
 
     /// Starts all members, and waits until all know the leader.
     pub fn start(kinds: &[Kind], flags: &[&str]) -> Self {
-        Self::start_on(stage::alone(), kinds, flags)
-    }
-
-    pub fn start_on(stage: Stage, kinds: &[Kind], flags: &[&str]) -> Self {
-        let mut cluster = Self::new_on(stage, kinds, flags);
+        let mut cluster = Self::new(kinds, flags);
         cluster.start_all();
         cluster.wait_for_leader();
         cluster
@@ -132,7 +120,7 @@ impl Cluster {
     }
 
     pub fn id(&self, member: usize) -> u64 {
-        until("an id", || self[member].door().status().ok()).id
+        wait_for("an id", || self[member].door().status().ok()).id
     }
 
     /// Requests a leadership transfer, from etcd with `etcdctl move-leader` and from raft_server with
@@ -161,7 +149,7 @@ impl Cluster {
     pub fn under_one_leader(&mut self, check: impl Fn(&Self, usize)) {
         let running = self.running();
         let term = |member: usize| self[member].door().status().map(|status| status.term);
-        until_so("a check without an election", || {
+        wait_until("a check without an election", || {
             let before = term(self.wait_for_leader_among(&running));
             let leader = self.wait_for_leader_among(&running);
             let Err(panic) = catch_unwind(AssertUnwindSafe(|| check(self, leader))) else { return true };
@@ -178,7 +166,7 @@ impl Cluster {
         let decided = format!("\"etcdcluster\":\"{version}\"");
         for member in self.running() {
             let for_peers = Door::new(self[member].kind, self[member].peer);
-            until_so(format!("{decided} of {}", self[member].name), || {
+            wait_until(format!("{decided} of {}", self[member].name), || {
                 for_peers.page("/version").is_ok_and(|said| said.contains(&decided))
             });
         }
@@ -189,7 +177,7 @@ impl Cluster {
     /// Waits until this member has applied the name and the client URLs of every member.
     pub fn wait_until_published(&self, member: usize) {
         let for_peers = Door::new(self[member].kind, self[member].peer);
-        until_so("the names of all members", || {
+        wait_until("the names of all members", || {
             let list = for_peers.page("/members");
             list.is_ok_and(|list| list.matches("\"hasRun\":true").count() == self.members.len())
         });
@@ -203,7 +191,7 @@ impl Cluster {
 
     /// Waits for a leader among these members that they agree on, ignoring all other members.
     pub fn wait_for_leader_among(&self, members: &[usize]) -> usize {
-        until("a leader whom all know", || self.leader_among(members))
+        wait_for("a leader whom all know", || self.leader_among(members))
     }
 
     fn leader_among(&self, members: &[usize]) -> Option<usize> {
@@ -218,7 +206,7 @@ impl Cluster {
     /// in flight. Another entry may follow at any time: a restarted member publishes its attributes.
     pub fn wait_until_level(&mut self) -> Vec<Status> {
         let running = self.running();
-        until("members that applied the same", || {
+        wait_for("members that applied the same", || {
             let statuses = self.statuses(&running)?;
             let levels: BTreeSet<_> = statuses.iter().map(|status| (status.applied, status.commit)).collect();
             let (applied, commit) = *levels.first().filter(|_| levels.len() == 1)?;

@@ -4,9 +4,8 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use raftring_testkit::{Need, skip};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
-
-use crate::skip::{Need, skip};
 
 /// More than all members write; the image only takes what is used.
 const BYTES: u64 = 1 << 30;

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use raftring_testkit::PATIENCE;
 use serde_json::{Value, json};
 use ureq::Agent;
 use ureq::http::{Response, StatusCode};
@@ -12,7 +13,6 @@ use ureq::tls::TlsConfig;
 
 use crate::member::Kind;
 use crate::status::Status;
-use crate::wait::{LOOK, PATIENCE};
 
 /// Much longer than a server waits for a request; then the outcome is unknown.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -136,7 +136,7 @@ impl Door {
             if answer.is_ok() || !was_election() || began.elapsed() > PATIENCE {
                 return answer;
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(Duration::from_millis(5));
         }
     }
 

@@ -3,15 +3,14 @@
 
 use std::time::{Duration, Instant};
 
-use crate::address;
+use raftring_testkit::{free_port, own_host, wait_for, wait_until};
+
 use crate::cluster::{Cluster, PATIENT};
 use crate::etcdctl::{self, etcdctl};
 use crate::joining::change_members;
 use crate::keys;
 use crate::member::Kind::{self, Etcd, Raftring};
-use crate::stage;
 use crate::tell::tell;
-use crate::wait::{until, until_so};
 
 /// The TTL of a lease that is meant to expire: longer than a busy machine stalls its renewals.
 const TTL_S: u64 = 8;
@@ -33,7 +32,7 @@ fn a_leader_of_ours_keeps_the_leases_of_etcds_clients() {
     if etcdctl::is_missing() {
         return;
     }
-    let mut cluster = Cluster::start_on(stage::shared(), &[Etcd, Raftring, Raftring], &PATIENT);
+    let mut cluster = Cluster::start(&[Etcd, Raftring, Raftring], &PATIENT);
     cluster.move_leader(0);
     let before = grant(&cluster, TTL_S, "granted-under-etcd");
     let long = grant(&cluster, LONG_TTL_S, "long");
@@ -61,7 +60,7 @@ fn a_leader_of_ours_keeps_the_leases_of_etcds_clients() {
     }
     let left_alone = Instant::now();
     for key in ["granted-under-etcd", "granted-under-ours"] {
-        until_so(format!("the end of {key}"), || etcdctl::get(&cluster[0], key).as_deref() == Ok(""));
+        wait_until(format!("the end of {key}"), || etcdctl::get(&cluster[0], key).as_deref() == Ok(""));
     }
     tell(format!("renewed {renewed} times, ended {:?} after the last time", left_alone.elapsed()));
     let out = etcdctl(&cluster[0], &["lease", "timetolive", &after]).expect("told");
@@ -101,7 +100,7 @@ fn a_leader_of_ours_promotes_learners_of_either_kind() {
     if etcdctl::is_missing() {
         return;
     }
-    let mut cluster = Cluster::start_on(stage::shared(), &[Etcd, Etcd, Raftring], &PATIENT);
+    let mut cluster = Cluster::start(&[Etcd, Etcd, Raftring], &PATIENT);
     for n in 0..50 {
         cluster[0].door().write(&format!("early-{n}"), "value").expect("all are there");
     }
@@ -114,7 +113,7 @@ fn a_leader_of_ours_promotes_learners_of_either_kind() {
         let again = etcdctl(&cluster[0], &["member", "promote", &id]).expect_err("it votes");
         assert!(again.contains("can only promote a learner member"), "{again}");
         cluster.wait_for_leader();
-        until_so("a voter that all know", || {
+        wait_until("a voter that all know", || {
             let list = etcdctl(&cluster[1], &["member", "list"]).expect("etcd lists");
             list.lines()
                 .any(|line| line.starts_with(&id) && line.ends_with("false") && line.contains("started"))
@@ -138,14 +137,14 @@ fn a_member_of_ours_with_another_limit_of_learners_stops_until_it_has_that_of_th
     if etcdctl::is_missing() || !etcdctl::knows_flag("--max-learners") {
         return;
     }
-    let mut cluster = Cluster::new_on(stage::shared(), &[Etcd, Etcd, Raftring, Raftring], &PATIENT);
+    let mut cluster = Cluster::new(&[Etcd, Etcd, Raftring, Raftring], &PATIENT);
     let (same, other) = (2, 3);
     let limit = "--max-learners=2".to_owned();
     cluster.members[..=same].iter_mut().for_each(|member| member.flags.push(limit.clone()));
     cluster.start_all();
     cluster.wait_for_leader();
     for name in ["l1", "l2"] {
-        let (peer, _) = address::two_free(address::own());
+        let peer = free_port(own_host());
         change_members(&cluster, 0, &["add", name, "--learner", "--peer-urls", &format!("http://{peer}")]);
     }
     assert_eq!(cluster[other].wait().code(), Some(1));
@@ -172,7 +171,7 @@ fn add_learner(cluster: &mut Cluster, kind: Kind) -> usize {
     let (name, url) = (joins.name.clone(), joins.peer_url());
     let at = cluster.members.len() - 1;
     let keeps_learners = etcdctl::cluster_version() != "3.4.0";
-    let wrong = format!("http://{}", address::two_free(address::own()).0);
+    let wrong = format!("http://{}", free_port(own_host()));
     let first = if keeps_learners { &wrong } else { &url };
     let out = change_members(cluster, 0, &["add", &name, "--learner", "--peer-urls", first]);
     let told = out.lines().find_map(|line| line.strip_prefix("ETCD_INITIAL_CLUSTER=")).expect("a cluster");
@@ -188,7 +187,7 @@ fn add_learner(cluster: &mut Cluster, kind: Kind) -> usize {
 /// Retries the promotion until the learner has most of the log. Returns the number of attempts.
 fn promote(cluster: &Cluster, id: &str) -> usize {
     let mut tries = 0;
-    until("a learner in step", || {
+    wait_for("a learner in step", || {
         tries += 1;
         match etcdctl(&cluster[0], &["member", "promote", id]) {
             Err(why)

@@ -5,11 +5,11 @@ use std::process::{Command, Output, Stdio};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use raftring_testkit::{Need, skip};
 use serde_json::Value;
 
 use crate::door::Found;
 use crate::member::Member;
-use crate::skip::{Need, skip};
 
 /// True if the tests with etcd cannot run here: the test is skipped.
 pub fn is_missing() -> bool {

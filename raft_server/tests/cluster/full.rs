@@ -1,11 +1,11 @@
 //! A member whose disk is almost full.
 
+use raftring_testkit::wait_until;
+
 use crate::cluster::Cluster;
 use crate::disk::Disk;
 use crate::member::Kind::Raftring;
-use crate::stage;
 use crate::tell::tell;
-use crate::wait::until_so;
 
 /// Free space of the disk: not enough for the log of the first entries and a snapshot of them.
 const FREE_BYTES: u64 = 48 << 20;
@@ -22,7 +22,7 @@ const VALUE_BYTES: usize = 1 << 20;
 #[ignore = "long"]
 fn a_member_without_space_for_a_snapshot_goes_on() {
     let flags = ["--snapshot-count", &SNAPSHOT_COUNT.to_string()];
-    let mut cluster = Cluster::new_on(stage::shared(), &[Raftring], &flags);
+    let mut cluster = Cluster::new(&[Raftring], &flags);
     let Some(disk) = Disk::new(cluster.folder()) else { return };
     cluster[0].disk = Some(disk.mounted());
     cluster.start_all();
@@ -36,13 +36,13 @@ fn a_member_without_space_for_a_snapshot_goes_on() {
     };
     // More writes before the snapshot has failed would fill the disk where that takes long.
     (0..SNAPSHOT_COUNT).for_each(|_| write());
-    until_so("a snapshot that fails", || cluster[0].log().contains("the snapshot could not be written"));
+    wait_until("a snapshot that fails", || cluster[0].log().contains("the snapshot could not be written"));
     (0..5).for_each(|_| write());
     tell(format!("{written} values were written, the last 5 without space for a snapshot"));
 
     std::fs::remove_file(filler).expect("removed");
     assert!(cluster[0].terminate().success());
     cluster[0].start();
-    until_so("a snapshot", || cluster[0].log().contains("snapshot of the state at"));
+    wait_until("a snapshot", || cluster[0].log().contains("snapshot of the state at"));
     assert!(cluster[0].door().read("key-0").expect("read").is_some());
 }

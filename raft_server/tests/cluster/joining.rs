@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use raftring_testkit::{wait_for, wait_until};
+
 use crate::cluster::{Cluster, PATIENT};
 use crate::etcdctl::{self, etcdctl};
 use crate::keys;
 use crate::member::Kind::{Etcd, Raftring};
-use crate::stage;
 use crate::tell::tell;
-use crate::wait::{until, until_so};
 
 /// Keys that are there before it joins.
 const KEYS: usize = 100;
@@ -24,7 +24,7 @@ fn a_member_of_ours_joins_at_run_time_and_learns_that_it_was_removed() {
     if etcdctl::is_missing() {
         return;
     }
-    let mut cluster = Cluster::start_on(stage::shared(), &[Etcd, Etcd], &PATIENT);
+    let mut cluster = Cluster::start(&[Etcd, Etcd], &PATIENT);
     for n in 0..KEYS {
         cluster[0].door().write(&format!("early-{n}"), "value").expect("two are a majority");
     }
@@ -67,7 +67,7 @@ pub fn join(cluster: &mut Cluster) -> usize {
 /// `etcdctl member`, as soon as it is allowed: an etcd changes nothing before its connections to a majority
 /// are five seconds old.
 pub fn change_members(cluster: &Cluster, member: usize, change: &[&str]) -> String {
-    until("a cluster that etcd takes for healthy", || {
+    wait_for("a cluster that etcd takes for healthy", || {
         match etcdctl(&cluster[member], &[&["member"], change].concat()) {
             Err(why) if why.contains("unhealthy cluster") => None,
             changed => Some(changed.expect("a majority agrees")),
@@ -77,7 +77,7 @@ pub fn change_members(cluster: &Cluster, member: usize, change: &[&str]) -> Stri
 
 /// It published its name, and no URL for etcd's clients.
 fn assert_listed(cluster: &Cluster, id: &str, name: &str) {
-    until_so("the member's attributes", || {
+    wait_until("the member's attributes", || {
         let list = etcdctl(&cluster[0], &["member", "list"]).expect("etcd lists");
         let line = list.lines().find(|line| line.starts_with(id)).expect("it is a member");
         let fields: BTreeSet<_> = line.split(", ").collect();

@@ -5,9 +5,10 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use raftring_testkit::wait_until;
+
 use crate::door::{Door, Failed};
 use crate::history::{History, Operation, What};
-use crate::wait::until_so;
 
 /// Keys that all clients write and read. Every other key is written once, by one client.
 const REGISTERS: usize = 8;
@@ -56,7 +57,7 @@ impl Load {
     pub fn wait_for(&self, acknowledged: usize) {
         while self.acknowledged() < acknowledged {
             let before = self.acknowledged();
-            until_so("another write", || self.acknowledged() > before);
+            wait_until("another write", || self.acknowledged() > before);
         }
     }
 

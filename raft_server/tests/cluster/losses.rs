@@ -7,7 +7,6 @@ use crate::etcdctl;
 use crate::joining::{change_members, join};
 use crate::keys;
 use crate::member::Kind::{Etcd, Raftring};
-use crate::stage;
 use crate::tell::tell;
 use crate::torn;
 
@@ -23,7 +22,7 @@ fn a_member_that_lost_what_it_promised_does_not_start_and_is_replaced() {
     if etcdctl::is_missing() {
         return;
     }
-    let mut cluster = Cluster::new_on(stage::shared(), &[Etcd, Etcd, Raftring], &PATIENT);
+    let mut cluster = Cluster::new(&[Etcd, Etcd, Raftring], &PATIENT);
     let lost = 2;
     let advertised = format!("--advertise-client-urls={}", cluster[lost].client_url());
     cluster[lost].flags.push(advertised);

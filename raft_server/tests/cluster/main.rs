@@ -22,7 +22,6 @@
 //! | clients and operators | `clients_are_served_by_any_member_and_operators_see_how_it_is`, `a_log_has_one_line_for_each_peer_and_cause` |
 #![allow(missing_docs, unreachable_pub, reason = "modules of a test")]
 
-mod address;
 mod alone;
 mod certificates;
 mod clients;
@@ -50,13 +49,9 @@ mod restarts;
 mod restored;
 mod seccomp;
 mod secure;
-#[path = "../../../tests/common/skip.rs"]
-mod skip;
-mod stage;
 mod status;
 mod tell;
 mod torn;
 mod upgrades;
 mod urls;
 mod users;
-mod wait;

@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::sync::Arc;
 
+use raftring_testkit::{free_port, own_host, wait_for};
 use rustix::process::Signal;
 
 use crate::certificates::Certificates;
 use crate::door::Door;
-use crate::process::Process;
+use crate::process::LoggedProcess;
 use crate::seccomp::without_io_uring;
-use crate::wait::until;
 
 /// Always free, because each member has its own address.
 const SECOND_PORT: u16 = 2380;
@@ -59,17 +59,18 @@ pub struct Member {
     /// A directory for its data, if that is not in the directory of its log.
     pub disk: Option<PathBuf>,
     folder: PathBuf,
-    process: Option<Process>,
+    process: Option<LoggedProcess>,
 }
 
 impl Member {
     /// One that is not started. Its data and its log are in `folder`.
-    pub fn new(name: &str, kind: Kind, (peer, client): (SocketAddr, SocketAddr), folder: &Path) -> Self {
+    pub fn new(name: &str, kind: Kind, folder: &Path) -> Self {
+        let host = own_host();
         Self {
             name: name.to_owned(),
             kind,
-            peer,
-            client,
+            peer: free_port(host),
+            client: free_port(host),
             cluster: String::new(),
             state: "new",
             flags: Vec::new(),
@@ -153,9 +154,9 @@ impl Member {
         // The kernel releases the address late after a kill; on a busy machine, later than a member waits for
         // it.
         if self.namespace.is_none() {
-            until(format_args!("the address of {}", self.name), || TcpListener::bind(self.peer).ok());
+            wait_for(format_args!("the address of {}", self.name), || TcpListener::bind(self.peer).ok());
         }
-        let start = || Process::start(&self.name, self.command(), &self.log_path());
+        let start = || LoggedProcess::start(&self.name, self.command(), &self.log_path());
         self.process = Some(match self.io_uring_error {
             Some(errno) => without_io_uring(errno, start),
             None => start(),
@@ -208,7 +209,7 @@ impl Member {
     }
 
     pub fn is_running(&mut self) -> bool {
-        self.process.as_mut().is_some_and(Process::is_running)
+        self.process.as_mut().is_some_and(|logged| logged.process.exit_status().is_none())
     }
 
     pub fn peak_memory_kib(&self) -> u64 {
@@ -217,13 +218,11 @@ impl Member {
 
     /// SIGKILL, in the middle of whatever it does.
     pub fn kill(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            process.kill();
-        }
+        self.process = None;
     }
 
     pub fn signal(&self, signal: Signal) {
-        self.process.as_ref().expect("it runs").signal(signal);
+        self.process.as_ref().expect("it runs").process.signal(signal);
     }
 
     /// SIGTERM: a graceful shutdown.
@@ -234,6 +233,6 @@ impl Member {
 
     /// Waits until the member exits by itself.
     pub fn wait(&mut self) -> ExitStatus {
-        self.process.take().expect("it runs").wait()
+        self.process.take().expect("it runs").process.wait()
     }
 }

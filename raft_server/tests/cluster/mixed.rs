@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use raftring_testkit::{wait_for, wait_until};
+
 use crate::alone::print_and_check;
 use crate::cluster::{Cluster, PATIENT};
 use crate::etcdctl;
@@ -10,7 +12,6 @@ use crate::keys;
 use crate::load::{self, Load};
 use crate::member::Kind::{self, Etcd, Raftring};
 use crate::tell::tell;
-use crate::wait::until_so;
 
 /// `etcdctl put` and `get` through each etcd member in each stage.
 const PAIRS: usize = 10;
@@ -186,7 +187,7 @@ fn a_member_away_for_longer_than_the_log_comes_back_by_the_snapshot_of_an_etcd()
         let metric = |door| metric(door, "etcd_network_snapshot_send_success", &label);
         doors.iter().map(metric).sum()
     };
-    until_so("etcd to count its snapshot", || snapshots() >= 1.0);
+    wait_until("etcd to count its snapshot", || snapshots() >= 1.0);
     cluster[ours].door().write("behind", "the snapshot").expect("it follows on");
     assert_eq!(etcdctl::get(&cluster[0], "behind"), Ok("the snapshot".to_owned()));
     let keys = keys::assert_same_on_all(&mut cluster);
@@ -258,7 +259,7 @@ fn a_leader_of_ours_hands_on_to_an_etcd_when_another_one_needs_a_snapshot() {
             .find(|line| line.contains("snapshot that only an etcd can make"))
             .map(str::to_owned)
     };
-    println!("{}", crate::wait::until("leadership to be handed on", handed_on));
+    println!("{}", wait_for("leadership to be handed on", handed_on));
     scene.work("the etcd is back");
     let keys = keys::assert_same_on_all(&mut scene.cluster);
     tell(format!("led by {:?}; {keys} keys are on all", scene.leaders));

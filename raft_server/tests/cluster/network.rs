@@ -5,8 +5,9 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use raftring_testkit::{Need, skip};
+
 use crate::cluster::Cluster;
-use crate::skip::{Need, skip};
 
 /// Every namespace has these for itself.
 const PEER_PORT: u16 = 2380;

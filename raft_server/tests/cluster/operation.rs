@@ -7,21 +7,21 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
 
+use raftring_testkit::{PATIENCE, wait_for, wait_until};
 use rustix::fs::{CWD, Mode, mkfifoat};
 use rustix::process::Signal;
 
 use crate::cluster::{Cluster, PATIENT};
+use crate::etcdctl;
 use crate::member::Kind::{Etcd, Raftring};
 use crate::member::Member;
 use crate::tell::tell;
-use crate::wait::{PATIENCE, until, until_so};
-use crate::{address, etcdctl, stage};
 
 /// For a single member, which cannot lose its leadership.
 const QUICK: [&str; 4] = ["--heartbeat-interval", "20", "--election-timeout", "100"];
 
 fn single() -> Cluster {
-    Cluster::new_on(stage::shared(), &[Raftring], &QUICK)
+    Cluster::new(&[Raftring], &QUICK)
 }
 
 #[test]
@@ -29,7 +29,7 @@ fn a_new_member_does_not_start_on_the_data_of_an_etcd() {
     if etcdctl::is_missing() {
         return;
     }
-    let mut cluster = Cluster::start_on(stage::shared(), &[Etcd], &QUICK);
+    let mut cluster = Cluster::start(&[Etcd], &QUICK);
     let member = &mut cluster[0];
     member.kill();
     member.kind = Raftring;
@@ -50,7 +50,7 @@ fn a_member_that_has_run_starts_beside_other_files() {
     cluster[0].start();
     cluster.wait_for_leader();
     assert!(cluster[0].door().read("key").expect("read").is_some());
-    until_so("a warning", || cluster[0].log().contains("also has the data of an etcd"));
+    wait_until("a warning", || cluster[0].log().contains("also has the data of an etcd"));
 }
 
 /// Method: the hard limit allows 128 connections, and 300 are opened.
@@ -71,7 +71,7 @@ fn idle_clients_leave_descriptors_for_other_clients_and_the_log() {
 
 #[test]
 fn probes_are_answered_as_by_etcd_and_systemd_is_notified_with_a_quorum() {
-    let mut cluster = Cluster::new_on(stage::shared(), &[Raftring; 2], &[]);
+    let mut cluster = Cluster::new(&[Raftring; 2], &[]);
     let path = cluster.folder().join("notify");
     let systemd = UnixDatagram::bind(&path).expect("a socket");
     systemd.set_nonblocking(true).expect("set");
@@ -79,7 +79,7 @@ fn probes_are_answered_as_by_etcd_and_systemd_is_notified_with_a_quorum() {
     cluster[0].start();
     let door = cluster[0].door();
     let healthy = r#"{"health":"true","reason":""}"#;
-    assert_eq!(until("an answer", || door.page("/livez").ok()), "ok\n");
+    assert_eq!(wait_for("an answer", || door.page("/livez").ok()), "ok\n");
     assert_eq!(door.page("/health?serializable=true").as_deref(), Ok(healthy));
     assert_eq!(door.page("/readyz?exclude=linearizable_read").as_deref(), Ok("ok\n"));
     let refused = door.page("/health").expect_err("no quorum").0;
@@ -88,7 +88,7 @@ fn probes_are_answered_as_by_etcd_and_systemd_is_notified_with_a_quorum() {
     assert!(systemd.recv(&mut received).is_err(), "no quorum");
 
     cluster[1].start();
-    let bytes = until("a notification", || systemd.recv(&mut received).ok());
+    let bytes = wait_for("a notification", || systemd.recv(&mut received).ok());
     assert_eq!(&received[..bytes], b"READY=1");
     let page = |path| door.despite_an_election(|| door.page(path)).expect(path);
     assert_eq!(page("/health"), healthy);
@@ -121,14 +121,14 @@ fn a_log_that_is_not_read_or_was_closed_does_not_stop_a_member() {
 #[test]
 #[ignore = "long"]
 fn two_processes_with_one_id_are_reported() {
-    let mut cluster = Cluster::start_on(stage::shared(), &[Raftring; 3], &PATIENT);
+    let mut cluster = Cluster::start(&[Raftring; 3], &PATIENT);
     let leader = cluster.wait_for_leader();
     let original = (leader + 1) % 3;
     // The copy would end at once if it lacked the entries that members propose when they begin.
     cluster.wait_until_published(original);
     cluster.wait_for_version("3.4.0");
     cluster.wait_until_level();
-    let mut copy = Member::new("copy", Raftring, address::two_free(address::own()), cluster.folder());
+    let mut copy = Member::new("copy", Raftring, cluster.folder());
     copy.cluster.clone_from(&cluster[original].cluster);
     copy.flags.clone_from(&cluster[original].flags);
     copy.flags.push(format!("--name={}", cluster[original].name));
@@ -138,8 +138,8 @@ fn two_processes_with_one_id_are_reported() {
     cluster[original].signal(Signal::CONT);
     copy.start();
     let advice = "another process may use this id";
-    until_so("a warning of the leader", || cluster[leader].log().contains(advice));
-    until_so("the end of one of them", || {
+    wait_until("a warning of the leader", || cluster[leader].log().contains(advice));
+    wait_until("the end of one of them", || {
         let _ = cluster[leader].door().put("key", "value");
         !copy.is_running() || !cluster[original].is_running()
     });

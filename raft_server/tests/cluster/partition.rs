@@ -3,13 +3,13 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use raftring_testkit::wait_for;
+
 use crate::cluster::Cluster;
 use crate::door::Door;
 use crate::member::Kind;
 use crate::network::Network;
-use crate::stage;
 use crate::tell::tell;
-use crate::wait::until;
 
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(1_000);
 
@@ -69,7 +69,7 @@ impl Knife {
 #[ignore = "long"]
 fn a_member_whose_packets_vanish_accepts_nothing_and_is_back_within_two_election_timeouts() {
     let Some(network) = Network::new(3) else { return };
-    let mut cluster = Cluster::new_on(stage::shared(), &[Kind::Raftring; 3], &["--pre-vote"]);
+    let mut cluster = Cluster::new(&[Kind::Raftring; 3], &["--pre-vote"]);
     network.adopt(&mut cluster);
     cluster.start_all();
     part_and_mend(&mut cluster, &Knife::Network(network));
@@ -79,8 +79,7 @@ fn a_member_whose_packets_vanish_accepts_nothing_and_is_back_within_two_election
 #[test]
 #[ignore = "long"]
 fn a_member_whose_messages_are_cut_accepts_nothing_and_is_back_within_two_election_timeouts() {
-    let mut cluster =
-        Cluster::start_on(stage::shared(), &[Kind::Raftring; 3], &["--pre-vote", "--enable-faults"]);
+    let mut cluster = Cluster::start(&[Kind::Raftring; 3], &["--pre-vote", "--enable-faults"]);
     part_and_mend(&mut cluster, &Knife::Faults);
 }
 
@@ -127,7 +126,7 @@ fn cut_off(cluster: &Cluster, knife: &Knife, member: usize, lasts: Duration, nam
     let last = format!("{name}-{}", WRITES - 1);
     let began = Instant::now();
     knife.mend(cluster, member);
-    until("a read through who was cut off", || door.get(&last).ok().flatten());
+    wait_for("a read through who was cut off", || door.get(&last).ok().flatten());
     let healed = began.elapsed();
     println!(
         "{name}: {ATTEMPTS} writes and reads refused, {WRITES} writes done in {writing:?}, healed in {healed:?}"

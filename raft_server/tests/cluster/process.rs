@@ -2,60 +2,37 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, Stdio};
 
-use rustix::process::{Pid, Signal, kill_process};
+use raftring_testkit::Process;
 
-use crate::wait::until;
-
-/// It is killed when it is dropped; if a test fails meanwhile, the end of its log is printed.
-pub struct Process {
+/// If a test fails while it has this process, the end of the log is printed.
+pub struct LoggedProcess {
+    pub process: Process,
     name: String,
-    child: Child,
     log: PathBuf,
 }
 
-impl Process {
+impl LoggedProcess {
     /// Starts it; what it says is appended to the file `log`.
     pub fn start(name: &str, mut command: Command, log: &Path) -> Self {
         let file = File::options().create(true).append(true).open(log).expect("a log");
         let other = file.try_clone().expect("a second descriptor");
-        let child = command.stdin(Stdio::null()).stdout(other).stderr(file).spawn();
-        let child = child.unwrap_or_else(|error| panic!("{name} does not start: {error}"));
-        Self { name: name.to_owned(), child, log: log.to_owned() }
-    }
-
-    pub fn is_running(&mut self) -> bool {
-        matches!(self.child.try_wait(), Ok(None))
+        let process = Process::spawn(command.stdin(Stdio::null()).stdout(other).stderr(file));
+        Self { process, name: name.to_owned(), log: log.to_owned() }
     }
 
     /// The most memory that it has had resident.
     pub fn peak_memory_kib(&self) -> u64 {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).expect("it runs");
+        let status = std::fs::read_to_string(format!("/proc/{}/status", self.process.id())).expect("it runs");
         let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
         peak.and_then(|peak| peak.trim().parse().ok()).expect("a number")
     }
-
-    /// `Signal::STOP` pauses it and `Signal::CONT` lets it go on.
-    pub fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).expect("it is our child");
-    }
-
-    /// SIGKILL: it writes and says nothing any more.
-    pub fn kill(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-
-    /// Waits until the process exits, by itself or on a signal that it handles.
-    pub fn wait(&mut self) -> ExitStatus {
-        until(format_args!("the end of {}", self.name), || self.child.try_wait().expect("our child"))
-    }
 }
 
-impl Drop for Process {
+impl Drop for LoggedProcess {
     fn drop(&mut self) {
-        self.kill();
+        self.process.kill();
         if std::thread::panicking() {
             print_end(&self.name, &self.log);
         }

@@ -3,14 +3,13 @@
 use std::fs;
 use std::path::Path;
 
+use raftring_testkit::wait_for;
 use serde_json::Value;
 
 use crate::cluster::Cluster;
 use crate::door::{Door, Found};
 use crate::member::Kind::Raftring;
 use crate::member::Member;
-use crate::stage;
-use crate::wait::until;
 
 /// Beside the data there are the last answers of the release to `GET /status` and `GET /members`.
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released");
@@ -36,11 +35,11 @@ const LEASES: [(u8, &[u8], &[&str]); 2] =
 /// candidate, so that its log is still that of the release.
 #[test]
 fn the_data_of_the_release_open_whole() {
-    let mut cluster = Cluster::new_on(stage::shared(), &[Raftring], &[]);
+    let mut cluster = Cluster::new(&[Raftring], &[]);
     copy(&Path::new(FOLDER).join("data"), &cluster[0].data());
     cluster[0].flags = vec!["--election-timeout=50000".to_owned()];
     cluster[0].start();
-    let status = until("a status", || cluster[0].door().page("/status").ok());
+    let status = wait_for("a status", || cluster[0].door().page("/status").ok());
     let (status, released) = (json(&status), json(&read("status.json")));
     for same in ["id", "cluster", "term", "commit", "applied", "revision", "cluster_version"] {
         assert_eq!(status[same], released[same], "{same}");

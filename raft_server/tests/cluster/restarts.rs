@@ -1,14 +1,14 @@
 //! All members at once: killed at any point, or shut down gracefully.
 
+use raftring_testkit::wait_until;
+
 use crate::alone::print_and_check;
 use crate::cluster::Cluster;
 use crate::door::Door;
 use crate::load::{self, Load};
 use crate::member::{Kind, Member};
-use crate::stage;
 use crate::tell::tell;
 use crate::torn;
-use crate::wait::until_so;
 
 /// Acknowledged writes from one kill to the next.
 const WRITES: usize = 250;
@@ -23,7 +23,7 @@ const CLIENTS: usize = 8;
 /// Before every second start each log gets a torn tail. The history, with a last read of every key, is checked.
 #[test]
 fn all_members_killed_at_once_lose_nothing_that_was_acknowledged() {
-    let mut cluster = Cluster::start_on(stage::shared(), &[Kind::Raftring; 3], &["--snapshot-count", "100"]);
+    let mut cluster = Cluster::start(&[Kind::Raftring; 3], &["--snapshot-count", "100"]);
     let mut torn = 0;
     let applied = kill_all_under_load(&mut cluster, KILLS, WRITES, |cluster, kill| {
         if kill % 2 == 0 {
@@ -55,7 +55,7 @@ pub fn kill_all_under_load(
             cluster.wait_for_leader();
         }
         let before = load.acknowledged();
-        until_so("writes after the last start", || load.acknowledged() > before + CLIENTS);
+        wait_until("writes after the last start", || load.acknowledged() > before + CLIENTS);
         load.stop();
     });
     print_and_check(&load.finish(&cluster.doors()));
@@ -78,7 +78,7 @@ fn members_that_are_ended_in_order_come_back_as_they_were() {
     cluster.start_all();
     cluster.wait_for_leader();
     // A new leader appends an empty entry, which changes no key.
-    until_so("the new leader's entry", || cluster.assert_digests_agree() > applied);
+    wait_until("the new leader's entry", || cluster.assert_digests_agree() > applied);
     let after = cluster.statuses(&[0]).expect("it runs").remove(0);
     assert_eq!((before.revision, &before.kv_digest), (after.revision, &after.kv_digest));
     assert!(after.applied > applied, "{after:?}");
@@ -104,7 +104,7 @@ fn a_member_away_for_longer_than_the_log_comes_back_by_a_snapshot_of_ours() {
     let doors: Vec<_> = (0..3).filter(|&member| member != away).map(|m| cluster[m].door()).collect();
     load::run(&load, CLIENTS, &doors, || ());
     cluster[away].start();
-    until_so("a snapshot", || cluster[away].log().contains("a snapshot at"));
+    wait_until("a snapshot", || cluster[away].log().contains("a snapshot at"));
     cluster[away].kill();
     cluster[away].start();
     cluster.wait_for_leader();
@@ -120,7 +120,7 @@ fn a_member_away_for_longer_than_the_log_comes_back_by_a_snapshot_of_ours() {
 /// A leader keeps its log for members of whom it does not know yet that they are ours.
 pub fn wait_until_all_are_known(leader: &Member) {
     let for_peers = Door::new(Kind::Raftring, leader.peer);
-    until_so("a leader that knows that all are ours", || {
+    wait_until("a leader that knows that all are ours", || {
         for_peers.page("/version").is_ok_and(|said| said.contains(r#""needed_beyond":null"#))
     });
 }

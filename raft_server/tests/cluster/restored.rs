@@ -2,12 +2,12 @@
 
 use std::process::Command;
 
+use raftring_testkit::{Need, skip};
+
 use crate::cluster::{Cluster, PATIENT};
 use crate::etcdctl::{self, etcdctl};
 use crate::keys;
 use crate::member::Kind::{Etcd, Raftring};
-use crate::skip::{Need, skip};
-use crate::stage;
 use crate::tell::tell;
 
 /// Goal: after `etcdctl snapshot restore` for the etcd members, one of ours with the same flags and no data has what they
@@ -21,7 +21,7 @@ fn a_member_of_ours_gets_the_keys_of_etcd_members_that_were_restored() {
         return skip(Need::EtcdRelease, "this etcd needs the database of etcdutl");
     }
     // A single member cannot lose its leadership.
-    let mut old = Cluster::start_on(stage::shared(), &[Etcd], &[]);
+    let mut old = Cluster::start(&[Etcd], &[]);
     for n in 0..10 {
         etcdctl::put(&old[0], &format!("saved-{n}"), "value").expect("a put");
     }
@@ -29,7 +29,7 @@ fn a_member_of_ours_gets_the_keys_of_etcd_members_that_were_restored() {
     etcdctl(&old[0], &["snapshot", "save", &backup]).expect("a backup");
     old[0].kill();
 
-    let mut cluster = Cluster::new_on(stage::shared(), &[Etcd, Etcd, Raftring], &PATIENT);
+    let mut cluster = Cluster::new(&[Etcd, Etcd, Raftring], &PATIENT);
     for member in cluster.members.iter().filter(|member| member.kind == Etcd) {
         let restored = Command::new("etcdctl")
             .env("ETCDCTL_API", "3")

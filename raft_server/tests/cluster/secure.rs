@@ -3,6 +3,8 @@
 use std::fs;
 use std::process::Command;
 
+use raftring_testkit::wait_until;
+
 use crate::certificates::Certificates;
 use crate::cluster::Cluster;
 use crate::door::Door;
@@ -10,9 +12,7 @@ use crate::etcdctl;
 use crate::keys;
 use crate::member::Kind::{Etcd, Raftring};
 use crate::member::Member;
-use crate::stage;
 use crate::tell::tell;
-use crate::wait::until_so;
 
 /// Goal: members of both kinds and their clients check certificates, with each kind leading, and new ones need no
 /// restart.
@@ -25,7 +25,7 @@ fn members_and_clients_check_each_others_certificates() {
     if etcdctl::is_missing() {
         return;
     }
-    let mut cluster = Cluster::new_on(stage::shared(), &[Etcd, Raftring, Raftring], &[]);
+    let mut cluster = Cluster::new(&[Etcd, Raftring, Raftring], &[]);
     let certificates = cluster.certify();
     for member in &mut cluster.members {
         member.secure_peers();
@@ -42,10 +42,10 @@ fn members_and_clients_check_each_others_certificates() {
     for _ in 0..3 {
         uncertified.another().page("/status").expect_err("it has no certificate");
     }
-    until_so("a line about the client", || lines(&cluster, 1, "sent no certificate") == 1);
+    wait_until("a line about the client", || lines(&cluster, 1, "sent no certificate") == 1);
 
     certificates.renew();
-    until_so("the new certificate for members", || {
+    wait_until("the new certificate for members", || {
         lines(&cluster, 1, "certificates for members were reloaded") > 0
     });
     cluster[2].kill();
@@ -54,7 +54,7 @@ fn members_and_clients_check_each_others_certificates() {
     cluster.wait_for_leader();
     write_through_all(&cluster, "renewed");
     let renewals = || lines(&cluster, 1, "certificate for clients was reloaded");
-    until_so("the new certificate for clients", || cluster[1].door().status().is_ok() && renewals() > 0);
+    wait_until("the new certificate for clients", || cluster[1].door().status().is_ok() && renewals() > 0);
     assert_eq!(renewals(), 1);
     assert_eq!(lines(&cluster, 1, "sent no certificate"), 1);
     tell(format!("{} keys are on all", keys::assert_same_on_all(&mut cluster)));
@@ -66,7 +66,7 @@ fn members_with_certificates_of_their_own_making_are_one_cluster() {
     if etcdctl::is_missing() {
         return;
     }
-    let mut cluster = Cluster::new_on(stage::shared(), &[Etcd, Raftring, Raftring], &["--peer-auto-tls"]);
+    let mut cluster = Cluster::new(&[Etcd, Raftring, Raftring], &["--peer-auto-tls"]);
     cluster.members.iter_mut().for_each(Member::secure_peers);
     cluster.introduce();
     cluster.start_all();
@@ -86,7 +86,7 @@ fn a_running_cluster_changes_to_https_member_by_member() {
     if etcdctl::is_missing() {
         return;
     }
-    let mut cluster = Cluster::new_on(stage::shared(), &[Etcd, Raftring, Raftring], &[]);
+    let mut cluster = Cluster::new(&[Etcd, Raftring, Raftring], &[]);
     for member in cluster.of(Raftring) {
         cluster[member].advertises = false;
     }

@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use raftring_testkit::{Need, skip, wait_until};
 use serde_json::json;
 
 use crate::alone::print_and_check;
@@ -12,9 +13,7 @@ use crate::etcdctl;
 use crate::keys;
 use crate::load::{self, Load};
 use crate::member::Kind::{self, Etcd, Raftring};
-use crate::skip::{Need, skip};
 use crate::tell::tell;
-use crate::wait::until_so;
 
 const CLIENTS: usize = 8;
 
@@ -141,7 +140,7 @@ fn wait_for_links(cluster: &Cluster, members: &[usize]) {
     for (&member, &id) in members.iter().zip(&ids) {
         let mut others: Vec<_> = ids.iter().copied().filter(|&other| other != id).collect();
         others.sort_unstable();
-        until_so("links between today's members alone", || {
+        wait_until("links between today's members alone", || {
             let mut links = cluster[member].door().status().map(|status| status.links).unwrap_or_default();
             links.sort_unstable();
             links == others

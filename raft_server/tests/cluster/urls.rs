@@ -3,13 +3,12 @@
 use std::fs;
 use std::net::{Ipv6Addr, SocketAddr, TcpListener};
 
-use crate::address;
+use raftring_testkit::{Need, free_port, own_host, skip};
+
 use crate::cluster::Cluster;
 use crate::losses::assert_refuses_to_start;
 use crate::member::Kind::Raftring;
 use crate::restarts::wait_until_all_are_known;
-use crate::skip::{Need, skip};
-use crate::stage;
 
 /// Goal: members ask each other for `/version` and `/members` wherever the transport reaches them, past the
 /// proxy that the environment names.
@@ -19,10 +18,10 @@ use crate::stage;
 #[test]
 #[ignore = "long"]
 fn members_ask_each_other_at_sockets_and_at_addresses_with_a_zone() {
-    let mut cluster = Cluster::new_on(stage::shared(), &[Raftring; 3], &[]);
+    let mut cluster = Cluster::new(&[Raftring; 3], &[]);
     cluster[1].url = Some(format!("unix://{}/m1.sock", cluster.folder().display()));
     if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok() {
-        (cluster[2].peer, _) = address::two_free(Ipv6Addr::LOCALHOST.into());
+        cluster[2].peer = free_port(Ipv6Addr::LOCALHOST);
         // The loopback interface has the number 1.
         cluster[2].url = Some(format!("http://[::1%251]:{}", cluster[2].peer.port()));
     } else {
@@ -47,8 +46,8 @@ fn members_ask_each_other_at_sockets_and_at_addresses_with_a_zone() {
 /// another cluster than those of the last one.
 #[test]
 fn a_first_start_that_fails_because_of_an_address_can_be_corrected() {
-    let mut cluster = Cluster::new_on(stage::shared(), &[Raftring], &[]);
-    let holder = TcpListener::bind((address::own(), 0)).expect("a free port");
+    let mut cluster = Cluster::new(&[Raftring], &[]);
+    let holder = TcpListener::bind((own_host(), 0)).expect("a free port");
     let in_use = holder.local_addr().expect("it is bound");
     let elsewhere: SocketAddr = "192.0.2.1:2380".parse().expect("an address for documentation");
     let client = cluster[0].client;
@@ -71,12 +70,12 @@ fn a_first_start_that_fails_because_of_an_address_can_be_corrected() {
 #[test]
 #[ignore = "long"]
 fn a_member_starts_again_at_another_address_with_the_same_initial_cluster() {
-    let mut cluster = Cluster::new_on(stage::shared(), &[Raftring], &[]);
+    let mut cluster = Cluster::new(&[Raftring], &[]);
     cluster[0].advertises = false;
     cluster.start_all();
     cluster.wait_for_leader();
     cluster[0].kill();
-    cluster[0].listen = Some(format!("http://{}", address::two_free(cluster[0].peer.ip()).0));
+    cluster[0].listen = Some(format!("http://{}", free_port(cluster[0].peer.ip())));
     cluster[0].start();
     cluster.wait_for_leader();
 }

@@ -1,11 +1,11 @@
 //! etcd's users and roles, which a raft server does not support.
 
+use raftring_testkit::wait_until;
+
 use crate::cluster::{Cluster, PATIENT};
 use crate::etcdctl::{self, etcdctl};
 use crate::member::Kind::{Etcd, Raftring};
-use crate::stage;
 use crate::tell::tell;
-use crate::wait::until_so;
 
 /// Goal: a member that cannot apply an entry as etcd does stops, names the entry, and stays stopped; the etcd
 /// members go on.
@@ -18,7 +18,7 @@ fn a_member_of_ours_stops_at_the_entry_that_enables_users() {
     if etcdctl::is_missing() {
         return;
     }
-    let mut cluster = Cluster::start_on(stage::shared(), &[Etcd, Etcd, Raftring], &PATIENT);
+    let mut cluster = Cluster::start(&[Etcd, Etcd, Raftring], &PATIENT);
     let ours = 2;
     let refused = etcdctl(&cluster[0], &["auth", "enable"]).expect_err("there is no root");
     assert!(refused.contains("root user does not exist"), "{refused}");
@@ -40,7 +40,7 @@ fn a_member_of_ours_stops_at_the_entry_that_enables_users() {
 
     for etcd in [0, 1] {
         let as_root = ["--user", "root:secret", "put", "behind", "users"];
-        until_so("the etcd members to go on", || etcdctl(&cluster[etcd], &as_root).is_ok());
+        wait_until("the etcd members to go on", || etcdctl(&cluster[etcd], &as_root).is_ok());
         let refused = etcdctl(&cluster[etcd], &["put", "behind", "users"]).expect_err("there are users");
         assert!(refused.contains("user name is empty"), "{refused}");
     }

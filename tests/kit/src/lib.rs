@@ -1,1 +1,19 @@
 //! Fixtures for the tests of all packages.
+//!
+//! Tests run side by side, as threads of one process or as many processes. With these fixtures they share no port,
+//! leave no process behind, and wait for conditions instead of for a time.
+
+mod address;
+mod claim;
+mod process;
+pub mod released_json;
+// The unit tests in the package of raftring include this file too, and a package cannot have files of another one.
+#[path = "../../common/skip.rs"]
+mod skip;
+mod wait;
+
+pub use address::{free_port, own_host};
+pub use claim::{Claim, take_turn};
+pub use process::{Process, example};
+pub use skip::{Need, skip};
+pub use wait::{PATIENCE, eventually, wait_for, wait_until, wait_within};

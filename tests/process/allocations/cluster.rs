@@ -9,8 +9,9 @@ use raftring::raftpb::{Entry, Message, MessageType};
 use raftring::{
     Config, Cores, CoresConfig, Listen, MemberId, Origin, Raft, Signal, SnapshotStatus, Transport,
 };
+use raftring_testkit::PATIENCE;
 
-use crate::common::{NEVER, PATIENCE, disable_timeouts};
+use crate::common::{NEVER, disable_timeouts};
 use crate::counting::{Role, enter};
 
 pub(crate) const FOLLOWERS: usize = 128;

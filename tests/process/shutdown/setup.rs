@@ -8,10 +8,9 @@ use std::time::Duration;
 
 use raftring::raftpb::Message;
 use raftring::{Config, Cores, CoresConfig, MemberId, Origin, Raft, SnapshotStatus};
+use raftring_testkit::wait_until;
 
-use crate::common::{
-    Application, CLUSTER, CORE_OPERATIONS, Member, Pair, core_stats, descriptors, wait_until,
-};
+use crate::common::{Application, CLUSTER, CORE_OPERATIONS, Member, Pair, core_stats, descriptors};
 
 /// `stop` waits at most for a write that the peer does not read. The test of that sets a shorter timeout for it;
 /// all other timeouts are much longer.

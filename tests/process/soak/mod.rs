@@ -20,13 +20,14 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use crate::common::own_process::is_alone;
-use crate::common::{CORE_OPERATIONS, core_stats, descriptors, resident_bytes, wait_within};
+use crate::common::{CORE_OPERATIONS, core_stats, descriptors, resident_bytes};
 use crate::counting;
 use chaos::Chaos;
 use load::{Class, Load};
 use member::{MEMBERS, Member, TIMEOUT};
 use raftring::buf::BLOCK_BYTES;
 use raftring::{CoreStats, Cores, CoresConfig};
+use raftring_testkit::wait_within;
 
 /// Memory that the system allocator may retain after the load.
 const RESIDENT_TOLERANCE_BYTES: usize = 16 << 20;

@@ -6,9 +6,9 @@ use std::process::Command;
 
 use raftring::metrics::{Family, Kind};
 use raftring::{DropReason, Families, RejectReason};
+use raftring_testkit::{Need, skip};
 
 use crate::common::Pair;
-use crate::common::skip::{Need, skip};
 
 const ALERTS: &str = include_str!("../../../docs/alerts.yml");
 const DASHBOARD: &str = include_str!("../../../docs/dashboard.json");

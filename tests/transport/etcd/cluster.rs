@@ -10,14 +10,14 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use raftring::raftpb::{Message, MessageType};
 use raftring::{ClusterId, Config, MemberId, Via};
+use raftring_testkit::{PATIENCE, free_port, own_host, wait_until};
 
 use super::follower::Follower;
 use super::kv;
 use super::member::{Application, Member, Who};
-use super::server::{self, Etcd};
+use super::server::Etcd;
 #[cfg(feature = "rustls")]
 use crate::common::tls;
-use crate::common::{PATIENCE, wait_until};
 
 /// The default of etcd's `--initial-cluster-token`.
 const TOKEN: &str = "etcd-cluster";
@@ -64,8 +64,8 @@ impl Cluster {
     }
 
     fn with_scheme(scheme: &str) -> Self {
-        let address = server::own_address();
-        let listen = server::free_port(address);
+        let address = own_host().into();
+        let listen = free_port(address);
         let own_url = format!("{scheme}://{listen}");
         let etcd = Etcd::new(address, &own_url);
         let id = MemberId::compute(&[own_url], TOKEN, None);

@@ -12,9 +12,10 @@ use raftring::{
     ClusterId, Config, Cores, CoresConfig, Direction, DropReason, Event, Listen, MemberId, Origin, Raft,
     SnapshotStatus, StreamKind, Transport, Via,
 };
+use raftring_testkit::{PATIENCE, wait_until};
 
 use super::follower::Follower;
-use crate::common::{CORE_OPERATIONS, PATIENCE, core_stats, disable_timeouts, wait_until};
+use crate::common::{CORE_OPERATIONS, core_stats, disable_timeouts};
 
 /// The application: the follower, its transport, and a record of all reports.
 pub struct Application {

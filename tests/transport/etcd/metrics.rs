@@ -1,10 +1,10 @@
 //! Compares etcd's metrics with ours.
 
 use raftring::{Dialect, Transport};
+use raftring_testkit::wait_until;
 
 use super::cluster::Cluster;
 use super::server;
-use crate::common::wait_until;
 
 /// The types of the peer network metrics; those about clients and the member list do not belong to rafthttp.
 fn types(text: &str) -> Vec<&str> {

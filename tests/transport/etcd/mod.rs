@@ -20,8 +20,7 @@ mod statistics;
 use cluster::{Cluster, LEADER_TIMEOUT, key, value};
 use raftring::raftpb::MessageType;
 use raftring::{Dialect, Via};
-
-use crate::common::PATIENCE;
+use raftring_testkit::{PATIENCE, free_port};
 
 /// Goal: we understand everything that etcd's leader sends, and it understands our responses.
 ///
@@ -112,7 +111,7 @@ fn messages_that_etcd_posts_are_processed_until_streams_are_up() {
     }
     let mut cluster = Cluster::new();
     cluster.etcd.start();
-    let nowhere = cluster.url(server::free_port(cluster.us.listen.ip()));
+    let nowhere = cluster.url(free_port(cluster.us.listen.ip()));
     cluster.start_ours_dialling(&nowhere, |_| ());
     cluster.etcd.put_until_it_works("posted", "put", LEADER_TIMEOUT);
     cluster.put_all(0..20);

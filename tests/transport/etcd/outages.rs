@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 use raftring::proto::stream::ReadError;
 use raftring::raftpb::MessageType;
 use raftring::{DialError, DropReason, Event, StreamKind, TlsError, Via};
+use raftring_testkit::wait_until;
 use rustix::process::Signal;
 
 use super::cluster::{Cluster, LEADER_TIMEOUT, key, value};
 use super::server;
-use crate::common::wait_until;
 
 /// Goal: a crash of etcd under load is detected, reported and recovered from automatically, and no
 /// acknowledged write is lost.

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use raftring::raftpb::MessageType;
 use raftring::{Event, Listen, Via};
+use raftring_testkit::free_port;
 
 use super::cluster::{Cluster, LEADER_TIMEOUT, key, value};
 use super::kv;
@@ -79,9 +80,9 @@ fn a_cluster_works_with_posts_alone() {
         return;
     }
     let mut cluster = Cluster::plain();
-    let listen = server::free_port(cluster.us.listen.ip());
+    let listen = free_port(cluster.us.listen.ip());
     let before_us = NoStreams::start(cluster.us.listen, listen);
-    let before_etcd = NoStreams::start(server::free_port(cluster.us.listen.ip()), cluster.etcd.peer);
+    let before_etcd = NoStreams::start(free_port(cluster.us.listen.ip()), cluster.etcd.peer);
     cluster.etcd.start();
     let url = format!("http://{}", before_etcd.address);
     cluster.start_ours_dialling(&url, |config| config.listen = Listen::Address(listen));

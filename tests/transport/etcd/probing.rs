@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use raftring::routes::{Answer, Reply, Request};
 use raftring::{Event, RoundTripper};
+use raftring_testkit::wait_until;
 
 use super::cluster::Cluster;
 use super::server;
-use crate::common::wait_until;
 
 /// Our member's minor version; etcd decides on the lowest.
 const OUR_MINOR: u32 = 5;

@@ -4,11 +4,11 @@ use std::time::Instant;
 
 use raftring::proto::handshake::{DialRefusal, Refusal};
 use raftring::{ClusterId, DialError, Event, MemberId, StreamKind};
+use raftring_testkit::{free_port, wait_until};
 
 use super::cluster::{Cluster, LEADER_TIMEOUT};
 use super::member::{Member, Who};
 use super::server;
-use crate::common::wait_until;
 
 /// Goal: members of different clusters reject each other with errors that both understand, and the cluster is
 /// not harmed.
@@ -54,7 +54,7 @@ fn members_that_do_not_know_each_other_reject_each_other() {
     let cluster = Cluster::new();
     cluster.etcd.start();
     let knows_nobody = Member::start(&cluster.us, &cluster.follower, |config| cluster.configure(config));
-    let listen = server::free_port(cluster.us.listen.ip());
+    let listen = free_port(cluster.us.listen.ip());
     let unknown = Who { id: MemberId(0x5757), listen, ..cluster.us };
     let unknown = Member::start(&unknown, &cluster.follower, |config| cluster.configure(config));
     unknown.transport().add_peer(cluster.etcd_id, [cluster.etcd.url()]).expect("a valid peer");

@@ -2,17 +2,14 @@
 
 use std::fs::File;
 use std::io::{Read, Write};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use raftring_testkit::{Need, PATIENCE, free_port, skip};
 use rustix::process::{Pid, Signal, kill_process};
-
-use crate::common::PATIENCE;
-use crate::common::skip::{Need, skip};
 
 /// Returns true and prints a notice if the tests against etcd cannot run here.
 pub fn is_missing() -> bool {
@@ -27,24 +24,6 @@ fn runs(program: &str, argument: &str) -> bool {
     let mut command = Command::new(program);
     command.env("ETCDCTL_API", "3").arg(argument).stdout(Stdio::null()).stderr(Stdio::null());
     command.status().is_ok_and(|status| status.success())
-}
-
-/// A loopback address that no other test uses, in this process or another, so all of its ports are free.
-pub fn own_address() -> IpAddr {
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    let application = std::process::id() * 64 + NEXT.fetch_add(1, Ordering::Relaxed) % 64;
-    Ipv4Addr::from_bits(0x7f00_0000 | (application & 0x00ff_ffff).max(2)).into()
-}
-
-/// A free port on this address, different each time.
-pub fn free_port(address: IpAddr) -> SocketAddr {
-    // Below the kernel's ephemeral port range, which could return the same port twice.
-    static NEXT: AtomicU16 = AtomicU16::new(10_000);
-    let ports = || (address, NEXT.fetch_add(1, Ordering::Relaxed)).into();
-    std::iter::repeat_with(ports)
-        .take(1_000)
-        .find(|port| TcpListener::bind(port).is_ok())
-        .expect("loopback has free ports")
 }
 
 /// A member of a cluster of two.

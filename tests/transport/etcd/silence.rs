@@ -3,10 +3,11 @@
 use std::time::{Duration, Instant};
 
 use raftring::{Direction, Event, StreamKind};
+use raftring_testkit::wait_until;
 
 use super::cluster::Cluster;
 use super::server;
-use crate::common::{NEVER, wait_until};
+use crate::common::NEVER;
 
 /// Longer than etcd's read timeout of 5 s, by more than a heartbeat interval.
 const LONGER_THAN_A_READ_TIMEOUT: Duration = Duration::from_secs(7);

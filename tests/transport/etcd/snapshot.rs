@@ -3,10 +3,10 @@
 use raftring::raftpb::{Message, MessageType};
 use raftring::snapshot::{FileSource, SnapshotFolder};
 use raftring::{Event, Via};
+use raftring_testkit::{PATIENCE, wait_until};
 
 use super::cluster::{Cluster, LEADER_TIMEOUT, key};
 use super::server;
-use crate::common::{PATIENCE, wait_until};
 
 /// Number of keys put first; etcd compacts its log every ten entries.
 const KEYS: usize = 60;

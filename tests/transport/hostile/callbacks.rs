@@ -11,10 +11,11 @@ use raftring::raftpb::{Message, MessageType};
 use raftring::{
     Config, Cores, CoresConfig, Event, Listen, MemberId, Origin, Raft, SnapshotStatus, Transport, Via,
 };
+use raftring_testkit::{PATIENCE, wait_until};
 
 use super::fairness::{assert_quick, slowest};
 use crate::common::client::{Request, connect, exchange, read_head};
-use crate::common::{Application, CLUSTER, Member, PATIENCE, core_stats, disable_timeouts, wait_until};
+use crate::common::{Application, CLUSTER, Member, core_stats, disable_timeouts};
 
 /// An application that panics once in each callback whose flag is set.
 struct PanickingApplication {

@@ -6,9 +6,10 @@ use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use raftring::{Config, Cores, CoresConfig, Event, Listen, Transport};
+use raftring_testkit::{PATIENCE, wait_until};
 
 use crate::common::client::{connect, exchange, read_to_end};
-use crate::common::{Application, CLUSTER, Member, PATIENCE, descriptors, own_process, wait_until};
+use crate::common::{Application, CLUSTER, Member, descriptors, own_process};
 
 /// Set in the child.
 const CHILD: &str = "RAFTRING_TEST_FEW_DESCRIPTORS";

@@ -12,11 +12,11 @@ use raftring::proto::handshake::DialRefusal;
 use raftring::proto::stream::ReadError;
 use raftring::raftpb::{Message, MessageType};
 use raftring::{DialError, Event, StreamKind};
+use raftring_testkit::{PATIENCE, wait_until};
 
 use super::server::Attacked;
 use crate::common::client::{Request, SOON, connect, read_head, time_to_close};
 use crate::common::dead_endpoint::DeadEndpoint;
-use crate::common::{PATIENCE, wait_until};
 
 /// A scripted member 2: it runs the script for each connection.
 pub(crate) struct Fake {

@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 use prost::Message as _;
 use raftring::raftpb::{Message, MessageType};
 use raftring::{Config, Cores, CoresConfig, Listen, MemberId, Origin, Raft, SnapshotStatus, Spin, Transport};
+use raftring_testkit::{PATIENCE, wait_until};
 
 use super::dialled::{Fake, flood, head, hold, say};
-use crate::common::{CLUSTER, PATIENCE, core_stats, disable_timeouts, wait_until};
+use crate::common::{CLUSTER, core_stats, disable_timeouts};
 
 /// The longest of fifty runs of `f`.
 pub(crate) fn slowest(mut f: impl FnMut()) -> Duration {

@@ -12,12 +12,13 @@ use prost::Message as _;
 use raftring::proto::stream::ReadError;
 use raftring::raftpb::{Message, MessageType};
 use raftring::{Config, Event, MemberId, Origin, Raft, Responder, SnapshotStatus, StreamKind};
+use raftring_testkit::{PATIENCE, wait_until};
 
 use super::dialled::{attack, broken_frame, head, hold, say};
 use super::server::Attacked;
 use crate::common::client::{Request, connect, is_open, read_head, time_to_close};
 use crate::common::dead_endpoint::DeadEndpoint;
-use crate::common::{PATIENCE, app, peer_stats, wait_until};
+use crate::common::{app, peer_stats};
 
 const APPEND: u8 = 1;
 const RUN: u8 = 2;

@@ -7,13 +7,13 @@ use std::time::{Duration, Instant};
 use prost::Message as _;
 use raftring::raftpb::{Message, MessageType};
 use raftring::{MemberId, Via};
+use raftring_testkit::{PATIENCE, wait_until};
 
 use super::server::Attacked;
 use crate::common::client::{
     Request, answer, connect, connect_from, exchange, is_open, read_head, read_to_end, without_date,
 };
 use crate::common::dead_endpoint::DeadEndpoint;
-use crate::common::{PATIENCE, wait_until};
 
 /// A vote request from member 2 to member 1.
 fn vote(term: u64) -> Message {

@@ -5,12 +5,12 @@ use std::io::Write;
 use prost::Message as _;
 use raftring::raftpb::{Message, MessageType};
 use raftring::{DialError, Event};
+use raftring_testkit::{PATIENCE, wait_until};
 
 use super::dialled::{Fake, attack, head, hold, say};
 use super::server::Attacked;
 use crate::common::client::{Request, connect, exchange, read_head, read_to_end, without_date};
 use crate::common::dead_endpoint::DeadEndpoint;
-use crate::common::{PATIENCE, wait_until};
 
 /// A vote request from member 2 to member 1.
 fn vote(term: u64) -> Vec<u8> {

@@ -4,8 +4,9 @@ use std::net::SocketAddr;
 
 use raftring::raftpb::Message;
 use raftring::{Config, Cores, CoresConfig, Event, Placement};
+use raftring_testkit::{PATIENCE, wait_until};
 
-use crate::common::{Application, Member, PATIENCE, app, core_stats, wait_until};
+use crate::common::{Application, Member, app, core_stats};
 
 /// Member 1, which is attacked, and its well-behaved neighbour, member 3. Member 2 is the attacker: member 1
 /// knows it, but nothing listens at its address unless the test provides a server.

@@ -11,12 +11,13 @@ use raftring::proto::codec::Implausible;
 use raftring::proto::handshake::{DialRefusal, Refusal};
 use raftring::raftpb::{Entry, Message, MessageType};
 use raftring::{Event, RejectReason};
+use raftring_testkit::wait_until;
 
 use super::dialled::{attack, broken_frame, frame, only, refused};
 use super::server::Attacked;
+use crate::common::app;
 use crate::common::client::{Request, connect, exchange, read_head};
 use crate::common::dead_endpoint::DeadEndpoint;
-use crate::common::{app, wait_until};
 
 use raftring::StreamKind::{Message as MessageStream, Msgapp};
 

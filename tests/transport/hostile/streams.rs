@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use raftring::raftpb::Message;
 use raftring::{Direction, Event};
+use raftring_testkit::{PATIENCE, wait_until, wait_within};
 
 use super::server::Attacked;
+use crate::common::app;
 use crate::common::client::{
     Request, SOON, connect, exchange, is_open, read_head, read_to_end, time_to_close,
 };
 use crate::common::dead_endpoint::DeadEndpoint;
-use crate::common::{PATIENCE, app, wait_until, wait_within};
 
 const PATH: &str = "/raft/stream/msgapp/2";
 

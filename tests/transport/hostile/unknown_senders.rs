@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 use prost::Message as _;
 use raftring::Event;
 use raftring::raftpb::{Message, MessageType};
+use raftring_testkit::{PATIENCE, wait_until};
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use socket2::SockRef;
 
 use super::server::Attacked;
 use crate::common::client::{Request, connect, connect_from, exchange, is_open, read_head, read_to_end};
 use crate::common::dead_endpoint::DeadEndpoint;
-use crate::common::{PATIENCE, wait_until};
 
 #[test]
 fn a_connection_that_does_not_speak_http_is_closed_without_a_response() {

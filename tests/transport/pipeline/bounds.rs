@@ -5,11 +5,11 @@ use std::time::Duration;
 use raftring::cores::Rank;
 use raftring::raftpb::{Message, MessageType};
 use raftring::{DropReason, Event, PostError};
+use raftring_testkit::wait_until;
 
 use super::setup::{Setup, apps, of_type, snapshot};
 use crate::common::dead_endpoint::DeadEndpoint;
 use crate::common::scripted::{Reply, Scripted};
-use crate::common::wait_until;
 
 const IN_FLIGHT: usize = 4;
 const WAITING: usize = 64;

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use raftring::raftpb::Message;
+use raftring_testkit::wait_until;
 
 use super::setup::{Setup, apps};
+use crate::common::app;
 use crate::common::scripted::Reply;
-use crate::common::{app, wait_until};
 
 fn post_one(setup: &Setup, index: u64) -> usize {
     assert_eq!(setup.send([app(index, 1)]).accepted, 1);

@@ -4,11 +4,12 @@ use raftring::proto::handshake::Precondition;
 use raftring::proto::pipeline::PostRefusal;
 use raftring::raftpb::{Message, MessageType};
 use raftring::{DropReason, Event, MemberId, PostError, SnapshotStatus};
+use raftring_testkit::{PATIENCE, wait_until};
 
 use super::setup::{Setup, apps, snapshot};
 use crate::common::dead_endpoint::DeadEndpoint;
 use crate::common::scripted::Reply;
-use crate::common::{Member, PATIENCE, app, normalised, wait_until};
+use crate::common::{Member, app, normalised};
 
 /// `TestPipelineSend`, `TestPipelinePost`.
 #[test]

@@ -2,9 +2,10 @@
 
 use raftring::raftpb::{Message, MessageType, Snapshot};
 use raftring::{Config, Cores, CoresConfig, DropReason, Event, MemberId, PostError, Sent, SnapshotStatus};
+use raftring_testkit::{PATIENCE, wait_until};
 
 use crate::common::scripted::{Reply, Scripted};
-use crate::common::{Application, Member, PATIENCE, app, wait_until};
+use crate::common::{Application, Member, app};
 
 pub(crate) struct Setup {
     pub(crate) cores: Cores,

@@ -10,12 +10,12 @@ use std::time::Duration;
 use raftring::raftpb::Message;
 use raftring::routes::{Answer, Reply as RouteReply, Request};
 use raftring::{Config, DropReason, Event};
+use raftring_testkit::{Need, PATIENCE, skip, wait_until};
 
 use super::setup::{Setup, apps, snapshot};
 use crate::common::dead_endpoint::DeadEndpoint;
 use crate::common::scripted::Reply;
-use crate::common::skip::{Need, skip};
-use crate::common::{PATIENCE, app, core_stats, wait_until};
+use crate::common::{app, core_stats};
 
 fn stopped(reason: DropReason) -> bool {
     reason == DropReason::Stopped

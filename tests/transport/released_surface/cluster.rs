@@ -14,10 +14,10 @@ use raftring::{
     Config, Cores, CoresConfig, Event, Fault, Injection, Listen, MemberId, Raft, RoundTripper, Sent, Side,
     Signal, SnapshotStatus, Spin, Transport, Via,
 };
+use raftring_testkit::wait_until;
 
 use super::events::line;
 use super::host::{Database, Full, Inbox, Paths, Recorder, TaggedDatabase};
-use crate::common::wait_until;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -9,9 +9,9 @@ use raftring::metrics::{
 };
 use raftring::raftpb::MessageType;
 use raftring::{DropReason, MemberId, MessageClass, RejectReason, StreamKind, metrics_of};
+use raftring_testkit::wait_until;
 
 use super::cluster::{Cluster, message};
-use crate::common::wait_until;
 
 /// A metric a line: its name, its type, its labels.
 const NAMES: &str = include_str!("metric_names.txt");

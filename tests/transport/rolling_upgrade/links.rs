@@ -12,10 +12,10 @@ use raftring::{
     Cores, CoresConfig, FileSource, Group, MemberId, Responder, SnapshotFolder, StopOnDrop, StreamKind,
     Transport,
 };
+use raftring_testkit::{Need, PATIENCE, skip, wait_until};
 
 use super::echo::{self, GROUP, Receiver, reversed};
-use crate::common::skip::{Need, skip};
-use crate::common::{PATIENCE, app, normalised, wait_until};
+use crate::common::{app, normalised};
 
 /// Today's transport, which checks what an [`echo`] sends back.
 struct Checker {

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use raftring::snapshot::{SinkError, SnapshotFolder, SnapshotSink};
+use raftring_testkit::{Need, skip};
 
 use crate::common::own_process::is_alone;
-use crate::common::skip::{Need, skip};
 
 /// A tmpfs that is unmounted at the end of the test.
 struct Disk(PathBuf);

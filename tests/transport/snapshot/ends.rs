@@ -7,10 +7,11 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raftring::{Event, MemberId, SnapshotError, SnapshotHandle, SnapshotStatus};
+use raftring_testkit::{PATIENCE, wait_until};
 use socket2::{Domain, Socket, Type};
 
 use super::fixtures::{Bits, Saves, Two, snapshot};
-use crate::common::{NEVER, PATIENCE, wait_until};
+use crate::common::NEVER;
 
 /// A scripted receiver at peer 5 of member 1. `serve` gets each connection that posts a snapshot after
 /// `bytes` of the request were read.

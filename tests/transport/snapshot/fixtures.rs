@@ -13,8 +13,9 @@ use raftring::snapshot::{SinkError, SnapshotFolder, SnapshotSink, SnapshotSource
 use raftring::{
     Config, Cores, CoresConfig, Event, MemberId, Origin, Raft, SnapshotHandle, SnapshotStatus, Via,
 };
+use raftring_testkit::{PATIENCE, wait_until};
 
-use crate::common::{Application, CORE_OPERATIONS, Member, PATIENCE, wait_until};
+use crate::common::{Application, CORE_OPERATIONS, Member};
 
 /// What the application does with a received database.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]

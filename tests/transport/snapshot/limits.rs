@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use raftring::{Cores, CoresConfig, Event, MemberId, SnapshotError, SnapshotStatus};
+use raftring_testkit::{Need, PATIENCE, skip, wait_until};
 use socket2::{Domain, Socket, Type};
 
 use super::fixtures::{Bits, Saver, Saves, Two, database, member, snapshot};
 use super::receive::{answer, body, chunked, connect, head};
-use crate::common::skip::{Need, skip};
-use crate::common::{Member, PATIENCE, wait_until};
+use crate::common::Member;
 
 /// Member 1 and three receivers.
 struct Four {

@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 use prost::Message as _;
 use raftring::raftpb::{Message, MessageClass};
 use raftring::{CoresConfig, Event, MemberId};
+use raftring_testkit::{PATIENCE, wait_until};
 
 use super::fixtures::{Saves, Two, database, snapshot};
-use crate::common::{CLUSTER, PATIENCE, wait_until};
+use crate::common::CLUSTER;
 
 /// The head of a request from member 1.
 pub(crate) fn head(more: &str) -> String {

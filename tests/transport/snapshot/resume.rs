@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use raftring::{CoresConfig, Event, SnapshotError, SnapshotStatus};
+use raftring_testkit::{Need, PATIENCE, skip, wait_until};
 
 use super::fixtures::{Bits, Two};
 use crate::common::dead_endpoint::DeadEndpoint;
-use crate::common::skip::{Need, skip};
-use crate::common::{Member, NEVER, PATIENCE, wait_until};
+use crate::common::{Member, NEVER};
 
 /// Forwards connections and cuts each one after `cut_after` bytes.
 struct Proxy {

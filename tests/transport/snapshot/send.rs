@@ -9,9 +9,10 @@ use std::time::{Duration, Instant};
 
 use raftring::snapshot::{FileSource, SnapshotSource};
 use raftring::{Event, MemberId, SinkFailure, SnapshotError, SnapshotStatus};
+use raftring_testkit::{PATIENCE, wait_until};
 
 use super::fixtures::{Bits, Saves, Two, nice, snapshot};
-use crate::common::{PATIENCE, normalised, wait_until};
+use crate::common::normalised;
 
 #[test]
 fn a_snapshot_arrives_complete_and_both_sides_report_it() {

@@ -3,9 +3,10 @@
 use std::net::TcpListener;
 
 use raftring::{Cores, CoresConfig, Event, MemberId};
+use raftring_testkit::{PATIENCE, wait_until};
 
 use crate::common::tls::secure;
-use crate::common::{Member, PATIENCE, app, wait_until};
+use crate::common::{Member, app};
 
 #[test]
 fn a_member_that_announces_an_https_url_gets_messages_there() {

@@ -3,10 +3,10 @@
 
 use raftring::raftpb::{Entry, Message, MessageType};
 use raftring::{Config, DialError, Event, TlsError, Via};
+use raftring_testkit::{PATIENCE, wait_until};
 
 use super::wrong;
 use crate::common::tls::{Authority, Files};
-use crate::common::{PATIENCE, wait_until};
 use crate::etcd::cluster::{Cluster, LEADER_TIMEOUT, key, value};
 use crate::etcd::member::Member;
 use crate::etcd::server;

@@ -4,8 +4,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use raftring::{Event, Message, Via};
+use raftring_testkit::{PATIENCE, wait_until};
 
-use crate::common::{Member, PATIENCE, app, wait_until};
+use crate::common::{Member, app};
 
 /// Pause between two messages.
 const PAUSE: Duration = Duration::from_micros(200);

@@ -5,11 +5,11 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use raftring::{Cores, CoresConfig, Event};
+use raftring_testkit::{PATIENCE, free_port, own_host, wait_until};
 
 use super::load::{Over, assert_arrived, lost_streams, send_until};
+use crate::common::Member;
 use crate::common::tls::{Authority, Files, secure_with};
-use crate::common::{Member, PATIENCE, wait_until};
-use crate::etcd::server;
 
 /// Goal: three members change to TLS one by one, and connections of the others stay up meanwhile.
 ///
@@ -17,10 +17,10 @@ use crate::etcd::server;
 /// URLs of the others. Then each restarts and listens with TLS alone, while the other two exchange messages.
 #[test]
 fn members_change_from_http_to_https_one_by_one() {
-    let host = server::own_address();
+    let host = own_host();
     let files = Files::new(&Authority::new(), &[&host.to_string(), "127.0.0.1"]);
     let cores = Cores::start(&CoresConfig::default()).expect("cores start");
-    let [plain, secure] = [(); 2].map(|()| [(); 3].map(|()| server::free_port(host)));
+    let [plain, secure] = [(); 2].map(|()| [(); 3].map(|()| free_port(host)));
     let mut members = [1, 2, 3].map(|id| {
         Member::start(id, &cores, plain[id as usize - 1], |config| {
             secure_with(config, &files.settings());

@@ -2,9 +2,10 @@
 
 use raftring::proto::handshake::Refusal;
 use raftring::{Cores, CoresConfig, DialError, Event, TlsError};
+use raftring_testkit::wait_until;
 
+use crate::common::Member;
 use crate::common::tls::secure;
-use crate::common::{Member, wait_until};
 
 /// Starts a member that dials, and one that listens.
 fn start(listens_with_tls: bool) -> (Cores, Member, Member) {

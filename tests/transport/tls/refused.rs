@@ -1,10 +1,11 @@
 //! A member with a wrong certificate is refused until its files are replaced.
 
 use raftring::{Cores, CoresConfig, DialError, Event, TlsError};
+use raftring_testkit::{PATIENCE, wait_until};
 
 use super::wrong;
 use crate::common::tls::{Authority, Files, secure_with};
-use crate::common::{Application, Member, PATIENCE, wait_until};
+use crate::common::{Application, Member};
 
 /// Goal: both sides report why, in both directions, and connect after `reload_tls`.
 ///

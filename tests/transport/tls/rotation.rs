@@ -5,12 +5,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use raftring::{CertifiedMember, Event, GetError, GetOptions, Tls, TlsError, VerifyMember, get};
+use raftring_testkit::{PATIENCE, wait_until};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
 use super::load::{Over, assert_arrived, lost_streams, send_until};
 use crate::common::tls::{Authority, Files, secure_with};
-use crate::common::{Member, PATIENCE, Pair, wait_until};
+use crate::common::{Member, Pair};
 
 /// The number of times that both members get a new certificate.
 const ROTATIONS: usize = 10;

@@ -5,10 +5,11 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use raftring::raftpb::{Message, MessageType};
+use raftring_testkit::PATIENCE;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use crate::common::Pair;
 use crate::common::tls::secure;
-use crate::common::{PATIENCE, Pair};
 
 const CLIENTS: usize = 1_000;
 

@@ -6,16 +6,17 @@ use std::time::Duration;
 
 use raftring_member::raftring::Tls;
 use raftring_member::{Config, Member};
+use raftring_testkit::wait_for;
 use rustix::pty::{OpenptFlags, openpt, ptsname, unlockpt};
 use serde_json::{Value, json};
 
-use crate::fixtures::{Blob, Run, Site, TOKEN, eventually, has};
+use crate::fixtures::{Blob, Run, Site, TOKEN, has};
 
 #[test]
 fn without_a_token_at_the_member_only_status_works() {
     let site = Site::new();
     let _members = site.cluster(1, |config| config.admin_token = None);
-    eventually("it leads", || (site.run("status").code == Some(0)).then_some(()));
+    wait_for("it leads", || (site.run("status").code == Some(0)).then_some(()));
     for command in
         ["allow a:1", "remove a:1", "move a:1 b:1", "backup file", "snapshot", "transfer-leadership a:1"]
     {
@@ -111,7 +112,7 @@ fn a_member_that_starts_says_what_it_waits_for() {
     let site = Site::new();
     let _starting = Member::start(site.path("0"), site.config(0, 2), Blob::default());
     let waiting = format!("{} is starting: finding the cluster: {}", site.url(0), site.url(1));
-    eventually("it waits", || {
+    wait_for("it waits", || {
         Some(site.run("status")).filter(|run| run.code == Some(7) && run.out.contains(&waiting))
     });
     has(&site.expect(3, "allow a:1"), "starting");
@@ -169,10 +170,10 @@ fn a_new_leader_does_not_know_the_lag_of_a_dead_member() {
     let mut members = site.cluster(3, |_| ());
     drop(members.pop());
     for at in [0, 1] {
-        eventually("it leads", || members[at].transfer_leadership(&site.url(at)).wait().ok());
+        wait_for("it leads", || members[at].transfer_leadership(&site.url(at)).wait().ok());
     }
     let is_known = |status: &Value| (0..3).filter(|at| status["members"][at]["lag"].is_u64()).count();
-    let status = eventually("a follower responds", || {
+    let status = wait_for("a follower responds", || {
         Some(site.json(7, "status"))
             .filter(|it| it["leader"] == site.url(1) && it["members"][0]["lag"].is_u64())
     });

@@ -8,9 +8,10 @@ use std::sync::{Arc, Mutex};
 use std::{fs, thread};
 
 use raftring_member::Member;
+use raftring_testkit::{Process, wait_for};
 use rustix::process::Signal;
 
-use crate::fixtures::{Blob, Process, Run, Site, eventually, has};
+use crate::fixtures::{Blob, Run, Site, has};
 
 /// Gets the first line of a request, and may change the response.
 type Fault = Box<dyn FnMut(&str, &mut Vec<u8>) + Send>;
@@ -158,8 +159,8 @@ fn a_killed_backup_is_cleaned_up_by_the_next_and_a_running_one_is_not() {
     let proxied = Proxied::start();
     let site = &proxied.site;
     proxied.inject(|line, bytes| bytes.retain(|_| !line.contains("/bytes")));
-    let process = Process(site.command("backup first").spawn().expect("it starts"));
-    eventually("it downloads", || (proxied.count(|line| line.contains("/bytes")) > 0).then_some(()));
+    let process = Process::spawn(&mut site.command("backup first"));
+    wait_for("it downloads", || (proxied.count(|line| line.contains("/bytes")) > 0).then_some(()));
     process.signal(Signal::STOP);
     let unreachable = format!("backup second -e {}", site.url(1));
     site.expect(5, &unreachable);
@@ -202,10 +203,10 @@ fn a_backup_survives_cut_chunks_and_only_a_whole_one_replaces_a_file() {
     // More often than a member has open backups, so each must be closed.
     for signal in [Signal::TERM; 5] {
         proxied.inject(|line, bytes| bytes.retain(|_| !line.contains("/bytes")));
-        let mut process = Process(site.command("backup file").spawn().expect("it starts"));
-        eventually("it downloads", || (proxied.count(|line| line.contains("/bytes")) > 0).then_some(()));
+        let mut process = Process::spawn(&mut site.command("backup file"));
+        wait_for("it downloads", || (proxied.count(|line| line.contains("/bytes")) > 0).then_some(()));
         process.signal(signal);
-        assert_eq!(process.0.wait().expect("a status").signal(), Some(signal.as_raw()));
+        assert_eq!(process.wait().signal(), Some(signal.as_raw()));
         assert!(is_untouched() && proxied.count(is_close) == 1);
     }
 

@@ -2,18 +2,14 @@
 
 use std::io::{self, BufRead, Write};
 use std::path::PathBuf;
-use std::process::{self, Child, Command, Output, Stdio};
-use std::sync::atomic::{AtomicU8, Ordering};
-use std::time::{Duration, Instant};
-use std::{env, fs, thread};
+use std::process::{Command, Output, Stdio};
+use std::{env, fs};
 
 use raftring_member::{Config, Entry, Member, StateMachine};
+use raftring_testkit::{PATIENCE, own_host};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use serde_json::Value;
 use tempfile::TempDir;
-
-/// Only a failing test waits so long.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
 pub(crate) const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
@@ -27,9 +23,7 @@ pub(crate) struct Site {
 
 impl Site {
     pub(crate) fn new() -> Self {
-        static NEXT: AtomicU8 = AtomicU8::new(1);
-        let [low, high, ..] = process::id().to_le_bytes();
-        let host = format!("127.{}.{low}.{}", high | 128, NEXT.fetch_add(1, Ordering::Relaxed));
+        let host = own_host().to_string();
         let mut site = Self { root: TempDir::new().expect("a directory"), host, variables: Vec::new() };
         site.variables = vec![("RAFTRING_ENDPOINTS", site.url(0)), ("RAFTRING_TOKEN", TOKEN.to_owned())];
         site
@@ -151,21 +145,6 @@ impl Run {
     }
 }
 
-/// It gets SIGKILL when it is dropped.
-pub(crate) struct Process(pub(crate) Child);
-
-impl Process {
-    pub(crate) fn signal(&self, signal: rustix::process::Signal) {
-        rustix::process::kill_process(rustix::process::Pid::from_child(&self.0), signal).expect("it runs");
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = self.0.kill().and_then(|()| self.0.wait());
-    }
-}
-
 /// All writes, one after the other. It panics at the write `poison`.
 #[derive(Default)]
 pub(crate) struct Blob(pub(crate) Vec<u8>);
@@ -186,18 +165,6 @@ impl StateMachine for Blob {
     fn restore(mut self, from: &mut dyn BufRead) -> io::Result<Self> {
         self.0.clear();
         from.read_to_end(&mut self.0).map(|_| self)
-    }
-}
-
-#[track_caller]
-pub(crate) fn eventually<T>(what: &str, mut find: impl FnMut() -> Option<T>) -> T {
-    let began = Instant::now();
-    loop {
-        if let Some(found) = find() {
-            return found;
-        }
-        assert!(began.elapsed() < PATIENCE, "never: {what}");
-        thread::sleep(Duration::from_millis(50));
     }
 }
 

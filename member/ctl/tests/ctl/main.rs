@@ -12,8 +12,3 @@ mod sharded;
 mod shards;
 mod spread;
 mod usage;
-
-#[path = "../../../../tests/common/released_json.rs"]
-mod released_json;
-#[path = "../../../../tests/common/skip.rs"]
-mod skip;

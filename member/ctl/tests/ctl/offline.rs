@@ -6,10 +6,10 @@ use std::os::unix::fs::{MetadataExt, chown};
 use std::path::Path;
 
 use raftring_member::{Failure, Member};
+use raftring_testkit::{Need, skip, wait_for};
 use serde_json::{Value, json};
 
-use crate::fixtures::{Blob, Run, Site, eventually, has};
-use crate::skip::{Need, skip};
+use crate::fixtures::{Blob, Run, Site, has};
 
 fn contents(directory: &Path) -> BTreeMap<std::ffi::OsString, Vec<u8>> {
     let files = fs::read_dir(directory).expect("a directory").flatten();
@@ -23,9 +23,7 @@ fn the_log_shows_each_write_at_its_index_and_the_one_that_panics() {
     // Most entries are then read from the disk, and some are before the checkpoint.
     config.log_bytes = 256 << 10;
     let (member, mut written) = (site.open("data", config), BTreeMap::new());
-    eventually("the protocol with packs", || {
-        (site.run("status --json").json()["protocol"] == 2).then_some(())
-    });
+    wait_for("the protocol with packs", || (site.run("status --json").json()["protocol"] == 2).then_some(()));
     for round in 0..40 {
         let texts = Vec::from_iter((0..50).map(|number| format!("{round}-{number:>100}")));
         let calls = Vec::from_iter(texts.iter().map(|text| member.write(&**text)));

@@ -1,41 +1,38 @@
 //! The procedures of `docs/operations.md` for the README's program, which has no routes.
 
-use std::io::{BufRead, BufReader, Lines, Write};
-use std::process::{ChildStdout, Stdio};
+use std::process::Stdio;
+use std::sync::mpsc::Receiver;
 use std::time::Duration;
-use std::{env, fs, thread};
+use std::{fs, thread};
 
+use raftring_testkit::{Process, example, wait_for};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::fixtures::{Process, Site, eventually, has};
+use crate::fixtures::{Site, has};
 
 struct Notes {
     process: Process,
-    lines: Lines<BufReader<ChildStdout>>,
+    lines: Receiver<String>,
 }
 
 impl Notes {
     fn start(site: &Site, url: &str, others: &[String]) -> Self {
-        let test = env::current_exe().expect("a path");
-        let path = test.ancestors().nth(2).expect("cargo's directory").join("examples/operated_notes");
-        assert!(path.exists(), "run `cargo test` without a target, so that it builds the examples");
-        let mut command = site.program(path);
+        let mut command = site.program(example("operated_notes"));
         command.arg(url).args(others).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = command.spawn().expect("it starts");
-        let lines = BufReader::new(child.stdout.take().expect("a pipe")).lines();
-        Self { process: Process(child), lines }
+        let mut process = Process::spawn(&mut command);
+        Self { lines: process.take_lines(), process }
     }
 
     /// Returns all notes. The program exits if a call fails.
     fn write(&mut self, note: &str) -> String {
-        writeln!(self.process.0.stdin.as_ref().expect("a pipe"), "{note}").expect("it runs");
-        self.lines.next().expect("the write succeeds").expect("a line")
+        self.process.tell(note).expect("it runs");
+        self.lines.recv().expect("the write succeeds")
     }
 
     fn stop(&mut self) {
-        drop(self.process.0.stdin.take());
-        assert!(self.process.0.wait().expect("a status").success());
+        self.process.close_input();
+        assert!(self.process.wait().success());
     }
 }
 
@@ -55,14 +52,14 @@ fn an_operator_sees_a_lagging_member_and_replaces_it_when_it_is_dead() {
     let site = Site::new();
     let (urls, [mut first, second, third]) = start_three(&site);
     assert_eq!(site.json(0, &format!("transfer-leadership {}", urls[0])), json!({"leader": urls[0]}));
-    let status = eventually("all is well", || {
+    let status = wait_for("all is well", || {
         Some(site.run("status --json").json()).filter(|it| it["can_lose_voter"] == true)
     });
     assert_eq!((column(&status, "url"), &status["problems"]), (json!(urls), &json!([])));
 
     third.process.signal(Signal::STOP);
     (0..5).for_each(|_| drop(first.write("milk")));
-    let status = eventually("the lag shows", || {
+    let status = wait_for("the lag shows", || {
         let status = site.run("status --json --response-timeout 500ms").json();
         (status["members"][2]["lag"].as_u64() >= Some(5) && status["members"][1]["responds"] == true)
             .then_some(status)
@@ -87,7 +84,7 @@ fn an_operator_sees_a_lagging_member_and_replaces_it_when_it_is_dead() {
     assert_eq!(fourth.write("tea"), "milk;".repeat(5) + "tea;");
 
     drop((second, fourth));
-    let status = eventually("the leader steps down", || {
+    let status = wait_for("the leader steps down", || {
         Some(site.json(7, "status")).filter(|it| it["leader"].is_null())
     });
     assert_eq!(column(&status, "responds"), json!([true, false, false]));
@@ -121,7 +118,7 @@ fn a_cluster_moves_to_https_under_writes_and_is_restored_from_a_backup() {
             }
         });
     }
-    let status = eventually("all have moved", || {
+    let status = wait_for("all have moved", || {
         Some(site.run("status --json").json()).filter(|it| column(it, "url") == json!(urls))
     });
     assert_eq!(column(&status, "moving_to"), json!([null, null, null]));

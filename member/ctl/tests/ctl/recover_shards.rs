@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use raftring_member::raftring::{Fault, Injection};
 use raftring_member::{ClientId, Config, Error, Failure, Layout, Refusal, Shard, read_set_aside};
+use raftring_testkit::wait_for;
 use serde_json::json;
 
-use crate::fixtures::{Run, Site, eventually, has};
+use crate::fixtures::{Run, Site, has};
 use crate::sharded::{Part, Running, start_with, status_when};
-use crate::spread::{BALANCED, remove, take_turn};
+use crate::spread::{BALANCED, remove};
 
 const LAYOUT: Layout = Layout::spread(1, 3);
 
@@ -36,10 +37,10 @@ impl Cluster {
         site.set("RAFTRING_ENDPOINTS", Vec::from_iter((0..count).map(|at| site.url(at))).join(","));
         let members = start_with(&site, "", 0..count, LAYOUT, configure);
         site.expect(0, BALANCED);
-        let client = eventually("a client", || members[0].shards.new_client().wait().ok());
+        let client = wait_for("a client", || members[0].shards.new_client().wait().ok());
         // A member that is cut off from the root group could not learn of the client later.
         for member in &members {
-            eventually("a later client", || member.shards.new_client().wait().ok());
+            wait_for("a later client", || member.shards.new_client().wait().ok());
         }
         Self { members: members.into_iter().map(Some).collect(), site, client, writes: Cell::new(0) }
     }
@@ -70,14 +71,14 @@ impl Cluster {
     /// Appends a word exactly once, and returns when that is acknowledged.
     fn append(&self, at: usize, word: &str) {
         let number = self.writes.replace(self.writes.get() + 1) + 1;
-        eventually("a write", || {
+        wait_for("a write", || {
             let answer = self.shard(at).write_once(self.client, number, word).wait();
             matches!(answer, Ok(_) | Err(Error::AppliedBefore)).then_some(())
         });
     }
 
     fn state(&self, at: usize) -> String {
-        String::from_utf8(eventually("a query", || self.shard(at).query("").wait().ok())).expect("text")
+        String::from_utf8(wait_for("a query", || self.shard(at).query("").wait().ok())).expect("text")
     }
 
     /// No connection between the two sides works. The command still reaches all members.
@@ -100,7 +101,7 @@ impl Cluster {
 
     /// Returns the refusal of `Shard::recover` once it is the expected one. The call must never succeed.
     fn await_refusal(&self, at: usize, is_expected: impl Fn(&Refusal) -> bool) -> Refusal {
-        eventually("the refusal", || match self.shard(at).recover().wait() {
+        wait_for("the refusal", || match self.shard(at).recover().wait() {
             Err(Error::Refused(refusal)) => Some(refusal).filter(&is_expected),
             answer => panic!("{answer:?}"),
         })
@@ -108,7 +109,7 @@ impl Cluster {
 
     /// Repeats the command while the root group or the witnesses are not ready.
     fn recover(&self, arguments: &str) -> serde_json::Value {
-        eventually("a recovery", || {
+        wait_for("a recovery", || {
             let run = self.site.run(&format!("recover-shard 0 --yes --json {arguments}"));
             println!("{run:?}");
             (run.code == Some(0)).then(|| run.json())
@@ -125,7 +126,6 @@ fn read_state(directory: &Path) -> String {
 #[test]
 #[ignore = "long"]
 fn a_shard_that_serves_behind_a_broken_link_is_refused_at_every_member() {
-    let _turn = take_turn();
     let cluster = Cluster::start(5);
     let site = &cluster.site;
     let (homes, others) = cluster.homes();
@@ -137,7 +137,7 @@ fn a_shard_that_serves_behind_a_broken_link_is_refused_at_every_member() {
     cluster.cut(&others, majority);
     cluster.append(majority[0], "one;");
     cluster.await_refusal(outdated, |it| matches!(it, Refusal::MaybeCutOff(urls) if urls.len() == 2));
-    eventually("the command is the witness", || {
+    wait_for("the command is the witness", || {
         let refusal = site.expect(3, "recover-shard 0 --yes");
         refusal.contains(&format!("raftring-ctl reaches {}", silent[0])).then_some(())
     });
@@ -163,12 +163,11 @@ fn a_shard_that_serves_behind_a_broken_link_is_refused_at_every_member() {
 #[test]
 #[ignore = "long"]
 fn a_survivor_that_has_missed_a_move_goes_on_and_the_later_writes_are_set_aside() {
-    let _turn = take_turn();
     let mut cluster = Cluster::start(6);
     let (homes, others) = cluster.homes();
     let (survivor, moved) = (homes[0], homes[1]);
     cluster.append(survivor, "kept;");
-    eventually("the survivor has it", || {
+    wait_for("the survivor has it", || {
         cluster.shard(survivor).local()?.read(|part| part.0 == b"kept;").wait().ok()?.then_some(())
     });
     cluster.members[survivor] = None;
@@ -195,7 +194,7 @@ fn a_survivor_that_has_missed_a_move_goes_on_and_the_later_writes_are_set_aside(
     cluster.restart(returning);
     let site = &cluster.site;
     let name =
-        eventually("it is set aside", || cluster.member(returning).shards.status().shards?.set_aside.pop());
+        wait_for("it is set aside", || cluster.member(returning).shards.status().shards?.set_aside.pop());
     has(&site.expect(7, "status"), &format!("a recovery has lost: {name};"));
     let directory = site.path(&format!("{returning}/{name}"));
     has(&site.expect(0, &format!("log {returning}/{name}")), "later;");
@@ -218,7 +217,6 @@ fn a_survivor_that_has_missed_a_move_goes_on_and_the_later_writes_are_set_aside(
 
 #[test]
 fn members_that_are_declared_lost_never_return_and_keep_their_writes() {
-    let _turn = take_turn();
     let mut cluster = Cluster::start(5);
     let (homes, others) = cluster.homes();
     let (survivor, lost) = (homes[0], &homes[1..]);
@@ -254,7 +252,6 @@ fn members_that_are_declared_lost_never_return_and_keep_their_writes() {
 #[test]
 #[ignore = "long"]
 fn the_command_warns_before_it_removes_all_members_of_a_shard() {
-    let _turn = take_turn();
     let mut cluster = Cluster::start(7);
     let (homes, _) = cluster.homes();
     for &at in &homes {
@@ -263,5 +260,5 @@ fn the_command_warns_before_it_removes_all_members_of_a_shard() {
     let lost = Vec::from_iter(homes.iter().map(|at| cluster.site.url(*at))).join(",");
     let is_unconfirmed = |run: &Run| run.code == Some(2);
     let attempt = || Some(cluster.site.run(&format!("recover-shard 0 --lost {lost}"))).filter(is_unconfirmed);
-    has(&eventually("it asks", attempt).err, "no member that responds has a replica of 1 shard: 0.");
+    has(&wait_for("it asks", attempt).err, "no member that responds has a replica of 1 shard: 0.");
 }

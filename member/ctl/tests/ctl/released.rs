@@ -5,10 +5,10 @@ use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::Stdio;
 
+use raftring_testkit::{Need, Process, skip, wait_for};
 use serde_json::{Value, json};
 
-use crate::fixtures::{Process, Site, eventually, has};
-use crate::skip::{Need, skip};
+use crate::fixtures::{Site, has};
 
 fn program(commit: &str) -> Option<PathBuf> {
     let programs = env::var_os("RAFTRING_RELEASED_PROGRAMS").map(PathBuf::from);
@@ -30,9 +30,9 @@ fn the_directory_of_each_release_is_listed_compared_and_recovered() {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
         // A checkpoint may just have emptied the log.
-        eventually("the log shows a write", || {
-            let mut member = Process(command.spawn().expect("it starts"));
-            let mut lines = BufReader::new(member.0.stdout.take().expect("a pipe")).lines();
+        wait_for("the log shows a write", || {
+            let mut member = Process::spawn(&mut command);
+            let mut lines = BufReader::new(member.stdout.take().expect("a pipe")).lines();
             assert!(lines.any(|line| line.expect("text").starts_with("acked")));
             drop(member);
             site.expect(0, "log data").contains("word-1 ").then_some(())
@@ -51,11 +51,11 @@ fn members_of_0_3_0_are_shown_and_one_upgraded_member_takes_commands() {
     let start = |at: usize| {
         let mut command = site.program(&old);
         command.args([&at.to_string(), &at.to_string(), &urls[at]]).args(&urls);
-        Process(command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().expect("it starts"))
+        Process::spawn(command.stdin(Stdio::piped()).stdout(Stdio::null()))
     };
     let [_first, _second, third] = [0, 1, 2].map(start);
     let is_up = |text: &String| text.matches(" running ").count() == 3;
-    let status = eventually("all run", || Some(site.run("status").out).filter(is_up));
+    let status = wait_for("all run", || Some(site.run("status").out).filter(is_up));
     has(&status, "<= 0.3.0");
     has(&site.expect(7, "status"), "report no roles, leader, lag or disk space");
     for command in ["allow a:1", "backup file", "snapshot", "wait --can-lose-voter"] {
@@ -71,7 +71,7 @@ fn members_of_0_3_0_are_shown_and_one_upgraded_member_takes_commands() {
     site.expect(0, &format!("transfer-leadership {}", urls[2]));
     // A new leader knows the lag after the first response to its heartbeats.
     let has_lag = |status: &Value| status["members"][0]["lag"].is_u64();
-    let status = eventually("a lag", || Some(site.json(0, "status")).filter(has_lag));
+    let status = wait_for("a lag", || Some(site.json(0, "status")).filter(has_lag));
     assert!(status["members"][0]["release"].is_null(), "{status}");
     assert_eq!(site.json(0, "backup file")["member"], json!(urls[2]));
     has(&site.expect(7, "snapshot"), &format!("no new snapshot at {}, {}", urls[0], urls[1]));

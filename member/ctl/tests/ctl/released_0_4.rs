@@ -3,11 +3,12 @@
 use std::fs;
 
 use raftring_member::Layout;
+use raftring_testkit::released_json::{BOOL, LIST, NUMBER, TEXT, assert_has_fields};
+use raftring_testkit::wait_for;
 use serde_json::{Value, json};
 
 use crate::faults::{Proxied, is_order, response};
-use crate::fixtures::{Site, TOKEN, eventually};
-use crate::released_json::{BOOL, LIST, NUMBER, TEXT, assert_has_fields};
+use crate::fixtures::{Site, TOKEN};
 use crate::sharded::{Running, start, start_with, status_when};
 
 /// Checks the exit code and the JSON of a command.
@@ -24,7 +25,7 @@ fn check_error(site: &Site, code: i32, arguments: &str, error: &str) {
 /// Repeats a command until it exits with this code. On a busy machine it may first be refused, or find the cluster unhealthy.
 #[track_caller]
 fn until_exit(site: &Site, code: i32, arguments: &str) -> Value {
-    eventually(arguments, || {
+    wait_for(arguments, || {
         let run = site.run(&format!("{arguments} --json"));
         assert!([Some(code), Some(3), Some(7)].contains(&run.code), "{arguments}: {run:?}");
         (run.code == Some(code)).then(|| run.json())
@@ -139,7 +140,7 @@ fn the_status_of_members_without_shards() {
     let mut members = site.cluster(3, |_| {});
     let urls = [0, 1, 2].map(|at| site.url(at));
     check_done(&site, "wait --can-lose-voter", &json!({"can_lose_voter": true}));
-    let status = eventually("the first member leads, and knows the lag of the others", || {
+    let status = wait_for("the first member leads, and knows the lag of the others", || {
         check_done(&site, &format!("transfer-leadership {}", urls[0]), &json!({"leader": urls[0]}));
         let status = until_exit(&site, 0, "status");
         let has_lags = (1..3).all(|at| status["members"][at]["lag"].is_u64());
@@ -322,7 +323,7 @@ fn the_results_of_recover_shard() {
     settle(&site);
     members[0].write_all();
     assert_eq!(until_exit(&site, 2, "recover-shard 0")["error"], "usage");
-    let result = eventually("the root group has a leader", || {
+    let result = wait_for("the root group has a leader", || {
         Some(site.json(3, "recover-shard 0 --yes")).filter(|result| result.get("error").is_none())
     });
     let refused = json!({"recovered": [], "failed": [{"shard": 0, "error": "refused", "message": TEXT}]});

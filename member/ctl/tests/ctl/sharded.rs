@@ -10,9 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 
 use raftring_member::{Config, Entry, Layout, Sharded, Shards, StateMachine};
+use raftring_testkit::{Process, wait_for};
 use serde_json::Value;
 
-use crate::fixtures::{Process, Site, eventually};
+use crate::fixtures::Site;
 
 /// What a test injects into the state machines of one member.
 #[derive(Default)]
@@ -38,7 +39,7 @@ impl StateMachine for Part {
 
     fn save(&self, to: &mut dyn Write) -> io::Result<()> {
         self.1.snapshots.fetch_add(1, SeqCst);
-        eventually("the snapshot may go on", || (!self.1.holds_snapshots.load(SeqCst)).then_some(()));
+        wait_for("the snapshot may go on", || (!self.1.holds_snapshots.load(SeqCst)).then_some(()));
         if self.1.refuses_snapshots.load(SeqCst) {
             return Err(io::Error::other("no snapshots today"));
         }
@@ -109,7 +110,7 @@ pub(crate) fn start_with(
 
 #[track_caller]
 pub(crate) fn status_when(site: &Site, is_awaited: impl Fn(&Value) -> bool) -> Value {
-    eventually("the status changes", || Some(site.run("status --json").json()).filter(&is_awaited))
+    wait_for("the status changes", || Some(site.run("status --json").json()).filter(&is_awaited))
 }
 
 /// Starts a backup, and returns when it waits for a snapshot of this member.
@@ -117,9 +118,8 @@ pub(crate) fn begin_held_backup(site: &Site, member: &Running) -> Process {
     member.write_all();
     member.faults.snapshots.store(0, SeqCst);
     member.faults.holds_snapshots.store(true, SeqCst);
-    let process =
-        Process(site.command("backup file --json").stdout(Stdio::piped()).spawn().expect("it starts"));
-    eventually("a snapshot begins", || (member.faults.snapshots.load(SeqCst) > 0).then_some(()));
+    let process = Process::spawn(site.command("backup file --json").stdout(Stdio::piped()));
+    wait_for("a snapshot begins", || (member.faults.snapshots.load(SeqCst) > 0).then_some(()));
     process
 }
 

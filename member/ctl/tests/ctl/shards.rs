@@ -9,10 +9,11 @@ use std::time::Duration;
 use std::{fs, thread};
 
 use raftring_member::{Layout, Shards};
+use raftring_testkit::wait_for;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::fixtures::{Run, Site, eventually, has};
+use crate::fixtures::{Run, Site, has};
 use crate::sharded::{Part, begin_held_backup, contents, start, status_when};
 
 const SHARDS: u16 = 12;
@@ -29,7 +30,7 @@ fn status_names_the_shards_that_have_failed_or_lack_a_replica_or_a_leader() {
             && status["shards"] == healthy
             && status["problems"] == json!([])
     });
-    let text = eventually("it is healthy", || Some(site.run("status")).filter(|run| run.code == Some(0))).out;
+    let text = wait_for("it is healthy", || Some(site.run("status")).filter(|run| run.code == Some(0))).out;
     ["LEADS", "root group: term", "12 shards: 0 leaderless"].into_iter().for_each(|part| has(&text, part));
 
     members[2].faults.panics.store(true, SeqCst);
@@ -39,7 +40,7 @@ fn status_names_the_shards_that_have_failed_or_lack_a_replica_or_a_leader() {
     status_when(&site, |status| status["shards"] == lacking);
     let failed = format!("1 shard failed at {}: 7", site.url(2));
     has(&site.expect(7, "status"), &failed);
-    eventually("`wait` names it", || {
+    wait_for("`wait` names it", || {
         site.expect(7, "wait --can-lose-voter --timeout 0").contains(&failed).then_some(())
     });
 
@@ -85,8 +86,8 @@ fn a_backup_goes_on_at_other_members_and_restores_all_shards() {
     let stopped = first.shards.stop();
     first.faults.holds_snapshots.store(false, SeqCst);
     stopped.wait().expect("it stops");
-    let saved: Value = serde_json::from_reader(backup.0.stdout.take().expect("a pipe")).expect("JSON");
-    assert!(backup.0.wait().expect("a status").success() && saved["member"] != site.url(0), "{saved}");
+    let saved: Value = serde_json::from_reader(backup.stdout.take().expect("a pipe")).expect("JSON");
+    assert!(backup.wait().success() && saved["member"] != site.url(0), "{saved}");
     assert_eq!(saved["bytes"], fs::metadata(site.path("file")).expect("a file").len());
     let verified = site.json(0, "verify file --name shop");
     assert_eq!((&verified["shards"], &verified["index"]), (&json!(SHARDS), &saved["index"]));
@@ -117,7 +118,7 @@ fn an_interrupted_backup_leaves_nothing_and_several_share_a_member() {
     for signal in [Signal::TERM; 5] {
         let mut backup = begin_held_backup(&site, &member);
         backup.signal(signal);
-        assert_eq!(backup.0.wait().expect("a status").signal(), Some(signal.as_raw()));
+        assert_eq!(backup.wait().signal(), Some(signal.as_raw()));
         assert_eq!(site.files(), [""; 0]);
         member.faults.holds_snapshots.store(false, SeqCst);
     }

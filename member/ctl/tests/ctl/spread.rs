@@ -3,25 +3,19 @@
 use std::fs::{self, File};
 use std::ops::Range;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use raftring_member::Layout;
+use raftring_testkit::{Process, wait_for};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::fixtures::{Process, Site, eventually, has};
+use crate::fixtures::{Site, has};
 use crate::sharded::{Running, begin_held_backup, contents, start, start_with, status_when};
 
 const SHARDS: u16 = 8;
 const LAYOUT: Layout = Layout::spread(SHARDS, 3);
 pub(crate) const BALANCED: &str = "wait --balanced --timeout 2m";
-
-/// Several of these clusters at once would starve each other on a small machine.
-pub(crate) fn take_turn() -> MutexGuard<'static, ()> {
-    static TURN: Mutex<()> = Mutex::new(());
-    TURN.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// Returns when these members have their shares.
 fn spread(site: &Site, prefix: &str, members: Range<usize>) -> Vec<Running> {
@@ -40,12 +34,12 @@ fn await_gauge(member: &Running, name: &str, level: usize) {
     let is_it = |line: &str| {
         line.starts_with(&format!("raftring_member_{name}{{")) && line.ends_with(&format!(" {level}"))
     };
-    eventually(name, || member.shards.transport().metrics_text().lines().any(is_it).then_some(()));
+    wait_for(name, || member.shards.transport().metrics_text().lines().any(is_it).then_some(()));
 }
 
 #[track_caller]
 fn await_text(site: &Site, arguments: &str, parts: &[&str]) {
-    eventually(&parts.join(", "), || {
+    wait_for(parts.join(", "), || {
         let run = site.run(arguments);
         parts.iter().all(|part| run.out.contains(part) || run.err.contains(part)).then_some(())
     });
@@ -57,7 +51,7 @@ pub(crate) fn remove(site: &Site, arguments: &str) {
     let attempt = || {
         Some(site.run(&format!("remove --yes {arguments}"))).filter(|run| !run.err.contains("no majority"))
     };
-    let run = eventually("the others keep up", attempt);
+    let run = wait_for("the others keep up", attempt);
     assert_eq!(run.code, Some(0), "{run:?}");
 }
 
@@ -67,11 +61,11 @@ fn begin_removal(site: &Site, at: usize, flags: &str) -> Process {
         let notes = File::create(site.path("notes")).expect("a file");
         let mut command = site.command(&format!("remove --yes {} {flags}", site.url(at)));
         command.stdout(notes.try_clone().expect("a file")).stderr(notes);
-        Process(command.spawn().expect("it starts"))
+        Process::spawn(&mut command)
     };
     let mut process = spawn();
     let line = format!("draining {}, which has", site.url(at));
-    eventually(&line, || {
+    wait_for(&line, || {
         if notes_of_removal(site).contains("no majority") {
             process = spawn();
         }
@@ -86,7 +80,6 @@ fn notes_of_removal(site: &Site) -> String {
 
 #[test]
 fn status_and_metrics_follow_a_suspension_a_rebalance_and_a_repair() {
-    let _turn = take_turn();
     let site = Site::new();
     let start = |members| {
         start_with(&site, "", members, LAYOUT, |at, config| {
@@ -135,7 +128,6 @@ fn status_and_metrics_follow_a_suspension_a_rebalance_and_a_repair() {
 
 #[test]
 fn a_removal_can_be_interrupted_repeated_and_cancelled() {
-    let _turn = take_turn();
     let site = Site::new();
     let members = spread(&site, "", 0..4);
     members[0].write_all();
@@ -167,7 +159,6 @@ fn a_removal_can_be_interrupted_repeated_and_cancelled() {
 #[test]
 #[ignore = "long"]
 fn a_removal_lists_a_voter_that_has_joined_during_the_drain() {
-    let _turn = take_turn();
     let site = Site::new();
     let mut members = spread(&site, "", 0..4);
     members[0].write_all();
@@ -175,7 +166,7 @@ fn a_removal_lists_a_voter_that_has_joined_during_the_drain() {
     let mut removal = begin_removal(&site, 3, "");
     members.extend(start_with(&site, "", 4..5, LAYOUT, |_, _| {}));
     members.iter().for_each(|member| member.faults.holds_snapshots.store(false, SeqCst));
-    eventually("it exits", || removal.0.try_wait().expect("a status"));
+    removal.wait();
     let notes = notes_of_removal(&site);
     let (_, voters) = notes.split_once("Voters: ").expect(&notes);
     assert!(voters.contains(&site.url(4)) && !voters.contains(&site.url(3)), "{notes}");
@@ -185,7 +176,6 @@ fn a_removal_lists_a_voter_that_has_joined_during_the_drain() {
 #[test]
 #[ignore = "long"]
 fn a_repeated_removal_goes_on_when_its_endpoint_restarts() {
-    let _turn = take_turn();
     let site = Site::new();
     let mut members = spread(&site, "", 0..5);
     members[0].write_all();
@@ -196,7 +186,7 @@ fn a_repeated_removal_goes_on_when_its_endpoint_restarts() {
     members.truncate(4);
     members.extend(start_with(&site, "", 4..5, LAYOUT, |_, _| {}));
     members.iter().for_each(|member| member.faults.holds_snapshots.store(false, SeqCst));
-    let exit = eventually("it exits", || removal.0.try_wait().expect("a status"));
+    let exit = removal.wait();
     assert!(exit.success(), "{}", notes_of_removal(&site));
     status_when(&site, |status| status["members"].as_array().is_some_and(|members| members.len() == 4));
 }
@@ -204,7 +194,6 @@ fn a_repeated_removal_goes_on_when_its_endpoint_restarts() {
 #[test]
 #[ignore = "long"]
 fn a_backup_finds_shards_that_have_moved_to_members_that_it_did_not_know() {
-    let _turn = take_turn();
     let site = Site::new();
     // The first member gives up four shards, which is more than a backup fetches at once.
     let start = |members| start_with(&site, "", members, Layout::spread(16, 3), |_, _| {});
@@ -219,15 +208,14 @@ fn a_backup_finds_shards_that_have_moved_to_members_that_it_did_not_know() {
     }
     site.expect(0, BALANCED);
     backup.signal(Signal::CONT);
-    let saved: Value = serde_json::from_reader(backup.0.stdout.take().expect("a pipe")).expect("JSON");
-    assert!(backup.0.wait().expect("a status").success(), "{saved}");
+    let saved: Value = serde_json::from_reader(backup.stdout.take().expect("a pipe")).expect("JSON");
+    assert!(backup.wait().success(), "{saved}");
     assert!((3..6).any(|at| saved["sources"].to_string().contains(&site.url(at))), "{saved}");
     assert_eq!(site.json(0, "verify file")["replicas"], 3);
 }
 
 #[test]
 fn parts_are_saved_while_a_member_is_down_and_restored_only_where_they_belong() {
-    let _turn = take_turn();
     let site = Site::new();
     let mut members = spread(&site, "", 0..4);
     members[0].write_all();
@@ -278,7 +266,6 @@ fn parts_are_saved_while_a_member_is_down_and_restored_only_where_they_belong() 
 
 #[test]
 fn only_shards_without_a_majority_are_recovered_and_only_after_a_confirmation() {
-    let _turn = take_turn();
     let site = Site::new();
     let mut members = spread(&site, "", 0..5);
     members[0].write_all();

@@ -3,32 +3,16 @@
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
-use std::process::{self, Child, Command, ExitStatus};
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-use std::time::{Duration, Instant};
+use std::process::Command;
 use std::{fs, thread};
 
-use rustix::process::{Pid, Signal, kill_process};
+use raftring_testkit::{PATIENCE, Process, own_host, wait_for};
+use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_raftring-service");
 pub(crate) const TOKEN: &str = "the-token-of-the-tests";
-
-/// Only a test that fails waits so long.
-const LONG: Duration = Duration::from_secs(120);
-
-#[track_caller]
-pub(crate) fn wait_for<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
-    let began = Instant::now();
-    loop {
-        if let Some(found) = check() {
-            return found;
-        }
-        assert!(began.elapsed() < LONG, "waited in vain for {what}");
-        thread::sleep(Duration::from_millis(20));
-    }
-}
 
 #[derive(Debug)]
 pub(crate) struct Response {
@@ -51,7 +35,7 @@ impl Response {
 
 /// `request` is a method and a path.
 pub(crate) fn send(mut socket: TcpStream, request: &str, token: &str, body: &str) -> io::Result<Response> {
-    socket.set_read_timeout(Some(LONG))?;
+    socket.set_read_timeout(Some(PATIENCE))?;
     let headers =
         format!("connection: close\r\nauthorization: Bearer {token}\r\ncontent-length: {}", body.len());
     socket.write_all(format!("{request} HTTP/1.1\r\nhost: kv\r\n{headers}\r\n\r\n{body}").as_bytes())?;
@@ -71,9 +55,7 @@ pub(crate) struct Host(pub(crate) String);
 
 impl Host {
     pub(crate) fn new() -> Self {
-        static NEXT: AtomicU32 = AtomicU32::new(1);
-        let [low, high, ..] = process::id().to_le_bytes();
-        Self(format!("127.{}.{low}.{}", high | 128, NEXT.fetch_add(1, Relaxed)))
+        Self(own_host().to_string())
     }
 
     pub(crate) fn connect(&self, at: usize) -> io::Result<TcpStream> {
@@ -122,25 +104,6 @@ impl Host {
             (records.len() >= count).then_some(())
         });
         records
-    }
-}
-
-/// Kills its process when it is dropped.
-pub(crate) struct Process(pub(crate) Child);
-
-impl Process {
-    pub(crate) fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(&self.0), signal).expect("it has not been waited for");
-    }
-
-    pub(crate) fn wait(&mut self) -> ExitStatus {
-        wait_for("an exit", || self.0.try_wait().expect("a child"))
-    }
-}
-
-impl Drop for Process {
-    fn drop(&mut self) {
-        let _ = (self.0.kill(), self.0.wait());
     }
 }
 
@@ -211,7 +174,7 @@ impl Cluster {
     }
 
     pub(crate) fn spawn(&mut self, at: usize) {
-        self.processes[at] = Some(Process(self.command(at).spawn().expect("it starts")));
+        self.processes[at] = Some(Process::spawn(&mut self.command(at)));
     }
 
     /// Starts members, and waits until they are ready.
@@ -219,7 +182,7 @@ impl Cluster {
         members.iter().for_each(|&at| self.spawn(at));
         for &at in members {
             wait_for("readiness", || {
-                assert_eq!(self.process(at).0.try_wait().expect("a child"), None, "member {at} has exited");
+                assert_eq!(self.process(at).exit_status(), None, "member {at} has exited");
                 self.host.try_admin(at, "GET /readyz", "").ok().filter(|it| it.status == 200)
             });
         }

@@ -4,9 +4,10 @@ use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
-use crate::cluster::{Cluster, PROGRAM, Process};
+use raftring_testkit::{Need, Process, skip};
+
+use crate::cluster::{Cluster, PROGRAM};
 use crate::load::assert_has;
-use crate::skip::{Need, skip};
 
 /// Kills its tracee in the `nth` fdatasync of a thread.
 fn strace(nth: usize) -> Command {
@@ -29,8 +30,8 @@ fn a_kill_while_the_database_is_created_does_no_harm() {
         let mut cluster = Cluster::of_one();
         let service = cluster.command(0);
         let variables = service.get_envs().filter_map(|(name, value)| Some((name, value?)));
-        let killed = strace(nth).arg(PROGRAM).envs(variables).stderr(Stdio::null()).spawn();
-        assert!(!Process(killed.expect("it starts")).wait().success());
+        let mut killed = Process::spawn(strace(nth).arg(PROGRAM).envs(variables).stderr(Stdio::null()));
+        assert!(!killed.wait().success());
         assert!(fs::read_dir(cluster.dir(0)).expect("it has begun").count() > 0);
         cluster.start(&[0]);
         cluster.host.call(0, "PUT /kv/a", "").ok();
@@ -44,12 +45,12 @@ fn a_power_cut_after_the_database_has_grown_loses_no_write() {
     }
     let mut cluster = Cluster::of_one();
     cluster.start(&[0]);
-    let (path, id) = (cluster.dir(0).join("kv.redb"), cluster.process(0).0.id());
+    let (path, id) = (cluster.dir(0).join("kv.redb"), cluster.process(0).id());
     let bytes = || fs::metadata(&path).expect("the database").len();
     let durable_bytes = bytes();
-    let tracer = strace(1).arg("-P").arg(&path).arg(format!("-p{id}")).stderr(Stdio::piped()).spawn();
-    let mut tracer = Process(tracer.expect("it starts"));
-    let mut lines = BufReader::new(tracer.0.stderr.take().expect("a pipe")).lines().map_while(Result::ok);
+    let mut tracer =
+        Process::spawn(strace(1).arg("-P").arg(&path).arg(format!("-p{id}")).stderr(Stdio::piped()));
+    let mut lines = BufReader::new(tracer.stderr.take().expect("a pipe")).lines().map_while(Result::ok);
     if !lines.any(|line| line.contains("attached")) {
         return skip(Need::Strace, "strace may not attach to a process");
     }

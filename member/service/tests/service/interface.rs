@@ -5,10 +5,10 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::process::{Command, Stdio};
 use std::{fs, thread};
 
+use raftring_testkit::{Need, Process, skip, wait_for};
 use rustix::process::Signal;
 
-use crate::cluster::{Cluster, Host, PROGRAM, Process, TOKEN, send, wait_for};
-use crate::skip::{Need, skip};
+use crate::cluster::{Cluster, Host, PROGRAM, TOKEN, send};
 
 fn alone() -> Cluster {
     let mut cluster = Cluster::of_one();
@@ -112,8 +112,7 @@ fn stalled_clients_are_limited_and_dropped_and_probes_still_work() {
     let mut sockets: Vec<_> = (0..600).map(|_| cluster.host.connect(0).expect("a connection")).collect();
     sockets[0].write_all(b"PUT /kv/a HTTP/1.1\r\ncontent-length: 2\r\n\r\n1").expect("room");
     cluster.host.admin(0, "GET /livez").ok();
-    let descriptors =
-        fs::read_dir(format!("/proc/{}/fd", cluster.process(0).0.id())).expect("it runs").count();
+    let descriptors = fs::read_dir(format!("/proc/{}/fd", cluster.process(0).id())).expect("it runs").count();
     assert!(descriptors < 600, "{descriptors}");
     let [without_body, without_head] = [0, 1].map(|at| {
         let mut text = String::new();
@@ -166,7 +165,7 @@ fn an_invalid_setting_is_named() {
         let cluster = Cluster::new();
         let mut command = cluster.command(0);
         command.env_remove(name).envs(value.map(|value| (name, value)));
-        assert_eq!(Process(command.spawn().expect("it starts")).wait().code(), Some(1));
+        assert_eq!(Process::spawn(&mut command).wait().code(), Some(1));
         assert!(cluster.log(0).contains(message), "{message}");
     }
 }
@@ -212,8 +211,8 @@ fn the_commands_that_run_sh_prints_work() {
     let (host, dir) = (Host::new(), tempfile::tempdir().expect("a directory"));
     let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/run.sh"));
     script.arg(dir.path()).env("KV_PROGRAM", PROGRAM).env("KV_HOST", &host.0).env("KV_TIMEOUT_MS", "60000");
-    let mut script = Process(script.stdout(Stdio::piped()).spawn().expect("it starts"));
-    let lines = BufReader::new(script.0.stdout.take().expect("a pipe")).lines().map_while(Result::ok);
+    let mut script = Process::spawn(script.stdout(Stdio::piped()));
+    let lines = BufReader::new(script.stdout.take().expect("a pipe")).lines().map_while(Result::ok);
     let commands = lines.take_while(|line| !line.starts_with("Ctrl-C")).filter(|line| line.starts_with("  "));
     let commands = commands.collect::<Vec<_>>().join("\n").replace("curl ", "curl -fsS --noproxy '*' ");
     let output = Command::new("bash").args(["-ec", &commands]).current_dir(&dir).output().expect("it starts");

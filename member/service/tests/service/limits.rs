@@ -4,9 +4,10 @@ use std::fs;
 use std::io::{Read, Write};
 use std::time::{Duration, Instant};
 
+use raftring_testkit::wait_for;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use crate::cluster::{Cluster, wait_for};
+use crate::cluster::Cluster;
 
 /// Fills a member with watches, and makes other requests beside them.
 fn check_watches(limits: &'static str, watches_max: usize) {
@@ -93,7 +94,7 @@ fn a_client_that_reads_no_response_loses_its_connection() {
     let mut cluster = Cluster::of_one();
     cluster.start(&[0]);
     cluster.host.call(0, "PUT /kv/large", &"x".repeat(60_000)).ok();
-    let descriptors = format!("/proc/{}/fd", cluster.process(0).0.id());
+    let descriptors = format!("/proc/{}/fd", cluster.process(0).id());
     let sockets = || {
         let targets =
             fs::read_dir(&descriptors).expect("it runs").filter_map(|it| fs::read_link(it.ok()?.path()).ok());

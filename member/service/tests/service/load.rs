@@ -4,9 +4,10 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 
+use raftring_testkit::wait_for;
 use serde_json::Value;
 
-use crate::cluster::{Host, send, wait_for};
+use crate::cluster::{Host, send};
 
 const WRITERS: usize = 4;
 

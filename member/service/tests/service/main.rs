@@ -7,5 +7,3 @@ mod limits;
 mod load;
 mod operations;
 mod released;
-#[path = "../../../../tests/common/skip.rs"]
-mod skip;

@@ -3,12 +3,13 @@
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
+use raftring_testkit::wait_for;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::cluster::{Cluster, send, wait_for};
+use crate::cluster::{Cluster, send};
 use crate::load::{Load, assert_has};
 
 #[test]

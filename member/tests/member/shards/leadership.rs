@@ -5,12 +5,12 @@ use std::thread;
 use std::time::Duration;
 
 use raftring_member::{Error, Refusal};
+use raftring_testkit::{PATIENCE, eventually};
 
 use super::{
     Cluster, LAYOUT, SHARDS, assert_all_have, health, layouts, metric, query, shard, start, wait_for_health,
     write_to_all,
 };
-use crate::cluster::{LONG, eventually};
 
 /// Waits until the three members lead as many shards, and returns the leader of each.
 #[track_caller]
@@ -59,7 +59,7 @@ fn a_leader_that_is_cut_off_is_deposed_and_cannot_write_in_its_term() {
         let former = shard(cluster.member(old), 4);
         let deposed = former.deposed(term);
         cluster.partition(&[old]);
-        assert_eq!(deposed.wait_timeout(LONG).ok(), Some(Ok(())));
+        assert_eq!(deposed.wait_timeout(PATIENCE).ok(), Some(Ok(())));
         let successor = shard(cluster.member(cluster.leader_of(4)), 4);
         assert!(successor.status().term > term);
         write_to_all(cluster.member((old + 1) % 3), "apart");

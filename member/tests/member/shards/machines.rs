@@ -11,12 +11,13 @@ use std::{fs, thread};
 use raftring_member::{
     CALLS_MAX, Config, Entry, Error, Failure, Layout, LocalCluster, Refusal, Sharded, Shards, StateMachine,
 };
+use raftring_testkit::eventually;
 
 use super::{
     LAYOUT, List, assert_all_have, config, configure, health, is_healthy, layouts, metric, query, retry,
     shard, wait_for_health, write_to, write_to_all,
 };
-use crate::cluster::{Log, Site, eventually, together};
+use crate::cluster::{Log, Site, together};
 
 const POISONED: u16 = 2;
 

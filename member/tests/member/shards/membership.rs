@@ -1,12 +1,13 @@
 //! Members that join, fall behind, lose their disks, move and leave.
 
 use raftring_member::{Config, Error, Failure, Refusal};
+use raftring_testkit::{PATIENCE, eventually};
 
 use super::{
     Cluster, LAYOUT, List, SHARDS, assert_all_have, config, configure, health, is_healthy, layouts, open,
     retry, start, try_open, wait_for_health, write_to_all,
 };
-use crate::cluster::{LONG, Site, eventually, together};
+use crate::cluster::{Site, together};
 
 /// Repeats the call while a voter lags or a leader changes.
 #[track_caller]
@@ -22,7 +23,7 @@ fn remove(cluster: &Cluster, caller: usize, removed: usize) {
 
 #[track_caller]
 fn assert_is_removed(cluster: &Cluster, at: usize) {
-    let end = cluster.member(at).ended().wait_timeout(LONG).ok();
+    let end = cluster.member(at).ended().wait_timeout(PATIENCE).ok();
     assert!(matches!(end, Some(Err(Failure::Removed))), "{end:?}");
 }
 

@@ -18,8 +18,9 @@ use raftring_member::{
     ClientId, Config, Entry, Error, Failure, Layout, LocalCluster, Pending, Shard, ShardHealth, Sharded,
     Shards, StateMachine,
 };
+use raftring_testkit::{PATIENCE, eventually};
 
-use crate::cluster::{LONG, Site, eventually};
+use crate::cluster::Site;
 
 /// No multiple of the members or of the raft threads.
 const SHARDS: u16 = 7;
@@ -80,7 +81,8 @@ fn layouts() -> impl Iterator<Item = Layout> {
 }
 
 fn configure(config: &mut Config) {
-    (config.timeout, config.election_timeout, config.log_bytes) = (LONG, Duration::from_millis(500), 1 << 20);
+    (config.timeout, config.election_timeout, config.log_bytes) =
+        (PATIENCE, Duration::from_millis(500), 1 << 20);
 }
 
 /// Returns when all shards are healthy.

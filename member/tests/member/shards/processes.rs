@@ -6,14 +6,15 @@ use std::time::Duration;
 use std::{env, fs, thread};
 
 use raftring_member::{Config, Layout, SHARDS_MAX};
+use raftring_testkit::{eventually, example};
 
 use super::{Cluster, List, configure, write_to_all};
-use crate::cluster::{Site, eventually};
-use crate::processes::{Process, example};
+use crate::cluster::Site;
+use crate::processes::Example;
 
 /// Repeats a line until the example has no error for it.
 #[track_caller]
-fn ask(member: &mut Process, line: &str) -> String {
+fn ask(member: &mut Example, line: &str) -> String {
     let mut answer = String::new();
     eventually(|| {
         member.tell(line);
@@ -28,8 +29,11 @@ fn ask(member: &mut Process, line: &str) -> String {
 fn the_example_has_under_40_lines_and_keeps_its_names_through_kills_and_a_lost_disk() {
     assert!(include_str!("../../../examples/names/program.rs").lines().count() < 40);
     let site = Site::new(3);
-    let start =
-        |at| Process::start(example("names").arg(site.url(at)).args(site.urls(0..3)).current_dir(&site.root));
+    let start = |at| {
+        Example::start(
+            Command::new(example("names")).arg(site.url(at)).args(site.urls(0..3)).current_dir(&site.root),
+        )
+    };
     let names = Vec::from_iter((0..12).map(|number| format!("name-{number}")));
     let mut members = [0, 1, 2].map(start);
     for (number, name) in names.iter().enumerate() {

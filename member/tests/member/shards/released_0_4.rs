@@ -2,11 +2,12 @@
 //! Change these tests only by adding.
 
 use raftring_member::{INDEX_GAP_MIN, Layout, SHARDS_MAX, Shards};
+use raftring_testkit::eventually;
+use raftring_testkit::released_json::{BOOL, LIST, NUMBER, TEXT, assert_has_fields};
 use serde_json::json;
 
 use super::{List, assert_all_have, config, health, retry, try_open, write_to_all};
-use crate::cluster::{Site, eventually, together};
-use crate::released_json::{BOOL, LIST, NUMBER, TEXT, assert_has_fields};
+use crate::cluster::{Site, together};
 use crate::released_routes::{Operator, TOKEN};
 
 const _: () = assert!(SHARDS_MAX >= 1_024 && INDEX_GAP_MIN >= 1 << 16);

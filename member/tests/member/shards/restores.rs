@@ -3,12 +3,13 @@
 use std::io::Read;
 
 use raftring_member::{Error, Failure, Layout, Shards, restore};
+use raftring_testkit::eventually;
 
 use super::{
     LAYOUT, List, SHARDS, assert_all_have, config, is_healthy, layouts, open, query, retry, start, try_open,
     write_to_all,
 };
-use crate::cluster::{Site, eventually, together};
+use crate::cluster::{Site, together};
 
 /// One for each shard.
 fn backups(member: &Shards<List>) -> Vec<Vec<u8>> {

@@ -4,9 +4,9 @@ use std::io::{self, BufRead, Write};
 use std::time::Duration;
 
 use raftring_member::{ClientId, Entry, Error, Refusal, Sharded, StateMachine, WRITE_BYTES_MAX};
+use raftring_testkit::{PATIENCE, eventually};
 
 use super::{ONE_THREAD, SPREAD, THREE_THREADS, homes, start, start_with, url};
-use crate::cluster::{LONG, eventually};
 use crate::shards::{Cluster, query, retry, shard, write_to};
 
 #[test]
@@ -49,7 +49,7 @@ fn a_relay_follows_an_election_and_refuses_writes_in_the_old_term() {
     let leader = cluster.leader_of(1);
     let term = retry(|| shard(cluster.member(leader), 1).leading());
     assert_eq!(far.write_in(term, "first").wait(), Ok("1".into()));
-    assert!(matches!(far.deposed(term).wait_timeout(LONG), Ok(Ok(()))), "it does not lead");
+    assert!(matches!(far.deposed(term).wait_timeout(PATIENCE), Ok(Ok(()))), "it does not lead");
 
     cluster.crash(leader).expect("a crash");
     write_to(vec![far.clone()], client, "second");
@@ -68,7 +68,7 @@ fn leading_waits_until_a_replica_has_moved_here_and_leads() {
     let leading = leading.wait_timeout(Duration::ZERO).expect_err("it has no replica");
 
     homes.into_iter().for_each(|at| retry(|| member.remove(&url(&cluster, at))));
-    let term = leading.wait_timeout(LONG).ok().and_then(Result::ok).expect("it leads");
+    let term = leading.wait_timeout(PATIENCE).ok().and_then(Result::ok).expect("it leads");
     assert!((1..=shard(member, 0).status().term).contains(&term));
     assert_eq!(query(&shard(member, 0), ""), "relayed");
 }

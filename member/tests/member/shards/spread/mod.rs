@@ -12,9 +12,9 @@ use std::io::Read;
 use std::time::Instant;
 
 use raftring_member::{Config, Layout, LocalCluster, Sharded, Shards};
+use raftring_testkit::{PATIENCE, eventually};
 
 use super::{Cluster, List, SHARDS, configure, health, retry, shard};
-use crate::cluster::{LONG, eventually};
 
 const SPREAD: Layout = Layout::spread(SHARDS, 3);
 const ONE_THREAD: Layout = SPREAD.with_raft_threads(1);
@@ -78,7 +78,7 @@ fn wait_for_even_at<'a, S: Sharded>(members: impl IntoIterator<Item = &'a Shards
     let began = Instant::now();
     eventually(|| {
         let healths = Vec::from_iter(members.iter().map(|member| health(member)));
-        assert!(began.elapsed() < LONG * 9 / 10, "the replicas are not even: {healths:?}");
+        assert!(began.elapsed() < PATIENCE * 9 / 10, "the replicas are not even: {healths:?}");
         let least = healths.iter().map(|it| it.local.len()).min().expect("a member");
         healths.iter().all(|it| it.local.len() <= least + 1) && is_settled(&members)
     });

@@ -8,9 +8,10 @@ use std::thread;
 use std::time::{Duration, SystemTime};
 
 use raftring_member::{Error, Failure, Layout, MoveObstacle, Refusal, Shards};
+use raftring_testkit::eventually;
 
 use super::{ONE_THREAD, SPREAD, THREE_THREADS, start, url, wait_for_even, wait_for_even_at};
-use crate::cluster::{Site, eventually, together};
+use crate::cluster::{Site, together};
 use crate::shards::{
     Cluster, List, SHARDS, assert_all_have, config, configure, health, query, retry, shard, try_open,
     write_to_all,

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use raftring_member::{Error, INDEX_GAP_MIN, Layout, Refusal};
+use raftring_testkit::eventually;
 
 use super::{ONE_THREAD, homes, start, start_with, url, wait_for_even};
-use crate::cluster::eventually;
 use crate::shards::{Cluster, SHARDS, assert_all_have, health, query, retry, shard, write_to, write_to_all};
 
 #[test]

@@ -4,9 +4,9 @@ use std::thread;
 use std::time::Duration;
 
 use raftring_member::{Config, MoveObstacle};
+use raftring_testkit::eventually;
 
 use super::{ONE_THREAD, SPREAD, THREE_THREADS, homes, is_settled, start, start_with, url, wait_for_even};
-use crate::cluster::eventually;
 use crate::shards::{Cluster, SHARDS, assert_all_have, health, retry, write_to_all};
 
 const REPLACE_AFTER: Duration = Duration::from_millis(2500);

@@ -1,9 +1,10 @@
 //! New clusters from a backup of which each member restores a part.
 
 use raftring_member::{ClientId, Error, Failure, Layout, Shards, count_shards, restore, restore_part};
+use raftring_testkit::eventually;
 
 use super::{SPREAD, THREE_THREADS, backups, wait_for_even_at};
-use crate::cluster::{Site, eventually, together};
+use crate::cluster::{Site, together};
 use crate::shards::{LAYOUT, List, SHARDS, config, query, retry, try_open, write_to};
 
 /// The backup of each shard of a new cluster, in which the client has written the number of the shard.

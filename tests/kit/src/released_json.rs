@@ -2,15 +2,18 @@
 
 use serde_json::Value;
 
-/// These stand for any value of their type.
-pub(crate) const BOOL: &str = "<bool>";
-pub(crate) const LIST: &str = "<list>";
-pub(crate) const NUMBER: &str = "<number>";
-pub(crate) const TEXT: &str = "<text>";
+/// This stands for any boolean.
+pub const BOOL: &str = "<bool>";
+/// This stands for any list.
+pub const LIST: &str = "<list>";
+/// This stands for any whole number.
+pub const NUMBER: &str = "<number>";
+/// This stands for any string.
+pub const TEXT: &str = "<text>";
 
 /// Checks that `found` has each field of `released`, at any depth and with the same value. A field that is `null` must be there, too.
 #[track_caller]
-pub(crate) fn assert_has_fields(found: &Value, released: &Value) {
+pub fn assert_has_fields(found: &Value, released: &Value) {
     if let Err(path) = compare(found, released) {
         panic!("`{path}` is missing or has changed.\nfound:    {found}\nreleased: {released}");
     }
