@@ -2,7 +2,7 @@
 //! and one log file. One process is killed and restarted. An application with `raft = "0.7"` uses the feature
 //! `raft-rs-any-codec`; in this repository run:
 //!
-//!     cargo run --release --example many_groups --features raft-rs
+//!     cargo run --release --example many_groups
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
@@ -105,10 +105,12 @@ impl Disk {
         while let Ok(record) = raftpb::Message::decode_length_delimited(&mut rest) {
             whole = bytes.len() - rest.len();
             let Some(log) = logs.get(&GroupId(record.index())) else { continue };
-            let state = record.term.map(|term| HardState {
-                term,
-                vote: record.vote.unwrap_or(0),
-                commit: record.commit.unwrap_or(0),
+            let state = record.term.map(|term| {
+                let mut state = HardState::default();
+                state.set_term(term);
+                state.set_vote(record.vote());
+                state.set_commit(record.commit());
+                state
             });
             let entries = record.entries.into_iter().map(entry_to_raft_rs).collect::<Result<Vec<_>, _>>()?;
             keep(log, &entries, state.as_ref())?;

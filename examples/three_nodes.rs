@@ -2,7 +2,7 @@
 //! leader, and continues with three. An application with `raft = "0.7"` uses the feature `raft-rs-any-codec`;
 //! in this repository run:
 //!
-//!     cargo run --example three_nodes --features raft-rs
+//!     cargo run --example three_nodes
 
 use std::sync::mpsc::{Sender, channel};
 use std::thread::{self, JoinHandle};

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::Refused;
 use super::check::check;
-use super::codec::{copied, entry_type, known_entry_type, known_message_type, message_type};
+use super::codec::{copied, entry_type, known_entry_type, known_message_type, message_type, shared};
 use super::contexts::{gather, scatter};
 use crate::proto::stats::RaftState;
 use crate::raft::SnapshotStatus;
@@ -60,7 +60,7 @@ pub fn from_raft_rs(mut message: eraftpb::Message) -> Result<Message, Refused> {
     if message.priority != 0 || message.deprecated_priority != 0 {
         return Err(Refused::Priority);
     }
-    let context = message.take_context().into();
+    let context = shared(message.take_context());
     let context = gather(kind, context, message.mut_entries())?;
     let entries = message.take_entries().into_iter().map(entry_from_raft_rs).collect::<Result<_, _>>()?;
     let has_commit_term = carries_commit_term(kind, message.commit);

@@ -10,8 +10,14 @@ use raftring::raft_rs::{drop_superseded_acks, propose};
 use crate::nodes::{member, node_in, round};
 
 pub(crate) fn ack(index: u64) -> Message {
-    let msg_type = MessageType::MsgAppendResponse as i32;
-    Message { msg_type, from: 2, to: 1, term: 2, index, ..Message::default() }
+    Message {
+        msg_type: MessageType::MsgAppendResponse as _,
+        from: 2,
+        to: 1,
+        term: 2,
+        index,
+        ..Message::default()
+    }
 }
 
 fn dropped(mut messages: Vec<Message>) -> Vec<Message> {
@@ -33,8 +39,8 @@ fn any_other_message_ends_a_run_and_is_kept() {
         Message { term: 3, ..ack(8) },
         Message { to: 3, ..ack(8) },
         Message { from: 3, ..ack(8) },
-        Message { context: vec![1], ..ack(8) },
-        Message { msg_type: MessageType::MsgHeartbeatResponse as i32, ..ack(8) },
+        Message { context: vec![1].into(), ..ack(8) },
+        Message { msg_type: MessageType::MsgHeartbeatResponse as _, ..ack(8) },
     ] {
         assert_eq!(dropped(vec![ack(6), ack(7), other.clone(), ack(9), ack(10)]), [ack(7), other, ack(10)]);
     }

@@ -19,7 +19,7 @@ fn encoded(message: Message) -> [String; 2] {
 }
 
 fn of(kind: MessageType, to: u64, from: u64, term: u64) -> Message {
-    Message { msg_type: kind as i32, to, from, term, ..Message::default() }
+    Message { msg_type: kind as _, to, from, term, ..Message::default() }
 }
 
 #[test]
@@ -54,12 +54,12 @@ fn the_commit_term_of_a_vote_is_in_etcds_field_reject_hint() {
 
 #[test]
 fn an_append_has_etcds_bytes() {
-    let entry = |index, data: &[u8]| Entry { term: 3, index, data: data.to_vec(), ..Entry::default() };
+    let entry = |index, data: &[u8]| Entry { term: 3, index, data: data.to_vec().into(), ..Entry::default() };
     let message = Message {
         log_term: 3,
         index: 10,
         commit: 9,
-        entries: vec![entry(11, b"hi"), entry(12, b"")],
+        entries: vec![entry(11, b"hi"), entry(12, b"")].into(),
         ..of(MessageType::MsgAppend, 2, 1, 3)
     };
     let [old, new] = encoded(message);
@@ -71,9 +71,15 @@ fn an_append_has_etcds_bytes() {
 #[test]
 fn a_snapshot_has_etcds_bytes() {
     let conf_state = ConfState { voters: vec![1, 2, 300], learners: vec![4], ..ConfState::default() };
-    let metadata = SnapshotMetadata { conf_state: Some(conf_state), index: 128, term: 3 };
-    let snapshot = Snapshot { data: b"{}".to_vec(), metadata: Some(metadata) };
-    let message = Message { snapshot: Some(snapshot), ..of(MessageType::MsgSnapshot, 2, 1, 3) };
+    let metadata = SnapshotMetadata {
+        conf_state: Some(conf_state).into(),
+        index: 128,
+        term: 3,
+        ..SnapshotMetadata::default()
+    };
+    let snapshot =
+        Snapshot { data: b"{}".to_vec().into(), metadata: Some(metadata).into(), ..Snapshot::default() };
+    let message = Message { snapshot: Some(snapshot).into(), ..of(MessageType::MsgSnapshot, 2, 1, 3) };
     let start = "08071002180120032800300040004a180a027b7d12120a0b0801080208ac0210042800108001180350005800";
     assert_eq!(encoded(message), [start.to_owned(), format!("{start}6800")]);
 }

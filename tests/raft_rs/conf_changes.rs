@@ -18,7 +18,7 @@ fn change(number: i32, node_id: u64) -> ConfChange {
 }
 
 fn entry(kind: EntryType, data: Vec<u8>) -> eraftpb::Entry {
-    eraftpb::Entry { entry_type: kind as i32, data, ..eraftpb::Entry::default() }
+    eraftpb::Entry { entry_type: kind as _, data: data.into(), ..eraftpb::Entry::default() }
 }
 
 fn applied(change: &ConfChange) -> Result<Option<eraftpb::ConfChangeV2>, Refused> {
@@ -36,7 +36,7 @@ fn each_conf_change_type_is_translated_for_raft_rs() {
         let translated = applied(&change(ours as i32, 7)).expect("it can be read").expect("a change");
         assert_eq!(translated.changes.len(), 1);
         assert_eq!((translated.changes[0].get_change_type(), translated.changes[0].node_id), (theirs, 7));
-        assert_eq!(translated.context, b"{}");
+        assert_eq!(translated.get_context(), b"{}");
     }
     assert_eq!(applied(&change(Ours::ConfChangeUpdateNode as i32, 7)), Ok(None));
     assert_eq!(applied(&change(4, 7)), Err(Refused::ConfChangeType(4)));
@@ -47,8 +47,11 @@ fn other_entries_are_no_conf_change_and_invalid_ones_are_rejected() {
     assert_eq!(conf_change(&entry(EntryType::EntryNormal, b"x".to_vec())), Ok(None));
     assert_eq!(conf_change(&entry(EntryType::EntryConfChange, b"\xff".to_vec())), Err(Refused::ConfChange));
     assert_eq!(conf_change(&entry(EntryType::EntryConfChangeV2, b"\xff".to_vec())), Err(Refused::ConfChange));
-    let strange = eraftpb::Entry { entry_type: 3, ..eraftpb::Entry::default() };
-    assert_eq!(conf_change(&strange), Err(Refused::EntryType(3)));
+    #[cfg(feature = "raft-rs")]
+    assert_eq!(
+        conf_change(&eraftpb::Entry { entry_type: 3, ..Default::default() }),
+        Err(Refused::EntryType(3))
+    );
 }
 
 #[test]
@@ -95,7 +98,7 @@ fn a_leader_proposes_every_change_in_etcds_bytes() {
         let mut node = leader();
         propose_conf_change(&mut node, change(number, 2)).expect("nothing is pending");
         let entry = last_entry(&node);
-        assert_eq!(entry.entry_type, EntryType::EntryConfChange as i32);
+        assert_eq!(entry.get_entry_type(), EntryType::EntryConfChange);
         assert_eq!(entry.data, change(number, 2).encode_to_vec());
         assert!(node.raft.has_pending_conf());
         assert_eq!(propose_conf_change(&mut node, change(0, 3)), Err(raft::Error::ProposalDropped));
@@ -193,7 +196,7 @@ fn a_leader_that_is_removed_with_entries_in_flight_hands_leadership_on() {
         step(&mut node, ack(from, last)).expect("an ack");
     }
     assert_eq!(node.raft.state, raft::StateRole::Follower);
-    let reported = round(&mut node).into_iter().filter(|m| m.msg_type == MessageType::MsgTimeoutNow as i32);
+    let reported = round(&mut node).into_iter().filter(|m| m.get_msg_type() == MessageType::MsgTimeoutNow);
     assert_eq!(reported.map(|message| message.to).collect::<Vec<_>>(), [2], "it has most of the log");
 }
 

@@ -53,7 +53,10 @@ fn settle(members: &mut [RawNode<MemStorage>; 3], network: &mut Network, cut: u6
 /// Contexts and data of all entries that were proposed.
 fn proposed(node: &RawNode<MemStorage>) -> Vec<(Vec<u8>, Vec<u8>)> {
     let entries = node.raft.raft_log.all_entries().into_iter();
-    entries.filter(|entry| !entry.data.is_empty()).map(|entry| (entry.context, entry.data)).collect()
+    entries
+        .filter(|entry| !entry.data.is_empty())
+        .map(|entry| (entry.context.into(), entry.data.into()))
+        .collect()
 }
 
 /// A single lost context would stop replication permanently, even after a restart.
@@ -97,12 +100,12 @@ fn append(contexts: &[&[u8]]) -> eraftpb::Message {
     let entry = |(index, context): (u64, &&[u8])| Entry {
         term: 3,
         index,
-        data: vec![index as u8],
-        context: context.to_vec(),
+        data: vec![index as u8].into(),
+        context: context.to_vec().into(),
         ..Entry::default()
     };
     eraftpb::Message {
-        msg_type: MessageType::MsgApp as i32,
+        msg_type: eraftpb::MessageType::MsgAppend as _,
         to: 2,
         from: 1,
         term: 3,
@@ -170,8 +173,8 @@ fn a_context_of_something_else_stays_with_its_message() {
 
 #[test]
 fn contexts_that_would_be_mistaken_or_cannot_be_read_are_refused() {
-    let context = gathered(&[b"tag"]).expect("it has one").to_vec();
-    let both = eraftpb::Message { context: b"x".to_vec(), ..append(&[b"tag"]) };
+    let context = gathered(&[b"tag"]).expect("it has one").to_vec().into();
+    let both = eraftpb::Message { context: b"x".to_vec().into(), ..append(&[b"tag"]) };
     assert_eq!(from_raft_rs(both), Err(Refused::Context));
     assert_eq!(from_raft_rs(eraftpb::Message { context, ..append(&[b""]) }), Err(Refused::Context));
 
@@ -201,7 +204,7 @@ proptest! {
     ) {
         let mut theirs = append(&contexts.iter().map(Vec::as_slice).collect::<Vec<_>>());
         if is_proposal && !contexts.is_empty() {
-            theirs.msg_type = MessageType::MsgProp as i32;
+            theirs.set_msg_type(eraftpb::MessageType::MsgPropose);
             theirs.term = 0;
         }
         prop_assert_eq!(to_raft_rs(from_raft_rs(theirs.clone()).expect("it can be sent")), Ok(theirs));

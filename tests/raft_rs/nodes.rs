@@ -24,7 +24,7 @@ pub(crate) fn member(id: u64, voters: &[u64], last: u64) -> RawNode<MemStorage> 
     let entries: Vec<_> = (1..=last).map(|index| Entry { index, term: 1, ..Entry::default() }).collect();
     storage.wl().append(&entries).expect("they follow");
     let (term, commit) = (u64::from(last > 0), last * 2 / 3);
-    storage.wl().set_hardstate(HardState { term, vote: 0, commit });
+    storage.wl().set_hardstate(HardState { term, vote: 0, commit, ..HardState::default() });
     started(id, storage)
 }
 

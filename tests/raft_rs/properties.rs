@@ -67,7 +67,7 @@ proptest! {
     fn a_sent_message_survives_both_conversions(message in message()) {
         let Ok(theirs) = to_raft_rs(message) else { return Ok(()) };
         let ours = from_raft_rs(theirs.clone()).expect("it was etcd's");
-        if theirs.msg_type != eraftpb::MessageType::MsgTransferLeader as i32 {
+        if theirs.get_msg_type() != eraftpb::MessageType::MsgTransferLeader {
             prop_assert_eq!(to_raft_rs(ours).expect("nothing was added"), theirs);
         }
     }

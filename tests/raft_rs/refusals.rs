@@ -190,14 +190,22 @@ fn the_members_of_a_snapshot_are_a_configuration() {
 
 #[test]
 fn what_etcd_cannot_be_told_is_refused() {
-    let leaves = || eraftpb::Message { msg_type: 5, to: 2, from: 1, term: 3, ..eraftpb::Message::default() };
-    let entry = || eraftpb::Entry { context: b"x".to_vec(), ..eraftpb::Entry::default() };
-    let broken: [(eraftpb::Message, Refused); 6] = [
+    use eraftpb::MessageType::{MsgHup, MsgRequestVote};
+    let leaves = || eraftpb::Message {
+        msg_type: MsgRequestVote as _,
+        to: 2,
+        from: 1,
+        term: 3,
+        ..eraftpb::Message::default()
+    };
+    let entry = || eraftpb::Entry { context: b"x".to_vec().into(), ..eraftpb::Entry::default() };
+    let broken = [
         (eraftpb::Message { request_snapshot: 7, ..leaves() }, Refused::RequestSnapshot),
         (eraftpb::Message { priority: -1, ..leaves() }, Refused::Priority),
         (eraftpb::Message { deprecated_priority: 1, ..leaves() }, Refused::Priority),
-        (eraftpb::Message { entries: vec![entry()], ..leaves() }, Refused::EntryContext),
-        (eraftpb::Message { msg_type: 0, ..leaves() }, Refused::Local(0)),
+        (eraftpb::Message { entries: vec![entry()].into(), ..leaves() }, Refused::EntryContext),
+        (eraftpb::Message { msg_type: MsgHup as _, ..leaves() }, Refused::Local(0)),
+        #[cfg(feature = "raft-rs")]
         (eraftpb::Message { msg_type: 19, ..leaves() }, Refused::Type(19)),
     ];
     assert!(from_raft_rs(leaves()).is_ok());
@@ -205,7 +213,10 @@ fn what_etcd_cannot_be_told_is_refused() {
         assert_eq!(from_raft_rs(message), Err(reason));
     }
     assert_eq!(entry_from_raft_rs(entry()), Err(Refused::EntryContext));
-    let strange = eraftpb::Entry { entry_type: 3, ..eraftpb::Entry::default() };
-    assert_eq!(entry_from_raft_rs(strange), Err(Refused::EntryType(3)));
+    #[cfg(feature = "raft-rs")]
+    assert_eq!(
+        entry_from_raft_rs(eraftpb::Entry { entry_type: 3, ..Default::default() }),
+        Err(Refused::EntryType(3))
+    );
     assert_eq!(EntryType::EntryConfChangeV2 as i32, 2, "the last one that both have");
 }

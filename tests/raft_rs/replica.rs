@@ -92,7 +92,7 @@ impl<H: Hooks> Replica<H> {
     /// The state machine and the membership at the applied index.
     fn snapshot(&self) -> Snapshot {
         let raft = &self.node.raft;
-        let mut snapshot = Snapshot { data: self.writes.join(&b'\n'), ..Snapshot::default() };
+        let mut snapshot = Snapshot { data: self.writes.join(&b'\n').into(), ..Snapshot::default() };
         let metadata = snapshot.mut_metadata();
         metadata.index = raft.raft_log.applied;
         metadata.term = raft.raft_log.term(metadata.index).expect("it is in the log");
@@ -148,7 +148,7 @@ impl<H: Hooks> Member for Replica<H> {
                 let members = apply_conf_change(&mut self.node, &entry)?;
                 self.node.store().wl().set_conf_state(members);
             } else if !entry.data.is_empty() {
-                self.writes.push(entry.data);
+                self.writes.push(entry.data.into());
             }
         }
         Ok(())

@@ -98,7 +98,7 @@ impl Member for One {
 }
 
 fn message(kind: MessageType, from: u64, term: u64, index: u64) -> Message {
-    Message { msg_type: kind as i32, from, to: 1, term, index, ..Message::default() }
+    Message { msg_type: kind as _, from, to: 1, term, index, ..Message::default() }
 }
 
 /// From member 2: so many entries of a term, after the entry with this index and term.
@@ -155,7 +155,9 @@ impl One {
 
     fn write(&mut self, count: usize) -> Vec<Did> {
         let entries = vec![Entry::default(); count];
-        self.node.step(Message { entries, ..message(MsgPropose, 1, 0, 0) }).expect("there is a leader");
+        self.node
+            .step(Message { entries: entries.into(), ..message(MsgPropose, 1, 0, 0) })
+            .expect("there is a leader");
         self.get([])
     }
 
@@ -203,7 +205,7 @@ fn a_new_term_a_vote_and_a_snapshot_wait_for_everything() {
     );
     let mut snapshot = Log::bootstrapped(vec![1, 2, 3]).snapshot;
     (snapshot.mut_metadata().index, snapshot.mut_metadata().term) = (9, 2);
-    let sent = Message { snapshot: Some(snapshot), ..message(MessageType::MsgSnapshot, 2, 2, 0) };
+    let sent = Message { snapshot: Some(snapshot).into(), ..message(MessageType::MsgSnapshot, 2, 2, 0) };
     assert_eq!(One::follower(&[1, 2, 3], &[]).get([sent])[..3], [Wait, ack, Sync]);
 }
 
@@ -212,7 +214,7 @@ fn a_new_term_a_vote_and_a_snapshot_wait_for_everything() {
 fn a_snapshot_is_not_saved_with_the_commit_index_of_entries_after_it() {
     let mut snapshot = Log::bootstrapped(vec![1, 2, 3]).snapshot;
     (snapshot.mut_metadata().index, snapshot.mut_metadata().term) = (9, 2);
-    let sent = Message { snapshot: Some(snapshot), ..message(MessageType::MsgSnapshot, 2, 2, 0) };
+    let sent = Message { snapshot: Some(snapshot).into(), ..message(MessageType::MsgSnapshot, 2, 2, 0) };
     let did = One::start(&[1, 2, 3], &[]).get([sent, Message { commit: 11, ..append(2, (9, 2), 2) }]);
     assert_eq!(did.last(), Some(&Apply(11)));
 }
@@ -286,8 +288,8 @@ fn a_sole_voter_notices_the_reads_of_a_learner() {
     let mut one = One::start(&[1], &[2]);
     one.node.campaign().expect("it votes");
     one.get([]);
-    let entries = vec![Entry { data: vec![1], ..Entry::default() }];
-    one.get([Message { entries, ..message(MsgReadIndex, 2, 0, 0) }]);
+    let entries = vec![Entry { data: vec![1].into(), ..Entry::default() }];
+    one.get([Message { entries: entries.into(), ..message(MsgReadIndex, 2, 0, 0) }]);
     assert_eq!(one.write(1).last(), Some(&Begin));
 }
 
@@ -295,7 +297,7 @@ fn a_sole_voter_notices_the_reads_of_a_learner() {
 fn no_entry_is_fsynced_on_the_raft_thread_for_an_election_timeout_after_a_read() {
     let mut leader = One::leader();
     leader.node.read_index(vec![1]);
-    leader.get([Message { context: vec![1], ..message(MsgHeartbeatResponse, 2, 2, 0) }]);
+    leader.get([Message { context: vec![1].into(), ..message(MsgHeartbeatResponse, 2, 2, 0) }]);
     for _ in 0..ELECTION {
         assert_eq!(leader.write(1).last(), Some(&Begin));
         leader.end_saves();
@@ -304,7 +306,7 @@ fn no_entry_is_fsynced_on_the_raft_thread_for_an_election_timeout_after_a_read()
     assert_eq!(leader.write(1).last(), Some(&Sync));
 
     // A follower reads itself, or confirms a read of another member.
-    let heartbeat = Message { context: vec![1], ..message(MsgHeartbeat, 2, 2, 0) };
+    let heartbeat = Message { context: vec![1].into(), ..message(MsgHeartbeat, 2, 2, 0) };
     for reads in [true, false] {
         let mut follower = One::start(&[1, 2, 3], &[]);
         follower.get([append(2, (1, 1), 1)]);
@@ -341,7 +343,7 @@ fn a_slow_disk_that_completes_each_write_in_time_does_not_block_the_raft_thread(
 #[test]
 fn a_commit_index_goes_alone_only_to_a_member_whose_client_waits() {
     let mut one = One::leader();
-    let forwarded = Message { entries: vec![Entry::default()], ..message(MsgPropose, 3, 0, 0) };
+    let forwarded = Message { entries: vec![Entry::default()].into(), ..message(MsgPropose, 3, 0, 0) };
     assert_eq!(one.get([forwarded]), [APPENDS[0], APPENDS[1], Sync]);
     assert_eq!(one.get([message(MsgAppendResponse, 2, 2, 3)]), [Send(MsgAppend, 3), Apply(3)]);
     one.write(1);
@@ -432,7 +434,7 @@ fn a_member_without_saved_is_warned_once() {
 #[test]
 fn a_member_of_many_groups_also_sends_the_commit_index_to_a_member_whose_client_waits() {
     let mut one = One::leader();
-    one.get([Message { entries: vec![Entry::default()], ..message(MsgPropose, 3, 0, 0) }]);
+    one.get([Message { entries: vec![Entry::default()].into(), ..message(MsgPropose, 3, 0, 0) }]);
     one.node.step(message(MsgAppendResponse, 2, 2, 3)).expect("of a follower");
     let tick = Duration::from_secs(3_600);
     let mut members = Members::<One, ()>::new(tick);

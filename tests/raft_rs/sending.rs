@@ -116,12 +116,24 @@ fn refused_messages_are_counted_and_reported_and_the_others_are_sent() {
     assert_eq!(send(&mut leader, &transport, acks.to_vec()), Ok(Sent { accepted: 1, dropped: 0 }));
 
     let kind =
-        |kind: MessageType, to| Message { msg_type: kind as i32, to, from: 1, term: 3, ..Message::default() };
-    let strange = Entry { entry_type: 9, index: 1, term: 1, ..Entry::default() };
-    messages.insert(0, Message { entries: vec![strange], ..kind(MessageType::MsgAppend, 2) });
+        |kind: MessageType, to| Message { msg_type: kind as _, to, from: 1, term: 3, ..Message::default() };
+    #[cfg(feature = "raft-rs")]
+    let (append, reason) = {
+        let strange = Entry { entry_type: 9, index: 1, term: 1, ..Entry::default() };
+        (Message { entries: vec![strange], ..kind(MessageType::MsgAppend, 2) }, Refused::EntryType(9))
+    };
+    #[cfg(not(feature = "raft-rs"))]
+    let (append, reason) = {
+        let entries = vec![Entry { index: 1, term: 1, ..Entry::default() }].into();
+        (
+            Message { entries, request_snapshot: 1, ..kind(MessageType::MsgAppend, 2) },
+            Refused::RequestSnapshot,
+        )
+    };
+    messages.insert(0, append);
     messages.push(Message { priority: 1, ..kind(MessageType::MsgRequestVote, 3) });
     let error = send(&mut leader, &transport, messages).expect_err("two of them cannot be sent");
-    assert_eq!((error.refused, error.first), (2, Refused::EntryType(9)));
+    assert_eq!((error.refused, error.first), (2, reason));
     assert_eq!(error.sent, Sent { accepted: appends, dropped: 0 });
     assert_eq!(state(&leader, 2), ProgressState::Probe);
 

@@ -17,7 +17,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// From member 2 to member 1.
 fn snapshot(term: u64, index: u64, voters: &[u64]) -> raftpb::Message {
     let mut message =
-        Message { msg_type: MessageType::MsgSnapshot as i32, from: 2, to: 1, term, ..Message::default() };
+        Message { msg_type: MessageType::MsgSnapshot as _, from: 2, to: 1, term, ..Message::default() };
     let metadata = message.mut_snapshot().mut_metadata();
     (metadata.index, metadata.term) = (index, 1);
     metadata.mut_conf_state().voters = voters.to_vec();

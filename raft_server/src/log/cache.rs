@@ -99,7 +99,7 @@ mod tests {
     use super::*;
 
     fn entry(index: u64, bytes: usize) -> Entry {
-        Entry { index, term: 1, data: vec![0; bytes], ..Entry::default() }
+        Entry { index, term: 1, data: vec![0; bytes].into(), ..Entry::default() }
     }
 
     fn indexes(entries: Vec<Entry>) -> Vec<u64> {

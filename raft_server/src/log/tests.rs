@@ -7,16 +7,16 @@ use tempfile::TempDir;
 use super::*;
 
 fn entry(index: u64, term: u64, data: &str) -> Entry {
-    Entry { index, term, data: data.into(), ..Entry::default() }
+    Entry { index, term, data: data.to_owned().into(), ..Entry::default() }
 }
 
 fn state(term: u64, commit: u64) -> HardState {
-    HardState { term, vote: 7, commit }
+    HardState { term, vote: 7, commit, ..HardState::default() }
 }
 
 fn metadata(index: u64, term: u64) -> SnapshotMetadata {
     let conf_state = ConfState { voters: vec![1, 2, 3], ..ConfState::default() };
-    SnapshotMetadata { index, term, conf_state: Some(conf_state) }
+    SnapshotMetadata { index, term, conf_state: Some(conf_state).into(), ..SnapshotMetadata::default() }
 }
 
 fn open(dir: &TempDir) -> Log {
@@ -56,7 +56,7 @@ fn read_all(log: &mut Log) -> Option<Vec<(u64, u64, String)>> {
     let (first, last) = (log.first_index().expect("first"), log.last_index().expect("last"));
     let read = move || log.entries(first, last + 1, None, GetEntriesContext::empty(false)).ok();
     let entries = std::thread::scope(|scope| scope.spawn(read).join().expect("no panic"))?;
-    let text = |entry: Entry| (entry.index, entry.term, String::from_utf8(entry.data).expect("text"));
+    let text = |entry: Entry| (entry.index, entry.term, String::from_utf8(entry.data.into()).expect("text"));
     Some(entries.into_iter().map(text).collect())
 }
 

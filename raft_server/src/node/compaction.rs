@@ -34,7 +34,12 @@ impl Node {
             return;
         }
         let conf_state = Some(self.raft.raft.prs().conf().to_conf_state());
-        let metadata = SnapshotMetadata { conf_state, index, term: self.state.applied_term() };
+        let metadata = SnapshotMetadata {
+            conf_state: conf_state.into(),
+            index,
+            term: self.state.applied_term(),
+            ..SnapshotMetadata::default()
+        };
         // Copies the map; keys and values are shared.
         let (snapshots, state) = (self.snapshots.clone(), self.state.clone());
         let save = move || snapshots.save(&state).map(|()| metadata);

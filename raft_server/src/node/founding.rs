@@ -85,12 +85,12 @@ impl Node {
     /// Steps raft as if a leader had sent the entries, which are the same for all members and committed.
     fn receive_first_entries(&mut self, entries: &[eraftpb::Entry]) -> Result<()> {
         let message = eraftpb::Message {
-            msg_type: MessageType::MsgAppend as i32,
+            msg_type: MessageType::MsgAppend,
             from: INVALID_ID,
             to: self.id,
             term: self.raft.raft.term.max(1),
             commit: entries.len() as u64,
-            entries: entries.to_vec(),
+            entries: entries.into(),
             ..eraftpb::Message::default()
         };
         self.raft.raft.step(message)?;

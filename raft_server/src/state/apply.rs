@@ -23,12 +23,12 @@ impl State {
         let before = (self.applied, self.term, self.log_digest);
         self.applied = entry.index;
         self.term = entry.term;
-        self.log_digest.add(entry.index, entry.term, entry.entry_type, &entry.data);
-        let outcome = match EntryType::from_i32(entry.entry_type) {
-            Some(EntryType::EntryNormal) => self.apply_normal(&entry.data, releases, &mut applied),
-            Some(EntryType::EntryConfChange) => self.apply_conf_change(entry, releases, &mut applied),
+        self.log_digest.add(entry.index, entry.term, entry.entry_type as i32, &entry.data);
+        let outcome = match entry.entry_type {
+            EntryType::EntryNormal => self.apply_normal(&entry.data, releases, &mut applied),
+            EntryType::EntryConfChange => self.apply_conf_change(entry, releases, &mut applied),
             // etcd never proposes a ConfChangeV2, and exits on one.
-            Some(EntryType::EntryConfChangeV2) | None => Err("has an unknown type".into()),
+            EntryType::EntryConfChangeV2 => Err("has an unknown type".into()),
         };
         if let Err(obstacle) = outcome {
             applied.reply = Reply::Refused(Refusal::NotUnderstood);
@@ -205,7 +205,7 @@ impl State {
         releases: Option<&Releases>,
         applied: &mut Applied,
     ) -> Result<(), Obstacle> {
-        let change = ConfChange::decode(entry.data.as_slice()).map_err(|_| "has an invalid conf change")?;
+        let change = ConfChange::decode(&entry.data[..]).map_err(|_| "has an invalid conf change")?;
         applied.request_id = change.id.filter(|id| *id != 0);
         let for_raft =
             raftring::raft_rs::conf_change(entry).map_err(|_| "has a conf change of an unknown type")?;

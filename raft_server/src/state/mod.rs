@@ -224,10 +224,10 @@ impl State {
     /// indexes from 1. They are committed, and not applied yet. `members` must be sorted by id.
     pub(crate) fn bootstrap(members: &[Member]) -> Vec<Entry> {
         let entries = (1..).zip(members).map(|(index, member)| Entry {
-            entry_type: EntryType::EntryConfChange as i32,
+            entry_type: EntryType::EntryConfChange,
             term: 1,
             index,
-            data: prost::Message::encode_to_vec(&request::add_member(0, member)),
+            data: prost::Message::encode_to_vec(&request::add_member(0, member)).into(),
             ..Entry::default()
         });
         entries.collect()

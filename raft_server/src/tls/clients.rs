@@ -14,6 +14,7 @@ use tokio_rustls::TlsAcceptor;
 #[cfg(feature = "tls")]
 use tokio_rustls::rustls::crypto::aws_lc_rs::default_provider;
 #[cfg(not(feature = "tls"))]
+#[allow(deprecated, reason = "rustls marks ring because it has no post-quantum algorithms")]
 use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
@@ -103,6 +104,7 @@ fn stamps(settings: &Tls) -> Vec<Option<Stamp>> {
 /// Reads the files.
 pub(super) fn config(settings: &Tls) -> Result<ServerConfig> {
     settings.validate().map_err(|error| problem(&error, client_flags))?;
+    #[allow(deprecated, reason = "rustls marks ring because it has no post-quantum algorithms")]
     let mut provider = default_provider();
     if !settings.cipher_suites.is_empty() {
         provider.cipher_suites.retain(|suite| is_named(suite, &settings.cipher_suites));

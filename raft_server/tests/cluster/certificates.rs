@@ -11,6 +11,7 @@ use rcgen::{
 #[cfg(feature = "tls")]
 use tokio_rustls::rustls::crypto::aws_lc_rs::default_provider;
 #[cfg(not(feature = "tls"))]
+#[allow(deprecated, reason = "rustls marks ring because it has no post-quantum algorithms")]
 use tokio_rustls::rustls::crypto::ring::default_provider;
 use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
 
@@ -66,6 +67,7 @@ impl Certificates {
     }
 
     /// TLS settings for a client, with or without a client certificate.
+    #[allow(deprecated, reason = "rustls marks ring because it has no post-quantum algorithms")]
     pub fn client(&self, is_certified: bool) -> TlsConfig {
         let read = |name| fs::read(self.folder.join(name)).expect("a file");
         let certificate = |name| Certificate::from_pem(&read(name)).expect("a certificate");

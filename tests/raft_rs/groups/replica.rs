@@ -308,7 +308,7 @@ impl Replica {
         if self.applied <= log.snapshot.get_metadata().index {
             return;
         }
-        let mut snapshot = Snapshot { data: encode(&self.list), ..Snapshot::default() };
+        let mut snapshot = Snapshot { data: encode(&self.list).into(), ..Snapshot::default() };
         let meta = snapshot.mut_metadata();
         (meta.index, meta.term) = (self.applied, log.term(self.applied).expect("it is in the log"));
         *meta.mut_conf_state() = self.conf.clone();

@@ -457,7 +457,8 @@ impl World {
             single
         };
         let swap = |new, old| ConfChangeV2 {
-            changes: vec![single(ConfChangeType::AddNode, new), single(ConfChangeType::RemoveNode, old)],
+            changes: vec![single(ConfChangeType::AddNode, new), single(ConfChangeType::RemoveNode, old)]
+                .into(),
             ..ConfChangeV2::default()
         };
         let old = conf.voters[self.random.random_range(0..conf.voters.len())];
@@ -467,7 +468,10 @@ impl World {
         } else if let Some(learner) = conf.learners.first() {
             swap(*learner, old)
         } else if conf.voters.len() > 3 {
-            ConfChangeV2 { changes: vec![single(ConfChangeType::RemoveNode, old)], ..ConfChangeV2::default() }
+            ConfChangeV2 {
+                changes: vec![single(ConfChangeType::RemoveNode, old)].into(),
+                ..ConfChangeV2::default()
+            }
         } else {
             let is_free = |process: &&mut Process| {
                 process.is_up && members(&conf).into_iter().all(|id| home(id) != process.id)
@@ -494,7 +498,7 @@ impl World {
                     return;
                 }
                 1 => ConfChangeV2 {
-                    changes: vec![single(ConfChangeType::AddNode, new)],
+                    changes: vec![single(ConfChangeType::AddNode, new)].into(),
                     ..ConfChangeV2::default()
                 },
                 _ => swap(new, old),

@@ -72,8 +72,12 @@ impl<const FLAW: u8> Replica<FLAW> {
         let mut log = Log::default();
         let mut rest = bytes;
         while let Some((message, after)) = Self::read_record(rest) {
-            let state =
-                Some(HardState { term: message.term(), vote: message.vote(), commit: message.commit() });
+            let state = Some(HardState {
+                term: message.term(),
+                vote: message.vote(),
+                commit: message.commit(),
+                ..HardState::default()
+            });
             if let Some(snapshot) = message.snapshot {
                 log.change(&Change::Install((*snapshot).into(), None));
             }
@@ -118,7 +122,7 @@ impl<const FLAW: u8> Replica<FLAW> {
 
     fn shorten(&mut self) {
         let log = self.node.store();
-        let mut snapshot = Snapshot { data: self.state.to_le_bytes().to_vec(), ..Snapshot::default() };
+        let mut snapshot = Snapshot { data: self.state.to_le_bytes().to_vec().into(), ..Snapshot::default() };
         let metadata = snapshot.mut_metadata();
         metadata.index = self.applied;
         metadata.term = log.term(self.applied).expect("it is in the log");

@@ -23,7 +23,7 @@ const ELECTION: Duration = Duration::from_secs(1);
 
 fn apply(state: &mut State, data: Vec<u8>) -> Reply {
     let index = state.applied() + 1;
-    state.apply(&Entry { term: 1, index, data, ..Entry::default() }, None).reply
+    state.apply(&Entry { term: 1, index, data: data.into(), ..Entry::default() }, None).reply
 }
 
 /// Members 1 and 2, of which the first has told its name, and the learner 3.

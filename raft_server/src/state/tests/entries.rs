@@ -16,7 +16,7 @@ use crate::state::{Applied, Reply, State};
 
 pub(super) fn normal(state: &State, data: Vec<u8>) -> Entry {
     let index = state.applied() + 1;
-    Entry { term: 2, index, data, ..Entry::default() }
+    Entry { term: 2, index, data: data.into(), ..Entry::default() }
 }
 
 /// Applies data as the next entry, among no etcd members.
@@ -47,7 +47,7 @@ pub(super) fn apply_change(state: &mut State, change: &ConfChange) -> Applied {
 }
 
 pub(super) fn apply_change_among(state: &mut State, releases: &[&str], change: &ConfChange) -> Applied {
-    let entry_type = EntryType::EntryConfChange as i32;
+    let entry_type = EntryType::EntryConfChange;
     let entry = Entry { entry_type, ..normal(state, change.encode_to_vec()) };
     state.apply(&entry, Some(&etcd_members(releases)))
 }

@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use prost::Message;
-use raft::eraftpb::ConfState;
+use raft::eraftpb::{ConfState, EntryType};
+use raftring_testkit::{Need, free_port, own_host, skip};
 use serde_json::{Value, json};
 
-use super::skip::{Need, skip};
-use super::{address, wal};
+use super::wal;
 use crate::etcd::internal;
 use crate::etcd::member::{Attributes, Member};
 use crate::etcd::releases::{Release, Releases};
@@ -41,7 +41,8 @@ impl Etcd {
             return None;
         }
         let dir = tempfile::tempdir().expect("a directory");
-        let (peer, client) = address::two_free(address::own());
+        let host = own_host();
+        let (peer, client) = (free_port(host), free_port(host));
         let (client_url, peer_url) = (format!("http://{client}"), format!("http://{peer}"));
         let log = std::fs::File::create(dir.path().join("log")).expect("a log");
         let child = Command::new("etcd")
@@ -481,7 +482,8 @@ fn what_is_proposed_is_what_a_member_of_etcd_proposes() {
     etcd.end();
 
     let entries = wal::entries(&etcd.member_dir());
-    let requests = entries.iter().filter(|entry| entry.entry_type == 0 && !entry.data.is_empty());
+    let requests =
+        entries.iter().filter(|entry| entry.entry_type == EntryType::EntryNormal && !entry.data.is_empty());
     let mut requests: Vec<_> = requests.collect();
     // etcd publishes its attributes and sets the cluster's version concurrently.
     let client = etcd.client.to_string();
@@ -513,7 +515,8 @@ fn what_is_proposed_is_what_a_member_of_etcd_proposes() {
         (entry.index, entry.term, change.id(), change.r#type, change.node_id, change.context)
     };
     assert_eq!(change(&bootstrap[0]), change(&entries[0]));
-    let changes: Vec<_> = entries.iter().skip(1).filter(|entry| entry.entry_type == 1).collect();
+    let changes: Vec<_> =
+        entries.iter().skip(1).filter(|entry| entry.entry_type == EntryType::EntryConfChange).collect();
     let id = |data: &[u8]| raftring::raftpb::ConfChange::decode(data).expect("a conf change").id();
     let learner =
         Member { id: learner_id, peer_urls: vec![learner_url], is_learner: true, ..Member::default() };

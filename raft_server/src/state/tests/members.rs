@@ -41,7 +41,7 @@ fn refused(applied: &Applied) -> Option<Refusal> {
 
 fn kinds(applied: &Applied) -> Vec<(i32, u64)> {
     let change = applied.conf_change.as_ref().expect("a change for raft");
-    change.changes.iter().map(|one| (one.change_type, one.node_id)).collect()
+    change.changes.iter().map(|one| (one.change_type as i32, one.node_id)).collect()
 }
 
 #[test]

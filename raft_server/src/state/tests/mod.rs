@@ -1,7 +1,5 @@
 //! The state, entry by entry.
 
-#[path = "../../../tests/cluster/address.rs"]
-mod address;
 mod bolt;
 mod entries;
 mod etcd_member;
@@ -9,6 +7,4 @@ mod keys;
 mod members;
 mod model;
 mod saved;
-#[path = "../../../../tests/common/skip.rs"]
-mod skip;
 mod wal;

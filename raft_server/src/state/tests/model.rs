@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
+use protobuf::ProtobufEnum;
+use raft::eraftpb::EntryType;
 
 use super::entries::{apply, apply_data, bytes};
 use crate::etcd::internal::KeyRequest;
@@ -258,7 +260,7 @@ proptest! {
     }
 
     #[test]
-    fn no_entry_ends_it(entries in prop::collection::vec((0..4_i32, prop::collection::vec(any::<u8>(), 0..40)), 1..20)) {
+    fn no_entry_ends_it(entries in prop::collection::vec((prop::sample::select(EntryType::values()), prop::collection::vec(any::<u8>(), 0..40)), 1..20)) {
         let mut state = State::new();
         for (entry_type, data) in entries {
             let entry = raft::eraftpb::Entry { entry_type, ..super::entries::normal(&state, data) };

@@ -8,6 +8,7 @@ use raftring::Tls;
 #[cfg(feature = "tls")]
 use rustls::crypto::aws_lc_rs::{cipher_suite, default_provider};
 #[cfg(not(feature = "tls"))]
+#[allow(deprecated, reason = "rustls marks ring because it has no post-quantum algorithms")]
 use rustls::crypto::ring::{cipher_suite, default_provider};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -30,6 +31,7 @@ pub(super) struct Security {
 impl Security {
     /// The protocol version, the cipher suite and the checks are those of raftring.
     pub(super) fn load(settings: &Tls) -> Result<Self> {
+        #[allow(deprecated, reason = "rustls marks ring because it has no post-quantum algorithms")]
         let mut provider = default_provider();
         provider.cipher_suites = vec![cipher_suite::TLS13_AES_256_GCM_SHA384];
         let provider = Arc::new(provider);
