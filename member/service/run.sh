@@ -13,7 +13,7 @@ if ! command -v curl >/dev/null; then
 fi
 program=${KV_PROGRAM-}
 if [ -z "$program" ]; then
-    target=$(realpath -m "${CARGO_TARGET_DIR:-$here/../target}")
+    target=$(realpath -m "${CARGO_TARGET_DIR:-$here/../../target}")
     cargo build --locked --manifest-path "$here/Cargo.toml" --target-dir "$target"
     program=$target/debug/raftring-service
 fi

@@ -12,12 +12,12 @@
 set -euo pipefail
 
 here=$(dirname "$(realpath "$0")")
-target=$(realpath -m "${CARGO_TARGET_DIR:-$here/../target}")
+target=$(realpath -m "${CARGO_TARGET_DIR:-$here/../../target}")
 output=$target/faults
 PATH=$PATH:/usr/sbin:/sbin
 
 missing() {
-    echo "member/faults/run.sh needs $1" >&2
+    echo "tests/faults/run.sh needs $1" >&2
     exit 77
 }
 
@@ -37,17 +37,17 @@ unshare --net sh -c 'ip link add v0 type veth peer name v1 && tc qdisc add dev v
     nft add table faults' 2>/dev/null || missing "a kernel with veth, tbf and nftables"
 
 build() {
-    cargo build --quiet --locked --manifest-path "$here/../Cargo.toml" --target-dir "$target" \
-        --package raftring-faults-server --bin raftring-faults-server "$@"
+    cargo build --quiet --locked --manifest-path "$here/../../Cargo.toml" --target-dir "$target" \
+        --bin raftring-faults-server "$@"
 }
 
 if [ "${1-}" = -optimized ]; then
     shift
-    build --profile optimized
+    build --package raftring-faults-server --profile optimized
     built=$target/optimized
 else
-    # With an example and the service selected, cargo resolves features as `cargo test` does, and reuses what that has built.
-    build --features tls-ring,tracing,serde --package raftring-member --example map --package raftring-service --package raftring-ctl
+    # With an example selected, cargo resolves features as `tests/run.sh` does, and reuses what that has built.
+    build --workspace --no-default-features --features tls-ring --example map
     built=$target/debug
 fi
 mkdir -p "$output"

@@ -3,44 +3,40 @@
 step_format() {
     component rustfmt fmt || return
     local workspace
-    for workspace in . member tests/fuzz; do
+    for workspace in . tests/fuzz; do
         step "format of $workspace" cargo fmt --manifest-path "$workspace/Cargo.toml" --all --check
     done
 }
 
 # check <what> <cargo's arguments...>: compiles and lints, without generating code.
 check() {
-    step "$1" without_warnings cargo check "${@:2}"
+    step "$1" aside without_warnings cargo check --locked "${@:2}"
+}
+
+# The tests build neither the benchmarks nor the programs' default features.
+step_lints() {
+    check "all packages with their default features" --workspace --all-targets
 }
 
 step_features() {
-    check "tests without a runtime" --locked --no-default-features --features test-support --all-targets
-    check "protocol without a runtime" --locked --no-default-features
-    check "default features" --locked
-    check "tests with default features" --locked --test transport --test process
+    check "tests without a runtime" --package raftring --no-default-features --features test-support --all-targets
+    check "protocol without a runtime" --package raftring --no-default-features
+    check "default features" --package raftring --lib --test transport --test process
+    check "raftring-member with its default features" --package raftring-member
 }
 
-step_member_features() {
-    check "raftring-member and its benchmark" "${member[@]}" --workspace --features tls-ring,tracing,serde
-    ! has_raft_rs || check "raftring-member with prost and aws-lc" "${member[@]}" --no-default-features --features prost-codec,tls
-}
+# What docs.rs shows, with raft-rs's default codec.
+documented_features=disk,prometheus,serde,tls-ring,tracing
 
 step_rustdoc() {
-    local doc=(with RUSTDOCFLAGS="-D warnings" cargo doc --no-deps)
-    step "rustdoc" "${doc[@]}" "${everything[@]}" --locked
-    step "rustdoc of raftring-member" "${doc[@]}" "${member[@]}" --workspace --features tls-ring,tracing,serde
-}
-
-# With `--target` the flag is not passed to build scripts and macros, which are therefore not built again.
-step_models() {
-    step "loom models" with RUSTFLAGS="--cfg loom" without_warnings cargo check --locked --no-default-features --lib \
-        --profile test --target "$host"
+    step "rustdoc" with RUSTDOCFLAGS="-D warnings" aside \
+        cargo doc --no-deps --locked --workspace --features "$documented_features,test-support"
 }
 
 # A check links nothing, so libFuzzer need not be built.
 step_fuzz_targets() {
     step "fuzz targets" with CUSTOM_LIBFUZZER_PATH="$target/libfuzzer.a" CARGO_PROFILE_DEV_DEBUG=false \
-        without_warnings cargo check --manifest-path tests/fuzz/Cargo.toml --locked
+        aside without_warnings cargo check --manifest-path tests/fuzz/Cargo.toml --locked
 }
 
 test_go() (
@@ -71,23 +67,18 @@ with_rust() {
     fi
 }
 
-# check_rust_version <manifest> <cargo's arguments...>: compiles with the `rust-version` of that workspace.
-check_rust_version() {
+# The published crates, with each codec. Tests, examples and benchmarks may need a later compiler.
+step_rust_version() {
     local version
-    version=$(sed -n 's/^rust-version = "\(.*\)"$/\1.0/p' "$1")
+    version=$(sed -n 's/^rust-version = "\(.*\)"$/\1.0/p' Cargo.toml)
     if ! with_rust "$version" rustc --version; then
         skip "Rust $version: neither micromamba nor rustup could install it"
         return
     fi
-    step "Rust $version: $1" with RUSTC_WORKSPACE_WRAPPER= with_rust "$version" \
-        cargo check --manifest-path "$1" --locked --lib --bins --target-dir "$target/rust-version" "${@:2}"
-}
-
-# The published crates. Tests, examples and benchmarks may need a later compiler.
-step_rust_version() {
-    ! has_raft_rs || check_rust_version Cargo.toml --all-features \
-        --package raftring --package raftring-openraft --package raftring-openraft-09 --package raftring-openraft-shared
-    check_rust_version member/Cargo.toml --package raftring-member --package raftring-ctl --features tls-ring,tracing,serde
+    local check=(with RUSTC_WORKSPACE_WRAPPER= with_rust "$version" cargo check --locked --target-dir "$target/rust-version")
+    step "Rust $version" "${check[@]}" "${published[@]/#/--package=}" --features "$documented_features,tls"
+    has_protoc || return
+    step "Rust $version with prost" "${check[@]}" --package raftring --no-default-features --features raft-rs
 }
 
 # deny <workspace> <checks...>
@@ -105,7 +96,6 @@ step_dependencies() (
     # A new advisory would fail a change that has nothing to do with it.
     [ "$all" = 0 ] || checks+=(advisories)
     deny . "${checks[@]}"
-    deny member "${checks[@]}"
     # The fuzz targets are not distributed.
     deny tests/fuzz bans sources
 )

@@ -1,7 +1,7 @@
 # The systemd unit and the Kubernetes manifests of the reference service.
 
 step_deployment() {
-    build_member_examples || return
+    build_tests || return
     if command -v systemd-analyze >/dev/null; then
         step "systemd unit" verify_unit
     else

@@ -8,7 +8,7 @@ with_etcd=(etcd_member duties)
 [ "$all" = 0 ] || with_etcd=(etcd_member mixed duties joining losses users)
 
 # Tests that need a later etcd than Debian 12's, and therefore run only in this file's steps.
-with_new_etcd=(duties::a_member_of_ours_with_another_limit_of_learners upgrades::etcd)
+without_new_etcd=(--skip duties::a_member_of_ours_with_another_limit_of_learners --skip upgrades::etcd)
 
 # Without a network, the program of an earlier run is used.
 build_etcd() (
@@ -30,7 +30,6 @@ step_build_etcd() {
 
 step_etcd() {
     local release cluster=(test_all --bin raft_server --test cluster)
-    has_raft_rs || return
     for release in "${etcd_releases[@]}"; do
         if [ ! -x "$target/etcd/$release/etcd" ]; then
             skip "tests with etcd $release: Go is not installed, or its build failed: see $target/etcd/$release"

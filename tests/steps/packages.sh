@@ -1,40 +1,47 @@
-# Each published crate is built from the output of `cargo package`, outside the checkout.
+# The published crates as users get them: from `cargo package`, by a git URL, and by a path.
 
-# unpack <directory> <manifest> <package>: puts the files that would be published into <directory>/<package>.
+published=(raftring raftring-member raftring-ctl raftring-redb raftring-openraft-shared raftring-openraft raftring-openraft-09)
+
+# unpack <directory> <package>: puts the files that would be published into <directory>/<package>.
 unpack() {
     local archive licence
-    rm -f "$target/package/$3"-[0-9]*.[0-9]*.crate
+    rm -f "$CARGO_TARGET_DIR/package/$2"-[0-9]*.[0-9]*.crate
     # Without a lock file, because cargo would look for raftring in the registry.
-    cargo package --manifest-path "$2" --package "$3" --no-verify --exclude-lockfile --allow-dirty --quiet || return
-    archive=("$target/package/$3"-[0-9]*.[0-9]*.crate)
+    cargo package --package "$2" --no-verify --exclude-lockfile --allow-dirty --quiet || return
+    archive=("$CARGO_TARGET_DIR/package/$2"-[0-9]*.[0-9]*.crate)
     # With the times in the archive, which never change, cargo would take an earlier build for this one.
-    mkdir -p "$1/$3" && tar -xz --touch --strip-components 1 -f "${archive[0]}" -C "$1/$3" || return
+    mkdir -p "$1/$2" && tar -xz --touch --strip-components 1 -f "${archive[0]}" -C "$1/$2" || return
     for licence in LICENSE-APACHE LICENSE-MIT; do
-        cmp "$licence" "$1/$3/$licence" || return
+        cmp "$licence" "$1/$2/$licence" || return
     done
 }
 
-# workspace <directory> <lock file> <members...>: the members depend on each other as they would in the registry.
-workspace() {
+# unpack_all <directory>: makes a workspace whose members depend on each other as they would in the registry.
+unpack_all() {
     local name
-    cp "$2" "$1/Cargo.lock"
+    for name in "${published[@]}"; do
+        unpack "$1" "$name" || return
+    done
+    cp Cargo.lock "$1/"
     {
-        printf '[workspace]\nresolver = "3"\nmembers = [%s]\n' "$(printf '"%s", ' "${@:3}")"
-        printf '[profile.dev]\ndebug = false\n[patch.crates-io]\n'
-        for name in "${@:3}"; do
-            [[ $name != raftring* ]] || echo "$name = { path = \"$name\" }"
-        done
+        printf '[workspace]\nresolver = "3"\nmembers = [%s]\n' "$(printf '"%s", ' "${published[@]}")"
+        printf '[profile.dev]\ndebug = false\n'
+        patches "$1"
     } >"$1/Cargo.toml"
 }
 
-check_openraft_packages() {
-    local directory=$logs/openraft name names=(raftring raftring-redb raftring-openraft-shared raftring-openraft raftring-openraft-09)
-    for name in "${names[@]}"; do
-        unpack "$directory" Cargo.toml "$name" || return
+# patches <directory>: prints the table that takes the published crates from there.
+patches() {
+    local name
+    echo "[patch.crates-io]"
+    for name in "${published[@]}"; do
+        echo "$name = { path = \"$1/$name\" }"
     done
-    workspace "$directory" Cargo.lock "${names[@]}"
-    (cd "$directory" && cargo check --workspace --lib --examples \
-        --features raftring/prometheus,raftring/tracing,raftring-openraft/disk,raftring-openraft-09/disk)
+}
+
+check_packages() {
+    unpack_all "$logs/packages" &&
+        cargo check --manifest-path "$logs/packages/Cargo.toml" --workspace --lib --bins --examples --features "$documented_features"
 }
 
 # readme_program <text>: prints the complete program of the README or the integration guide that contains this text.
@@ -44,34 +51,67 @@ readme_program() {
         { block = block $0 "\n" }' README.md docs/integration.md
 }
 
+# new_user <directory> <source of raftring and the member>: a crate outside the checkout, with the README's programs.
+new_user() {
+    local transport member
+    case $2 in
+    package) transport='version = "*"' member=$transport ;;
+    git) transport="git = \"file://$PWD\", rev = \"$(git rev-parse HEAD)\"" member=$transport ;;
+    path) transport="path = \"$PWD\"" member="path = \"$PWD/member\"" ;;
+    esac
+    mkdir -p "$1/src/bin"
+    readme_program Transport::start >"$1/src/bin/readme_transport.rs"
+    readme_program Member::open >"$1/src/bin/readme_member.rs"
+    cp Cargo.lock "$1/"
+    cat >"$1/Cargo.toml" <<MANIFEST
+[package]
+name = "readme"
+edition = "2024"
+
+[features]
+default = ["raftring-member/default"]
+
+[dependencies]
+raftring = { $transport }
+raftring-member = { $member, default-features = false }
+
+[profile.dev]
+debug = false
+
+[workspace]
+MANIFEST
+    [ "$2" != package ] || patches "$logs/packages" >>"$1/Cargo.toml"
+}
+
+# check_user <source>: compiles such a crate with each codec. The default one must not need `protoc`.
+check_user() {
+    local check=(cargo check --manifest-path "$logs/by-$1/Cargo.toml")
+    new_user "$logs/by-$1" "$1"
+    PROTOC=/nonexistent "${check[@]}" || return
+    ! has_protoc || "${check[@]}" --no-default-features --features raftring-member/prost-codec
+}
+
 run_readme_programs() {
-    local directory=$logs/member
-    unpack "$directory" Cargo.toml raftring && unpack "$directory" member/Cargo.toml raftring-member || return
-    unpack "$directory" member/Cargo.toml raftring-ctl || return
-    mkdir -p "$directory/readme/src/bin"
-    readme_program Transport::start >"$directory/readme/src/bin/readme_transport.rs"
-    readme_program Member::open >"$directory/readme/src/bin/readme_member.rs"
-    printf '[package]\nname = "readme"\nedition = "2024"\n[dependencies]\nraftring = "*"\nraftring-member = "*"\n' \
-        >"$directory/readme/Cargo.toml"
-    workspace "$directory" member/Cargo.lock raftring raftring-member raftring-ctl readme
-    (
-        # Other steps run programs with the names of the member's, so those are only checked.
-        cd "$directory" && cargo build --package readme && cargo check --package raftring-member --bins --examples &&
-            cargo check --package raftring-ctl &&
-            timeout 120 "$target/debug/readme_transport" | grep -x 'member 2 received MsgHeartbeat from member 1' &&
-            take_notes
-    )
+    local programs=$CARGO_TARGET_DIR/debug
+    PROTOC=/nonexistent cargo build --manifest-path "$logs/by-package/Cargo.toml" || return
+    cd "$logs/by-package" || return
+    timeout 120 "$programs/readme_transport" | grep -x 'member 2 received MsgHeartbeat from member 1' &&
+        take_notes "$programs/readme_member"
 }
 
 # A cluster of one member keeps a note through a restart. `member/tests/member/` runs the same program with four.
 take_notes() {
     # Below the ports that the system gives to connections, and above those of other tests.
     local port=$((20000 + $$ % 3000))
-    echo milk | timeout 120 "$target/debug/readme_member" $port | grep -x 'milk;' &&
-        echo tea | timeout 120 "$target/debug/readme_member" $port | grep -x 'milk;tea;'
+    echo milk | timeout 120 "$1" $port | grep -x 'milk;' &&
+        echo tea | timeout 120 "$1" $port | grep -x 'milk;tea;'
 }
 
 step_packages() {
-    step "packages of raftring and its openraft crates" with RUSTC_WORKSPACE_WRAPPER= check_openraft_packages
-    step "the README's programs on the packages" with RUSTC_WORKSPACE_WRAPPER= run_readme_programs
+    local source as_a_user=(with RUSTC_WORKSPACE_WRAPPER= aside)
+    step "packages" "${as_a_user[@]}" check_packages
+    for source in package path git; do
+        step "a crate that has raftring-member by $source" "${as_a_user[@]}" check_user "$source"
+    done
+    step "the README's programs on the packages" "${as_a_user[@]}" run_readme_programs
 }

@@ -1,12 +1,12 @@
-# Lints of shell and Python files.
+# Lints of shell files, Python files and workflows.
 
 # These are older than the lints, and are not checked. Add none.
 unchecked_scripts=(
     .ci/run
-    member/faults/run.sh
     member/service/run.sh
     member/service/tests/kubernetes.py
     perf/run.sh
+    tests/faults/run.sh
     tests/run.sh
     tests/steps/{builds,deployment,etcd,packages,releases,tests,tools}.sh
 )
@@ -16,7 +16,7 @@ scripts() {
     local file
     git -c core.quotePath=false ls-files --cached --others --exclude-standard -- "${unchecked_scripts[@]/#/:!}" |
         while read -r file; do
-            [ -f "$file" ] || continue
+            [[ -f $file && ! -L $file ]] || continue
             if [[ $file = *.$1 ]] || { [ -x "$file" ] && head -n 1 "$file" | grep -Eq "^#!.*[/ ]$2( |$)"; }; then
                 echo "$file"
             fi
@@ -60,6 +60,11 @@ step_scripts() (
         step "shellcheck" lint_shell "${shell[@]}"
     else
         skip "lints of shell files: no shellcheck (Debian: apt-get install shellcheck)"
+    fi
+    if conda_program actionlint 1.7.12 || command -v actionlint >/dev/null; then
+        step "actionlint" actionlint
+    else
+        skip "lints of workflows: no actionlint (conda-forge has it)"
     fi
     [ "${#python[@]}" != 0 ] || return 0
     if from_pypi lints ruff==0.17.5 mypy==2.4.1; then

@@ -5,9 +5,22 @@ over_tls=(loopback:: probing:: round_trips:: backpressure:: senders:: requests::
 # Half a minute in all.
 brief=(loopback:: handover:: senders:: faults:: pipeline:: remotes:: routes:: get:: released_surface::)
 
-# test_all <cargo's arguments...>: most tests wait for timers or other processes, so many run at once.
+without_simulator=(--skip sim::)
+
+# Every package, with ring in place of aws-lc, which takes a minute to build. Packages without tests are not built.
+everything=(--workspace --no-default-features --features tls-ring)
+
+# test_with <cargo's arguments...>: nextest overlaps the tests of all programs, and `cargo test` those of one.
+test_with() {
+    if has_nextest; then
+        with ${RUST_TEST_THREADS:+NEXTEST_TEST_THREADS=$RUST_TEST_THREADS} cargo nextest run --locked --no-fail-fast "$@"
+    else
+        RUST_TEST_THREADS=${RUST_TEST_THREADS:-8} cargo test --locked --no-fail-fast "$@"
+    fi
+}
+
 test_all() {
-    RUST_TEST_THREADS=${RUST_TEST_THREADS:-8} cargo test "${everything[@]}" --locked --no-fail-fast "$@"
+    test_with "${everything[@]}" "$@"
 }
 
 # variant <what> <variable=value...> -- <modules...>: runs tests of transports in another environment.
@@ -26,67 +39,28 @@ refusing_io_uring() {
     echo "CARGO_TARGET_$(tr 'a-z-' 'A-Z_' <<<"$host")_RUNNER=$target/debug/examples/without_io_uring $1"
 }
 
-build_refusal() {
-    step "program that refuses io_uring" cargo build "${everything[@]}" --locked --example without_io_uring
+# Tests start some of the examples.
+build_tests() {
+    step "build and lints" without_warnings cargo test "${everything[@]}" --locked --no-run
 }
 
 step_tests() {
-    step "build and lints" without_warnings cargo build "${everything[@]}" --locked --lib --bins --tests --example without_io_uring
+    build_tests
     step "tests" test_all --tests
-    step "code in the documentation" test_all --doc
+    step "code in the documentation" cargo test "${everything[@]}" --locked --no-fail-fast --doc
     variant "epoll" "$(refusing_io_uring EPERM)" -- loopback::
 }
 
-# Selected together, so that their dependencies are built once.
-with_service=(--package raftring-member --package raftring-service --package raftring-ctl --features tls-ring,tracing,serde)
-
-# test_member <cargo's arguments...>
-test_member() {
-    RUST_TEST_THREADS=${RUST_TEST_THREADS:-4} cargo test "${member[@]}" "${with_service[@]}" --no-fail-fast "$@"
-}
-
-# Tests start them, and `cargo test` builds them only if it is given no target.
-build_member_examples() {
-    step "raftring-member: examples" cargo build "${member[@]}" "${with_service[@]}" --examples --bins
-}
-
-# They run once, optimised.
-without_sweeps=(--skip each_rule_that_is_switched_off --skip each_operation_survives --skip sim::scenarios --skip sim::operations
-    --skip sim::shards::cases --skip sim::shards::moves --skip sim::shards::recoveries)
-
+# The tests of raftring-member, raftring-ctl and the reference service alone.
 step_member() {
-    step "raftring-member: build and lints" without_warnings test_member --no-run
-    step "raftring-member" with RAFTRING_SIM_SEEDS=0..4 test_member -- "${without_sweeps[@]}"
-}
-
-# simulate_member <seeds> <seeds with shards>: only what the simulator spends its time in is optimised, and assertions stay on.
-simulate_member() {
-    local package optimised=(with RUSTC_WORKSPACE_WRAPPER= test_member --lib)
-    for package in raftring-member raftring raft raft-proto crc32fast; do
-        optimised+=(--config "profile.dev.package.$package.opt-level=2")
-    done
-    "${optimised[@]}" --no-run || return
-    RAFTRING_SIM_SEEDS=$2 "${optimised[@]}" sim::shards:: &
-    local with_shards=$! status=0
-    RAFTRING_SIM_SEEDS=$1 "${optimised[@]}" sim:: -- --skip sim::shards:: || status=1
-    wait "$with_shards" && return $status
-}
-
-step_member_simulator() {
-    step "raftring-member: simulator and the test of its rules" simulate_member 2000 $((all ? 2000 : 300))
-}
-
-step_long_member() {
-    build_member_examples
-    step "raftring-member: long tests" with_release test_member --tests -- --ignored
+    step "raftring-member" test_with --package raftring-member --package raftring-ctl --package raftring-service
 }
 
 # The load program of `perf/run.sh member`, briefly. With an example selected, cargo reuses what `cargo test` has built.
 step_member_load() {
     local load=$target/debug/raftring-member-load
-    step "load program of raftring-member" without_warnings cargo build "${member[@]}" "${with_service[@]}" \
-        --package raftring-member-load --example map --bin raftring-member-load &&
-        step "driver of benchmarks" cargo build "${everything[@]}" --locked --example without_io_uring --bin raftring-perf &&
+    step "load program of raftring-member" without_warnings cargo build "${everything[@]}" --locked \
+        --features raftring-member-load/shards --example map --bin raftring-member-load --bin raftring-perf &&
         step "benchmark of raftring-member, briefly" "$target/debug/raftring-perf" member --quick --duration 100ms \
             --loads 16x256,16xread,4xread+write --dir "$target" --program "member=$load" --program "floor=$load"
 }
@@ -98,18 +72,21 @@ step_faults() {
 }
 
 run_faults() {
-    member/faults/run.sh ci && return
-    [ $? = 77 ] && skip "real processes under faults: member/faults/run.sh names what this machine lacks"
+    tests/faults/run.sh ci && return
+    [ $? = 77 ] && skip "real processes under faults: tests/faults/run.sh names what this machine lacks"
 }
 
+# The member's simulator has its own step, in which it is optimised.
 step_long_tests() {
-    step "long tests" with RUST_TEST_THREADS="${RUST_TEST_THREADS:-4}" with_release test_all --lib --bins --tests -- --ignored \
-        "${with_new_etcd[@]/#/--skip=}"
+    install_promtool
+    build_tests
+    step "long tests" with RUST_TEST_THREADS="${RUST_TEST_THREADS:-6}" with_release test_all --tests -- --ignored \
+        "${without_simulator[@]}" "${without_new_etcd[@]}"
     step "more random messages for raft-rs" with PROPTEST_CASES=20000 test_all --test raft_rs -- properties:: nodes::
 }
 
 step_variants() {
-    build_refusal
+    build_tests
     local tls=RAFTRING_TEST_TLS=1 epoll
     epoll=$(refusing_io_uring EPERM)
     variant "etcd's streams between members" RAFTRING_TEST_NO_LINKS=1 -- "${brief[@]}"
@@ -117,7 +94,7 @@ step_variants() {
     if [ "$all" = 1 ]; then
         # The first release needs io_uring.
         step "epoll" with RAFTRING_RELEASED_SERVER= RAFTRING_REQUIRE_{ALL,IO_URING}= "$epoll" \
-            test_all --lib --bins --tests -- --include-ignored
+            test_all --tests -- --include-ignored "${without_simulator[@]}" "${without_new_etcd[@]}"
         variant "epoll, ENOSYS" "$(refusing_io_uring ENOSYS)" -- "${brief[@]}"
         step "epoll, benchmarks" "$target/debug/examples/without_io_uring" EPERM \
             perf/run.sh --quick
@@ -130,43 +107,29 @@ step_variants() {
     fi
 }
 
-# Only what the simulations spend their time in is optimised.
-simulate() {
-    local package optimised=(cargo test --no-default-features --features "raft-rs test-support" --locked)
-    for package in raftring raft raft-proto; do
-        optimised+=(--config "profile.dev.package.$package.opt-level=2")
-    done
-    "${optimised[@]}" --test raft_rs --test sim --no-run || return
-    RAFTRING_SIM_SEEDS=300 "${optimised[@]}" --test raft_rs groups::groups_survive &
-    local groups=$! status=0
-    RAFTRING_SIM_SEEDS=2000 "${optimised[@]}" --test raft_rs --test sim -- \
-        power_cuts::saves_in_the_background every_fault_of_the_wire || status=1
-    wait "$groups" && return $status
+# The other codec of raft-rs, and the other cryptography.
+other_features=(--package raftring --package raftring-member --no-default-features
+    --features raftring/raft-rs,raftring/tls,raftring/test-support,raftring-member/prost-codec)
+
+step_build_other_features() {
+    has_protoc || return
+    step "prost and aws-lc: build and lints" aside without_warnings cargo test "${other_features[@]}" --locked --no-run \
+        --lib --test raft_rs --test released_files --test transport
 }
 
-step_simulations() {
-    step "simulations: groups, 300 seeds; power cuts, streams and links, 2,000" simulate
-}
-
-# These run for half a minute, so a faster build pays off.
-step_exhaustive() {
-    local quickly_built=(CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16)
-    step "simulator, 10,000 seeds" with "${quickly_built[@]}" cargo test --release \
-        --no-default-features --features test-support --locked --test sim -- --nocapture
-    # Uses another target directory, because every crate is built with another configuration.
-    step "models of the crossing" with "${quickly_built[@]}" RUSTFLAGS="--cfg loom" \
-        cargo test --release --no-default-features --locked --lib --target-dir "$target/loom" \
-        --config 'profile.release.package."*".opt-level=0' --config profile.release.package.loom.opt-level=2 \
-        --config profile.release.package.generator.opt-level=2 models::
+step_other_features() {
+    step_build_other_features || return
+    step "prost and aws-lc" aside test_with "${other_features[@]}" --lib --test raft_rs --test released_files -- --skip sim::shards::
+    step "transports with aws-lc" aside test_with "${other_features[@]}" --test transport -- tls released_surface::
 }
 
 step_examples() {
-    local example
-    step "examples and benchmarks: build and lints" without_warnings cargo build "${everything[@]}" --locked --examples --bench '*'
-    for example in "${examples[@]}"; do
+    local example benches=(--bench codec --bench framing --bench queues --bench raft_group --bench many_groups)
+    build_tests
+    for example in two_members three_nodes many_groups three_members; do
         step "example $example" timeout 900 "$target/debug/examples/$example"
     done
-    step "benchmarks, briefly" cargo test "${everything[@]}" --locked --bench '*'
+    step "benchmarks, briefly" without_warnings cargo test "${everything[@]}" --locked "${benches[@]}"
 }
 
 step_fuzz() {

@@ -42,6 +42,23 @@ install_test_tools() {
     [ "$(id -u)" != 0 ] || { need ip iproute2; need mkfs.ext4 e2fsprogs; }
 }
 
+# Its source would take longer to build than the tests, so it comes only from conda-forge. The tests also run without it.
+install_nextest() {
+    has_nextest || conda_program cargo-nextest 0.9.132
+}
+
+# Older releases take no arguments behind `--`.
+has_nextest() {
+    cargo nextest --version 2>/dev/null | awk -F '[ .]' 'NR == 1 { is_recent = $2 > 0 || $3 > 9 || $4 >= 91 } END { exit !is_recent }'
+}
+
+# Only raft-rs's prost codec needs it.
+has_protoc() {
+    need protoc protobuf-compiler && return
+    skip "what needs raft-rs with prost: no protoc (Debian: apt-get install protobuf-compiler)"
+    return 1
+}
+
 # promtool, which checks the alerts. It is unpacked into the target directory, because Debian 12 has it only in the package of the
 # Prometheus server, whose installation would start that.
 install_promtool() {

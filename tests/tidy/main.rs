@@ -104,6 +104,14 @@ fn published_crates_have_settings_for_docs_rs_and_a_readme_that_stands_alone() {
 }
 
 #[test]
+fn cargo_test_covers_every_published_crate() {
+    let tree = Tree::read();
+    for manifest in packages::published(&tree) {
+        assert_tidy(&packages::default_member(&tree, manifest));
+    }
+}
+
+#[test]
 fn documents_and_settings_name_only_what_is_there() {
     let tree = Tree::read();
     let settings = tree.files.iter().filter(|file| file.path.ends_with(".toml"));

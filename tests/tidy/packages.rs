@@ -9,6 +9,16 @@ pub(crate) fn published(tree: &Tree) -> impl Iterator<Item = &File> {
     manifests.filter(|file| has_line(file, "[package]") && !has_line(file, "publish = false"))
 }
 
+/// A plain `cargo test` or `cargo clippy` covers only the default members, and does not say what it leaves out.
+pub(crate) fn default_member(tree: &Tree, manifest: &File) -> Vec<String> {
+    let root = tree.files.iter().find(|file| file.path == "Cargo.toml").expect("the root's manifest");
+    let directory = manifest.path.strip_suffix("/Cargo.toml").unwrap_or(".");
+    if strings(root, "workspace", "default-members").contains(&directory) {
+        return Vec::new();
+    }
+    vec![manifest.complain(1, "add this published crate to `default-members` of the workspace")]
+}
+
 /// Without settings, docs.rs hides optional features, and may build for systems other than Linux.
 pub(crate) fn docs_rs(manifest: &File) -> Vec<String> {
     if !strings(manifest, "package.metadata.docs.rs", "targets").is_empty() {
@@ -70,6 +80,15 @@ fn matches(pattern: &str, path: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_crate_that_cargo_test_leaves_out_is_found() {
+        let root =
+            File::new("Cargo.toml", "[workspace]\nmembers = [\"b\"]\ndefault-members = [\".\", \"a\"]\n");
+        let tree = Tree { files: vec![root] };
+        let count = |path| default_member(&tree, &File::new(path, "")).len();
+        assert_eq!(["Cargo.toml", "a/Cargo.toml", "b/Cargo.toml"].map(count), [0, 0, 1]);
+    }
 
     #[test]
     fn missing_settings_for_docs_rs_are_found() {

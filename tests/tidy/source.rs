@@ -16,9 +16,8 @@ pub(crate) struct Tree {
 }
 
 /// Directories that git ignores or that contain no text files of the project, by their paths from the root.
-const SKIPPED: [&str; 8] = [
+const SKIPPED: [&str; 7] = [
     ".git",
-    "member/target",
     "perf/results",
     "target",
     "tests/fuzz/artifacts",

@@ -283,6 +283,7 @@ fn run(seed: u64, operation: Operation, mishap: Mishap, asks_leader: bool) -> Re
 }
 
 #[test]
+#[ignore = "long"]
 fn each_operation_survives_each_mishap() {
     let cases = OPERATIONS.into_iter().flat_map(|operation| {
         mishaps().flat_map(move |mishap| [true, false].map(|asks_leader| (operation, mishap, asks_leader)))

@@ -53,7 +53,7 @@ fn without<T>(rule: Rule, run: impl FnOnce() -> T) -> T {
 }
 
 pub(crate) fn seeds() -> std::ops::Range<u64> {
-    let seeds = env::var("RAFTRING_SIM_SEEDS").unwrap_or_else(|_| "0..40".to_owned());
+    let seeds = env::var("RAFTRING_SIM_SEEDS").unwrap_or_else(|_| "0..4".to_owned());
     let (first, end) = seeds.split_once("..").unwrap_or(("0", &seeds));
     first.parse().expect("a number")..end.parse().expect("a number")
 }
@@ -143,6 +143,7 @@ const RULES: [(Rule, u64); 52] = [
 ];
 
 #[test]
+#[ignore = "long"]
 fn each_rule_that_is_switched_off_is_noticed() {
     let is_noticed = |(rule, first): &(Rule, u64)| {
         let found = (*first..first + SEARCHED_SEEDS).find_map(|seed| {

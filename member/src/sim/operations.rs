@@ -121,6 +121,7 @@ impl World<'_> {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_snapshot_that_does_not_fit_stops_no_member() {
     with_three(DATABASE, 2 << 10, |world, [leader, other, lagging]| {
         world.switch_off(lagging);
@@ -140,6 +141,7 @@ fn a_snapshot_that_does_not_fit_stops_no_member() {
 }
 
 #[test]
+#[ignore = "long"]
 fn members_whose_snapshots_all_fail_serve_reads_and_name_the_cause() {
     with_three(Kinds::default(), 1 << 10, |world, [leader, ..]| {
         let lives = world.lives();
@@ -159,6 +161,7 @@ fn members_whose_snapshots_all_fail_serve_reads_and_name_the_cause() {
 }
 
 #[test]
+#[ignore = "long"]
 fn backups_at_once_and_in_a_row_leave_no_file_and_delay_no_sync() {
     with_three(DATABASE, 1 << 10, |world, [_, follower, dead]| {
         world.switch_off(dead);
@@ -178,6 +181,7 @@ fn backups_at_once_and_in_a_row_leave_no_file_and_delay_no_sync() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_removal_that_would_leave_no_majority_is_refused_for_good() {
     for (asks_leader, removes_leader) in [(true, false), (false, false), (true, true), (false, true)] {
         with_three(Kinds::default(), 1 << 20, |world, [leader, follower, dead]| {
@@ -196,6 +200,7 @@ fn a_removal_that_would_leave_no_majority_is_refused_for_good() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_member_that_was_paused_does_not_blame_the_others() {
     with_three(Kinds::default(), 1 << 20, |world, [_, paused, _]| {
         world.machines[paused].mute_until = world.now + SECOND;
@@ -207,6 +212,7 @@ fn a_member_that_was_paused_does_not_blame_the_others() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_removal_that_an_earlier_release_has_left_pending_is_cancelled() {
     with_three(Kinds::default(), 1 << 20, |world, [leader, follower, dead]| {
         let id = world.process(follower).identity.id;
@@ -231,6 +237,7 @@ fn a_removal_that_an_earlier_release_has_left_pending_is_cancelled() {
 }
 
 #[test]
+#[ignore = "long"]
 fn removals_at_once_never_remove_the_last_voter() {
     with_three(Kinds::default(), 1 << 20, |world, members| {
         (world.may_all_leave, world.may_be_alone) = (true, true);
@@ -247,6 +254,7 @@ fn removals_at_once_never_remove_the_last_voter() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_removal_is_answered_truthfully_whenever_the_leader_dies() {
     for delay in (0..16).map(|step| step * MS / 2) {
         with_cluster(1 << 20, |world, leader, follower| {
@@ -263,6 +271,7 @@ fn a_removal_is_answered_truthfully_whenever_the_leader_dies() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_removed_member_learns_of_it_although_all_that_it_knows_were_replaced() {
     with_cluster(1 << 20, |world, leader, lost| {
         (world.machines[lost].deaf_until, world.machines[lost].mute_until) = (FOR_EVER, FOR_EVER);
@@ -283,6 +292,7 @@ fn a_removed_member_learns_of_it_although_all_that_it_knows_were_replaced() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_transfer_to_a_voter_that_has_just_died_is_refused_and_holds_up_no_write() {
     for (asks_leader, end) in [(true, End::Kill), (true, End::PowerCut), (false, End::Kill)] {
         with_three(Kinds::default(), 1 << 20, |world, [leader, follower, dead]| {
@@ -303,6 +313,7 @@ fn a_transfer_to_a_voter_that_has_just_died_is_refused_and_holds_up_no_write() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_transfer_whose_target_dies_halfway_is_given_up_within_four_ticks() {
     with_three(Kinds::default(), 1 << 20, |world, [leader, _, dying]| {
         let _call = world.transfer(leader, dying);
@@ -319,6 +330,7 @@ fn a_transfer_whose_target_dies_halfway_is_given_up_within_four_ticks() {
 }
 
 #[test]
+#[ignore = "long"]
 fn transfers_at_once_twice_and_to_the_wrong_member_leave_a_leader() {
     with_three(Kinds::default(), 1 << 20, |world, [leader, one, other]| {
         for call in [world.transfer(leader, one), world.transfer(leader, other), world.transfer(one, other)] {
@@ -335,6 +347,7 @@ fn transfers_at_once_twice_and_to_the_wrong_member_leave_a_leader() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_voter_that_has_announced_its_stop_serves_and_is_not_counted_on() {
     with_three(Kinds::default(), 1 << 20, |world, [leader, draining, third]| {
         world.announce_stop(draining);
@@ -352,6 +365,7 @@ fn a_voter_that_has_announced_its_stop_serves_and_is_not_counted_on() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_cluster_whose_followers_all_wait_for_their_disks_cannot_lose_a_voter() {
     with_three(Kinds::default(), 1 << 20, |world, [leader, one, other]| {
         [one, other].into_iter().for_each(|at| world.machines[at].disk_until = FOR_EVER);
@@ -363,6 +377,7 @@ fn a_cluster_whose_followers_all_wait_for_their_disks_cannot_lose_a_voter() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_voter_whose_disk_hangs_or_is_full_does_not_count_in_an_idle_cluster() {
     for is_full in [false, true] {
         with_three(Kinds::default(), 1 << 20, |world, [leader, healthy, broken]| {
@@ -386,6 +401,7 @@ fn a_voter_whose_disk_hangs_or_is_full_does_not_count_in_an_idle_cluster() {
 }
 
 #[test]
+#[ignore = "long"]
 fn followers_that_cannot_reach_each_other_cannot_lose_the_leader() {
     with_three(Kinds::default(), 1 << 20, |world, [_, one, other]| {
         let id = world.process(other).identity.id;
@@ -400,6 +416,7 @@ fn followers_that_cannot_reach_each_other_cannot_lose_the_leader() {
 }
 
 #[test]
+#[ignore = "long"]
 fn leaders_stop_beside_a_dead_voter_and_all_at_once() {
     with_three(Kinds::default(), 1 << 20, |world, members @ [leader, follower, dead]| {
         world.switch_off(dead);
@@ -419,6 +436,7 @@ fn leaders_stop_beside_a_dead_voter_and_all_at_once() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_allow_admits_one_member_however_often_it_is_given() {
     with_three(Kinds::default(), 1 << 20, |world, [leader, follower, dead]| {
         world.switch_off(dead);
@@ -441,6 +459,7 @@ fn an_allow_admits_one_member_however_often_it_is_given() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_protocol_waits_for_a_dead_member_of_an_earlier_release() {
     let mut counts = Counts::default();
     let mut world = World::calm(0, 1 << 10, &mut counts);
@@ -484,6 +503,7 @@ fn start_from_old_copies(seed: u64) -> Result<(), Broken> {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_member_stops_when_its_leader_lacks_an_entry_that_it_has_committed() {
     for seed in 0..3 {
         let stopped = start_from_old_copies(seed).expect_err("the third member stops");

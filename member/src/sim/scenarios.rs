@@ -48,6 +48,7 @@ impl World<'_> {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_leader_whose_process_dies_is_replaced_within_a_few_ticks() {
     with_cluster(1 << 20, |world, leader, _| {
         // Until then the network repeats old heartbeats, which bring a dead leader back.
@@ -61,6 +62,7 @@ fn a_leader_whose_process_dies_is_replaced_within_a_few_ticks() {
 }
 
 #[test]
+#[ignore = "long"]
 fn refused_dials_of_one_follower_do_not_depose_the_leader() {
     with_cluster(1 << 20, |world, leader, _| {
         let (term, id) = (world.term(), world.process(leader).identity.id);
@@ -73,6 +75,7 @@ fn refused_dials_of_one_follower_do_not_depose_the_leader() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_leader_whose_state_machine_hangs_is_replaced_before_a_write_fails() {
     with_cluster(1 << 10, |world, leader, follower| {
         let term = world.term();
@@ -84,6 +87,7 @@ fn a_leader_whose_state_machine_hangs_is_replaced_before_a_write_fails() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_leader_whose_snapshot_hangs_lets_another_one_send_it() {
     with_cluster(1 << 20, |world, leader, follower| {
         world.machines[leader].copy_until = FOR_EVER;
@@ -95,6 +99,7 @@ fn a_leader_whose_snapshot_hangs_lets_another_one_send_it() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_leader_that_cannot_read_or_truncate_its_log_lets_another_one_serve_a_follower() {
     with_cluster(1 << 10, |world, leader, follower| {
         world.machines[leader].jobs_until = FOR_EVER;
@@ -107,6 +112,7 @@ fn a_leader_that_cannot_read_or_truncate_its_log_lets_another_one_serve_a_follow
 }
 
 #[test]
+#[ignore = "long"]
 fn members_that_are_all_slow_keep_their_leader_most_of_the_time() {
     with_cluster(1 << 10, |world, _, _| {
         let term = world.term();
@@ -117,6 +123,7 @@ fn members_that_are_all_slow_keep_their_leader_most_of_the_time() {
 }
 
 #[test]
+#[ignore = "long"]
 fn failed_transfers_of_a_snapshot_back_off() {
     with_cluster(1 << 10, |world, _, follower| {
         // It gets a snapshot, and refuses further ones while it restores that.
@@ -131,6 +138,7 @@ fn failed_transfers_of_a_snapshot_back_off() {
 }
 
 #[test]
+#[ignore = "long"]
 fn one_snapshot_is_enough_for_a_member_whose_restore_takes_many_checkpoints() {
     with_cluster(1 << 10, |world, _, follower| {
         let Counts { snapshots, fetches, .. } = *world.counts;
@@ -147,6 +155,7 @@ fn one_snapshot_is_enough_for_a_member_whose_restore_takes_many_checkpoints() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_leader_keeps_a_limited_log_for_a_member_that_hangs() {
     with_cluster(1 << 10, |world, leader, follower| {
         world.machines[follower].applier_until = FOR_EVER;
@@ -160,6 +169,7 @@ fn a_leader_keeps_a_limited_log_for_a_member_that_hangs() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_refusal_names_its_cause() {
     with_cluster(1 << 20, |world, _, follower| {
         world.machines[follower].no_link_until = FOR_EVER;
@@ -196,6 +206,7 @@ fn a_refusal_names_its_cause() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_protocol_stays_while_the_last_member_of_an_earlier_release_replaces_its_disk() {
     for seed in 0..5 {
         let mut counts = Counts::default();
@@ -213,6 +224,7 @@ fn the_protocol_stays_while_the_last_member_of_an_earlier_release_replaces_its_d
 }
 
 #[test]
+#[ignore = "long"]
 fn a_member_that_stops_first_completes_its_writes() {
     for stops_leader in [false, true] {
         with_cluster(1 << 20, |world, leader, follower| {
@@ -229,6 +241,7 @@ fn a_member_that_stops_first_completes_its_writes() {
 }
 
 #[test]
+#[ignore = "long"]
 fn all_members_know_whether_the_cluster_can_lose_a_voter() {
     let breaks: [fn(&mut World<'_>, usize); 3] = [
         |world, at| world.machines[at].mute_until = world.now + 3 * SECOND,
@@ -255,6 +268,7 @@ fn all_members_know_whether_the_cluster_can_lose_a_voter() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_transfer_to_a_silent_voter_holds_up_no_write() {
     with_cluster(1 << 20, |world, leader, follower| {
         let (url, third) = (world.machines[follower].config.url.clone(), (follower + 1) % MACHINES);
@@ -271,6 +285,7 @@ fn a_transfer_to_a_silent_voter_holds_up_no_write() {
 }
 
 #[test]
+#[ignore = "long"]
 fn writes_at_a_follower_that_returns_and_needs_a_snapshot_have_a_known_outcome() {
     for restarts in [true, false] {
         with_cluster(1 << 10, |world, _, follower| {

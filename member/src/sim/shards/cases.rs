@@ -50,6 +50,7 @@ fn assert_needs(rule: Rule, case: impl Fn(&mut World<'_>) -> Result<(), Broken>)
 }
 
 #[test]
+#[ignore = "long"]
 fn an_idle_shard_and_one_that_hangs_do_not_pin_the_journal() {
     assert_needs(Rule::OldRecordsAreFlushed, |world| {
         world.busy_shards = 2;
@@ -60,6 +61,7 @@ fn an_idle_shard_and_one_that_hangs_do_not_pin_the_journal() {
 }
 
 #[test]
+#[ignore = "long"]
 fn shards_that_hang_share_one_budget() {
     assert_needs(Rule::BudgetIsShared, |world| {
         world.machines[0].hangs_until.extend((0..SHARDS).map(|shard| (Thread::State(shard), FOR_EVER)));
@@ -73,6 +75,7 @@ fn shards_that_hang_share_one_budget() {
 }
 
 #[test]
+#[ignore = "long"]
 fn members_that_fill_their_disks_refuse_writes_and_still_serve_reads_and_restart() {
     assert_needs(Rule::BacklogKeepsItsRoom, |world| {
         for machine in &mut world.machines[..3] {
@@ -111,6 +114,7 @@ fn members_that_fill_their_disks_refuse_writes_and_still_serve_reads_and_restart
 }
 
 #[test]
+#[ignore = "long"]
 fn a_member_that_returns_under_load_gets_one_snapshot_of_each_shard_and_few_at_a_time() {
     assert_needs(Rule::SnapshotsAreRationed, |world| {
         world.switch_off(0);
@@ -124,6 +128,7 @@ fn a_member_that_returns_under_load_gets_one_snapshot_of_each_shard_and_few_at_a
 }
 
 #[test]
+#[ignore = "long"]
 fn the_leaders_at_a_member_whose_journal_hangs_yield_before_a_write_finds_that_out() {
     assert_needs(Rule::HungJournalYields, |world| {
         world.busy_shards = 0;
@@ -137,6 +142,7 @@ fn the_leaders_at_a_member_whose_journal_hangs_yield_before_a_write_finds_that_o
 }
 
 #[test]
+#[ignore = "long"]
 fn the_others_serve_while_the_journal_or_the_own_logs_of_a_busy_member_hang() {
     for (seed, thread) in [(0, Thread::Journal), (1, Thread::Journal), (0, Thread::Logs), (1, Thread::Logs)] {
         let case = |world: &mut World<'_>| {
@@ -156,6 +162,7 @@ fn the_others_serve_while_the_journal_or_the_own_logs_of_a_busy_member_hang() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_rolling_restart_gives_no_shard_to_a_member_that_has_just_started() {
     assert_needs(Rule::PreferredReplicaWaits, |world| {
         for at in 0..3 {
@@ -179,6 +186,7 @@ fn a_rolling_restart_gives_no_shard_to_a_member_that_has_just_started() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_cluster_shrinks_to_one_member() {
     assert_needs(Rule::ReplicasLeaveFirst, |world| {
         for at in [2, 1] {
@@ -192,6 +200,7 @@ fn a_cluster_shrinks_to_one_member() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_member_is_not_removed_before_a_majority_of_each_shard_knows_that() {
     assert_needs(Rule::ChangeIsSettled, |world| {
         world.run_for(SECOND)?;
@@ -209,6 +218,7 @@ fn a_member_is_not_removed_before_a_majority_of_each_shard_knows_that() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_own_log_that_has_lost_what_the_journal_gave_up_is_refused() {
     assert_needs(Rule::OwnLogIsChecked, |world| {
         world.busy_shards = 1;
@@ -228,6 +238,7 @@ fn an_own_log_that_has_lost_what_the_journal_gave_up_is_refused() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_member_that_has_lost_one_of_its_directories_does_not_start() {
     for lost in ["journal", "shard-0-", "root"] {
         let case = |world: &mut World<'_>| {
@@ -245,6 +256,7 @@ fn a_member_that_has_lost_one_of_its_directories_does_not_start() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_state_machine_that_panics_at_all_members_stops_only_its_shard() {
     let case = |world: &mut World<'_>| {
         (0..3).for_each(|at| world.machines[at].fails = Some((SHARDS - 1, Step::Apply)));
@@ -264,6 +276,7 @@ fn a_state_machine_that_panics_at_all_members_stops_only_its_shard() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_survivors_of_a_kill_share_its_shards_without_waiting_for_the_election_timeout() {
     for seed in 0..20 {
         let case = |world: &mut World<'_>| {

@@ -152,17 +152,20 @@ fn survive_all(shape: Shape) {
 }
 
 #[test]
+#[ignore = "long"]
 fn each_operation_survives_each_mishap() {
     survive_all(Shape::EVERYWHERE);
 }
 
 #[test]
+#[ignore = "long"]
 fn each_operation_survives_each_mishap_with_spread_shards() {
     survive_all(Shape::SPREAD);
 }
 
 /// Two members call it at once. The mishap hits the one with the surviving replica, or the other.
 #[test]
+#[ignore = "long"]
 fn each_operation_survives_each_mishap_in_the_recovery_of_a_shard() {
     for seed in 0..2 * mishaps_at(0).count() {
         let case = |world: &mut World<'_>| {

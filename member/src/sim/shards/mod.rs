@@ -67,6 +67,7 @@ const RULES: [(Rule, u64); 6] = [
 ];
 
 #[test]
+#[ignore = "long"]
 fn each_rule_that_is_switched_off_is_noticed() {
     let is_noticed = |(rule, first): &(Rule, u64)| {
         let found = (*first..first + super::SEARCHED_SEEDS).find_map(|seed| {

@@ -55,6 +55,7 @@ fn move_away_and_back(world: &mut World<'_>, at: usize) -> Result<(), Broken> {
 
 /// tikv/tikv#10533.
 #[test]
+#[ignore = "long"]
 fn a_replica_that_was_cut_off_while_all_others_were_replaced_elects_no_second_leader() {
     assert_passes(Shape::SPREAD, |world| {
         world.busy_shards = 1;
@@ -79,6 +80,7 @@ fn a_replica_that_was_cut_off_while_all_others_were_replaced_elects_no_second_le
 
 /// scylladb/scylladb#16752.
 #[test]
+#[ignore = "long"]
 fn a_shard_that_has_moved_away_and_back_does_not_replay_its_old_records() {
     assert_needs(&[Rule::RecordsNameTheirReplica], GROWING, |world| {
         // The journal keeps the records of shard 0 while it has earlier ones of a quiet shard.
@@ -98,6 +100,7 @@ fn a_shard_that_has_moved_away_and_back_does_not_replay_its_old_records() {
 
 /// nats-io/nats-server#5382. A start has a table of any earlier time.
 #[test]
+#[ignore = "long"]
 fn a_start_with_an_old_table_deletes_no_replica_and_revives_none() {
     assert_needs(&[Rule::DeletedReplicaStaysDeleted], Shape::SPREAD, |world| {
         move_away_and_back(world, 4)?;
@@ -112,6 +115,7 @@ fn a_start_with_an_old_table_deletes_no_replica_and_revives_none() {
 
 /// The member hears the leaders of its new replicas, but not that of the root group.
 #[test]
+#[ignore = "long"]
 fn a_start_with_an_old_table_deletes_no_replica_that_is_still_joining() {
     assert_needs(&[Rule::OnlyDroppedReplicaIsDeleted], Shape::SPREAD, |world| {
         world.snapshot_time = 20 * SECOND;
@@ -129,6 +133,7 @@ fn a_start_with_an_old_table_deletes_no_replica_that_is_still_joining() {
 
 /// redpanda-data/redpanda#8322.
 #[test]
+#[ignore = "long"]
 fn a_move_whose_target_hangs_is_given_up() {
     assert_needs(&[Rule::StuckMoveIsCancelled], Shape::SPREAD, |world| {
         world.snapshot_time = 5 * SECOND;
@@ -143,6 +148,7 @@ fn a_move_whose_target_hangs_is_given_up() {
 
 /// nats-io/nats-server#8432. The target is removed, dies or loses its disk when the table has not yet learned that it votes.
 #[test]
+#[ignore = "long"]
 fn a_move_that_is_called_off_as_it_completes_leaves_three_replicas() {
     let mishaps: [fn(&mut World<'_>, u64); 3] = [
         |world, id| world.remove(0, id),
@@ -168,6 +174,7 @@ fn a_move_that_is_called_off_as_it_completes_leaves_three_replicas() {
 }
 
 #[test]
+#[ignore = "long"]
 fn any_member_can_be_stopped_during_a_rebalance_when_the_health_says_so() {
     assert_needs(&[Rule::StopWaitsForRelays], GROWING, |world| {
         world.snapshot_time = SECOND;
@@ -189,6 +196,7 @@ fn any_member_can_be_stopped_during_a_rebalance_when_the_health_says_so() {
 }
 
 #[test]
+#[ignore = "long"]
 fn no_write_fails_while_a_cluster_grows_and_shrinks() {
     let rules = [Rule::RetiredReplicaFinishesCalls, Rule::RemovedMemberFinishesCalls];
     assert_needs(&rules, GROWING, |world| {
@@ -206,6 +214,7 @@ fn no_write_fails_while_a_cluster_grows_and_shrinks() {
 }
 
 #[test]
+#[ignore = "long"]
 fn all_shards_serve_and_none_moves_while_one_of_three_zones_is_cut_off() {
     assert_needs(&[Rule::PartitionMovesNothing], Shape { initial: 6, zones: 3, ..Shape::SPREAD }, |world| {
         let replicas = |world: &World<'_>| {
@@ -230,6 +239,7 @@ fn all_shards_serve_and_none_moves_while_one_of_three_zones_is_cut_off() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_silent_member_is_replaced_only_after_a_suspension() {
     assert_passes(Shape::SPREAD, |world| {
         world.run_for(SECOND)?;
@@ -243,6 +253,7 @@ fn a_silent_member_is_replaced_only_after_a_suspension() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_member_that_was_replaced_serves_at_once_when_it_returns() {
     assert_needs(&[Rule::CallsAwaitLeader], Shape::SPREAD, |world| {
         world.switch_off(4);
@@ -256,6 +267,7 @@ fn a_member_that_was_replaced_serves_at_once_when_it_returns() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_move_to_a_member_with_a_slow_disk_takes_one_snapshot() {
     assert_needs(&[Rule::NoAppendOvertakesSnapshot], Shape::SPREAD, |world| {
         world.busy_shards = 0;
@@ -270,6 +282,7 @@ fn a_move_to_a_member_with_a_slow_disk_takes_one_snapshot() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_member_that_is_killed_while_it_creates_a_replica_keeps_nothing_of_it() {
     assert_needs(&[Rule::UnlistedReplicaIsRemoved], Shape::SPREAD, |world| {
         world.busy_shards = 0;
@@ -284,6 +297,7 @@ fn a_member_that_is_killed_while_it_creates_a_replica_keeps_nothing_of_it() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_move_whose_snapshot_fails_is_reported() {
     assert_passes(GROWING, |world| {
         world.busy_shards = 0;
@@ -302,6 +316,7 @@ fn a_move_whose_snapshot_fails_is_reported() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_drain_during_which_two_members_die_ends_after_their_removal() {
     assert_needs(&[Rule::SpareMemberLeavesFirst], Shape { zones: 3, ..Shape::SPREAD }, |world| {
         world.busy_shards = 0;

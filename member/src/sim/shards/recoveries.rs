@@ -51,6 +51,7 @@ fn has_set_aside(world: &World<'_>, at: usize) -> bool {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_member_that_is_cut_off_from_two_replicas_names_who_reaches_them() {
     for cut in [Cut::Drops, Cut::Refuses] {
         assert_needs(&[Rule::AllWitnessesAreAsked], Shape::SPREAD, |world| {
@@ -71,6 +72,7 @@ fn a_member_that_is_cut_off_from_two_replicas_names_who_reaches_them() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_larger_side_of_a_partition_does_not_recover_a_shard_of_the_other() {
     assert_needs(&[Rule::SilenceIsNoLoss], Shape::SPREAD, |world| {
         let ([behind, one, other], mut side) = hold_placement(world)?;
@@ -89,6 +91,7 @@ fn the_larger_side_of_a_partition_does_not_recover_a_shard_of_the_other() {
 }
 
 #[test]
+#[ignore = "long"]
 fn members_behind_a_refusing_firewall_are_not_lost_while_the_operator_reaches_them() {
     assert_needs(&[Rule::OperatorIsWitness], Shape::SPREAD, |world| {
         let ([asked, one, other], mut side) = hold_placement(world)?;
@@ -104,6 +107,7 @@ fn members_behind_a_refusing_firewall_are_not_lost_while_the_operator_reaches_th
 }
 
 #[test]
+#[ignore = "long"]
 fn a_member_that_hears_only_the_leader_of_the_root_group_decides_nothing() {
     assert_needs(&[Rule::WitnessesAreMajority], SEVEN, |world| {
         let ([asked, one, other], others) = hold_placement(world)?;
@@ -118,6 +122,7 @@ fn a_member_that_hears_only_the_leader_of_the_root_group_decides_nothing() {
 }
 
 #[test]
+#[ignore = "long"]
 fn no_shard_is_recovered_while_its_members_restart() {
     assert_needs(&[Rule::OutageMustLast], Shape::SPREAD, |world| {
         let ([asked, one, other], _) = hold_placement(world)?;
@@ -134,6 +139,7 @@ fn no_shard_is_recovered_while_its_members_restart() {
 }
 
 #[test]
+#[ignore = "long"]
 fn two_replicas_that_run_are_a_majority_even_if_they_cannot_reach_each_other() {
     assert_needs(&[Rule::RunningMajorityIsKept], Shape::SPREAD, |world| {
         let ([dead, one, other], others) = hold_placement(world)?;
@@ -147,6 +153,7 @@ fn two_replicas_that_run_are_a_majority_even_if_they_cannot_reach_each_other() {
 
 /// The replica that is behind has missed the move to the one that restores, and does not know that it votes.
 #[test]
+#[ignore = "long"]
 fn a_replica_that_is_still_restoring_counts_for_the_majority() {
     assert_needs(&[Rule::StartingReplicaCounts], Shape::SPREAD, |world| {
         let ([behind, ..], _) = hold_placement(world)?;
@@ -165,6 +172,7 @@ fn a_replica_that_is_still_restoring_counts_for_the_majority() {
 }
 
 #[test]
+#[ignore = "long"]
 fn no_recovery_begins_that_its_survivor_could_not_finish() {
     let impairments: [fn(&mut World<'_>, usize); 2] = [
         |world, at| {
@@ -190,6 +198,7 @@ fn no_recovery_begins_that_its_survivor_could_not_finish() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_survivor_that_has_missed_a_move_goes_on_alone() {
     assert_needs(&[Rule::RecoveryRemovesAllOthers], Shape::SPREAD, |world| {
         world.lose_writes(world.homes_of(0)[1], true, Death::DiskLost)
@@ -197,6 +206,7 @@ fn a_survivor_that_has_missed_a_move_goes_on_alone() {
 }
 
 #[test]
+#[ignore = "long"]
 fn replicas_with_writes_that_the_survivor_lacked_are_set_aside() {
     assert_needs(&[Rule::LaterReplicaIsSetAside], Shape::SPREAD, |world| {
         world.lose_writes(world.homes_of(0)[1], false, Death::Stopped)
@@ -204,6 +214,7 @@ fn replicas_with_writes_that_the_survivor_lacked_are_set_aside() {
 }
 
 #[test]
+#[ignore = "long"]
 fn members_that_were_declared_lost_set_their_replicas_aside_and_stop() {
     assert_passes(Shape::SPREAD, |world| {
         world.lose_writes(world.homes_of(0)[1], false, Death::Unplugged)?;
@@ -212,6 +223,7 @@ fn members_that_were_declared_lost_set_their_replicas_aside_and_stop() {
 }
 
 #[test]
+#[ignore = "long"]
 fn replicas_without_later_writes_are_deleted() {
     assert_passes(Shape::SPREAD, |world| {
         let loss = world.lose_majority()?;
@@ -225,6 +237,7 @@ fn replicas_without_later_writes_are_deleted() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_replica_is_set_aside_whole_wherever_its_member_loses_its_power() {
     for changes in 1..40 {
         let case = |world: &mut World<'_>| {
@@ -251,6 +264,7 @@ fn a_replica_is_set_aside_whole_wherever_its_member_loses_its_power() {
 
 /// The survivor leads, and its journal hangs while the others commit a write. It is chosen only after its restart.
 #[test]
+#[ignore = "long"]
 fn writes_that_the_survivor_had_not_synced_are_set_aside() {
     assert_passes(Shape::SPREAD, |world| {
         let (mut homes, others) = hold_placement(world)?;
@@ -277,6 +291,7 @@ fn writes_that_the_survivor_had_not_synced_are_set_aside() {
 
 /// The survivor dies just after its recovery, so the replicas that return are the last copies.
 #[test]
+#[ignore = "long"]
 fn the_replicas_that_a_recovery_has_retired_neither_serve_nor_vanish_without_the_survivor() {
     let rules = [Rule::RecoveryIsolatesOthers, Rule::DroppedReplicaAwaitsLeader];
     assert_needs(&rules, SEVEN, |world| {
@@ -304,6 +319,7 @@ fn the_replicas_that_a_recovery_has_retired_neither_serve_nor_vanish_without_the
 }
 
 #[test]
+#[ignore = "long"]
 fn a_replica_that_a_move_has_retired_goes_on_if_it_is_the_last() {
     for has_removed_itself in [false, true] {
         assert_passes(SEVEN, |world| {
@@ -332,6 +348,7 @@ fn a_replica_that_a_move_has_retired_goes_on_if_it_is_the_last() {
 
 /// Three of five replicas die, and then the better survivor, before it has done anything.
 #[test]
+#[ignore = "long"]
 fn a_second_recovery_goes_on_from_a_replica_that_the_first_has_retired() {
     assert_passes(Shape { replicas: 5, ..SEVEN }, |world| {
         world.hold_moves(0)?;
@@ -355,6 +372,7 @@ fn a_second_recovery_goes_on_from_a_replica_that_the_first_has_retired() {
 }
 
 #[test]
+#[ignore = "long"]
 fn shards_without_a_majority_are_recovered() {
     assert_passes(Shape::SPREAD, |world| world.lose_and_recover());
 }

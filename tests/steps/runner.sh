@@ -1,0 +1,133 @@
+# Runs steps, and sums up their results.
+
+# prepare <arguments of run.sh...>: checks them, sets the variables of the steps, and installs what all tests need.
+prepare() {
+    check_arguments "$@"
+    if ! command -v cargo >/dev/null; then
+        echo "run.sh: no cargo here: install Rust 1.88 or newer, see https://rustup.rs" >&2
+        exit 1
+    fi
+    logs=$(mktemp -d)
+    trap 'rm -rf "$logs"' EXIT
+    mkdir "$logs/background"
+    touch "$logs"/{,background/}{output,failed} "$logs/skipped"
+    host=$(rustc -vV | sed -n 's/^host: //p')
+    target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+    export CARGO_TARGET_DIR=$target
+    export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never}
+    # A first build is a fifth quicker without it.
+    export CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0}
+    export CARGO_NET_RETRY=${CARGO_NET_RETRY:-10}
+    # Random cases are the same in every run. Another seed tries others.
+    export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1}
+    export RAFTRING_SKIPPED_FILE=$logs/skipped
+
+    install_test_tools
+    install_nextest
+    # clippy compiles the workspace's packages, because `cargo clippy` would compile everything a second time.
+    if component clippy clippy; then
+        RUSTC_WORKSPACE_WRAPPER=$(command -v clippy-driver)
+        export RUSTC_WORKSPACE_WRAPPER
+    fi
+}
+
+check_arguments() {
+    local name
+    [[ $* != --long && $* != --all ]] || return 0
+    for name; do
+        declare -F "step_$name" >/dev/null && continue
+        echo "run.sh: unknown argument $name: give nothing, --long, --all, or some of these steps:" >&2
+        compgen -A function step_ | sed 's/^step_//' | xargs >&2
+        exit 1
+    done
+}
+
+run() {
+    local name
+    for name; do
+        "step_$name"
+    done
+}
+
+# step <what> <command...>: runs the command, logs its output for the summary, and continues after a failure.
+step() {
+    local what=$1 began=$SECONDS
+    shift
+    echo
+    echo "== $what: $*"
+    if "$@" 2>&1 | tee -a "$logs/output"; then
+        echo "-- $what: passed in $((SECONDS - began)) s"
+    else
+        echo "-- $what: FAILED after $((SECONDS - began)) s"
+        echo "FAILED: $what" >>"$logs/failed"
+        return 1
+    fi
+}
+
+# Reports a skipped step as tests/common/skip.rs reports a test.
+skip() {
+    if [ "${RAFTRING_REQUIRE_ALL-}" = 1 ]; then
+        echo "FAILED: RAFTRING_REQUIRE_ALL is set, but this would be skipped: $1" | tee -a "$logs/failed" >&2
+        return 1
+    fi
+    echo "SKIPPED: $1" | tee -a "$RAFTRING_SKIPPED_FILE" >&2
+}
+
+# in_background <steps...>: runs them at the lowest priority.
+in_background() {
+    printed=$logs/background/printed
+    (
+        renice -n 19 -p "$BASHPID" >/dev/null
+        logs=$logs/background run "$@"
+    ) >"$printed" 2>&1 &
+    background=$!
+}
+
+finish_background() {
+    wait "$background"
+    cat "$printed"
+}
+
+# with <variable=value...> <command...>
+with() (
+    while [[ $1 = *=* ]]; do
+        export "${1?}"
+        shift
+    done
+    "$@"
+)
+
+# aside <command...>: cargo builds in another directory, so it neither locks nor replaces the programs that tests run.
+aside() {
+    with CARGO_TARGET_DIR="$target/aside" "$@"
+}
+
+# without_warnings <cargo command...>: cargo repeats the warnings of what it has built before.
+without_warnings() {
+    local output status=0
+    output=$(mktemp -p "$logs")
+    "$@" 2>&1 | tee "$output" || status=1
+    ! grep -q '^warning: .* generated [0-9]* warning' "$output" || status=1
+    return $status
+}
+
+# Adds up the last lines of `cargo test` and of nextest. The latter indents the output of a test that has failed.
+count_tests() {
+    awk '/^test result: |^ *Summary \[/ {
+            for (word = 2; word <= NF; word++) {
+                if ($word ~ /^passed/) passed += $(word - 1)
+                if ($word ~ /^(failed|timed)/) failed += $(word - 1)
+            }
+        }
+        END { printf "%d passed, %d failed\n", passed, failed }' "$@"
+}
+
+summarize() {
+    local failed=("$logs"/{,background/}failed)
+    echo
+    [ ! -x "$target/debug/raftring-perf" ] || "$target/debug/raftring-perf" driver
+    sed -n 's/^SKIPPED: /skipped: /p' "$RAFTRING_SKIPPED_FILE" | sort -u
+    cat "${failed[@]}"
+    count_tests "$logs"/{,background/}output
+    [ -z "$(cat "${failed[@]}")" ]
+}

@@ -1,0 +1,39 @@
+# Steps that explore many runs without real I/O: the simulators, and the loom models.
+
+# optimised <test_with's arguments...>: only what the simulators spend their time in is optimised, and assertions stay on.
+optimised() {
+    local package settings=(--package raftring --package raftring-member --features raftring/test-support)
+    for package in raftring-member raftring raft raft-proto crc32fast; do
+        settings+=(--config "profile.dev.package.$package.opt-level=2")
+    done
+    with RUSTC_WORKSPACE_WRAPPER= RUST_TEST_THREADS="$(nproc)" aside test_with "${settings[@]}" "$@"
+}
+
+# simulate <what> <seeds> <test_with's arguments...>
+simulate() {
+    step "$1, $2 seeds" with RAFTRING_SIM_SEEDS="$2" optimised "${@:3}"
+}
+
+step_simulations() {
+    simulate "groups of raft-rs" 300 --test raft_rs -- groups::groups_survive
+    simulate "power cuts, streams and links" 2000 --test raft_rs --test sim -- \
+        power_cuts::saves_in_the_background every_fault_of_the_wire
+    simulate "members" 2000 --lib -- --include-ignored sim:: --skip sim::shards::
+    simulate "members with shards" $((all ? 2000 : 300)) --lib -- --include-ignored sim::shards::
+}
+
+# These builds run for half a minute, so they need not be the fastest.
+quickly_built=(CARGO_PROFILE_RELEASE_LTO=off CARGO_PROFILE_RELEASE_CODEGEN_UNITS=16)
+
+# The flag changes every crate, so the models have a target directory of their own.
+step_models() {
+    step "loom models" with "${quickly_built[@]}" RUSTFLAGS="--cfg loom" without_warnings \
+        cargo test --package raftring --release --no-default-features --locked --lib --target-dir "$target/loom" \
+        --config 'profile.release.package."*".opt-level=0' --config profile.release.package.loom.opt-level=2 \
+        --config profile.release.package.generator.opt-level=2 models::
+}
+
+step_exhaustive() {
+    step "simulator, 10,000 seeds" with "${quickly_built[@]}" cargo test --package raftring --release \
+        --no-default-features --features test-support --locked --test sim -- --nocapture
+}
