@@ -393,21 +393,16 @@ impl<S: Sharded> Live<S> {
             ShardEvent::Messages(_)
                 if around.table.is_retired_by_recovery(shard, own)
                     && Rule::RecoveryIsolatesOthers.holds() => {}
-            ShardEvent::Messages(mut messages) => {
+            ShardEvent::Messages(messages) => {
                 // The others are for an earlier replica at this member.
-                messages.retain(|message| message.to() == own);
-                messages.retain_mut(|message| {
-                    if !message.is(MessageType::MsgSnap) {
-                        return !self.overtakes_snapshot(message) && !self.take_for_round(message, now);
+                for message in messages.into_iter().filter(|message| message.to() == own) {
+                    if message.is(MessageType::MsgSnap) {
+                        self.examining += 1;
+                        let request = LogRequest::Examine(Box::new(message));
+                        around.outputs.chores.push((shard, Chore::Request(request)));
+                    } else if !self.overtakes_snapshot(&message) && !self.take_for_round(&message, now) {
+                        mail.messages.push(message);
                     }
-                    self.examining += 1;
-                    let request = LogRequest::Examine(Box::new(mem::take(message)));
-                    around.outputs.chores.push((shard, Chore::Request(request)));
-                    false
-                });
-                match mail.messages.is_empty() {
-                    true => mail.messages = messages,
-                    false => mail.messages.append(&mut messages),
                 }
             }
             ShardEvent::Batch { member, from, body, respond } => {

@@ -51,9 +51,7 @@ impl Record {
 
     /// Adds a later record.
     pub(crate) fn extend(&mut self, later: Self) {
-        if let Some((first, last)) = later.entries.first().zip(self.entries.last())
-            && first.index <= last.index
-        {
+        if let Some(first) = later.entries.first() {
             self.entries.truncate(self.entries.partition_point(|entry| entry.index < first.index));
         }
         self.entries.extend(later.entries);
