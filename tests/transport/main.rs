@@ -33,6 +33,7 @@ mod refusals;
 mod refused_dials;
 mod released_surface;
 mod remotes;
+mod removed_peers;
 mod requests;
 mod rolling_upgrade;
 mod root_names;
