@@ -11,6 +11,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
 use super::member::{MEMBERS, Member, TIMEOUT};
+use crate::common::core_stats;
 
 /// Maximum number of concurrent faults.
 const IN_FORCE_MAX: usize = 3;
@@ -142,13 +143,22 @@ impl<'a> Chaos<'a> {
         }
     }
 
+    /// Waits until each core has finished the callback that it is in. A callback that began before a removal may otherwise
+    /// finish after those of the new peer, as `Transport::remove_peer` documents. The removed peer may still be stopping.
+    fn wait_for_callbacks(&self) {
+        (0..self.cores.count()).for_each(|core| _ = core_stats(self.cores, core));
+    }
+
     fn end(&self, Fault { kind, at, other }: Fault) {
         let (member, peer) = (&self.members[at], &self.members[other]);
         match kind {
             Kind::Restart | Kind::Move | Kind::Reset => {}
             Kind::Stall => member.application.stalls.store(false, Ordering::Relaxed),
             Kind::Hold => member.proxy.hold(false),
-            Kind::Remove => member.add(peer),
+            Kind::Remove => {
+                self.wait_for_callbacks();
+                member.add(peer);
+            }
             Kind::Cut => member.transport().mend_peer(peer.id),
             Kind::Pause => member.transport().resume(),
             Kind::Panic => member.application.panic_next.store(false, Ordering::Relaxed),
