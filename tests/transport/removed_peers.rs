@@ -6,14 +6,16 @@
 
 use std::sync::{Arc, Mutex};
 
-use crate::common::{Application, Member, NEVER, PATIENCE, Pair, app, wait_until};
 use bytes::Bytes;
 use raftring::raftpb::{Message, MessageType};
 use raftring::{
     Config, Cores, CoresConfig, Event, Fault, GroupId, Injection, LinkReader, MemberId, Origin, PeerRequests,
     Raft, RejectReason, Responder, Response, Side, SnapshotStatus, StreamKind, Transport,
 };
+use raftring_testkit::{PATIENCE, wait_until};
 use rustix::net::{RecvFlags, recv};
+
+use crate::common::{Application, Member, NEVER, Pair, app};
 
 /// An application that records its callbacks, and removes peer 1 in the first.
 #[derive(Default)]

@@ -4,6 +4,7 @@
 use std::time::{Duration, Instant};
 
 use raftring_testkit::{free_port, own_host, wait_for, wait_until};
+use rustix::process::Signal;
 
 use crate::cluster::{Cluster, PATIENT};
 use crate::etcdctl::{self, etcdctl};
@@ -127,6 +128,38 @@ fn a_leader_of_ours_promotes_learners_of_either_kind() {
     assert!(!status.contains("\"learner\":true"), "{status}");
     let keys = keys::assert_same_on_all(&mut cluster);
     tell(format!("{} members have all {keys} keys", cluster.members.len()));
+}
+
+/// Longer than the transport's default `route_timeout`, and shorter than the election timeout of [`VERY_PATIENT`].
+const SLOW_COMMIT: Duration = Duration::from_secs(9);
+
+/// The leader stays during [`SLOW_COMMIT`], and requests time out after 29 s.
+const VERY_PATIENT: [&str; 2] = ["--election-timeout", "12000"];
+
+/// Goal: a promotion succeeds if it commits within the request timeout. An etcd member repeats a request that the leader
+/// has given up, and then reports that the member is no learner.
+///
+/// Method: two of four voters are paused, so that the promotion cannot commit.
+#[test]
+#[ignore = "long"]
+fn a_leader_of_ours_waits_for_a_promotion_that_commits_slowly() {
+    if etcdctl::is_missing() {
+        return;
+    }
+    let mut cluster = Cluster::start(&[Etcd, Raftring, Raftring, Raftring], &VERY_PATIENT);
+    cluster.move_leader(1);
+    let learner = add_learner(&mut cluster, Raftring);
+    let id = format!("{:x}", cluster.id(learner));
+    cluster.wait_until_published(1);
+    cluster.wait_until_level();
+    let signal = |signal| [2, 3].into_iter().for_each(|member| cluster[member].signal(signal));
+    signal(Signal::STOP);
+    std::thread::scope(|scope| {
+        let promoted = scope.spawn(|| etcdctl(&cluster[0], &["member", "promote", &id]));
+        std::thread::sleep(SLOW_COMMIT);
+        signal(Signal::CONT);
+        promoted.join().expect("no panic").expect("the leader waits for the commit");
+    });
 }
 
 /// Goal: `--max-learners` is etcd's. A member with another limit than the others stops at the learner that it refuses,
