@@ -17,12 +17,12 @@ fn change(number: i32, node_id: u64) -> ConfChange {
     ConfChange { id: Some(9), r#type: Some(number), node_id: Some(node_id), context }
 }
 
-fn entry(kind: EntryType, data: Vec<u8>) -> eraftpb::Entry {
+fn entry(kind: eraftpb::EntryType, data: Vec<u8>) -> eraftpb::Entry {
     eraftpb::Entry { entry_type: kind as _, data: data.into(), ..eraftpb::Entry::default() }
 }
 
 fn applied(change: &ConfChange) -> Result<Option<eraftpb::ConfChangeV2>, Refused> {
-    conf_change(&entry(EntryType::EntryConfChange, change.encode_to_vec()))
+    conf_change(&entry(eraftpb::EntryType::EntryConfChange, change.encode_to_vec()))
 }
 
 #[test]
@@ -44,9 +44,15 @@ fn each_conf_change_type_is_translated_for_raft_rs() {
 
 #[test]
 fn other_entries_are_no_conf_change_and_invalid_ones_are_rejected() {
-    assert_eq!(conf_change(&entry(EntryType::EntryNormal, b"x".to_vec())), Ok(None));
-    assert_eq!(conf_change(&entry(EntryType::EntryConfChange, b"\xff".to_vec())), Err(Refused::ConfChange));
-    assert_eq!(conf_change(&entry(EntryType::EntryConfChangeV2, b"\xff".to_vec())), Err(Refused::ConfChange));
+    assert_eq!(conf_change(&entry(eraftpb::EntryType::EntryNormal, b"x".to_vec())), Ok(None));
+    assert_eq!(
+        conf_change(&entry(eraftpb::EntryType::EntryConfChange, b"\xff".to_vec())),
+        Err(Refused::ConfChange)
+    );
+    assert_eq!(
+        conf_change(&entry(eraftpb::EntryType::EntryConfChangeV2, b"\xff".to_vec())),
+        Err(Refused::ConfChange)
+    );
     #[cfg(feature = "raft-rs")]
     assert_eq!(
         conf_change(&eraftpb::Entry { entry_type: 3, ..Default::default() }),
@@ -62,8 +68,9 @@ fn changes_of_several_members_are_translated_one_by_one() {
         changes,
         context: None,
     };
-    let applied =
-        |change: &ConfChangeV2| conf_change(&entry(EntryType::EntryConfChangeV2, change.encode_to_vec()));
+    let applied = |change: &ConfChangeV2| {
+        conf_change(&entry(eraftpb::EntryType::EntryConfChangeV2, change.encode_to_vec()))
+    };
     let mixed = [Ours::ConfChangeUpdateNode, Ours::ConfChangeAddLearnerNode, Ours::ConfChangeRemoveNode];
     let translated = applied(&several(mixed.map(|kind| single(kind, 4)).to_vec())).expect("it can be read");
     let translated = translated.expect("a change");
@@ -98,7 +105,7 @@ fn a_leader_proposes_every_change_in_etcds_bytes() {
         let mut node = leader();
         propose_conf_change(&mut node, change(number, 2)).expect("nothing is pending");
         let entry = last_entry(&node);
-        assert_eq!(entry.get_entry_type(), EntryType::EntryConfChange);
+        assert_eq!(entry.get_entry_type(), eraftpb::EntryType::EntryConfChange);
         assert_eq!(entry.data, change(number, 2).encode_to_vec());
         assert!(node.raft.has_pending_conf());
         assert_eq!(propose_conf_change(&mut node, change(0, 3)), Err(raft::Error::ProposalDropped));
@@ -129,8 +136,10 @@ fn a_change_that_cannot_be_applied_is_not_proposed() {
     assert!(matches!(refused, Err(raft::Error::ConfChangeError(_))), "{refused:?}");
     assert_eq!(last_entry(&node).index, last);
     // One from another leader has no effect.
-    let removal =
-        entry(EntryType::EntryConfChange, change(Ours::ConfChangeRemoveNode as i32, 1).encode_to_vec());
+    let removal = entry(
+        eraftpb::EntryType::EntryConfChange,
+        change(Ours::ConfChangeRemoveNode as i32, 1).encode_to_vec(),
+    );
     assert_eq!(apply_conf_change(&mut node, &removal).expect("it can be read").voters, [1]);
 }
 
@@ -196,7 +205,8 @@ fn a_leader_that_is_removed_with_entries_in_flight_hands_leadership_on() {
         step(&mut node, ack(from, last)).expect("an ack");
     }
     assert_eq!(node.raft.state, raft::StateRole::Follower);
-    let reported = round(&mut node).into_iter().filter(|m| m.get_msg_type() == MessageType::MsgTimeoutNow);
+    let reported =
+        round(&mut node).into_iter().filter(|m| m.get_msg_type() == eraftpb::MessageType::MsgTimeoutNow);
     assert_eq!(reported.map(|message| message.to).collect::<Vec<_>>(), [2], "it has most of the log");
 }
 
@@ -228,7 +238,7 @@ fn a_leader_that_is_removed_from_two_answers_no_reads() {
 fn a_log_names_its_first_members() {
     let adds = |member, index| eraftpb::Entry {
         index,
-        ..entry(EntryType::EntryConfChange, change(0, member).encode_to_vec())
+        ..entry(eraftpb::EntryType::EntryConfChange, change(0, member).encode_to_vec())
     };
     let mut etcd = started(4, MemStorage::new());
     for member in 1..=4 {
@@ -243,7 +253,7 @@ fn a_log_names_its_first_members() {
 fn a_joint_configuration_is_only_left_by_the_change_that_leaves_it() {
     let mut node = leader();
     let joint = conf_change(&entry(
-        EntryType::EntryConfChangeV2,
+        eraftpb::EntryType::EntryConfChangeV2,
         ConfChangeV2 {
             transition: Some(ConfChangeTransition::JointExplicit as i32),
             changes: vec![ConfChangeSingle { r#type: Some(3), node_id: Some(2) }],

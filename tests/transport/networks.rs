@@ -287,7 +287,7 @@ fn the_tcp_user_timeout_follows_the_settings() {
         };
         // The dials that did not become links may still be open.
         let expected = BTreeSet::from([Some(S(write.max(read + 1)))]);
-        wait_until(&format!("all connections have {expected:?}"), || all() == expected);
+        wait_until(format!("all connections have {expected:?}"), || all() == expected);
     }
 }
 
