@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures watches and the expiry of leases with members on this machine: measure.py PROGRAM."""
+"""Measures requests, watches and the expiry of leases of the reference service on this machine: service.py PROGRAM."""
 
 import json
 import os
@@ -11,18 +11,24 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager, suppress
 from http.client import HTTPConnection
 from pathlib import Path
 
-HOST, PEER, CLIENT, ADMIN = "127.0.59.9", 2380, 8080, 9090
-LEASES, LONG = 10_000, 60
+HOST = "127.0.59.9"
+PEER = 2380
+CLIENT = 8080
+ADMIN = 9090
+LEASES = 10_000
+LONG = 60
 
 
-def call(request, port=CLIENT, status=200):
+def call(request: str, port: int = CLIENT, status: int = 200) -> str:
+    method, path = request.split()
     with closing(HTTPConnection(HOST, port, timeout=LONG)) as connection:
-        connection.request(*request.split())
+        connection.request(method, path)
         response = connection.getresponse()
         body = response.read().decode()
     if response.status != status:
@@ -30,7 +36,7 @@ def call(request, port=CLIENT, status=200):
     return body
 
 
-def wait_for(check):
+def wait_for(check: Callable[[], object]) -> None:
     end = time.monotonic() + LONG
     while time.monotonic() < end:
         with suppress(ConnectionError):
@@ -41,9 +47,10 @@ def wait_for(check):
 
 
 @contextmanager
-def cluster(root, count):
+def cluster(root: str, count: int) -> Iterator[subprocess.Popen[bytes]]:
     """Yields the process of the first member, which gets all requests."""
-    urls, processes = [f"http://{HOST}:{PEER + at}" for at in range(count)], []
+    urls = [f"http://{HOST}:{PEER + at}" for at in range(count)]
+    processes = []
     with ExitStack() as stack:
         for at, url in enumerate(urls):
             settings = {"KV_CLUSTER": "kv", "KV_DIR": f"{root}/{count}-{at}", "KV_URL": url}
@@ -56,16 +63,16 @@ def cluster(root, count):
         yield processes[0]
 
 
-def revision():
-    return json.loads(call("GET /kv?prefix=none"))["revision"]
+def revision() -> int:
+    return int(json.loads(call("GET /kv?prefix=none"))["revision"])
 
 
-def gauge(name):
-    return int(re.search(rf"^{name} (\d+)", call("GET /metrics", ADMIN), re.MULTILINE)[1])
+def gauge(name: str) -> int:
+    return int(re.findall(rf"^{name} (\d+)", call("GET /metrics", ADMIN), re.MULTILINE)[0])
 
 
 @contextmanager
-def watches(prefixes):
+def watches(prefixes: list[str]) -> Iterator[list[socket.socket]]:
     after = revision()
     with ExitStack() as stack:
         sockets = []
@@ -78,22 +85,22 @@ def watches(prefixes):
         assert gauge("kv_watches") in (0, len(prefixes)), "some watches have timed out"
 
 
-def print_latency(what, *arguments):
+def print_latency(what: str, request: str, port: int = CLIENT, status: int = 200) -> None:
     times = []
     for _ in range(100):
         began = time.monotonic()
-        call(*arguments)
+        call(request, port, status)
         times.append((time.monotonic() - began) * 1_000)
     print(f"{what}: median {statistics.median(times):.1f} ms, maximum {max(times):.1f} ms")
 
 
-def cpu_ms(process):
+def cpu_ms(process: subprocess.Popen[bytes]) -> float:
     fields = Path(f"/proc/{process.pid}/stat").read_text().rsplit(")", 1)[1].split()
     return (int(fields[11]) + int(fields[12])) * 1_000 / os.sysconf("SC_CLK_TCK")
 
 
-def measure_cpu_time(process):
-    costs = {0: [], 400: []}
+def measure_cpu_time(process: subprocess.Popen[bytes]) -> None:
+    costs: dict[int, list[float]] = {0: [], 400: []}
     for count in [*costs] * 5:
         with watches([f"quiet{number}" for number in range(count)]):
             before = cpu_ms(process)
@@ -105,7 +112,7 @@ def measure_cpu_time(process):
         print(f"CPU time of a write beside {count} watches: {median:.2f} ms ({extremes})")
 
 
-def measure_latency():
+def measure_latency() -> None:
     lease = json.loads(call("POST /leases?ttl_seconds=3600"))["lease"]
     for count in (0, 5_000):
         with watches(["all"] * count):
@@ -121,12 +128,12 @@ def measure_latency():
     call(f"DELETE /leases/{lease}")
 
 
-def grant(number):
+def grant(number: int) -> None:
     lease = json.loads(call("POST /leases?ttl_seconds=40"))["lease"]
     call(f"PUT /kv/leased/{number}?lease={lease}")
 
 
-def measure_expiry():
+def measure_expiry() -> None:
     first = revision()
     wait_for(lambda: revision() > first)
     began = time.monotonic()
