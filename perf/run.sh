@@ -22,6 +22,7 @@
 #   perf/run.sh member                 raftring-member as a library beside dragonboat and hashicorp/raft, with 3, 5 and 9
 #                                      members (16 minutes); `--quick` takes a minute, `--commit 03b039b` adds that commit
 #   perf/run.sh member --shards 16     16 shards, beside dragonboat: rates, idle cost, restart, failover and bytes written
+#   perf/run.sh spread                 spread shards: resize, relay and idle, or one of these; `soak` takes 20 minutes
 #   perf/run.sh servers                three raft servers compared with three etcd members
 #   perf/run.sh servers --member       raftring-member and openraft beside them, with all clients at the leader
 #   perf/run.sh servers --slow-disk    the same servers, with each fsync 1 ms slower; also after --member
@@ -119,7 +120,7 @@ compare_servers() {
     build_go go-writes go-writes .
     while [ "${1-}" = --member ] || [ "${1-}" = --slow-disk ]; do shift; done
     if has --member; then
-        build --manifest-path member/bench/Cargo.toml
+        build --package raftring-member-bench
         set -- --http "member=$programs/member-server" --http "openraft=$programs/openraft-server" \
             --leader-only --clients 1,16,128 "$@"
     fi
@@ -156,9 +157,9 @@ build_load_of() {
         say "this checkout has no commit $1: check the name, or run git fetch --unshallow"
         exit 2
     fi
-    shards=--no-default-features
+    shards=
     if has --shards; then
-        shards=--features=shards
+        shards=shards
         if ! git -C "$root" cat-file -e "$hash:member/src/shards" 2>/dev/null; then
             say "commit $1 has no shards: give a later commit, or leave out --shards"
             exit 2
@@ -167,25 +168,33 @@ build_load_of() {
     source=$target/member-commits/$hash
     mkdir -p "$source"
     git -C "$root" archive "$hash" | tar -x -C "$source"
-    load=$source/member/bench/earlier-load
+    # The load program names raftring-member by a relative path, so it is as deep in the tree as today.
+    load=$source/benches/member/earlier-load
     mkdir -p "$load"
-    ln -sfn "$root/member/bench/load/src" "$load/src"
-    cp "$root/member/Cargo.lock" "$load/"
+    ln -sfn "$root/benches/member/load/src" "$load/src"
+    cp "$root/Cargo.lock" "$load/"
     {
-        sed "s/^name = .*/name = \"raftring-member-load-$hash\"/" "$root/member/bench/load/Cargo.toml"
+        sed "s/^name = .*/name = \"raftring-member-load-$hash\"/" "$root/benches/member/load/Cargo.toml"
         echo '[workspace]'
-        sed -n '/^\[profile\./,$p' "$root/member/Cargo.toml"
+        # Cargo would warn of the settings for single packages, most of which this build lacks.
+        sed -n '/^\[profile\..*\.package\]/,/^$/d; /^\[profile\./,$p' "$root/Cargo.toml"
     } >"$load/Cargo.toml"
-    build --manifest-path "$load/Cargo.toml" "$shards"
+    build --manifest-path "$load/Cargo.toml" --package "raftring-member-load-$hash" --no-default-features --features "$shards"
+}
+
+# Builds the load program of raftring-member, and the harness as $program. With --help it only runs the harness
+# with these arguments.
+build_harness() {
+    # The harness sleeps during a measurement, so it is not worth optimising.
+    (cd "$root" && cargo build --package raftring-perf --no-default-features)
+    program=$target/debug/raftring-perf
+    if has --help || has -h; then exec "$program" "$@"; fi
+    build --package raftring-member-load
 }
 
 # Compares raftring-member with other libraries. Flags as in `perf/run.sh member --help`.
 compare_libraries() {
-    # The driver sleeps during a measurement, so it is not worth optimising.
-    (cd "$root" && cargo build --package raftring-perf --no-default-features)
-    program=$target/debug/raftring-perf
-    if has --help || has -h; then exec "$program" member --help; fi
-    build --manifest-path member/bench/load/Cargo.toml
+    build_harness member --help
     set -- --program "member=$programs/raftring-member-load" --program "floor=$programs/raftring-member-load" "$@"
     for commit in $(values_of --commit | tr , '\n'); do
         build_load_of "$commit"
@@ -207,6 +216,11 @@ compare_libraries() {
 if [ "${1-}" = member ]; then
     shift
     compare_libraries "$@"
+fi
+if [ "${1-}" = spread ]; then
+    build_harness "$@"
+    shift
+    exec "$program" spread --program "$programs/raftring-member-load" "$@"
 fi
 if [ "${1-}" = servers ]; then
     shift

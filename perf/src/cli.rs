@@ -13,6 +13,7 @@ use crate::affinity::{self, default_cores};
 use crate::measure::floor::link::Wait;
 use crate::measure::plan::{Host, Mode, Pace, Plan, Receive, Sending, WINDOW};
 use crate::member::MemberArgs;
+use crate::member::spread::SpreadArgs;
 use crate::quantity::{count, duration, mebibytes, rate, size, size_in_memory};
 use crate::results::export::Files;
 use crate::results::report::OWN_NAME;
@@ -69,6 +70,8 @@ pub enum Command {
     Tls(TurnsArgs),
     /// Measures durable writes and linearizable reads of raftring-member beside dragonboat and hashicorp/raft.
     Member(MemberArgs),
+    /// Measures raftring-member with spread shards. Without a scenario it runs all but soak.
+    Spread(SpreadArgs),
 }
 
 /// The flags of every load. The programs of other transports take the same flags.

@@ -16,6 +16,7 @@ fn make_target(name: &str, program: &str) -> PathBuf {
     ["cargo", "go"].iter().for_each(|tool| make_program(&target.join(tool), "exit 0"));
     make_program(&target.join("release/raftring-perf"), program);
     make_program(&target.join("lto/raftring-perf"), program);
+    make_program(&target.join("debug/raftring-perf"), program);
     target
 }
 
@@ -77,6 +78,9 @@ fn flags_of_the_caller_replace_the_defaults() {
     }
     for line in ["--tls --results x", "goals --rounds 1 --results x", "push --json=x --hgrm y", "floor"] {
         run(&target, line);
+    }
+    for line in ["spread", "spread idle 3 6", "--lto spread --quick relay", "spread soak 1 --dir x"] {
+        assert!(matches!(run(&target, line), cli::Command::Spread(_)), "{line}");
     }
 }
 

@@ -1,7 +1,7 @@
 //! What a write costs when the state is large, with default settings and writes of 4 KiB.
 //!
 //! ```sh
-//! cargo bench --manifest-path member/Cargo.toml --bench large_state [-- memory|redb MEGABYTES...]
+//! cargo bench --profile release --package raftring-member --bench large_state [-- memory|redb MEGABYTES...]
 //! ```
 //!
 //! One member fills its state, and then overwrites it. After that a second process joins it, under a third of the rate that

@@ -3,7 +3,7 @@
 //	go-libraries dragonboat|hashicorp NUMBER ADDRESS...
 //	go-libraries shards dragonboat SHARDS NUMBER ADDRESS...
 //
-// perf/src/member/cluster.rs describes its requests and responses.
+// perf/src/member/replicated.rs describes its requests and responses.
 package main
 
 import (
@@ -105,7 +105,7 @@ func startWriter(s system) *writer {
 	return w
 }
 
-// load keeps inFlight calls open, and measures as member/bench/load does.
+// load keeps inFlight calls open, and measures as benches/member/load does.
 func load(s system, state *sum, inFlight int, data []byte, writer *writer, warmup, duration time.Duration) {
 	latencies, expected := hdr.New(1, int64(time.Minute), 3), state.bytes.Load()
 	calls, began, start := make([]any, inFlight), make([]time.Duration, inFlight), time.Now()

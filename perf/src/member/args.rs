@@ -18,7 +18,7 @@ pub(super) const FLOOR: &str = "floor";
 const DRAGONBOAT: &str = "dragonboat";
 
 /// The limit of raftring-member.
-const SHARDS_MAX: u64 = 1024;
+pub(super) const SHARDS_MAX: u64 = 1024;
 
 /// What the programs have queues for.
 const IN_FLIGHT_MAX: usize = 16_384;

@@ -1,202 +1,190 @@
-//! The processes of one system on loopback.
+//! Starts, asks and kills the processes of one system on loopback.
 //!
-//! Each runs as `PROGRAM KIND NUMBER ADDRESS...` in an empty directory, reads a request a line, and exits at the end of its
-//! input. The programs are `member/bench/load` and `perf/rivals/go-libraries`.
-//!
-//! | request | response |
-//! |---|---|
-//! | `status` | `leads=BOOL applied=BYTES`, optionally followed by `about=TEXT` |
-//! | `write`, `read` or `read+write`, then `IN_FLIGHT SIZE WARMUP_US DURATION_US` | `measuring` after the warm-up, and after the duration `calls=N elapsed_ns=N p50_ns=N p99_ns=N snapshots=N` |
+//! Each process runs in its own directory, reads a request a line, and exits at the end of its input. The programs are
+//! `benches/member/load` and `perf/rivals/go-libraries`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::str::FromStr;
-use std::sync::mpsc::{self, Receiver};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 
-use super::args::{Load, System};
-use super::table::Run;
-use crate::compare::repeat::{STOLEN_PART_MAX, stolen};
-use crate::machine::{Machine, cpu_ns_of};
-use crate::results::origin::OTHERS_PERCENT_MAX;
-
-/// The limit for a response, an election, and followers that catch up.
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
-const POLL_PAUSE: Duration = Duration::from_millis(10);
-
 /// Attempts to find a port.
 const BINDS_MAX: usize = 100;
+
+/// The file with the standard error of a process, in its directory.
+const LOG: &str = "stderr";
 
 /// An error quotes the last lines that the process has logged.
 const QUOTED_LINES: usize = 5;
 
+#[derive(Clone, Copy)]
+pub(super) struct Settings {
+    /// The limit for a response, and for [`Cluster::wait_until`].
+    pub(super) timeout: Duration,
+    pub(super) poll_pause: Duration,
+    /// The processes log to our standard error, and not to files.
+    pub(super) shows_logs: bool,
+}
+
 /// Dropping it kills the processes and deletes their directories.
 pub(super) struct Cluster {
-    processes: Vec<Process>,
+    program: PathBuf,
     dir: PathBuf,
-    /// The version and settings, if the program reports them.
-    pub(super) about: Option<String>,
-}
-
-impl Cluster {
-    /// Starts the processes, and does not wait for them.
-    pub(super) fn start(system: &System, members: usize, dir: PathBuf) -> Result<Self> {
-        let mut cluster = Self { processes: Vec::new(), dir, about: None };
-        let addresses: Vec<_> = (0..members).map(|_| free_address()).collect::<Result<_>>()?;
-        for number in 0..members {
-            let mut command = Command::new(&system.program);
-            command.arg(&system.kind).arg(number.to_string()).args(&addresses);
-            let process = Process::start(command, &cluster.dir.join(number.to_string()));
-            cluster
-                .processes
-                .push(process.with_context(|| format!("cannot start {}", system.program.display()))?);
-        }
-        Ok(cluster)
-    }
-
-    /// Waits until there is one leader, all members have applied the same writes, and the disk has nothing left to write.
-    /// Returns the leader.
-    pub(super) fn settle(&mut self) -> Result<usize> {
-        let began = Instant::now();
-        loop {
-            let (mut leaders, mut applied) = (Vec::new(), Vec::<u64>::new());
-            for (number, process) in self.processes.iter_mut().enumerate() {
-                let status = process.request("status", PATIENCE)?;
-                leaders.extend(field::<bool>(&status, "leads")?.then_some(number));
-                applied.push(field(&status, "applied")?);
-                self.about = status.split_once("about=").map(|(_, about)| about.to_owned());
-            }
-            if leaders.len() == 1 && applied.iter().all(|bytes| *bytes == applied[0]) {
-                rustix::fs::syncfs(File::open(&self.dir)?)?;
-                return Ok(leaders[0]);
-            }
-            ensure!(
-                began.elapsed() < PATIENCE,
-                "the members disagree: leaders {leaders:?}, applied bytes {applied:?}"
-            );
-            thread::sleep(POLL_PAUSE);
-        }
-    }
-
-    /// Runs a load at the leader, and leaves the cluster idle.
-    pub(super) fn measure(&mut self, load: Load, duration: Duration, cores: &[usize]) -> Result<Run> {
-        let leader = self.settle()?;
-        let run = run_load(&mut self.processes, &[leader], load, duration, cores)?;
-        self.settle().map(|_| run)
-    }
-}
-
-/// Runs a load in each of the `leaders` at once.
-pub(super) fn run_load(
-    processes: &mut [Process],
-    leaders: &[usize],
-    load: Load,
-    duration: Duration,
-    cores: &[usize],
-) -> Result<Run> {
-    let (warmup, size) = (duration / 10, load.size.unwrap_or(0));
-    let request =
-        format!("{} {} {size} {} {}", load.mode(), load.in_flight, warmup.as_micros(), duration.as_micros());
-    leaders.iter().for_each(|leader| processes[*leader].send(&request));
-    let responses =
-        |limit| leaders.iter().map(|leader| processes[*leader].response(limit)).collect::<Result<Vec<_>>>();
-    for response in responses(warmup + PATIENCE)? {
-        ensure!(response == "measuring", "unexpected response: {response}");
-    }
-    let cpu_ns = || processes.iter().map(|process| cpu_ns_of(process.id())).sum::<u64>();
-    let (cpu_before, stolen_before, machine) = (cpu_ns(), stolen(), Machine::watch(cores));
-    let responses = responses(duration + PATIENCE)?;
-    let (cpu_ns, stolen) =
-        (cpu_ns().saturating_sub(cpu_before) as f64, stolen().saturating_sub(stolen_before));
-    let all_percent = machine.origin(None).others_percent.unwrap_or(0.0);
-
-    let run = combine(&responses)?;
-    let elapsed_ns = run.samples as f64 * 1e9 / run.calls_per_s;
-    // `Machine` counts running children as other programs.
-    let others_percent = (all_percent - 100.0 * cpu_ns / elapsed_ns / cores.len() as f64).max(0.0);
-    let stolen_part = stolen.as_nanos() as f64 / elapsed_ns;
-    Ok(Run {
-        cpu_us_per_call: cpu_ns / 1e3 / run.samples as f64,
-        others_percent,
-        is_disturbed: stolen_part >= STOLEN_PART_MAX || others_percent >= OTHERS_PERCENT_MAX,
-        ..run
-    })
-}
-
-/// Adds up the responses of the leaders. The p50 is the mean of theirs, weighted by calls, and the p99 is the highest.
-fn combine(responses: &[String]) -> Result<Run> {
-    let mut run = Run::default();
-    for response in responses {
-        let number = |name| field::<f64>(response, name);
-        let calls = number("calls")?;
-        run.calls_per_s += calls * 1e9 / number("elapsed_ns")?;
-        run.samples += calls as u64;
-        run.p50_us += calls * number("p50_ns")? / 1e3;
-        run.p99_us = run.p99_us.max(number("p99_ns")? / 1e3);
-        run.snapshots += field::<u64>(response, "snapshots")?;
-    }
-    Ok(Run { p50_us: run.p50_us / run.samples as f64, ..run })
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        self.processes.clear();
-        let _ = fs::remove_dir_all(&self.dir);
-    }
+    settings: Settings,
+    /// A member keeps its address when it restarts.
+    addresses: BTreeMap<usize, String>,
+    running: BTreeMap<usize, Process>,
 }
 
 /// Dropping it kills the process, and waits for its exit.
-pub(super) struct Process {
+struct Process {
     child: Child,
     requests: ChildStdin,
     responses: Receiver<String>,
-    log: PathBuf,
 }
 
-impl Process {
-    pub(super) fn start(mut command: Command, dir: &Path) -> Result<Self> {
-        fs::create_dir_all(dir)?;
-        let log = dir.join("stderr");
-        command.current_dir(dir).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(File::create(&log)?);
-        let mut child = command.spawn()?;
+/// A line of words, most of which are `NAME=VALUE`.
+#[derive(Debug)]
+pub(super) struct Response(pub(super) String);
+
+impl Cluster {
+    /// Chooses addresses for the initial members, in the order of their numbers. It starts no process.
+    pub(super) fn new(program: &Path, members: usize, dir: PathBuf, settings: Settings) -> Result<Self> {
+        let sorted: BTreeSet<_> = (0..members).map(|_| free_address()).collect::<Result<_>>()?;
+        let addresses = sorted.into_iter().enumerate().collect();
+        Ok(Self { program: program.to_owned(), dir, settings, addresses, running: BTreeMap::new() })
+    }
+
+    /// Chooses an address for a member that joins, unless it has one.
+    pub(super) fn add_address(&mut self, member: usize) -> Result<()> {
+        self.addresses.entry(member).or_insert(free_address()?);
+        Ok(())
+    }
+
+    /// The addresses of these members, with spaces between them.
+    pub(super) fn addresses(&self, members: impl IntoIterator<Item = usize>) -> String {
+        members.into_iter().map(|member| self.addresses[&member].as_str()).collect::<Vec<_>>().join(" ")
+    }
+
+    /// Starts the process with the words of `arguments`. The first request to it waits for its start.
+    pub(super) fn start(&mut self, member: usize, arguments: &str) -> Result<()> {
+        let dir = self.dir(member);
+        fs::create_dir_all(&dir)?;
+        let mut command = Command::new(&self.program);
+        command.args(arguments.split(' ')).current_dir(&dir).stdin(Stdio::piped()).stdout(Stdio::piped());
+        if !self.settings.shows_logs {
+            command.stderr(File::create(dir.join(LOG))?);
+        }
+        let mut child =
+            command.spawn().with_context(|| format!("cannot start {}", self.program.display()))?;
         let (requests, output) = child.stdin.take().zip(child.stdout.take()).context("it has no pipes")?;
         let (sender, responses) = mpsc::sync_channel(1);
         thread::spawn(move || {
             BufReader::new(output).lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
         });
-        Ok(Self { child, requests, responses, log })
+        self.running.insert(member, Process { child, requests, responses });
+        Ok(())
     }
 
-    pub(super) fn id(&self) -> u32 {
-        self.child.id()
+    /// Sends SIGKILL, and waits for the exit.
+    pub(super) fn kill(&mut self, member: usize) {
+        self.running.remove(&member);
     }
 
-    pub(super) fn request(&mut self, line: &str, limit: Duration) -> Result<String> {
-        self.send(line);
-        self.response(limit)
+    /// The members that run, in ascending order.
+    pub(super) fn members(&self) -> Vec<usize> {
+        self.running.keys().copied().collect()
     }
 
-    fn send(&mut self, line: &str) {
-        // If the process has exited, `response` reports why.
-        let _ = self.requests.write_all(format!("{line}\n").as_bytes());
+    pub(super) fn dir(&self, member: usize) -> PathBuf {
+        self.dir.join(member.to_string())
     }
 
-    fn response(&self, limit: Duration) -> Result<String> {
-        self.responses.recv_timeout(limit).map_err(|error| {
-            let what =
-                if error == mpsc::RecvTimeoutError::Timeout { "does not respond" } else { "has exited" };
-            let log = fs::read_to_string(&self.log).unwrap_or_default();
-            let lines: Vec<_> = log.lines().collect();
-            anyhow!("a process {what}: {}", lines[lines.len().saturating_sub(QUOTED_LINES)..].join("\n"))
-        })
+    pub(super) fn pid(&self, member: usize) -> u32 {
+        self.running[&member].child.id()
+    }
+
+    pub(super) fn pids(&self) -> impl Iterator<Item = u32> {
+        self.running.values().map(|process| process.child.id())
+    }
+
+    pub(super) fn ask(&self, member: usize, request: &str) -> Result<Response> {
+        self.send(member, request);
+        self.receive(member, Duration::ZERO)
+    }
+
+    /// Asks one member after another.
+    pub(super) fn ask_all(&self, request: &str) -> Result<Vec<Response>> {
+        self.running.keys().map(|member| self.ask(*member, request)).collect()
+    }
+
+    pub(super) fn send(&self, member: usize, request: &str) {
+        // If the process has exited, `receive` reports why.
+        let _ = (&self.running[&member].requests).write_all(format!("{request}\n").as_bytes());
+    }
+
+    /// Waits for a response that is due after `delay`.
+    pub(super) fn receive(&self, member: usize, delay: Duration) -> Result<Response> {
+        match self.running[&member].responses.recv_timeout(delay + self.settings.timeout) {
+            Ok(line) => Ok(Response(line)),
+            Err(RecvTimeoutError::Timeout) => {
+                Err(anyhow!("a process does not respond: {}", self.log(member)))
+            }
+            Err(RecvTimeoutError::Disconnected) => Err(anyhow!("a process has exited: {}", self.log(member))),
+        }
+    }
+
+    /// Repeats `sample` until its result `holds`, and returns that result.
+    pub(super) fn wait_until<T: Debug>(
+        &self,
+        failure: &str,
+        sample: impl Fn() -> Result<T>,
+        holds: impl Fn(&T) -> bool,
+    ) -> Result<T> {
+        let began = Instant::now();
+        loop {
+            let found = sample()?;
+            if holds(&found) {
+                return Ok(found);
+            }
+            ensure!(began.elapsed() < self.settings.timeout, "{failure}: {found:?}");
+            thread::sleep(self.settings.poll_pause);
+        }
+    }
+
+    /// Waits until the disk has nothing left to write.
+    pub(super) fn sync(&self) -> Result<()> {
+        Ok(rustix::fs::syncfs(File::open(&self.dir)?)?)
+    }
+
+    /// The last lines that the member has logged.
+    fn log(&self, member: usize) -> String {
+        let Ok(log) = fs::read_to_string(self.dir(member).join(LOG)) else {
+            return format!("see the log of member {member} above");
+        };
+        let lines: Vec<_> = log.lines().collect();
+        lines[lines.len().saturating_sub(QUOTED_LINES)..].join("\n")
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        // All processes get the signal at once, so that none warns of the others.
+        for process in self.running.values_mut() {
+            let _ = process.child.kill();
+        }
+        self.running.clear();
+        let _ = fs::remove_dir_all(&self.dir);
     }
 }
 
@@ -207,8 +195,40 @@ impl Drop for Process {
     }
 }
 
+impl Response {
+    pub(super) fn field<T: FromStr>(&self, name: &str) -> Result<T> {
+        let value = self.0.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
+        value
+            .and_then(|value| value.parse().ok())
+            .with_context(|| format!("no valid {name}= in {:?}", self.0))
+    }
+
+    /// The values of a field that has commas between them.
+    pub(super) fn list<T: FromStr>(&self, name: &str) -> Result<Vec<T>> {
+        let text: String = self.field(name)?;
+        let values = text.split_terminator(',').map(|value| value.parse().ok());
+        values.collect::<Option<_>>().with_context(|| format!("{name}= has an invalid value"))
+    }
+
+    /// The rest of the line after `about=`.
+    pub(super) fn about(&self) -> Option<String> {
+        self.0.split_once("about=").map(|(_, about)| about.to_owned())
+    }
+
+    pub(super) fn expect(&self, line: &str) -> Result<()> {
+        ensure!(self.0 == line, "unexpected response: {}", self.0);
+        Ok(())
+    }
+}
+
+/// True if the members have `total` of something, and their `counts` differ by at most one.
+pub(super) fn is_even(counts: impl ExactSizeIterator<Item = usize> + Clone, total: usize) -> bool {
+    let share = total / counts.len()..=total.div_ceil(counts.len());
+    counts.clone().all(|count| share.contains(&count)) && counts.sum::<usize>() == total
+}
+
 /// An address that no earlier call has returned. The kernel may choose a port again before its process listens on it.
-pub(super) fn free_address() -> Result<String> {
+fn free_address() -> Result<String> {
     static USED: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
     for _ in 0..BINDS_MAX {
         let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
@@ -217,25 +237,4 @@ pub(super) fn free_address() -> Result<String> {
         }
     }
     Err(anyhow!("there is no free port on 127.0.0.1"))
-}
-
-pub(super) fn field<T: FromStr>(response: &str, name: &str) -> Result<T> {
-    let value = response.split(' ').find_map(|word| word.strip_prefix(name)?.strip_prefix('='));
-    value.and_then(|value| value.parse().ok()).with_context(|| format!("no valid {name}= in {response:?}"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_rates_of_several_leaders_add_up() {
-        let responses = [
-            "calls=300 elapsed_ns=1000000000 p50_ns=1000 p99_ns=9000 snapshots=1",
-            "calls=100 elapsed_ns=2000000000 p50_ns=5000 p99_ns=7000 snapshots=2",
-        ];
-        let run = combine(&responses.map(str::to_owned)).expect("they have all fields");
-        assert_eq!((run.calls_per_s, run.p50_us, run.p99_us), (350.0, 2.0, 9.0));
-        assert_eq!((run.samples, run.snapshots), (400, 3));
-    }
 }

@@ -1,22 +1,32 @@
 //! Measures raftring-member as a library, beside other libraries and the floor of the disk.
 //!
 //! Each round starts a cluster of every system, and runs each load on one after another while the others are idle.
+//!
+//! | module | role |
+//! |---|---|
+//! | `cluster`, `usage` | the harness: starts processes, asks them, waits, and samples their usage |
+//! | `replicated` | measurements of a cluster in which each process has every replica |
+//! | this one, `shards` | the rounds of `perf/run.sh member`, without and with `--shards` |
+//! | [`spread`] | the scenarios of `perf/run.sh spread` |
 
 mod args;
 mod cluster;
+mod replicated;
 mod shards;
+pub mod spread;
 mod table;
+mod usage;
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 
 pub use self::args::MemberArgs;
-use self::args::{FLOOR, System};
-use self::cluster::Cluster;
-use self::table::Case;
+use self::args::{FLOOR, Load, System};
+use self::replicated::{Leaders, ReplicatedCluster};
+use self::table::{Case, Run};
 use crate::affinity;
 use crate::machine::Machine;
 use crate::measure::scratch::Scratch;
@@ -50,12 +60,15 @@ pub fn run(args: &MemberArgs, progress: &Progress) -> Result<()> {
         for round in 0..args.rounds() {
             let start = |system: &System| {
                 let dir = scratch.path().join(system.name.replace('/', "-"));
-                anyhow::Ok((system.name.clone(), Cluster::start(system, of_size[0].members, dir)?))
+                anyhow::Ok((
+                    system.name.clone(),
+                    ReplicatedCluster::start(system, of_size[0].members, None, dir)?,
+                ))
             };
             let mut clusters: BTreeMap<_, _> = systems.iter().map(start).collect::<Result<_>>()?;
-            for (name, cluster) in &mut clusters {
-                cluster.settle().map_err(|error| error.context(format!("{name} does not start")))?;
-                abouts.extend(cluster.about.clone().map(|about| (name.clone(), about)));
+            for (name, cluster) in &clusters {
+                cluster.rest(Leaders::Anywhere).with_context(|| format!("{name} does not start"))?;
+                abouts.extend(cluster.about()?.map(|about| (name.clone(), about)));
             }
             for case in interleave(of_size, round) {
                 progress.step(
@@ -64,8 +77,7 @@ pub fn run(args: &MemberArgs, progress: &Progress) -> Result<()> {
                     began.elapsed(),
                     &case.to_string(),
                 );
-                let cluster = clusters.get_mut(case.system).expect("every system has a cluster");
-                let outcome = cluster.measure(case.load, args.duration(), &cores);
+                let outcome = measure(&clusters[case.system], case.load, args.duration(), &cores);
                 progress.clear();
                 match outcome {
                     Ok(run) => {
@@ -90,6 +102,14 @@ pub fn run(args: &MemberArgs, progress: &Progress) -> Result<()> {
     print_origin(&mut out, args, &cores, abouts.values())?;
     writeln!(out, "Each library takes a snapshot and compacts its log after 64 MiB of writes.")?;
     end(out, args, &scratch, failed)
+}
+
+/// Runs a load on an idle cluster, and leaves it idle.
+fn measure(cluster: &ReplicatedCluster, load: Load, duration: Duration, cores: &[usize]) -> Result<Run> {
+    cluster.rest(Leaders::Anywhere)?;
+    let run = cluster.measure(load, duration, cores)?;
+    cluster.rest(Leaders::Anywhere)?;
+    Ok(run)
 }
 
 fn print_origin<'a>(

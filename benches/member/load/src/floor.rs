@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, poll};
 
-use crate::meter::Meter;
-use crate::{Outcome, System};
+use crate::meter::Load;
+use crate::{DATA, Outcome, serve, unknown};
 
 /// Blocks are written one after another, and start again at offset 0 before they would pass this size.
 const FILE_BYTES: u64 = 4 << 20;
@@ -33,7 +33,7 @@ struct Log {
 
 impl Log {
     fn create() -> io::Result<Self> {
-        let mut file = File::create("data")?;
+        let mut file = File::create(DATA)?;
         // Page by page: a larger write may create large folios, which every fdatasync would write whole.
         (0..FILE_BYTES / 4096).try_for_each(|_| file.write_all(&[0; 4096]))?;
         file.sync_all()?;
@@ -53,41 +53,53 @@ impl Log {
     }
 }
 
-enum Floor {
-    Leader { log: Log, followers: Vec<Follower> },
-    Follower,
-}
-
 struct Follower {
     stream: TcpStream,
     /// Blocks that it has not acknowledged. An ack is one byte.
     unacked: usize,
 }
 
-pub(crate) fn start(number: usize, addresses: &[String]) -> Outcome<impl System> {
+pub(crate) fn run(number: usize, addresses: &[&str]) -> Outcome {
     let (leader, others) = addresses.split_first().ok_or("the leader has no address")?;
     let log = Log::create()?;
-    if number > 0 {
-        let dial = |_| TcpStream::connect(leader).inspect_err(|_| thread::sleep(DIAL_PAUSE)).ok();
-        let stream = (0..DIALS_MAX).find_map(dial).ok_or("the leader does not listen")?;
-        thread::spawn(move || {
-            let Err(error) = follow(&stream, log);
-            eprintln!("the follower stops: {error}");
-            std::process::exit(1);
-        });
-        return Ok(Floor::Follower);
-    }
-    let listener = TcpListener::bind(leader)?;
-    let accept = |_| {
+    if number == 0 { run_leader(leader, others.len(), log) } else { run_follower(leader, log) }
+}
+
+fn run_leader(address: &str, follower_count: usize, mut log: Log) -> Outcome {
+    let listener = TcpListener::bind(address)?;
+    let mut followers = Vec::new();
+    for _ in 0..follower_count {
         let (stream, _) = listener.accept()?;
-        stream.set_nodelay(true).map(|()| Follower { stream, unacked: 0 })
-    };
-    Ok(Floor::Leader { log, followers: others.iter().map(accept).collect::<io::Result<_>>()? })
+        stream.set_nodelay(true)?;
+        followers.push(Follower { stream, unacked: 0 });
+    }
+    serve(|request| match request {
+        ["status"] => print_status(true),
+        ["write", load @ ..] => replicate(&mut log, &mut followers, Load::start(load)?),
+        _ => unknown(request),
+    })
+}
+
+fn run_follower(leader: &str, log: Log) -> Outcome {
+    let dial = |_| TcpStream::connect(leader).inspect_err(|_| thread::sleep(DIAL_PAUSE)).ok();
+    let stream = (0..DIALS_MAX).find_map(dial).ok_or("the leader does not listen")?;
+    thread::spawn(move || {
+        let Err(error) = follow(&stream, log);
+        eprintln!("the follower stops: {error}");
+        std::process::exit(1);
+    });
+    serve(|request| if request == ["status"] { print_status(false) } else { unknown(request) })
+}
+
+fn print_status(leads: bool) -> Outcome {
+    Ok(writeln!(io::stdout(), "leads={leads} applied={}", PERSISTED.load(Ordering::Relaxed))?)
 }
 
 fn follow(mut stream: &TcpStream, mut log: Log) -> io::Result<std::convert::Infallible> {
     stream.set_nodelay(true)?;
-    let (mut reader, mut header, mut block) = (BufReader::new(stream), [0; HEADER_BYTES], Vec::new());
+    let mut reader = BufReader::new(stream);
+    let mut header = [0; HEADER_BYTES];
+    let mut block = Vec::new();
     loop {
         reader.read_exact(&mut header)?;
         block.resize(u64::from_le_bytes(header) as usize, 0);
@@ -97,37 +109,23 @@ fn follow(mut stream: &TcpStream, mut log: Log) -> io::Result<std::convert::Infa
     }
 }
 
-impl System for Floor {
-    fn leads(&self) -> bool {
-        matches!(self, Self::Leader { .. })
-    }
-
-    fn applied(&self) -> u64 {
-        PERSISTED.load(Ordering::Relaxed)
-    }
-
-    fn load(&mut self, in_flight: usize, data: Option<&[u8]>, meter: &mut Meter) -> Outcome {
-        let (Self::Leader { log, followers }, Some(data)) = (self, data) else {
-            return Err("the floor has only writes at its first process".into());
-        };
-        let block = data.repeat(in_flight);
-        let message = [&(block.len() as u64).to_le_bytes()[..], &block].concat();
-        let mut next = Some(Instant::now());
-        while let Some(began) = next {
-            for follower in followers.iter_mut() {
-                follower.stream.write_all(&message)?;
-                follower.unacked += 1;
-            }
-            log.persist(&block)?;
-            while followers.iter().filter(|follower| follower.unacked == 0).count()
-                < followers.len().div_ceil(2)
-            {
-                read_acks(followers)?;
-            }
-            next = meter.record(began, in_flight as u64);
+fn replicate(log: &mut Log, followers: &mut [Follower], mut load: Load) -> Outcome {
+    let block = load.data.repeat(load.in_flight);
+    let message = [&(block.len() as u64).to_le_bytes()[..], &block].concat();
+    let mut next = Some(Instant::now());
+    while let Some(began) = next {
+        for follower in followers.iter_mut() {
+            follower.stream.write_all(&message)?;
+            follower.unacked += 1;
         }
-        Ok(())
+        log.persist(&block)?;
+        while followers.iter().filter(|follower| follower.unacked == 0).count() < followers.len().div_ceil(2)
+        {
+            read_acks(followers)?;
+        }
+        next = load.meter.record(began, load.in_flight as u64);
     }
+    Ok(())
 }
 
 /// Waits for at least one ack.

@@ -1,64 +1,70 @@
-//! One process of a cluster that `perf/run.sh member` measures: `raftring-member-load member|floor NUMBER ADDRESS...`,
-//! or `raftring-member-load shards member|database SHARDS NUMBER ADDRESS...`.
+//! One process of a cluster that `perf/run.sh member` or `perf/run.sh spread` measures.
 //!
-//! `perf/src/member/cluster.rs` describes its requests and responses.
+//! It reads a request a line, and exits at the end of its input. `perf/src/member/replicated.rs` and
+//! `perf/src/member/spread/cluster.rs` describe its arguments, requests and responses.
 
 mod floor;
 mod member;
 mod meter;
 #[cfg(feature = "shards")]
 mod shards;
+#[cfg(feature = "spread")]
+mod spread;
 
 use std::error::Error;
-use std::time::Duration;
 use std::{env, io};
 
-use meter::Meter;
+use raftring_member::Config;
 
-type Outcome<T = ()> = Result<T, Box<dyn Error>>;
+/// The data directory, in the current directory.
+const DATA: &str = "data";
 
-/// The measured system, as one of its processes sees it.
-trait System {
-    fn leads(&self) -> bool;
-    /// The bytes of all writes that this process has applied.
-    fn applied(&self) -> u64;
-    /// Keeps `in_flight` calls open until the meter stops: writes of `data`, or reads.
-    fn load(&mut self, in_flight: usize, data: Option<&[u8]>, meter: &mut Meter) -> Outcome;
-    /// Keeps `in_flight` reads open, while another thread writes 256 bytes at a time.
-    fn read_beside_writer(&mut self, _in_flight: usize, _: &mut Meter) -> Outcome {
-        Err("this system has no reads".into())
-    }
-}
+type Outcome<T = ()> = Result<T, Box<dyn Error + Send + Sync>>;
 
 fn main() -> Outcome {
-    let arguments: Vec<String> = env::args().collect();
+    let arguments: Vec<String> = env::args().skip(1).collect();
+    let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     match &arguments[..] {
-        [_, name, number, all @ ..] if name == "member" => serve(member::start(number.parse()?, all)?),
-        [_, name, number, all @ ..] if name == "floor" => serve(floor::start(number.parse()?, all)?),
+        ["floor", number, addresses @ ..] => floor::run(number.parse()?, addresses),
+        ["member", number, addresses @ ..] => member::run(initial_member(number, addresses)?),
         #[cfg(feature = "shards")]
-        [_, name, kind, count, number, all @ ..] if name == "shards" => {
-            shards::run(kind, count.parse()?, number.parse()?, all)
+        ["shards", kind, count, number, addresses @ ..] => {
+            shards::run(kind, count.parse()?, initial_member(number, addresses)?)
         }
-        _ => Err("this program is started by `perf/run.sh member`".into()),
+        #[cfg(feature = "spread")]
+        ["spread", count, state_bytes, replace_after, writer, address, members @ ..] => {
+            let mut config = config(address, members);
+            if *replace_after != "default" {
+                config.replace_after = meter::micros(replace_after)?;
+            }
+            spread::run(count.parse()?, state_bytes.parse()?, writer.parse()?, config)
+        }
+        _ => Err("this program is started by `perf/run.sh member` and `perf/run.sh spread`".into()),
     }
 }
 
-fn serve(mut system: impl System) -> Outcome {
+fn initial_member(number: &str, addresses: &[&str]) -> Outcome<Config> {
+    let address = addresses.get(number.parse::<usize>()?).ok_or("this member has no address")?;
+    Ok(config(address, addresses))
+}
+
+fn config(address: &str, members: &[&str]) -> Config {
+    let members: Vec<_> = members.iter().copied().map(url).collect();
+    Config::new("bench", url(address), &members)
+}
+
+fn url(address: &str) -> String {
+    format!("http://{address}")
+}
+
+/// Calls `respond` with the words of each request. It prints the response.
+fn serve(mut respond: impl FnMut(&[&str]) -> Outcome) -> Outcome {
     for line in io::stdin().lines() {
-        let line = line?;
-        match line.split(' ').collect::<Vec<_>>()[..] {
-            ["status"] => println!("leads={} applied={}", system.leads(), system.applied()),
-            [mode @ ("write" | "read" | "read+write"), in_flight, size, warmup, duration] => {
-                let [warmup, duration] = [warmup.parse()?, duration.parse()?].map(Duration::from_micros);
-                let data = vec![7; size.parse()?];
-                let mut meter = Meter::start(warmup, duration)?;
-                match mode {
-                    "read+write" => system.read_beside_writer(in_flight.parse()?, &mut meter)?,
-                    _ => system.load(in_flight.parse()?, (mode == "write").then_some(&data), &mut meter)?,
-                }
-            }
-            _ => return Err(format!("unknown request: {line}").into()),
-        }
+        respond(&line?.split(' ').collect::<Vec<_>>())?;
     }
     Ok(())
+}
+
+fn unknown<T>(request: &[&str]) -> Outcome<T> {
+    Err(format!("unknown request: {}", request.join(" ")).into())
 }

@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Instant;
 
-use raftring_member::{Config, Entry, Member, StateMachine};
+use raftring_member::{Config, Entry, Member, Pending, StateMachine};
 
-use crate::meter::{Meter, SNAPSHOTS};
-use crate::{Outcome, System};
+use crate::meter::{Load, SNAPSHOTS};
+use crate::{DATA, Outcome, serve, unknown};
 
 /// A copy of the state, which needs no linearizable read.
 static APPLIED: AtomicU64 = AtomicU64::new(0);
@@ -43,61 +43,61 @@ impl StateMachine for Sum {
     }
 }
 
-pub(crate) fn start(number: usize, addresses: &[String]) -> Outcome<impl System> {
-    let urls: Vec<_> = addresses.iter().map(|address| format!("http://{address}")).collect();
-    let url = urls.get(number).ok_or("this member has no address")?;
-    Ok(Member::open("data", Config::new("bench", url, &urls), Sum(0))?)
+pub(crate) fn run(config: Config) -> Outcome {
+    let member = Member::open(DATA, config, Sum(0))?;
+    serve(|request| match request {
+        ["status"] => {
+            let status = member.status();
+            let leads = status.leader == Some(status.url);
+            Ok(writeln!(io::stdout(), "leads={leads} applied={}", APPLIED.load(Ordering::Relaxed))?)
+        }
+        ["write", load @ ..] => keep_open(&member, Load::start(load)?, |data| member.write(data)),
+        ["read", load @ ..] => keep_open(&member, Load::start(load)?, |_| member.read(|sum| sum.0)),
+        ["read+write", load @ ..] => read_beside_writer(&member, Load::start(load)?),
+        _ => unknown(request),
+    })
 }
 
-impl System for Member<Sum> {
-    fn leads(&self) -> bool {
-        let status = self.status();
-        status.leader == Some(status.url)
+/// Keeps the calls of the load open until its meter stops. Each call returns the sum. A load of reads has no data.
+fn keep_open(member: &Member<Sum>, mut load: Load, call: impl Fn(&[u8]) -> Pending<u64>) -> Outcome {
+    let mut expected = member.read(|sum| sum.0).wait()?;
+    let mut open: VecDeque<_> = (0..load.in_flight).map(|_| (Instant::now(), call(&load.data))).collect();
+    while let Some((began, pending)) = open.pop_front() {
+        expected += load.data.len() as u64;
+        if pending.wait()? != expected {
+            return Err("a write was lost, repeated or reordered".into());
+        }
+        open.extend(load.meter.record(began, 1).map(|now| (now, call(&load.data))));
     }
+    Ok(())
+}
 
-    fn applied(&self) -> u64 {
-        APPLIED.load(Ordering::Relaxed)
-    }
-
-    fn load(&mut self, in_flight: usize, data: Option<&[u8]>, meter: &mut Meter) -> Outcome {
-        let call = || data.map_or_else(|| self.read(|sum| sum.0), |data| self.write(data));
-        let mut expected = self.read(|sum| sum.0).wait()?;
-        let mut open: VecDeque<_> = (0..in_flight).map(|_| (Instant::now(), call())).collect();
-        while let Some((began, pending)) = open.pop_front() {
-            expected += data.map_or(0, |data| data.len() as u64);
-            if pending.wait()? != expected {
-                return Err("a write was lost, repeated or reordered".into());
-            }
-            open.extend(meter.record(began, 1).map(|now| (now, call())));
+/// Keeps reads open, while another thread writes 256 bytes at a time.
+fn read_beside_writer(member: &Member<Sum>, mut load: Load) -> Outcome {
+    let acknowledged = AtomicU64::new(0);
+    let is_over = AtomicBool::new(false);
+    let write = || -> Outcome {
+        while !is_over.load(Ordering::SeqCst) {
+            acknowledged.store(member.write(vec![7; 256]).wait()?, Ordering::SeqCst);
         }
         Ok(())
-    }
-
-    fn read_beside_writer(&mut self, in_flight: usize, meter: &mut Meter) -> Outcome {
-        let (member, acknowledged, is_over) = (&*self, AtomicU64::new(0), AtomicBool::new(false));
-        let write = || {
-            while !is_over.load(Ordering::SeqCst) {
-                acknowledged.store(member.write(vec![7; 256]).wait()?, Ordering::SeqCst);
+    };
+    let mut read = || {
+        let call = |now| (now, acknowledged.load(Ordering::SeqCst), member.read(|sum| sum.0));
+        let mut open: VecDeque<_> = (0..load.in_flight).map(|_| call(Instant::now())).collect();
+        while let Some((began, least, pending)) = open.pop_front() {
+            if pending.wait()? < least {
+                return Err("a read was stale".into());
             }
-            Ok::<_, raftring_member::Error>(())
-        };
-        let mut read = || {
-            let call = |now| (now, acknowledged.load(Ordering::SeqCst), member.read(|sum| sum.0));
-            let mut open: VecDeque<_> = (0..in_flight).map(|_| call(Instant::now())).collect();
-            while let Some((began, least, pending)) = open.pop_front() {
-                if pending.wait()? < least {
-                    return Err("a read was stale".into());
-                }
-                open.extend(meter.record(began, 1).map(call));
-            }
-            Ok(())
-        };
-        thread::scope(|scope| {
-            let writer = scope.spawn(write);
-            let outcome = read();
-            is_over.store(true, Ordering::SeqCst);
-            writer.join().map_err(|_| "the writer has panicked")??;
-            outcome
-        })
-    }
+            open.extend(load.meter.record(began, 1).map(call));
+        }
+        Ok(())
+    };
+    thread::scope(|scope| {
+        let writer = scope.spawn(write);
+        let outcome = read();
+        is_over.store(true, Ordering::SeqCst);
+        writer.join().map_err(|_| "the writer has panicked")??;
+        outcome
+    })
 }

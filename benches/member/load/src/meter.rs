@@ -5,12 +5,20 @@ use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 
-use crate::Outcome;
+use crate::{Outcome, unknown};
 
 /// The snapshots that this process has taken.
 pub(crate) static SNAPSHOTS: AtomicU64 = AtomicU64::new(0);
 
 const LATENCY_NS_MAX: u64 = 60_000_000_000;
+
+/// The arguments of a request for a load.
+pub(crate) struct Load {
+    pub(crate) in_flight: usize,
+    /// The data of each write.
+    pub(crate) data: Vec<u8>,
+    pub(crate) meter: Meter,
+}
 
 pub(crate) struct Meter {
     phase: Phase,
@@ -25,8 +33,24 @@ enum Phase {
     Stopped,
 }
 
+impl Load {
+    /// Parses `IN_FLIGHT SIZE WARMUP_US DURATION_US`, and starts the warm-up.
+    pub(crate) fn start(arguments: &[&str]) -> Outcome<Self> {
+        let [in_flight, size, warmup, duration] = arguments else { return unknown(arguments) };
+        Ok(Self {
+            in_flight: in_flight.parse()?,
+            data: vec![7; size.parse()?],
+            meter: Meter::start(micros(warmup)?, micros(duration)?)?,
+        })
+    }
+}
+
+pub(crate) fn micros(word: &str) -> Outcome<Duration> {
+    Ok(Duration::from_micros(word.parse()?))
+}
+
 impl Meter {
-    pub(crate) fn start(warmup: Duration, duration: Duration) -> Outcome<Self> {
+    fn start(warmup: Duration, duration: Duration) -> Outcome<Self> {
         let latencies = Histogram::new_with_bounds(1, LATENCY_NS_MAX, 3)?;
         Ok(Self { phase: Phase::WarmUp { until: Instant::now() + warmup }, duration, latencies })
     }
@@ -54,7 +78,8 @@ impl Meter {
     }
 
     fn report(&self, elapsed: Duration, snapshots: u64) {
-        let (calls, elapsed) = (self.latencies.len(), elapsed.as_nanos());
+        let calls = self.latencies.len();
+        let elapsed = elapsed.as_nanos();
         let [p50, p99] = [50.0, 99.0].map(|percentile| self.latencies.value_at_percentile(percentile));
         println!("calls={calls} elapsed_ns={elapsed} p50_ns={p50} p99_ns={p99} snapshots={snapshots}");
     }

@@ -2,7 +2,6 @@
 //!
 //! Only one cluster runs at a time, because hundreds of idle shards would take CPU time from the measured ones.
 
-mod cluster;
 mod figures;
 
 use std::collections::BTreeSet;
@@ -12,9 +11,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 
-use self::cluster::Cluster;
 use self::figures::{Figure, Figures};
 use super::args::{Load, MemberArgs, OWN, Step, System};
+use super::replicated::{Leaders, ReplicatedCluster};
 use super::table::{self, Case, Run};
 use crate::affinity;
 use crate::measure::scratch::Scratch;
@@ -108,16 +107,20 @@ impl<'a> Series<'a> {
         if visit.steps == [Step::Disk] {
             system.kind = DATABASE.to_owned();
         }
-        let mut cluster = Cluster::start(system, self.members, self.shards, dir.join("cluster"))?;
+        let mut cluster =
+            ReplicatedCluster::start(&system, self.members, Some(self.shards), dir.join("cluster"))?;
+        cluster.probe()?;
+        cluster.settle(Leaders::Anywhere)?;
+        let about = cluster.about()?;
         for &step in &visit.steps {
             self.measure(&mut cluster, visit, step, out).map_err(|error| error.context(step))?;
         }
-        Ok(cluster.about.take())
+        Ok(about)
     }
 
     fn measure(
         &mut self,
-        cluster: &mut Cluster,
+        cluster: &mut ReplicatedCluster,
         visit: &Visit<'a>,
         step: Step,
         out: &mut Vec<u8>,
@@ -127,7 +130,9 @@ impl<'a> Series<'a> {
         let head = format!("RESULT impl={system} mode={step} members={members} shards={shards}");
         match step {
             Step::Calls(load) => {
-                let (case, run) = (self.case(load, system), cluster.write(load, duration, self.cores)?);
+                cluster.rest(Leaders::Even)?;
+                let run = cluster.measure(load, duration, self.cores)?;
+                let case = self.case(load, system);
                 table::print_result(out, case, round, run)?;
                 self.runs.push((case, run));
             }
@@ -163,11 +168,11 @@ impl<'a> Series<'a> {
         Ok(())
     }
 
-    /// Writes at least `bytes`.
-    fn disk_bytes_per_byte(&self, cluster: &mut Cluster, bytes: u64) -> Result<f64> {
+    /// Writes at least `bytes`, and leaves dirty pages to the kernel.
+    fn disk_bytes_per_byte(&self, cluster: &ReplicatedCluster, bytes: u64) -> Result<f64> {
         let (applied_before, written_before) = cluster.bytes()?;
         loop {
-            cluster.write_unsynced(DISK_LOAD.spread_over(self.shards), DISK_LOAD_DURATION, self.cores)?;
+            cluster.measure(DISK_LOAD.spread_over(self.shards), DISK_LOAD_DURATION, self.cores)?;
             let (applied, written) = cluster.bytes()?;
             if applied >= applied_before + bytes {
                 return Ok((written - written_before) / (applied - applied_before) as f64);

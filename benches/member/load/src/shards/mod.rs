@@ -1,6 +1,4 @@
 //! raftring-member with shards and its default settings. The state of a shard is the number of bytes written to it.
-//!
-//! `perf/src/member/shards/cluster.rs` describes the requests and responses.
 
 mod database;
 
@@ -9,20 +7,20 @@ use std::collections::VecDeque;
 use std::io::{self, BufRead, Write};
 use std::path::Path;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use futures_executor::block_on;
 use futures_util::future::{join_all, try_join_all};
 use raftring_member::{Config, Entry, Layout, Shard, Sharded, Shards, StateMachine};
 
 use self::database::Database;
-use crate::Outcome;
-use crate::meter::{Meter, SNAPSHOTS};
+use crate::meter::{Load, Meter, SNAPSHOTS};
+use crate::{DATA, Outcome, serve, unknown};
 
-/// A probe writes at most so often to one shard.
+/// The most writes that a probe sends to one shard.
 const ATTEMPTS_MAX: usize = 100;
 
-/// It answers each write and query with its sum.
+/// The state answers each write and query with its sum.
 #[derive(Clone, Copy)]
 struct Sum(u64);
 
@@ -56,28 +54,25 @@ impl Sharded for Sum {
     }
 }
 
-pub(crate) fn run(kind: &str, count: u16, number: usize, addresses: &[String]) -> Outcome {
-    let urls: Vec<_> = addresses.iter().map(|address| format!("http://{address}")).collect();
-    let config = Config::new("bench", urls.get(number).ok_or("this member has no address")?, &urls);
-    let layout = Layout::everywhere(count);
+pub(crate) fn run(kind: &str, count: u16, config: Config) -> Outcome {
     match kind {
-        "member" => serve(&Shards::open("data", config, layout, |_, _| Ok(Sum(0)))?),
-        "database" => serve(&Shards::open("data", config, layout, |_, dir: &Path| Database::open(dir))?),
+        "member" => run_with(count, config, |_| Ok(Sum(0))),
+        "database" => run_with(count, config, Database::open),
         _ => Err(format!("{kind} has no shards: give member or database").into()),
     }
 }
 
-fn serve<S: Sharded>(shards: &Shards<S>) -> Outcome {
-    for line in io::stdin().lines() {
-        let line = line?;
-        match line.split(' ').collect::<Vec<_>>()[..] {
+fn run_with<S: Sharded>(count: u16, config: Config, open: fn(&Path) -> io::Result<S>) -> Outcome {
+    let shards = Shards::open(DATA, config, Layout::everywhere(count), move |_, dir: &Path| open(dir))?;
+    serve(|request| {
+        match request {
             ["status"] => {
                 let status = shards.status();
                 let health = status.shards.ok_or("the status has no shards")?;
                 let is_ready = health.leaderless.is_empty()
                     && health.under_replicated.is_empty()
                     && (status.can_lose_voter || status.voters.len() < 3);
-                println!("led={} ready={is_ready} applied={}", health.led, applied(shards)?);
+                println!("led={} ready={is_ready} applied={}", health.led, applied(&shards)?);
             }
             // The members spread their leaders themselves.
             ["balance"] => println!("moving=0"),
@@ -85,20 +80,19 @@ fn serve<S: Sharded>(shards: &Shards<S>) -> Outcome {
                 block_on(try_join_all(shards.all().map(probe)))?;
                 println!("written");
             }
-            ["write", window, size, warmup, duration] => {
-                let [warmup, duration] = [warmup.parse()?, duration.parse()?].map(Duration::from_micros);
-                let (window, data) = (window.parse()?, vec![7; size.parse()?]);
+            ["write", load @ ..] => {
                 let led: Vec<_> = shards.all().filter(leads).collect();
-                let meter = RefCell::new(Meter::start(warmup, duration)?);
-                block_on(try_join_all(led.iter().map(|shard| load(shard, window, &data, &meter))))?;
+                let Load { in_flight, data, meter } = Load::start(load)?;
+                let meter = RefCell::new(meter);
+                block_on(try_join_all(led.iter().map(|shard| keep_open(shard, in_flight, &data, &meter))))?;
             }
-            _ => return Err(format!("unknown request: {line}").into()),
+            _ => return unknown(request),
         }
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
-fn leads<S: Sharded>(shard: &Shard<S>) -> bool {
+pub(crate) fn leads<S: Sharded>(shard: &Shard<S>) -> bool {
     let status = shard.status();
     status.leader == Some(status.url)
 }
@@ -125,7 +119,12 @@ async fn probe<S: Sharded>(shard: Shard<S>) -> Outcome {
 }
 
 /// Keeps `window` writes open until the meter stops.
-async fn load<S: Sharded>(shard: &Shard<S>, window: usize, data: &[u8], meter: &RefCell<Meter>) -> Outcome {
+async fn keep_open<S: Sharded>(
+    shard: &Shard<S>,
+    window: usize,
+    data: &[u8],
+    meter: &RefCell<Meter>,
+) -> Outcome {
     let mut open: VecDeque<_> = (0..window).map(|_| (Instant::now(), shard.write(data))).collect();
     let mut last = None;
     while let Some((began, pending)) = open.pop_front() {

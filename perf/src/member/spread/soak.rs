@@ -2,24 +2,27 @@
 //!
 //! Member 0 runs throughout, so that a leak adds up there. A write may fail when its leader is killed.
 
+use std::io::Write;
 use std::num::NonZero;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use crate::cluster::Cluster;
-use crate::member::{Request, Shape};
-use crate::usage::{Disk, Usage};
-use crate::{MIB, Result, print_head};
+use anyhow::{Context, Result, ensure};
 
-pub(crate) const MINUTES: u64 = 20;
+use super::cluster::{Shape, SpreadCluster};
+use super::{SpreadArgs, print_head};
+use crate::member::usage::{Disk, MIB, Usage};
+use crate::output::Output;
 
-const SHAPE: Shape =
-    Shape { shards: 64, state_bytes: 10 * MIB, replace_after: Some(Duration::from_secs(15)) };
 const MEMBERS: usize = 5;
+const SHARDS: usize = 64;
+const STATE_MIB: u64 = 10;
+const REPLACE_AFTER: Duration = Duration::from_secs(15);
 
-/// At each member. Few large writes recycle the journal with little CPU time.
-const PACE: Request = Request::Pace { per_second: 40, bytes: 16 << 10 };
+/// Each member writes at this rate. Few large writes recycle the journal with little CPU time.
+const WRITES_PER_SECOND: usize = 40;
+const WRITE_BYTES: u64 = 16 << 10;
 
 const DOWNTIME: Duration = Duration::from_secs(3);
 const REST: Duration = Duration::from_secs(10);
@@ -47,24 +50,31 @@ struct Sample {
 }
 
 struct Soak {
-    cluster: Cluster,
+    cluster: SpreadCluster,
+    downtime: Duration,
     samples: Sender<Sample>,
 }
 
-pub(crate) fn run(minutes: u64) -> Result<()> {
+pub(super) fn run(args: &SpreadArgs, minutes: u64, out: &mut Output) -> Result<()> {
+    let shards = args.shards(SHARDS);
+    let shape = Shape { shards, state_bytes: STATE_MIB * MIB, replace_after: Some(REPLACE_AFTER) };
+    let cluster = SpreadCluster::bootstrap(args, MEMBERS, shape)?;
     let (samples, sampled) = channel();
-    let mut soak = Soak { cluster: Cluster::bootstrap(MEMBERS, SHAPE)?, samples };
-    (0..MEMBERS).for_each(|at| soak.watch(at));
+    let mut soak = Soak { cluster, downtime: args.time(DOWNTIME), samples };
+    for member in 0..MEMBERS {
+        soak.watch(member);
+    }
     soak.cluster.fill(1)?;
-    soak.cluster.ask_all::<()>(&PACE)?;
+    for member in 0..MEMBERS {
+        soak.cluster.pace(member, WRITES_PER_SECOND, WRITE_BYTES)?;
+    }
 
-    println!(
-        "\n{} shards of {} MiB. The peak of any member, and in brackets that of member 0",
-        SHAPE.shards,
-        SHAPE.state_bytes / MIB
-    );
-    print_head(&format!("at | event | even after | writes | failed | p99 | {}", RESOURCES.join(" | ")));
-    let mut all = soak.print_row("| Fill |", &sampled)?;
+    writeln!(
+        out,
+        "\n{shards} shards of {STATE_MIB} MiB. The peak of any member, and in brackets that of member 0"
+    )?;
+    print_head(out, &format!("at | event | even after | writes | failed | p99 | {}", RESOURCES.join(" | ")))?;
+    let mut all = soak.print_row("| Fill |", &sampled, out)?;
     let start = Instant::now();
     for (step, event) in
         EVENTS.into_iter().cycle().enumerate().take_while(|_| start.elapsed().as_secs() / 60 < minutes)
@@ -72,52 +82,52 @@ pub(crate) fn run(minutes: u64) -> Result<()> {
         let began = Instant::now();
         soak.cause(event, step)?;
         let columns = format!("{}s | {event:?} | {:.1?}", (began - start).as_secs(), began.elapsed());
-        thread::sleep(REST);
-        all.extend(soak.print_row(&columns, &sampled)?);
+        thread::sleep(args.time(REST));
+        all.extend(soak.print_row(&columns, &sampled, out)?);
     }
-    soak.cluster.verify()?;
-    check(&all)
+    soak.cluster.verify(out)?;
+    check(&all, out)
 }
 
-/// The section "Shards" of `docs/sizing.md`. The allocator keeps the memory of replicas that have
+/// The budgets are from the section "Shards" of `docs/sizing.md`. The allocator keeps the memory of replicas that have
 /// left, so memory counts the most replicas that the process has had.
 fn budgets(replicas: u64, most_replicas: u64) -> [u64; 5] {
     let log = 64;
-    let state = SHAPE.state_bytes / MIB;
     let cpus = thread::available_parallelism().map_or(1, NonZero::get) as u64;
     // The journal's records, those that wait for it, and unapplied, uncommitted and applied entries.
-    let memory = most_replicas * state + 3 * log + log + 2 * log + 64 + 16;
+    let memory = most_replicas * STATE_MIB + 3 * log + log + 2 * log + 64 + 16;
     // Raft, state machines, frozen views, and those whose number is fixed.
     let threads = cpus.div_ceil(4) + (cpus + 64) + 16 + 24;
     // Connections to the other members, snapshots, and those whose number is fixed. An idle shard has none.
     let descriptors = 8 * MEMBERS as u64 + 2 * 16 + 64;
     let journal = 3 * log + 12 * 8;
     // Each replica has a snapshot, and a log that grows to that size before the next snapshot.
-    let disk = 7 * log + 2 * replicas * state;
+    let disk = 7 * log + 2 * replicas * STATE_MIB;
     [memory, threads, descriptors, journal, disk]
 }
 
-fn check(samples: &[Sample]) -> Result<()> {
-    print_head("resource | closest to its budget | budget | member");
+fn check(samples: &[Sample], out: &mut Output) -> Result<()> {
+    print_head(out, "resource | closest to its budget | budget | member")?;
     let mut exceeded = Vec::new();
     for (at, resource) in RESOURCES.into_iter().enumerate() {
         let closest = samples.iter().max_by_key(|it| it.used[at] as i64 - it.budgets[at] as i64);
-        let Sample { member, used, budgets } = closest.ok_or("/proc cannot be read")?;
-        println!("| {resource} | {} | {} | {member} |", used[at], budgets[at]);
+        let Sample { member, used, budgets } = closest.context("/proc cannot be read")?;
+        writeln!(out, "| {resource} | {} | {} | {member} |", used[at], budgets[at])?;
         exceeded.extend((used[at] > budgets[at]).then_some(resource));
     }
-    if exceeded.is_empty() { Ok(()) } else { Err(format!("over budget: {}", exceeded.join("; ")).into()) }
+    ensure!(exceeded.is_empty(), "over budget: {}", exceeded.join("; "));
+    Ok(())
 }
 
 impl Soak {
     /// Returns when the replicas are even again.
     fn cause(&mut self, event: Event, step: usize) -> Result<()> {
-        let others = &self.cluster.members()[1..];
+        let others = &self.cluster.processes.members()[1..];
         let victim = others[step % others.len()];
         match event {
             Event::Restart => {
                 self.cluster.kill(victim)?;
-                thread::sleep(DOWNTIME);
+                thread::sleep(self.downtime);
                 self.start(victim)?;
             }
             Event::Join => self.start(MEMBERS + step)?,
@@ -134,22 +144,22 @@ impl Soak {
     fn start(&mut self, member: usize) -> Result<()> {
         self.cluster.start(member)?;
         self.watch(member);
-        self.cluster.ask(member, &PACE)
+        self.cluster.pace(member, WRITES_PER_SECOND, WRITE_BYTES)
     }
 
     fn remove(&mut self, member: usize) -> Result<()> {
         self.cluster.remove(&[member])?;
-        Ok(fs::remove_dir_all(self.cluster.dir(member))?)
+        Ok(fs::remove_dir_all(self.cluster.data_dir(member))?)
     }
 
     /// Samples the member's process until it is gone.
     fn watch(&self, member: usize) {
-        let pid = self.cluster.pid(member);
-        let dir = self.cluster.dir(member);
+        let pid = self.cluster.processes.pid(member);
+        let dir = self.cluster.data_dir(member);
         let samples = self.samples.clone();
         thread::spawn(move || {
             let mut most_replicas = 0;
-            while let Ok(Usage { memory, threads, descriptors, .. }) = Usage::of(pid) {
+            while let Ok(Usage { memory, threads, descriptors }) = Usage::of(pid) {
                 let disk = Disk::of(&dir);
                 most_replicas = disk.replicas.max(most_replicas);
                 let used = [memory / MIB, threads, descriptors, disk.journal / MIB, disk.all / MIB];
@@ -160,7 +170,12 @@ impl Soak {
     }
 
     /// Returns the samples since the last row.
-    fn print_row(&mut self, first_columns: &str, sampled: &Receiver<Sample>) -> Result<Vec<Sample>> {
+    fn print_row(
+        &mut self,
+        first_columns: &str,
+        sampled: &Receiver<Sample>,
+        out: &mut Output,
+    ) -> Result<Vec<Sample>> {
         let lap = self.cluster.lap()?;
         let samples = Vec::from_iter(sampled.try_iter());
         let peaks = Vec::from_iter((0..RESOURCES.len()).map(|at| {
@@ -168,13 +183,14 @@ impl Soak {
             let first = samples.iter().filter(|it| it.member == 0).map(|it| it.used[at]).max();
             format!("{} ({})", any.unwrap_or(0), first.unwrap_or(0))
         }));
-        println!(
+        writeln!(
+            out,
             "| {first_columns} | {} | {} | {:.1?} | {} |",
             lap.micros.len(),
-            lap.failed(),
+            lap.failed,
             lap.percentile(99),
             peaks.join(" | ")
-        );
+        )?;
         Ok(samples)
     }
 }

@@ -1,4 +1,4 @@
-//! A shard's state: a ring of the last written bytes, and a record of which writes it has applied.
+//! The state of a spread shard: a ring of the last written bytes, and a record of which writes it has applied.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, BufRead, Write};
@@ -11,42 +11,42 @@ use serde::{Deserialize, Serialize};
 const PAGE_BYTES: usize = 64 << 10;
 
 #[derive(Clone)]
-pub(crate) struct Ring {
+pub(super) struct Ring {
     pages: Vec<Arc<Vec<u8>>>,
     ledger: Ledger,
 }
 
-#[derive(Clone, Default, Deserialize, PartialEq, Serialize)]
-pub(crate) struct Ledger {
+#[derive(Clone, Default, Deserialize, Serialize)]
+pub(super) struct Ledger {
     written_bytes: usize,
-    pub(crate) writers: BTreeMap<u64, Applied>,
+    pub(super) writers: BTreeMap<u64, Applied>,
 }
 
 /// Each writer numbers its writes to a shard from 0.
-#[derive(Clone, Default, Deserialize, PartialEq, Serialize)]
-pub(crate) struct Applied {
-    pub(crate) next: u64,
-    pub(crate) skipped: BTreeSet<u64>,
-    pub(crate) doubled: BTreeSet<u64>,
+#[derive(Clone, Default, Deserialize, Serialize)]
+pub(super) struct Applied {
+    pub(super) next: u64,
+    pub(super) skipped: BTreeSet<u64>,
+    pub(super) doubled: BTreeSet<u64>,
 }
 
 /// The answer to any query.
-#[derive(Deserialize, PartialEq, Serialize)]
-pub(crate) struct Digest {
+#[derive(Deserialize, Serialize)]
+pub(super) struct Digest {
     checksum: u32,
-    pub(crate) ledger: Ledger,
+    pub(super) ledger: Ledger,
 }
 
-pub(crate) fn encode_write(writer: u64, number: u64, bytes: usize) -> Vec<u8> {
+pub(super) fn encode_write(writer: u64, number: u64, bytes: usize) -> Vec<u8> {
     let mut data = vec![number as u8; bytes];
     data[..16].copy_from_slice([writer, number].map(u64::to_le_bytes).as_flattened());
     data
 }
 
 impl Ring {
-    pub(crate) fn new(bytes: u64) -> Self {
+    pub(super) fn new(bytes: usize) -> Self {
         let zeros = Arc::new(vec![0; PAGE_BYTES]);
-        Self { pages: vec![zeros; (bytes as usize).div_ceil(PAGE_BYTES)], ledger: Ledger::default() }
+        Self { pages: vec![zeros; bytes.div_ceil(PAGE_BYTES)], ledger: Ledger::default() }
     }
 }
 
