@@ -1,7 +1,7 @@
 //! The flags of `raftring-perf member`.
 
 use std::fmt;
-use std::path::{self, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
@@ -253,7 +253,5 @@ fn load(text: &str) -> Result<Load, String> {
 
 fn system(text: &str) -> Result<System, String> {
     let (name, program) = text.split_once('=').ok_or("write NAME=PATH")?;
-    // It runs in another directory.
-    let program = path::absolute(program).map_err(|error| error.to_string())?;
-    Ok(System { name: name.to_owned(), program, kind: name.to_owned() })
+    Ok(System { name: name.to_owned(), program: program.into(), kind: name.to_owned() })
 }

@@ -8,7 +8,7 @@ use std::fmt::Debug;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
-use std::path::{Path, PathBuf};
+use std::path::{self, Path, PathBuf};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::str::FromStr;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
@@ -62,7 +62,9 @@ impl Cluster {
     pub(super) fn new(program: &Path, members: usize, dir: PathBuf, settings: Settings) -> Result<Self> {
         let sorted: BTreeSet<_> = (0..members).map(|_| free_address()).collect::<Result<_>>()?;
         let addresses = sorted.into_iter().enumerate().collect();
-        Ok(Self { program: program.to_owned(), dir, settings, addresses, running: BTreeMap::new() })
+        // The program runs in another directory.
+        let program = path::absolute(program)?;
+        Ok(Self { program, dir, settings, addresses, running: BTreeMap::new() })
     }
 
     /// Chooses an address for a member that joins, unless it has one.

@@ -19,10 +19,10 @@
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::mem;
-use std::path::{self, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 
 use super::{REPLICAS, SpreadArgs, percentile};
 use crate::measure::scratch::Scratch;
@@ -93,9 +93,12 @@ impl SpreadCluster {
     /// Returns when replicas and leaders are even.
     pub(super) fn bootstrap(args: &SpreadArgs, members: usize, shape: Shape) -> Result<Self> {
         let scratch = Scratch::new(&args.dir)?;
-        let program = path::absolute(&args.program)?;
+        let program = args
+            .program
+            .as_ref()
+            .context("there is no program: run `perf/run.sh spread`, which builds it")?;
         let mut cluster = Self {
-            processes: Cluster::new(&program, members, scratch.path().join("cluster"), SETTINGS)?,
+            processes: Cluster::new(program, members, scratch.path().join("cluster"), SETTINGS)?,
             shape,
             writers: BTreeMap::new(),
             outcomes: Vec::new(),

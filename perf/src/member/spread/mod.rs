@@ -38,7 +38,7 @@ pub struct SpreadArgs {
     dir: PathBuf,
     /// The load program. `perf/run.sh` passes it.
     #[arg(long, hide = true)]
-    program: PathBuf,
+    program: Option<PathBuf>,
 }
 
 #[derive(Clone, Debug, Subcommand)]
