@@ -28,7 +28,7 @@ long_steps() {
     in_background build_etcd build_other_features lints features rustdoc fuzz_targets packages rust_version go dependencies scripts
     run examples build_release build_first_release long_tests variants
     finish_background
-    in_background simulations models
+    in_background member_simulator simulations models
     run other_features member_load deployment faults etcd
     finish_background
     [ "$all" = 0 ] || run exhaustive

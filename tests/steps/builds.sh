@@ -26,7 +26,7 @@ step_features() {
 }
 
 # What docs.rs shows, with raft-rs's default codec.
-documented_features=disk,prometheus,serde,tls-ring,tracing
+documented_features=disk,prometheus,tls-ring,tracing,raftring-member/serde
 
 step_rustdoc() {
     step "rustdoc" with RUSTDOCFLAGS="-D warnings" aside \

@@ -26,15 +26,15 @@ unpack_all() {
     {
         printf '[workspace]\nresolver = "3"\nmembers = [%s]\n' "$(printf '"%s", ' "${published[@]}")"
         printf '[profile.dev]\ndebug = false\n'
-        patches "$1"
+        patches "$1" "${published[@]}"
     } >"$1/Cargo.toml"
 }
 
-# patches <directory>: prints the table that takes the published crates from there.
+# patches <directory> <packages...>: prints the table that takes them from there.
 patches() {
     local name
     echo "[patch.crates-io]"
-    for name in "${published[@]}"; do
+    for name in "${@:2}"; do
         echo "$name = { path = \"$1/$name\" }"
     done
 }
@@ -70,6 +70,7 @@ edition = "2024"
 
 [features]
 default = ["raftring-member/default"]
+prost = ["raftring-member/prost-codec"]
 
 [dependencies]
 raftring = { $transport }
@@ -80,7 +81,7 @@ debug = false
 
 [workspace]
 MANIFEST
-    [ "$2" != package ] || patches "$logs/packages" >>"$1/Cargo.toml"
+    [ "$2" != package ] || patches "$logs/packages" raftring raftring-member >>"$1/Cargo.toml"
 }
 
 # check_user <source>: compiles such a crate with each codec. The default one must not need `protoc`.
@@ -88,7 +89,7 @@ check_user() {
     local check=(cargo check --manifest-path "$logs/by-$1/Cargo.toml")
     new_user "$logs/by-$1" "$1"
     PROTOC=/nonexistent "${check[@]}" || return
-    ! has_protoc || "${check[@]}" --no-default-features --features raftring-member/prost-codec
+    ! has_protoc || "${check[@]}" --no-default-features --features prost
 }
 
 run_readme_programs() {

@@ -1,25 +1,27 @@
 # Steps that explore many runs without real I/O: the simulators, and the loom models.
 
-# optimised <test_with's arguments...>: only what the simulators spend their time in is optimised, and assertions stay on.
-optimised() {
-    local package settings=(--package raftring --package raftring-member --features raftring/test-support)
-    for package in raftring-member raftring raft raft-proto crc32fast; do
-        settings+=(--config "profile.dev.package.$package.opt-level=2")
+# simulate <what> <seeds> <test_with's arguments...>: only what the simulators spend their time in is optimised, and
+# assertions stay on.
+simulate() {
+    local package optimised=()
+    for package in raftring-member raftring raft raft-proto; do
+        optimised+=(--config "profile.dev.package.$package.opt-level=2")
     done
-    with RUSTC_WORKSPACE_WRAPPER= RUST_TEST_THREADS="$(nproc)" aside test_with "${settings[@]}" "$@"
+    step "$1, $2 seeds" with RAFTRING_SIM_SEEDS="$2" RUSTC_WORKSPACE_WRAPPER= RUST_TEST_THREADS="$(nproc)" \
+        aside test_with "${optimised[@]}" "${@:3}"
 }
 
-# simulate <what> <seeds> <test_with's arguments...>
-simulate() {
-    step "$1, $2 seeds" with RAFTRING_SIM_SEEDS="$2" optimised "${@:3}"
+step_member_simulator() {
+    local member=(--package raftring-member --lib -- --include-ignored)
+    simulate "members" 2000 "${member[@]}" sim:: --skip sim::shards::
+    simulate "members with shards" $((all ? 2000 : 300)) "${member[@]}" sim::shards::
 }
 
 step_simulations() {
-    simulate "groups of raft-rs" 300 --test raft_rs -- groups::groups_survive
-    simulate "power cuts, streams and links" 2000 --test raft_rs --test sim -- \
+    local protocol=(--package raftring --no-default-features --features "test-support raft-rs-any-codec raft/protobuf-codec")
+    simulate "groups of raft-rs" 300 "${protocol[@]}" --test raft_rs -- groups::groups_survive
+    simulate "power cuts, streams and links" 2000 "${protocol[@]}" --test raft_rs --test sim -- \
         power_cuts::saves_in_the_background every_fault_of_the_wire
-    simulate "members" 2000 --lib -- --include-ignored sim:: --skip sim::shards::
-    simulate "members with shards" $((all ? 2000 : 300)) --lib -- --include-ignored sim::shards::
 }
 
 # These builds run for half a minute, so they need not be the fastest.

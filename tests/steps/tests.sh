@@ -56,13 +56,14 @@ step_member() {
     step "raftring-member" test_with --package raftring-member --package raftring-ctl --package raftring-service
 }
 
-# The load program of `perf/run.sh member`, briefly. With an example selected, cargo reuses what `cargo test` has built.
+# The load program of `perf/run.sh member` and `spread`, briefly. With an example selected, cargo reuses what `cargo test` has built.
 step_member_load() {
     local load=$target/debug/raftring-member-load
     step "load program of raftring-member" without_warnings cargo build "${everything[@]}" --locked \
-        --features raftring-member-load/shards --example map --bin raftring-member-load --bin raftring-perf &&
+        --features raftring-member-load/spread --example map --bin raftring-member-load --bin raftring-perf &&
         step "benchmark of raftring-member, briefly" "$target/debug/raftring-perf" member --quick --duration 100ms \
-            --loads 16x256,16xread,4xread+write --dir "$target" --program "member=$load" --program "floor=$load"
+            --loads 16x256,16xread,4xread+write --dir "$target" --program "member=$load" --program "floor=$load" &&
+        step "benchmark of spread shards, briefly" "$target/debug/raftring-perf" spread --program "$load" --dir "$target" --quick idle 3
 }
 
 # Real processes under faults. The script exits with 77 if this machine cannot run them, and says why.

@@ -58,8 +58,11 @@ impl Raft for PanickingApplication {
         0
     }
 
-    fn is_id_removed(&self, _id: MemberId) -> bool {
-        panic_once(&self.removed);
+    fn is_id_removed(&self, id: MemberId) -> bool {
+        // A late post of member 2 asks too.
+        if id != MemberId(2) {
+            panic_once(&self.removed);
+        }
         false
     }
 

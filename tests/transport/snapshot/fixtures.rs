@@ -213,9 +213,11 @@ impl Bits {
 
 /// Up to 40 MiB, each byte of which depends on its offset.
 pub(crate) fn database(len: usize) -> Bytes {
-    // Made once, because a debug build needs a second for it.
+    // A debug build would need a second to compute all bytes. The period is a prime, so it hides no wrong offset.
+    const PERIOD: u64 = 250_007;
     static BYTES: LazyLock<Bytes> = LazyLock::new(|| {
-        (0..40_u64 << 20).map(|n| (n.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 56) as u8).collect()
+        let period = Vec::from_iter((0..PERIOD).map(|n| (n.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 56) as u8));
+        period.repeat((40_usize << 20).div_ceil(period.len())).into()
     });
     BYTES.slice(..len)
 }

@@ -158,7 +158,11 @@ fn many_commands_at_once_all_know_their_outcomes() {
 fn a_killed_backup_is_cleaned_up_by_the_next_and_a_running_one_is_not() {
     let proxied = Proxied::start();
     let site = &proxied.site;
-    proxied.inject(|line, bytes| bytes.retain(|_| !line.contains("/bytes")));
+    proxied.inject(|line, bytes| {
+        if line.contains("/bytes") {
+            bytes.clear();
+        }
+    });
     let process = Process::spawn(&mut site.command("backup first"));
     wait_for("it downloads", || (proxied.count(|line| line.contains("/bytes")) > 0).then_some(()));
     process.signal(Signal::STOP);
@@ -202,7 +206,11 @@ fn a_backup_survives_cut_chunks_and_only_a_whole_one_replaces_a_file() {
 
     // More often than a member has open backups, so each must be closed.
     for signal in [Signal::TERM; 5] {
-        proxied.inject(|line, bytes| bytes.retain(|_| !line.contains("/bytes")));
+        proxied.inject(|line, bytes| {
+            if line.contains("/bytes") {
+                bytes.clear();
+            }
+        });
         let mut process = Process::spawn(&mut site.command("backup file"));
         wait_for("it downloads", || (proxied.count(|line| line.contains("/bytes")) > 0).then_some(()));
         process.signal(signal);
