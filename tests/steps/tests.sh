@@ -15,7 +15,7 @@ test_with() {
     if has_nextest; then
         with ${RUST_TEST_THREADS:+NEXTEST_TEST_THREADS=$RUST_TEST_THREADS} cargo nextest run --locked --no-fail-fast "$@"
     else
-        RUST_TEST_THREADS=${RUST_TEST_THREADS:-8} cargo test --locked --no-fail-fast "$@"
+        RUST_TEST_THREADS=${RUST_TEST_THREADS:-4} cargo test --locked --no-fail-fast "$@"
     fi
 }
 

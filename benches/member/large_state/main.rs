@@ -31,6 +31,8 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>
 fn main() -> Result<()> {
     let arguments: Vec<_> = env::args().skip(1).filter(|argument| argument != "--bench").collect();
     match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        // `cargo test --all-targets` runs this too, without the flag.
+        [] if !env::args().any(|argument| argument == "--bench") => Ok(()),
         [] => table(&["memory", "redb"], &["200", "2000"]),
         [kind @ ("memory" | "redb"), ref sizes @ ..] => table(&[kind], sizes),
         ["row", "memory", size] => row::<InMemory>("memory", size.parse()?),
