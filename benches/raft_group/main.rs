@@ -9,7 +9,7 @@ mod log;
 mod member;
 mod transport;
 
-use std::fmt;
+use std::{env, fmt};
 
 use divan::Bencher;
 use divan::counter::ItemsCount;
@@ -56,7 +56,9 @@ fn measure(bencher: Bencher<'_, '_>, case: Case, medium: Medium) {
     let group = Group::start(case.followers, case.clients, case.kind, medium).expect("the group starts");
     let writes = WRITES_PER_CLIENT * case.clients as u64;
     bencher.counter(ItemsCount::new(writes)).bench_local(|| group.wait_for(writes));
-    group.stop().expect("the group stops");
+    // `cargo bench` passes this flag, and `cargo test` does not.
+    let was_measured = env::args().any(|argument| argument == "--bench");
+    group.stop(was_measured).expect("the group stops");
 }
 
 impl fmt::Display for Case {

@@ -99,8 +99,13 @@ impl Group {
         }
     }
 
-    /// Fails if a follower was left behind, because the transport has then done less work.
-    pub(crate) fn stop(self) -> Result<()> {
+    /// Fails if a follower was left behind in a measurement, because the transport has then done less work.
+    pub(crate) fn stop(self, was_measured: bool) -> Result<()> {
+        if !was_measured {
+            // The few writes of a test may end before a follower has had the CPU.
+            let (_, commit) = self.members[0].lock().slowest_and_commit();
+            self.wait_until(|| self.members[0].lock().slowest_and_commit().0 >= commit);
+        }
         let (slowest, commit) = self.members[0].lock().slowest_and_commit();
         let is_same_work = slowest >= commit - commit / 20 || self.members[0].lock().has_all_followers();
         self.progress.is_over.store(true, Ordering::SeqCst);
@@ -109,7 +114,7 @@ impl Group {
             thread.join().map_err(|_| anyhow!("a member panicked"))?;
         }
         self.transports.stop()?;
-        ensure!(is_same_work, "a follower has only {slowest} of {commit} entries");
+        ensure!(is_same_work || !was_measured, "a follower has only {slowest} of {commit} entries");
         Ok(())
     }
 }
