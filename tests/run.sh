@@ -19,7 +19,9 @@ for file in tests/steps/*.sh; do
 done
 
 short_steps() {
-    run format tests
+    in_background format
+    run tests
+    finish_background
 }
 
 # Tests that mostly wait run beside steps that only need the CPU.
@@ -28,10 +30,10 @@ long_steps() {
     in_background build_etcd build_other_features lints features rustdoc fuzz_targets packages rust_version go dependencies scripts
     run build_release build_first_release long_tests variants
     finish_background
-    in_background member_simulator simulations models
+    in_background simulations member_simulator models
     run other_features deployment faults etcd
     finish_background
-    [ "$all" = 0 ] || run exhaustive
+    [ "$all" = 0 ] || run exhaustive dependents
     [ "${RAFTRING_FUZZ:-0}" != 1 ] || run fuzz
 }
 

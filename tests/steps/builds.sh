@@ -15,14 +15,13 @@ check() {
 
 # The tests build neither the benchmarks nor the programs' default features.
 step_lints() {
-    check "all packages with their default features" --workspace --all-targets
+    check "all packages with their default features" --workspace --features "$documented_features,test-support"
 }
 
 step_features() {
     check "tests without a runtime" --package raftring --no-default-features --features test-support --all-targets
     check "protocol without a runtime" --package raftring --no-default-features
     check "default features" --package raftring --lib --test transport --test process
-    check "raftring-member with its default features" --package raftring-member
 }
 
 # What docs.rs shows, with raft-rs's default codec.
@@ -67,7 +66,7 @@ with_rust() {
     fi
 }
 
-# The published crates, with each codec. Tests, examples and benchmarks may need a later compiler.
+# The published crates. Tests, examples and benchmarks may need a later compiler.
 step_rust_version() {
     local version
     version=$(sed -n 's/^rust-version = "\(.*\)"$/\1.0/p' Cargo.toml)
@@ -76,9 +75,9 @@ step_rust_version() {
         return
     fi
     local check=(with RUSTC_WORKSPACE_WRAPPER= with_rust "$version" cargo check --locked --target-dir "$target/rust-version")
-    step "Rust $version" "${check[@]}" "${published[@]/#/--package=}" --features "$documented_features,tls"
-    has_protoc || return
-    step "Rust $version with prost" "${check[@]}" --package raftring --no-default-features --features raft-rs
+    step "Rust $version" "${check[@]}" "${published[@]/#/--package=}" --features "$documented_features"
+    [ "$all" = 1 ] && has_protoc || return 0
+    step "Rust $version with prost and aws-lc" "${check[@]}" --package raftring --features raft-rs,tls
 }
 
 # deny <workspace> <checks...>

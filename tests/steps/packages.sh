@@ -84,16 +84,19 @@ MANIFEST
     [ "$2" != package ] || patches "$logs/packages" raftring raftring-member >>"$1/Cargo.toml"
 }
 
-# check_user <source>: compiles such a crate with each codec. The default one must not need `protoc`.
+# check_user <source>: compiles such a crate with the default codec, which must not need `protoc`.
 check_user() {
-    local check=(cargo check --manifest-path "$logs/by-$1/Cargo.toml")
     new_user "$logs/by-$1" "$1"
-    PROTOC=/nonexistent "${check[@]}" || return
-    ! has_protoc || "${check[@]}" --no-default-features --features prost
+    PROTOC=/nonexistent cargo check --manifest-path "$logs/by-$1/Cargo.toml"
+}
+
+check_user_with_prost() {
+    cargo check --manifest-path "$logs/by-$1/Cargo.toml" --no-default-features --features prost
 }
 
 run_readme_programs() {
     local programs=$CARGO_TARGET_DIR/debug
+    new_user "$logs/by-package" package
     PROTOC=/nonexistent cargo build --manifest-path "$logs/by-package/Cargo.toml" || return
     cd "$logs/by-package" || return
     timeout 120 "$programs/readme_transport" | grep -x 'member 2 received MsgHeartbeat from member 1' &&
@@ -108,11 +111,20 @@ take_notes() {
         echo tea | timeout 120 "$1" $port | grep -x 'milk;tea;'
 }
 
+as_a_user() {
+    with RUSTC_WORKSPACE_WRAPPER= aside "$@"
+}
+
 step_packages() {
-    local source as_a_user=(with RUSTC_WORKSPACE_WRAPPER= aside)
-    step "packages" "${as_a_user[@]}" check_packages
+    step "packages" as_a_user check_packages
+    step "the README's programs on the packages" as_a_user run_readme_programs
+}
+
+step_dependents() {
+    local source
+    step "unpacking the packages" unpack_all "$logs/packages" || return
     for source in package path git; do
-        step "a crate that has raftring-member by $source" "${as_a_user[@]}" check_user "$source"
+        step "a crate that has raftring-member by $source" as_a_user check_user "$source"
+        ! has_protoc || step "the same with prost" as_a_user check_user_with_prost "$source"
     done
-    step "the README's programs on the packages" "${as_a_user[@]}" run_readme_programs
 }

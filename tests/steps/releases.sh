@@ -63,7 +63,7 @@ with_release() {
 
 # Only the upgrades. `--long` does not need this step.
 step_upgrades() {
-    step_build_release && build_tests || return
+    step_build_release && build_tests --examples || return
     step "upgrade of the transport" with_release test_all --test transport -- --include-ignored rolling_upgrade::
     step "upgrades of raftring-member and raftring-ctl" with_release test_all --test upgrade --test ctl -- --ignored
 }

@@ -3,7 +3,7 @@
 # simulate <what> <seeds> <test_with's arguments...>: only what the simulators spend their time in is optimised, and
 # assertions stay on.
 simulate() {
-    local package optimised=()
+    local package optimised=(--package raftring --package raftring-member --features raftring/test-support)
     for package in raftring-member raftring raft raft-proto; do
         optimised+=(--config "profile.dev.package.$package.opt-level=2")
     done
@@ -12,15 +12,14 @@ simulate() {
 }
 
 step_member_simulator() {
-    local member=(--package raftring-member --lib -- --include-ignored)
+    local member=(--lib -- --include-ignored)
     simulate "members" 2000 "${member[@]}" sim:: --skip sim::shards::
     simulate "members with shards" $((all ? 2000 : 300)) "${member[@]}" sim::shards::
 }
 
 step_simulations() {
-    local protocol=(--package raftring --no-default-features --features "test-support raft-rs-any-codec raft/protobuf-codec")
-    simulate "groups of raft-rs" 300 "${protocol[@]}" --test raft_rs -- groups::groups_survive
-    simulate "power cuts, streams and links" 2000 "${protocol[@]}" --test raft_rs --test sim -- \
+    simulate "groups of raft-rs" 300 --test raft_rs -- groups::groups_survive
+    simulate "power cuts, streams and links" 2000 --test raft_rs --test sim -- \
         power_cuts::saves_in_the_background every_fault_of_the_wire
 }
 

@@ -39,9 +39,10 @@ refusing_io_uring() {
     echo "CARGO_TARGET_$(tr 'a-z-' 'A-Z_' <<<"$host")_RUNNER=$target/debug/examples/without_io_uring $1"
 }
 
-# Tests start some of the examples.
+# build_tests [cargo's arguments...]: the short tests start these examples.
 build_tests() {
-    step "build and lints" without_warnings cargo test "${everything[@]}" --locked --no-run
+    local examples=(map names notes operated_notes sqlite without_io_uring)
+    step "build and lints" without_warnings cargo build "${everything[@]}" --locked --tests "${examples[@]/#/--example=}" "$@"
 }
 
 step_tests() {
@@ -80,7 +81,7 @@ run_faults() {
 # The member's simulator has its own step, in which it is optimised.
 step_long_tests() {
     install_promtool
-    build_tests
+    build_tests --examples
     step "long tests" with RUST_TEST_THREADS="${RUST_TEST_THREADS:-6}" with_release test_all --tests -- --ignored \
         "${without_simulator[@]}" "${without_new_etcd[@]}"
     step "more random messages for raft-rs" with PROPTEST_CASES=20000 test_all --test raft_rs -- properties:: nodes::
@@ -120,13 +121,15 @@ step_build_other_features() {
 
 step_other_features() {
     step_build_other_features || return
-    step "prost and aws-lc" aside test_with "${other_features[@]}" --lib --test raft_rs --test released_files -- --skip sim::shards::
+    step "prost and aws-lc" aside test_with "${other_features[@]}" --lib --test raft_rs --test released_files -- "${without_simulator[@]}"
+    step "a few seeds with prost" aside test_with "${other_features[@]}" --lib -- sim::no_write_is_lost
     step "transports with aws-lc" aside test_with "${other_features[@]}" --test transport -- tls released_surface::
 }
 
 step_examples() {
-    local example benches=(--bench codec --bench framing --bench queues --bench raft_group --bench many_groups)
-    build_tests
+    local example benches=(--bench codec --bench framing --bench queues --bench raft_group --bench many_groups
+        --bench large_state --bench spread)
+    build_tests --examples
     for example in two_members three_nodes many_groups three_members; do
         step "example $example" timeout 900 "$target/debug/examples/$example"
     done

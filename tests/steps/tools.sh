@@ -47,9 +47,9 @@ install_nextest() {
     has_nextest || conda_program cargo-nextest 0.9.132
 }
 
-# Older releases take no arguments behind `--`.
+# Older releases cannot read .config/nextest.toml.
 has_nextest() {
-    cargo nextest --version 2>/dev/null | awk -F '[ .]' 'NR == 1 { is_recent = $2 > 0 || $3 > 9 || $4 >= 91 } END { exit !is_recent }'
+    cargo nextest --version 2>/dev/null | awk -F '[ .]' 'NR == 1 { is_recent = $2 > 0 || $3 > 9 || $4 >= 98 } END { exit !is_recent }'
 }
 
 # Only raft-rs's prost codec needs it.
