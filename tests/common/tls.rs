@@ -1,12 +1,13 @@
 //! Certificates for tests.
 
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use raftring::{Config, Tls};
+use raftring_testkit::free_port;
 use rcgen::{BasicConstraints, CertificateParams, CustomExtension, DnType, IsCa, Issuer, KeyPair};
 
 /// True if members of tests connect with TLS, unless a test says otherwise.
@@ -22,10 +23,7 @@ pub fn listen_beside(config: &mut Config, plain: SocketAddr) -> SocketAddr {
     secure(config);
     config.listen_tls = false;
     let known = SECURE.lock().expect("no panic").get(&plain).copied();
-    let address = known.unwrap_or_else(|| {
-        let listener = TcpListener::bind(SocketAddr::new(plain.ip(), 0)).expect("a free port");
-        listener.local_addr().expect("bound")
-    });
+    let address = known.unwrap_or_else(|| free_port(plain.ip()));
     config.listen_urls = vec![format!("https://{address}")];
     address
 }

@@ -82,7 +82,8 @@ run_faults() {
 step_long_tests() {
     install_promtool
     build_tests --examples
-    step "long tests" with RUST_TEST_THREADS="${RUST_TEST_THREADS:-6}" with_release test_all --tests -- --ignored \
+    # Many of them keep a cluster busy until they end, so more threads would only make each take longer.
+    step "long tests" with RUST_TEST_THREADS="${RUST_TEST_THREADS:-3}" with_release test_all --tests -- --ignored \
         "${without_simulator[@]}" "${without_new_etcd[@]}"
     step "more random messages for raft-rs" with PROPTEST_CASES=20000 test_all --test raft_rs -- properties:: nodes::
 }
