@@ -3,6 +3,8 @@
 //! `raft-rs-any-codec`; in this repository run:
 //!
 //!     cargo run --release --example many_groups
+//!
+//! With `-p raftring`, or in the published package, add `--features raft-rs-any-codec,raft/protobuf-codec`.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};

@@ -3,6 +3,8 @@
 //! in this repository run:
 //!
 //!     cargo run --example three_nodes
+//!
+//! With `-p raftring`, or in the published package, add `--features raft-rs-any-codec,raft/protobuf-codec`.
 
 use std::sync::mpsc::{Sender, channel};
 use std::thread::{self, JoinHandle};

@@ -20,6 +20,9 @@ jobs:
     container:
       image: rust:1-bookworm
       options: --privileged --init
+      # Without it, the container would not see the loop devices that tests create.
+      volumes:
+        - /dev:/dev
     steps:
       - uses: actions/checkout@v4
         with:

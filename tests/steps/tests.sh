@@ -54,7 +54,10 @@ step_tests() {
 
 # The tests of raftring-member, raftring-ctl and the reference service alone.
 step_member() {
-    step "raftring-member" test_with --package raftring-member --package raftring-ctl --package raftring-service
+    local packages=(--package raftring-member --package raftring-ctl --package raftring-service)
+    step "raftring-member: examples" cargo build "${packages[@]}" --locked --examples
+    step "raftring-member" test_with "${packages[@]}" --tests
+    step "raftring-member: code in the documentation" cargo test "${packages[@]}" --locked --doc
 }
 
 # The load program of `perf/run.sh member` and `spread`, briefly. With an example selected, cargo reuses what `cargo test` has built.

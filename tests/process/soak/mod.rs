@@ -1,7 +1,7 @@
 //! Members under load are stopped, disconnected, moved and misconfigured at random. Meanwhile no message is
 //! invented, duplicated or reordered; afterwards all streams recover and all resources are freed.
 //!
-//! `RAFTRING_SOAK_SECONDS=600 cargo test --release --test process soak -- --nocapture` runs it for ten minutes;
+//! `RAFTRING_SOAK_SECONDS=600 cargo test --release --test process soak -- --ignored --nocapture` runs it for ten minutes;
 //! `RAFTRING_SOAK_SEED` repeats the random choices of another run.
 
 mod application;
