@@ -27,10 +27,11 @@ short_steps() {
 # Tests that mostly wait run beside steps that only need the CPU.
 long_steps() {
     run examples member_load
-    in_background build_etcd build_other_features lints features rustdoc fuzz_targets packages rust_version go dependencies scripts
-    run build_release build_first_release long_tests variants
+    run build_release build_first_release
+    in_background build_etcd build_other_features lints rustdoc features fuzz_targets packages rust_version go dependencies scripts
+    run long_tests variants
     finish_background
-    in_background simulations member_simulator models
+    in_background member_simulator simulations models
     run other_features deployment faults etcd
     finish_background
     [ "$all" = 0 ] || run exhaustive dependents

@@ -10,12 +10,13 @@ step_format() {
 
 # check <what> <cargo's arguments...>: compiles and lints, without generating code.
 check() {
-    step "$1" aside without_warnings cargo check --locked "${@:2}"
+    step "$1" without_warnings cargo check --locked "${@:2}"
 }
 
-# The tests build neither the benchmarks nor the programs' default features.
+# The tests build neither the packages without tests nor the programs' default, aws-lc.
 step_lints() {
-    check "all packages with their default features" --workspace --features "$documented_features,test-support"
+    check "all packages" "${everything[@]}" --features "$documented_features,test-support,raftring-member-load/spread"
+    [ "$all" = 0 ] || check "all packages with their default features" --workspace --all-targets
 }
 
 step_features() {
@@ -28,14 +29,14 @@ step_features() {
 documented_features=disk,prometheus,tls-ring,tracing,raftring-member/serde
 
 step_rustdoc() {
-    step "rustdoc" with RUSTDOCFLAGS="-D warnings" aside \
-        cargo doc --no-deps --locked --workspace --features "$documented_features,test-support"
+    step "rustdoc" with RUSTDOCFLAGS="-D warnings" cargo doc --no-deps --locked \
+        "${everything[@]}" --features "$documented_features,test-support,raftring-member-load/spread"
 }
 
 # A check links nothing, so libFuzzer need not be built.
 step_fuzz_targets() {
     step "fuzz targets" with CUSTOM_LIBFUZZER_PATH="$target/libfuzzer.a" CARGO_PROFILE_DEV_DEBUG=false \
-        aside without_warnings cargo check --manifest-path tests/fuzz/Cargo.toml --locked
+        without_warnings cargo check --manifest-path tests/fuzz/Cargo.toml --locked
 }
 
 test_go() (

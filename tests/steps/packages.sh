@@ -94,10 +94,12 @@ check_user_with_prost() {
     cargo check --manifest-path "$logs/by-$1/Cargo.toml" --no-default-features --features prost
 }
 
+# run_readme_programs <cargo's arguments...>
 run_readme_programs() {
     local programs=$CARGO_TARGET_DIR/debug
+    rm -rf "$logs/by-package"
     new_user "$logs/by-package" package
-    PROTOC=/nonexistent cargo build --manifest-path "$logs/by-package/Cargo.toml" || return
+    cargo build --manifest-path "$logs/by-package/Cargo.toml" "$@" || return
     cd "$logs/by-package" || return
     timeout 120 "$programs/readme_transport" | grep -x 'member 2 received MsgHeartbeat from member 1' &&
         take_notes "$programs/readme_member"
@@ -112,12 +114,13 @@ take_notes() {
 }
 
 as_a_user() {
-    with RUSTC_WORKSPACE_WRAPPER= aside "$@"
+    with RUSTC_WORKSPACE_WRAPPER= "$@"
 }
 
 step_packages() {
     step "packages" as_a_user check_packages
-    step "the README's programs on the packages" as_a_user run_readme_programs
+    step "the README's programs on the packages" as_a_user PROTOC=/nonexistent run_readme_programs
+    ! has_protoc || step "the same with prost" as_a_user run_readme_programs --no-default-features --features prost
 }
 
 step_dependents() {

@@ -97,11 +97,6 @@ with() (
     "$@"
 )
 
-# aside <command...>: cargo builds in another directory, so it neither locks nor replaces the programs that tests run.
-aside() {
-    with CARGO_TARGET_DIR="$target/aside" "$@"
-}
-
 # without_warnings <cargo command...>: cargo repeats the warnings of what it has built before.
 without_warnings() {
     local output status=0

@@ -1,26 +1,29 @@
 # Steps that explore many runs without real I/O: the simulators, and the loom models.
 
-# simulate <what> <seeds> <test_with's arguments...>: only what the simulators spend their time in is optimised, and
+# simulate <what> <variable=value> <test_with's arguments...>: only what the simulators spend their time in is optimised, and
 # assertions stay on.
 simulate() {
-    local package optimised=(--package raftring --package raftring-member --features raftring/test-support)
+    local package optimised=()
     for package in raftring-member raftring raft raft-proto; do
         optimised+=(--config "profile.dev.package.$package.opt-level=2")
     done
-    step "$1, $2 seeds" with RAFTRING_SIM_SEEDS="$2" RUSTC_WORKSPACE_WRAPPER= RUST_TEST_THREADS="$(nproc)" \
-        aside test_with "${optimised[@]}" "${@:3}"
+    step "$1" with "$2" RUSTC_WORKSPACE_WRAPPER= RUST_TEST_THREADS="$(nproc)" \
+        test_with "${optimised[@]}" "${@:3}"
 }
 
 step_member_simulator() {
-    local member=(--lib -- --include-ignored)
-    simulate "members" 2000 "${member[@]}" sim:: --skip sim::shards::
-    simulate "members with shards" $((all ? 2000 : 300)) "${member[@]}" sim::shards::
+    local member=(--package raftring-member --lib -- --include-ignored)
+    simulate "simulator of members" RAFTRING_SIM_SEEDS=2000 "${member[@]}" sim:: --skip sim::shards::
+    simulate "simulator of shards" RAFTRING_SIM_SEEDS=$((all ? 2000 : 300)) "${member[@]}" sim::shards::
 }
 
 step_simulations() {
-    simulate "groups of raft-rs" 300 --test raft_rs -- groups::groups_survive
-    simulate "power cuts, streams and links" 2000 --test raft_rs --test sim -- \
+    local protocol=(--package raftring --no-default-features --features "test-support raft-rs-any-codec raft/protobuf-codec")
+    protocol+=(--test raft_rs --test sim --)
+    simulate "groups of raft-rs" RAFTRING_SIM_SEEDS=300 "${protocol[@]}" groups::groups_survive
+    simulate "power cuts, streams and links" RAFTRING_SIM_SEEDS=2000 "${protocol[@]}" \
         power_cuts::saves_in_the_background every_fault_of_the_wire
+    simulate "more random messages for raft-rs" PROPTEST_CASES=20000 "${protocol[@]}" properties:: nodes::
 }
 
 # These builds run for half a minute, so they need not be the fastest.

@@ -88,7 +88,6 @@ step_long_tests() {
     # Many of them keep a cluster busy until they end, so more threads would only make each take longer.
     step "long tests" with RUST_TEST_THREADS="${RUST_TEST_THREADS:-3}" with_release test_all --tests -- --ignored \
         "${without_simulator[@]}" "${without_new_etcd[@]}"
-    step "more random messages for raft-rs" with PROPTEST_CASES=20000 test_all --test raft_rs -- properties:: nodes::
 }
 
 step_variants() {
@@ -113,21 +112,21 @@ step_variants() {
     fi
 }
 
-# The other codec of raft-rs, and the other cryptography.
-other_features=(--package raftring --package raftring-member --no-default-features
-    --features raftring/raft-rs,raftring/tls,raftring/test-support,raftring-member/prost-codec)
+# The other codec of raft-rs, and the other cryptography. The step `packages` runs a member with that codec.
+other_features=(--package raftring --features "raft-rs tls test-support" --lib --test raft_rs)
 
 step_build_other_features() {
     has_protoc || return
-    step "prost and aws-lc: build and lints" aside without_warnings cargo test "${other_features[@]}" --locked --no-run \
-        --lib --test raft_rs --test released_files --test transport
+    step "prost and aws-lc: build and lints" without_warnings cargo test "${other_features[@]}" --locked --no-run
 }
 
 step_other_features() {
     step_build_other_features || return
-    step "prost and aws-lc" aside test_with "${other_features[@]}" --lib --test raft_rs --test released_files -- "${without_simulator[@]}"
-    step "a few seeds with prost" aside test_with "${other_features[@]}" --lib -- sim::no_write_is_lost
-    step "transports with aws-lc" aside test_with "${other_features[@]}" --test transport -- tls released_surface::
+    step "prost and aws-lc" test_with "${other_features[@]}"
+    [ "$all" = 1 ] || return 0
+    step "transports with aws-lc" test_with --package raftring --features "raft-rs tls test-support" --test transport
+    step "raftring-member with prost" test_with --package raftring-member --no-default-features --features prost-codec \
+        --lib --test released_files
 }
 
 step_examples() {
