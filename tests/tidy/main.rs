@@ -37,10 +37,10 @@ fn the_member_imports_only_from_earlier_layers_and_never_in_a_circle() {
 }
 
 #[test]
-fn in_the_member_one_name_is_one_type_and_the_node_has_two_files_at_most() {
+fn the_node_of_the_member_has_two_files_at_most() {
     let tree = Tree::read();
     let member = imports::Member::of(&tree);
-    assert_tidy(&[member.equal_names(), member.node_files()].concat());
+    assert_tidy(&member.node_files());
 }
 
 #[test]

@@ -8,7 +8,7 @@ use raftring::Transport;
 
 use super::arena;
 use crate::apply::work::{Caller, answering};
-use crate::group::orders::Order;
+use crate::group::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
 use crate::group::reads::Reader;
 use crate::group::waits::Wait;
@@ -158,7 +158,9 @@ impl<S: StateMachine> Member<S> {
     /// and has no later effect. A leader of release 0.3.0 or earlier leaves such a removal [pending](Status::leaving)
     /// instead, and the call returns [`Error::Unknown`].
     pub fn remove(&self, url: &str) -> Pending<()> {
-        self.call_about(url::normalize(url), |url, reply| Input::Order(Order::Remove, url, reply))
+        self.call_about(url::normalize(url), |url, reply| {
+            Input::ConfChange(ConfChangeRequest::Remove, url, reply)
+        })
     }
 
     /// Takes back the [pending](Status::leaving) removal of the member at this URL, if there is one.
@@ -166,7 +168,9 @@ impl<S: StateMachine> Member<S> {
     /// It is refused with [`Refusal::Outdated`] while a voter of release 0.3.0 or earlier runs, which would not forget the removal.
     /// Upgrade one that is down before it returns.
     pub fn cancel_removal(&self, url: &str) -> Pending<()> {
-        self.call_about(url::normalize(url), |url, reply| Input::Order(Order::Cancel, url, reply))
+        self.call_about(url::normalize(url), |url, reply| {
+            Input::ConfChange(ConfChangeRequest::Cancel, url, reply)
+        })
     }
 
     /// Lets the member at `old` restart at `new` with its data directory, so that it keeps its vote. It need not run now.
@@ -178,9 +182,9 @@ impl<S: StateMachine> Member<S> {
     /// All members must run 0.4.0 or later, and after the first move none can go back.
     pub fn move_member(&self, old: &str, new: &str) -> Pending<()> {
         match url::normalize_new(new) {
-            Ok(new) => {
-                self.call_about(url::normalize(old), |old, reply| Input::Order(Order::Move(new), old, reply))
-            }
+            Ok(new) => self.call_about(url::normalize(old), |old, reply| {
+                Input::ConfChange(ConfChangeRequest::Move(new), old, reply)
+            }),
             Err(cause) => refused(Refusal::Url(cause)),
         }
     }

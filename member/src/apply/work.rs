@@ -74,7 +74,7 @@ pub(crate) enum Caller<A> {
     /// The node itself, which sees the effect.
     Node,
     /// One request of a call that the node repeats.
-    Order(Sender<Result<Decided, Error>>),
+    ConfChange(Sender<Result<Decided, Error>>),
 }
 
 impl<A> Caller<A> {
@@ -84,7 +84,7 @@ impl<A> Caller<A> {
             Self::NewClient(reply) => reply.send(Err(error)),
             Self::Members(reply) => reply.send(Err(error)),
             Self::Node => {}
-            Self::Order(call) => _ = call.send(Err(error)),
+            Self::ConfChange(call) => _ = call.send(Err(error)),
         }
     }
 }

@@ -13,8 +13,8 @@ use crate::snapshot::base::MemberBase;
 use crate::wal::record::StoredEntry;
 use crate::wal::scan::scan;
 use crate::wire::command::{Command, Kind};
+use crate::wire::conf_change_result::ConfChangeResult;
 use crate::wire::pack::{self, PackedWrite};
-use crate::wire::verdict::Verdict;
 
 pub(crate) const NO_LISTING: &str = "the logs of shards cannot be listed, because their latest entries are only in the \
     shared journal: see the member's log output for the cause of a failed shard, or list root/ for changes of members";
@@ -106,7 +106,8 @@ fn visit_command(
         Kind::NewClient => ("new-client", String::new()),
         Kind::Allow => ("allow", command.url().to_owned()),
         Kind::Remove => {
-            let verdict = Verdict::of(command).map(|verdict| format!("{verdict:?}")).unwrap_or_default();
+            let verdict =
+                ConfChangeResult::of(command).map(|verdict| format!("{verdict:?}")).unwrap_or_default();
             ("verdict", format!("{verdict} {}", command.url()))
         }
         Kind::Move => ("move", format!("{:x} {}", command.client, command.url())),

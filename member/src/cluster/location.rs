@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::open::Start;
 use crate::disk::Dir;
-use crate::group::replica::StartLog;
+use crate::group::raft_state::StartLog;
 use crate::rules::Rule;
 use crate::wire::hello::{Hello, Hellos, Identity};
 use crate::wire::membership::{MemberInfo, Membership};

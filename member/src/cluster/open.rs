@@ -6,7 +6,7 @@ use crate::apply::applier::Applier;
 use crate::apply::progress::Position;
 use crate::apply::work::Work;
 use crate::disk::Dir;
-use crate::group::replica::StartLog;
+use crate::group::raft_state::StartLog;
 use crate::rules::{Rule, mutant};
 use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::{Checkpoint, SnapshotHead, SnapshotMeta};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raft::ProgressState;
 
-use super::replica::Replica;
+use super::raft_state::RaftState;
 use crate::limits::ELECTION_TICKS;
 
 /// The next chunk is read while fewer appends are on their way, and at each tick, because these may have been lost.
@@ -14,9 +14,9 @@ const IN_FLIGHT_MAX: usize = 8;
 const BYTES_PER_SECOND: u64 = 10 << 20;
 
 /// At the leader, each other member with its progress.
-fn followers(replica: &Replica) -> impl Iterator<Item = (u64, &raft::Progress)> {
-    let others = replica.peers.others().filter(|_| replica.is_leader());
-    others.filter_map(|id| Some((id, replica.raft.raft.prs().get(id)?)))
+fn followers(state: &RaftState) -> impl Iterator<Item = (u64, &raft::Progress)> {
+    let others = state.peers.others().filter(|_| state.is_leader());
+    others.filter_map(|id| Some((id, state.raft.raft.prs().get(id)?)))
 }
 
 /// The first entry that a follower may need.
@@ -29,15 +29,15 @@ const fn first_needed(progress: &raft::Progress) -> u64 {
 }
 
 /// Returns the followers whose fetched entries are still of use, and those that need the chunk with an index.
-pub(super) fn plan_fetches(replica: &Replica, has_ticked: bool) -> (Vec<u64>, Vec<(u64, u64)>) {
-    let (log, mut used, mut needed) = (replica.log(), Vec::new(), Vec::new());
+pub(super) fn plan_fetches(state: &RaftState, has_ticked: bool) -> (Vec<u64>, Vec<(u64, u64)>) {
+    let (log, mut used, mut needed) = (state.log(), Vec::new(), Vec::new());
     let on_disk = log.entries.first()..log.entries.first_in_memory();
-    for (id, progress) in followers(replica).filter(|(_, progress)| on_disk.contains(&progress.next_idx)) {
+    for (id, progress) in followers(state).filter(|(_, progress)| on_disk.contains(&progress.next_idx)) {
         let has_room =
-            !replica.peers.health(id).is_behind && (progress.ins.count() < IN_FLIGHT_MAX || has_ticked);
+            !state.peers.health(id).is_behind && (progress.ins.count() < IN_FLIGHT_MAX || has_ticked);
         if log.has_fetched(id, progress.next_idx) {
             used.push(id);
-        } else if has_room && progress.state != ProgressState::Snapshot && replica.peers.responds(id) {
+        } else if has_room && progress.state != ProgressState::Snapshot && state.peers.responds(id) {
             needed.push((id, progress.next_idx));
         }
     }
@@ -45,35 +45,35 @@ pub(super) fn plan_fetches(replica: &Replica, has_ticked: bool) -> (Vec<u64>, Ve
 }
 
 /// The followers that need entries from before the log.
-pub(super) fn beyond_log(replica: &Replica) -> impl Iterator<Item = u64> {
-    let first = replica.log().entries.first();
-    followers(replica).filter(move |(_, progress)| first_needed(progress) < first).map(|(id, _)| id)
+pub(super) fn beyond_log(state: &RaftState) -> impl Iterator<Item = u64> {
+    let first = state.log().entries.first();
+    followers(state).filter(move |(_, progress)| first_needed(progress) < first).map(|(id, _)| id)
 }
 
-pub(super) fn is_snapshot_awaited(replica: &Replica) -> bool {
-    beyond_log(replica).any(|id| replica.peers.responds(id))
+pub(super) fn is_snapshot_awaited(state: &RaftState) -> bool {
+    beyond_log(state).any(|id| state.peers.responds(id))
 }
 
 /// True if a follower receives a snapshot, or waits for one.
-pub(super) fn is_snapshot_needed(replica: &Replica) -> bool {
+pub(super) fn is_snapshot_needed(state: &RaftState) -> bool {
     let receives =
-        |(id, it): (u64, &raft::Progress)| it.state == ProgressState::Snapshot && replica.peers.responds(id);
-    followers(replica).any(receives) || is_snapshot_awaited(replica)
+        |(id, it): (u64, &raft::Progress)| it.state == ProgressState::Snapshot && state.peers.responds(id);
+    followers(state).any(receives) || is_snapshot_awaited(state)
 }
 
 /// The same, apart from followers whose last transfer has just failed.
-pub(super) fn is_snapshot_due(replica: &Replica) -> bool {
-    let first = replica.log().entries.first();
-    followers(replica).any(|(id, progress)| {
+pub(super) fn is_snapshot_due(state: &RaftState) -> bool {
+    let first = state.log().entries.first();
+    followers(state).any(|(id, progress)| {
         let needs_one = progress.state == ProgressState::Snapshot || first_needed(progress) < first;
-        needs_one && replica.peers.responds(id) && replica.peers.contact(id).snapshot_pause == 0
+        needs_one && state.peers.responds(id) && state.peers.contact(id).snapshot_pause == 0
     })
 }
 
 /// The first entry to keep for followers. One that is receiving a large snapshot would otherwise need another afterwards.
-pub(super) fn first_to_keep(replica: &Replica, state_bytes: u64) -> u64 {
-    let ticks = ELECTION_TICKS + replica.ticks_in(Duration::from_secs(state_bytes / BYTES_PER_SECOND));
-    let heard = followers(replica).filter(|(id, _)| replica.peers.was_heard_within(*id, ticks));
+pub(super) fn first_to_keep(state: &RaftState, state_bytes: u64) -> u64 {
+    let ticks = ELECTION_TICKS + state.ticks_in(Duration::from_secs(state_bytes / BYTES_PER_SECOND));
+    let heard = followers(state).filter(|(id, _)| state.peers.was_heard_within(*id, ticks));
     let needed = heard.map(|(_, progress)| first_needed(progress));
-    needed.filter(|index| *index >= replica.log().entries.first()).min().unwrap_or(u64::MAX)
+    needed.filter(|index| *index >= state.log().entries.first()).min().unwrap_or(u64::MAX)
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use raftring::raftpb::ConfChangeType::{ConfChangeAddLearnerNode, ConfChangeAddNode, ConfChangeRemoveNode};
 
-use super::replica::{Action, Replica};
-use super::vitals;
+use super::health;
+use super::raft_state::{Action, RaftState};
 use super::warnings::Warning;
 use crate::limits::ELECTION_TICKS;
 use crate::rules::Rule;
@@ -38,8 +38,8 @@ impl Admissions {
     }
 
     /// A member with an empty data directory asks for this until it has a snapshot.
-    pub(super) fn admit(&mut self, replica: &Replica, joiner: &Joiner) -> Option<Action> {
-        let (Replica { membership, peers, .. }, id, url) = (replica, joiner.id, &*joiner.url);
+    pub(super) fn admit(&mut self, state: &RaftState, joiner: &Joiner) -> Option<Action> {
+        let (RaftState { membership, peers, .. }, id, url) = (state, joiner.id, &*joiner.url);
         let is_known = id == 0 || membership.members.contains_key(&id) || membership.removed.contains(&id);
         if is_known || self.lists_no_other || !url::is_normal(url) {
             return None;
@@ -47,13 +47,13 @@ impl Admissions {
         if self.require_allow && !membership.is_allowed(url) {
             // A read replica uses its `allow` up when it is added. If it fails before its first snapshot, it returns with another id.
             let has_failed =
-                |id: &u64| replica.matched(*id) == 0 && peers.is_silent(*id) && peers.contact(*id).is_new;
+                |id: &u64| state.matched(*id) == 0 && peers.is_silent(*id) && peers.contact(*id).is_new;
             return membership
                 .id_at(url)
-                .filter(|id| replica.is_leader() && has_failed(id))
+                .filter(|id| state.is_leader() && has_failed(id))
                 .map(Action::AllowAgain);
         }
-        if !self.is_compatible(replica, joiner) || !replica.is_leader() {
+        if !self.is_compatible(state, joiner) || !state.is_leader() {
             return None;
         }
         match membership.id_at(url) {
@@ -70,13 +70,13 @@ impl Admissions {
     }
 
     /// Every member hears each request to join, so the next leader knows of it, too.
-    fn is_compatible(&mut self, replica: &Replica, joiner: &Joiner) -> bool {
-        let (url, speaks, needs) = (&joiner.url, joiner.protocol, replica.membership.protocol());
-        if speaks < PROTOCOL_OF_PACKS.min(replica.protocol) {
-            self.upgrade_after = replica.now.elapsed + JOIN_TIME;
+    fn is_compatible(&mut self, state: &RaftState, joiner: &Joiner) -> bool {
+        let (url, speaks, needs) = (&joiner.url, joiner.protocol, state.membership.protocol());
+        if speaks < PROTOCOL_OF_PACKS.min(state.protocol) {
+            self.upgrade_after = state.now.elapsed + JOIN_TIME;
         }
         if speaks < needs {
-            replica.warn(Warning::JoinerIsOutdated, || {
+            state.warn(Warning::JoinerIsOutdated, || {
                 format!("{url} speaks protocol {speaks}, and cannot join a cluster with {needs}: upgrade it")
             });
         }
@@ -85,56 +85,56 @@ impl Admissions {
     }
 
     /// At the leader, the switch is due once all members have reported that they can follow it. Earlier releases cannot join then.
-    pub(super) fn upgrade(&self, replica: &Replica) -> Option<Action> {
-        let speaks_it = |id| replica.peers.health(id).protocol >= PROTOCOL_OF_PACKS;
-        let is_due = replica.is_leader()
-            && replica.membership.protocol() < PROTOCOL_OF_PACKS.min(replica.protocol)
-            && replica.membership.is_bootstrapped()
-            && replica.now.elapsed >= self.upgrade_after
-            && !replica.raft.raft.has_pending_conf()
-            && (replica.peers.others().all(speaks_it) || !Rule::AllSpeakProtocol.holds());
+    pub(super) fn upgrade(&self, state: &RaftState) -> Option<Action> {
+        let speaks_it = |id| state.peers.health(id).protocol >= PROTOCOL_OF_PACKS;
+        let is_due = state.is_leader()
+            && state.membership.protocol() < PROTOCOL_OF_PACKS.min(state.protocol)
+            && state.membership.is_bootstrapped()
+            && state.now.elapsed >= self.upgrade_after
+            && !state.raft.raft.has_pending_conf()
+            && (state.peers.others().all(speaks_it) || !Rule::AllSpeakProtocol.holds());
         is_due.then_some(Action::Upgrade)
     }
 }
 
 /// At the leader, promotes a learner that has caught up, or removes a member that is marked. `own` is the leader's health.
-pub(super) fn next_change(replica: &Replica, own: Health) -> Option<Action> {
-    let Replica { membership, peers, .. } = Some(replica).filter(|it| it.is_leader())?;
+pub(super) fn next_change(state: &RaftState, own: Health) -> Option<Action> {
+    let RaftState { membership, peers, .. } = Some(state).filter(|it| it.is_leader())?;
     let learner = membership.members.iter().find(|(id, member)| {
         let is_candidate = !member.is_voter && (!member.is_replica || !Rule::ReplicaIsNotPromoted.holds());
-        is_candidate && !member.is_leaving && has_caught_up(replica, **id)
+        is_candidate && !member.is_leaving && has_caught_up(state, **id)
     });
     if let Some((id, _)) = learner {
         return Some(Action::Change(ConfChangeAddNode, *id, String::new()));
     }
-    if let Some(id) = membership.leaving().find(|id| vitals::has_quorum_without(replica, own, *id)) {
+    if let Some(id) = membership.leaving().find(|id| health::has_quorum_without(state, own, *id)) {
         // The next leader removes this one, and so knows that the removal is committed.
         let removal = Action::Change(ConfChangeRemoveNode, id, String::new());
-        return Some(if id == replica.id() { Action::StepDown } else { removal });
+        return Some(if id == state.id() { Action::StepDown } else { removal });
     }
     let url = membership.url_of(membership.leaving().next()?);
     if peers.others().all(|id| peers.responds(id) || peers.is_silent(id)) {
-        replica.warn(Warning::RemovalIsPending, || {
+        state.warn(Warning::RemovalIsPending, || {
             format!("{url} is removed as soon as the others are a majority: `cancel_removal` keeps it")
         });
     }
     None
 }
 
-fn has_caught_up(replica: &Replica, id: u64) -> bool {
+fn has_caught_up(state: &RaftState, id: u64) -> bool {
     // A member that matches any entry has a snapshot. Its state may still be `Probe`, while nothing is written.
-    let matched = replica.matched(id);
-    let is_near = matched > 0 && matched + LAG_MAX >= replica.indexes_ago(1).committed;
+    let matched = state.matched(id);
+    let is_near = matched > 0 && matched + LAG_MAX >= state.indexes_ago(1).committed;
     // A voter whose state machine fails would cost the cluster its majority.
-    let has_state = replica.has_applied(id, replica.indexes_ago(ELECTION_TICKS).applied.max(1));
-    is_near && replica.peers.responds(id) && (has_state || !Rule::LearnerHasApplied.holds())
+    let has_state = state.has_applied(id, state.indexes_ago(ELECTION_TICKS).applied.max(1));
+    is_near && state.peers.responds(id) && (has_state || !Rule::LearnerHasApplied.holds())
         || !Rule::LearnerCatchesUp.holds()
 }
 
 /// Refuses settings that contradict the membership in a member's own log.
-pub(super) fn check_settings(config: &Config, replica: &Replica) -> Result<(), Failure> {
-    let members = &replica.membership.members;
-    let others = || members.iter().filter(|(id, _)| **id != replica.id()).map(|(_, member)| member);
+pub(super) fn check_settings(config: &Config, state: &RaftState) -> Result<(), Failure> {
+    let members = &state.membership.members;
+    let others = || members.iter().filter(|(id, _)| **id != state.id()).map(|(_, member)| member);
     if let Some(other) = others().find(|other| url::is_secure(&other.url) && config.tls.is_none()) {
         let advice = format!(
             "the member at {} has moved to https, so this one needs a certificate: set it",
@@ -146,7 +146,7 @@ pub(super) fn check_settings(config: &Config, replica: &Replica) -> Result<(), F
         let problem = "this member lists no other, and would bootstrap a second cluster if it lost its disk";
         return Err(Failure::Config { setting: "members", advice: format!("{problem}: add {}", other.url) });
     }
-    let advice = match members.get(&replica.id()).map(|own| (own.is_replica, config.votes)) {
+    let advice = match members.get(&state.id()).map(|own| (own.is_replica, config.votes)) {
         Some((true, true)) => {
             "this member has joined as a read replica: set `false`, or delete its data directory to join as a voter"
         }
@@ -172,28 +172,28 @@ mod tests {
 
     #[test]
     fn a_new_url_is_added_and_a_known_one_is_replaced_once_its_member_is_silent() {
-        let (mut replica, new, known) =
-            (Replica::leader(), joiner("http://m4:1", 2), joiner("http://m2:1", 2));
+        let (mut state, new, known) =
+            (RaftState::leader(), joiner("http://m4:1", 2), joiner("http://m2:1", 2));
         let added = Action::Change(ConfChangeAddLearnerNode, 9, new.url.clone());
-        assert_eq!(admissions(false).admit(&replica, &new), Some(added));
-        assert_eq!(admissions(false).admit(&Replica::follower(), &new), None);
-        assert_eq!(admissions(true).admit(&replica, &new), None);
-        assert_eq!(admissions(false).admit(&replica, &known), None);
-        replica.pass(ELECTION_TICKS + 1);
+        assert_eq!(admissions(false).admit(&state, &new), Some(added));
+        assert_eq!(admissions(false).admit(&RaftState::follower(), &new), None);
+        assert_eq!(admissions(true).admit(&state, &new), None);
+        assert_eq!(admissions(false).admit(&state, &known), None);
+        state.pass(ELECTION_TICKS + 1);
         let removed = Action::Change(ConfChangeRemoveNode, 2, String::new());
-        assert_eq!(admissions(false).admit(&replica, &known), Some(removed));
+        assert_eq!(admissions(false).admit(&state, &known), Some(removed));
     }
 
     #[test]
     fn an_upgrade_waits_for_all_members_and_for_joiners_of_an_earlier_release() {
-        let (mut replica, mut admissions) = (Replica::leader(), admissions(false));
-        replica.hear(2, Health::good());
-        assert_eq!(admissions.upgrade(&replica), None);
-        replica.hear(3, Health::good());
-        assert_eq!(admissions.upgrade(&replica), Some(Action::Upgrade));
-        admissions.admit(&replica, &joiner("http://m2:1", 1));
-        assert_eq!(admissions.upgrade(&replica), None);
-        replica.pass(replica.ticks_in(JOIN_TIME));
-        assert_eq!(admissions.upgrade(&replica), Some(Action::Upgrade));
+        let (mut state, mut admissions) = (RaftState::leader(), admissions(false));
+        state.hear(2, Health::good());
+        assert_eq!(admissions.upgrade(&state), None);
+        state.hear(3, Health::good());
+        assert_eq!(admissions.upgrade(&state), Some(Action::Upgrade));
+        admissions.admit(&state, &joiner("http://m2:1", 1));
+        assert_eq!(admissions.upgrade(&state), None);
+        state.pass(state.ticks_in(JOIN_TIME));
+        assert_eq!(admissions.upgrade(&state), Some(Action::Upgrade));
     }
 }

@@ -3,9 +3,9 @@
 use std::mem;
 use std::time::Duration;
 
-use super::allowance::{DiskTrouble, Footprint, VOLUME_DIVISOR};
 use super::catch_up;
-use super::replica::Replica;
+use super::raft_state::RaftState;
+use super::resource_limits::{DiskTrouble, Footprint, VOLUME_DIVISOR};
 use crate::apply::progress::Position;
 use crate::apply::work::{CheckpointRequest, WithFile};
 use crate::limits::limits;
@@ -81,58 +81,57 @@ impl Checkpoints {
     }
 
     /// The size of the last snapshot, or 0 if this process has seen none.
-    pub(super) fn snapshot_bytes(&self, replica: &Replica) -> u64 {
-        replica.log().file_bytes().unwrap_or(self.state_bytes)
+    pub(super) fn snapshot_bytes(&self, state: &RaftState) -> u64 {
+        state.log().file_bytes().unwrap_or(self.state_bytes)
     }
 
     /// The bytes of entries between two snapshots. A snapshot costs no more than the writes before it.
-    fn interval(&self, replica: &Replica) -> u64 {
-        self.log_bytes.min(replica.allowance.bytes.logged / 4).max(replica.log().file_bytes().unwrap_or(0))
+    fn interval(&self, state: &RaftState) -> u64 {
+        self.log_bytes.min(state.allowance.bytes.logged / 4).max(state.log().file_bytes().unwrap_or(0))
     }
 
     /// The bytes of the entries since the last checkpoint.
-    const fn grown_bytes(&self, replica: &Replica) -> u64 {
-        replica.applied.bytes - self.last.applied_bytes
+    const fn grown_bytes(&self, state: &RaftState) -> u64 {
+        state.applied.bytes - self.last.applied_bytes
     }
 
-    fn is_due(&self, replica: &Replica) -> bool {
-        self.grown_bytes(replica) >= self.interval(replica) || self.is_due
+    fn is_due(&self, state: &RaftState) -> bool {
+        self.grown_bytes(state) >= self.interval(state) || self.is_due
     }
 
-    pub(super) fn footprint(&self, replica: &Replica) -> Footprint {
+    pub(super) fn footprint(&self, state: &RaftState) -> Footprint {
         Footprint {
-            unapplied: replica.applied.bytes - replica.progress.bytes(),
-            uncommitted: if replica.is_leader() { replica.raft.raft.uncommitted_size() as u64 } else { 0 },
-            cached: replica.log().entries.bytes_in_memory(),
-            logged: self.grown_bytes(replica),
+            unapplied: state.applied.bytes - state.progress.bytes(),
+            uncommitted: if state.is_leader() { state.raft.raft.uncommitted_size() as u64 } else { 0 },
+            cached: state.log().entries.bytes_in_memory(),
+            logged: self.grown_bytes(state),
         }
     }
 
     /// True if the queue of the state machine is full, or the log on disk.
-    pub(super) fn is_behind(&self, replica: &Replica) -> bool {
-        let is_full = self.footprint(replica).unapplied >= replica.allowance.bytes.unapplied;
-        (is_full || self.is_log_full(replica)) && Rule::LogIsBounded.holds()
-            || replica.allowance.disk.is_some()
+    pub(super) fn is_behind(&self, state: &RaftState) -> bool {
+        let is_full = self.footprint(state).unapplied >= state.allowance.bytes.unapplied;
+        (is_full || self.is_log_full(state)) && Rule::LogIsBounded.holds() || state.allowance.disk.is_some()
     }
 
     /// That happens if a snapshot fails, or does not finish.
-    fn is_log_full(&self, replica: &Replica) -> bool {
-        let bytes_max = replica.allowance.bytes.logged.max(4 * self.interval(replica));
-        self.grown_bytes(replica) >= bytes_max || self.is_out_of_room
+    fn is_log_full(&self, state: &RaftState) -> bool {
+        let bytes_max = state.allowance.bytes.logged.max(4 * self.interval(state));
+        self.grown_bytes(state) >= bytes_max || self.is_out_of_room
     }
 
     /// Why this member takes no more entries, if it does not.
-    pub(super) fn obstacle(&self, replica: &Replica) -> Option<Refusal> {
+    pub(super) fn obstacle(&self, state: &RaftState) -> Option<Refusal> {
         match &self.failed {
-            Some(failed) if self.is_log_full(replica) => Some(Refusal::Snapshot(failed.cause.clone())),
-            _ if replica.allowance.disk.is_some() => replica.allowance.disk.map(DiskTrouble::refusal),
-            _ => self.is_behind(replica).then_some(Refusal::Behind),
+            Some(failed) if self.is_log_full(state) => Some(Refusal::Snapshot(failed.cause.clone())),
+            _ if state.allowance.disk.is_some() => state.allowance.disk.map(DiskTrouble::refusal),
+            _ => self.is_behind(state).then_some(Refusal::Behind),
         }
     }
 
     /// Returns true if the applier must report when it has done the work so far, so that the node takes entries again at once.
-    pub(super) fn await_applier(&mut self, replica: &Replica) -> bool {
-        let is_needed = self.is_behind(replica) && replica.progress.bytes() < replica.applied.bytes;
+    pub(super) fn await_applier(&mut self, state: &RaftState) -> bool {
+        let is_needed = self.is_behind(state) && state.progress.bytes() < state.applied.bytes;
         is_needed && !mem::replace(&mut self.is_applier_awaited, true)
     }
 
@@ -143,34 +142,34 @@ impl Checkpoints {
     /// Returns the checkpoint to request now.
     pub(super) fn request(
         &mut self,
-        replica: &Replica,
+        state: &RaftState,
         has_backups: bool,
         written: impl FnOnce() -> u64,
     ) -> Option<CheckpointRequest> {
-        let is_wanted = replica.log().take_snapshot_wanted();
-        let file = (!self.is_changing()).then(|| self.next(replica, has_backups, is_wanted))??;
-        let Position { index, term, bytes, .. } = replica.applied;
-        self.pending = Some(Mark { applied_bytes: bytes, written: written(), time: replica.now.elapsed });
-        let snapshot = SnapshotMeta { index, term, membership: Membership::clone(&replica.membership) };
+        let is_wanted = state.log().take_snapshot_wanted();
+        let file = (!self.is_changing()).then(|| self.next(state, has_backups, is_wanted))??;
+        let Position { index, term, bytes, .. } = state.applied;
+        self.pending = Some(Mark { applied_bytes: bytes, written: written(), time: state.now.elapsed });
+        let snapshot = SnapshotMeta { index, term, membership: Membership::clone(&state.membership) };
         Some(CheckpointRequest { snapshot, file, may_copy: !self.has_unfrozen_copy, reserve: self.reserve() })
     }
 
     /// `is_wanted` says that raft has asked for a snapshot in vain.
-    fn next(&self, replica: &Replica, has_backups: bool, is_wanted: bool) -> Option<WithFile> {
-        let has_file = replica.log().file_bytes().is_some();
-        let is_later = replica.applied.index > replica.log().snapshot_index();
-        let may_write = self.failed.as_ref().is_none_or(|failed| replica.now.elapsed >= failed.retry_at);
+    fn next(&self, state: &RaftState, has_backups: bool, is_wanted: bool) -> Option<WithFile> {
+        let has_file = state.log().file_bytes().is_some();
+        let is_later = state.applied.index > state.log().snapshot_index();
+        let may_write = self.failed.as_ref().is_none_or(|failed| state.now.elapsed >= failed.retry_at);
         // A checkpoint without a file removes the last file.
-        let may_sync = || !(has_file && catch_up::is_snapshot_needed(replica));
+        let may_sync = || !(has_file && catch_up::is_snapshot_needed(state));
         let is_sync_due = match self.declined_at {
-            Some(bytes) => replica.applied.bytes - bytes >= self.log_bytes,
-            None => self.is_due || self.grown_bytes(replica) >= self.log_bytes,
+            Some(bytes) => state.applied.bytes - bytes >= self.log_bytes,
+            None => self.is_due || self.grown_bytes(state) >= self.log_bytes,
         };
         if has_file && self.declined_at.is_none() && may_sync() && Rule::UnneededSnapshotIsRemoved.holds() {
             Some(WithFile::Never)
         } else if has_backups || may_write && is_wanted && (is_later || !has_file) {
             Some(WithFile::Always)
-        } else if may_write && self.is_due(replica) {
+        } else if may_write && self.is_due(state) {
             Some(WithFile::UnlessSynced)
         } else {
             (is_sync_due && may_sync()).then_some(WithFile::Never)
@@ -188,36 +187,36 @@ impl Checkpoints {
     }
 
     /// For how many ticks a follower has waited for a snapshot that fails or does not grow, or for entries from the disk.
-    pub(super) fn hang_ticks(&self, replica: &Replica) -> u64 {
-        match catch_up::is_snapshot_awaited(replica) {
+    pub(super) fn hang_ticks(&self, state: &RaftState) -> u64 {
+        match catch_up::is_snapshot_awaited(state) {
             true => self.idle_ticks.max(self.job_ticks),
-            false if replica.log().is_fetching() => self.job_ticks,
+            false if state.log().is_fetching() => self.job_ticks,
             false => 0,
         }
     }
 
     /// `has_less_free` tells whether the volume has less than so many bytes free.
-    pub(super) fn tick(&mut self, replica: &Replica, written: u64, has_less_free: impl FnOnce(u64) -> bool) {
-        let (saved, has_failed) = (replica.progress.saving.bytes(), self.failed.is_some());
+    pub(super) fn tick(&mut self, state: &RaftState, written: u64, has_less_free: impl FnOnce(u64) -> bool) {
+        let (saved, has_failed) = (state.progress.saving.bytes(), self.failed.is_some());
         let is_idle = mem::replace(&mut self.saved_bytes, saved) == saved;
         // An attempt that grows and then fails is no progress.
-        let hangs = has_failed && catch_up::is_snapshot_awaited(replica) || is_idle && self.pending.is_some();
+        let hangs = has_failed && catch_up::is_snapshot_awaited(state) || is_idle && self.pending.is_some();
         self.idle_ticks = if hangs { self.idle_ticks + u64::from(is_idle) } else { 0 };
-        self.job_ticks += u64::from(self.truncations > 0 || replica.log().is_fetching());
+        self.job_ticks += u64::from(self.truncations > 0 || state.log().is_fetching());
         self.is_due |= written.saturating_sub(self.last.written)
-            >= DISK_INTERVAL_MIN.max(self.interval(replica))
-            && replica.applied.index > replica.log().snapshot_index();
+            >= DISK_INTERVAL_MIN.max(self.interval(state))
+            && state.applied.index > state.log().snapshot_index();
         // A state machine that syncs needs no snapshot to truncate the log.
         self.is_out_of_room = has_failed
             && self.declined_at.is_some()
-            && self.is_due(replica)
+            && self.is_due(state)
             && has_less_free(self.reserve() / 2);
     }
 
     /// The journal will soon copy the entries since the checkpoint to this shard's own log, unless a checkpoint covers them.
-    pub(super) fn note_flush_is_near(&mut self, replica: &Replica) {
-        let cost = replica.log().file_bytes().unwrap_or(0).max(WORTHWHILE_BLOCKS * limits().block_bytes);
-        self.is_due |= self.grown_bytes(replica) >= cost;
+    pub(super) fn note_flush_is_near(&mut self, state: &RaftState) {
+        let cost = state.log().file_bytes().unwrap_or(0).max(WORTHWHILE_BLOCKS * limits().block_bytes);
+        self.is_due |= self.grown_bytes(state) >= cost;
     }
 
     /// The file of the last checkpoint is missing or damaged.
@@ -248,18 +247,18 @@ impl Checkpoints {
     }
 
     /// The log has a new checkpoint, taken or installed. Returns what its truncation keeps.
-    pub(super) fn truncate(&mut self, replica: &Replica, mark: Mark) -> Keep {
+    pub(super) fn truncate(&mut self, state: &RaftState, mark: Mark) -> Keep {
         self.last = mark;
         self.truncations += 1;
         self.declined_at = None;
         self.is_out_of_room = false;
         self.is_due = false;
-        self.state_bytes = self.snapshot_bytes(replica);
+        self.state_bytes = self.snapshot_bytes(state);
         let bytes_max = limits().catch_up_bytes_min.max(4 * self.log_bytes.max(self.state_bytes));
         Keep {
-            from: catch_up::first_to_keep(replica, self.state_bytes),
+            from: catch_up::first_to_keep(state, self.state_bytes),
             bytes_min: self.log_bytes / 4,
-            bytes_max: bytes_max.min(self.volume_bytes / VOLUME_DIVISOR).min(replica.allowance.bytes.logged),
+            bytes_max: bytes_max.min(self.volume_bytes / VOLUME_DIVISOR).min(state.allowance.bytes.logged),
         }
     }
 
@@ -275,44 +274,44 @@ mod tests {
 
     const LOG_BYTES: u64 = 1_000;
 
-    fn request(checkpoints: &mut Checkpoints, replica: &Replica, has_backups: bool) -> Option<WithFile> {
-        checkpoints.request(replica, has_backups, || 0).map(|request| request.file)
+    fn request(checkpoints: &mut Checkpoints, state: &RaftState, has_backups: bool) -> Option<WithFile> {
+        checkpoints.request(state, has_backups, || 0).map(|request| request.file)
     }
 
     #[test]
     fn one_checkpoint_follows_each_interval_and_waits_for_the_last_truncation() {
-        let (mut checkpoints, mut replica) = (Checkpoints::new(LOG_BYTES, 1 << 30), Replica::follower());
-        replica.applied.bytes = LOG_BYTES - 1;
-        assert!(request(&mut checkpoints, &replica, false).is_none());
-        replica.applied.bytes += 1;
-        assert!(request(&mut checkpoints, &replica, false) == Some(WithFile::UnlessSynced));
-        assert!(request(&mut checkpoints, &replica, true).is_none());
+        let (mut checkpoints, mut state) = (Checkpoints::new(LOG_BYTES, 1 << 30), RaftState::follower());
+        state.applied.bytes = LOG_BYTES - 1;
+        assert!(request(&mut checkpoints, &state, false).is_none());
+        state.applied.bytes += 1;
+        assert!(request(&mut checkpoints, &state, false) == Some(WithFile::UnlessSynced));
+        assert!(request(&mut checkpoints, &state, true).is_none());
         let mark = checkpoints.note_finished(&Checkpoint::default());
-        assert_eq!(checkpoints.truncate(&replica, mark).from, u64::MAX);
-        assert!(request(&mut checkpoints, &replica, true).is_none());
+        assert_eq!(checkpoints.truncate(&state, mark).from, u64::MAX);
+        assert!(request(&mut checkpoints, &state, true).is_none());
         checkpoints.note_job(&Done::Truncated(1));
-        assert!(request(&mut checkpoints, &replica, false).is_none());
-        assert!(request(&mut checkpoints, &replica, true) == Some(WithFile::Always));
+        assert!(request(&mut checkpoints, &state, false).is_none());
+        assert!(request(&mut checkpoints, &state, true) == Some(WithFile::Always));
     }
 
     #[test]
     fn a_failed_snapshot_is_retried_after_a_pause_and_named_once_the_log_is_full() {
-        let (mut checkpoints, mut replica) = (Checkpoints::new(LOG_BYTES, 0), Replica::follower());
-        replica.allowance.bytes.logged = 4 * LOG_BYTES;
-        replica.applied.bytes = LOG_BYTES;
+        let (mut checkpoints, mut state) = (Checkpoints::new(LOG_BYTES, 0), RaftState::follower());
+        state.allowance.bytes.logged = 4 * LOG_BYTES;
+        state.applied.bytes = LOG_BYTES;
         for pause in [10, 20] {
-            assert!(request(&mut checkpoints, &replica, false) == Some(WithFile::UnlessSynced));
-            checkpoints.note_failed("no room".to_owned(), replica.now.elapsed);
-            replica.pass(pause - 1);
-            if request(&mut checkpoints, &replica, false) == Some(WithFile::Never) {
+            assert!(request(&mut checkpoints, &state, false) == Some(WithFile::UnlessSynced));
+            checkpoints.note_failed("no room".to_owned(), state.now.elapsed);
+            state.pass(pause - 1);
+            if request(&mut checkpoints, &state, false) == Some(WithFile::Never) {
                 checkpoints.note_declined();
             }
             assert!(!checkpoints.is_changing());
-            replica.pass(1);
+            state.pass(1);
         }
-        assert_eq!(checkpoints.obstacle(&replica), None);
-        replica.applied.bytes = 4 * LOG_BYTES;
-        assert_eq!(checkpoints.obstacle(&replica), Some(Refusal::Snapshot("no room".to_owned())));
-        assert!(checkpoints.await_applier(&replica) && !checkpoints.await_applier(&replica));
+        assert_eq!(checkpoints.obstacle(&state), None);
+        state.applied.bytes = 4 * LOG_BYTES;
+        assert_eq!(checkpoints.obstacle(&state), Some(Refusal::Snapshot("no room".to_owned())));
+        assert!(checkpoints.await_applier(&state) && !checkpoints.await_applier(&state));
     }
 }

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use super::peers::{Contact, Reporting};
-use super::replica::Replica;
+use super::raft_state::RaftState;
 use super::time::{Now, Reading};
 use super::warnings::Warning;
 use crate::rules::Rule;
@@ -35,10 +35,10 @@ impl Clock {
     }
 
     /// The stamp for a leader's next entries. `None` until a majority has responded to one of its heartbeats.
-    pub(super) fn next_stamp(&mut self, replica: &Replica) -> Option<u64> {
-        let (now, voters) = (replica.now, || replica.membership.voters());
-        let clock_of = |id| match replica.peers.contact(id) {
-            _ if id == replica.id() => Some(now.wall),
+    pub(super) fn next_stamp(&mut self, state: &RaftState) -> Option<u64> {
+        let (now, voters) = (state.now, || state.membership.voters());
+        let clock_of = |id| match state.peers.contact(id) {
+            _ if id == state.id() => Some(now.wall),
             Contact { reporting: Reporting::Reported(_), clock, .. } if Rule::ClockIsChecked.holds() => {
                 Some(clock.at(now))
             }
@@ -49,19 +49,19 @@ impl Clock {
         match now.wall.abs_diff(time) {
             ..=SKEW_MAX => time = now.wall,
             // The responses may have waited in the inbox, until the first repeated heartbeat brought later ones.
-            skew if skew <= 2 * replica.tick.as_micros() as u64 => {}
-            skew => replica.warn(Warning::ClockDiffers, || {
+            skew if skew <= 2 * state.tick.as_micros() as u64 => {}
+            skew => state.warn(Warning::ClockDiffers, || {
                 let seconds = skew / 1_000_000;
                 format!(
                     "this leader's clock is {seconds} s from the majority's, and is not used: set the clocks"
                 )
             }),
         }
-        self.observe(replica.progress.time(), now);
+        self.observe(state.progress.time(), now);
         let stamp = self.stamp(time, now);
         if stamp > time.saturating_add(SKEW_MAX) {
             let seconds = (stamp - time) / 1_000_000;
-            replica.warn(Warning::TimeIsAhead, || {
+            state.warn(Warning::TimeIsAhead, || {
                 format!(
                     "`Entry::time` is {seconds} s ahead of the clocks, which have stepped back: check them"
                 )

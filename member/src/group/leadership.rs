@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
-use super::replica::{Action, Replica};
+use super::raft_state::{Action, RaftState};
 use super::warnings::Warning;
 use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
 use crate::pending::Reply;
@@ -63,12 +63,11 @@ impl Transfers {
     }
 
     /// A bit for each voter, in the order of their ids. It is set for a leader that is heard, and for those that could succeed it.
-    pub(super) fn ready_voters(&self, replica: &Replica) -> u64 {
-        let leader = replica.raft.raft.leader_id;
-        let named =
-            if replica.is_leader() { self.successors } else { replica.peers.contact(leader).successors };
-        let at = replica.membership.voters().position(|id| id == leader);
-        at.filter(|_| replica.peers.has_reported(leader)).map_or(0, |at| named | 1 << at)
+    pub(super) fn ready_voters(&self, state: &RaftState) -> u64 {
+        let leader = state.raft.raft.leader_id;
+        let named = if state.is_leader() { self.successors } else { state.peers.contact(leader).successors };
+        let at = state.membership.voters().position(|id| id == leader);
+        at.filter(|_| state.peers.has_reported(leader)).map_or(0, |at| named | 1 << at)
     }
 
     /// The leader has changed.
@@ -77,33 +76,33 @@ impl Transfers {
         self.ahead_ticks.clear();
     }
 
-    pub(super) fn add(&mut self, replica: &Replica, url: &str, reply: Reply<()>, deadline: Duration) {
-        match replica.membership.id_at(url) {
+    pub(super) fn add(&mut self, state: &RaftState, url: &str, reply: Reply<()>, deadline: Duration) {
+        match state.membership.id_at(url) {
             None => reply.send(Err(Refusal::NotAMember.into())),
-            Some(id) if !replica.membership.is_voter(id) => reply.send(Err(Refusal::NotAVoter.into())),
+            Some(id) if !state.membership.is_voter(id) => reply.send(Err(Refusal::NotAVoter.into())),
             Some(to) => {
-                self.calls.push(TransferCall { to, tick: replica.ticks, deadline, has_begun: false, reply })
+                self.calls.push(TransferCall { to, tick: state.ticks, deadline, has_begun: false, reply })
             }
         }
     }
 
     /// Answers the calls that are over, and repeats the requests of the others.
-    pub(super) fn advance(&mut self, replica: &Replica) -> Vec<Action> {
+    pub(super) fn advance(&mut self, state: &RaftState) -> Vec<Action> {
         let mut actions = Vec::new();
         for mut call in mem::take(&mut self.calls) {
-            if call.to == replica.raft.raft.leader_id {
+            if call.to == state.raft.raft.leader_id {
                 call.reply.send(Ok(()));
                 continue;
             }
-            if call.deadline <= replica.now.elapsed {
+            if call.deadline <= state.now.elapsed {
                 self.requested.take_if(|(requested, _)| *requested == call.to);
-                let error = if call.has_begun { Error::Unknown } else { obstacle(replica, call.to).into() };
+                let error = if call.has_begun { Error::Unknown } else { obstacle(state, call.to).into() };
                 call.reply.send(Err(error));
                 continue;
             }
-            if replica.is_leader() {
-                actions.extend(self.request(replica, call.to));
-            } else if replica.ticks > call.tick && would_transfer(replica, call.to) {
+            if state.is_leader() {
+                actions.extend(self.request(state, call.to));
+            } else if state.ticks > call.tick && would_transfer(state, call.to) {
                 // By now a heartbeat says whether the voter was alive at the time of the call. A leader of 0.2 would not check that.
                 call.has_begun = true;
                 actions.push(Action::Transfer(call.to));
@@ -114,52 +113,50 @@ impl Transfers {
     }
 
     /// At the leader. Writes wait for a transfer, so it begins none that would take long.
-    pub(super) fn request(&mut self, replica: &Replica, to: u64) -> Option<Action> {
-        if !replica.is_leader() || !can_lead(replica, to) || replica.raft.raft.lead_transferee.is_some() {
+    pub(super) fn request(&mut self, state: &RaftState, to: u64) -> Option<Action> {
+        if !state.is_leader() || !can_lead(state, to) || state.raft.raft.lead_transferee.is_some() {
             return None;
         }
-        let former = self.requested.replace((to, replica.ticks));
-        former.is_none_or(|(_, tick)| tick < replica.ticks).then_some(Action::Ping)
+        let former = self.requested.replace((to, state.ticks));
+        former.is_none_or(|(_, tick)| tick < state.ticks).then_some(Action::Ping)
     }
 
     /// This member has responded to a heartbeat.
-    pub(super) fn note_response(&mut self, replica: &Replica, from: u64) -> Option<Action> {
+    pub(super) fn note_response(&mut self, state: &RaftState, from: u64) -> Option<Action> {
         let (_, tick) = self.requested.take_if(|(to, _)| *to == from)?;
-        let begins =
-            replica.ticks <= tick + RECENT_TICKS as u64 && replica.is_leader() && can_lead(replica, from);
+        let begins = state.ticks <= tick + RECENT_TICKS as u64 && state.is_leader() && can_lead(state, from);
         self.calls.iter_mut().for_each(|call| call.has_begun |= begins && call.to == from);
         begins.then_some(Action::Transfer(from))
     }
 
     /// Updates the successors for the next heartbeats. Returns true if a transfer goes to a voter that has died since it began.
-    pub(super) fn review(&mut self, replica: &Replica) -> bool {
-        let voters = replica.membership.voters().enumerate();
-        self.successors = voters.map(|(at, id)| u64::from(can_lead(replica, id)) << at).sum();
-        replica.raft.raft.lead_transferee.is_some_and(|id| !replica.peers.has_reported(id))
+    pub(super) fn review(&mut self, state: &RaftState) -> bool {
+        let voters = state.membership.voters().enumerate();
+        self.successors = voters.map(|(at, id)| u64::from(can_lead(state, id)) << at).sum();
+        state.raft.raft.lead_transferee.is_some_and(|id| !state.peers.has_reported(id))
     }
 
     /// A leader whose state machine hangs would soon accept no writes, or let no member catch up, although the others could.
     /// `hang_ticks` is for how long a follower has waited for it.
-    pub(super) fn tick(&mut self, replica: &Replica, own: Health, hang_ticks: u64) -> Option<Action> {
-        let hangs = hang_ticks >> self.hangs.min(u64::BITS - 1) >= replica.ticks_in(HANG_TIME) as u64;
-        let is_stalled =
-            hangs || own.is_behind || own.applied < replica.indexes_ago(ELECTION_TICKS).committed;
+    pub(super) fn tick(&mut self, state: &RaftState, own: Health, hang_ticks: u64) -> Option<Action> {
+        let hangs = hang_ticks >> self.hangs.min(u64::BITS - 1) >= state.ticks_in(HANG_TIME) as u64;
+        let is_stalled = hangs || own.is_behind || own.applied < state.indexes_ago(ELECTION_TICKS).committed;
         self.calm_ticks = if is_stalled { 0 } else { self.calm_ticks + 1 };
-        if self.calm_ticks == replica.ticks_in(CALM_TIME) {
+        if self.calm_ticks == state.ticks_in(CALM_TIME) {
             self.recent = 0;
         }
-        let may_transfer = is_stalled && replica.is_leader() && Rule::StalledLeaderTransfers.holds();
-        let ahead = replica.membership.voters().filter(|id| may_transfer && can_lead(replica, *id));
+        let may_transfer = is_stalled && state.is_leader() && Rule::StalledLeaderTransfers.holds();
+        let ahead = state.membership.voters().filter(|id| may_transfer && can_lead(state, *id));
         self.ahead_ticks = ahead.map(|id| (id, self.ahead_ticks.get(&id).unwrap_or(&0) + 1)).collect();
-        let wait = replica.ticks_in(WAIT) << self.recent.min(DOUBLINGS_MAX);
+        let wait = state.ticks_in(WAIT) << self.recent.min(DOUBLINGS_MAX);
         let (&next, _) = self.ahead_ticks.iter().find(|(_, ticks)| **ticks >= wait)?;
         let cause = match hangs {
             true => "a follower needs a snapshot or old entries, and this member fails to provide them",
-            false if replica.allowance.disk.is_some() => "the disk hangs, is too slow or is nearly full",
+            false if state.allowance.disk.is_some() => "the disk hangs, is too slow or is nearly full",
             false => "the state machine hangs or is too slow",
         };
-        let url = replica.membership.url_of(next);
-        replica.warn(Warning::Stalled, || format!("{cause}: transferring the leadership to {url}"));
+        let url = state.membership.url_of(next);
+        state.warn(Warning::Stalled, || format!("{cause}: transferring the leadership to {url}"));
         self.ahead_ticks.clear();
         self.recent += 1;
         self.hangs += u32::from(hangs);
@@ -168,41 +165,40 @@ impl Transfers {
 }
 
 /// At the leader, a responsive voter: one whose state machine keeps up, and then one with the longest log.
-pub(super) fn successor(replica: &Replica) -> Option<u64> {
-    let successors =
-        replica.membership.voters().filter(|id| replica.is_leader() && is_successor(replica, *id));
-    successors.max_by_key(|id| (can_lead(replica, *id), replica.matched(*id)))
+pub(super) fn successor(state: &RaftState) -> Option<u64> {
+    let successors = state.membership.voters().filter(|id| state.is_leader() && is_successor(state, *id));
+    successors.max_by_key(|id| (can_lead(state, *id), state.matched(*id)))
 }
 
-fn is_successor(replica: &Replica, id: u64) -> bool {
-    id != replica.id() && replica.membership.is_voter(id) && replica.stays(id, replica.peers.health(id))
+fn is_successor(state: &RaftState, id: u64) -> bool {
+    id != state.id() && state.membership.is_voter(id) && state.stays(id, state.peers.health(id))
 }
 
-pub(super) fn can_lead(replica: &Replica, id: u64) -> bool {
-    is_successor(replica, id) && replica.has_applied(id, replica.indexes_ago(REPORT_TICKS).committed)
+pub(super) fn can_lead(state: &RaftState, id: u64) -> bool {
+    is_successor(state, id) && state.has_applied(id, state.indexes_ago(REPORT_TICKS).committed)
 }
 
 /// True if the leader would begin a transfer to this member.
-fn would_transfer(replica: &Replica, id: u64) -> bool {
-    if replica.is_leader() {
-        return can_lead(replica, id);
+fn would_transfer(state: &RaftState, id: u64) -> bool {
+    if state.is_leader() {
+        return can_lead(state, id);
     }
-    let named = replica.peers.contact(replica.raft.raft.leader_id).successors;
-    let is_named = replica.membership.voters().position(|it| it == id).is_some_and(|at| named >> at & 1 == 1);
-    replica.leader_says(CHECKS_TRANSFERS) && (is_named || !replica.leader_says(NAMES_SUCCESSORS))
+    let named = state.peers.contact(state.raft.raft.leader_id).successors;
+    let is_named = state.membership.voters().position(|it| it == id).is_some_and(|at| named >> at & 1 == 1);
+    state.leader_says(CHECKS_TRANSFERS) && (is_named || !state.leader_says(NAMES_SUCCESSORS))
 }
 
 /// Why no transfer to this member has begun.
-fn obstacle(replica: &Replica, to: u64) -> Refusal {
-    let leader = replica.raft.raft.leader_id;
-    if !replica.peers.has_reported(leader) {
+fn obstacle(state: &RaftState, to: u64) -> Refusal {
+    let leader = state.raft.raft.leader_id;
+    if !state.peers.has_reported(leader) {
         Refusal::NoLeader
-    } else if !replica.is_leader() && !replica.leader_says(CHECKS_TRANSFERS) {
-        Refusal::Outdated(replica.membership.url_of(leader).to_owned())
-    } else if would_transfer(replica, to) {
+    } else if !state.is_leader() && !state.leader_says(CHECKS_TRANSFERS) {
+        Refusal::Outdated(state.membership.url_of(leader).to_owned())
+    } else if would_transfer(state, to) {
         Refusal::Changing
     } else {
-        Refusal::CannotLead(replica.membership.url_of(to).to_owned())
+        Refusal::CannotLead(state.membership.url_of(to).to_owned())
     }
 }
 
@@ -214,24 +210,24 @@ mod tests {
     use crate::Pending;
     use crate::pending::Calls;
 
-    fn call(transfers: &mut Transfers, replica: &Replica, url: &str) -> Pending<()> {
+    fn call(transfers: &mut Transfers, state: &RaftState, url: &str) -> Pending<()> {
         let (reply, pending) = Arc::<Calls>::default().begin(0, Refusal::Ended.into());
-        transfers.add(replica, url, reply.expect("room"), Duration::from_secs(1));
+        transfers.add(state, url, reply.expect("room"), Duration::from_secs(1));
         pending
     }
 
     #[test]
     fn a_requested_transfer_begins_when_its_voter_responds_again() {
-        let (mut transfers, mut replica) = (Transfers::default(), Replica::leader());
+        let (mut transfers, mut state) = (Transfers::default(), RaftState::leader());
         let [heard, silent, unknown] =
-            ["http://m2:1", "http://m3:1", "http://m4:1"].map(|url| call(&mut transfers, &replica, url));
-        replica.hear(2, Health::good());
-        assert_eq!(transfers.advance(&replica), [Action::Ping]);
-        assert_eq!(transfers.advance(&replica), []);
-        assert_eq!(transfers.note_response(&replica, 3), None);
-        assert_eq!(transfers.note_response(&replica, 2), Some(Action::Transfer(2)));
-        replica.pass(ELECTION_TICKS);
-        assert_eq!(transfers.advance(&replica), []);
+            ["http://m2:1", "http://m3:1", "http://m4:1"].map(|url| call(&mut transfers, &state, url));
+        state.hear(2, Health::good());
+        assert_eq!(transfers.advance(&state), [Action::Ping]);
+        assert_eq!(transfers.advance(&state), []);
+        assert_eq!(transfers.note_response(&state, 3), None);
+        assert_eq!(transfers.note_response(&state, 2), Some(Action::Transfer(2)));
+        state.pass(ELECTION_TICKS);
+        assert_eq!(transfers.advance(&state), []);
         assert_eq!(heard.wait(), Err(Error::Unknown));
         assert_eq!(silent.wait(), Err(Refusal::CannotLead("http://m3:1".to_owned()).into()));
         assert_eq!(unknown.wait(), Err(Refusal::NotAMember.into()));
@@ -239,14 +235,14 @@ mod tests {
 
     #[test]
     fn a_stalled_leader_waits_twice_as_long_before_each_further_transfer() {
-        let (mut transfers, mut replica) = (Transfers::default(), Replica::leader());
+        let (mut transfers, mut state) = (Transfers::default(), RaftState::leader());
         let stalled = Health { is_behind: true, ..Health::good() };
-        replica.hear(2, stalled);
-        replica.hear(3, Health::good());
-        assert_eq!(successor(&replica), Some(3));
-        assert!((0..100).all(|_| transfers.tick(&replica, Health::good(), 99).is_none()));
+        state.hear(2, stalled);
+        state.hear(3, Health::good());
+        assert_eq!(successor(&state), Some(3));
+        assert!((0..100).all(|_| transfers.tick(&state, Health::good(), 99).is_none()));
         let ticks: Vec<_> =
-            (1..=70).filter(|_| transfers.tick(&replica, stalled, 0) == Some(Action::Transfer(3))).collect();
+            (1..=70).filter(|_| transfers.tick(&state, stalled, 0) == Some(Action::Transfer(3))).collect();
         assert_eq!(ticks, [10, 30, 70]);
     }
 }

@@ -5,16 +5,16 @@
 
 use std::time::Duration;
 
+use super::health;
 use super::peers::{Contact, Reporting};
-use super::replica::Replica;
-use super::vitals;
+use super::raft_state::RaftState;
 use super::warnings::Warning;
 use crate::limits::RECENT_TICKS;
 use crate::rules::Rule;
 use crate::wire::command::{Command, Kind};
+use crate::wire::conf_change_result::ConfChangeResult;
 use crate::wire::health::{Health, TAKES_MOVES};
 use crate::wire::hello::Identity;
-use crate::wire::verdict::Verdict;
 use crate::wire::version::{PROTOCOL_OF_MOVES, PROTOCOL_OF_PACKS};
 use crate::{Failure, Refusal, url};
 
@@ -23,16 +23,16 @@ const REACH_TIME: Duration = Duration::from_secs(5);
 
 /// Returns the command for a call, and the term whose leader is known to read it. A leader of an earlier release would refuse the
 /// whole batch, and all writes of this member after it.
-pub(super) fn request(replica: &Replica, id: u64, url: &str) -> Result<(Command, u64), Refusal> {
-    replica.membership.check_move(id, url)?;
-    let (leader, term) = (replica.raft.raft.leader_id, replica.raft.raft.term);
-    if !replica.is_leader()
-        && (replica.peers.contact(leader).leader_term != term || !replica.peers.has_reported(leader))
+pub(super) fn request(state: &RaftState, id: u64, url: &str) -> Result<(Command, u64), Refusal> {
+    state.membership.check_move(id, url)?;
+    let (leader, term) = (state.raft.raft.leader_id, state.raft.raft.term);
+    if !state.is_leader()
+        && (state.peers.contact(leader).leader_term != term || !state.peers.has_reported(leader))
     {
         return Err(Refusal::NoLeader);
     }
-    if !replica.is_leader() && !replica.leader_says(TAKES_MOVES) {
-        return Err(Refusal::Outdated(replica.membership.url_of(leader).to_owned()));
+    if !state.is_leader() && !state.leader_says(TAKES_MOVES) {
+        return Err(Refusal::Outdated(state.membership.url_of(leader).to_owned()));
     }
     Ok((Command { client: id, ..Command::new(Kind::Move, url.to_owned()) }, term))
 }
@@ -40,37 +40,37 @@ pub(super) fn request(replica: &Replica, id: u64, url: &str) -> Result<(Command,
 /// At the leader, the verdict that replaces a move, with the member that it is about. `own` is the leader's health.
 ///
 /// A member that this leader has never heard does not count, because the member to move may be down.
-pub(super) fn obstacle(replica: &Replica, own: Health, request: &Command) -> Option<(Verdict, u64)> {
-    let Replica { membership, peers, .. } = replica;
+pub(super) fn obstacle(state: &RaftState, own: Health, request: &Command) -> Option<(ConfChangeResult, u64)> {
+    let RaftState { membership, peers, .. } = state;
     if !membership.members.contains_key(&request.client) {
-        return Some((Verdict::NotAMember, request.client));
+        return Some((ConfChangeResult::NotAMember, request.client));
     }
     let of_member = |id: u64| {
         let Contact { reporting, silent_ticks, .. } = peers.contact(id);
         let health = match reporting {
-            _ if id == replica.id() => own,
-            Reporting::Unknown if silent_ticks <= RECENT_TICKS => return Some((Verdict::Later, 0)),
+            _ if id == state.id() => own,
+            Reporting::Unknown if silent_ticks <= RECENT_TICKS => return Some((ConfChangeResult::Later, 0)),
             // In protocol 1 a member may be down that is the reason for that protocol.
             Reporting::Unknown if membership.protocol() >= PROTOCOL_OF_PACKS => return None,
             _ => peers.health(id),
         };
         if health.protocol < PROTOCOL_OF_MOVES {
-            return Some((Verdict::Outdated, id));
+            return Some((ConfChangeResult::Outdated, id));
         }
         (url::is_secure(request.url()) && !health.has_tls && id != request.client)
-            .then_some((Verdict::NoCertificate, id))
+            .then_some((ConfChangeResult::NoCertificate, id))
     };
     membership.members.keys().copied().find_map(of_member).filter(|_| Rule::AllCanFollowMove.holds())
 }
 
 /// True from a member's start at a new URL until it has applied its `Arrival`.
-pub(super) fn is_arriving(replica: &Replica, own: &Identity) -> bool {
-    replica.membership.members.get(&own.id).is_some_and(|member| member.url != own.url)
+pub(super) fn is_arriving(state: &RaftState, own: &Identity) -> bool {
+    state.membership.members.get(&own.id).is_some_and(|member| member.url != own.url)
 }
 
 /// The cause, if a member whose move is pending lacks entries that it has acknowledged: another copy of its directory has run.
-pub(super) fn outdated_copy(replica: &Replica, own: &Identity) -> Option<Failure> {
-    let member = replica.membership.members.get(&own.id)?;
+pub(super) fn outdated_copy(state: &RaftState, own: &Identity) -> Option<Failure> {
+    let member = state.membership.members.get(&own.id)?;
     if member.url == own.url {
         return member.moving_to.clone().map(Failure::Elsewhere);
     }
@@ -97,20 +97,20 @@ impl Arrivals {
     /// Returns the command to propose. Fails if the member has moved away, so that this is an old copy of its directory.
     pub(super) fn tick(
         &mut self,
-        replica: &Replica,
+        state: &RaftState,
         own: &Identity,
         deadline: Duration,
     ) -> Result<Option<Command>, Failure> {
-        let Some(member) = replica.membership.members.get(&own.id) else { return Ok(None) };
+        let Some(member) = state.membership.members.get(&own.id) else { return Ok(None) };
         if member.arrived_at > own.moves && !member.has_url(&own.url) {
             return Err(Failure::Elsewhere(member.url.clone()));
         }
         // While it catches up, it waits for the move that has given it its URL.
         let has_moved = member.url != own.url && (member.arrived_at..=member.moves).contains(&own.moves);
-        if !has_moved || replica.now.elapsed < self.deadline {
+        if !has_moved || state.now.elapsed < self.deadline {
             return Ok(None);
         }
-        if self.is_reached || replica.membership.members.len() == 1 || !Rule::NewUrlIsReached.holds() {
+        if self.is_reached || state.membership.members.len() == 1 || !Rule::NewUrlIsReached.holds() {
             self.deadline = deadline;
             return Ok(Some(Command {
                 client: own.id,
@@ -118,12 +118,12 @@ impl Arrivals {
                 ..Command::new(Kind::Arrival, own.url.clone())
             }));
         }
-        self.unreached_ticks += usize::from(vitals::has_leader(replica));
-        if self.unreached_ticks > replica.ticks_in(REACH_TIME) {
+        self.unreached_ticks += usize::from(health::has_leader(state));
+        if self.unreached_ticks > state.ticks_in(REACH_TIME) {
             let (new, old) = (&own.url, &member.url);
             let cure =
                 format!("check its certificate, the firewall and the pending move, or restart it at {old}");
-            replica.warn(Warning::NotReached, || {
+            state.warn(Warning::NotReached, || {
                 format!("no other member has reached this one at {new}: {cure}")
             });
         }

@@ -15,22 +15,22 @@ use super::backups::Backups;
 use super::changes::{self, Admissions};
 use super::checkpoints::{Checkpoints, Mark};
 use super::clock::Clock;
+use super::conf_change_requests::ConfChangeRequests;
+use super::health::{self, HealthTracker};
 use super::leadership::{self, Transfers};
 use super::moves::{self, Arrivals};
-use super::orders::Orders;
 use super::placement::Placement;
 use super::ports::{Input, Network, Ports, Store};
+use super::raft_state::{Action, RaftState, StartLog};
 use super::read_rounds::PublishedState;
-use super::replica::{Action, Replica, StartLog};
 use super::shared_reads::{Request, SharedReads};
 use super::stop::Stop;
 use super::time::Now;
 use super::view::{self, View};
-use super::vitals::{self, Vitals};
 use super::waits::Waits;
 use super::warnings::Warning;
 use super::writes::Writes;
-use super::{catch_up, verdicts};
+use super::{catch_up, conf_change_checks};
 use crate::apply::saving::FREEZE_COPY;
 use crate::apply::work::{Caller, Report, WithFile, Work};
 use crate::error::lock;
@@ -57,7 +57,7 @@ const SUPERSEDED_TIME: Duration = Duration::from_secs(60);
 
 /// The fields that are not private are for [`rounds`](super::rounds).
 pub(crate) struct Node<S: StateMachine> {
-    pub(super) replica: Replica,
+    pub(super) state: RaftState,
     pub(super) identity: Identity,
     timeout: Duration,
 
@@ -69,10 +69,10 @@ pub(crate) struct Node<S: StateMachine> {
 
     pub(super) writes: Writes<S::Answer>,
     shared_reads: Arc<Mutex<SharedReads<S>>>,
-    pub(super) orders: Orders,
+    pub(super) orders: ConfChangeRequests,
     pub(super) transfers: Transfers,
     pub(super) checkpoints: Checkpoints,
-    pub(super) vitals: Vitals,
+    pub(super) health_tracker: HealthTracker,
     pub(super) clock: Clock,
     pub(super) saves: Saves,
     pub(super) waits: Waits,
@@ -112,7 +112,7 @@ impl<S: StateMachine> Node<S> {
         let mut node = Self {
             writes: Writes::new(identity.id, hard_state.start, log.applied.term),
             shared_reads: ports.shared_reads,
-            replica: Replica::new(config, log, ports.progress, ports.volume_bytes, now)?,
+            state: RaftState::new(config, log, ports.progress, ports.volume_bytes, now)?,
             saves: if identity.shard.is_some() { Saves::always_async() } else { Saves::new() },
             identity,
             timeout: config.timeout,
@@ -120,10 +120,10 @@ impl<S: StateMachine> Node<S> {
             store: ports.store,
             applier: ports.applier,
             work: Vec::new(),
-            orders: Orders::default(),
+            orders: ConfChangeRequests::default(),
             transfers: Transfers::default(),
             checkpoints: Checkpoints::new(config.log_bytes, ports.volume_bytes),
-            vitals: Vitals::new(config.tick(), config.tls.is_some()),
+            health_tracker: HealthTracker::new(config.tick(), config.tls.is_some()),
             clock: Clock::default(),
             waits: Waits::default(),
             backups: Backups::default(),
@@ -143,13 +143,13 @@ impl<S: StateMachine> Node<S> {
         // The number of this start is in its commands and reads, so no later start may have it again.
         raft_rs::Member::save(&mut node, &[], None, true)?;
         node.publish();
-        while node.replica.raft.has_ready() {
+        while node.state.raft.has_ready() {
             raft_rs::round(&mut node)?;
         }
-        changes::check_settings(config, &node.replica)?;
-        if node.replica.membership.voters().eq([node.identity.id]) {
+        changes::check_settings(config, &node.state)?;
+        if node.state.membership.voters().eq([node.identity.id]) {
             // No other member could lead.
-            let _ = node.replica.raft.campaign();
+            let _ = node.state.raft.campaign();
         }
         node.shared_reads().reads.lose_leader();
         node.has_started = true;
@@ -164,18 +164,18 @@ impl<S: StateMachine> Node<S> {
 
     /// The applier may still have writes and reads to answer.
     pub(crate) fn has_stopped(&self) -> bool {
-        self.stop == Stop::Transferring && self.replica.raft.raft.lead_transferee.is_none()
+        self.stop == Stop::Transferring && self.state.raft.raft.lead_transferee.is_none()
     }
 
     /// Handles messages and inputs, and everything that follows from them. After an error the node must be dropped.
     pub(crate) fn turn(&mut self, mut mail: Mail<Input<S>>, now: Now) -> Result<(), Failure> {
-        if now.elapsed > self.next_tick() + self.replica.tick * RECENT_TICKS as u32 {
-            self.vitals.note_pause(self.replica.ticks);
+        if now.elapsed > self.next_tick() + self.state.tick * RECENT_TICKS as u32 {
+            self.health_tracker.note_pause(self.state.ticks);
         }
         if now.elapsed > self.next_tick() + self.timeout / 2 {
             self.pause_counts_until = now.elapsed + self.timeout;
         }
-        self.replica.now = now;
+        self.state.now = now;
         mail.snapshots.iter().for_each(|(to, status)| self.note_snapshot(to.0, *status));
         raft_rs::receive(self, &mut mail)?;
         mail.refused.iter().for_each(|gone| self.note_refused(gone.0));
@@ -189,24 +189,24 @@ impl<S: StateMachine> Node<S> {
             self.has_news |= self.stop.begin(self.deadline());
         }
         self.advance();
-        while self.replica.raft.has_ready() {
+        while self.state.raft.has_ready() {
             raft_rs::round(self)?;
             self.advance();
         }
-        let (applied, cached) = (self.replica.applied.index, self.replica.allowance.bytes.cached);
-        self.replica.raft.mut_store().entries.evict(applied, cached);
+        let (applied, cached) = (self.state.applied.index, self.state.allowance.bytes.cached);
+        self.state.raft.mut_store().entries.evict(applied, cached);
         self.fetch_entries(has_ticked);
-        self.replica.assert_indexes();
+        self.state.assert_indexes();
         Ok(())
     }
 
     fn handle(&mut self, input: Input<S>) -> Result<(), Failure> {
         let (deadline, is_stopping) = (self.deadline(), self.stop.has_begun());
         match input {
-            Input::Command(..) | Input::Read(_) | Input::Order(..) if is_stopping => {
+            Input::Command(..) | Input::Read(_) | Input::ConfChange(..) if is_stopping => {
                 input.refuse(Refusal::Ended)
             }
-            Input::Command(_, Some(term), caller) if term != self.replica.raft.raft.term => {
+            Input::Command(_, Some(term), caller) if term != self.state.raft.raft.term => {
                 caller.fail(Refusal::Deposed.into())
             }
             Input::Command(command, term, caller) => self.writes.add(command, term, caller, deadline),
@@ -217,10 +217,10 @@ impl<S: StateMachine> Node<S> {
                 self.has_news = true;
             }
             Input::Transfer(url, reply) => {
-                self.transfers.add(&self.replica, &url, reply, deadline);
+                self.transfers.add(&self.state, &url, reply, deadline);
                 self.has_news = true;
             }
-            Input::Order(order, url, reply) => {
+            Input::ConfChange(order, url, reply) => {
                 self.orders.add(order, url, reply, deadline);
                 // Its first request keeps its place among the other calls.
                 self.advance_orders();
@@ -233,22 +233,22 @@ impl<S: StateMachine> Node<S> {
             Input::Responded { number, outcome } => self.writes.responded(number, outcome),
             Input::SnapshotIsLost(index) => self.lose_snapshot(index),
             Input::Join(joiner) => {
-                let action = self.admissions.admit(&self.replica, &joiner);
+                let action = self.admissions.admit(&self.state, &joiner);
                 self.act(action);
             }
             Input::Applier(report) => self.handle_report(report?),
             Input::Store(done) => self.handle_job(done?),
             Input::Place(target) => self.placement.set_target(target),
-            Input::FlushIsNear => self.checkpoints.note_flush_is_near(&self.replica),
+            Input::FlushIsNear => self.checkpoints.note_flush_is_near(&self.state),
             Input::Reached => self.arrivals.note_reached(),
             Input::Removed => {
                 self.orders.answer_own(&self.identity.url);
                 return Err(Failure::Removed);
             }
             Input::Superseded(url) => {
-                self.superseded_at = Some(self.replica.now.elapsed);
+                self.superseded_at = Some(self.state.now.elapsed);
                 let cure = "stop this one for good, unless that recovery is a trial";
-                self.replica.warn(Warning::Superseded, || {
+                self.state.warn(Warning::Superseded, || {
                     format!("this cluster was recovered at {url}, so two clusters may serve: {cure}")
                 });
             }
@@ -257,42 +257,42 @@ impl<S: StateMachine> Node<S> {
     }
 
     fn tick(&mut self) -> Result<(), Failure> {
-        self.failover.before_tick(&mut self.replica.raft);
+        self.failover.before_tick(&mut self.state.raft);
         raft_rs::tick(self)?;
-        self.replica.ticks += 1;
-        self.clock.tick(self.replica.tick);
+        self.state.ticks += 1;
+        self.clock.tick(self.state.tick);
         self.time_out_calls();
-        self.replica.peers.tick();
+        self.state.peers.tick();
         self.withhold_snapshots();
         self.tick_disk();
         let action =
-            self.transfers.tick(&self.replica, self.health(), self.checkpoints.hang_ticks(&self.replica));
+            self.transfers.tick(&self.state, self.health(), self.checkpoints.hang_ticks(&self.state));
         self.act(action);
-        self.act(changes::next_change(&self.replica, self.health()));
-        self.act(self.admissions.upgrade(&self.replica));
-        let action = self.placement.tick(&self.replica, self.health());
+        self.act(changes::next_change(&self.state, self.health()));
+        self.act(self.admissions.upgrade(&self.state));
+        let action = self.placement.tick(&self.state, self.health());
         self.act(action);
-        let arrival = self.arrivals.tick(&self.replica, &self.identity, self.deadline())?;
+        let arrival = self.arrivals.tick(&self.state, &self.identity, self.deadline())?;
         if let Some(command) = arrival.filter(|_| !self.stop.has_begun()) {
             self.writes.add(command, None, Caller::Node, self.deadline());
         }
-        self.replica.record_indexes();
+        self.state.record_indexes();
         self.publish();
         Ok(())
     }
 
     /// Moves all calls on as far as they get before the next round.
     fn advance(&mut self) {
-        let now = self.replica.now.elapsed;
+        let now = self.state.now.elapsed;
         self.advance_orders();
         self.propose_writes();
         self.request_read_index();
         if mem::take(&mut self.has_news) {
-            let term = self.replica.raft.raft.term;
-            for reply in self.waits.advance(&self.replica, self.stop.has_begun()) {
+            let term = self.state.raft.raft.term;
+            for reply in self.waits.advance(&self.state, self.stop.has_begun()) {
                 self.work.push(Work::Read(Box::new(move |_| reply.send(Ok(term)))));
             }
-            let actions = self.transfers.advance(&self.replica);
+            let actions = self.transfers.advance(&self.state);
             self.act(actions);
         }
         self.flush_work();
@@ -304,17 +304,17 @@ impl<S: StateMachine> Node<S> {
 
     pub(super) fn act(&mut self, actions: impl IntoIterator<Item = Action>) {
         for action in actions {
-            let Replica { raft, membership, .. } = &mut self.replica;
+            let RaftState { raft, membership, .. } = &mut self.state;
             let about = |kind, id| Command::new(kind, membership.url_of(id).to_owned());
             match action {
                 Action::Ping => raft.ping(),
                 Action::Transfer(id) => raft.transfer_leader(id),
                 Action::RequestTransfer(id) => {
-                    let action = self.transfers.request(&self.replica, id);
+                    let action = self.transfers.request(&self.state, id);
                     self.act(action);
                 }
                 Action::Campaign => _ = raft.campaign(),
-                Action::StepDown => self.act(leadership::successor(&self.replica).map(Action::Transfer)),
+                Action::StepDown => self.act(leadership::successor(&self.state).map(Action::Transfer)),
                 Action::Change(kind, id, context) => _ = self.propose_change(kind, id, &context),
                 Action::Remove(id) => {
                     // No member has the URL after the change, so this only takes an `allow` back.
@@ -325,7 +325,7 @@ impl<S: StateMachine> Node<S> {
                 Action::AllowAgain(id) => {
                     let command = about(Kind::Allow, id);
                     let is_proposed = self.propose([command]);
-                    self.replica.peers.set_new(id, !is_proposed);
+                    self.state.peers.set_new(id, !is_proposed);
                 }
                 Action::Upgrade => {
                     let command =
@@ -343,76 +343,74 @@ impl<S: StateMachine> Node<S> {
     /// Appends all commands to the log of this leader, or none.
     fn propose(&mut self, commands: impl IntoIterator<Item = Command>) -> bool {
         let entries = commands.into_iter().map(|command| command.encode_to_vec());
-        raft_rs::propose_all(&mut self.replica.raft, entries).is_ok()
+        raft_rs::propose_all(&mut self.state.raft, entries).is_ok()
     }
 
     /// Returns false while another change is under way.
     fn propose_change(&mut self, kind: ConfChangeType, id: u64, context: &str) -> bool {
-        let proposed = raft_rs::propose_conf_change(&mut self.replica.raft, change_of(kind, id, context));
-        proposed.inspect(|_| self.vitals.note_change_proposed()).is_ok()
+        let proposed = raft_rs::propose_conf_change(&mut self.state.raft, change_of(kind, id, context));
+        proposed.inspect(|_| self.health_tracker.note_change_proposed()).is_ok()
     }
 
     pub(super) fn publish(&mut self) {
         self.has_news = true;
-        self.shared_reads().set_voters(self.replica.membership.voters());
-        self.vitals.review(&self.replica, self.health());
-        if self.transfers.review(&self.replica) {
-            self.replica.raft.raft.abort_leader_transfer();
+        self.shared_reads().set_voters(self.state.membership.voters());
+        self.health_tracker.review(&self.state, self.health());
+        if self.transfers.review(&self.state) {
+            self.state.raft.raft.abort_leader_transfer();
             self.act(self.stop.has_begun().then_some(Action::StepDown));
         }
-        let (replica, raft) = (&self.replica, &self.replica.raft.raft);
+        let (state, raft) = (&self.state, &self.state.raft.raft);
         self.network.publish(View {
-            membership: Arc::clone(&replica.membership),
+            membership: Arc::clone(&state.membership),
             role: raft.state,
             leader: raft.leader_id,
             term: raft.term,
             committed: raft.raft_log.committed,
-            shift: replica.applied.shift,
+            shift: state.applied.shift,
             is_restoring: self.is_restoring,
             log_bytes: self.store.usage().kept,
-            snapshot_bytes: self.checkpoints.snapshot_bytes(replica),
+            snapshot_bytes: self.checkpoints.snapshot_bytes(state),
             has_started: self.has_started,
             has_stopped: false,
-            progress: replica.progress.clone(),
-            can_lose_voter: self.vitals.can_lose_voter(),
-            ready_voters: self.transfers.ready_voters(replica),
-            is_settled: self.placement.is_settled(replica),
+            progress: state.progress.clone(),
+            can_lose_voter: self.health_tracker.can_lose_voter(),
+            ready_voters: self.transfers.ready_voters(state),
+            is_settled: self.placement.is_settled(state),
             has_failed_snapshot: self.checkpoints.has_failed(),
             last_durable_entry: self.last_durable_entry(),
             shards: None,
-            surveyed_at: Duration::ZERO,
+            health_time: Duration::ZERO,
             shard_room: None,
-            is_superseded: self
-                .superseded_at
-                .is_some_and(|time| replica.now.elapsed < time + SUPERSEDED_TIME),
-            peers: view::describe_peers(replica),
-            time: replica.now.elapsed,
-            tick: replica.tick,
+            is_superseded: self.superseded_at.is_some_and(|time| state.now.elapsed < time + SUPERSEDED_TIME),
+            peers: view::describe_peers(state),
+            time: state.now.elapsed,
+            tick: state.tick,
         });
     }
 
     pub(super) fn is_behind(&self) -> bool {
-        self.checkpoints.is_behind(&self.replica)
+        self.checkpoints.is_behind(&self.state)
     }
 
     pub(super) fn health(&self) -> Health {
-        let health = self.vitals.health(&self.replica, self.is_behind(), self.stop.is_announced());
-        Health { is_released: self.placement.is_retired(&self.replica) && !self.has_calls(), ..health }
+        let health = self.health_tracker.health(&self.state, self.is_behind(), self.stop.is_announced());
+        Health { is_released: self.placement.is_retired(&self.state) && !self.has_calls(), ..health }
     }
 
     fn announce_stop(&mut self) {
         if self.stop.announce() {
             self.publish();
-            self.replica.raft.ping();
+            self.state.raft.ping();
         }
     }
 
     fn note_refused(&mut self, id: u64) {
-        let has_reported = self.replica.peers.has_reported(id);
-        self.replica.peers.note_refused(id);
-        if self.failover.forget_leader(&mut self.replica.raft, id) || has_reported {
+        let has_reported = self.state.peers.has_reported(id);
+        self.state.peers.note_refused(id);
+        if self.failover.forget_leader(&mut self.state.raft, id) || has_reported {
             self.publish();
-            self.replica.raft.ping();
+            self.state.raft.ping();
         }
     }
 
@@ -420,18 +418,18 @@ impl<S: StateMachine> Node<S> {
 
     /// Of a call that begins now.
     fn deadline(&self) -> Duration {
-        self.replica.now.elapsed + self.timeout
+        self.state.now.elapsed + self.timeout
     }
 
     fn advance_orders(&mut self) {
         let deadline = self.deadline();
         let propose = |request, term, caller| self.writes.add(request, term, caller, deadline);
-        self.orders.advance(&self.replica, self.stop.has_begun(), propose);
+        self.orders.advance(&self.state, self.stop.has_begun(), propose);
     }
 
     /// Appends the commands that no leader has, or forwards them to the leader.
     fn propose_writes(&mut self) {
-        let (term, leader) = (self.replica.raft.raft.term, self.replica.raft.raft.leader_id);
+        let (term, leader) = (self.state.raft.raft.term, self.state.raft.raft.leader_id);
         mutant!(LossIsCertain, { _ = self.writes.reach_term(term) });
         if leader == INVALID_ID {
             return self.shared_reads().reads.lose_leader();
@@ -439,8 +437,8 @@ impl<S: StateMachine> Node<S> {
         if term != self.writes.term() || self.is_behind() {
             return;
         }
-        let may_pack = self.replica.membership.protocol() >= PROTOCOL_OF_PACKS;
-        if self.replica.is_leader() {
+        let may_pack = self.state.membership.protocol() >= PROTOCOL_OF_PACKS;
+        if self.state.is_leader() {
             while self.is_open() {
                 let commands = self.writes.next_commands(may_pack);
                 let count = commands.iter().map(Command::count).sum::<u64>() as usize;
@@ -451,7 +449,7 @@ impl<S: StateMachine> Node<S> {
             }
         } else if self.shared_reads().reads.is_lagging() {
             if !self.writes.is_empty() {
-                self.shared_reads().reads.catch_up(self.replica.now.elapsed, self.deadline());
+                self.shared_reads().reads.catch_up(self.state.now.elapsed, self.deadline());
             }
         } else if let Some((number, batch)) = self.writes.next_request(may_pack) {
             self.network.forward(leader, number, batch);
@@ -460,32 +458,32 @@ impl<S: StateMachine> Node<S> {
 
     /// Returns the response, which is empty if this leader has the batch in its log, from this request or an earlier one.
     fn accept_batch(&mut self, from: u64, batch: Batch) -> Option<&'static str> {
-        let (is_behind, replica) = (self.is_behind(), &mut self.replica);
-        let is_for_this_term = batch.id.term == replica.raft.raft.term || !Rule::BatchBelongsToTerm.holds();
-        if !replica.is_leader() || !is_for_this_term || !replica.membership.members.contains_key(&from) {
+        let (is_behind, state) = (self.is_behind(), &mut self.state);
+        let is_for_this_term = batch.id.term == state.raft.raft.term || !Rule::BatchBelongsToTerm.holds();
+        if !state.is_leader() || !is_for_this_term || !state.membership.members.contains_key(&from) {
             return None;
         }
-        replica.peers.screen_batch(from, batch.id, is_behind).or_else(|| {
+        state.peers.screen_batch(from, batch.id, is_behind).or_else(|| {
             (!batch.commands.is_empty() && self.append(batch.commands)).then(|| {
-                self.replica.peers.note_accepted(from, batch.id);
-                self.saves.tell_when_committed(from, self.replica.raft.raft.raft_log.last_index());
+                self.state.peers.note_accepted(from, batch.id);
+                self.saves.tell_when_committed(from, self.state.raft.raft.raft_log.last_index());
                 ""
             })
         })
     }
 
     fn is_open(&self) -> bool {
-        let is_transferring = self.replica.raft.raft.lead_transferee.is_some();
-        let has_room = self.footprint().uncommitted < self.replica.allowance.bytes.uncommitted;
-        self.replica.membership.is_bootstrapped() && !self.is_behind() && !is_transferring && has_room
+        let is_transferring = self.state.raft.raft.lead_transferee.is_some();
+        let has_room = self.footprint().uncommitted < self.state.allowance.bytes.uncommitted;
+        self.state.membership.is_bootstrapped() && !self.is_behind() && !is_transferring && has_room
     }
 
     /// Stamps and judges the commands of callers, and appends all or none.
     fn append(&mut self, mut commands: Vec<Command>) -> bool {
-        let Some(time) = self.is_open().then(|| self.clock.next_stamp(&self.replica)).flatten() else {
+        let Some(time) = self.is_open().then(|| self.clock.next_stamp(&self.state)).flatten() else {
             return false;
         };
-        let action = verdicts::judge(&self.replica, self.health(), &mut commands);
+        let action = conf_change_checks::judge(&self.state, self.health(), &mut commands);
         let is_appended = self.propose(commands.into_iter().map(|command| Command { time, ..command }));
         self.act(action.filter(|_| is_appended));
         is_appended
@@ -500,25 +498,25 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn publish_for_reads(&self) {
         // The simulator's wrong variant publishes only at a tick.
         mutant!(StateIsPublishedFirst, {
-            if self.next_tick() < self.replica.now.elapsed + self.replica.tick * 9 / 10 {
+            if self.next_tick() < self.state.now.elapsed + self.state.tick * 9 / 10 {
                 return;
             }
         });
-        let Replica { raft: RawNode { raft, .. }, applied, now, .. } = &self.replica;
+        let RaftState { raft: RawNode { raft, .. }, applied, now, .. } = &self.state;
         let is_settled = applied.term == raft.term || !Rule::RoundNeedsCommitInTerm.holds();
         self.shared_reads().publish(PublishedState {
             term: raft.term,
             committed: raft.raft_log.committed,
             // A stop waits for its reads, so the raft thread must learn when they end.
-            may_confirm: self.replica.is_leader() && is_settled && !self.stop.has_begun(),
+            may_confirm: self.state.is_leader() && is_settled && !self.stop.has_begun(),
             marks: self.heartbeat_marks(),
             time: now.elapsed,
         });
     }
 
     pub(super) fn heartbeat_marks(&self) -> HeartbeatMarks {
-        let health = if self.vitals.can_lose_voter() { CAN_LOSE_VOTER } else { 0 };
-        let moves = if self.replica.protocol >= PROTOCOL_OF_MOVES { TAKES_MOVES } else { 0 };
+        let health = if self.health_tracker.can_lose_voter() { CAN_LOSE_VOTER } else { 0 };
+        let moves = if self.state.protocol >= PROTOCOL_OF_MOVES { TAKES_MOVES } else { 0 };
         let flags = CHECKS_TRANSFERS | NAMES_SUCCESSORS | health | moves;
         HeartbeatMarks { flags, successors: self.transfers.successors() }
     }
@@ -526,14 +524,14 @@ impl<S: StateMachine> Node<S> {
     fn request_read_index(&mut self) {
         self.publish_for_reads();
         let mut reads = lock(&self.shared_reads);
-        let request = reads.next_request(self.replica.now.elapsed);
+        let request = reads.next_request(self.state.now.elapsed);
         if reads.take_new_round() {
             self.saves.note_read();
         }
         drop(reads);
         match request {
-            Some(Request::Heartbeats(heartbeats)) => self.network.send(&mut self.replica.raft, heartbeats),
-            Some(Request::ReadIndex(context)) => self.replica.raft.read_index(context),
+            Some(Request::Heartbeats(heartbeats)) => self.network.send(&mut self.state.raft, heartbeats),
+            Some(Request::ReadIndex(context)) => self.state.raft.read_index(context),
             None => {}
         }
     }
@@ -545,34 +543,34 @@ impl<S: StateMachine> Node<S> {
             // An applier that has exited reports why.
             let _ = self.applier.send(mem::take(&mut self.work));
         }
-        let backups = self.shared_reads().note_queued(self.replica.applied.index);
+        let backups = self.shared_reads().note_queued(self.state.applied.index);
         backups.into_iter().for_each(|reply| self.backups.add(reply));
     }
 
     /// Fails the calls whose time is over, each with its cause.
     fn time_out_calls(&mut self) {
-        let (replica, raft) = (&self.replica, &self.replica.raft.raft);
+        let (state, raft) = (&self.state, &self.state.raft.raft);
         let lags = raft.raft_log.last_term() < raft.term
             || self.shared_reads().reads.is_lagging() && self.writes.term() == raft.term;
-        let obstacle = match self.checkpoints.obstacle(replica) {
+        let obstacle = match self.checkpoints.obstacle(state) {
             Some(obstacle) => obstacle,
-            None if !vitals::has_leader(replica) => Refusal::NoLeader,
+            None if !health::has_leader(state) => Refusal::NoLeader,
             None if lags => Refusal::CatchingUp,
-            None if replica.now.elapsed < self.pause_counts_until => Refusal::Changing,
+            None if state.now.elapsed < self.pause_counts_until => Refusal::Changing,
             None => Refusal::NoCommit,
         };
-        let expired = self.shared_reads().reads.take_expired(replica.now.elapsed, &obstacle);
+        let expired = self.shared_reads().reads.take_expired(state.now.elapsed, &obstacle);
         expired.into_iter().for_each(|(read, cause)| read.fail(cause));
         let obstacle = self.writes.obstacle().filter(|_| obstacle == Refusal::NoCommit).unwrap_or(obstacle);
-        let has_failed = self.writes.tick(replica.now.elapsed, &obstacle);
+        let has_failed = self.writes.tick(state.now.elapsed, &obstacle);
         match obstacle {
             // A member that catches up is behind by nature.
             Refusal::Behind | Refusal::Snapshot(_) | Refusal::SlowDisk | Refusal::FullDisk
-                if has_failed || replica.is_leader() =>
+                if has_failed || state.is_leader() =>
             {
-                replica.warn(Warning::Behind, || obstacle.to_string())
+                state.warn(Warning::Behind, || obstacle.to_string())
             }
-            Refusal::NoLink if has_failed => replica.warn(Warning::NoLink, || obstacle.to_string()),
+            Refusal::NoLink if has_failed => state.warn(Warning::NoLink, || obstacle.to_string()),
             _ => {}
         }
         self.orders.retry();
@@ -583,8 +581,8 @@ impl<S: StateMachine> Node<S> {
     fn tick_disk(&mut self) {
         let written = self.store.usage().written;
         let has_less_free = |bytes| self.store.free_bytes().is_ok_and(|free| free < bytes);
-        self.checkpoints.tick(&self.replica, written, has_less_free);
-        let (log, is_due) = (self.replica.log(), self.replica.ticks.is_multiple_of(FILE_CHECK_TICKS));
+        self.checkpoints.tick(&self.state, written, has_less_free);
+        let (log, is_due) = (self.state.log(), self.state.ticks.is_multiple_of(FILE_CHECK_TICKS));
         if is_due
             && log.file_bytes().is_some()
             && self.store.has_snapshot(log.snapshot_index()).is_ok_and(|has| !has)
@@ -593,21 +591,22 @@ impl<S: StateMachine> Node<S> {
         }
         if self.store.cancel_backups(self.checkpoints.reserve()) {
             let text = "a backup is cancelled, because writes need its space: make room on the disk";
-            self.replica.warn(Warning::BackupIsCancelled, || text.to_owned());
+            self.state.warn(Warning::BackupIsCancelled, || text.to_owned());
         }
         // The cluster does not count on a member that it may be unable to dial.
-        let is_arriving = moves::is_arriving(&self.replica, &self.identity);
-        if self.vitals.tick(&self.replica, written, |id| !is_arriving && self.network.is_connected(id)) {
+        let is_arriving = moves::is_arriving(&self.state, &self.identity);
+        if self.health_tracker.tick(&self.state, written, |id| !is_arriving && self.network.is_connected(id))
+        {
             self.store.submit(Job::Probe);
         }
     }
 
     fn request_checkpoint(&mut self) {
-        if self.checkpoints.await_applier(&self.replica) {
+        if self.checkpoints.await_applier(&self.state) {
             self.work.push(Work::Notify);
         }
         let written = || self.store.usage().written;
-        if let Some(request) = self.checkpoints.request(&self.replica, self.backups.is_waiting(), written) {
+        if let Some(request) = self.checkpoints.request(&self.state, self.backups.is_waiting(), written) {
             if request.file == WithFile::Always {
                 self.backups.begin();
             }
@@ -621,15 +620,15 @@ impl<S: StateMachine> Node<S> {
             Report::NotSynced => self.checkpoints.note_declined(),
             Report::Notified => self.checkpoints.note_applier_done(),
             Report::SnapshotFailed(cause) => {
-                self.replica.warn(Warning::SnapshotFails, || format!("a snapshot has failed: {cause}"));
+                self.state.warn(Warning::SnapshotFails, || format!("a snapshot has failed: {cause}"));
                 self.network.metrics().into_iter().for_each(MemberMetrics::count_snapshot_failure);
                 self.backups.refuse(&cause);
-                self.checkpoints.note_failed(cause, self.replica.now.elapsed);
+                self.checkpoints.note_failed(cause, self.state.now.elapsed);
             }
             Report::CopyIsNotFrozen => {
                 let problem =
                     "writes have changed the copy of the state, so they wait for each snapshot from now on";
-                self.replica.warn(Warning::CopyIsNotFrozen, || format!("{problem}: {FREEZE_COPY}"));
+                self.state.warn(Warning::CopyIsNotFrozen, || format!("{problem}: {FREEZE_COPY}"));
                 self.checkpoints.note_unfrozen_copy();
                 self.backups.retry();
             }
@@ -644,32 +643,32 @@ impl<S: StateMachine> Node<S> {
     fn finish_checkpoint(&mut self, checkpoint: Checkpoint) {
         let (mark, index) = (self.checkpoints.note_finished(&checkpoint), checkpoint.snapshot.index);
         if let Some(bytes) = checkpoint.file_bytes {
-            let (logger, took) = (&self.replica.warnings.logger, self.replica.now.elapsed - mark.time);
+            let (logger, took) = (&self.state.warnings.logger, self.state.now.elapsed - mark.time);
             slog::info!(logger, "snapshot {} has {} bytes, and took {:.1?}", index, bytes, took);
             self.network.metrics().into_iter().for_each(|metrics| metrics.observe_snapshot(took, bytes));
         }
-        if index < self.replica.log().snapshot_index() {
+        if index < self.state.log().snapshot_index() {
             return self.backups.retry();
         }
         self.backups.answer(&self.identity, &checkpoint, || self.store.open_snapshot(index));
-        self.replica.raft.mut_store().set_checkpoint(&checkpoint);
+        self.state.raft.mut_store().set_checkpoint(&checkpoint);
         self.truncate_log(checkpoint, mark);
         // The file must be open for its transfer before the next checkpoint can remove it.
-        let waiting: Vec<_> = catch_up::beyond_log(&self.replica).collect();
-        waiting.into_iter().for_each(|id| self.replica.raft.raft.send_append(id));
+        let waiting: Vec<_> = catch_up::beyond_log(&self.state).collect();
+        waiting.into_iter().for_each(|id| self.state.raft.raft.send_append(id));
     }
 
     /// Has the log's new checkpoint written to the manifest, and the files before it removed.
     pub(super) fn truncate_log(&mut self, checkpoint: Checkpoint, mark: Mark) {
         let base = Box::new(MemberBase { identity: self.identity.clone(), checkpoint });
-        self.store.submit(Job::Truncate(base, self.checkpoints.truncate(&self.replica, mark)));
+        self.store.submit(Job::Truncate(base, self.checkpoints.truncate(&self.state, mark)));
     }
 
     fn handle_job(&mut self, done: Done) {
         self.checkpoints.note_job(&done);
-        let (is_leader, raft) = (self.replica.is_leader(), &mut self.replica.raft);
+        let (is_leader, raft) = (self.state.is_leader(), &mut self.state.raft);
         match done {
-            Done::Probed(outcome) => self.vitals.note_probe(&self.replica, outcome),
+            Done::Probed(outcome) => self.health_tracker.note_probe(&self.state, outcome),
             Done::Truncated(first) => raft.mut_store().entries.truncate_disk(first),
             Done::Read { follower, entries } => {
                 let has_entries = raft.mut_store().finish_fetch(follower, entries);

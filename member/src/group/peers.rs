@@ -213,33 +213,34 @@ impl Peers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::group::replica::Replica;
+    use crate::group::raft_state::RaftState;
 
     #[test]
     fn a_report_ages_faster_than_a_contact_and_a_repeated_one_is_only_a_contact() {
-        let mut replica = Replica::leader();
-        let state =
-            |Replica { peers, .. }: &Replica| (peers.has_reported(2), peers.responds(2), peers.is_silent(2));
-        assert_eq!(state(&replica), (false, false, false));
-        replica.hear(2, Health::good());
-        replica.pass(RECENT_TICKS);
-        assert_eq!(state(&replica), (true, true, false));
-        replica.pass(1);
-        replica.hear(2, Health { is_repeated: true, ..Health::good() });
-        replica.pass(ELECTION_TICKS);
-        assert_eq!(state(&replica), (false, true, false));
-        replica.pass(1);
-        assert_eq!(state(&replica), (false, false, true));
-        replica.hear(2, Health::good());
-        replica.peers.note_refused(2);
-        assert_eq!(state(&replica), (false, true, false));
+        let mut state = RaftState::leader();
+        let describe = |RaftState { peers, .. }: &RaftState| {
+            (peers.has_reported(2), peers.responds(2), peers.is_silent(2))
+        };
+        assert_eq!(describe(&state), (false, false, false));
+        state.hear(2, Health::good());
+        state.pass(RECENT_TICKS);
+        assert_eq!(describe(&state), (true, true, false));
+        state.pass(1);
+        state.hear(2, Health { is_repeated: true, ..Health::good() });
+        state.pass(ELECTION_TICKS);
+        assert_eq!(describe(&state), (false, true, false));
+        state.pass(1);
+        assert_eq!(describe(&state), (false, false, true));
+        state.hear(2, Health::good());
+        state.peers.note_refused(2);
+        assert_eq!(describe(&state), (false, true, false));
     }
 
     #[test]
     fn a_batch_is_accepted_once_and_a_rejected_one_never() {
-        let mut replica = Replica::leader();
-        replica.hear(2, Health::good());
-        let (peers, batch) = (&mut replica.peers, |number| BatchId { term: 2, start: 1, number });
+        let mut state = RaftState::leader();
+        state.hear(2, Health::good());
+        let (peers, batch) = (&mut state.peers, |number| BatchId { term: 2, start: 1, number });
         assert_eq!(peers.screen_batch(2, batch(1), false), None);
         peers.note_accepted(2, batch(1));
         assert_eq!(peers.screen_batch(2, batch(2), true), Some(LEADER_IS_BEHIND));
@@ -251,7 +252,7 @@ mod tests {
 
     #[test]
     fn the_pause_after_a_failed_snapshot_doubles_up_to_its_limit() {
-        let mut peers = Replica::leader().peers;
+        let mut peers = RaftState::leader().peers;
         let mut fail = || (peers.note_snapshot(2, true), peers.contact(2).snapshot_pause);
         let pauses = [(); 6].map(|()| fail());
         assert_eq!(pauses, [(false, 2), (false, 4), (false, 8), (false, 16), (true, 32), (true, 32)]);

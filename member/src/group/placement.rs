@@ -9,9 +9,9 @@ use std::sync::Arc;
 use raft::{INVALID_ID, StateRole};
 use raftring::raftpb::ConfChangeType::{ConfChangeAddLearnerNode, ConfChangeRemoveNode};
 
+use super::health;
 use super::leadership::can_lead;
-use super::replica::{Action, Replica};
-use super::vitals;
+use super::raft_state::{Action, RaftState};
 use crate::limits::{ELECTION_TICKS, MEMBERS_MAX};
 use crate::rules::Rule;
 use crate::wire::health::Health;
@@ -50,7 +50,7 @@ pub(crate) struct TargetReplica {
 
 impl Target {
     fn has(&self, id: u64) -> bool {
-        self.replicas.iter().any(|replica| replica.id == id)
+        self.replicas.iter().any(|state| state.id == id)
     }
 }
 
@@ -97,54 +97,54 @@ impl Placement {
     }
 
     /// True if the table has dropped this replica.
-    pub(super) fn is_retired(&self, replica: &Replica) -> bool {
-        self.target.as_ref().is_some_and(|target| replica.id() < target.next_id && !target.has(replica.id()))
+    pub(super) fn is_retired(&self, state: &RaftState) -> bool {
+        self.target.as_ref().is_some_and(|target| state.id() < target.next_id && !target.has(state.id()))
     }
 
     /// True at a leader whose members a majority of them has applied. A voter that has not would still ask removed ones for votes.
-    pub(super) fn is_settled(&self, replica: &Replica) -> bool {
-        let seen = self.seen.as_ref().filter(|(seen, _)| Arc::ptr_eq(seen, &replica.membership));
-        let Some((membership, index)) = seen.filter(|_| replica.is_leader()) else { return false };
-        let knows = |id: &u64| *id == replica.id() || replica.peers.health(*id).applied >= *index;
+    pub(super) fn is_settled(&self, state: &RaftState) -> bool {
+        let seen = self.seen.as_ref().filter(|(seen, _)| Arc::ptr_eq(seen, &state.membership));
+        let Some((membership, index)) = seen.filter(|_| state.is_leader()) else { return false };
+        let knows = |id: &u64| *id == state.id() || state.peers.health(*id).applied >= *index;
         2 * membership.voters().filter(knows).count() > membership.voters().count()
             || !Rule::ChangeIsSettled.holds()
     }
 
     /// `own` is this replica's health.
-    pub(super) fn tick(&mut self, replica: &Replica, own: Health) -> Option<Action> {
-        let raft = &replica.raft.raft;
+    pub(super) fn tick(&mut self, state: &RaftState, own: Health) -> Option<Action> {
+        let raft = &state.raft.raft;
         self.first_term.take_if(|term| *term != raft.term || raft.leader_id != INVALID_ID);
         // A table from before this replica may drop the survivor of a later recovery, which has taken a retired replica back.
-        let is_current = |target: &&Target| replica.id() < target.next_id;
+        let is_current = |target: &&Target| state.id() < target.next_id;
         let target = self.target.as_ref().filter(is_current)?;
-        if self.seen.as_ref().is_none_or(|(seen, _)| !Arc::ptr_eq(seen, &replica.membership)) {
-            self.seen = Some((Arc::clone(&replica.membership), replica.applied.index));
+        if self.seen.as_ref().is_none_or(|(seen, _)| !Arc::ptr_eq(seen, &state.membership)) {
+            self.seen = Some((Arc::clone(&state.membership), state.applied.index));
         }
-        let is_retiring = replica.is_leader() && unremoved(&replica.membership, target).next().is_some();
+        let is_retiring = state.is_leader() && unremoved(&state.membership, target).next().is_some();
         self.retiring_ticks = if is_retiring { self.retiring_ticks + 1 } else { 0 };
-        if !replica.is_leader() {
+        if !state.is_leader() {
             self.kept_up.clear();
             // As after a recovery. No other replica could lead.
-            if replica.membership.voters().eq([replica.id()]) {
+            if state.membership.voters().eq([state.id()]) {
                 return Some(Action::Campaign);
             }
             // After a start the first choice does not wait for the election timeout. Replicas that have a leader ignore it.
-            let is_first = target.replicas.first().is_some_and(|first| first.id == replica.id());
+            let is_first = target.replicas.first().is_some_and(|first| first.id == state.id());
             let may_campaign =
                 raft.promotable() && raft.state != StateRole::Candidate && !raft.prs().is_singleton();
             return (is_first && may_campaign && self.first_term.is_some()).then_some(Action::Campaign);
         }
-        let preferred = || target.replicas.iter().map(|it| it.id).take_while(|id| *id != replica.id());
-        let ready: Vec<_> = preferred().filter(|id| can_lead(replica, *id)).collect();
-        let change = next_change(replica, own, target, self.retiring_ticks < RELEASE_TICKS_MAX);
+        let preferred = || target.replicas.iter().map(|it| it.id).take_while(|id| *id != state.id());
+        let ready: Vec<_> = preferred().filter(|id| can_lead(state, *id)).collect();
+        let change = next_change(state, own, target, self.retiring_ticks < RELEASE_TICKS_MAX);
         // Under load each replica lags now and then, so that only takes a tick back.
         let count = |id| {
             let ticks = self.kept_up.get(&id).copied().unwrap_or(0);
             (id, if ready.contains(&id) { ticks + 1 } else { ticks.saturating_sub(1) })
         };
-        let runs = |id: &u64| replica.peers.responds(*id) && !replica.peers.health(*id).is_stopping;
+        let runs = |id: &u64| state.peers.responds(*id) && !state.peers.health(*id).is_stopping;
         self.kept_up = preferred().filter(runs).map(count).collect();
-        change.or_else(|| self.next_transfer(replica.ticks, &ready))
+        change.or_else(|| self.next_transfer(state.ticks, &ready))
     }
 
     /// `ready` has the replicas that could lead in place of this one, the best first.
@@ -164,26 +164,26 @@ impl Placement {
 }
 
 /// At the leader. A learner is promoted like that of any group.
-fn next_change(replica: &Replica, own: Health, target: &Target, awaits_release: bool) -> Option<Action> {
-    let membership = &replica.membership;
-    if replica.raft.raft.has_pending_conf() {
+fn next_change(state: &RaftState, own: Health, target: &Target, awaits_release: bool) -> Option<Action> {
+    let membership = &state.membership;
+    if state.raft.raft.has_pending_conf() {
         return None;
     }
     // A removed replica would not learn the outcome of its calls.
     let may_have_calls = |id| {
-        let runs = id != replica.id() && !replica.peers.is_silent(id);
+        let runs = id != state.id() && !state.peers.is_silent(id);
         runs && awaits_release
-            && !replica.peers.health(id).is_released
+            && !state.peers.health(id).is_released
             && Rule::RetiredReplicaFinishesCalls.holds()
     };
     let is_spare = |id: &u64| {
-        !membership.is_voter(*id) || vitals::has_quorum_without(replica, own, *id) && !may_have_calls(*id)
+        !membership.is_voter(*id) || health::has_quorum_without(state, own, *id) && !may_have_calls(*id)
     };
     match unremoved(membership, target).find(is_spare) {
         // The next leader removes this one, and so knows that the removal is committed.
-        Some(id) if id == replica.id() => {
+        Some(id) if id == state.id() => {
             let mut wanted = target.replicas.iter().map(|it| it.id);
-            return wanted.find(|id| can_lead(replica, *id)).map(Action::RequestTransfer);
+            return wanted.find(|id| can_lead(state, *id)).map(Action::RequestTransfer);
         }
         Some(id) => return Some(Action::Change(ConfChangeRemoveNode, id, String::new())),
         None => {}

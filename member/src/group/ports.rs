@@ -9,8 +9,8 @@ use raft::RawNode;
 use raft::eraftpb::Message;
 use raftring::metrics::MemberMetrics;
 
+use super::conf_change_requests::ConfChangeRequest;
 use super::log::Log;
-use super::orders::Order;
 use super::placement::Target;
 use super::reads::Reader;
 use super::shared_reads::SharedReads;
@@ -85,7 +85,7 @@ pub(crate) enum Input<S: StateMachine> {
     StaleRead(Read<S>),
     Wait(Wait),
     /// About the member at a URL.
-    Order(Order, String, Reply<()>),
+    ConfChange(ConfChangeRequest, String, Reply<()>),
     AnnounceStop,
     /// Makes the member at a URL the leader.
     Transfer(String, Reply<()>),
@@ -125,9 +125,9 @@ impl<S: StateMachine> Input<S> {
             Self::Read(read) => read.fail(refusal),
             Self::StaleRead(read) => read(Err(refusal.into())),
             Self::Wait(Wait::Leading(reply)) => reply.send(Err(refusal.into())),
-            Self::Wait(Wait::Deposed(_, reply)) | Self::Order(_, _, reply) | Self::Transfer(_, reply) => {
-                reply.send(Err(refusal.into()))
-            }
+            Self::Wait(Wait::Deposed(_, reply))
+            | Self::ConfChange(_, _, reply)
+            | Self::Transfer(_, reply) => reply.send(Err(refusal.into())),
             _ => {}
         }
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::replica::Action;
+use super::raft_state::Action;
 use crate::rules::Rule;
 
 #[derive(Clone, Copy, Default, PartialEq)]

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use raft::StateRole;
 
 use super::peers::{Contact, Reporting};
-use super::replica::Replica;
+use super::raft_state::RaftState;
 use crate::apply::progress::Progress;
 use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
 use crate::rules::Rule;
@@ -135,7 +135,7 @@ pub(crate) struct View {
     pub(crate) last_durable_entry: (u64, u64),
     /// In the root group of a cluster with shards: their health, and its time on their clock.
     pub(crate) shards: Option<Arc<ShardHealth>>,
-    pub(crate) surveyed_at: Duration,
+    pub(crate) health_time: Duration,
     /// The free bytes that a snapshot of a shard may take. The root group does not know what is set aside for the journal.
     pub(crate) shard_room: Option<u64>,
     pub(crate) is_superseded: bool,
@@ -167,21 +167,21 @@ impl View {
 }
 
 /// At the leader, the other members.
-pub(super) fn describe_peers(replica: &Replica) -> Vec<Peer> {
+pub(super) fn describe_peers(state: &RaftState) -> Vec<Peer> {
     let describe = |id| {
-        let Contact { reporting, silent_ticks, .. } = replica.peers.contact(id);
+        let Contact { reporting, silent_ticks, .. } = state.peers.contact(id);
         let applied =
-            if let Reporting::Reported(health) = reporting { health.applied } else { replica.matched(id) };
+            if let Reporting::Reported(health) = reporting { health.applied } else { state.matched(id) };
         Peer {
-            url: replica.membership.url_of(id).to_owned(),
+            url: state.membership.url_of(id).to_owned(),
             // Its report is from the last heartbeat.
-            lag: replica.indexes_ago(2).committed.saturating_sub(applied),
+            lag: state.indexes_ago(2).committed.saturating_sub(applied),
             is_lag_known: applied > 0 || !matches!(reporting, Reporting::Unknown),
             // The tick that is under way is counted already.
-            silence: replica.tick.saturating_mul(silent_ticks.saturating_sub(1) as u32),
+            silence: state.tick.saturating_mul(silent_ticks.saturating_sub(1) as u32),
         }
     };
-    let mut peers: Vec<_> = replica.peers.others().filter(|_| replica.is_leader()).map(describe).collect();
+    let mut peers: Vec<_> = state.peers.others().filter(|_| state.is_leader()).map(describe).collect();
     peers.sort_by(|one, other| one.url.cmp(&other.url));
     peers
 }

@@ -2,7 +2,7 @@
 
 use std::mem;
 
-use super::replica::Replica;
+use super::raft_state::RaftState;
 use crate::pending::Reply;
 
 pub(crate) enum Wait {
@@ -25,9 +25,9 @@ impl Waits {
 
     /// Ends the waits that are over, and those that their callers have dropped: a loop may drop one at each of its rounds.
     /// Returns the callers that learn of this member's leadership, once the state machine has applied what is in its queue.
-    pub(super) fn advance(&mut self, replica: &Replica, is_stopping: bool) -> Vec<Reply<u64>> {
-        let (term, mut leading) = (replica.is_leader().then_some(replica.raft.raft.term), Vec::new());
-        let can_write = term == Some(replica.applied.term) && replica.membership.is_bootstrapped();
+    pub(super) fn advance(&mut self, state: &RaftState, is_stopping: bool) -> Vec<Reply<u64>> {
+        let (term, mut leading) = (state.is_leader().then_some(state.raft.raft.term), Vec::new());
+        let can_write = term == Some(state.applied.term) && state.membership.is_bootstrapped();
         for wait in mem::take(&mut self.0) {
             match wait {
                 Wait::Leading(reply) if is_stopping || reply.is_abandoned() => {}
@@ -50,7 +50,7 @@ mod tests {
 
     #[test]
     fn a_leader_is_reported_once_it_has_applied_its_term_and_dropped_waits_go() {
-        let (mut waits, mut replica, calls) = (Waits::default(), Replica::leader(), Arc::<Calls>::default());
+        let (mut waits, mut state, calls) = (Waits::default(), RaftState::leader(), Arc::<Calls>::default());
         let [(leading, _pending), (dropped, _)] = [(); 2].map(|()| calls.begin(0, Error::Unknown));
         let [(former, is_over), (current, goes_on)] = [(); 2].map(|()| calls.begin(0, Error::Unknown));
         [leading, dropped].into_iter().flatten().for_each(|reply| waits.add(Wait::Leading(reply)));
@@ -59,11 +59,11 @@ mod tests {
             .flatten()
             .zip(1..)
             .for_each(|(reply, term)| waits.add(Wait::Deposed(term, reply)));
-        assert!(waits.advance(&replica, false).is_empty());
+        assert!(waits.advance(&state, false).is_empty());
         assert_eq!(is_over.wait(), Ok(()));
-        replica.applied.term = 2;
-        assert_eq!((waits.advance(&replica, false).len(), waits.0.len()), (1, 1));
-        assert!(waits.advance(&Replica::follower(), false).is_empty());
+        state.applied.term = 2;
+        assert_eq!((waits.advance(&state, false).len(), waits.0.len()), (1, 1));
+        assert!(waits.advance(&RaftState::follower(), false).is_empty());
         assert_eq!(goes_on.wait(), Ok(()));
     }
 }

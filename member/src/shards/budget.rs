@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use crate::Config;
 use crate::disk::reserve;
-use crate::group::allowance::{Allowance, DiskTrouble, Footprint};
+use crate::group::resource_limits::{DiskTrouble, Footprint, ResourceLimits};
 use crate::limits::limits;
 use crate::rules::Rule;
 
@@ -41,7 +41,7 @@ const fn to_array(Footprint { unapplied, uncommitted, cached, logged }: Footprin
 
 impl Budget {
     pub(super) fn new(config: &Config, volume_bytes: u64) -> Self {
-        let whole = Allowance::whole(config.log_bytes, volume_bytes).bytes;
+        let whole = ResourceLimits::whole(config.log_bytes, volume_bytes).bytes;
         Self {
             whole: to_array(whole),
             shards: config.shards.into(),
@@ -55,7 +55,7 @@ impl Budget {
     }
 
     /// Notes what a shard uses now, and returns what it may use.
-    pub(super) fn renew(&self, share: &mut Share, used: Footprint, needs_permit: bool) -> Allowance {
+    pub(super) fn renew(&self, share: &mut Share, used: Footprint, needs_permit: bool) -> ResourceLimits {
         let used = to_array(used);
         let [unapplied, uncommitted, cached, logged] = array::from_fn(|at| {
             let (whole, total, former) = (self.whole[at], &self.used[at], share.used[at]);
@@ -76,7 +76,7 @@ impl Budget {
             }
             (has_permit, _) => has_permit,
         };
-        Allowance {
+        ResourceLimits {
             bytes: Footprint { unapplied, uncommitted, cached, logged },
             disk: match self.unfiled.load(Relaxed) > self.unfiled_max {
                 true => Some(DiskTrouble::Slow),

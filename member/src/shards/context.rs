@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::board::Board;
-use super::census::Census;
+use super::member_reports::MemberReports;
+use super::registry::ReplicaRegistry;
 use super::table::Table;
 use crate::group::time::Now;
 use crate::group::view::View;
@@ -17,8 +17,8 @@ pub(super) struct Context<'a> {
     pub(super) own: u64,
     pub(super) table: &'a Table,
     pub(super) root: &'a View,
-    pub(super) board: &'a Board,
-    pub(super) census: &'a Arc<Census>,
+    pub(super) registry: &'a ReplicaRegistry,
+    pub(super) reports: &'a Arc<MemberReports>,
     pub(super) now: Now,
 }
 

@@ -6,20 +6,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft::StateRole;
 
-use super::board::Board;
-use super::census::Census;
 use super::context::Context;
 use super::edits::{Edit, Edits};
 use super::files::Holdings;
+use super::health::ClusterHealth;
+use super::member_reports::MemberReports;
 use super::part::Part;
 use super::planner::{self, Plan, Situation};
+use super::registry::ReplicaRegistry;
 use super::removals::has_root_majority;
 use super::reporter::{self, ReportTimer};
 use super::silence::Silence;
-use super::survey::Survey;
 use super::table::Table;
 use super::witness::{Connectivity, Witness};
-use crate::error::lock;
 use crate::group::time::Now;
 use crate::group::view::View;
 use crate::rules::Rule;
@@ -68,13 +67,19 @@ pub(crate) struct Coordinator {
 }
 
 impl Coordinator {
-    pub(crate) fn new(config: &Config, identity: Identity, board: &Board, holdings: Holdings) -> Self {
+    pub(crate) fn new(
+        config: &Config,
+        identity: Identity,
+        registry: &ReplicaRegistry,
+        holdings: Holdings,
+    ) -> Self {
         let mut created = vec![0; config.shards.into()];
         for (shard, id) in holdings.deleted.iter().filter(|_| Rule::DeletedReplicaStaysDeleted.holds()) {
             created[usize::from(*shard)] = *id;
         }
         for (shard, id) in holdings.replicas {
-            (created[usize::from(shard)], board.of(shard).replica) = (id, Some(id));
+            created[usize::from(shard)] = id;
+            registry.assign(shard, id);
         }
         Self {
             config: config.clone(),
@@ -106,29 +111,26 @@ impl Coordinator {
         &mut self,
         table: &Table,
         root: &View,
-        board: &Board,
+        registry: &ReplicaRegistry,
         connectivity: impl Fn(u64) -> Connectivity,
         now: Now,
-    ) -> Result<(Survey, Vec<Directive>), Failure> {
-        let mut directives = self.create(table, board)?;
+    ) -> Result<(ClusterHealth, Vec<Directive>), Failure> {
+        let mut directives = self.create(table, registry)?;
         // Without spread shards, reports only say that replicas are removed.
         if self.config.is_spread() || table.shards.iter().any(|row| !row.retired.is_empty()) {
-            let report = Arc::new(self.report(table, root, board, connectivity, now.elapsed));
+            let report = Arc::new(self.report(table, root, registry, connectivity, now.elapsed));
             let is_due = self.report_timer.is_due(&report, self.config.tick(), now.elapsed);
             directives.extend(is_due.then(|| Directive::Report(report.to_request())));
-            board.note_report(self.identity.id, report, now.elapsed);
+            registry.note_report(self.identity.id, report, now.elapsed);
         }
-        let mut reports = lock(&board.reports);
-        reports.retain(|member, _| root.membership.members.contains_key(member));
-        let census = &Arc::new(Census::new(&self.config, &reports, now.elapsed));
-        drop(reports);
+        let reports = &Arc::new(registry.current_reports(&self.config, &root.membership, now.elapsed));
 
         let leads = root.role == StateRole::Leader
             && root.leader != raft::INVALID_ID
             && root.membership.is_bootstrapped();
-        self.replan(table, root, census, leads, now);
+        self.replan(table, root, reports, leads, now);
         let context =
-            Context { config: &self.config, own: self.identity.id, table, root, board, census, now };
+            Context { config: &self.config, own: self.identity.id, table, root, registry, reports, now };
         let requests = self.edits.tick(&context);
         for member in requests.removals {
             directives.push(Directive::Remove(member, root.membership.url_of(member).to_owned()));
@@ -142,32 +144,32 @@ impl Coordinator {
             directives.push(Directive::Propose(next.into_write(table)));
         }
 
-        let survey = Survey::new(&context, &self.plan);
+        let cluster_health = ClusterHealth::new(&context, &self.plan);
         if leads {
-            directives.extend(self.complete_removal(table, root, census, now.elapsed));
+            directives.extend(self.complete_removal(table, root, reports, now.elapsed));
         }
-        Ok((survey, directives))
+        Ok((cluster_health, directives))
     }
 
     fn report(
         &mut self,
         table: &Table,
         root: &View,
-        board: &Board,
+        registry: &ReplicaRegistry,
         connectivity: impl Fn(u64) -> Connectivity,
         now: Duration,
     ) -> MemberReport {
-        let mut report = reporter::report(&self.config, board, table, self.part.as_ref(), now);
+        let mut report = reporter::report(&self.config, registry, table, self.part.as_ref(), now);
         if self.config.is_spread() {
             let own = self.identity.id;
             let since = now.saturating_sub(self.config.election_timeout);
             let observe = |id: u64| {
-                (id, if board.has_report_since(id, since) { Connectivity::Up } else { connectivity(id) })
+                (id, if registry.has_report_since(id, since) { Connectivity::Up } else { connectivity(id) })
             };
             let others = root.membership.members.keys().copied().filter(|id| *id != own);
             report.is_witness = true;
             report.unheard = self.witness.observe(&self.config, others.map(observe), now);
-            report.empty = reporter::empty_replicas(board, table, own);
+            report.empty = reporter::empty_replicas(registry, table, own);
         }
         report
     }
@@ -177,7 +179,7 @@ impl Coordinator {
         &mut self,
         table: &Table,
         root: &View,
-        census: &Census,
+        reports: &MemberReports,
         now: Duration,
     ) -> Option<Directive> {
         // The root group may need a member that runs until it has removed dead ones.
@@ -191,7 +193,7 @@ impl Coordinator {
         self.draining.take_if(|(member, _)| *member != id);
         let (_, deadline) = *self.draining.get_or_insert((id, now + self.config.timeout));
         let has_calls =
-            self.config.is_spread() && census.heard.get(&id).is_some_and(|report| !report.is_drained);
+            self.config.is_spread() && reports.heard.get(&id).is_some_and(|report| !report.is_drained);
         if now < self.next_removal || has_calls && now < deadline && Rule::RemovedMemberFinishesCalls.holds()
         {
             return None;
@@ -200,15 +202,16 @@ impl Coordinator {
         Some(Directive::Remove(id, member.url.clone()))
     }
 
-    fn create(&mut self, table: &Table, board: &Board) -> Result<Vec<Directive>, Failure> {
+    fn create(&mut self, table: &Table, registry: &ReplicaRegistry) -> Result<Vec<Directive>, Failure> {
         let part = self.part.take_if(|_| !table.shards.is_empty());
         part.as_ref().map_or(Ok(()), |part| part.check_cluster(table))?;
         let mut bases = Vec::new();
         for ((row, created), shard) in table.shards.iter().zip(&mut self.created).zip(0..) {
             let own = row.replicas.iter().find(|it| it.home == self.identity.id && it.id > *created);
             // An earlier replica must be deleted first.
-            if let Some(own) = own.filter(|_| board.of(shard).replica.is_none()) {
-                (*created, board.of(shard).replica) = (own.id, Some(own.id));
+            if let Some(own) = own.filter(|_| registry.replica(shard).id().is_none()) {
+                *created = own.id;
+                registry.assign(shard, own.id);
                 bases.extend(table.first_base(shard, &self.identity).map(|base| (shard, base)));
             }
         }
@@ -216,9 +219,9 @@ impl Coordinator {
         Ok(batches.chain(part.map(|_| Directive::ForgetPart)).collect())
     }
 
-    fn replan(&mut self, table: &Table, root: &View, census: &Census, leads: bool, now: Now) {
+    fn replan(&mut self, table: &Table, root: &View, reports: &MemberReports, leads: bool, now: Now) {
         let Config { shards, replicas, .. } = self.config;
-        let overdue = self.silence.review(&self.config, table, &root.membership, census, now.elapsed);
+        let overdue = self.silence.review(&self.config, table, &root.membership, reports, now.elapsed);
         let inputs = (table.version, root.membership.voters().count());
         let is_fresh = |(former, time)| {
             former == inputs && now.elapsed < time + self.config.tick() * FOLLOWER_PLAN_TICKS
@@ -235,7 +238,7 @@ impl Coordinator {
                 shards,
                 replicas,
                 root,
-                census,
+                reports,
                 silent,
                 overdue: &overdue.members,
                 stalled,

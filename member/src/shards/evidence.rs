@@ -53,12 +53,12 @@ impl<'a> Evidence<'a> {
         context: &'a Context<'a>,
         probe: Option<&'a OperatorProbe>,
     ) -> Result<Self, Refusal> {
-        let Context { root, census, .. } = context;
-        if let Some((member, _)) = census.heard.iter().find(|(_, report)| !report.is_witness) {
+        let Context { root, reports, .. } = context;
+        if let Some((member, _)) = reports.heard.iter().find(|(_, report)| !report.is_witness) {
             return Err(Refusal::Outdated(root.membership.url_of(*member).to_owned()));
         }
         let voters = root.membership.voters();
-        let witnesses = voters.clone().filter(|id| census.hears(*id)).count();
+        let witnesses = voters.clone().filter(|id| reports.hears(*id)).count();
         if 2 * witnesses <= voters.count() && Rule::WitnessesAreMajority.holds() {
             return Err(Refusal::TooFewWitnesses);
         }
@@ -66,9 +66,9 @@ impl<'a> Evidence<'a> {
     }
 
     pub(super) fn liveness(&self, member: u64) -> Liveness {
-        let Context { root, census, .. } = self.context;
+        let Context { root, reports, .. } = self.context;
         let Some(info) = root.membership.members.get(&member) else { return Liveness::Removed };
-        if census.hears(member) {
+        if reports.hears(member) {
             return Liveness::Heard;
         }
         let mut testimony = Vec::new();
@@ -110,7 +110,7 @@ impl<'a> Evidence<'a> {
 
     fn witnesses(&self) -> impl Iterator<Item = (u64, &'a MemberReport)> {
         let own = self.context.own;
-        let all = self.context.census.heard.iter().map(|(id, report)| (*id, &**report));
+        let all = self.context.reports.heard.iter().map(|(id, report)| (*id, &**report));
         all.filter(move |(id, _)| *id == own || Rule::AllWitnessesAreAsked.holds())
     }
 }

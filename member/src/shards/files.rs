@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::journal::{Journal, JournalBase, Replicas};
 use super::logs::ShardLogs;
 use super::names::{directory_name, inside, replica_of};
-use super::own_log::{Dormant, Journaled, OwnLog};
+use super::own_log::{Journaled, OwnLog, UnopenedReplica};
 use super::part::Part;
 use super::set_aside;
 use crate::cluster::open::{UNFINISHED, find_log, read_log};
@@ -30,7 +30,7 @@ const VOLUME_DIVISOR: u64 = 16;
 pub(crate) struct Files<D: Dir> {
     pub(crate) journal: Journal<D>,
     pub(crate) logs: ShardLogs<D>,
-    pub(crate) replicas: Vec<Dormant<D>>,
+    pub(crate) replicas: Vec<UnopenedReplica<D>>,
     pub(crate) holdings: Holdings,
 }
 
@@ -129,9 +129,9 @@ pub(crate) fn open<D: Dir>(dir: &D, log_bytes: u64, member: Option<u64>) -> Resu
         let (journaled, shard) = (journaled.remove(&shard).unwrap_or_default(), shard as u16);
         let name = directory_name(shard, mark.replica);
         let opened = OwnLog::open(shard, dir.child(&name), log_bytes, mark, journaled);
-        let (log, dormant) = opened.map_err(|failure| inside(&name, failure))?;
+        let (log, unopened) = opened.map_err(|failure| inside(&name, failure))?;
         logs.insert(shard, log);
-        replicas.push(dormant);
+        replicas.push(unopened);
     }
     let holdings = Holdings {
         replicas: replicas.iter().map(|it| (it.shard, it.replica())).collect(),

@@ -15,16 +15,15 @@ use std::{io, mem};
 
 use raftring::raftpb::Message;
 
-use super::board::Board;
 use super::journal::{Commit, Journal, JournalBase, Replicas, ShardRecord, Stamp, generation_bytes};
 use super::names::{STATE, directory_name, inside, replica_of};
-use super::own_log::{Dormant, Journaled, OwnLog};
+use super::own_log::{Journaled, OwnLog, UnopenedReplica};
 use super::part::Part;
+use super::registry::ReplicaRegistry;
 use super::set_aside;
 use super::table::Table;
 use crate::Failure;
 use crate::disk::Dir;
-use crate::error::lock;
 use crate::rules::Rule;
 use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::{Checkpoint, SnapshotMeta};
@@ -66,7 +65,7 @@ pub(crate) struct ShardLogs<D: Dir> {
     deleted: BTreeMap<u32, u64>,
     /// The directories of deleted replicas that are still there.
     litter: Vec<String>,
-    /// The board may lack a replica that was set aside.
+    /// The registry may lack a replica that was set aside.
     must_list_set_aside: bool,
     part: Option<Part>,
     /// The last commit, and the journal's position at the last review and at the last recycling.
@@ -132,12 +131,12 @@ impl<D: Dir> ShardLogs<D> {
         &mut self,
         member: u64,
         bases: Vec<(u16, MemberBase)>,
-    ) -> Result<Vec<Dormant<D>>, Failure> {
+    ) -> Result<Vec<UnopenedReplica<D>>, Failure> {
         let mut created = Vec::new();
         for (shard, base) in bases {
             assert!(!self.logs.contains_key(&shard), "shard {shard} has a replica here");
             let dir = self.dir.create_child(&directory_name(shard, base.identity.id))?;
-            let (log, dormant) = match self.part.as_ref().filter(|part| part.has(shard, base.identity.id)) {
+            let (log, unopened) = match self.part.as_ref().filter(|part| part.has(shard, base.identity.id)) {
                 Some(part) => {
                     let mark = part.create_log(&dir, self.log_bytes, base)?;
                     OwnLog::open(shard, dir, self.log_bytes, mark, Journaled::default())?
@@ -145,7 +144,7 @@ impl<D: Dir> ShardLogs<D> {
                 None => OwnLog::create(shard, dir, self.log_bytes, base)?,
             };
             self.logs.insert(shard, log);
-            created.push(dormant);
+            created.push(unopened);
         }
         self.dir.sync()?;
         self.member = member;
@@ -214,12 +213,12 @@ impl<D: Dir> ShardLogs<D> {
     }
 
     /// The directory is listed for as long as it has such replicas, because an operator deletes them while the member runs.
-    fn list_set_aside(&mut self, board: &Board) {
+    fn list_set_aside(&mut self, registry: &ReplicaRegistry) {
         if self.must_list_set_aside
             && let Ok(names) = set_aside::list(&self.dir)
         {
             self.must_list_set_aside = !names.is_empty();
-            *lock(&board.set_aside) = names;
+            registry.publish_set_aside(names);
         }
     }
 
@@ -231,10 +230,10 @@ impl<D: Dir> ShardLogs<D> {
     pub(crate) fn file(
         &mut self,
         commit: Commit,
-        board: &Board,
+        registry: &ReplicaRegistry,
         reports: Reports<'_>,
     ) -> Result<(), Failure> {
-        board.budget.note_filed(commit.records.iter().map(ShardRecord::bytes).sum());
+        registry.budget().note_filed(commit.records.iter().map(ShardRecord::bytes).sum());
         self.last = commit.stamp;
         for record in commit.records {
             let is_its_own = |log: &&mut OwnLog<D>| log.mark().replica == record.replica;
@@ -243,7 +242,7 @@ impl<D: Dir> ShardLogs<D> {
             log.add(commit.stamp, record)?;
             self.room += log.backlog.room().saturating_sub(before);
         }
-        self.measure_room(board);
+        self.measure_room(registry);
         let (generation, now) = (generation_bytes(self.log_bytes), self.last.position);
         let age = |log: &OwnLog<D>| log.backlog.oldest().map_or(0, |oldest| now - oldest.position);
         if now >= self.reviewed_at + generation / REVIEWS {
@@ -271,14 +270,14 @@ impl<D: Dir> ShardLogs<D> {
         &mut self,
         shard: u16,
         request: LogRequest,
-        board: &Board,
+        registry: &ReplicaRegistry,
         reports: Reports<'_>,
     ) -> Result<(), Failure> {
         let log = self.log(shard);
         match request {
             LogRequest::Job(job) => {
                 let name = |log: &OwnLog<D>| directory_name(shard, log.mark().replica);
-                let done = log.run(job, board.count()).map_err(|failure| inside(&name(log), failure))?;
+                let done = log.run(job, registry.count()).map_err(|failure| inside(&name(log), failure))?;
                 reports(shard, LogReport::Done(done));
             }
             LogRequest::Examine(message) => {
@@ -296,12 +295,12 @@ impl<D: Dir> ShardLogs<D> {
     }
 
     /// Measures the disk for the nodes, which must not wait for it.
-    pub(crate) fn tick(&mut self, board: &Board, reports: Reports<'_>) {
+    pub(crate) fn tick(&mut self, registry: &ReplicaRegistry, reports: Reports<'_>) {
         self.remove_litter();
-        self.list_set_aside(board);
+        self.list_set_aside(registry);
         self.count_room();
-        self.measure_room(board);
-        if board.budget.is_disk_full() {
+        self.measure_room(registry);
+        if registry.budget().is_disk_full() {
             // The journal stands still, and only checkpoints can release room.
             for (shard, log) in self.logs.iter_mut().filter(|(_, log)| log.backlog.first_index().is_some()) {
                 if !mem::replace(&mut log.is_advised, true) {
@@ -310,7 +309,7 @@ impl<D: Dir> ShardLogs<D> {
             }
         }
         let own_bytes: u64 = self.logs.values().map(OwnLog::bytes).sum();
-        board.log_bytes.store(own_bytes + self.journal.usage().kept, Relaxed);
+        registry.publish_log_bytes(own_bytes + self.journal.usage().kept);
         let mut unchecked = self.logs.range(self.next_check..);
         for (shard, log) in unchecked.by_ref().take(FILE_CHECKS) {
             log.lost_snapshot()
@@ -324,9 +323,9 @@ impl<D: Dir> ShardLogs<D> {
         self.room = self.logs.values().map(|log| log.backlog.room()).sum();
     }
 
-    fn measure_room(&self, board: &Board) {
+    fn measure_room(&self, registry: &ReplicaRegistry) {
         self.dir.set_aside(if Rule::BacklogKeepsItsRoom.holds() { self.room } else { 0 });
-        board.budget.free_bytes.store(self.dir.free_bytes().unwrap_or(u64::MAX), Relaxed);
+        registry.budget().free_bytes.store(self.dir.free_bytes().unwrap_or(u64::MAX), Relaxed);
     }
 
     fn log(&mut self, shard: u16) -> &mut OwnLog<D> {

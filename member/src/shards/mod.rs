@@ -15,9 +15,8 @@
 //! `relay`. The `coordinator` exchanges reports with the other members, and keeps the table in step with them through the `planner`.
 
 mod backlog;
-pub(crate) mod board;
+pub(crate) mod barrier;
 pub(crate) mod budget;
-pub(crate) mod census;
 mod context;
 pub(crate) mod coordinator;
 pub(crate) mod edits;
@@ -25,14 +24,16 @@ pub(crate) mod evidence;
 pub(crate) mod fencing;
 pub(crate) mod files;
 mod forced_append;
-pub(crate) mod gate;
+pub(crate) mod health;
 pub(crate) mod journal;
 pub(crate) mod logs;
+pub(crate) mod member_reports;
 pub(crate) mod names;
 pub(crate) mod own_log;
 pub(crate) mod part;
 mod planner;
 pub(crate) mod recovery;
+pub(crate) mod registry;
 pub(crate) mod relay;
 pub(crate) mod relay_server;
 #[cfg(test)]
@@ -43,7 +44,6 @@ pub(crate) mod restore;
 pub(crate) mod set_aside;
 mod silence;
 mod slot;
-pub(crate) mod survey;
 pub(crate) mod table;
 pub(crate) mod traffic;
 pub(crate) mod witness;

@@ -14,7 +14,7 @@ use crate::apply::applier::Applier;
 use crate::apply::clients::Clients;
 use crate::cluster::open::{create_log, replay};
 use crate::disk::Dir;
-use crate::group::replica::StartLog;
+use crate::group::raft_state::StartLog;
 use crate::limits::limits;
 use crate::rules::Rule;
 use crate::snapshot::base::MemberBase;
@@ -65,7 +65,7 @@ impl Journaled {
 }
 
 /// A replica whose log is whole, and whose state machine has not been opened.
-pub(crate) struct Dormant<D> {
+pub(crate) struct UnopenedReplica<D> {
     pub(crate) shard: u16,
     pub(crate) dir: D,
     segments: Arc<Segments<D, MemberBase>>,
@@ -73,7 +73,7 @@ pub(crate) struct Dormant<D> {
     entries: Entries,
 }
 
-impl<D: Dir> Dormant<D> {
+impl<D: Dir> UnopenedReplica<D> {
     pub(crate) const fn replica(&self) -> u64 {
         self.manifest.base.identity.id
     }
@@ -98,7 +98,7 @@ impl<D: Dir> OwnLog<D> {
         dir: D,
         log_bytes: u64,
         base: MemberBase,
-    ) -> Result<(Self, Dormant<D>), Failure> {
+    ) -> Result<(Self, UnopenedReplica<D>), Failure> {
         let (index, term) = base.last_entry();
         let (writer, manifest) = create_log(&dir, own_log_bytes(log_bytes), base)?;
         Ok(Self::new(shard, dir, writer, manifest, Entries::after(index, term)))
@@ -111,7 +111,7 @@ impl<D: Dir> OwnLog<D> {
         log_bytes: u64,
         mark: LogMark,
         Journaled { installed, mut backlog }: Journaled,
-    ) -> Result<(Self, Dormant<D>), Failure> {
+    ) -> Result<(Self, UnopenedReplica<D>), Failure> {
         let log_bytes = own_log_bytes(log_bytes);
         let log = scan::<MemberBase>(&dir, log_bytes)?;
         let log = log.ok_or_else(|| Failure::Damaged(format!("{} is missing", manifest::NAME)))?;
@@ -162,11 +162,16 @@ impl<D: Dir> OwnLog<D> {
         writer: Writer<D, MemberBase>,
         manifest: Manifest<MemberBase>,
         entries: Entries,
-    ) -> (Self, Dormant<D>) {
+    ) -> (Self, UnopenedReplica<D>) {
         let (replica, checkpoint) = (manifest.base.identity.id, checkpoint_of(&manifest.base));
-        let dormant =
-            Dormant { shard, dir: dir.clone(), segments: Arc::clone(&writer.segments), manifest, entries };
-        (Self { dir, replica, writer, checkpoint, backlog: Backlog::default(), is_advised: false }, dormant)
+        let unopened = UnopenedReplica {
+            shard,
+            dir: dir.clone(),
+            segments: Arc::clone(&writer.segments),
+            manifest,
+            entries,
+        };
+        (Self { dir, replica, writer, checkpoint, backlog: Backlog::default(), is_advised: false }, unopened)
     }
 
     pub(super) fn mark(&self) -> LogMark {

@@ -60,14 +60,14 @@ impl Recovery {
 
     /// `is_settled` says that the reports are newer than the call, so that a refusal which rests on them is final.
     pub(super) fn step(&mut self, context: &Context<'_>, is_settled: bool) -> Step {
-        let Context { table, root, census, .. } = context;
+        let Context { table, root, reports, .. } = context;
         let Some(row) = table.row(self.shard) else { return Step::NotYet(Refusal::NoSurvivor) };
         let first_version = *self.first_version.get_or_insert(table.version);
         let Some(record) = row.recoveries.last() else { return self.decide(row, context, is_settled) };
 
         // A call also joins an earlier recovery that can still finish.
         let can_finish =
-            row.is_recovering && row.has(record.survivor.id) && census.hears(record.survivor.home);
+            row.is_recovering && row.has(record.survivor.id) && reports.hears(record.survivor.home);
         if record.version <= first_version && !can_finish && self.outcome.is_none() {
             return self.decide(row, context, is_settled);
         }
@@ -77,12 +77,12 @@ impl Recovery {
             last_index: record.last_index,
         });
         let survivor_leads =
-            census.led(self.shard).is_some_and(|(_, led)| led.voters == [record.survivor.id]);
+            reports.led(self.shard).is_some_and(|(_, led)| led.voters == [record.survivor.id]);
         if survivor_leads || !row.is_recovering { Step::Done } else { Step::Underway(None) }
     }
 
     fn decide(&self, row: &Row, context: &Context<'_>, is_settled: bool) -> Step {
-        if let Some((_, led)) = context.census.led(self.shard) {
+        if let Some((_, led)) = context.reports.led(self.shard) {
             // A leader without a majority steps down soon.
             let has_majority = 2 * led.ready.len() > led.voters.len();
             return if has_majority {
@@ -104,7 +104,7 @@ impl Recovery {
         }
         // A replica that is starting may have the best log. One at a troubled member may never report it.
         let will_report =
-            |it: &Reachable<'_>| it.log.is_none() && !context.census.heard[&it.placed.home].is_troubled;
+            |it: &Reachable<'_>| it.log.is_none() && !context.reports.heard[&it.placed.home].is_troubled;
         if reachable.iter().any(will_report) && Rule::StartingReplicaCounts.holds() {
             return Step::NotYet(Refusal::Changing);
         }
@@ -136,7 +136,7 @@ fn object_to_loss(
     is_settled: bool,
 ) -> Option<Step> {
     let mut doubtful = Vec::from_iter(row.listed().map(|replica| replica.home));
-    doubtful.retain(|home| !context.census.hears(*home) && !evidence.liveness(*home).is_lost());
+    doubtful.retain(|home| !context.reports.hears(*home) && !evidence.liveness(*home).is_lost());
 
     let sightings = Vec::from_iter(doubtful.iter().filter_map(|home| evidence.sighting(*home)));
     if !sightings.is_empty() {
@@ -153,7 +153,7 @@ fn object_to_loss(
 fn reachable_replicas<'a>(shard: u16, row: &Row, context: &Context<'a>) -> Vec<Reachable<'a>> {
     let mut reachable = Vec::new();
     for &placed in row.listed() {
-        let Some(report) = context.census.heard.get(&placed.home) else { continue };
+        let Some(report) = context.reports.heard.get(&placed.home) else { continue };
         let mut logs = report.orphans.iter().chain(&report.empty);
         let log = logs.find(|it| it.shard == u32::from(shard) && it.replica == placed.id);
         reachable.push(Reachable { placed, log, takes_messages: row.retiring_recovery(placed.id).is_none() });
@@ -187,7 +187,7 @@ fn could_elect_leader(row: &Row, reachable: &[Reachable<'_>]) -> bool {
 /// True if this member would not get the table, or could not take the forced append. A recovery cannot be taken back, so the shard
 /// would wait for that member even after all others have returned.
 fn is_impaired(member: u64, context: &Context<'_>) -> bool {
-    let report = &context.census.heard[&member];
+    let report = &context.reports.heard[&member];
     report.is_disk_full || report.unheard.iter().any(|it| it.member == context.root.leader)
 }
 

@@ -9,9 +9,9 @@ use std::time::Duration;
 use super::context::{Context, Step};
 use super::reporter::describe;
 use crate::Refusal;
-use crate::group::orders::{MAJORITY_WAIT, MAJORITY_WAIT_TICKS};
+use crate::group::conf_change_requests::{MAJORITY_WAIT, MAJORITY_WAIT_TICKS};
 use crate::group::view::View;
-use crate::wire::report::Led;
+use crate::wire::report::LeaderReport;
 
 /// One call of `remove`.
 pub(crate) struct Removal {
@@ -87,33 +87,33 @@ impl Removal {
     }
 
     fn can_spare(&self, shard: u16, context: &Context<'_>) -> bool {
-        let Context { config, table, board, census, now, .. } = *context;
+        let Context { config, table, registry, reports, now, .. } = *context;
         let Some(row) = table.row(shard) else { return false };
         let stays = |id| row.replicas.iter().any(|it| it.id == id && self.stays(it.home, context));
         if config.is_spread() {
             // A leader can add a replica first.
             let can_replace = |led| {
                 are_majority(led, |_| true)
-                    && table.members.iter().any(|id| !row.is_at(*id) && census.hears(*id))
+                    && table.members.iter().any(|id| !row.is_at(*id) && reports.hears(*id))
             };
             return !row.is_at(self.member)
-                || census.led(shard).is_some_and(|(_, led)| are_majority(led, stays) || can_replace(led));
+                || reports.led(shard).is_some_and(|(_, led)| are_majority(led, stays) || can_replace(led));
         }
-        board
-            .of(shard)
+        registry
+            .replica(shard)
             .running()
             .is_some_and(|(_, view)| are_majority(&describe(shard, view, None, now.elapsed), stays))
     }
 
     /// True unless the replicas that must move are larger than the room of all others.
-    fn has_room(&self, Context { config, table, census, .. }: &Context<'_>) -> bool {
+    fn has_room(&self, Context { config, table, reports, .. }: &Context<'_>) -> bool {
         let others = || table.members.iter().filter(|id| **id != self.member);
         let own = table.shards.iter().zip(0..).filter(|(row, _)| row.is_at(self.member));
         let bytes = own
-            .filter_map(|(_, shard)| census.led(shard))
+            .filter_map(|(_, shard)| reports.led(shard))
             .fold(0, |sum, (_, led)| led.bytes.saturating_add(sum));
         let room = others()
-            .filter_map(|id| census.heard.get(id))
+            .filter_map(|id| reports.heard.get(id))
             .fold(0, |sum, report| report.room.saturating_add(sum));
         others().count() < config.replicas.into() || bytes <= room
     }
@@ -135,7 +135,7 @@ pub(super) fn has_root_majority(root: &View, stays: impl Fn(u64) -> bool) -> boo
 }
 
 /// True if the voters that stay, and that respond and keep up, are a majority of those that stay.
-fn are_majority(led: &Led, stays: impl Fn(u64) -> bool) -> bool {
+fn are_majority(led: &LeaderReport, stays: impl Fn(u64) -> bool) -> bool {
     let count = |ids: &[u64]| ids.iter().filter(|id| stays(**id)).count();
     2 * count(&led.ready) > count(&led.voters)
 }

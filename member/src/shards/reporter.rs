@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use raft::StateRole;
 
-use super::board::Board;
-use super::census::REPORT_TICKS;
+use super::member_reports::REPORT_TICKS;
 use super::part::Part;
+use super::registry::ReplicaRegistry;
 use super::table::{Row, Table};
 use crate::Config;
 use crate::group::view::View;
 use crate::limits::ELECTION_TICKS;
-use crate::wire::report::{Led, MemberReport, Orphan};
+use crate::wire::report::{LeaderReport, MemberReport, Orphan};
 
 /// New replicas leave so many times `log_bytes` free for the journal and its records, or this share of the volume if that is less.
 const LOG_BYTES_FACTOR: u64 = 7;
@@ -42,30 +42,30 @@ impl ReportTimer {
 
 pub(super) fn report(
     config: &Config,
-    board: &Board,
+    registry: &ReplicaRegistry,
     table: &Table,
     part: Option<&Part>,
     now: Duration,
 ) -> MemberReport {
-    let kept = (LOG_BYTES_FACTOR * config.log_bytes).min(board.volume_bytes / VOLUME_DIVISOR);
+    let kept = (LOG_BYTES_FACTOR * config.log_bytes).min(registry.volume_bytes() / VOLUME_DIVISOR);
     let mut report = MemberReport {
         zone: config.zone.clone(),
-        room: board.budget.free_bytes.load(Relaxed).saturating_sub(kept),
-        is_troubled: board.journal_hangs.swap(false, Relaxed)
-            || board.has_failure.load(Relaxed)
-            || board.budget.is_disk_full(),
-        is_disk_full: board.budget.is_disk_full(),
-        is_drained: board.drained_shards.load(Relaxed) == usize::from(board.count()),
+        room: registry.budget().free_bytes.load(Relaxed).saturating_sub(kept),
+        is_troubled: registry.take_hung_journal()
+            || registry.has_had_failure()
+            || registry.budget().is_disk_full(),
+        is_disk_full: registry.budget().is_disk_full(),
+        is_drained: registry.is_drained(),
         restored_from: part.map_or(0, |part| part.cluster),
         restored: part.iter().flat_map(|part| part.snapshots.keys()).copied().collect(),
         ..MemberReport::default()
     };
-    for shard in 0..board.count() {
-        let posted = board.of(shard);
+    for shard in 0..registry.count() {
+        let info = registry.replica(shard);
         report
             .lingering
-            .extend(posted.replica.filter(|id| table.has_dropped(shard, *id)).map(|_| u32::from(shard)));
-        let Some((replica, view)) = posted.running().filter(|(_, view)| !view.is_older(ELECTION_TICKS, now))
+            .extend(info.id().filter(|id| table.has_dropped(shard, *id)).map(|_| u32::from(shard)));
+        let Some((replica, view)) = info.running().filter(|(_, view)| !view.is_older(ELECTION_TICKS, now))
         else {
             continue;
         };
@@ -73,7 +73,7 @@ pub(super) fn report(
             // A busy leader still leads, but vouches for no health.
             let led = describe(shard, view, table.row(shard), view.time);
             let can_lose_voter = led.can_lose_voter && !view.is_late(now);
-            report.led.push(Led { can_lose_voter, bytes: posted.state_bytes(), ..led });
+            report.led.push(LeaderReport { can_lose_voter, bytes: info.state_bytes(), ..led });
         } else if view.ready_voters == 0 && !view.membership.members.is_empty() {
             let (last_term, last_index) = view.last_durable_entry;
             report.orphans.push(Orphan {
@@ -90,13 +90,13 @@ pub(super) fn report(
 }
 
 /// The replicas that the table places at the member `own`, and that are not created yet or still wait for their first snapshot.
-pub(super) fn empty_replicas(board: &Board, table: &Table, own: u64) -> Vec<Orphan> {
+pub(super) fn empty_replicas(registry: &ReplicaRegistry, table: &Table, own: u64) -> Vec<Orphan> {
     let mut empty = Vec::new();
     for (row, shard) in table.shards.iter().zip(0..) {
         let Some(placed) = row.listed().find(|replica| replica.home == own) else { continue };
-        let posted = board.of(shard);
-        let awaits_snapshot = posted.running().is_some_and(|(_, view)| view.membership.members.is_empty());
-        if posted.replica != Some(placed.id) || awaits_snapshot {
+        let info = registry.replica(shard);
+        let awaits_snapshot = info.running().is_some_and(|(_, view)| view.membership.members.is_empty());
+        if info.id() != Some(placed.id) || awaits_snapshot {
             empty.push(Orphan { shard: shard.into(), replica: placed.id, ..Orphan::default() });
         }
     }
@@ -104,9 +104,9 @@ pub(super) fn empty_replicas(board: &Board, table: &Table, own: u64) -> Vec<Orph
 }
 
 /// A follower knows most of this, too.
-pub(super) fn describe(shard: u16, view: &View, row: Option<&Row>, now: Duration) -> Led {
+pub(super) fn describe(shard: u16, view: &View, row: Option<&Row>, now: Duration) -> LeaderReport {
     let retired = row.iter().flat_map(|row| &row.retired).map(|replica| replica.id);
-    Led {
+    LeaderReport {
         shard: shard.into(),
         term: view.term,
         voters: view.membership.voters().collect(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::census::Census;
+use super::member_reports::MemberReports;
 use super::planner::are_many;
 use super::table::Table;
 use crate::Config;
@@ -41,13 +41,13 @@ impl Silence {
         config: &Config,
         table: &Table,
         root: &Membership,
-        census: &Census,
+        reports: &MemberReports,
         now: Duration,
     ) -> Overdue {
         let last_heard =
-            |id: &u64| (*id, self.heard.get(id).copied().filter(|_| !census.hears(*id)).unwrap_or(now));
+            |id: &u64| (*id, self.heard.get(id).copied().filter(|_| !reports.hears(*id)).unwrap_or(now));
         self.heard = root.members.keys().map(last_heard).collect();
-        let unheard = table.members.iter().filter(|id| !census.hears(**id) && !table.absent.contains(id));
+        let unheard = table.members.iter().filter(|id| !reports.hears(**id) && !table.absent.contains(id));
         if are_many(unheard.count(), table.members.len()) && Rule::PartitionMovesNothing.holds() {
             self.partitioned = now;
         }
@@ -60,7 +60,7 @@ impl Silence {
             )
         };
         let patience = |shard| {
-            let bytes = census.led(shard).map_or(0, |(_, led)| led.bytes);
+            let bytes = reports.led(shard).map_or(0, |(_, led)| led.bytes);
             let transfer =
                 Duration::from_secs(bytes.saturating_mul(TRANSFER_FACTOR) / config.move_bytes_per_second);
             config.election_timeout * MOVE_ELECTIONS_MAX + transfer

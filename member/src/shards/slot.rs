@@ -4,7 +4,6 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::mem;
 use std::rc::Rc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex};
 
@@ -12,23 +11,23 @@ use raftring::MemberId;
 use raftring::raft_rs::{Mail, drop_superseded_acks, from_raft_rs};
 use raftring::raftpb::{Message, MessageType};
 
-use super::board::{Board, Posted};
+use super::barrier::{Common, Gate, Held, LogJob, Port};
 use super::budget::Share;
-use super::census::Census;
 use super::forced_append::forced_append;
-use super::gate::{Chore, Common, Gate, Held, Port};
 use super::logs::{LogReport, LogRequest};
+use super::member_reports::MemberReports;
 use super::names::{directory_name, inside};
+use super::registry::ReplicaRegistry;
 use super::relay::{Relay, ShardCall};
 use super::relay_server::{Incoming, RelayServer};
 use super::table::Table;
 use super::traffic::{Forward, Outputs, RelayBatch, Resumed, ShardEvent};
 use crate::apply::work::Work;
 use crate::error::lock;
-use crate::group::allowance::{Allowance, DiskTrouble, Footprint};
 use crate::group::node::Node;
 use crate::group::ports::{Input, Ports};
 use crate::group::read_rounds::round_of;
+use crate::group::resource_limits::{DiskTrouble, Footprint, ResourceLimits};
 use crate::group::shared_reads::SharedReads;
 use crate::group::time::Now;
 use crate::group::waits::Wait;
@@ -44,10 +43,10 @@ pub(super) struct Surroundings<S: Sharded> {
     pub(super) config: Config,
     /// The id of this member.
     pub(super) own: u64,
-    pub(super) board: Arc<Board>,
+    pub(super) registry: Arc<ReplicaRegistry>,
     pub(super) common: Rc<RefCell<Common>>,
     pub(super) table: Arc<Table>,
-    pub(super) census: Arc<Census>,
+    pub(super) reports: Arc<MemberReports>,
     /// The shards with records in each batch that is not durable, in the order of the batches.
     pub(super) waiting: VecDeque<(u64, u16)>,
     pub(super) journal_hangs: bool,
@@ -164,12 +163,12 @@ impl<S: Sharded> Slot<S> {
             applier,
             shared_reads: Arc::clone(&reads),
             progress,
-            volume_bytes: around.board.volume_bytes,
+            volume_bytes: around.registry.volume_bytes(),
         };
         let config = Config { logger: logger.clone(), ..around.config.clone() };
         let node = Node::start(&config, log, ports, now)
             .map_err(|it| inside(&directory_name(self.shard, replica), it))?;
-        let (share, server) = (Share::default(), RelayServer::new(&around.board.relayed));
+        let (share, server) = (Share::default(), RelayServer::new(around.registry.relayed_calls()));
         self.phase = Phase::Running(Box::new(Live {
             node,
             gate,
@@ -203,8 +202,7 @@ impl<S: Sharded> Slot<S> {
             self.shard,
             cause
         );
-        around.board.of(self.shard).has_failed = true;
-        around.board.has_failure.store(true, Relaxed);
+        around.registry.mark_failed(self.shard);
         mem::take(&mut self.mail)
             .tasks
             .into_iter()
@@ -214,7 +212,7 @@ impl<S: Sharded> Slot<S> {
 
     fn end(&mut self, next: Phase<S>, around: &Surroundings<S>) -> Option<Box<Live<S>>> {
         let Phase::Running(mut live) = mem::replace(&mut self.phase, next) else { return None };
-        around.board.budget.renew(&mut live.share, Footprint::default(), false);
+        around.registry.budget().renew(&mut live.share, Footprint::default(), false);
         Some(live)
     }
 
@@ -228,7 +226,7 @@ impl<S: Sharded> Slot<S> {
             (_, ShardEvent::Relay(incoming)) => self.serve(incoming, around),
             (_, ShardEvent::Log(LogReport::Deleted)) => {
                 self.phase = Phase::Empty;
-                *around.board.of(self.shard) = Posted::default();
+                around.registry.mark_deleted(self.shard);
             }
             (Phase::Running(_), ShardEvent::Input(call @ (Input::Command(..) | Input::Read(_))))
                 if !is_spread && around.table.leaving.contains(&around.own) =>
@@ -271,7 +269,7 @@ impl<S: Sharded> Slot<S> {
 
     /// The leader, from the reports or from the node here.
     fn known_route(&self, around: &Surroundings<S>) -> Route {
-        let reported = around.census.route(self.shard).unwrap_or_default();
+        let reported = around.reports.route(self.shard).unwrap_or_default();
         let Phase::Running(live) = &self.phase else { return reported };
         let (leader, term) = live.node.leader();
         let home =
@@ -304,7 +302,7 @@ impl<S: Sharded> Slot<S> {
         if self.is_relaying() {
             self.relay.learn(self.known_route(around));
             if has_ticked {
-                self.relay.tick(now.elapsed, |member| around.census.hears(member));
+                self.relay.tick(now.elapsed, |member| around.reports.hears(member));
             }
             self.send_batches(around);
         }
@@ -334,12 +332,12 @@ impl<S: Sharded> Slot<S> {
     fn close_if_dropped(&mut self, around: &mut Surroundings<S>) {
         let replica = match &self.phase {
             Phase::Running(live) => Some(live.replica()),
-            Phase::Failed(_) => around.board.of(self.shard).replica,
+            Phase::Failed(_) => around.registry.replica(self.shard).id(),
             _ => None,
         };
         let Some(dropped) = replica.filter(|id| around.table.has_dropped(self.shard, *id)) else { return };
         // The shard may have lost its other replicas since it dropped this one, which is then the last copy.
-        let goes_on = around.census.led(self.shard).is_some_and(|(_, led)| !led.voters.contains(&dropped));
+        let goes_on = around.reports.led(self.shard).is_some_and(|(_, led)| !led.voters.contains(&dropped));
         if !goes_on && Rule::DroppedReplicaAwaitsLeader.holds() {
             return;
         }
@@ -352,7 +350,7 @@ impl<S: Sharded> Slot<S> {
         if let Some(mut live) = self.end(Phase::Closed, around) {
             self.mail.tasks.extend(live.node.take_waits().into_iter().map(Input::Wait));
         }
-        *around.board.of(self.shard) = Posted { replica, ..Posted::default() };
+        around.registry.mark_closed(self.shard);
         around.outputs.closed.push(self.shard);
     }
 
@@ -399,7 +397,7 @@ impl<S: Sharded> Live<S> {
                     if message.is(MessageType::MsgSnap) {
                         self.examining += 1;
                         let request = LogRequest::Examine(Box::new(message));
-                        around.outputs.chores.push((shard, Chore::Request(request)));
+                        around.outputs.log_jobs.push((shard, LogJob::Request(request)));
                     } else if !self.overtakes_snapshot(&message) && !self.take_for_round(&message, now) {
                         mail.messages.push(message);
                     }
@@ -452,8 +450,8 @@ impl<S: Sharded> Live<S> {
         has_ticked: bool,
     ) -> Result<(), Failure> {
         let needs_permit = (has_ticked || self.share.has_permit) && self.node.has_snapshot_to_send();
-        let allowance = around.board.budget.renew(&mut self.share, self.node.footprint(), needs_permit);
-        self.node.allow(Allowance {
+        let allowance = around.registry.budget().renew(&mut self.share, self.node.footprint(), needs_permit);
+        self.node.allow(ResourceLimits {
             disk: if around.journal_hangs { Some(DiskTrouble::Slow) } else { allowance.disk },
             ..allowance
         });
@@ -494,8 +492,8 @@ impl<S: Sharded> Live<S> {
                     None => mail.tasks.push(Input::Responded { number, outcome: Forwarded::NoLink }),
                 },
                 Held::Work(work) => outputs.work.push((shard, work)),
-                Held::Chore(chore) => outputs.chores.push((shard, chore)),
-                Held::View(view) => around.board.of(shard).view = Some(*view),
+                Held::LogJob(job) => outputs.log_jobs.push((shard, job)),
+                Held::View(view) => around.registry.publish(shard, *view),
             }
         }
         Ok(())

@@ -6,29 +6,29 @@ use bytes::Bytes;
 use raftring::raftpb::Message;
 use raftring::{MemberId, SnapshotStatus};
 
-use super::census::Census;
-use super::gate::Chore;
+use super::barrier::LogJob;
 use super::journal::ShardRecord;
 use super::logs::LogReport;
+use super::member_reports::MemberReports;
 use super::relay::{Relayed, ShardCall};
 use super::relay_server::Incoming;
 use super::table::Table;
 use crate::apply::progress::Progress;
 use crate::apply::work::Work;
 use crate::group::ports::Input;
-use crate::group::replica::StartLog;
+use crate::group::raft_state::StartLog;
 use crate::group::writes::Forwarded;
 use crate::wire::relay::RelayRequest;
 use crate::{Failure, Sharded};
 
-pub(crate) enum Arrival<S: Sharded> {
+pub(crate) enum WorkerInput<S: Sharded> {
     Shard(u16, ShardEvent<S>),
     /// The batches of this worker up to this one are durable.
     Durable(u64),
     /// This member has refused a connection.
     Refused(u64),
     Table(Arc<Table>),
-    Census(Arc<Census>),
+    Reports(Arc<MemberReports>),
     AnnounceStop,
     Stop,
 }
@@ -77,7 +77,7 @@ pub(crate) struct Outputs<S: Sharded> {
     pub(crate) forwards: Vec<Forward>,
     pub(crate) relays: Vec<RelayBatch>,
     pub(crate) work: Vec<(u16, Vec<Work<S>>)>,
-    pub(crate) chores: Vec<(u16, Chore)>,
+    pub(crate) log_jobs: Vec<(u16, LogJob)>,
     /// For the journal, with its number. It has no records if it is a probe.
     pub(crate) batch: Option<(u64, Vec<ShardRecord>)>,
     /// The replicas whose state machines must be dropped, and whose directories deleted, after all else.

@@ -5,16 +5,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use raftring::raft_rs::Ticker;
 
-use super::board::Board;
-use super::gate::Common;
+use super::barrier::Common;
 use super::journal::ShardRecord;
+use super::registry::ReplicaRegistry;
 use super::slot::{Slot, Surroundings};
-use super::traffic::{Arrival, Outputs, ShardEvent};
+use super::traffic::{Outputs, ShardEvent, WorkerInput};
 use crate::group::ports::Input;
 use crate::group::time::Now;
 use crate::limits::ELECTION_TICKS;
@@ -38,7 +37,7 @@ pub(crate) struct Worker<S: Sharded> {
     /// The ticks since all its nodes have stopped, and those of them since a relayed batch last arrived.
     stopped_ticks: usize,
     quiet_ticks: usize,
-    /// Its shards count in [`Board::drained_shards`].
+    /// Its shards count in [`ReplicaRegistry::is_drained`].
     is_drained: bool,
 }
 
@@ -46,12 +45,12 @@ impl<S: Sharded> Worker<S> {
     pub(crate) fn new(
         config: &Config,
         own: u64,
-        board: Arc<Board>,
+        registry: Arc<ReplicaRegistry>,
         shards: impl Iterator<Item = u16>,
         now: Now,
     ) -> Self {
         let common = Common {
-            board: Arc::clone(&board),
+            registry: Arc::clone(&registry),
             records: Vec::new(),
             next_batch: 1,
             durable: 0,
@@ -63,17 +62,17 @@ impl<S: Sharded> Worker<S> {
             forwards: Vec::new(),
             relays: Vec::new(),
             work: Vec::new(),
-            chores: Vec::new(),
+            log_jobs: Vec::new(),
             batch: None,
             closed: Vec::new(),
         };
         let around = Surroundings {
             config: config.clone(),
             own,
-            board,
+            registry,
             common: Rc::new(RefCell::new(common)),
             table: Arc::default(),
-            census: Arc::default(),
+            reports: Arc::default(),
             waiting: VecDeque::new(),
             journal_hangs: false,
             is_stopping: false,
@@ -104,7 +103,7 @@ impl<S: Sharded> Worker<S> {
     pub(crate) fn has_stopped(&self) -> bool {
         let is_quiet = self.quiet_ticks >= QUIET_TICKS || self.stopped_ticks >= ELECTION_TICKS;
         self.have_slots_stopped()
-            && self.around.board.relayed.is_empty()
+            && self.around.registry.relayed_calls().is_empty()
             && (is_quiet || !self.around.config.is_spread() || !Rule::StopWaitsForRelays.holds())
     }
 
@@ -120,7 +119,7 @@ impl<S: Sharded> Worker<S> {
     /// After an error the worker must be dropped.
     pub(crate) fn turn(
         &mut self,
-        arrivals: impl IntoIterator<Item = Arrival<S>>,
+        arrivals: impl IntoIterator<Item = WorkerInput<S>>,
         now: Now,
         is_connected: impl Fn(u64) -> bool,
     ) -> Result<(), Failure> {
@@ -132,7 +131,7 @@ impl<S: Sharded> Worker<S> {
         self.around.journal_hangs =
             self.has_batch() && self.journal_ticks > ELECTION_TICKS && Rule::HungJournalYields.holds();
         if self.around.journal_hangs {
-            self.around.board.journal_hangs.store(true, Relaxed);
+            self.around.registry.note_hung_journal();
         }
         for shard in self.due.drain(..) {
             let slot = self.slots.get_mut(&shard).expect("only a slot is due");
@@ -153,7 +152,7 @@ impl<S: Sharded> Worker<S> {
         }
         if self.around.is_departing && !self.is_drained && self.slots.values().all(Slot::is_drained) {
             self.is_drained = true;
-            self.around.board.drained_shards.fetch_add(self.slots.len(), Relaxed);
+            self.around.registry.note_drained(self.slots.len());
         }
         self.for_all(|slot| !slot.is_idle());
     }
@@ -173,7 +172,7 @@ impl<S: Sharded> Worker<S> {
         if is_idle {
             self.journal_ticks = 0;
         }
-        self.around.board.budget.note_unfiled(common.records.iter().map(ShardRecord::bytes).sum());
+        self.around.registry.budget().note_unfiled(common.records.iter().map(ShardRecord::bytes).sum());
         self.around.outputs.batch = Some((common.next_batch, mem::take(&mut common.records)));
         common.next_batch += 1;
     }
@@ -193,9 +192,9 @@ impl<S: Sharded> Worker<S> {
         }
     }
 
-    fn take(&mut self, arrival: Arrival<S>, now: Now) -> Result<(), Failure> {
+    fn take(&mut self, arrival: WorkerInput<S>, now: Now) -> Result<(), Failure> {
         match arrival {
-            Arrival::Shard(shard, event) => {
+            WorkerInput::Shard(shard, event) => {
                 let Some(slot) = self.slots.get_mut(&shard) else { return Ok(()) };
                 if matches!(event, ShardEvent::Relay(_)) {
                     self.quiet_ticks = 0;
@@ -216,7 +215,7 @@ impl<S: Sharded> Worker<S> {
                     self.due.push(shard);
                 }
             }
-            Arrival::Durable(batch) => {
+            WorkerInput::Durable(batch) => {
                 self.around.common.borrow_mut().durable = batch;
                 self.journal_ticks = 0;
                 while let Some(&(_, shard)) =
@@ -226,21 +225,21 @@ impl<S: Sharded> Worker<S> {
                     self.wake(shard);
                 }
             }
-            Arrival::Refused(member) => self.for_all(|slot| slot.note_refused(member)),
-            Arrival::Table(table) => {
+            WorkerInput::Refused(member) => self.for_all(|slot| slot.note_refused(member)),
+            WorkerInput::Table(table) => {
                 self.around.is_departing = table.is_departing(self.around.own);
                 let former = mem::replace(&mut self.around.table, Arc::clone(&table));
                 self.for_all(|slot| slot.has_other_row(&former, &table) && slot.place(&table));
             }
-            Arrival::Census(census) => {
-                self.around.census = census;
+            WorkerInput::Reports(reports) => {
+                self.around.reports = reports;
                 self.for_all(|slot| slot.is_relaying());
             }
-            Arrival::AnnounceStop => {
+            WorkerInput::AnnounceStop => {
                 self.is_stop_announced = true;
                 self.for_all(|slot| slot.mail().map(|mail| mail.tasks.push(Input::AnnounceStop)).is_some());
             }
-            Arrival::Stop => {
+            WorkerInput::Stop => {
                 self.around.is_stopping = true;
                 self.for_all(|slot| slot.mail().is_some_and(|mail| !mem::replace(&mut mail.closed, true)));
             }

@@ -7,7 +7,7 @@ use super::SimDir;
 use super::clients::begin;
 use super::history::List;
 use super::world::{Event, MACHINES, MS, World};
-use crate::group::orders::Order;
+use crate::group::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
 use crate::limits::PROTOCOL;
 use crate::wire::command::Kind;
@@ -65,7 +65,7 @@ impl World<'_> {
                 if changes < 10 {
                     self.order(operator, Kind::Remove, at);
                 } else {
-                    drop(self.order_removal(operator, Order::Remove, at));
+                    drop(self.order_removal(operator, ConfChangeRequest::Remove, at));
                 }
             }
             18 => self.machines[at].no_link_until = until,

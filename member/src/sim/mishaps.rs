@@ -10,7 +10,7 @@ use super::process::Process;
 use super::scenarios::SECOND;
 use super::world::{MACHINES, MS, World};
 use crate::error::catching;
-use crate::group::orders::Order;
+use crate::group::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
 use crate::limits::PROTOCOL;
 use crate::wire::hello::Joiner;
@@ -116,7 +116,8 @@ impl Case<'_> {
             Operation::Remove => {
                 world.removed = Some((member, world.now));
                 self.hit.push(member);
-                self.calls.push(Begun::Removal(id, world.order_removal(caller, Order::Remove, member)));
+                self.calls
+                    .push(Begun::Removal(id, world.order_removal(caller, ConfChangeRequest::Remove, member)));
             }
             Operation::Allow => {
                 let about = if is_wrong { leader } else { SPARE };

@@ -10,6 +10,7 @@
 
 mod backups;
 mod clients;
+mod devices;
 mod dir;
 mod faults;
 mod files;

@@ -14,7 +14,7 @@ use super::process::Process;
 use super::scenarios::SECOND;
 use super::world::{FAULTS_END, MACHINES, World};
 use crate::cluster::location::pending_moves;
-use crate::group::orders::Order;
+use crate::group::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
 use crate::limits::PROTOCOL;
 use crate::rules::Rule;
@@ -37,7 +37,7 @@ pub(super) fn host(url: &str) -> &str {
 impl World<'_> {
     pub(super) fn order_move(&mut self, at: usize, about: usize, url: &str) -> Pending<()> {
         let (reply, pending) = begin();
-        self.input(at, Input::Order(Order::Move(url.to_owned()), self.url(about), reply));
+        self.input(at, Input::ConfChange(ConfChangeRequest::Move(url.to_owned()), self.url(about), reply));
         pending
     }
 

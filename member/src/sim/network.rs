@@ -10,7 +10,7 @@ use raft::eraftpb::MessageType;
 use raftring::raft_rs::from_raft_rs;
 use raftring::{MemberId, Message, SnapshotStatus, raftpb};
 
-use super::process::Output;
+use super::devices::Output;
 use super::world::{Event, FAULTS_END, MS, World};
 use super::{Broken, SimDir};
 use crate::disk::{Checksum, check_room};

@@ -10,7 +10,7 @@ use super::scenarios::{SECOND, with_cluster};
 use super::world::{FAULTS_END, MACHINES, MS, World};
 use super::{Broken, without};
 use crate::apply::work::Caller;
-use crate::group::orders::Order;
+use crate::group::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
 use crate::group::reads::Reader;
 use crate::rules::Rule;
@@ -43,7 +43,7 @@ impl World<'_> {
 
     fn remove(&mut self, at: usize, about: usize) -> Result<(), Error> {
         self.removed = Some((about, self.now));
-        let call = self.order_removal(at, Order::Remove, about);
+        let call = self.order_removal(at, ConfChangeRequest::Remove, about);
         self.answer(call)
     }
 
@@ -225,8 +225,11 @@ fn a_removal_that_an_earlier_release_has_left_pending_is_cancelled() {
         assert_eq!(leaving(world), [id]);
         assert_eq!(world.remove(leader, dead), Err(Refusal::RemovalPending(world.url(follower)).into()));
         for expected in [Ok(()), Ok(()), Err(Refusal::NotAMember.into())] {
-            let call =
-                world.order_removal(follower, Order::Cancel, if expected.is_ok() { follower } else { 3 });
+            let call = world.order_removal(
+                follower,
+                ConfChangeRequest::Cancel,
+                if expected.is_ok() { follower } else { 3 },
+            );
             assert_eq!((world.answer(call), leaving(world)), (expected, Vec::new()));
         }
         world.removed = None;
@@ -242,7 +245,7 @@ fn removals_at_once_never_remove_the_last_voter() {
     with_three(Kinds::default(), 1 << 20, |world, members| {
         (world.may_all_leave, world.may_be_alone) = (true, true);
         members.into_iter().for_each(|at| world.machines[at].is_off = true);
-        let calls = members.map(|at| (at, world.order_removal(at, Order::Remove, at)));
+        let calls = members.map(|at| (at, world.order_removal(at, ConfChangeRequest::Remove, at)));
         let kept: Vec<_> = calls
             .into_iter()
             .map(|(at, call)| (at, world.answer(call)))
@@ -261,7 +264,7 @@ fn a_removal_is_answered_truthfully_whenever_the_leader_dies() {
             let target = (follower + 1) % MACHINES;
             let id = world.process(target).identity.id;
             world.removed = Some((target, world.now));
-            let call = world.order_removal(follower, Order::Remove, target);
+            let call = world.order_removal(follower, ConfChangeRequest::Remove, target);
             world.pass(delay);
             world.end(leader, End::PowerCut);
             assert_eq!(world.answer(call), Ok(()));

@@ -17,7 +17,7 @@ use super::liveness::FOR_EVER;
 use super::moves::host;
 use super::world::{FAULTS_END, MACHINES, MS, World};
 use crate::apply::saving::kept_free;
-use crate::group::orders::Order;
+use crate::group::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
 use crate::group::view::View;
 use crate::snapshot::checkpoint::SnapshotMeta;
@@ -117,7 +117,7 @@ impl World<'_> {
         let [operator, wrong] = [(); 2].map(|()| healthy[self.random(healthy.len() as u64) as usize]);
         let id = self.process(wrong).identity.id;
         self.mistaken = Some(id);
-        let call = self.order_removal(operator, Order::Remove, wrong);
+        let call = self.order_removal(operator, ConfChangeRequest::Remove, wrong);
         if matches!(self.answer_of(call)?, Err(Error::Refused(_))) {
             self.counts.refused_removals += 1;
             self.mistaken = None;

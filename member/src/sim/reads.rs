@@ -9,7 +9,7 @@ use super::liveness::FOR_EVER;
 use super::scenarios::{SECOND, with_cluster};
 use super::without;
 use super::world::{Event, FAULTS_END, MACHINES, MS, World};
-use crate::group::orders::Order;
+use crate::group::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
 use crate::group::reads::Reader;
 use crate::rules::Rule;
@@ -46,7 +46,7 @@ fn a_sole_voter_serves_reads_while_its_raft_thread_is_blocked() {
         world.may_be_alone = true;
         for other in (0..MACHINES).filter(|at| *at != leader) {
             world.machines[other].is_off = true;
-            drop(world.order_removal(leader, Order::Remove, other));
+            drop(world.order_removal(leader, ConfChangeRequest::Remove, other));
             world.pass(3 * SECOND);
         }
         assert_eq!(world.process(leader).view().membership.voters().count(), 1);

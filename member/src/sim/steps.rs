@@ -13,8 +13,9 @@ use raftring::raftpb::{MessageType, Snapshot};
 
 use super::SimDir;
 use super::clients::begin;
+use super::devices::Output;
 use super::history::{Kinds, List};
-use super::process::{Output, Process};
+use super::process::Process;
 use crate::apply::applier::{Applier, Outcome};
 use crate::apply::progress::Position;
 use crate::apply::work::{Caller, Work};

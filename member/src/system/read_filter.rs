@@ -51,7 +51,7 @@ impl<S: StateMachine> Raft for Shared<S> {
 
     fn report_refused(&self, id: MemberId) {
         self.inbox.report_refused(id);
-        self.guest.iter().for_each(|guest| guest.report_refused(id));
+        self.shard_hooks.iter().for_each(|shard_hooks| shard_hooks.report_refused(id));
     }
 
     fn report_snapshot(&self, id: MemberId, status: SnapshotStatus) {

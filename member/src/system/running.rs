@@ -14,7 +14,7 @@ use super::directory::Directory;
 use super::host::{IS_OF_MEMBER, random_id, spawn, wall_clock};
 use super::join::JoinDriver;
 use super::network::MemberNetwork;
-use super::shared::{End, Guest, Shared, log_failure};
+use super::shared::{End, ShardHooks, Shared, log_failure};
 use super::start_control::StartControl;
 use super::status_waits::StatusWaits;
 use super::store::DiskStore;
@@ -65,7 +65,7 @@ impl<S: StateMachine> Running<S> {
         open_state: impl FnOnce(&Path) -> io::Result<S>,
         control: &StartControl,
         routes: Arc<dyn OperatorRoutes<S>>,
-        guest: Option<Arc<dyn Guest>>,
+        shard_hooks: Option<Arc<dyn ShardHooks>>,
     ) -> Result<Self, Failure> {
         let dir = Directory::lock(path)?.with_reads(&control.reads);
         control.check()?;
@@ -99,7 +99,7 @@ impl<S: StateMachine> Running<S> {
         };
         // A `restore` may have ignored the error of a cancelled read.
         control.check()?;
-        let running = Self::start(&dir, config.clone(), &cores, start, routes, guest)?;
+        let running = Self::start(&dir, config.clone(), &cores, start, routes, shard_hooks)?;
         let _ = control.transport.set(running.transport.clone());
         driver.become_voter(&running.shared, &running.transport, found)?;
         if own_state.zip(running.view().membership.initial_state).is_some_and(|(own, first)| own != first) {
@@ -126,7 +126,7 @@ impl<S: StateMachine> Running<S> {
         cores: &Cores,
         start: DiskStart<S>,
         routes: Arc<dyn OperatorRoutes<S>>,
-        guest: Option<Arc<dyn Guest>>,
+        shard_hooks: Option<Arc<dyn ShardHooks>>,
     ) -> Result<Self, Failure> {
         let shared = Arc::new(Shared {
             config,
@@ -135,7 +135,7 @@ impl<S: StateMachine> Running<S> {
             shared_reads: Arc::default(),
             transport: Mutex::default(),
             routes: routes.clone(),
-            guest,
+            shard_hooks,
             began: Instant::now(),
             view: Mutex::default(),
             changed: Condvar::new(),
@@ -166,7 +166,7 @@ impl<S: StateMachine> Running<S> {
             routes.detach();
             dir.unlock();
             // The shards log the failure of their root group.
-            if running.guest.is_none() && !dir.is_cancelled() {
+            if running.shard_hooks.is_none() && !dir.is_cancelled() {
                 log_failure(&running.config.logger, &result);
             }
             End::finish(&running.end, result);

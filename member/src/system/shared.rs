@@ -20,7 +20,7 @@ use crate::wire::hello::Identity;
 use crate::{Config, Failure, Pending, StateMachine, Status};
 
 /// The shards that use the transport of a root group.
-pub(crate) trait Guest: Send + Sync {
+pub(crate) trait ShardHooks: Send + Sync {
     /// Returns the responder if the request is for the root group.
     fn serve(&self, from: MemberId, request: &Bytes, responder: Responder) -> Option<Responder>;
     fn report_refused(&self, member: MemberId);
@@ -37,7 +37,7 @@ pub(super) struct Shared<S: StateMachine> {
     pub(super) transport: Mutex<Option<Transport>>,
     /// Serves all paths but that of the hello.
     pub(super) routes: Arc<dyn Routes>,
-    pub(super) guest: Option<Arc<dyn Guest>>,
+    pub(super) shard_hooks: Option<Arc<dyn ShardHooks>>,
     /// The node's time counts from here.
     pub(super) began: Instant,
     pub(super) view: Mutex<View>,

@@ -4,7 +4,7 @@ use bytes::{Buf, BufMut, Bytes};
 use prost::Message as _;
 
 use super::command::{Command, Kind};
-use super::verdict::Verdict;
+use super::conf_change_result::ConfChangeResult;
 use crate::limits::PROTOCOL;
 use crate::{WRITE_BYTES_MAX, url};
 
@@ -88,7 +88,8 @@ fn may_be_forwarded(command: &Command) -> bool {
         Kind::Upgrade | Kind::Gap => false,
         Kind::Allow | Kind::Move | Kind::Arrival => url::is_normal(command.url()),
         Kind::Remove => {
-            url::is_normal(command.url()) && Verdict::of(command).is_some_and(Verdict::is_request)
+            url::is_normal(command.url())
+                && ConfChangeResult::of(command).is_some_and(ConfChangeResult::is_request)
         }
         _ => true,
     }
@@ -125,7 +126,10 @@ mod tests {
             vec![Command::new(Kind::Upgrade, "http://a:1")],
             vec![Command::new(Kind::Pack, "")],
             vec![Command { number: 1, ..Command::new(Kind::Gap, "") }],
-            vec![Command { number: Verdict::Cancelled as u64, ..Command::new(Kind::Remove, "http://a:1") }],
+            vec![Command {
+                number: ConfChangeResult::Cancelled as u64,
+                ..Command::new(Kind::Remove, "http://a:1")
+            }],
             vec![Command { kind: 99, ..Command::default() }],
         ] {
             assert!(Batch::decode(batch(commands).encode()).is_none());

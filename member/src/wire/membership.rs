@@ -7,7 +7,7 @@ use raft::eraftpb::ConfState;
 use raftring::raftpb::{ConfChange, ConfChangeType};
 
 use super::command::{Command, Kind};
-use super::verdict::Verdict;
+use super::conf_change_result::ConfChangeResult;
 use super::version::{FIRST_PROTOCOL, PROTOCOL_OF_MOVES};
 use crate::rules::Rule;
 use crate::wal::record::StoredEntry;
@@ -199,7 +199,7 @@ impl Membership {
                 self.needs = self.needs.max(command.number as u32);
                 Ok(None)
             }
-            _ if Verdict::of(command) == Some(Verdict::Cancelled) => {
+            _ if ConfChangeResult::of(command) == Some(ConfChangeResult::Cancelled) => {
                 self.members.entry(command.client).and_modify(|member| member.is_leaving = false);
                 Ok(None)
             }

@@ -2,6 +2,7 @@
 
 pub(crate) mod batch;
 pub(crate) mod command;
+pub(crate) mod conf_change_result;
 pub(crate) mod entry;
 pub(crate) mod health;
 pub(crate) mod hello;
@@ -15,5 +16,4 @@ pub(crate) mod released_0_4;
 #[cfg(test)]
 mod released_versions;
 pub(crate) mod report;
-pub(crate) mod verdict;
 pub(crate) mod version;

@@ -9,6 +9,7 @@ use raft::eraftpb::{self, MessageType};
 use raftring::raft_rs::from_raft_rs;
 
 use super::batch::{of_shard, to_shard};
+use super::conf_change_result::ConfChangeResult;
 use super::health::{
     CAN_LOSE_VOTER, CHECKS_TRANSFERS, Health, HeartbeatMarks, NAMES_SUCCESSORS, ROUND_CONTEXT_BYTES,
     TAKES_MOVES,
@@ -16,8 +17,7 @@ use super::health::{
 use super::hello::{Hello, Identity, Notice};
 use super::membership::{Departed, MemberInfo, Membership, replica_context};
 use super::relay::{CallOutcome, Ending, RelayHead, RelayRequest, RelayResponse, RelayedCall, Route};
-use super::report::{Led, MemberReport, Orphan};
-use super::verdict::Verdict;
+use super::report::{LeaderReport, MemberReport, Orphan};
 use crate::Config;
 
 const A: &str = "http://a:1";
@@ -45,14 +45,14 @@ fn the_fields_of_a_report() {
         zone: Some("a".into()) => b"\x0a\x01a",
         room: 300 => b"\x10\xac\x02",
         is_troubled: true => b"\x18\x01",
-        led: vec![Led::default()] => b"\x22\0",
+        led: vec![LeaderReport::default()] => b"\x22\0",
         orphans: vec![Orphan::default()] => b"\x2a\0",
         lingering: vec![3, 4] => b"\x32\x02\x03\x04",
         restored_from: 0xc1 => b"\x39\xc1\0\0\0\0\0\0\0",
         restored: vec![3, 4] => b"\x42\x02\x03\x04",
         is_drained: true => b"\x48\x01",
     });
-    assert_fields!(Led {
+    assert_fields!(LeaderReport {
         shard: 7 => b"\x08\x07",
         term: 7 => b"\x10\x07",
         voters: vec![1, 2] => b"\x1a\x02\x01\x02",
@@ -208,18 +208,18 @@ fn the_change_that_adds_the_replica_of_a_shard() {
 #[test]
 fn the_numbers_of_verdicts() {
     for (verdict, number) in [
-        (Verdict::Mark, 0),
-        (Verdict::RequestToRemove, 1),
-        (Verdict::RequestToCancel, 2),
-        (Verdict::Removing, 3),
-        (Verdict::Cancelled, 4),
-        (Verdict::Later, 5),
-        (Verdict::NoMajority, 6),
-        (Verdict::OtherIsMarked, 7),
-        (Verdict::Outdated, 8),
-        (Verdict::LastVoter, 9),
-        (Verdict::NotAMember, 10),
-        (Verdict::NoCertificate, 11),
+        (ConfChangeResult::Mark, 0),
+        (ConfChangeResult::RequestToRemove, 1),
+        (ConfChangeResult::RequestToCancel, 2),
+        (ConfChangeResult::Removing, 3),
+        (ConfChangeResult::Cancelled, 4),
+        (ConfChangeResult::Later, 5),
+        (ConfChangeResult::NoMajority, 6),
+        (ConfChangeResult::OtherIsMarked, 7),
+        (ConfChangeResult::Outdated, 8),
+        (ConfChangeResult::LastVoter, 9),
+        (ConfChangeResult::NotAMember, 10),
+        (ConfChangeResult::NoCertificate, 11),
     ] {
         assert_eq!(verdict as i32, number, "{verdict:?}");
     }

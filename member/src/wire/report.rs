@@ -23,7 +23,7 @@ pub(crate) struct MemberReport {
     #[prost(bool, tag = "3")]
     pub(crate) is_troubled: bool,
     #[prost(message, repeated, tag = "4")]
-    pub(crate) led: Vec<Led>,
+    pub(crate) led: Vec<LeaderReport>,
     #[prost(message, repeated, tag = "5")]
     pub(crate) orphans: Vec<Orphan>,
     /// The shards whose dropped replicas it has not deleted yet.
@@ -66,7 +66,7 @@ pub(crate) struct Unheard {
 
 /// A shard that the sender leads. The lists have ids of replicas.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(crate) struct Led {
+pub(crate) struct LeaderReport {
     #[prost(uint32, tag = "1")]
     pub(crate) shard: u32,
     #[prost(uint64, tag = "2")]
@@ -146,7 +146,13 @@ mod tests {
 
     #[test]
     fn a_report_keeps_its_bytes_and_one_beyond_a_limit_is_refused() {
-        let led = Led { shard: 7, term: 2, voters: vec![1, 2], is_settled: true, ..Led::default() };
+        let led = LeaderReport {
+            shard: 7,
+            term: 2,
+            voters: vec![1, 2],
+            is_settled: true,
+            ..LeaderReport::default()
+        };
         let report = MemberReport {
             zone: Some("a".into()),
             room: 9,
@@ -158,7 +164,7 @@ mod tests {
         for wrong in [
             MemberReport { zone: Some("a\nb".into()), ..MemberReport::default() },
             MemberReport {
-                led: vec![Led { ready: vec![1; MEMBERS_MAX + 1], ..led }],
+                led: vec![LeaderReport { ready: vec![1; MEMBERS_MAX + 1], ..led }],
                 ..MemberReport::default()
             },
             MemberReport { unheard: vec![Unheard::default(); MEMBERS_MAX + 1], ..MemberReport::default() },

@@ -10,12 +10,12 @@ const RESTORE_CURE: &str =
 
 /// Fails with what it waits for.
 pub(super) fn place(table: &mut Table, situation: &Situation<'_>) -> Result<(), String> {
-    let Situation { census, root, silent, shards, replicas, .. } = *situation;
+    let Situation { reports, root, silent, shards, replicas, .. } = *situation;
     // Their zones and their parts of a backup must be known.
-    if let Some(id) = table.members.iter().find(|id| !census.hears(**id) && !silent.contains(id)) {
+    if let Some(id) = table.members.iter().find(|id| !reports.hears(**id) && !silent.contains(id)) {
         return Err(format!("{} has not reported yet", root.url_of(*id)));
     }
-    let restored = census.heard.values().map(|report| report.restored_from);
+    let restored = reports.heard.values().map(|report| report.restored_from);
     match restored.chain([table.restored_from]).find(|cluster| *cluster != 0) {
         Some(cluster) => {
             table.shards =
@@ -34,9 +34,9 @@ pub(super) fn place(table: &mut Table, situation: &Situation<'_>) -> Result<(), 
 fn restored_row(
     shard: u16,
     cluster: u64,
-    Situation { census, root, .. }: &Situation<'_>,
+    Situation { reports, root, .. }: &Situation<'_>,
 ) -> Result<Row, String> {
-    let mut homes = census.heard.iter().filter(|(_, report)| report.restored.contains(&shard.into()));
+    let mut homes = reports.heard.iter().filter(|(_, report)| report.restored.contains(&shard.into()));
     match homes.next() {
         Some((home, report)) if report.restored_from == cluster => Ok(initial_row(vec![*home])),
         Some((home, _)) => {

@@ -8,7 +8,7 @@ mod spread;
 #[cfg(test)]
 mod tests;
 
-use super::census::Census;
+use super::member_reports::MemberReports;
 use super::table::{Row, Table};
 use crate::group::view::MoveObstacle;
 use crate::wire::membership::Membership;
@@ -19,7 +19,7 @@ pub(super) struct Situation<'a> {
     /// 0 for a replica on every member.
     pub(super) replicas: u8,
     pub(super) root: &'a Membership,
-    pub(super) census: &'a Census,
+    pub(super) reports: &'a MemberReports,
     /// The members that have been silent for too long to be the target of a move, and for too long to keep their replicas.
     pub(super) silent: &'a [u64],
     pub(super) overdue: &'a [u64],
@@ -71,7 +71,7 @@ pub(super) fn plan(table: &Table, situation: &Situation<'_>) -> Plan {
         return Plan::default();
     }
     let mut next = Table { members, leaving, ..table.clone() };
-    drop_removed(&mut next, situation.census);
+    drop_removed(&mut next, situation.reports);
     let mut plan = Plan::default();
     match situation.replicas {
         0 => everywhere::place(&mut next, situation.shards),
@@ -92,16 +92,16 @@ pub(super) fn plan(table: &Table, situation: &Situation<'_>) -> Plan {
 
 /// The table of a restored cluster, whose only member has all shards.
 pub(super) fn plan_alone(shards: u16, root: &Membership) -> Table {
-    let census = &Census::default();
+    let reports = &MemberReports::default();
     let situation =
-        Situation { shards, replicas: 0, root, census, silent: &[], overdue: &[], stalled: &[], time: 0 };
+        Situation { shards, replicas: 0, root, reports, silent: &[], overdue: &[], stalled: &[], time: 0 };
     plan(&Table::default(), &situation).next.expect("it has a member")
 }
 
 /// The last step of a move. The members then delete these replicas.
-fn drop_removed(table: &mut Table, census: &Census) {
+fn drop_removed(table: &mut Table, reports: &MemberReports) {
     for (row, shard) in table.shards.iter_mut().zip(0..) {
-        let Some((_, led)) = census.led(shard).filter(|(_, led)| led.is_settled) else { continue };
+        let Some((_, led)) = reports.led(shard).filter(|(_, led)| led.is_settled) else { continue };
         // Retired replicas that have not heard of a recovery may have elected a leader.
         if row.is_recovering && !led.voters.iter().all(|id| row.has(*id)) {
             continue;

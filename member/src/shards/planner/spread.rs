@@ -34,9 +34,9 @@ struct Planner<'a> {
 }
 
 pub(super) fn place(table: &mut Table, situation: &Situation<'_>) -> Plan {
-    let Situation { census, root, shards, replicas, .. } = *situation;
-    table.zones.retain(|id, _| root.members.contains_key(id) && !census.hears(*id));
-    table.zones.extend(census.heard.iter().filter_map(|(id, report)| Some((*id, report.zone.clone()?))));
+    let Situation { reports, root, shards, replicas, .. } = *situation;
+    table.zones.retain(|id, _| root.members.contains_key(id) && !reports.hears(*id));
+    table.zones.extend(reports.heard.iter().filter_map(|(id, report)| Some((*id, report.zone.clone()?))));
     if table.shards.is_empty() {
         return Plan { unplaced: first::place(table, situation).err(), ..Plan::default() };
     }
@@ -48,22 +48,22 @@ pub(super) fn place(table: &mut Table, situation: &Situation<'_>) -> Plan {
         Planner { situation, hosts, incoming: BTreeMap::new(), outgoing: BTreeMap::new(), obstacle: None };
     for (row, shard) in table.shards.iter().zip(0..).filter(|(row, _)| row.joining.is_some()) {
         planner.count_move(shard, row.replicas[row.replicas.len() - 1].home);
-        if census.led(shard).is_some_and(|(_, led)| led.has_failed_snapshot) {
+        if reports.led(shard).is_some_and(|(_, led)| led.has_failed_snapshot) {
             planner.obstacle = Some(MoveObstacle::NoSnapshot);
         }
     }
     let waiting = planner.repair(table, pause);
     // A shard that has lost its majority may wait for good, and must not hold up the others.
-    let is_repairing = waiting.iter().any(|shard| census.led(*shard).is_some());
+    let is_repairing = waiting.iter().any(|shard| reports.led(*shard).is_some());
     let uneven = if is_repairing { 0 } else { planner.balance(&mut table.shards, pause) };
     let moves_left = table.shards.iter().filter(|row| row.is_moving()).count() + waiting.len() + uneven;
     if moves_left == 0 && pause.is_none() {
         leaders::even_out(&mut table.shards, &Vec::from_iter(planner.hosts.all.iter().map(|host| host.id)));
     }
     // The replicas of a silent member wait for their repair, although no move is due yet.
-    let is_missed = |id: &u64| !census.hears(*id) && table.count_at(*id) > 0;
+    let is_missed = |id: &u64| !reports.hears(*id) && table.count_at(*id) > 0;
     let obstacle = planner.obstacle.or_else(|| pause.filter(|_| table.members.iter().any(is_missed)));
-    let awaits_survivor = |(row, shard): (&Row, u16)| row.is_recovering && census.led(shard).is_none();
+    let awaits_survivor = |(row, shard): (&Row, u16)| row.is_recovering && reports.led(shard).is_none();
     let obstacle = if table.shards.iter().zip(0..).any(awaits_survivor) {
         Some(MoveObstacle::Recovering)
     } else {
@@ -75,10 +75,10 @@ pub(super) fn place(table: &mut Table, situation: &Situation<'_>) -> Plan {
 /// Updates the absent members. Returns why moves should wait.
 fn review_members(
     table: &mut Table,
-    Situation { census, overdue, time, .. }: &Situation<'_>,
+    Situation { reports, overdue, time, .. }: &Situation<'_>,
 ) -> Option<MoveObstacle> {
-    table.absent.retain(|id| table.members.contains(id) && !census.hears(*id));
-    let counts = |id: &&u64| !census.hears(**id) && (!table.absent.contains(id) || table.count_at(**id) > 0);
+    table.absent.retain(|id| table.members.contains(id) && !reports.hears(*id));
+    let counts = |id: &&u64| !reports.hears(**id) && (!table.absent.contains(id) || table.count_at(**id) > 0);
     let silent = Vec::from_iter(table.members.iter().filter(counts).copied());
     if *time < table.suspended_until {
         return Some(MoveObstacle::Suspended);
@@ -93,14 +93,14 @@ fn review_members(
 }
 
 /// Retires the old replica when the new one votes, or the new one if it gets nowhere.
-fn advance_move(table: &mut Table, shard: u16, Situation { census, silent, stalled, .. }: &Situation<'_>) {
+fn advance_move(table: &mut Table, shard: u16, Situation { reports, silent, stalled, .. }: &Situation<'_>) {
     let row = &mut table.shards[usize::from(shard)];
-    let (Some(Joining { id, replaces }), Some((_, led))) = (row.joining, census.led(shard)) else { return };
+    let (Some(Joining { id, replaces }), Some((_, led))) = (row.joining, reports.led(shard)) else { return };
     let last = row.replicas.len() - 1;
     let home = row.replicas[last].home;
     let is_stuck = silent.contains(&home)
         || stalled.contains(&shard)
-        || census.heard.get(&home).is_some_and(|report| report.is_troubled);
+        || reports.heard.get(&home).is_some_and(|report| report.is_troubled);
     if led.is_settled && led.voters.contains(&id) && led.ready.contains(&id) {
         // The new replica takes the old one's rank for the leadership.
         row.replicas
@@ -120,7 +120,7 @@ impl Planner<'_> {
     fn repair(&mut self, table: &mut Table, pause: Option<MoveObstacle>) -> Vec<u16> {
         let needs = |(row, shard)| Some((shard, self.need_of(row, &table.absent)?));
         let mut needs = Vec::from_iter(table.shards.iter().zip(0..).filter_map(needs));
-        let live = |row: &Row| row.replicas.iter().filter(|it| self.situation.census.hears(it.home)).count();
+        let live = |row: &Row| row.replicas.iter().filter(|it| self.situation.reports.hears(it.home)).count();
         needs.sort_by_cached_key(|(shard, _): &(u16, _)| live(&table.shards[usize::from(*shard)]));
         let mut waiting = Vec::new();
         for (shard, Need { replaces, is_certain }) in needs {
@@ -133,7 +133,7 @@ impl Planner<'_> {
             let has_begun = if let Some(obstacle) = pause {
                 self.obstacle = Some(obstacle);
                 false
-            } else if self.situation.census.led(shard).is_none() {
+            } else if self.situation.reports.led(shard).is_none() {
                 self.obstacle = Some(MoveObstacle::NoLeader);
                 false
             } else if row.is_moving() {
@@ -192,7 +192,7 @@ impl Planner<'_> {
             Vec::from_iter((0..self.hosts.all.len()).filter(fits).filter(|at| self.can_take(*at, shard)));
         let deficit = |at: &usize| self.hosts.all[*at].deficit();
         let Some(least) = able.iter().map(deficit).max().map(|most| most.min(1)) else {
-            let is_heard = |at: usize| self.situation.census.hears(self.hosts.all[at].id);
+            let is_heard = |at: usize| self.situation.reports.hears(self.hosts.all[at].id);
             let are_heard = (0..self.hosts.all.len()).filter(fits).any(is_heard);
             self.obstacle = Some(if are_heard { MoveObstacle::NoRoom } else { MoveObstacle::Silent });
             return false;
@@ -209,7 +209,7 @@ impl Planner<'_> {
             while self.hosts.all[to].deficit() > 0 {
                 let offers = Vec::from_iter(self.offers_for(to, rows, |from| from.deficit() < 0));
                 let is_idle = |shard: u16| {
-                    !rows[usize::from(shard)].is_moving() && self.situation.census.led(shard).is_some()
+                    !rows[usize::from(shard)].is_moving() && self.situation.reports.led(shard).is_some()
                 };
                 let able = Vec::from_iter(offers.iter().filter(|(shard, ..)| self.can_take(to, *shard)));
                 let rank = |(shard, _, from): &&&(u16, Placed, usize)| {
@@ -243,7 +243,7 @@ impl Planner<'_> {
         let detour = hosts.iter().enumerate().find_map(|(at, to)| {
             let gives = |from: &Host| from.load >= to.load + 2 && (from.deficit() < 0 || to.deficit() > 0);
             let mut offers = hosts.iter().any(gives).then(|| self.offers_for(at, rows, gives))?;
-            let can_begin = |shard| self.situation.census.led(shard).is_some() && self.can_take(at, shard);
+            let can_begin = |shard| self.situation.reports.led(shard).is_some() && self.can_take(at, shard);
             offers.find(|(shard, ..)| can_begin(*shard)).map(|(shard, replica, _)| (shard, replica, at))
         });
         if let Some((shard, replica, to)) = detour {
@@ -267,13 +267,13 @@ impl Planner<'_> {
     }
 
     fn room_for(&self, shard: u16) -> u64 {
-        self.situation.census.led(shard).map_or(0, |(_, led)| led.bytes.saturating_mul(ROOM_FACTOR))
+        self.situation.reports.led(shard).map_or(0, |(_, led)| led.bytes.saturating_mul(ROOM_FACTOR))
     }
 
     fn can_take(&self, at: usize, shard: u16) -> bool {
         let id = self.hosts.all[at].id;
         let promised = self.incoming.get(&id).map_or(0, |(_, room)| *room);
-        self.situation.census.heard.get(&id).is_some_and(|report| {
+        self.situation.reports.heard.get(&id).is_some_and(|report| {
             !report.is_troubled
                 && report.room > promised.saturating_add(self.room_for(shard))
                 && !report.lingering.contains(&shard.into())
@@ -281,7 +281,7 @@ impl Planner<'_> {
     }
 
     fn has_slot(&self, at: usize, shard: u16) -> bool {
-        let leader = self.situation.census.led(shard).map(|(member, _)| member);
+        let leader = self.situation.reports.led(shard).map(|(member, _)| member);
         self.incoming.get(&self.hosts.all[at].id).is_none_or(|(count, _)| *count < INCOMING_MAX)
             && leader.and_then(|member| self.outgoing.get(&member)).is_none_or(|count| *count < OUTGOING_MAX)
     }
@@ -301,7 +301,7 @@ impl Planner<'_> {
         let needed = self.room_for(shard);
         let (count, room) = self.incoming.entry(to).or_default();
         (*count, *room) = (*count + 1, room.saturating_add(needed));
-        if let Some((leader, _)) = self.situation.census.led(shard) {
+        if let Some((leader, _)) = self.situation.reports.led(shard) {
             *self.outgoing.entry(leader).or_default() += 1;
         }
     }

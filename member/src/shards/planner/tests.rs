@@ -8,9 +8,9 @@ use super::hosts::lot;
 use super::spread::INCOMING_MAX;
 use super::*;
 use crate::Config;
-use crate::shards::census::LastReports;
+use crate::shards::member_reports::LastReports;
 use crate::shards::table::Placed;
-use crate::wire::report::{Led, MemberReport};
+use crate::wire::report::{LeaderReport, MemberReport};
 
 const SHARD_BYTES: u64 = 1 << 20;
 
@@ -55,19 +55,25 @@ impl Cluster {
             let ids = |replicas: &[Placed]| Vec::from_iter(replicas.iter().map(|it| it.id));
             if 2 * ready.len() > row.replicas.len() {
                 let (voters, removed) = (ids(&row.replicas), ids(&row.retired));
-                let led =
-                    Led { shard, voters, removed, is_settled: true, bytes: SHARD_BYTES, ..Led::default() };
-                let led = Led { ready: ready.iter().map(|it| it.id).collect(), ..led };
+                let led = LeaderReport {
+                    shard,
+                    voters,
+                    removed,
+                    is_settled: true,
+                    bytes: SHARD_BYTES,
+                    ..LeaderReport::default()
+                };
+                let led = LeaderReport { ready: ready.iter().map(|it| it.id).collect(), ..led };
                 reports.entry(ready[0].home).or_default().led.push(led);
             }
         }
         let reports: LastReports =
             reports.into_iter().map(|(id, it)| (id, (Duration::ZERO, Arc::new(it)))).collect();
-        let (census, Config { shards, replicas, .. }) =
-            (&Census::new(&self.config, &reports, Duration::ZERO), self.config.clone());
+        let (reports, Config { shards, replicas, .. }) =
+            (&MemberReports::new(&self.config, &reports, Duration::ZERO), self.config.clone());
         let (root, overdue) = (&self.root, &self.overdue);
         let situation =
-            Situation { shards, replicas, root, census, silent: overdue, overdue, stalled: &[], time: 1 };
+            Situation { shards, replicas, root, reports, silent: overdue, overdue, stalled: &[], time: 1 };
         self.last = plan(&self.table, &situation);
         let Some(next) = self.last.next.take() else { return false };
         let joining =

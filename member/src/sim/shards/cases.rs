@@ -5,11 +5,11 @@ use super::world::{SECOND, Shape, Tally, World};
 use crate::Failure;
 use crate::disk::Dir as _;
 use crate::error::catching;
-use crate::group::allowance::Allowance;
+use crate::group::resource_limits::ResourceLimits;
 use crate::limits::{Limits, limits};
 use crate::rules::Rule;
 use crate::shards::files;
-use crate::shards::traffic::Arrival;
+use crate::shards::traffic::WorkerInput;
 use crate::sim::faults::End;
 use crate::sim::history::{Step, check};
 use crate::sim::liveness::FOR_EVER;
@@ -68,7 +68,7 @@ fn shards_that_hang_share_one_budget() {
         world.run_for(30 * SECOND)?;
         let nodes = world.process(0).workers.iter_mut().flat_map(|(worker, _)| worker.nodes());
         let unapplied: u64 = nodes.map(|(_, node)| node.footprint().unapplied).sum();
-        let budget = Allowance::whole(LOG_BYTES, volume_bytes()).bytes.unapplied;
+        let budget = ResourceLimits::whole(LOG_BYTES, volume_bytes()).bytes.unapplied;
         check(unapplied < 2 * budget, || format!("{unapplied} bytes wait for the state machines"))?;
         world.repair()
     });
@@ -98,7 +98,7 @@ fn members_that_fill_their_disks_refuse_writes_and_still_serve_reads_and_restart
         let writes = world.tally.writes;
         world.run_for(2 * SECOND)?;
         check(world.tally.writes == writes, || "the disks are not full".into())?;
-        let reported = world.processes().filter(|(_, it)| it.survey.health.is_disk_full).count();
+        let reported = world.processes().filter(|(_, it)| it.cluster_health.health.is_disk_full).count();
         check(reported >= 2, || format!("only {reported} members report a full disk"))?;
 
         (0..3).for_each(|at| world.end(at, End::PowerCut));
@@ -136,7 +136,9 @@ fn the_leaders_at_a_member_whose_journal_hangs_yield_before_a_write_finds_that_o
         world.machines[0].hangs_until.insert(Thread::Journal, FOR_EVER);
         world.run_for(6 * SECOND)?;
         check(world.led()[1] + world.led()[2] == SHARDS, || format!("the leaders are {:?}", world.led()))?;
-        check(world.processes().all(|(_, it)| !it.survey.can_lose_voter), || "it counts as healthy".into())?;
+        check(world.processes().all(|(_, it)| !it.cluster_health.can_lose_voter), || {
+            "it counts as healthy".into()
+        })?;
         world.repair()
     });
 }
@@ -167,7 +169,7 @@ fn a_rolling_restart_gives_no_shard_to_a_member_that_has_just_started() {
     assert_needs(Rule::PreferredReplicaWaits, |world| {
         for at in 0..3 {
             let life = world.machines[at].life;
-            world.broadcast(at, || Arrival::Stop);
+            world.broadcast(at, || WorkerInput::Stop);
             world.run_until(|world| world.machines[at].life != life)?;
             world.run_until_healthy()?;
             world.run_for(2 * SECOND)?;
@@ -177,7 +179,7 @@ fn a_rolling_restart_gives_no_shard_to_a_member_that_has_just_started() {
         world.run_until_leaders_are_even()?;
         world.run_for(30 * SECOND)?;
         let terms = |world: &mut World<'_>| {
-            Vec::from_iter((0..SHARDS).map(|it| Some(world.process(0).board.of(it).view.as_ref()?.term)))
+            Vec::from_iter((0..SHARDS).map(|it| Some(world.process(0).registry.replica(it).view()?.term)))
         };
         let before = terms(world);
         world.run_for(60 * SECOND)?;
@@ -267,7 +269,7 @@ fn a_state_machine_that_panics_at_all_members_stops_only_its_shard() {
         world.run_until(|world| {
             world.machines[..3].iter().all(|it| it.served[..4].as_flattened().iter().all(|it| *it > first))
         })?;
-        check(world.processes().any(|(_, it)| it.survey.health.failed == [SHARDS - 1]), || {
+        check(world.processes().any(|(_, it)| it.cluster_health.health.failed == [SHARDS - 1]), || {
             "no member reports it".into()
         })?;
         world.repair()
@@ -285,7 +287,7 @@ fn the_survivors_of_a_kill_share_its_shards_without_waiting_for_the_election_tim
             world.switch_off(0);
             let leads = |world: &World<'_>, shard| {
                 world.processes().any(|(_, it)| {
-                    it.board.of(shard).view.as_ref().is_some_and(|view| view.role == raft::StateRole::Leader)
+                    it.registry.replica(shard).view().is_some_and(|view| view.role == raft::StateRole::Leader)
                 })
             };
             world.run_until(|world| (0..SHARDS).all(|shard| leads(world, shard)))?;

@@ -48,7 +48,7 @@ impl World<'_> {
             0..2 => self.read(at, shard),
             2 => self.repeat_write(at),
             3 => {
-                let term = self.process(at).board.of(shard).view.as_ref().map(|view| view.term);
+                let term = self.process(at).registry.replica(shard).view().map(|view| view.term);
                 self.write(at, shard, term.filter(|term| *term > 0));
             }
             4 => (0..1 + self.random(6)).for_each(|_| self.write(at, shard, None)),

@@ -4,7 +4,7 @@ use super::network::Cut;
 use super::process::Thread;
 use super::world::{Event, REPLACE_AFTER, SECOND, URLS, World};
 use crate::shards::table::Joining;
-use crate::shards::traffic::Arrival;
+use crate::shards::traffic::WorkerInput;
 use crate::sim::faults::End;
 use crate::sim::history::{List, Step};
 use crate::sim::world::MS;
@@ -27,7 +27,7 @@ impl World<'_> {
             6 => machine.dir.changes_until_kill.set(Some(changes)),
             // All lose their power at once, so only what is durable is left.
             7 => (0..machines).for_each(|at| self.end(at, End::PowerCut)),
-            8 => self.broadcast(at, || Arrival::Stop),
+            8 => self.broadcast(at, || WorkerInput::Stop),
             9 => machine.paused_until = until,
             10 => machine.deaf_until = until,
             11 => machine.mute_until = until,
@@ -119,7 +119,7 @@ impl World<'_> {
         let has_disk = |member: &u64| self.machines.iter().any(|machine| machine.id == Some(*member));
         let is_placed = |shard: u16| {
             self.processes().any(|(_, process)| {
-                process.board.of(shard).view.as_ref().is_some_and(|view| {
+                process.registry.replica(shard).view().is_some_and(|view| {
                     let row = &table.shards[usize::from(shard)];
                     view.membership.members.len() == row.replicas.len()
                         && row.replicas.len() >= 3

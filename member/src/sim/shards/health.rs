@@ -32,7 +32,7 @@ impl World<'_> {
         let (count, table) = (self.root.membership().members.len(), self.root.table());
         let is_healthy = |machine: &Machine| {
             machine.process.as_ref().is_some_and(|process| {
-                let health = &process.survey.health;
+                let health = &process.cluster_health.health;
                 let lists = [&health.leaderless, &health.under_replicated, &health.failed, &health.moving];
                 let own =
                     table.shards.iter().filter(|row| row.listed().any(|it| it.home == process.id)).count();
@@ -40,7 +40,7 @@ impl World<'_> {
                     || machine.dir.names().expect("names").iter().filter(|it| is_of_shard(it)).count();
                 lists.iter().all(|it| it.is_empty())
                     && (process.awaited, health.moves_left) == (0, 0)
-                    && process.survey.can_lose_voter == (count >= 3)
+                    && process.cluster_health.can_lose_voter == (count >= 3)
                     && (health.local.len(), directories()) == (own, own)
             })
         };
@@ -49,7 +49,7 @@ impl World<'_> {
 
     /// How many shards each machine leads.
     pub(super) fn led(&self) -> [u16; URLS.len()] {
-        let led = |machine: &Machine| Some(machine.process.as_ref()?.survey.health.led);
+        let led = |machine: &Machine| Some(machine.process.as_ref()?.cluster_health.health.led);
         std::array::from_fn(|at| self.machines.get(at).and_then(led).unwrap_or(0))
     }
 

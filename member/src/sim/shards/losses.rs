@@ -331,7 +331,8 @@ impl World<'_> {
         for at in 0..self.machines.len() {
             found.extend(self.read_set_aside(at)?);
             let names = set_aside::list(&self.machines[at].dir).map_err(|error| error.to_string())?;
-            let reported = self.machines[at].process.as_ref().map(|process| &process.survey.health.set_aside);
+            let reported =
+                self.machines[at].process.as_ref().map(|process| &process.cluster_health.health.set_aside);
             check(reported.is_none_or(|it| *it == names), || {
                 format!("machine {at} does not report {names:?}")
             })?;

@@ -3,7 +3,7 @@
 use super::cases::in_shape;
 use super::process::Thread;
 use super::world::{REPLACE_AFTER, SECOND, Shape, World};
-use crate::shards::traffic::Arrival;
+use crate::shards::traffic::WorkerInput;
 use crate::sim::Broken;
 use crate::sim::faults::End;
 use crate::sim::history::{Step, check};
@@ -98,7 +98,7 @@ fn begin(
         Operation::Join => world.end(spare, End::LostDisk),
         Operation::ReplaceDisk => world.end(TARGET, End::LostDisk),
         Operation::Remove => world.remove(CALLER, target),
-        Operation::Stop => world.broadcast(TARGET, || Arrival::Stop),
+        Operation::Stop => world.broadcast(TARGET, || WorkerInput::Stop),
         Operation::Backup => {
             let shards = 0..world.shards;
             let back_up =

@@ -8,7 +8,7 @@ use super::process::Thread;
 use super::world::{REPLACE_AFTER, SECOND, Shape, World};
 use crate::MoveObstacle;
 use crate::rules::Rule;
-use crate::shards::traffic::Arrival;
+use crate::shards::traffic::WorkerInput;
 use crate::sim::faults::End;
 use crate::sim::history::{Step, check};
 use crate::sim::liveness::FOR_EVER;
@@ -162,7 +162,7 @@ fn a_move_that_is_called_off_as_it_completes_leaves_three_replicas() {
                 world.machines[5]
                     .process
                     .as_ref()
-                    .is_some_and(|it| (0..SHARDS).any(|shard| it.board.of(shard).votes()))
+                    .is_some_and(|it| (0..SHARDS).any(|shard| it.registry.replica(shard).votes()))
             })?;
             let id = world.process(5).id;
             mishap(world, id);
@@ -182,9 +182,9 @@ fn any_member_can_be_stopped_during_a_rebalance_when_the_health_says_so() {
         for at in 0..6 {
             world.run_for(SECOND)?;
             world.run_until(|world| {
-                world.machines[at].process.as_ref().is_some_and(|it| it.survey.can_lose_voter)
+                world.machines[at].process.as_ref().is_some_and(|it| it.cluster_health.can_lose_voter)
             })?;
-            world.broadcast(at, || Arrival::Stop);
+            world.broadcast(at, || WorkerInput::Stop);
             world.machines[at].is_off = true;
             world.run_until(|world| world.machines[at].process.is_none())?;
             world.run_until_served()?;
@@ -203,7 +203,7 @@ fn no_write_fails_while_a_cluster_grows_and_shrinks() {
         (world.call_interval, world.latency) = (SECOND / 50, SECOND / 100);
         (3..6).for_each(|at| world.switch_on(at));
         world.run_until_healthy()?;
-        let loads = Vec::from_iter(world.processes().map(|(_, it)| it.survey.health.local.len()));
+        let loads = Vec::from_iter(world.processes().map(|(_, it)| it.cluster_health.health.local.len()));
         check(loads.iter().all(|load| (2..=3).contains(load)), || {
             format!("the members have {loads:?} replicas")
         })?;
@@ -309,7 +309,9 @@ fn a_move_whose_snapshot_fails_is_reported() {
         world.run_for(SECOND)?;
         world.suspend_moves(0, 0);
         world.run_until(|world| {
-            world.processes().all(|(_, it)| it.survey.health.obstacle == Some(MoveObstacle::NoSnapshot))
+            world
+                .processes()
+                .all(|(_, it)| it.cluster_health.health.obstacle == Some(MoveObstacle::NoSnapshot))
         })?;
         world.repair()
     });

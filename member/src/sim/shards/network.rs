@@ -15,7 +15,7 @@ use crate::group::ports::Input;
 use crate::group::writes::Forwarded;
 use crate::shards::relay::Relayed;
 use crate::shards::relay_server::Incoming;
-use crate::shards::traffic::{Arrival, Forward, RelayBatch, ShardEvent};
+use crate::shards::traffic::{Forward, RelayBatch, ShardEvent, WorkerInput};
 use crate::shards::witness::Connectivity;
 use crate::sim::Broken;
 use crate::snapshot::snapshot_file;
@@ -144,7 +144,7 @@ impl World<'_> {
             (member.and_then(|member| self.route(at, shard, member)), self.now + self.snapshot_time);
         let mut status = SnapshotStatus::Failure;
         if let (Some(to), Some(member), Some(file)) = (to, member, file)
-            && self.process(to).board.of(shard).view.as_ref().is_some_and(|view| !view.is_restoring)
+            && self.process(to).registry.replica(shard).view().is_some_and(|view| !view.is_restoring)
         {
             self.schedule(
                 time,
@@ -262,8 +262,8 @@ impl World<'_> {
     }
 
     pub(super) fn note_refused(&mut self, at: usize, member: u64) {
-        self.process(at).board.note_refused(member);
-        self.broadcast(at, || Arrival::Refused(member));
+        self.process(at).registry.note_refused(member);
+        self.broadcast(at, || WorkerInput::Refused(member));
     }
 
     pub(super) fn arrive(&mut self, at: usize, to: u64, packet: Packet) -> Result<(), Failure> {
@@ -282,7 +282,7 @@ impl World<'_> {
                 }
             }
             Packet::Request(request, body) => self.serve(at, request, &body),
-            Packet::Report(from, report) => process.board.note_report(from, report, self.clocks().elapsed),
+            Packet::Report(from, report) => process.registry.note_report(from, report, self.clocks().elapsed),
             Packet::Response(request, outcome) => self.complete(at, request, outcome),
         }
         Ok(())

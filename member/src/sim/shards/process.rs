@@ -16,15 +16,15 @@ use crate::apply::work::Work;
 use crate::error::catching;
 use crate::group::ports::Input;
 use crate::limits::{ELECTION_TICKS, limits};
-use crate::shards::board::Board;
+use crate::shards::barrier::LogJob;
 use crate::shards::coordinator::Coordinator;
 use crate::shards::files::{self, Files};
-use crate::shards::gate::Chore;
+use crate::shards::health::ClusterHealth;
 use crate::shards::journal::{Commit, Journal, ShardRecord, generation_bytes};
 use crate::shards::logs::{LogReport, ShardLogs};
-use crate::shards::own_log::Dormant;
-use crate::shards::survey::Survey;
-use crate::shards::traffic::{Arrival, Resumed, ShardEvent};
+use crate::shards::own_log::UnopenedReplica;
+use crate::shards::registry::ReplicaRegistry;
+use crate::shards::traffic::{Resumed, ShardEvent, WorkerInput};
 use crate::shards::worker::Worker;
 use crate::sim::history::{List, check};
 use crate::sim::process::volume_bytes;
@@ -49,7 +49,7 @@ pub(super) enum Thread {
 
 pub(super) enum LogTask {
     Commit(Commit),
-    Chore(u16, Chore),
+    Job(u16, LogJob),
     Create(Vec<(u16, MemberBase)>),
     Delete(u16),
     ForgetPart,
@@ -57,12 +57,12 @@ pub(super) enum LogTask {
 
 pub(super) struct Process {
     pub(super) id: u64,
-    pub(super) board: Arc<Board>,
-    pub(super) workers: Vec<(Worker<ShardList>, Vec<Arrival<ShardList>>)>,
+    pub(super) registry: Arc<ReplicaRegistry>,
+    pub(super) workers: Vec<(Worker<ShardList>, Vec<WorkerInput<ShardList>>)>,
     pub(super) coordinator: Coordinator,
-    /// The last state of the root group that it has applied, and the survey after that.
+    /// The last state of the root group that it has applied, and the cluster_health after that.
     pub(super) seen: usize,
-    pub(super) survey: Survey,
+    pub(super) cluster_health: ClusterHealth,
     /// The replicas for which its start would wait.
     pub(super) awaited: usize,
     /// The operator calls `recover` here as soon as the member can begin a call.
@@ -87,7 +87,7 @@ pub(super) struct Process {
 
 #[derive(Default)]
 pub(super) struct State {
-    dormant: Option<Dormant<SimDir>>,
+    unopened: Option<UnopenedReplica<SimDir>>,
     /// Set once its group is open.
     pub(super) replica: Option<u64>,
     pub(super) applier: Option<Applier<ShardList>>,
@@ -128,21 +128,21 @@ impl World<'_> {
         let seen = first + self.random((self.root.states.len() - first) as u64) as usize;
         let is_recovery_due = self.losses.recovers_at_each_start;
         let (config, now) = (&self.machines[at].config, self.clocks());
-        let board = Arc::new(Board::new(config, volume_bytes()));
+        let registry = Arc::new(ReplicaRegistry::new(config, volume_bytes()));
         let worker = |number: usize| {
             let shards = (number as u16..self.shards).step_by(self.raft_threads);
-            let table = Arrival::Table(Arc::clone(&self.root.states[seen].0));
-            (Worker::new(config, id, Arc::clone(&board), shards, now), vec![table])
+            let table = WorkerInput::Table(Arc::clone(&self.root.states[seen].0));
+            (Worker::new(config, id, Arc::clone(&registry), shards, now), vec![table])
         };
         let identity = Identity::new(config, self.root.cluster, id);
         self.machines[at].process = Some(Process {
             id,
             workers: (0..self.raft_threads).map(worker).collect(),
-            coordinator: Coordinator::new(config, identity, &board, holdings),
+            coordinator: Coordinator::new(config, identity, &registry, holdings),
             seen,
-            survey: Survey::blank(config),
+            cluster_health: ClusterHealth::blank(config),
             awaited: 1,
-            board,
+            registry,
             is_recovery_due,
             due: BTreeSet::new(),
             journal,
@@ -163,10 +163,10 @@ impl World<'_> {
         Ok(())
     }
 
-    fn open_states(&mut self, at: usize, replicas: Vec<Dormant<SimDir>>) {
+    fn open_states(&mut self, at: usize, replicas: Vec<UnopenedReplica<SimDir>>) {
         for replica in replicas {
             let shard = replica.shard;
-            self.process(at).states[usize::from(shard)].dormant = Some(replica);
+            self.process(at).states[usize::from(shard)].unopened = Some(replica);
             self.wake(at, Thread::State(shard));
         }
     }
@@ -177,18 +177,18 @@ impl World<'_> {
     }
 
     pub(super) fn deliver(&mut self, at: usize, shard: u16, event: ShardEvent<ShardList>) {
-        self.push(at, usize::from(shard) % self.raft_threads, Arrival::Shard(shard, event));
+        self.push(at, usize::from(shard) % self.raft_threads, WorkerInput::Shard(shard, event));
     }
 
     pub(super) fn input(&mut self, at: usize, shard: u16, input: Input<ShardList>) {
         self.deliver(at, shard, ShardEvent::Input(input));
     }
 
-    pub(super) fn broadcast(&mut self, at: usize, arrival: impl Fn() -> Arrival<ShardList>) {
+    pub(super) fn broadcast(&mut self, at: usize, arrival: impl Fn() -> WorkerInput<ShardList>) {
         (0..self.raft_threads).for_each(|number| self.push(at, number, arrival()));
     }
 
-    fn push(&mut self, at: usize, number: usize, arrival: Arrival<ShardList>) {
+    fn push(&mut self, at: usize, number: usize, arrival: WorkerInput<ShardList>) {
         if let Some(process) = &mut self.machines[at].process {
             process.workers[number].1.push(arrival);
             self.wake(at, Thread::Raft(number));
@@ -242,9 +242,9 @@ impl World<'_> {
         let count = inbox
             .iter()
             .skip(1)
-            .position(|it| matches!(it, Arrival::Refused(_)))
+            .position(|it| matches!(it, WorkerInput::Refused(_)))
             .map_or(inbox.len(), |at| at + 1);
-        let count = if matches!(inbox.first(), Some(Arrival::Refused(_))) { 1 } else { count };
+        let count = if matches!(inbox.first(), Some(WorkerInput::Refused(_))) { 1 } else { count };
         for (shard, node) in worker.nodes() {
             let raft = &mut node.node().raft;
             let spread = mix(salt ^ mix(raft.id << 16 | u64::from(shard))) as usize % ELECTION_TICKS;
@@ -256,7 +256,7 @@ impl World<'_> {
         for (shard, node) in worker.nodes() {
             // Only what has left the process counts: a sole voter believes that it leads before its term is durable.
             if let Some(view) =
-                process.board.of(shard).view.as_ref().filter(|view| view.role == StateRole::Leader)
+                process.registry.replica(shard).view().filter(|view| view.role == StateRole::Leader)
             {
                 self.histories[usize::from(shard)].leader(view.term, node.node().raft.id)?;
             }
@@ -278,8 +278,8 @@ impl World<'_> {
             state.work.extend(work.into_iter().filter(|_| state.applier.is_some()));
             woken.push(Thread::State(shard));
         }
-        for (shard, chore) in outputs.chores.drain(..) {
-            process.log_tasks.push_back(LogTask::Chore(shard, chore));
+        for (shard, job) in outputs.log_jobs.drain(..) {
+            process.log_tasks.push_back(LogTask::Job(shard, job));
             woken.push(Thread::Logs);
         }
         let (messages, forwards) = (mem::take(&mut outputs.messages), mem::take(&mut outputs.forwards));
@@ -294,7 +294,8 @@ impl World<'_> {
     /// The latest table must have dropped the replica.
     fn close(&mut self, at: usize, shard: u16) -> Result<(), Broken> {
         let process = self.process(at);
-        let (replica, state) = (process.board.of(shard).replica, &mut process.states[usize::from(shard)]);
+        let (replica, state) =
+            (process.registry.replica(shard).id(), &mut process.states[usize::from(shard)]);
         (state.replica, state.is_closed) = (None, true);
         process.homes.retain(|(of, _), _| *of != shard);
         self.wake(at, Thread::State(shard));
@@ -319,7 +320,7 @@ impl World<'_> {
             3 * generation + limits().segment_bytes_min.max(generation / 8) + 4 * process.largest_commit;
         check(!is_filed || before <= bytes_max, || format!("the journal has {before} bytes"))?;
         self.wake(at, Thread::Logs);
-        numbers.into_iter().for_each(|(number, batch)| self.push(at, number, Arrival::Durable(batch)));
+        numbers.into_iter().for_each(|(number, batch)| self.push(at, number, WorkerInput::Durable(batch)));
         Ok(Ok(()))
     }
 
@@ -330,21 +331,21 @@ impl World<'_> {
         let (process, mut reported) = (self.process(at), Vec::new());
         let reports = &mut |shard, report| reported.push((shard, report));
         if mem::take(&mut process.is_log_tick_due) {
-            process.logs.tick(&process.board, reports);
+            process.logs.tick(&process.registry, reports);
         }
         let mut task = process.log_tasks.pop_front();
         while let Some(LogTask::Commit(commit)) = task {
-            process.logs.file(commit, &process.board, reports)?;
+            process.logs.file(commit, &process.registry, reports)?;
             task = process.log_tasks.pop_front();
         }
         match task {
-            Some(LogTask::Chore(shard, Chore::Request(request))) => {
-                process.logs.serve(shard, request, &process.board, reports)?
+            Some(LogTask::Job(shard, LogJob::Request(request))) => {
+                process.logs.serve(shard, request, &process.registry, reports)?
             }
-            Some(LogTask::Chore(shard, Chore::SendSnapshot(message))) => {
+            Some(LogTask::Job(shard, LogJob::SendSnapshot(message))) => {
                 self.send_snapshot(at, shard, *message)
             }
-            Some(LogTask::Chore(shard, Chore::OpenSnapshot(index, reader))) => {
+            Some(LogTask::Job(shard, LogJob::OpenSnapshot(index, reader))) => {
                 let bytes =
                     process.dir_of(shard).read(&snapshot_file::name(index)).ok_or(io::ErrorKind::NotFound);
                 let _ =
@@ -355,7 +356,7 @@ impl World<'_> {
                 self.open_states(at, created);
             }
             Some(LogTask::Delete(shard)) => {
-                let replica = process.board.of(shard).replica.expect("it is closed");
+                let replica = process.registry.replica(shard).id().expect("it is closed");
                 process.logs.delete(shard, &table, reports)?;
                 if !self.machines[at].dir.disk.has_failed() {
                     self.machines[at].deleted[usize::from(shard)] = replica;
@@ -379,7 +380,7 @@ impl World<'_> {
     /// Opens the state machine of a shard, or does its work.
     fn run_state(&mut self, at: usize, shard: u16) -> Result<(), Broken> {
         let state = &self.process(at).states[usize::from(shard)];
-        if state.dormant.is_some() || state.applier.is_some() {
+        if state.unopened.is_some() || state.applier.is_some() {
             self.do_work(at, shard)?;
         }
         let state = &mut self.process(at).states[usize::from(shard)];
@@ -391,7 +392,7 @@ impl World<'_> {
     }
 
     fn do_work(&mut self, at: usize, shard: u16) -> Result<(), Broken> {
-        let replica = self.process(at).board.of(shard).replica.expect("a state has its replica");
+        let replica = self.process(at).registry.replica(shard).id().expect("a state has its replica");
         let is_retired =
             self.root.table().row(shard).is_some_and(|row| row.retiring_recovery(replica).is_some());
         let former = self.losses.former_histories.iter_mut().find(|(of, _)| *of == shard && is_retired);
@@ -404,7 +405,7 @@ impl World<'_> {
         let process = machine.process.as_mut().expect("it runs");
         let (dir, mut outcomes, mut resumed) = (process.dir_of(shard), Vec::new(), None);
         let state = &mut process.states[usize::from(shard)];
-        let result = if let Some(dormant) = state.dormant.take() {
+        let result = if let Some(unopened) = state.unopened.take() {
             let kept = &mut machine.states[usize::from(shard)];
             check(replica > machine.deleted[usize::from(shard)], || {
                 format!("replica {replica} of shard {shard} is back")
@@ -415,7 +416,7 @@ impl World<'_> {
             }
             let (logger, mut list) = (machine.config.logger.clone(), kept.reopen());
             list.fails = fails;
-            catching(|| dormant.resume(ShardList(list), logger.clone())).map(|(log, applier)| {
+            catching(|| unopened.resume(ShardList(list), logger.clone())).map(|(log, applier)| {
                 resumed = Some(Box::new(Resumed { log, progress: Arc::clone(&applier.progress), logger }));
                 state.replica = Some(replica);
                 applier

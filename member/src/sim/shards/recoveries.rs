@@ -269,7 +269,7 @@ fn writes_that_the_survivor_had_not_synced_are_set_aside() {
     assert_passes(Shape::SPREAD, |world| {
         let (mut homes, others) = hold_placement(world)?;
         world.pause_clients()?;
-        let (leader, _) = world.process(others[0]).survey.census.led(0).ok_or("no leader")?;
+        let (leader, _) = world.process(others[0]).cluster_health.reports.led(0).ok_or("no leader")?;
         homes.sort_by_key(|at| world.machines[*at].id == Some(leader));
         let [one, other, survivor] = homes;
         world.machines[survivor].hangs_until.insert(Thread::Journal, FOR_EVER);
@@ -312,7 +312,7 @@ fn the_replicas_that_a_recovery_has_retired_neither_serve_nor_vanish_without_the
         }
         world.run_for(LONG_OUTAGE)?;
         check(world.tally.writes == writes, || "a retired replica acknowledges a write".into())?;
-        check(loss.dead.iter().all(|at| world.process(*at).board.of(0).replica.is_some()), || {
+        check(loss.dead.iter().all(|at| world.process(*at).registry.replica(0).id().is_some()), || {
             "a last copy is deleted".into()
         })
     });
@@ -361,7 +361,9 @@ fn a_second_recovery_goes_on_from_a_replica_that_the_first_has_retired() {
         world.switch_off(first);
         let (asked, _) = world.processes().next().ok_or("no member")?;
         world.run_until(|world| {
-            world.processes().all(|(_, it)| it.survey.health.obstacle == Some(MoveObstacle::Recovering))
+            world
+                .processes()
+                .all(|(_, it)| it.cluster_health.health.obstacle == Some(MoveObstacle::Recovering))
         })?;
         let recovered = world.recover(asked, 0)?.map_err(|error| error.to_string())?;
         check(recovered.url != URLS[first], || format!("{recovered:?}"))?;

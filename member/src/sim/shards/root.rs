@@ -11,9 +11,9 @@ use super::world::{URLS, World};
 use crate::Failure;
 use crate::group::view::View;
 use crate::shards::coordinator::Directive;
-use crate::shards::survey::awaited;
+use crate::shards::health::awaited;
 use crate::shards::table::{Row, Table};
-use crate::shards::traffic::Arrival;
+use crate::shards::traffic::WorkerInput;
 use crate::sim::Broken;
 use crate::sim::faults::End;
 use crate::wire::membership::Membership;
@@ -143,7 +143,7 @@ impl World<'_> {
         let (table, membership) = self.root.states[next].clone();
         if next != seen {
             self.process(at).seen = next;
-            self.broadcast(at, || Arrival::Table(Arc::clone(&table)));
+            self.broadcast(at, || WorkerInput::Table(Arc::clone(&table)));
         }
 
         let leader = leader.unwrap_or(raft::INVALID_ID);
@@ -164,15 +164,15 @@ impl World<'_> {
         let links = BTreeMap::from_iter(members.map(|(id, it)| (*id, self.connectivity(at, *id, &it.url))));
         let (now, machine) = (self.clocks(), &mut self.machines[at]);
         let process = machine.process.as_mut().expect("it runs");
-        let (survey, directives) =
-            match process.coordinator.tick(&table, &root, &process.board, |id| links[&id], now) {
+        let (cluster_health, directives) =
+            match process.coordinator.tick(&table, &root, &process.registry, |id| links[&id], now) {
                 Ok(ticked) => ticked,
                 Err(failure) => return Ok(Err(failure)),
             };
-        process.awaited = awaited(&machine.config, id, &process.board, &table, &root.membership).0;
-        process.survey = survey.clone();
+        process.awaited = awaited(&machine.config, id, &process.registry, &table, &root.membership).0;
+        process.cluster_health = cluster_health.clone();
         if self.is_spread() {
-            self.broadcast(at, || Arrival::Census(Arc::clone(&survey.census)));
+            self.broadcast(at, || WorkerInput::Reports(Arc::clone(&cluster_health.reports)));
         }
         for directive in directives {
             match directive {

@@ -19,7 +19,7 @@ use crate::group::ports::Input;
 use crate::group::time::Now;
 use crate::group::writes::Forwarded;
 use crate::limits::Limits;
-use crate::shards::survey::Survey;
+use crate::shards::health::ClusterHealth;
 use crate::shards::table::{Placed, Row, Table};
 use crate::shards::traffic::ShardEvent;
 use crate::sim::faults::End;
@@ -399,9 +399,9 @@ impl<'a> World<'a> {
     }
 
     pub(super) fn describe(&self) -> String {
-        let shard = |process: &Process, shard| match &*process.board.of(shard) {
-            posted if posted.has_failed => "failed".to_owned(),
-            posted => posted.view.as_ref().map_or_else(String::new, |view| {
+        let shard = |process: &Process, shard| match &*process.registry.replica(shard) {
+            info if info.has_failed() => "failed".to_owned(),
+            info => info.view().map_or_else(String::new, |view| {
                 let members = &view.membership.members;
                 let members = String::from_iter(
                     members.iter().map(|(id, it)| format!(" {id}{}", if it.is_voter { "" } else { "?" })),
@@ -410,7 +410,7 @@ impl<'a> World<'a> {
             }),
         };
         let describe = |(at, process): (usize, &Process)| {
-            let (id, Survey { health, can_lose_voter, .. }) = (process.id, &process.survey);
+            let (id, ClusterHealth { health, can_lose_voter, .. }) = (process.id, &process.cluster_health);
             let lists = [&health.leaderless, &health.under_replicated, &health.moving];
             let shards = Vec::from_iter((0..self.shards).map(|it| shard(process, it)));
             let (left, obstacle) = (health.moves_left, health.obstacle);

@@ -8,9 +8,9 @@ use std::{io, mem};
 
 use raftring::{Group, GroupError, Transport};
 
-use super::hub::{Hub, Mailbox, Signal};
 use super::logger::ShardLoggers;
 use super::pool::{Pool, PoolSize, Task};
+use super::router::{Mailbox, Router, Signal};
 use crate::apply::applier::{Applier, Outcome};
 use crate::apply::progress::Saving;
 use crate::apply::work::{Report, Work};
@@ -19,7 +19,7 @@ use crate::error::{catching, lock};
 use crate::group::ports::Input;
 use crate::limits::ELECTION_TICKS;
 use crate::shards::names::STATE;
-use crate::shards::own_log::Dormant;
+use crate::shards::own_log::UnopenedReplica;
 use crate::shards::traffic::{Resumed, ShardEvent};
 use crate::system::directory::Directory;
 use crate::system::room::application_bytes;
@@ -34,7 +34,7 @@ const VIEW_THREADS: PoolSize = PoolSize { usual: 2, most: 16, patience_ticks: 2 
 pub(crate) type NewState<S> = Box<dyn Fn(u16, &Path) -> io::Result<S> + Send + Sync>;
 
 pub(super) struct Appliers<S: Sharded> {
-    pub(super) hub: Arc<Hub<S>>,
+    pub(super) router: Arc<Router<S>>,
     pub(super) transport: Transport,
     new_state: NewState<S>,
     loggers: ShardLoggers,
@@ -54,7 +54,7 @@ struct OpenState<S: Sharded> {
     saving: Arc<Saving>,
     queue: Mutex<WorkQueue<S>>,
     /// Set if the table has dropped the replica, whose directory is then deleted.
-    closed_at: OnceLock<Arc<Hub<S>>>,
+    closed_at: OnceLock<Arc<Router<S>>>,
 }
 
 impl<S: Sharded> Drop for OpenState<S> {
@@ -64,7 +64,7 @@ impl<S: Sharded> Drop for OpenState<S> {
             drop(applier);
             Ok(())
         });
-        self.closed_at.get().into_iter().for_each(|hub| hub.signal(Signal::Closed(self.shard)));
+        self.closed_at.get().into_iter().for_each(|router| router.signal(Signal::Closed(self.shard)));
     }
 }
 
@@ -77,17 +77,17 @@ struct WorkQueue<S: Sharded> {
 
 impl<S: Sharded> Appliers<S> {
     pub(super) fn new(
-        hub: &Arc<Hub<S>>,
+        router: &Arc<Router<S>>,
         transport: Transport,
         new_state: NewState<S>,
         cpus: usize,
     ) -> Arc<Self> {
         Arc::new(Self {
-            hub: Arc::clone(hub),
+            router: Arc::clone(router),
             transport,
             new_state,
-            loggers: ShardLoggers::new(hub.config.logger.clone()),
-            slots: (0..hub.board.count()).map(|_| Mutex::default()).collect(),
+            loggers: ShardLoggers::new(router.config.logger.clone()),
+            slots: (0..router.registry.count()).map(|_| Mutex::default()).collect(),
             states: Pool::new(
                 "raft-state",
                 PoolSize { usual: cpus, most: cpus + HANGING_MAX, patience_ticks: 1 },
@@ -107,29 +107,29 @@ impl<S: Sharded> Appliers<S> {
 
     /// The state machine finishes its work, and is dropped on the pool. A [`Signal::Closed`] follows.
     pub(super) fn close(&self, shard: u16) {
-        let Some(opened) = self.slot(shard).take() else { return self.hub.signal(Signal::Closed(shard)) };
+        let Some(opened) = self.slot(shard).take() else { return self.router.signal(Signal::Closed(shard)) };
         opened.saving.cancel();
         opened.group.close();
-        let _ = opened.closed_at.set(Arc::clone(&self.hub));
+        let _ = opened.closed_at.set(Arc::clone(&self.router));
         self.states.run([Box::new(move || drop(opened)) as Task]);
     }
 
     /// Each replica then starts at its raft thread, or fails there.
-    pub(super) fn open(self: &Arc<Self>, replicas: Vec<Dormant<Directory>>) {
+    pub(super) fn open(self: &Arc<Self>, replicas: Vec<UnopenedReplica<Directory>>) {
         self.states.run(replicas.into_iter().map(|replica| {
             let (this, shard) = (Arc::clone(self), replica.shard);
             Box::new(move || {
                 match catching(|| if this.is_closed.load(SeqCst) { Ok(None) } else { this.resume(replica) }) {
                     Ok(None) => {}
-                    Ok(Some(resumed)) => this.hub.push(shard, ShardEvent::Start(resumed)),
-                    Err(failure) => this.hub.push(shard, ShardEvent::Failed(failure)),
+                    Ok(Some(resumed)) => this.router.push(shard, ShardEvent::Start(resumed)),
+                    Err(failure) => this.router.push(shard, ShardEvent::Failed(failure)),
                 }
             }) as Task
         }));
     }
 
     /// Returns `None` if the root group has ended meanwhile. That has the cause.
-    fn resume(&self, replica: Dormant<Directory>) -> Result<Option<Box<Resumed>>, Failure> {
+    fn resume(&self, replica: UnopenedReplica<Directory>) -> Result<Option<Box<Resumed>>, Failure> {
         let (shard, id, dir, logger) =
             (replica.shard, replica.replica(), replica.dir.clone(), self.loggers.of(replica.shard));
         if !dir.has(STATE)? {
@@ -141,11 +141,12 @@ impl<S: Sharded> Appliers<S> {
             .map_err(|error| Failure::Open(Arc::new(named(error))))?;
         let (log, applier) = replica.resume(state, logger.clone())?;
 
-        let (hub, warned) = (Arc::clone(&self.hub), logger.clone());
+        let (router, warned) = (Arc::clone(&self.router), logger.clone());
         let no_room = move |text: &str| slog::warn!(warned, "{}: make room on the disk", text);
-        let sinks = Sinks::new(&dir, reserve(hub.config.log_bytes, hub.board.volume_bytes), no_room)?;
+        let sinks =
+            Sinks::new(&dir, reserve(router.config.log_bytes, router.registry.volume_bytes()), no_room)?;
         let group =
-            self.transport.open_group(u64::from(shard) + 1, id, Arc::new(Mailbox { hub, shard, sinks }));
+            self.transport.open_group(u64::from(shard) + 1, id, Arc::new(Mailbox { router, shard, sinks }));
         let group = match group {
             Err(GroupError::Stopped) => return Ok(None),
             group => group.map_err(|error| Failure::Start(error.to_string()))?,
@@ -209,7 +210,7 @@ impl<S: Sharded> Appliers<S> {
                 queue.has_failed = true;
                 let unapplied = mem::take(&mut queue.work);
                 drop(queue);
-                self.hub.push(shard, ShardEvent::Failed(failure));
+                self.router.push(shard, ShardEvent::Failed(failure));
                 drop(unapplied);
             }
         }
@@ -224,18 +225,18 @@ impl<S: Sharded> Appliers<S> {
             Ok(Report::SnapshotFailed(_)) => metrics.count_snapshot_failure(),
             _ => {}
         }
-        self.hub.push(shard, ShardEvent::Input(Input::Applier(report)));
+        self.router.push(shard, ShardEvent::Input(Input::Applier(report)));
     }
 
     /// Returns the work of posting the size of each state's files, which waits for the disk.
     pub(super) fn measure_states(&self) -> impl FnOnce() + Send + use<S> {
         let path_of = |shard| Some((shard, self.slot(shard).as_ref()?.dir.path().join(STATE)));
-        let paths = Vec::from_iter((0..self.hub.board.count()).filter_map(path_of));
-        let board = Arc::clone(&self.hub.board);
+        let paths = Vec::from_iter((0..self.router.registry.count()).filter_map(path_of));
+        let registry = Arc::clone(&self.router.registry);
         move || {
             for (shard, path) in paths {
                 let bytes = application_bytes(&path);
-                board.of(shard).file_bytes = bytes;
+                registry.publish_file_bytes(shard, bytes);
             }
         }
     }

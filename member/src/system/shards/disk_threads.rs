@@ -13,10 +13,10 @@ use raftring::{MemberId, SnapshotStatus};
 use super::appliers::Appliers;
 use crate::disk::{Dir as _, reserve};
 use crate::group::ports::Input;
-use crate::shards::gate::Chore;
+use crate::shards::barrier::LogJob;
 use crate::shards::journal::{Commit, Journal, ShardRecord};
 use crate::shards::logs::ShardLogs;
-use crate::shards::traffic::{Arrival, ShardEvent};
+use crate::shards::traffic::{ShardEvent, WorkerInput};
 use crate::snapshot::base::MemberBase;
 use crate::snapshot::snapshot_file;
 use crate::system::backup_files::BackupFiles;
@@ -34,7 +34,7 @@ pub(super) struct Batches {
 
 pub(super) enum LogTask {
     Commit(Commit),
-    Chores(Vec<(u16, Chore)>),
+    Jobs(Vec<(u16, LogJob)>),
     Create(Vec<(u16, MemberBase)>),
     Delete(u16),
     ForgetPart,
@@ -45,12 +45,12 @@ pub(super) fn start_journal<S: Sharded>(
     appliers: &Appliers<S>,
     logs: Sender<LogTask>,
 ) -> io::Result<SaveThread<Batches>> {
-    let (hub, metrics) = (Arc::clone(&appliers.hub), appliers.transport.metrics().member.clone());
+    let (router, metrics) = (Arc::clone(&appliers.router), appliers.transport.metrics().member.clone());
     let write = move |Batches { records, numbers }| {
         let began = Instant::now();
         let commit = journal.write(records).map_err(|error| {
             let copy = io::Error::new(error.kind(), error.to_string());
-            hub.check(Err(error.into()));
+            router.check(Err(error.into()));
             copy
         })?;
         // First, because the jobs that follow from these records count on them.
@@ -60,7 +60,7 @@ pub(super) fn start_journal<S: Sharded>(
         }
         numbers
             .into_iter()
-            .for_each(|(lane, number)| hub.lanes[lane].inbox.push_report(Arrival::Durable(number)));
+            .for_each(|(lane, number)| router.lanes[lane].inbox.push_report(WorkerInput::Durable(number)));
         Ok(())
     };
     SaveThread::start(write, || ())
@@ -76,19 +76,19 @@ pub(super) struct LogThread<S: Sharded> {
 impl<S: Sharded> LogThread<S> {
     /// Returns when all senders are gone.
     pub(super) fn run(mut self, tasks: &Receiver<LogTask>) -> Result<(), Failure> {
-        let (hub, mut next_tick) = (Arc::clone(&self.appliers.hub), Instant::now());
-        let reports = &mut |shard, report| hub.push(shard, ShardEvent::Log(report));
+        let (router, mut next_tick) = (Arc::clone(&self.appliers.router), Instant::now());
+        let reports = &mut |shard, report| router.push(shard, ShardEvent::Log(report));
         while !self.dir.is_cancelled() {
             match tasks.recv_timeout(next_tick.saturating_duration_since(Instant::now())) {
-                Ok(LogTask::Commit(commit)) => self.logs.file(commit, &hub.board, reports)?,
-                Ok(LogTask::Chores(chores)) => {
-                    for (shard, chore) in chores {
-                        match chore {
-                            Chore::Request(request) => {
-                                self.logs.serve(shard, request, &hub.board, reports)?
+                Ok(LogTask::Commit(commit)) => self.logs.file(commit, &router.registry, reports)?,
+                Ok(LogTask::Jobs(log_jobs)) => {
+                    for (shard, job) in log_jobs {
+                        match job {
+                            LogJob::Request(request) => {
+                                self.logs.serve(shard, request, &router.registry, reports)?
                             }
-                            Chore::SendSnapshot(message) => self.send_snapshot(shard, *message),
-                            Chore::OpenSnapshot(index, reader) => {
+                            LogJob::SendSnapshot(message) => self.send_snapshot(shard, *message),
+                            LogJob::OpenSnapshot(index, reader) => {
                                 _ = reader.send(self.open_snapshot(shard, index))
                             }
                         }
@@ -97,20 +97,20 @@ impl<S: Sharded> LogThread<S> {
                 Ok(LogTask::Create(bases)) => {
                     self.appliers.open(self.logs.create(self.appliers.transport.id().0, bases)?)
                 }
-                Ok(LogTask::Delete(shard)) => self.logs.delete(shard, &hub.table(), reports)?,
+                Ok(LogTask::Delete(shard)) => self.logs.delete(shard, &router.table(), reports)?,
                 Ok(LogTask::ForgetPart) => self.logs.forget_part()?,
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => break,
             }
             if Instant::now() >= next_tick {
-                next_tick = Instant::now() + hub.config.tick();
-                self.logs.tick(&hub.board, reports);
+                next_tick = Instant::now() + router.config.tick();
+                self.logs.tick(&router.registry, reports);
                 if self.backups.make_room(
                     || self.dir.free_bytes(),
-                    reserve(hub.config.log_bytes, hub.board.volume_bytes),
+                    reserve(router.config.log_bytes, router.registry.volume_bytes()),
                 ) {
                     slog::warn!(
-                        hub.config.logger,
+                        router.config.logger,
                         "a backup is cancelled, because writes need its space: make room on the disk"
                     );
                 }
@@ -120,9 +120,10 @@ impl<S: Sharded> LogThread<S> {
     }
 
     fn send_snapshot(&self, shard: u16, message: Message) {
-        let (hub, to, index) = (&self.appliers.hub, message.to, message.get_snapshot().get_metadata().index);
+        let (router, to, index) =
+            (&self.appliers.router, message.to, message.get_snapshot().get_metadata().index);
         let send = || -> Result<(), Box<dyn Error>> {
-            let reported = Arc::clone(hub);
+            let reported = Arc::clone(router);
             let report_loss = move || reported.push(shard, ShardEvent::Input(Input::SnapshotIsLost(index)));
             let source = snapshots::source(
                 self.logs.dir_of(shard).path().join(snapshot_file::name(index)),
@@ -138,8 +139,8 @@ impl<S: Sharded> LogThread<S> {
             Ok(())
         };
         if let Err(error) = send() {
-            slog::info!(hub.config.logger, "shard {}: a snapshot cannot be sent: {}", shard, error);
-            hub.push(shard, ShardEvent::SnapshotSent(MemberId(to), SnapshotStatus::Failure));
+            slog::info!(router.config.logger, "shard {}: a snapshot cannot be sent: {}", shard, error);
+            router.push(shard, ShardEvent::SnapshotSent(MemberId(to), SnapshotStatus::Failure));
         }
     }
 

@@ -11,9 +11,9 @@
 
 mod appliers;
 mod disk_threads;
-mod hub;
 mod logger;
 mod pool;
 mod raft_thread;
+mod router;
 pub(crate) mod running;
 mod supervisor;

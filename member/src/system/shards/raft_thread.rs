@@ -13,7 +13,7 @@ use super::appliers::Appliers;
 use super::disk_threads::{Batches, LogTask};
 use crate::shards::relay::Relayed;
 use crate::shards::relay_server::Incoming;
-use crate::shards::traffic::{Arrival, Forward, Outputs, RelayBatch, ShardEvent};
+use crate::shards::traffic::{Forward, Outputs, RelayBatch, ShardEvent, WorkerInput};
 use crate::shards::worker::Worker;
 use crate::system::network::{BATCH_TIMEOUT, outcome_of, outcome_of_unsent};
 use crate::{Failure, Sharded};
@@ -31,25 +31,27 @@ pub(super) struct RaftThread<S: Sharded> {
 
 impl<S: Sharded> RaftThread<S> {
     pub(super) fn run(&self) -> Result<(), Failure> {
-        let Appliers { hub, transport, .. } = &*self.appliers;
-        let (lane, shards) =
-            (&hub.lanes[self.number], (self.number as u16..hub.board.count()).step_by(hub.lanes.len()));
+        let Appliers { router, transport, .. } = &*self.appliers;
+        let (lane, shards) = (
+            &router.lanes[self.number],
+            (self.number as u16..router.registry.count()).step_by(router.lanes.len()),
+        );
         let mut worker =
-            Worker::new(&hub.config, transport.id().0, Arc::clone(&hub.board), shards, hub.now());
-        let mut groups = vec![None; hub.board.count().into()];
+            Worker::new(&router.config, transport.id().0, Arc::clone(&router.registry), shards, router.now());
+        let mut groups = vec![None; router.registry.count().into()];
         let (mut slow_turns, mut next_warning) = (0, Duration::ZERO);
-        while !worker.has_stopped() && !hub.is_aborted.load(SeqCst) {
+        while !worker.has_stopped() && !router.is_aborted.load(SeqCst) {
             lane.queued_bytes.store(0, Relaxed);
-            let arrivals = lane.inbox.wait(hub.began + worker.next_tick()).tasks;
-            let now = hub.now();
+            let arrivals = lane.inbox.wait(router.began + worker.next_tick()).tasks;
+            let now = router.now();
             worker.turn(arrivals, now, |member| transport.active_since(member).is_some())?;
             self.pass_on(worker.outputs(), &mut groups)?;
-            let took = hub.began.elapsed() - now.elapsed;
-            slow_turns = if took > hub.config.tick() { slow_turns + 1 } else { 0 };
+            let took = router.began.elapsed() - now.elapsed;
+            slow_turns = if took > router.config.tick() { slow_turns + 1 } else { 0 };
             if slow_turns >= SLOW_TURNS_MAX && now.elapsed >= next_warning {
                 next_warning = now.elapsed + WARNING_INTERVAL;
                 slog::warn!(
-                    hub.config.logger,
+                    router.config.logger,
                     "a turn of the shards takes {:.1?}, so heartbeats are late: give the process more CPU time, use a release \
                      build, or raise `election_timeout`",
                     took
@@ -86,9 +88,9 @@ impl<S: Sharded> RaftThread<S> {
         outputs.forwards.drain(..).for_each(|forward| self.forward(forward));
         outputs.relays.drain(..).for_each(|batch| self.relay(batch));
         appliers.submit(&mut outputs.work);
-        if !outputs.chores.is_empty() {
+        if !outputs.log_jobs.is_empty() {
             // A thread that has failed has reported why.
-            let _ = self.logs.send(LogTask::Chores(mem::take(&mut outputs.chores)));
+            let _ = self.logs.send(LogTask::Jobs(mem::take(&mut outputs.log_jobs)));
         }
         for shard in outputs.closed.drain(..) {
             groups[usize::from(shard)] = None;
@@ -98,16 +100,16 @@ impl<S: Sharded> RaftThread<S> {
     }
 
     fn relay(&self, RelayBatch { member, request }: RelayBatch) {
-        let Appliers { hub, transport, .. } = &*self.appliers;
+        let Appliers { router, transport, .. } = &*self.appliers;
         let (inbox, shard, number) =
-            (&hub.lanes[self.number].inbox, request.head.shard as u16, request.head.number);
-        let relayed = move |outcome| Arrival::Shard(shard, ShardEvent::Relayed(number, outcome));
+            (&router.lanes[self.number].inbox, request.head.shard as u16, request.head.number);
+        let relayed = move |outcome| WorkerInput::Shard(shard, ShardEvent::Relayed(number, outcome));
         if member == transport.id().0 {
             let own = Arc::clone(inbox);
             let respond = move |body| own.push_report(relayed(Relayed::Response(body)));
-            return hub.push(shard, ShardEvent::Relay(Incoming::new(member, request, respond)));
+            return router.push(shard, ShardEvent::Relay(Incoming::new(member, request, respond)));
         }
-        match transport.request(member, StreamKind::Msgapp, request.encode(), hub.config.timeout) {
+        match transport.request(member, StreamKind::Msgapp, request.encode(), router.config.timeout) {
             Ok(response) => {
                 inbox.push_response(response, move |it| relayed(it.map_or(Relayed::Lost, Relayed::Response)))
             }
@@ -116,13 +118,13 @@ impl<S: Sharded> RaftThread<S> {
     }
 
     fn forward(&self, Forward { shard, replica, member, number, body }: Forward) {
-        let Appliers { hub, transport, .. } = &*self.appliers;
-        let inbox = &hub.lanes[self.number].inbox;
+        let Appliers { router, transport, .. } = &*self.appliers;
+        let inbox = &router.lanes[self.number].inbox;
         let responded =
-            move |outcome| Arrival::Shard(shard, ShardEvent::Responded { replica, number, outcome });
+            move |outcome| WorkerInput::Shard(shard, ShardEvent::Responded { replica, number, outcome });
         match transport.request(member, StreamKind::Msgapp, body, BATCH_TIMEOUT) {
             Ok(response) => {
-                let logger = hub.config.logger.clone();
+                let logger = router.config.logger.clone();
                 inbox.push_response(response, move |response| responded(outcome_of(response, &logger)));
             }
             Err(error) => inbox.push_report(responded(outcome_of_unsent(error))),

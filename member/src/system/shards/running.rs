@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use super::appliers::Appliers;
 pub(crate) use super::appliers::NewState;
-use super::hub::{Hub, Signal};
+use super::router::{Router, Signal};
 use super::supervisor::Supervisor;
 use crate::error::{catching, lock};
-use crate::group::orders::Order;
+use crate::group::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
 use crate::group::reads::Reader;
 use crate::group::view::View;
@@ -22,11 +22,11 @@ use crate::shards::edits::Edit;
 use crate::shards::evidence::OperatorProbe;
 use crate::shards::fencing::Fencing;
 use crate::shards::files::{self, ROOT, root_config};
+use crate::shards::health::awaited;
 use crate::shards::relay::ShardCall;
 use crate::shards::removals::Removal;
-use crate::shards::survey::awaited;
 use crate::shards::table::{Root, Table};
-use crate::shards::traffic::{Arrival, ShardEvent};
+use crate::shards::traffic::{ShardEvent, WorkerInput};
 use crate::system::directory::Directory;
 use crate::system::host::{IS_OF_MEMBER, spawn};
 use crate::system::running::{OperatorRoutes, Running};
@@ -49,7 +49,7 @@ type NewCall<T> = (Option<Reply<T>>, Pending<T>);
 
 /// Stops the member when it is dropped, if it has the thread.
 pub(crate) struct RunningShards<S: Sharded> {
-    hub: Arc<Hub<S>>,
+    router: Arc<Router<S>>,
     /// It does not keep the root group running.
     pub(crate) root: Arc<Running<Root>>,
     calls: Arc<Calls>,
@@ -77,8 +77,8 @@ impl<S: Sharded> RunningShards<S> {
         let cpus = thread::available_parallelism().map_or(1, NonZero::get);
         let raft_threads = raft_threads.unwrap_or(cpus / CPUS_PER_RAFT_THREAD).clamp(1, config.shards.into());
         let ((signal, signals), root_config) = (channel(), root_config(&config));
-        let hub = Arc::new(Hub::new(config, dir.volume_bytes()?, raft_threads, signal));
-        let reported = Arc::clone(&hub);
+        let router = Arc::new(Router::new(config, dir.volume_bytes()?, raft_threads, signal));
+        let reported = Arc::clone(&router);
         let state = Root::new(Table::default(), move |table| reported.set_table(table));
         let root = Running::open(
             &dir.path().join(ROOT),
@@ -86,14 +86,14 @@ impl<S: Sharded> RunningShards<S> {
             |_| Ok(state),
             control,
             routes,
-            Some(hub.clone()),
+            Some(router.clone()),
         );
         if member.is_none() && files.holdings.part.is_none() && matches!(root, Err(Failure::Layout(_))) {
             files::unmark(&dir)?;
         }
         if let (Some(member), Err(Failure::Removed)) = (member, &root) {
             drop(files);
-            keep_replicas_of_removed(&dir, &hub.config, member);
+            keep_replicas_of_removed(&dir, &router.config, member);
             return Err(Failure::Removed);
         }
         let root = root?;
@@ -101,16 +101,16 @@ impl<S: Sharded> RunningShards<S> {
         let calls = Arc::<Calls>::default();
         let mut running = Self {
             root: Arc::new(root.without_thread()),
-            shard_calls: (0..hub.board.count()).map(|_| calls.part()).collect(),
+            shard_calls: (0..router.registry.count()).map(|_| calls.part()).collect(),
             calls,
             waits: Arc::default(),
             end: Arc::default(),
-            hub,
+            router,
             thread: None,
         };
-        let appliers = Appliers::new(&running.hub, root.transport().clone(), new_state, cpus);
+        let appliers = Appliers::new(&running.router, root.transport().clone(), new_state, cpus);
         let (end, address) = (Arc::clone(&running.end), running.address());
-        let config = running.hub.config.clone();
+        let config = running.router.config.clone();
         let own = root.identity().id;
         running.thread = Some(spawn("raft-table", move || {
             ANSWERS_FOR.set(address);
@@ -129,23 +129,23 @@ impl<S: Sharded> RunningShards<S> {
     }
 
     fn wait_for_replicas(&self, control: &StartControl) -> Result<(), Failure> {
-        let (hub, count) = (&self.hub, usize::from(self.hub.board.count()));
+        let (router, count) = (&self.router, usize::from(self.router.registry.count()));
         let (mut last, mut most_received, mut deadline) = (None, 0, Instant::now());
         loop {
             control.check()?;
             if let Some(result) = lock(&self.end).result.clone() {
                 return result;
             }
-            let (table, root) = (hub.table(), self.root.view());
+            let (table, root) = (router.table(), self.root.view());
             let (awaited, progress) =
-                awaited(&hub.config, self.root.identity().id, &hub.board, &table, &root.membership);
+                awaited(&router.config, self.root.identity().id, &router.registry, &table, &root.membership);
             if awaited == 0 {
                 if self.is_spread() {
                     self.wait_for_health();
                 }
                 return Ok(());
             }
-            let unplaced = lock(&hub.survey).unplaced.clone();
+            let unplaced = lock(&router.cluster_health).unplaced.clone();
             let reason = unplaced
                 .clone()
                 .unwrap_or_else(|| format!("{awaited} of its replicas have not started, or do not vote yet"));
@@ -155,13 +155,13 @@ impl<S: Sharded> RunningShards<S> {
             // A transfer that fails again and again is no progress.
             if has_changed || received > most_received {
                 most_received = received;
-                deadline = Instant::now() + SHARD_WAIT_MAX.max(hub.config.election_timeout * 10);
+                deadline = Instant::now() + SHARD_WAIT_MAX.max(router.config.election_timeout * 10);
             } else if Instant::now() >= deadline && table.version == 0 && awaited == count {
                 let cause = unplaced.as_deref().unwrap_or("check that a majority runs");
                 return Err(Failure::NotJoined(format!("no leader has placed the shards: {cause}")));
             } else if Instant::now() >= deadline {
                 slog::warn!(
-                    hub.config.logger,
+                    router.config.logger,
                     "the member serves, but {}: see the leaders' logs, and `Status::shards`",
                     reason
                 );
@@ -172,18 +172,18 @@ impl<S: Sharded> RunningShards<S> {
         }
     }
 
-    /// The first status of a new member must already count the moves to it. A survey gets there with the root group's next view.
+    /// The first status of a new member must already count the moves to it. A cluster_health gets there with the root group's next view.
     fn wait_for_health(&self) {
-        let (hub, since) = (&self.hub, self.hub.began.elapsed());
-        let is_outdated = |view: View| view.surveyed_at <= since && !view.has_stopped;
-        while is_outdated(self.root.view()) && hub.began.elapsed() < since + SHARD_WAIT_MAX {
+        let (router, since) = (&self.router, self.router.began.elapsed());
+        let is_outdated = |view: View| view.health_time <= since && !view.has_stopped;
+        while is_outdated(self.root.view()) && router.began.elapsed() < since + SHARD_WAIT_MAX {
             thread::sleep(POLL);
         }
     }
 
     pub(crate) fn without_thread(&self) -> Self {
         Self {
-            hub: Arc::clone(&self.hub),
+            router: Arc::clone(&self.router),
             root: Arc::clone(&self.root),
             calls: Arc::clone(&self.calls),
             shard_calls: Arc::clone(&self.shard_calls),
@@ -194,26 +194,26 @@ impl<S: Sharded> RunningShards<S> {
     }
 
     pub(crate) fn count(&self) -> u16 {
-        self.hub.board.count()
+        self.router.registry.count()
     }
 
     pub(crate) fn is_spread(&self) -> bool {
-        self.hub.config.is_spread()
+        self.router.config.is_spread()
     }
 
     pub(crate) fn has_replica(&self, shard: u16) -> bool {
-        !self.is_spread() || self.hub.board.of(shard).votes()
+        !self.is_spread() || self.router.registry.replica(shard).votes()
     }
 
     /// Begins a call that changes nothing, for the replica here.
     pub(crate) fn ask<T>(&self, shard: u16, input: impl FnOnce(Reply<T>) -> Input<S>) -> Pending<T> {
         let call = self.shard_calls[usize::from(shard)].begin(0, Refusal::Ended.into());
-        self.begin(call, |reply| self.hub.push(shard, ShardEvent::Input(input(reply))))
+        self.begin(call, |reply| self.router.push(shard, ShardEvent::Input(input(reply))))
     }
 
     pub(crate) fn wait_for<T>(&self, shard: u16, wait: impl FnOnce(Reply<T>) -> Wait) -> Pending<T> {
         let call = self.waits.begin(0, Refusal::Ended.into());
-        self.begin(call, |reply| self.hub.push(shard, ShardEvent::Input(Input::Wait(wait(reply)))))
+        self.begin(call, |reply| self.router.push(shard, ShardEvent::Input(Input::Wait(wait(reply)))))
     }
 
     /// Begins a write or a query. A client that the root group has never given out is refused: once displaced, it would lock out all lower ids.
@@ -229,39 +229,39 @@ impl<S: Sharded> RunningShards<S> {
             (body.client, self.shard_calls[usize::from(shard)].begin(body.data.len(), if_dropped));
         let event = move |reply| ShardEvent::Call(ShardCall { body, is_query, term, reply });
         let Some(client) = client.filter(|client| *client > self.root.applied()) else {
-            return self.begin(call, |reply| self.hub.push(shard, event(reply)));
+            return self.begin(call, |reply| self.router.push(shard, event(reply)));
         };
-        let (hub, root) = (Arc::clone(&self.hub), Arc::clone(&self.root));
+        let (router, root) = (Arc::clone(&self.router), Arc::clone(&self.root));
         self.after_root_read(call, move |reply| match client <= root.applied() {
-            true => hub.push(shard, event(reply)),
+            true => router.push(shard, event(reply)),
             false => reply.send(Err(Refusal::UnknownClient.into())),
         })
     }
 
     /// The root group is read first, because this member may not know one that has just joined.
     pub(crate) fn remove(&self, url: String) -> Pending<()> {
-        let (hub, root) = (Arc::clone(&self.hub), Arc::clone(&self.root));
+        let (router, root) = (Arc::clone(&self.router), Arc::clone(&self.root));
         self.after_root_read(self.calls.begin(url.len(), Error::Unknown), move |reply| {
             match root.view().membership.id_at(&url) {
-                Some(member) => hub.signal(Signal::Edit(Edit::Remove(Removal::new(member), reply))),
+                Some(member) => router.signal(Signal::Edit(Edit::Remove(Removal::new(member), reply))),
                 // It can only take an `allow` back.
-                None => root.push(Input::Order(Order::Remove, url, reply)),
+                None => root.push(Input::ConfChange(ConfChangeRequest::Remove, url, reply)),
             }
         })
     }
 
     pub(crate) fn cancel_removal(&self, url: String) -> Pending<()> {
-        let (hub, root) = (Arc::clone(&self.hub), Arc::clone(&self.root));
+        let (router, root) = (Arc::clone(&self.router), Arc::clone(&self.root));
         self.after_root_read(self.calls.begin(url.len(), Error::Unknown), move |reply| {
             match root.view().membership.id_at(&url) {
                 None => reply.send(Err(Refusal::NotAMember.into())),
-                Some(member) => hub.signal(Signal::Edit(Edit::CancelRemoval(member, reply))),
+                Some(member) => router.signal(Signal::Edit(Edit::CancelRemoval(member, reply))),
             }
         })
     }
 
     pub(crate) fn declare_lost(&self, urls: Vec<String>, probe: Option<OperatorProbe>) -> Pending<()> {
-        let hub = Arc::clone(&self.hub);
+        let router = Arc::clone(&self.router);
         let root = Arc::clone(&self.root);
         self.after_root_read(
             self.calls.begin(urls.iter().map(String::len).sum(), Error::Unknown),
@@ -270,7 +270,7 @@ impl<S: Sharded> RunningShards<S> {
                 match urls.iter().map(|url| membership.id_at(url)).collect() {
                     None => reply.send(Err(Refusal::NotAMember.into())),
                     Some(members) => {
-                        hub.signal(Signal::Edit(Edit::Fence(Fencing::new(members, probe), reply)))
+                        router.signal(Signal::Edit(Edit::Fence(Fencing::new(members, probe), reply)))
                     }
                 }
             },
@@ -282,9 +282,9 @@ impl<S: Sharded> RunningShards<S> {
         &self,
         edit: impl FnOnce(Reply<T>) -> Edit + Send + 'static,
     ) -> Pending<T> {
-        let hub = Arc::clone(&self.hub);
+        let router = Arc::clone(&self.router);
         self.after_root_read(self.calls.begin(0, Error::Unknown), move |reply| {
-            hub.signal(Signal::Edit(edit(reply)))
+            router.signal(Signal::Edit(edit(reply)))
         })
     }
 
@@ -311,13 +311,17 @@ impl<S: Sharded> RunningShards<S> {
 
     /// The view of a shard, in which the replicas have the present URLs of their members.
     pub(crate) fn view(&self, shard: u16) -> View {
-        let (root, posted) = (self.root.view(), self.hub.board.of(shard));
+        let (root, info) = (self.root.view(), self.router.registry.replica(shard));
         let (has_failed, is_near) =
-            (posted.has_failed, posted.has_failed || posted.votes() || !self.is_spread());
-        let near = is_near.then(|| posted.view.clone().unwrap_or_default());
-        drop(posted);
+            (info.has_failed(), info.has_failed() || info.votes() || !self.is_spread());
+        let near = is_near.then(|| info.view().cloned().unwrap_or_default());
+        drop(info);
         let from_afar = || {
-            lock(&self.hub.survey).clone().view_from_afar(shard, &self.hub.table(), self.hub.config.tick())
+            lock(&self.router.cluster_health).clone().view_from_afar(
+                shard,
+                &self.router.table(),
+                self.router.config.tick(),
+            )
         };
         let mut view = near.unwrap_or_else(from_afar);
         for replica in Arc::make_mut(&mut view.membership).members.values_mut() {
@@ -331,14 +335,14 @@ impl<S: Sharded> RunningShards<S> {
             replica.url.clone_from(url);
         }
         view.has_stopped = has_failed || root.has_stopped;
-        let now = if view.has_stopped { Duration::MAX } else { self.hub.began.elapsed() };
+        let now = if view.has_stopped { Duration::MAX } else { self.router.began.elapsed() };
         view.at(now)
     }
 
     pub(crate) fn announce_stop(&self) {
         if !self.root.is_stopping() {
             self.root.announce_stop();
-            self.hub.broadcast(|| Arrival::AnnounceStop);
+            self.router.broadcast(|| WorkerInput::AnnounceStop);
         }
     }
 
@@ -346,7 +350,7 @@ impl<S: Sharded> RunningShards<S> {
         if !self.calls.is_closed() {
             self.calls.close();
             self.waits.close();
-            self.hub.signal(Signal::Stop);
+            self.router.signal(Signal::Stop);
         }
     }
 
@@ -356,7 +360,7 @@ impl<S: Sharded> RunningShards<S> {
 
     /// Tells the members of a process apart.
     fn address(&self) -> usize {
-        Arc::as_ptr(&self.hub).addr()
+        Arc::as_ptr(&self.router).addr()
     }
 }
 

@@ -12,16 +12,16 @@ use raftring::StreamKind;
 
 use super::appliers::Appliers;
 use super::disk_threads::{LogTask, LogThread, start_journal};
-use super::hub::Signal;
 use super::raft_thread::RaftThread;
+use super::router::Signal;
 use crate::apply::work::Caller;
 use crate::error::{catching, lock};
-use crate::group::orders::Order;
+use crate::group::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
 use crate::shards::coordinator::{Coordinator, Directive};
 use crate::shards::files::Files;
 use crate::shards::table::Root;
-use crate::shards::traffic::Arrival;
+use crate::shards::traffic::WorkerInput;
 use crate::shards::witness::Connectivity;
 use crate::system::backup_files::BackupFiles;
 use crate::system::directory::Directory;
@@ -45,9 +45,9 @@ pub(super) struct Supervisor<S: Sharded> {
 impl<S: Sharded> Supervisor<S> {
     /// Returns when all threads have exited, and the states are dropped.
     pub(super) fn run(self, mut files: Files<Directory>) -> Result<(), Failure> {
-        let hub = &self.appliers.hub;
+        let router = &self.appliers.router;
         let (identity, holdings) = (self.root.identity().clone(), mem::take(&mut files.holdings));
-        let mut coordinator = Coordinator::new(&hub.config, identity, &hub.board, holdings);
+        let mut coordinator = Coordinator::new(&router.config, identity, &router.registry, holdings);
         let mut threads = Vec::new();
         let result = catching(|| {
             let logs = self.start_threads(files, &mut threads)?;
@@ -57,14 +57,14 @@ impl<S: Sharded> Supervisor<S> {
             coordinator.note_removed();
         }
         drop(coordinator);
-        hub.is_aborted.store(true, SeqCst);
-        hub.lanes.iter().for_each(|lane| lane.inbox.close());
+        router.is_aborted.store(true, SeqCst);
+        router.lanes.iter().for_each(|lane| lane.inbox.close());
         // The others notice the closed port at once, even if a disk or a state machine hangs here.
         self.root.stop();
         let root = self.root.ended().wait();
         threads.into_iter().for_each(|thread| _ = thread.join());
-        hub.lanes.iter().for_each(|lane| lane.close());
-        self.appliers.finish(hub.config.tick());
+        router.lanes.iter().for_each(|lane| lane.close());
+        self.appliers.finish(router.config.tick());
         let late = self
             .signals
             .try_iter()
@@ -79,19 +79,19 @@ impl<S: Sharded> Supervisor<S> {
         threads: &mut Vec<JoinHandle<()>>,
     ) -> Result<Sender<LogTask>, Failure> {
         let (Files { journal, logs, replicas, .. }, (tasks, queue)) = (files, channel());
-        let (dir, appliers, hub) =
-            (self.dir.clone(), Arc::clone(&self.appliers), Arc::clone(&self.appliers.hub));
+        let (dir, appliers, router) =
+            (self.dir.clone(), Arc::clone(&self.appliers), Arc::clone(&self.appliers.router));
         let thread = LogThread { dir, logs, appliers, backups: BackupFiles::default() };
-        threads.push(spawn("raft-logs", move || hub.check(catching(|| thread.run(&queue))))?);
+        threads.push(spawn("raft-logs", move || router.check(catching(|| thread.run(&queue))))?);
         let journal = Arc::new(start_journal(journal, &self.appliers, tasks.clone())?);
-        for number in 0..self.appliers.hub.lanes.len() {
+        for number in 0..self.appliers.router.lanes.len() {
             let (appliers, journal) = (Arc::clone(&self.appliers), Arc::clone(&journal));
             let thread = RaftThread { number, appliers, journal, logs: tasks.clone() };
             threads.push(spawn("raft-shards", move || {
-                let hub = &thread.appliers.hub;
-                hub.check(catching(|| thread.run()));
-                hub.lanes[number].close();
-                hub.signal(Signal::RaftThreadExited);
+                let router = &thread.appliers.router;
+                router.check(catching(|| thread.run()));
+                router.lanes[number].close();
+                router.signal(Signal::RaftThreadExited);
             })?);
         }
         self.appliers.open(replicas);
@@ -100,16 +100,16 @@ impl<S: Sharded> Supervisor<S> {
 
     /// Returns when the member must stop at once, or when the raft threads have finished a stop.
     fn coordinate(&self, coordinator: &mut Coordinator, logs: &Sender<LogTask>) -> Result<(), Failure> {
-        let hub = &self.appliers.hub;
-        let (mut root_ended, mut running) = (self.root.ended(), hub.lanes.len());
+        let router = &self.appliers.router;
+        let (mut root_ended, mut running) = (self.root.ended(), router.lanes.len());
         let (mut next_tick, mut stop_deadline) = (Duration::ZERO, None);
         let mut measurements = Periodic::new("raft-room", room::INTERVAL);
         while running > 0
             && !self.dir.is_cancelled()
-            && stop_deadline.is_none_or(|end| hub.began.elapsed() < end)
+            && stop_deadline.is_none_or(|end| router.began.elapsed() < end)
         {
-            let signal = self.signals.recv_timeout(next_tick.saturating_sub(hub.began.elapsed()));
-            let now = hub.began.elapsed();
+            let signal = self.signals.recv_timeout(next_tick.saturating_sub(router.began.elapsed()));
+            let now = router.began.elapsed();
             match signal {
                 Ok(Signal::Failed(_)) if self.dir.is_cancelled() => break,
                 Ok(Signal::Failed(failure)) => return Err(failure),
@@ -120,16 +120,17 @@ impl<S: Sharded> Supervisor<S> {
                 }
                 Ok(Signal::Closed(shard)) => _ = logs.send(LogTask::Delete(shard)),
                 Ok(Signal::Stop) if stop_deadline.is_none() => {
-                    stop_deadline =
-                        Some(now + hub.config.timeout + hub.config.election_timeout * STOP_ELECTIONS_MAX);
+                    stop_deadline = Some(
+                        now + router.config.timeout + router.config.election_timeout * STOP_ELECTIONS_MAX,
+                    );
                     self.root.announce_stop();
-                    hub.broadcast(|| Arrival::Stop);
+                    router.broadcast(|| WorkerInput::Stop);
                 }
                 Ok(Signal::Table) => self.direct(coordinator, logs)?,
                 _ => {}
             }
             if now >= next_tick {
-                next_tick = now + hub.config.tick();
+                next_tick = now + router.config.tick();
                 self.appliers.tick();
                 if measurements.is_due() {
                     measurements.start(self.appliers.measure_states());
@@ -145,16 +146,16 @@ impl<S: Sharded> Supervisor<S> {
     }
 
     fn direct(&self, coordinator: &mut Coordinator, logs: &Sender<LogTask>) -> Result<(), Failure> {
-        let hub = &self.appliers.hub;
+        let router = &self.appliers.router;
         // In this order, because the view must not be older than the table, nor either older than the time.
-        let (now, table, root) = (hub.now(), hub.table(), self.root.view());
-        let (survey, directives) =
-            coordinator.tick(&table, &root, &hub.board, |member| self.connectivity(member), now)?;
-        if hub.config.is_spread() {
-            hub.broadcast(|| Arrival::Census(Arc::clone(&survey.census)));
+        let (now, table, root) = (router.now(), router.table(), self.root.view());
+        let (cluster_health, directives) =
+            coordinator.tick(&table, &root, &router.registry, |member| self.connectivity(member), now)?;
+        if router.config.is_spread() {
+            router.broadcast(|| WorkerInput::Reports(Arc::clone(&cluster_health.reports)));
         }
-        let former = mem::replace(&mut *lock(&hub.survey), survey.clone());
-        log_changes(&hub.config.logger, self.dir.path(), &former.health, &survey.health);
+        let former = mem::replace(&mut *lock(&router.cluster_health), cluster_health.clone());
+        log_changes(&router.config.logger, self.dir.path(), &former.health, &cluster_health.health);
         for directive in directives {
             match directive {
                 Directive::Propose(write) => {
@@ -164,9 +165,9 @@ impl<S: Sharded> Supervisor<S> {
                         Input::Command(command, None, Caller::Write(reply))
                     }));
                 }
-                Directive::Remove(id, url) => drop(
-                    self.root.call(0, Error::Unknown, |reply| Input::Order(Order::RemoveId(id), url, reply)),
-                ),
+                Directive::Remove(id, url) => drop(self.root.call(0, Error::Unknown, |reply| {
+                    Input::ConfChange(ConfChangeRequest::RemoveId(id), url, reply)
+                })),
                 Directive::Create(bases) => _ = logs.send(LogTask::Create(bases)),
                 Directive::ForgetPart => _ = logs.send(LogTask::ForgetPart),
                 Directive::Report(report) => {
@@ -176,7 +177,7 @@ impl<S: Sharded> Supervisor<S> {
                             *id,
                             StreamKind::Message,
                             report.clone(),
-                            hub.config.election_timeout,
+                            router.config.election_timeout,
                         ));
                     }
                 }

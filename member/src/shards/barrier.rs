@@ -16,9 +16,9 @@ use bytes::Bytes;
 use raft::RawNode;
 use raft::eraftpb::{Message, MessageType};
 
-use super::board::Board;
 use super::journal::ShardRecord;
 use super::logs::LogRequest;
+use super::registry::ReplicaRegistry;
 use crate::apply::work::Work;
 use crate::group::log::Log;
 use crate::group::ports::{Network, Store};
@@ -37,7 +37,7 @@ const HELD_MESSAGES_MAX: usize = 128;
 
 /// What the gates of one raft thread share.
 pub(super) struct Common {
-    pub(super) board: Arc<Board>,
+    pub(super) registry: Arc<ReplicaRegistry>,
     /// The records of the next batch, and its number. The first batch has number 1.
     pub(super) records: Vec<ShardRecord>,
     pub(super) next_batch: u64,
@@ -48,7 +48,7 @@ pub(super) struct Common {
 }
 
 /// For the thread of the own logs, which does them in order. So a snapshot file is open before a later checkpoint removes it.
-pub(crate) enum Chore {
+pub(crate) enum LogJob {
     Request(LogRequest),
     /// Sends this MsgSnap with its file.
     SendSnapshot(Box<Message>),
@@ -60,7 +60,7 @@ pub(super) enum Held<S: StateMachine> {
     Messages(Vec<Message>),
     Forward { leader: u64, number: u64, batch: Bytes },
     Work(Vec<Work<S>>),
-    Chore(Chore),
+    LogJob(LogJob),
     View(Box<View>),
 }
 
@@ -168,7 +168,7 @@ impl<S: StateMachine> Port<S> {
 impl<S: StateMachine> Network for Port<S> {
     fn send(&mut self, _: &mut RawNode<Log>, mut messages: Vec<Message>) {
         for message in messages.extract_if(.., |message| message.get_msg_type() == MessageType::MsgSnapshot) {
-            self.hold(Held::Chore(Chore::SendSnapshot(Box::new(message))));
+            self.hold(Held::LogJob(LogJob::SendSnapshot(Box::new(message))));
         }
         self.hold(Held::Messages(messages));
     }
@@ -235,17 +235,17 @@ impl<S: StateMachine> Store for Port<S> {
     fn submit(&mut self, job: Job<MemberBase>) {
         match job {
             Job::Probe => self.0.borrow_mut().is_probing = true,
-            job => self.hold(Held::Chore(Chore::Request(LogRequest::Job(job)))),
+            job => self.hold(Held::LogJob(LogJob::Request(LogRequest::Job(job)))),
         }
     }
 
-    /// The board has the sum of all logs.
+    /// The registry has the sum of all logs.
     fn usage(&self) -> Usage {
         Usage::default()
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        Ok(self.0.borrow().common.borrow().board.budget.free_bytes.load(Relaxed))
+        Ok(self.0.borrow().common.borrow().registry.budget().free_bytes.load(Relaxed))
     }
 
     /// A received file was examined, and the thread of the own logs reports the loss of the checkpoint's file.
@@ -255,7 +255,7 @@ impl<S: StateMachine> Store for Port<S> {
 
     fn open_snapshot(&mut self, index: u64) -> io::Result<Box<dyn Read + Send>> {
         let (sender, opened) = channel();
-        self.hold(Held::Chore(Chore::OpenSnapshot(index, sender)));
+        self.hold(Held::LogJob(LogJob::OpenSnapshot(index, sender)));
         Ok(Box::new(AwaitedFile { opened, file: None }))
     }
 

@@ -1,27 +1,25 @@
 //! The health of all shards. With spread shards it follows from the reports of their leaders, and otherwise from the replicas here.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, UNIX_EPOCH};
 
-use super::board::Board;
-use super::census::Census;
 use super::context::Context;
+use super::member_reports::MemberReports;
 use super::planner::{self, Plan};
+use super::registry::ReplicaRegistry;
 use super::reporter::ready_voters;
 use super::table::{Row, Table};
 use crate::Config;
-use crate::error::lock;
 use crate::group::view::{ShardHealth, View};
 use crate::limits::RECENT_TICKS;
 use crate::wire::membership::{Membership, replica_context};
 
 /// All shards at one time.
 #[derive(Clone, Default)]
-pub(crate) struct Survey {
+pub(crate) struct ClusterHealth {
     pub(crate) health: Arc<ShardHealth>,
     pub(crate) can_lose_voter: bool,
-    pub(crate) census: Arc<Census>,
+    pub(crate) reports: Arc<MemberReports>,
     /// Why there is no first table.
     pub(crate) unplaced: Option<String>,
     leaving: Vec<u64>,
@@ -39,7 +37,7 @@ struct Standing {
     can_lose_voter: bool,
 }
 
-impl Survey {
+impl ClusterHealth {
     /// That of a member that has not started.
     pub(crate) fn blank(config: &Config) -> Self {
         Self {
@@ -52,28 +50,28 @@ impl Survey {
     }
 
     pub(super) fn new(context: &Context<'_>, plan: &Plan) -> Self {
-        let Context { config, table, root, board, census, now, .. } = *context;
-        let mut health = ShardHealth { is_disk_full: board.budget.is_disk_full(), ..blank_health(config) };
-        let mut survey = Self {
+        let Context { config, table, root, registry, reports, now, .. } = *context;
+        let mut health =
+            ShardHealth { is_disk_full: registry.budget().is_disk_full(), ..blank_health(config) };
+        let mut cluster_health = Self {
             can_lose_voter: planner::is_current(table, &root.membership)
                 && (config.is_spread() || table.leaving.is_empty()),
-            census: Arc::clone(census),
+            reports: Arc::clone(reports),
             unplaced: plan.unplaced.clone(),
             leaving: table.leaving.clone(),
             time: now.elapsed,
             ..Self::default()
         };
-        for shard in 0..board.count() {
-            let (posted, row) = (board.of(shard), table.row(shard));
-            let view = posted.running().map(|(_, view)| view);
-            health.failed.extend(posted.has_failed.then_some(shard));
-            let is_dropped =
-                config.is_spread() && posted.replica.is_some_and(|id| table.has_dropped(shard, id));
-            health.local.extend((posted.votes() && !is_dropped).then_some(shard));
+        for shard in 0..registry.count() {
+            let (info, row) = (registry.replica(shard), table.row(shard));
+            let view = info.running().map(|(_, view)| view);
+            health.failed.extend(info.has_failed().then_some(shard));
+            let is_dropped = config.is_spread() && info.id().is_some_and(|id| table.has_dropped(shard, id));
+            health.local.extend((info.votes() && !is_dropped).then_some(shard));
             health.led += u16::from(
                 view.is_some_and(|it| it.role == raft::StateRole::Leader && !it.is_late(now.elapsed)),
             );
-            survey.snapshot_bytes = posted.state_bytes().max(survey.snapshot_bytes);
+            cluster_health.snapshot_bytes = info.state_bytes().max(cluster_health.snapshot_bytes);
             let standing = match config.is_spread() {
                 true => row.and_then(|row| reported(shard, row, context)),
                 false => view.map(|view| seen(view, row, now.elapsed)),
@@ -81,14 +79,14 @@ impl Survey {
             let Some(Standing { voters, ready, is_placed, can_lose_voter }) =
                 standing.filter(|it| it.ready > 0)
             else {
-                health.leaderless.extend((config.is_spread() || !posted.has_failed).then_some(shard));
-                survey.can_lose_voter = false;
+                health.leaderless.extend((config.is_spread() || !info.has_failed()).then_some(shard));
+                cluster_health.can_lose_voter = false;
                 continue;
             };
             // Under load a voter may lag too much for a transfer, and still count for the majority.
             let healthy = if can_lose_voter { ready.max(voters / 2 + 2) } else { ready };
             health.under_replicated.extend((!is_placed || healthy < voters).then_some(shard));
-            survey.can_lose_voter &= is_placed && can_lose_voter;
+            cluster_health.can_lose_voter &= is_placed && can_lose_voter;
         }
         if config.is_spread() {
             health.moving =
@@ -100,21 +98,21 @@ impl Survey {
                 .filter_map(|id| Some(root.membership.members.get(id)?.url.clone()))
                 .collect();
             health.absent.sort();
-            health.set_aside.clone_from(&lock(&board.set_aside));
+            health.set_aside = registry.set_aside();
             let suspension = Some(table.suspended_until).filter(|until| now.wall < *until);
             health.suspended_until = suspension.map(|until| UNIX_EPOCH + Duration::from_micros(until));
         }
-        Self { health: Arc::new(health), ..survey }
+        Self { health: Arc::new(health), ..cluster_health }
     }
 
     /// Lets the view of the root group speak for the whole member.
-    pub(crate) fn amend(&self, root: &mut View, board: &Board, now: Duration) {
+    pub(crate) fn amend(&self, root: &mut View, registry: &ReplicaRegistry, now: Duration) {
         let is_recent = now <= self.time + root.tick * RECENT_TICKS as u32;
         root.can_lose_voter &= self.can_lose_voter && is_recent;
         root.shards = Some(Arc::clone(&self.health));
-        root.surveyed_at = self.time;
-        root.shard_room = Some(board.budget.snapshot_room());
-        root.log_bytes += board.log_bytes.load(Relaxed);
+        root.health_time = self.time;
+        root.shard_room = Some(registry.budget().snapshot_room());
+        root.log_bytes += registry.log_bytes();
         root.snapshot_bytes = root.snapshot_bytes.max(self.snapshot_bytes);
         for id in &self.leaving {
             Arc::make_mut(&mut root.membership)
@@ -126,7 +124,7 @@ impl Survey {
 
     /// The view of a shard that has no replica here. It has no indexes.
     pub(crate) fn view_from_afar(&self, shard: u16, table: &Table, tick: Duration) -> View {
-        let (led, mut membership) = (self.census.led(shard), Membership::default());
+        let (led, mut membership) = (self.reports.led(shard), Membership::default());
         let mut view =
             View { term: led.map_or(0, |(_, led)| led.term), time: self.time, tick, ..View::default() };
         let Some(row) = table.row(shard) else { return view };
@@ -163,14 +161,14 @@ fn seen(view: &View, row: Option<&Row>, now: Duration) -> Standing {
     }
 }
 
-fn reported(shard: u16, row: &Row, Context { config, table, census, .. }: &Context<'_>) -> Option<Standing> {
-    let (leader, led) = census.led(shard)?;
-    let is_heard = |id: &u64| row.listed().all(|it| it.id != *id || census.hears(it.home));
+fn reported(shard: u16, row: &Row, Context { config, table, reports, .. }: &Context<'_>) -> Option<Standing> {
+    let (leader, led) = reports.led(shard)?;
+    let is_heard = |id: &u64| row.listed().all(|it| it.id != *id || reports.hears(it.home));
     Some(Standing {
         voters: led.voters.len(),
         ready: led.ready.iter().filter(|id| is_heard(id)).count(),
         is_placed: led.voters.len() >= table.members.len().min(config.replicas.into()),
-        can_lose_voter: led.can_lose_voter && census.is_fresh(leader) && led.voters.iter().all(is_heard),
+        can_lose_voter: led.can_lose_voter && reports.is_fresh(leader) && led.voters.iter().all(is_heard),
     })
 }
 
@@ -180,31 +178,30 @@ fn reported(shard: u16, row: &Row, Context { config, table, census, .. }: &Conte
 pub(crate) fn awaited(
     config: &Config,
     own: u64,
-    board: &Board,
+    registry: &ReplicaRegistry,
     table: &Table,
     root: &Membership,
 ) -> (usize, u64) {
-    let has_replicas = (0..board.count()).any(|shard| board.of(shard).replica.is_some());
+    let has_replicas = (0..registry.count()).any(|shard| registry.replica(shard).id().is_some());
     let (voters_min, mut count, mut progress) = (root.voters().take(2).count(), 0, 0_u64);
-    for shard in 0..board.count() {
-        let posted = board.of(shard);
-        let is_ready = match (&posted.view, table.row(shard)) {
-            _ if posted.has_failed => true,
+    for shard in 0..registry.count() {
+        let info = registry.replica(shard);
+        let is_ready = match (info.view(), table.row(shard)) {
+            _ if info.has_failed() => true,
             (view, Some(row)) if config.is_spread() => {
-                let is_own = |it: &&_| row.initial.contains(it) || posted.replica.is_some();
+                let is_own = |it: &&_| row.initial.contains(it) || info.id().is_some();
                 view.is_some() || !row.replicas.iter().filter(is_own).any(|it| it.home == own)
             }
             // After a crash the root group may not know that its first table was committed.
-            (view, None) if config.is_spread() => view.is_some() || has_replicas && posted.replica.is_none(),
+            (view, None) if config.is_spread() => view.is_some() || has_replicas && info.id().is_none(),
             (Some(View { membership, .. }), _) => {
-                posted.votes() && membership.voters().count() >= voters_min || table.leaving.contains(&own)
+                info.votes() && membership.voters().count() >= voters_min || table.leaving.contains(&own)
             }
             _ => false,
         };
         if !is_ready {
             count += 1;
-            progress = progress
-                .wrapping_add(posted.view.as_ref().map_or(0, |view| view.progress.unrestored_bytes()));
+            progress = progress.wrapping_add(info.view().map_or(0, |view| view.progress.unrestored_bytes()));
         }
     }
     (count, progress)

@@ -13,7 +13,7 @@ const NO_MEMBER: &str = "http://none.invalid:1";
 
 /// The `number` of a `Remove`. Its `client` is the id of a member.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, prost::Enumeration)]
-pub(crate) enum Verdict {
+pub(crate) enum ConfChangeResult {
     /// From an earlier release.
     Mark = 0,
     RequestToRemove = 1,
@@ -35,7 +35,7 @@ pub(crate) enum Verdict {
     NoCertificate = 11,
 }
 
-impl Verdict {
+impl ConfChangeResult {
     /// `None` for other commands.
     pub(crate) fn of(command: &Command) -> Option<Self> {
         let number = i32::try_from(command.number).ok().filter(|_| command.kind() == Kind::Remove)?;
@@ -74,10 +74,10 @@ mod tests {
     #[test]
     fn the_bytes_stay_and_only_a_request_to_remove_acts_at_earlier_releases() {
         assert_eq!(
-            Verdict::request_to_remove("http://b:1").encode_to_vec(),
+            ConfChangeResult::request_to_remove("http://b:1").encode_to_vec(),
             b"\x08\x05\x12\x0ahttp://b:1\x40\x01"
         );
-        let cancel = Verdict::request_to_cancel(9);
+        let cancel = ConfChangeResult::request_to_cancel(9);
         assert_eq!(cancel.encode_to_vec(), b"\x08\x05\x12\x15http://none.invalid:1\x38\x09\x40\x02");
         let mut membership = Membership::bootstrap(1, "http://a:1", &["http://b:1".to_owned()]);
         membership.add(9, "http://b:1");
@@ -85,8 +85,8 @@ mod tests {
         // That is all that they do with a `Remove`.
         assert!(membership.request_removal(cancel.url()).is_err());
         for number in 3..=11 {
-            let mut command = Verdict::request_to_remove("http://b:1");
-            Verdict::try_from(number).expect("a verdict").replace(&mut command, 9);
+            let mut command = ConfChangeResult::request_to_remove("http://b:1");
+            ConfChangeResult::try_from(number).expect("a verdict").replace(&mut command, 9);
             assert_eq!(command.encode_to_vec(), [8, 5, 0x38, 9, 0x40, number as u8]);
             assert!(membership.request_removal(command.url()).is_err());
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::Config;
 use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
 use crate::wire::relay::Route;
-use crate::wire::report::{Led, MemberReport};
+use crate::wire::report::{LeaderReport, MemberReport};
 
 /// A member repeats an unchanged report after so many ticks.
 pub(super) const REPORT_TICKS: u32 = 3;
@@ -17,7 +17,7 @@ pub(super) type LastReports = BTreeMap<u64, (Duration, Arc<MemberReport>)>;
 
 /// What one member knows of all others at one time.
 #[derive(Default)]
-pub(crate) struct Census {
+pub(crate) struct MemberReports {
     /// The members that were heard within an election timeout, with this one.
     pub(super) heard: BTreeMap<u64, Arc<MemberReport>>,
     /// Those whose next report is overdue.
@@ -26,26 +26,25 @@ pub(crate) struct Census {
     leaders: Vec<Option<(u64, usize)>>,
 }
 
-impl Census {
-    pub(super) fn new(config: &Config, reports: &LastReports, now: Duration) -> Self {
+impl MemberReports {
+    pub(super) fn new(config: &Config, last: &LastReports, now: Duration) -> Self {
         let is_within = |time: &Duration, ticks| now <= *time + config.tick() * ticks;
-        let mut census = Self { leaders: vec![None; config.shards.into()], ..Self::default() };
-        for (member, (time, report)) in
-            reports.iter().filter(|(_, it)| is_within(&it.0, ELECTION_TICKS as u32))
+        let mut reports = Self { leaders: vec![None; config.shards.into()], ..Self::default() };
+        for (member, (time, report)) in last.iter().filter(|(_, it)| is_within(&it.0, ELECTION_TICKS as u32))
         {
-            census.heard.insert(*member, Arc::clone(report));
-            census.late.extend((!is_within(time, REPORT_TICKS + RECENT_TICKS as u32)).then_some(*member));
+            reports.heard.insert(*member, Arc::clone(report));
+            reports.late.extend((!is_within(time, REPORT_TICKS + RECENT_TICKS as u32)).then_some(*member));
             for (at, led) in report.led.iter().enumerate().filter(|(_, it)| it.shard < config.shards.into()) {
-                if census.led(led.shard as u16).is_none_or(|(_, known)| known.term < led.term) {
-                    census.leaders[led.shard as usize] = Some((*member, at));
+                if reports.led(led.shard as u16).is_none_or(|(_, known)| known.term < led.term) {
+                    reports.leaders[led.shard as usize] = Some((*member, at));
                 }
             }
         }
-        census
+        reports
     }
 
     /// The member that leads a shard, and what it says.
-    pub(crate) fn led(&self, shard: u16) -> Option<(u64, &Led)> {
+    pub(crate) fn led(&self, shard: u16) -> Option<(u64, &LeaderReport)> {
         let (member, at) = (*self.leaders.get(usize::from(shard))?)?;
         Some((member, &self.heard[&member].led[at]))
     }

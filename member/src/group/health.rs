@@ -3,7 +3,7 @@
 use std::io;
 
 use super::disk_probes::DiskProbes;
-use super::replica::Replica;
+use super::raft_state::RaftState;
 use super::warnings::Warning;
 use crate::Failure;
 use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
@@ -12,7 +12,7 @@ use crate::wire::health::{CAN_LOSE_VOTER, Health};
 /// A voter counts toward a majority if its disk has the entries that were committed so many ticks ago.
 const PERSISTED_TICKS: usize = 5;
 
-pub(super) struct Vitals {
+pub(super) struct HealthTracker {
     disk: DiskProbes,
     has_tls: bool,
     /// At the last tick this member had connections with too few voters to elect a leader without any one of them.
@@ -24,7 +24,7 @@ pub(super) struct Vitals {
     can_lose_voter: bool,
 }
 
-impl Vitals {
+impl HealthTracker {
     pub(super) fn new(tick: std::time::Duration, has_tls: bool) -> Self {
         Self {
             disk: DiskProbes::new(tick),
@@ -38,25 +38,25 @@ impl Vitals {
     /// Returns true if a probe of the disk must begin.
     pub(super) fn tick(
         &mut self,
-        replica: &Replica,
+        state: &RaftState,
         written: u64,
         is_connected: impl Fn(u64) -> bool,
     ) -> bool {
-        let must_probe = self.disk.tick(replica.now.elapsed, written);
-        if self.disk.hangs(replica.now.elapsed) {
-            replica.warn(Warning::DiskHangs, || "the disk hangs: check it".to_owned());
+        let must_probe = self.disk.tick(state.now.elapsed, written);
+        if self.disk.hangs(state.now.elapsed) {
+            state.warn(Warning::DiskHangs, || "the disk hangs: check it".to_owned());
         }
         // Followers exchange no messages until an election, so only the transport knows whether they could.
-        let voters = || replica.membership.voters();
-        let connected = voters().filter(|id| *id == replica.id() || is_connected(*id)).count();
+        let voters = || state.membership.voters();
+        let connected = voters().filter(|id| *id == state.id() || is_connected(*id)).count();
         self.is_isolated = connected <= voters().count() / 2 + 1;
         must_probe
     }
 
-    pub(super) fn note_probe(&mut self, replica: &Replica, outcome: io::Result<()>) {
+    pub(super) fn note_probe(&mut self, state: &RaftState, outcome: io::Result<()>) {
         self.disk.finish(outcome.is_ok());
         if let Err(error) = outcome {
-            replica.warn(Warning::ProbeFails, || {
+            state.warn(Warning::ProbeFails, || {
                 format!("a probe of the disk has failed: {}", Failure::from(error))
             });
         }
@@ -73,16 +73,16 @@ impl Vitals {
     }
 
     /// What this member adds to its responses to heartbeats.
-    pub(super) fn health(&self, replica: &Replica, is_behind: bool, is_stopping: bool) -> Health {
+    pub(super) fn health(&self, state: &RaftState, is_behind: bool, is_stopping: bool) -> Health {
         Health {
-            applied: replica.progress.index(),
+            applied: state.progress.index(),
             is_behind,
-            clock: replica.now.wall,
-            protocol: replica.protocol,
+            clock: state.now.wall,
+            protocol: state.protocol,
             is_stopping,
             reads_verdicts: true,
             is_repeated: false,
-            is_disk_broken: self.disk.is_disk_broken(replica.now.elapsed),
+            is_disk_broken: self.disk.is_disk_broken(state.now.elapsed),
             is_isolated: self.is_isolated,
             has_tls: self.has_tls,
             is_released: false,
@@ -94,55 +94,55 @@ impl Vitals {
     }
 
     /// The leader decides, and its heartbeats tell the others.
-    pub(super) fn review(&mut self, replica: &Replica, own: Health) {
-        let (raft, voters) = (&replica.raft.raft, replica.membership.voters().count());
-        let can_lose_voter = if replica.is_leader() {
-            let healthy = replica.membership.voters().filter(|id| is_healthy(replica, own, *id)).count();
+    pub(super) fn review(&mut self, state: &RaftState, own: Health) {
+        let (raft, voters) = (&state.raft.raft, state.membership.voters().count());
+        let can_lose_voter = if state.is_leader() {
+            let healthy = state.membership.voters().filter(|id| is_healthy(state, own, *id)).count();
             // If most disks hang, nothing is committed that they could lack.
-            let (then, committed) = (replica.indexes_ago(PERSISTED_TICKS), raft.raft_log.committed);
+            let (then, committed) = (state.indexes_ago(PERSISTED_TICKS), raft.raft_log.committed);
             let is_stuck = then.committed == committed && then.last > committed;
             // The answer for the members after a change may be another.
             healthy > voters / 2 + 1 && !is_stuck && !raft.has_pending_conf()
         } else {
-            replica.leader_says(CAN_LOSE_VOTER)
-                && replica.peers.has_reported(raft.leader_id)
-                && is_healthy(replica, own, raft.id)
+            state.leader_says(CAN_LOSE_VOTER)
+                && state.peers.has_reported(raft.leader_id)
+                && is_healthy(state, own, raft.id)
         };
-        self.can_lose_voter = can_lose_voter && voters >= 3 && replica.ticks >= self.stale_until;
+        self.can_lose_voter = can_lose_voter && voters >= 3 && state.ticks >= self.stale_until;
     }
 }
 
 /// At the leader, true if the other voters can commit entries without this member.
-pub(super) fn has_quorum_without(replica: &Replica, own: Health, id: u64) -> bool {
-    let others = || replica.membership.voters().filter(|other| *other != id);
-    others().filter(|other| persists(replica, own, *other)).count() > others().count() / 2
+pub(super) fn has_quorum_without(state: &RaftState, own: Health, id: u64) -> bool {
+    let others = || state.membership.voters().filter(|other| *other != id);
+    others().filter(|other| persists(state, own, *other)).count() > others().count() / 2
 }
 
 /// True if a member runs, is going to stay, and persists new entries.
-fn persists(replica: &Replica, own: Health, id: u64) -> bool {
-    let (health, persisted) = match id == replica.id() {
-        true => (own, replica.raft.raft.raft_log.persisted),
-        false => (replica.peers.health(id), replica.matched(id)),
+fn persists(state: &RaftState, own: Health, id: u64) -> bool {
+    let (health, persisted) = match id == state.id() {
+        true => (own, state.raft.raft.raft_log.persisted),
+        false => (state.peers.health(id), state.matched(id)),
     };
-    replica.stays(id, health) && persisted >= replica.indexes_ago(PERSISTED_TICKS).committed
+    state.stays(id, health) && persisted >= state.indexes_ago(PERSISTED_TICKS).committed
 }
 
-fn is_healthy(replica: &Replica, own: Health, id: u64) -> bool {
-    let index = replica.indexes_ago(ELECTION_TICKS).committed;
-    let (is_isolated, keeps_up) = match id == replica.id() {
+fn is_healthy(state: &RaftState, own: Health, id: u64) -> bool {
+    let index = state.indexes_ago(ELECTION_TICKS).committed;
+    let (is_isolated, keeps_up) = match id == state.id() {
         true => (own.is_isolated, !own.is_behind && own.applied >= index),
-        false => (replica.peers.health(id).is_isolated, replica.has_applied(id, index)),
+        false => (state.peers.health(id).is_isolated, state.has_applied(id, index)),
     };
-    persists(replica, own, id) && keeps_up && !(is_isolated && replica.membership.is_voter(id))
+    persists(state, own, id) && keeps_up && !(is_isolated && state.membership.is_voter(id))
 }
 
 /// True if a follower hears its leader, or a leader a majority.
-pub(super) fn has_leader(replica: &Replica) -> bool {
+pub(super) fn has_leader(state: &RaftState) -> bool {
     let (voters, is_reachable) =
-        (|| replica.membership.voters(), |id: &u64| replica.peers.was_heard_within(*id, RECENT_TICKS));
-    match replica.is_leader() {
+        (|| state.membership.voters(), |id: &u64| state.peers.was_heard_within(*id, RECENT_TICKS));
+    match state.is_leader() {
         true => voters().filter(is_reachable).count() > voters().count() / 2,
-        false => is_reachable(&replica.raft.raft.leader_id),
+        false => is_reachable(&state.raft.raft.leader_id),
     }
 }
 
@@ -152,25 +152,28 @@ mod tests {
 
     #[test]
     fn a_voter_can_be_lost_while_all_three_are_healthy_and_the_leader_was_not_paused() {
-        let (mut replica, good) = (Replica::leader(), Health::good());
-        let mut vitals = Vitals::new(replica.tick, false);
-        assert!(vitals.health(&replica, false, false).is_isolated, "it has not checked its connections yet");
+        let (mut state, good) = (RaftState::leader(), Health::good());
+        let mut health_tracker = HealthTracker::new(state.tick, false);
+        assert!(
+            health_tracker.health(&state, false, false).is_isolated,
+            "it has not checked its connections yet"
+        );
         for (third, can_lose_voter, has_quorum) in [
             (Health { is_behind: true, ..good }, false, true),
             (Health { is_isolated: true, ..good }, false, true),
             (Health { is_stopping: true, ..good }, false, false),
             (good, true, true),
         ] {
-            replica.hear(2, good);
-            replica.hear(3, third);
-            vitals.review(&replica, good);
+            state.hear(2, good);
+            state.hear(3, third);
+            health_tracker.review(&state, good);
             assert_eq!(
-                (vitals.can_lose_voter(), has_quorum_without(&replica, good, 2)),
+                (health_tracker.can_lose_voter(), has_quorum_without(&state, good, 2)),
                 (can_lose_voter, has_quorum)
             );
         }
-        vitals.note_pause(replica.ticks);
-        vitals.review(&replica, good);
-        assert!(!vitals.can_lose_voter());
+        health_tracker.note_pause(state.ticks);
+        health_tracker.review(&state, good);
+        assert!(!health_tracker.can_lose_voter());
     }
 }

@@ -13,14 +13,14 @@ use raftring::{MemberId, Message, Origin, Raft, Responder, SinkError, SnapshotSi
 use crate::error::lock;
 use crate::group::time::Now;
 use crate::group::view::View;
-use crate::shards::board::Board;
 use crate::shards::edits::Edit;
+use crate::shards::health::ClusterHealth;
+use crate::shards::registry::ReplicaRegistry;
 use crate::shards::relay_server::Incoming;
-use crate::shards::survey::Survey;
 use crate::shards::table::Table;
-use crate::shards::traffic::{Arrival, ShardEvent};
+use crate::shards::traffic::{ShardEvent, WorkerInput};
 use crate::system::host::wall_clock;
-use crate::system::shared::Guest;
+use crate::system::shared::ShardHooks;
 use crate::system::snapshots::Sinks;
 use crate::wire::batch::{REQUEST_BYTES_MAX, of_shard};
 use crate::wire::relay::RelayRequest;
@@ -41,22 +41,22 @@ pub(super) enum Signal {
     RaftThreadExited,
 }
 
-pub(super) struct Hub<S: Sharded> {
+pub(super) struct Router<S: Sharded> {
     pub(super) config: Config,
-    pub(super) board: Arc<Board>,
+    pub(super) registry: Arc<ReplicaRegistry>,
     /// One for each raft thread. The shards go round.
     pub(super) lanes: Vec<Lane<S>>,
     signals: Sender<Signal>,
     /// The time of the nodes counts from here.
     pub(super) began: Instant,
     table: Mutex<Arc<Table>>,
-    pub(super) survey: Mutex<Survey>,
+    pub(super) cluster_health: Mutex<ClusterHealth>,
     /// The raft threads must exit without finishing their calls.
     pub(super) is_aborted: AtomicBool,
 }
 
 pub(super) struct Lane<S: Sharded> {
-    pub(super) inbox: Arc<Inbox<Arrival<S>>>,
+    pub(super) inbox: Arc<Inbox<WorkerInput<S>>>,
     /// Of the messages and batches in it. The thread resets it before it takes them.
     pub(super) queued_bytes: AtomicUsize,
     has_exited: AtomicBool,
@@ -70,7 +70,7 @@ impl<S: Sharded> Lane<S> {
         }
     }
 
-    fn push(&self, arrival: Arrival<S>) {
+    fn push(&self, arrival: WorkerInput<S>) {
         self.inbox.push_report(arrival);
         if self.has_exited.load(SeqCst) {
             self.refuse_calls();
@@ -86,27 +86,27 @@ impl<S: Sharded> Lane<S> {
     fn refuse_calls(&self) {
         for arrival in self.inbox.wait(Instant::now()).tasks {
             match arrival {
-                Arrival::Shard(_, ShardEvent::Input(input)) => input.refuse(Refusal::Ended),
-                Arrival::Shard(_, ShardEvent::Call(call)) => call.refuse(Refusal::Ended),
+                WorkerInput::Shard(_, ShardEvent::Input(input)) => input.refuse(Refusal::Ended),
+                WorkerInput::Shard(_, ShardEvent::Call(call)) => call.refuse(Refusal::Ended),
                 _ => {}
             }
         }
     }
 }
 
-impl<S: Sharded> Hub<S> {
+impl<S: Sharded> Router<S> {
     pub(super) fn new(config: Config, volume_bytes: u64, threads: usize, signals: Sender<Signal>) -> Self {
         let lane = |_| Lane { inbox: Arc::default(), queued_bytes: 0.into(), has_exited: false.into() };
-        let board = Arc::new(Board::new(&config, volume_bytes));
-        let survey = Survey::blank(&config);
+        let registry = Arc::new(ReplicaRegistry::new(&config, volume_bytes));
+        let cluster_health = ClusterHealth::blank(&config);
         Self {
             config,
-            board,
+            registry,
             lanes: (0..threads).map(lane).collect(),
             signals,
             began: Instant::now(),
             table: Mutex::default(),
-            survey: Mutex::new(survey),
+            cluster_health: Mutex::new(cluster_health),
             is_aborted: false.into(),
         }
     }
@@ -121,10 +121,10 @@ impl<S: Sharded> Hub<S> {
 
     /// The sender limits the number of these events.
     pub(super) fn push(&self, shard: u16, event: ShardEvent<S>) {
-        self.lane_of(shard).push(Arrival::Shard(shard, event));
+        self.lane_of(shard).push(WorkerInput::Shard(shard, event));
     }
 
-    pub(super) fn broadcast(&self, arrival: impl Fn() -> Arrival<S>) {
+    pub(super) fn broadcast(&self, arrival: impl Fn() -> WorkerInput<S>) {
         self.lanes.iter().for_each(|lane| lane.push(arrival()));
     }
 
@@ -149,12 +149,12 @@ impl<S: Sharded> Hub<S> {
     pub(super) fn set_table(&self, table: Arc<Table>) {
         // It is stored first, because a replica that a raft thread closes is deleted by a table that is at least as recent.
         *lock(&self.table) = Arc::clone(&table);
-        self.broadcast(|| Arrival::Table(Arc::clone(&table)));
+        self.broadcast(|| WorkerInput::Table(Arc::clone(&table)));
         self.signal(Signal::Table);
     }
 }
 
-impl<S: Sharded> Guest for Hub<S> {
+impl<S: Sharded> ShardHooks for Router<S> {
     fn serve(&self, member: MemberId, request: &Bytes, responder: Responder) -> Option<Responder> {
         if let Some((shard, from, body)) = of_shard(request) {
             if body.len() <= REQUEST_BYTES_MAX && self.lane_of(shard).has_room_for(request.len()) {
@@ -168,7 +168,7 @@ impl<S: Sharded> Guest for Hub<S> {
                 self.push(shard, ShardEvent::Relay(incoming));
             }
         } else if let Some(report) = MemberReport::of_request(request) {
-            self.board.note_report(member.0, Arc::new(report), self.began.elapsed());
+            self.registry.note_report(member.0, Arc::new(report), self.began.elapsed());
             responder.respond(Bytes::new());
         } else {
             return Some(responder);
@@ -177,18 +177,18 @@ impl<S: Sharded> Guest for Hub<S> {
     }
 
     fn report_refused(&self, member: MemberId) {
-        self.board.note_refused(member.0);
-        self.broadcast(|| Arrival::Refused(member.0));
+        self.registry.note_refused(member.0);
+        self.broadcast(|| WorkerInput::Refused(member.0));
     }
 
     fn amend(&self, view: &mut View) {
-        lock(&self.survey).amend(view, &self.board, self.began.elapsed());
+        lock(&self.cluster_health).amend(view, &self.registry, self.began.elapsed());
     }
 }
 
 /// What the transport knows of one shard.
 pub(super) struct Mailbox<S: Sharded> {
-    pub(super) hub: Arc<Hub<S>>,
+    pub(super) router: Arc<Router<S>>,
     pub(super) shard: u16,
     pub(super) sinks: Sinks,
 }
@@ -196,8 +196,8 @@ pub(super) struct Mailbox<S: Sharded> {
 impl<S: Sharded> Raft for Mailbox<S> {
     fn process(&self, _: Origin, messages: &mut Vec<Message>) {
         let bytes = messages.iter().map(|message| size_of::<Message>() + message.payload_bytes()).sum();
-        if self.hub.lane_of(self.shard).has_room_for(bytes) {
-            self.hub.push(self.shard, ShardEvent::Messages(mem::take(messages)));
+        if self.router.lane_of(self.shard).has_room_for(bytes) {
+            self.router.push(self.shard, ShardEvent::Messages(mem::take(messages)));
         }
     }
 
@@ -207,15 +207,16 @@ impl<S: Sharded> Raft for Mailbox<S> {
     }
 
     fn report_unreachable(&self, id: MemberId) {
-        self.hub.push(self.shard, ShardEvent::Unreachable(id));
+        self.router.push(self.shard, ShardEvent::Unreachable(id));
     }
 
     fn report_snapshot(&self, id: MemberId, status: SnapshotStatus) {
-        self.hub.push(self.shard, ShardEvent::SnapshotSent(id, status));
+        self.router.push(self.shard, ShardEvent::SnapshotSent(id, status));
     }
 
     fn snapshot_sink(&self, snapshot: &Message) -> Result<Box<dyn SnapshotSink>, SinkError> {
-        let is_restoring = self.hub.board.of(self.shard).view.as_ref().is_some_and(|view| view.is_restoring);
+        let is_restoring =
+            self.router.registry.replica(self.shard).view().is_some_and(|view| view.is_restoring);
         Ok(Box::new(self.sinks.open(snapshot.snapshot_index(), is_restoring)?))
     }
 }

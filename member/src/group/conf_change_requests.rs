@@ -6,12 +6,12 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use super::moves;
-use super::replica::Replica;
+use super::raft_state::RaftState;
 use crate::apply::work::{Caller, Decided};
 use crate::limits::ELECTION_TICKS;
 use crate::pending::Reply;
 use crate::wire::command::Command;
-use crate::wire::verdict::Verdict;
+use crate::wire::conf_change_result::ConfChangeResult;
 use crate::{Error, Refusal};
 
 /// A removal waits for a majority of the remaining voters for the longer of these two, even if its timeout is longer.
@@ -20,7 +20,7 @@ pub(crate) const MAJORITY_WAIT: Duration = Duration::from_secs(5);
 pub(crate) const MAJORITY_WAIT_TICKS: usize = 5 * ELECTION_TICKS;
 
 #[derive(Clone, PartialEq)]
-pub(crate) enum Order {
+pub(crate) enum ConfChangeRequest {
     Remove,
     /// Leaves another member alone that has taken over the URL.
     RemoveId(u64),
@@ -38,7 +38,7 @@ enum Stage {
 }
 
 struct OrderCall {
-    order: Order,
+    order: ConfChangeRequest,
     url: String,
     reply: Reply<()>,
     stage: Stage,
@@ -51,14 +51,20 @@ struct OrderCall {
 }
 
 #[derive(Default)]
-pub(super) struct Orders(Vec<OrderCall>);
+pub(super) struct ConfChangeRequests(Vec<OrderCall>);
 
-impl Orders {
+impl ConfChangeRequests {
     pub(super) const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub(super) fn add(&mut self, order: Order, url: String, reply: Reply<()>, deadline: Duration) {
+    pub(super) fn add(
+        &mut self,
+        order: ConfChangeRequest,
+        url: String,
+        reply: Reply<()>,
+        deadline: Duration,
+    ) {
         self.0.push(OrderCall {
             order,
             url,
@@ -79,7 +85,7 @@ impl Orders {
 
     /// This member was removed, and will not apply the entries that say so.
     pub(super) fn answer_own(&mut self, url: &str) {
-        for call in self.0.extract_if(.., |call| call.order == Order::Remove && call.url == url) {
+        for call in self.0.extract_if(.., |call| call.order == ConfChangeRequest::Remove && call.url == url) {
             call.reply.send(Ok(()));
         }
     }
@@ -87,12 +93,12 @@ impl Orders {
     /// Answers the calls that are over, and passes the requests that are due to `propose`, with the term of a fenced one.
     pub(super) fn advance<A>(
         &mut self,
-        replica: &Replica,
+        state: &RaftState,
         is_stopping: bool,
         mut propose: impl FnMut(Command, Option<u64>, Caller<A>),
     ) {
         for mut call in mem::take(&mut self.0) {
-            match call.advance(replica, is_stopping, &mut propose) {
+            match call.advance(state, is_stopping, &mut propose) {
                 Some(answer) => call.reply.send(answer),
                 None => self.0.push(call),
             }
@@ -103,7 +109,7 @@ impl Orders {
 impl OrderCall {
     fn advance<A>(
         &mut self,
-        replica: &Replica,
+        state: &RaftState,
         is_stopping: bool,
         propose: &mut impl FnMut(Command, Option<u64>, Caller<A>),
     ) -> Option<Result<(), Error>> {
@@ -111,7 +117,7 @@ impl OrderCall {
             self.stage = match decided.try_recv().ok()? {
                 Ok(Decided::Done) => return Some(Ok(())),
                 Ok(Decided::Removing(id, term)) => Stage::Removing(id, term),
-                Ok(Decided::NotYet(Refusal::NoMajorityWithout)) if self.has_waited_for_majority(replica) => {
+                Ok(Decided::NotYet(Refusal::NoMajorityWithout)) if self.has_waited_for_majority(state) => {
                     return Some(Err(Refusal::NoMajorityWithout.into()));
                 }
                 Ok(Decided::NotYet(obstacle)) => {
@@ -126,24 +132,23 @@ impl OrderCall {
             };
         }
         if let Stage::Removing(id, term) = self.stage {
-            if !replica.membership.members.contains_key(&id) {
+            if !state.membership.members.contains_key(&id) {
                 return Some(Ok(()));
             }
-            if term.is_none_or(|term| term == replica.applied.term) {
-                return (replica.now.elapsed >= self.deadline).then_some(Err(Error::Unknown));
+            if term.is_none_or(|term| term == state.applied.term) {
+                return (state.now.elapsed >= self.deadline).then_some(Err(Error::Unknown));
             }
             self.obstacle = Some(Refusal::Changing);
             self.stage = Stage::Due;
         }
-        if let Some(obstacle) = self.obstacle.take_if(|_| replica.now.elapsed >= self.deadline || is_stopping)
-        {
+        if let Some(obstacle) = self.obstacle.take_if(|_| state.now.elapsed >= self.deadline || is_stopping) {
             return Some(Err(obstacle.into()));
         }
         if matches!(self.stage, Stage::Due) {
-            self.stage = match self.request(replica) {
+            self.stage = match self.request(state) {
                 Ok((request, term)) => {
                     let (sender, decided) = channel();
-                    propose(request, term, Caller::Order(sender));
+                    propose(request, term, Caller::ConfChange(sender));
                     Stage::Requested(decided)
                 }
                 Err(Refusal::NoLeader) => {
@@ -157,19 +162,21 @@ impl OrderCall {
     }
 
     /// The first call begins the wait.
-    fn has_waited_for_majority(&mut self, replica: &Replica) -> bool {
-        let waited = replica.ticks - *self.lacks_majority_since.get_or_insert(replica.ticks);
-        waited >= replica.ticks_in(MAJORITY_WAIT).max(MAJORITY_WAIT_TICKS) as u64
+    fn has_waited_for_majority(&mut self, state: &RaftState) -> bool {
+        let waited = state.ticks - *self.lacks_majority_since.get_or_insert(state.ticks);
+        waited >= state.ticks_in(MAJORITY_WAIT).max(MAJORITY_WAIT_TICKS) as u64
     }
 
-    fn request(&self, replica: &Replica) -> Result<(Command, Option<u64>), Refusal> {
-        let id = replica.membership.id_at(&self.url).ok_or(Refusal::NotAMember);
+    fn request(&self, state: &RaftState) -> Result<(Command, Option<u64>), Refusal> {
+        let id = state.membership.id_at(&self.url).ok_or(Refusal::NotAMember);
         match &self.order {
-            Order::RemoveId(wanted) if id != Ok(*wanted) => Err(Refusal::NotAMember),
-            Order::Remove | Order::RemoveId(_) => Ok((Verdict::request_to_remove(&self.url), None)),
-            Order::Cancel => Ok((Verdict::request_to_cancel(id?), None)),
-            Order::Move(url) => {
-                moves::request(replica, id?, url).map(|(request, term)| (request, Some(term)))
+            ConfChangeRequest::RemoveId(wanted) if id != Ok(*wanted) => Err(Refusal::NotAMember),
+            ConfChangeRequest::Remove | ConfChangeRequest::RemoveId(_) => {
+                Ok((ConfChangeResult::request_to_remove(&self.url), None))
+            }
+            ConfChangeRequest::Cancel => Ok((ConfChangeResult::request_to_cancel(id?), None)),
+            ConfChangeRequest::Move(url) => {
+                moves::request(state, id?, url).map(|(request, term)| (request, Some(term)))
             }
         }
     }

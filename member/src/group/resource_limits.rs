@@ -24,7 +24,7 @@ pub(crate) struct Footprint {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Allowance {
+pub(crate) struct ResourceLimits {
     pub(crate) bytes: Footprint,
     /// The node takes no entries, because of the disk that it shares.
     pub(crate) disk: Option<DiskTrouble>,
@@ -46,7 +46,7 @@ impl DiskTrouble {
     }
 }
 
-impl Allowance {
+impl ResourceLimits {
     /// What a whole process may use.
     pub(crate) fn whole(log_bytes: u64, volume_bytes: u64) -> Self {
         let bytes = Footprint {

@@ -1,4 +1,4 @@
-//! The state that all parts of a node read. Only the node changes it: a part gets `&Replica`, and returns an [`Action`].
+//! The state that all parts of a node read. Only the node changes it: a part gets `&RaftState`, and returns an [`Action`].
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -7,9 +7,9 @@ use std::time::Duration;
 use raft::{RawNode, StateRole};
 use raftring::raftpb::ConfChangeType;
 
-use super::allowance::{Allowance, UNCOMMITTED_BYTES_MAX};
 use super::log::Log;
 use super::peers::{Peers, Reporting};
+use super::resource_limits::{ResourceLimits, UNCOMMITTED_BYTES_MAX};
 use super::time::Now;
 use super::warnings::{Warning, Warnings};
 use crate::apply::progress::{Position, Progress};
@@ -63,7 +63,7 @@ pub(super) struct Indexes {
     pub(super) applied: u64,
 }
 
-pub(super) struct Replica {
+pub(super) struct RaftState {
     pub(super) raft: RawNode<Log>,
     /// The last entry in the applier's queue. It never decreases, and lies between `progress` and raft's commit index.
     pub(super) applied: Position,
@@ -71,7 +71,7 @@ pub(super) struct Replica {
     pub(super) membership: Arc<Membership>,
     pub(super) peers: Peers,
     pub(super) progress: Arc<Progress>,
-    pub(super) allowance: Allowance,
+    pub(super) allowance: ResourceLimits,
     pub(super) warnings: Warnings,
     /// The highest protocol that this member speaks. The cluster uses this or a lower one.
     pub(super) protocol: u32,
@@ -84,7 +84,7 @@ pub(super) struct Replica {
     history: VecDeque<Indexes>,
 }
 
-impl Replica {
+impl RaftState {
     pub(super) fn new(
         config: &Config,
         log: StartLog,
@@ -114,7 +114,7 @@ impl Replica {
             peers: Peers::new(id, &membership),
             membership: Arc::new(membership),
             progress,
-            allowance: Allowance::whole(config.log_bytes, volume_bytes),
+            allowance: ResourceLimits::whole(config.log_bytes, volume_bytes),
             warnings: Warnings::new(config.logger.clone()),
             protocol: config.protocol,
             now,
@@ -204,7 +204,7 @@ mod tests {
     use crate::snapshot::checkpoint::SnapshotMeta;
     use crate::wal::record::HardState;
 
-    impl Replica {
+    impl RaftState {
         /// Member 1 of the voters 1 to 3, whose URLs are `http://m1:1` and so on. Entry 1 is committed, and a tick has 100 ms.
         pub(in crate::group) fn follower() -> Self {
             let mut membership = Membership::bootstrap(1, "http://m1:1", &[]);
@@ -225,10 +225,10 @@ mod tests {
 
         /// The same member as the leader of term 2. It has heard no other yet.
         pub(in crate::group) fn leader() -> Self {
-            let mut replica = Self::follower();
-            replica.raft.raft.become_candidate();
-            replica.raft.raft.become_leader();
-            replica
+            let mut state = Self::follower();
+            state.raft.raft.become_candidate();
+            state.raft.raft.become_leader();
+            state
         }
 
         /// A member that has entry 1 responds to a heartbeat.
@@ -263,13 +263,13 @@ mod tests {
 
     #[test]
     fn a_member_stays_unless_it_is_silent_ending_or_marked() {
-        let mut replica = Replica::leader();
-        assert!(!replica.stays(2, Health::good()));
-        replica.hear(2, Health::good());
-        assert!(replica.stays(2, Health::good()));
-        assert!(!replica.stays(2, Health { is_stopping: true, ..Health::good() }));
-        assert!(!replica.stays(2, Health { is_disk_broken: true, ..Health::good() }));
-        assert_eq!(Arc::make_mut(&mut replica.membership).request_removal("http://m2:1"), Ok(Some(2)));
-        assert!(!replica.stays(2, Health::good()));
+        let mut state = RaftState::leader();
+        assert!(!state.stays(2, Health::good()));
+        state.hear(2, Health::good());
+        assert!(state.stays(2, Health::good()));
+        assert!(!state.stays(2, Health { is_stopping: true, ..Health::good() }));
+        assert!(!state.stays(2, Health { is_disk_broken: true, ..Health::good() }));
+        assert_eq!(Arc::make_mut(&mut state.membership).request_removal("http://m2:1"), Ok(Some(2)));
+        assert!(!state.stays(2, Health::good()));
     }
 }

@@ -4,16 +4,16 @@ use std::iter;
 
 use raftring::raftpb::{self, EntryType, MessageType};
 
-use super::replica::Replica;
+use super::raft_state::RaftState;
 use crate::Failure;
 use crate::rules::Rule;
 use crate::wire::membership::Membership;
 
 /// A leader has every committed entry, unless a majority has lost acknowledged ones. raft-rs would ack whatever such a leader
 /// sends for the indexes that are committed here.
-pub(super) fn check_committed(replica: &Replica, message: &raftpb::Message) -> Result<(), Failure> {
+pub(super) fn check_committed(state: &RaftState, message: &raftpb::Message) -> Result<(), Failure> {
     let before = match message.r#type() {
-        _ if message.term() < replica.raft.raft.term || !Rule::CommittedTermsAreCompared.holds() => None,
+        _ if message.term() < state.raft.raft.term || !Rule::CommittedTermsAreCompared.holds() => None,
         MessageType::MsgApp => Some((message.index(), message.log_term())),
         MessageType::MsgSnap => {
             let metadata = message.snapshot.as_deref().and_then(|snapshot| snapshot.metadata.as_ref());
@@ -22,7 +22,7 @@ pub(super) fn check_committed(replica: &Replica, message: &raftpb::Message) -> R
         _ => None,
     };
     let Some(before) = before else { return Ok(()) };
-    let log = &replica.raft.raft.raft_log;
+    let log = &state.raft.raft.raft_log;
     let named = iter::once(before).chain(message.entries.iter().map(|entry| (entry.index(), entry.term())));
     // raft-rs knows term 0 for an entry that is compacted.
     let differs = |(index, term): &(u64, u64)| log.term(*index).is_ok_and(|own| own != 0 && own != *term);
@@ -34,11 +34,11 @@ pub(super) fn check_committed(replica: &Replica, message: &raftpb::Message) -> R
 
 /// Returns what raft-rs may get of an append.
 pub(super) fn screen_append(
-    replica: &Replica,
+    state: &RaftState,
     mut append: raftpb::Message,
     is_behind: bool,
 ) -> Option<raftpb::Message> {
-    let log = &replica.raft.raft.raft_log;
+    let log = &state.raft.raft.raft_log;
     // Members never write joint changes.
     if append.entries.iter().any(|entry| entry.r#type == Some(EntryType::EntryConfChangeV2 as i32)) {
         return None;

@@ -1,0 +1,242 @@
+//! What the threads of a member share about its shards. Each value has one writer, and every thread may read it.
+//!
+//! | writer | values |
+//! |---|---|
+//! | the coordinator | the id of a new replica |
+//! | the worker of a shard | the replica's view, failure, closing and deletion; a hung journal; the end of a drain |
+//! | the thread of the own logs | the size of the logs; the replicas that are set aside |
+//! | the thread that measures the disk | the size of each state machine's files |
+//! | the transport | the last report of each other member |
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use super::budget::Budget;
+use super::member_reports::{LastReports, MemberReports};
+use crate::Config;
+use crate::error::lock;
+use crate::group::view::View;
+use crate::pending::Calls;
+use crate::wire::membership::Membership;
+use crate::wire::report::MemberReport;
+
+pub(crate) struct ReplicaRegistry {
+    replicas: Vec<Mutex<ReplicaInfo>>,
+    reports: Mutex<LastReports>,
+    budget: Budget,
+    relayed_calls: Arc<Calls>,
+    volume_bytes: u64,
+    log_bytes: AtomicU64,
+    journal_hangs: AtomicBool,
+    has_had_failure: AtomicBool,
+    drained_shards: AtomicUsize,
+    set_aside: Mutex<Vec<String>>,
+}
+
+/// This member's replica of one shard.
+pub(crate) struct ReplicaInfo {
+    phase: Phase,
+    /// The id is set from before the directory is created until after it is deleted.
+    id: Option<u64>,
+    /// The last view that has passed the write barrier, so all that it says is durable.
+    view: Option<View>,
+    /// The size of the state machine's files, as last measured.
+    file_bytes: u64,
+}
+
+/// The life of a replica at this member. After its deletion the shard may get another replica here.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+enum Phase {
+    Absent,
+    /// The replica is being created or opened, or it runs.
+    Assigned,
+    /// The state machine has failed. The files stay until the table drops the replica.
+    Failed,
+    /// The table has dropped the replica, and its directory is being deleted.
+    Closed,
+}
+
+impl Phase {
+    const fn may_follow(self, former: Self) -> bool {
+        matches!(
+            (former, self),
+            (Self::Absent, Self::Assigned)
+                | (Self::Assigned | Self::Failed, Self::Failed | Self::Closed)
+                | (Self::Closed, Self::Absent)
+        )
+    }
+}
+
+impl ReplicaInfo {
+    const ABSENT: Self = Self { phase: Phase::Absent, id: None, view: None, file_bytes: 0 };
+
+    pub(crate) const fn id(&self) -> Option<u64> {
+        self.id
+    }
+
+    /// Returns `None` until the replica has started. A replica that has failed keeps its last view.
+    pub(crate) const fn view(&self) -> Option<&View> {
+        self.view.as_ref()
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.phase == Phase::Failed
+    }
+
+    /// The id and the view of a replica that runs.
+    pub(crate) fn running(&self) -> Option<(u64, &View)> {
+        self.id.zip(self.view()).filter(|_| !self.has_failed())
+    }
+
+    /// Estimates the size of the next snapshot. A state in a database takes no snapshot until another member needs one.
+    pub(super) fn state_bytes(&self) -> u64 {
+        self.view().map_or(0, |view| view.snapshot_bytes).max(self.file_bytes)
+    }
+
+    pub(crate) fn votes(&self) -> bool {
+        self.running().is_some_and(|(id, view)| view.membership.is_voter(id))
+    }
+}
+
+impl ReplicaRegistry {
+    pub(crate) fn new(config: &Config, volume_bytes: u64) -> Self {
+        Self {
+            replicas: (0..config.shards).map(|_| Mutex::new(ReplicaInfo::ABSENT)).collect(),
+            reports: Mutex::default(),
+            budget: Budget::new(config, volume_bytes),
+            relayed_calls: Arc::default(),
+            volume_bytes,
+            log_bytes: 0.into(),
+            journal_hangs: false.into(),
+            has_had_failure: false.into(),
+            drained_shards: 0.into(),
+            set_aside: Mutex::default(),
+        }
+    }
+
+    /// The number of shards in the cluster.
+    pub(crate) const fn count(&self) -> u16 {
+        self.replicas.len() as u16
+    }
+
+    pub(crate) const fn budget(&self) -> &Budget {
+        &self.budget
+    }
+
+    pub(crate) const fn volume_bytes(&self) -> u64 {
+        self.volume_bytes
+    }
+
+    /// The open calls that other members have relayed to this member.
+    pub(super) const fn relayed_calls(&self) -> &Arc<Calls> {
+        &self.relayed_calls
+    }
+
+    /// Locks a replica for reading. Its worker waits meanwhile.
+    pub(crate) fn replica(&self, shard: u16) -> MutexGuard<'_, ReplicaInfo> {
+        lock(&self.replicas[usize::from(shard)])
+    }
+
+    fn enter(&self, shard: u16, phase: Phase) -> MutexGuard<'_, ReplicaInfo> {
+        let mut info = self.replica(shard);
+        assert!(phase.may_follow(info.phase), "shard {shard} goes from {:?} to {phase:?}", info.phase);
+        info.phase = phase;
+        info
+    }
+
+    /// Records that this member has, or is about to create, the replica with this id.
+    pub(super) fn assign(&self, shard: u16, id: u64) {
+        self.enter(shard, Phase::Assigned).id = Some(id);
+    }
+
+    pub(super) fn publish(&self, shard: u16, view: View) {
+        let mut info = self.replica(shard);
+        assert_eq!(info.phase, Phase::Assigned, "shard {shard} publishes a view");
+        info.view = Some(view);
+    }
+
+    pub(super) fn mark_failed(&self, shard: u16) {
+        drop(self.enter(shard, Phase::Failed));
+        self.has_had_failure.store(true, Relaxed);
+    }
+
+    /// The replica keeps its id, so that no other replica of the shard is created before its directory is gone.
+    pub(super) fn mark_closed(&self, shard: u16) {
+        let mut info = self.enter(shard, Phase::Closed);
+        info.view = None;
+        info.file_bytes = 0;
+    }
+
+    pub(super) fn mark_deleted(&self, shard: u16) {
+        *self.enter(shard, Phase::Absent) = ReplicaInfo::ABSENT;
+    }
+
+    /// True if a state machine has failed since the start, even if its replica is deleted by now.
+    pub(super) fn has_had_failure(&self) -> bool {
+        self.has_had_failure.load(Relaxed)
+    }
+
+    pub(crate) fn publish_file_bytes(&self, shard: u16, bytes: u64) {
+        self.replica(shard).file_bytes = bytes;
+    }
+
+    /// The size of the journal and the own logs, as last measured.
+    pub(super) fn log_bytes(&self) -> u64 {
+        self.log_bytes.load(Relaxed)
+    }
+
+    pub(super) fn publish_log_bytes(&self, bytes: u64) {
+        self.log_bytes.store(bytes, Relaxed);
+    }
+
+    /// The directories of the replicas that are set aside, as last listed.
+    pub(super) fn set_aside(&self) -> Vec<String> {
+        lock(&self.set_aside).clone()
+    }
+
+    pub(super) fn publish_set_aside(&self, directories: Vec<String>) {
+        *lock(&self.set_aside) = directories;
+    }
+
+    /// A worker calls this at each turn while the journal hangs.
+    pub(super) fn note_hung_journal(&self) {
+        self.journal_hangs.store(true, Relaxed);
+    }
+
+    /// True if the journal has hung since the last call.
+    pub(super) fn take_hung_journal(&self) -> bool {
+        self.journal_hangs.swap(false, Relaxed)
+    }
+
+    /// At the end of this member's removal, each worker reports once that its shards have no replica and no call left.
+    pub(super) fn note_drained(&self, shards: usize) {
+        let drained = self.drained_shards.fetch_add(shards, Relaxed) + shards;
+        assert!(drained <= self.replicas.len(), "a worker has reported its drain twice");
+    }
+
+    pub(super) fn is_drained(&self) -> bool {
+        self.drained_shards.load(Relaxed) == self.replicas.len()
+    }
+
+    pub(crate) fn note_report(&self, member: u64, report: Arc<MemberReport>, now: Duration) {
+        lock(&self.reports).insert(member, (now, report));
+    }
+
+    pub(super) fn has_report_since(&self, member: u64, time: Duration) -> bool {
+        lock(&self.reports).get(&member).is_some_and(|(arrival, _)| *arrival >= time)
+    }
+
+    /// A member that refuses a connection has no process, so its last report no longer holds.
+    pub(crate) fn note_refused(&self, member: u64) {
+        lock(&self.reports).remove(&member);
+    }
+
+    /// Forgets the reports of former members, and returns those that are still recent.
+    pub(super) fn current_reports(&self, config: &Config, root: &Membership, now: Duration) -> MemberReports {
+        let mut reports = lock(&self.reports);
+        reports.retain(|member, _| root.members.contains_key(member));
+        MemberReports::new(config, &reports, now)
+    }
+}
