@@ -204,7 +204,7 @@ fn restored_and_recovered_files_are_private_and_belong_to_the_user_of_the_member
     assert_eq!((new.mode() & 0o777, files("new")), (0o700, [(new.uid(), 0o600)].into()));
 
     fs::create_dir(site.path("other")).expect("a directory");
-    if chown(site.path("other"), Some(USER), Some(USER)).is_err() {
+    if new.uid() == USER || chown(site.path("other"), Some(USER), Some(USER)).is_err() {
         return skip(Need::Root, "only root can give files to another user");
     }
     site.expect(1, "restore --name shop missing other a:1");
