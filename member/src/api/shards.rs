@@ -169,7 +169,7 @@ impl<S: Sharded> Shards<S> {
     /// [`Member::remove`], or with [`Refusal::NoMajorityInShard`] or [`Refusal::NoRoom`], and has no later effect. A removal that has begun
     /// goes on after [`Error::Unknown`](crate::Error::Unknown).
     pub fn remove(&self, url: &str) -> Pending<()> {
-        url::normalize(url).map_or_else(|cause| refused(Refusal::Url(cause)), |url| self.0.remove(url))
+        url::normalize(url).map_or_else(|cause| refused(Refusal::Url(cause)), |url| self.0.calls.remove(url))
     }
 
     /// Keeps a member that is [leaving](Status::leaving), which then gets its share of the replicas again. It does nothing for another member.
@@ -177,7 +177,7 @@ impl<S: Sharded> Shards<S> {
     /// It is refused with [`Refusal::RemovalIsFinal`] once the member has no replica left, and with [`Layout::everywhere`].
     pub fn cancel_removal(&self, url: &str) -> Pending<()> {
         url::normalize(url)
-            .map_or_else(|cause| refused(Refusal::Url(cause)), |url| self.0.cancel_removal(url))
+            .map_or_else(|cause| refused(Refusal::Url(cause)), |url| self.0.calls.cancel_removal(url))
     }
 
     /// Fences members with [spread](Layout::spread) shards that are lost for good. They are removed at once, without a drain, and can
@@ -243,7 +243,7 @@ impl<S: Sharded> Shards<S> {
     ) -> Pending<()> {
         match urls.into_iter().map(|url| url::normalize(url.as_ref())).collect() {
             _ if !self.0.is_spread() => refused(Refusal::NotSpread),
-            Ok(urls) => self.0.declare_lost(urls, probe),
+            Ok(urls) => self.0.calls.declare_lost(urls, probe),
             Err(cause) => refused(Refusal::Url(cause)),
         }
     }
@@ -253,7 +253,7 @@ impl<S: Sharded> Shards<S> {
     }
 
     fn edit<T: Send + 'static>(&self, edit: impl FnOnce(Reply<T>) -> Edit + Send + 'static) -> Pending<T> {
-        if self.0.is_spread() { self.0.edit(edit) } else { refused(Refusal::NotSpread) }
+        if self.0.is_spread() { self.0.calls.edit(edit) } else { refused(Refusal::NotSpread) }
     }
 
     fn shard(&self, number: u16) -> Shard<S> {
@@ -292,12 +292,12 @@ impl<S: Sharded> Shard<S> {
 
     /// As [`Member::leading`]. Each shard has its own leader and its own terms.
     pub fn leading(&self) -> Pending<u64> {
-        self.shards.0.wait_for(self.number, Wait::Leading)
+        self.shards.0.calls.wait_for(self.number, Wait::Leading)
     }
 
     /// As [`Member::deposed`].
     pub fn deposed(&self, term: u64) -> Pending<()> {
-        self.shards.0.wait_for(self.number, |reply| Wait::Deposed(term, reply))
+        self.shards.0.calls.wait_for(self.number, |reply| Wait::Deposed(term, reply))
     }
 
     /// As [`Member::write_in`].
@@ -337,11 +337,11 @@ impl<S: Sharded> Shard<S> {
         if body.data.len() > WRITE_BYTES_MAX {
             return refused(Refusal::TooLarge);
         }
-        self.shards.0.call(self.number, body, is_query, term)
+        self.shards.0.calls.call(self.number, body, is_query, term)
     }
 
     fn ask<T>(&self, input: impl FnOnce(Reply<T>) -> Input<S>) -> Pending<T> {
-        self.shards.0.ask(self.number, input)
+        self.shards.0.calls.ask(self.number, input)
     }
 }
 

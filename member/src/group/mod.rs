@@ -3,6 +3,7 @@
 //! `node` and `rounds` do the wiring. Each other part owns its state, reads the [`RaftState`](raft_state::RaftState), and returns decisions.
 
 mod backups;
+pub(crate) mod batch_outcome;
 mod catch_up;
 mod changes;
 mod checkpoints;

@@ -19,13 +19,13 @@ use crate::group::ports::Input;
 use crate::group::raft_state::StartLog;
 use crate::group::writes::Forwarded;
 use crate::wire::relay::RelayRequest;
-use crate::{Failure, Sharded};
+use crate::{Failure, Refusal, Sharded};
 
 pub(crate) enum WorkerInput<S: Sharded> {
     Shard(u16, ShardEvent<S>),
-    /// The batches of this worker up to this one are durable.
+    /// The journal has made this worker's batches durable, up to the batch with this number.
     Durable(u64),
-    /// This member has refused a connection.
+    /// The host of the member with this id has refused a connection.
     Refused(u64),
     Table(Arc<Table>),
     Reports(Arc<MemberReports>),
@@ -33,16 +33,28 @@ pub(crate) enum WorkerInput<S: Sharded> {
     Stop,
 }
 
+impl<S: Sharded> WorkerInput<S> {
+    /// Drops an input that no worker will take. If it is a call, its caller learns why.
+    pub(crate) fn refuse(self, refusal: Refusal) {
+        match self {
+            Self::Shard(_, ShardEvent::Input(input)) => input.refuse(refusal),
+            Self::Shard(_, ShardEvent::Call(call)) => call.refuse(refusal),
+            _ => {}
+        }
+    }
+}
+
 pub(crate) enum ShardEvent<S: Sharded> {
-    /// Its state machine has been opened.
+    /// The state machine is open, so the node can start.
     Start(Box<Resumed>),
-    /// Its state machine has failed, or could not be opened.
+    /// The state machine has failed, or could not be opened.
     Failed(Failure),
+    /// A write or a query of this member. The replica here takes it, or the relay.
     Call(ShardCall),
-    /// For the replica here.
+    /// An input that only the replica here can take.
     Input(Input<S>),
     Messages(Vec<Message>),
-    /// An [`Input::Batch`] from this member.
+    /// An [`Input::Batch`] that the replica `from` at `member` has forwarded.
     Batch {
         member: u64,
         from: u64,
@@ -55,6 +67,7 @@ pub(crate) enum ShardEvent<S: Sharded> {
         number: u64,
         outcome: Forwarded,
     },
+    /// Calls that a member has relayed to this one, because it takes this member for the leader.
     Relay(Box<Incoming>),
     /// The outcome of the [`RelayBatch`] with this number.
     Relayed(u64, Relayed),
@@ -63,24 +76,25 @@ pub(crate) enum ShardEvent<S: Sharded> {
     Log(LogReport),
 }
 
+/// What a node needs to start, once its state machine has replayed the committed entries.
 pub(crate) struct Resumed {
     pub(crate) log: StartLog,
     pub(crate) progress: Arc<Progress>,
     pub(crate) logger: slog::Logger,
 }
 
-/// What may leave after a turn, each with its shard.
+/// What the write barriers of a worker have released in one turn. Each `u16` is a shard.
 pub(crate) struct Outputs<S: Sharded> {
-    /// A replica and its member, or `None` if it is gone. The transport must learn these first.
+    /// Routes for the transport: a replica and its member, or `None` if the replica is gone.
     pub(crate) homes: Vec<(u16, u64, Option<u64>)>,
     pub(crate) messages: Vec<(u16, Message)>,
     pub(crate) forwards: Vec<Forward>,
     pub(crate) relays: Vec<RelayBatch>,
     pub(crate) work: Vec<(u16, Vec<Work<S>>)>,
     pub(crate) log_jobs: Vec<(u16, LogJob)>,
-    /// For the journal, with its number. It has no records if it is a probe.
+    /// The next batch for the journal, with its number. A batch without records probes the disk.
     pub(crate) batch: Option<(u64, Vec<ShardRecord>)>,
-    /// The replicas whose state machines must be dropped, and whose directories deleted, after all else.
+    /// The shards whose replica the table has dropped. Their state machines must be dropped, and then their directories deleted.
     pub(crate) closed: Vec<u16>,
 }
 

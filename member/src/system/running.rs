@@ -11,10 +11,10 @@ use raftring::raft_rs::Inbox;
 use raftring::{Cores, CoresConfig, Routes, Transport};
 
 use super::directory::Directory;
-use super::host::{IS_OF_MEMBER, random_id, spawn, wall_clock};
+use super::host::{random_id, spawn, wall_clock};
 use super::join::JoinDriver;
 use super::network::MemberNetwork;
-use super::shared::{End, ShardHooks, Shared, log_failure};
+use super::shared::{End, OwnedThread, ShardHooks, Shared, log_failure};
 use super::start_control::StartControl;
 use super::status_waits::StatusWaits;
 use super::store::DiskStore;
@@ -41,13 +41,13 @@ type DiskStart<S> = Start<S, Directory>;
 
 /// The routes on the peer port that call the member.
 pub(crate) trait OperatorRoutes<S: StateMachine>: Routes {
-    /// Gets a handle that does not stop the member when it is dropped.
+    /// Gives the routes a handle that does not stop the member when it is dropped.
     fn attach(&self, running: Running<S>);
-    /// Drops that handle, which refers to the routes in turn. The port is closed.
+    /// Drops that handle after the port is closed, because the handle and the routes refer to each other.
     fn detach(&self);
 }
 
-/// Stops the member when it is dropped, if it has the thread.
+/// A handle of a member. The handle that owns the raft thread stops the member when it is dropped.
 pub(crate) struct Running<S: StateMachine> {
     shared: Arc<Shared<S>>,
     calls: Arc<Calls>,
@@ -55,7 +55,7 @@ pub(crate) struct Running<S: StateMachine> {
     waits: Arc<Calls>,
     is_stop_announced: Arc<AtomicBool>,
     transport: Transport,
-    thread: Option<JoinHandle<()>>,
+    thread: Option<OwnedThread>,
 }
 
 impl<S: StateMachine> Running<S> {
@@ -74,7 +74,8 @@ impl<S: StateMachine> Running<S> {
         control.check()?;
         let cores = config.cores.clone().map_or_else(|| start_cores(&config), Ok)?;
         let driver = JoinDriver { config: &config, cores: &cores, control };
-        let (mut found, mut own_state) = (None, None);
+        let mut found = None;
+        let mut own_state = None;
         let start = match open::read_log(&dir, &config, state.applied())? {
             Some(log) => {
                 control.report(StartProgress::Replaying { bytes: 0 });
@@ -153,10 +154,17 @@ impl<S: StateMachine> Running<S> {
                 return Err(failure);
             }
         };
-        let (dir, transport) = (dir.clone(), network.transport.clone());
-        let (running, running_transport) = (Arc::clone(&shared), transport.clone().stop_on_drop());
-        let (calls, waits, is_stop_announced) = Default::default();
-        let mut owner = Self { shared, calls, waits, is_stop_announced, transport, thread: None };
+        let dir = dir.clone();
+        let running = Arc::clone(&shared);
+        let running_transport = network.transport.clone().stop_on_drop();
+        let mut owner = Self {
+            shared,
+            calls: Arc::default(),
+            waits: Arc::default(),
+            is_stop_announced: Arc::default(),
+            transport: network.transport.clone(),
+            thread: None,
+        };
         let handle = owner.without_thread();
         let thread = spawn("raft", move || {
             pending::ANSWERS_FOR.set(address_of(&running.progress));
@@ -171,7 +179,7 @@ impl<S: StateMachine> Running<S> {
             }
             End::finish(&running.end, result);
         })?;
-        owner.thread = Some(thread);
+        owner.thread = Some(OwnedThread::new(thread));
         Ok(owner)
     }
 
@@ -196,6 +204,11 @@ impl<S: StateMachine> Running<S> {
         self.submit(self.calls.begin(bytes, if_dropped), input)
     }
 
+    /// Counts a call whose answer no caller awaits. Returns `None` if it is refused.
+    pub(super) fn begin_unawaited_call(&self, bytes: usize) -> Option<Reply<()>> {
+        self.calls.begin(bytes, Error::Unknown).0
+    }
+
     pub(crate) fn wait_for<T>(&self, wait: impl FnOnce(Reply<T>) -> Wait) -> Pending<T> {
         self.submit(self.waits.begin(0, Refusal::Ended.into()), |reply| Input::Wait(wait(reply)))
     }
@@ -205,11 +218,13 @@ impl<S: StateMachine> Running<S> {
         (reply, pending): (Option<Reply<T>>, Pending<T>),
         input: impl FnOnce(Reply<T>) -> Input<S>,
     ) -> Pending<T> {
-        reply.map(input).into_iter().for_each(|input| self.push(input));
+        if let Some(reply) = reply {
+            self.push(input(reply));
+        }
         pending.answered_by(address_of(&self.shared.progress), || Error::WouldDeadlock)
     }
 
-    /// For a call that a `Calls` has admitted.
+    /// Passes on a call that is already counted. At a leader, a read begins its round on the caller's thread.
     pub(super) fn push(&self, input: Input<S>) {
         let for_raft_thread = match input {
             Input::Read(Reader::State(read)) => {
@@ -237,7 +252,7 @@ impl<S: StateMachine> Running<S> {
 
     pub(crate) fn view(&self) -> View {
         let mut view = self.shared.current_view();
-        // The raft thread may not have handled that yet.
+        // The raft thread may not have handled the announcement yet.
         view.can_lose_voter &= !self.is_stop_announced.load(SeqCst);
         view
     }
@@ -281,10 +296,9 @@ impl<S: StateMachine> Running<S> {
 
 impl<S: StateMachine> Drop for Running<S> {
     fn drop(&mut self) {
-        let Some(thread) = self.thread.take() else { return };
-        self.stop();
-        if !IS_OF_MEMBER.get() {
-            let _ = thread.join();
+        if let Some(thread) = self.thread.take() {
+            self.stop();
+            thread.join();
         }
     }
 }
@@ -296,12 +310,17 @@ impl<S: StateMachine> Shared<S> {
         let (work, queue) = mpsc::channel();
         let mut apply_thread = None;
         let result = catching(|| {
-            let (inbox, applier_dir) = (Arc::clone(&self.inbox), dir.clone());
+            let inbox = Arc::clone(&self.inbox);
+            let applier_dir = dir.clone();
             apply_thread = Some(spawn("raft-state", move || apply(applier, &queue, &applier_dir, &inbox))?);
-            let store = Box::new(DiskStore::start(dir.clone(), writer, &self.inbox)?);
-            let (progress, volume_bytes) = (Arc::clone(&self.progress), dir.volume_bytes()?);
-            let (network, shared_reads) = (Box::new(network), Arc::clone(&self.shared_reads));
-            let ports = Ports { network, store, applier: work, shared_reads, progress, volume_bytes };
+            let ports = Ports {
+                store: Box::new(DiskStore::start(dir.clone(), writer, &self.inbox)?),
+                network: Box::new(network),
+                applier: work,
+                shared_reads: Arc::clone(&self.shared_reads),
+                progress: Arc::clone(&self.progress),
+                volume_bytes: dir.volume_bytes()?,
+            };
             let now = || Now { wall: wall_clock(), elapsed: self.began.elapsed() };
             let mut node = Node::start(&self.config, log, ports, now())?;
             while !node.has_stopped() && !dir.is_cancelled() {
@@ -315,14 +334,16 @@ impl<S: StateMachine> Shared<S> {
         self.has_exited.store(true, SeqCst);
         self.refuse_calls();
         self.progress.saving.cancel();
-        // It applies and answers what is committed, so its errors count, too.
+        // The applier still applies and answers what is committed, so its errors count, too.
         let applied = apply_thread.and_then(|thread| thread.join().ok()).unwrap_or(Ok(()));
         result.and(applied)?;
         Ok(dir.check_log()?)
     }
 
     fn refuse_calls(&self) {
-        self.inbox.wait(Instant::now()).tasks.into_iter().for_each(|input| input.refuse(Refusal::Ended));
+        for input in self.inbox.wait(Instant::now()).tasks {
+            input.refuse(Refusal::Ended);
+        }
     }
 }
 
@@ -338,7 +359,8 @@ fn apply<S: StateMachine>(
     let mut done = |outcome| match outcome {
         Outcome::Report(report) => inbox.push_report(Input::Applier(Ok(report))),
         Outcome::View(view) => {
-            let (dir, reports) = (dir.clone(), Arc::clone(inbox));
+            let dir = dir.clone();
+            let reports = Arc::clone(inbox);
             let save = move || reports.push_report(Input::Applier(catching(|| view.save(&dir))));
             match spawn("raft-snapshot", save) {
                 Ok(thread) => snapshot_thread = Some(thread),

@@ -3,6 +3,7 @@
 use std::mem;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Condvar, Mutex, OnceLock};
+use std::thread::JoinHandle;
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -10,6 +11,7 @@ use futures_channel::oneshot;
 use raftring::raft_rs::Inbox;
 use raftring::{MemberId, Responder, Routes, Transport};
 
+use super::host::IS_OF_MEMBER;
 use super::status_waits::StatusWaits;
 use crate::apply::progress::Progress;
 use crate::error::{catching, lock};
@@ -19,7 +21,7 @@ use crate::group::view::View;
 use crate::wire::hello::Identity;
 use crate::{Config, Failure, Pending, StateMachine, Status};
 
-/// The shards that use the transport of a root group.
+/// What the root group passes on to the shards, which share its transport.
 pub(crate) trait ShardHooks: Send + Sync {
     /// Returns the responder if the request is for the root group.
     fn serve(&self, from: MemberId, request: &Bytes, responder: Responder) -> Option<Responder>;
@@ -33,9 +35,9 @@ pub(super) struct Shared<S: StateMachine> {
     pub(super) identity: Identity,
     pub(super) inbox: Arc<Inbox<Input<S>>>,
     pub(super) shared_reads: Arc<Mutex<SharedReads<S>>>,
-    /// For read rounds. It refers to this in turn, so it is set only while the raft thread has it.
+    /// Callers send read rounds through it. The transport refers to this struct in turn, so it is set only while the raft thread runs.
     pub(super) transport: Mutex<Option<Transport>>,
-    /// Serves all paths but that of the hello.
+    /// These routes serve all paths except the hello.
     pub(super) routes: Arc<dyn Routes>,
     pub(super) shard_hooks: Option<Arc<dyn ShardHooks>>,
     /// The node's time counts from here.
@@ -44,7 +46,7 @@ pub(super) struct Shared<S: StateMachine> {
     pub(super) changed: Condvar,
     pub(super) status_waits: StatusWaits,
     pub(super) progress: Arc<Progress>,
-    /// Says how much room is needed, once a snapshot has not fit on the disk.
+    /// The message about the first received snapshot that did not fit on the disk.
     pub(super) no_room: OnceLock<String>,
     /// The raft thread does not read the inbox any more.
     pub(super) has_exited: AtomicBool,
@@ -71,6 +73,23 @@ pub(super) fn log_failure(logger: &slog::Logger, result: &Result<(), Failure>) {
     });
 }
 
+/// The thread whose end is the end of a member. Only one handle of the member has it.
+pub(super) struct OwnedThread(JoinHandle<()>);
+
+impl OwnedThread {
+    pub(super) const fn new(thread: JoinHandle<()>) -> Self {
+        Self(thread)
+    }
+
+    /// A thread of a member does not wait, because the member may be waiting for that thread.
+    pub(super) fn join(self) {
+        if !IS_OF_MEMBER.get() {
+            let _ = self.0.join();
+        }
+    }
+}
+
+/// How a member has ended, and the callers that wait for that.
 #[derive(Default)]
 pub(super) struct End {
     pub(super) result: Option<Result<(), Failure>>,
@@ -92,9 +111,12 @@ impl End {
     /// Callers are woken after the lock is released.
     pub(super) fn finish(end: &Mutex<Self>, result: Result<(), Failure>) {
         let mut end = lock(end);
+        assert!(end.result.is_none(), "the member has ended twice");
         end.result = Some(result.clone());
         let waiting = mem::take(&mut end.waiting);
         drop(end);
-        waiting.into_iter().for_each(|sender| _ = sender.send(result.clone()));
+        for sender in waiting {
+            let _ = sender.send(result.clone());
+        }
     }
 }

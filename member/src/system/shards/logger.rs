@@ -7,7 +7,7 @@ use slog::{Drain, Level, Logger, Never, OwnedKVList, Record, RecordStatic};
 
 use crate::error::lock;
 
-/// So many warnings of all shards are logged in an interval. The next line says how many were left out.
+/// All shards together log at most this many warnings in an interval. The next line says how many were left out.
 const WARNINGS_MAX: u32 = 16;
 const INTERVAL: Duration = Duration::from_secs(60);
 
@@ -38,7 +38,7 @@ impl ShardLoggers {
 }
 
 impl Quota {
-    /// Returns how many warnings were left out before this one, or `None` if it is too.
+    /// Returns how many warnings were left out before this one, or `None` if this warning must be left out too.
     fn admit(&mut self, now: Instant) -> Option<u32> {
         let mut left_out = 0;
         if now >= self.since + INTERVAL {

@@ -1,19 +1,19 @@
-//! Runs shards with real threads. Their number does not depend on that of the shards.
+//! Runs shards with real threads. `crate::shards` makes all decisions. The number of threads does not depend on the number of shards.
 //!
 //! | thread | work |
 //! |---|---|
-//! | `raft-shards`, one for four CPUs | the nodes |
+//! | `raft-shards`, one for four CPUs | one worker each, with the nodes of its shards |
 //! | `raft-save` | the journal |
 //! | `raft-logs` | the own logs, and opening snapshot files |
 //! | `raft-state`, one for each CPU | the state machines; more while some hang |
-//! | `raft-snapshot`, two | frozen views; likewise |
-//! | `raft-table` | the coordinator, and the stop of all others |
+//! | `raft-snapshot`, two | frozen views; more while some hang |
+//! | `raft-table` | the supervisor, and the start and the stop of all other threads |
 
 mod appliers;
 mod disk_threads;
 mod logger;
+mod main_thread;
 mod pool;
 mod raft_thread;
-mod router;
 pub(crate) mod running;
-mod supervisor;
+mod runtime;

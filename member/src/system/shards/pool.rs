@@ -17,7 +17,7 @@ pub(super) type Task = Box<dyn FnOnce() + Send>;
 pub(super) struct PoolSize {
     pub(super) usual: usize,
     pub(super) most: usize,
-    /// It doubles after so many ticks in which no task has begun.
+    /// The pool doubles after this many ticks in which tasks wait and none begins.
     pub(super) patience_ticks: usize,
 }
 
@@ -33,7 +33,7 @@ pub(super) struct Pool {
 struct PoolState {
     queue: VecDeque<Task>,
     threads: usize,
-    /// Those that wait for a task.
+    /// The number of threads that wait for a task.
     idle: usize,
     /// The ticks since a task last began, or since the queue was last empty.
     stuck_ticks: usize,
@@ -88,8 +88,11 @@ impl Pool {
     fn grow(self: &Arc<Self>, state: &mut PoolState, more: usize) {
         for _ in 0..more {
             let pool = Arc::clone(self);
-            state.threads += usize::from(spawn(self.name, move || pool.work()).is_ok());
+            if spawn(self.name, move || pool.work()).is_ok() {
+                state.threads += 1;
+            }
         }
+        assert!(state.threads <= self.size.most, "the pool has {} threads", state.threads);
     }
 
     fn work(&self) {
@@ -102,13 +105,14 @@ impl Pool {
         }
     }
 
-    /// `None` if the thread must exit. It no longer counts then.
+    /// Returns `None` if the calling thread must exit. The pool then no longer counts that thread.
     fn next_task(&self) -> Option<Task> {
-        let (mut state, mut has_timed_out) = (lock(&self.state), false);
+        let mut state = lock(&self.state);
+        let mut has_timed_out = false;
         loop {
             if let Some(task) = state.queue.pop_front() {
                 state.stuck_ticks = 0;
-                // This task may take long.
+                // This task may take long, so another thread takes the next one.
                 let wakes = state.idle > 0 && !state.queue.is_empty();
                 drop(state);
                 if wakes {
@@ -124,7 +128,8 @@ impl Pool {
             state.idle += 1;
             let (woken, wait) =
                 self.arrived.wait_timeout(state, IDLE_MAX).unwrap_or_else(PoisonError::into_inner);
-            (state, has_timed_out) = (woken, wait.timed_out());
+            state = woken;
+            has_timed_out = wait.timed_out();
             state.idle -= 1;
         }
     }

@@ -1,0 +1,197 @@
+//! The calls of the application at a member with shards: how each one is counted, and where it goes first.
+//!
+//! A write or a query goes straight to the worker of its shard. A call that changes the table first reads the root group, so that the
+//! supervisor decides it with a table and a membership that are no older than the call.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::edits::Edit;
+use super::evidence::OperatorProbe;
+use super::fencing::Fencing;
+use super::relay::ShardCall;
+use super::removals::Removal;
+use super::router::{Router, Signal};
+use super::table::Root;
+use super::traffic::ShardEvent;
+use crate::group::conf_change_requests::ConfChangeRequest;
+use crate::group::ports::Input;
+use crate::group::reads::Reader;
+use crate::group::view::View;
+use crate::group::waits::Wait;
+use crate::pending::{Calls, Reply};
+use crate::wire::relay::RelayedCall;
+use crate::{Error, Pending, Refusal, Sharded};
+
+/// This member's node in the root group. No method waits.
+pub(crate) trait RootGroup: Send + Sync {
+    /// Counts a call whose answer no caller awaits. Returns `None` if the root group is busy or has stopped.
+    fn begin_call(&self, bytes: usize) -> Option<Reply<()>>;
+    /// Passes a call that is already counted to the node.
+    fn push(&self, input: Input<Root>);
+    /// The last view, [amended](Router::amend) with the health of the shards.
+    fn view(&self) -> View;
+    /// The index of the last write that is applied.
+    fn applied(&self) -> u64;
+    fn announce_stop(&self);
+}
+
+/// A call that `Calls` has counted. Without a `Reply` it was refused.
+type NewCall<T> = (Option<Reply<T>>, Pending<T>);
+
+pub(crate) struct ShardCalls<S: Sharded> {
+    router: Arc<Router<S>>,
+    root: Arc<dyn RootGroup>,
+    all: Arc<Calls>,
+    /// The part of `all` that each shard may use.
+    by_shard: Vec<Arc<Calls>>,
+    /// Waits for the leadership have their own limit, so that an overload does not end the job of a leader.
+    waits: Arc<Calls>,
+}
+
+impl<S: Sharded> ShardCalls<S> {
+    pub(crate) fn new(router: Arc<Router<S>>, root: Arc<dyn RootGroup>) -> Self {
+        let all = Arc::<Calls>::default();
+        let by_shard = (0..router.registry().count()).map(|_| all.part()).collect();
+        Self { router, root, all, by_shard, waits: Arc::default() }
+    }
+
+    /// Tells the members of a process apart, so that a thread which waits for its own member is noticed.
+    pub(crate) fn address(&self) -> usize {
+        Arc::as_ptr(&self.router).addr()
+    }
+
+    /// Begins a call that changes nothing, for the replica at this member.
+    pub(crate) fn ask<T>(&self, shard: u16, input: impl FnOnce(Reply<T>) -> Input<S>) -> Pending<T> {
+        let call = self.by_shard[usize::from(shard)].begin(0, Refusal::Ended.into());
+        self.begin(call, |reply| self.router.push(shard, ShardEvent::Input(input(reply))))
+    }
+
+    pub(crate) fn wait_for<T>(&self, shard: u16, wait: impl FnOnce(Reply<T>) -> Wait) -> Pending<T> {
+        let call = self.waits.begin(0, Refusal::Ended.into());
+        self.begin(call, |reply| self.router.push(shard, ShardEvent::Input(Input::Wait(wait(reply)))))
+    }
+
+    /// Begins a write or a query. `term` is the term of a `write_in`.
+    ///
+    /// The id of a client is an index of the root group. An id that the root group has never given out is refused: a shard that later
+    /// forgot that client would also refuse all lower ids.
+    pub(crate) fn call(
+        &self,
+        shard: u16,
+        body: RelayedCall,
+        is_query: bool,
+        term: Option<u64>,
+    ) -> Pending<Vec<u8>> {
+        let if_dropped = if is_query { Refusal::Ended.into() } else { Error::Unknown };
+        let call = self.by_shard[usize::from(shard)].begin(body.data.len(), if_dropped);
+        let unknown_client = body.client.filter(|client| *client > self.root.applied());
+        let event = move |reply| ShardEvent::Call(ShardCall { body, is_query, term, reply });
+        let Some(client) = unknown_client else {
+            return self.begin(call, |reply| self.router.push(shard, event(reply)));
+        };
+        self.after_root_read(call, move |router, root, reply| {
+            if client <= root.applied() {
+                router.push(shard, event(reply));
+            } else {
+                reply.send(Err(Refusal::UnknownClient.into()));
+            }
+        })
+    }
+
+    pub(crate) fn remove(&self, url: String) -> Pending<()> {
+        let call = self.all.begin(url.len(), Error::Unknown);
+        self.after_root_read(call, move |router, root, reply| match root.view().membership.id_at(&url) {
+            Some(member) => router.signal(Signal::Edit(Edit::Remove(Removal::new(member), reply))),
+            // Without a member at this URL, the call can only take an `allow` back.
+            None => root.push(Input::ConfChange(ConfChangeRequest::Remove, url, reply)),
+        })
+    }
+
+    pub(crate) fn cancel_removal(&self, url: String) -> Pending<()> {
+        let call = self.all.begin(url.len(), Error::Unknown);
+        self.after_root_read(call, move |router, root, reply| match root.view().membership.id_at(&url) {
+            Some(member) => router.signal(Signal::Edit(Edit::CancelRemoval(member, reply))),
+            None => reply.send(Err(Refusal::NotAMember.into())),
+        })
+    }
+
+    pub(crate) fn declare_lost(&self, urls: Vec<String>, probe: Option<OperatorProbe>) -> Pending<()> {
+        let call = self.all.begin(urls.iter().map(String::len).sum(), Error::Unknown);
+        self.after_root_read(call, move |router, root, reply| {
+            let membership = root.view().membership;
+            match urls.iter().map(|url| membership.id_at(url)).collect() {
+                Some(members) => {
+                    router.signal(Signal::Edit(Edit::Fence(Fencing::new(members, probe), reply)))
+                }
+                None => reply.send(Err(Refusal::NotAMember.into())),
+            }
+        })
+    }
+
+    /// Begins a change of the table that names no member.
+    pub(crate) fn edit<T: Send + 'static>(
+        &self,
+        edit: impl FnOnce(Reply<T>) -> Edit + Send + 'static,
+    ) -> Pending<T> {
+        let call = self.all.begin(0, Error::Unknown);
+        self.after_root_read(call, move |router, _, reply| router.signal(Signal::Edit(edit(reply))))
+    }
+
+    /// Runs `submit` on the root group's applier, once this member has applied all that the root group had committed at the call.
+    fn after_root_read<T: Send + 'static>(
+        &self,
+        call: NewCall<T>,
+        submit: impl FnOnce(&Router<S>, &dyn RootGroup, Reply<T>) + Send + 'static,
+    ) -> Pending<T> {
+        let router = Arc::clone(&self.router);
+        let root = Arc::clone(&self.root);
+        self.begin(call, |reply| {
+            let reader = Reader::State(Box::new(move |read| match read {
+                Ok(_) => submit(&router, &*root, reply),
+                Err(error) => reply.send(Err(error)),
+            }));
+            self.root.push(Input::Read(reader));
+        })
+    }
+
+    fn begin<T>(&self, (reply, pending): NewCall<T>, submit: impl FnOnce(Reply<T>)) -> Pending<T> {
+        if let Some(reply) = reply {
+            submit(reply);
+        }
+        pending.answered_by(self.address(), || Error::WouldDeadlock)
+    }
+
+    /// The view of a shard, in which the replicas have the present URLs of their members.
+    pub(crate) fn view(&self, shard: u16, now: Duration) -> View {
+        let config = self.router.config();
+        let root = self.root.view();
+        let replica = self.router.registry().replica(shard);
+        let has_failed = replica.has_failed();
+        let is_local = has_failed || replica.votes() || !config.is_spread();
+        let local = is_local.then(|| replica.view().cloned().unwrap_or_default());
+        drop(replica);
+
+        let from_reports = || self.router.health().view_from_afar(shard, &self.router.table(), config.tick());
+        let mut view = local.unwrap_or_else(from_reports);
+        for replica in Arc::make_mut(&mut view.membership).members.values_mut() {
+            let Some(member) = root.membership.members.get(&replica.home) else { continue };
+            for peer in view.peers.iter_mut().filter(|peer| peer.url == replica.url) {
+                peer.url.clone_from(&member.url);
+            }
+            replica.url.clone_from(&member.url);
+        }
+        view.has_stopped = has_failed || root.has_stopped;
+        let now = if view.has_stopped { Duration::MAX } else { now };
+        view.at(now)
+    }
+
+    /// Refuses all later calls, and begins a graceful stop.
+    pub(crate) fn stop(&self) {
+        if !self.all.is_closed() {
+            self.all.close();
+            self.waits.close();
+            self.router.signal(Signal::Stop);
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! What the threads of a member with shards share: their queues and their clock. The transport fills the queues from here.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed, Ordering::SeqCst};
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use raftring::raft_rs::Inbox;
+use raftring::{MemberId, Message, Origin, Raft, Responder, SinkError, SnapshotSink, SnapshotStatus};
+
+use crate::group::time::Now;
+use crate::group::view::View;
+use crate::shards::router::{Inboxes, Respond, Router, Signal};
+use crate::shards::traffic::{ShardEvent, WorkerInput};
+use crate::system::host::wall_clock;
+use crate::system::shared::ShardHooks;
+use crate::system::snapshots::Sinks;
+use crate::{Config, Refusal, Sharded};
+
+/// Limits the messages and batches that wait for one worker. The transport keeps further messages, and a batch is sent again.
+const QUEUED_BYTES_MAX: usize = 64 << 20;
+
+pub(super) struct Runtime<S: Sharded> {
+    pub(super) router: Arc<Router<S>>,
+    queues: Arc<Queues<S>>,
+    /// The time of the nodes counts from here.
+    began: Instant,
+    is_aborted: AtomicBool,
+}
+
+struct Queues<S: Sharded> {
+    workers: Vec<WorkerQueue<S>>,
+    signals: Sender<Signal>,
+}
+
+struct WorkerQueue<S: Sharded> {
+    inbox: Arc<Inbox<WorkerInput<S>>>,
+    /// The bytes from peers since the worker last began to wait.
+    queued_bytes: AtomicUsize,
+    has_exited: AtomicBool,
+}
+
+impl<S: Sharded> WorkerQueue<S> {
+    fn refuse_calls(&self) {
+        for input in self.inbox.wait(Instant::now()).tasks {
+            input.refuse(Refusal::Ended);
+        }
+    }
+}
+
+impl<S: Sharded> Inboxes<S> for Queues<S> {
+    fn worker_count(&self) -> usize {
+        self.workers.len()
+    }
+
+    fn push(&self, worker: usize, input: WorkerInput<S>) {
+        let queue = &self.workers[worker];
+        queue.inbox.push_report(input);
+        if queue.has_exited.load(SeqCst) {
+            queue.refuse_calls();
+        }
+    }
+
+    fn reserve(&self, worker: usize, bytes: usize) -> bool {
+        let queued = &self.workers[worker].queued_bytes;
+        let has_room = queued.load(Relaxed) < QUEUED_BYTES_MAX;
+        if has_room {
+            queued.fetch_add(bytes, Relaxed);
+        }
+        has_room
+    }
+
+    fn signal(&self, signal: Signal) -> Option<Signal> {
+        self.signals.send(signal).err().map(|unsent| unsent.0)
+    }
+}
+
+impl<S: Sharded> Runtime<S> {
+    /// Also returns the supervisor's queue.
+    pub(super) fn new(config: Config, volume_bytes: u64, workers: usize) -> (Arc<Self>, Receiver<Signal>) {
+        let (signals, receiver) = channel();
+        let queue =
+            |_| WorkerQueue { inbox: Arc::default(), queued_bytes: 0.into(), has_exited: false.into() };
+        let queues = Arc::new(Queues { workers: (0..workers).map(queue).collect(), signals });
+        let router = Router::new(config, volume_bytes, queues.clone());
+        (Arc::new(Self { router, queues, began: Instant::now(), is_aborted: false.into() }), receiver)
+    }
+
+    pub(super) fn now(&self) -> Now {
+        Now { wall: wall_clock(), elapsed: self.elapsed() }
+    }
+
+    pub(super) fn elapsed(&self) -> Duration {
+        self.began.elapsed()
+    }
+
+    pub(super) fn inbox(&self, worker: usize) -> &Arc<Inbox<WorkerInput<S>>> {
+        &self.queues.workers[worker].inbox
+    }
+
+    /// Returns all input of a worker. Without any it waits until the `deadline`, in the time of the nodes.
+    pub(super) fn wait(&self, worker: usize, deadline: Duration) -> Vec<WorkerInput<S>> {
+        let queue = &self.queues.workers[worker];
+        queue.queued_bytes.store(0, Relaxed);
+        queue.inbox.wait(self.began + deadline).tasks
+    }
+
+    /// Refuses the present and all later calls for a worker whose thread has exited.
+    pub(super) fn close(&self, worker: usize) {
+        let queue = &self.queues.workers[worker];
+        queue.has_exited.store(true, SeqCst);
+        queue.refuse_calls();
+    }
+
+    /// Makes the workers exit without finishing their calls.
+    pub(super) fn abort(&self) {
+        self.is_aborted.store(true, SeqCst);
+        for queue in &self.queues.workers {
+            queue.inbox.close();
+        }
+    }
+
+    pub(super) fn is_aborted(&self) -> bool {
+        self.is_aborted.load(SeqCst)
+    }
+}
+
+impl Respond for Responder {
+    fn respond(self, body: Bytes) {
+        Self::respond(self, body);
+    }
+}
+
+impl<S: Sharded> ShardHooks for Runtime<S> {
+    fn serve(&self, member: MemberId, request: &Bytes, responder: Responder) -> Option<Responder> {
+        self.router.serve(member.0, request, responder, self.elapsed())
+    }
+
+    fn report_refused(&self, member: MemberId) {
+        self.router.note_refused(member.0);
+    }
+
+    fn amend(&self, view: &mut View) {
+        self.router.amend(view, self.elapsed());
+    }
+}
+
+/// The end at which the transport delivers to one shard.
+pub(super) struct Mailbox<S: Sharded> {
+    pub(super) router: Arc<Router<S>>,
+    pub(super) shard: u16,
+    pub(super) sinks: Sinks,
+}
+
+impl<S: Sharded> Raft for Mailbox<S> {
+    fn process(&self, _: Origin, messages: &mut Vec<Message>) {
+        self.router.receive(self.shard, messages);
+    }
+
+    /// The transport removes only members, and never replicas.
+    fn is_id_removed(&self, _: MemberId) -> bool {
+        false
+    }
+
+    fn report_unreachable(&self, id: MemberId) {
+        self.router.push(self.shard, ShardEvent::Unreachable(id));
+    }
+
+    fn report_snapshot(&self, id: MemberId, status: SnapshotStatus) {
+        self.router.push(self.shard, ShardEvent::SnapshotSent(id, status));
+    }
+
+    fn snapshot_sink(&self, snapshot: &Message) -> Result<Box<dyn SnapshotSink>, SinkError> {
+        Ok(Box::new(self.sinks.open(snapshot.snapshot_index(), self.router.is_restoring(self.shard))?))
+    }
+}
