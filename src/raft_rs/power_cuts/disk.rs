@@ -1,9 +1,10 @@
 //! An in-memory disk that loses, tears and reorders writes that were not fsynced.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::rc::Rc;
 
+use super::directories::Directories;
 use super::random::Random;
 
 /// The unit of atomic writes. Real sectors have 512 bytes; with fewer, small records are torn too.
@@ -14,15 +15,15 @@ const SECTOR_BYTES: usize = 32;
 /// As on Linux, [`Disk::sync`] makes the bytes of a file durable, and [`Disk::sync_folder`] the directory
 /// entries. Of all other changes, a power cut keeps an arbitrary set of sectors of each file, and a prefix of
 /// the directory changes.
+///
+/// [`Disk::create_directory`] makes a subdirectory. Its entries are synced and lost independently of those of
+/// its parent, and it vanishes with all its files if its own entry is lost.
 #[derive(Clone, Debug, Default)]
-pub struct Disk(Rc<RefCell<Directory>>);
+pub struct Disk(Rc<RefCell<Volume>>);
 
 #[derive(Clone, Debug, Default)]
-struct Directory {
-    names: Names,
-    /// The durable directory entries, and their state after each change since.
-    durable_names: Names,
-    changed_names: Vec<Names>,
+struct Volume {
+    directories: Directories,
     files: Vec<File>,
     /// The member's clock in microseconds. It advances while the member waits for the disk.
     now: u64,
@@ -37,8 +38,6 @@ struct Directory {
     at_cut: Option<Box<Self>>,
 }
 
-type Names = BTreeMap<String, usize>;
-
 #[derive(Clone, Debug, Default)]
 struct File {
     bytes: Vec<u8>,
@@ -48,19 +47,32 @@ struct File {
 impl Disk {
     /// The contents of a file; `None` if it does not exist.
     pub fn read(&self, name: &str) -> Option<Vec<u8>> {
-        let directory = self.0.borrow();
-        Some(directory.files[*directory.names.get(name)?].bytes.clone())
+        let volume = self.0.borrow();
+        Some(volume.files[volume.directories.file(name)?].bytes.clone())
     }
 
     /// The size of a file; `None` if it does not exist.
     pub fn size(&self, name: &str) -> Option<usize> {
-        let directory = self.0.borrow();
-        Some(directory.files[*directory.names.get(name)?].bytes.len())
+        let volume = self.0.borrow();
+        Some(volume.files[volume.directories.file(name)?].bytes.len())
     }
 
-    /// The names of all files, in order.
+    /// The names of all files, in order. A file in a subdirectory has that directory's name in front.
     pub fn names(&self) -> Vec<String> {
-        self.0.borrow().names.keys().cloned().collect()
+        self.0.borrow().directories.all_files()
+    }
+
+    /// The entries of a subdirectory, in order; `None` if it does not exist. The name of a subdirectory ends
+    /// with `/`, and `""` stands for the data directory.
+    pub fn list(&self, directory: &str) -> Option<Vec<String>> {
+        self.0.borrow().directories.list(directory)
+    }
+
+    /// Creates a subdirectory, unless it exists. Its name must end with `/`.
+    pub fn create_directory(&self, name: &str) {
+        let mut volume = self.0.borrow_mut();
+        volume.directories.create(name);
+        volume.count_change();
     }
 
     /// Writes at an offset. Creates the file if it does not exist.
@@ -81,82 +93,79 @@ impl Disk {
         self.change(name, |file| file.resize(length, 0));
     }
 
-    /// Renames a file, replacing any file that has the new name. A name that ends with `/` stands for a
-    /// subdirectory: all files whose names begin with it are renamed in one step.
+    /// Renames a file within its directory, replacing any file that has the new name. A name that ends with `/`
+    /// stands for a subdirectory: all files whose names begin with it are renamed in one step.
     pub fn rename(&self, from: &str, to: &str) {
-        self.0.borrow_mut().change_names(|names| {
-            let is_renamed = |name: &&String| *name == from || from.ends_with('/') && name.starts_with(from);
-            for name in Vec::from_iter(names.keys().filter(is_renamed).cloned()) {
-                let file = names.remove(&name);
-                names.extend(file.map(|file| ([to, &name[from.len()..]].concat(), file)));
-            }
-        });
+        let mut volume = self.0.borrow_mut();
+        volume.directories.rename(from, to);
+        volume.count_change();
     }
 
-    /// Removes a file.
+    /// Removes a file, or a subdirectory with all its files.
     pub fn remove(&self, name: &str) {
-        self.0.borrow_mut().change_names(|names| _ = names.remove(name));
+        let mut volume = self.0.borrow_mut();
+        volume.directories.remove(name);
+        volume.count_change();
     }
 
     /// `fdatasync`: waits until the bytes of a file are durable, and until all asynchronous fsyncs have
     /// completed.
     pub fn sync(&self, name: &str) {
-        let mut directory = self.0.borrow_mut();
-        directory.wait_for_a_sync();
-        if let Some(&file) = directory.names.get(name) {
-            directory.files[file].durable = directory.files[file].bytes.clone();
+        let mut volume = self.0.borrow_mut();
+        volume.wait_for_a_sync();
+        if let Some(file) = volume.directories.file(name) {
+            volume.files[file].durable = volume.files[file].bytes.clone();
         }
     }
 
-    /// `fsync` of the directory: waits until the names of all files are durable.
+    /// `fsync` of the data directory: waits until its entries are durable.
     pub fn sync_folder(&self) {
-        let mut directory = self.0.borrow_mut();
-        directory.wait_for_a_sync();
-        directory.durable_names = directory.names.clone();
-        directory.changed_names.clear();
+        self.sync_directory("");
+    }
+
+    /// `fsync` of a subdirectory: waits until its entries are durable, but not its own name.
+    pub fn sync_directory(&self, name: &str) {
+        let mut volume = self.0.borrow_mut();
+        volume.wait_for_a_sync();
+        volume.directories.sync(name);
     }
 
     /// Starts an asynchronous [`Disk::sync`], as a dedicated thread would.
     pub fn begin_sync(&self, name: &str) {
-        let mut directory = self.0.borrow_mut();
-        let Some(&file) = directory.names.get(name) else { return };
+        let mut volume = self.0.borrow_mut();
+        let Some(file) = volume.directories.file(name) else { return };
         // Writes that arrive during an fsync share the next fsync (group commit).
-        let is_next_begun = directory.busy_until > directory.now + directory.sync_time;
+        let is_next_begun = volume.busy_until > volume.now + volume.sync_time;
         if !is_next_begun {
-            directory.busy_until = directory.busy_until.max(directory.now) + directory.sync_time;
+            volume.busy_until = volume.busy_until.max(volume.now) + volume.sync_time;
         }
-        let sync = (directory.busy_until, file, directory.files[file].bytes.clone());
-        directory.syncing.push_back(sync);
+        let sync = (volume.busy_until, file, volume.files[file].bytes.clone());
+        volume.syncing.push_back(sync);
     }
 
     /// How many asynchronous fsyncs have completed since the member started. With `all`, waits until all
     /// have.
     pub fn synced(&self, all: bool) -> u64 {
-        let mut directory = self.0.borrow_mut();
-        if let Some(&(end, ..)) = directory.syncing.back().filter(|_| all) {
-            directory.count_change();
-            directory.pass_to(end);
+        let mut volume = self.0.borrow_mut();
+        if let Some(&(end, ..)) = volume.syncing.back().filter(|_| all) {
+            volume.count_change();
+            volume.pass_to(end);
         }
-        directory.synced
+        volume.synced
     }
 
     fn change(&self, name: &str, change: impl FnOnce(&mut Vec<u8>)) {
-        let mut directory = self.0.borrow_mut();
-        if !directory.names.contains_key(name) {
-            let file = directory.files.len();
-            directory.files.push(File::default());
-            directory.change_names(|names| _ = names.insert(name.to_owned(), file));
-        }
-        let file = directory.names[name];
-        change(&mut directory.files[file].bytes);
-        directory.count_change();
+        let mut volume = self.0.borrow_mut();
+        let file = volume.directories.file(name).unwrap_or_else(|| volume.create_file(name));
+        change(&mut volume.files[file].bytes);
+        volume.count_change();
     }
 
     /// The member's clock, which is ahead of `now` if the member has waited for the disk.
     pub(super) fn pass_to(&self, now: u64) -> u64 {
-        let mut directory = self.0.borrow_mut();
-        directory.pass_to(now);
-        directory.now
+        let mut volume = self.0.borrow_mut();
+        volume.pass_to(now);
+        volume.now
     }
 
     pub(super) fn next_sync_end(&self) -> Option<u64> {
@@ -169,8 +178,8 @@ impl Disk {
 
     /// No fsync that starts from now on completes before this time.
     pub(super) fn hang_until(&self, time: u64) {
-        let mut directory = self.0.borrow_mut();
-        directory.busy_until = directory.busy_until.max(time);
+        let mut volume = self.0.borrow_mut();
+        volume.busy_until = volume.busy_until.max(time);
     }
 
     /// Makes the power fail within this many changes and fsyncs. What the member does after that has no
@@ -193,36 +202,33 @@ impl Disk {
 
     /// The disk after a power cut; without `random`, only what was fsynced.
     pub(super) fn after_cut(&self, mut random: Option<&mut Random>) -> Self {
-        let directory = self.0.borrow();
-        let directory = directory.at_cut.as_deref().unwrap_or(&directory);
-        let changes =
-            random.as_mut().map_or(0, |random| random.below(directory.changed_names.len() as u64 + 1));
-        let names = (changes as usize)
-            .checked_sub(1)
-            .map_or(&directory.durable_names, |last| &directory.changed_names[last]);
+        let volume = self.0.borrow();
+        let volume = volume.at_cut.as_deref().unwrap_or(&volume);
+        let kept_changes =
+            |changes: usize| random.as_mut().map_or(0, |random| random.below(changes as u64 + 1) as usize);
+        let (directories, kept_files) = volume.directories.after_cut(kept_changes);
         let keep = |file: &usize| {
-            let file = &directory.files[*file];
+            let file = &volume.files[*file];
             let bytes = random.as_mut().map_or_else(|| file.durable.clone(), |random| file.torn(random));
             File { durable: bytes.clone(), bytes }
         };
-        let files = names.values().map(keep).collect();
-        let names: Names = names.keys().cloned().zip(0..).collect();
-        let sync_time = directory.sync_time;
-        Self(Rc::new(RefCell::new(Directory {
-            durable_names: names.clone(),
-            names,
+        let files = kept_files.iter().map(keep).collect();
+        Self(Rc::new(RefCell::new(Volume {
+            directories,
             files,
-            sync_time,
-            ..Directory::default()
+            sync_time: volume.sync_time,
+            ..Volume::default()
         })))
     }
 }
 
-impl Directory {
-    fn change_names(&mut self, change: impl FnOnce(&mut Names)) {
-        change(&mut self.names);
-        self.changed_names.push(self.names.clone());
+impl Volume {
+    fn create_file(&mut self, name: &str) -> usize {
+        let file = self.files.len();
+        self.files.push(File::default());
+        self.directories.link(name, file);
         self.count_change();
+        file
     }
 
     fn count_change(&mut self) {
@@ -291,6 +297,34 @@ mod tests {
             logs.iter().any(|log| log.len() < 100)
                 && logs.iter().any(|log| log.get(64) == Some(&0) && log.ends_with(&[2]))
         );
+    }
+
+    #[test]
+    fn a_sync_of_one_directory_syncs_no_other() {
+        let is_durable = |disk: &Disk, name| !cuts(disk, name).contains(&None);
+        for [first, second] in [["", "a/"], ["a/", ""]] {
+            let disk = Disk::default();
+            disk.create_directory("a/");
+            disk.append("a/log", &[1]);
+            disk.sync_directory(first);
+            assert!(!is_durable(&disk, "a/log"), "only {first:?} is synced");
+            disk.sync_directory(second);
+            assert!(is_durable(&disk, "a/log"));
+        }
+    }
+
+    #[test]
+    fn a_file_stays_in_its_directory_whether_or_not_the_rename_of_that_survives() {
+        let disk = Disk::default();
+        disk.create_directory("a/");
+        disk.sync_folder();
+        disk.rename("a/", "b/");
+        disk.append("b/log", &[1]);
+        disk.sync_directory("b/");
+        let mut names = Vec::from_iter((0..20).map(|seed| disk.after_power_cut(seed).names()));
+        names.sort();
+        names.dedup();
+        assert_eq!(names, [["a/log"], ["b/log"]]);
     }
 
     #[test]

@@ -19,6 +19,7 @@
 //! | once the faults stop, all members apply every entry that any member has applied, and new writes | [`Broken::Stuck`] |
 //! | a member restarts from whatever a power cut leaves, and never fails | [`Broken::Member`] |
 
+mod directories;
 mod disk;
 mod random;
 mod watched;
