@@ -14,11 +14,11 @@ use crate::wal::segments::PROBE;
 #[derive(Clone, Default)]
 pub(crate) struct SimDir {
     pub(crate) disk: Disk,
-    /// What the names of a child's files begin with on that disk. A sync of any directory is one of all.
+    /// The path of this directory on that disk. It is empty for the data directory, and otherwise ends with a slash.
     pub(crate) prefix: Rc<str>,
     /// The next write fails.
     pub(crate) is_full: Rc<Cell<bool>>,
-    /// Other data leaves only so many bytes for the member's files.
+    /// Other data leaves only this many bytes for the member's files.
     pub(crate) capacity: Rc<Cell<Option<u64>>>,
     pub(crate) aside: Rc<Cell<u64>>,
     /// A write has failed, of another file than a snapshot. Only that may stop a member.
@@ -28,7 +28,7 @@ pub(crate) struct SimDir {
     /// The next write to the log stays in the page cache, and its sync fails.
     pub(crate) fails_sync: Rc<Cell<bool>>,
     pub(crate) only_cached: Rc<RefCell<Option<Cached>>>,
-    /// After so many changes and syncs all further ones fail without an effect, as if the process were killed.
+    /// After this many changes and syncs all further ones fail without an effect, as if the process were killed.
     pub(crate) changes_until_kill: Rc<Cell<Option<u64>>>,
 }
 
@@ -53,12 +53,29 @@ impl SimDir {
         Ok(())
     }
 
-    fn path(&self, name: &str) -> String {
+    /// The path of a file of this directory on the disk.
+    pub(crate) fn path(&self, name: &str) -> String {
         [&self.prefix, name].concat()
     }
 
-    fn paths_below(&self, prefix: &str) -> Vec<String> {
-        self.disk.names().into_iter().filter(|path| path.starts_with(prefix)).collect()
+    fn entries(&self) -> io::Result<Vec<String>> {
+        self.disk.list(&self.prefix).ok_or_else(|| io::ErrorKind::NotFound.into())
+    }
+
+    fn exists(&self) -> bool {
+        self.disk.list(&self.prefix).is_some()
+    }
+
+    /// Removes the files one by one, as `remove_dir_all` does, so a power cut may keep some.
+    fn remove_all(&self) -> io::Result<()> {
+        for entry in self.entries()? {
+            match entry.strip_suffix('/') {
+                Some(child) => self.child(child).remove_all()?,
+                None => self.disk.remove(&self.path(&entry)),
+            }
+        }
+        self.disk.remove(&self.prefix);
+        Ok(())
     }
 
     pub(crate) fn read(&self, name: &str) -> Option<Vec<u8>> {
@@ -78,19 +95,16 @@ impl Dir for SimDir {
     type File = SimFile;
 
     fn names(&self) -> io::Result<Vec<String>> {
-        let first_part = |path: &String| path[self.prefix.len()..].split('/').next().map(str::to_owned);
-        let mut names: Vec<_> = self.paths_below(&self.prefix).iter().filter_map(first_part).collect();
-        names.dedup();
-        names.retain(|name| !name.is_empty());
-        Ok(names)
+        Ok(self.entries()?.iter().map(|entry| entry.trim_end_matches('/').to_owned()).collect())
     }
 
     fn has(&self, name: &str) -> io::Result<bool> {
-        Ok([self.path(name), self.path(name) + "/"].iter().any(|path| self.disk.size(path).is_some()))
+        Ok(self.disk.size(&self.path(name)).is_some() || self.child(name).exists())
     }
 
     fn create(&self, name: &str) -> io::Result<SimFile> {
         self.begin_change()?;
+        self.entries()?;
         self.disk.set_len(&self.path(name), 0);
         self.open(name)
     }
@@ -102,7 +116,7 @@ impl Dir for SimDir {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.begin_change()?;
-        let slash = if self.disk.size(&self.child(from).prefix).is_some() { "/" } else { "" };
+        let slash = if self.child(from).exists() { "/" } else { "" };
         self.disk.rename(&(self.path(from) + slash), &(self.path(to) + slash));
         self.only_cached.borrow_mut().take_if(|cached| cached.name == self.path(from));
         Ok(())
@@ -119,21 +133,21 @@ impl Dir for SimDir {
         Self { prefix: (self.path(name) + "/").into(), ..self.clone() }
     }
 
-    /// An empty file with the name of the prefix stands for the directory.
     fn create_child(&self, name: &str) -> io::Result<Self> {
+        self.begin_change()?;
         let child = self.child(name);
-        child.create("").map(|_| child)
+        self.disk.create_directory(&child.prefix);
+        Ok(child)
     }
 
     fn remove_child(&self, name: &str) -> io::Result<()> {
         self.begin_change()?;
-        self.paths_below(&self.child(name).prefix).iter().rev().for_each(|path| self.disk.remove(path));
-        Ok(())
+        self.child(name).remove_all()
     }
 
     fn sync(&self) -> io::Result<()> {
         self.begin_change()?;
-        self.disk.sync_folder();
+        self.disk.sync_directory(&self.prefix);
         Ok(())
     }
 

@@ -1,21 +1,59 @@
-//! What goes wrong. Faults never destroy a majority, so the cluster must recover when they end.
+//! What goes wrong with machines, links and disks. Faults never destroy a majority, so the cluster must recover when they end.
 
-use raft::StateRole;
 use raftring::MemberId;
 
 use super::SimDir;
-use super::clients::begin;
-use super::history::List;
-use super::world::{Event, MACHINES, MS, World};
-use crate::group::conf_change_requests::ConfChangeRequest;
-use crate::group::ports::Input;
-use crate::limits::PROTOCOL;
-use crate::wire::command::Kind;
-use crate::wire::hello::Identity;
-use crate::wire::version::FIRST_PROTOCOL;
+use super::cluster::Cluster;
+use super::network::Cut;
+use super::world::{Event, MS, SECOND, World};
 
 const HOUR: i64 = 3_600_000_000;
 const YEAR: i64 = 8_760 * HOUR;
+
+/// `Own` stands for what only one kind of member has. A fault with a duration lasts until [`Strike::until`].
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Fault<Own> {
+    Kill,
+    /// The process is killed in the middle of its work on the disk.
+    KillSoon,
+    PowerCut,
+    /// The power fails in the middle of the work on the disk.
+    PowerCutSoon,
+    /// The power fails again while the next start repairs the files.
+    PowerCutTwice,
+    /// All machines lose their power at once, so only what is durable is left.
+    PowerCutOfAll,
+    FailedWrite,
+    FailedSync,
+    /// Other data fills the volume.
+    Crowded,
+    /// The volumes of a cluster are alike, and so fill up together.
+    AllCrowded,
+    CutOff,
+    Deaf,
+    Mute,
+    /// The machine loses its links to one or two others, in one direction or in both.
+    CutLinks,
+    NoLink,
+    /// A firewall refuses a dial to the leader of the own group, which runs.
+    RefusedDial,
+    Pause,
+    HungApplier,
+    HungDisk,
+    ClockJump,
+    /// The operator makes this machine the leader of the own group.
+    Transfer,
+    Own(Own),
+}
+
+/// The random parts of a fault.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Strike {
+    pub(super) at: usize,
+    pub(super) until: u64,
+    /// A small number, such as the changes of the disk before it fails.
+    pub(super) count: u64,
+}
 
 /// How a process ends.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -25,103 +63,111 @@ pub(super) enum End {
     LostDisk,
 }
 
-impl World<'_> {
-    pub(super) fn fault(&mut self) {
+/// The end of one process, with its random parts.
+#[derive(Clone, Copy)]
+pub(super) struct Ending {
+    pub(super) end: End,
+    /// A state machine with its own files keeps the writes that it has not synced.
+    pub(super) keeps_unsynced: bool,
+    pub(super) seed: u64,
+}
+
+impl<C: Cluster> World<'_, C> {
+    pub(super) fn inject_random_fault(&mut self) {
         let leader = self.leader().filter(|_| self.random(3) == 0);
-        let at = leader.unwrap_or_else(|| self.random(MACHINES as u64) as usize);
-        let (kind, until, changes) =
-            (self.random(40), self.now + self.random(3_000 * MS), 1 + self.random(30));
-        if self.is_broken(at) {
-            return;
-        }
-        let may_leave = self.lasting.is_none();
-        self.print(format_args!("fault {kind} at {at} until {until}"));
-        let machine = &mut self.machines[at];
-        match kind {
-            0 => self.end(at, End::Kill),
-            1 => self.end(at, End::PowerCut),
-            2 => (0..MACHINES).for_each(|at| self.end(at, End::PowerCut)),
-            3..=5 => machine.dir.disk.fail_after(Some(changes)),
-            6 => machine.dir.is_full.set(true),
-            7 => (machine.deaf_until, machine.mute_until) = (until, until),
-            8 => machine.deaf_until = until,
-            9 => machine.mute_until = until,
-            10 => machine.paused_until = until,
-            11 => machine.applier_until = until,
-            12 => machine.disk_until = until,
-            13 => {
-                machine.process.iter_mut().for_each(|process| process.mail.closed = true);
-                self.wake(at, Event::Turn, 0);
-            }
-            14 => machine.dir.fails_sync.set(true),
-            15 | 16 if may_leave && self.settled_voters() >= 3 => self.end(at, End::LostDisk),
-            17 if may_leave
-                && self.removed.is_none()
-                && self.settled_voters() >= 3 + usize::from(self.machines[at].config.votes) =>
-            {
-                self.removed = Some((at, self.now));
-                let operator = self.random(MACHINES as u64) as usize;
-                // An earlier release only marks the member.
-                if changes < 10 {
-                    self.order(operator, Kind::Remove, at);
-                } else {
-                    drop(self.order_removal(operator, ConfChangeRequest::Remove, at));
-                }
-            }
-            18 => self.machines[at].no_link_until = until,
-            19 | 20 => self.jump_clock(),
-            21 | 22 => self.break_for_good(),
-            23 if self.slow_link.is_some() => self.write_large(at),
-            24 => self.refuse_dial(at),
-            25 => self.damage_block(at, may_leave && self.settled_voters() >= 3),
-            26 | 27 => self.downgrade(at),
-            28..=30 => {
-                (0..MACHINES).filter(|other| *other != at || changes < 10).for_each(|at| self.upgrade(at))
-            }
-            31 => self.cut_segment(at, may_leave && self.settled_voters() >= 3),
-            32 | 33 => self.crowd(at, until),
-            // The volumes of a cluster are alike, and so fill up together.
-            34 => (0..MACHINES).for_each(|at| self.crowd(at, until)),
-            35..=37 => self.begin_move(at),
-            _ => self.transfer_leadership(at),
+        let at = leader.unwrap_or_else(|| self.random_machine());
+        let fault = self.draw_fault();
+        let strike = Strike { at, until: self.now + self.random(3 * SECOND), count: 1 + self.random(30) };
+        if C::admit_fault(self, strike) {
+            self.print(format_args!("{fault:?}, {strike:?}"));
+            self.inject(fault, strike);
         }
     }
 
-    /// The faults that have a duration still run out.
-    pub(super) fn stop_faults(&mut self) {
-        for machine in &mut self.machines {
-            machine.dir.disk.fail_after(None);
-            machine.dir.is_full.set(false);
-            machine.dir.fails_sync.set(false);
-            machine.clock_jump = 0;
+    fn draw_fault(&mut self) -> Fault<C::Fault> {
+        let faults = self.cluster.faults();
+        let mut lot = self.random(faults.iter().map(|(weight, _)| weight).sum());
+        for &(weight, fault) in faults {
+            match lot.checked_sub(weight) {
+                Some(rest) => lot = rest,
+                None => return fault,
+            }
+        }
+        unreachable!("the lot is below the sum of the weights")
+    }
+
+    pub(super) fn inject(&mut self, fault: Fault<C::Fault>, strike: Strike) {
+        let Strike { at, until, count } = strike;
+        let machine = &mut self.machines[at];
+        match fault {
+            Fault::Kill => self.end(at, End::Kill),
+            Fault::KillSoon => machine.dir.changes_until_kill.set(Some(count)),
+            Fault::PowerCut => self.end(at, End::PowerCut),
+            Fault::PowerCutSoon => machine.dir.disk.fail_after(Some(count)),
+            Fault::PowerCutTwice => {
+                self.end(at, End::PowerCut);
+                self.machines[at].dir.disk.fail_after(Some(count));
+            }
+            Fault::PowerCutOfAll => {
+                for at in 0..self.machines.len() {
+                    self.end(at, End::PowerCut);
+                }
+            }
+            Fault::FailedWrite => machine.dir.is_full.set(true),
+            Fault::FailedSync => machine.dir.fails_sync.set(true),
+            Fault::Crowded => self.crowd(at, until),
+            Fault::AllCrowded => {
+                for at in 0..self.machines.len() {
+                    self.crowd(at, until);
+                }
+            }
+            Fault::CutOff => machine.cut_off(until),
+            Fault::Deaf => machine.deaf_until = until,
+            Fault::Mute => machine.mute_until = until,
+            Fault::CutLinks => self.cut_links(at),
+            Fault::NoLink => machine.no_link_until = until,
+            Fault::RefusedDial => self.refuse_dial(at),
+            Fault::Pause => machine.paused_until = until,
+            Fault::HungApplier => machine.applier_until = until,
+            Fault::HungDisk => machine.disk_until = until,
+            Fault::ClockJump => self.jump_clock(),
+            Fault::Transfer => {
+                let operator = self.random_machine();
+                drop(self.transfer(operator, at));
+            }
+            Fault::Own(fault) => C::inject(self, fault, strike),
         }
     }
 
     /// Other data fills the volume, up to the reserve and room for a small snapshot.
     pub(super) fn crowd(&mut self, at: usize, until: u64) {
-        let room = self.random(4 << 10);
-        let machine = &mut self.machines[at];
-        machine.dir.capacity.set(Some(machine.dir.used_bytes() + machine.reserve() + room));
-        machine.crowded_until = machine.crowded_until.max(until);
+        let free_bytes = self.machines[at].reserve() + self.random(4 << 10);
+        self.machines[at].crowd(free_bytes, until);
     }
 
-    /// Restarts a member of the first release as one of this release.
-    pub(super) fn upgrade(&mut self, at: usize) {
-        if self.machines[at].config.protocol < PROTOCOL && !self.is_broken(at) {
-            self.end(at, End::Kill);
-            self.machines[at].config.protocol = PROTOCOL;
-            self.counts.upgrades += 1;
+    fn cut_links(&mut self, at: usize) {
+        let until = self.now + self.random(10 * SECOND);
+        for _ in 0..1 + self.random(2) {
+            let other = self.random_machine();
+            match self.random(4) {
+                _ if other == at => {}
+                0 => _ = self.network.cuts.insert((at, other), (Cut::Drops, until)),
+                1 => self.network.cut_pair(at, other, Cut::Refuses, until),
+                _ => self.network.cut_pair(at, other, Cut::Drops, until),
+            }
         }
     }
 
     fn jump_clock(&mut self) {
         let jump = [YEAR, HOUR, 0, -HOUR][self.random(4) as usize];
-        for at in (0..MACHINES).filter(|at| self.bad_clock.is_none_or(|bad| bad == *at)) {
-            self.machines[at].clock_jump = jump;
+        self.counts.clock_jumps += 1;
+        for (at, machine) in self.machines.iter_mut().enumerate() {
+            if self.bad_clock.is_none_or(|bad| bad == at) {
+                machine.clock_jump = jump;
+            }
         }
     }
 
-    /// A firewall refuses a dial to the leader, which runs.
     fn refuse_dial(&mut self, at: usize) {
         if let Some(leader) = self.leader() {
             let id = MemberId(self.process(leader).identity.id);
@@ -129,48 +175,21 @@ impl World<'_> {
         }
     }
 
-    pub(super) fn leader(&self) -> Option<usize> {
-        self.processes().find(|(_, process)| process.view().role == StateRole::Leader).map(|(at, _)| at)
-    }
-
-    fn transfer_leadership(&mut self, to: usize) {
-        let operator = self.random(MACHINES as u64) as usize;
-        self.input(operator, Input::Transfer(self.machines[to].config.url.clone(), begin().0));
-    }
-
-    /// How many voters run, if all members that run know that they have joined and that there is no other member; otherwise 0.
-    pub(super) fn settled_voters(&self) -> usize {
-        let count = self.processes().count();
-        let agree = self.processes().all(|(_, process)| {
-            let membership = &process.view().membership;
-            let has_joined = |Identity { id, url, .. }: &Identity| {
-                membership.has_joined(*id) && membership.id_at(url) == Some(*id)
-            };
-            let have_joined = self.processes().all(|(_, other)| has_joined(&other.identity));
-            have_joined
-                && membership.members.len() == count
-                && membership.members.values().all(|member| !member.is_leaving)
-        });
-        if agree { self.processes().filter(|(at, _)| self.machines[*at].config.votes).count() } else { 0 }
-    }
-
-    /// Ends a process, and starts it again later.
+    /// Ends a process, and starts another one later, unless the machine is switched off.
     pub(super) fn end(&mut self, at: usize, end: End) {
-        let (seed, life, keeps_state) = (self.random(u64::MAX), self.next_number(), self.random(4) > 0);
+        let seed = self.random(u64::MAX);
+        let life = self.next_number();
+        let keeps_unsynced = self.random(4) > 0;
         let machine = &mut self.machines[at];
         if !machine.was_started {
             return;
         }
         let end = if end == End::Kill && machine.dir.disk.has_failed() { End::PowerCut } else { end };
-        let id = machine.process.as_ref().map(|process| MemberId(process.identity.id));
-        let state = machine.process.take().and_then(|process| process.applier).map(|applier| applier.state);
-        if let Some(state) = state.filter(|state| state.kinds.has_own_disk && keeps_state) {
-            machine.state = state;
-        }
-        let synced = machine.state.synced.lock().expect("no panic").clone();
-        if synced.len() > machine.state.writes.len() {
-            machine.state.writes = synced;
-        }
+        let process = machine.process.take();
+        let id = process.as_ref().map(|process| MemberId(process.identity.id));
+        C::end(self, at, process, Ending { end, keeps_unsynced, seed });
+
+        let machine = &mut self.machines[at];
         match end {
             End::Kill => {}
             End::PowerCut => {
@@ -180,28 +199,34 @@ impl World<'_> {
             }
             End::LostDisk => {
                 machine.dir = SimDir::default();
-                machine.state = List::new(machine.state.kinds);
+                machine.id = None;
                 self.counts.lost_disks += 1;
-                // The operator may roll the member back, or try to.
-                if seed.is_multiple_of(3) && self.may_roll_back {
-                    machine.config.protocol = FIRST_PROTOCOL;
-                }
             }
         }
         machine.dir.has_failed_log.set(false);
-        machine.calls.clear();
-        machine.request = None;
+        machine.dir.changes_until_kill.set(None);
         machine.life = life;
+        machine.is_up = false;
         machine.discovery = None;
         machine.admission = None;
-        machine.due = [false; 4];
+        machine.due.clear();
+        machine.requests.clear();
         self.print(format_args!("{end:?} at {at}"));
-        for other in (0..MACHINES).filter(|other| *other != at) {
-            if let Some(id) = id.filter(|_| end == End::Kill && self.passes(at, other)) {
-                self.soon(self.latency, other, Event::DialRefused(id));
+        if let Some(id) = id.filter(|_| end == End::Kill) {
+            self.close_port(at, id);
+        }
+        let delay = [20 * MS, 200 * MS, 2 * SECOND][self.random(3) as usize];
+        self.soon(delay, at, Event::Start);
+    }
+
+    /// The other transports read what the process has sent, dial again, and are refused.
+    fn close_port(&mut self, at: usize, id: MemberId) {
+        for other in (0..self.machines.len()).filter(|other| *other != at) {
+            if self.passes(at, other) {
+                let time =
+                    self.now.max(self.network.drained_at(at, other)) + 1 + self.random(self.network.latency);
+                self.schedule(time, other, Event::DialRefused(id));
             }
         }
-        let delay = [20 * MS, 200 * MS, 2_000 * MS][self.random(3) as usize];
-        self.soon(delay, at, Event::Start);
     }
 }

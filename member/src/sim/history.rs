@@ -8,46 +8,9 @@ use std::time::UNIX_EPOCH;
 
 use super::Broken;
 use crate::apply::progress::Position;
+use crate::apply::work::Work;
+use crate::wire::command::Kind;
 use crate::{Entry, FrozenView, StateMachine};
-
-/// What all seeds have done.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(super) struct Counts {
-    pub(super) writes: u64,
-    /// Those that were answered with "applied before".
-    pub(super) repetitions: u64,
-    pub(super) unknown: u64,
-    pub(super) reads: u64,
-    /// Those that no raft thread has seen.
-    pub(super) round_messages: u64,
-    pub(super) packs: u64,
-    pub(super) upgrades: u64,
-    /// Writes that were refused because their term was over.
-    pub(super) fenced: u64,
-    pub(super) stops: u64,
-    pub(super) backups: u64,
-    /// Backups that were refused because their snapshot had failed.
-    pub(super) failed_backups: u64,
-    pub(super) restores: u64,
-    /// Starts that were refused after a failed restore.
-    pub(super) unrestored: u64,
-    pub(super) recoveries: u64,
-    pub(super) power_cuts: u64,
-    pub(super) snapshots: u64,
-    pub(super) lost_disks: u64,
-    pub(super) moves: u64,
-    pub(super) removals: u64,
-    pub(super) refused_removals: u64,
-    /// Snapshots that a leader has tried to send.
-    pub(super) transfers: u64,
-    pub(super) damaged_files: u64,
-    pub(super) damaged_blocks: u64,
-    pub(super) cut_segments: u64,
-    pub(super) migrations: u64,
-    /// Reads of entries from the disk, and checkpoints without a snapshot.
-    pub(super) fetches: u64,
-    pub(super) syncs: u64,
-}
 
 /// The id, the index, the time and the term of a write.
 pub(super) type Applied = [u64; 4];
@@ -115,6 +78,17 @@ impl List {
     pub(super) fn after_crash(&self) -> Self {
         let synced = self.synced.lock().expect("no panic").clone();
         Self { writes: synced, kinds: self.kinds, ..Self::default() }
+    }
+
+    /// A process has ended. `last` is its state, if that has kept the writes that it had not synced.
+    pub(super) fn survive(&mut self, last: Option<Self>) {
+        if let Some(last) = last.filter(|last| last.kinds.has_own_disk) {
+            *self = last;
+        }
+        let synced = self.synced.lock().expect("no panic").clone();
+        if synced.len() > self.writes.len() {
+            self.writes = synced;
+        }
     }
 
     fn try_step(&self, step: Step) -> io::Result<()> {
@@ -258,8 +232,22 @@ impl History {
         Ok(())
     }
 
+    /// Checks the entries that a state machine is about to apply. Returns how many of them are packs that no member has had before.
+    pub(super) fn entries<S: StateMachine>(&mut self, work: &[Work<S>]) -> Result<u64, Broken> {
+        let mut new_packs = 0;
+        for work in work {
+            if let Work::Apply(position, command, _) = work
+                && command.kind() != Kind::Gap
+            {
+                let is_new = self.entry(*position, command.count())?;
+                new_packs += u64::from(is_new && command.count() > 1);
+            }
+        }
+        Ok(new_packs)
+    }
+
     /// An entry has the same indexes at all members, and no other entry has them. Returns true for a new entry.
-    pub(super) fn entry(&mut self, at: Position, count: u64) -> Result<bool, Broken> {
+    fn entry(&mut self, at: Position, count: u64) -> Result<bool, Broken> {
         let is_new = self.entries.last_key_value().is_none_or(|(_, last)| *last < at.index);
         for index in at.write_index() + 1 - count..=at.write_index() {
             let known = self.entries.insert(index, at.index);
@@ -313,7 +301,7 @@ impl History {
         check(self.given.clients.insert(id), || format!("client id {id} is given out twice"))
     }
 
-    /// The history of a new cluster, which begins with so many of the writes. Its own have ids from `first_id` on.
+    /// The history of a new cluster, which begins with the first `count` writes. Its own have ids from `first_id` on.
     pub(super) fn continued(mut self, cluster: u64, count: usize, first_id: u64) -> Self {
         self.writes.truncate(count);
         Self {

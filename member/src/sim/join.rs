@@ -1,24 +1,17 @@
 //! Starts processes, and runs `Location`, `Discovery`, `Admission` and the announcements as `system/join.rs` does. Also the transport's dials.
 
-use std::time::Duration;
-
 use raft::StateRole;
 
-use super::faults::End;
-use super::history::{Counts, List};
+use super::SimDir;
+use super::cluster::Cluster;
 use super::process::Process;
-use super::scenarios::SECOND;
-use super::world::{Event, MACHINES, MS, World};
-use super::{Broken, SimDir, without};
+use super::world::{Event, MS, SECOND, World};
 use crate::cluster::admission::Admission;
 use crate::cluster::discovery::{ANNOUNCE_INTERVAL, Decision, Discovery, announced_urls};
-use crate::cluster::location::Location;
+use crate::cluster::location::{Location, pending_moves};
 use crate::cluster::open::{self, Start};
-use crate::cluster::recover::recover_in;
 use crate::group::ports::Input;
 use crate::limits::PROTOCOL;
-use crate::rules::Rule;
-use crate::wire::command::Kind;
 use crate::wire::hello::{self, Hello, Hellos};
 use crate::{Config, Failure, StateMachine as _};
 
@@ -28,17 +21,22 @@ const PAUSE: u64 = 100 * MS;
 const DIAL_INTERVAL: u64 = SECOND;
 const REFUSED_DIAL_INTERVAL: u64 = 10 * SECOND;
 
-impl World<'_> {
+impl<C: Cluster> World<'_, C> {
     pub(super) fn start(&mut self, at: usize) -> Result<(), Failure> {
         self.soon(MS, at, Event::Ask);
-        let (now, is_switch_unknown) = (self.elapsed(), self.random(2) == 0);
+        let now = self.elapsed();
+        let is_switch_unknown = self.random(2) == 0;
+        self.machines[at].was_started = true;
+        self.machines[at].is_up = true;
+        C::open(self, at)?;
         let machine = &mut self.machines[at];
-        machine.was_started = true;
-        machine.state.fails = machine.fails;
-        match open::read_log(&machine.dir, &machine.config, machine.state.reopen().applied())? {
+        let dir = machine.group_dir();
+        let state = C::new_state(machine);
+        match open::read_log(&dir, &machine.config, state.applied())? {
             Some(log) => {
-                let mut start = Start::resume(&machine.dir, &machine.config, log, machine.state.reopen())?;
-                let (config, location) = (machine.config.clone(), Location::of(&start.log)?);
+                let config = machine.config.clone();
+                let mut start = Start::resume(&dir, &config, log, state)?;
+                let location = Location::of(&start.log)?;
                 let answers = self.ask_all(at, &location.urls_to_ask(&config), None);
                 location.settle(&config, &mut start, &answers)?;
                 let identity = &start.log.manifest.base.identity;
@@ -63,15 +61,17 @@ impl World<'_> {
     fn run_process(
         &mut self,
         at: usize,
-        start: Start<List, SimDir>,
+        start: Start<C::State, SimDir>,
         found: Option<Hello>,
     ) -> Result<(), Failure> {
         let now = self.elapsed();
         let machine = &mut self.machines[at];
-        let process = Process::start(&machine.config, &machine.dir, start, machine.clocks(self.now))?;
+        let process = Process::start(&machine.config, &machine.group_dir(), start, machine.clocks(self.now))?;
         machine.admission = Some(Admission::new(process.identity.clone(), found, now));
+        machine.id = Some(process.identity.id);
         machine.process = Some(process);
         machine.dir.left_by_snapshot.take();
+        C::note_turn(self, at);
         self.soon(MS, at, Event::Timer);
         Ok(())
     }
@@ -81,22 +81,28 @@ impl World<'_> {
         if self.machines[at].discovery.is_some() {
             return self.find_cluster(at);
         }
-        (0..MACHINES).filter(|other| *other != at).for_each(|other| self.dial(at, other));
+        for other in (0..self.machines.len()).filter(|other| *other != at) {
+            self.dial(at, other);
+        }
         self.reach_moving(at);
         self.machines[at].admission.take().map_or(Ok(()), |admission| self.become_voter(at, admission))
     }
 
     fn find_cluster(&mut self, at: usize) -> Result<(), Failure> {
         let machine = &self.machines[at];
-        let (config, dir, state) = (machine.config.clone(), machine.dir.clone(), machine.state.reopen());
+        let config = machine.config.clone();
+        let dir = machine.group_dir();
+        let state = C::new_state(machine);
         let answers = self.ask_all(at, &config.members, None);
-        if let Some(url) = self.machines[at].discovery.as_ref().and_then(|it| it.doubted_url(&answers))
-            && let Some(hello) = self.ask_one(at, &url, None)
-        {
-            self.machines[at].discovery.iter_mut().for_each(|it| it.note_doubted(&hello));
+        let doubted =
+            self.machines[at].discovery.as_ref().and_then(|discovery| discovery.doubted_url(&answers));
+        let hello = doubted.and_then(|url| self.ask_one(at, &url, None));
+        let mut discovery = self.machines[at].discovery.take().expect("the process has no cluster");
+        if let Some(hello) = hello {
+            discovery.note_doubted(&hello);
         }
-        let mut discovery = self.machines[at].discovery.take().expect("it is new");
-        let (cluster, id) = (self.random(u64::MAX), self.random(u64::MAX));
+        let cluster = self.random(u64::MAX);
+        let id = self.random(u64::MAX);
         match discovery.decide(&answers, self.elapsed())? {
             Decision::Bootstrap => {
                 self.run_process(at, Start::bootstrap(&dir, &config, cluster, id, state)?, None)?
@@ -110,12 +116,16 @@ impl World<'_> {
     }
 
     fn become_voter(&mut self, at: usize, mut admission: Admission) -> Result<(), Failure> {
-        let (config, view) = (self.machines[at].config.clone(), self.process(at).view().clone());
+        let config = self.machines[at].config.clone();
+        let view = self.process(at).view().clone();
         let applied = view.progress.index();
         if admission.is_done(&view, applied) {
             for url in announced_urls(&view.membership) {
-                self.machine_at(url).into_iter().for_each(|to| self.soon(MS, at, Event::Announce(to)));
+                if let Some(to) = self.machine_at(url) {
+                    self.soon(MS, at, Event::Announce(to));
+                }
             }
+            C::note_admitted(self, at);
             return Ok(());
         }
         let awaited = self.ask_all(at, &Admission::awaited(&view), None);
@@ -129,7 +139,7 @@ impl World<'_> {
                     return Err(Failure::Format(String::new()));
                 }
                 if config.require_allow && self.random(8) == 0 {
-                    self.order(self.machine_at(&hello.url).expect("it has answered"), Kind::Allow, at);
+                    drop(self.allow(self.machine_at(&hello.url).expect("the member has answered"), at));
                 }
             }
             admission.note_responses(answers);
@@ -149,8 +159,10 @@ impl World<'_> {
     /// A new member refuses the dial of a member that has a peer at its URL. A removed member learns of its removal when it dials a
     /// member, or when a leader notifies it at its URL.
     fn dial(&mut self, at: usize, other: usize) {
-        let (own, machine) = (self.machines[at].process.as_ref().expect("it runs"), &self.machines[other]);
-        let (id, view) = (own.identity.id, own.view());
+        let own = self.machines[at].process.as_ref().expect("the process runs");
+        let machine = &self.machines[other];
+        let id = own.identity.id;
+        let view = own.view();
         let contacts = self.machines[at].admission.as_ref().and_then(|admission| admission.contacts(&view));
         let has_peer = view.membership.id_at(&machine.config.url).is_some()
             || contacts.is_some_and(|contacts| contacts.values().any(|url| *url == machine.config.url));
@@ -161,17 +173,34 @@ impl World<'_> {
                 other.role == StateRole::Leader && other.membership.departed.iter().any(|it| it.id == id);
             other.membership.removed.contains(&id) && dials || is_notified
         });
-        let is_due = has_peer && self.now >= own.next_dials[other];
+        let is_due = has_peer && own.next_dials.get(&other).is_none_or(|time| self.now >= *time);
         drop(view);
         if is_removed && self.passes(other, at) {
             self.input(at, Input::Removed);
         }
         if is_due {
-            let (is_refused, now) =
-                (self.machines[other].discovery.is_some() && self.passes(at, other), self.elapsed());
-            self.machines[other].discovery.iter_mut().filter(|_| is_refused).for_each(|it| it.note_dial(now));
-            self.process(at).next_dials[other] =
-                self.now + if is_refused { REFUSED_DIAL_INTERVAL } else { DIAL_INTERVAL };
+            let is_refused = self.machines[other].discovery.is_some() && self.passes(at, other);
+            let now = self.elapsed();
+            if is_refused && let Some(discovery) = &mut self.machines[other].discovery {
+                discovery.note_dial(now);
+            }
+            let next_dial = self.now + if is_refused { REFUSED_DIAL_INTERVAL } else { DIAL_INTERVAL };
+            self.process(at).next_dials.insert(other, next_dial);
+        }
+    }
+
+    /// Tells the members that run at a new URL that this one has reached them, as `system/notices.rs` does.
+    fn reach_moving(&mut self, at: usize) {
+        let own = self.process(at).identity.id;
+        let moves = pending_moves(&self.process(at).view().membership, own);
+        for (id, _, url) in moves {
+            let found = self
+                .processes()
+                .find(|(_, it)| it.identity.id == id && it.identity.url == url)
+                .map(|(to, _)| to);
+            if let Some(to) = found.filter(|to| !self.machines[*to].refuses_dials && self.passes(at, *to)) {
+                self.input(to, Input::Reached);
+            }
         }
     }
 
@@ -188,8 +217,10 @@ impl World<'_> {
 
     /// A request takes no time, and it or its response may be lost.
     fn ask_one(&mut self, at: usize, url: &str, form: Option<&str>) -> Option<Hello> {
-        let (to, now) = (self.machine_at(url).filter(|to| self.passes(at, *to))?, self.elapsed());
-        let (machine, form) = (&mut self.machines[to], form.unwrap_or_default());
+        let to = self.machine_at(url).filter(|to| self.passes(at, *to))?;
+        let now = self.elapsed();
+        let form = form.unwrap_or_default();
+        let machine = &mut self.machines[to];
         let hello = if let Some(discovery) = &mut machine.discovery {
             discovery.note_form(form, now);
             Hello::of_new(&machine.config)
@@ -204,94 +235,7 @@ impl World<'_> {
     }
 
     /// Of two machines with one URL in their settings, the URL leads to the first.
-    fn machine_at(&self, url: &str) -> Option<usize> {
+    pub(super) fn machine_at(&self, url: &str) -> Option<usize> {
         self.machines.iter().position(|machine| machine.config.url == url)
     }
-
-    const fn elapsed(&self) -> Duration {
-        Duration::from_micros(self.now)
-    }
-}
-
-/// The member that has joined later. No other lists it.
-const UNLISTED: usize = MACHINES - 1;
-
-/// The initial members lose their disks, and start at the same time. They must wait until the operator adds the unlisted member to
-/// their lists.
-fn initial_members_start_empty(seed: u64, recovers: bool) -> Result<(), Broken> {
-    let mut counts = Counts::default();
-    let mut world = World::calm(seed, 1 << 20, &mut counts);
-    world.run_until(|world| world.settled_voters() == MACHINES)?;
-    world.run_for(SECOND)?;
-    for at in 0..UNLISTED {
-        world.machines[at].is_off = true;
-        world.end(at, End::LostDisk);
-    }
-    if recovers {
-        let count = world.process(UNLISTED).applier.as_ref().map_or(0, |it| it.state.writes.len());
-        world.end(UNLISTED, End::Kill);
-        let (origin, machine) = (world.begin_cluster(count), &world.machines[UNLISTED]);
-        let recovered =
-            recover_in(&machine.dir, machine.config.url.clone(), origin, machine.config.log_bytes);
-        drop(recovered.map_err(|failure| failure.to_string())?);
-        world.may_be_alone = true;
-    }
-    // The dials have another phase in each run.
-    world.run_for(4 * SECOND + seed * 230 * MS)?;
-    for at in 0..UNLISTED {
-        world.machines[at].is_off = false;
-        world.soon(MS, at, Event::Start);
-    }
-    world.run_for(40 * SECOND)?;
-    assert!((0..UNLISTED).all(|at| world.machines[at].discovery.is_some()), "{}", world.describe());
-    if !recovers {
-        return Ok(());
-    }
-    for at in 0..UNLISTED {
-        let url = world.url(UNLISTED);
-        world.machines[at].config.members.insert(0, url);
-        world.end(at, End::Kill);
-    }
-    world.run_until_all_serve()
-}
-
-/// A process starts with a copy of a member's settings. Then that member is down for a while.
-fn settings_are_copied(seed: u64) -> Result<(), Broken> {
-    let mut counts = Counts::default();
-    let mut world = World::calm(seed, 1 << 20, &mut counts);
-    world.machines.iter_mut().for_each(|machine| machine.config.require_allow = false);
-    world.machines[UNLISTED].is_off = true;
-    world.run_until(|world| world.settled_voters() == UNLISTED)?;
-    world.machines[UNLISTED].config = world.machines[1].config.clone();
-    world.switch_on(UNLISTED);
-    world.run_for(3 * SECOND)?;
-    world.switch_off(1);
-    world.run_for(8 * SECOND)?;
-    world.switch_on(1);
-    world.run_for(5 * SECOND)
-}
-
-/// All runs pass with the rule, and one fails in this way without it.
-#[track_caller]
-pub(super) fn assert_needs(rule: Rule, expected: &str, scenario: impl Fn(u64) -> Result<(), Broken>) {
-    (0..4).for_each(|seed| assert_eq!(scenario(seed), Ok(()), "seed {seed}"));
-    let broken = (0..4).find_map(|seed| without(rule, || scenario(seed)).err());
-    assert!(broken.as_ref().is_some_and(|broken| broken.contains(expected)), "{rule:?}: {broken:?}");
-}
-
-#[test]
-fn the_dials_of_an_unlisted_member_prevent_a_second_cluster() {
-    for rule in [Rule::NewMemberListens, Rule::BootstrapWaitsForSilence] {
-        assert_needs(rule, "second cluster", |seed| initial_members_start_empty(seed, false));
-    }
-}
-
-#[test]
-fn the_announcements_of_a_recovered_member_prevent_a_second_cluster() {
-    assert_needs(Rule::RecoveryIsAnnounced, "second cluster", |seed| initial_members_start_empty(seed, true));
-}
-
-#[test]
-fn a_copy_of_its_settings_does_not_replace_a_member_that_restarts() {
-    assert_needs(Rule::TakenUrlIsNotUsed, &Failure::Removed.to_string(), settings_are_copied);
 }

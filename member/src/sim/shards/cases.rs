@@ -1,21 +1,21 @@
 //! Bugs that other multi-raft systems have had. Each case passes, and fails without its rule.
 
-use super::process::Thread;
-use super::world::{SECOND, Shape, Tally, World};
+use super::World;
+use super::run::Shape;
+use super::threads::Thread;
 use crate::Failure;
 use crate::disk::Dir as _;
-use crate::error::catching;
 use crate::group::resource_limits::ResourceLimits;
 use crate::limits::{Limits, limits};
 use crate::rules::Rule;
 use crate::shards::files;
-use crate::shards::traffic::WorkerInput;
+use crate::sim::Broken;
+use crate::sim::counts::Counts;
 use crate::sim::faults::End;
 use crate::sim::history::{Step, check};
-use crate::sim::liveness::FOR_EVER;
 use crate::sim::process::volume_bytes;
-use crate::sim::world::MS;
-use crate::sim::{Broken, without};
+use crate::sim::sweeps::{without, without_panic};
+use crate::sim::world::{FOR_EVER, MS, SECOND};
 use crate::wal::segments;
 
 pub(super) const SHARDS: u16 = 5;
@@ -31,14 +31,13 @@ pub(super) fn in_shape(
     seed: u64,
     case: impl FnOnce(&mut World<'_>) -> Result<(), Broken>,
 ) -> Result<(), Broken> {
-    let run = || {
+    without_panic(|| {
         Limits::SMALLEST.set();
-        let mut tally = Tally::default();
-        let mut world = World::calm(seed, shape, SHARDS, LOG_BYTES, &mut tally);
+        let mut counts = Counts::default();
+        let mut world = World::calm(seed, shape, SHARDS, LOG_BYTES, &mut counts);
         world.run_until_healthy()?;
         case(&mut world)
-    };
-    catching(|| Ok(run())).unwrap_or_else(|panic| Err(panic.to_string()))
+    })
 }
 
 #[track_caller]
@@ -53,8 +52,8 @@ fn assert_needs(rule: Rule, case: impl Fn(&mut World<'_>) -> Result<(), Broken>)
 #[ignore = "long"]
 fn an_idle_shard_and_one_that_hangs_do_not_pin_the_journal() {
     assert_needs(Rule::OldRecordsAreFlushed, |world| {
-        world.busy_shards = 2;
-        world.machines[0].hangs_until.insert(Thread::State(1), FOR_EVER);
+        world.cluster.busy_shards = 2;
+        world.machines[0].app.hangs_until.insert(Thread::State(1), FOR_EVER);
         world.run_for(20 * SECOND)?;
         world.repair()
     });
@@ -64,9 +63,9 @@ fn an_idle_shard_and_one_that_hangs_do_not_pin_the_journal() {
 #[ignore = "long"]
 fn shards_that_hang_share_one_budget() {
     assert_needs(Rule::BudgetIsShared, |world| {
-        world.machines[0].hangs_until.extend((0..SHARDS).map(|shard| (Thread::State(shard), FOR_EVER)));
+        world.machines[0].app.hangs_until.extend((0..SHARDS).map(|shard| (Thread::State(shard), FOR_EVER)));
         world.run_for(30 * SECOND)?;
-        let nodes = world.process(0).workers.iter_mut().flat_map(|(worker, _)| worker.nodes());
+        let nodes = world.member(0).workers.iter_mut().flat_map(|thread| thread.worker().nodes());
         let unapplied: u64 = nodes.map(|(_, node)| node.footprint().unapplied).sum();
         let budget = ResourceLimits::whole(LOG_BYTES, volume_bytes()).bytes.unapplied;
         check(unapplied < 2 * budget, || format!("{unapplied} bytes wait for the state machines"))?;
@@ -78,37 +77,31 @@ fn shards_that_hang_share_one_budget() {
 #[ignore = "long"]
 fn members_that_fill_their_disks_refuse_writes_and_still_serve_reads_and_restart() {
     assert_needs(Rule::BacklogKeepsItsRoom, |world| {
-        for machine in &mut world.machines[..3] {
-            machine.dir.capacity.set(Some(machine.dir.used_bytes() + 8 * LOG_BYTES));
-            // Such a state needs snapshots.
-            let appliers = machine
-                .process
-                .iter_mut()
-                .flat_map(|process| &mut process.states)
-                .flat_map(|it| &mut it.applier);
-            appliers
-                .map(|it| &mut it.state.0)
-                .chain(&mut machine.states)
-                .for_each(|state| state.kinds.syncs = false);
+        for at in 0..3 {
+            world.machines[at].crowd(8 * LOG_BYTES, FOR_EVER);
+            // A state that does not sync needs snapshots.
+            for shard in 0..SHARDS {
+                world.machines[at].app.states[usize::from(shard)].kinds.syncs = false;
+                world.state(at, shard).list().ok_or("a shard does not run")?.kinds.syncs = false;
+            }
         }
-        let lives = |world: &World<'_>| Vec::from_iter(world.machines.iter().map(|machine| machine.life));
-        let before = lives(world);
+        let before = world.lives();
         world.run_for(40 * SECOND)?;
-        check(lives(world) == before, || "a member has stopped".into())?;
-        let writes = world.tally.writes;
+        check(world.lives() == before, || "a member has stopped".into())?;
+        let writes = world.counts.writes;
         world.run_for(2 * SECOND)?;
-        check(world.tally.writes == writes, || "the disks are not full".into())?;
-        let reported = world.processes().filter(|(_, it)| it.cluster_health.health.is_disk_full).count();
+        check(world.counts.writes == writes, || "the disks are not full".into())?;
+        let reported = world.members().filter(|(_, it)| it.cluster_health.health.is_disk_full).count();
         check(reported >= 2, || format!("only {reported} members report a full disk"))?;
 
         (0..3).for_each(|at| world.end(at, End::PowerCut));
-        let (before, first) = (lives(world), world.next_number());
+        let (before, first) = (world.lives(), world.next_number());
         // The member whose disk was full first lacks entries.
         let readers = |world: &World<'_>, shard: usize| {
-            world.machines.iter().filter(|it| it.served[shard][1] > first).count()
+            world.machines.iter().filter(|it| it.app.served[shard][1] > first).count()
         };
         world.run_until(|world| (0..SHARDS.into()).all(|shard| readers(world, shard) >= 2))?;
-        check(lives(world) == before, || "a member has not started".into())?;
+        check(world.lives() == before, || "a member has not started".into())?;
         world.repair()
     });
 }
@@ -119,9 +112,10 @@ fn a_member_that_returns_under_load_gets_one_snapshot_of_each_shard_and_few_at_a
     assert_needs(Rule::SnapshotsAreRationed, |world| {
         world.switch_off(0);
         world.run_for(40 * SECOND)?;
-        world.snapshot_time = 500 * MS;
+        world.network.shard_snapshot_time = 500 * MS;
         world.repair()?;
-        let (most, all) = (world.processes().map(|(_, it)| it.most_transfers).max(), world.tally.transfers);
+        let (most, all) =
+            (world.members().map(|(_, it)| it.most_transfers).max(), world.counts.shard_transfers);
         check(most == Some(limits().snapshot_permits), || format!("{most:?} snapshots at a time"))?;
         check(all == u64::from(SHARDS), || format!("{all} snapshots"))
     });
@@ -131,12 +125,12 @@ fn a_member_that_returns_under_load_gets_one_snapshot_of_each_shard_and_few_at_a
 #[ignore = "long"]
 fn the_leaders_at_a_member_whose_journal_hangs_yield_before_a_write_finds_that_out() {
     assert_needs(Rule::HungJournalYields, |world| {
-        world.busy_shards = 0;
+        world.cluster.busy_shards = 0;
         world.run_for(SECOND)?;
-        world.machines[0].hangs_until.insert(Thread::Journal, FOR_EVER);
+        world.machines[0].app.hangs_until.insert(Thread::Journal, FOR_EVER);
         world.run_for(6 * SECOND)?;
         check(world.led()[1] + world.led()[2] == SHARDS, || format!("the leaders are {:?}", world.led()))?;
-        check(world.processes().all(|(_, it)| !it.cluster_health.can_lose_voter), || {
+        check(world.members().all(|(_, it)| !it.cluster_health.can_lose_voter), || {
             "it counts as healthy".into()
         })?;
         world.repair()
@@ -148,9 +142,9 @@ fn the_leaders_at_a_member_whose_journal_hangs_yield_before_a_write_finds_that_o
 fn the_others_serve_while_the_journal_or_the_own_logs_of_a_busy_member_hang() {
     for (seed, thread) in [(0, Thread::Journal), (1, Thread::Journal), (0, Thread::Logs), (1, Thread::Logs)] {
         let case = |world: &mut World<'_>| {
-            world.machines[0].hangs_until.insert(thread, FOR_EVER);
+            world.machines[0].app.hangs_until.insert(thread, FOR_EVER);
             world.run_for(30 * SECOND)?;
-            let nodes = world.process(0).workers.iter_mut().flat_map(|(worker, _)| worker.nodes());
+            let nodes = world.member(0).workers.iter_mut().flat_map(|thread| thread.worker().nodes());
             let cached: u64 = nodes.map(|(_, node)| node.footprint().cached).sum();
             check(cached < 8 * LOG_BYTES, || format!("{cached} bytes are in memory"))?;
             check(world.led()[0] == 0, || "it still leads".into())?;
@@ -169,17 +163,17 @@ fn a_rolling_restart_gives_no_shard_to_a_member_that_has_just_started() {
     assert_needs(Rule::PreferredReplicaWaits, |world| {
         for at in 0..3 {
             let life = world.machines[at].life;
-            world.broadcast(at, || WorkerInput::Stop);
+            world.stop(at);
             world.run_until(|world| world.machines[at].life != life)?;
             world.run_until_healthy()?;
             world.run_for(2 * SECOND)?;
             check(world.led()[at] == 0, || format!("the leaders are {:?}", world.led()))?;
         }
-        check(world.tally.unknown == 0, || "a write has an unknown outcome".into())?;
+        check(world.counts.unknown == 0, || "a write has an unknown outcome".into())?;
         world.run_until_leaders_are_even()?;
         world.run_for(30 * SECOND)?;
         let terms = |world: &mut World<'_>| {
-            Vec::from_iter((0..SHARDS).map(|it| Some(world.process(0).registry.replica(it).view()?.term)))
+            Vec::from_iter((0..SHARDS).map(|it| Some(world.member(0).registry.replica(it).view()?.term)))
         };
         let before = terms(world);
         world.run_for(60 * SECOND)?;
@@ -206,15 +200,15 @@ fn a_cluster_shrinks_to_one_member() {
 fn a_member_is_not_removed_before_a_majority_of_each_shard_knows_that() {
     assert_needs(Rule::ChangeIsSettled, |world| {
         world.run_for(SECOND)?;
-        let id = world.process(2).id;
+        let id = world.member(2).id;
         let shard =
             (0..SHARDS).find(|shard| world.homes_of(*shard)[0] == 0).ok_or("machine 0 leads no shard")?;
         world.remove(0, id);
-        world.run_until(|world| !world.root.table().shards[0].retired.is_empty())?;
+        world.run_until(|world| !world.cluster.root.table().shards[0].retired.is_empty())?;
         // This follower persists the removal, but its state machine does not get to it.
-        world.machines[1].hangs_until.insert(Thread::State(shard), world.now + 3 * SECOND);
+        world.machines[1].app.hangs_until.insert(Thread::State(shard), world.now + 3 * SECOND);
         world.run_for(2 * SECOND)?;
-        check(world.root.membership().members.contains_key(&id), || "it is removed".into())?;
+        check(world.cluster.root.membership().members.contains_key(&id), || "it is removed".into())?;
         world.run_until(|world| world.machines[2].is_off)
     });
 }
@@ -223,16 +217,16 @@ fn a_member_is_not_removed_before_a_majority_of_each_shard_knows_that() {
 #[ignore = "long"]
 fn an_own_log_that_has_lost_what_the_journal_gave_up_is_refused() {
     assert_needs(Rule::OwnLogIsChecked, |world| {
-        world.busy_shards = 1;
+        world.cluster.busy_shards = 1;
         world.run_for(20 * SECOND)?;
-        let dir = world.process(0).dir_of(SHARDS - 1);
+        let dir = world.state(0, SHARDS - 1).dir.clone();
         world.switch_off(0);
         // Damage to the last frame looks like a torn write.
         let names = segments::numbers(&dir).expect("names").into_iter().map(segments::name);
         let mut ends =
             names.filter_map(|name| Some((dir.read(&name)?.iter().rposition(|byte| *byte != 0)?, name)));
         let (end, name) = ends.next_back().ok_or("nothing was flushed")?;
-        dir.disk.write_at(&[&dir.prefix, &*name].concat(), end, &[0]);
+        dir.disk.write_at(&dir.path(&name), end, &[0]);
         let machine = &world.machines[0];
         let opened = files::open(&machine.dir, LOG_BYTES, machine.id);
         check(matches!(opened, Err(Failure::Damaged(_))), || "the damage is not noticed".into())
@@ -261,15 +255,17 @@ fn a_member_that_has_lost_one_of_its_directories_does_not_start() {
 #[ignore = "long"]
 fn a_state_machine_that_panics_at_all_members_stops_only_its_shard() {
     let case = |world: &mut World<'_>| {
-        (0..3).for_each(|at| world.machines[at].fails = Some((SHARDS - 1, Step::Apply)));
+        (0..3).for_each(|at| world.machines[at].app.fails = Some((SHARDS - 1, Step::Apply)));
         world.run_for(5 * SECOND)?;
         world.end(0, End::PowerCut);
         world.run_for(5 * SECOND)?;
         let first = world.next_number();
         world.run_until(|world| {
-            world.machines[..3].iter().all(|it| it.served[..4].as_flattened().iter().all(|it| *it > first))
+            world.machines[..3]
+                .iter()
+                .all(|it| it.app.served[..4].as_flattened().iter().all(|it| *it > first))
         })?;
-        check(world.processes().any(|(_, it)| it.cluster_health.health.failed == [SHARDS - 1]), || {
+        check(world.members().any(|(_, it)| it.cluster_health.health.failed == [SHARDS - 1]), || {
             "no member reports it".into()
         })?;
         world.repair()
@@ -286,7 +282,7 @@ fn the_survivors_of_a_kill_share_its_shards_without_waiting_for_the_election_tim
             let killed_at = world.now;
             world.switch_off(0);
             let leads = |world: &World<'_>, shard| {
-                world.processes().any(|(_, it)| {
+                world.members().any(|(_, it)| {
                     it.registry.replica(shard).view().is_some_and(|view| view.role == raft::StateRole::Leader)
                 })
             };

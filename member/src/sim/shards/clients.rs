@@ -2,161 +2,213 @@
 
 use std::mem;
 
+use super::World;
 use super::state::number_in;
-use super::world::World;
+use crate::apply::work::Caller;
 use crate::group::ports::Input;
 use crate::group::reads::Reader;
-use crate::shards::relay::ShardCall;
-use crate::shards::traffic::ShardEvent;
 use crate::sim::Broken;
-use crate::sim::clients::{begin, poll};
+use crate::sim::operator::{begin, poll};
+use crate::wire::command::{Command, Kind};
 use crate::wire::relay::RelayedCall;
-use crate::{Backup, Error, Pending, Refusal};
+use crate::{Backup, ClientId, Error, Pending, Refusal};
 
-/// The one client of `write_once`, which no shard knows at first.
-const CLIENT: u64 = 7;
-
-pub(super) enum Call {
-    Write(u64, Pending<Vec<u8>>),
-    /// Has its number, and how many writes had been seen before it.
-    Read(u64, usize, Pending<Vec<u8>>),
-    WriteOnce(u64, Pending<Vec<u8>>),
+pub(super) struct Call {
+    kind: CallKind,
+    /// The id of a write. A read has a number too, which orders it among all calls.
+    id: u64,
+    pending: Pending<Vec<u8>>,
 }
 
-/// Repeats each write, at any member and also while it waits, until it knows that it was applied. One counter serves all shards.
+#[derive(Clone, Copy)]
+enum CallKind {
+    Write,
+    WriteOnce,
+    /// The read must find this many writes, because a client had seen them before.
+    Read {
+        seen: usize,
+    },
+}
+
+/// A write that was answered before any history had it.
+#[derive(Debug)]
+pub(super) struct EarlyAnswer {
+    shard: u16,
+    id: u64,
+    /// `None` if the answer was "applied before".
+    position: Option<usize>,
+}
+
+/// The one client of `write_once`. It repeats each write, at any member and also while it waits, until it knows that it was applied.
 #[derive(Default)]
 pub(super) struct Repeater {
+    id: Option<ClientId>,
+    /// The call that asks the root group for that id.
+    new_id: Option<Pending<ClientId>>,
+    /// One counter serves all shards.
     number: u64,
-    /// The shard and the id of that write, until then.
+    /// The shard and the id of the write with that number, until it is known to be applied.
     write: Option<(u16, u64)>,
 }
 
 impl Repeater {
-    /// In a restored cluster the client goes on with its next number.
-    pub(super) const fn abandoned(&self) -> Self {
-        Self { number: self.number, write: None }
+    /// After a restore or a recovery the client goes on with its next number.
+    pub(super) const fn abandon_write(&mut self) {
+        self.write = None;
     }
 }
 
 impl World<'_> {
-    pub(super) fn call(&mut self, at: usize) {
-        if self.busy_shards == 0 || self.machines[at].process.is_none() {
+    pub(super) fn make_calls(&mut self, at: usize) {
+        if self.cluster.busy_shards == 0 || !self.is_running(at) {
             return;
         }
-        let shard = self.random(self.busy_shards.into()) as u16;
+        let shard = self.random(self.cluster.busy_shards.into()) as u16;
         match self.random(8) {
             0..2 => self.read(at, shard),
-            2 => self.repeat_write(at),
+            2 => self.repeat_write(at, shard),
             3 => {
-                let term = self.process(at).registry.replica(shard).view().map(|view| view.term);
+                let term = self.member(at).registry.replica(shard).view().map(|view| view.term);
                 self.write(at, shard, term.filter(|term| *term > 0));
             }
-            4 => (0..1 + self.random(6)).for_each(|_| self.write(at, shard, None)),
+            4 => {
+                for _ in 0..=self.random(6) {
+                    self.write(at, shard, None);
+                }
+            }
             _ => self.write(at, shard, None),
         }
     }
 
     pub(super) fn write(&mut self, at: usize, shard: u16, term: Option<u64>) {
-        let (id, (reply, pending)) = (self.next_number(), begin());
-        self.histories[usize::from(shard)].origins.insert(id, self.machines[at].life);
-        self.machines[at].calls.push((shard, Call::Write(id, pending)));
+        let id = self.next_number();
+        self.cluster.histories[usize::from(shard)].origins.insert(id, self.machines[at].life);
         let data = [id, term.unwrap_or(0)].map(u64::to_le_bytes).concat().into();
-        let body = RelayedCall { data, ..RelayedCall::default() };
-        self.deliver(at, shard, ShardEvent::Call(ShardCall { body, is_query: false, term, reply }));
+        self.begin_call(at, shard, CallKind::Write, id, RelayedCall { data, ..RelayedCall::default() }, term);
     }
 
-    fn repeat_write(&mut self, at: usize) {
-        if self.repeater.write.is_none() {
-            let write = Some((self.random(self.busy_shards.into()) as u16, self.next_number()));
-            self.repeater = Repeater { number: self.repeater.number + 1, write };
-        }
-        let (Repeater { number, write: Some((shard, id)) }, (reply, pending)) = (&self.repeater, begin())
-        else {
-            return;
+    /// A new write goes to `shard`, and a repeated write to the shard of its first call.
+    fn repeat_write(&mut self, at: usize, shard: u16) {
+        let Some(ClientId(client)) = self.cluster.repeater.id else { return self.ask_for_client_id(at) };
+        let next_id = self.next_number();
+        let repeater = &mut self.cluster.repeater;
+        repeater.number += u64::from(repeater.write.is_none());
+        let (shard, id) = *repeater.write.get_or_insert((shard, next_id));
+        let body = RelayedCall {
+            data: id.to_le_bytes().to_vec().into(),
+            client: Some(client),
+            number: repeater.number,
         };
-        let body =
-            RelayedCall { data: id.to_le_bytes().to_vec().into(), client: Some(CLIENT), number: *number };
-        self.machines[at].calls.push((*shard, Call::WriteOnce(*id, pending)));
-        self.deliver(at, *shard, ShardEvent::Call(ShardCall { body, is_query: false, term: None, reply }));
+        self.begin_call(at, shard, CallKind::WriteOnce, id, body, None);
+    }
+
+    fn ask_for_client_id(&mut self, at: usize) {
+        let repeater = &mut self.cluster.repeater;
+        match repeater.new_id.as_mut().map(poll) {
+            Some(None) => {}
+            Some(Some(Ok(id))) => repeater.id = Some(id),
+            Some(Some(Err(_))) | None => {
+                let (reply, pending) = begin();
+                repeater.new_id = Some(pending);
+                self.input(
+                    at,
+                    Input::Command(Command::new(Kind::NewClient, ""), None, Caller::NewClient(reply)),
+                );
+            }
+        }
     }
 
     fn read(&mut self, at: usize, shard: u16) {
-        let (number, (reply, pending)) = (self.next_number(), begin());
-        self.machines[at]
-            .calls
-            .push((shard, Call::Read(number, self.histories[usize::from(shard)].seen, pending)));
-        let call = ShardCall { body: RelayedCall::default(), is_query: true, term: None, reply };
-        self.deliver(at, shard, ShardEvent::Call(call));
+        let number = self.next_number();
+        let seen = self.cluster.histories[usize::from(shard)].seen;
+        self.begin_call(at, shard, CallKind::Read { seen }, number, RelayedCall::default(), None);
     }
 
+    fn begin_call(
+        &mut self,
+        at: usize,
+        shard: u16,
+        kind: CallKind,
+        id: u64,
+        body: RelayedCall,
+        term: Option<u64>,
+    ) {
+        let is_query = matches!(kind, CallKind::Read { .. });
+        let pending =
+            self.call_at(at, |calls| calls.call(shard, body, is_query, term)).expect("the shards run");
+        self.machines[at].app.calls.push((shard, Call { kind, id, pending }));
+    }
+
+    /// The backup fails if the shards of this machine do not run.
     pub(super) fn back_up(&mut self, at: usize, shard: u16) -> Pending<Backup> {
-        let (reply, pending) = begin();
-        self.input(at, shard, Input::Read(Reader::Backup(reply)));
-        pending
+        let backup = self.call_at(at, |calls| calls.ask(shard, |reply| Input::Read(Reader::Backup(reply))));
+        backup.unwrap_or_else(|| begin().1)
     }
 
     pub(super) fn check_answers(&mut self, at: usize) -> Result<(), Broken> {
-        let mut calls = mem::take(&mut self.machines[at].calls);
-        let mut result = Ok(());
-        calls.retain_mut(|(shard, call)| {
-            let (Call::Write(_, pending) | Call::Read(.., pending) | Call::WriteOnce(_, pending)) = call;
-            let Some(answer) = poll(pending) else { return true };
-            let answer = answer.map(|bytes| number_in(&bytes));
-            result =
-                mem::replace(&mut result, Ok(())).and_then(|()| self.check_answer(at, *shard, call, answer));
+        let mut answered = Vec::new();
+        self.machines[at].app.calls.retain_mut(|(shard, call)| {
+            let Some(answer) = poll(&mut call.pending) else { return true };
+            answered.push((*shard, call.kind, call.id, answer.map(|bytes| number_in(&bytes))));
             false
         });
-        self.machines[at].calls = calls;
-        result
+        for (shard, kind, id, answer) in answered {
+            self.check_answer(at, shard, kind, id, answer)?;
+        }
+        Ok(())
     }
 
     fn check_answer(
         &mut self,
         at: usize,
         shard: u16,
-        call: &Call,
+        kind: CallKind,
+        id: u64,
         answer: Result<usize, Error>,
     ) -> Result<(), Broken> {
         if let Err(error @ (Error::Unknown | Error::Refused(_))) = &answer
             && !matches!(error, Error::Refused(Refusal::Deposed | Refusal::OldNumber | Refusal::Leaving))
         {
             self.print(format_args!("a call of shard {shard} fails at {at}: {error}"));
-            self.tally.failed_calls += 1;
+            self.counts.failed_calls += 1;
         }
-        let (history, served) =
-            (&mut self.histories[usize::from(shard)], &mut self.machines[at].served[usize::from(shard)]);
-        match (call, answer) {
-            (Call::Write(id, _), Ok(position)) => {
+        let cluster = &mut self.cluster;
+        let history = &mut cluster.histories[usize::from(shard)];
+        let served = &mut self.machines[at].app.served[usize::from(shard)];
+        match (kind, answer) {
+            (CallKind::Write, Ok(position)) => {
                 history.seen = history.seen.max(position + 1);
-                self.early_answers.push((shard, *id, Some(position)));
-                served[0] = *id;
-                self.tally.writes += 1;
+                cluster.early_answers.push(EarlyAnswer { shard, id, position: Some(position) });
+                served[0] = id;
+                self.counts.writes += 1;
             }
-            (Call::Write(id, _), Err(Error::Refused(_))) => history.refused(*id)?,
-            (Call::Read(number, seen, _), Ok(found)) => {
-                history.read(found, *seen)?;
-                served[1] = *number;
-                self.tally.reads += 1;
+            (CallKind::Write, Err(Error::Refused(_))) => history.refused(id)?,
+            (CallKind::Read { seen }, Ok(found)) => {
+                history.read(found, seen)?;
+                served[1] = id;
+                self.counts.reads += 1;
             }
-            (Call::WriteOnce(id, _), answer @ (Ok(_) | Err(Error::AppliedBefore))) => {
-                self.tally.repetitions += u64::from(answer.is_err());
-                self.early_answers.push((shard, *id, answer.ok()));
-                self.repeater.write.take_if(|(_, open)| open == id);
+            (CallKind::WriteOnce, answer @ (Ok(_) | Err(Error::AppliedBefore))) => {
+                self.counts.repetitions += u64::from(answer.is_err());
+                cluster.early_answers.push(EarlyAnswer { shard, id, position: answer.ok() });
+                cluster.repeater.write.take_if(|(_, open)| *open == id);
             }
             (_, Err(Error::Refused(Refusal::UnknownClient))) => return Err("the client is unknown".into()),
-            (_, answer) => self.tally.unknown += u64::from(answer == Err(Error::Unknown)),
+            (_, answer) => self.counts.unknown += u64::from(answer == Err(Error::Unknown)),
         }
         self.check_early_answers()
     }
 
     /// A state machine that fails takes its list with it, so its last answers can be checked only when another replica has their writes.
     pub(super) fn check_early_answers(&mut self) -> Result<(), Broken> {
-        for (shard, id, position) in mem::take(&mut self.early_answers) {
-            let history = &mut self.histories[usize::from(shard)];
-            match position {
-                Some(position) if position < history.writes.len() => _ = history.answered(id, position)?,
-                None if history.applied_before(id).is_ok() => {}
-                _ => self.early_answers.push((shard, id, position)),
+        for answer in mem::take(&mut self.cluster.early_answers) {
+            let history = &mut self.cluster.histories[usize::from(answer.shard)];
+            match answer.position {
+                Some(position) if position < history.writes.len() => {
+                    _ = history.answered(answer.id, position)?
+                }
+                None if history.applied_before(answer.id).is_ok() => {}
+                _ => self.cluster.early_answers.push(answer),
             }
         }
         Ok(())

@@ -1,55 +1,93 @@
 //! The operator's calls that change the table, and the checks of their outcomes.
 
-use super::world::{REPLACE_AFTER, SECOND, World};
+use super::World;
+use super::run::REPLACE_AFTER;
 use crate::pending::Reply;
 use crate::shards::edits::Edit;
-use crate::shards::removals;
 use crate::sim::Broken;
-use crate::sim::clients::{begin, poll};
+use crate::sim::history::check;
+use crate::sim::operator::{POLL, poll};
+use crate::sim::world::SECOND;
 use crate::{Error, Pending, Refusal};
 
-/// The operator looks at a call this often, and for this long.
-const POLL: u64 = SECOND / 20;
+/// A removal waits for the replica moves, and a recovery for its witnesses.
 const CALL_TIME_MAX: u64 = 60 * SECOND;
 
-/// A call of `remove`, with its member.
-pub(super) type Removal = (u64, Result<Result<(), Error>, Pending<()>>);
+/// No random suspension is longer, unless a clock has jumped.
+const SUSPENSION_MAX: u64 = 10 * SECOND;
+
+/// A call of `remove`.
+pub(super) struct Removal {
+    pub(super) member: u64,
+    call: Pending<()>,
+    answer: Option<Result<(), Error>>,
+}
+
+impl Removal {
+    /// A cancelled removal has had an effect in between.
+    fn is_refused(&self) -> bool {
+        matches!(&self.answer, Some(Err(Error::Refused(refusal))) if *refusal != Refusal::Cancelled)
+    }
+}
 
 impl World<'_> {
-    /// The real calls read the root group first, so a member that is behind makes none.
-    pub(super) fn edit<T>(&mut self, at: usize, edit: impl FnOnce(Reply<T>) -> Edit) -> Option<Pending<T>> {
-        let (now, last, (reply, pending)) = (self.clocks().elapsed, self.root.states.len() - 1, begin());
-        let process = self.machines[at].process.as_mut().filter(|process| process.seen == last)?;
-        process.coordinator.edit(edit(reply), now);
-        Some(pending)
+    /// Returns `None` if the shards of this machine do not run.
+    pub(super) fn edit<T: Send + 'static>(
+        &mut self,
+        at: usize,
+        edit: impl FnOnce(Reply<T>) -> Edit + Send + 'static,
+    ) -> Option<Pending<T>> {
+        self.call_at(at, |calls| calls.edit(edit))
+    }
+
+    fn url_of_member(&self, member: u64) -> Option<String> {
+        Some(self.cluster.root.membership().members.get(&member)?.url.clone())
     }
 
     pub(super) fn remove(&mut self, at: usize, member: u64) {
-        let pending = self.edit(at, |reply| Edit::Remove(removals::Removal::new(member), reply));
-        self.removals.extend(pending.map(|pending| (member, Err(pending))));
+        if let Some(url) = self.url_of_member(member)
+            && let Some(call) = self.call_at(at, |calls| calls.remove(url))
+        {
+            self.cluster.removals.push(Removal { member, call, answer: None });
+        }
     }
 
     pub(super) fn cancel_removal(&mut self, at: usize, member: u64) {
-        drop(self.edit(at, |reply| Edit::CancelRemoval(member, reply)));
+        if let Some(url) = self.url_of_member(member) {
+            drop(self.call_at(at, |calls| calls.cancel_removal(url)));
+        }
+    }
+
+    fn begin_suspension(&mut self, at: usize, time: u64) -> Option<Pending<()>> {
+        let until = self.machines[at].clocks(self.now).wall + time;
+        self.edit(at, move |reply| Edit::Suspend(until, reply))
     }
 
     pub(super) fn suspend_moves(&mut self, at: usize, time: u64) {
-        let until = self.clocks().wall + time;
-        drop(self.edit(at, |reply| Edit::Suspend(until, reply)));
+        drop(self.begin_suspension(at, time));
     }
 
-    /// Suspends the moves until `release_moves`.
+    /// Suspends the replica moves until `release_moves`.
     pub(super) fn hold_moves(&mut self, at: usize) -> Result<(), Broken> {
-        let until = self.clocks().wall + 1_000 * SECOND;
-        let answer = self.call_until_answered(|world| world.edit(at, |reply| Edit::Suspend(until, reply)))?;
-        answer.map_err(|error| error.to_string())
+        let answer = self.call_until_answered(|world| world.begin_suspension(at, 1_000 * SECOND))?;
+        answer.map_err(|error| format!("the moves are not suspended: {error}"))
     }
 
-    pub(super) fn release_moves(&mut self) {
-        self.root.change_table(|table| table.suspended_until = 0);
+    pub(super) fn release_moves(&mut self) -> Result<(), Broken> {
+        self.change_table(|table| table.suspended_until = 0)
     }
 
-    /// Repeats `begin` until the member has the latest table.
+    /// A suspension ends by the clock of the member that was asked for it, so the operator resumes the moves if that clock was wrong.
+    pub(super) fn undo_long_suspension(&mut self) -> Result<(), Broken> {
+        if !self.is_spread() {
+            return Ok(());
+        }
+        self.run_until_served()?;
+        let latest = self.machines[0].clocks(self.now).wall + SUSPENSION_MAX;
+        if self.cluster.root.table().suspended_until > latest { self.release_moves() } else { Ok(()) }
+    }
+
+    /// Repeats `begin` until the shards of its machine run.
     pub(super) fn call_until_begun<T>(
         &mut self,
         mut begin: impl FnMut(&mut Self) -> Option<Pending<T>>,
@@ -64,15 +102,8 @@ impl World<'_> {
         Err(format!("a call of the operator cannot begin: {}", self.describe()))
     }
 
-    pub(super) fn await_answer<T>(&mut self, mut pending: Pending<T>) -> Result<Result<T, Error>, Broken> {
-        let deadline = self.now + CALL_TIME_MAX;
-        while self.now < deadline {
-            if let Some(answer) = poll(&mut pending) {
-                return Ok(answer);
-            }
-            self.run_for(POLL)?;
-        }
-        Err(format!("a call of the operator has no answer: {}", self.describe()))
+    pub(super) fn await_answer<T>(&mut self, mut call: Pending<T>) -> Result<Result<T, Error>, Broken> {
+        poll(&mut call).map_or_else(|| self.answer_within(CALL_TIME_MAX, call), Ok)
     }
 
     pub(super) fn call_until_answered<T>(
@@ -83,53 +114,51 @@ impl World<'_> {
         self.await_answer(pending)
     }
 
-    /// A removal that has succeeded is complete, and one that was refused has had no effect, unless it was cancelled.
+    /// A removal that has succeeded is complete, and one that was refused has had no effect.
     pub(super) fn check_removals(&mut self) -> Result<(), Broken> {
-        for (_, outcome) in &mut self.removals {
-            if let Some(answer) = outcome.as_mut().err().and_then(poll) {
-                *outcome = Ok(answer);
-            }
+        for removal in self.cluster.removals.iter_mut().filter(|removal| removal.answer.is_none()) {
+            removal.answer = poll(&mut removal.call);
         }
-        for (member, outcome) in &self.removals {
-            let is_refused = |(other, outcome): &Removal| {
-                other != member
-                    || matches!(outcome, Ok(Err(Error::Refused(refusal))) if *refusal != Refusal::Cancelled)
-            };
-            if matches!(outcome, Ok(Ok(()))) && self.root.membership().members.contains_key(member) {
-                return Err(format!("member {member} is removed, and still there"));
-            }
-            if self.removals.iter().all(is_refused)
-                && self.root.states.iter().any(|(table, _)| table.leaving.contains(member))
-            {
-                return Err(format!("the removal of member {member} was refused, and has begun"));
-            }
+        let removals = &self.cluster.removals;
+        let root = &self.cluster.root;
+        for Removal { member, answer, .. } in removals {
+            let is_there = root.membership().members.contains_key(member);
+            check(!(*answer == Some(Ok(())) && is_there), || {
+                format!("member {member} is removed, and still there")
+            })?;
+            let are_all_refused =
+                removals.iter().filter(|other| other.member == *member).all(Removal::is_refused);
+            let has_begun = root.tables().iter().any(|table| table.leaving.contains(member));
+            check(!(are_all_refused && has_begun), || {
+                format!("the removal of member {member} was refused, and has begun")
+            })?;
         }
         Ok(())
     }
 
     /// A member dies for good, and the others must take its replicas by themselves.
     pub(super) fn replace_member(&mut self) -> Result<(), Broken> {
-        let (at, count) = (self.homes_of(0)[0], self.root.membership().members.len());
-        if count <= self.shape.replicas.into() {
+        if self.cluster.root.membership().members.len() <= self.cluster.shape.replicas.into() {
             return Ok(());
         }
-        let id = self.process(at).id;
+        let at = self.homes_of(0)[0];
+        let id = self.member(at).id;
         self.switch_off(at);
         self.run_for(REPLACE_AFTER)?;
-        self.run_until(|world| {
-            world.root.table().shards.iter().flat_map(|row| row.listed()).all(|it| it.home != id)
-        })?;
+        self.run_until(|world| world.cluster.root.table().count_at(id) == 0)?;
         self.run_until_healthy()
     }
 
     /// Repeats the call while it is refused.
     pub(super) fn remove_until_gone(&mut self, caller: usize, at: usize) -> Result<(), Broken> {
-        let (id, mut tries) = (self.machines[at].id.ok_or("it is no member")?, 0..100);
-        while self.root.membership().members.contains_key(&id) {
-            tries.next().ok_or_else(|| format!("member {id} is not removed: {}", self.describe()))?;
+        let id = self.machines[at].id.ok_or("the machine has no member")?;
+        for _ in 0..100 {
+            if !self.cluster.root.membership().members.contains_key(&id) {
+                return Ok(());
+            }
             self.remove(caller, id);
             self.run_for(SECOND)?;
         }
-        Ok(())
+        Err(format!("member {id} is not removed: {}", self.describe()))
     }
 }

@@ -2,7 +2,8 @@
 
 use std::mem;
 
-use super::world::{Machine, URLS, World};
+use super::run::URLS;
+use super::{Machine, World};
 use crate::disk::Dir as _;
 use crate::shards::files::is_of_shard;
 use crate::sim::Broken;
@@ -11,36 +12,40 @@ use crate::sim::history::check;
 impl World<'_> {
     /// Until each member that runs has served a new write and a new read in each shard.
     pub(super) fn run_until_served(&mut self) -> Result<(), Broken> {
-        let (first, busy) = (self.next_number(), mem::replace(&mut self.busy_shards, self.shards));
+        let first = self.next_number();
+        let busy = mem::replace(&mut self.cluster.busy_shards, self.cluster.shard_count);
         let has_served =
-            |machine: &Machine| machine.served.as_flattened().iter().all(|number| *number > first);
+            |machine: &Machine| machine.app.served.as_flattened().iter().all(|number| *number > first);
         self.run_until(|world| world.machines.iter().all(|machine| machine.is_off || has_served(machine)))?;
-        self.busy_shards = busy;
+        self.cluster.busy_shards = busy;
         Ok(())
     }
 
     /// Until all machines that are switched on are members, serve, and report no trouble.
     pub(super) fn run_until_healthy(&mut self) -> Result<(), Broken> {
         self.run_until_served()?;
-        check(self.early_answers.is_empty(), || {
-            format!("answered writes are lost: {:?}", self.early_answers)
+        check(self.cluster.early_answers.is_empty(), || {
+            format!("answered writes are lost: {:?}", self.cluster.early_answers)
         })?;
         self.run_until(Self::is_healthy)
     }
 
     pub(super) fn is_healthy(&self) -> bool {
-        let (count, table) = (self.root.membership().members.len(), self.root.table());
+        let count = self.cluster.root.membership().members.len();
+        let table = self.cluster.root.table();
         let is_healthy = |machine: &Machine| {
-            machine.process.as_ref().is_some_and(|process| {
-                let health = &process.cluster_health.health;
+            machine.app.member().is_some_and(|member| {
+                let health = &member.cluster_health.health;
                 let lists = [&health.leaderless, &health.under_replicated, &health.failed, &health.moving];
                 let own =
-                    table.shards.iter().filter(|row| row.listed().any(|it| it.home == process.id)).count();
+                    table.shards.iter().filter(|row| row.listed().any(|it| it.home == member.id)).count();
                 let directories =
                     || machine.dir.names().expect("names").iter().filter(|it| is_of_shard(it)).count();
                 lists.iter().all(|it| it.is_empty())
-                    && (process.awaited, health.moves_left) == (0, 0)
-                    && process.cluster_health.can_lose_voter == (count >= 3)
+                    && member.start_wait.is_none()
+                    && member.awaited == 0
+                    && health.moves_left == 0
+                    && member.cluster_health.can_lose_voter == (count >= 3)
                     && (health.local.len(), directories()) == (own, own)
             })
         };
@@ -49,28 +54,29 @@ impl World<'_> {
 
     /// How many shards each machine leads.
     pub(super) fn led(&self) -> [u16; URLS.len()] {
-        let led = |machine: &Machine| Some(machine.process.as_ref()?.cluster_health.health.led);
+        let led = |machine: &Machine| Some(machine.app.member()?.cluster_health.health.led);
         std::array::from_fn(|at| self.machines.get(at).and_then(led).unwrap_or(0))
     }
 
     pub(super) fn run_until_leaders_are_even(&mut self) -> Result<(), Broken> {
-        let busy = mem::take(&mut self.busy_shards);
+        let busy = mem::take(&mut self.cluster.busy_shards);
         self.run_until(|world| {
-            let members = world.root.membership().members.len() as u16;
-            let led = world.processes().map(|(at, _)| world.led()[at]);
+            let members = world.cluster.root.membership().members.len() as u16;
+            let led = world.members().map(|(at, _)| world.led()[at]);
             // A member can lead only the shards that it has.
             let slack = u16::from(world.is_spread());
-            let share =
-                (world.shards / members).saturating_sub(slack)..=world.shards.div_ceil(members) + slack;
-            led.clone().sum::<u16>() == world.shards && led.clone().all(|led| share.contains(&led))
+            let share = (world.cluster.shard_count / members).saturating_sub(slack)
+                ..=world.cluster.shard_count.div_ceil(members) + slack;
+            led.clone().sum::<u16>() == world.cluster.shard_count
+                && led.clone().all(|led| share.contains(&led))
         })?;
-        self.busy_shards = busy;
+        self.cluster.busy_shards = busy;
         Ok(())
     }
 
     /// The machines with the replicas that the table wants for a shard.
     pub(super) fn homes_of(&self, shard: u16) -> Vec<usize> {
-        let replicas = self.root.table().row(shard).into_iter().flat_map(|row| &row.replicas);
+        let replicas = self.cluster.root.table().row(shard).into_iter().flat_map(|row| &row.replicas);
         replicas
             .filter_map(|replica| self.machines.iter().position(|it| it.id == Some(replica.home)))
             .collect()

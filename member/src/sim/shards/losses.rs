@@ -3,14 +3,12 @@
 use std::collections::BTreeSet;
 use std::mem;
 
-use super::network::Cut;
+use super::World;
+use super::run::URLS;
 use super::state::ShardList;
-use super::world::{SECOND, URLS, World};
 use crate::disk::Dir as _;
 use crate::shards::edits::Edit;
 use crate::shards::evidence::OperatorProbe;
-use crate::shards::fencing::Fencing;
-use crate::shards::files::set_all_aside;
 use crate::shards::names::replica_of;
 use crate::shards::recovery::Recovery;
 use crate::shards::set_aside;
@@ -18,7 +16,8 @@ use crate::shards::table::Table;
 use crate::sim::Broken;
 use crate::sim::faults::End;
 use crate::sim::history::{History, check};
-use crate::sim::liveness::FOR_EVER;
+use crate::sim::network::Cut;
+use crate::sim::world::{FOR_EVER, SECOND};
 use crate::{Error, Pending, RecoveredShard, Refusal};
 
 /// What a recovery may do, given what has really happened to the machines.
@@ -69,7 +68,7 @@ impl World<'_> {
         shard: u16,
         probe: Option<OperatorProbe>,
     ) -> Option<Pending<RecoveredShard>> {
-        self.edit(at, |reply| Edit::Recover(Recovery::new(shard, probe, reply)))
+        self.edit(at, move |reply| Edit::Recover(Recovery::new(shard, probe, reply)))
     }
 
     pub(super) fn recover(&mut self, at: usize, shard: u16) -> Result<Result<RecoveredShard, Error>, Broken> {
@@ -77,10 +76,13 @@ impl World<'_> {
     }
 
     pub(super) fn declare_lost(&mut self, at: usize, lost: &[usize]) -> Result<Result<(), Error>, Broken> {
-        let members = Vec::from_iter(lost.iter().filter_map(|at| self.root.membership().id_at(URLS[*at])));
-        let fence = |reply| Edit::Fence(Fencing::new(members.clone(), None), reply);
-        let answer = self.call_until_answered(|world| world.edit(at, fence))?;
-        let remaining = members.iter().filter(|id| self.root.membership().members.contains_key(id)).count();
+        let members =
+            Vec::from_iter(lost.iter().filter_map(|at| self.cluster.root.membership().id_at(URLS[*at])));
+        let urls = Vec::from_iter(lost.iter().map(|at| self.url(*at)));
+        let answer = self
+            .call_until_answered(|world| world.call_at(at, |calls| calls.declare_lost(urls.clone(), None)))?;
+        let remaining =
+            members.iter().filter(|id| self.cluster.root.membership().members.contains_key(id)).count();
         match answer {
             Ok(()) => check(remaining == 0, || "a member that was declared lost is still there".into())?,
             Err(Error::Refused(_)) => {
@@ -91,39 +93,39 @@ impl World<'_> {
         Ok(answer)
     }
 
-    /// Asks this member to recover a random shard, whatever the state of the cluster is. Returns false if it cannot begin a call now.
-    pub(super) fn recover_without_reason(&mut self, at: usize) -> bool {
-        let shard = self.random(self.shards.into()) as u16;
-        let Some(call) = self.begin_recovery(at, shard, None) else { return false };
-        self.losses.idle_calls.push(call);
-        true
+    /// Asks this member to recover a random shard, whatever the state of the cluster is.
+    pub(super) fn recover_without_reason(&mut self, at: usize) {
+        let shard = self.random(self.cluster.shard_count.into()) as u16;
+        if let Some(call) = self.begin_recovery(at, shard, None) {
+            self.cluster.losses.idle_calls.push(call);
+        }
     }
 
     /// Returns when all those calls have failed.
     pub(super) fn await_idle_recoveries(&mut self) -> Result<(), Broken> {
-        for call in mem::take(&mut self.losses.idle_calls) {
+        for call in mem::take(&mut self.cluster.losses.idle_calls) {
             let answer = self.await_answer(call)?;
             check(answer.is_err(), || format!("a shard that needs no recovery is recovered: {answer:?}"))?;
-            self.tally.refused_recoveries += 1;
+            self.counts.refused_recoveries += 1;
         }
         Ok(())
     }
 
-    /// Checks a table that the root group is about to commit.
+    /// Checks a table that no member has applied before.
     pub(super) fn check_recoveries(&mut self, next: &Table) -> Result<(), Broken> {
         for (row, shard) in next.shards.iter().zip(0..) {
             if row.recoveries.last().is_none_or(|record| record.version != next.version) {
                 continue;
             }
-            self.tally.recoveries += 1;
-            match self.losses.permit {
+            self.counts.recoveries += 1;
+            match self.cluster.losses.permit {
                 Permit::NoRecovery => {
                     return Err(format!("shard {shard} is alive, and is recovered: {}", self.describe()));
                 }
                 Permit::Lossless => {}
                 Permit::Lossy => {
-                    let history = mem::take(&mut self.histories[usize::from(shard)]);
-                    self.losses.former_histories.push((shard, history));
+                    let history = mem::take(&mut self.cluster.histories[usize::from(shard)]);
+                    self.cluster.losses.former_histories.push((shard, history));
                 }
             }
         }
@@ -140,7 +142,7 @@ impl World<'_> {
                 let is_cut =
                     if is_split { sides >> one & 1 != sides >> other & 1 } else { self.random(3) == 0 };
                 if is_cut {
-                    self.cut_pair(one, other, Cut::Drops, FOR_EVER);
+                    self.network.cut_pair(one, other, Cut::Drops, FOR_EVER);
                 }
             }
         }
@@ -155,7 +157,7 @@ impl World<'_> {
     /// True if the root group outlives the loss of a majority of shard 0.
     pub(super) fn can_lose_majority(&self) -> bool {
         let replicas = self.homes_of(0).len();
-        replicas >= 3 && self.root.membership().members.len() >= replicas + 2
+        replicas >= 3 && self.cluster.root.membership().members.len() >= replicas + 2
     }
 
     pub(super) fn lose_and_recover(&mut self) -> Result<(), Broken> {
@@ -165,7 +167,7 @@ impl World<'_> {
 
     /// Stops the clients, and returns when all replicas have all writes. The result lets the clients go on.
     pub(super) fn pause_clients(&mut self) -> Result<u16, Broken> {
-        let busy = mem::take(&mut self.busy_shards);
+        let busy = mem::take(&mut self.cluster.busy_shards);
         self.run_for(8 * SECOND)?;
         Ok(busy)
     }
@@ -183,8 +185,8 @@ impl World<'_> {
         for at in &dead {
             self.switch_off(*at);
         }
-        self.losses.permit = Permit::Lossless;
-        self.busy_shards = busy;
+        self.cluster.losses.permit = Permit::Lossless;
+        self.cluster.busy_shards = busy;
         Ok(Loss { dead, survivor, shards })
     }
 
@@ -193,7 +195,7 @@ impl World<'_> {
             let homes = self.homes_of(*shard);
             2 * homes.iter().filter(|at| dead.contains(at)).count() >= homes.len()
         };
-        (0..self.shards).filter(is_lost).collect()
+        (0..self.cluster.shard_count).filter(is_lost).collect()
     }
 
     /// Recovers the shards, through a power cut. Then one dead member may return with its old replicas, and the others are removed.
@@ -215,7 +217,7 @@ impl World<'_> {
 
     /// Repeats the call until the table has a recovery of this shard. An answer must agree with that table.
     pub(super) fn recover_until_done(&mut self, at: usize, shard: u16) -> Result<(), Broken> {
-        let count = |world: &Self| world.root.table().shards[usize::from(shard)].recoveries.len();
+        let count = |world: &Self| world.cluster.root.table().shards[usize::from(shard)].recoveries.len();
         let mut answers = Vec::new();
         while count(self) == 0 {
             check(answers.len() < 5, || {
@@ -258,7 +260,7 @@ impl World<'_> {
         self.switch_on(survivor);
         self.run_for(SECOND)?;
 
-        let running = Vec::from_iter(self.processes().map(|(at, _)| at));
+        let running = Vec::from_iter(self.members().map(|(at, _)| at));
         let caller = running[self.random(running.len() as u64) as usize];
         if death == Death::Unplugged {
             let answer = self.recover(caller, 0)?;
@@ -280,15 +282,15 @@ impl World<'_> {
     /// Switches a replica of shard 0 off while the shards go on, and then stops the clients. Returns a majority of the other replicas.
     pub(super) fn leave_behind(&mut self, behind: usize, misses_move: bool) -> Result<Vec<usize>, Broken> {
         self.hold_moves(behind)?;
-        self.run_until(|world| world.root.table().shards.iter().all(|row| !row.is_moving()))?;
+        self.run_until(|world| world.cluster.root.table().shards.iter().all(|row| !row.is_moving()))?;
         self.switch_off(behind);
         let homes = self.homes_of(0);
         if misses_move {
             let rank = homes.iter().position(|at| *at != behind).ok_or("no other replica")?;
             let to =
-                self.processes().map(|(at, _)| at).find(|at| !homes.contains(at)).ok_or("no other member")?;
-            self.move_replica(0, rank, to);
-            self.run_until(|world| !world.root.table().shards[0].is_moving())?;
+                self.members().map(|(at, _)| at).find(|at| !homes.contains(at)).ok_or("no other member")?;
+            self.move_replica(0, rank, to)?;
+            self.run_until(|world| !world.cluster.root.table().shards[0].is_moving())?;
         }
         self.run_until_served()?;
         self.pause_clients()?;
@@ -299,8 +301,8 @@ impl World<'_> {
     }
 
     pub(super) fn kill_for_good(&mut self, dead: &[usize], death: Death) {
-        self.losses.permit = Permit::Lossy;
-        self.repeater = self.repeater.abandoned();
+        self.cluster.losses.permit = Permit::Lossy;
+        self.cluster.repeater.abandon_write();
         for &at in dead {
             self.machines[at].is_off = true;
             match death {
@@ -308,7 +310,7 @@ impl World<'_> {
                 Death::DiskLost => self.end(at, End::LostDisk),
                 Death::Unplugged => {
                     self.end(at, End::PowerCut);
-                    self.cut_off(at, FOR_EVER);
+                    self.machines[at].cut_off(FOR_EVER);
                 }
             }
         }
@@ -317,28 +319,28 @@ impl World<'_> {
     /// Starts dead machines with the disks that they have, and returns when all replicas are in place again.
     pub(super) fn bring_back(&mut self, dead: &[usize]) -> Result<(), Broken> {
         for &at in dead {
-            self.cut_off(at, 0);
+            self.machines[at].cut_off(0);
             self.switch_on(at);
         }
         self.run_for(SECOND)?;
-        self.release_moves();
+        self.release_moves()?;
         self.run_until(Self::is_healthy)
     }
 
     /// Each write that was acknowledged before a recovery is in its shard, or in a replica that is set aside.
     pub(super) fn check_nothing_is_destroyed(&mut self) -> Result<(), Broken> {
-        let mut found = self.losses.salvaged.clone();
+        let mut found = self.cluster.losses.salvaged.clone();
         for at in 0..self.machines.len() {
             found.extend(self.read_set_aside(at)?);
             let names = set_aside::list(&self.machines[at].dir).map_err(|error| error.to_string())?;
             let reported =
-                self.machines[at].process.as_ref().map(|process| &process.cluster_health.health.set_aside);
+                self.machines[at].app.member().map(|member| &member.cluster_health.health.set_aside);
             check(reported.is_none_or(|it| *it == names), || {
                 format!("machine {at} does not report {names:?}")
             })?;
         }
-        found.extend(self.histories.iter().flat_map(|history| &history.writes).map(|[id, ..]| *id));
-        for (shard, history) in &self.losses.former_histories {
+        found.extend(self.cluster.histories.iter().flat_map(|history| &history.writes).map(|[id, ..]| *id));
+        for (shard, history) in &self.cluster.losses.former_histories {
             let destroyed =
                 history.writes[..history.seen].iter().filter(|[id, ..]| !found.contains(id)).count();
             check(destroyed == 0, || {
@@ -355,22 +357,19 @@ impl World<'_> {
         for name in set_aside::list(&machine.dir).map_err(|error| error.to_string())? {
             let replica = name.strip_prefix("set-aside-").and_then(replica_of).ok_or("a wrong name")?;
             let files =
-                machine.state_files.get(&replica).map(|state| state.after_crash()).unwrap_or_default();
+                machine.app.state_files.get(&replica).map(|state| state.after_crash()).unwrap_or_default();
             let state = set_aside::read_state(&machine.dir.child(&name), || Ok(ShardList(files)));
             let ShardList(list) = state.map_err(|failure| format!("{name}: {failure}"))?;
             ids.extend(list.writes.iter().map(|[id, ..]| *id));
-            self.tally.set_aside += 1;
+            self.counts.set_aside += 1;
         }
         Ok(ids)
     }
 
-    /// Does what a removed member does before it exits, and keeps the writes, because its machine gets an empty disk.
-    pub(super) fn salvage_removed(&mut self, at: usize, member: u64) -> Result<(), Broken> {
-        let machine = &self.machines[at];
-        set_all_aside(&machine.dir, machine.config.log_bytes, member)
-            .map_err(|failure| failure.to_string())?;
+    /// Keeps the writes that a removed member has set aside, because its machine gets an empty disk.
+    pub(super) fn salvage_removed(&mut self, at: usize) -> Result<(), Broken> {
         let ids = self.read_set_aside(at)?;
-        self.losses.salvaged.extend(ids);
+        self.cluster.losses.salvaged.extend(ids);
         Ok(())
     }
 }

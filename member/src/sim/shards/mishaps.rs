@@ -1,14 +1,13 @@
 //! Every operation against every mishap, in a cluster of three members with shards, and in one of five with spread shards.
 
+use super::World;
 use super::cases::in_shape;
-use super::process::Thread;
-use super::world::{REPLACE_AFTER, SECOND, Shape, World};
-use crate::shards::traffic::WorkerInput;
+use super::run::{REPLACE_AFTER, Shape};
+use super::threads::Thread;
 use crate::sim::Broken;
 use crate::sim::faults::End;
 use crate::sim::history::{Step, check};
-use crate::sim::liveness::FOR_EVER;
-use crate::sim::world::MS;
+use crate::sim::world::{FOR_EVER, MS, SECOND};
 use crate::{Backup, Pending};
 
 /// Machine 0 takes the call, and machine 2 is the target, unless the spare machine joins.
@@ -68,11 +67,9 @@ impl Mishap {
     ) -> Result<(), Broken> {
         match self {
             Self::Dead(at) => world.switch_off(at),
-            Self::DiskFull(at) => {
-                world.machines[at].dir.capacity.set(Some(world.machines[at].dir.used_bytes()))
-            }
-            Self::Hangs(at, thread) => _ = world.machines[at].hangs_until.insert(thread, FOR_EVER),
-            Self::Fails(at, step) => world.machines[at].fails = Some((0, step)),
+            Self::DiskFull(at) => world.machines[at].crowd(0, FOR_EVER),
+            Self::Hangs(at, thread) => _ = world.machines[at].app.hangs_until.insert(thread, FOR_EVER),
+            Self::Fails(at, step) => world.machines[at].app.fails = Some((0, step)),
             Self::Killed(..) | Self::Beside(_) => {}
         }
         begin(world)?;
@@ -92,17 +89,18 @@ fn begin(
     target: u64,
     backups: &mut Backups,
 ) -> Result<(), Broken> {
-    let spare = world.shape.initial;
+    let spare = world.cluster.shape.initial;
     match operation {
         Operation::Join if world.machines[spare].is_off => world.switch_on(spare),
         Operation::Join => world.end(spare, End::LostDisk),
         Operation::ReplaceDisk => world.end(TARGET, End::LostDisk),
         Operation::Remove => world.remove(CALLER, target),
-        Operation::Stop => world.broadcast(TARGET, || WorkerInput::Stop),
+        Operation::Stop => world.stop(TARGET),
         Operation::Backup => {
-            let shards = 0..world.shards;
-            let back_up =
-                |shard| (shard, world.histories[usize::from(shard)].seen, world.back_up(CALLER, shard));
+            let shards = 0..world.cluster.shard_count;
+            let back_up = |shard| {
+                (shard, world.cluster.histories[usize::from(shard)].seen, world.back_up(CALLER, shard))
+            };
             backups.extend(shards.map(back_up));
         }
         Operation::CancelRemoval => {
@@ -121,7 +119,8 @@ fn begin(
 
 fn run(world: &mut World<'_>, operation: Operation, mishap: Mishap) -> Result<(), Broken> {
     world.run_for(SECOND)?;
-    let (lives, target) = (Vec::from_iter(world.machines.iter().map(|it| it.life)), world.process(TARGET).id);
+    let lives = world.lives();
+    let target = world.member(TARGET).id;
     let hit = match mishap {
         Mishap::Killed(at, _) | Mishap::Dead(at) | Mishap::DiskFull(at) | Mishap::Fails(at, Step::Sync) => at,
         _ => TARGET,
@@ -172,7 +171,7 @@ fn each_operation_survives_each_mishap_in_the_recovery_of_a_shard() {
             let loss = world.lose_majority()?;
             // The loss is evident by then, so the mishap meets the recovery itself.
             world.run_for(6 * SECOND)?;
-            let other = world.processes().map(|(at, _)| at).find(|at| *at != loss.survivor);
+            let other = world.members().map(|(at, _)| at).find(|at| *at != loss.survivor);
             let callers = [loss.survivor, other.ok_or("no other member")?];
             let mishap = callers.into_iter().flat_map(mishaps_at).nth(seed).ok_or("no mishap")?;
             mishap.strike(world, |world| {

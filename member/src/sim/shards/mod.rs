@@ -1,81 +1,201 @@
-//! Runs members with shards: their real workers, journal, own logs and coordinator, with 1 to 5 shards and 1 or 3 raft threads.
-//! In half of the seeds the shards are on every one of three or four members, and in the others spread over five to seven.
+//! Members with shards, whose own group is the root group. They have 1 to 5 shards, and 1 or 3 workers.
 //!
-//! The root group is a member like those of the other simulation, so here a model stands in for it, whose table reaches each machine
-//! late and is older after a restart. Each shard has the `history` of a whole cluster. `cases`, `moves` and `recoveries` have what a seed
-//! seldom brings.
+//! In half of the seeds every shard is on every one of three or four members. In the others the shards are spread over five to seven.
+//! Each shard has the `History` of a whole cluster. `run` has the course of a random run, and `cases`, `moves` and `recoveries` have what
+//! a seed seldom brings.
 
 mod cases;
 mod clients;
+mod describe;
 mod edits;
 mod faults;
 mod health;
 mod losses;
 mod mishaps;
 mod moves;
-mod network;
+mod ports;
 mod process;
 mod recoveries;
 mod restores;
 mod root;
+mod run;
 mod state;
-mod world;
+mod sweeps;
+mod threads;
 
-use self::world::{Tally, World};
-use super::{Broken, seeds, without};
-use crate::error::catching;
-use crate::rules::Rule;
+use std::collections::BTreeMap;
+use std::io;
 
-fn run(seed: u64, tally: &mut Tally) -> Result<(), Broken> {
-    catching(|| Ok(World::new(seed, tally).run())).unwrap_or_else(|panic| Err(panic.to_string()))
+use bytes::Bytes;
+use raftring::{MemberId, Message, SnapshotStatus};
+
+use self::clients::{Call, EarlyAnswer, Repeater};
+use self::edits::Removal;
+use self::faults::{EVERYWHERE_FAULTS, SPREAD_FAULTS, ShardFault};
+use self::losses::Losses;
+use self::process::Process;
+use self::root::RootHistory;
+use self::run::Shape;
+use self::threads::Thread;
+use super::cluster::Cluster;
+use super::faults::{End, Ending, Fault, Strike};
+use super::history::{History, List, Step};
+use super::network::Responder;
+use super::world::{Handled, SECOND};
+use super::{Broken, SimDir};
+use crate::Failure;
+use crate::apply::applier::StateView;
+use crate::disk::Dir as _;
+use crate::shards::files::ROOT;
+use crate::shards::table::Root;
+
+type World<'a> = super::world::World<'a, WithShards>;
+type Machine = super::machine::Machine<WithShards>;
+
+/// No wait for a cluster that is left alone takes longer.
+const PATIENCE: u64 = 150 * SECOND;
+
+struct WithShards {
+    shard_count: u16,
+    shape: Shape,
+    workers: usize,
+    /// Only the shards below this number get calls.
+    busy_shards: u16,
+
+    root: RootHistory,
+    histories: Vec<History>,
+    early_answers: Vec<EarlyAnswer>,
+    repeater: Repeater,
+    removals: Vec<Removal>,
+    losses: Losses,
 }
 
-#[test]
-fn no_shard_loses_a_write_and_all_serve_again() {
-    let (seeds, mut tally) = (seeds(), Tally::default());
-    let broken =
-        seeds.clone().filter_map(|seed| Some(format!("seed {seed}: {}", run(seed, &mut tally).err()?)));
-    let broken: Vec<_> = broken.take(5).collect();
-    println!("{tally:?}");
-    assert!(broken.is_empty(), "{}", broken.join("\n"));
-    assert!(seeds.count() < 40 || !format!("{tally:?}").contains(": 0"), "a part of the shards was not used");
+#[derive(Default)]
+struct App {
+    /// Set from the start of a process until its end.
+    process: Option<Process>,
+    /// The state that the next start gets for each shard.
+    states: Vec<List>,
+    /// For each shard, the replica whose directory has that state.
+    state_replicas: Vec<u64>,
+    /// The files of each state machine that this machine has opened, by shard and replica.
+    state_files: BTreeMap<(u16, u64), List>,
+    /// For each shard, the last replica that this machine has deleted.
+    deleted: Vec<u64>,
+    calls: Vec<(u16, Call)>,
+    /// For each shard, the numbers of the last write and the last read that have succeeded here.
+    served: Vec<[u64; 2]>,
+    fails: Option<(u16, Step)>,
+    hangs_until: BTreeMap<Thread, u64>,
 }
 
-/// The member with the call of `remove` is cut off until that removal has begun and was cancelled.
-#[test]
-fn a_removal_whose_table_its_member_has_skipped_is_not_refused() {
-    assert_eq!(run(7_118, &mut Tally::default()), Ok(()));
+enum ShardsEvent {
+    /// The timer of a thread expires.
+    Wake(Thread),
+    Run(Thread),
+    SaveView(u16, Box<StateView>),
+    SnapshotSent(u16, MemberId, SnapshotStatus),
 }
 
-#[test]
-fn a_seed_repeats_its_run() {
-    let runs = [(); 2].map(|()| {
-        let mut tally = Tally::default();
-        (run(1, &mut tally), tally)
-    });
-    assert_eq!(runs[0], runs[1]);
-}
+impl Cluster for WithShards {
+    type State = Root;
+    type App = App;
+    type Event = ShardsEvent;
+    type Fault = ShardFault;
 
-/// Each rule with a seed that notices it. `cases`, `moves` and `recoveries` have the other rules of shards.
-const RULES: [(Rule, u64); 6] = [
-    (Rule::LostRelayIsUnknown, 6),
-    (Rule::WritesTakeOneWay, 74),
-    (Rule::OutputsWaitForJournal, 17),
-    (Rule::JournalIsRecycledLast, 1),
-    (Rule::ReplacementIsFlushed, 333),
-    (Rule::InstallIsReplayed, 28),
-];
+    fn deadline(now: u64) -> u64 {
+        now + PATIENCE
+    }
 
-#[test]
-#[ignore = "long"]
-fn each_rule_that_is_switched_off_is_noticed() {
-    let is_noticed = |(rule, first): &(Rule, u64)| {
-        let found = (*first..first + super::SEARCHED_SEEDS).find_map(|seed| {
-            let broken = without(*rule, || run(seed, &mut Tally::default())).err()?;
-            run(seed, &mut Tally::default()).is_ok().then_some((seed, broken))
-        });
-        println!("{rule:?}: {found:?}");
-        found.is_some()
-    };
-    assert_eq!(Vec::from_iter(RULES.into_iter().filter(|rule| !is_noticed(rule))), []);
+    fn describe(world: &World<'_>) -> String {
+        world.describe_shards()
+    }
+
+    fn group_dir(dir: &SimDir) -> SimDir {
+        dir.child(ROOT)
+    }
+
+    fn open(world: &mut World<'_>, at: usize) -> Result<(), Failure> {
+        world.open_shards(at)
+    }
+
+    fn new_state(machine: &Machine) -> Root {
+        machine.app.process.as_ref().expect("the process runs").root_state()
+    }
+
+    fn note_admitted(world: &mut World<'_>, at: usize) {
+        world.start_threads(at);
+    }
+
+    fn finish_stop(world: &mut World<'_>, at: usize, _: bool) -> Result<bool, Broken> {
+        world.finish_stop(at)
+    }
+
+    fn end(world: &mut World<'_>, at: usize, root: Option<super::process::Process<Root>>, ending: Ending) {
+        drop(root);
+        world.end_shards(at, ending);
+    }
+
+    fn call(world: &mut World<'_>, at: usize) -> Result<(), Broken> {
+        world.make_calls(at);
+        Ok(())
+    }
+
+    fn handle(world: &mut World<'_>, at: usize, event: ShardsEvent) -> Handled {
+        world.handle_for_shards(at, event)
+    }
+
+    fn note_turn(world: &mut World<'_>, at: usize) {
+        world.publish_root_view(at);
+    }
+
+    fn after_event(world: &mut World<'_>, at: usize) -> Result<(), Broken> {
+        world.check_applied_tables(at)?;
+        world.wake_receivers(at);
+        Ok(())
+    }
+
+    fn judge(world: &mut World<'_>, at: usize, result: Result<(), Failure>) -> Result<(), Broken> {
+        match result {
+            Ok(()) => world.check_answers(at)?,
+            Err(Failure::Removed) => world.finish_removal(at)?,
+            Err(Failure::Disk(error)) if error.kind() == io::ErrorKind::StorageFull => {
+                world.end(at, End::Kill)
+            }
+            Err(Failure::NotJoined(_)) => world.end(at, End::Kill),
+            Err(failure) if failure.to_string().contains(List::FAILURE) => world.end(at, End::Kill),
+            Err(failure) => return Err(failure.to_string()),
+        }
+        Ok(())
+    }
+
+    fn receive(world: &mut World<'_>, at: usize, shard: u16, message: Message, file: Option<Vec<u8>>) {
+        world.receive_for_shard(at, shard, message, file);
+    }
+
+    fn serve(
+        world: &World<'_>,
+        at: usize,
+        member: u64,
+        body: &Bytes,
+        responder: Responder,
+    ) -> Option<Responder> {
+        world.router(at).serve(member, body, responder, world.elapsed())
+    }
+
+    fn note_refused(world: &World<'_>, at: usize, member: u64) {
+        world.router(at).note_refused(member);
+    }
+
+    fn faults(&self) -> &'static [(u64, Fault<ShardFault>)] {
+        if self.shape.is_spread() { SPREAD_FAULTS } else { EVERYWHERE_FAULTS }
+    }
+
+    fn admit_fault(world: &mut World<'_>, strike: Strike) -> bool {
+        world.admit_fault(strike)
+    }
+
+    fn inject(world: &mut World<'_>, fault: ShardFault, strike: Strike) {
+        world.inject_own(fault, strike);
+    }
 }

@@ -2,17 +2,18 @@
 
 use std::collections::BTreeSet;
 
+use super::World;
 use super::cases::{SHARDS, in_shape};
-use super::network::Cut;
-use super::process::Thread;
-use super::world::{REPLACE_AFTER, SECOND, Shape, World};
+use super::run::{REPLACE_AFTER, Shape};
+use super::threads::Thread;
 use crate::MoveObstacle;
 use crate::rules::Rule;
-use crate::shards::traffic::WorkerInput;
+use crate::sim::Broken;
 use crate::sim::faults::End;
 use crate::sim::history::{Step, check};
-use crate::sim::liveness::FOR_EVER;
-use crate::sim::{Broken, without};
+use crate::sim::network::Cut;
+use crate::sim::sweeps::without;
+use crate::sim::world::{FOR_EVER, SECOND};
 
 const GROWING: Shape = Shape { initial: 3, ..Shape::SPREAD };
 
@@ -42,12 +43,12 @@ pub(super) fn assert_needs(
 }
 
 fn has_replica(world: &World<'_>, at: usize) -> bool {
-    world.machines[at].id.is_some_and(|id| world.root.table().count_at(id) > 0)
+    world.machines[at].id.is_some_and(|id| world.cluster.root.table().count_at(id) > 0)
 }
 
 /// A member loses its replicas while it is cut off, and gets new ones when it is back.
 fn move_away_and_back(world: &mut World<'_>, at: usize) -> Result<(), Broken> {
-    world.cut_off(at, FOR_EVER);
+    world.machines[at].cut_off(FOR_EVER);
     world.run_until(|world| !has_replica(world, at))?;
     world.repair()?;
     check(has_replica(world, at), || "it gets no replica".into())
@@ -58,18 +59,18 @@ fn move_away_and_back(world: &mut World<'_>, at: usize) -> Result<(), Broken> {
 #[ignore = "long"]
 fn a_replica_that_was_cut_off_while_all_others_were_replaced_elects_no_second_leader() {
     assert_passes(Shape::SPREAD, |world| {
-        world.busy_shards = 1;
+        world.cluster.busy_shards = 1;
         let (isolated, row) =
-            (world.homes_of(0)[0], |world: &World<'_>| world.root.table().shards[0].clone());
+            (world.homes_of(0)[0], |world: &World<'_>| world.cluster.root.table().shards[0].clone());
         let first = row(world).replicas;
         world.suspend_moves(0, 100 * SECOND);
-        world.machines[isolated].cut_shard = (0, FOR_EVER);
+        world.network.shard_cuts.insert((isolated, 0), FOR_EVER);
         // Each other replica moves away and back, so the members that the isolated one asks have the shard again.
         for rank in [1, 2] {
             let homes = world.homes_of(0);
             for to in [(0..5).find(|at| !homes.contains(at)).ok_or("no other member")?, homes[rank]] {
                 world.run_for(2 * SECOND)?;
-                world.move_replica(0, rank, to);
+                world.move_replica(0, rank, to)?;
                 world.run_until(|world| !row(world).is_moving())?;
             }
         }
@@ -84,15 +85,15 @@ fn a_replica_that_was_cut_off_while_all_others_were_replaced_elects_no_second_le
 fn a_shard_that_has_moved_away_and_back_does_not_replay_its_old_records() {
     assert_needs(&[Rule::RecordsNameTheirReplica], GROWING, |world| {
         // The journal keeps the records of shard 0 while it has earlier ones of a quiet shard.
-        world.busy_shards = 0;
+        world.cluster.busy_shards = 0;
         for shard in [1, 0] {
             world.write(0, shard, None);
             world.run_for(SECOND)?;
         }
-        let home = world.process(0).id;
-        world.snapshot_time = 2 * SECOND;
-        world.root.change_row(0, |row| row.retire(|replica| replica.home == home));
-        world.run_until(|world| world.machines[0].state_replicas[0] > 3)?;
+        let home = world.member(0).id;
+        world.network.shard_snapshot_time = 2 * SECOND;
+        world.change_row(0, |row| row.retire(|replica| replica.home == home))?;
+        world.run_until(|world| world.machines[0].app.state_replicas[0] > 3)?;
         world.end(0, End::PowerCut);
         world.repair()
     });
@@ -106,7 +107,8 @@ fn a_start_with_an_old_table_deletes_no_replica_and_revives_none() {
         move_away_and_back(world, 4)?;
         for _ in 0..6 {
             world.end(4, End::PowerCut);
-            world.cut_off(4, world.now + 3 * SECOND);
+            let until = world.now + 3 * SECOND;
+            world.machines[4].cut_off(until);
             world.run_for(4 * SECOND)?;
         }
         world.repair()
@@ -118,15 +120,16 @@ fn a_start_with_an_old_table_deletes_no_replica_and_revives_none() {
 #[ignore = "long"]
 fn a_start_with_an_old_table_deletes_no_replica_that_is_still_joining() {
     assert_needs(&[Rule::OnlyDroppedReplicaIsDeleted], Shape::SPREAD, |world| {
-        world.snapshot_time = 20 * SECOND;
+        world.network.shard_snapshot_time = 20 * SECOND;
         world.switch_on(5);
-        world.run_until(|world| world.machines[5].state_replicas.iter().any(|id| *id > 0))?;
-        world.cut_pair(5, world.root.preferred_leader, Cut::Drops, FOR_EVER);
+        world.run_until(|world| world.machines[5].app.state_replicas.iter().any(|id| *id > 0))?;
+        let leader = world.leader().ok_or("the root group has no leader")?;
+        world.network.cut_pair(5, leader, Cut::Drops, FOR_EVER);
         for _ in 0..3 {
             world.end(5, End::PowerCut);
             world.run_for(3 * SECOND)?;
         }
-        world.snapshot_time = SECOND / 10;
+        world.network.shard_snapshot_time = SECOND / 10;
         world.repair()
     });
 }
@@ -136,12 +139,12 @@ fn a_start_with_an_old_table_deletes_no_replica_that_is_still_joining() {
 #[ignore = "long"]
 fn a_move_whose_target_hangs_is_given_up() {
     assert_needs(&[Rule::StuckMoveIsCancelled], Shape::SPREAD, |world| {
-        world.snapshot_time = 5 * SECOND;
+        world.network.shard_snapshot_time = 5 * SECOND;
         world.switch_on(5);
         world.run_until(|world| has_replica(world, 5))?;
-        world.machines[5].hangs_until.insert(Thread::Journal, FOR_EVER);
+        world.machines[5].app.hangs_until.insert(Thread::Journal, FOR_EVER);
         world.run_until(|world| !has_replica(world, 5))?;
-        world.snapshot_time = SECOND / 10;
+        world.network.shard_snapshot_time = SECOND / 10;
         world.repair()
     });
 }
@@ -160,13 +163,13 @@ fn a_move_that_is_called_off_as_it_completes_leaves_three_replicas() {
             world.switch_on(5);
             world.run_until(|world| {
                 world.machines[5]
-                    .process
-                    .as_ref()
+                    .app
+                    .member()
                     .is_some_and(|it| (0..SHARDS).any(|shard| it.registry.replica(shard).votes()))
             })?;
-            let id = world.process(5).id;
+            let id = world.member(5).id;
             mishap(world, id);
-            world.run_until(|world| world.root.table().count_at(id) == 0)?;
+            world.run_until(|world| world.cluster.root.table().count_at(id) == 0)?;
             world.run_until_healthy()?;
             check((0..SHARDS).all(|shard| world.homes_of(shard).len() == 3), || world.describe())
         });
@@ -177,21 +180,23 @@ fn a_move_that_is_called_off_as_it_completes_leaves_three_replicas() {
 #[ignore = "long"]
 fn any_member_can_be_stopped_during_a_rebalance_when_the_health_says_so() {
     assert_needs(&[Rule::StopWaitsForRelays], GROWING, |world| {
-        world.snapshot_time = SECOND;
+        world.network.shard_snapshot_time = SECOND;
         (3..6).for_each(|at| world.switch_on(at));
         for at in 0..6 {
             world.run_for(SECOND)?;
             world.run_until(|world| {
-                world.machines[at].process.as_ref().is_some_and(|it| it.cluster_health.can_lose_voter)
+                world.machines[at].app.member().is_some_and(|it| it.cluster_health.can_lose_voter)
             })?;
-            world.broadcast(at, || WorkerInput::Stop);
+            world.stop(at);
             world.machines[at].is_off = true;
             world.run_until(|world| world.machines[at].process.is_none())?;
             world.run_until_served()?;
             world.switch_on(at);
         }
         world.run_until_healthy()?;
-        check(world.tally.unknown == 0, || format!("{} writes have an unknown outcome", world.tally.unknown))
+        check(world.counts.unknown == 0, || {
+            format!("{} writes have an unknown outcome", world.counts.unknown)
+        })
     });
 }
 
@@ -200,16 +205,17 @@ fn any_member_can_be_stopped_during_a_rebalance_when_the_health_says_so() {
 fn no_write_fails_while_a_cluster_grows_and_shrinks() {
     let rules = [Rule::RetiredReplicaFinishesCalls, Rule::RemovedMemberFinishesCalls];
     assert_needs(&rules, GROWING, |world| {
-        (world.call_interval, world.latency) = (SECOND / 50, SECOND / 100);
+        world.call_interval = SECOND / 50;
+        world.network.latency = SECOND / 100;
         (3..6).for_each(|at| world.switch_on(at));
         world.run_until_healthy()?;
-        let loads = Vec::from_iter(world.processes().map(|(_, it)| it.cluster_health.health.local.len()));
+        let loads = Vec::from_iter(world.members().map(|(_, it)| it.cluster_health.health.local.len()));
         check(loads.iter().all(|load| (2..=3).contains(load)), || {
             format!("the members have {loads:?} replicas")
         })?;
         (0..3).try_for_each(|at| world.remove_until_gone(5, at))?;
         world.run_until_healthy()?;
-        check(world.tally.failed_calls == 0, || format!("{} calls have failed", world.tally.failed_calls))
+        check(world.counts.failed_calls == 0, || format!("{} calls have failed", world.counts.failed_calls))
     });
 }
 
@@ -219,18 +225,24 @@ fn all_shards_serve_and_none_moves_while_one_of_three_zones_is_cut_off() {
     assert_needs(&[Rule::PartitionMovesNothing], Shape { initial: 6, zones: 3, ..Shape::SPREAD }, |world| {
         let replicas = |world: &World<'_>| {
             Vec::from_iter(
-                world.root.table().shards.iter().map(|row| BTreeSet::from_iter(row.listed().map(|it| it.id))),
+                world
+                    .cluster
+                    .root
+                    .table()
+                    .shards
+                    .iter()
+                    .map(|row| BTreeSet::from_iter(row.listed().map(|it| it.id))),
             )
         };
         let before = replicas(world);
         for at in [0, 3] {
-            world.cut_off(at, FOR_EVER);
+            world.machines[at].cut_off(FOR_EVER);
             world.machines[at].is_off = true;
         }
         world.run_until_served()?;
         world.run_for(3 * REPLACE_AFTER)?;
         // The first to return does not get the other one replaced.
-        world.cut_off(0, 0);
+        world.machines[0].cut_off(0);
         world.run_for(REPLACE_AFTER / 2)?;
         [0, 3].into_iter().for_each(|at| world.machines[at].is_off = false);
         world.repair()?;
@@ -246,7 +258,9 @@ fn a_silent_member_is_replaced_only_after_a_suspension() {
         world.suspend_moves(0, 4 * REPLACE_AFTER);
         world.switch_off(4);
         world.run_for(3 * REPLACE_AFTER)?;
-        check(world.root.table().shards.iter().all(|row| row.next_id == 4), || "a replica has moved".into())?;
+        check(world.cluster.root.table().shards.iter().all(|row| row.next_id == 4), || {
+            "a replica has moved".into()
+        })?;
         world.run_until(|world| !has_replica(world, 4))?;
         world.run_until_healthy()
     });
@@ -258,11 +272,12 @@ fn a_member_that_was_replaced_serves_at_once_when_it_returns() {
     assert_needs(&[Rule::CallsAwaitLeader], Shape::SPREAD, |world| {
         world.switch_off(4);
         world.run_until(|world| !has_replica(world, 4))?;
-        let failed = world.tally.failed_calls;
+        let failed = world.counts.failed_calls;
         world.switch_on(4);
-        world.cut_off(4, world.now + SECOND);
+        let until = world.now + SECOND;
+        world.machines[4].cut_off(until);
         world.run_until_healthy()?;
-        check(world.tally.failed_calls == failed, || "a call has failed".into())
+        check(world.counts.failed_calls == failed, || "a call has failed".into())
     });
 }
 
@@ -270,13 +285,13 @@ fn a_member_that_was_replaced_serves_at_once_when_it_returns() {
 #[ignore = "long"]
 fn a_move_to_a_member_with_a_slow_disk_takes_one_snapshot() {
     assert_needs(&[Rule::NoAppendOvertakesSnapshot], Shape::SPREAD, |world| {
-        world.busy_shards = 0;
-        world.snapshot_time = SECOND / 10;
+        world.cluster.busy_shards = 0;
+        world.network.shard_snapshot_time = SECOND / 10;
         world.switch_on(5);
-        world.run_until(|world| world.tally.transfers > 0)?;
-        world.machines[5].hangs_until.insert(Thread::Logs, world.now + SECOND);
+        world.run_until(|world| world.counts.shard_transfers > 0)?;
+        world.machines[5].app.hangs_until.insert(Thread::Logs, world.now + SECOND);
         world.run_until(World::is_healthy)?;
-        let (sent, moved) = (world.tally.transfers, world.tally.deleted_replicas);
+        let (sent, moved) = (world.counts.shard_transfers, world.counts.deleted_replicas);
         check(sent == moved, || format!("{sent} snapshots for {moved} moves"))
     });
 }
@@ -285,7 +300,7 @@ fn a_move_to_a_member_with_a_slow_disk_takes_one_snapshot() {
 #[ignore = "long"]
 fn a_member_that_is_killed_while_it_creates_a_replica_keeps_nothing_of_it() {
     assert_needs(&[Rule::UnlistedReplicaIsRemoved], Shape::SPREAD, |world| {
-        world.busy_shards = 0;
+        world.cluster.busy_shards = 0;
         world.switch_on(5);
         world.run_until(|world| has_replica(world, 5))?;
         world.machines[5].dir.changes_until_kill.set(Some(3 + world.seed));
@@ -300,18 +315,16 @@ fn a_member_that_is_killed_while_it_creates_a_replica_keeps_nothing_of_it() {
 #[ignore = "long"]
 fn a_move_whose_snapshot_fails_is_reported() {
     assert_passes(GROWING, |world| {
-        world.busy_shards = 0;
+        world.cluster.busy_shards = 0;
         world.suspend_moves(0, 100 * SECOND);
         world.switch_on(3);
         world.run_for(2 * SECOND)?;
-        (0..3).for_each(|at| world.machines[at].fails = Some((0, Step::Save)));
-        world.move_replica(0, 0, 3);
+        (0..3).for_each(|at| world.machines[at].app.fails = Some((0, Step::Save)));
+        world.move_replica(0, 0, 3)?;
         world.run_for(SECOND)?;
         world.suspend_moves(0, 0);
         world.run_until(|world| {
-            world
-                .processes()
-                .all(|(_, it)| it.cluster_health.health.obstacle == Some(MoveObstacle::NoSnapshot))
+            world.members().all(|(_, it)| it.cluster_health.health.obstacle == Some(MoveObstacle::NoSnapshot))
         })?;
         world.repair()
     });
@@ -321,9 +334,9 @@ fn a_move_whose_snapshot_fails_is_reported() {
 #[ignore = "long"]
 fn a_drain_during_which_two_members_die_ends_after_their_removal() {
     assert_needs(&[Rule::SpareMemberLeavesFirst], Shape { zones: 3, ..Shape::SPREAD }, |world| {
-        world.busy_shards = 0;
+        world.cluster.busy_shards = 0;
         world.run_for(SECOND)?;
-        let id = world.process(1).id;
+        let id = world.member(1).id;
         world.remove(2, id);
         world.run_until(|world| !has_replica(world, 1))?;
         // They share a zone, and so no shard.

@@ -1,463 +1,349 @@
-//! One run of a member with shards, and what stands in for its threads.
+//! One run of a member with shards: its queues, its start and its end. It follows `system/shards/running.rs`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
-use std::{io, mem};
+use std::mem;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
 
-use raft::StateRole;
-use raftring::raft_rs::Member as _;
-
-use super::network::Request;
+use super::losses::Permit;
+use super::root::RootHandle;
 use super::state::ShardList;
-use super::world::{Event, SECOND, World};
-use crate::Failure;
-use crate::apply::applier::{Applier, Outcome};
-use crate::apply::work::Work;
-use crate::error::catching;
-use crate::group::ports::Input;
-use crate::limits::{ELECTION_TICKS, limits};
-use crate::shards::barrier::LogJob;
-use crate::shards::coordinator::Coordinator;
-use crate::shards::files::{self, Files};
+use super::threads::{Thread, WorkerThread};
+use super::{App, World};
+use crate::apply::applier::Applier;
+use crate::disk::Dir as _;
+use crate::error::lock;
+use crate::shards::calls::ShardCalls;
+use crate::shards::disk_tasks::{LogTask, NextCommit};
+use crate::shards::files::{Files, ROOT};
 use crate::shards::health::ClusterHealth;
-use crate::shards::journal::{Commit, Journal, ShardRecord, generation_bytes};
-use crate::shards::logs::{LogReport, ShardLogs};
+use crate::shards::journal::Journal;
+use crate::shards::logs::ShardLogs;
 use crate::shards::own_log::UnopenedReplica;
 use crate::shards::registry::ReplicaRegistry;
-use crate::shards::traffic::{Resumed, ShardEvent, WorkerInput};
+use crate::shards::router::{Inboxes, Router, Signal};
+use crate::shards::start::{Opening, StartWait, keep_replicas_of_removed};
+use crate::shards::state_tasks::WorkQueue;
+use crate::shards::supervisor::Supervisor;
+use crate::shards::table::{Root, Table};
+use crate::shards::traffic::WorkerInput;
 use crate::shards::worker::Worker;
+use crate::sim::faults::{End, Ending};
 use crate::sim::history::{List, check};
 use crate::sim::process::volume_bytes;
-use crate::sim::world::{MS, mix};
 use crate::sim::{Broken, SimDir};
-use crate::snapshot::base::MemberBase;
-use crate::snapshot::snapshot_file;
-use crate::wal::segments::Done;
-use crate::wire::command::Kind;
-use crate::wire::hello::Identity;
-
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(super) enum Thread {
-    Raft(usize),
-    /// Wakes that raft thread for its ticks.
-    Timer(usize),
-    Journal,
-    Logs,
-    /// The task of a shard in the pool.
-    State(u16),
-}
-
-pub(super) enum LogTask {
-    Commit(Commit),
-    Job(u16, LogJob),
-    Create(Vec<(u16, MemberBase)>),
-    Delete(u16),
-    ForgetPart,
-}
+use crate::wal::manifest;
+use crate::{Failure, Pending, Refusal};
 
 pub(super) struct Process {
-    pub(super) id: u64,
-    pub(super) registry: Arc<ReplicaRegistry>,
-    pub(super) workers: Vec<(Worker<ShardList>, Vec<WorkerInput<ShardList>>)>,
-    pub(super) coordinator: Coordinator,
-    /// The last state of the root group that it has applied, and the cluster_health after that.
-    pub(super) seen: usize,
-    pub(super) cluster_health: ClusterHealth,
-    /// The replicas for which its start would wait.
-    pub(super) awaited: usize,
-    /// The operator calls `recover` here as soon as the member can begin a call.
-    pub(super) is_recovery_due: bool,
-    due: BTreeSet<Thread>,
+    pub(super) router: Arc<Router<ShardList>>,
+    pub(super) queues: Arc<Queues>,
+    pub(super) root: Arc<RootHandle>,
+    /// The tables that the root group has applied here since the last event.
+    pub(super) applied_tables: Arc<Mutex<Vec<Arc<Table>>>>,
+    /// Set until the member has joined the root group.
+    opening: Option<Opening<SimDir>>,
+    /// Set from then on.
+    pub(super) member: Option<Member>,
+}
 
-    journal: Journal<SimDir>,
-    /// The next commit, with the worker and the number of each batch in it.
-    batches: (Vec<ShardRecord>, Vec<(usize, u64)>),
-    largest_commit: u64,
-    logs: ShardLogs<SimDir>,
-    log_tasks: VecDeque<LogTask>,
+/// What the threads of the shards have. A step of a thread takes its part out of the `Option`, because it also needs the world.
+pub(super) struct Member {
+    pub(super) id: u64,
+    pub(super) calls: ShardCalls<ShardList>,
+    pub(super) registry: Arc<ReplicaRegistry>,
+    /// The threads whose next step is scheduled.
+    pub(super) due: BTreeSet<Thread>,
+
+    /// `None` once the supervisor has ended a stop.
+    pub(super) supervisor: Option<Supervisor<ShardList>>,
+    pub(super) cluster_health: ClusterHealth,
+    /// Set until `Shards::open` would return.
+    pub(super) start_wait: Option<StartWait>,
+    /// The number of replicas for which a start would wait now.
+    pub(super) awaited: usize,
+
+    pub(super) workers: Vec<WorkerThread>,
+
+    pub(super) journal: Journal<SimDir>,
+    pub(super) next_commit: NextCommit,
+    pub(super) largest_commit: u64,
+    pub(super) logs: Option<ShardLogs<SimDir>>,
+    pub(super) log_tasks: VecDeque<LogTask>,
     pub(super) is_log_tick_due: bool,
 
     pub(super) states: Vec<State>,
-    /// The transport's routes, by shard and replica, its open requests, and its snapshots on their way.
-    pub(super) homes: BTreeMap<(u16, u64), u64>,
-    pub(super) requests: BTreeSet<Request>,
+
+    /// The transport's routes: the member for each shard and replica.
+    pub(super) routes: BTreeMap<(u16, u64), u64>,
+    /// The snapshots that are on their way from this member, now and at most.
     pub(super) transfers: u64,
     pub(super) most_transfers: u64,
 }
 
+/// The state machine of one shard.
 #[derive(Default)]
 pub(super) struct State {
-    unopened: Option<UnopenedReplica<SimDir>>,
-    /// Set once its group is open.
+    /// The directory of the replica.
+    pub(super) dir: SimDir,
+    pub(super) unopened: Option<UnopenedReplica<SimDir>>,
+    /// Set while the transport has a group for this replica.
     pub(super) replica: Option<u64>,
-    pub(super) applier: Option<Applier<ShardList>>,
-    work: Vec<Work<ShardList>>,
-    /// The frozen views that are being saved.
+    pub(super) queue: Option<WorkQueue<ShardList>>,
+    /// The applier, while a task that has it waits in the pool.
+    pub(super) task: Option<Box<Applier<ShardList>>>,
+    /// The number of frozen views that are being saved.
     pub(super) views: usize,
-    is_closed: bool,
+    pub(super) is_closed: bool,
+}
+
+impl State {
+    pub(super) fn list(&mut self) -> Option<&mut List> {
+        let applier = self.task.as_deref_mut().or(self.queue.as_mut()?.idle_applier())?;
+        Some(&mut applier.state.0)
+    }
+}
+
+/// The inboxes of the workers and the supervisor. After each event the simulator wakes the threads that have input.
+pub(super) struct Queues {
+    pub(super) workers: Vec<Mutex<Vec<WorkerInput<ShardList>>>>,
+    pub(super) signals: Mutex<VecDeque<Signal>>,
+}
+
+impl Inboxes<ShardList> for Queues {
+    fn worker_count(&self) -> usize {
+        self.workers.len()
+    }
+
+    fn push(&self, worker: usize, input: WorkerInput<ShardList>) {
+        lock(&self.workers[worker]).push(input);
+    }
+
+    /// No run sends enough to fill a queue.
+    fn reserve(&self, _: usize, _: usize) -> bool {
+        true
+    }
+
+    fn signal(&self, signal: Signal) -> Option<Signal> {
+        lock(&self.signals).push_back(signal);
+        None
+    }
+}
+
+impl Queues {
+    /// Refuses the calls for a worker that has exited. Dropping one input may queue another.
+    pub(super) fn refuse_calls(&self, worker: usize) {
+        loop {
+            let inputs = mem::take(&mut *lock(&self.workers[worker]));
+            if inputs.is_empty() {
+                return;
+            }
+            for input in inputs {
+                input.refuse(Refusal::Ended);
+            }
+        }
+    }
 }
 
 impl Process {
-    pub(super) fn dir_of(&self, shard: u16) -> SimDir {
-        self.logs.dir_of(shard).clone()
+    /// Like [`Router::root_state`], and also shows each table to the simulator.
+    pub(super) fn root_state(&self) -> Root {
+        let router = Arc::clone(&self.router);
+        let applied = Arc::clone(&self.applied_tables);
+        Root::new(Table::default(), move |table| {
+            router.set_table(&table);
+            lock(&applied).push(table);
+        })
     }
+}
 
-    pub(super) fn has_stopped(&self) -> bool {
-        let has_stopped =
-            |(worker, inbox): &(Worker<ShardList>, Vec<_>)| worker.has_stopped() && inbox.is_empty();
-        self.workers.iter().all(has_stopped) && self.states.iter().all(|state| state.work.is_empty())
+impl App {
+    pub(super) fn member(&self) -> Option<&Member> {
+        self.process.as_ref()?.member.as_ref()
     }
 }
 
 impl World<'_> {
-    pub(super) fn start(&mut self, at: usize) -> Result<(), Failure> {
-        let machine = &self.machines[at];
-        let Files { journal, logs, replicas, holdings } =
-            files::open(&machine.dir, machine.config.log_bytes, machine.id)?;
-        if machine.dir.disk.has_failed() {
-            return Ok(());
+    pub(super) fn router(&self, at: usize) -> &Arc<Router<ShardList>> {
+        &self.machines[at].app.process.as_ref().expect("the process runs").router
+    }
+
+    pub(super) fn member(&mut self, at: usize) -> &mut Member {
+        let process = self.machines[at].app.process.as_mut().expect("the process runs");
+        process.member.as_mut().expect("the member has joined the root group")
+    }
+
+    /// The members whose shards run.
+    pub(super) fn members(&self) -> impl Iterator<Item = (usize, &Member)> + Clone {
+        self.machines.iter().enumerate().filter_map(|(at, machine)| Some((at, machine.app.member()?)))
+    }
+
+    pub(super) fn is_running(&self, at: usize) -> bool {
+        self.machines[at].app.member().is_some()
+    }
+
+    /// Makes a call as the application does. Returns `None` if the shards of this machine do not run.
+    pub(super) fn call_at<T>(
+        &mut self,
+        at: usize,
+        call: impl FnOnce(&ShardCalls<ShardList>) -> Pending<T>,
+    ) -> Option<Pending<T>> {
+        let pending = call(&self.machines[at].app.member()?.calls);
+        self.wake_receivers(at);
+        Some(pending)
+    }
+
+    /// Begins a graceful stop.
+    pub(super) fn stop(&mut self, at: usize) {
+        if let Some(member) = self.machines[at].app.member() {
+            member.calls.stop();
+            self.wake_receivers(at);
         }
-        let Some(id) = machine.id.or_else(|| self.join_root(at)) else {
-            self.soon(200 * MS, at, Event::Start);
-            return Ok(());
-        };
-        self.machines[at].id = Some(id);
-        // It has applied at least its own admission.
-        let first =
-            self.root.states.iter().position(|(_, members)| members.is_voter(id)).expect("it has joined");
-        let seen = first + self.random((self.root.states.len() - first) as u64) as usize;
-        let is_recovery_due = self.losses.recovers_at_each_start;
-        let (config, now) = (&self.machines[at].config, self.clocks());
-        let registry = Arc::new(ReplicaRegistry::new(config, volume_bytes()));
-        let worker = |number: usize| {
-            let shards = (number as u16..self.shards).step_by(self.raft_threads);
-            let table = WorkerInput::Table(Arc::clone(&self.root.states[seen].0));
-            (Worker::new(config, id, Arc::clone(&registry), shards, now), vec![table])
-        };
-        let identity = Identity::new(config, self.root.cluster, id);
-        self.machines[at].process = Some(Process {
+    }
+
+    pub(super) fn open_shards(&mut self, at: usize) -> Result<(), Failure> {
+        if self.machines[at].id.is_none() {
+            self.list_present_members(at);
+        }
+        let machine = &mut self.machines[at];
+        let opening = Opening::new(&machine.dir, &machine.config)?;
+        // `Directory::lock` does this for the root group.
+        if !machine.dir.child(ROOT).has(manifest::NAME)? {
+            machine.dir.create_child(ROOT)?;
+            machine.dir.sync()?;
+        }
+        let workers = (0..self.cluster.workers).map(|_| Mutex::default()).collect();
+        let queues = Arc::new(Queues { workers, signals: Mutex::default() });
+        machine.app.process = Some(Process {
+            router: Router::new(machine.config.clone(), volume_bytes(), queues.clone()),
+            queues,
+            root: Arc::default(),
+            applied_tables: Arc::default(),
+            opening: Some(opening),
+            member: None,
+        });
+        Ok(())
+    }
+
+    /// The operator gives a machine with an empty disk the present members, or the initial members if there is no cluster yet.
+    pub(super) fn list_present_members(&mut self, at: usize) {
+        let membership = self.cluster.root.membership();
+        let mut urls = BTreeSet::from([self.url(at)]);
+        if self.cluster.root.table().version > 0 && membership.is_bootstrapped() {
+            urls.extend(membership.members.values().map(|member| member.url.clone()));
+        } else {
+            urls.extend((0..self.cluster.shape.initial).map(|initial| self.url(initial)));
+        }
+        self.machines[at].config.members = urls.into_iter().collect();
+    }
+
+    pub(super) fn start_threads(&mut self, at: usize) {
+        let identity = self.process(at).identity.clone();
+        let id = identity.id;
+        let now = self.machines[at].clocks(self.now);
+        let process = self.machines[at].app.process.as_mut().expect("the process runs");
+        let Files { journal, logs, replicas, holdings } =
+            process.opening.take().expect("a process starts once").into_files();
+        let router = &process.router;
+        let registry = router.registry();
+        let worker =
+            |number| Worker::new(router.config(), id, Arc::clone(registry), router.shards_of(number), now);
+        let supervisor =
+            Supervisor::new(Arc::clone(router), process.root.clone(), identity, holdings, PathBuf::new());
+        process.member = Some(Member {
             id,
-            workers: (0..self.raft_threads).map(worker).collect(),
-            coordinator: Coordinator::new(config, identity, &registry, holdings),
-            seen,
-            cluster_health: ClusterHealth::blank(config),
-            awaited: 1,
-            registry,
-            is_recovery_due,
+            calls: ShardCalls::new(Arc::clone(router), process.root.clone()),
+            registry: Arc::clone(registry),
             due: BTreeSet::new(),
+            supervisor: Some(supervisor),
+            cluster_health: router.health(),
+            start_wait: Some(StartWait::default()),
+            awaited: 1,
+            workers: (0..router.worker_count()).map(worker).map(WorkerThread::new).collect(),
             journal,
-            batches: Default::default(),
+            next_commit: NextCommit::default(),
             largest_commit: 0,
-            logs,
+            logs: Some(logs),
             log_tasks: VecDeque::new(),
             is_log_tick_due: false,
-            states: (0..self.shards).map(|_| State::default()).collect(),
-            homes: BTreeMap::new(),
-            requests: BTreeSet::new(),
+            states: (0..registry.count()).map(|_| State::default()).collect(),
+            routes: BTreeMap::new(),
             transfers: 0,
             most_transfers: 0,
         });
         self.open_states(at, replicas);
-        (0..self.raft_threads).for_each(|number| self.wake(at, Thread::Timer(number)));
-        self.soon(100 * MS, at, Event::Tick);
-        Ok(())
-    }
-
-    fn open_states(&mut self, at: usize, replicas: Vec<UnopenedReplica<SimDir>>) {
-        for replica in replicas {
-            let shard = replica.shard;
-            self.process(at).states[usize::from(shard)].unopened = Some(replica);
-            self.wake(at, Thread::State(shard));
+        self.wake_thread(at, Thread::Supervisor);
+        for worker in 0..self.cluster.workers {
+            self.wake_thread(at, Thread::Worker(worker));
+        }
+        if self.cluster.losses.recovers_at_each_start {
+            self.recover_without_reason(at);
         }
     }
 
-    pub(super) fn add_log_task(&mut self, at: usize, task: LogTask) {
-        self.process(at).log_tasks.push_back(task);
-        self.wake(at, Thread::Logs);
+    /// The root group has stopped. The process ends once its state machines have done their work, or the operator kills it if one hangs.
+    pub(super) fn finish_stop(&mut self, at: usize) -> Result<bool, Broken> {
+        let app = &self.machines[at].app;
+        let member = app.member().expect("only the supervisor stops the root group");
+        let busy = Vec::from_iter((0..).zip(&member.states).filter(|(_, state)| state.task.is_some()));
+        let hangs = |shard| app.hangs_until.get(&Thread::State(shard)).is_some_and(|until| self.now < *until);
+        if busy.iter().any(|(shard, _)| !hangs(*shard)) {
+            return Ok(false);
+        }
+        if busy.is_empty() && member.workers.iter().all(WorkerThread::has_exited) {
+            check(app.calls.is_empty(), || "a member stops without answering its calls".into())?;
+            self.counts.stops += 1;
+        }
+        self.end(at, End::Kill);
+        Ok(true)
     }
 
-    pub(super) fn deliver(&mut self, at: usize, shard: u16, event: ShardEvent<ShardList>) {
-        self.push(at, usize::from(shard) % self.raft_threads, WorkerInput::Shard(shard, event));
-    }
-
-    pub(super) fn input(&mut self, at: usize, shard: u16, input: Input<ShardList>) {
-        self.deliver(at, shard, ShardEvent::Input(input));
-    }
-
-    pub(super) fn broadcast(&mut self, at: usize, arrival: impl Fn() -> WorkerInput<ShardList>) {
-        (0..self.raft_threads).for_each(|number| self.push(at, number, arrival()));
-    }
-
-    fn push(&mut self, at: usize, number: usize, arrival: WorkerInput<ShardList>) {
-        if let Some(process) = &mut self.machines[at].process {
-            process.workers[number].1.push(arrival);
-            self.wake(at, Thread::Raft(number));
-        }
-    }
-
-    /// Schedules the next step of a thread, unless it has one.
-    pub(super) fn wake(&mut self, at: usize, thread: Thread) {
-        if self.process(at).due.insert(thread) {
-            let within = if matches!(thread, Thread::Journal | Thread::Logs) { self.sync_time } else { MS };
-            self.soon(within, at, Event::Run(thread));
-        }
-    }
-
-    pub(super) fn run_thread(&mut self, at: usize, thread: Thread) -> Result<Result<(), Failure>, Broken> {
-        let machine = &self.machines[at];
-        let until = machine.paused_until.max(machine.hangs_until.get(&thread).copied().unwrap_or(0));
-        if self.now < until {
-            self.schedule(until.min(self.now + SECOND / 4), at, Event::Run(thread));
-            return Ok(Ok(()));
-        }
-        self.process(at).due.remove(&thread);
-        match thread {
-            Thread::Timer(number) => {
-                let next_tick = self.process(at).workers[number].0.next_tick().as_micros() as u64;
-                if next_tick <= self.now {
-                    self.wake(at, Thread::Raft(number));
-                }
-                self.schedule(
-                    if next_tick > self.now { next_tick } else { self.now + 50 * MS },
-                    at,
-                    Event::Run(thread),
-                );
-                Ok(Ok(()))
-            }
-            Thread::Raft(number) => self.turn(at, number),
-            Thread::Journal => self.write_journal(at),
-            Thread::Logs => Ok(self.do_log_tasks(at)),
-            Thread::State(shard) => self.run_state(at, shard).map(Ok),
-        }
-    }
-
-    fn turn(&mut self, at: usize, number: usize) -> Result<Result<(), Failure>, Broken> {
-        let now = self.clocks();
-        let salt = self.seed ^ (self.now / (3 * SECOND));
-        let connected: Vec<_> =
-            self.processes().filter(|(other, _)| self.are_linked(at, *other)).map(|(_, it)| it.id).collect();
-        let process = self.machines[at].process.as_mut().expect("it runs");
-        let (worker, inbox) = &mut process.workers[number];
-        // raft-rs draws its timeouts from the system, also when a message resets them. So only the first arrival may count from one.
-        let count = inbox
-            .iter()
-            .skip(1)
-            .position(|it| matches!(it, WorkerInput::Refused(_)))
-            .map_or(inbox.len(), |at| at + 1);
-        let count = if matches!(inbox.first(), Some(WorkerInput::Refused(_))) { 1 } else { count };
-        for (shard, node) in worker.nodes() {
-            let raft = &mut node.node().raft;
-            let spread = mix(salt ^ mix(raft.id << 16 | u64::from(shard))) as usize % ELECTION_TICKS;
-            raft.set_randomized_election_timeout(ELECTION_TICKS + spread);
-        }
-        if let Err(failure) = worker.turn(inbox.drain(..count), now, |member| connected.contains(&member)) {
-            return Ok(Err(failure));
-        }
-        for (shard, node) in worker.nodes() {
-            // Only what has left the process counts: a sole voter believes that it leads before its term is durable.
-            if let Some(view) =
-                process.registry.replica(shard).view().filter(|view| view.role == StateRole::Leader)
-            {
-                self.histories[usize::from(shard)].leader(view.term, node.node().raft.id)?;
-            }
-        }
-
-        let (has_more, outputs) = (!inbox.is_empty(), worker.outputs());
-        for (shard, replica, home) in outputs.homes.drain(..) {
-            process.homes.remove(&(shard, replica));
-            process.homes.extend(home.map(|home| ((shard, replica), home)));
-        }
-        let mut woken = Vec::from_iter(has_more.then_some(Thread::Raft(number)));
-        if let Some((batch, records)) = outputs.batch.take() {
-            process.batches.0.extend(records);
-            process.batches.1.push((number, batch));
-            woken.push(Thread::Journal);
-        }
-        for (shard, work) in outputs.work.drain(..) {
-            let state = &mut process.states[usize::from(shard)];
-            state.work.extend(work.into_iter().filter(|_| state.applier.is_some()));
-            woken.push(Thread::State(shard));
-        }
-        for (shard, job) in outputs.log_jobs.drain(..) {
-            process.log_tasks.push_back(LogTask::Job(shard, job));
-            woken.push(Thread::Logs);
-        }
-        let (messages, forwards) = (mem::take(&mut outputs.messages), mem::take(&mut outputs.forwards));
-        let (relays, closed) = (mem::take(&mut outputs.relays), mem::take(&mut outputs.closed));
-        woken.into_iter().for_each(|thread| self.wake(at, thread));
-        messages.into_iter().try_for_each(|(shard, message)| self.send_message(at, shard, message))?;
-        forwards.into_iter().for_each(|forward| self.forward(at, forward));
-        relays.into_iter().for_each(|batch| self.relay(at, batch));
-        closed.into_iter().try_for_each(|shard| self.close(at, shard)).map(Ok)
-    }
-
-    /// The latest table must have dropped the replica.
-    fn close(&mut self, at: usize, shard: u16) -> Result<(), Broken> {
-        let process = self.process(at);
-        let (replica, state) =
-            (process.registry.replica(shard).id(), &mut process.states[usize::from(shard)]);
-        (state.replica, state.is_closed) = (None, true);
-        process.homes.retain(|(of, _), _| *of != shard);
-        self.wake(at, Thread::State(shard));
-        let mut listed = self.root.table().shards[usize::from(shard)].listed();
-        check(listed.all(|it| Some(it.id) != replica), || {
-            format!("replica {replica:?} of shard {shard} is deleted")
-        })
-    }
-
-    fn write_journal(&mut self, at: usize) -> Result<Result<(), Failure>, Broken> {
-        let generation = generation_bytes(self.machines[at].config.log_bytes);
-        let process = self.process(at);
-        let ((records, numbers), before) = (mem::take(&mut process.batches), process.journal.kept_bytes());
-        let is_filed = process.log_tasks.is_empty();
-        match process.journal.write(records) {
-            Ok(commit) => process.log_tasks.extend(commit.map(LogTask::Commit)),
-            Err(error) => return Ok(Err(error.into())),
-        }
-        process.largest_commit = process.largest_commit.max(process.journal.kept_bytes() - before);
-        // A recycling may come one commit late, and keeps the segment that it ends in.
-        let bytes_max =
-            3 * generation + limits().segment_bytes_min.max(generation / 8) + 4 * process.largest_commit;
-        check(!is_filed || before <= bytes_max, || format!("the journal has {before} bytes"))?;
-        self.wake(at, Thread::Logs);
-        numbers.into_iter().for_each(|(number, batch)| self.push(at, number, WorkerInput::Durable(batch)));
-        Ok(Ok(()))
-    }
-
-    /// Does all commits up to the next other task, and that one.
-    fn do_log_tasks(&mut self, at: usize) -> Result<(), Failure> {
-        let seen = self.process(at).seen;
-        let table = Arc::clone(&self.root.states[seen].0);
-        let (process, mut reported) = (self.process(at), Vec::new());
-        let reports = &mut |shard, report| reported.push((shard, report));
-        if mem::take(&mut process.is_log_tick_due) {
-            process.logs.tick(&process.registry, reports);
-        }
-        let mut task = process.log_tasks.pop_front();
-        while let Some(LogTask::Commit(commit)) = task {
-            process.logs.file(commit, &process.registry, reports)?;
-            task = process.log_tasks.pop_front();
-        }
-        match task {
-            Some(LogTask::Job(shard, LogJob::Request(request))) => {
-                process.logs.serve(shard, request, &process.registry, reports)?
-            }
-            Some(LogTask::Job(shard, LogJob::SendSnapshot(message))) => {
-                self.send_snapshot(at, shard, *message)
-            }
-            Some(LogTask::Job(shard, LogJob::OpenSnapshot(index, reader))) => {
-                let bytes =
-                    process.dir_of(shard).read(&snapshot_file::name(index)).ok_or(io::ErrorKind::NotFound);
-                let _ =
-                    reader.send(bytes.map(|bytes| Box::new(io::Cursor::new(bytes)) as _).map_err(Into::into));
-            }
-            Some(LogTask::Create(bases)) => {
-                let created = process.logs.create(process.id, bases)?;
-                self.open_states(at, created);
-            }
-            Some(LogTask::Delete(shard)) => {
-                let replica = process.registry.replica(shard).id().expect("it is closed");
-                process.logs.delete(shard, &table, reports)?;
-                if !self.machines[at].dir.disk.has_failed() {
-                    self.machines[at].deleted[usize::from(shard)] = replica;
-                }
-                self.tally.deleted_replicas += 1;
-            }
-            Some(LogTask::ForgetPart) => process.logs.forget_part()?,
-            Some(LogTask::Commit(_)) | None => {}
-        }
-        if !self.process(at).log_tasks.is_empty() {
-            self.wake(at, Thread::Logs);
-        }
-        for (shard, report) in reported {
-            self.tally.fetches += u64::from(matches!(report, LogReport::Done(Done::Read { .. })));
-            self.tally.advice += u64::from(matches!(report, LogReport::FlushIsNear));
-            self.deliver(at, shard, ShardEvent::Log(report));
-        }
-        Ok(())
-    }
-
-    /// Opens the state machine of a shard, or does its work.
-    fn run_state(&mut self, at: usize, shard: u16) -> Result<(), Broken> {
-        let state = &self.process(at).states[usize::from(shard)];
-        if state.unopened.is_some() || state.applier.is_some() {
-            self.do_work(at, shard)?;
-        }
-        let state = &mut self.process(at).states[usize::from(shard)];
-        if state.is_closed && state.views == 0 {
-            *state = State::default();
-            self.add_log_task(at, LogTask::Delete(shard));
-        }
-        Ok(())
-    }
-
-    fn do_work(&mut self, at: usize, shard: u16) -> Result<(), Broken> {
-        let replica = self.process(at).registry.replica(shard).id().expect("a state has its replica");
-        let is_retired =
-            self.root.table().row(shard).is_some_and(|row| row.retiring_recovery(replica).is_some());
-        let former = self.losses.former_histories.iter_mut().find(|(of, _)| *of == shard && is_retired);
-        let history = match former {
-            Some((_, history)) => history,
-            None => &mut self.histories[usize::from(shard)],
-        };
+    /// The member has learned that it was removed. It sets its replicas aside and exits, and the operator wipes its disk.
+    pub(super) fn finish_removal(&mut self, at: usize) -> Result<(), Broken> {
+        let id = self.process(at).identity.id;
         let machine = &mut self.machines[at];
-        let fails = machine.fails.filter(|(failing, _)| *failing == shard).map(|(_, step)| step);
-        let process = machine.process.as_mut().expect("it runs");
-        let (dir, mut outcomes, mut resumed) = (process.dir_of(shard), Vec::new(), None);
-        let state = &mut process.states[usize::from(shard)];
-        let result = if let Some(unopened) = state.unopened.take() {
-            let kept = &mut machine.states[usize::from(shard)];
-            check(replica > machine.deleted[usize::from(shard)], || {
-                format!("replica {replica} of shard {shard} is back")
-            })?;
-            if mem::replace(&mut machine.state_replicas[usize::from(shard)], replica) != replica {
-                *kept = List::new(kept.kinds);
-                machine.state_files.insert((shard, replica), kept.reopen());
-            }
-            let (logger, mut list) = (machine.config.logger.clone(), kept.reopen());
-            list.fails = fails;
-            catching(|| unopened.resume(ShardList(list), logger.clone())).map(|(log, applier)| {
-                resumed = Some(Box::new(Resumed { log, progress: Arc::clone(&applier.progress), logger }));
-                state.replica = Some(replica);
-                applier
-            })
+        let process = machine.app.process.as_mut().expect("the process runs");
+        if let Some(opening) = process.opening.take() {
+            opening.fail(Failure::Removed, &machine.dir, &machine.config, Path::new(""));
         } else {
-            let Some(mut applier) = state.applier.take() else { return Ok(()) };
-            for work in &state.work {
-                if let Work::Apply(position, command, _) = work
-                    && command.kind() != Kind::Gap
-                {
-                    history.entry(*position, command.count())?;
-                }
+            if let Some(supervisor) = self.member(at).supervisor.take() {
+                supervisor.finish(Some(&Failure::Removed));
             }
-            applier.state.0.fails = fails;
-            applier.run(state.work.drain(..), &dir, |outcome| outcomes.push(outcome))
-        };
-        if dir.disk.has_failed() {
-            return Ok(());
+            let machine = &self.machines[at];
+            keep_replicas_of_removed(&machine.dir, &machine.config, id, Path::new(""));
         }
-        match result {
-            Ok(applier) => {
-                history.state(&state.applier.insert(applier).state.0)?;
-                self.check_early_answers()?;
-            }
-            Err(failure) => {
-                self.tally.failed_shards += 1;
-                check(fails.is_some() || matches!(failure, Failure::Disk(_)), || failure.to_string())?;
-                self.deliver(at, shard, ShardEvent::Failed(failure));
-                return Ok(());
-            }
+        if self.cluster.losses.permit == Permit::Lossy {
+            self.salvage_removed(at)?;
         }
-        resumed.into_iter().for_each(|resumed| self.deliver(at, shard, ShardEvent::Start(resumed)));
-        for outcome in outcomes {
-            match outcome {
-                Outcome::Report(report) => self.input(at, shard, Input::Applier(Ok(report))),
-                Outcome::View(view) => {
-                    self.process(at).states[usize::from(shard)].views += 1;
-                    self.soon(10 * self.sync_time, at, Event::SaveView(shard, view));
-                }
-            }
-        }
+        self.counts.removals += 1;
+        self.machines[at].is_off = true;
+        self.end(at, End::LostDisk);
         Ok(())
+    }
+
+    pub(super) fn end_shards(&mut self, at: usize, ending: Ending) {
+        let machine = &mut self.machines[at];
+        let keeps_unsynced = ending.keeps_unsynced && !machine.dir.disk.has_failed();
+        let app = &mut machine.app;
+        if let Some(Process { queues, root, member, .. }) = app.process.take() {
+            let states = member.map(|member| member.states).unwrap_or_default();
+            for (kept, mut state) in app.states.iter_mut().zip(states) {
+                kept.survive(state.list().filter(|_| keeps_unsynced).map(mem::take));
+            }
+            // Queued inputs refer to their own queues, so they must be dropped by hand.
+            drop(root.take_inputs());
+            drop(mem::take(&mut *lock(&queues.signals)));
+            for worker in 0..queues.worker_count() {
+                queues.refuse_calls(worker);
+            }
+        }
+        app.calls.clear();
+        if ending.end == End::LostDisk {
+            for state in &mut app.states {
+                *state = List::new(state.kinds);
+            }
+            app.state_files.clear();
+            app.deleted.fill(0);
+        }
     }
 }

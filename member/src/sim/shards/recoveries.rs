@@ -1,17 +1,19 @@
 //! Recoveries that must be refused, and recoveries that must keep what they can. Each case passes, and fails without its rules.
 
+use super::World;
+use super::cases::in_shape;
 use super::losses::{Death, Permit};
 use super::moves::{assert_needs, assert_passes};
-use super::network::Cut;
-use super::process::Thread;
-use super::world::{SECOND, Shape, URLS, World};
+use super::run::{Shape, URLS};
+use super::threads::Thread;
 use crate::rules::Rule;
 use crate::shards::evidence::OperatorProbe;
 use crate::shards::set_aside;
 use crate::sim::Broken;
 use crate::sim::faults::End;
 use crate::sim::history::check;
-use crate::sim::liveness::FOR_EVER;
+use crate::sim::network::Cut;
+use crate::sim::world::{FOR_EVER, SECOND};
 use crate::{Error, MoveObstacle, Refusal};
 
 const SEVEN: Shape = Shape { machines: 7, initial: 7, ..Shape::SPREAD };
@@ -26,14 +28,14 @@ const NEARLY_FULL: u64 = 2 << 10;
 fn hold_placement(world: &mut World<'_>) -> Result<([usize; 3], Vec<usize>), Broken> {
     world.hold_moves(0)?;
     let homes = world.homes_of(0);
-    let others = world.processes().map(|(at, _)| at).filter(|at| !homes.contains(at)).collect();
+    let others = world.members().map(|(at, _)| at).filter(|at| !homes.contains(at)).collect();
     Ok((homes.try_into().map_err(|_| "shard 0 has not three replicas")?, others))
 }
 
 fn separate(world: &mut World<'_>, side: &[usize], other_side: &[usize], cut: Cut) {
     for one in side {
         for other in other_side {
-            world.cut_pair(*one, *other, cut, FOR_EVER);
+            world.network.cut_pair(*one, *other, cut, FOR_EVER);
         }
     }
 }
@@ -56,7 +58,7 @@ fn a_member_that_is_cut_off_from_two_replicas_names_who_reaches_them() {
     for cut in [Cut::Drops, Cut::Refuses] {
         assert_needs(&[Rule::AllWitnessesAreAsked], Shape::SPREAD, |world| {
             let ([asked, one, other], witnesses) = hold_placement(world)?;
-            world.root.preferred_leader = witnesses[0];
+            world.lead_root(witnesses[0])?;
             separate(world, &[asked], &[one, other], cut);
             world.run_for(LONG_OUTAGE)?;
             let names_witnesses = |refusal: &Refusal| {
@@ -112,7 +114,7 @@ fn a_member_that_hears_only_the_leader_of_the_root_group_decides_nothing() {
     assert_needs(&[Rule::WitnessesAreMajority], SEVEN, |world| {
         let ([asked, one, other], others) = hold_placement(world)?;
         let (leader, unasked) = (others[0], &others[1..]);
-        world.root.preferred_leader = leader;
+        world.lead_root(leader)?;
         separate(world, &[asked, leader], &[one, other], Cut::Refuses);
         separate(world, &[asked], unasked, Cut::Drops);
         world.run_for(LONG_OUTAGE)?;
@@ -129,7 +131,7 @@ fn no_shard_is_recovered_while_its_members_restart() {
         world.end(asked, End::Kill);
         world.switch_off(one);
         world.switch_off(other);
-        world.run_until(|world| world.machines[asked].process.is_some())?;
+        world.run_until(|world| world.is_running(asked))?;
         for _ in 0..30 {
             world.recover_without_reason(asked);
             world.run_for(SECOND / 10)?;
@@ -162,11 +164,11 @@ fn a_replica_that_is_still_restoring_counts_for_the_majority() {
         let (dead, new): (Vec<usize>, Vec<usize>) = others.iter().partition(|at| former.contains(at));
         world.switch_off(dead[0]);
         world.end(new[0], End::Kill);
-        world.machines[new[0]].hangs_until.insert(Thread::State(0), FOR_EVER);
+        world.machines[new[0]].app.hangs_until.insert(Thread::State(0), FOR_EVER);
         world.switch_on(behind);
         world.run_for(LONG_OUTAGE)?;
         expect_refusal(&world.recover(behind, 0)?, |it| *it == Refusal::NotLost)?;
-        world.release_moves();
+        world.release_moves()?;
         world.repair()
     });
 }
@@ -175,15 +177,16 @@ fn a_replica_that_is_still_restoring_counts_for_the_majority() {
 #[ignore = "long"]
 fn no_recovery_begins_that_its_survivor_could_not_finish() {
     let impairments: [fn(&mut World<'_>, usize); 2] = [
+        |world, at| world.machines[at].crowd(NEARLY_FULL, FOR_EVER),
         |world, at| {
-            world.machines[at].dir.capacity.set(Some(world.machines[at].dir.used_bytes() + NEARLY_FULL))
+            let leader = world.leader().expect("the root group has a leader");
+            world.network.cut_pair(at, leader, Cut::Drops, FOR_EVER);
         },
-        |world, at| world.cut_pair(at, world.root.preferred_leader, Cut::Drops, FOR_EVER),
     ];
     for impair in impairments {
         assert_needs(&[Rule::SurvivorCanFinish], SEVEN, |world| {
             let ([survivor, one, other], others) = hold_placement(world)?;
-            world.root.preferred_leader = others[0];
+            world.lead_root(others[0])?;
             world.pause_clients()?;
             world.switch_off(one);
             world.switch_off(other);
@@ -218,7 +221,7 @@ fn replicas_with_writes_that_the_survivor_lacked_are_set_aside() {
 fn members_that_were_declared_lost_set_their_replicas_aside_and_stop() {
     assert_passes(Shape::SPREAD, |world| {
         world.lose_writes(world.homes_of(0)[1], false, Death::Unplugged)?;
-        check(world.processes().count() == 3 && world.tally.set_aside > 0, || world.describe())
+        check(world.members().count() == 3 && world.counts.set_aside > 0, || world.describe())
     });
 }
 
@@ -227,7 +230,7 @@ fn members_that_were_declared_lost_set_their_replicas_aside_and_stop() {
 fn replicas_without_later_writes_are_deleted() {
     assert_passes(Shape::SPREAD, |world| {
         let loss = world.lose_majority()?;
-        world.busy_shards = 0;
+        world.cluster.busy_shards = 0;
         for shard in world.shards_without_majority(&loss.dead) {
             world.recover_until_done(loss.survivor, shard)?;
         }
@@ -252,12 +255,12 @@ fn a_replica_is_set_aside_whole_wherever_its_member_loses_its_power() {
             // Only this member has the last writes from now on.
             world.end(dead[1], End::LostDisk);
             world.switch_on(dead[0]);
-            world.run_until(|world| world.machines[dead[0]].process.is_some())?;
+            world.run_until(|world| world.is_running(dead[0]))?;
             world.machines[dead[0]].dir.disk.fail_after(Some(changes));
             world.bring_back(&dead)?;
             world.check_nothing_is_destroyed()
         };
-        let result = super::cases::in_shape(Shape::SPREAD, changes, case);
+        let result = in_shape(Shape::SPREAD, changes, case);
         assert_eq!(result, Ok(()), "after {changes} changes");
     }
 }
@@ -269,10 +272,10 @@ fn writes_that_the_survivor_had_not_synced_are_set_aside() {
     assert_passes(Shape::SPREAD, |world| {
         let (mut homes, others) = hold_placement(world)?;
         world.pause_clients()?;
-        let (leader, _) = world.process(others[0]).cluster_health.reports.led(0).ok_or("no leader")?;
+        let (leader, _) = world.member(others[0]).cluster_health.reports.led(0).ok_or("no leader")?;
         homes.sort_by_key(|at| world.machines[*at].id == Some(leader));
         let [one, other, survivor] = homes;
-        world.machines[survivor].hangs_until.insert(Thread::Journal, FOR_EVER);
+        world.machines[survivor].app.hangs_until.insert(Thread::Journal, FOR_EVER);
         world.write(one, 0, None);
         world.run_for(SECOND / 2)?;
         let shards = world.shards_without_majority(&[one, other]);
@@ -280,7 +283,7 @@ fn writes_that_the_survivor_had_not_synced_are_set_aside() {
         world.run_for(LONG_OUTAGE)?;
         expect_refusal(&world.recover(others[0], 0)?, |it| *it == Refusal::NoSurvivor)?;
         world.end(survivor, End::PowerCut);
-        world.machines[survivor].hangs_until.clear();
+        world.machines[survivor].app.hangs_until.clear();
         for shard in shards {
             world.recover_until_done(others[0], shard)?;
         }
@@ -297,22 +300,22 @@ fn the_replicas_that_a_recovery_has_retired_neither_serve_nor_vanish_without_the
     assert_needs(&rules, SEVEN, |world| {
         hold_placement(world)?;
         let loss = world.lose_majority()?;
-        world.busy_shards = 0;
+        world.cluster.busy_shards = 0;
         world.recover_until_done(loss.survivor, 0)?;
-        world.run_until(|world| !world.root.table().shards[0].is_recovering)?;
+        world.run_until(|world| !world.cluster.root.table().shards[0].is_recovering)?;
         world.switch_off(loss.survivor);
         world.run_for(2 * SECOND)?;
         for at in &loss.dead {
             world.switch_on(*at);
         }
         world.run_for(LONG_OUTAGE)?;
-        let writes = world.tally.writes;
+        let writes = world.counts.writes;
         for at in &loss.dead {
             world.write(*at, 0, None);
         }
         world.run_for(LONG_OUTAGE)?;
-        check(world.tally.writes == writes, || "a retired replica acknowledges a write".into())?;
-        check(loss.dead.iter().all(|at| world.process(*at).registry.replica(0).id().is_some()), || {
+        check(world.counts.writes == writes, || "a retired replica acknowledges a write".into())?;
+        check(loss.dead.iter().all(|at| world.member(*at).registry.replica(0).id().is_some()), || {
             "a last copy is deleted".into()
         })
     });
@@ -326,16 +329,16 @@ fn a_replica_that_a_move_has_retired_goes_on_if_it_is_the_last() {
             let ([one, other, retired], others) = hold_placement(world)?;
             world.pause_clients()?;
             // The table drops a replica only after both others have applied its removal, and this one does not.
-            world.machines[other].hangs_until.insert(Thread::State(0), FOR_EVER);
-            let home = world.process(retired).id;
-            world.root.change_row(0, |row| row.retire(|replica| replica.home == home));
+            world.machines[other].app.hangs_until.insert(Thread::State(0), FOR_EVER);
+            let home = world.member(retired).id;
+            world.change_row(0, |row| row.retire(|replica| replica.home == home))?;
             if has_removed_itself {
                 world.run_for(3 * SECOND)?;
             }
             let shards = world.shards_without_majority(&[one, other]);
             world.kill_for_good(&[one, other], Death::DiskLost);
-            world.losses.permit = Permit::Lossless;
-            world.machines[other].hangs_until.clear();
+            world.cluster.losses.permit = Permit::Lossless;
+            world.machines[other].app.hangs_until.clear();
             for shard in shards {
                 world.recover_until_done(others[0], shard)?;
             }
@@ -353,23 +356,21 @@ fn a_second_recovery_goes_on_from_a_replica_that_the_first_has_retired() {
     assert_passes(Shape { replicas: 5, ..SEVEN }, |world| {
         world.hold_moves(0)?;
         let loss = world.lose_majority()?;
-        world.busy_shards = 0;
+        world.cluster.busy_shards = 0;
         world.declare_lost(loss.survivor, &loss.dead)?.map_err(|error| error.to_string())?;
         drop(world.call_until_begun(|world| world.begin_recovery(loss.survivor, 0, None))?);
-        world.run_until(|world| world.root.table().shards[0].is_recovering)?;
+        world.run_until(|world| world.cluster.root.table().shards[0].is_recovering)?;
         let first = world.homes_of(0)[0];
         world.switch_off(first);
-        let (asked, _) = world.processes().next().ok_or("no member")?;
+        let (asked, _) = world.members().next().ok_or("no member")?;
         world.run_until(|world| {
-            world
-                .processes()
-                .all(|(_, it)| it.cluster_health.health.obstacle == Some(MoveObstacle::Recovering))
+            world.members().all(|(_, it)| it.cluster_health.health.obstacle == Some(MoveObstacle::Recovering))
         })?;
         let recovered = world.recover(asked, 0)?.map_err(|error| error.to_string())?;
         check(recovered.url != URLS[first], || format!("{recovered:?}"))?;
-        let writes = world.tally.writes;
+        let writes = world.counts.writes;
         world.write(asked, 0, None);
-        world.run_until(|world| world.tally.writes > writes)
+        world.run_until(|world| world.counts.writes > writes)
     });
 }
 

@@ -2,15 +2,16 @@
 
 use std::io::{self, Read};
 
-use super::faults::End;
-use super::history::{List, check};
-use super::world::{EPOCH, MACHINES, MS, World};
-use super::{Broken, SimDir};
+use super::{MACHINES, World};
 use crate::cluster::gap::Origin;
 use crate::cluster::open::{self, Start};
 use crate::cluster::recover::recover_in;
 use crate::limits::PROTOCOL;
 use crate::shards::restore::restore_in;
+use crate::sim::faults::End;
+use crate::sim::history::{List, check};
+use crate::sim::world::{EPOCH, MS};
+use crate::sim::{Broken, SimDir};
 use crate::{Backup, Failure, verify_backup};
 
 const ANY_ORIGIN: Origin = Origin { cluster: 1, id: 1, time: EPOCH };
@@ -47,14 +48,14 @@ impl World<'_> {
         check(writes.iter().eq(expected), || format!("backup {index} is not the state at its index"))?;
         check(writes.len() >= seen, || format!("backup {index} lacks writes that were seen before it"))?;
         self.counts.backups += 1;
-        self.backup = Some((bytes, writes.len()));
+        self.cluster.backup = Some((bytes, writes.len()));
         Ok(())
     }
 
     /// All disks are lost, and the operator restores the last backup, perhaps twice. The first attempt fails, and the members are
     /// started nevertheless.
     pub(super) fn restore_cluster(&mut self) -> Result<(), Broken> {
-        let Some((bytes, count)) = self.backup.take() else { return Ok(()) };
+        let Some((bytes, count)) = self.cluster.backup.take() else { return Ok(()) };
         for _ in 0..=self.random(2) {
             let at = self.random(3) as usize;
             (0..MACHINES).for_each(|at| self.wipe(at));
@@ -114,7 +115,7 @@ impl World<'_> {
             }
             Err(failure) => return Err(failure.to_string()),
         }
-        self.may_be_alone = true;
+        self.cluster.may_be_alone = true;
         self.run_until_all_serve()
     }
 
@@ -129,7 +130,7 @@ impl World<'_> {
             Origin { cluster: self.random(u64::MAX), id: self.random(u64::MAX), time: EPOCH + self.now };
         let first_id = self.next_number();
         self.history = std::mem::take(&mut self.history).continued(origin.cluster, count, first_id);
-        self.repeater = Default::default();
+        self.cluster.repeater = Default::default();
         origin
     }
 }
@@ -138,9 +139,11 @@ impl World<'_> {
 fn a_backup_that_is_cut_changed_or_extended_is_refused() {
     let mut counts = Default::default();
     let mut world = World::calm(0, 1 << 10, &mut counts);
-    world.takes_backups = true;
-    world.run_until(|world| world.backup.as_ref().is_some_and(|(_, count)| *count > 0)).expect("a backup");
-    let (bytes, _) = world.backup.take().expect("a backup");
+    world.cluster.takes_backups = true;
+    world
+        .run_until(|world| world.cluster.backup.as_ref().is_some_and(|(_, count)| *count > 0))
+        .expect("a backup");
+    let (bytes, _) = world.cluster.backup.take().expect("a backup");
     let (dir, config) = (SimDir::default(), &world.machines[0].config);
     let is_refused = |bytes: &[u8]| {
         let failure = restore_in(&dir, config, ANY_ORIGIN, bytes).err();

@@ -1,25 +1,19 @@
 //! The calls of simulated clients, and the checks of their answers.
 
-use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
-use std::time::Duration;
-
 use raft::StateRole;
 
-use super::Broken;
-use super::history::{List, check};
-use super::network::SLOW_BYTE_TIME;
-use super::process::Process;
-use super::world::{Event, MACHINES, MS, World};
+use super::{MACHINES, Process, ReadAtOnce, World};
 use crate::apply::work::Caller;
-use crate::error::lock;
 use crate::group::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
 use crate::group::reads::Reader;
 use crate::group::waits::Wait;
 use crate::limits::{Limits, limits};
-use crate::pending::{Calls, Reply};
+use crate::sim::Broken;
+use crate::sim::history::{List, check};
+use crate::sim::network::SLOW_BYTE_TIME;
+use crate::sim::operator::{begin, poll};
+use crate::sim::world::{Event, MS};
 use crate::wire::command::{Command, Kind};
 use crate::{Backup, ClientId, Error, Pending, Refusal};
 
@@ -45,18 +39,6 @@ pub(super) struct Repeater {
     write: Option<u64>,
 }
 
-pub(super) fn begin<T>() -> (Reply<T>, Pending<T>) {
-    let (reply, pending) = Arc::new(Calls::default()).begin(0, Error::Unknown);
-    (reply.expect("it is the only call"), pending)
-}
-
-pub(super) fn poll<T>(pending: &mut Pending<T>) -> Option<Result<T, Error>> {
-    match Pin::new(pending).poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(answer) => Some(answer),
-        Poll::Pending => None,
-    }
-}
-
 impl Call {
     /// A member that stops gracefully has answered it.
     pub(super) const fn has_deadline(&self) -> bool {
@@ -65,9 +47,9 @@ impl Call {
 }
 
 impl World<'_> {
-    pub(super) fn call(&mut self, at: usize) {
+    pub(super) fn make_calls(&mut self, at: usize) {
         self.run_job(at);
-        if self.takes_backups && self.random(40) == 0 {
+        if self.cluster.takes_backups && self.random(40) == 0 {
             let (reply, pending) = begin();
             self.begin(at, Input::Read(Reader::Backup(reply)), Call::Backup(self.history.seen, pending));
         }
@@ -75,7 +57,7 @@ impl World<'_> {
             0 | 1 => {
                 // Some bursts fill several packs, and several batches of the state machine. Many large ones would
                 // make a state that does not fit on the volume, or never crosses a slow link.
-                let may_grow = self.slow_link.is_none() && self.history.writes.len() < 2_000;
+                let may_grow = self.network.slow_link.is_none() && self.history.writes.len() < 2_000;
                 let Limits { pack_writes, .. } = if may_grow { limits() } else { Limits::SMALLEST };
                 let count = if self.random(40) == 0 { 2 * pack_writes as u64 } else { 3 };
                 (0..=self.random(count)).for_each(|_| self.write(at, 0, None));
@@ -90,7 +72,11 @@ impl World<'_> {
 
     /// Writes in the term in which this member leads, as far as it knows.
     fn run_job(&mut self, at: usize) {
-        match self.machines[at].calls.iter().find(|call| matches!(call, Call::Leading(_) | Call::Deposed(..)))
+        match self.machines[at]
+            .app
+            .calls
+            .iter()
+            .find(|call| matches!(call, Call::Leading(_) | Call::Deposed(..)))
         {
             Some(&Call::Deposed(term, _)) => self.write(at, 0, Some(term)),
             Some(_) => {}
@@ -132,27 +118,22 @@ impl World<'_> {
         let (reply, pending) = begin();
         let read = Box::new(|list: Result<&List, _>| reply.send(list.map(|list| list.writes.len())));
         let call = Call::Read(self.next_number(), self.history.seen, pending);
-        let Some(process) = &self.machines[at].process else { return };
-        let submitted = lock(&process.shared_reads).submit(read, Duration::from_micros(self.now));
-        match submitted {
-            Ok(heartbeats) => {
-                process.send_for_round(heartbeats);
-                self.machines[at].calls.push(call);
-            }
-            Err(read) => self.begin(at, Input::Read(Reader::State(read)), call),
+        if self.machines[at].process.is_some() {
+            self.machines[at].app.calls.push(call);
+            self.submit_read(at, read);
         }
     }
 
     fn repeat(&mut self, at: usize) {
-        let Some(ClientId(client)) = self.repeater.id else {
+        let Some(ClientId(client)) = self.cluster.repeater.id else {
             let (reply, pending) = begin();
             let input = Input::Command(Command::new(Kind::NewClient, ""), None, Caller::NewClient(reply));
             return self.begin(at, input, Call::NewClient(pending));
         };
         let next = self.next_number();
-        self.repeater.number += u64::from(self.repeater.write.is_none());
+        self.cluster.repeater.number += u64::from(self.cluster.repeater.write.is_none());
         let (id, number, (reply, pending)) =
-            (*self.repeater.write.get_or_insert(next), self.repeater.number, begin());
+            (*self.cluster.repeater.write.get_or_insert(next), self.cluster.repeater.number, begin());
         let command = Command { client, number, ..Command::new(Kind::WriteOnce, id.to_le_bytes().to_vec()) };
         self.begin(
             at,
@@ -163,16 +144,16 @@ impl World<'_> {
 
     fn begin(&mut self, at: usize, input: Input<List>, call: Call) {
         if self.machines[at].process.is_some() {
-            self.machines[at].calls.push(call);
+            self.machines[at].app.calls.push(call);
             self.input(at, input);
         }
     }
 
     pub(super) fn check_answers(&mut self, at: usize) -> Result<(), Broken> {
-        for mut call in std::mem::take(&mut self.machines[at].calls) {
+        for mut call in std::mem::take(&mut self.machines[at].app.calls) {
             match self.check_answer(at, &mut call) {
                 Some(checked) => checked?,
-                None => self.machines[at].calls.push(call),
+                None => self.machines[at].app.calls.push(call),
             }
         }
         Ok(())
@@ -183,12 +164,12 @@ impl World<'_> {
         Some(match call {
             Call::Write(id, pending) => match poll(pending)? {
                 Ok(position) => {
-                    self.machines[at].served[0] = *id;
+                    self.machines[at].app.served[0] = *id;
                     self.acknowledged(*id, position)
                 }
                 Err(Error::Refused(refusal)) => {
                     self.counts.fenced += u64::from(refusal == Refusal::Deposed);
-                    self.machines[at].refusals.push(refusal);
+                    self.machines[at].app.refusals.push(refusal);
                     self.history.refused(*id)
                 }
                 Err(_) => {
@@ -198,12 +179,12 @@ impl World<'_> {
             },
             Call::Read(number, seen, pending) => match poll(pending)? {
                 Ok(found) => {
-                    self.machines[at].served[1] = *number;
+                    self.machines[at].app.served[1] = *number;
                     self.counts.reads += 1;
                     self.history.read(found, *seen)
                 }
                 Err(Error::Refused(refusal)) => {
-                    self.machines[at].refusals.push(refusal);
+                    self.machines[at].app.refusals.push(refusal);
                     Ok(())
                 }
                 Err(_) => Ok(()),
@@ -227,7 +208,7 @@ impl World<'_> {
             Call::Deposed(_, pending) => poll(pending).map(|_| Ok(()))?,
             Call::NewClient(pending) => {
                 let id = poll(pending)?.ok();
-                self.repeater.id = self.repeater.id.or(id);
+                self.cluster.repeater.id = self.cluster.repeater.id.or(id);
                 id.map_or(Ok(()), |id| self.history.client(id.0))
             }
             Call::WriteOnce(id, number, pending) => {
@@ -238,12 +219,12 @@ impl World<'_> {
                         self.history.applied_before(*id)
                     }
                     Err(Error::Refused(Refusal::UnknownClient)) => Err("a client was forgotten".into()),
-                    Err(Error::Refused(Refusal::OldNumber)) if *number == self.repeater.number => {
+                    Err(Error::Refused(Refusal::OldNumber)) if *number == self.cluster.repeater.number => {
                         Err("the latest number of a client is refused".into())
                     }
                     Err(_) => return Some(Ok(())),
                 };
-                self.repeater.write.take_if(|write| write == id);
+                self.cluster.repeater.write.take_if(|write| write == id);
                 checked
             }
         })
@@ -251,17 +232,19 @@ impl World<'_> {
 
     fn acknowledged(&mut self, id: u64, position: usize) -> Result<(), Broken> {
         self.counts.writes += 1;
-        self.last_acknowledged = self.last_acknowledged.max(id);
+        self.cluster.last_acknowledged = self.cluster.last_acknowledged.max(id);
         let index = self.history.answered(id, position)?;
         // A stale read is most likely now, at a member that believes that it leads.
         let leads =
             |(at, process): (usize, &Process)| (process.view().role == StateRole::Leader).then_some(at);
         for leader in self.processes().filter_map(leads).collect::<Vec<_>>() {
             if self.random(4) == 0 {
-                self.soon(1, leader, Event::Read);
+                self.soon(1, leader, Event::Own(ReadAtOnce));
             }
         }
         let copies = (0..MACHINES).filter(|at| self.machines[*at].highest_index >= index).count();
-        check(copies > 1 || self.may_be_alone, || format!("write {id} is acknowledged by a single disk"))
+        check(copies > 1 || self.cluster.may_be_alone, || {
+            format!("write {id} is acknowledged by a single disk")
+        })
     }
 }

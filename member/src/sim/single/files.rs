@@ -1,10 +1,10 @@
 //! What happens to the files of a member that is not running.
 
-use super::SimDir;
-use super::faults::End;
-use super::world::World;
+use super::World;
 use crate::Failure;
 use crate::limits::limits;
+use crate::sim::SimDir;
+use crate::sim::faults::End;
 use crate::snapshot::base::MemberBase;
 use crate::wal::frame::Place;
 use crate::wal::record::Record;

@@ -6,15 +6,14 @@
 
 use raftring::raft_rs::Member as _;
 
-use super::Broken;
-use super::faults::End;
-use super::history::{Step, check};
-use super::world::{MACHINES, MS, World};
+use super::{MACHINES, World};
+use crate::sim::Broken;
+use crate::sim::faults::End;
+use crate::sim::history::{Step, check};
+use crate::sim::world::{FOR_EVER, MS};
 use crate::snapshot::snapshot_file;
 
 const BOUND: u64 = 30_000 * MS;
-
-pub(super) const FOR_EVER: u64 = u64::MAX / 2;
 
 /// The time of one write in a slow state machine.
 pub(super) const SLOW_APPLY: u64 = 200 * MS;
@@ -31,20 +30,21 @@ impl World<'_> {
     /// Does nothing while the membership changes.
     pub(super) fn break_for_good(&mut self) {
         // A removal takes effect within its timeout, or the operator has given up.
-        let is_removing = self.removed.is_some_and(|(_, since)| self.now < since + 6_000 * MS);
-        if self.lasting.is_some() || self.settled_voters() < 3 || is_removing {
+        let is_removing = self.cluster.removed.is_some_and(|(_, since)| self.now < since + 6_000 * MS);
+        if self.cluster.lasting.is_some() || self.settled_voters() < 3 || is_removing {
             return;
         }
         let mut healthy: Vec<_> = self.processes().map(|(at, _)| at).collect();
         for at in (0..MACHINES).filter(|at| !healthy.contains(at)) {
-            self.machines[at].fails = (self.random(2) == 0).then_some(Step::Restore);
+            self.machines[at].app.fails = (self.random(2) == 0).then_some(Step::Restore);
         }
         let leader = self.leader().filter(|_| self.random(2) == 0);
         let broken = leader.unwrap_or_else(|| healthy[self.random(healthy.len() as u64) as usize]);
         healthy.retain(|at| *at != broken);
         let kind = self.random(17);
         self.print(format_args!("lasting fault {kind} at {broken}"));
-        self.lasting = Some(Lasting { broken, healthy, has_damaged_snapshots: false, is_repaired: false });
+        self.cluster.lasting =
+            Some(Lasting { broken, healthy, has_damaged_snapshots: false, is_repaired: false });
         let machine = &mut self.machines[broken];
         match kind {
             0..=2 => {
@@ -56,29 +56,29 @@ impl World<'_> {
             5 | 6 => machine.applier_until = FOR_EVER,
             7 => machine.apply_time = SLOW_APPLY,
             8 => machine.copy_until = FOR_EVER,
-            9 => machine.fails = Some(Step::Apply),
-            10 => machine.fails = Some(Step::Save),
-            11 => machine.fails = Some(Step::Sync),
+            9 => machine.app.fails = Some(Step::Apply),
+            10 => machine.app.fails = Some(Step::Save),
+            11 => machine.app.fails = Some(Step::Sync),
             12 => self.crowd(broken, FOR_EVER),
             13 => machine.paused_until = FOR_EVER,
             14 => machine.disk_until = FOR_EVER,
             15 => self.announce_stop(broken),
-            _ => machine.fails = Some(Step::Restore),
+            _ => machine.app.fails = Some(Step::Restore),
         }
     }
 
     /// Other faults at this machine would undo the lasting one.
     pub(super) fn is_broken(&self, at: usize) -> bool {
-        self.lasting.as_ref().is_some_and(|lasting| lasting.broken == at && !lasting.is_repaired)
+        self.cluster.lasting.as_ref().is_some_and(|lasting| lasting.broken == at && !lasting.is_repaired)
     }
 
     pub(super) fn has_damaged_snapshots(&self) -> bool {
-        self.lasting.as_ref().is_some_and(|lasting| lasting.has_damaged_snapshots)
+        self.cluster.lasting.as_ref().is_some_and(|lasting| lasting.has_damaged_snapshots)
     }
 
     /// Call it after the other faults have ended.
     pub(super) fn check_liveness(&mut self) -> Result<(), Broken> {
-        while self.lasting.is_none() {
+        while self.cluster.lasting.is_none() {
             // A member that needs a snapshot may be needed for the majority.
             let lags = self.random(MACHINES as u64) as usize;
             let time = if self.settled_voters() >= 3 { 3_000 * MS } else { 100 * MS };
@@ -86,17 +86,18 @@ impl World<'_> {
             self.run_for(time - 50 * MS)?;
             self.break_for_good();
         }
-        let healthy = self.lasting.as_ref().map(|lasting| lasting.healthy.clone()).unwrap_or_default();
+        let healthy =
+            self.cluster.lasting.as_ref().map(|lasting| lasting.healthy.clone()).unwrap_or_default();
         if self.random(2) == 0 {
             healthy.iter().for_each(|at| self.damage_snapshot(*at));
-            self.lasting.iter_mut().for_each(|lasting| lasting.has_damaged_snapshots = true);
+            self.cluster.lasting.iter_mut().for_each(|lasting| lasting.has_damaged_snapshots = true);
         }
-        if let Some(at) = self.slow_link {
+        if let Some(at) = self.network.slow_link {
             self.write_large(at);
         }
         let (first_call, end) = (self.next_number(), self.now + BOUND);
         let serves =
-            |world: &Self, at: usize| world.machines[at].served.iter().all(|call| *call > first_call);
+            |world: &Self, at: usize| world.machines[at].app.served.iter().all(|call| *call > first_call);
         self.run_until(|world| world.now >= end || healthy.iter().all(|at| serves(world, *at)))?;
         for &at in &healthy {
             check(serves(self, at), || {
@@ -124,24 +125,13 @@ impl World<'_> {
 
     /// The operator restarts the broken member.
     pub(super) fn repair(&mut self) {
-        let Some(lasting) = &mut self.lasting else { return };
+        let Some(lasting) = &mut self.cluster.lasting else { return };
         lasting.is_repaired = true;
         let broken = lasting.broken;
-        self.machines.iter_mut().for_each(|machine| machine.fails = None);
+        self.machines.iter_mut().for_each(|machine| machine.app.fails = None);
         let machine = &mut self.machines[broken];
         machine.is_off = false;
-        machine.apply_time = 0;
-        for until in [
-            &mut machine.deaf_until,
-            &mut machine.mute_until,
-            &mut machine.applier_until,
-            &mut machine.copy_until,
-            &mut machine.crowded_until,
-            &mut machine.paused_until,
-            &mut machine.disk_until,
-        ] {
-            *until = 0;
-        }
+        machine.heal();
         self.end(broken, End::Kill);
     }
 }

@@ -1,18 +1,17 @@
 //! Every operation against every mishap, in a cluster of three voters.
 
-use super::Broken;
-use super::clients::poll;
-use super::faults::End;
-use super::history::{Counts, Kinds, List, Step, check};
-use super::liveness::FOR_EVER;
 use super::operations::DATABASE;
-use super::process::Process;
-use super::scenarios::SECOND;
-use super::world::{MACHINES, MS, World};
-use crate::error::catching;
+use super::{MACHINES, Process, World};
 use crate::group::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
 use crate::limits::PROTOCOL;
+use crate::sim::Broken;
+use crate::sim::counts::Counts;
+use crate::sim::faults::End;
+use crate::sim::history::{Kinds, List, Step, check};
+use crate::sim::operator::poll;
+use crate::sim::sweeps::without_panic;
+use crate::sim::world::{FOR_EVER, MS, SECOND};
 use crate::wire::hello::Joiner;
 use crate::wire::version::FIRST_PROTOCOL;
 use crate::{Backup, Error, Pending};
@@ -114,7 +113,7 @@ impl Case<'_> {
             Operation::Join if world.machines[SPARE].was_started => world.end(SPARE, End::LostDisk),
             Operation::Join => world.switch_on(SPARE),
             Operation::Remove => {
-                world.removed = Some((member, world.now));
+                world.cluster.removed = Some((member, world.now));
                 self.hit.push(member);
                 self.calls
                     .push(Begun::Removal(id, world.order_removal(caller, ConfChangeRequest::Remove, member)));
@@ -157,12 +156,9 @@ impl Case<'_> {
             self.hit.extend((!matches!(mishap, Mishap::Fails(_, Step::Save))).then_some(at));
             let machine = &mut self.world.machines[at];
             match mishap {
-                Mishap::Fails(_, step) => machine.fails = Some(step),
+                Mishap::Fails(_, step) => machine.app.fails = Some(step),
                 Mishap::Dead(_) => self.world.switch_off(at),
-                _ => {
-                    machine.crowded_until = FOR_EVER;
-                    machine.dir.capacity.set(Some(machine.dir.used_bytes()));
-                }
+                _ => machine.crowd(0, FOR_EVER),
             }
         }
         self.begin(operation, matches!(mishap, Mishap::WrongTarget), id);
@@ -199,7 +195,7 @@ impl Case<'_> {
     fn repair(&mut self) -> Result<(), Broken> {
         for at in 0..MACHINES {
             let machine = &mut self.world.machines[at];
-            machine.fails = None;
+            machine.app.fails = None;
             machine.crowded_until = 0;
             if machine.is_off && at != SPARE {
                 self.world.switch_on(at);
@@ -261,7 +257,7 @@ fn run(seed: u64, operation: Operation, mishap: Mishap, asks_leader: bool) -> Re
     let mut counts = Counts::default();
     let mut world = World::calm(seed, 1 << 10, &mut counts);
     let kinds = if seed % 4 < 2 { DATABASE } else { Kinds::default() };
-    world.machines.iter_mut().for_each(|machine| machine.state = List::new(kinds));
+    world.machines.iter_mut().for_each(|machine| machine.app.state = List::new(kinds));
     world.machines[SPARE].is_off = true;
     if operation == Operation::Upgrade {
         (0..SPARE).for_each(|at| world.machines[at].config.protocol = FIRST_PROTOCOL);
@@ -290,8 +286,7 @@ fn each_operation_survives_each_mishap() {
         mishaps().flat_map(move |mishap| [true, false].map(|asks_leader| (operation, mishap, asks_leader)))
     });
     let broken = cases.zip(0..).filter_map(|((operation, mishap, asks_leader), seed)| {
-        let result = catching(|| Ok(run(seed, operation, mishap, asks_leader)));
-        let broken = result.unwrap_or_else(|panic| Err(panic.to_string())).err()?;
+        let broken = without_panic(|| run(seed, operation, mishap, asks_leader)).err()?;
         Some(format!("{operation:?}, {mishap:?}, seed {seed}: {broken}"))
     });
     let broken: Vec<_> = broken.take(20).collect();

@@ -2,20 +2,21 @@
 
 use raftring::raft_rs::Member as _;
 
-use super::clients::begin;
-use super::faults::End;
-use super::history::{Counts, Kinds, List, Step};
-use super::liveness::FOR_EVER;
-use super::scenarios::{SECOND, with_cluster};
-use super::world::{FAULTS_END, MACHINES, MS, World};
-use super::{Broken, without};
-use crate::apply::work::Caller;
+use super::scenarios::with_cluster;
+use super::{FAULTS_END, MACHINES, Process, World};
 use crate::group::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
 use crate::group::reads::Reader;
 use crate::rules::Rule;
+use crate::sim::Broken;
+use crate::sim::counts::Counts;
+use crate::sim::faults::End;
+use crate::sim::history::{History, Kinds, List, Step};
+use crate::sim::operator::begin;
+use crate::sim::sweeps::without;
+use crate::sim::world::{FOR_EVER, MS, SECOND};
 use crate::wal::segments::PROBE;
-use crate::wire::command::{Command, Kind};
+use crate::wire::command::Kind;
 use crate::wire::version::{FIRST_PROTOCOL, PROTOCOL_OF_PACKS};
 use crate::{Backup, Error, Pending, Refusal};
 
@@ -27,7 +28,7 @@ fn with_three(kinds: Kinds, log_bytes: u64, scenario: impl Fn(&mut World<'_>, [u
     for seed in 0..3 {
         let mut counts = Counts::default();
         let mut world = World::calm(seed, log_bytes, &mut counts);
-        world.machines.iter_mut().for_each(|machine| machine.state = List::new(kinds));
+        world.machines.iter_mut().for_each(|machine| machine.app.state = List::new(kinds));
         world.machines[3].is_off = true;
         world.run_until(|world| world.settled_voters() == 3).expect("a cluster");
         world.pass(FAULTS_END + 2 * SECOND);
@@ -42,45 +43,15 @@ impl World<'_> {
     }
 
     fn remove(&mut self, at: usize, about: usize) -> Result<(), Error> {
-        self.removed = Some((about, self.now));
+        self.cluster.removed = Some((about, self.now));
         let call = self.order_removal(at, ConfChangeRequest::Remove, about);
         self.answer(call)
-    }
-
-    pub(super) fn transfer(&mut self, at: usize, to: usize) -> Pending<()> {
-        let (reply, pending) = begin();
-        self.input(at, Input::Transfer(self.url(to), reply));
-        pending
-    }
-
-    pub(super) fn allow(&mut self, at: usize, about: usize) -> Pending<()> {
-        let (reply, pending) = begin();
-        self.input(
-            at,
-            Input::Command(Command::new(Kind::Allow, self.url(about)), None, Caller::Members(reply)),
-        );
-        pending
     }
 
     pub(super) fn back_up(&mut self, at: usize) -> Pending<Backup> {
         let (reply, pending) = begin();
         self.input(at, Input::Read(Reader::Backup(reply)));
         pending
-    }
-
-    pub(super) fn url(&self, at: usize) -> String {
-        self.machines[at].config.url.clone()
-    }
-
-    pub(super) fn switch_off(&mut self, at: usize) {
-        self.machines[at].is_off = true;
-        self.end(at, End::Kill);
-    }
-
-    pub(super) fn switch_on(&mut self, at: usize) {
-        self.machines[at].is_off = false;
-        self.machines[at].was_started = true;
-        self.end(at, End::Kill);
     }
 
     /// The URLs of the voters, as this member knows them.
@@ -91,23 +62,17 @@ impl World<'_> {
         urls
     }
 
-    /// They change when a process ends.
-    pub(super) fn lives(&self) -> Vec<u64> {
-        self.machines.iter().map(|machine| machine.life).collect()
-    }
-
     #[track_caller]
     pub(super) fn assert_serves(&mut self, at: usize) {
         let first = self.next_number();
         self.pass(4 * SECOND);
-        assert!(self.machines[at].served.iter().all(|call| *call > first), "{}", self.describe());
+        assert!(self.machines[at].app.served.iter().all(|call| *call > first), "{}", self.describe());
     }
 
     /// The log has room, and a snapshot has not.
     fn leave_no_room(&mut self, at: usize) {
         let machine = &mut self.machines[at];
-        machine.crowded_until = FOR_EVER;
-        machine.dir.capacity.set(Some(machine.dir.used_bytes() + machine.reserve() + (12 << 10)));
+        machine.crowd(machine.reserve() + (12 << 10), FOR_EVER);
     }
 
     fn has_snapshot_files(&self, at: usize) -> bool {
@@ -145,17 +110,17 @@ fn a_snapshot_that_does_not_fit_stops_no_member() {
 fn members_whose_snapshots_all_fail_serve_reads_and_name_the_cause() {
     with_three(Kinds::default(), 1 << 10, |world, [leader, ..]| {
         let lives = world.lives();
-        world.machines.iter_mut().for_each(|machine| machine.fails = Some(Step::Save));
+        world.machines.iter_mut().for_each(|machine| machine.app.fails = Some(Step::Save));
         let is_named =
             |refusal: &Refusal| matches!(refusal, Refusal::Snapshot(cause) if cause.contains("`save`"));
         (0..100).for_each(|_| world.write(leader, 2 << 10, None));
         world
-            .run_until(|world| world.machines[leader].refusals.iter().any(is_named))
+            .run_until(|world| world.machines[leader].app.refusals.iter().any(is_named))
             .expect("the log is full");
         let first = world.next_number();
-        world.run_until(|world| world.machines[leader].served[1] > first).expect("a read");
-        world.machines.iter_mut().for_each(|machine| machine.fails = None);
-        world.run_until(|world| world.machines[leader].served[0] > first).expect("a write");
+        world.run_until(|world| world.machines[leader].app.served[1] > first).expect("a read");
+        world.machines.iter_mut().for_each(|machine| machine.app.fails = None);
+        world.run_until(|world| world.machines[leader].app.served[0] > first).expect("a write");
         assert_eq!(world.lives(), lives);
     });
 }
@@ -232,7 +197,7 @@ fn a_removal_that_an_earlier_release_has_left_pending_is_cancelled() {
             );
             assert_eq!((world.answer(call), leaving(world)), (expected, Vec::new()));
         }
-        world.removed = None;
+        world.cluster.removed = None;
         world.switch_on(dead);
         world.pass(5 * SECOND);
         assert_eq!(world.settled_voters(), 3);
@@ -243,7 +208,7 @@ fn a_removal_that_an_earlier_release_has_left_pending_is_cancelled() {
 #[ignore = "long"]
 fn removals_at_once_never_remove_the_last_voter() {
     with_three(Kinds::default(), 1 << 20, |world, members| {
-        (world.may_all_leave, world.may_be_alone) = (true, true);
+        (world.cluster.may_all_leave, world.cluster.may_be_alone) = (true, true);
         members.into_iter().for_each(|at| world.machines[at].is_off = true);
         let calls = members.map(|at| (at, world.order_removal(at, ConfChangeRequest::Remove, at)));
         let kept: Vec<_> = calls
@@ -263,7 +228,7 @@ fn a_removal_is_answered_truthfully_whenever_the_leader_dies() {
         with_cluster(1 << 20, |world, leader, follower| {
             let target = (follower + 1) % MACHINES;
             let id = world.process(target).identity.id;
-            world.removed = Some((target, world.now));
+            world.cluster.removed = Some((target, world.now));
             let call = world.order_removal(follower, ConfChangeRequest::Remove, target);
             world.pass(delay);
             world.end(leader, End::PowerCut);
@@ -281,8 +246,7 @@ fn a_removed_member_learns_of_it_although_all_that_it_knows_were_replaced() {
         assert_eq!(world.remove(leader, lost), Ok(()));
         for at in (0..MACHINES).filter(|at| *at != lost) {
             world.end(at, End::LostDisk);
-            let votes =
-                |process: &super::process::Process| process.view().membership.is_voter(process.identity.id);
+            let votes = |process: &Process| process.view().membership.is_voter(process.identity.id);
             world
                 .run_until(|world| world.machines[at].process.as_ref().is_some_and(votes))
                 .expect("it joins");
@@ -482,7 +446,7 @@ fn the_protocol_waits_for_a_dead_member_of_an_earlier_release() {
 fn start_from_old_copies(seed: u64) -> Result<(), Broken> {
     let mut counts = Counts::default();
     let mut world = World::calm(seed, 1 << 20, &mut counts);
-    world.machines.iter_mut().for_each(|machine| machine.state = List::default());
+    world.machines.iter_mut().for_each(|machine| machine.app.state = List::default());
     world.machines[3].is_off = true;
     world.run_until(|world| world.settled_voters() == 3)?;
     world.run_for(SECOND)?;
@@ -496,8 +460,8 @@ fn start_from_old_copies(seed: u64) -> Result<(), Broken> {
         world.machines[at].dir.disk = copy;
         world.switch_on(at);
     }
-    world.history = super::history::History::default().continued(cluster, 0, 0);
-    world.repeater = Default::default();
+    world.history = History::default().continued(cluster, 0, 0);
+    world.cluster.repeater = Default::default();
     world.run_until(|world| world.leader().is_some())?;
     // Otherwise the simulator itself would find that its writes differ.
     world.machines[0].applier_until = FOR_EVER;

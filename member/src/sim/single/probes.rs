@@ -6,9 +6,9 @@ use raftring::raft_rs::Member as _;
 use raftring::raftpb::MessageType;
 use raftring::{MemberId, Message};
 
-use super::history::Counts;
-use super::liveness::FOR_EVER;
-use super::world::{Event, FAULTS_END, MACHINES, MS, World};
+use super::{FAULTS_END, MACHINES, World};
+use crate::sim::counts::Counts;
+use crate::sim::world::{Event, FOR_EVER, MS};
 
 /// The time that `World::write_large` takes on a slow link.
 const LARGE: u64 = 3_000 * MS;
@@ -44,10 +44,10 @@ fn copies_after_late_acks(seed: u64, follows_small_write: bool) -> u64 {
     world.call_interval = call_interval;
     (0..MACHINES).for_each(|at| world.soon(call_interval, at, Event::Call));
     world.machines[follower].deaf_until = 0;
-    world.slow_link = Some(follower);
+    world.network.slow_link = Some(follower);
     // No true response arrives before the late ones.
     let idle_at = world.now + 900 * MS;
-    world.busy_until[leader][follower] = idle_at;
+    world.network.busy_until[leader][follower] = idle_at;
     world.process(leader).mail.unreachable.insert(MemberId(from));
 
     let (r#type, term) = (Some(MessageType::MsgAppResp as i32), Some(world.process(leader).view().term));
@@ -57,7 +57,7 @@ fn copies_after_late_acks(seed: u64, follows_small_write: bool) -> u64 {
         world.run_for(120 * MS).expect("nothing breaks");
         world.process(leader).mail.messages.push(ack.clone());
     }
-    let copies = (world.busy_until[leader][follower] - idle_at) / LARGE;
+    let copies = (world.network.busy_until[leader][follower] - idle_at) / LARGE;
     world.run_until_all_serve().expect("the follower catches up");
     copies
 }

@@ -2,7 +2,7 @@
 //!
 //! | rule | checked in |
 //! |---|---|
-//! | optional work never stops a member | `World::follow_up`, `check_reserve`, `check_snapshots_go` |
+//! | optional work never stops a member | `Single::judge`, `check_reserve`, `check_snapshots_go` |
 //! | a refused call has no effect, and a pending effect is visible | `History::refused`, `remove_wrong_member` |
 //! | an unfinished operation never looks like one that did not begin | `World::restore_cluster` |
 //! | while `can_lose_voter` is true, any one voter can stop | `check_can_lose_voter` |
@@ -10,19 +10,18 @@
 
 use std::time::Duration;
 
-use super::Broken;
-use super::clients::poll;
-use super::history::check;
-use super::liveness::FOR_EVER;
-use super::moves::host;
-use super::world::{FAULTS_END, MACHINES, MS, World};
+use super::url_changes::host;
+use super::{FAULTS_END, MACHINES, World};
+use crate::Error;
 use crate::apply::saving::kept_free;
 use crate::group::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
 use crate::group::view::View;
+use crate::sim::Broken;
+use crate::sim::history::check;
+use crate::sim::world::{FOR_EVER, MS};
 use crate::snapshot::checkpoint::SnapshotMeta;
 use crate::snapshot::snapshot_file;
-use crate::{Error, Pending};
 
 const ELECTION_TIMEOUT: u64 = 1_000 * MS;
 
@@ -50,7 +49,7 @@ impl World<'_> {
                     snapshot_file::checkpoint(&machine.dir, snapshot).is_ok_and(|it| it.head.last_write > 0)
                 };
                 let files = snapshot_file::indexes(&machine.dir).expect("names");
-                !machine.state.kinds.syncs || !files.into_iter().any(has_writes)
+                !machine.app.state.kinds.syncs || !files.into_iter().any(has_writes)
             };
             self.run_until(|world| is_tidy(world) || world.now >= end)?;
             let files = snapshot_file::indexes(&self.machines[at].dir);
@@ -70,10 +69,10 @@ impl World<'_> {
         let machine = &mut self.machines[at];
         let is_well = machine.process.as_ref().is_some_and(|process| {
             let waits_for_disk = machine.disk_until == FOR_EVER;
-            let is_cut_off = self.now < machine.deaf_until.max(machine.mute_until).max(machine.paused_until);
+            let is_cut_off = self.now < machine.unreachable_until();
             !waits_for_disk && !is_cut_off && !process.has_announced_stop
         });
-        machine.unwell_since = machine.unwell_since.or(Some(self.now)).filter(|_| !is_well);
+        machine.app.unwell_since = machine.app.unwell_since.or(Some(self.now)).filter(|_| !is_well);
     }
 
     /// Faults of the last election timeout do not count.
@@ -96,7 +95,9 @@ impl World<'_> {
         let counts = |id: &u64| {
             let machine =
                 self.machines.iter().find(|it| host(&it.config.url) == host(membership.url_of(*id)));
-            machine.is_some_and(|it| it.unwell_since.is_none_or(|since| self.now <= since + ELECTION_TIMEOUT))
+            machine.is_some_and(|it| {
+                it.app.unwell_since.is_none_or(|since| self.now <= since + ELECTION_TIMEOUT)
+            })
         };
         let (well, all) = (membership.voters().filter(counts).count(), membership.voters().count());
         check(!view.can_lose_voter || well > all / 2 + 1, || {
@@ -109,32 +110,21 @@ impl World<'_> {
         self.run_for(3 * ELECTION_TIMEOUT / 2)?;
         let is_unreachable = |at: usize| {
             let machine = &self.machines[at];
-            machine.is_off || machine.deaf_until.max(machine.mute_until).max(machine.paused_until) == FOR_EVER
+            machine.is_off || machine.unreachable_until() == FOR_EVER
         };
-        if !(0..MACHINES).any(is_unreachable) || self.removed.is_some() {
+        if !(0..MACHINES).any(is_unreachable) || self.cluster.removed.is_some() {
             return Ok(());
         }
         let [operator, wrong] = [(); 2].map(|()| healthy[self.random(healthy.len() as u64) as usize]);
         let id = self.process(wrong).identity.id;
-        self.mistaken = Some(id);
+        self.cluster.mistaken = Some(id);
         let call = self.order_removal(operator, ConfChangeRequest::Remove, wrong);
         if matches!(self.answer_of(call)?, Err(Error::Refused(_))) {
             self.counts.refused_removals += 1;
-            self.mistaken = None;
+            self.cluster.mistaken = None;
         }
         let is_armed =
             self.processes().any(|(_, process)| process.view().membership.leaving().any(|it| it == id));
         check(!is_armed, || "a removal stays armed after its call".into())
-    }
-
-    /// A call takes twice its timeout at most.
-    pub(super) fn answer_of<T>(&mut self, mut call: Pending<T>) -> Result<Result<T, Error>, Broken> {
-        for _ in 0..110 {
-            self.run_for(100 * MS)?;
-            if let Some(answer) = poll(&mut call) {
-                return Ok(answer);
-            }
-        }
-        Err("a call has no answer".into())
     }
 }

@@ -2,26 +2,26 @@
 
 use std::panic::catch_unwind;
 
-use super::clients::begin;
-use super::history::{Counts, check};
-use super::join::assert_needs;
-use super::liveness::FOR_EVER;
-use super::scenarios::{SECOND, with_cluster};
-use super::without;
-use super::world::{Event, FAULTS_END, MACHINES, MS, World};
+use super::scenarios::{assert_needs, with_cluster};
+use super::{FAULTS_END, MACHINES, ReadAtOnce, World};
 use crate::group::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
 use crate::group::reads::Reader;
 use crate::rules::Rule;
+use crate::sim::counts::Counts;
+use crate::sim::history::check;
+use crate::sim::operator::begin;
+use crate::sim::sweeps::without;
+use crate::sim::world::{Event, FOR_EVER, MS, SECOND};
 use crate::wire::version::FIRST_PROTOCOL;
 
 impl World<'_> {
     /// Returns true if a read that begins now is answered within `time`.
     fn serves_read(&mut self, at: usize, time: u64) -> bool {
         let before = self.next_number();
-        self.soon(1, at, Event::Read);
+        self.soon(1, at, Event::Own(ReadAtOnce));
         self.pass(time);
-        self.machines[at].served[1] > before
+        self.machines[at].app.served[1] > before
     }
 }
 
@@ -42,8 +42,8 @@ fn a_leader_serves_reads_while_all_raft_threads_are_blocked() {
 #[test]
 fn a_sole_voter_serves_reads_while_its_raft_thread_is_blocked() {
     with_cluster(1 << 20, |world, leader, _| {
-        world.may_all_leave = true;
-        world.may_be_alone = true;
+        world.cluster.may_all_leave = true;
+        world.cluster.may_be_alone = true;
         for other in (0..MACHINES).filter(|at| *at != leader) {
             world.machines[other].is_off = true;
             drop(world.order_removal(leader, ConfChangeRequest::Remove, other));
@@ -102,7 +102,7 @@ fn a_backup_that_arrives_during_a_round_does_not_wait_for_a_tick() {
         world.run_until(is_after_tick).expect("nothing breaks");
         // The responses to the tick's heartbeats arrive first, and those of the round after the backup.
         world.pass(5 * MS);
-        world.latency = 5 * MS;
+        world.network.latency = 5 * MS;
         world.read(leader);
         world.input(leader, Input::Read(Reader::Backup(begin().0)));
         world.pass(MS);
@@ -122,7 +122,7 @@ fn reads_do_not_keep_a_hung_leader_in_office_among_earlier_releases() {
         // Its other threads go on, and only the raft threads of the followers respond to them.
         world.machines[leader].raft_thread_until = FOR_EVER;
         for _ in 0..50 {
-            world.soon(1, leader, Event::Read);
+            world.soon(1, leader, Event::Own(ReadAtOnce));
             world.run_for(100 * MS)?;
         }
         check(world.term() > term, || "the leader is not replaced".into())

@@ -3,17 +3,29 @@
 use raftring::MemberId;
 use raftring::raft_rs::Member as _;
 
-use super::clients::begin;
-use super::faults::End;
-use super::history::Counts;
-use super::liveness::{FOR_EVER, SLOW_APPLY};
-use super::process::volume_bytes;
-use super::world::{Event, FAULTS_END, MACHINES, MS, World};
+use super::liveness::SLOW_APPLY;
+use super::{FAULTS_END, MACHINES, World};
 use crate::Refusal;
 use crate::group::ports::Input;
+use crate::rules::Rule;
+use crate::sim::Broken;
+use crate::sim::counts::Counts;
+use crate::sim::faults::End;
+use crate::sim::operator::begin;
+use crate::sim::process::volume_bytes;
+use crate::sim::sweeps::without;
+use crate::sim::world::{Event, FOR_EVER, MS, SECOND};
 use crate::wire::version::FIRST_PROTOCOL;
 
-pub(super) const SECOND: u64 = 1_000 * MS;
+/// All runs pass with the rule, and one fails in this way without it.
+#[track_caller]
+pub(super) fn assert_needs(rule: Rule, expected: &str, scenario: impl Fn(u64) -> Result<(), Broken>) {
+    for seed in 0..4 {
+        assert_eq!(scenario(seed), Ok(()), "seed {seed}");
+    }
+    let broken = (0..4).find_map(|seed| without(rule, || scenario(seed)).err());
+    assert!(broken.as_ref().is_some_and(|broken| broken.contains(expected)), "{rule:?}: {broken:?}");
+}
 
 /// Runs a scenario with the leader and a follower, for some seeds.
 pub(super) fn with_cluster(log_bytes: u64, scenario: impl Fn(&mut World<'_>, usize, usize)) {
@@ -22,7 +34,7 @@ pub(super) fn with_cluster(log_bytes: u64, scenario: impl Fn(&mut World<'_>, usi
         let mut world = World::calm(seed, log_bytes, &mut counts);
         world.run_until(|world| world.settled_voters() == MACHINES).expect("a cluster");
         world.pass(SECOND);
-        world.machines.iter_mut().for_each(|machine| machine.refusals.clear());
+        world.machines.iter_mut().for_each(|machine| machine.app.refusals.clear());
         let leader = world.leader().expect("a leader");
         scenario(&mut world, leader, (leader + 1) % MACHINES);
     }
@@ -40,10 +52,10 @@ impl World<'_> {
     /// Lets calls time out, and returns their causes.
     pub(super) fn refusals(&mut self, at: usize) -> Vec<Refusal> {
         self.pass(8 * SECOND);
-        self.machines[at].refusals.clear();
+        self.machines[at].app.refusals.clear();
         self.pass(4 * SECOND);
-        self.machines[at].refusals.dedup();
-        self.machines[at].refusals.clone()
+        self.machines[at].app.refusals.dedup();
+        self.machines[at].app.refusals.clone()
     }
 }
 
@@ -81,7 +93,7 @@ fn a_leader_whose_state_machine_hangs_is_replaced_before_a_write_fails() {
         let term = world.term();
         world.machines[leader].applier_until = FOR_EVER;
         world.pass(10 * SECOND);
-        assert_eq!((world.term(), &world.machines[follower].refusals[..]), (term + 1, &[][..]));
+        assert_eq!((world.term(), &world.machines[follower].app.refusals[..]), (term + 1, &[][..]));
         assert_eq!(world.refusals(leader), [Refusal::Behind]);
     });
 }
@@ -107,7 +119,7 @@ fn a_leader_that_cannot_read_or_truncate_its_log_lets_another_one_serve_a_follow
         world.pass(20 * SECOND);
         let first = world.next_number();
         world.pass(3 * SECOND);
-        assert!(world.leader() != Some(leader) && world.machines[follower].served[1] > first);
+        assert!(world.leader() != Some(leader) && world.machines[follower].app.served[1] > first);
     });
 }
 
@@ -178,13 +190,13 @@ fn a_refusal_names_its_cause() {
     with_cluster(1 << 20, |world, leader, follower| {
         // Until then a request may lose its link.
         world.pass(FAULTS_END);
-        world.slow_link = Some(follower);
-        world.busy_until[follower][leader] = FOR_EVER;
+        world.network.slow_link = Some(follower);
+        world.network.busy_until[follower][leader] = FOR_EVER;
         assert_eq!(world.refusals(follower), [Refusal::SlowLink]);
     });
     with_cluster(1 << 20, |world, leader, follower| {
-        world.slow_link = Some(follower);
-        world.busy_until[leader][follower] = FOR_EVER;
+        world.network.slow_link = Some(follower);
+        world.network.busy_until[leader][follower] = FOR_EVER;
         let refusals = world.refusals(follower);
         assert!(
             refusals.contains(&Refusal::CatchingUp) && !refusals.contains(&Refusal::NoLeader),

@@ -4,22 +4,20 @@ use std::cell::RefCell;
 
 use raftring::Tls;
 
-use super::Broken;
-use super::clients::{begin, poll};
-use super::faults::End;
-use super::history::{Counts, Kinds, List, check};
-use super::join::assert_needs;
-use super::machine::Machine;
-use super::process::Process;
-use super::scenarios::SECOND;
-use super::world::{FAULTS_END, MACHINES, World};
-use crate::cluster::location::pending_moves;
+use super::scenarios::assert_needs;
+use super::{FAULTS_END, MACHINES, Machine, Process, World};
 use crate::group::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
 use crate::limits::PROTOCOL;
 use crate::rules::Rule;
+use crate::sim::Broken;
+use crate::sim::counts::Counts;
+use crate::sim::faults::End;
+use crate::sim::history::{Kinds, List, check};
+use crate::sim::operator::{begin, poll};
+use crate::sim::world::SECOND;
 use crate::wire::version::PROTOCOL_OF_PACKS;
-use crate::{Error, Pending, Refusal, url};
+use crate::{Error, Pending, Refusal};
 
 /// A move that the operator has ordered.
 pub(super) struct Move {
@@ -53,7 +51,7 @@ impl World<'_> {
         if let Some(id) = self.machines[at].process.as_ref().filter(has_arrived).map(|it| it.identity.id) {
             let (url, operator) = (self.fresh_url(at), self.random(MACHINES as u64) as usize);
             let call = self.order_move(operator, at, &url);
-            self.machines[at].moving = Some(Move { id, url, call });
+            self.machines[at].app.moving = Some(Move { id, url, call });
         }
     }
 
@@ -65,19 +63,19 @@ impl World<'_> {
             (member.moves > identity.moves && !member.has_url(&identity.url)).then_some(member.url)
         });
         if let Some(url) =
-            stranded.filter(|_| self.may_move_back && !self.is_broken(at) && self.random(20) == 0)
+            stranded.filter(|_| self.cluster.may_move_back && !self.is_broken(at) && self.random(20) == 0)
         {
             self.restart_at(at, &url);
         }
-        let Some(answer) = self.machines[at].moving.as_mut().and_then(|it| poll(&mut it.call)) else {
+        let Some(answer) = self.machines[at].app.moving.as_mut().and_then(|it| poll(&mut it.call)) else {
             return;
         };
-        let Move { id, url, .. } = self.machines[at].moving.take().expect("it has an answer");
+        let Move { id, url, .. } = self.machines[at].app.moving.take().expect("it has an answer");
         let has_data =
             |process: &Process| process.identity.id == id && process.view().membership.has_joined(id);
         let may_restart = self.machines[at].process.as_ref().is_some_and(has_data) && !self.is_broken(at);
         if may_restart && self.now < FAULTS_END && (answer.is_ok() || self.random(3) == 0) {
-            self.counts.moves += u64::from(answer.is_ok());
+            self.counts.url_changes += u64::from(answer.is_ok());
             self.restart_at(at, &url);
         }
     }
@@ -94,35 +92,6 @@ impl World<'_> {
                 self.end(other, End::Kill);
             }
         }
-    }
-
-    /// As `system/notices.rs`.
-    pub(super) fn reach_moving(&mut self, at: usize) {
-        let own = self.process(at).identity.id;
-        let moves = pending_moves(&self.process(at).view().membership, own);
-        for (id, _, url) in moves {
-            let runs_there = |(_, it): &(usize, &Process)| it.identity.id == id && it.identity.url == url;
-            let found = self.processes().find(runs_there).map(|(to, _)| to);
-            if let Some(to) = found.filter(|to| !self.machines[*to].refuses_dials && self.passes(at, *to)) {
-                self.input(to, Input::Reached);
-            }
-        }
-    }
-
-    /// Messages pass in both directions if either member can dial the other.
-    pub(super) fn are_connected(&self, one: usize, other: usize) -> bool {
-        let dials = |from: &Machine, to: &Machine| {
-            let (Some(own), Some(other)) = (&from.process, &to.process) else { return true };
-            let knows_url = own
-                .view()
-                .membership
-                .members
-                .get(&other.identity.id)
-                .is_none_or(|it| it.has_url(&to.config.url));
-            knows_url && !to.refuses_dials && (from.config.tls.is_some() || !url::is_secure(&to.config.url))
-        };
-        let (one, other) = (&self.machines[one], &self.machines[other]);
-        dials(one, other) || dials(other, one)
     }
 
     /// Returns as soon as the call has its answer.
@@ -160,7 +129,7 @@ fn with_three(
         .zip(protocols)
         .for_each(|(machine, protocol)| machine.config.protocol = protocol);
     world.machines.iter_mut().for_each(|machine| machine.config.require_allow = false);
-    world.machines.iter_mut().for_each(|machine| machine.state = List::new(Kinds::default()));
+    world.machines.iter_mut().for_each(|machine| machine.app.state = List::new(Kinds::default()));
     world.machines[SPARE].is_off = true;
     world.run_until(|world| world.settled_voters() == 3)?;
     world.run_for(FAULTS_END)?;
@@ -332,7 +301,7 @@ fn a_move_that_has_succeeded_survives_a_power_cut_of_all_members() {
             world.restart_at(target, &url);
             world.switch_on(target);
             let first = world.next_number();
-            world.run_until(|world| world.last_acknowledged > first)
+            world.run_until(|world| world.cluster.last_acknowledged > first)
         })
     });
 }
@@ -347,7 +316,7 @@ fn of_two_copies_of_a_directory_only_one_runs() {
                 world.machines[SPARE].dir.disk = world.machines[target].dir.disk.after_power_cut(seed)
             };
             copy(world);
-            world.may_have_copy = true;
+            world.cluster.may_have_copy = true;
             world.switch_on(SPARE);
             world.run_for(5 * SECOND)?;
             world.switch_off(target);

@@ -1,0 +1,430 @@
+//! Stands in for the threads of `system/shards/`, and checks what they do.
+
+use std::mem;
+use std::sync::Arc;
+
+use raft::StateRole;
+use raftring::raft_rs::Member as _;
+
+use super::ports::Ports;
+use super::process::State;
+use super::state::ShardList;
+use super::{ShardsEvent, World};
+use crate::Failure;
+use crate::apply::applier::Outcome;
+use crate::error::{catching, lock};
+use crate::group::ports::Input;
+use crate::group::reads::Reader;
+use crate::limits::limits;
+use crate::shards::calls::RootGroup as _;
+use crate::shards::disk_tasks::{LogTask, tick_logs};
+use crate::shards::dispatch::dispatch;
+use crate::shards::health::awaited;
+use crate::shards::journal::generation_bytes;
+use crate::shards::logs::{LogReport, ShardLogs};
+use crate::shards::own_log::UnopenedReplica;
+use crate::shards::router::Signal;
+use crate::shards::start::Awaited;
+use crate::shards::state_tasks::open_state;
+use crate::shards::supervisor::Supervisor;
+use crate::shards::traffic::{ShardEvent, WorkerInput};
+use crate::shards::worker::Worker;
+use crate::sim::history::{History, List, Step, check};
+use crate::sim::threads::{GroupThread, fix_election_timeout};
+use crate::sim::world::{Event, Handled, MS, SECOND, mix};
+use crate::sim::{Broken, SimDir};
+use crate::wal::segments::Done;
+
+/// A thread that hangs looks at this interval whether the fault has ended early.
+const HANG_POLL: u64 = SECOND / 4;
+
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) enum Thread {
+    Supervisor,
+    Worker(usize),
+    Journal,
+    Logs,
+    /// The tasks of one shard in the pool of state machines.
+    State(u16),
+}
+
+pub(super) struct WorkerThread {
+    /// `None` only during a turn.
+    worker: Option<Worker<ShardList>>,
+    /// The time of the last tick for which a timer was set.
+    timer: u64,
+    has_exited: bool,
+}
+
+impl WorkerThread {
+    pub(super) const fn new(worker: Worker<ShardList>) -> Self {
+        Self { worker: Some(worker), timer: 0, has_exited: false }
+    }
+
+    pub(super) const fn worker(&mut self) -> &mut Worker<ShardList> {
+        self.worker.as_mut().expect("no turn is under way")
+    }
+
+    pub(super) const fn has_exited(&self) -> bool {
+        self.has_exited
+    }
+}
+
+impl World<'_> {
+    /// Passes queued calls to the root group, and wakes the threads that have input.
+    pub(super) fn wake_receivers(&mut self, at: usize) {
+        let Some(process) = self.machines[at].app.process.as_ref().filter(|it| it.member.is_some()) else {
+            return;
+        };
+        let queues = Arc::clone(&process.queues);
+        for input in process.root.take_inputs() {
+            match input {
+                Input::Read(Reader::State(read)) => self.submit_read(at, read),
+                input => self.input(at, input),
+            }
+        }
+        for (worker, inputs) in queues.workers.iter().enumerate() {
+            if self.member(at).workers[worker].has_exited {
+                queues.refuse_calls(worker);
+            } else if !lock(inputs).is_empty() {
+                self.wake_thread(at, Thread::Worker(worker));
+            }
+        }
+        if !lock(&queues.signals).is_empty() && self.member(at).supervisor.is_some() {
+            self.wake_thread(at, Thread::Supervisor);
+        }
+    }
+
+    /// Schedules the next step of a thread, unless it has one.
+    pub(super) fn wake_thread(&mut self, at: usize, thread: Thread) {
+        if self.member(at).due.insert(thread) {
+            let within = if matches!(thread, Thread::Journal | Thread::Logs) { self.sync_time } else { MS };
+            self.soon(within, at, Event::Own(ShardsEvent::Run(thread)));
+        }
+    }
+
+    pub(super) fn handle_for_shards(&mut self, at: usize, event: ShardsEvent) -> Handled {
+        match event {
+            ShardsEvent::Wake(thread) => self.wake_thread(at, thread),
+            ShardsEvent::Run(thread) => return self.run_thread(at, thread),
+            ShardsEvent::SaveView(shard, view) => {
+                let state = self.state(at, shard);
+                let report = view.save(&state.dir);
+                state.views -= 1;
+                self.wake_thread(at, Thread::State(shard));
+                self.router(at).push(shard, ShardEvent::Input(Input::Applier(report)));
+            }
+            ShardsEvent::SnapshotSent(shard, to, status) => {
+                self.member(at).transfers -= 1;
+                self.router(at).push(shard, ShardEvent::SnapshotSent(to, status));
+            }
+        }
+        Ok(Ok(()))
+    }
+
+    fn run_thread(&mut self, at: usize, thread: Thread) -> Handled {
+        let machine = &self.machines[at];
+        let mut until = machine.paused_until.max(machine.app.hangs_until.get(&thread).copied().unwrap_or(0));
+        if matches!(thread, Thread::Journal | Thread::Logs) {
+            until = until.max(machine.disk_until);
+        }
+        if self.now < until {
+            self.schedule(until.min(self.now + HANG_POLL), at, Event::Own(ShardsEvent::Run(thread)));
+            return Ok(Ok(()));
+        }
+        self.member(at).due.remove(&thread);
+        match thread {
+            Thread::Supervisor => Ok(self.run_supervisor(at)),
+            Thread::Worker(number) => self.run_worker(at, number),
+            Thread::Journal => self.write_journal(at),
+            Thread::Logs => Ok(self.run_logs(at)),
+            Thread::State(shard) => self.run_state(at, shard).map(Ok),
+        }
+    }
+
+    fn run_supervisor(&mut self, at: usize) -> Result<(), Failure> {
+        let Some(mut supervisor) = self.member(at).supervisor.take() else { return Ok(()) };
+        self.supervise(at, &mut supervisor)?;
+        let health = self.router(at).health();
+        self.member(at).cluster_health = health;
+        if supervisor.is_done(self.elapsed()) {
+            supervisor.finish(None);
+            self.process(at).mail.closed = true;
+            self.wake(at, GroupThread::Raft);
+        } else {
+            self.member(at).supervisor = Some(supervisor);
+        }
+        Ok(())
+    }
+
+    fn supervise(&mut self, at: usize, supervisor: &mut Supervisor<ShardList>) -> Result<(), Failure> {
+        let now = self.elapsed();
+        let process = self.machines[at].app.process.as_ref().expect("the process runs");
+        process.root.set_time(now);
+        let signals = mem::take(&mut *lock(&process.queues.signals));
+        for signal in signals {
+            supervisor.handle(signal, &mut Ports::new(self, at))?;
+        }
+        if now < supervisor.next_tick() {
+            return Ok(());
+        }
+        supervisor.tick(&mut Ports::new(self, at))?;
+        let next_tick = supervisor.next_tick().as_micros() as u64;
+        self.schedule(next_tick, at, Event::Own(ShardsEvent::Wake(Thread::Supervisor)));
+        self.member(at).is_log_tick_due = true;
+        self.wake_thread(at, Thread::Logs);
+        self.poll_start(at)
+    }
+
+    /// Does what the thread in `Shards::open` does, and notes what a later start would wait for.
+    fn poll_start(&mut self, at: usize) -> Result<(), Failure> {
+        let now = self.elapsed();
+        let process = self.machines[at].app.process.as_mut().expect("the process runs");
+        let member = process.member.as_mut().expect("the shards run");
+        let router = &process.router;
+        let root = process.root.view();
+        member.awaited =
+            awaited(router.config(), member.id, router.registry(), &router.table(), &root.membership).0;
+        if let Some(wait) = &mut member.start_wait
+            && matches!(wait.poll(router, || root, member.id, 0, now)?, Awaited::Nothing)
+        {
+            member.start_wait = None;
+        }
+        Ok(())
+    }
+
+    fn run_worker(&mut self, at: usize, number: usize) -> Handled {
+        // The supervisor aborts the workers when a stop takes too long.
+        let member = self.member(at);
+        if member.workers[number].has_exited || member.supervisor.is_none() {
+            return Ok(Ok(()));
+        }
+        let mut worker = member.workers[number].worker.take().expect("no turn is under way");
+        let handled = self.turn_worker(at, number, &mut worker);
+        let next_tick = worker.next_tick().as_micros() as u64;
+        let thread = &mut self.member(at).workers[number];
+        thread.has_exited = worker.has_stopped();
+        thread.worker = Some(worker);
+        if thread.has_exited {
+            self.router(at).signal(Signal::WorkerExited);
+        } else if mem::replace(&mut thread.timer, next_tick) != next_tick {
+            self.schedule(next_tick.max(self.now), at, Event::Own(ShardsEvent::Wake(Thread::Worker(number))));
+        }
+        handled
+    }
+
+    fn turn_worker(&mut self, at: usize, number: usize, worker: &mut Worker<ShardList>) -> Handled {
+        let inputs = self.take_inputs(at, number);
+        for input in &inputs {
+            match input {
+                WorkerInput::Shard(_, ShardEvent::Log(LogReport::Done(Done::Read { .. }))) => {
+                    self.counts.shard_fetches += 1
+                }
+                WorkerInput::Shard(_, ShardEvent::Log(LogReport::FlushIsNear)) => {
+                    self.counts.flush_notices += 1
+                }
+                _ => {}
+            }
+        }
+        for (shard, node) in worker.nodes() {
+            fix_election_timeout(&mut node.node().raft, mix(self.seed ^ u64::from(shard) << 32), self.now);
+        }
+        let is_connected = |member| self.machine_of(member).is_some_and(|other| self.are_linked(at, other));
+        if let Err(failure) = worker.turn(inputs, self.machines[at].clocks(self.now), is_connected) {
+            return Ok(Err(failure));
+        }
+        let router = Arc::clone(self.router(at));
+        for (shard, node) in worker.nodes() {
+            // Only what has passed the write barrier counts: a sole voter believes that it leads before its term is durable.
+            if let Some(view) =
+                router.registry().replica(shard).view().filter(|view| view.role == StateRole::Leader)
+            {
+                self.cluster.histories[usize::from(shard)].leader(view.term, node.node().raft.id)?;
+            }
+        }
+        let outputs = worker.outputs();
+        self.counts.relayed +=
+            outputs.relays.iter().map(|batch| batch.request.calls.len() as u64).sum::<u64>();
+        let mut ports = Ports::of_worker(self, at, number);
+        let result = dispatch(outputs, &router, &mut ports);
+        ports.finish().map(|()| result)
+    }
+
+    /// A refused dial gets a turn of its own. A message may make raft-rs draw a timeout from the system, from which the failover would count.
+    fn take_inputs(&self, at: usize, number: usize) -> Vec<WorkerInput<ShardList>> {
+        let process = self.machines[at].app.process.as_ref().expect("the process runs");
+        let mut inputs = lock(&process.queues.workers[number]);
+        let refusal = inputs.iter().position(|input| matches!(input, WorkerInput::Refused(_)));
+        let count = refusal.map_or(inputs.len(), |position| position.max(1));
+        inputs.drain(..count).collect()
+    }
+
+    fn write_journal(&mut self, at: usize) -> Handled {
+        let generation = generation_bytes(self.machines[at].config.log_bytes);
+        let router = Arc::clone(self.router(at));
+        let member = self.member(at);
+        let bytes_before = member.journal.kept_bytes();
+        let is_filed = member.log_tasks.is_empty();
+        let commit = mem::take(&mut member.next_commit);
+        if let Err(error) =
+            commit.write(&mut member.journal, &router, |task| member.log_tasks.push_back(task))
+        {
+            return Ok(Err(error.into()));
+        }
+        member.largest_commit = member.largest_commit.max(member.journal.kept_bytes() - bytes_before);
+        // A recycling may come one commit late, and keeps the segment in which it ends.
+        let bytes_max =
+            3 * generation + limits().segment_bytes_min.max(generation / 8) + 4 * member.largest_commit;
+        check(!is_filed || bytes_before <= bytes_max, || format!("the journal has {bytes_before} bytes"))?;
+        self.wake_thread(at, Thread::Logs);
+        Ok(Ok(()))
+    }
+
+    fn run_logs(&mut self, at: usize) -> Result<(), Failure> {
+        let mut logs = self.member(at).logs.take().expect("no task is under way");
+        let result = self.run_log_tasks(at, &mut logs);
+        let member = self.member(at);
+        member.logs = Some(logs);
+        if !member.log_tasks.is_empty() {
+            self.wake_thread(at, Thread::Logs);
+        }
+        result
+    }
+
+    /// Runs all commits up to the next other task, and that task.
+    fn run_log_tasks(&mut self, at: usize, logs: &mut ShardLogs<SimDir>) -> Result<(), Failure> {
+        let router = Arc::clone(self.router(at));
+        if mem::take(&mut self.member(at).is_log_tick_due) {
+            tick_logs(logs, &router);
+        }
+        while let Some(task) = self.member(at).log_tasks.pop_front() {
+            let is_commit = matches!(task, LogTask::Commit(_));
+            let deleted = if let LogTask::Delete(shard) = task { Some(shard) } else { None };
+            task.run(logs, &router, &mut Ports::new(self, at))?;
+            if let Some(shard) = deleted.filter(|_| !self.machines[at].dir.disk.has_failed()) {
+                let replica = router.registry().replica(shard).id().expect("a closed replica has its id");
+                self.machines[at].app.deleted[usize::from(shard)] = replica;
+                self.counts.deleted_replicas += 1;
+            }
+            if !is_commit {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn state(&mut self, at: usize, shard: u16) -> &mut State {
+        &mut self.member(at).states[usize::from(shard)]
+    }
+
+    pub(super) fn open_states(&mut self, at: usize, replicas: Vec<UnopenedReplica<SimDir>>) {
+        for replica in replicas {
+            let shard = replica.shard;
+            *self.state(at, shard) =
+                State { dir: replica.dir.clone(), unopened: Some(replica), ..State::default() };
+            self.wake_thread(at, Thread::State(shard));
+        }
+    }
+
+    /// Opens the state machine of a shard, does its work, or drops it.
+    fn run_state(&mut self, at: usize, shard: u16) -> Result<(), Broken> {
+        let fails =
+            self.machines[at].app.fails.filter(|(failing, _)| *failing == shard).map(|(_, step)| step);
+        let result = match self.state(at, shard).unopened.take() {
+            Some(unopened) => self.open_state(at, unopened, fails)?,
+            None => self.apply_work(at, shard, fails)?,
+        };
+        if self.machines[at].dir.disk.has_failed() {
+            return Ok(());
+        }
+        match result {
+            Ok(()) => self.check_state(at, shard)?,
+            Err(failure) => {
+                self.counts.failed_shards += 1;
+                check(fails.is_some() || matches!(failure, Failure::Disk(_)), || failure.to_string())?;
+                self.state(at, shard).queue = None;
+                self.router(at).push(shard, ShardEvent::Failed(failure));
+            }
+        }
+        let state = self.state(at, shard);
+        if state.is_closed && state.views == 0 {
+            *state = State::default();
+            self.router(at).signal(Signal::Closed(shard));
+        }
+        Ok(())
+    }
+
+    fn open_state(&mut self, at: usize, unopened: UnopenedReplica<SimDir>, fails: Option<Step>) -> Handled {
+        let shard = unopened.shard;
+        let replica = unopened.replica();
+        let machine = &mut self.machines[at];
+        let app = &mut machine.app;
+        check(replica > app.deleted[usize::from(shard)], || {
+            format!("replica {replica} of shard {shard} is back")
+        })?;
+        let kept = &mut app.states[usize::from(shard)];
+        if mem::replace(&mut app.state_replicas[usize::from(shard)], replica) != replica {
+            *kept = List::new(kept.kinds);
+            app.state_files.insert((shard, replica), kept.reopen());
+        }
+        let mut list = kept.reopen();
+        list.fails = fails;
+        let opened =
+            catching(|| open_state(unopened, |_| Ok(ShardList(list)), machine.config.logger.clone()));
+        Ok(opened.map(|(resumed, queue)| {
+            let state = self.state(at, shard);
+            state.replica = Some(replica);
+            state.queue = Some(queue);
+            self.router(at).push(shard, ShardEvent::Start(resumed));
+        }))
+    }
+
+    fn apply_work(&mut self, at: usize, shard: u16, fails: Option<Step>) -> Handled {
+        let state = self.state(at, shard);
+        let (Some(mut applier), Some(queue)) = (state.task.take(), &mut state.queue) else {
+            return Ok(Ok(()));
+        };
+        let work = Vec::from_iter(queue.take_work());
+        self.history_of(at, shard).entries(&work)?;
+
+        let state = self.state(at, shard);
+        let mut outcomes = Vec::new();
+        applier.state.0.fails = fails;
+        *applier = match applier.run(work, &state.dir, |outcome| outcomes.push(outcome)) {
+            Ok(applier) => applier,
+            Err(failure) => return Ok(Err(failure)),
+        };
+        state.task = state.queue.as_mut().and_then(|queue| queue.finish_task(applier));
+        for outcome in outcomes {
+            match outcome {
+                Outcome::Report(report) => {
+                    self.router(at).push(shard, ShardEvent::Input(Input::Applier(Ok(report))))
+                }
+                Outcome::View(view) => {
+                    self.state(at, shard).views += 1;
+                    self.soon(10 * self.sync_time, at, Event::Own(ShardsEvent::SaveView(shard, view)));
+                }
+            }
+        }
+        Ok(Ok(()))
+    }
+
+    fn check_state(&mut self, at: usize, shard: u16) -> Result<(), Broken> {
+        let Some(list) = self.state(at, shard).list().map(mem::take) else { return Ok(()) };
+        self.history_of(at, shard).state(&list)?;
+        *self.state(at, shard).list().expect("the state machine is open") = list;
+        self.check_early_answers()
+    }
+
+    /// A replica that a recovery has retired belongs to the history that this recovery has ended.
+    fn history_of(&mut self, at: usize, shard: u16) -> &mut History {
+        let replica = self.member(at).registry.replica(shard).id().expect("a state machine has its replica");
+        let cluster = &mut self.cluster;
+        let is_retired =
+            cluster.root.table().row(shard).is_some_and(|row| row.retiring_recovery(replica).is_some());
+        match cluster.losses.former_histories.iter_mut().find(|(of, _)| *of == shard && is_retired) {
+            Some((_, history)) => history,
+            None => &mut cluster.histories[usize::from(shard)],
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Runs many seeds, with all rules or without one.
+
+use std::env;
+use std::ops::Range;
+
+use super::Broken;
+use super::counts::Counts;
+use crate::error::catching;
+use crate::rules::{Rule, SWITCHED_OFF};
+
+/// A few rules are noticed by only one seed in several hundred.
+const SEARCHED_SEEDS: u64 = 3_000;
+
+/// This many seeds use every part of a member.
+const SEEDS_FOR_ALL_PARTS: usize = 40;
+
+/// A sweep stops after this many seeds have failed.
+const FAILURES_MAX: usize = 5;
+
+/// The random run of one kind of member.
+pub(super) type Run = fn(u64, &mut Counts) -> Result<(), Broken>;
+
+pub(crate) fn seeds() -> Range<u64> {
+    let seeds = env::var("RAFTRING_SIM_SEEDS").unwrap_or_else(|_| "0..4".to_owned());
+    let (first, end) = seeds.split_once("..").unwrap_or(("0", &seeds));
+    first.parse().expect("a number")..end.parse().expect("a number")
+}
+
+/// A panic, such as a failed assertion in a member, also breaks a run.
+pub(super) fn without_panic(run: impl FnOnce() -> Result<(), Broken>) -> Result<(), Broken> {
+    catching(|| Ok(run())).unwrap_or_else(|panic| Err(panic.to_string()))
+}
+
+pub(super) fn without<T>(rule: Rule, run: impl FnOnce() -> T) -> T {
+    SWITCHED_OFF.set(Some(rule));
+    let result = run();
+    SWITCHED_OFF.set(None);
+    result
+}
+
+/// All selected seeds must pass. Together they must raise every counter, apart from those that this kind of member lacks.
+pub(super) fn assert_seeds_pass(run: Run, lacked_counters: &[&str]) {
+    let mut counts = Counts::default();
+    let mut failures = Vec::new();
+    for seed in seeds() {
+        if let Err(broken) = run(seed, &mut counts) {
+            failures.push(format!("seed {seed}: {broken}"));
+        }
+        if failures.len() == FAILURES_MAX {
+            break;
+        }
+    }
+    println!("{counts:?}");
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+
+    let mut unused = counts.zeros();
+    unused.retain(|name| !lacked_counters.contains(&name.as_str()));
+    assert!(seeds().count() < SEEDS_FOR_ALL_PARTS || unused.is_empty(), "no seed has counted {unused:?}");
+}
+
+pub(super) fn assert_repeats(run: Run) {
+    let runs = [(); 2].map(|()| {
+        let mut counts = Counts::default();
+        (run(1, &mut counts), counts)
+    });
+    assert_eq!(runs[0], runs[1]);
+}
+
+/// Each rule comes with a seed that notices it. After a change of the member or the simulator, later seeds are searched.
+pub(super) fn assert_rules_are_noticed(run: Run, rules: &[(Rule, u64)]) {
+    let mut unnoticed = Vec::new();
+    for &(rule, first) in rules {
+        let found = (first..first + SEARCHED_SEEDS).find_map(|seed| {
+            let broken = without(rule, || run(seed, &mut Counts::default())).err()?;
+            // A seed that fails anyway says nothing about the rule.
+            run(seed, &mut Counts::default()).is_ok().then_some((seed, broken))
+        });
+        println!("{rule:?}: {found:?}");
+        if found.is_none() {
+            unnoticed.push(rule);
+        }
+    }
+    assert_eq!(unnoticed, []);
+}
