@@ -4,23 +4,23 @@
 //!   member.wal                    the manifest: who this member is, its checkpoint, and the first segment of its log
 //!   member-0000000000000007.wal   a segment of the log, or a spare one
 //!   0000000000000064.snap.db      the state after entry 0x64, written here or received
-//!   *.part                        is being written
+//!   *.part                        a file that is being written
 //!   member.probe                  an idle member overwrites its one byte, to learn whether the disk works
-//!   restoring                     a restore has begun, and has not succeeded
+//!   restoring                     marks that a restore has begun, and has not succeeded
 //! ```
 //!
-//! The manifest and a snapshot get their names when they are whole and durable. A snapshot or a segment counts once the
-//! manifest refers to it; older ones are removed after that. Files of other names are left alone.
+//! The manifest and a snapshot get their final names only when they are complete and durable. A snapshot or a segment is in use
+//! once the manifest refers to it; older ones are removed after that. Files with other names are left alone.
 
 use std::io;
 
 use crate::Failure;
 use crate::rules::Rule;
 
-/// Each file begins with eight bytes that name its kind, and its format.
+/// The size of a file's header: eight magic bytes that name its kind, and four bytes for its format.
 pub(crate) const HEADER_BYTES: usize = 12;
 
-/// At most this share of a volume is reserved.
+/// The reserve is at most the volume's size divided by this number.
 const RESERVE_DIVISOR: u64 = 10;
 
 /// A directory, real or simulated.
@@ -34,17 +34,18 @@ pub(crate) trait Dir: Clone {
     fn open(&self, name: &str) -> io::Result<Self::File>;
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     fn remove(&self, name: &str) -> io::Result<()>;
-    /// Makes the names of all files durable.
+    /// Fsyncs the directory, which makes the names of its files durable.
     fn sync(&self) -> io::Result<()>;
-    /// Without the bytes that are set aside.
+    /// Returns the free bytes on the volume, minus the bytes that are set aside.
     fn free_bytes(&self) -> io::Result<u64>;
-    /// So many bytes are needed for writes that cannot be refused any more. That holds for the children, too.
+    /// Sets `bytes` aside for writes that cannot be refused any more, in place of the former amount. Child directories share the
+    /// amount.
     fn set_aside(&self, bytes: u64);
-    /// A directory in this one, which need not exist. It keeps no descriptor open.
+    /// Returns a subdirectory, which need not exist. The handle keeps no descriptor open.
     fn child(&self, name: &str) -> Self;
-    /// Creates it unless it exists. Its name is durable after the next `sync` of this directory.
+    /// Creates a subdirectory unless it exists. Its name is durable after the next `sync` of this directory.
     fn create_child(&self, name: &str) -> io::Result<Self>;
-    /// Removes it with all that it contains.
+    /// Removes a subdirectory with all its contents.
     fn remove_child(&self, name: &str) -> io::Result<()>;
 }
 
@@ -55,18 +56,18 @@ pub(crate) trait File {
     /// Fills the whole buffer.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
-    /// Takes the synced pages of the file out of the page cache, because they are seldom read.
+    /// Drops the synced pages of the file from the page cache, because they are seldom read.
     fn uncache(&self) {}
 
     fn sync(&self) -> io::Result<()>;
 }
 
-/// The bytes that a snapshot leaves free, so that the log and a database do not meet a full disk.
+/// Returns the bytes that a snapshot must leave free, so that the log and a database do not run out of disk space.
 pub(crate) fn reserve(log_bytes: u64, volume_bytes: u64) -> u64 {
     log_bytes.min(volume_bytes / RESERVE_DIVISOR)
 }
 
-/// Fails unless so many more bytes of a snapshot leave the reserve free.
+/// Fails unless the reserve stays free after a snapshot has grown by `bytes`.
 pub(crate) fn check_room(dir: &impl Dir, bytes: u64, reserve: u64) -> io::Result<()> {
     let free = dir.free_bytes()?;
     if free >= bytes.saturating_add(reserve) {
@@ -80,7 +81,7 @@ pub(crate) fn check_room(dir: &impl Dir, bytes: u64, reserve: u64) -> io::Result
     Err(io::Error::new(io::ErrorKind::StorageFull, text))
 }
 
-/// Writes the file `part` and renames it. After a crash `name` is the former file or the whole new one.
+/// Writes the file `part`, and renames it to `name`. After a crash, `name` is either the former file or the complete new one.
 pub(crate) fn replace<F: Dir, E: From<io::Error>>(
     dir: &F,
     part: &str,
@@ -117,7 +118,7 @@ pub(crate) fn read_header(
     }
 }
 
-/// The numbers of the files that `name` can produce, in order.
+/// Returns the numbers of the files whose names the function `name` can produce, in order.
 pub(crate) fn numbered(
     dir: &impl Dir,
     prefix: &str,
@@ -142,7 +143,7 @@ impl Checksum {
         self.0.update(bytes);
     }
 
-    /// True if the last four bytes were the checksum of all others: the CRC-32 of such data is a constant.
+    /// True if the last four bytes were the checksum of all earlier bytes: the CRC-32 of such data is a constant.
     pub(crate) fn is_whole(&self) -> bool {
         self.0.clone().finalize() == 0x2144_df1c
     }

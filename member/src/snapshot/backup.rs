@@ -4,7 +4,7 @@
 //!   header | length of the label (4) | label | CRC-32 of everything before (4) | a snapshot file, with its own checksum
 //! ```
 //!
-//! The backup of a cluster with shards is those of all its shards, one after another in any order.
+//! The backup of a cluster with shards is the concatenation of the backups of all its shards, in any order.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -24,7 +24,7 @@ use crate::wire::version::{PROTOCOL_OF_PACKS, SHARDS_OFFSET};
 const MAGIC: &[u8; 8] = b"RAFTRBAK";
 const FORMAT: u32 = 1;
 
-/// A label has less than 256 bytes.
+/// The most bytes that are read for a label. A real label has less than 256 bytes.
 const LABEL_BYTES_MAX: u32 = 4 << 10;
 
 #[derive(prost::Message)]
@@ -32,29 +32,32 @@ pub(crate) struct Label {
     /// The name of the cluster.
     #[prost(string, tag = "1")]
     name: String,
-    /// The last entry in the snapshot.
+    /// The Raft index of the last entry in the snapshot.
     #[prost(uint64, tag = "2")]
     pub(crate) index: u64,
     #[prost(uint64, tag = "3")]
     pub(crate) term: u64,
-    /// In the backup of a shard, it is stored with `SHARDS_OFFSET`.
+    /// The protocol version that the snapshot needs. The backup of a shard stores the version plus `SHARDS_OFFSET`.
     #[prost(uint32, tag = "4")]
     pub(crate) protocol: u32,
     #[prost(uint64, tag = "5")]
     file_bytes: u64,
-    /// Only in the backup of a shard: how many there are, which one it is, and the id of their cluster.
+    /// The number of shards. Only the backup of a shard has this field and the next two.
     #[prost(uint32, tag = "6")]
     pub(crate) shards: u32,
+    /// The number of this shard.
     #[prost(uint32, tag = "7")]
     pub(crate) shard: u32,
+    /// The id of the shard's cluster.
     #[prost(fixed64, tag = "8")]
     pub(crate) cluster: u64,
-    /// Only for a spread shard.
+    /// The replication factor of a spread shard, and otherwise 0.
     #[prost(uint32, tag = "9")]
     pub(crate) replicas: u32,
 }
 
 impl Label {
+    /// Fails unless the backup is of the cluster with this name.
     pub(crate) fn of_cluster(self, name: &str) -> Result<Self, Failure> {
         if self.name == name {
             return Ok(self);
@@ -66,11 +69,11 @@ impl Label {
 /// The bytes of a backup, from [`Member::backup`](crate::Member::backup). Copy them anywhere, at any pace: the member does not
 /// wait for the reader, and may even stop.
 ///
-/// They are read from a snapshot file, whose disk space is in use until this is dropped. Reading blocks. It fails if that file is damaged,
-/// or if the member's disk fills up meanwhile, so that the member needs the space.
+/// The bytes come from a snapshot file, whose disk space stays in use until the `Backup` is dropped. Reading blocks. A read fails
+/// if that file is damaged, or if the member's disk fills up meanwhile, so that the member needs the space.
 pub struct Backup {
     label: Cursor<Vec<u8>>,
-    file: Checked<Box<dyn Read + Send>>,
+    file: VerifyingReader<Box<dyn Read + Send>>,
     index: u64,
     size: u64,
 }
@@ -92,16 +95,16 @@ impl Backup {
             index: index + checkpoint.head.shift,
             size: start.len() as u64 + file_bytes,
             label: Cursor::new(start),
-            file: Checked::new(file, file_bytes),
+            file: VerifyingReader::new(file, file_bytes),
         }
     }
 
-    /// The backup has all writes up to this [index](crate::Entry::index), and no later one.
+    /// Returns the [index](crate::Entry::index) up to which the backup has all writes. The backup has no later write.
     pub const fn index(&self) -> u64 {
         self.index
     }
 
-    /// The number of its bytes.
+    /// Returns the size of the backup in bytes.
     pub const fn size(&self) -> u64 {
         self.size
     }
@@ -119,21 +122,21 @@ impl fmt::Debug for Backup {
     }
 }
 
-/// Reads a snapshot file of a known size, and withholds its last bytes unless it is whole.
-struct Checked<R> {
+/// Reads a snapshot file of a known size. The read of the last bytes fails unless the file's checksum is right.
+struct VerifyingReader<R> {
     from: R,
-    /// The bytes that are not read yet. It falls from the size of the file to 0, where the checksum is verified.
+    /// The number of unread bytes. The checksum is verified when this number reaches 0.
     remaining: u64,
     checksum: Checksum,
 }
 
-impl<R> Checked<R> {
+impl<R> VerifyingReader<R> {
     fn new(from: R, size: u64) -> Self {
         Self { from, remaining: size, checksum: Checksum::default() }
     }
 }
 
-impl<R: Read> Read for Checked<R> {
+impl<R: Read> Read for VerifyingReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let length = self.from.by_ref().take(self.remaining).read(buffer)?;
         self.checksum.add(&buffer[..length]);
@@ -148,10 +151,12 @@ impl<R: Read> Read for Checked<R> {
     }
 }
 
-/// Reads a whole [`Backup`] as [`restore`](crate::restore) does, and stores nothing. Call it before you delete the data that the backup replaces.
+/// Reads a whole [`Backup`] as [`restore`](crate::restore) does, and stores nothing. Call it before you delete the data that the
+/// backup replaces.
 ///
 /// # Errors
-/// [`Failure::OtherCluster`] unless it is a backup of the cluster `name`, and [`Failure::Backup`] unless it is whole.
+/// [`Failure::OtherCluster`] unless the backup is of the cluster `name`, and [`Failure::Backup`] unless the backup is complete
+/// and intact.
 pub fn verify_backup(name: &str, mut backup: impl Read) -> Result<(), Failure> {
     let first = read_label(&mut backup)?.of_cluster(name)?;
     read_parts(first, backup, |_, file| skip(file))
@@ -163,29 +168,31 @@ pub fn verify_backup(name: &str, mut backup: impl Read) -> Result<(), Failure> {
 pub struct InspectedBackup {
     /// The name of the cluster.
     pub name: String,
-    /// As [`Backup::index`]. With shards, the highest one.
+    /// The [`Backup::index`]. With shards, the highest index of all shards.
     pub index: u64,
-    /// The [time](crate::Entry::time) of its last write, if it has one.
+    /// The [time](crate::Entry::time) of the backup's last write, if it has a write.
     pub last_write: Option<SystemTime>,
-    /// The number of its shards, or 0 for the backup of a [`Member`](crate::Member).
+    /// The number of shards, or 0 for the backup of a [`Member`](crate::Member).
     pub shards: u16,
-    /// The replicas of each shard if they are [spread](crate::Layout::spread), and otherwise 0.
+    /// The number of replicas of each shard if the shards are [spread](crate::Layout::spread), and otherwise 0.
     pub replicas: u8,
 }
 
-/// Like [`verify_backup`] for a backup of any cluster, and describes it.
+/// Verifies a backup of any cluster like [`verify_backup`], and describes the backup.
 ///
 /// # Errors
-/// [`Failure::Backup`] unless it is whole.
+/// [`Failure::Backup`] unless the backup is complete and intact.
 pub fn inspect_backup(mut backup: impl Read) -> Result<InspectedBackup, Failure> {
     inspect_shards(read_label(&mut backup)?, backup, |_| true)
 }
 
-/// Like [`inspect_backup`] for the shards that [`restore_part`](crate::restore_part) gives to one of so many `members`. `place` is that of
-/// its URL among the sorted URLs, from 0. Other shards are verified if they are there, and do not count for the index and the time.
+/// Like [`inspect_backup`], but only for the shards that [`restore_part`](crate::restore_part) gives to one member. `members` is
+/// the number of members, and `place` is the position of that member's URL among the sorted URLs, from 0. Other shards are
+/// verified if they are there, and do not count for the index and the time.
 ///
 /// # Errors
-/// [`Failure::Backup`] unless these shards are whole. [`Failure::Layout`] unless they were spread, and `place` is below `members`.
+/// [`Failure::Backup`] unless these shards are whole. [`Failure::Layout`] unless they were spread, and `place` is below
+/// `members`.
 pub fn inspect_backup_part(
     mut backup: impl Read,
     place: usize,
@@ -207,8 +214,11 @@ fn inspect_shards(
     backup: impl Read,
     is_needed: impl Fn(u32) -> bool,
 ) -> Result<InspectedBackup, Failure> {
-    let (name, shards, replicas) = (first.name.clone(), first.shards as u16, first.replicas as u8);
-    let (mut index, mut time) = (0, 0);
+    let name = first.name.clone();
+    let shards = first.shards as u16;
+    let replicas = first.replicas as u8;
+    let mut index = 0;
+    let mut time = 0;
     read_some_parts(first, backup, is_needed, |_, file| {
         let mut start = Vec::new();
         file.take(snapshot_file::START_BYTES_MAX)
@@ -234,14 +244,16 @@ pub(crate) fn read_parts(
     read_some_parts(first, backup, |_| true, visit)
 }
 
-/// The same for the shards that are needed. The others are only verified, and may be missing.
+/// Like [`read_parts`], but visits only the shards that are needed. The other shards are only verified, and may be missing.
 pub(crate) fn read_some_parts(
     first: Label,
     mut backup: impl Read,
     is_needed: impl Fn(u32) -> bool,
     mut visit: impl FnMut(&Label, &mut dyn Read) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let (shards, cluster, mut label) = (first.shards, first.cluster, first);
+    let shards = first.shards;
+    let cluster = first.cluster;
+    let mut label = first;
     let mut missing = BTreeSet::from_iter(0..shards.max(1));
     loop {
         if (label.shards, label.cluster) != (shards, cluster) {
@@ -253,8 +265,13 @@ pub(crate) fn read_some_parts(
         if !missing.remove(&label.shard) {
             return Err(Failure::Backup(format!("it has shard {} twice", label.shard)));
         }
-        let file = &mut Checked::new(&mut backup, label.file_bytes);
-        if is_needed(label.shard) { visit(&label, file) } else { skip(file) }?;
+        let file = &mut VerifyingReader::new(&mut backup, label.file_bytes);
+        if is_needed(label.shard) {
+            visit(&label, file)?;
+        } else {
+            skip(file)?;
+        }
+        // One more byte shows whether another part follows.
         let mut next = Vec::new();
         backup.by_ref().take(1).read_to_end(&mut next).map_err(|error| unreadable(&error))?;
         let mut lacking = missing.iter().filter(|shard| next.is_empty() && is_needed(**shard));
@@ -276,7 +293,8 @@ pub(crate) fn read_some_parts(
     }
 }
 
-/// The place and the number of members of the part that lacks exactly these shards. A single shard fits many parts.
+/// If the shards that were found are exactly one member's part, returns that member's place and the number of members. A single
+/// shard fits many parts, and so gives `None`.
 fn part_without(missing: &BTreeSet<u32>, shards: u32) -> Option<(u32, u32)> {
     let found = Vec::from_iter((0..shards).filter(|shard| !missing.contains(shard)));
     let [place, second, ..] = found[..] else { return None };
@@ -308,7 +326,7 @@ pub(crate) fn read_label(backup: &mut impl Read) -> Result<Label, Failure> {
     bytes.resize(place.end + 4, 0);
     backup.read_exact(&mut bytes[place.start..]).map_err(|error| unreadable(&error))?;
     let is_whole = bytes.ends_with(&crc32fast::hash(&bytes[..place.end]).to_le_bytes());
-    let label = Label::decode(&bytes[place]).ok().filter(|_| is_whole);
+    let label = if is_whole { Label::decode(&bytes[place]).ok() } else { None };
     let label = label.ok_or_else(|| Failure::Backup("its checksum is wrong".to_owned()))?;
     match label.protocol.checked_sub(if label.shards > 0 { SHARDS_OFFSET } else { 0 }) {
         Some(protocol @ ..=PROTOCOL) if label.shards <= SHARDS_MAX.into() => Ok(Label { protocol, ..label }),

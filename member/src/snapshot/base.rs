@@ -21,7 +21,7 @@ pub(crate) struct MemberBase {
     pub(crate) checkpoint: Checkpoint,
 }
 
-/// In format 1 each checkpoint has a file, and only that has its head.
+/// The base in a log of format 1. There each checkpoint has a snapshot file, and only that file has the checkpoint's head.
 #[derive(prost::Message)]
 struct Format1Base {
     #[prost(message, required, tag = "1")]
@@ -48,7 +48,8 @@ impl Base for MemberBase {
     }
 
     fn remove_old_files(&self, dir: &impl Dir) -> io::Result<()> {
-        let (own, has_file) = (self.checkpoint.snapshot.index, self.checkpoint.file_bytes.is_some());
+        let own = self.checkpoint.snapshot.index;
+        let has_file = self.checkpoint.file_bytes.is_some();
         snapshot_file::remove_where(dir, |index| index < own || index == own && !has_file)
     }
 

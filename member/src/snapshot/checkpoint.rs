@@ -14,7 +14,7 @@ pub(crate) struct Checkpoint {
     pub(crate) file_bytes: Option<u64>,
 }
 
-/// An entry, and the members after it. A member that is joining has index 0, and no members.
+/// The last entry in a snapshot, and the membership after that entry. A member that is joining has index 0, and no members.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct SnapshotMeta {
     #[prost(uint64, tag = "1")]
@@ -28,12 +28,13 @@ pub(crate) struct SnapshotMeta {
 /// The part of the replicated state that is not the application's.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct SnapshotHead {
-    /// The index in the name of the file.
+    /// The Raft index of the snapshot, which is also in the name of its file.
     #[prost(uint64, tag = "1")]
     pub(crate) index: u64,
-    /// Index and time of the last write that the state machine has applied.
+    /// The write index of the last write that the state machine has applied.
     #[prost(uint64, tag = "2")]
     pub(crate) last_write: u64,
+    /// The time of that write, in microseconds since 1970.
     #[prost(uint64, tag = "3")]
     pub(crate) time: u64,
     #[prost(message, repeated, tag = "4")]
@@ -41,7 +42,7 @@ pub(crate) struct SnapshotHead {
     /// [`Position::shift`](crate::apply::progress::Position::shift) after the entry at `index`.
     #[prost(uint64, tag = "5")]
     pub(crate) shift: u64,
-    /// In a shard, the highest id of a client that was displaced.
+    /// In a shard, the highest id of a client that was evicted.
     #[prost(uint64, tag = "6")]
     pub(crate) expired_client: u64,
 }
@@ -49,12 +50,13 @@ pub(crate) struct SnapshotHead {
 /// A client of `write_once`.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(crate) struct Client {
-    /// The index of the entry that created it.
+    /// The write index of the entry that created the client.
     #[prost(uint64, tag = "1")]
     pub(crate) id: u64,
-    /// The number of its last write, and that write's index: at first 0 and `id`. Each applied write raises both.
+    /// The sequence number of the client's last write, or 0 before its first write.
     #[prost(uint64, tag = "2")]
     pub(crate) number: u64,
+    /// The write index of the client's last write, or `id` before its first write.
     #[prost(uint64, tag = "3")]
     pub(crate) index: u64,
 }

@@ -19,17 +19,17 @@ const PART: &str = "state.part";
 const MAGIC: &[u8; 8] = b"RAFTRSTA";
 const FORMAT: u32 = 1;
 
-/// The header, and the length of the head.
+/// The size of the header and of the field with the head's length.
 const START_BYTES: u64 = HEADER_BYTES as u64 + 4;
 const CHECKSUM_BYTES: u64 = 4;
 
-/// As `raftring::SnapshotFolder` names the files that it receives.
+/// The extension that `raftring::SnapshotFolder` gives to the files that it receives.
 const EXTENSION: &str = ".snap.db";
 
-/// A head with all clients has less than 3 MiB.
+/// The largest size of a head. A head with a full client table has less than 3 MiB.
 const HEAD_BYTES_MAX: u64 = 4 << 20;
 
-/// A file is synced after so many bytes, because the syncs of the log would wait for a large one at the end.
+/// A file is fsynced each time it has grown by these bytes. One large fsync at the end would delay the fsyncs of the log.
 const SYNC_BYTES: u64 = 8 << 20;
 
 pub(crate) fn name(index: u64) -> String {
@@ -42,11 +42,15 @@ pub(crate) fn indexes(dir: &impl Dir) -> io::Result<Vec<u64>> {
 }
 
 pub(super) fn remove_where(dir: &impl Dir, is_removed: impl Fn(u64) -> bool) -> io::Result<()> {
-    let mut removed = indexes(dir)?.into_iter().filter(|index| is_removed(*index));
-    removed.try_for_each(|index| dir.remove(&name(index)))
+    for index in indexes(dir)? {
+        if is_removed(index) {
+            dir.remove(&name(index))?;
+        }
+    }
+    Ok(())
 }
 
-/// Removes what a crash has left: a part, and all snapshots but the one at `index`.
+/// Removes what a crash has left: a partly written file, and all snapshots but the one at `index`.
 pub(crate) fn keep_only(dir: &impl Dir, index: u64) -> io::Result<()> {
     remove_part(dir)?;
     remove_where(dir, |other| other != index)
@@ -56,7 +60,7 @@ pub(crate) fn remove_part(dir: &impl Dir) -> io::Result<()> {
     if dir.has(PART)? { dir.remove(PART) } else { Ok(()) }
 }
 
-/// Returns the size of the file, once it survives a crash.
+/// Writes a snapshot file durably, and returns its size.
 pub(crate) fn write(
     dir: &impl Dir,
     head: &SnapshotHead,
@@ -65,7 +69,7 @@ pub(crate) fn write(
     write_checked(dir, head, &|_, _| Ok(()), save)
 }
 
-/// Gets the offset and the length of each write to a file, and can refuse it.
+/// A function that gets the offset and the length of each write to a file, and can refuse the write.
 type BeforeWrite<'a> = &'a dyn Fn(u64, u64) -> io::Result<()>;
 
 pub(crate) fn write_checked(
@@ -76,14 +80,17 @@ pub(crate) fn write_checked(
 ) -> io::Result<u64> {
     let mut size = 0;
     replace(dir, PART, &name(head.index), |file| {
-        let writer =
-            Summed { to: FileWriter { file, offset: 0, before_write }, checksum: Checksum::default() };
+        let writer = ChecksumWriter {
+            to: FileWriter { file, offset: 0, before_write },
+            checksum: Checksum::default(),
+        };
         let mut writer = BufWriter::with_capacity(limits().snapshot_buffer_bytes, writer);
         let head = head.encode_to_vec();
         writer
             .write_all(&[&header(MAGIC, FORMAT)[..], &(head.len() as u32).to_le_bytes(), &head].concat())?;
         save(&mut writer)?;
-        let Summed { mut to, checksum } = writer.into_inner().map_err(io::IntoInnerError::into_error)?;
+        let ChecksumWriter { mut to, checksum } =
+            writer.into_inner().map_err(io::IntoInnerError::into_error)?;
         size = to.offset + CHECKSUM_BYTES;
         to.write_all(&checksum.0.finalize().to_le_bytes())
     })?;
@@ -101,7 +108,7 @@ impl From<io::Error> for CopyError {
     }
 }
 
-/// Stores a whole snapshot file.
+/// Durably stores a complete snapshot file that is read from `from`.
 pub(crate) fn copy(dir: &impl Dir, index: u64, from: impl Read) -> Result<(), CopyError> {
     replace(dir, PART, &name(index), |file| {
         let mut from = BufReader::with_capacity(limits().snapshot_buffer_bytes, from);
@@ -122,7 +129,7 @@ fn damaged(index: u64) -> Failure {
     Failure::Damaged(format!("{} is missing or damaged", name(index)))
 }
 
-/// Returns the head, and a reader of the rest. It does not verify the checksum.
+/// Returns the head, and a reader of the state after it. The checksum is not verified.
 fn open<F: Dir>(dir: &F, index: u64) -> Result<(SnapshotHead, FileReader<F::File>), Failure> {
     if !dir.has(&name(index))? {
         return Err(damaged(index));
@@ -149,13 +156,13 @@ fn open<F: Dir>(dir: &F, index: u64) -> Result<(SnapshotHead, FileReader<F::File
     Ok((head.ok_or_else(|| damaged(index))?, reader))
 }
 
-/// Describes a file whose checksum is known to be right.
+/// Returns the checkpoint of a snapshot file whose checksum is known to be right.
 pub(crate) fn checkpoint(dir: &impl Dir, snapshot: SnapshotMeta) -> Result<Checkpoint, Failure> {
     let (head, reader) = open(dir, snapshot.index)?;
     Ok(Checkpoint { snapshot, head, file_bytes: Some(reader.end + CHECKSUM_BYTES) })
 }
 
-/// So many bytes of a file include its head.
+/// A prefix of this size always includes the file's head.
 pub(super) const START_BYTES_MAX: u64 = START_BYTES + HEAD_BYTES_MAX;
 
 /// Decodes the head in the first bytes of a backup's snapshot file.
@@ -170,13 +177,13 @@ pub(super) fn head_in(start: &[u8]) -> Result<SnapshotHead, Failure> {
 pub(crate) fn verify(dir: &impl Dir, index: u64) -> Result<(), Failure> {
     let (_, reader) = open(dir, index)?;
     let whole = FileReader { offset: 0, end: reader.end + CHECKSUM_BYTES, ..reader };
-    let mut summed = Summed { to: io::sink(), checksum: Checksum::default() };
-    io::copy(&mut BufReader::with_capacity(limits().snapshot_buffer_bytes, whole), &mut summed)?;
-    if summed.checksum.is_whole() { Ok(()) } else { Err(damaged(index)) }
+    let mut writer = ChecksumWriter { to: io::sink(), checksum: Checksum::default() };
+    io::copy(&mut BufReader::with_capacity(limits().snapshot_buffer_bytes, whole), &mut writer)?;
+    if writer.checksum.is_whole() { Ok(()) } else { Err(damaged(index)) }
 }
 
-/// Returns what `StateMachine::save` wrote, and keeps in `remaining` how much of it is not read yet. The whole file is verified
-/// first, so that a state machine never reads damaged bytes.
+/// Returns a reader of what `StateMachine::save` wrote, which keeps the number of unread bytes in `remaining`. The whole file is
+/// verified first, so that a state machine never reads damaged bytes.
 pub(crate) fn read<F: Dir>(
     dir: &F,
     index: u64,
@@ -193,18 +200,18 @@ pub(crate) fn checksum_of(
     to: impl Write,
     save: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> io::Result<u32> {
-    let mut writer = Summed { to, checksum: Checksum::default() };
+    let mut writer = ChecksumWriter { to, checksum: Checksum::default() };
     save(&mut writer)?;
     Ok(writer.checksum.0.finalize())
 }
 
 /// Passes bytes on, and computes their checksum.
-struct Summed<W> {
+struct ChecksumWriter<W> {
     to: W,
     checksum: Checksum,
 }
 
-impl<W: Write> Write for Summed<W> {
+impl<W: Write> Write for ChecksumWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.to.write(bytes)?;
         self.checksum.add(&bytes[..written]);
@@ -243,7 +250,7 @@ impl<F: File> Write for FileWriter<'_, F> {
 
 struct FileReader<F> {
     file: F,
-    /// The next byte to read. Each read advances it, up to `end`.
+    /// The offset of the next byte to read. Each read advances the offset, up to `end`.
     offset: u64,
     end: u64,
     /// `end - offset`, for other threads.
@@ -267,11 +274,13 @@ mod tests {
 
     #[test]
     fn a_state_is_read_as_it_was_written_and_every_change_is_found() {
-        let (dir, state) = (SimDir::default(), "state ".repeat(100));
+        let dir = SimDir::default();
+        let state = "state ".repeat(100);
         let head = SnapshotHead { index: 7, last_write: 5, time: 3, shift: 2, ..SnapshotHead::default() };
         write(&dir, &head, |to| to.write_all(state.as_bytes())).expect("a file");
         let read = |dir: &SimDir, index| read(dir, index, Arc::default());
-        let (found, rest) = (open(&dir, 7).expect("a head").0, read(&dir, 7).expect("it is whole"));
+        let (found, _) = open(&dir, 7).expect("a head");
+        let rest = read(&dir, 7).expect("it is whole");
         assert_eq!((found, io::read_to_string(rest).ok()), (head, Some(state)));
 
         let bytes = dir.disk.read(&name(7)).expect("a file");

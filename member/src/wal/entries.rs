@@ -1,13 +1,14 @@
-//! What memory holds of the log: the terms of all entries, and the last entries themselves.
+//! The in-memory part of the log: the terms of all entries, and the tail, which is a cache of the latest entries.
 
 use std::collections::VecDeque;
 use std::collections::vec_deque::Iter;
 
 use super::record::StoredEntry;
 
-/// The tail has at most so many bytes of applied entries, for followers that lag a little.
+/// The most bytes of applied entries that the tail keeps, for followers that lag a little.
 const TAIL_BYTES_MAX: u64 = 16 << 20;
 
+/// Returns the bytes of applied entries that the tail keeps with this `Config::log_bytes`.
 pub(crate) fn tail_bytes(log_bytes: u64) -> u64 {
     TAIL_BYTES_MAX.min(log_bytes / 4)
 }
@@ -19,25 +20,26 @@ struct TermStart {
 }
 
 pub(crate) struct Entries {
-    /// Where each term begins, from the entry before the first one on, or earlier.
+    /// The first index of each term, in order. The list covers the entry before [`Entries::first`] and all later entries.
     terms: VecDeque<TermStart>,
-    /// The first entry that the segments still have. Only a truncation raises it, up to `last + 1`.
+    /// The index of the first entry that the segments still have. Only a truncation raises it, up to `last + 1`.
     first_on_disk: u64,
-    /// The last entry, durable or not. It decreases only when a leader replaces entries.
+    /// The index of the last entry, durable or not. The index decreases only when a leader replaces entries.
     last: u64,
-    /// The entries up to `last`. It has all that are not applied, and may begin before `first_on_disk`.
+    /// The latest entries, up to `last`. The tail has all unapplied entries, and may begin before `first_on_disk`.
     tail: VecDeque<StoredEntry>,
-    /// The sum of the sizes in `tail`. An append raises it, and `evict` lowers it.
+    /// The sum of the sizes of the entries in `tail`.
     tail_bytes: u64,
 }
 
 impl Entries {
-    /// An empty log after the entry with this index and term.
+    /// Returns an empty log that begins after the entry with this index and term.
     pub(crate) fn after(index: u64, term: u64) -> Self {
         let terms = [TermStart { index, term }].into();
         Self { terms, first_on_disk: index + 1, last: index, tail: VecDeque::new(), tail_bytes: 0 }
     }
 
+    /// The index of the first entry that can be read, from disk or from memory.
     pub(crate) fn first(&self) -> u64 {
         self.first_on_disk.min(self.first_in_memory())
     }
@@ -54,7 +56,7 @@ impl Entries {
         self.tail_bytes
     }
 
-    /// Also knows the entry before the first one.
+    /// Returns the term of an entry in the log, or of the entry just before the first one.
     pub(crate) fn term(&self, index: u64) -> Option<u64> {
         let later = self.terms.partition_point(|start| start.index <= index);
         (self.first() - 1..=self.last).contains(&index).then(|| self.terms[later - 1].term)
@@ -62,10 +64,12 @@ impl Entries {
 
     /// The entries in memory from `index` on.
     pub(crate) fn tail_from(&self, index: u64) -> Iter<'_, StoredEntry> {
-        self.tail.range((index - self.first_in_memory()) as usize..)
+        let first = self.first_in_memory();
+        assert!((first..=self.last + 1).contains(&index), "entry {index} is not in memory");
+        self.tail.range((index - first) as usize..)
     }
 
-    /// Replaces the entries from the index of `entry` on.
+    /// Appends `entry`, which replaces all entries with the same or a higher index.
     pub(crate) fn append(&mut self, entry: StoredEntry) {
         assert!(
             (self.first()..=self.last + 1).contains(&entry.index),
@@ -74,7 +78,9 @@ impl Entries {
         );
         if entry.index <= self.last {
             let kept = entry.index.saturating_sub(self.first_in_memory()) as usize;
-            self.tail_bytes -= self.tail.drain(kept..).map(|entry| entry.bytes()).sum::<u64>();
+            for replaced in self.tail.drain(kept..) {
+                self.tail_bytes -= replaced.bytes();
+            }
             self.terms.truncate(self.terms.partition_point(|start| start.index < entry.index));
         }
         if self.terms.back().is_none_or(|last| last.term != entry.term) {
@@ -85,14 +91,16 @@ impl Entries {
         self.tail.push_back(entry);
     }
 
-    /// Shortens the tail to `bytes`, but keeps the entries after `durable`.
+    /// Drops the oldest entries until the tail has at most `bytes`, but keeps all entries after the index `durable`.
     pub(crate) fn evict(&mut self, durable: u64, bytes: u64) {
         while self.tail_bytes > bytes && self.first_in_memory() <= durable {
-            self.tail_bytes -= self.tail.pop_front().expect("the tail has bytes").bytes();
+            let oldest = self.tail.pop_front().expect("the tail has bytes");
+            self.tail_bytes -= oldest.bytes();
         }
+        assert_eq!(self.tail.is_empty(), self.tail_bytes == 0, "the size of the tail is miscounted");
     }
 
-    /// The segments before the entry at `first` are gone.
+    /// Notes that a truncation has removed the segments before the entry at `first`.
     pub(crate) fn truncate_disk(&mut self, first: u64) {
         self.first_on_disk = self.first_on_disk.max(first);
         assert!(self.first_on_disk <= self.last + 1, "the log on disk begins after its end");

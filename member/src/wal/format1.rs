@@ -1,11 +1,11 @@
-//! Reads a log of format 1, which is one file. The first start migrates it.
+//! Reads a log of format 1, which is a single file. The first start migrates such a log to segments.
 //!
 //! ```text
 //!   header | frame | frame | frame | zeros
 //!   frame:   length of the record (8) | its CRC-32 (4) | CRC-32 of these two, the offset and the owner's id (4) | record
 //! ```
 //!
-//! The first record has the base, and is checked with id 0. A torn last frame is ignored.
+//! The first record holds the base, and its checksum uses 0 as the owner's id. A torn last frame is ignored.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -18,19 +18,21 @@ use crate::disk::{Dir, HEADER_BYTES};
 
 const FRAME_HEAD_BYTES: usize = 16;
 
-/// The field that the first record has besides those of a `Record`.
+/// The field that the first record has in addition to the fields of a `Record`.
 #[derive(Clone, PartialEq, prost::Message)]
-struct First {
+struct FirstRecord {
     #[prost(bytes = "bytes", optional, tag = "1")]
     base: Option<Bytes>,
 }
 
 pub(super) fn read<B: Base>(dir: &impl Dir, bytes: &Bytes) -> Result<(Manifest<B>, Entries), Failure> {
     let damaged = |at: usize| Failure::Damaged(format!("{NAME} is damaged at byte {at}"));
-    let first = record_at(bytes, HEADER_BYTES, 0).and_then(|first| First::decode(first).ok()?.base);
+    let first = record_at(bytes, HEADER_BYTES, 0).and_then(|first| FirstRecord::decode(first).ok()?.base);
     let base = B::from_format_1(dir, first.ok_or_else(|| damaged(HEADER_BYTES))?)?;
     let (index, term) = base.last_entry();
-    let (mut all, mut end, mut id) = (Record::default(), HEADER_BYTES, 0);
+    let mut all = Record::default();
+    let mut end = HEADER_BYTES;
+    let mut id = 0;
     while let Some(record) = record_at(bytes, end, id) {
         let length = record.len();
         all.extend(Record::decode(record).map_err(|_| damaged(end))?);
@@ -38,15 +40,18 @@ pub(super) fn read<B: Base>(dir: &impl Dir, bytes: &Bytes) -> Result<(Manifest<B
         end += FRAME_HEAD_BYTES + length;
     }
     let has_gap = all.entries.iter().zip(index + 1..).any(|(entry, index)| entry.index != index);
+    // A valid frame after the first invalid one means damage: a crash can tear only the last frame.
     if has_gap || (end + 1..bytes.len()).any(|offset| record_at(bytes, offset, id).is_some()) {
         return Err(damaged(end));
     }
     let mut entries = Entries::after(index, term);
-    all.entries.into_iter().for_each(|entry| entries.append(entry));
+    for entry in all.entries {
+        entries.append(entry);
+    }
     Ok((Manifest::new(base, all.hard_state), entries))
 }
 
-/// The record of the frame at `offset`, if a whole one is there.
+/// Returns the record of the frame at `offset`, or `None` if no intact frame is there.
 fn record_at(bytes: &Bytes, offset: usize, id: u64) -> Option<Bytes> {
     let (head, rest) = bytes.get(offset..)?.split_first_chunk::<FRAME_HEAD_BYTES>()?;
     let length =
@@ -73,14 +78,15 @@ mod tests {
     use crate::wal::manifest;
     use crate::wal::record::{HardState, StoredEntry};
 
-    /// The file that format 1 has for this base and these records.
+    /// Encodes a log of format 1 with this base and these records.
     pub(crate) fn encode(base: &MemberBase, hard_state: HardState, records: &[Record]) -> Vec<u8> {
         let MemberBase { identity, checkpoint } = base;
         let mut fields = Vec::new();
         prost::encoding::message::encode(1, identity, &mut fields);
         prost::encoding::message::encode(2, &checkpoint.snapshot, &mut fields);
         let empty = Record { hard_state, entries: Vec::new() };
-        let first = [First { base: Some(fields.into()) }.encode_to_vec(), empty.encode_to_vec()].concat();
+        let first =
+            [FirstRecord { base: Some(fields.into()) }.encode_to_vec(), empty.encode_to_vec()].concat();
         let later = records.iter().map(|record| (record.encode_to_vec(), identity.id));
         let mut bytes = header(manifest::MAGIC, 1);
         for (body, id) in [(first, 0)].into_iter().chain(later) {

@@ -1,12 +1,12 @@
-//! One write to a segment.
+//! A frame, which is one write to a segment.
 //!
 //! ```text
 //!   length of the record (8) | its CRC-32 (4) | CRC-32 of these two, the place and the salt (4) | record | zeros
 //! ```
 //!
-//! A frame fills whole blocks, so a write never touches a block that an earlier write has made durable. The top bit of the
-//! length marks the last frame of a segment. The place and the salt keep the frames in a recycled file, and data that looks
-//! like a frame, from being taken for one.
+//! A frame fills whole blocks, so a write never touches a block that an earlier write has made durable. The top bit of the length
+//! marks the last frame of a segment. Because the checksum covers the place and the salt, neither an old frame in a recycled file
+//! nor user data that looks like a frame passes for a valid frame.
 //!
 //! The record has one more field: a size that this segment and that of the next frame are durably known to have. No crash makes a
 //! file shorter than that, so a segment that was cut short does not pass for one with a torn write.
@@ -23,18 +23,20 @@ use crate::rules::Rule;
 
 const HEAD_BYTES: usize = 16;
 
-/// No write comes near it. So old data whose checksum is right by chance still does not pass for the head of a frame.
+/// The largest length of a record. No write comes near this limit. It rejects most old data whose checksum is right by chance.
 const RECORD_BYTES_MAX: u64 = 4 << 30;
 
+/// The bit of the length field that marks the last frame of a segment.
 const CLOSES_SEGMENT: u64 = 1 << 63;
 
+/// A position in the log: the number of a segment, and a byte offset in that segment.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct Place {
     pub(crate) segment: u64,
     pub(crate) offset: u64,
 }
 
-/// It differs between any two logs.
+/// An input of each frame's checksum that differs between any two logs.
 #[derive(Clone, Copy)]
 pub(super) struct Salt {
     pub(super) owner: u64,
@@ -46,16 +48,17 @@ pub(super) struct FrameHead {
     length: u64,
     checksum: u32,
     pub(super) closes_segment: bool,
-    /// The least size of its segment, and of that of the next frame. It is known only of a whole frame.
+    /// The size that this frame's segment and the next frame's segment are durably known to have. The record stores the size, so
+    /// it is 0 until the whole frame is read.
     pub(super) segment_bytes: u64,
 }
 
-/// Frames begin at multiples of this.
+/// Frames begin at multiples of this number of bytes.
 pub(super) fn alignment() -> u64 {
     if Rule::FrameOwnsItsBlocks.holds() { limits().block_bytes } else { 1 }
 }
 
-/// Follows the fields of a [`Record`]. Earlier releases write no such field, and ignore it.
+/// The protobuf field that follows the fields of a [`Record`]. Earlier releases do not write the field, and ignore it.
 #[derive(prost::Message)]
 struct Extent {
     #[prost(uint64, tag = "4")]
@@ -70,9 +73,10 @@ impl FrameHead {
 
     /// Where the frame after the one at `place` begins.
     pub(super) fn next(self, place: Place) -> Place {
-        match self.closes_segment {
-            true => Place { segment: place.segment + 1, offset: 0 },
-            false => Place { offset: place.offset + self.frame_bytes(), ..place },
+        if self.closes_segment {
+            Place { segment: place.segment + 1, offset: 0 }
+        } else {
+            Place { offset: place.offset + self.frame_bytes(), ..place }
         }
     }
 
@@ -104,7 +108,8 @@ pub(super) fn encode(
     record.encode(bytes).expect("a vector grows");
     Extent { segment_bytes }.encode(bytes).expect("a vector grows");
     let body = &bytes[HEAD_BYTES..];
-    let (length, checksum) = (body.len() as u64, crc32fast::hash(body));
+    let length = body.len() as u64;
+    let checksum = crc32fast::hash(body);
     let mut head = FrameHead { length, checksum, closes_segment: false, segment_bytes };
     head.closes_segment = place.offset + head.frame_bytes() >= segment_bytes;
     bytes[..HEAD_BYTES].copy_from_slice(&head.encode(place, salt));
@@ -120,7 +125,7 @@ pub(super) struct FrameReader<F> {
 }
 
 impl<F: File> FrameReader<F> {
-    /// Returns the frame at `place`, if a whole one is there.
+    /// Returns the frame at `place`, or `None` if no intact frame is there.
     pub(super) fn frame(&self, place: Place) -> io::Result<Option<(FrameHead, Record)>> {
         let start = place.offset + HEAD_BYTES as u64;
         let Some(head) = self.head(place)?.filter(|head| head.length <= self.size - start) else {
@@ -128,11 +133,13 @@ impl<F: File> FrameReader<F> {
         };
         let mut body = vec![0; head.length as usize];
         self.file.read_at(start, &mut body)?;
-        let body = Some(Bytes::from(body)).filter(|body| crc32fast::hash(body) == head.checksum);
-        Ok(body.and_then(|body| {
-            let Extent { segment_bytes } = Extent::decode(body.clone()).ok()?;
-            Some((FrameHead { segment_bytes, ..head }, Record::decode(body).ok()?))
-        }))
+        if crc32fast::hash(&body) != head.checksum {
+            return Ok(None);
+        }
+        let body = Bytes::from(body);
+        let Ok(Extent { segment_bytes }) = Extent::decode(body.clone()) else { return Ok(None) };
+        let Ok(record) = Record::decode(body) else { return Ok(None) };
+        Ok(Some((FrameHead { segment_bytes, ..head }, record)))
     }
 
     /// True if the write of a frame has begun at `place` or later in the segment.

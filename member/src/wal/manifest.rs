@@ -1,4 +1,4 @@
-//! The file `member.wal`, which says where the log begins. It is replaced at each checkpoint.
+//! The manifest, `member.wal`, which says where the log begins. Each checkpoint replaces the file.
 //!
 //! ```text
 //!   header | manifest | CRC-32 of everything before (4)
@@ -21,7 +21,8 @@ const PART: &str = "member.wal.part";
 pub(super) const MAGIC: &[u8; 8] = b"RAFTRWAL";
 pub(super) const FORMAT: u32 = 2;
 
-/// In a data directory with shards, the file has only a header with this format. So no release takes the directory for an empty one.
+/// The format in a data directory with shards, where the file has only a header. The file keeps every release from taking that
+/// directory for an empty one.
 const FORMAT_OF_SHARDS: u32 = 1_001;
 
 pub(crate) fn mark_shards(dir: &impl Dir) -> io::Result<()> {
@@ -38,15 +39,16 @@ pub(crate) fn has_shards(dir: &impl Dir) -> io::Result<bool> {
     Ok(start == header(MAGIC, FORMAT_OF_SHARDS))
 }
 
-/// What the owner of a log keeps in the manifest, in the protobuf fields 1 and 2. The log knows only this of it.
+/// What the owner of a log keeps in the manifest, in the protobuf fields 1 and 2. The log uses the base only through this trait.
 pub(crate) trait Base: prost::Message + Clone + Default {
-    /// It differs between any two owners.
+    /// The owner's id, which differs between any two owners.
     fn id(&self) -> u64;
     /// The index and the term of the last entry that the owner no longer needs from the log.
     fn last_entry(&self) -> (u64, u64);
-    /// True if a later release has written it. Such a log is refused, and not taken for one that lacks entries.
+    /// True if a later release has written the base. Such a log is refused, and not mistaken for one that lacks entries.
     fn is_of_later_release(&self) -> bool;
-    /// True if the log is one of many that are written seldom. It then has no spare segments, no zeros ahead, and no open file.
+    /// True for one of many logs that are seldom written. Such a log keeps no spare segments and no open file, and does not
+    /// preallocate blocks with zeros.
     fn is_written_seldom(&self) -> bool;
     /// Removes the owner's files that are older than this base, which is durable.
     fn remove_old_files(&self, dir: &impl Dir) -> io::Result<()>;
@@ -56,18 +58,20 @@ pub(crate) trait Base: prost::Message + Clone + Default {
 
 #[derive(Clone, Default)]
 pub(crate) struct Manifest<B> {
-    /// Each checkpoint replaces it. Its entry never goes back, is committed, and is at most the log's last entry.
+    /// The owner's last checkpoint. The base's entry never goes back, is committed, and is at most the log's last entry.
     pub(crate) base: B,
-    /// That of the last durable frame at the checkpoint, or the first one of a new log. Later frames override it.
+    /// The hard state of the last durable frame at the checkpoint, or the initial hard state of a new log. Later frames override
+    /// it.
     pub(crate) hard_state: HardState,
-    /// The segment with which this log was created. A received snapshot or a recovery creates a new log.
+    /// The number of the segment with which this log was created. A received snapshot or a recovery creates a new log.
     pub(super) generation: u64,
-    /// The segment with the first frame, and its least size. Each truncation may raise it, from `generation` on.
+    /// The number of the segment with the first frame. The number begins at `generation`, and each truncation may raise it.
     pub(super) first_segment: u64,
+    /// The size that the first segment is durably known to have.
     pub(super) first_segment_bytes: u64,
 }
 
-/// The fields that follow those of the base. Earlier releases write no `first_segment_bytes`.
+/// The protobuf fields that follow the fields of the base. Earlier releases write no `first_segment_bytes`.
 #[derive(prost::Message)]
 struct LogFields {
     #[prost(message, required, tag = "3")]
@@ -81,7 +85,7 @@ struct LogFields {
 }
 
 impl<B: Base> Manifest<B> {
-    /// For a new log, which gives it its segments.
+    /// Returns the manifest of a new log. `Writer::create` fills in the segment numbers.
     pub(crate) const fn new(base: B, hard_state: HardState) -> Self {
         Self { base, hard_state, generation: 0, first_segment: 0, first_segment_bytes: 0 }
     }
@@ -98,10 +102,13 @@ impl<B: Base> Manifest<B> {
         replace(dir, PART, NAME, |file| file.write_at(0, &bytes))
     }
 
-    /// `None` unless the whole file is intact.
+    /// Returns `None` unless the whole file is intact.
     pub(super) fn decode(file: &[u8]) -> Option<Self> {
         let (bytes, checksum) = file.split_last_chunk()?;
-        let body = bytes.get(HEADER_BYTES..).filter(|_| crc32fast::hash(bytes).to_le_bytes() == *checksum)?;
+        if crc32fast::hash(bytes).to_le_bytes() != *checksum {
+            return None;
+        }
+        let body = bytes.get(HEADER_BYTES..)?;
         let LogFields { hard_state, generation, first_segment, first_segment_bytes } =
             LogFields::decode(body).ok()?;
         Some(Self { base: B::decode(body).ok()?, hard_state, generation, first_segment, first_segment_bytes })

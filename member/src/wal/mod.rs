@@ -1,4 +1,4 @@
-//! The write-ahead log: entries and hard states in segment files. It knows indexes, terms and bytes, and not what they mean.
+//! The write-ahead log: entries and hard states in segment files. The log knows indexes, terms and bytes, but not their meaning.
 
 pub(crate) mod entries;
 pub(crate) mod format1;

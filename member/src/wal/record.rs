@@ -8,24 +8,24 @@ use raft::eraftpb::{Entry, EntryType};
 pub(crate) struct Record {
     #[prost(message, required, tag = "2")]
     pub(crate) hard_state: HardState,
-    /// They replace earlier entries from the same index on.
+    /// Consecutive entries. They replace all earlier entries from the first one's index on.
     #[prost(message, repeated, tag = "3")]
     pub(crate) entries: Vec<StoredEntry>,
 }
 
-/// raft's hard state, and how often the log was opened. Each record repeats it.
+/// Raft's hard state, and the number of starts. Each record repeats both.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(crate) struct HardState {
-    /// The highest term seen. It never decreases, and no entry has a higher one.
+    /// The highest term seen. The term never decreases, and no entry has a higher one.
     #[prost(uint64, tag = "1")]
     pub(crate) term: u64,
-    /// The candidate that has the vote of `term`, or 0. It is set once in a term.
+    /// The candidate that got this member's vote in `term`, or 0. The vote is set once in a term.
     #[prost(fixed64, tag = "2")]
     pub(crate) vote: u64,
-    /// The last entry known to be committed. It never decreases, and is at most the log's last entry.
+    /// The commit index. It never decreases, and is at most the index of the log's last entry.
     #[prost(uint64, tag = "3")]
     pub(crate) commit: u64,
-    /// Each start adds 1 before it sends anything. It is 0 in a log that has never run.
+    /// The number of starts. Each start adds 1 before it sends anything, so a log that has never run has 0.
     #[prost(uint64, tag = "4")]
     pub(crate) start: u64,
 }
@@ -37,7 +37,7 @@ pub(crate) struct StoredEntry {
     pub(crate) index: u64,
     #[prost(uint64, tag = "2")]
     pub(crate) term: u64,
-    /// raft's entry type: a configuration change, or a normal entry.
+    /// True for a configuration change, and false for a normal entry.
     #[prost(bool, tag = "3")]
     pub(crate) is_change: bool,
     #[prost(bytes = "bytes", tag = "4")]
@@ -49,7 +49,7 @@ impl Record {
         self.entries.is_sorted_by(|one, next| one.index.checked_add(1) == Some(next.index))
     }
 
-    /// Adds a later record.
+    /// Merges a later record into this one, with the same result as writing both to the log.
     pub(crate) fn extend(&mut self, later: Self) {
         if let Some(first) = later.entries.first() {
             self.entries.truncate(self.entries.partition_point(|entry| entry.index < first.index));
@@ -82,7 +82,7 @@ impl StoredEntry {
         entry
     }
 
-    /// About what it takes in memory.
+    /// The approximate size of the entry in memory.
     pub(crate) const fn bytes(&self) -> u64 {
         self.data.len() as u64 + 128
     }

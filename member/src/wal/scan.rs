@@ -1,7 +1,7 @@
 //! Reads the log at a start.
 //!
-//! A crash can tear only the last frame, which is then overwritten. If any frame has begun after a broken one, the disk has
-//! lost what was acknowledged, and the log does not open. The same holds for a segment that is too short.
+//! A crash can tear only the last frame, which the next write overwrites. If any frame has begun after a broken one, the disk has
+//! lost acknowledged data, and the log does not open. Neither does a log with a segment that is too short.
 
 use std::ops::{ControlFlow, Range};
 use std::sync::Mutex;
@@ -18,13 +18,13 @@ use crate::disk::{Dir, File, read_header};
 use crate::limits::limits;
 use crate::rules::Rule;
 
-/// A log that was read, and not changed.
+/// A log that was read, with its files still unchanged.
 pub(crate) struct Scanned<B> {
-    /// It has the last hard state.
+    /// The manifest, updated to the latest hard state in the log.
     pub(crate) manifest: Manifest<B>,
-    /// The entries that are not in memory are committed.
+    /// The terms and the tail of the log. All entries before the tail are committed.
     pub(crate) entries: Entries,
-    /// `None` in format 1.
+    /// The places of the entries in the segments, or `None` in format 1.
     index: Option<Index>,
     /// The place and the size of the last whole frame.
     pub(crate) last_frame: Option<(Place, u64)>,
@@ -34,6 +34,7 @@ pub(crate) type Opened<D, B> = (Writer<D, B>, Manifest<B>, Entries);
 
 type Visit<'a> = &'a mut dyn FnMut(&StoredEntry) -> Result<ControlFlow<()>, Failure>;
 
+/// Reads and verifies the log in `dir`, and writes nothing. Returns `None` if the directory has no log.
 pub(crate) fn scan<B: Base>(dir: &impl Dir, log_bytes: u64) -> Result<Option<Scanned<B>>, Failure> {
     if !dir.has(NAME)? {
         return Ok(None);
@@ -70,8 +71,10 @@ fn scan_segments<B: Base>(
     mut manifest: Manifest<B>,
     log_bytes: u64,
 ) -> Result<Scanned<B>, Failure> {
-    let (salt, (base, base_term)) = (manifest.salt(), manifest.base.last_entry());
-    let (mut index, mut last_frame) = (Index::new(&manifest), None);
+    let salt = manifest.salt();
+    let (base, base_term) = manifest.base.last_entry();
+    let mut index = Index::new(&manifest);
+    let mut last_frame = None;
     let mut entries = Entries::after(base, base_term);
     let mut segment = segments::open(dir, index.end.segment, salt)?;
     let mut segment_bytes = manifest.first_segment_bytes;
@@ -82,23 +85,26 @@ fn scan_segments<B: Base>(
         segment_bytes = head.segment_bytes;
         last_frame = Some((index.end, head.frame_bytes()));
         index.add(head, &record);
-        record.entries.into_iter().for_each(|entry| replay(&mut entries, entry, base, base_term));
+        for entry in record.entries {
+            replay(&mut entries, entry, base, base_term);
+        }
         entries.evict(record.hard_state.commit.max(base), tail_bytes(log_bytes));
         if head.closes_segment {
             segment = segments::open(dir, index.end.segment, salt)?;
         }
     }
     if segment.size < segment_bytes && Rule::SegmentHasItsSize.holds() {
-        let (name, size) = (segments::name(index.end.segment), segment.size);
+        let name = segments::name(index.end.segment);
+        let size = segment.size;
         return Err(Failure::Damaged(format!("{name} is cut short, to {size} of {segment_bytes} bytes")));
     }
-    let mut is_followed =
+    let mut has_later_frame =
         segment.has_head_from(Place { offset: index.end.offset + alignment(), ..index.end })?;
     for later in segments::numbers(dir)?.into_iter().filter(|later| *later > index.end.segment) {
-        is_followed |=
+        has_later_frame |=
             segments::open(dir, later, salt)?.has_head_from(Place { segment: later, offset: 0 })?;
     }
-    if is_followed {
+    if has_later_frame {
         return Err(damaged(index.end));
     }
     // A damaged last write may have had the entries up to the checkpoint.
@@ -110,17 +116,19 @@ fn scan_segments<B: Base>(
     Ok(Scanned { manifest, entries, index: Some(index), last_frame })
 }
 
-/// The manifest has the hard state of some durable frame. It is later than the log's if the last frame was damaged.
+/// Merges two hard states of one log into the later one. The manifest has the hard state of some durable frame, which is later
+/// than the hard state in the segments if the last frame was damaged.
 pub(crate) fn later(one: HardState, other: HardState) -> HardState {
     let voted = std::cmp::max_by_key(one, other, |state| (state.term, state.vote != raft::INVALID_ID));
     HardState { commit: one.commit.max(other.commit), start: one.start.max(other.start), ..voted }
 }
 
-/// The first segment begins anywhere before the checkpoint, and even with entries that were replaced later.
+/// Appends an entry that the scan has read, and begins the log again at a gap. Gaps are legal, because the first segment may
+/// begin anywhere before the checkpoint, even with entries that were replaced later.
 fn replay(entries: &mut Entries, entry: StoredEntry, base: u64, base_term: u64) {
     if !(entries.first()..=entries.last() + 1).contains(&entry.index) {
         if entry.index != base + 1 {
-            // The term before it is unknown, so the log begins after it.
+            // The term of the previous entry is unknown, so the log begins after this entry.
             *entries = Entries::after(entry.index, entry.term);
             return;
         }
@@ -134,7 +142,7 @@ impl<B: Base> Scanned<B> {
         self.index.is_none()
     }
 
-    /// Returns a function that passes the entries of a range to a visitor, until that breaks. It writes nothing.
+    /// Returns a function that passes the entries of a range to a visitor, until the visitor breaks. The function writes nothing.
     pub(crate) fn into_reader<D: Dir>(
         self,
         dir: &D,
@@ -145,7 +153,7 @@ impl<B: Base> Scanned<B> {
             salt: manifest.salt(),
             manifest: Mutex::new(manifest),
             index: Mutex::new(index),
-            unused: Mutex::default(),
+            next_free: Mutex::default(),
         });
         move |range, visit| {
             // In format 1 all entries are in memory.
@@ -171,7 +179,7 @@ impl<B: Base> Scanned<B> {
             if let Some((place, bytes)) = self.last_frame {
                 make_durable(&dir.open(&segments::name(place.segment))?, place.offset, bytes)?;
             }
-            // After a kill, the names that were read may be only in memory.
+            // After a kill, the directory entries that the scan has read may be only in the page cache.
             dir.sync()?;
             Writer::at_end(dir, manifest, index, log_bytes)?
         } else {
@@ -184,8 +192,8 @@ impl<B: Base> Scanned<B> {
     }
 }
 
-/// After a kill, the last frame may be only in the page cache. After a sync that has failed, Linux even counts its pages as
-/// written, so they are written again.
+/// Writes the last frame again, and fsyncs it. After a kill, that frame may be only in the page cache. An fsync alone is not
+/// enough: after a failed fsync, Linux marks the pages as clean although they were not written.
 fn make_durable(file: &impl File, offset: u64, bytes: u64) -> std::io::Result<()> {
     if Rule::LastFrameIsRewritten.holds() {
         // A torn frame may lack its padding.

@@ -1,7 +1,7 @@
-//! The segment files of a log, and the work on them that no write waits for: reading old entries, and truncation.
+//! The segment files of a log, and the background work that no write waits for: reading old entries, and truncation.
 //!
-//! A segment that is no longer needed is renamed to a later number, and overwritten. That frees no blocks, and a sync of
-//! blocks that are already allocated writes no metadata.
+//! A segment that is no longer needed is recycled: it is renamed to a later number, and overwritten. Recycling frees no blocks,
+//! and an fsync of blocks that are already allocated writes no metadata.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,12 +16,13 @@ use crate::error::lock;
 use crate::limits::limits;
 use crate::rules::mutant;
 
-/// Small segments, and appends of single writes, make chunks with few entries. A read for a follower takes up to so many.
+/// The most chunks in one read for a follower. One chunk is not enough: with small segments or single writes it has few entries.
 const READ_CHUNKS_MAX: usize = 8;
 
-/// Segments that wait for their reuse. They hold a little more than the log between two checkpoints.
+/// The most spare segments that wait to be reused. Together they hold a little more than the log between two checkpoints.
 const SPARES_MAX: u64 = 12;
 
+/// The file that [`Job::Probe`] writes.
 pub(crate) const PROBE: &str = "member.probe";
 
 const PREFIX: &str = "member-";
@@ -31,6 +32,7 @@ pub(crate) fn name(segment: u64) -> String {
     format!("{PREFIX}{segment:016x}{EXTENSION}")
 }
 
+/// Returns the numbers of all segment files in order, spare ones included.
 pub(crate) fn numbers(dir: &impl Dir) -> io::Result<Vec<u64>> {
     numbered(dir, PREFIX, EXTENSION, name)
 }
@@ -47,26 +49,28 @@ pub(super) fn open<D: Dir>(dir: &D, segment: u64, salt: Salt) -> Result<FrameRea
     Ok(FrameReader { size: file.size()?, file, salt })
 }
 
-/// The frames from `place` on have the entries from `first_index` up to the next chunk.
+/// A run of frames in one segment. The frames from `place` on have the entries from `first_index` up to the next chunk.
 #[derive(Clone, Copy)]
 struct Chunk {
     first_index: u64,
     place: Place,
-    /// The bytes of all frames before it.
+    /// [`Index::written`] when the chunk began: the bytes of all earlier frames.
     position: u64,
-    /// The least size of its segment.
+    /// The size that the chunk's segment is durably known to have.
     segment_bytes: u64,
 }
 
-/// Where the durable entries are.
+/// A sparse index that maps durable entries to their places in the segments.
 pub(super) struct Index {
-    /// Ordered by index and by place. A truncation removes the first ones, and a write that replaces entries the last ones.
+    /// The chunks, ordered by index and by place. A truncation removes the first chunks, and a write that replaces entries
+    /// removes the last ones.
     chunks: VecDeque<Chunk>,
-    /// The last durable entry, or 0 while no frame has one. It decreases only when a write replaces entries.
+    /// The index of the last durable entry, or 0 while no frame has an entry. Only a write that replaces entries lowers it.
     pub(super) last_index: u64,
-    /// The last entry of the base. If `last_index` is lower, the log goes on after a gap, at the entry after this one or earlier.
+    /// The index of the base's last entry. If `last_index` is lower, the log continues after a gap, at `base_index + 1` or
+    /// earlier.
     base_index: u64,
-    /// That of the last frame, or of the manifest if that is later. Its term and its commit index never decrease.
+    /// The hard state of the last frame, or of the manifest if that is later. The term and the commit index never decrease.
     pub(super) hard_state: HardState,
     /// Where the next frame begins. Each frame advances it, from the manifest's first segment on.
     pub(super) end: Place,
@@ -77,13 +81,22 @@ pub(super) struct Index {
 impl Index {
     pub(super) fn new<B: Base>(manifest: &Manifest<B>) -> Self {
         let end = Place { segment: manifest.first_segment, offset: 0 };
-        let (hard_state, base_index) = (manifest.hard_state, manifest.base.last_entry().0);
-        Self { chunks: VecDeque::new(), last_index: 0, base_index, hard_state, end, written: 0 }
+        let (base_index, _) = manifest.base.last_entry();
+        Self {
+            chunks: VecDeque::new(),
+            last_index: 0,
+            base_index,
+            hard_state: manifest.hard_state,
+            end,
+            written: 0,
+        }
     }
 
-    /// Where a new record goes. Panics unless it continues the log, so that a bug does not become durable.
+    /// Returns the place for a new record. Panics unless the record continues the log, so that a bug does not become durable.
     pub(super) fn place_for(&self, record: &Record) -> Place {
-        let (old, new, last) = (self.hard_state, record.hard_state, self.last_index.max(self.base_index));
+        let old = self.hard_state;
+        let new = record.hard_state;
+        let last = self.last_index.max(self.base_index);
         assert!(new.term >= old.term && new.commit >= old.commit, "{new:?} follows {old:?}");
         let first = record.entries.first().map_or(last + 1, |entry| entry.index);
         assert!(first <= last + 1 && record.is_contiguous(), "the entries after {last} have a gap");
@@ -91,9 +104,10 @@ impl Index {
         self.end
     }
 
-    /// Adds the frame at the end of the log.
+    /// Indexes a frame that was written or read at `end`, and advances `end`.
     pub(super) fn add(&mut self, head: FrameHead, record: &Record) {
         if let Some((first, last)) = record.entries.first().zip(record.entries.last()) {
+            // Entries before a gap cannot be read any more.
             if first.index > self.last_index + 1 {
                 self.chunks.clear();
             }
@@ -117,18 +131,20 @@ impl Index {
         self.written += head.frame_bytes();
     }
 
-    /// The position in `chunks` of the chunk with this entry, or of the nearest one.
+    /// Returns the position in `chunks` of the chunk with this entry, or of the nearest chunk.
     fn find(&self, index: u64) -> usize {
         self.chunks.partition_point(|chunk| chunk.first_index <= index).saturating_sub(1)
     }
 
-    /// Forgets the segments that are not to be kept, and returns the first chunk of the others.
+    /// Forgets the chunks of the segments that `keep` does not need, and returns the first remaining chunk.
     fn truncate(&mut self, checkpoint: u64, keep: &Keep) -> Option<Chunk> {
         let position = self.chunks.get(self.find(checkpoint + 1))?.position;
-        let within =
+        // The first chunk that begins at most `bytes` before the chunk with the entry after the checkpoint.
+        let first_within =
             |bytes| self.chunks.partition_point(|chunk| chunk.position < position.saturating_sub(bytes));
-        let first =
-            self.find(keep.from).clamp(within(keep.bytes_max.max(keep.bytes_min)), within(keep.bytes_min));
+        let earliest = first_within(keep.bytes_max.max(keep.bytes_min));
+        let latest = first_within(keep.bytes_min);
+        let first = self.find(keep.from).clamp(earliest, latest);
         let segment = self.chunks[first].place.segment;
         self.chunks.drain(..self.chunks.partition_point(|chunk| chunk.place.segment < segment));
         self.chunks.front().copied()
@@ -137,9 +153,11 @@ impl Index {
 
 /// How much of the log before a checkpoint stays for followers.
 pub(crate) struct Keep {
-    /// The first entry that one of them needs.
+    /// The index of the first entry that a follower needs.
     pub(crate) from: u64,
+    /// The bytes that stay even if no follower needs them.
     pub(crate) bytes_min: u64,
+    /// The most bytes that stay, even if a follower needs more. `bytes_min` takes precedence.
     pub(crate) bytes_max: u64,
 }
 
@@ -153,33 +171,35 @@ pub(crate) enum Job<B> {
     Probe,
 }
 
+/// The result of a [`Job`].
 pub(crate) enum Done {
-    /// Has its outcome. A member that has nothing to write need not stop.
+    /// The outcome of the probe. An error is no `Failure`, because a member that has nothing to write need not stop.
     Probed(io::Result<()>),
     /// The log on disk begins with this entry or an earlier one.
     Truncated(u64),
-    /// No entries if they were truncated meanwhile.
+    /// The entries for the follower. The list is empty if they were truncated meanwhile.
     Read { follower: u64, entries: Vec<StoredEntry> },
 }
 
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Usage {
-    /// The bytes of all frames since the start, and of those that are still in the log.
+    /// The bytes of all frames that were read at the start or written since.
     pub(crate) written: u64,
+    /// The bytes of the frames that are still in the log.
     pub(crate) kept: u64,
 }
 
-/// The writer and the thread for jobs share it.
+/// The state that the writer shares with the thread that runs the jobs.
 pub(crate) struct Segments<D, B> {
     pub(super) dir: D,
     pub(super) salt: Salt,
-    /// What `member.wal` has. A truncation holds the lock during its I/O, so a write never takes it.
+    /// The contents of `member.wal`. A truncation holds this lock during its I/O, so a write never takes it.
     pub(super) manifest: Mutex<Manifest<B>>,
-    /// It is never locked during I/O.
+    /// The places of the entries. This lock is never held during I/O.
     pub(super) index: Mutex<Index>,
-    /// No segment has this number or a later one, and the writer has not claimed it. It is above the writer's segment,
-    /// and grows with each new or recycled one.
-    pub(super) unused: Mutex<u64>,
+    /// The next free segment number: no file has this number or a higher one, and the writer has not claimed it. The number is
+    /// above the writer's segment, and grows with each new or recycled segment.
+    pub(super) next_free: Mutex<u64>,
 }
 
 impl<D: Dir, B: Base> Segments<D, B> {
@@ -202,10 +222,11 @@ impl<D: Dir, B: Base> Segments<D, B> {
         Usage { written: *written, kept: written - chunks.front().map_or(0, |first| first.position) }
     }
 
-    /// The entries from `index` on, up to about a chunk of data. Each job waits its turn, so few entries per job would let
-    /// a follower fall further behind.
+    /// Reads about one chunk of data, from the entry at `index` on. Each job waits for its turn, so with only a few entries per
+    /// job a follower would fall further behind.
     pub(crate) fn read_ahead(&self, index: u64) -> Result<Vec<StoredEntry>, Failure> {
-        let (mut entries, mut bytes) = (Vec::new(), 0);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
         for _ in 0..READ_CHUNKS_MAX {
             let next = index + entries.len() as u64;
             if bytes >= limits().chunk_bytes || next > lock(&self.index).last_index {
@@ -218,17 +239,19 @@ impl<D: Dir, B: Base> Segments<D, B> {
         Ok(entries)
     }
 
-    /// The entries from `index` to the end of its chunk.
+    /// Reads the entries from `index` to the end of its chunk. Returns none if that entry was truncated.
     fn read(&self, index: u64) -> Result<Vec<StoredEntry>, Failure> {
-        let all = lock(&self.index);
-        let at = all.find(index);
-        let Some(chunk) = all.chunks.get(at).filter(|chunk| chunk.first_index <= index) else {
+        let chunk_index = lock(&self.index);
+        let at = chunk_index.find(index);
+        let Some(chunk) = chunk_index.chunks.get(at).filter(|chunk| chunk.first_index <= index) else {
             return Ok(Vec::new());
         };
-        let end = all.chunks.get(at + 1).map_or(all.last_index + 1, |next| next.first_index);
-        let (mut place, mut next) = (chunk.place, chunk.first_index);
-        drop(all);
-        let (segment, mut entries) = (open(&self.dir, place.segment, self.salt)?, Vec::new());
+        let end = chunk_index.chunks.get(at + 1).map_or(chunk_index.last_index + 1, |next| next.first_index);
+        let mut place = chunk.place;
+        let mut next = chunk.first_index;
+        drop(chunk_index);
+        let segment = open(&self.dir, place.segment, self.salt)?;
+        let mut entries = Vec::new();
         while next < end {
             let (head, record) = segment.frame(place)?.ok_or_else(|| damaged(place))?;
             next += record.entries.len() as u64;
@@ -238,14 +261,17 @@ impl<D: Dir, B: Base> Segments<D, B> {
         Ok(entries)
     }
 
-    /// The durable entries from `first` up to `end`, a chunk at a time.
+    /// Reads the durable entries in `first..end`, one chunk at a time.
     pub(crate) fn read_all(
         &self,
         mut first: u64,
         end: u64,
     ) -> impl Iterator<Item = Result<Vec<StoredEntry>, Failure>> {
         std::iter::from_fn(move || {
-            let mut chunk = (first < end).then(|| self.read(first))?;
+            if first >= end {
+                return None;
+            }
+            let mut chunk = self.read(first);
             if let Ok(entries) = &mut chunk {
                 entries.truncate((end - first) as usize);
                 assert_eq!(entries.first().map(|entry| entry.index), Some(first), "the log has a gap");
@@ -255,7 +281,7 @@ impl<D: Dir, B: Base> Segments<D, B> {
         })
     }
 
-    /// Returns the first entry of the segments that stay.
+    /// Stores the new base in the manifest, and then recycles the old segments. Returns the index of the first entry that stays.
     fn truncate(&self, base: B, keep: &Keep) -> io::Result<u64> {
         let mut manifest = lock(&self.manifest);
         assert!(base.last_entry().0 >= manifest.base.last_entry().0, "the base goes back");
@@ -265,6 +291,7 @@ impl<D: Dir, B: Base> Segments<D, B> {
         manifest.hard_state = index.hard_state;
         drop(index);
         if let Some(chunk) = first {
+            assert!(chunk.place.segment >= manifest.first_segment, "the first segment goes back");
             manifest.first_segment = chunk.place.segment;
             manifest.first_segment_bytes = chunk.segment_bytes;
         }
@@ -275,16 +302,18 @@ impl<D: Dir, B: Base> Segments<D, B> {
         Ok(first.map_or(0, |chunk| chunk.first_index))
     }
 
+    /// Recycles or removes the segments before the manifest's first segment, and removes the old files of the log's owner.
     pub(super) fn remove_old_files(&self, manifest: &Manifest<B>) -> io::Result<()> {
         for old in numbers(&self.dir)?.into_iter().take_while(|old| *old < manifest.first_segment) {
             let current = lock(&self.index).end.segment;
-            let mut unused = lock(&self.unused);
-            if *unused - current > SPARES_MAX || manifest.base.is_written_seldom() {
-                drop(unused);
+            assert!(old < current, "segment {old} is given up, but the log ends in segment {current}");
+            let mut next_free = lock(&self.next_free);
+            if *next_free - current > SPARES_MAX || manifest.base.is_written_seldom() {
+                drop(next_free);
                 self.dir.remove(&name(old))?;
             } else {
-                self.dir.rename(&name(old), &name(*unused))?;
-                *unused += 1;
+                self.dir.rename(&name(old), &name(*next_free))?;
+                *next_free += 1;
             }
         }
         manifest.base.remove_old_files(&self.dir)

@@ -144,7 +144,7 @@ impl Run<'_> {
         }
     }
 
-    /// It strikes within the next few changes of the disk, if there are so many.
+    /// Plans a fault that strikes within the next few changes of the disk, or never if fewer changes follow.
     fn plan_fault(&mut self) {
         let most = self.random.pick(&[2, 6, 14]);
         let changes = self.random.within(1, most);
@@ -158,8 +158,10 @@ impl Run<'_> {
 
     /// Appends up to four entries. In a new term they may replace entries that are not committed.
     fn write(&mut self) -> Result<(), Failure> {
-        let (random, last) = (&mut self.random, self.model.last());
-        let (state, mut first) = (&mut self.model.hard_state, last + 1);
+        let random = &mut self.random;
+        let last = self.model.last();
+        let state = &mut self.model.hard_state;
+        let mut first = last + 1;
         if random.below(5) == 0 {
             state.term += random.within(1, 2);
             state.vote = random.below(3);
@@ -182,7 +184,9 @@ impl Run<'_> {
         }
         let record = Record { hard_state: *state, entries };
         self.writer.write(&record)?;
-        record.entries.into_iter().for_each(|entry| self.entries.append(entry));
+        for entry in record.entries {
+            self.entries.append(entry);
+        }
         self.entries.evict(record.hard_state.commit, tail_bytes(self.log_bytes));
 
         let end = lock(&self.writer.segments.index).end;
@@ -195,12 +199,14 @@ impl Run<'_> {
 
     /// A checkpoint may be ahead of the commit index in the log, which only the next record would raise.
     fn truncate(&mut self) -> Result<(), Failure> {
-        let (random, model) = (&mut self.random, &mut self.model);
+        let random = &mut self.random;
+        let model = &mut self.model;
         let highest = random.pick(&[model.hard_state.commit, model.last()]);
         let index = random.within(model.base.index, highest);
         model.base = TestBase { index, term: model.entries[index as usize].term };
         model.hard_state.commit = model.hard_state.commit.max(index);
-        let (from, segment) = (random.within(self.entries.first(), index + 1), limits().segment_bytes_min);
+        let from = random.within(self.entries.first(), index + 1);
+        let segment = limits().segment_bytes_min;
         let bytes_max = random.pick(&[0, 3 * segment, u64::MAX]);
         let keep = Keep { from, bytes_min: random.pick(&[0, 0, segment]), bytes_max };
         let is_needed = bytes_max == u64::MAX && from < self.entries.first_in_memory();
@@ -218,7 +224,8 @@ impl Run<'_> {
     /// The snapshot is of a later term, and may end before the log does.
     fn install(&mut self) -> Result<(), Failure> {
         let model = &mut self.model;
-        let (commit, term) = (model.hard_state.commit, model.hard_state.term + 1);
+        let commit = model.hard_state.commit;
+        let term = model.hard_state.term + 1;
         let index = self.random.within(commit + 1, model.last() + 20);
         model.entries.splice(commit as usize + 1.., (commit + 1..=index).map(|index| entry(index, term)));
         model.base = TestBase { index, term };
@@ -304,9 +311,10 @@ impl Run<'_> {
         SimDir { disk: self.dir.disk.after_power_cut(self.random.below(u64::MAX)), ..SimDir::default() }
     }
 
-    /// Also checks what holds for any log, whatever the model has.
+    /// Reads all entries, and checks the invariants that hold for any log, whatever the model has.
     fn read_everything(&self) -> Vec<StoredEntry> {
-        let (first, in_memory) = (self.entries.first(), self.entries.first_in_memory());
+        let first = self.entries.first();
+        let in_memory = self.entries.first_in_memory();
         let chunks = self.writer.segments.read_all(first, in_memory);
         let old = chunks.flat_map(|chunk| chunk.expect("old entries are readable"));
         let all: Vec<_> = old.chain(self.entries.tail_from(in_memory).cloned()).collect();
@@ -321,7 +329,8 @@ impl Run<'_> {
         let scanned =
             scan::<TestBase>(&copy, self.log_bytes).expect("the log is whole").expect("there is a log");
         let Some((last, _)) = scanned.last_frame.filter(|(last, _)| last.offset > 0) else { return };
-        let (name, block) = (segments::name(last.segment), limits().block_bytes);
+        let name = segments::name(last.segment);
+        let block = limits().block_bytes;
         if self.random.below(2) == 0 {
             let offset = (last.offset - 1) / block * block;
             copy.disk.write_at(&name, offset as usize, &vec![0xa5; block as usize]);
@@ -343,7 +352,8 @@ fn run(seed: u64, counts: &mut Counts) -> Result<(), Failure> {
     }
     // Segments have their least size, or a larger one that is no multiple of a block.
     let log_bytes = random.pick(&[1, 8, 13]) * (limits().segment_bytes_min + 8);
-    let (dir, hard_state) = (SimDir::default(), HardState { term: 1, ..HardState::default() });
+    let dir = SimDir::default();
+    let hard_state = HardState { term: 1, ..HardState::default() };
     catching(|| {
         let writer = create(&dir, hard_state, log_bytes);
         let model = Model { base: TestBase::default(), hard_state, entries: vec![entry(0, 0)] };

@@ -13,26 +13,26 @@ use crate::error::lock;
 use crate::limits::{Limits, limits};
 use crate::rules::Rule;
 
-/// A segment has at most this size, and the frame that reaches it.
+/// The largest size of a segment. The frame that reaches this size may extend beyond it.
 const SEGMENT_BYTES_MAX: u64 = 8 << 20;
 
-/// The buffer for frames keeps so much of its capacity.
+/// The most capacity that the frame buffer keeps between two writes.
 const BUFFER_BYTES_MAX: usize = 4 << 20;
 
 pub(crate) struct Writer<D: Dir, B> {
     pub(crate) segments: Arc<Segments<D, B>>,
     log_bytes: u64,
-    /// The segment with the end of the log. A frame that closes it moves the writer to the next one.
+    /// The open segment with the end of the log. After a frame that closes the segment, the writer moves to the next one.
     file: Option<D::File>,
     /// [`Base::is_written_seldom`]. Such a log has no `file` between two writes.
     is_written_seldom: bool,
-    /// Up to where the blocks of `file` are known to be allocated: at least the end of the log. Writes raise it.
+    /// The offset up to which the blocks of `file` are known to be allocated. The offset is at least the end of the log.
     allocated: u64,
     buffer: Vec<u8>,
 }
 
 impl<D: Dir, B: Base> Writer<D, B> {
-    /// Creates a log with these entries, which replaces the directory's log in one step.
+    /// Creates a log with these entries. Writing its manifest atomically replaces the directory's former log.
     pub(crate) fn create(
         dir: &D,
         mut manifest: Manifest<B>,
@@ -53,35 +53,46 @@ impl<D: Dir, B: Base> Writer<D, B> {
         };
         let writer = fill().inspect_err(|_| {
             // The new segments may have filled the disk.
-            let begun = segments::numbers(dir).into_iter().flatten().filter(|it| *it >= manifest.generation);
-            begun.for_each(|segment| _ = dir.remove(&segments::name(segment)));
+            for segment in segments::numbers(dir).unwrap_or_default() {
+                if segment >= manifest.generation {
+                    let _ = dir.remove(&segments::name(segment));
+                }
+            }
         })?;
         manifest.write(dir)?;
         Ok(writer)
     }
 
-    /// Continues a log that was read.
+    /// Returns a writer that appends at the end of `index`.
     pub(super) fn at_end(dir: &D, manifest: Manifest<B>, index: Index, log_bytes: u64) -> io::Result<Self> {
         let file = dir.open(&segments::name(index.end.segment))?;
         extend(&file, log_bytes)?;
-        let (allocated, is_written_seldom) = (index.end.offset, manifest.base.is_written_seldom());
+        let allocated = index.end.offset;
+        let is_written_seldom = manifest.base.is_written_seldom();
         let segments = Segments {
             dir: dir.clone(),
             salt: manifest.salt(),
             manifest: Mutex::new(manifest),
             index: Mutex::new(index),
-            unused: Mutex::new(segments::numbers(dir)?.last().map_or(0, |last| last + 1)),
+            next_free: Mutex::new(segments::numbers(dir)?.last().map_or(0, |last| last + 1)),
         };
-        let (segments, file) = (Arc::new(segments), (!is_written_seldom).then_some(file));
-        Ok(Self { segments, log_bytes, allocated, file, is_written_seldom, buffer: Vec::new() })
+        let file = (!is_written_seldom).then_some(file);
+        Ok(Self {
+            segments: Arc::new(segments),
+            log_bytes,
+            allocated,
+            file,
+            is_written_seldom,
+            buffer: Vec::new(),
+        })
     }
 
-    /// Where the next frame begins. It never goes back, not even in a later generation.
+    /// The place of the next frame. The place never goes back, not even in a later generation.
     pub(crate) fn end(&self) -> Place {
         lock(&self.segments.index).end
     }
 
-    /// The last entry in the segments, or 0 if they have none.
+    /// The index of the last entry in the segments, or 0 if they have none.
     pub(crate) fn last_index(&self) -> u64 {
         lock(&self.segments.index).last_index
     }
@@ -95,7 +106,8 @@ impl<D: Dir, B: Base> Writer<D, B> {
     /// Durably replaces the base by one with the same id and the same last entry.
     pub(crate) fn replace_base(&self, base: B) -> io::Result<()> {
         let mut manifest = lock(&self.segments.manifest);
-        assert_eq!((base.id(), base.last_entry()), (manifest.base.id(), manifest.base.last_entry()));
+        assert_eq!(base.id(), manifest.base.id(), "the new base is of another owner");
+        assert_eq!(base.last_entry(), manifest.base.last_entry(), "the new base ends at another entry");
         manifest.base = base;
         manifest.write(&self.segments.dir)
     }
@@ -105,14 +117,19 @@ impl<D: Dir, B: Base> Writer<D, B> {
         self.segments.remove_old_files(&lock(&self.segments.manifest))
     }
 
-    /// Returns when the record survives a crash. After an error nothing more may be written.
+    /// Appends and fsyncs a record, so that it survives a crash. After an error the caller must write nothing more.
     pub(crate) fn write(&mut self, record: &Record) -> io::Result<()> {
         let place = lock(&self.segments.index).place_for(record);
+        assert!(
+            place.offset.is_multiple_of(frame::alignment()),
+            "a frame begins within a durable block: {place:?}"
+        );
         let segment_bytes = segment_bytes(self.log_bytes);
         let head = frame::encode(record, place, self.segments.salt, segment_bytes, &mut self.buffer);
-        // It exists before a frame refers to it, so a segment that is missing was lost.
-        let next = head.closes_segment.then(|| self.claim(place.segment + 1)).transpose()?;
-        // A new file is a hole, and an fsync is faster if it allocates no blocks. So zeros follow a small frame.
+        // The next segment is created before a frame refers to it, so a start knows that a missing segment was lost.
+        let next = if head.closes_segment { Some(self.claim(place.segment + 1)?) } else { None };
+        // A new file is sparse, and an fsync is faster if it allocates no blocks. So zeros after a small frame preallocate blocks
+        // for the next frames.
         let Limits { growth_bytes, block_bytes, .. } = limits();
         let is_small = head.frame_bytes() < growth_bytes / 4 && !self.is_written_seldom;
         if is_small && place.offset + head.frame_bytes() > self.allocated && next.is_none() {
@@ -120,8 +137,10 @@ impl<D: Dir, B: Base> Writer<D, B> {
             self.buffer.resize(growth_bytes.min(rest) as usize, 0);
         }
         assert!(self.buffer.len() as u64 >= head.frame_bytes(), "a frame is cut off");
-        let mut file =
-            self.file.take().map_or_else(|| self.segments.dir.open(&segments::name(place.segment)), Ok)?;
+        let mut file = match self.file.take() {
+            Some(file) => file,
+            None => self.segments.dir.open(&segments::name(place.segment))?,
+        };
         file.write_at(place.offset, &self.buffer)?;
         if Rule::LogIsSynced.holds() {
             file.sync()?;
@@ -130,20 +149,22 @@ impl<D: Dir, B: Base> Writer<D, B> {
         self.allocated = self.allocated.max(place.offset + self.buffer.len() as u64);
         self.buffer.clear();
         self.buffer.shrink_to(if self.is_written_seldom { 0 } else { BUFFER_BYTES_MAX });
-        if let Some(next) = next {
+        if let Some((next_file, allocated)) = next {
             file.uncache();
-            (file, self.allocated) = next;
+            file = next_file;
+            self.allocated = allocated;
         }
         self.file = (!self.is_written_seldom).then_some(file);
         Ok(())
     }
 
-    /// Opens a spare segment, or creates one. Also returns its former size.
+    /// Opens the spare segment with this number, or creates the segment. Also returns the file's former size, which counts as
+    /// allocated.
     fn claim(&self, segment: u64) -> io::Result<(D::File, u64)> {
-        let Segments { dir, unused, .. } = &*self.segments;
-        let mut unused = lock(unused);
-        *unused = (segment + 1).max(*unused);
-        drop(unused);
+        let Segments { dir, next_free, .. } = &*self.segments;
+        let mut next_free = lock(next_free);
+        *next_free = (segment + 1).max(*next_free);
+        drop(next_free);
         let name = segments::name(segment);
         let file = if dir.has(&name)? { dir.open(&name)? } else { dir.create(&name)? };
         let size = extend(&file, self.log_bytes)?;
@@ -154,13 +175,15 @@ impl<D: Dir, B: Base> Writer<D, B> {
     }
 }
 
+/// Returns the size of a segment with this `Config::log_bytes`.
 fn segment_bytes(log_bytes: u64) -> u64 {
     (log_bytes / 8).clamp(limits().segment_bytes_min, SEGMENT_BYTES_MAX)
 }
 
 /// Gives a segment its size durably, before a frame states that size. Returns the former size.
 fn extend(file: &impl File, log_bytes: u64) -> io::Result<u64> {
-    let (size, needed) = (file.size()?, segment_bytes(log_bytes));
+    let size = file.size()?;
+    let needed = segment_bytes(log_bytes);
     if size < needed {
         file.extend_to(needed)?;
     }
