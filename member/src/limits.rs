@@ -1,56 +1,58 @@
-//! The limits and time scales that several layers share. A limit of one part stands with that part.
+//! The limits and time scales that several layers share. A limit that only one module uses is defined in that module.
 
-/// Members of one cluster.
+/// The most members in one cluster.
 pub const MEMBERS_MAX: usize = 64;
 
-/// Shards of one cluster.
+/// The most shards in one cluster.
 pub const SHARDS_MAX: u16 = 1_024;
 
-/// The size of one write.
+/// The largest size of one write, in bytes.
 pub const WRITE_BYTES_MAX: usize = 8 << 20;
 
-/// Calls that wait at one member; further ones get [`Refusal::Busy`](crate::Refusal::Busy).
+/// The most calls that wait at one member; further calls get [`Refusal::Busy`](crate::Refusal::Busy).
 pub const CALLS_MAX: usize = 65_536;
 
-/// The bytes of the writes that wait at one member; further writes get [`Refusal::Busy`](crate::Refusal::Busy).
+/// The most bytes of writes that wait at one member; further writes get [`Refusal::Busy`](crate::Refusal::Busy).
 pub const CALL_BYTES_MAX: usize = 64 << 20;
 
-/// JSON and Prometheus hold every integer below this. Indexes reach it in 2096.
+/// The bound on indexes: JSON and Prometheus represent every lower integer exactly. The indexes of a restored cluster follow the
+/// wall clock, and reach the bound in the year 2096.
 pub(crate) const INDEX_MAX: u64 = 1 << 53;
 
 /// The highest [protocol](crate::wire::version) that this release speaks.
 pub(crate) const PROTOCOL: u32 = 3;
 
-/// A tick is the interval of heartbeats, and an election timeout has so many.
+/// The number of ticks in an election timeout. A tick is the heartbeat interval.
 pub(crate) const ELECTION_TICKS: usize = 10;
 
-/// For the cause of a refusal and for health, a member counts as reachable if it was heard within so many ticks.
+/// A member counts as reachable if it was heard within this number of ticks. Health and the causes of refusals use that.
 pub(crate) const RECENT_TICKS: usize = 3;
 
-/// Sizes whose production values a short run would never reach. Each seed of the simulator chooses its own, up to those.
+/// Sizes whose production values a short run would never reach. Each seed of the simulator chooses its own values, up to the
+/// production values.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
-    /// One call of `StateMachine::apply_all` has at most so many writes.
+    /// The most writes in one call of `StateMachine::apply_all`.
     pub(crate) apply_writes: usize,
-    /// A pack has at most so many writes. Members refuse more than the production value.
+    /// The most writes in a pack. Members refuse a pack with more writes than the production value.
     pub(crate) pack_writes: usize,
-    /// A member takes no more entries while twice `Config::log_bytes`, and at least this, wait for its state machine.
+    /// A member accepts no more entries while twice `Config::log_bytes`, and at least these bytes, wait for its state machine.
     pub(crate) unapplied_bytes_min: u64,
-    /// For a member that catches up, a leader keeps four checkpoint intervals of its log, and at least this.
+    /// For a member that catches up, a leader keeps four checkpoint intervals of its log, and at least these bytes.
     pub(crate) catch_up_bytes_min: u64,
-    /// What a file system writes at once, and what a disk loses at once. It is part of the log's format.
+    /// The size of a block, which a file system writes and a disk loses as a whole. The size is part of the log's format.
     pub(crate) block_bytes: u64,
-    /// A segment has an eighth of `Config::log_bytes`, and at least this. It is a multiple of `block_bytes`.
+    /// The smallest size of a segment, a multiple of `block_bytes`. A segment otherwise has an eighth of `Config::log_bytes`.
     pub(crate) segment_bytes_min: u64,
-    /// A new segment is filled with so many zeros at a time. It is a multiple of `block_bytes`.
+    /// The bytes of a new segment that one write preallocates with zeros, a multiple of `block_bytes`.
     pub(crate) growth_bytes: u64,
-    /// The log's index points at each segment, and at each so many bytes in it. One read returns as much.
+    /// The distance between two points of the log's index within a segment. One read of old entries returns about as many bytes.
     pub(crate) chunk_bytes: u64,
-    /// The migration from format 1 writes so many entries at a time.
+    /// The number of entries in each write of the migration from format 1.
     pub(crate) migrated_entries: usize,
     /// Snapshot files are read and written in pieces of this size.
     pub(crate) snapshot_buffer_bytes: usize,
-    /// So many shards of a process take or send a snapshot for another member at a time.
+    /// The most shards of a process that take or send a snapshot for another member at the same time.
     pub(crate) snapshot_permits: u64,
 }
 
@@ -93,7 +95,7 @@ mod tests {
     }
 
     impl Limits {
-        /// With these a run of a few seconds reaches each limit.
+        /// Limits that a run of a few seconds reaches.
         pub(crate) const SMALLEST: Self = Self {
             apply_writes: 8,
             pack_writes: 12,
@@ -108,10 +110,12 @@ mod tests {
             snapshot_permits: 1,
         };
 
-        /// Doubles each smallest value some times, up to the production value. `random` returns a number below its argument.
+        /// Doubles each smallest value a random number of times, up to the production value. `random` returns a number below its
+        /// argument.
         pub(crate) fn pick(mut random: impl FnMut(u64) -> u64) -> Self {
             let mut pick = |field: fn(Self) -> u64| {
-                let (least, most) = (field(Self::SMALLEST), field(Self::PRODUCTION));
+                let least = field(Self::SMALLEST);
+                let most = field(Self::PRODUCTION);
                 let doublings = most.div_ceil(least).next_power_of_two().ilog2();
                 most.min(least << random(u64::from(doublings) + 1))
             };
@@ -131,7 +135,7 @@ mod tests {
             }
         }
 
-        /// They hold for all members that this thread runs from now on.
+        /// Sets the limits for all members that this thread runs from now on.
         pub(crate) fn set(self) {
             CURRENT.set(self);
         }

@@ -3,12 +3,12 @@
 use std::io::{self, BufRead, Write};
 use std::time::SystemTime;
 
-/// The state that is replicated. It has a dedicated thread, so its methods may take long.
+/// The replicated state. The state machine has a dedicated thread, so its methods may take long.
 ///
-/// A panic in a method stops the member with [`Failure::Panicked`](crate::Failure::Panicked). One while a snapshot is taken only fails
-/// that snapshot.
+/// A panic in a method stops the member with [`Failure::Panicked`](crate::Failure::Panicked). A panic while a snapshot is taken
+/// fails only that snapshot.
 pub trait StateMachine: Sized + Send + 'static {
-    /// What a write returns. It is never serialized, because the member that was asked applies the write, too.
+    /// What a write returns. An answer is never serialized, because the member that took the call applies the write, too.
     type Answer: Send + 'static;
 
     /// Applies a write. All members apply the same writes in the same order, so the result must depend on nothing but the
@@ -37,7 +37,8 @@ pub trait StateMachine: Sized + Send + 'static {
     /// Any error stops the member with [`Failure::Restore`](crate::Failure::Restore).
     fn restore(self, from: &mut dyn BufRead) -> io::Result<Self>;
 
-    /// Returns a frozen copy, which another thread saves while writes and reads go on. Without a copy they wait for `save`.
+    /// Returns a frozen copy, which another thread saves while writes and reads go on. Without a copy, writes and reads wait for
+    /// `save`.
     ///
     /// **Later writes must not change what the copy saves.** A clone of a `BTreeMap` is frozen. A clone of an `Arc<Mutex<_>>`,
     /// of a database handle or of a connection pool is not: its snapshot would contain writes that the members which restore
@@ -57,17 +58,18 @@ pub trait StateMachine: Sized + Send + 'static {
         None
     }
 
-    /// Like [`copy`](Self::copy), for a view of another type than `Self`, such as a read transaction. It writes what
-    /// [`save`](Self::save) would write now. With a view the member calls neither `copy` nor `save` for a snapshot.
+    /// Returns a frozen view like [`copy`](Self::copy), but of another type than `Self`, such as a read transaction. The view
+    /// writes what [`save`](Self::save) would write now. With a view the member calls neither `copy` nor `save` for a snapshot.
     fn frozen_view(&self) -> Option<FrozenView> {
         None
     }
 
-    /// For a state with its own storage: makes all applied writes durable, and returns `true`. The member then truncates
-    /// its log without a snapshot, and takes one only for another member that needs it. It needs [`applied`](Self::applied).
+    /// Makes all applied writes durable in the state's own storage, and returns `true`. The member then truncates its log without
+    /// a snapshot, and takes a snapshot only for another member that needs one. The state must also implement
+    /// [`applied`](Self::applied).
     ///
-    /// It is called after each [`log_bytes`](crate::Config::log_bytes) of writes, except while a snapshot is written or sent. From
-    /// then on the storage is the only copy of those writes at this member.
+    /// The member calls this method after each [`log_bytes`](crate::Config::log_bytes) of writes, except while a snapshot is
+    /// written or sent. From then on the storage is the only copy of those writes at this member.
     ///
     /// # Errors
     /// Any error stops the member with [`Failure::Disk`](crate::Failure::Disk).
@@ -75,8 +77,8 @@ pub trait StateMachine: Sized + Send + 'static {
         Ok(false)
     }
 
-    /// For a state with its own storage: the [index](Entry::index) of the last write that it has. A start then applies
-    /// only later writes, instead of restoring the state.
+    /// Returns the [index](Entry::index) of the last write in the state's own storage, if it has such storage. A start then
+    /// applies only later writes, instead of restoring the state.
     ///
     /// Store the index in the transaction of its write, and include it in `save` and `restore`. Transactions need no
     /// sync, because the member applies again what a crash has lost.
@@ -87,13 +89,14 @@ pub trait StateMachine: Sized + Send + 'static {
 
 /// The state of one of the [`Shards`](crate::Shards). Answers and queries are bytes, so that any member can pass them on.
 ///
-/// It runs on a pool of threads, one call at a time. A panic in `apply` or a failed `restore` stops only this shard, at this member.
+/// The state runs on a pool of threads, one call at a time. A panic in `apply` or a failed `restore` stops only this shard, at
+/// this member.
 pub trait Sharded: StateMachine<Answer = Vec<u8>> {
     /// Answers a [query](crate::Shard::query). The shard's writes wait for it. A panic fails only that query.
     fn query(&self, query: &[u8]) -> Vec<u8>;
 }
 
-/// Writes a state as it was when [`StateMachine::frozen_view`] returned. It runs on another thread.
+/// A function that writes the state as it was when [`StateMachine::frozen_view`] returned. The function runs on another thread.
 pub type FrozenView = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
 
 /// A committed write. All fields are the same at all members.
@@ -102,17 +105,19 @@ pub type FrozenView = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
 pub struct Entry<'a> {
     /// What was passed to [`Member::write`](crate::Member::write).
     pub data: &'a [u8],
-    /// Its position in the log. Indexes increase, with gaps, and stay below 2^53. Writes that share an entry of raft count as if each had its own.
+    /// The write's position in the log. Indexes increase, with gaps, and stay below 2^53. Writes that share a Raft entry count as
+    /// if each had its own.
     pub index: u64,
-    /// The clock of the leader that took the write, in whole microseconds. It is never before that of an earlier write.
+    /// The clock of the leader that accepted the write, in whole microseconds. The time is never before the time of an earlier
+    /// write.
     pub time: SystemTime,
-    /// The term of the leader that took the write. It is higher after each election, when clients may have been unable to write for
-    /// a while: a lease can then get a grace period.
+    /// The term of the leader that accepted the write. The term is higher after each election, when clients may have been unable
+    /// to write for a while: a lease can then get a grace period.
     pub term: u64,
 }
 
 impl<'a> Entry<'a> {
-    /// For the tests of a state machine. The term is 0, and can be set.
+    /// Creates a write for the tests of a state machine. The term is 0, and can be set.
     pub const fn new(data: &'a [u8], index: u64, time: SystemTime) -> Self {
         Self { data, index, time, term: 0 }
     }

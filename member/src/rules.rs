@@ -4,15 +4,15 @@
 pub(crate) enum Rule {
     /// Every log begins with a snapshot that names the members.
     LogBeginsWithSnapshot,
-    /// No write is taken until all initial members vote.
+    /// No write is accepted until all initial members vote.
     InitialMembersAreCounted,
     /// A cluster is bootstrapped only if all members of the list answer that they are new.
     AllAreNew,
-    /// A cluster is bootstrapped only if they all have the same list.
+    /// A cluster is bootstrapped only if all initial members have the same list.
     ListsAreEqual,
     /// A member listens for members outside its list before it bootstraps a cluster.
     NewMemberListens,
-    /// It bootstraps none while members of an existing cluster connect to it.
+    /// A member bootstraps no cluster while members of an existing cluster connect to it.
     BootstrapWaitsForSilence,
     /// A recovered member announces itself at the URLs of the former members.
     RecoveryIsAnnounced,
@@ -64,7 +64,7 @@ pub(crate) enum Rule {
     StateIsSynced,
     /// A new file is synced before it gets its name.
     FileIsSynced,
-    /// The directory is synced after that.
+    /// The directory is synced after a new file has got its name.
     DirectoryIsSynced,
     /// Old snapshots and segments are removed only after the manifest no longer refers to them.
     OldFilesGoLast,
@@ -74,13 +74,13 @@ pub(crate) enum Rule {
     ErrorStopsMember,
     /// The next start writes the last frame of the log again, because its sync may have failed.
     LastFrameIsRewritten,
-    /// A member whose state machine is far behind takes no more entries.
+    /// A member whose state machine is far behind accepts no more entries.
     LogIsBounded,
     /// A learner becomes a voter only after its state machine has caught up.
     LearnerHasApplied,
     /// A batch that is still on its way to the leader is not sent again.
     SlowBatchIsNotResent,
-    /// Neither is an append that is still on its way to a follower.
+    /// An append that is still on its way to a follower is not sent again.
     SlowAppendIsNotResent,
     /// A leader whose state machine is far slower than another voter's transfers its leadership.
     StalledLeaderTransfers,
@@ -88,7 +88,7 @@ pub(crate) enum Rule {
     LostSnapshotIsReplaced,
     /// A leader does not stamp writes with a clock that is far from the majority's.
     ClockIsChecked,
-    /// The stamps go on after the clocks have stepped back.
+    /// The timestamps of writes keep advancing after the clocks have stepped back.
     TimeAdvances,
     /// A cluster switches to a protocol only when all its members speak it.
     AllSpeakProtocol,
@@ -120,11 +120,11 @@ pub(crate) enum Rule {
     StoppingVoterIsNotCounted,
     /// The status of a member whose raft thread hangs does not stay healthy.
     OldViewExpires,
-    /// A member moves only if all members that are known to run can follow that.
+    /// A URL change begins only if all members that are known to run can follow it.
     AllCanFollowMove,
-    /// A member that has applied a move still knows it at its next start.
+    /// A member that has applied a URL change still knows of the change at its next start.
     MoveIsDurable,
-    /// A member does not start while it runs at its other URL, or after it has moved away.
+    /// A member does not start while it runs at its other URL, or at a URL that a finished URL change has replaced.
     MemberRunsOnce,
     /// A member keeps its old URL until another one has reached it at the new one.
     NewUrlIsReached,
@@ -136,7 +136,7 @@ pub(crate) enum Rule {
     ReplacementIsFlushed,
     /// A start installs the snapshots that only the journal names.
     InstallIsReplayed,
-    /// A start refuses a shard's own log that lacks what the journal has given up.
+    /// A start refuses a shard's own log that lacks records which the journal has already recycled.
     OwnLogIsChecked,
     /// The old records of a shard are moved to its own log, so that no shard pins the journal.
     OldRecordsAreFlushed,
@@ -154,11 +154,11 @@ pub(crate) enum Rule {
     PreferredReplicaWaits,
     /// A member is removed only after all shards have removed its replicas.
     ReplicasLeaveFirst,
-    /// A member that the root group still needs does not hold up the removal of others.
+    /// A leaving member that the root group needs for its majority does not hold up the removal of other members.
     SpareMemberLeavesFirst,
-    /// A change of a shard's replicas counts for the table only when a majority of them has applied it.
+    /// A change of a shard's replicas counts for the table only when a majority of the replicas has applied the change.
     ChangeIsSettled,
-    /// A replica is deleted only when a table that is newer than it no longer lists it.
+    /// A replica is deleted only when a table that is newer than the replica no longer lists it.
     OnlyDroppedReplicaIsDeleted,
     /// A replica that was deleted is not created again, whatever an old table says.
     DeletedReplicaStaysDeleted,
@@ -166,7 +166,7 @@ pub(crate) enum Rule {
     UnlistedReplicaIsRemoved,
     /// A start replays only the records of the present replica of a shard.
     RecordsNameTheirReplica,
-    /// A move whose target is silent or in trouble is given up.
+    /// A replica move is cancelled if its target is silent or unhealthy.
     StuckMoveIsCancelled,
     /// A replica that is moved away stays a voter until its calls are answered.
     RetiredReplicaFinishesCalls,
@@ -174,7 +174,7 @@ pub(crate) enum Rule {
     RemovedMemberFinishesCalls,
     /// A member that stops responds to relayed calls until the others know its successors.
     StopWaitsForRelays,
-    /// After a start, a spread replica takes no calls until it has heard of a leader.
+    /// After a start, a spread replica accepts no calls until it has heard of a leader.
     CallsAwaitLeader,
     /// No replica is replaced while many members are silent.
     PartitionMovesNothing,
@@ -182,11 +182,11 @@ pub(crate) enum Rule {
     LostRelayIsUnknown,
     /// The writes of a member to a shard wait either at its replica or in its relay.
     WritesTakeOneWay,
-    /// A member counts as lost only if no member that the asked one hears reaches it.
+    /// A member counts as lost only if no witness reaches it. The witnesses are the members that the deciding member hears.
     AllWitnessesAreAsked,
-    /// Those members must be a majority.
+    /// The witnesses must be a majority of the root group's voters.
     WitnessesAreMajority,
-    /// A member that the operator has reached does not count as lost either.
+    /// A member that the operator has reached does not count as lost.
     OperatorIsWitness,
     /// A member counts as silent or stopped only after several election timeouts.
     OutageMustLast,
@@ -194,15 +194,15 @@ pub(crate) enum Rule {
     SilenceIsNoLoss,
     /// A shard whose running replicas could elect a leader is not recovered.
     RunningMajorityIsKept,
-    /// A recovery counts on a replica that is still starting.
+    /// A recovery counts a replica that is still starting, and does not take it for lost.
     StartingReplicaCounts,
     /// A recovery does not begin while its survivor has a full disk, or is cut off from the root group's leader.
     SurvivorCanFinish,
     /// The survivor of a recovery removes all other replicas that it knows, and not only those in the table.
     RecoveryRemovesAllOthers,
-    /// A replica that a recovery has retired takes no messages.
+    /// A replica that a recovery has retired accepts no messages.
     RecoveryIsolatesOthers,
-    /// Such a replica is set aside if it has entries that the survivor lacked.
+    /// A replica that a recovery has retired is set aside if it has entries that the survivor lacked.
     LaterReplicaIsSetAside,
     /// A dropped replica is deleted only while its member hears a leader that goes on without it.
     DroppedReplicaAwaitsLeader,

@@ -1,10 +1,10 @@
-//! The default logger. A warning of the member needs an operator, so it must not depend on a setting.
+//! The default logger. A member's warning needs an operator's attention, so it is printed even if the application sets no logger.
 
 use std::io::{self, Write};
 
 use slog::{Drain, Level, Never, OwnedKVList, Record};
 
-/// Prints the member's warnings and errors, those of its transport included, and nothing of raft-rs.
+/// Prints the warnings and errors of the member and of its transport, but no lines of raft-rs.
 pub(crate) struct Stderr;
 
 impl Drain for Stderr {

@@ -1,5 +1,5 @@
-//! Runs the state machine. It gets writes, reads and snapshot requests through one queue, so it needs no lock: a read sees
-//! all writes before it, and a snapshot has the state of its index.
+//! Runs the state machine. The applier gets writes, reads and snapshot requests through one queue, so it needs no lock: a read
+//! sees all writes before it, and a snapshot has the state at its index.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ const BATCH_BYTES_MAX: usize = 4 << 20;
 
 pub(crate) enum Outcome {
     Report(Report),
-    /// Another thread must save this.
+    /// A frozen view, which the caller must save on another thread.
     View(Box<StateView>),
 }
 
@@ -44,14 +44,15 @@ impl StateView {
     }
 }
 
-/// A write that waits for the others of its batch.
+/// A write in the batch for the next `apply_all`.
 struct BatchedWrite<A> {
+    /// The write index.
     index: u64,
-    /// The last entry that is complete with this write.
+    /// The Raft index of the last entry that is wholly applied once this write is.
     completes: u64,
     term: u64,
     time: u64,
-    /// Which of the batch's buffers has its data, and where.
+    /// The position in `Applier::buffers` of the buffer with the write's data. `range` is the data's place in that buffer.
     buffer: usize,
     range: Range<usize>,
     reply: Option<Reply<A>>,
@@ -60,25 +61,28 @@ struct BatchedWrite<A> {
 pub(crate) struct Applier<S: StateMachine> {
     pub(crate) state: S,
     pub(crate) progress: Arc<Progress>,
-    /// The state had the writes up to this index when it was opened or restored, so they are not applied again.
+    /// The state already had the writes up to this write index when it was opened or restored, so they are not applied again.
     skipped: u64,
-    /// The index and the time of the last write in the state or in the batch. Neither decreases.
+    /// The write index of the last write in the state or in the batch. The index never decreases.
     last_write: u64,
+    /// The time of that write, in microseconds since 1970. The time never decreases.
     time: u64,
-    /// It includes the writes in the batch.
+    /// The clients of `write_once`. The table already includes the writes in the batch.
     pub(crate) clients: Clients,
-    /// The writes for the next `apply_all`, in order and all after `skipped`. It is empty between two calls of `run`.
+    /// The writes for the next `apply_all`, in order and all after `skipped`. The batch is empty between two calls of `run`.
     batch: Vec<BatchedWrite<S::Answer>>,
-    /// The data of the batch's commands, and the size of its writes. They are cleared with it.
+    /// The data of the commands in the batch, one buffer for each command.
     buffers: Vec<Bytes>,
+    /// The total size of the writes in the batch.
     batch_bytes: usize,
-    /// The last `Work::Advance`, or the last restored checkpoint. `progress` follows it once the batch is applied.
+    /// The position of the last `Work::Advance`, or of the last restored checkpoint. `progress` follows once the batch is
+    /// applied.
     reached: Position,
     logger: slog::Logger,
 }
 
 impl<S: StateMachine> Applier<S> {
-    /// For a state without writes, which is that of the entry at `index`.
+    /// Returns an applier for a state without writes, which counts as the state at the entry `index`.
     pub(crate) fn new(state: S, index: u64, logger: slog::Logger) -> Self {
         let progress = Progress::default();
         progress.advance(index, index);
@@ -97,8 +101,9 @@ impl<S: StateMachine> Applier<S> {
         }
     }
 
-    /// Continues from a checkpoint. Its file is read only if the state machine lacks some of its writes.
+    /// Continues from a checkpoint. The snapshot file is read only if the state machine lacks some of the checkpoint's writes.
     pub(crate) fn restore(mut self, dir: &impl Dir, checkpoint: Checkpoint) -> Result<Self, Failure> {
+        assert!(self.batch.is_empty(), "a restore overtakes writes that are not applied");
         self.reached = Position::of(&checkpoint, self.reached.bytes);
         let SnapshotHead { index, last_write, time, clients, expired_client, .. } = checkpoint.head;
         self.skipped = self.state.applied();
@@ -132,6 +137,7 @@ impl<S: StateMachine> Applier<S> {
         Ok(self)
     }
 
+    /// Does the work in order, and applies consecutive writes in batches. `done` gets the outcomes for the node.
     pub(crate) fn run(
         mut self,
         work: impl IntoIterator<Item = Work<S>>,
@@ -149,7 +155,7 @@ impl<S: StateMachine> Applier<S> {
             }
             match work {
                 Work::Apply(position, command, callers) => self.add(position, &command, callers)?,
-                Work::Advance(position) => self.reached = position,
+                Work::Advance(position) => self.advance(position),
                 Work::Read(read) => read(Ok(&self.state)),
                 Work::Checkpoint(request) => done(self.checkpoint(request, dir)?),
                 Work::Restore(checkpoint) => {
@@ -163,6 +169,11 @@ impl<S: StateMachine> Applier<S> {
         Ok(self)
     }
 
+    fn advance(&mut self, position: Position) {
+        assert!(position.index >= self.reached.index, "{position:?} follows {:?}", self.reached);
+        self.reached = position;
+    }
+
     /// Adds the writes of a command to the batch.
     fn add(
         &mut self,
@@ -170,31 +181,37 @@ impl<S: StateMachine> Applier<S> {
         command: &Command,
         callers: Vec<Caller<S::Answer>>,
     ) -> Result<(), Failure> {
-        let without_caller = command.count() as usize - callers.len();
+        let without_caller =
+            (command.count() as usize).checked_sub(callers.len()).expect("each call has at most one caller");
         let mut callers =
             iter::repeat_with(|| None).take(without_caller).chain(callers.into_iter().map(Some));
-        let mut caller = || callers.next().flatten();
+        let mut next_caller = || callers.next().flatten();
         let last = at.write_index();
         match command.kind() {
             Kind::NewClient => {
                 let id = self.clients.create(last);
-                if let Some(Caller::NewClient(reply)) = caller() {
+                if let Some(Caller::NewClient(reply)) = next_caller() {
                     reply.send(Ok(id));
                 }
                 Ok(())
             }
             Kind::Gap => Ok(()),
-            Kind::Pack => (pack::unpack(&command.data).zip(last + 1 - command.count()..))
-                .try_for_each(|(write, index)| self.add_write(at, command, index, write, caller())),
+            Kind::Pack => {
+                let first = last + 1 - command.count();
+                for (write, index) in pack::unpack(&command.data).zip(first..) {
+                    self.add_write(at, command, index, write, next_caller())?;
+                }
+                Ok(())
+            }
             kind => {
                 let once = (kind == Kind::WriteOnce).then_some((command.client, command.number));
                 let write = PackedWrite { range: 0..command.data.len(), once };
-                self.add_write(at, command, last, write, caller())
+                self.add_write(at, command, last, write, next_caller())
             }
         }
     }
 
-    /// Adds a write to the batch, if the state machine must get it.
+    /// Adds a write to the batch, unless the client table refuses it or the state already has it.
     fn add_write(
         &mut self,
         at: Position,
@@ -203,9 +220,12 @@ impl<S: StateMachine> Applier<S> {
         write: PackedWrite,
         caller: Option<Caller<S::Answer>>,
     ) -> Result<(), Failure> {
-        if let Some(Err(error)) = write.once.map(|(client, number)| self.clients.admit(client, number, index))
+        if let Some((client, number)) = write.once
+            && let Err(error) = self.clients.admit(client, number, index)
         {
-            caller.into_iter().for_each(|caller| caller.fail(error.clone()));
+            if let Some(caller) = caller {
+                caller.fail(error);
+            }
             return Ok(());
         }
         if self.batch.len() >= limits().apply_writes || self.batch_bytes >= BATCH_BYTES_MAX {
@@ -217,7 +237,10 @@ impl<S: StateMachine> Applier<S> {
         if index <= self.skipped {
             return Ok(());
         }
-        if self.batch.last().is_none_or(|last| last.index + command.count() <= at.write_index()) {
+        // The writes of a pack share one buffer.
+        let is_new_command =
+            self.batch.last().is_none_or(|last| last.index + command.count() <= at.write_index());
+        if is_new_command {
             self.buffers.push(command.data.clone());
         }
         self.batch_bytes += write.range.len();
@@ -233,6 +256,7 @@ impl<S: StateMachine> Applier<S> {
         Ok(())
     }
 
+    /// Applies the batch, and publishes the progress.
     fn apply_batch(&mut self) -> Result<(), Failure> {
         if let Some(last) = self.batch.last().map(|last| last.index) {
             let mut answered = 0;
@@ -245,6 +269,7 @@ impl<S: StateMachine> Applier<S> {
             self.buffers.clear();
             self.batch_bytes = 0;
         }
+        // The applied writes are ahead of `reached` if their `Work::Advance` is still to come.
         if self.reached.write_index() >= self.progress.write_index() {
             self.progress.advance(self.reached.index, self.reached.write_index());
         }
@@ -253,7 +278,8 @@ impl<S: StateMachine> Applier<S> {
         Ok(())
     }
 
-    /// The default of `apply_all` is lazy, so a slow write does not hold back the answers before it.
+    /// Calls `apply_all`, and sends each answer as soon as the iterator yields it. The default `apply_all` is lazy, so a slow
+    /// write does not hold back the answers before it. `answered` counts the answers, for the message after a panic.
     fn answer_batch(&mut self, answered: &mut usize) -> Result<(), Failure> {
         let entry = |write: &BatchedWrite<_>| Entry {
             data: &self.buffers[write.buffer][write.range.clone()],
@@ -280,7 +306,11 @@ impl<S: StateMachine> Applier<S> {
 
     fn checkpoint(&mut self, request: CheckpointRequest, dir: &impl Dir) -> Result<Outcome, Failure> {
         let CheckpointRequest { snapshot, file, may_copy, reserve } = request;
-        // Also before a snapshot, so that no start has to restore a database from it.
+        assert_eq!(
+            snapshot.index, self.reached.index,
+            "a checkpoint is requested for another entry than the last one"
+        );
+        // The state is synced even if a snapshot follows, so that no start has to restore a database from that snapshot.
         let is_synced = self.sync()?;
         if file == WithFile::Never && !is_synced {
             return Ok(Outcome::Report(Report::NotSynced));
@@ -306,14 +336,20 @@ impl<S: StateMachine> Applier<S> {
         })
     }
 
-    /// True if the state is durable, and the next start can tell that it is whole.
+    /// Asks the state machine to sync. Returns true if the state is durable, and `StateMachine::applied` lets the next start see
+    /// that the state has all writes.
     fn sync(&mut self) -> io::Result<bool> {
-        let is_marked = self.last_write > 0 && self.state.applied() >= self.last_write;
-        Ok(is_marked && (!Rule::StateIsSynced.holds() || self.state.sync_applied()?))
+        let reports_last_write = self.last_write > 0 && self.state.applied() >= self.last_write;
+        Ok(reports_last_write && (!Rule::StateIsSynced.holds() || self.state.sync_applied()?))
     }
 
+    /// Returns a view that saves a `StateMachine::copy`, and that fails if later writes have changed the copy.
     fn view_of_copy(&self, may_copy: bool) -> Option<FrozenView> {
-        let (copy, applied) = (may_copy.then(|| self.state.copy())??, self.state.applied());
+        if !may_copy {
+            return None;
+        }
+        let copy = self.state.copy()?;
+        let applied = self.state.applied();
         Some(Box::new(move |to| {
             copy.save(to)?;
             // A copy may implement nothing but `save`, and panic in `applied`.

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use crate::snapshot::checkpoint::Client;
 use crate::{Error, Refusal};
 
-/// Clients that a cluster knows. A further one displaces the one that has been idle longest.
-// All members must displace the same client, so no release can change this number.
+/// The most clients that a cluster knows. A further client evicts the one that has been idle longest.
+// All members must evict the same client, so no release can change this number.
 pub const CLIENTS_MAX: usize = 65_536;
 
-/// The shards of a cluster know so many clients together, and each at least `SHARD_CLIENTS_MIN`. No release can change these either.
+/// The most clients that all shards know together. Each shard gets an equal share. No release can change this number.
 const SHARD_CLIENTS_TOTAL: usize = 1 << 20;
+/// The smallest share of one shard. No release can change this number.
 const SHARD_CLIENTS_MIN: usize = 4_096;
 
 /// Identifies a client at all members: [`Member::new_client`](crate::Member::new_client). The number can be sent to
@@ -20,27 +21,30 @@ pub struct ClientId(pub u64);
 
 #[derive(Default)]
 pub(crate) struct Clients {
-    /// At most [`CLIENTS_MAX`]. Only applied entries change it, so it is the same at all members.
+    /// At most [`CLIENTS_MAX`] clients. Only applied entries change the table, so it is equal at all members.
     by_id: BTreeMap<u64, Client>,
-    /// The same clients by the index of their last write, so the first one has been idle longest.
+    /// The ids of the clients by the index of their last write, so the first client has been idle longest.
     ids_by_index: BTreeMap<u64, u64>,
-    /// Set in a shard, whose clients come from the root group: how many it knows. Its first write makes a client known.
+    /// In a shard, the most clients that the table holds. The root group creates the ids, and a shard learns of a client from
+    /// that client's first write.
     shard_limit: Option<usize>,
-    /// The highest id that was displaced. An unknown id up to it may have had a write.
+    /// In a shard, the highest id that was evicted. An unknown id up to this one is refused, because it may have had a write.
     expired: u64,
 }
 
 impl Clients {
-    /// For one of so many shards.
+    /// Returns the empty table of one shard, in a cluster with this number of shards.
     pub(crate) fn of_shard(shards: usize) -> Self {
         let limit = (SHARD_CLIENTS_TOTAL / shards).clamp(SHARD_CLIENTS_MIN, CLIENTS_MAX);
         Self { shard_limit: Some(limit), ..Self::default() }
     }
 
-    /// The clients of a snapshot, in place of these.
+    /// Returns a table with the clients of a snapshot, and with the limit of this table.
     pub(crate) fn restored(&self, list: Vec<Client>, expired: u64) -> Self {
         let mut clients = Self { shard_limit: self.shard_limit, expired, ..Self::default() };
-        list.into_iter().for_each(|client| clients.insert(client));
+        for client in list {
+            clients.insert(client);
+        }
         clients
     }
 
@@ -52,14 +56,14 @@ impl Clients {
         self.by_id.values().copied().collect()
     }
 
-    /// Creates a client by the entry at `index`.
+    /// Creates a client, whose id is the write index of the entry that asks for it.
     pub(crate) fn create(&mut self, index: u64) -> ClientId {
         self.make_room(CLIENTS_MAX);
         self.insert(Client { id: index, number: 0, index });
         ClientId(index)
     }
 
-    /// Notes the write at `index`, unless it must not be applied.
+    /// Records the write at `index` as the client's last one. Fails if the write must not be applied.
     pub(crate) fn admit(&mut self, id: u64, number: u64, index: u64) -> Result<(), Error> {
         let Some(&last) = self.by_id.get(&id) else { return Ok(self.admit_first(id, number, index)?) };
         if number == 0 || number < last.number {
@@ -73,19 +77,25 @@ impl Clients {
         Ok(())
     }
 
+    /// Handles the write of an unknown client, which only a shard accepts.
     fn admit_first(&mut self, id: u64, number: u64, index: u64) -> Result<(), Refusal> {
         let limit = self.shard_limit.filter(|_| id > self.expired).ok_or(Refusal::UnknownClient)?;
         if number == 0 {
             return Err(Refusal::OldNumber);
         }
-        self.expired = self.make_room(limit).unwrap_or(0).max(self.expired);
+        if let Some(evicted) = self.make_room(limit) {
+            self.expired = self.expired.max(evicted);
+        }
         self.insert(Client { id, number, index });
         Ok(())
     }
 
-    /// Returns the client that it has displaced.
+    /// If the table is full, evicts the client that has been idle longest, and returns its id.
     fn make_room(&mut self, limit: usize) -> Option<u64> {
-        let (_, idle) = (self.by_id.len() >= limit).then(|| self.ids_by_index.pop_first())??;
+        if self.by_id.len() < limit {
+            return None;
+        }
+        let (_, idle) = self.ids_by_index.pop_first()?;
         self.by_id.remove(&idle);
         Some(idle)
     }
@@ -119,7 +129,9 @@ mod tests {
     #[test]
     fn the_client_that_was_idle_longest_expires() {
         let mut clients = Clients::default();
-        (1..=CLIENTS_MAX as u64).for_each(|index| _ = clients.create(index));
+        for index in 1..=CLIENTS_MAX as u64 {
+            clients.create(index);
+        }
         assert_eq!(clients.admit(1, 5, 100_000), Ok(()));
         let mut clients = clients.restored(clients.to_list(), 0);
         clients.create(100_001);

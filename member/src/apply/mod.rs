@@ -1,4 +1,4 @@
-//! The state machine's side of a member. It gets committed commands in order, and knows nothing of raft.
+//! The state machine's side of a member. This layer gets committed commands in order, and knows nothing of Raft.
 
 pub(crate) mod applier;
 pub(crate) mod clients;

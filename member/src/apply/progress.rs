@@ -1,4 +1,7 @@
 //! How far the log is applied.
+//!
+//! There are two kinds of index. The Raft index counts entries. The write index, which the application sees as `Entry::index`,
+//! counts each write of a pack as if it had its own entry.
 
 use std::io;
 use std::sync::Arc;
@@ -8,13 +11,13 @@ use crate::snapshot::checkpoint::Checkpoint;
 use crate::wal::record::StoredEntry;
 use crate::wire::command::Command;
 
-/// How far a member has applied its log.
+/// The last entry that the node has passed to the applier.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Position {
-    /// The last entry that was passed on. It is committed, and grows by 1, or jumps to a received snapshot.
+    /// The Raft index of the entry, which is committed. The index grows by 1, or jumps to the index of a received snapshot.
     pub(crate) index: u64,
     pub(crate) term: u64,
-    /// What the application's indexes are ahead of raft's: each pack adds its writes after the first. It never decreases.
+    /// Write index minus Raft index. An entry of n writes adds n - 1, so the shift never decreases.
     pub(crate) shift: u64,
     /// The bytes of the entries since the checkpoint from which this member started.
     pub(crate) bytes: u64,
@@ -36,13 +39,13 @@ impl Position {
         *self = Self { index: entry.index, term: entry.term, shift, bytes: self.bytes + entry.bytes() };
     }
 
-    /// The application's index of the entry, or of its last write.
+    /// The write index of the entry, or of its last write.
     pub(crate) const fn write_index(&self) -> u64 {
         self.index + self.shift
     }
 }
 
-/// How far the state machine is. Other threads read it while the state machine is busy or hangs.
+/// How far the state machine has applied the log. Other threads read these values, also while the state machine is busy or hangs.
 #[derive(Default)]
 pub(crate) struct Progress {
     index: AtomicU64,
@@ -54,12 +57,13 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// The last entry that is wholly applied. It never decreases, and is at most the node's [`Position::index`].
+    /// The Raft index of the last entry that is wholly applied. It never decreases, and is at most the node's
+    /// [`Position::index`].
     pub(crate) fn index(&self) -> u64 {
         self.index.load(Relaxed)
     }
 
-    /// The application's index of what is applied: at least `index`, and maybe within a pack. Each answer raises it.
+    /// The write index of the applied state: at least `index`, and possibly within a pack. Each applied write raises it.
     pub(crate) fn write_index(&self) -> u64 {
         self.write_index.load(Relaxed)
     }
@@ -89,7 +93,7 @@ impl Progress {
     }
 }
 
-/// What other threads know of the snapshots of a member.
+/// The progress and the cancellation of a member's snapshots, shared between threads.
 #[derive(Default)]
 pub(crate) struct Saving {
     /// The size of the file that is being written, or was written last.
@@ -102,11 +106,12 @@ impl Saving {
         self.bytes.load(Relaxed)
     }
 
-    /// The current snapshot fails at its next write, and every later one before it begins.
+    /// Makes the current snapshot fail at its next write, and every later snapshot before it begins.
     pub(crate) fn cancel(&self) {
         self.is_cancelled.store(true, Relaxed);
     }
 
+    /// Fails if snapshots are cancelled.
     pub(super) fn check(&self) -> io::Result<()> {
         if self.is_cancelled.load(Relaxed) { Err(io::Error::other("the member is stopping")) } else { Ok(()) }
     }

@@ -16,7 +16,7 @@ use crate::snapshot::snapshot_file;
 /// The cure for a snapshot that is newer than its index.
 pub(crate) const FREEZE_COPY: &str = "let `StateMachine::copy` return a frozen view or `None`, and check that later writes do not change a `frozen_view`";
 
-/// The error of a copy that writes have reached.
+/// The error for a `StateMachine::copy` that later writes have changed.
 #[derive(Debug, thiserror::Error)]
 #[error("{FREEZE_COPY}")]
 pub(crate) struct NotFrozen;
@@ -30,7 +30,8 @@ pub(crate) struct Attempt {
 }
 
 impl Attempt {
-    /// `save` only reads the state, so the member survives its panic, too.
+    /// Writes the snapshot file, or discards it after a failure. `save` only reads the state, so the member also survives its
+    /// panic.
     pub(crate) fn run(
         self,
         dir: &impl Dir,
@@ -41,7 +42,7 @@ impl Attempt {
                 Ok(Report::Checkpoint(Box::new(Checkpoint { file_bytes: Some(bytes), ..self.checkpoint })))
             }
             Err(failure) => {
-                // If even that fails, the next snapshot or the next start removes the file.
+                // If the removal fails too, the next snapshot or the next start removes the file.
                 let _ = snapshot_file::remove_part(dir);
                 report_of(failure)
             }
@@ -59,20 +60,20 @@ impl Attempt {
             Ok(())
         };
         snapshot_file::write_checked(dir, &self.checkpoint.head, &before_write, |to| {
-            let mut to = Watched { to, saving: &self.saving, error: None };
+            let mut to = CancellableWriter { to, saving: &self.saving, error: None };
             let saved = save(&mut to);
             to.error.map_or(saved, Err)
         })
     }
 }
 
-/// The bytes that a snapshot leaves free. On a volume that is nearly full a small one is still taken, because it lets the log be
-/// truncated.
+/// Returns the bytes that a snapshot must leave free. A snapshot may always take an eighth of the free bytes: even on a nearly
+/// full volume a small snapshot is worth taking, because it lets the log be truncated.
 pub(crate) fn kept_free(reserve: u64, free: u64) -> u64 {
     reserve.min(free - free / 8)
 }
 
-/// What the node learns of a snapshot that has failed.
+/// Turns the failure of a snapshot into the report for the node.
 pub(crate) fn report_of(failure: Failure) -> Result<Report, Failure> {
     Ok(match failure {
         Failure::Disk(error) if error.get_ref().is_some_and(|error| error.is::<NotFrozen>()) => {
@@ -88,27 +89,32 @@ pub(crate) fn report_of(failure: Failure) -> Result<Report, Failure> {
     })
 }
 
-/// Keeps the first error, because the state machine may wrap or ignore it.
-struct Watched<'a> {
+/// The writer that `StateMachine::save` gets. It fails once the snapshot is cancelled, and keeps the first error, because the
+/// state machine may wrap or ignore that error.
+struct CancellableWriter<'a> {
     to: &'a mut dyn Write,
     saving: &'a Saving,
     error: Option<io::Error>,
 }
 
-impl Watched<'_> {
-    fn watch<T>(&mut self, call: impl FnOnce(&mut dyn Write) -> io::Result<T>) -> io::Result<T> {
-        self.saving.check().and_then(|()| call(self.to)).inspect_err(|error| {
-            self.error.get_or_insert_with(|| io::Error::new(error.kind(), error.to_string()));
-        })
+impl CancellableWriter<'_> {
+    fn checked<T>(&mut self, call: impl FnOnce(&mut dyn Write) -> io::Result<T>) -> io::Result<T> {
+        let result = self.saving.check().and_then(|()| call(self.to));
+        if let Err(error) = &result
+            && self.error.is_none()
+        {
+            self.error = Some(io::Error::new(error.kind(), error.to_string()));
+        }
+        result
     }
 }
 
-impl Write for Watched<'_> {
+impl Write for CancellableWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.watch(|to| to.write(bytes))
+        self.checked(|to| to.write(bytes))
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.watch(|to| to.flush())
+        self.checked(|to| to.flush())
     }
 }

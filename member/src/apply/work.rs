@@ -12,7 +12,7 @@ use crate::{ClientId, Error, Refusal, StateMachine};
 /// Answers a read from the state, or with an error.
 pub(crate) type Read<S> = Box<dyn FnOnce(Result<&S, Error>) + Send>;
 
-/// A panic in `read` fails only its call.
+/// Wraps `read` so that its result goes to `reply`. A panic in `read` fails only that call.
 pub(crate) fn answering<S, R: Send + 'static>(
     reply: Reply<R>,
     read: impl FnOnce(&S) -> R + Send + 'static,
@@ -22,43 +22,52 @@ pub(crate) fn answering<S, R: Send + 'static>(
     Box::new(move |state| reply.send(state.and_then(read)))
 }
 
+/// An item in the applier's queue.
 pub(crate) enum Work<S: StateMachine> {
-    /// The command of an entry, with the callers of its last calls. The others have timed out, or wait at another member.
+    /// Applies the command of an entry. The callers belong to the command's last calls. Any other calls have timed out, or wait
+    /// at another member.
     Apply(Position, Command, Vec<Caller<S::Answer>>),
-    /// Follows the work of all entries up to this one, some of which have none.
+    /// Marks all entries up to this position as applied. It follows the `Apply` of these entries, and also covers entries that
+    /// have no command for the state machine.
     Advance(Position),
     Read(Read<S>),
     Checkpoint(CheckpointRequest),
     /// Replaces the state by a received snapshot.
     Restore(Checkpoint),
-    /// The node waits until the work so far is done.
+    /// Asks for [`Report::Notified`], which tells the node that all earlier work is done.
     Notify,
 }
 
-/// Makes the state durable: by a sync if the state machine can, and in a snapshot file as `file` says.
+/// A request to make the state durable: by `StateMachine::sync_applied` if that is supported, and in a snapshot file as `file`
+/// says.
 pub(crate) struct CheckpointRequest {
     pub(crate) snapshot: SnapshotMeta,
     pub(crate) file: WithFile,
+    /// False once a `StateMachine::copy` has turned out not to be frozen.
     pub(crate) may_copy: bool,
-    /// The bytes that the file must leave free.
+    /// The bytes that the snapshot file must leave free on the volume.
     pub(crate) reserve: u64,
 }
 
+/// Whether a checkpoint writes a snapshot file.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum WithFile {
-    /// For a backup, or another member.
+    /// A backup or another member needs the file.
     Always,
+    /// The file is written only if the state machine cannot sync its own storage.
     UnlessSynced,
+    /// The state machine is only asked to sync.
     Never,
 }
 
 /// Reports to the node that work has finished.
 pub(crate) enum Report {
-    /// In a box, because each call is moved in an input as large as any report.
+    /// The state is durable. The checkpoint is boxed, because every call travels in an `Input`, which is as large as the largest
+    /// report.
     Checkpoint(Box<Checkpoint>),
     /// The state machine cannot sync, and no file was wanted.
     NotSynced,
-    /// The file was discarded. Has the cause.
+    /// The snapshot has failed for this cause, and its file was discarded.
     SnapshotFailed(String),
     /// Writes have reached the copy while it was saved, so the snapshot was discarded.
     CopyIsNotFrozen,
@@ -71,9 +80,9 @@ pub(crate) enum Caller<A> {
     Write(Reply<A>),
     NewClient(Reply<ClientId>),
     Members(Reply<()>),
-    /// The node itself, which sees the effect.
+    /// The node has proposed the command. It needs no answer, because it sees the command's effect.
     Node,
-    /// One request of a call that the node repeats.
+    /// One attempt of a `remove`, `cancel_removal` or `move_member`, which the node repeats until the result is final.
     ConfChange(Sender<Result<Decided, Error>>),
 }
 
@@ -89,11 +98,11 @@ impl<A> Caller<A> {
     }
 }
 
-/// What an applied request to remove or to move a member means for its caller.
+/// What an applied request for a removal or a URL change means for its caller.
 pub(crate) enum Decided {
     Done,
-    /// This member is being removed. With a term, that happens in this term or never.
+    /// The member with this id is being removed. If a term is given, the removal happens in that term or never.
     Removing(u64, Option<u64>),
-    /// Has the refusal, should the time be over.
+    /// Retry later. The caller gets this refusal at its deadline.
     NotYet(Refusal),
 }
