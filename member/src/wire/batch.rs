@@ -8,17 +8,19 @@ use super::conf_change_result::ConfChangeResult;
 use crate::limits::PROTOCOL;
 use crate::{WRITE_BYTES_MAX, url};
 
-/// A batch ends with the command that reaches one of these.
+/// A batch ends with the command that reaches this count.
 pub(crate) const BATCH_COMMANDS_MAX: usize = 1_024;
+/// A batch ends with the command that reaches this size.
 pub(crate) const BATCH_BYTES_MAX: usize = 1 << 20;
 
-/// Limits a whole batch, with 128 bytes for the other fields of each command.
+/// The largest size of an encoded batch, with 128 bytes for the other fields of each command.
 pub(crate) const REQUEST_BYTES_MAX: usize = BATCH_BYTES_MAX + WRITE_BYTES_MAX + 128 * BATCH_COMMANDS_MAX;
 
 /// The first byte of a batch.
 const BATCH_FORMAT: u8 = 1;
 
-/// The first byte of the batch of a shard. The shard (2), the sender's replica (8) and a batch follow.
+/// The first byte of a batch for a shard. The shard's number (2 bytes), the id of the sender's replica (8 bytes) and a batch
+/// follow.
 const SHARD_FORMAT: u8 = 0x80;
 
 pub(crate) fn to_shard(shard: u16, from: u64, batch: &[u8]) -> Bytes {
@@ -28,26 +30,28 @@ pub(crate) fn to_shard(shard: u16, from: u64, batch: &[u8]) -> Bytes {
 /// Returns the shard, the sender's replica and the batch, if a request is for a shard.
 pub(crate) fn of_shard(request: &Bytes) -> Option<(u16, u64, Bytes)> {
     let mut rest = request.strip_prefix(&[SHARD_FORMAT])?;
-    let (shard, from) = (rest.try_get_u16_le().ok()?, rest.try_get_u64_le().ok()?);
+    let shard = rest.try_get_u16_le().ok()?;
+    let from = rest.try_get_u64_le().ok()?;
     Some((shard, from, request.slice_ref(rest)))
 }
 
-/// The response to a batch that the leader cannot read. That to a batch in its log is empty.
+/// The response to a batch that the leader cannot read. The response to a batch that the leader has appended is empty.
 pub(crate) fn unreadable_batch() -> String {
     format!("the leader speaks protocol {PROTOCOL}, and cannot read this batch: upgrade it")
 }
 
-/// The response to a batch that the leader rejects for good because of its state machine. Only members that report their
-/// [health](super::health) get it.
+/// The response to a batch that the leader rejects for good, because its state machine is far behind. Only members that report
+/// their [health](super::health) get this response.
 pub(crate) const LEADER_IS_BEHIND: &str = "the leader's state machine is too far behind its log";
 
 /// Orders the batches of one member.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub(crate) struct BatchId {
-    /// Only the leader of this term takes it.
+    /// Only the leader of this term accepts the batch.
     pub(crate) term: u64,
-    /// Which start of the member has sent it, and which batch of that start it is.
+    /// The sender's incarnation: the number of its starts.
     pub(crate) start: u64,
+    /// The sequence number of the batch within that incarnation.
     pub(crate) number: u64,
 }
 
@@ -61,12 +65,16 @@ pub(crate) struct Batch {
 impl Batch {
     pub(crate) fn encode(&self) -> Bytes {
         let mut body = vec![BATCH_FORMAT];
-        [self.id.term, self.id.start, self.id.number].into_iter().for_each(|number| body.put_u64_le(number));
-        self.commands.iter().for_each(|command| body.extend(command.encode_length_delimited_to_vec()));
+        for number in [self.id.term, self.id.start, self.id.number] {
+            body.put_u64_le(number);
+        }
+        for command in &self.commands {
+            body.extend(command.encode_length_delimited_to_vec());
+        }
         body.into()
     }
 
-    /// Returns `None` unless every member can apply all its commands.
+    /// Returns `None` unless every member can apply all commands of the batch.
     pub(crate) fn decode(mut body: Bytes) -> Option<Self> {
         if body.len() > REQUEST_BYTES_MAX || body.try_get_u8().ok()? != BATCH_FORMAT {
             return None;
@@ -75,14 +83,17 @@ impl Batch {
         let id = BatchId { term: number()?, start: number()?, number: number()? };
         let mut commands = Vec::new();
         while body.has_remaining() && commands.len() < BATCH_COMMANDS_MAX {
-            let command = Command::decode_length_delimited(&mut body).ok().filter(Command::is_valid)?;
-            commands.push(Some(command).filter(may_be_forwarded)?);
+            let command = Command::decode_length_delimited(&mut body).ok()?;
+            if !command.is_valid() || !may_be_forwarded(&command) {
+                return None;
+            }
+            commands.push(command);
         }
         body.is_empty().then_some(Self { id, commands })
     }
 }
 
-/// False for what only a leader or a restore writes.
+/// False for an invalid URL, and for the commands that only a leader or a restore writes.
 fn may_be_forwarded(command: &Command) -> bool {
     match command.kind() {
         Kind::Upgrade | Kind::Gap => false,

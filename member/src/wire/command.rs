@@ -6,23 +6,24 @@ use bytes::Bytes;
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, prost::Enumeration)]
 pub(crate) enum Kind {
-    /// Never written, so that no command is empty like the first entry of a leader.
+    /// Never written. Protobuf omits a 0, so such a command could be empty, and look like the first entry of a leader.
     Invalid = 0,
     Write = 1,
     WriteOnce = 2,
     NewClient = 3,
     Allow = 4,
-    /// Its `number` is a [verdict](super::verdict).
+    /// A removal. The command's `number` is a [`ConfChangeResult`](super::conf_change_result::ConfChangeResult).
     Remove = 5,
     /// From here on the cluster uses the protocol in `number`, which all its members speak.
     Upgrade = 6,
-    /// As many writes as `number` says: see [`pack`](super::pack). Needs protocol 2.
+    /// A [pack](super::pack) of `number` writes. Needs protocol 2.
     Pack = 7,
-    /// Skips as many indexes as `number` says: see [`gap`](crate::cluster::gap). Other members get a later snapshot, and never this entry.
+    /// Skips `number` write indexes: see [`gap`](crate::cluster::gap). Other members get a later snapshot, and never this entry.
     Gap = 8,
-    /// The member whose id is in `client` may restart at this URL. From here on the cluster uses protocol 3.
+    /// Begins a URL change: the member whose id is in `client` may restart at this URL. From here on the cluster uses protocol 3.
     Move = 9,
-    /// That member runs at this URL, which replaces its former one. `number` is `Identity::moves` of its directory.
+    /// Finishes a URL change: the member whose id is in `client` runs at this URL, which replaces its former one. `number` is
+    /// `Identity::moves` of that member's directory.
     Arrival = 10,
 }
 
@@ -31,23 +32,25 @@ pub(crate) enum Kind {
 pub(crate) struct Command {
     #[prost(enumeration = "Kind", tag = "1")]
     pub(crate) kind: i32,
-    /// A write, or a URL.
+    /// The data of a write or of a pack, or a URL.
     #[prost(bytes = "bytes", tag = "2")]
     pub(crate) data: Bytes,
     /// The leader's clock, in microseconds since 1970.
     #[prost(uint64, tag = "3")]
     pub(crate) time: u64,
-    /// Who waits for it: a member, which of its starts, and which call of that start.
+    /// The id of the member at which the caller waits. With `start` and `call` it identifies the call.
     #[prost(fixed64, tag = "4")]
     pub(crate) member: u64,
+    /// That member's incarnation: the number of its starts.
     #[prost(uint64, tag = "5")]
     pub(crate) start: u64,
+    /// The sequence number of the call within that incarnation. A pack has the number of its first call.
     #[prost(uint64, tag = "6")]
     pub(crate) call: u64,
-    /// The client of a `WriteOnce`.
+    /// The client of a `WriteOnce`, or the id of the member that a removal or a URL change is about.
     #[prost(uint64, tag = "7")]
     pub(crate) client: u64,
-    /// The sequence number of a `WriteOnce`. Each other kind that uses it says what it means.
+    /// The sequence number of a `WriteOnce`. Other kinds that use this field document their own meaning.
     #[prost(uint64, tag = "8")]
     pub(crate) number: u64,
 }
@@ -65,7 +68,7 @@ impl Command {
         matches!(self.kind(), Kind::Allow | Kind::Remove | Kind::Upgrade | Kind::Move | Kind::Arrival)
     }
 
-    /// How many calls it has, and how many indexes it takes.
+    /// The number of calls in the command, which is also the number of write indexes that it takes.
     pub(crate) fn count(&self) -> u64 {
         if matches!(self.kind(), Kind::Pack | Kind::Gap) { self.number } else { 1 }
     }

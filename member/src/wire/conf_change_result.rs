@@ -1,48 +1,50 @@
 //! How the leader decides about a removal, in entries that change nothing at members of earlier releases.
 //!
-//! A `Remove` of an earlier release marks its member, and some leader removes that member whenever it can. A `Remove` of this
-//! release is a request. The leader replaces it by its verdict, which has no URL, and appends the change of members at the same
-//! time or never. A leader of an earlier release appends the request as it is.
+//! A `Remove` of an earlier release marks its member as leaving, and some leader removes that member whenever it can. A `Remove`
+//! of this release is a request. The leader replaces the request by its result, which has no URL, and appends the configuration
+//! change at the same time or never. A leader of an earlier release appends the request as it is.
 //!
-//! A `Move` that the leader does not accept is replaced by such a verdict, too.
+//! A `Move` (a URL change) that the leader does not accept is replaced by such a result, too.
 
 use super::command::{Command, Kind};
 
-/// The URL in a request to cancel, which a leader of an earlier release takes for the member to remove.
+/// The URL in a request to cancel. A leader of an earlier release takes it for the member to remove, so no member may have this
+/// URL.
 const NO_MEMBER: &str = "http://none.invalid:1";
 
-/// The `number` of a `Remove`. Its `client` is the id of a member.
+/// The `number` of a `Remove`: a request, or the leader's result. The command's `client` is the id of the member that is meant.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, prost::Enumeration)]
 pub(crate) enum ConfChangeResult {
-    /// From an earlier release.
+    /// The request of an earlier release, which marks the member as leaving.
     Mark = 0,
     RequestToRemove = 1,
     RequestToCancel = 2,
     /// The change that removes the member follows in this term, or never.
     Removing = 3,
-    /// The member is no longer marked.
+    /// The member is no longer marked as leaving.
     Cancelled = 4,
-    /// Another change of members, or a leadership transfer, comes first.
+    /// Another configuration change, or a leadership transfer, comes first.
     Later = 5,
+    /// The voters that would remain, and that run and keep up, are no majority.
     NoMajority = 6,
-    /// The member is marked, and would be removed, too.
+    /// The member in `client` is marked as leaving, and would be removed, too.
     OtherIsMarked = 7,
-    /// The member would not understand `Cancelled`, or a move.
+    /// The member in `client` would not understand `Cancelled`, or a URL change.
     Outdated = 8,
     LastVoter = 9,
     NotAMember = 10,
-    /// The member could not connect to the `https://` URL of a move.
+    /// The member in `client` could not connect to the new `https://` URL of a URL change.
     NoCertificate = 11,
 }
 
 impl ConfChangeResult {
-    /// `None` for other commands.
+    /// Returns the request or the result in a `Remove`, and `None` for other commands.
     pub(crate) fn of(command: &Command) -> Option<Self> {
         let number = i32::try_from(command.number).ok().filter(|_| command.kind() == Kind::Remove)?;
         Self::try_from(number).ok()
     }
 
-    /// Only a leader writes the others.
+    /// True for a request. Only a leader writes the other values.
     pub(crate) const fn is_request(self) -> bool {
         matches!(self, Self::Mark | Self::RequestToRemove | Self::RequestToCancel)
     }
@@ -55,7 +57,7 @@ impl ConfChangeResult {
         Command { number: Self::RequestToCancel as u64, client: id, ..Command::new(Kind::Remove, NO_MEMBER) }
     }
 
-    /// Turns a request into this verdict about a member. It keeps its caller.
+    /// Turns a request into this result about the member `id`. The command keeps its caller.
     pub(crate) fn replace(self, request: &mut Command, id: u64) {
         request.set_kind(Kind::Remove);
         request.data.clear();
@@ -82,11 +84,11 @@ mod tests {
         let mut membership = Membership::bootstrap(1, "http://a:1", &["http://b:1".to_owned()]);
         membership.add(9, "http://b:1");
         let before = membership.clone();
-        // That is all that they do with a `Remove`.
+        // Earlier releases do nothing with a `Remove` but call `request_removal`.
         assert!(membership.request_removal(cancel.url()).is_err());
         for number in 3..=11 {
             let mut command = ConfChangeResult::request_to_remove("http://b:1");
-            ConfChangeResult::try_from(number).expect("a verdict").replace(&mut command, 9);
+            ConfChangeResult::try_from(number).expect("a result").replace(&mut command, 9);
             assert_eq!(command.encode_to_vec(), [8, 5, 0x38, 9, 0x40, number as u8]);
             assert!(membership.request_removal(command.url()).is_err());
         }

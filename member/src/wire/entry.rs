@@ -10,11 +10,12 @@ use crate::wal::record::StoredEntry;
 use crate::{Failure, WRITE_BYTES_MAX};
 
 impl Command {
-    /// `None` for a membership change, and for the first entry of a leader.
+    /// Returns the command in an entry, or `None` for a configuration change and for the empty first entry of a leader.
     pub(crate) fn of_entry(entry: &StoredEntry) -> Result<Option<Self>, Failure> {
-        (!entry.is_change && !entry.data.is_empty())
-            .then(|| Self::read(entry.index, entry.data.clone()))
-            .transpose()
+        if entry.is_change || entry.data.is_empty() {
+            return Ok(None);
+        }
+        Self::read(entry.index, entry.data.clone()).map(Some)
     }
 
     /// Reads the data of the entry at `index`.

@@ -1,21 +1,22 @@
-//! What heartbeats and their responses carry in fields that raft does not use there.
+//! What heartbeats and their responses carry in fields that Raft does not use in these messages.
 
 use raft::eraftpb;
 use raftring::raftpb;
 
-/// Flags in `reject_hint` of a heartbeat, where earlier releases ignore them. The first is
-/// [`Status::can_lose_voter`](crate::Status::can_lose_voter).
+// The flags in `reject_hint` of a heartbeat. Earlier releases ignore them.
+
+/// The leader's [`Status::can_lose_voter`](crate::Status::can_lose_voter).
 pub(crate) const CAN_LOSE_VOTER: u64 = 1;
 /// The leader transfers its leadership only to a voter that can take it.
 pub(crate) const CHECKS_TRANSFERS: u64 = 2;
-/// The heartbeat's `log_term` has a bit for each voter, in the order of their ids: it is set if that voter can take the leadership.
-/// Such a leader also reads [`Health::is_stopping`].
+/// The heartbeat's `log_term` has a bit for each voter, in the order of their ids. A bit is set if that voter can take the
+/// leadership. A leader that sets this flag also reads [`Health::is_stopping`].
 pub(crate) const NAMES_SUCCESSORS: u64 = 4;
 /// The leader can read a batch with a `Move`.
 pub(crate) const TAKES_MOVES: u64 = 8;
 
-/// The context of a heartbeat that a follower's I/O thread may respond to: the number of a read round, little-endian. The
-/// contexts of raft-rs's requests are longer.
+/// The size of the context in a heartbeat that a follower's I/O thread may respond to. That context is the number of a read
+/// round, little-endian. The contexts of raft-rs's ReadIndex requests are longer.
 pub(crate) const ROUND_CONTEXT_BYTES: usize = 8;
 
 /// What a leader adds to each heartbeat.
@@ -28,44 +29,45 @@ pub(crate) struct HeartbeatMarks {
 
 impl HeartbeatMarks {
     pub(crate) const fn write(self, heartbeat: &mut eraftpb::Message) {
-        (heartbeat.reject_hint, heartbeat.log_term) = (self.flags, self.successors);
+        heartbeat.reject_hint = self.flags;
+        heartbeat.log_term = self.successors;
     }
 
-    /// For a heartbeat that leaves while the raft thread is blocked.
+    /// Returns the marks for a heartbeat that is sent while the raft thread is blocked.
     pub(crate) const fn repeated(self) -> Self {
         Self { flags: self.flags & !CAN_LOSE_VOTER, ..self }
     }
 }
 
-/// What a member adds to each response to a heartbeat. It travels in fields that raft does not use there, and that earlier
-/// releases leave empty and ignore.
+/// What a member adds to each response to a heartbeat. The values travel in fields that Raft does not use in that response, and
+/// that earlier releases leave empty and ignore.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Health {
-    /// The last entry that its state machine has applied.
+    /// The index of the last entry that the sender's state machine has applied.
     pub(crate) applied: u64,
-    /// It takes no more entries.
+    /// The sender is too far behind, and accepts no more entries.
     pub(crate) is_behind: bool,
-    /// Microseconds since 1970.
+    /// The sender's wall clock, in microseconds since 1970.
     pub(crate) clock: u64,
-    /// The highest version that it speaks.
+    /// The highest protocol version that the sender speaks.
     pub(crate) protocol: u32,
-    /// It has announced its stop.
+    /// The sender has announced its stop.
     pub(crate) is_stopping: bool,
-    /// Its release applies the [verdict](super::verdict) that cancels a removal.
+    /// The sender's release applies the [result](super::conf_change_result) that cancels a removal.
     pub(crate) reads_verdicts: bool,
-    /// Its raft thread is blocked, and another thread has repeated the last response.
+    /// The sender's raft thread is blocked, and another thread has repeated the last response.
     pub(crate) is_repeated: bool,
-    /// A probe of its idle disk hangs, or has failed.
+    /// A probe of the sender's idle disk hangs, or has failed.
     pub(crate) is_disk_broken: bool,
-    /// It has connections with no more than a bare majority of the voters.
+    /// The sender is connected to no more than a bare majority of the voters.
     pub(crate) is_isolated: bool,
-    /// It has a certificate, and so can connect to `https://` URLs.
+    /// The sender has a certificate, and so can connect to `https://` URLs.
     pub(crate) has_tls: bool,
-    /// It is the replica of a shard, knows that the table has dropped it, and has no calls left.
+    /// The sender is a replica of a shard, knows that the table has retired it, and has no calls left.
     pub(crate) is_released: bool,
 }
 
-/// The flags of a `Health`. The version is in the upper half of the same field.
+// The flags of a `Health`, in `reject_hint` of the response. The upper half of that field has the protocol version.
 const IS_PRESENT: u64 = 1;
 const IS_BEHIND: u64 = 2;
 const IS_STOPPING: u64 = 4;
@@ -111,7 +113,8 @@ impl Health {
     }
 }
 
-/// Turns a heartbeat, or the response to one, into its repetition. That confirms no read, and vouches for no member's health.
+/// Turns a heartbeat, or the response to one, into its repetition. A repetition confirms no read, and vouches for no member's
+/// health.
 pub(crate) fn repeat(message: &mut eraftpb::Message) {
     message.clear_context();
     match message.get_msg_type() {

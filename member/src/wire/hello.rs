@@ -1,4 +1,4 @@
-//! What members say and post at `/member`: who they are, requests to join, announcements and notices.
+//! What members exchange over HTTP at `/member`: hellos, requests to join, announcements and notices.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -8,13 +8,13 @@ use super::version::{FIRST_PROTOCOL, SHARDS_OFFSET};
 use crate::limits::PROTOCOL;
 use crate::{Config, MEMBERS_MAX, url};
 
-/// Returns a member's [`Hello`]. A member that wants to join posts a form there.
+/// The path at which a member serves its [`Hello`]. A member that wants to join posts a form there.
 pub(crate) const HELLO_PATH: &str = "/member";
 
-/// Limits the text of a hello. It has three URLs for each member at most.
+/// The largest text of a hello, which has at most three URLs for each member.
 pub(crate) const HELLO_BYTES_MAX: usize = 64 << 10;
 
-/// Who a member is. Its manifest stores it, and only a move, a restore or a recovery changes it.
+/// Who a member is. The manifest stores the identity, and only a URL change, a restore or a recovery changes it.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Identity {
     #[prost(string, tag = "1")]
@@ -25,46 +25,58 @@ pub(crate) struct Identity {
     pub(crate) cluster: u64,
     #[prost(fixed64, tag = "4")]
     pub(crate) id: u64,
-    /// [`MemberInfo::moves`] of the membership that gave it `url`. Only a later arrival takes that URL away.
+    /// [`MemberInfo::moves`] in the membership that gave the member its `url`. Only a later `Arrival` takes that URL away.
     #[prost(uint64, tag = "5")]
     pub(crate) moves: u64,
-    /// The number of shards of its cluster, or 0 for a `Member`. It never changes.
+    /// The number of shards in the cluster, or 0 for a `Member`. The number never changes.
     #[prost(uint32, tag = "6")]
     pub(crate) shards: u32,
-    /// Set in the replica of a shard, whose `id` is the replica's and whose `url` only names its member in messages.
+    /// In the replica of a shard, the shard's number. `id` is then the replica's id, and `url` only names the hosting member in
+    /// log lines and errors.
     #[prost(uint32, optional, tag = "7")]
     pub(crate) shard: Option<u32>,
-    /// The replicas of each spread shard, or 0. It never changes.
+    /// The replication factor of spread shards, or 0. The factor never changes.
     #[prost(uint32, tag = "8")]
     pub(crate) replicas: u32,
 }
 
 impl Identity {
     pub(crate) fn new(config: &Config, cluster: u64, id: u64) -> Self {
-        let (name, url) = (config.name.clone(), config.url.clone());
-        let (shards, replicas) = (config.shards.into(), config.replicas.into());
-        Self { name, url, cluster, id, moves: 0, shards, shard: None, replicas }
+        Self {
+            name: config.name.clone(),
+            url: config.url.clone(),
+            cluster,
+            id,
+            moves: 0,
+            shards: config.shards.into(),
+            shard: None,
+            replicas: config.replicas.into(),
+        }
     }
 }
 
-/// What a member says about itself. As text it is a line for each fact; lines of later releases are ignored.
+/// What a member says about itself. The text has one line for each fact; unknown lines from later releases are ignored.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Hello {
-    /// The highest version that it speaks, and the lowest one that it or its cluster accepts.
+    /// The highest protocol version that the sender speaks.
     pub(crate) protocol: u32,
+    /// The lowest protocol version that the sender or its cluster accepts.
     pub(crate) needs: u32,
     pub(crate) name: String,
     pub(crate) url: String,
-    /// 0 while it is new.
+    /// The id of the sender's cluster, or 0 while the sender is new.
     pub(crate) cluster: u64,
-    /// The list in its settings.
+    /// The sender's `Config::members`.
     pub(crate) listed: Vec<String>,
+    /// True if the sender is a read replica.
     pub(crate) is_replica: bool,
-    /// As in an [`Identity`].
+    /// The sender's [`Identity::shards`].
     pub(crate) shards: u32,
+    /// The sender's [`Identity::replicas`].
     pub(crate) replicas: u32,
+    /// The URLs of the cluster's members, by id.
     pub(crate) members: BTreeMap<u64, String>,
-    /// `moves`, `arrived_at` and `moving_to` of the members that have had a move.
+    /// The `moves`, `arrived_at` and `moving_to` of each member that has had a URL change: see [`MemberInfo`].
     pub(crate) moves: BTreeMap<u64, (u64, u64, Option<String>)>,
 }
 
@@ -113,10 +125,12 @@ impl Hello {
 
     pub(crate) fn to_text(&self) -> String {
         let Self { protocol, needs, name, url, cluster, shards, .. } = self;
-        let (mut text, needs) = match shards {
-            0 => (String::new(), *needs),
-            _ => (format!("shards {shards}\n"), needs + SHARDS_OFFSET),
-        };
+        let mut text = String::new();
+        let mut needs = *needs;
+        if *shards > 0 {
+            let _ = writeln!(text, "shards {shards}");
+            needs += SHARDS_OFFSET;
+        }
         let _ =
             write!(text, "protocol {protocol}\nneeds {needs}\nname {name}\nurl {url}\ncluster {cluster:x}\n");
         if self.replicas > 0 {
@@ -125,8 +139,12 @@ impl Hello {
         if self.is_replica {
             text += "votes no\n";
         }
-        self.listed.iter().for_each(|url| _ = writeln!(text, "listed {url}"));
-        self.members.iter().for_each(|(id, url)| _ = writeln!(text, "member {id:x} {url}"));
+        for url in &self.listed {
+            let _ = writeln!(text, "listed {url}");
+        }
+        for (id, url) in &self.members {
+            let _ = writeln!(text, "member {id:x} {url}");
+        }
         for (id, (moves, arrived_at, moving_to)) in &self.moves {
             let _ = writeln!(
                 text,
@@ -140,7 +158,8 @@ impl Hello {
     pub(crate) fn from_text(text: &str) -> Option<Self> {
         let number = |text| u64::from_str_radix(text, 16).ok();
         let normal = |text: &str| url::is_normal(text).then(|| text.to_owned());
-        let (mut hello, mut cluster) = (Self::default(), None);
+        let mut hello = Self::default();
+        let mut cluster = None;
         for line in text.lines() {
             match line.split_once(' ') {
                 Some(("protocol", version)) => hello.protocol = version.parse().ok()?,
@@ -148,7 +167,7 @@ impl Hello {
                     let offset = if hello.shards > 0 { SHARDS_OFFSET } else { 0 };
                     hello.needs = version.parse::<u32>().ok()?.checked_sub(offset)?;
                     if hello.needs > PROTOCOL {
-                        // The other lines may have changed.
+                        // The other lines may have another meaning in that later protocol.
                         return Some(hello);
                     }
                 }
@@ -193,7 +212,7 @@ impl Joiner {
     }
 }
 
-/// What a member posts until it has a snapshot.
+/// Returns the request to join, which a new member posts until it has received a snapshot.
 pub(crate) fn join_form(config: &Config, identity: &Identity) -> String {
     let Joiner { id, url, protocol, votes } = Joiner::new(config, identity.id);
     // Members of protocol 1 ignore the form of a read replica.
@@ -210,22 +229,22 @@ pub(crate) fn read_join_form(form: &str, cluster: u64) -> Option<Joiner> {
     (votes || number("replica=") == Some(cluster)).then_some(joiner)
 }
 
-/// What a recovered member posts to the URLs of the former members.
+/// Returns the form that a recovered member posts to the URLs of the former members.
 pub(crate) fn announcement(config: &Config) -> String {
     format!("name={}&recovered={}", config.name, config.url)
 }
 
-/// Returns the URL of a recovered member of the cluster with this name.
+/// Returns the URL in an announcement, if it comes from a recovered member of the cluster with this name.
 pub(crate) fn read_announcement<'a>(form: &'a str, name: &str) -> Option<&'a str> {
     field(form, "recovered=").filter(|url| url::is_normal(url) && field(form, "name=") == Some(name))
 }
 
-/// What a member posts to URLs at which the transport may have no connection. Earlier releases ignore it.
+/// What a member posts to URLs at which the transport may have no connection. Earlier releases ignore notices.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Notice {
     /// The member with this id was removed.
     Removed(u64),
-    /// The sender has reached the member with this id at the URL to which it is moving.
+    /// The sender has reached the member with this id at the new URL of that member's URL change.
     Reached(u64),
     /// The sender, at this URL, leads a cluster that was recovered from the receiver's.
     Superseded(String),
@@ -246,10 +265,11 @@ impl Notice {
     pub(crate) fn read(form: &str, own: &Identity) -> Option<Self> {
         let number = |name| u64::from_str_radix(field(form, name)?, 16).ok();
         if number("cluster=")? == own.cluster {
-            let about_it = |name| number(name).filter(|id| *id == own.id);
-            return about_it("removed=")
-                .map(Self::Removed)
-                .or_else(|| about_it("reached=").map(Self::Reached));
+            let names_own_id = |name| number(name) == Some(own.id);
+            if names_own_id("removed=") {
+                return Some(Self::Removed(own.id));
+            }
+            return names_own_id("reached=").then_some(Self::Reached(own.id));
         }
         let url = field(form, "superseded=").filter(|url| url::is_normal(url))?;
         (field(form, "name=") == Some(&own.name)).then(|| Self::Superseded(url.to_owned()))
@@ -292,7 +312,8 @@ mod tests {
             id,
             ..Identity::default()
         };
-        let (sender, superseded) = (member("shop", 0xc1, 1), Notice::Superseded(URLS[0].into()));
+        let sender = member("shop", 0xc1, 1);
+        let superseded = Notice::Superseded(URLS[0].into());
         let forms = [Notice::Removed(0x1e).to_form(&sender), superseded.to_form(&sender)];
         assert_eq!(forms, ["cluster=c1&removed=1e", "cluster=c1&name=shop&superseded=http://a:1"]);
         let read = |own: Identity| forms.each_ref().map(|form| Notice::read(form, &own));

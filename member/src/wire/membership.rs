@@ -1,4 +1,4 @@
-//! The members of a cluster, and the changes that were requested. It is replicated, and part of each snapshot.
+//! The members of a cluster, and the changes that were requested. The membership is replicated, and part of each snapshot.
 
 use std::collections::BTreeMap;
 
@@ -13,33 +13,34 @@ use crate::rules::Rule;
 use crate::wal::record::StoredEntry;
 use crate::{Failure, MEMBERS_MAX, Refusal, url};
 
-/// Ends the context of the change that adds a read replica. Needs protocol 2.
+/// The suffix of the context in the configuration change that adds a read replica. Needs protocol 2.
 pub(crate) const REPLICA: &str = " replica";
 
-/// In the context of the change that adds the replica of a shard, it stands between the URL and the [home](MemberInfo::home).
+/// The separator between the URL and the [home](MemberInfo::home), in the context of the change that adds a shard's replica.
 const AT: &str = " at ";
 
-/// Removed members that are remembered, so that they learn of their removal.
+/// The number of removed members that are remembered, so that they learn of their removal.
 const REMOVED_MAX: usize = 1_024;
 
-/// Removed members that the leader also notifies at their URLs.
+/// The number of removed members that the leader also notifies at their URLs.
 const DEPARTED_MAX: usize = 16;
 
-/// A membership at all its limits has less than 52 KiB, and with a move for each member less than 72 KiB.
+/// The largest encoded membership. One at all its limits has less than 52 KiB, or 72 KiB with a URL change for each member.
 const BYTES_MAX: usize = 96 << 10;
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Membership {
-    /// Voters and learners by id, at most [`MEMBERS_MAX`]. Only an applied change of raft's configuration adds or removes one.
+    /// The voters and learners by id, at most [`MEMBERS_MAX`]. Only an applied configuration change adds or removes a member.
     #[prost(btree_map = "fixed64, message", tag = "1")]
     pub(crate) members: BTreeMap<u64, MemberInfo>,
     /// The ids of the last [`REMOVED_MAX`] removed members, the oldest first.
     #[prost(fixed64, repeated, tag = "2")]
     pub(crate) removed: Vec<u64>,
-    /// URLs at which a member may join once. A URL goes when its member votes, is added as a replica, or is removed.
+    /// The URLs at which a member may join once. A URL is dropped when its member votes, is added as a read replica, or is
+    /// removed.
     #[prost(string, repeated, tag = "3")]
     pub(crate) allowed: Vec<String>,
-    /// The number of initial members, until so many vote; then 0.
+    /// The number of initial members during the bootstrap. It becomes 0 when the cluster has that number of voters.
     #[prost(uint64, tag = "4")]
     initial_members: u64,
     /// The version of the [protocol](super::version) that all members must speak. 0 means 1. Only an `Upgrade` raises it.
@@ -48,14 +49,16 @@ pub(crate) struct Membership {
     /// The checksum of the state with which the cluster was bootstrapped. Members of earlier releases drop it.
     #[prost(fixed32, optional, tag = "6")]
     pub(crate) initial_state: Option<u32>,
-    /// The last of the `removed` whose URLs no member has now, the oldest first. Earlier releases drop this and the next field.
+    /// The latest `removed` members whose URLs no member has now, the oldest first. Earlier releases drop this field and the
+    /// next.
     #[prost(message, repeated, tag = "7")]
     pub(crate) departed: Vec<Departed>,
-    /// `allowed` has URLs of the cluster from which this one was recovered.
+    /// True while `allowed` has URLs of the cluster from which this one was recovered.
     #[prost(bool, tag = "8")]
     pub(crate) is_recovered: bool,
 }
 
+/// A removed member, which the leader notifies at its former URL.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Departed {
     #[prost(fixed64, tag = "1")]
@@ -70,28 +73,32 @@ pub(crate) struct MemberInfo {
     pub(crate) url: String,
     #[prost(bool, tag = "2")]
     pub(crate) is_voter: bool,
-    /// A member of an earlier release has requested its removal, or has led at the time. A leader removes it as soon as it can.
+    /// True if a member of an earlier release has requested this member's removal, or has led at the time of the request. A
+    /// leader removes the member as soon as it can.
     #[prost(bool, tag = "3")]
     pub(crate) is_leaving: bool,
-    /// It stays a learner.
+    /// True for a read replica: a learner that is never promoted.
     #[prost(bool, tag = "4")]
     pub(crate) is_replica: bool,
-    /// From a `Move` until the `Arrival`, a second URL at which it may run. No other member has that URL.
+    /// The new URL during a URL change, from the `Move` until the `Arrival`. The member may then run at either URL. No other
+    /// member has the new URL.
     #[prost(string, optional, tag = "5")]
     pub(crate) moving_to: Option<String>,
-    /// Each change of its URLs adds 1, so that the latest of several reports can be told.
+    /// The version of the member's URLs. Each change of `url` or `moving_to` adds 1, which shows the latest of several reports.
     #[prost(uint64, tag = "6")]
     pub(crate) moves: u64,
-    /// `moves` after its last `Arrival`, or 0. A directory that got another URL before that is an old copy.
+    /// The value of `moves` after the last `Arrival`, or 0. A data directory that got another URL before that is an outdated
+    /// copy.
     #[prost(uint64, tag = "7")]
     pub(crate) arrived_at: u64,
-    /// For the replica of a shard, the id of the member that has it. `url` is then only a name for messages.
+    /// For the replica of a shard, the id of the member that hosts the replica. `url` is then only a name for log lines and
+    /// errors.
     #[prost(fixed64, tag = "8")]
     pub(crate) home: u64,
 }
 
 impl MemberInfo {
-    /// Where it may run.
+    /// The URLs at which the member may run.
     pub(crate) fn urls(&self) -> impl Iterator<Item = &String> {
         [&self.url].into_iter().chain(&self.moving_to)
     }
@@ -102,7 +109,7 @@ impl MemberInfo {
 }
 
 impl Membership {
-    /// The membership of a new cluster, which has one member and waits for the others of `first`.
+    /// Returns the membership of a new cluster, which has one member and waits for the other initial members in `first`.
     pub(crate) fn bootstrap(id: u64, url: &str, first: &[String]) -> Self {
         let initial_members = if Rule::InitialMembersAreCounted.holds() { first.len() as u64 } else { 0 };
         let mut membership =
@@ -112,9 +119,12 @@ impl Membership {
         membership
     }
 
-    /// Reads the data of a received snapshot.
+    /// Decodes the membership in a received snapshot. Returns `None` if it exceeds a limit or has an invalid URL.
     pub(crate) fn read(data: &[u8]) -> Option<Self> {
-        let membership = Self::decode(Some(data).filter(|data| data.len() <= BYTES_MAX)?).ok()?;
+        if data.len() > BYTES_MAX {
+            return None;
+        }
+        let membership = Self::decode(data).ok()?;
         let Self { members, allowed, departed, .. } = &membership;
         let fits = members.len().max(allowed.len()) <= MEMBERS_MAX && departed.len() <= DEPARTED_MAX;
         let urls = || members.values().flat_map(MemberInfo::urls).chain(departed.iter().map(|it| &it.url));
@@ -122,7 +132,7 @@ impl Membership {
         is_valid.then_some(membership)
     }
 
-    /// The version that the cluster uses.
+    /// The protocol version that the cluster uses.
     pub(crate) fn protocol(&self) -> u32 {
         self.needs.max(FIRST_PROTOCOL)
     }
@@ -148,7 +158,7 @@ impl Membership {
         self.members.iter().filter(|(_, member)| member.is_leaving).map(|(id, _)| *id)
     }
 
-    /// For messages.
+    /// Returns the URL of a member, or a placeholder, for log lines and errors.
     pub(crate) fn url_of(&self, id: u64) -> &str {
         self.members.get(&id).map_or("a former member", |member| &member.url)
     }
@@ -166,7 +176,7 @@ impl Membership {
         ConfState::from((self.voters(), learners))
     }
 
-    /// Applies an entry without raft. Returns its command, if that is for the state machine.
+    /// Applies an entry outside raft-rs, as at a start. Returns the entry's command if that is for the state machine.
     pub(crate) fn replay(&mut self, entry: &StoredEntry) -> Result<Option<Command>, Failure> {
         if entry.is_change {
             let unknown = || Failure::Format(format!("entry {}", entry.index));
@@ -180,7 +190,7 @@ impl Membership {
             if !command.is_about_members() {
                 return Ok(Some(command));
             }
-            // Only the caller was interested in a refusal.
+            // A refusal mattered only to the caller, who no longer waits.
             let _ = self.apply_request(&command);
         }
         Ok(None)
@@ -200,27 +210,30 @@ impl Membership {
                 Ok(None)
             }
             _ if ConfChangeResult::of(command) == Some(ConfChangeResult::Cancelled) => {
-                self.members.entry(command.client).and_modify(|member| member.is_leaving = false);
+                if let Some(member) = self.members.get_mut(&command.client) {
+                    member.is_leaving = false;
+                }
                 Ok(None)
             }
-            // Other verdicts have no URL.
+            // The leader's other results have no URL, so they change nothing here.
             _ => self.request_removal(command.url()),
         }
     }
 
-    /// Applies a change of raft's configuration.
+    /// Applies a Raft configuration change.
     pub(crate) fn apply(&mut self, kind: ConfChangeType, id: u64, url: &str) {
         match kind {
             ConfChangeType::ConfChangeAddLearnerNode => self.add(id, url),
             ConfChangeType::ConfChangeAddNode => self.promote(id),
-            // raft keeps its last voter.
+            // raft-rs refuses to remove the last voter.
             ConfChangeType::ConfChangeRemoveNode if self.voters().eq([id]) => {}
             ConfChangeType::ConfChangeRemoveNode => self.remove(id),
             ConfChangeType::ConfChangeUpdateNode => {}
         }
     }
 
-    /// Adds a learner. The context of that change is its URL, and [`REPLICA`] for a read replica.
+    /// Adds a learner. `context` is its URL, followed by [`REPLICA`] for a read replica, or by [`AT`] and the home for a shard's
+    /// replica.
     pub(crate) fn add(&mut self, id: u64, context: &str) {
         let (url, is_replica) = context.strip_suffix(REPLICA).map_or((context, false), |url| (url, true));
         let (url, home) = url.split_once(AT).unwrap_or((url, ""));
@@ -245,7 +258,8 @@ impl Membership {
         self.stop_awaiting(&url);
     }
 
-    /// After a restore, the list of initial members may have read replicas, which never vote.
+    /// Notes that the member at `url` has joined, and ends the bootstrap if no initial member is missing. Counting voters is not
+    /// enough: after a restore, the list of initial members may have read replicas, which never vote.
     fn stop_awaiting(&mut self, url: &str) {
         self.allowed.retain(|allowed| allowed != url);
         if self.allowed.is_empty() || self.voters().count() as u64 >= self.initial_members {
@@ -255,13 +269,16 @@ impl Membership {
     }
 
     pub(crate) fn remove(&mut self, id: u64) {
-        self.departed.extend(self.members.remove(&id).map(|member| Departed { id, url: member.url }));
+        if let Some(member) = self.members.remove(&id) {
+            self.departed.push(Departed { id, url: member.url });
+        }
         self.departed.drain(..self.departed.len().saturating_sub(DEPARTED_MAX));
         self.removed.push(id);
         self.removed.drain(..self.removed.len().saturating_sub(REMOVED_MAX));
     }
 
-    /// Replaces an earlier move of this member. A move to its present URL only takes that back.
+    /// Begins a URL change, which replaces a pending one of this member. A change to the member's present URL only cancels the
+    /// pending one.
     fn begin_move(&mut self, id: u64, url: &str) -> Result<(), Refusal> {
         self.needs = self.needs.max(PROTOCOL_OF_MOVES);
         self.check_move(id, url)?;
@@ -275,11 +292,14 @@ impl Membership {
         if self.id_at(url).is_some_and(|other| other != id) { Err(Refusal::UrlInUse) } else { Ok(()) }
     }
 
-    /// The member runs at a URL that its move number `moves` has given it. That counts even if a later move has replaced that one.
+    /// Finishes a URL change: the member runs at `url`, which it got with the version `moves` of its URLs. That counts even if a
+    /// later URL change has replaced that version.
     fn finish_move(&mut self, id: u64, url: &str, moves: u64) {
         let is_free = self.check_move(id, url).is_ok();
-        let is_due = |member: &&mut MemberInfo| is_free && member.url != url && moves >= member.arrived_at;
-        let Some(member) = self.members.get_mut(&id).filter(is_due) else { return };
+        let Some(member) = self.members.get_mut(&id) else { return };
+        if !is_free || member.url == url || moves < member.arrived_at {
+            return;
+        }
         url.clone_into(&mut member.url);
         member.moving_to.take_if(|to| to == url);
         member.moves += 1;
@@ -298,10 +318,11 @@ impl Membership {
         Ok(())
     }
 
-    /// Takes back that a URL is allowed, and marks its member for removal. Returns that member, if there is one.
+    /// Drops a URL from `allowed`, and marks the member at that URL as leaving. Returns that member, if there is one.
     pub(crate) fn request_removal(&mut self, url: &str) -> Result<Option<u64>, Refusal> {
-        if !self.members.values().any(|member| member.is_voter && !member.is_leaving && !member.has_url(url))
-        {
+        let keeps_a_voter =
+            self.members.values().any(|member| member.is_voter && !member.is_leaving && !member.has_url(url));
+        if !keeps_a_voter {
             return Err(Refusal::LastVoter);
         }
         let id = self.id_at(url);
@@ -310,7 +331,9 @@ impl Membership {
         }
         self.allowed.retain(|allowed| allowed != url);
         self.is_recovered &= !self.allowed.is_empty();
-        self.members.values_mut().for_each(|member| member.is_leaving |= member.has_url(url));
+        for member in self.members.values_mut() {
+            member.is_leaving |= member.has_url(url);
+        }
         Ok(id)
     }
 }
@@ -338,13 +361,16 @@ mod tests {
             membership.remove(id);
         }
         assert_eq!(membership.departed.len(), DEPARTED_MAX);
-        (1..MEMBERS_MAX as u64).for_each(|id| membership.add(id + 1, &long_url(id)));
+        for id in 1..MEMBERS_MAX as u64 {
+            membership.add(id + 1, &long_url(id));
+        }
         assert!((0..MEMBERS_MAX as u64).all(|number| membership.allow(&long_url(number + 100)).is_ok()));
         assert_eq!(membership.allow("http://b:1"), Err(Refusal::TooManyAllowed));
         assert_eq!(membership.request_removal(&long_url(100)), Ok(None));
         assert_eq!((membership.allow("http://b:1"), membership.removed.len()), (Ok(()), REMOVED_MAX));
-        (1..=MEMBERS_MAX as u64)
-            .for_each(|id| membership.begin_move(id, &long_url(id + 200)).expect("a free URL"));
+        for id in 1..=MEMBERS_MAX as u64 {
+            membership.begin_move(id, &long_url(id + 200)).expect("a free URL");
+        }
         assert_eq!(Membership::read(&membership.encode_to_vec()).as_ref(), Some(&membership));
         membership.add(99, "http://c:1");
         assert_eq!(Membership::read(&membership.encode_to_vec()), None);

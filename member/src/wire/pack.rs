@@ -5,8 +5,8 @@
 //!   the table, for each write:  2 x length, plus 1 for `write_once` | client | number
 //! ```
 //!
-//! The numbers are varints, and only `write_once` has a client and a number. The table is apart from the data, so reading it
-//! misses the cache seldom. The writes of a pack are consecutive calls at one member, and get consecutive indexes.
+//! The numbers are varints, and only `write_once` has a client and a number. The table is separate from the data, so reading the
+//! table causes few cache misses. The writes of a pack are consecutive calls at one member, and get consecutive write indexes.
 
 use std::ops::Range;
 
@@ -15,7 +15,7 @@ use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
 use super::command::{Command, Kind};
 use crate::limits::{Limits, limits};
 
-/// A larger write has its own entry, because another copy of it would cost more than that.
+/// The largest write in a pack. A larger write gets its own entry, because copying it would cost more than the entry does.
 const PACKED_BYTES_MAX: usize = 2 << 10;
 
 /// A pack ends with the write that reaches this size.
@@ -24,16 +24,17 @@ const PACK_BYTES_MAX: usize = 128 << 10;
 /// One write of a command.
 #[derive(Debug, PartialEq)]
 pub(crate) struct PackedWrite {
-    /// Its place in the command's data.
+    /// The write's place in the command's data.
     pub(crate) range: Range<usize>,
     /// The client and the number of a `write_once`.
     pub(crate) once: Option<(u64, u64)>,
 }
 
-/// Packs the first commands, unless fewer than two of them fit.
+/// Packs as many of the first commands as fit. Returns `None` if that is fewer than two.
 pub(crate) fn pack<'a>(commands: impl Iterator<Item = &'a Command> + Clone) -> Option<Command> {
     let first = commands.clone().next()?;
-    let (mut count, mut bytes) = (0, 0);
+    let mut count = 0;
+    let mut bytes = 0;
     for (command, call) in commands.clone().zip(first.call..).take(limits().pack_writes) {
         let is_write = matches!(command.kind(), Kind::Write | Kind::WriteOnce);
         if !is_write
@@ -61,17 +62,21 @@ pub(crate) fn pack<'a>(commands: impl Iterator<Item = &'a Command> + Clone) -> O
     let mut data = Vec::with_capacity(encoded_len_varint(table.len() as u64) + table.len() + bytes);
     encode_varint(table.len() as u64, &mut data);
     data.extend(table);
-    commands.take(count).for_each(|command| data.extend_from_slice(&command.data));
+    for command in commands.take(count) {
+        data.extend_from_slice(&command.data);
+    }
     let Command { member, start, call, .. } = *first;
-    Some(Command { member, start, call, number: count as u64, ..Command::new(Kind::Pack, data) })
+    let pack = Command { member, start, call, number: count as u64, ..Command::new(Kind::Pack, data) };
+    debug_assert!(is_valid(&pack), "the members would refuse this pack of {count} writes");
+    Some(pack)
 }
 
-/// The writes of a pack, up to the first invalid one.
+/// Returns the writes of a pack, up to the first invalid one.
 pub(crate) fn unpack(data: &[u8]) -> impl Iterator<Item = PackedWrite> {
     let (mut table, rest) = split(data).unwrap_or_default();
     let mut end = data.len() - rest.len();
     std::iter::from_fn(move || {
-        let mut number = || (!table.is_empty()).then(|| decode_varint(&mut table).ok())?;
+        let mut number = || if table.is_empty() { None } else { decode_varint(&mut table).ok() };
         let head = number()?;
         let once = if head % 2 == 1 { Some((number()?, number()?)) } else { None };
         let start = end;
@@ -86,12 +91,17 @@ fn split(mut data: &[u8]) -> Option<(&[u8], &[u8])> {
     data.split_at_checked(length)
 }
 
-/// True if the data is exactly as many writes as the command says.
+/// True if the data consists of exactly the number of writes that the command states.
 pub(crate) fn is_valid(pack: &Command) -> bool {
-    let writes = unpack(&pack.data).take(Limits::PRODUCTION.pack_writes + 1);
-    let (count, end) = writes.fold((0, 0), |(count, _), write| (count + 1, write.range.end));
+    let mut count = 0;
+    let mut end = 0;
+    for write in unpack(&pack.data).take(Limits::PRODUCTION.pack_writes + 1) {
+        count += 1;
+        end = write.range.end;
+    }
     (1..=Limits::PRODUCTION.pack_writes as u64).contains(&count)
-        && (count, end) == (pack.number, pack.data.len())
+        && count == pack.number
+        && end == pack.data.len()
         && pack.call.checked_add(count).is_some()
 }
 

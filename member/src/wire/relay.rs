@@ -1,6 +1,6 @@
-//! How a member without a replica passes calls to the leader of their shard, and what comes back.
+//! How a member without a replica relays calls to the leader of their shard, and what the leader responds.
 //!
-//! A request and a response are each a head and a list of items, all of them protobuf messages with their lengths.
+//! A request and a response each consist of a head and a list of items, all encoded as length-delimited protobuf messages.
 
 use bytes::{Buf as _, Bytes};
 use prost::Message;
@@ -15,15 +15,16 @@ const FORMAT: u8 = 0x82;
 pub(crate) struct RelayHead {
     #[prost(uint32, tag = "1")]
     pub(crate) shard: u32,
-    /// Only the leader of this term takes the calls, and the writes are applied in this term or never.
+    /// Only the leader of this term accepts the calls, and the writes are applied in this term or never.
     #[prost(uint64, tag = "2")]
     pub(crate) term: u64,
-    /// Which start of the sender has sent it, and which request of that start it is.
+    /// The sender's incarnation, which differs between its starts.
     #[prost(fixed64, tag = "3")]
     pub(crate) start: u64,
+    /// The sequence number of the request within that incarnation.
     #[prost(uint64, tag = "4")]
     pub(crate) number: u64,
-    /// Otherwise the calls are writes.
+    /// True if all calls are queries, and false if all are writes.
     #[prost(bool, tag = "5")]
     pub(crate) has_queries: bool,
 }
@@ -32,7 +33,7 @@ pub(crate) struct RelayHead {
 pub(crate) struct RelayedCall {
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) data: Bytes,
-    /// Only for `write_once`.
+    /// The client of a `write_once`, whose sequence number is `number`.
     #[prost(uint64, optional, tag = "2")]
     pub(crate) client: Option<u64>,
     #[prost(uint64, tag = "3")]
@@ -50,23 +51,26 @@ pub(crate) struct RelayRequest {
 pub(crate) struct Route {
     #[prost(uint64, tag = "1")]
     pub(crate) term: u64,
-    /// 0 if it is not known.
+    /// The id of the leader's member, or 0 if the leader is not known.
     #[prost(fixed64, tag = "2")]
     pub(crate) member: u64,
 }
 
+/// How a relayed call has ended at the leader's member.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, prost::Enumeration)]
 pub(crate) enum Ending {
-    /// So is an ending of a later release.
+    /// The call may or may not have had an effect. An unknown value from a later release also reads as this one.
     Unknown = 0,
     Answered = 1,
     AppliedBefore = 2,
     UnknownClient = 3,
     OldNumber = 4,
     Panicked = 5,
-    /// After these the call has had no effect, and may be sent again: at once, or after a pause.
+    /// The call has had no effect, and may be sent again at once.
     Again = 6,
+    /// The call has had no effect, because the leader is overloaded. It may be sent again after a pause.
     LeaderIsBehind = 7,
+    /// The call has had no effect, for another cause. It may be sent again after a pause.
     Later = 8,
 }
 
@@ -78,7 +82,7 @@ pub(crate) struct CallOutcome {
     pub(crate) answer: Vec<u8>,
 }
 
-/// The calls beyond its outcomes have had no effect.
+/// The outcomes of a request's calls, in order. If there are fewer outcomes than calls, the remaining calls have had no effect.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct RelayResponse {
     pub(crate) leader: Route,
@@ -109,12 +113,15 @@ impl RelayResponse {
 
 fn encode(mut body: Vec<u8>, head: &impl Message, items: &[impl Message]) -> Bytes {
     body.extend(head.encode_length_delimited_to_vec());
-    items.iter().for_each(|item| item.encode_length_delimited(&mut body).expect("a vector grows"));
+    for item in items {
+        item.encode_length_delimited(&mut body).expect("a vector grows");
+    }
     body.into()
 }
 
 fn decode<H: Message + Default, I: Message + Default>(mut body: Bytes) -> Option<(H, Vec<I>)> {
-    let (head, mut items) = (H::decode_length_delimited(&mut body).ok()?, Vec::new());
+    let head = H::decode_length_delimited(&mut body).ok()?;
+    let mut items = Vec::new();
     while body.has_remaining() && items.len() < BATCH_COMMANDS_MAX {
         items.push(I::decode_length_delimited(&mut body).ok()?);
     }

@@ -1,4 +1,4 @@
-//! What each member with shards tells all others about itself and its replicas, a few times in an election timeout.
+//! What each member with shards reports to all other members about itself and its replicas, a few times in each election timeout.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -9,44 +9,47 @@ use crate::{MEMBERS_MAX, SHARDS_MAX};
 /// The first byte of a report.
 const FORMAT: u8 = 0x81;
 
-/// A report at all its limits has less than this.
+/// The largest encoded report. A report at all its limits is smaller.
 const BYTES_MAX: usize = 1 << 20;
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct MemberReport {
     #[prost(string, optional, tag = "1")]
     pub(crate) zone: Option<String>,
-    /// The bytes of its disk that new replicas may take.
+    /// The bytes of the sender's disk that new replicas may take.
     #[prost(uint64, tag = "2")]
     pub(crate) room: u64,
-    /// Its disk is full, slow or hangs, or a state machine has failed since its start. It gets no new replicas.
+    /// The sender's disk is full, slow or hangs, or a state machine has failed since the sender's start. The sender gets no new
+    /// replicas.
     #[prost(bool, tag = "3")]
     pub(crate) is_troubled: bool,
+    /// The shards that the sender leads.
     #[prost(message, repeated, tag = "4")]
     pub(crate) led: Vec<LeaderReport>,
     #[prost(message, repeated, tag = "5")]
     pub(crate) orphans: Vec<Orphan>,
-    /// The shards whose dropped replicas it has not deleted yet.
+    /// The shards whose dropped replicas the sender has not deleted yet.
     #[prost(uint32, repeated, tag = "6")]
     pub(crate) lingering: Vec<u32>,
-    /// Until the shards are placed: the cluster from whose backup it has restored a part, and the shards of that part.
+    /// Until the shards are placed: the id of the cluster from whose backup the sender has restored a part.
     #[prost(fixed64, tag = "7")]
     pub(crate) restored_from: u64,
+    /// The shards in that part.
     #[prost(uint32, repeated, tag = "8")]
     pub(crate) restored: Vec<u32>,
-    /// It is leaving, has deleted its replicas, and has answered its last call.
+    /// The sender is leaving, has deleted its replicas, and has answered its last call.
     #[prost(bool, tag = "9")]
     pub(crate) is_drained: bool,
-    /// The sender fills the next two lists, which 0.4.0 does not.
+    /// True if the sender fills `unheard` and `empty`. A member of release 0.4.0 does not.
     #[prost(bool, tag = "10")]
     pub(crate) is_witness: bool,
-    /// The sender hears all members that are not in this list.
+    /// The members that the sender does not hear. The sender hears all other members.
     #[prost(message, repeated, tag = "11")]
     pub(crate) unheard: Vec<Unheard>,
     /// The replicas that the sender's table places at the sender, and that have no log there. Each has only its shard and its id.
     #[prost(message, repeated, tag = "12")]
     pub(crate) empty: Vec<Orphan>,
-    /// Its replicas take no more entries. `is_troubled` is set too.
+    /// The sender's disk is full, so its replicas accept no more entries. `is_troubled` is set too.
     #[prost(bool, tag = "13")]
     pub(crate) is_disk_full: bool,
 }
@@ -56,7 +59,7 @@ pub(crate) struct MemberReport {
 pub(crate) struct Unheard {
     #[prost(fixed64, tag = "1")]
     pub(crate) member: u64,
-    /// That has lasted for several election timeouts, during which the sender has run.
+    /// The sender has not heard the member for several election timeouts, during which the sender itself was running.
     #[prost(bool, tag = "2")]
     pub(crate) is_silent: bool,
     /// The member's host has refused every dial for several election timeouts.
@@ -64,7 +67,7 @@ pub(crate) struct Unheard {
     pub(crate) is_stopped: bool,
 }
 
-/// A shard that the sender leads. The lists have ids of replicas.
+/// The state of a shard that the sender leads. The lists hold replica ids.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct LeaderReport {
     #[prost(uint32, tag = "1")]
@@ -84,7 +87,7 @@ pub(crate) struct LeaderReport {
     pub(crate) is_settled: bool,
     #[prost(bool, tag = "7")]
     pub(crate) can_lose_voter: bool,
-    /// About the size of its state.
+    /// The approximate size of the shard's state.
     #[prost(uint64, tag = "8")]
     pub(crate) bytes: u64,
     #[prost(bool, tag = "9")]
@@ -98,9 +101,10 @@ pub(crate) struct Orphan {
     pub(crate) shard: u32,
     #[prost(uint64, tag = "2")]
     pub(crate) replica: u64,
-    /// The term and the index of its last durable entry.
+    /// The term of the replica's last durable entry.
     #[prost(uint64, tag = "3")]
     pub(crate) last_term: u64,
+    /// The index of that entry.
     #[prost(uint64, tag = "4")]
     pub(crate) last_index: u64,
     #[prost(uint64, repeated, tag = "5")]
@@ -111,7 +115,7 @@ pub(crate) struct Orphan {
 }
 
 impl Orphan {
-    /// Of two logs, the one with the higher value is more up to date.
+    /// The term and the index of the last entry. Of two logs, the one with the higher value is more up to date.
     pub(crate) const fn last_entry(&self) -> (u64, u64) {
         (self.last_term, self.last_index)
     }

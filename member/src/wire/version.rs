@@ -1,15 +1,16 @@
 //! The version of everything that members exchange: hellos, requests to join, batches, commands and memberships.
 //!
-//! A member states the highest version that it speaks, and a membership has the version that its cluster needs. Members speak
-//! that version, and the leader raises it to 2 when all of them state as much. Only the first move raises it to 3, so a
-//! cluster that moves no member can still go back to an earlier release.
+//! A member states the highest version that it speaks, and a membership has the version that its cluster needs. Members speak the
+//! cluster's version, and the leader raises it to 2 when all members state at least 2. Only the first URL change raises it to 3,
+//! so a cluster that has never changed a member's URL can still go back to an earlier release.
 //!
 //! | version | adds |
 //! |---|---|
 //! | 2 | packs of writes; read replicas |
-//! | 3 | moves of members to other URLs |
+//! | 3 | URL changes of members |
 //!
-//! What earlier releases can ignore needs no version: flags in heartbeats, fields of a membership, and [verdicts](super::verdict).
+//! What earlier releases can ignore needs no version: flags in heartbeats, fields of a membership, and the [results of
+//! removals](super::conf_change_result).
 
 use prost::Message as _;
 
@@ -18,12 +19,14 @@ use crate::limits::PROTOCOL;
 /// A new cluster begins with this version, because its initial members may be of any release.
 pub(crate) const FIRST_PROTOCOL: u32 = 1;
 
-/// The version with packs, in which the application's indexes can be ahead of raft's. A backup needs no later one.
+/// The version with packs, in which write indexes can be ahead of Raft indexes. A backup needs no later version.
 pub(crate) const PROTOCOL_OF_PACKS: u32 = 2;
 
+/// The version with URL changes.
 pub(crate) const PROTOCOL_OF_MOVES: u32 = 3;
 
-/// Hellos and backups of a cluster with shards add this to the version that they need, so that releases without shards refuse them.
+/// Hellos and backups of a cluster with shards add this to the version that they need, so that releases without shards refuse
+/// them.
 pub(crate) const SHARDS_OFFSET: u32 = 1_000;
 
 /// The field of a membership that every release can read.
@@ -33,7 +36,7 @@ struct Needs {
     needs: u32,
 }
 
-/// True for an encoded membership that this release must not use.
+/// True if an encoded membership needs a later protocol than this release speaks.
 pub(crate) fn is_later_membership(data: &[u8]) -> bool {
     Needs::decode(data).is_ok_and(|membership| membership.needs > PROTOCOL)
 }
