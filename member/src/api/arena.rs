@@ -1,14 +1,14 @@
-//! Moves small writes into shared chunks, so that the caller's thread frees the caller's vector. An allocator is several times
-//! slower when another thread frees it.
+//! Copies small writes into shared chunks, so that the caller's thread frees the caller's vector. An allocator is several times
+//! slower when memory is freed on another thread than the one that allocated it.
 
 use std::cell::RefCell;
 
 use bytes::{Bytes, BytesMut};
 
-/// A larger write keeps its vector.
+/// The largest write that is copied. A larger write keeps its vector.
 const SMALL_BYTES_MAX: usize = 1 << 10;
 
-/// Each thread that writes keeps one chunk, and a write keeps its chunk until it is answered.
+/// The size of a chunk. Each thread that writes holds one chunk, and a write keeps its chunk alive until it is answered.
 const CHUNK_BYTES: usize = 16 << 10;
 
 thread_local! {
@@ -25,8 +25,12 @@ pub(crate) fn keep(data: Vec<u8>) -> Bytes {
         chunk.split().freeze()
     };
     // A thread that is exiting may have dropped its chunk.
-    let copied = (data.len() <= SMALL_BYTES_MAX).then(|| CHUNK.try_with(copy).ok());
-    copied.flatten().unwrap_or_else(|| data.into())
+    if data.len() <= SMALL_BYTES_MAX
+        && let Ok(copied) = CHUNK.try_with(copy)
+    {
+        return copied;
+    }
+    data.into()
 }
 
 #[cfg(test)]

@@ -12,11 +12,12 @@ use crate::error::lock;
 use crate::{Config, Failure, MEMBERS_MAX};
 
 impl Config {
-    /// Starts the default observer, unless the application has set another. It logs on its own thread, because standard error
-    /// can block.
+    /// Starts the default observer, unless the application has set another. The observer logs on its own thread, because writing
+    /// to standard error can block.
     pub(crate) fn with_observer(mut self) -> Result<Self, Failure> {
         if Arc::ptr_eq(&self.observer, &no_observer_set()) {
-            let (logger, outages) = (self.logger.clone(), Mutex::<Outages>::default());
+            let logger = self.logger.clone();
+            let outages = Mutex::<Outages>::default();
             let log = move |line: &LogLine<'_>| match lock(&outages).level(line.event, line.left_out) {
                 Level::Error => slog::error!(logger, "{}", line),
                 Level::Warn => slog::warn!(logger, "{}", line),
@@ -35,7 +36,8 @@ impl Config {
 struct Outages(BTreeSet<MemberId>);
 
 impl Outages {
-    /// Lowers the level of what routine operations cause. If such an event is repeated, a minute later, it is a warning.
+    /// Returns the level at which to log an event. An event that routine operations cause is only informational. If the event is
+    /// repeated a minute later, it is a warning.
     fn level(&mut self, event: &Event, repetitions: u64) -> Level {
         let is_routine = match event {
             Event::PeerActive { peer } => {
@@ -47,15 +49,15 @@ impl Outages {
             {
                 false
             }
-            // It restarts, or a member with an empty disk is taking its place.
+            // The peer may be restarting, or a member with an empty disk may be taking its place.
             Event::PeerUnreachable { peer, .. } => {
-                // Removed peers never become active.
+                // Removed peers never become active again, so the set needs a bound.
                 if self.0.len() > MEMBERS_MAX {
                     self.0.clear();
                 }
                 self.0.insert(*peer)
             }
-            // They are for the member that this one replaces.
+            // The rejected messages are addressed to the member that this one replaces.
             Event::Rejected { reason: RejectReason::Implausible(Implausible::To), .. } => repetitions == 0,
             // A follower that is distant or catches up is slow too, and `Member::ended` reports a removal.
             Event::FollowerSlow { .. } | Event::MemberRemoved { .. } => true,
@@ -94,7 +96,9 @@ mod tests {
         ] {
             assert_eq!(outages.level(&event, repetitions), level, "{event}");
         }
-        (0..1_000).for_each(|peer| _ = outages.level(&unreachable(peer, DialError::Timeout), 0));
+        for peer in 0..1_000 {
+            outages.level(&unreachable(peer, DialError::Timeout), 0);
+        }
         assert!(outages.0.len() <= MEMBERS_MAX + 1);
     }
 }

@@ -18,15 +18,16 @@ use crate::system::host::random_id;
 use crate::system::start_control::StartControl;
 use crate::{Config, Failure, Layout, Member, Sharded, Shards, Starting, StateMachine, Status};
 
-/// A partition takes two of a transport's 64 faults for each member on the other side, and twice as many while it changes.
+/// The most members in a local cluster. A partition takes two of a transport's 64 faults for each member on the other side, and
+/// twice as many while the partition changes.
 const COUNT_MAX: usize = 9;
 
-/// The ports of a cluster follow one of so many from `PORT_MIN` on. All have five digits, so the URLs sort like the members,
-/// and are below those that Linux gives to connections.
+/// A cluster has consecutive ports, which begin at one of `PORT_CHOICES` ports from `PORT_MIN` on. All these ports have five
+/// digits, so the URLs sort like the members' numbers, and all are below Linux's ephemeral ports.
 const PORT_MIN: u16 = 10_000;
 const PORT_CHOICES: u16 = 20_000;
 
-/// So many random addresses are tried.
+/// The most random addresses that are tried.
 const ADDRESS_TRIES_MAX: usize = 16;
 
 /// How long [`LocalCluster::leader`] waits.
@@ -60,16 +61,16 @@ pub struct LocalCluster<S: StateMachine, M = Member<S>> {
     nodes: Vec<LocalNode<M>>,
     /// The mutex only makes the cluster `Sync`.
     prepare: Mutex<Box<Prepare<M>>>,
-    /// Instead of a bound on `M`, which would have to be public.
+    /// Converts a member to the private trait. A trait bound on `M` would have to be public.
     as_local: fn(&M) -> &dyn LocalMember,
     /// The members on one side of the partition.
     separated: Vec<usize>,
-    // Dropped after the members.
+    // This field comes after `nodes`, so that the directories are deleted after the members are dropped.
     site: Site,
     state: PhantomData<fn() -> S>,
 }
 
-/// Gets the data directory before each start of a member.
+/// A function that gets the data directory before each start of a member, and returns the function that opens the member.
 type Prepare<M> = dyn FnMut(PathBuf) -> Open<M> + Send;
 type Open<M> = Box<dyn FnOnce(Config, &StartControl) -> Result<M, Failure> + Send>;
 
@@ -80,6 +81,13 @@ struct LocalNode<M> {
     /// The faults that make the partition.
     faults: Vec<InjectionId>,
     crash_point: CrashPoint,
+}
+
+/// A member that is configured, but not started yet.
+struct PreparedNode<M> {
+    config: Config,
+    open: Open<M>,
+    control: Arc<StartControl>,
 }
 
 impl<S: StateMachine> LocalCluster<S> {
@@ -94,8 +102,9 @@ impl<S: StateMachine> LocalCluster<S> {
         Self::start_with(count, |_, _| (), state)
     }
 
-    /// Like [`LocalCluster::start`], with other settings. `configure` gets the number and the default settings of each member,
-    /// and must leave `url`, `listen` and `members` as they are. [Read replicas](Config::votes) need at least two voters.
+    /// Starts a cluster like [`LocalCluster::start`], with other settings. `configure` gets the number and the default settings
+    /// of each member, and must leave `url`, `listen` and `members` as they are. [Read replicas](Config::votes) need at least two
+    /// voters.
     ///
     /// # Errors
     /// As [`Member::open`].
@@ -112,8 +121,8 @@ impl<S: StateMachine> LocalCluster<S> {
 }
 
 impl<S: Sharded> LocalCluster<S, Shards<S>> {
-    /// Starts 1 to 9 members with shards, and returns when all have joined. `configure` is as in [`LocalCluster::start_with`], and
-    /// `new` as in [`Shards::open`], for all members.
+    /// Starts 1 to 9 members with shards, and returns when all have joined. `configure` is as in [`LocalCluster::start_with`],
+    /// and `new` as in [`Shards::open`], for all members.
     ///
     /// ```
     /// # use raftring_member::{Layout, LocalCluster, Sharded};
@@ -142,7 +151,8 @@ impl<S: Sharded> LocalCluster<S, Shards<S>> {
         })
     }
 
-    /// Like [`LocalCluster::leader`], for one shard. After a start or a partition, members transfer leaderships until each has its share.
+    /// Waits for the leader of one shard like [`LocalCluster::leader`], and returns the number of its member. After a start or a
+    /// partition, members transfer leaderships until each member has its share.
     ///
     /// # Panics
     /// As [`LocalCluster::leader`], and if there is no such shard.
@@ -176,18 +186,20 @@ impl<S: StateMachine, M> LocalCluster<S, M> {
             let config = Config::new("local", url, &site.urls[..count]);
             let config = configured(config, |config| configure(at, config))?;
             fs_err::create_dir(site.dir(at))?;
-            prepared.push((config, prepare(site.dir(at)), Arc::new(StartControl::local())));
+            let open = prepare(site.dir(at));
+            prepared.push(PreparedNode { config, open, control: Arc::new(StartControl::local()) });
         }
         // Read replicas join the cluster of the voters.
-        let voters = prepared.iter().filter(|(config, ..)| config.votes);
-        let voters: Vec<_> = voters.map(|(config, ..)| config.url.clone()).collect();
-        prepared.iter_mut().for_each(|(config, ..)| config.members.clone_from(&voters));
-        let (starts, rest): (Vec<Starting<S, M>>, Vec<_>) = (prepared.into_iter())
-            .map(|(config, open, control)| {
-                let own = config.clone();
-                (Starting::run(Arc::clone(&control), |control| open(own, control)), (config, control))
-            })
-            .unzip();
+        let voters = prepared.iter().filter(|node| node.config.votes);
+        let voters: Vec<_> = voters.map(|node| node.config.url.clone()).collect();
+        let mut starts: Vec<Starting<S, M>> = Vec::new();
+        let mut settings = Vec::new();
+        for PreparedNode { mut config, open, control } in prepared {
+            config.members.clone_from(&voters);
+            let own = config.clone();
+            starts.push(Starting::run(Arc::clone(&control), |control| open(own, control)));
+            settings.push((config, control));
+        }
         let members = wait_for_all(starts)?;
         let mut cluster = Self {
             nodes: Vec::new(),
@@ -197,20 +209,21 @@ impl<S: StateMachine, M> LocalCluster<S, M> {
             site,
             state: PhantomData,
         };
-        cluster.nodes = (members.into_iter().zip(rest).enumerate())
-            .map(|(at, (member, (config, control)))| cluster.node(at, config, member, control))
-            .collect();
+        for (at, (member, (config, control))) in members.into_iter().zip(settings).enumerate() {
+            let node = cluster.node(at, config, member, control);
+            cluster.nodes.push(node);
+        }
         Ok(cluster)
     }
 
-    /// Returns a member. A stopped one refuses calls, and so do clones from before a restart.
+    /// Returns the member with this number. A stopped member refuses calls, and so do clones from before a restart.
     #[track_caller]
     pub fn member(&self, at: usize) -> &M {
         &self.nodes[at].member
     }
 
-    /// Waits until a majority of the voters runs on one side of the partition and follows one leader. Returns its number.
-    /// With shards it is the leader of the root group: see [`LocalCluster::leader_of`].
+    /// Waits until a majority of the voters runs on one side of the partition and follows one leader. Returns the leader's
+    /// number. With shards that is the leader of the root group: see [`LocalCluster::leader_of`].
     ///
     /// # Panics
     /// If that has not happened after two minutes.
@@ -219,7 +232,7 @@ impl<S: StateMachine, M> LocalCluster<S, M> {
         self.wait_for_leader(|at| self.local(at).status())
     }
 
-    /// Calls [`Member::stop`], and waits for it.
+    /// Stops a member with [`Member::stop`], and waits until it has stopped.
     ///
     /// # Errors
     /// If the member has failed, now or before.
@@ -228,8 +241,8 @@ impl<S: StateMachine, M> LocalCluster<S, M> {
         self.local(at).stop().wait()
     }
 
-    /// Stops the member if it runs, and starts it with the same data directory and a new state. It stays on its side of the
-    /// partition.
+    /// Stops the member if it runs, and starts it with the same data directory and a new state. The member stays on its side of
+    /// the partition.
     ///
     /// # Errors
     /// As [`Member::open`].
@@ -238,37 +251,38 @@ impl<S: StateMachine, M> LocalCluster<S, M> {
         // A test may restart a member after its failure.
         let _ = self.stop(at);
         self.nodes[at] = self.open(at, self.nodes[at].config.clone())?;
-        // Until here the faults of the members on the other side have kept it apart.
+        // Until here, only the faults at the members on the other side have kept the new transport in the partition.
         self.inject_partition();
         Ok(())
     }
 
-    /// Cuts the power of a member, between two calls of its state machine. It finishes no call and transfers no leadership, and what
-    /// the state's `Drop` does to the data directory is undone. [`LocalCluster::restart`] starts it again. A stopped member stays
-    /// as it is.
+    /// Cuts the power of a member, between two calls of its state machine. The member finishes no call and transfers no
+    /// leadership, and what the state's `Drop` does to the data directory is undone. [`LocalCluster::restart`] starts the member
+    /// again. A stopped member stays as it is.
     ///
     /// If none of the state's changes to its files since the start of the member was synced, they are all lost, and this returns
     /// `true`. So to test [`StateMachine::sync_applied`], write several times [`Config::log_bytes`] (at least 1 KiB), crash and
-    /// restart: if it has not synced, the restart fails with [`Failure::Damaged`].
+    /// restart: if the state has not synced, the restart fails with [`Failure::Damaged`].
     ///
     /// Otherwise the files stay as after `kill -9`. So a crash loses nothing, and a wrong `sync_applied` passes:
     ///
     /// - once any change was synced: also by the database itself, or by the kernel, which does that after about 30 s;
-    /// - if a file was removed or truncated, or other threads write, or the state machine's thread writes to other files. It writes
-    ///   snapshots unless the state has a [`copy`](StateMachine::copy) or a [`frozen_view`](StateMachine::frozen_view);
+    /// - if a file was removed or truncated, or other threads write, or the state machine's thread writes to other files.
+    ///   That thread writes snapshots unless the state has a [`copy`](StateMachine::copy) or a
+    ///   [`frozen_view`](StateMachine::frozen_view);
     /// - on tmpfs (set `TMPDIR`), and on a kernel without `/proc/thread-self/io`.
     ///
-    /// No page is torn, and files outside the data directory are not touched. The proof that nothing was synced counts the pages that
-    /// the state machine's thread has dirtied. It can be wrong only if every synced page was changed again, and other threads have
-    /// left exactly as many pages dirty in the data directory.
+    /// No page is torn, and files outside the data directory are not touched. The proof that nothing was synced counts the pages
+    /// that the state machine's thread has dirtied. It can be wrong only if every synced page was changed again, and other
+    /// threads have left exactly as many pages dirty in the data directory.
     ///
-    /// **With shards it loses nothing, and returns `false`.** The member applies no further write and transfers no leadership, and closes
-    /// its port within a heartbeat. Calls of the state machines that have begun run to their end. Then the states are dropped, and
-    /// what their `Drop` does to their files stays.
+    /// **With shards a crash loses nothing, and this returns `false`.** The member applies no further write and transfers no
+    /// leadership, and closes its port within a heartbeat. Calls of the state machines that have begun run to their end. Then the
+    /// states are dropped, and what their `Drop` does to their files stays.
     ///
     /// # Errors
-    /// If the state's files cannot be copied: they have more than 256 MiB, or other threads change them without a pause. The member
-    /// has stopped then, too.
+    /// If the state's files cannot be copied: they have more than 256 MiB, or other threads change them without a pause. The
+    /// member has stopped then, too.
     #[track_caller]
     pub fn crash(&mut self, at: usize) -> Result<bool, Failure> {
         let node = &self.nodes[at];
@@ -277,8 +291,9 @@ impl<S: StateMachine, M> LocalCluster<S, M> {
 
     /// Stops a member without a leadership transfer, and empties its data directory, like the loss of its disk.
     ///
-    /// [`LocalCluster::restart`] then joins it as a new member. That needs a majority without it, and [`Member::allow`] with
-    /// [`Config::require_allow`]. A partition holds for it once it has joined. The member of a cluster of one bootstraps a new cluster.
+    /// [`LocalCluster::restart`] then joins it as a new member. That needs a majority without this member, and with
+    /// [`Config::require_allow`] a call of [`Member::allow`]. A partition applies to the new member once it has joined. The only
+    /// member of a cluster bootstraps a new cluster instead.
     ///
     /// # Errors
     /// If the directory cannot be emptied.
@@ -291,12 +306,12 @@ impl<S: StateMachine, M> LocalCluster<S, M> {
 
     /// Starts one more member, and returns its number when it has joined. A cluster has at most 9, with the removed ones.
     ///
-    /// `configure` gets the settings of member 0 as those of a voter at the new URL, and must leave `url`, `listen` and `members`
-    /// as they are. The member is [allowed](Member::allow) if the cluster requires that. The member of a cluster of one is
-    /// restarted first, to list the new one. A partition holds for the new member once it has joined.
+    /// `configure` gets the settings of member 0, changed to a voter at the new URL, and must leave `url`, `listen` and `members`
+    /// as they are. The member is [allowed](Member::allow) if the cluster requires that. If the cluster has only one member, that
+    /// member is restarted first, to list the new one. A partition applies to the new member once it has joined.
     ///
-    /// With [`Layout::spread`] it is in the [zone](Config::zone) of member 0 unless `configure` names another. Its replicas arrive after
-    /// this call: wait until its [`moves_left`](crate::ShardHealth::moves_left) is 0.
+    /// With [`Layout::spread`] the new member is in the [zone](Config::zone) of member 0 unless `configure` names another. Its
+    /// replicas arrive after this call: wait until its [`moves_left`](crate::ShardHealth::moves_left) is 0.
     ///
     /// # Errors
     /// As [`Member::open`].
@@ -308,11 +323,14 @@ impl<S: StateMachine, M> LocalCluster<S, M> {
         let at = self.nodes.len();
         check_count(at + 1)?;
         let mut config = self.nodes[0].config.clone();
-        (config.url, config.members) = (self.site.urls[at].clone(), self.site.urls[..=at].to_vec());
+        config.url = self.site.urls[at].clone();
+        config.members = self.site.urls[..=at].to_vec();
         config.votes = true;
         let config = configured(config, configure)?;
         config.clone().checked()?;
-        self.nodes.iter_mut().for_each(|node| node.config.members.clone_from(&config.members));
+        for node in &mut self.nodes {
+            node.config.members.clone_from(&config.members);
+        }
         if at == 1 {
             self.restart(0)?;
         }
@@ -321,14 +339,14 @@ impl<S: StateMachine, M> LocalCluster<S, M> {
             let allowed = self.local(leader).allow(&config.url).wait();
             allowed.map_err(|error| Failure::NotJoined(format!("`allow` has failed: {error}")))?;
         }
-        // An earlier call may have failed.
+        // An earlier call may have failed, and left files there.
         self.site.empty_dir(at)?;
         self.nodes.push(self.open(at, config)?);
         self.inject_partition();
         Ok(at)
     }
 
-    /// Separates these members from all others, instead of an earlier partition. No raft message, forwarded write or snapshot
+    /// Separates these members from all others, in place of any earlier partition. No Raft message, forwarded write or snapshot
     /// passes in either direction, except for the rest of a snapshot that is being sent.
     #[track_caller]
     pub fn partition(&mut self, members: &[usize]) {
@@ -363,23 +381,27 @@ impl<S: StateMachine, M> LocalCluster<S, M> {
         self.separated.contains(&one) != self.separated.contains(&other)
     }
 
-    /// The new faults begin before the old ones end, so that nothing passes between members that stay apart.
+    /// Injects the faults of the current partition. The new faults begin before the old ones end, so that nothing passes between
+    /// members that stay apart.
     fn inject_partition(&mut self) {
         for at in 0..self.nodes.len() {
             let transport = self.local(at).transport().clone();
-            let others = (0..self.nodes.len()).filter(|other| self.is_apart(at, *other));
-            // `Cut` takes effect at once, and only `Disconnect` refuses snapshots.
-            let faults = (others.map(|other| self.local(other).transport().id()))
-                .flat_map(|id| [Fault::Cut, Fault::Disconnect].map(|fault| Injection::new(fault).peer(id)))
-                .map(|fault| transport.inject(fault).expect("the test has injected at most 32 other faults"))
-                .collect();
+            let mut faults = Vec::new();
+            for other in (0..self.nodes.len()).filter(|other| self.is_apart(at, *other)) {
+                let peer = self.local(other).transport().id();
+                // `Cut` takes effect at once, and only `Disconnect` refuses snapshots.
+                for fault in [Fault::Cut, Fault::Disconnect] {
+                    let injected = transport.inject(Injection::new(fault).peer(peer));
+                    faults.push(injected.expect("the test has injected at most 32 other faults"));
+                }
+            }
             for former in std::mem::replace(&mut self.nodes[at].faults, faults) {
                 transport.mend(former);
             }
         }
     }
 
-    /// `status_at` returns what a member knows of the group.
+    /// Waits until a majority follows one leader. `status_at` returns what a member knows of the group.
     #[track_caller]
     fn wait_for_leader(&self, status_at: impl Fn(usize) -> Status) -> usize {
         let deadline = Instant::now() + LEADER_WAIT_MAX;
@@ -416,7 +438,8 @@ fn check_count(count: usize) -> Result<(), Failure> {
 }
 
 fn configured(mut config: Config, configure: impl FnOnce(&mut Config)) -> Result<Config, Failure> {
-    let (url, members) = (config.url.clone(), config.members.clone());
+    let url = config.url.clone();
+    let members = config.members.clone();
     configure(&mut config);
     if config.url == url && config.members == members && config.listen.is_none() {
         return Ok(config);
@@ -425,7 +448,7 @@ fn configured(mut config: Config, configure: impl FnOnce(&mut Config)) -> Result
     Err(Failure::Config { setting: "url", advice })
 }
 
-/// Returns at the first failure, because the other members would wait for the failed one.
+/// Waits until all members have started. Returns at the first failure, because the other members would wait for the failed one.
 fn wait_for_all<S: StateMachine, M: Send + 'static>(
     mut starts: Vec<Starting<S, M>>,
 ) -> Result<Vec<M>, Failure> {
@@ -439,15 +462,21 @@ fn wait_for_all<S: StateMachine, M: Send + 'static>(
         if members.iter().all(Option::is_some) { Poll::Ready(Ok(())) } else { Poll::Pending }
     }));
     let released: Vec<_> = starts.into_iter().map(Starting::cancel).collect();
-    released.into_iter().for_each(|released| _ = released.wait());
+    for released in released {
+        let _ = released.wait();
+    }
     outcome.map(|()| members.into_iter().flatten().collect())
 }
 
 impl<S: StateMachine, M> Drop for LocalCluster<S, M> {
-    /// A regular stop would transfer the leadership to members that stop, too.
+    /// Cancels all members first, because a regular stop would transfer the leadership to members that stop, too.
     fn drop(&mut self) {
-        self.nodes.iter().for_each(|node| node.control.cancel());
-        (0..self.nodes.len()).for_each(|at| _ = self.stop(at));
+        for node in &self.nodes {
+            node.control.cancel();
+        }
+        for at in 0..self.nodes.len() {
+            let _ = self.stop(at);
+        }
     }
 }
 
@@ -462,7 +491,7 @@ impl<S: StateMachine, M> fmt::Debug for LocalCluster<S, M> {
 struct Site {
     urls: Vec<String>,
     root: PathBuf,
-    /// Keeps other clusters from this address, also while members are stopped.
+    /// A listener that keeps other clusters from using this address, also while members are stopped.
     _reservation: TcpListener,
 }
 
@@ -499,7 +528,8 @@ impl Drop for Site {
     }
 }
 
-/// Tries a random loopback address. The port follows from the address, so two clusters with one address want the same port.
+/// Tries to reserve a random loopback address, and returns the members' URLs. The reserved port follows from the address, so two
+/// clusters that pick the same address collide.
 fn reserve_addresses() -> io::Result<(TcpListener, Vec<String>)> {
     let [a, b, c, ..] = random_id().to_le_bytes();
     let host = Ipv4Addr::new(127, a.clamp(1, 127), b, c);

@@ -13,10 +13,10 @@ use crate::error::lock;
 use crate::system::start_control::StartControl;
 use crate::{Error, Failure, Member, Pending, Refusal, Sharded, Shards, StateMachine, Status};
 
-/// Between two looks for a leader, or for room among a member's calls.
+/// The pause between two checks for a leader, or for room among a member's calls.
 pub(super) const POLL: Duration = Duration::from_millis(5);
 
-/// What a crash can go back to. The thread of the state machine sets it, unless the files cannot be copied.
+/// The files that a crash can go back to. The state machine's thread sets them, unless the files cannot be copied.
 pub(super) type CrashPoint = Arc<Mutex<Option<Synced>>>;
 
 pub(super) trait LocalMember: Debug {
@@ -26,10 +26,10 @@ pub(super) trait LocalMember: Debug {
     fn stop(&self) -> Pending<(), Failure>;
     fn ended(&self) -> Pending<(), Failure>;
 
-    /// Call it right after the start.
+    /// Copies the state machine's files for a later crash. Call this right after the start.
     fn crash_point(&self, dir: PathBuf) -> CrashPoint;
 
-    /// As [`LocalCluster::crash`](crate::LocalCluster::crash).
+    /// Cuts the member's power: see [`LocalCluster::crash`](crate::LocalCluster::crash).
     fn crash(&self, control: &Arc<StartControl>, point: &CrashPoint, dir: &Path) -> Result<bool, Failure>;
 }
 
@@ -57,14 +57,16 @@ impl<S: StateMachine> LocalMember for Member<S> {
     fn crash_point(&self, dir: PathBuf) -> CrashPoint {
         let point = CrashPoint::default();
         let slot = Arc::clone(&point);
-        // Later calls come after it, and a test may hold the state machine up meanwhile.
+        // The read is not awaited: later calls are queued after it anyway, and a test may block the state machine meanwhile.
         drop(self.read_stale(move |_| *lock(&slot) = Synced::take(&dir).ok()));
         point
     }
 
     fn crash(&self, control: &Arc<StartControl>, point: &CrashPoint, dir: &Path) -> Result<bool, Failure> {
         let cut = loop {
-            let (control, point, dir) = (Arc::clone(control), Arc::clone(point), dir.to_owned());
+            let control = Arc::clone(control);
+            let point = Arc::clone(point);
+            let dir = dir.to_owned();
             let cut = self.read_stale(move |_| {
                 control.cancel();
                 Image::after_power_cut(&dir, lock(&point).take())
@@ -104,7 +106,7 @@ impl<S: Sharded> LocalMember for Shards<S> {
         self.ended()
     }
 
-    /// There is none: the proof that nothing was synced needs a state machine with its own thread.
+    /// Shards have no crash point: the proof that nothing was synced needs a state machine with its own thread.
     fn crash_point(&self, _: PathBuf) -> CrashPoint {
         CrashPoint::default()
     }

@@ -33,8 +33,8 @@ impl Config {
     /// | `raftring_member::raft` | raft-rs: elections and membership changes |
     /// | `raftring` | the transport, with the raft ids `member` and `peer`. Repetitions are logged once a minute |
     ///
-    /// The subscriber is called on the member's threads. If its output can block, as a pipe does that is not read, give it a
-    /// non-blocking writer.
+    /// The subscriber is called on the member's threads. If its output can block, for example on a pipe that is not read, give
+    /// the subscriber a non-blocking writer.
     #[must_use]
     pub fn log_to_tracing(mut self) -> Self {
         let url = self.url.clone();
@@ -52,12 +52,14 @@ fn log_transport(url: &str, line: &LogLine<'_>) {
         raftring::Level::Info => Level::INFO,
         raftring::Level::Debug => Level::DEBUG,
     };
-    let (member, peer) = (line.transport.member, line.event.peer().map(display));
+    let member = line.transport.member;
+    let peer = line.event.peer().map(display);
     let left_out = (line.left_out > 0).then_some(line.left_out);
     event!("raftring", level, %url, %member, peer, left_out, "{}", line.event);
 }
 
-/// The drain of `tracing-slog` cannot add the URL, and gives all events the target `slog`.
+/// A drain from `slog` to `tracing`. The drain of the crate `tracing-slog` cannot add the URL, and gives all events the target
+/// `slog`.
 struct ToTracing {
     url: String,
 }
@@ -85,7 +87,8 @@ impl Drain for ToTracing {
     }
 }
 
-/// The message of a record, and its keys and values: the fields of a `tracing` event must be known at compile time.
+/// Formats the message of a record with its keys and values. They cannot become fields, because the fields of a `tracing` event
+/// must be known at compile time.
 struct Line<'a>(&'a Record<'a>);
 
 impl fmt::Display for Line<'_> {

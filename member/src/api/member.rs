@@ -26,14 +26,15 @@ use crate::{
 pub struct Member<S: StateMachine>(pub(crate) Arc<Running<S>>);
 
 impl<S: StateMachine> Member<S> {
-    /// Starts the member whose files are in `directory`. With an empty data directory it bootstraps a cluster if all members of its list
-    /// are new, and joins theirs otherwise.
+    /// Starts the member whose files are in `dir`. With an empty data directory the member bootstraps a cluster if all members of
+    /// its list are new, and joins their cluster otherwise.
     ///
-    /// `state` counts only at the member that bootstraps the cluster, which is the initial member with the lowest URL. At
-    /// all other members a snapshot replaces it, with a warning if it differs from the cluster's initial state.
+    /// `state` is the initial state only at the member that bootstraps the cluster, which is the initial member with the lowest
+    /// URL. At all other members a snapshot replaces `state`, with a warning if it differs from the cluster's initial state.
     ///
-    /// Blocks until this member votes, which needs its state machine to catch up, and in a new cluster until all initial members do. So start those at the same time,
-    /// and in async code use [`Member::start`]. A member that voted before waits for no other.
+    /// Blocks until this member votes, which needs its state machine to catch up. In a new cluster the call also waits until all
+    /// initial members vote, so start those at the same time. In async code use [`Member::start`]. A member that has voted before
+    /// waits for no other member.
     ///
     /// # Errors
     /// If a setting, the directory or the URL cannot be used, or after two minutes without progress.
@@ -41,8 +42,9 @@ impl<S: StateMachine> Member<S> {
         Self::open_with(dir, config, |_| Ok(state))
     }
 
-    /// Like [`Member::open`], for a state machine with files in the data directory. `open` gets that directory when it exists and is
-    /// locked, and the lock is held until the state is dropped. So a second process never touches the files.
+    /// Starts a member like [`Member::open`], for a state machine with files in the data directory. `open` gets that directory
+    /// once it exists and is locked, and the lock is held until the state is dropped. So a second process never touches the
+    /// files.
     ///
     /// # Errors
     /// As [`Member::open`]. An error of `open` becomes [`Failure::Open`], and its panic [`Failure::Panicked`].
@@ -54,20 +56,20 @@ impl<S: StateMachine> Member<S> {
         Self::open_controlled(dir.as_ref(), config, open, &StartControl::default())
     }
 
-    /// Applies a write at all members, once. The answer comes when a majority has persisted the write, and this member has applied it.
-    /// Writes at one member are applied in the order of the calls.
+    /// Applies a write at all members, once. The answer comes when a majority has persisted the write, and this member has
+    /// applied it. Writes at one member are applied in the order of the calls.
     pub fn write(&self, data: impl Into<Vec<u8>>) -> Pending<S::Answer> {
         self.propose(Command::new(Kind::Write, arena::keep(data.into())), None, Caller::Write)
     }
 
-    /// A linearizable read: the state has all writes that any member has answered before this call. `read` runs on the thread of the
-    /// state machine, so writes wait for it.
+    /// Reads the state linearizably: the state has all writes that any member has answered before this call. `read` runs on the
+    /// thread of the state machine, so writes wait for it.
     pub fn read<R: Send + 'static>(&self, read: impl FnOnce(&S) -> R + Send + 'static) -> Pending<R> {
         self.ask(|reply| Input::Read(Reader::State(answering(reply, read))))
     }
 
-    /// Reads this member's state without asking any other member, so it also works without a majority. The state has the writes that this
-    /// member has answered since it started, but **may lack any others**, however old.
+    /// Reads this member's state without asking any other member, so it also works without a majority. The state has the writes
+    /// that this member has answered since it started, but **may lack any others**, however old.
     pub fn read_stale<R: Send + 'static>(&self, read: impl FnOnce(&S) -> R + Send + 'static) -> Pending<R> {
         self.ask(|reply| Input::StaleRead(answering(reply, read)))
     }
@@ -77,8 +79,8 @@ impl<S: StateMachine> Member<S> {
         self.propose(Command::new(Kind::NewClient, ""), None, Caller::NewClient)
     }
 
-    /// A write that can be repeated, at any member, after [`Error::Unknown`] or a crash. It is applied once; a repetition
-    /// then returns [`Error::AppliedBefore`].
+    /// Makes a write that can be repeated, at any member, after [`Error::Unknown`] or a crash. The write is applied once; a
+    /// repetition then returns [`Error::AppliedBefore`].
     ///
     /// A client makes one write at a time, and gives each a higher `number`, beginning with 1.
     pub fn write_once(&self, client: ClientId, number: u64, data: impl Into<Vec<u8>>) -> Pending<S::Answer> {
@@ -88,7 +90,8 @@ impl<S: StateMachine> Member<S> {
     }
 
     /// Waits, without a timeout, until this member leads and has applied all writes of earlier terms. Returns the term, for
-    /// [`Member::write_in`] and [`Member::deposed`]. It fails when the member stops, and not because other calls overload it.
+    /// [`Member::write_in`] and [`Member::deposed`]. The call fails when the member stops, but not because other calls overload
+    /// the member.
     ///
     /// ```no_run
     /// # async fn job(member: raftring_member::Member<impl raftring_member::StateMachine>, next_second: impl AsyncFn()) {
@@ -106,31 +109,33 @@ impl<S: StateMachine> Member<S> {
         self.0.wait_for(Wait::Leading)
     }
 
-    /// Waits, without a timeout, until this member does not lead in `term`. It fails when the member stops, which ends its leadership, too.
+    /// Waits, without a timeout, until this member does not lead in `term`. The call fails when the member stops, which ends its
+    /// leadership, too.
     ///
     /// A leader that is cut off or paused learns late that it was deposed. Only [`Member::write_in`] is safe against that.
     pub fn deposed(&self, term: u64) -> Pending<()> {
         self.0.wait_for(|reply| Wait::Deposed(term, reply))
     }
 
-    /// A fenced write: it is applied with this [`Entry::term`](crate::Entry::term), or never. After an election it is refused with
-    /// [`Refusal::Deposed`], where [`Member::write`] would go to the next leader.
+    /// Makes a fenced write, which is applied with this [`Entry::term`](crate::Entry::term) or never. After an election the write
+    /// is refused with [`Refusal::Deposed`], whereas [`Member::write`] would go to the next leader.
     pub fn write_in(&self, term: u64, data: impl Into<Vec<u8>>) -> Pending<S::Answer> {
         self.propose(Command::new(Kind::Write, arena::keep(data.into())), Some(term), Caller::Write)
     }
 
     /// Makes the voter at this URL the leader. Writes wait meanwhile, usually for a few round trips.
     ///
-    /// The transfer begins only when that voter responds, keeps up and is not stopping. If that is not so within [`Config::timeout`],
-    /// the call is refused with [`Refusal::CannotLead`].
+    /// The transfer begins only when that voter responds, keeps up and is not stopping. If that does not happen within
+    /// [`Config::timeout`], the call is refused with [`Refusal::CannotLead`].
     pub fn transfer_leadership(&self, url: &str) -> Pending<()> {
         self.call_about(url::normalize(url), Input::Transfer)
     }
 
     /// Takes a snapshot with all writes that any member has answered before this call, and returns it as a backup for
-    /// [`restore`](crate::restore). Like a read, it needs a majority. Like any snapshot, it holds up this member's calls unless the state
-    /// machine has a [`copy`](StateMachine::copy) or a [`frozen_view`](StateMachine::frozen_view). If the snapshot fails, for example for
-    /// lack of room, the call is refused with [`Refusal::Snapshot`], and the member serves on.
+    /// [`restore`](crate::restore). Like a read, the call needs a majority. Like any snapshot, it delays this member's other
+    /// calls unless the state machine has a [`copy`](StateMachine::copy) or a [`frozen_view`](StateMachine::frozen_view). If the
+    /// snapshot fails, for example for lack of disk space, the call is refused with [`Refusal::Snapshot`], and the member keeps
+    /// serving.
     ///
     /// ```no_run
     /// # fn job(member: raftring_member::Member<impl raftring_member::StateMachine>) -> Result<(), Box<dyn std::error::Error>> {
@@ -150,8 +155,8 @@ impl<S: StateMachine> Member<S> {
         })
     }
 
-    /// Removes the member at this URL, which need not run, and takes [`Member::allow`] back. That member stops with
-    /// [`Failure::Removed`].
+    /// Removes the member at this URL, which need not run, and revokes an earlier [`Member::allow`] of the URL. That member stops
+    /// with [`Failure::Removed`].
     ///
     /// The voters that remain, and that run and keep up, must be a majority. If they are not within five election
     /// timeouts (at least 5 s, at most [`Config::timeout`]), the call is refused with [`Refusal::NoMajorityWithout`],
@@ -163,23 +168,24 @@ impl<S: StateMachine> Member<S> {
         })
     }
 
-    /// Takes back the [pending](Status::leaving) removal of the member at this URL, if there is one.
+    /// Cancels the [pending](Status::leaving) removal of the member at this URL, if there is one.
     ///
-    /// It is refused with [`Refusal::Outdated`] while a voter of release 0.3.0 or earlier runs, which would not forget the removal.
-    /// Upgrade one that is down before it returns.
+    /// The call is refused with [`Refusal::Outdated`] while a voter of release 0.3.0 or earlier runs, which would not forget the
+    /// removal. If such a voter is down, upgrade it before it returns.
     pub fn cancel_removal(&self, url: &str) -> Pending<()> {
         self.call_about(url::normalize(url), |url, reply| {
             Input::ConfChange(ConfChangeRequest::Cancel, url, reply)
         })
     }
 
-    /// Lets the member at `old` restart at `new` with its data directory, so that it keeps its vote. It need not run now.
+    /// Changes a member's URL: lets the member at `old` restart at `new` with its data directory, so that it keeps its vote. That
+    /// member need not run now.
     ///
-    /// The move is [pending](Status::moving) until another member has reached it at `new`, and meanwhile it may run at either
-    /// URL. A further move replaces a pending one, and a move from `old` to `old` takes it back. Before a move to `https://`, give
-    /// all other members a [certificate](Config::tls).
+    /// The URL change is [pending](Status::moving) until another member has reached the member at `new`, and meanwhile the member
+    /// may run at either URL. A further URL change replaces a pending one, and a change from `old` to `old` cancels it. Before a
+    /// change to `https://`, give all other members a [certificate](Config::tls).
     ///
-    /// All members must run 0.4.0 or later, and after the first move none can go back.
+    /// All members must run 0.4.0 or later, and after the first URL change none can go back to an earlier release.
     pub fn move_member(&self, old: &str, new: &str) -> Pending<()> {
         match url::normalize_new(new) {
             Ok(new) => self.call_about(url::normalize(old), |old, reply| {
@@ -189,18 +195,21 @@ impl<S: StateMachine> Member<S> {
         }
     }
 
-    /// The members, their leader and their health. It never waits.
+    /// Returns the members, their leader and their health. The call never waits.
     pub fn status(&self) -> Status {
         Status::new(self.0.url(), self.0.view())
     }
 
-    /// Waits, without a timeout, until the leader, the term or the members differ from those in `seen`, and returns the status then.
-    /// Roles and pending changes of members count; indexes, `peers` and `can_lose_voter` do not. It needs no majority.
+    /// Waits, without a timeout, until the leader, the term or the members differ from those in `seen`, and returns the status
+    /// then. Roles and pending membership changes count; indexes, `peers` and `can_lose_voter` do not. The call needs no
+    /// majority.
     ///
-    /// If they differ already it returns at once, so a loop that passes the last answer is never left with an old one. Several changes
-    /// between two calls come as one. While this member hangs, for example on its disk, it reports none.
+    /// If the status differs already, the call returns at once, so a loop that passes the last answer is never left with an old
+    /// status. Several changes between two calls are reported as one. While this member hangs, for example on its disk, it
+    /// reports no change.
     ///
-    /// It fails when the member stops, and not because other calls overload it. Dropping the answer cancels the wait.
+    /// The call fails when the member stops, but not because other calls overload the member. Dropping the answer cancels the
+    /// wait.
     ///
     /// ```no_run
     /// # async fn job(member: raftring_member::Member<impl raftring_member::StateMachine>) {
@@ -215,21 +224,22 @@ impl<S: StateMachine> Member<S> {
         self.0.changed(seen)
     }
 
-    /// The transport: for its metrics, to reload certificates, and to inject faults in tests. Leave its peers to the member.
+    /// Returns the transport: for its metrics, to reload certificates, and to inject faults in tests. Do not change its peers,
+    /// which the member manages.
     pub fn transport(&self) -> &Transport {
         self.0.transport()
     }
 
-    /// Tells the cluster that this member will stop soon. Call it before you drain clients.
+    /// Announces to the cluster that this member will stop soon. Call this before you drain clients.
     ///
-    /// The member serves on. But until it is restarted it does not count for [`Status::can_lose_voter`] or a removal, and gets no
-    /// leadership transfer.
+    /// The member keeps serving. But until it is restarted it does not count for [`Status::can_lose_voter`] or a removal, and
+    /// gets no leadership transfer.
     pub fn announce_stop(&self) {
         self.0.announce_stop();
     }
 
-    /// Refuses new calls, finishes the others within [`Config::timeout`], transfers the leadership, cancels a snapshot, and stops this
-    /// member. Returns [`Member::ended`].
+    /// Refuses new calls, finishes the others within [`Config::timeout`], transfers the leadership, cancels a snapshot, and stops
+    /// this member. Returns [`Member::ended`].
     pub fn stop(&self) -> Pending<(), Failure> {
         self.0.stop();
         self.ended()

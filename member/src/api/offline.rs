@@ -31,13 +31,13 @@ pub fn inspect(dir: impl AsRef<Path>) -> Result<Inspected, Failure> {
     inspect_in(&without_part(Directory::lock_to_read(without_shards(dir.as_ref(), NO_RECOVERY)?)?)?)
 }
 
-/// Passes the entries in the log of a stopped member to `visit`, in order, until that breaks. It changes nothing, and holds
-/// only a part of the log in memory. The member cannot start meanwhile.
+/// Passes the entries in the log of a stopped member to `visit`, in order, until `visit` breaks. The call changes nothing, and
+/// holds only a part of the log in memory. The member cannot start meanwhile.
 ///
 /// # Errors
-/// If the directory is in use or empty, or its log is damaged. [`Failure::Layout`] for a member with shards and for each of its shards,
-/// whose latest entries are only in the journal. Its subdirectory `root` can be listed: it has the changes of members. So can a replica
-/// that was [set aside](read_set_aside), also while its member runs.
+/// If the directory is in use or empty, or its log is damaged. [`Failure::Layout`] for a member with shards and for each of its
+/// shards, whose latest entries are only in the journal. Such a member's subdirectory `root`, which has the membership changes,
+/// can be listed. So can a replica that was [set aside](read_set_aside), also while its member runs.
 pub fn read_log(
     dir: impl AsRef<Path>,
     visit: impl FnMut(LogEntry<'_>) -> ControlFlow<()>,
@@ -48,8 +48,9 @@ pub fn read_log(
 /// Returns the state of a replica that was [set aside](crate::ShardHealth::set_aside), to salvage writes that a
 /// [recovery](crate::Shard::recover) has lost. The member may run meanwhile.
 ///
-/// `open` gets the directory of the state's own files, like the function of [`Shards::open`](crate::Shards::open). The state then gets all writes in the replica's
-/// log, also those that were never acknowledged. A state with its own files stores them there, and nothing else in `dir` changes.
+/// `open` gets the directory of the state's own files, like the function of [`Shards::open`](crate::Shards::open). The state then
+/// gets all writes in the replica's log, also those that were never acknowledged. A state with its own files stores the writes
+/// there, and nothing else in `dir` changes.
 ///
 /// ```no_run
 /// # fn salvage<S: raftring_member::Sharded>(open_state: fn(u16, &std::path::Path) -> std::io::Result<S>) -> Result<(), raftring_member::Failure> {
@@ -58,7 +59,8 @@ pub fn read_log(
 /// ```
 ///
 /// # Errors
-/// If the directory is damaged, another reader has it, or `open` fails, and [`Failure::Layout`] if it is no replica that was set aside.
+/// If the directory is damaged, another reader has it, or `open` fails, and [`Failure::Layout`] if it is no replica that was set
+/// aside.
 pub fn read_set_aside<S: StateMachine>(
     dir: impl AsRef<Path>,
     open: impl FnOnce(&Path) -> io::Result<S>,
@@ -79,43 +81,46 @@ pub fn read_set_aside<S: StateMachine>(
 /// New files get their mode and their owner as in [`restore`].
 ///
 /// # Errors
-/// If the URL is invalid, or the directory is in use, empty or damaged. It has not been converted then. [`Failure::Layout`] if
-/// it has shards: [restore](restore) such a cluster, or [recover](crate::Shard::recover) single spread shards while it runs.
+/// If the URL is invalid, or the directory is in use, empty or damaged. The directory has not been converted then.
+/// [`Failure::Layout`] if the directory has shards: [restore](restore) such a cluster, or [recover](crate::Shard::recover) single
+/// spread shards while it runs.
 pub fn recover(dir: impl AsRef<Path>, url: &str) -> Result<Recovered, Failure> {
     let url = url::normalize_new(url).map_err(|advice| Failure::Config { setting: "url", advice })?;
     let dir = without_shards(dir.as_ref(), NO_RECOVERY)?;
     recover_in(&without_part(Directory::lock_to_prepare(dir)?)?, url, new_origin(), LOG_BYTES)
 }
 
-/// Prepares the data directory of one initial member of a new cluster from a [`Backup`](crate::Backup), and returns the backup's index.
+/// Prepares the data directory of one initial member of a new cluster from a [`Backup`](crate::Backup), and returns the backup's
+/// index.
 ///
-/// `config` is that member's, with the name of the cluster that was backed up. Then start all initial members as usual, the
-/// others with empty directories: they receive the state from this one. The URLs and the number of members may be new. Stop
+/// `config` has that member's settings, with the name of the cluster that was backed up. Then start all initial members as usual,
+/// the others with empty directories: they receive the state from this one. The URLs and the number of members may be new. Stop
 /// the old cluster first if it has any of the same URLs.
 ///
 /// For [`Shards`](crate::Shards), `backup` is the backups of all shards, one after another in any order, and the highest index is
 /// returned. The new cluster has as many shards.
 ///
-/// Times and clients go on from the backup. Indexes and terms [jump](crate::INDEX_GAP_MIN) beyond all that an earlier cluster has given
-/// out, if this machine's clock is right. The cluster gets a new id, so members of the old one are refused.
+/// Times and clients continue from the backup. Indexes and terms [jump](crate::INDEX_GAP_MIN) beyond all that an earlier cluster
+/// has given out, if this machine's clock is right. The cluster gets a new id, so members of the old cluster are refused.
 ///
-/// The files have mode 0600, and a directory that this call creates has 0700. If root calls it, the files belong to the
+/// The files have mode 0600, and a directory that this call creates has 0700. If root makes the call, the files belong to the
 /// owner of the directory.
 ///
 /// # Errors
 /// [`Failure::NotEmpty`] if the directory has a member, [`Failure::OtherCluster`] for the backup of another cluster, and
-/// [`Failure::Backup`] unless `backup` is a whole backup. The call can be repeated. Until it has succeeded, a start in this directory
-/// fails with [`Failure::Unrestored`].
+/// [`Failure::Backup`] unless `backup` is a whole backup. The call can be repeated. Until it has succeeded, a start in this
+/// directory fails with [`Failure::Unrestored`].
 pub fn restore(dir: impl AsRef<Path>, config: &Config, backup: impl Read) -> Result<u64, Failure> {
     let (dir, config) = prepare(dir.as_ref(), config)?;
     restore_in(&dir, &config, new_origin(), backup)
 }
 
-/// Like [`restore`] for [spread shards](crate::Layout::spread) that no machine can hold. Call it at **every** initial member, each with the
-/// same URLs in `config.members`, and then start them all. Returns the shards that this member has got.
+/// Restores one member's part of a backup like [`restore`], for [spread shards](crate::Layout::spread) that no single machine can
+/// hold. Call this at **every** initial member, each with the same URLs in `config.members`, and then start them all. Returns the
+/// shards that this member has got.
 ///
-/// These are the shards whose number modulo the count of the URLs is this member's place among the sorted URLs. `backup` must have them,
-/// and may have any others, which are verified and skipped.
+/// These are the shards whose number modulo the count of the URLs is this member's place among the sorted URLs. `backup` must
+/// have them, and may have any others, which are verified and skipped.
 ///
 /// # Errors
 /// As [`restore`], and [`Failure::Layout`] if the shards of the backup were not spread.
@@ -128,15 +133,15 @@ fn prepare(path: &Path, config: &Config) -> Result<(Directory, Config), Failure>
     let config =
         config.clone().checked_without_tls().and_then(|config| config.check_scheme().map(|()| config));
     if config.is_err() && path.is_dir() {
-        // Once the setting is corrected, a start would succeed.
+        // Mark the restore as unfinished: once the setting is corrected, a start without the backup would otherwise succeed.
         let _ = Directory::lock_to_prepare(path).and_then(|dir| restore::mark(&dir, LOG_BYTES));
     }
     let config = config?;
     Ok((Directory::lock_to_prepare(path)?, config))
 }
 
-/// Returns the number of shards in the data directory of a stopped member, as after a [`restore`], or 0 for that of a
-/// [`Member`](crate::Member). It changes nothing.
+/// Returns the number of shards in the data directory of a stopped member, for example after a [`restore`], or 0 for the
+/// directory of a [`Member`](crate::Member). The call changes nothing.
 ///
 /// # Errors
 /// If the directory is missing or in use, or the log of its root group is missing or damaged.
@@ -152,8 +157,8 @@ pub fn count_shards(dir: impl AsRef<Path>) -> Result<u16, Failure> {
     Ok(root.manifest.base.identity.shards as u16)
 }
 
-/// Refuses the directory of a member with shards, its journal and its shards. It takes no lock, so that no operator stops a member for a
-/// call that is then refused.
+/// Refuses the directory of a member with shards, and the subdirectories of its journal and its shards. The check takes no lock,
+/// so that no operator stops a member for a call that is then refused.
 fn without_shards<'a>(dir: &'a Path, cause: &str) -> Result<&'a Path, Failure> {
     let has_shards =
         |dir: &Path| [ROOT, JOURNAL].iter().all(|part| dir.join(part).join(manifest::NAME).exists());

@@ -1,9 +1,9 @@
 //! What a power cut leaves of a state machine's files, for [`LocalCluster::crash`](crate::LocalCluster::crash).
 //!
-//! A process can neither see the calls of `fsync` nor read what the disk has below a dirty page. So there are only two outcomes,
-//! both of which a real power cut can have: the files as they are, or as they were at the start of the member. The second needs
-//! proof that nothing was synced since. It comes from `write_bytes` in `/proc/thread-self/io`, which grows when a thread dirties a
-//! clean page:
+//! A process can neither observe the calls of `fsync` nor read what the disk has below a dirty page. So there are only two
+//! outcomes, both of which a real power cut can have: the files as they are, or as they were at the start of the member. The
+//! second outcome needs proof that nothing was synced since. The proof uses `write_bytes` in `/proc/thread-self/io`, which grows
+//! when a thread dirties a clean page:
 //!
 //! - Each page that has changed is dirty: writing it again adds nothing to that count.
 //! - No page was synced and then changed again: the thread of the state machine has dirtied exactly as much as is dirty.
@@ -21,48 +21,61 @@ use rustix::param::page_size;
 
 use crate::system::room::is_own;
 
-/// The files are copied into memory.
+/// The largest total size of the files, which are copied into memory.
 const IMAGE_BYTES_MAX: u64 = 256 << 20;
 
-/// While other threads change the files, they are read again for so long, after such a pause.
+/// How long the copy is retried while other threads change the files.
 const COPY_TIME_MAX: Duration = Duration::from_secs(5);
+/// The pause between two attempts to copy the files.
 const COPY_PAUSE: Duration = Duration::from_millis(10);
 
 /// The directories and the regular files of a state machine, at one moment. A directory comes before its files.
 #[derive(Default, PartialEq)]
 pub(super) struct Image {
     directories: BTreeMap<PathBuf, Permissions>,
-    files: BTreeMap<PathBuf, (Permissions, Vec<u8>)>,
+    files: BTreeMap<PathBuf, FileImage>,
+}
+
+#[derive(PartialEq)]
+struct FileImage {
+    permissions: Permissions,
+    bytes: Vec<u8>,
 }
 
 /// The synced files at the start of a member.
 pub(super) struct Synced {
     image: Image,
-    /// What the thread of the state machine had dirtied until then.
+    /// The bytes that the state machine's thread had dirtied until then.
     dirtied: u64,
 }
 
 impl Synced {
-    /// Call it on the thread of the state machine.
+    /// Copies and fsyncs the files. Call this on the state machine's thread.
     pub(super) fn take(dir: &Path) -> io::Result<Self> {
         let image = Image::take(dir)?;
-        image.files.keys().try_for_each(|path| fs::File::open(path)?.sync_all())?;
+        for path in image.files.keys() {
+            fs::File::open(path)?.sync_all()?;
+        }
         Ok(Self { image, dirtied: dirtied()? })
     }
 
-    /// True if the files have changed, and no change has reached the disk. It writes to them, so they must be replaced afterwards.
+    /// True if the files have changed, and no change has reached the disk. The check writes to the files, so they must be
+    /// replaced afterwards.
     fn is_all_that_is_durable(&self, now: &Image) -> io::Result<bool> {
         let by_state = dirtied()? - self.dirtied;
         // A removal or a truncation may be durable without any page.
-        let has_only_grown = |(path, (_, old)): (_, &(_, Vec<u8>))| {
-            now.files.get(path).is_some_and(|(_, new)| new.len() >= old.len())
+        let has_only_grown = |(path, old): (_, &FileImage)| {
+            now.files.get(path).is_some_and(|new| new.bytes.len() >= old.bytes.len())
         };
         if by_state == 0 || !self.image.files.iter().all(has_only_grown) {
             return Ok(false);
         }
-        let (mut dirty, mut has_changed) = (0, false);
-        for (path, (_, new)) in &now.files {
-            let (old, file) = (self.image.bytes(path), fs::OpenOptions::new().write(true).open(path)?);
+        let mut dirty = 0;
+        let mut has_changed = false;
+        for (path, FileImage { bytes: new, .. }) in &now.files {
+            let old = self.image.bytes(path);
+            let file = fs::OpenOptions::new().write(true).open(path)?;
+            // Writes the same bytes again, and returns the size of the pages among them that were clean.
             let clean_bytes = |offset: usize, bytes: &[u8]| {
                 let before = dirtied()?;
                 file.write_all_at(bytes, offset as u64)?;
@@ -89,36 +102,44 @@ impl Synced {
 }
 
 impl Image {
-    /// Returns what survives a power cut now, and whether that lacks changes. Call it on the thread of the state machine, which
-    /// must do no work afterwards.
+    /// Returns the files that survive a power cut now, and whether they lack changes. Call this on the state machine's thread,
+    /// which must do no work afterwards.
     pub(super) fn after_power_cut(dir: &Path, synced: Option<Synced>) -> io::Result<(Self, bool)> {
         let mut image = Self::take(dir)?;
         let Some(synced) = synced.filter(|synced| synced.is_all_that_is_durable(&image).unwrap_or(false))
         else {
             return Ok((image, false));
         };
-        // The name of a new file may be durable.
-        image.files.iter_mut().for_each(|(path, (_, bytes))| *bytes = synced.image.bytes(path).to_vec());
+        // The name of a new file may be durable, so such a file survives as an empty one.
+        for (path, file) in &mut image.files {
+            file.bytes = synced.image.bytes(path).to_vec();
+        }
         Ok((image, true))
     }
 
     /// Replaces the files of a state machine that was dropped.
     pub(super) fn put_back(&self, dir: &Path) -> io::Result<()> {
-        let (directories, files) = list(dir)?;
-        files.keys().try_for_each(fs::remove_file)?;
-        (directories.keys().rev().filter(|path| !self.directories.contains_key(*path)))
-            .try_for_each(fs::remove_dir_all)?;
+        let Listing { directories, files } = list(dir)?;
+        for path in files.keys() {
+            fs::remove_file(path)?;
+        }
+        for path in directories.keys().rev() {
+            if !self.directories.contains_key(path) {
+                fs::remove_dir_all(path)?;
+            }
+        }
         for (path, permissions) in &self.directories {
             fs::create_dir_all(path)?;
             fs::set_permissions(path, permissions.clone())?;
         }
-        self.files.iter().try_for_each(|(path, (permissions, bytes))| {
-            fs::write(path, bytes)?;
-            fs::set_permissions(path, permissions.clone())
-        })
+        for (path, file) in &self.files {
+            fs::write(path, &file.bytes)?;
+            fs::set_permissions(path, file.permissions.clone())?;
+        }
+        Ok(())
     }
 
-    /// A database may have threads that write, so a copy counts only if the next one is equal.
+    /// Copies the files. A database may have threads that write, so a copy counts only if the next copy is equal.
     fn take(dir: &Path) -> io::Result<Self> {
         let began = Instant::now();
         while began.elapsed() < COPY_TIME_MAX {
@@ -132,7 +153,7 @@ impl Image {
     }
 
     fn read(dir: &Path) -> io::Result<Self> {
-        let (directories, files) = list(dir)?;
+        let Listing { directories, files } = list(dir)?;
         if files.values().map(std::fs::Metadata::len).fold(0, u64::saturating_add) > IMAGE_BYTES_MAX {
             return Err(io::Error::other(format!("they have more than {} MiB", IMAGE_BYTES_MAX >> 20)));
         }
@@ -141,21 +162,26 @@ impl Image {
             let mut bytes = Vec::new();
             // A file that has grown meanwhile differs from the next copy.
             fs::File::open(&path)?.take(metadata.len()).read_to_end(&mut bytes)?;
-            image.files.insert(path, (metadata.permissions(), bytes));
+            image.files.insert(path, FileImage { permissions: metadata.permissions(), bytes });
         }
         Ok(image)
     }
 
     fn bytes(&self, path: &Path) -> &[u8] {
-        self.files.get(path).map_or(&[], |(_, bytes)| bytes)
+        self.files.get(path).map_or(&[], |file| &file.bytes)
     }
 }
 
-type Listing = (BTreeMap<PathBuf, Permissions>, BTreeMap<PathBuf, std::fs::Metadata>);
+#[derive(Default)]
+struct Listing {
+    directories: BTreeMap<PathBuf, Permissions>,
+    files: BTreeMap<PathBuf, std::fs::Metadata>,
+}
 
-/// The directories and regular files, without those of the member. Links are not followed.
+/// Lists the directories and regular files under `root`, except the member's own files. Links are not followed.
 fn list(root: &Path) -> io::Result<Listing> {
-    let (mut left, (mut directories, mut files)) = (vec![root.to_owned()], Listing::default());
+    let mut listing = Listing::default();
+    let mut left = vec![root.to_owned()];
     while let Some(directory) = left.pop() {
         for entry in fs::read_dir(&directory)? {
             let entry = entry?;
@@ -164,17 +190,17 @@ fn list(root: &Path) -> io::Result<Listing> {
             }
             let metadata = entry.metadata()?;
             if metadata.is_dir() {
-                directories.insert(entry.path(), metadata.permissions());
+                listing.directories.insert(entry.path(), metadata.permissions());
                 left.push(entry.path());
             } else if metadata.is_file() {
-                files.insert(entry.path(), metadata);
+                listing.files.insert(entry.path(), metadata);
             }
         }
     }
-    Ok((directories, files))
+    Ok(listing)
 }
 
-/// The bytes of the clean pages that this thread has made dirty.
+/// Returns the bytes of the clean pages that this thread has made dirty.
 fn dirtied() -> io::Result<u64> {
     let text = fs::read_to_string("/proc/thread-self/io")?;
     let bytes = text.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok());

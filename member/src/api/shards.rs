@@ -29,10 +29,10 @@ use crate::{
     Starting, Status, WRITE_BYTES_MAX, url,
 };
 
-/// A suspension of moves ends after this time at the latest.
+/// The longest suspension of replica moves.
 const SUSPENSION_MAX: Duration = Duration::from_secs(365 * 86_400);
 
-/// How many shards a cluster has, and which members have them. Its bootstrap stores that for good.
+/// How many shards a cluster has, and which members have them. The bootstrap stores the layout, which never changes afterwards.
 #[derive(Clone, Copy, Debug)]
 pub struct Layout {
     shards: u16,
@@ -41,18 +41,19 @@ pub struct Layout {
 }
 
 impl Layout {
-    /// Each member has a replica of each of so many shards: 1 to [`SHARDS_MAX`].
+    /// Returns a layout in which each member has a replica of every shard. `shards` is 1 to [`SHARDS_MAX`].
     pub const fn everywhere(shards: u16) -> Self {
         Self { shards, replicas: None, raft_threads: None }
     }
 
-    /// Each of so many shards has 3, 5 or 7 replicas, which the cluster places on its members, moves and repairs by itself. So each further
-    /// member adds capacity. With fewer members than replicas, each has all shards. `docs/spread.md` in raftring's repository is the guide.
+    /// Returns a layout in which each shard has 3, 5 or 7 `replicas`, which the cluster places on its members, moves and repairs
+    /// by itself. So each further member adds capacity. With fewer members than replicas, each member has all shards.
+    /// `docs/spread.md` in raftring's repository is the guide.
     pub const fn spread(shards: u16, replicas: u8) -> Self {
         Self { shards, replicas: Some(replicas), raft_threads: None }
     }
 
-    /// For tests: the number of raft threads, which otherwise follows the CPUs.
+    /// Sets the number of raft threads, for tests. That number otherwise follows the number of CPUs.
     #[doc(hidden)]
     #[must_use]
     pub const fn with_raft_threads(self, threads: usize) -> Self {
@@ -60,8 +61,8 @@ impl Layout {
     }
 }
 
-/// A member of a cluster with shards: many Raft groups behind one port, which share their fsyncs and their threads. Clones are the same
-/// member. Dropping the last one, and the last [`Shard`], stops it and waits for that.
+/// A member of a cluster with shards: many Raft groups behind one port, which share their fsyncs and their threads. Clones are
+/// the same member. Dropping the last one, and the last [`Shard`], stops it and waits for that.
 ///
 /// Each shard is a separate linearizable state machine. **There is no order, transaction or consistent backup across shards.**
 ///
@@ -82,11 +83,12 @@ pub struct LocalReplica<S: Sharded>(Shard<S>);
 impl<S: Sharded> Shards<S> {
     /// Starts the member whose files are in `dir`. Like [`Member::open`] it bootstraps a cluster, joins one, or restarts.
     ///
-    /// `new` opens the state of a shard, at each start. It gets the number of the shard, and a directory for the state's own files. For
-    /// an empty directory it must return the same state at all members. Several threads call it at once.
+    /// `new` opens the state of a shard, at each start. The function gets the number of the shard, and a directory for the
+    /// state's own files. For an empty directory it must return the same state at all members. Several threads call it at once.
     ///
-    /// Blocks until all replicas here have started and vote. If some make no progress for 20 s, it logs a warning and returns without
-    /// them: see [`Status::shards`]. With [`Layout::spread`] a new member does not wait for its share, and relays calls meanwhile.
+    /// Blocks until all replicas at this member have started and vote. If some make no progress for 20 s, the call logs a warning
+    /// and returns without them: see [`Status::shards`]. With [`Layout::spread`] a new member does not wait for its share, and
+    /// relays calls meanwhile.
     ///
     /// # Errors
     /// As [`Member::open_with`], and [`Failure::Layout`] if the directory or a listed member has another layout, or none.
@@ -99,7 +101,7 @@ impl<S: Sharded> Shards<S> {
         Self::open_controlled(dir.as_ref(), config, layout, Box::new(new), &StartControl::default())
     }
 
-    /// Like [`Shards::open`], but returns at once and starts the member on another thread.
+    /// Starts a member like [`Shards::open`], but on another thread, and returns at once.
     pub fn start(
         dir: impl AsRef<Path>,
         config: Config,
@@ -137,12 +139,13 @@ impl<S: Sharded> Shards<S> {
         })
     }
 
-    /// The shard of a key. Its number is the CRC-32 (IEEE) of the key modulo the number of shards, in every release.
+    /// Returns the shard of a key. The shard's number is the CRC-32 (IEEE) of the key modulo the number of shards, in every
+    /// release.
     pub fn of(&self, key: impl AsRef<[u8]>) -> Shard<S> {
         self.shard((crc32fast::hash(key.as_ref()) % u32::from(self.0.count())) as u16)
     }
 
-    /// All shards, in the order of their numbers.
+    /// Returns all shards, in the order of their numbers.
     pub fn all(&self) -> impl ExactSizeIterator<Item = Shard<S>> + use<S> {
         let shards = self.clone();
         (0..self.0.count()).map(move |number| shards.shard(number))
@@ -153,85 +156,89 @@ impl<S: Sharded> Shards<S> {
         self.root().new_client()
     }
 
-    /// As [`Member::allow`].
+    /// Lets one member with an empty data directory join at this URL, like [`Member::allow`].
     pub fn allow(&self, url: &str) -> Pending<()> {
         self.root().allow(url)
     }
 
     /// Removes the member at this URL, which need not run: first its replica from each shard, and then the member, which stops
-    /// with [`Failure::Removed`]. Meanwhile it is [leaving](Status::leaving).
+    /// with [`Failure::Removed`]. Meanwhile the member is [leaving](Status::leaving).
     ///
     /// With [`Layout::spread`] each replica first moves to another member. The member serves until it has none left, and the call
     /// gives up waiting when no replica has moved for [`Config::replace_after`].
     /// With [`Layout::everywhere`] the member refuses writes and queries meanwhile.
     ///
     /// In every shard the voters that remain, and that run and keep up, must be a majority. Otherwise the call is refused as in
-    /// [`Member::remove`], or with [`Refusal::NoMajorityInShard`] or [`Refusal::NoRoom`], and has no later effect. A removal that has begun
-    /// goes on after [`Error::Unknown`](crate::Error::Unknown).
+    /// [`Member::remove`], or with [`Refusal::NoMajorityInShard`] or [`Refusal::NoRoom`], and has no later effect. A removal that
+    /// has begun goes on after [`Error::Unknown`](crate::Error::Unknown).
     pub fn remove(&self, url: &str) -> Pending<()> {
         url::normalize(url).map_or_else(|cause| refused(Refusal::Url(cause)), |url| self.0.calls.remove(url))
     }
 
-    /// Keeps a member that is [leaving](Status::leaving), which then gets its share of the replicas again. It does nothing for another member.
+    /// Cancels the removal of a member that is [leaving](Status::leaving), which then gets its share of the replicas again. For
+    /// any other member the call does nothing.
     ///
-    /// It is refused with [`Refusal::RemovalIsFinal`] once the member has no replica left, and with [`Layout::everywhere`].
+    /// The call is refused with [`Refusal::RemovalIsFinal`] once the member has no replica left, and with [`Layout::everywhere`].
     pub fn cancel_removal(&self, url: &str) -> Pending<()> {
         url::normalize(url)
             .map_or_else(|cause| refused(Refusal::Url(cause)), |url| self.0.calls.cancel_removal(url))
     }
 
-    /// Fences members with [spread](Layout::spread) shards that are lost for good. They are removed at once, without a drain, and can
-    /// never take part again. Their replicas are replaced, and shards that have lost their majority with them can then be
+    /// Fences members with [spread](Layout::spread) shards that are lost for good. They are removed at once, without a drain, and
+    /// can never take part again. Their replicas are replaced, and shards that have lost their majority with them can then be
     /// [recovered](Shard::recover).
     ///
-    /// **Make sure first that these members do not run.** One that is only cut off serves on until it reaches another member. Then it
-    /// [sets its replicas aside](crate::read_set_aside), and stops with [`Failure::Removed`].
+    /// **Make sure first that these members do not run.** A member that is only cut off keeps serving until it reaches another
+    /// member. Then it [sets its replicas aside](crate::read_set_aside), and stops with [`Failure::Removed`].
     ///
-    /// The call waits until no member that this one hears has heard them for seven election timeouts. It is refused with
-    /// [`Refusal::StillReached`], [`Refusal::TooFewWitnesses`], [`Refusal::NotAMember`], [`Refusal::Outdated`] or [`Refusal::NotSpread`].
-    /// After [`Error::Unknown`](crate::Error::Unknown) some of them may be removed: repeat it for the others.
+    /// The call waits until, for seven election timeouts, none of the members that this member hears has heard the lost members.
+    /// The call is refused with [`Refusal::StillReached`], [`Refusal::TooFewWitnesses`], [`Refusal::NotAMember`],
+    /// [`Refusal::Outdated`] or [`Refusal::NotSpread`]. After [`Error::Unknown`](crate::Error::Unknown) some of the members may
+    /// be removed: repeat the call for the others.
     pub fn declare_lost(&self, urls: impl IntoIterator<Item = impl AsRef<str>>) -> Pending<()> {
         self.declare_lost_after(urls, None)
     }
 
-    /// For maintenance: for this time, at most a year, no silent member is replaced and no replica moves to even out the members. Moves
-    /// that have begun go on, and so do removals and the repair of lost disks. It replaces an earlier suspension, and zero ends one.
+    /// Suspends replica moves for maintenance: for this time, at most a year, no silent member is replaced and no replica moves
+    /// to even out the members. Replica moves that have begun go on, and so do removals and the repair of lost disks. The call
+    /// replaces an earlier suspension, and a time of zero ends one.
     ///
-    /// It is refused with [`Refusal::NotSpread`] unless the shards are spread.
+    /// The call is refused with [`Refusal::NotSpread`] unless the shards are spread.
     pub fn suspend_moves(&self, time: Duration) -> Pending<()> {
         let until =
             if time.is_zero() { 0 } else { wall_clock() + time.min(SUSPENSION_MAX).as_micros() as u64 };
         self.edit(move |reply| Edit::Suspend(until, reply))
     }
 
-    /// As [`Member::move_member`].
+    /// Changes the URL of the member at `old` to `new`, like [`Member::move_member`]. A URL change is not a replica move.
     pub fn move_member(&self, old: &str, new: &str) -> Pending<()> {
         self.root().move_member(old, new)
     }
 
-    /// The members and the health of all [shards](Status::shards). [`Status::can_lose_voter`] holds only if it does for each one. It
-    /// never waits.
+    /// Returns the members and the health of all [shards](Status::shards). [`Status::can_lose_voter`] holds only if it holds for
+    /// each shard. The call never waits.
     pub fn status(&self) -> Status {
         self.root().status()
     }
 
-    /// As [`Member::transport`]. Leave its groups to the member, too.
+    /// Returns the transport, like [`Member::transport`]. Do not change its peers or its groups, which the member manages.
     pub fn transport(&self) -> &Transport {
         self.0.root.transport()
     }
 
-    /// As [`Member::announce_stop`].
+    /// Announces to the cluster that this member will stop soon, like [`Member::announce_stop`].
     pub fn announce_stop(&self) {
         self.0.announce_stop();
     }
 
-    /// As [`Member::stop`], with the leadership of all shards.
+    /// Stops this member like [`Member::stop`], and first transfers the leadership of all shards that it leads.
     pub fn stop(&self) -> Pending<(), Failure> {
         self.0.stop();
         self.ended()
     }
 
-    /// As [`Member::ended`]. A shard whose state machine fails does not end the member: see [`Status::shards`].
+    /// Completes when the member has stopped, like [`Member::ended`]. A shard whose state machine fails does not stop the member:
+    /// see [`Status::shards`].
     pub fn ended(&self) -> Pending<(), Failure> {
         self.0.ended()
     }
@@ -241,8 +248,11 @@ impl<S: Sharded> Shards<S> {
         urls: impl IntoIterator<Item = impl AsRef<str>>,
         probe: Option<OperatorProbe>,
     ) -> Pending<()> {
-        match urls.into_iter().map(|url| url::normalize(url.as_ref())).collect() {
-            _ if !self.0.is_spread() => refused(Refusal::NotSpread),
+        let urls = urls.into_iter().map(|url| url::normalize(url.as_ref())).collect();
+        if !self.0.is_spread() {
+            return refused(Refusal::NotSpread);
+        }
+        match urls {
             Ok(urls) => self.0.calls.declare_lost(urls, probe),
             Err(cause) => refused(Refusal::Url(cause)),
         }
@@ -266,69 +276,76 @@ impl<S: Sharded> Shards<S> {
 }
 
 impl<S: Sharded> Shard<S> {
-    /// From 0 up to the number of shards.
+    /// Returns the shard's number, which is at least 0 and below the number of shards.
     pub const fn number(&self) -> u16 {
         self.number
     }
 
-    /// As [`Member::write`]. The writes at one member to one shard are applied in the order of the calls.
+    /// Applies a write at all replicas of this shard, like [`Member::write`]. The writes at one member to one shard are applied
+    /// in the order of the calls.
     pub fn write(&self, data: impl Into<Vec<u8>>) -> Pending<Vec<u8>> {
         self.call(write_of(data.into()), false, None)
     }
 
-    /// A linearizable read: [`Sharded::query`] sees all writes to this shard that any member has answered before this call. A query has
-    /// at most [`WRITE_BYTES_MAX`] bytes.
+    /// Reads the shard linearizably: [`Sharded::query`] sees all writes to this shard that any member has answered before this
+    /// call. A query has at most [`WRITE_BYTES_MAX`] bytes.
     pub fn query(&self, query: impl Into<Vec<u8>>) -> Pending<Vec<u8>> {
         self.call(RelayedCall { data: query.into().into(), ..RelayedCall::default() }, true, None)
     }
 
-    /// As [`Member::write_once`], with a client of [`Shards::new_client`]. Each shard keeps the client's last number, so one counter
-    /// can serve all shards. Repeat a write in the same shard.
+    /// Makes a write that can be repeated, like [`Member::write_once`], with a client from [`Shards::new_client`]. Each shard
+    /// keeps the client's last number, so one counter can serve all shards. Repeat a write in the same shard.
     ///
     /// Until this member has heard of the client, its write waits for the root group, and later calls may overtake it.
     pub fn write_once(&self, client: ClientId, number: u64, data: impl Into<Vec<u8>>) -> Pending<Vec<u8>> {
         self.call(RelayedCall { client: Some(client.0), number, ..write_of(data.into()) }, false, None)
     }
 
-    /// As [`Member::leading`]. Each shard has its own leader and its own terms.
+    /// Waits until this member leads the shard, like [`Member::leading`]. Each shard has its own leader and its own terms.
     pub fn leading(&self) -> Pending<u64> {
         self.shards.0.calls.wait_for(self.number, Wait::Leading)
     }
 
-    /// As [`Member::deposed`].
+    /// Waits until this member does not lead the shard in `term`, like [`Member::deposed`].
     pub fn deposed(&self, term: u64) -> Pending<()> {
         self.shards.0.calls.wait_for(self.number, |reply| Wait::Deposed(term, reply))
     }
 
-    /// As [`Member::write_in`].
+    /// Makes a fenced write, which is applied in this term of the shard or never, like [`Member::write_in`].
     pub fn write_in(&self, term: u64, data: impl Into<Vec<u8>>) -> Pending<Vec<u8>> {
         self.call(write_of(data.into()), false, Some(term))
     }
 
-    /// The replicas of this shard, its leader and its indexes. It never waits. At a member without a replica the indexes are 0.
+    /// Returns the replicas of this shard, its leader and its indexes. The call never waits. At a member without a replica the
+    /// indexes are 0.
     pub fn status(&self) -> Status {
         Status::new(self.shards.0.root.url(), self.shards.0.view(self.number))
     }
 
-    /// This member's replica, for calls that cannot be passed to another member. With [`Layout::everywhere`] there always is one. A spread
-    /// one may move away at any time, and its calls are then refused with [`Refusal::NoReplica`].
+    /// Returns this member's replica, for calls that cannot be relayed to another member. With [`Layout::everywhere`] there
+    /// always is one. The replica of a spread shard may move away at any time, and its calls are then refused with
+    /// [`Refusal::NoReplica`].
     pub fn local(&self) -> Option<LocalReplica<S>> {
         self.shards.0.has_replica(self.number).then(|| LocalReplica(self.clone()))
     }
 
-    /// Lets a [spread](Layout::spread) shard that has lost its majority for good go on from its most up-to-date replica that runs. The
-    /// cluster then repairs it. The other shards serve meanwhile, and a majority of all members must run.
+    /// Recovers a [spread](Layout::spread) shard that has lost its majority for good: the shard continues from the most
+    /// up-to-date replica that runs. The cluster then repairs the shard. The other shards serve meanwhile, and a majority of all
+    /// members must run.
     ///
-    /// **Writes that this replica had not received are lost**, and a write that was refused with [`Refusal::Deposed`] may appear. The indexes
-    /// and terms [jump](crate::INDEX_GAP_MIN). A replica that returns with later entries is [set aside](crate::ShardHealth::set_aside).
+    /// **Writes that this replica had not received are lost**, and a write that was refused with [`Refusal::Deposed`] may appear.
+    /// The indexes and terms [jump](crate::INDEX_GAP_MIN). A replica that returns with later entries is [set
+    /// aside](crate::ShardHealth::set_aside).
     ///
-    /// Each member with a replica must be heard, or be evidently lost: it was removed or [declared lost](Shards::declare_lost), or its host
-    /// has refused the connections of all members for five election timeouts. The call waits for that, for seven election timeouts beyond
-    /// [`Config::timeout`]. **A member that is only stopped counts as lost too**, so start those that still have their data first.
+    /// Each member with a replica must be heard, or be evidently lost: it was removed or [declared lost](Shards::declare_lost),
+    /// or its host has refused the connections of all members for five election timeouts. The call waits for that, for seven
+    /// election timeouts beyond [`Config::timeout`]. **A member that is only stopped counts as lost too**, so start those that
+    /// still have their data first.
     ///
-    /// It is refused with [`Refusal::NotLost`], [`Refusal::StillReached`], [`Refusal::MaybeCutOff`], [`Refusal::TooFewWitnesses`],
-    /// [`Refusal::NoSurvivor`], [`Refusal::SurvivorIsImpaired`], [`Refusal::NotSpread`], or with [`Refusal::Outdated`] while a member of 0.4.0 runs.
-    /// A recovery that has begun goes on after [`Error::Unknown`](crate::Error::Unknown), also if the other replicas return.
+    /// The call is refused with [`Refusal::NotLost`], [`Refusal::StillReached`], [`Refusal::MaybeCutOff`],
+    /// [`Refusal::TooFewWitnesses`], [`Refusal::NoSurvivor`], [`Refusal::SurvivorIsImpaired`], [`Refusal::NotSpread`], or with
+    /// [`Refusal::Outdated`] while a member of 0.4.0 runs. A recovery that has begun goes on after
+    /// [`Error::Unknown`](crate::Error::Unknown), also if the other replicas return.
     pub fn recover(&self) -> Pending<RecoveredShard> {
         self.shards.recover_after(self.number, None)
     }
@@ -350,18 +367,19 @@ fn write_of(data: Vec<u8>) -> RelayedCall {
 }
 
 impl<S: Sharded> LocalReplica<S> {
-    /// As [`Member::read`].
+    /// Reads the replica's state linearizably, like [`Member::read`].
     pub fn read<R: Send + 'static>(&self, read: impl FnOnce(&S) -> R + Send + 'static) -> Pending<R> {
         self.0.ask(|reply| Input::Read(Reader::State(answering(reply, read))))
     }
 
-    /// As [`Member::read_stale`].
+    /// Reads the replica's state without asking any other member, like [`Member::read_stale`]. The state may lack writes.
     pub fn read_stale<R: Send + 'static>(&self, read: impl FnOnce(&S) -> R + Send + 'static) -> Pending<R> {
         self.0.ask(|reply| Input::StaleRead(answering(reply, read)))
     }
 
-    /// As [`Member::backup`], for this shard. [`restore`](crate::restore) takes those of all shards, one after another. They are of
-    /// different moments, and so **no consistent cut**. With spread shards, this loop gets only those of one member.
+    /// Takes a backup of this shard, like [`Member::backup`]. [`restore`](crate::restore) takes the backups of all shards, one
+    /// after another. These backups are from different moments, and so **no consistent cut**. With spread shards, this loop gets
+    /// only the shards of one member.
     ///
     /// ```no_run
     /// # fn job(shards: raftring_member::Shards<impl raftring_member::Sharded>) -> Result<(), Box<dyn std::error::Error>> {

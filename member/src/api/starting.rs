@@ -15,7 +15,8 @@ use crate::system::running::Running;
 use crate::system::start_control::StartControl;
 use crate::{Config, Failure, Member, Pending, StartProgress, StateMachine};
 
-/// A member that starts: [`Member::start`], or [`Shards::start`](crate::Shards::start) with `M` = `Shards<S>`. Await it on any runtime, or call [`Starting::wait`].
+/// A member that is starting, from [`Member::start`], or from [`Shards::start`](crate::Shards::start) with `M` = `Shards<S>`.
+/// Await it on any runtime, or call [`Starting::wait`].
 ///
 /// Dropping it [cancels](Starting::cancel) the start, and does not block.
 #[must_use = "dropping it cancels the start"]
@@ -23,12 +24,13 @@ pub struct Starting<S: StateMachine, M = Member<S>> {
     control: Arc<StartControl>,
     /// Completes with the failure, or when `member` is set.
     outcome: Pending<(), Failure>,
-    /// If the start is cancelled, its thread drops the member, because that blocks.
+    /// The started member, until the caller takes it. If the start is cancelled, the start's thread drops the member, because
+    /// dropping blocks.
     member: Arc<Mutex<Option<M>>>,
     state: PhantomData<fn() -> S>,
-    /// That thread waits until this is dropped. `None` once the member is taken.
+    /// The start's thread waits until this sender is dropped. `None` once the member is taken.
     claim: Option<mpsc::Sender<()>>,
-    /// Completes when that thread has released everything.
+    /// Completes when the start's thread has released everything.
     released: Option<Pending<(), Failure>>,
 }
 
@@ -37,7 +39,7 @@ pub struct Starting<S: StateMachine, M = Member<S>> {
 pub struct StartWatch(Arc<StartControl>);
 
 impl<S: StateMachine> Member<S> {
-    /// Like [`Member::open`], but returns at once and starts the member on another thread.
+    /// Starts a member like [`Member::open`], but on another thread, and returns at once.
     ///
     /// ```no_run
     /// # use raftring_member::{Config, Failure, Member, StateMachine};
@@ -53,8 +55,8 @@ impl<S: StateMachine> Member<S> {
         Starting::new(dir.as_ref(), config, |_| Ok(state), Arc::default())
     }
 
-    /// Like [`Member::open_with`], but returns at once. `open` runs on the thread of the start, so it may block. A cancellation
-    /// waits for it.
+    /// Starts a member like [`Member::open_with`], but returns at once. `open` runs on the thread of the start, so it may block.
+    /// A cancellation waits for `open`.
     pub fn start_with(
         dir: impl AsRef<Path>,
         config: Config,
@@ -64,7 +66,9 @@ impl<S: StateMachine> Member<S> {
         let reports = Arc::clone(&control);
         let open = move |dir: &Path| {
             reports.report(StartProgress::OpeningState);
-            open(dir).inspect(|_| reports.report(StartProgress::default()))
+            let state = open(dir)?;
+            reports.report(StartProgress::default());
+            Ok(state)
         };
         Starting::new(dir.as_ref(), config, open, control)
     }
@@ -103,16 +107,26 @@ impl<S: StateMachine, M: Send + 'static> Starting<S, M> {
         open: impl FnOnce(&StartControl) -> Result<M, Failure> + Send + 'static,
     ) -> Self {
         let lost = Failure::Panicked("the thread of the start has exited".to_owned());
-        let ((report, mut outcome), (release, released)) = (Pending::new(lost.clone()), Pending::new(lost));
+        let (report, mut outcome) = Pending::new(lost.clone());
+        let (release, released) = Pending::new(lost);
         let (claim, claimed) = mpsc::channel();
         let member = Arc::<Mutex<Option<_>>>::default();
         let spawned = thread::Builder::new().name("raft-start".to_owned()).spawn({
-            let (control, slot) = (Arc::clone(&control), Arc::clone(&member));
+            let control = Arc::clone(&control);
+            let slot = Arc::clone(&member);
             move || {
-                let result = open(&control).map(|member| *lock(&slot) = Some(member));
+                let result = match open(&control) {
+                    Ok(member) => {
+                        *lock(&slot) = Some(member);
+                        Ok(())
+                    }
+                    Err(failure) => Err(failure),
+                };
                 if !control.is_cancelled() {
-                    let failed = |failure: &Failure| StartProgress::Failed(failure.to_string());
-                    control.report(result.as_ref().map_or_else(failed, |()| StartProgress::Started));
+                    control.report(match &result {
+                        Ok(()) => StartProgress::Started,
+                        Err(failure) => StartProgress::Failed(failure.to_string()),
+                    });
                 }
                 let _ = report.send(result);
                 let _ = claimed.recv();
@@ -147,7 +161,7 @@ impl<S: StateMachine, M: Send + 'static> Starting<S, M> {
         futures_executor::block_on(self)
     }
 
-    /// Returns a handle for the progress and the metrics. It stays valid after the start.
+    /// Returns a handle for the progress and the metrics. The handle stays valid after the start.
     pub fn watch(&self) -> StartWatch {
         StartWatch(Arc::clone(&self.control))
     }
@@ -187,12 +201,13 @@ impl<S: StateMachine, M> Drop for Starting<S, M> {
 }
 
 impl StartWatch {
-    /// What the start does or waits for now.
+    /// Returns what the start is doing or waiting for now.
     pub fn progress(&self) -> StartProgress {
         self.0.progress()
     }
 
-    /// [`Transport::metrics_text`] of the member. It is empty until the member has replayed its log or found its cluster.
+    /// Returns the member's [`Transport::metrics_text`]. The text is empty until the member has replayed its log or found its
+    /// cluster.
     pub fn metrics_text(&self) -> String {
         self.0.transport().map(Transport::metrics_text).unwrap_or_default()
     }

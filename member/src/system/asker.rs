@@ -28,6 +28,7 @@ impl Asker {
         self
     }
 
+    /// Returns the hello of the member at `url`. With a `form` the request is a POST, and otherwise a GET.
     pub(super) fn ask(&self, url: &str, form: Option<&str>) -> Result<Hello, String> {
         let reply = match form {
             Some(form) => post(&self.cores, &self.options, url, HELLO_PATH, form.as_bytes()),

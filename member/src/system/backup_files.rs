@@ -1,4 +1,4 @@
-//! The snapshot files of backups that are being read. A slow reader must not keep the space that the log or a database needs.
+//! The snapshot files of backups that are being read. A slow reader must not hold disk space that the log or a database needs.
 
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
@@ -9,7 +9,7 @@ use fs_err::File;
 use super::host::spawn;
 use crate::error::lock;
 
-/// `None` once the member has taken the file back.
+/// The open file of a backup, or `None` once the member has closed the file to free its space.
 type SharedFile = Mutex<Option<File>>;
 
 #[derive(Default)]
@@ -24,19 +24,33 @@ impl BackupFiles {
         BackupFile(shared)
     }
 
-    /// If less than the reserve is free, fails the readers that keep more. Returns true if there was one.
+    /// If less than the reserve is free, fails the readers whose deleted files are larger than the free space. Returns true if
+    /// there was such a reader.
     pub(super) fn make_room(&mut self, free_bytes: impl FnOnce() -> io::Result<u64>, reserve: u64) -> bool {
         self.0.retain(|file| file.strong_count() > 0);
-        !self.0.is_empty() && free_bytes().is_ok_and(|free| free < reserve && self.close_larger_than(free))
+        if self.0.is_empty() {
+            return false;
+        }
+        match free_bytes() {
+            Ok(free) if free < reserve => self.close_larger_than(free),
+            _ => false,
+        }
     }
 
-    /// Closes the files that only a backup keeps, and that are larger than this. Returns true if there was one.
+    /// Closes the deleted files that only a backup keeps open, and that are larger than `bytes`. Returns true if there was such a
+    /// file.
     fn close_larger_than(&self, bytes: u64) -> bool {
-        let is_worth_it =
+        let frees_enough =
             |file: &mut File| file.metadata().is_ok_and(|it| it.nlink() == 0 && it.len() > bytes);
-        // A file that is being read is closed at a later call.
-        let take = |file: Arc<SharedFile>| file.try_lock().ok()?.take_if(is_worth_it);
-        let files: Vec<_> = self.0.iter().filter_map(Weak::upgrade).filter_map(take).collect();
+        let mut files = Vec::new();
+        for shared in self.0.iter().filter_map(Weak::upgrade) {
+            // A file that is being read is locked, and is closed at a later call.
+            if let Ok(mut slot) = shared.try_lock()
+                && let Some(file) = slot.take_if(frees_enough)
+            {
+                files.push(file);
+            }
+        }
         let has_any = !files.is_empty();
         if has_any {
             // Freeing the blocks of a large file takes long.

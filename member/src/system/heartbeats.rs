@@ -1,8 +1,8 @@
 //! Repeats heartbeats, and a follower's response to them, while the raft thread waits for the disk.
 //!
-//! That thread fsyncs a single pending entry itself, because a second thread would add to its latency. To raft a repetition is a
-//! message that the network has duplicated. After an election timeout they end, so that a leader whose disk hangs is
-//! replaced. This thread also clears the metric `can_lose_voter` meanwhile.
+//! The raft thread fsyncs a single pending entry itself, because a second thread would add to the latency. To Raft a repetition
+//! is a message that the network has duplicated. The repetitions end after an election timeout, so that a leader whose disk hangs
+//! is replaced. While the raft thread is blocked, the repeating thread also clears the metric `can_lose_voter`.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
@@ -19,23 +19,24 @@ use crate::error::lock;
 use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
 use crate::wire::health;
 
-/// Its thread ends when it is dropped.
+/// The handle of the repeating thread, which exits when the handle is dropped.
 pub(super) struct Heartbeats {
-    last: Arc<Mutex<Last>>,
-    _runs: Sender<()>,
+    last: Arc<Mutex<LastSent>>,
+    _keep_alive: Sender<()>,
 }
 
+/// The last heartbeat or response that the raft thread has sent to each member.
 #[derive(Default)]
-struct Last {
+struct LastSent {
     by_receiver: BTreeMap<u64, Message>,
-    /// Since the raft thread's last one.
+    /// The ticks of the repeating thread since the raft thread last ran.
     ticks: usize,
 }
 
 impl Heartbeats {
     pub(super) fn start(transport: Transport, tick: Duration) -> Result<Self, Failure> {
-        let last = Arc::<Mutex<Last>>::default();
-        let (runs, ended) = channel();
+        let last = Arc::<Mutex<LastSent>>::default();
+        let (keep_alive, ended) = channel();
         let shared_last = Arc::clone(&last);
         spawn("raft-heartbeat", move || {
             while ended.recv_timeout(tick) == Err(RecvTimeoutError::Timeout) {
@@ -48,14 +49,15 @@ impl Heartbeats {
                 let _ = transport.send(due.into_iter().filter_map(|message| from_raft_rs(message).ok()));
             }
         })?;
-        Ok(Self { last, _runs: runs })
+        Ok(Self { last, _keep_alive: keep_alive })
     }
 
     pub(super) fn note_sent(&self, messages: &[Message]) {
         lock(&self.last).note_sent(messages);
     }
 
-    /// The raft thread runs. After a change of the leader, the term or the members, earlier messages are outdated.
+    /// Notes that the raft thread runs. `has_changed` says that the leader, the term or the members have changed, which makes the
+    /// earlier messages outdated.
     pub(super) fn note_running(&self, has_changed: bool) {
         let mut last = lock(&self.last);
         last.ticks = 0;
@@ -65,7 +67,7 @@ impl Heartbeats {
     }
 }
 
-impl Last {
+impl LastSent {
     fn note_sent(&mut self, messages: &[Message]) {
         use MessageType::{MsgHeartbeat, MsgHeartbeatResponse};
         for message in messages {
@@ -77,11 +79,13 @@ impl Last {
         }
     }
 
-    /// Returns the messages to repeat. The first tick may come just before the raft thread's.
+    /// Returns the messages to repeat. The first tick repeats none, because it may come just before the raft thread's own tick.
     fn tick(&mut self) -> Vec<Message> {
         self.ticks += 1;
-        let is_due = (2..=ELECTION_TICKS).contains(&self.ticks);
-        self.by_receiver.values().filter(|_| is_due).cloned().collect()
+        if !(2..=ELECTION_TICKS).contains(&self.ticks) {
+            return Vec::new();
+        }
+        self.by_receiver.values().cloned().collect()
     }
 }
 
@@ -96,7 +100,10 @@ mod tests {
     fn message(kind: MessageType, to: u64, commit: u64) -> Message {
         let mut message = Message::default();
         message.set_msg_type(kind);
-        (message.from, message.to, message.term, message.commit) = (1, to, 1, commit);
+        message.from = 1;
+        message.to = to;
+        message.term = 1;
+        message.commit = commit;
         message
     }
 
@@ -106,12 +113,16 @@ mod tests {
             [message(MessageType::MsgHeartbeat, 2, 6), message(MessageType::MsgHeartbeatResponse, 3, 0)];
         let mut with_read = expected[0].clone();
         with_read.set_context(b"read".to_vec().into_iter().collect());
-        let mut last = Last::default();
+        let mut last = LastSent::default();
         last.note_sent(&[message(MessageType::MsgHeartbeat, 2, 5), with_read, expected[1].clone()]);
         last.note_sent(&[message(MessageType::MsgAppendResponse, 3, 0)]);
-        expected.iter_mut().for_each(health::repeat);
+        for message in &mut expected {
+            health::repeat(message);
+        }
         assert_eq!(last.tick(), []);
-        (1..ELECTION_TICKS).for_each(|_| assert_eq!(last.tick(), expected));
+        for _ in 1..ELECTION_TICKS {
+            assert_eq!(last.tick(), expected);
+        }
         assert_eq!(last.tick(), []);
     }
 

@@ -9,10 +9,11 @@ use crate::Failure;
 use crate::pending::ANSWERS_FOR;
 
 thread_local! {
-    /// True on the threads of a member, which must not wait for its end.
+    /// True on the threads of a member. These threads must not wait for the member to stop.
     pub(super) static IS_OF_MEMBER: Cell<bool> = const { Cell::new(false) };
 }
 
+/// Starts a thread of the member, which inherits [`ANSWERS_FOR`] from the calling thread.
 pub(crate) fn spawn<T: Send + 'static>(
     name: &str,
     run: impl FnOnce() -> T + Send + 'static,
@@ -26,12 +27,13 @@ pub(crate) fn spawn<T: Send + 'static>(
     thread.map_err(|error| Failure::Start(format!("a thread cannot be started: {error}")))
 }
 
-/// Microseconds since 1970.
+/// Returns the wall clock, in microseconds since 1970.
 pub(crate) fn wall_clock() -> u64 {
     UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64
 }
 
-/// The keys of a `RandomState` come from the operating system. raft has no id 0.
+/// Returns a random id other than 0, which Raft reserves. The randomness comes from the keys of a `RandomState`, which the
+/// operating system provides.
 pub(crate) fn random_id() -> u64 {
     RandomState::new().hash_one(()).max(1)
 }

@@ -9,14 +9,14 @@ use super::shared::Shared;
 use crate::StateMachine;
 use crate::group::view::{MoveObstacle, ShardHealth, View};
 
-/// Between two log lines about work that takes long.
+/// The time between two log lines about a long transfer or restore.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct Meter {
     /// The snapshots that are being sent.
     pub(super) transfers: Vec<SnapshotHandle>,
-    /// `LOG_INTERVAL` after the last log line, in the node's time.
+    /// The earliest time for the next log line, on the node's clock.
     next_line: Duration,
 }
 
@@ -30,7 +30,9 @@ impl Meter {
         transport.metrics().member.report_storage(storage);
         transport.metrics().member.report_can_lose_voter(view.can_lose_voter);
         transport.metrics().member.report_members(list_members(view));
-        view.shards.iter().for_each(|health| transport.metrics().member.report_shards(counts_of(health)));
+        if let Some(health) = &view.shards {
+            transport.metrics().member.report_shards(counts_of(health));
+        }
 
         let is_busy = view.is_restoring || !self.transfers.is_empty();
         if !is_busy || view.time < self.next_line {
@@ -41,7 +43,9 @@ impl Meter {
         for transfer in &self.transfers {
             let member = view.membership.members.get(&transfer.peer().0);
             let url = member.map_or("a removed member", |member| &member.url);
-            let (index, sent, size) = (transfer.index(), transfer.sent(), transfer.size());
+            let index = transfer.index();
+            let sent = transfer.sent();
+            let size = transfer.size();
             slog::info!(logger, "sending snapshot {} to {}: {} of {} bytes", index, url, sent, size);
         }
         if view.is_restoring {

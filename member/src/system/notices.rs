@@ -1,9 +1,11 @@
-//! The leader notifies URLs that the transport no longer connects to: those of removed members, and of the cluster from which this one
-//! was recovered.
+//! The leader notifies URLs that the transport no longer connects to: the URLs of removed members, and the URLs of the cluster
+//! from which this one was recovered.
 //!
-//! A removed member usually learns of its removal when it dials a member. It cannot if all that it knows have been replaced.
+//! A removed member usually learns of its removal when it dials another member. That fails if all members that it knows have been
+//! replaced.
 //!
-//! Every member also notifies the URLs to which others are moving, which shows those that they can be dialled there.
+//! During a URL change, every other member also notifies the new URL. That shows the changing member that it can be dialled
+//! there.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -20,11 +22,14 @@ use crate::error::lock;
 use crate::group::view::View;
 use crate::wire::hello::{Hello, Identity, Notice};
 
+/// The time between two rounds of the leader's notices.
 const INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) struct Notices {
+    /// The leader's notices to removed members, and to the former cluster.
     rounds: Periodic,
-    moves: Periodic,
+    /// The notices to the new URLs of pending URL changes.
+    url_changes: Periodic,
     sender: Arc<Notifier>,
 }
 
@@ -49,17 +54,20 @@ impl Notices {
         };
         Self {
             rounds: Periodic::new("raft-notices", INTERVAL),
-            moves: Periodic::new("raft-moves", REACH_INTERVAL),
+            url_changes: Periodic::new("raft-moves", REACH_INTERVAL),
             sender: Arc::new(sender),
         }
     }
 
     pub(super) fn send_if_due(&mut self, view: &View) {
-        let moves = pending_moves(&view.membership, self.sender.identity.id);
-        if !moves.is_empty() && self.moves.is_due() {
+        let changes = pending_moves(&view.membership, self.sender.identity.id);
+        if !changes.is_empty() && self.url_changes.is_due() {
             let sender = Arc::clone(&self.sender);
-            self.moves
-                .start(move || moves.iter().for_each(|(id, old, new)| sender.notify_reached(*id, old, new)));
+            self.url_changes.start(move || {
+                for (id, old, new) in &changes {
+                    sender.notify_reached(*id, old, new);
+                }
+            });
         }
         if view.role != StateRole::Leader || !self.rounds.is_due() {
             return;
@@ -75,8 +83,12 @@ impl Notices {
         if !departed.is_empty() || !former.is_empty() {
             let sender = Arc::clone(&self.sender);
             self.rounds.start(move || {
-                departed.iter().for_each(|member| sender.notify_removed(member.id, &member.url));
-                former.iter().for_each(|url| sender.notify_superseded(url));
+                for member in &departed {
+                    sender.notify_removed(member.id, &member.url);
+                }
+                for url in &former {
+                    sender.notify_superseded(url);
+                }
             });
         }
     }
@@ -89,7 +101,7 @@ impl Notifier {
         }
     }
 
-    /// A member that still runs at its old URL would warn of a request in the wrong scheme.
+    /// Notifies the new URL, unless the member still runs at its old URL: it would then warn of a request in the wrong scheme.
     fn notify_reached(&self, id: u64, old: &str, new: &str) {
         if !self.asker.ask(old, None).is_ok_and(|hello| hello.url == old) {
             let _ = self.asker.ask(new, Some(&Notice::Reached(id).to_form(&self.identity)));

@@ -1,4 +1,4 @@
-//! Work that recurs seldom and may block, so it gets a thread for each round.
+//! Work that recurs seldom and may block. Each round runs on a new thread.
 
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -17,13 +17,14 @@ impl Periodic {
         Self { name, interval, next: Instant::now(), round: None }
     }
 
-    /// False while the last round runs.
+    /// True if the interval has passed, and the last round has finished.
     pub(super) fn is_due(&self) -> bool {
         Instant::now() >= self.next && self.round.as_ref().is_none_or(JoinHandle::is_finished)
     }
 
-    /// Without a thread the round is left out.
+    /// Starts a round, which must be due. If no thread can be started, the round is skipped.
     pub(super) fn start(&mut self, round: impl FnOnce() + Send + 'static) {
+        assert!(self.is_due(), "a round of {} begins too early, or while the last one runs", self.name);
         self.next = Instant::now() + self.interval;
         self.round = spawn(self.name, round).ok();
     }

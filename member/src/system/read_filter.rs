@@ -1,4 +1,4 @@
-//! Takes the messages of read rounds out of what the transport delivers, and leaves the rest to the inbox.
+//! Handles the messages of read rounds on the transport's threads, and passes all other messages on to the raft thread's inbox.
 
 use raft::eraftpb;
 use raftring::raft_rs::from_raft_rs;
@@ -11,20 +11,23 @@ use crate::error::lock;
 use crate::group::read_rounds::round_of;
 
 impl<S: StateMachine> Shared<S> {
-    /// Returns the read if the raft thread must get it.
+    /// Adds a read to a read round. Returns the read as the error if the raft thread must handle it instead.
     pub(super) fn submit_read(&self, read: Read<S>) -> Result<(), Read<S>> {
         let heartbeats = lock(&self.shared_reads).submit(read, self.began.elapsed())?;
         self.send_for_round(heartbeats);
         Ok(())
     }
 
-    /// Returns false if the raft thread must get the message.
+    /// Handles a message of a read round. Returns false if the raft thread must get the message instead.
     fn take_for_round(&self, message: &Message) -> bool {
-        let receive = |number| lock(&self.shared_reads).receive(message, number, self.began.elapsed());
-        round_of(message).and_then(receive).map(|messages| self.send_for_round(messages)).is_some()
+        let Some(round) = round_of(message) else { return false };
+        let received = lock(&self.shared_reads).receive(message, round, self.began.elapsed());
+        let Some(messages) = received else { return false };
+        self.send_for_round(messages);
+        true
     }
 
-    /// A round whose messages are dropped is repeated.
+    /// Sends the messages of a read round. Errors are ignored, because a round whose messages are dropped is repeated.
     fn send_for_round(&self, messages: Vec<eraftpb::Message>) {
         let transport = if messages.is_empty() { None } else { lock(&self.transport).clone() };
         if let Some(transport) = transport {
@@ -51,7 +54,9 @@ impl<S: StateMachine> Raft for Shared<S> {
 
     fn report_refused(&self, id: MemberId) {
         self.inbox.report_refused(id);
-        self.shard_hooks.iter().for_each(|shard_hooks| shard_hooks.report_refused(id));
+        if let Some(shard_hooks) = &self.shard_hooks {
+            shard_hooks.report_refused(id);
+        }
     }
 
     fn report_snapshot(&self, id: MemberId, status: SnapshotStatus) {

@@ -1,4 +1,5 @@
-//! Measures whether the next snapshot would fit. A state in a database takes none until a member needs it, which is too late to learn that.
+//! Measures whether the next snapshot would fit on the disk. A state in a database takes no snapshot until another member needs
+//! one, which is too late to learn that the snapshot does not fit.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -10,36 +11,51 @@ use crate::disk::Dir as _;
 use crate::error::lock;
 use crate::wal::segments::PROBE;
 
+/// The time between two measurements.
 pub(super) const INTERVAL: Duration = Duration::from_secs(2);
 
-/// The application's files count up to this number.
+/// The most files of the application that a measurement visits.
 const FILES_MAX: usize = 100_000;
 
 pub(super) struct Room {
     dir: Directory,
     reserve: u64,
     rounds: Periodic,
-    /// The free bytes beyond the reserve, and the size of the application's files. Each round replaces both.
-    last: Arc<Mutex<(u64, u64)>>,
+    /// The result of the last round.
+    last: Arc<Mutex<Measurement>>,
+}
+
+#[derive(Clone, Copy)]
+struct Measurement {
+    /// The free bytes beyond the reserve.
+    room: u64,
+    /// The size of the application's files in the data directory.
+    application_bytes: u64,
 }
 
 impl Room {
     pub(super) fn new(dir: &Directory, reserve: u64) -> Self {
-        let last = Arc::new(Mutex::new((room(dir, reserve), 0)));
+        let last = Arc::new(Mutex::new(Measurement { room: room(dir, reserve), application_bytes: 0 }));
         Self { dir: dir.clone(), reserve, rounds: Periodic::new("raft-room", INTERVAL), last }
     }
 
-    /// Returns the free bytes beyond the reserve, and the estimated size of the next snapshot: that of the last one, or of the
-    /// application's files in the data directory if that is larger.
+    /// Returns the free bytes beyond the reserve, and the estimated size of the next snapshot. The estimate is the size of the
+    /// last snapshot, or of the application's files in the data directory if that is larger. Also starts a measurement if one is
+    /// due.
     pub(super) fn last(&mut self, snapshot_bytes: u64) -> (u64, u64) {
         if self.rounds.is_due() {
-            let (dir, reserve, last) = (self.dir.clone(), self.reserve, Arc::clone(&self.last));
+            let dir = self.dir.clone();
+            let reserve = self.reserve;
+            let last = Arc::clone(&self.last);
             self.rounds.start(move || {
-                let measured = (room(&dir, reserve), application_bytes(dir.path()));
+                let measured = Measurement {
+                    room: room(&dir, reserve),
+                    application_bytes: application_bytes(dir.path()),
+                };
                 *lock(&last) = measured;
             });
         }
-        let (room, application_bytes) = *lock(&self.last);
+        let Measurement { room, application_bytes } = *lock(&self.last);
         (room, application_bytes.max(snapshot_bytes))
     }
 }
@@ -57,9 +73,12 @@ pub(crate) fn is_own(name: &str) -> bool {
         || name == PROBE
 }
 
-/// Files that vanish or cannot be read count as empty, and links are not followed.
+/// Returns the total size of the application's files under `root`. Files that vanish or cannot be read count as empty, and links
+/// are not followed.
 pub(super) fn application_bytes(root: &Path) -> u64 {
-    let (mut directories, mut bytes, mut left) = (vec![root.to_owned()], 0, FILES_MAX);
+    let mut directories = vec![root.to_owned()];
+    let mut bytes = 0;
+    let mut left = FILES_MAX;
     while let Some(directory) = directories.pop() {
         for entry in std::fs::read_dir(&directory).into_iter().flatten().flatten().take(left) {
             left -= 1;
@@ -86,10 +105,12 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         fs::create_dir(dir.path().join("db")).expect("a directory");
         let own = ["member.wal", "member-0000000000000001.wal", "0000000000000007.snap.db", "state.part"];
-        own.iter().for_each(|name| fs::write(dir.path().join(name), [0; 100]).expect("a file"));
-        ["kv.redb", "db/1.wal"]
-            .iter()
-            .for_each(|name| fs::write(dir.path().join(name), [0; 7]).expect("a file"));
+        for name in own {
+            fs::write(dir.path().join(name), [0; 100]).expect("a file");
+        }
+        for name in ["kv.redb", "db/1.wal"] {
+            fs::write(dir.path().join(name), [0; 7]).expect("a file");
+        }
         assert_eq!(application_bytes(dir.path()), 14);
     }
 }

@@ -19,11 +19,13 @@ pub(super) fn receive<S: StateMachine>(
     dir: &Directory,
     reserve: u64,
 ) -> io::Result<SnapshotFolder> {
-    // The inbox owns these functions.
-    let (weak, reported) = (Arc::downgrade(shared), Arc::downgrade(shared));
+    // The inbox in `shared` owns these closures, so strong references would form a cycle.
+    let weak = Arc::downgrade(shared);
+    let reported = Arc::downgrade(shared);
     let sinks = Sinks::new(dir, reserve, move |text| {
-        if let Some(shared) = reported.upgrade().filter(|shared| shared.no_room.set(text.to_owned()).is_ok())
-        {
+        let Some(shared) = reported.upgrade() else { return };
+        let is_first_report = shared.no_room.set(text.to_owned()).is_ok();
+        if is_first_report {
             slog::warn!(shared.config.logger, "{}: make room on the disk", text);
         }
     })?;
@@ -49,7 +51,8 @@ impl Sinks {
         no_room: impl Fn(&str) + Send + Sync + 'static,
     ) -> io::Result<Self> {
         let files = SnapshotFolder::open(dir.path())?.with_reserve(reserve, 0);
-        let (path, kib) = (dir.path().display(), reserve >> 10);
+        let path = dir.path().display();
+        let kib = reserve >> 10;
         let text = format!("a snapshot does not fit into {path}, where {kib} KiB must stay free for the log");
         let report = Arc::new(move |error: &SinkError| {
             if *error == SinkError::Space {
@@ -64,7 +67,8 @@ impl Sinks {
             return Err(SinkError::Failed("the member is still restoring the last snapshot".to_owned()));
         }
         let file = Box::new(self.files.sink(index).inspect_err(&*self.report)?);
-        let (dir, report) = (self.dir.clone(), Arc::clone(&self.report));
+        let dir = self.dir.clone();
+        let report = Arc::clone(&self.report);
         Ok(CheckedSink { file, checksum: Checksum::default(), dir, reserve: self.reserve, report })
     }
 }
@@ -72,7 +76,7 @@ impl Sinks {
 /// Opens a snapshot to send it. `report_loss` is called if the file is missing, or turns out to be damaged.
 pub(super) fn source<F: Fn()>(path: PathBuf, report_loss: F) -> io::Result<CheckedSource<F>> {
     let file = FileSource::open(path).inspect_err(|error| {
-        // A new snapshot would fail for the same reason.
+        // A lack of descriptors or memory is no loss of the file, and a new snapshot would fail for the same reason.
         if !matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM)) {
             report_loss();
         }
@@ -91,7 +95,7 @@ pub(super) struct CheckedSink {
     file: Box<FileSink>,
     checksum: Checksum,
     dir: Directory,
-    /// Checked at each write. A `FileSink` checks it only every few MiB.
+    /// The bytes that must stay free. Each write checks them, whereas a `FileSink` checks only every few MiB.
     reserve: u64,
     report: OnError,
 }
@@ -112,7 +116,8 @@ impl SnapshotSink for CheckedSink {
     }
 }
 
-/// A transfer that resumes is not checked here. If its receiver finds damage, the next transfer begins at the start.
+/// Verifies a snapshot's checksum while it is sent. A transfer that resumes in the middle is not verified here. If its receiver
+/// finds damage, the next transfer begins at the start.
 pub(super) struct CheckedSource<F> {
     file: FileSource,
     /// The checksum of the first `checked` bytes.
@@ -160,7 +165,8 @@ mod tests {
         let files = SnapshotFolder::open(&dir).expect("it is there").with_reserve(0, 0);
         for (index, checked) in [(1, "other"), (2, "state")] {
             let file = Box::new(files.sink(index).expect("a file"));
-            let (locked, report) = (Directory::lock(dir.path()).expect("it is free"), Arc::new(|_: &_| ()));
+            let locked = Directory::lock(dir.path()).expect("it is free");
+            let report = Arc::new(|_: &_| ());
             let mut sink = Box::new(CheckedSink {
                 file,
                 checksum: Checksum::default(),

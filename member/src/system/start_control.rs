@@ -18,12 +18,14 @@ pub(crate) struct StartControl {
 }
 
 impl StartControl {
-    /// For a member of a `LocalCluster`. No earlier cluster had its URL, and all members start at the same time.
+    /// Returns the control for a member of a `LocalCluster`. Such a member starts faster: no earlier cluster had its URL, and all
+    /// members start at the same time.
     pub(crate) fn local() -> Self {
         Self { is_local: true, ..Self::default() }
     }
 
-    /// From now on reads of the data directory fail, and the threads of the member exit without finishing their work.
+    /// Cancels the start. From now on reads of the data directory fail, and the member's threads exit without finishing their
+    /// work.
     pub(crate) fn cancel(&self) {
         self.reads.is_cancelled.store(true, Relaxed);
     }
@@ -68,9 +70,10 @@ impl DirectoryReads {
         self.is_cancelled.load(Relaxed)
     }
 
+    /// Counts a read of `bytes`, or fails if the start is cancelled.
     pub(super) fn count(&self, bytes: usize) -> io::Result<()> {
         if self.is_cancelled() {
-            // Not `Interrupted`, which readers retry.
+            // The kind is not `Interrupted`, because readers would retry that.
             return Err(io::Error::other("the start of the member was cancelled"));
         }
         self.bytes.fetch_add(bytes as u64, Relaxed);

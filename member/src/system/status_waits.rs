@@ -10,13 +10,14 @@ use crate::{CALLS_MAX, Error, Pending, Refusal, Status};
 
 type Waiter = oneshot::Sender<Result<Status, Error>>;
 
-/// The status is read under the lock, so no change falls between a comparison and the wait. Callers are woken after its release.
+/// The waiting callers of `Member::changed`. The status is read under the lock, so no change falls between a comparison and the
+/// wait. Callers are woken after the lock is released.
 #[derive(Default)]
 pub(super) struct StatusWaits(Mutex<Waiting>);
 
 #[derive(Default)]
 struct Waiting {
-    /// What all waiters have seen. The others were answered at once.
+    /// The status that all `waiters` have seen. A caller that had seen another status was answered at once.
     seen: Option<Status>,
     waiters: Vec<Waiter>,
     /// The number of waiters when the dropped ones were last removed.
@@ -25,7 +26,7 @@ struct Waiting {
 }
 
 impl Waiting {
-    /// Returns the waiters for which this status is a change.
+    /// Records the current status, and returns the waiters for which that status is a change.
     fn advance(&mut self, status: &Status) -> Vec<Waiter> {
         let former = self.seen.replace(status.clone());
         if former.is_some_and(|former| !former.differs_from(status)) {
@@ -65,11 +66,12 @@ impl StatusWaits {
         pending
     }
 
-    /// Call it after each new view.
+    /// Answers the waiters if the status has changed. Call this after each new view.
     pub(super) fn review(&self, status: impl FnOnce() -> Status) {
         let mut waiting = lock(&self.0);
         waiting.remove_dropped();
         if !waiting.waiters.is_empty() {
+            assert!(!waiting.is_closed, "a caller waits at a member that has stopped");
             let status = status();
             let answered = waiting.advance(&status);
             drop(waiting);
@@ -77,7 +79,7 @@ impl StatusWaits {
         }
     }
 
-    /// Refuses all later waits. The present ones fail when the result is dropped.
+    /// Refuses all later waits, and returns the present waiters. Their calls fail when the returned list is dropped.
     #[must_use]
     pub(super) fn close(&self) -> Vec<Waiter> {
         let mut waiting = lock(&self.0);
@@ -87,7 +89,9 @@ impl StatusWaits {
 }
 
 fn answer(waiters: Vec<Waiter>, status: &Status) {
-    waiters.into_iter().for_each(|waiter| _ = waiter.send(Ok(status.clone())));
+    for waiter in waiters {
+        let _ = waiter.send(Ok(status.clone()));
+    }
 }
 
 #[cfg(test)]
@@ -106,7 +110,9 @@ mod tests {
         let waits = StatusWaits::default();
         let add = |seen| waits.add(&status(seen), || status(1));
         let first = add(1);
-        (0..100).for_each(|_| drop(add(1)));
+        for _ in 0..100 {
+            drop(add(1));
+        }
         assert!(lock(&waits.0).waiters.len() <= 3);
 
         let mut others: Vec<_> = (1..CALLS_MAX).map(|_| add(1)).collect();
