@@ -1,9 +1,8 @@
 //! Divides the memory and the disk of a process among its shards.
 //!
-//! A shard may use an equal part, or half of what the others leave free if that is more. So a single busy shard gets half of all,
-//! the largest shards yield first when others grow, and together they never keep twice the budget.
+//! A shard may use an equal part of each resource, or half of what the other shards leave free if that is more. So a single busy
+//! shard gets half of the budget, the largest shards yield first when others grow, and all together never use twice the budget.
 
-use std::array;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use crate::Config;
@@ -12,97 +11,140 @@ use crate::group::resource_limits::{DiskTrouble, Footprint, ResourceLimits};
 use crate::limits::limits;
 use crate::rules::Rule;
 
-/// The raft threads share it.
+/// The number of resources in a [`Footprint`].
+const RESOURCES: usize = 4;
+
+/// The budget of one process. All raft threads share it.
 pub(crate) struct Budget {
-    whole: [u64; 4],
+    /// The limit of each resource for all shards together, in bytes.
+    total: [u64; RESOURCES],
     shards: u64,
-    used: [AtomicU64; 4],
+    /// The sum of all [`Share`]s.
+    used: [AtomicU64; RESOURCES],
     /// How many more shards may take and send a snapshot for another member.
-    permits: AtomicU64,
-    /// The bytes of the records that have left the shards, and that the thread of the own logs has not seen yet.
-    unfiled: AtomicU64,
-    unfiled_max: u64,
-    /// Of the volume, without the room for the backlogs.
+    free_permits: AtomicU64,
+    permits_max: u64,
+    /// The size of the records that the workers have passed to the journal, and that the thread of the own logs
+    /// has not filed yet.
+    unfiled_bytes: AtomicU64,
+    /// With more unfiled bytes than this, the disk counts as slow.
+    unfiled_bytes_max: u64,
+    /// Free disk bytes, minus the space reserved for flushing the backlogs. Only [`Budget::publish_free_bytes`] writes it.
     pub(super) free_bytes: AtomicU64,
-    /// What a snapshot leaves free.
+    /// The disk bytes that a snapshot must leave free.
     reserve: u64,
 }
 
 /// What the budget has counted for one shard.
 #[derive(Default)]
 pub(super) struct Share {
-    used: [u64; 4],
+    used: [u64; RESOURCES],
+    /// True if the shard may take and send a snapshot for another member.
     pub(super) has_permit: bool,
 }
 
-const fn to_array(Footprint { unapplied, uncommitted, cached, logged }: Footprint) -> [u64; 4] {
+const fn to_array(Footprint { unapplied, uncommitted, cached, logged }: Footprint) -> [u64; RESOURCES] {
     [unapplied, uncommitted, cached, logged]
 }
 
 impl Budget {
     pub(super) fn new(config: &Config, volume_bytes: u64) -> Self {
-        let whole = ResourceLimits::whole(config.log_bytes, volume_bytes).bytes;
+        let total = ResourceLimits::whole(config.log_bytes, volume_bytes).bytes;
         Self {
-            whole: to_array(whole),
+            total: to_array(total),
             shards: config.shards.into(),
             used: Default::default(),
-            permits: limits().snapshot_permits.into(),
-            unfiled: 0.into(),
-            unfiled_max: whole.unapplied / 2,
+            free_permits: limits().snapshot_permits.into(),
+            permits_max: limits().snapshot_permits,
+            unfiled_bytes: 0.into(),
+            unfiled_bytes_max: total.unapplied / 2,
             free_bytes: u64::MAX.into(),
             reserve: reserve(config.log_bytes, volume_bytes),
         }
     }
 
-    /// Notes what a shard uses now, and returns what it may use.
+    /// Records what a shard uses now, and returns what it may use.
     pub(super) fn renew(&self, share: &mut Share, used: Footprint, needs_permit: bool) -> ResourceLimits {
         let used = to_array(used);
-        let [unapplied, uncommitted, cached, logged] = array::from_fn(|at| {
-            let (whole, total, former) = (self.whole[at], &self.used[at], share.used[at]);
-            let before = if used[at] == former {
-                total.load(Relaxed)
-            } else {
-                total.fetch_add(used[at].wrapping_sub(former), Relaxed)
-            };
-            let limit = (whole.saturating_sub(before - former) / 2).max(whole.div_ceil(self.shards));
-            if Rule::BudgetIsShared.holds() { limit } else { whole }
-        });
+        let mut allowed = [0; RESOURCES];
+        for (resource, limit) in allowed.iter_mut().enumerate() {
+            *limit = self.renew_resource(resource, share.used[resource], used[resource]);
+        }
         share.used = used;
-        share.has_permit = match (share.has_permit, needs_permit) {
-            (false, true) => self.permits.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok(),
-            (true, false) => {
-                self.permits.fetch_add(1, Relaxed);
-                false
-            }
-            (has_permit, _) => has_permit,
-        };
+        self.renew_permit(share, needs_permit);
+        let [unapplied, uncommitted, cached, logged] = allowed;
         ResourceLimits {
             bytes: Footprint { unapplied, uncommitted, cached, logged },
-            disk: match self.unfiled.load(Relaxed) > self.unfiled_max {
-                true => Some(DiskTrouble::Slow),
-                false => self.is_disk_full().then_some(DiskTrouble::Full),
-            },
+            disk: self.disk_trouble(),
             may_send_snapshots: share.has_permit || !Rule::SnapshotsAreRationed.holds(),
         }
     }
 
-    /// True if the shards must take no entries. Each record on its way needs room in the journal, and in a backlog.
+    /// Changes a shard's use of one resource from `former` to `current` bytes, and returns the shard's limit.
+    fn renew_resource(&self, resource: usize, former: u64, current: u64) -> u64 {
+        let sum = &self.used[resource];
+        // The wrapped difference subtracts if the use has fallen.
+        let former_sum = if current == former {
+            sum.load(Relaxed)
+        } else {
+            sum.fetch_add(current.wrapping_sub(former), Relaxed)
+        };
+        assert!(former_sum >= former, "a shard's share is larger than the sum of all shares");
+        let total = self.total[resource];
+        let left_by_others = total.saturating_sub(former_sum - former);
+        let limit = (left_by_others / 2).max(total.div_ceil(self.shards));
+        if Rule::BudgetIsShared.holds() { limit } else { total }
+    }
+
+    fn renew_permit(&self, share: &mut Share, needs_permit: bool) {
+        if needs_permit && !share.has_permit {
+            share.has_permit =
+                self.free_permits.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(1)).is_ok();
+        } else if !needs_permit && share.has_permit {
+            let formerly_free = self.free_permits.fetch_add(1, Relaxed);
+            assert!(formerly_free < self.permits_max, "a snapshot permit is returned twice");
+            share.has_permit = false;
+        }
+    }
+
+    fn disk_trouble(&self) -> Option<DiskTrouble> {
+        if self.unfiled_bytes.load(Relaxed) > self.unfiled_bytes_max {
+            Some(DiskTrouble::Slow)
+        } else {
+            self.is_disk_full().then_some(DiskTrouble::Full)
+        }
+    }
+
+    /// True if the shards must accept no entries. An unfiled record needs space twice: in the journal, and for
+    /// the flush of its backlog.
     pub(super) fn is_disk_full(&self) -> bool {
-        // The journal grows by so many zeros at a time.
+        // The journal preallocates `growth_bytes` at a time.
         let bytes_min = self.reserve / 2 + limits().growth_bytes;
-        self.free_bytes.load(Relaxed) < bytes_min + 2 * self.unfiled.load(Relaxed)
+        self.free_bytes() < bytes_min + 2 * self.unfiled_bytes.load(Relaxed)
     }
 
+    /// The disk bytes that snapshots may take.
     pub(super) fn snapshot_room(&self) -> u64 {
-        if self.is_disk_full() { 0 } else { self.free_bytes.load(Relaxed).saturating_sub(self.reserve) }
+        if self.is_disk_full() { 0 } else { self.free_bytes().saturating_sub(self.reserve) }
     }
 
+    pub(super) fn free_bytes(&self) -> u64 {
+        self.free_bytes.load(Relaxed)
+    }
+
+    pub(super) fn publish_free_bytes(&self, bytes: u64) {
+        self.free_bytes.store(bytes, Relaxed);
+    }
+
+    /// A worker calls this before it passes records to the journal.
     pub(super) fn note_unfiled(&self, bytes: u64) {
-        self.unfiled.fetch_add(bytes, Relaxed);
+        self.unfiled_bytes.fetch_add(bytes, Relaxed);
     }
 
+    /// The thread of the own logs calls this when it gets the commit with those records.
     pub(super) fn note_filed(&self, bytes: u64) {
-        self.unfiled.fetch_sub(bytes, Relaxed);
+        let unfiled = self.unfiled_bytes.fetch_sub(bytes, Relaxed);
+        assert!(unfiled >= bytes, "{bytes} bytes are filed, but the workers have passed on only {unfiled}");
     }
 }
 
@@ -113,7 +155,8 @@ mod tests {
     #[test]
     fn shards_that_take_all_they_may_stay_below_twice_the_budget_and_none_gets_nothing() {
         let config = Config { shards: 100, ..Config::new("a", "", [""]) };
-        let (budget, mut total) = (Budget::new(&config, 1 << 40), 0);
+        let budget = Budget::new(&config, 1 << 40);
+        let mut total = 0;
         for shard in 0..100 {
             let mut share = Share::default();
             let unapplied = budget.renew(&mut share, Footprint::default(), false).bytes.unapplied;
@@ -122,5 +165,20 @@ mod tests {
             total += unapplied;
         }
         assert!(total < 4 * config.log_bytes);
+    }
+
+    #[test]
+    fn a_shard_gets_a_snapshot_permit_only_while_one_is_free() {
+        let budget = Budget::new(&Config { shards: 100, ..Config::new("a", "", [""]) }, 1 << 40);
+        let renew =
+            |share: &mut Share, needs| budget.renew(share, Footprint::default(), needs).may_send_snapshots;
+        let mut holders = Vec::from_iter((0..budget.permits_max).map(|_| Share::default()));
+        for share in &mut holders {
+            assert!(renew(share, true));
+        }
+        let mut late = Share::default();
+        assert!(!renew(&mut late, true));
+        assert!(!renew(&mut holders[0], false));
+        assert!(renew(&mut late, true));
     }
 }

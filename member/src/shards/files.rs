@@ -1,14 +1,14 @@
 //! Opens a data directory with shards, and replays the journal into their own logs. No code of the application runs here.
 //!
-//! The journal is created before the root group's log, and a replica after both. So a part that is missing was lost, and the member
-//! does not start: a replica that began again with an empty log could vote twice.
+//! The journal is created before the root group's log, and a replica after both. So if an earlier one of these is missing, it was
+//! lost, and the member does not start: a replica that began again with an empty log could vote twice.
 
 use std::collections::BTreeMap;
 
 use super::journal::{Journal, JournalBase, Replicas};
 use super::logs::ShardLogs;
 use super::names::{directory_name, inside, replica_of};
-use super::own_log::{Journaled, OwnLog, UnopenedReplica};
+use super::own_log::{OwnLog, ReplayedRecords, UnopenedReplica};
 use super::part::Part;
 use super::set_aside;
 use crate::cluster::open::{UNFINISHED, find_log, read_log};
@@ -21,10 +21,10 @@ use crate::{Config, Failure};
 pub(crate) const ROOT: &str = "root";
 pub(crate) const JOURNAL: &str = "journal";
 
-/// The root group's `log_bytes` at most. It writes only tables and ids of clients.
+/// The maximum `log_bytes` of the root group, which writes only tables and the ids of clients.
 const ROOT_LOG_BYTES_MAX: u64 = 4 << 20;
 
-/// `log_bytes` counts as this share of the volume at most.
+/// `log_bytes` is capped at the size of the volume divided by this.
 const VOLUME_DIVISOR: u64 = 16;
 
 pub(crate) struct Files<D: Dir> {
@@ -34,20 +34,24 @@ pub(crate) struct Files<D: Dir> {
     pub(crate) holdings: Holdings,
 }
 
-/// What the coordinator must know of the directory. The lists have shards, each with the id of a replica.
+/// What the coordinator must know about the data directory.
 #[derive(Default)]
 pub(crate) struct Holdings {
-    pub(super) replicas: Vec<(u16, u64)>,
-    /// The last one of each shard.
-    pub(super) deleted: Vec<(u16, u64)>,
+    /// The id of each shard's replica here.
+    pub(super) replicas: BTreeMap<u16, u64>,
+    /// For each shard, the id of the last replica that was deleted here.
+    pub(super) deleted: BTreeMap<u16, u64>,
     pub(crate) part: Option<Part>,
 }
 
-/// The journal, and the room for its records in the own logs, take up to seven times `log_bytes`.
+/// Caps `log_bytes` on a small volume. The journal and the space reserved for flushing it take up to seven times `log_bytes`.
 pub(crate) fn fit_to_volume(config: Config, volume_bytes: u64) -> Config {
     // Some file systems report no sizes.
-    let most = Some(volume_bytes / VOLUME_DIVISOR).filter(|bytes| *bytes > 0).unwrap_or(u64::MAX);
-    Config { log_bytes: config.log_bytes.min(most), ..config }
+    let cap = match volume_bytes / VOLUME_DIVISOR {
+        0 => u64::MAX,
+        bytes => bytes,
+    };
+    Config { log_bytes: config.log_bytes.min(cap), ..config }
 }
 
 pub(crate) fn root_config(config: &Config) -> Config {
@@ -58,7 +62,9 @@ pub(crate) fn is_of_shard(name: &str) -> bool {
     replica_of(name).is_some()
 }
 
-/// Refuses the directory of a member without shards, and marks an empty one. Returns the id of its member, if it has been in a cluster.
+/// Returns the id of the directory's member, if it has been in a cluster.
+///
+/// Refuses the directory of a member without shards, and marks an empty directory as one with shards.
 pub(crate) fn find_member(dir: &impl Dir, config: &Config) -> Result<Option<u64>, Failure> {
     if dir.has(UNFINISHED)? {
         return Err(Failure::Unrestored);
@@ -69,7 +75,9 @@ pub(crate) fn find_member(dir: &impl Dir, config: &Config) -> Result<Option<u64>
         }
         mark_shards(dir)?;
     }
-    Part::read(dir)?.map_or(Ok(()), |part| part.check_settings(config))?;
+    if let Some(part) = Part::read(dir)? {
+        part.check_settings(config)?;
+    }
     if !dir.has(ROOT)? {
         return Ok(None);
     }
@@ -79,7 +87,8 @@ pub(crate) fn find_member(dir: &impl Dir, config: &Config) -> Result<Option<u64>
 
 /// Empties the directory of a member that has never been in a cluster, so that a `Member` can start in it.
 pub(crate) fn unmark(dir: &impl Dir) -> Result<(), Failure> {
-    [ROOT, JOURNAL].into_iter().try_for_each(|name| dir.remove_child(name))?;
+    dir.remove_child(ROOT)?;
+    dir.remove_child(JOURNAL)?;
     dir.sync()?;
     dir.remove(manifest::NAME)?;
     Ok(dir.sync()?)
@@ -91,57 +100,55 @@ pub(crate) fn set_all_aside(dir: &impl Dir, log_bytes: u64, member: u64) -> Resu
     Ok(set_aside::list(dir)?)
 }
 
-/// `member` is what `find_member` has returned.
+/// Opens the journal and the own logs, and replays the journal into them. `member` is the result of [`find_member`].
 pub(crate) fn open<D: Dir>(dir: &D, log_bytes: u64, member: Option<u64>) -> Result<Files<D>, Failure> {
     let lost = |name| Err(Failure::Damaged(format!("{name}/ is missing, or is that of another member")));
     let log =
         scan::<JournalBase>(&dir.child(JOURNAL), log_bytes).map_err(|failure| inside(JOURNAL, failure))?;
-    let known = log.as_ref().map(|log| log.manifest.base.replicas.clone()).unwrap_or_default();
-    let has_replicas = !known.marks.is_empty() || !known.deleted.is_empty();
+    let listed = log.as_ref().map(|log| log.manifest.base.replicas.clone()).unwrap_or_default();
+    let has_replicas = !listed.marks.is_empty() || !listed.deleted.is_empty();
     let part = Part::read(dir)?;
-    let is_lost = |(shard, id)| part.as_ref().is_none_or(|part| !part.has(shard, id));
+    // Only the replicas of a restored part may exist before the root group does.
+    let needs_root = |(shard, id)| part.as_ref().is_none_or(|part| !part.has(shard, id));
     match member {
-        None if has_replicas || dir.names()?.iter().any(|name| replica_of(name).is_some_and(is_lost)) => {
+        None if has_replicas || dir.names()?.iter().any(|name| replica_of(name).is_some_and(needs_root)) => {
             return lost(ROOT);
         }
-        Some(id) if log.is_none() || has_replicas && known.member != id => return lost(JOURNAL),
+        Some(id) if log.is_none() || has_replicas && listed.member != id => return lost(JOURNAL),
         _ => {}
     }
 
-    let mut journaled: BTreeMap<u32, Journaled> = BTreeMap::new();
-    let journal =
-        match log {
-            Some(log) => Journal::open(&dir.child(JOURNAL), log, log_bytes, |record| {
-                if known.marks.get(&record.shard).is_some_and(|mark| {
-                    mark.replica == record.replica || !Rule::RecordsNameTheirReplica.holds()
-                }) {
-                    journaled.entry(record.shard).or_default().add(record);
-                }
-            }),
-            None => Journal::create(&dir.create_child(JOURNAL)?, log_bytes, Replicas::default()),
-        };
+    let mut replayed: BTreeMap<u32, ReplayedRecords> = BTreeMap::new();
+    let journal = match log {
+        Some(log) => Journal::open(&dir.child(JOURNAL), log, log_bytes, |record| {
+            // The journal may still have records of replicas that are deleted.
+            let Some(mark) = listed.marks.get(&record.shard) else { return };
+            if mark.replica == record.replica || !Rule::RecordsNameTheirReplica.holds() {
+                replayed.entry(record.shard).or_default().add(record);
+            }
+        }),
+        None => Journal::create(&dir.create_child(JOURNAL)?, log_bytes, Replicas::default()),
+    };
     let journal = journal.map_err(|failure| inside(JOURNAL, failure))?;
-    // After a kill, the names of the directories may be only in memory.
+    // After a kill, the names of the directories may be only in the page cache.
     dir.sync()?;
 
-    let (mut logs, mut replicas) = (BTreeMap::new(), Vec::new());
-    for (&shard, &mark) in &known.marks {
-        let (journaled, shard) = (journaled.remove(&shard).unwrap_or_default(), shard as u16);
+    let mut logs = BTreeMap::new();
+    let mut replicas = Vec::new();
+    for (&shard, &mark) in &listed.marks {
+        let records = replayed.remove(&shard).unwrap_or_default();
+        let shard = shard as u16;
         let name = directory_name(shard, mark.replica);
-        let opened = OwnLog::open(shard, dir.child(&name), log_bytes, mark, journaled);
+        let opened = OwnLog::open(shard, dir.child(&name), log_bytes, mark, records);
         let (log, unopened) = opened.map_err(|failure| inside(&name, failure))?;
         logs.insert(shard, log);
         replicas.push(unopened);
     }
     let holdings = Holdings {
         replicas: replicas.iter().map(|it| (it.shard, it.replica())).collect(),
-        deleted: known.deleted.iter().map(|(shard, id)| (*shard as u16, *id)).collect(),
+        deleted: listed.deleted.iter().map(|(shard, id)| (*shard as u16, *id)).collect(),
         part: part.clone(),
     };
-    Ok(Files {
-        logs: ShardLogs::new(dir, log_bytes, &journal, known, logs, part)?,
-        journal,
-        replicas,
-        holdings,
-    })
+    let logs = ShardLogs::new(dir, log_bytes, &journal, listed, logs, part)?;
+    Ok(Files { journal, logs, replicas, holdings })
 }

@@ -1,6 +1,13 @@
-//! The log that gives the records of all shards one fsync. Only a start reads it.
+//! The journal: one write-ahead log for all shards of a member, so that their records share an fsync (group commit).
 //!
-//! It has the frames, segments and manifest of any [log](crate::wal). Each of its entries is one group commit.
+//! The journal has the frames, segments and manifest of any [log](crate::wal). Each of its entries is one
+//! [`Commit`], with the [`ShardRecord`]s that the workers have produced since the previous fsync. "Commit" here
+//! means durable on this disk, not committed by Raft.
+//!
+//! Only a start reads the journal ([`Journal::open`]). While the member runs, [`Journal::write`] returns each commit to its
+//! caller, which passes it on to [`logs`](super::logs). That module explains how the journal's segments are recycled.
+//!
+//! The manifest ([`JournalBase`]) says where the replay begins, and is also the durable list of this member's replicas.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,10 +26,10 @@ use crate::wal::scan::Scanned;
 use crate::wal::segments::{Job, Segments};
 use crate::wal::writer::Writer;
 
-/// A generation has at least so many blocks, because a commit takes one.
+/// The minimum number of blocks in a generation. Even the smallest commit takes a whole block.
 const GENERATION_BLOCKS_MIN: u64 = 64;
 
-/// The journal keeps up to three times as many bytes.
+/// The size of a generation, the unit in which the age of a record is measured. The journal keeps up to three generations.
 pub(crate) fn generation_bytes(log_bytes: u64) -> u64 {
     log_bytes.max(GENERATION_BLOCKS_MIN * limits().block_bytes)
 }
@@ -36,19 +43,19 @@ pub(crate) struct ShardRecord {
     pub(super) replica: u64,
     #[prost(message, required, tag = "3")]
     pub(super) record: Record,
-    /// A received snapshot, which replaces the shard's log. The record then has no entries.
+    /// A received snapshot that replaces the shard's log. The record then has no entries.
     #[prost(message, optional, boxed, tag = "4")]
     pub(super) installed: Option<Box<MemberBase>>,
 }
 
 impl ShardRecord {
-    /// About what it takes in memory.
+    /// Estimates the size of the record in memory.
     pub(super) fn bytes(&self) -> u64 {
         self.record.entries.iter().map(StoredEntry::bytes).sum::<u64>() + size_of::<Self>() as u64
     }
 }
 
-/// The data of an entry.
+/// The data of one entry of the journal.
 #[derive(prost::Message)]
 struct Records {
     #[prost(message, repeated, tag = "1")]
@@ -57,51 +64,54 @@ struct Records {
 
 /// Where a commit is in the journal.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Stamp {
+pub(super) struct CommitPosition {
+    /// The index of the commit's entry.
     pub(super) index: u64,
-    /// The bytes that the journal had written by its end.
-    pub(super) position: u64,
+    /// The bytes that the journal had written at the end of the commit. Only differences matter, and only within one process.
+    pub(super) written_bytes: u64,
 }
 
-/// Records that are durable.
+/// The records that one fsync has made durable.
 pub(crate) struct Commit {
-    pub(super) stamp: Stamp,
+    pub(super) position: CommitPosition,
     pub(super) records: Vec<ShardRecord>,
 }
 
-/// What the manifest has.
+/// The contents of the journal's manifest.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct JournalBase {
-    /// The own logs have all that is needed of the entries up to this one.
+    /// A start replays the commits after this index. The own logs and their checkpoints have all that is needed of the others.
     #[prost(uint64, tag = "1")]
     pub(super) index: u64,
     #[prost(message, required, tag = "2")]
     pub(super) replicas: Replicas,
 }
 
+/// The replicas that a member has, and those that it has deleted.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Replicas {
-    /// The id of their member, or 0 while it has none.
+    /// The id of the member, or 0 until it has created a replica.
     #[prost(fixed64, tag = "1")]
     pub(super) member: u64,
-    /// A replica runs only after it is listed here, so one that is listed is never created again.
+    /// The replica of each shard. A replica runs only after it is listed here, and a listed replica is never created again.
     #[prost(btree_map = "uint32, message", tag = "2")]
     pub(super) marks: BTreeMap<u32, LogMark>,
-    /// For each shard, the id of the last replica that was deleted here. None up to that id is created again.
+    /// For each shard, the id of the last replica that was deleted here. No replica up to that id is created again.
     #[prost(btree_map = "uint32, uint64", tag = "3")]
     pub(super) deleted: BTreeMap<u32, u64>,
 }
 
-/// How far the own log of a replica was when the manifest was written.
+/// How far the own log of a replica went when the manifest was written. A start refuses an own log that is shorter.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(super) struct LogMark {
     #[prost(uint64, tag = "1")]
     pub(super) replica: u64,
-    /// The end of its last frame, and the index of its checkpoint.
+    /// The segment and the offset at which the own log's last frame ends.
     #[prost(uint64, tag = "2")]
     pub(super) segment: u64,
     #[prost(uint64, tag = "3")]
     pub(super) offset: u64,
+    /// The index of the own log's checkpoint.
     #[prost(uint64, tag = "4")]
     pub(super) checkpoint: u64,
 }
@@ -115,7 +125,7 @@ impl Base for JournalBase {
         (self.index, 0)
     }
 
-    /// The root group's log tells that.
+    /// The root group's log tells whether a later release has written the directory.
     fn is_of_later_release(&self) -> bool {
         false
     }
@@ -135,7 +145,7 @@ impl Base for JournalBase {
 
 pub(crate) struct Journal<D: Dir> {
     writer: Writer<D, JournalBase>,
-    pub(super) last: Stamp,
+    last_commit: CommitPosition,
 }
 
 impl<D: Dir> Journal<D> {
@@ -143,7 +153,7 @@ impl<D: Dir> Journal<D> {
         let manifest = Manifest::new(JournalBase { index: 0, replicas }, HardState::default());
         let writer = Writer::create(dir, manifest, [], generation_bytes(log_bytes))?;
         writer.remove_old_files()?;
-        Ok(Self { writer, last: Stamp::default() })
+        Ok(Self { writer, last_commit: CommitPosition::default() })
     }
 
     /// Passes the records after the manifest's index to `visit`, in order.
@@ -157,13 +167,20 @@ impl<D: Dir> Journal<D> {
         for chunk in writer.segments.read_all(manifest.base.index + 1, entries.last() + 1) {
             for entry in chunk? {
                 let damaged = |_| Failure::Damaged(format!("entry {} is damaged", entry.index));
-                Records::decode(entry.data).map_err(damaged)?.records.into_iter().for_each(&mut visit);
+                for record in Records::decode(entry.data).map_err(damaged)?.records {
+                    visit(record);
+                }
             }
         }
-        let last = Stamp { index: entries.last(), position: writer.segments.usage().written };
-        Ok(Self { writer, last })
+        let written_bytes = writer.segments.usage().written;
+        Ok(Self { writer, last_commit: CommitPosition { index: entries.last(), written_bytes } })
     }
 
+    pub(super) const fn last_commit(&self) -> CommitPosition {
+        self.last_commit
+    }
+
+    /// The handle through which the thread of the own logs replaces the manifest and recycles segments.
     pub(super) fn segments(&self) -> Arc<Segments<D, JournalBase>> {
         Arc::clone(&self.writer.segments)
     }
@@ -173,19 +190,31 @@ impl<D: Dir> Journal<D> {
         self.writer.segments.usage().kept
     }
 
-    /// Returns when the records survive a crash. Without any it probes the disk, of which only a hang counts.
+    /// Appends the records as one commit, and returns when they are durable.
+    ///
+    /// Without records it only probes the disk. The probe's result is ignored, because the workers only want to
+    /// know whether it hangs.
     pub(crate) fn write(&mut self, records: Vec<ShardRecord>) -> io::Result<Option<Commit>> {
         if records.is_empty() {
             drop(self.writer.segments.run(Job::Probe));
             return Ok(None);
         }
-        let (index, records) = (self.last.index + 1, Records { records });
+        let index = self.last_commit.index + 1;
+        let records = Records { records };
         let entry = StoredEntry { index, term: 0, is_change: false, data: records.encode_to_vec().into() };
         self.writer.write(&Record {
             hard_state: HardState { commit: index, ..HardState::default() },
             entries: vec![entry],
         })?;
-        self.last = Stamp { index, position: self.writer.segments.usage().written };
-        Ok(Some(Commit { stamp: self.last, records: records.records }))
+        let written_bytes = self.writer.segments.usage().written;
+        assert!(
+            written_bytes > self.last_commit.written_bytes,
+            "commit {index} has not advanced the journal"
+        );
+        self.last_commit = CommitPosition { index, written_bytes };
+        Ok(Some(Commit { position: self.last_commit, records: records.records }))
     }
 }
+
+#[cfg(test)]
+mod tests;

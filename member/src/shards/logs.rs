@@ -1,23 +1,35 @@
-//! The own logs of all shards, and the recycling of the journal. One thread runs this, and no write waits for it.
+//! The own logs of all shards, and the recycling of the [journal](super::journal). One thread runs this, and no
+//! write waits for it.
 //!
-//! | a shard's oldest record is, in generations of the journal | then |
-//! |---|---|
-//! | 1 to 2, by the number of the shard | its node is advised, and makes a checkpoint if that is cheaper than a flush |
-//! | 2.5 | its backlog is flushed to its own log, whatever its state machine does |
+//! A record is durable as soon as the journal has it. The journal can reuse a segment only when no replica needs a record in it:
 //!
-//! So nothing pins the journal, and an entry that a database has synced in time is never written again. A flush and the replay at a
-//! start cannot be refused, so the room for the backlogs is set aside: no snapshot takes it, and the shards take no entries without it.
+//! 1. [`ShardLogs::file`] takes each commit of the journal, in order, and adds its records to the in-memory
+//!    [backlog](super::backlog) of each replica's [`OwnLog`]. A backlog remembers the oldest commit that it still needs. Its age
+//!    is the number of bytes that the journal has written since that commit, in [generations](generation_bytes).
+//! 2. When a backlog is 1 to 2 generations old, `announce_flushes` sends [`LogReport::FlushIsNear`] to the node, which takes a
+//!    checkpoint if that is cheaper than a flush. The age depends on the shard's number, so that the checkpoints are staggered.
+//! 3. Every checkpoint arrives in [`ShardLogs::serve`] as a truncation, which drops the entries that it covers
+//!    from the backlog, unless a follower needs them. The dropped entries are never written a second time. The
+//!    backlog keeps at least its last hard state.
+//! 4. After each half generation, `recycle_journal` flushes every backlog that is 2.5 generations old to its own log, whatever
+//!    the state machine does. So an idle or stuck shard cannot pin the journal, which stays within about three generations.
+//! 5. `write_manifest` then advances the index in the journal's manifest to just before the oldest commit that any backlog needs.
+//!    Only when that manifest is durable are the older segments [renamed for reuse](crate::wal::segments).
+//!
+//! After a crash, [`files::open`](super::files::open) replays the commits after the manifest's index into the own logs.
+//!
+//! Neither a flush nor that replay can be refused, so the disk space for flushing all backlogs is reserved: no snapshot may take
+//! it, and the shards accept no entries unless it is free.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::{io, mem};
 
 use raftring::raftpb::Message;
 
-use super::journal::{Commit, Journal, JournalBase, Replicas, ShardRecord, Stamp, generation_bytes};
+use super::journal::{Commit, CommitPosition, Journal, JournalBase, Replicas, ShardRecord, generation_bytes};
 use super::names::{STATE, directory_name, inside, replica_of};
-use super::own_log::{Journaled, OwnLog, UnopenedReplica};
+use super::own_log::{OwnLog, ReplayedRecords, UnopenedReplica};
 use super::part::Part;
 use super::registry::ReplicaRegistry;
 use super::set_aside;
@@ -30,56 +42,67 @@ use crate::snapshot::checkpoint::{Checkpoint, SnapshotMeta};
 use crate::snapshot::snapshot_file;
 use crate::wal::segments::{Done, Job, Keep, Segments};
 
-/// The backlogs are reviewed so often in a generation, and as many groups of shards are advised one after another.
-const REVIEWS: u64 = 8;
+/// How many times in a generation the ages of the backlogs are reviewed. The shards form as many groups, whose flushes are
+/// announced one review apart.
+const REVIEWS_PER_GENERATION: u64 = 8;
 
-/// The snapshot files of so many shards are looked for at a tick.
-const FILE_CHECKS: usize = 32;
+/// At each tick, this many shards are checked for a lost snapshot file.
+const FILE_CHECKS_PER_TICK: usize = 32;
 
 /// What a node asks of its own log.
 pub(crate) enum LogRequest {
     Job(Job<MemberBase>),
-    /// Reads the head of the file that has come with this MsgSnap.
+    /// Reads the head of the snapshot file that has arrived with this MsgSnap.
     Examine(Box<Message>),
 }
 
-/// What a node learns from it.
+/// What an own log reports to its node.
 pub(crate) enum LogReport {
     Done(Done),
-    /// The checkpoint lacks the term and the members, which the message has. `None` if the file cannot be read.
+    /// The MsgSnap and the checkpoint in its file, or `None` if the file cannot be read. Only the message has
+    /// the term and the members.
     Examined(Option<Box<(Message, Checkpoint)>>),
+    /// The backlog will soon be flushed, unless a checkpoint covers it first.
     FlushIsNear,
+    /// The snapshot file of the checkpoint at this index is gone.
     SnapshotIsLost(u64),
     /// The replica is gone, and no further report follows.
     Deleted,
 }
 
-pub(crate) type Reports<'a> = &'a mut dyn FnMut(u16, LogReport);
+/// Delivers a report to the node of a shard.
+pub(crate) type Notify<'a> = &'a mut dyn FnMut(u16, LogReport);
 
 pub(crate) struct ShardLogs<D: Dir> {
     dir: D,
     log_bytes: u64,
     journal: Arc<Segments<D, JournalBase>>,
+    /// The id of this member, or 0 until it has created a replica.
     member: u64,
     logs: BTreeMap<u16, OwnLog<D>>,
+    /// For each shard, the id of the last replica that was deleted here.
     deleted: BTreeMap<u32, u64>,
-    /// The directories of deleted replicas that are still there.
-    litter: Vec<String>,
-    /// The registry may lack a replica that was set aside.
+    /// The directories of deleted replicas that have not been removed or renamed yet.
+    stale_directories: Vec<String>,
+    /// True if the registry's list of the replicas that are set aside may be out of date.
     must_list_set_aside: bool,
+    /// The restored part of a backup, until its replicas have been created.
     part: Option<Part>,
-    /// The last commit, and the journal's position at the last review and at the last recycling.
-    last: Stamp,
+    /// The last commit that was filed.
+    last_commit: CommitPosition,
+    /// The index in the journal's manifest. A start would not replay the commits up to it.
+    recycled_index: u64,
+    /// The journal's written bytes at the last review of the backlogs, and at the last recycling.
     reviewed_at: u64,
     recycled_at: u64,
-    /// The first shard of the next look for snapshot files.
-    next_check: u16,
-    /// The room for all backlogs. Each commit raises it, and each review and each tick counts it again.
-    room: u64,
+    /// The shard with which the next check for lost snapshot files begins.
+    next_file_check: u16,
+    /// The disk space for flushing all backlogs. A commit only raises it, and each review and each tick count it again.
+    reserved_bytes: u64,
 }
 
 impl<D: Dir> ShardLogs<D> {
-    /// The logs have all that the journal has.
+    /// Takes over after the replay, when the own logs have all records of the journal. Completes what a crash has interrupted.
     pub(super) fn new(
         dir: &D,
         log_bytes: u64,
@@ -88,45 +111,56 @@ impl<D: Dir> ShardLogs<D> {
         logs: BTreeMap<u16, OwnLog<D>>,
         part: Option<Part>,
     ) -> Result<Self, Failure> {
-        let (dir, last, journal) = (dir.clone(), journal.last, journal.segments());
-        let (reviewed_at, recycled_at) = (last.position, last.position);
         let is_deleted = |(shard, id): (u16, u64)| deleted.get(&shard.into()).is_some_and(|last| id <= *last);
-        let litter =
-            dir.names()?.into_iter().filter(|name| replica_of(name).is_some_and(is_deleted)).collect();
-        // A crash has interrupted their creation, and the table may have dropped them since.
-        let is_unlisted = |(shard, id)| {
-            logs.get(&shard).is_none_or(|log| log.mark().replica != id)
-                && part.as_ref().is_none_or(|part| !part.has(shard, id))
+        let mut stale_directories = dir.names()?;
+        stale_directories.retain(|name| replica_of(name).is_some_and(is_deleted));
+        let last_commit = journal.last_commit();
+        let mut shard_logs = Self {
+            dir: dir.clone(),
+            log_bytes,
+            journal: journal.segments(),
+            member,
+            logs,
+            deleted,
+            stale_directories,
+            must_list_set_aside: true,
+            part,
+            last_commit,
+            recycled_index: last_commit.index,
+            reviewed_at: last_commit.written_bytes,
+            recycled_at: last_commit.written_bytes,
+            next_file_check: 0,
+            reserved_bytes: 0,
         };
-        for name in dir.names()?.iter().filter(|name| replica_of(name).is_some_and(is_unlisted)) {
-            let replica = dir.child(name);
+        shard_logs.remove_unlisted_replicas()?;
+        shard_logs.write_manifest()?;
+        Ok(shard_logs)
+    }
+
+    /// Removes the replicas whose creation a crash has interrupted. They have never run, and the table may have
+    /// dropped them since.
+    fn remove_unlisted_replicas(&self) -> io::Result<()> {
+        for name in self.dir.names()? {
+            let Some((shard, id)) = replica_of(&name) else { continue };
+            if self.has_replica(shard, id) || self.part.as_ref().is_some_and(|part| part.has(shard, id)) {
+                continue;
+            }
+            let replica = self.dir.child(&name);
             if !replica.has(STATE)?
                 && !set_aside::is_marked(&replica)?
                 && Rule::UnlistedReplicaIsRemoved.holds()
             {
-                dir.remove_child(name)?;
+                self.dir.remove_child(&name)?;
             }
         }
-        let logs = Self {
-            dir,
-            log_bytes,
-            journal,
-            member,
-            logs,
-            deleted,
-            litter,
-            must_list_set_aside: true,
-            part,
-            last,
-            reviewed_at,
-            recycled_at,
-            next_check: 0,
-            room: 0,
-        };
-        logs.write_manifest().map(|()| logs)
+        Ok(())
     }
 
-    /// Creates replicas for the member with this id.
+    fn has_replica(&self, shard: u16, id: u64) -> bool {
+        self.logs.get(&shard).is_some_and(|log| log.replica() == id)
+    }
+
+    /// Creates replicas, and lists them in the journal's manifest before they can run. `member` is the id of this member.
     pub(crate) fn create(
         &mut self,
         member: u64,
@@ -139,7 +173,7 @@ impl<D: Dir> ShardLogs<D> {
             let (log, unopened) = match self.part.as_ref().filter(|part| part.has(shard, base.identity.id)) {
                 Some(part) => {
                     let mark = part.create_log(&dir, self.log_bytes, base)?;
-                    OwnLog::open(shard, dir, self.log_bytes, mark, Journaled::default())?
+                    OwnLog::open(shard, dir, self.log_bytes, mark, ReplayedRecords::default())?
                 }
                 None => OwnLog::create(shard, dir, self.log_bytes, base)?,
             };
@@ -148,62 +182,65 @@ impl<D: Dir> ShardLogs<D> {
         }
         self.dir.sync()?;
         self.member = member;
-        self.write_manifest().map(|()| created)
+        self.write_manifest()?;
+        Ok(created)
     }
 
     /// Deletes a closed replica, or sets it aside if a recovery has gone on without some of its entries.
-    pub(crate) fn delete(&mut self, shard: u16, table: &Table, reports: Reports<'_>) -> Result<(), Failure> {
+    pub(crate) fn delete(&mut self, shard: u16, table: &Table, notify: Notify<'_>) -> Result<(), Failure> {
         let log = self.log(shard);
-        if let Some(recovery) = table.row(shard).and_then(|row| row.retiring_recovery(log.mark().replica)) {
+        if let Some(recovery) = table.row(shard).and_then(|row| row.retiring_recovery(log.replica())) {
             log.flush()?;
             // A log that cannot be read may have any entries.
             let is_covered = log.read_last_entry().is_some_and(|entry| recovery.covers(entry));
             if !is_covered && Rule::LaterReplicaIsSetAside.holds() {
-                set_aside::mark(&log.dir, Some(recovery))?;
+                set_aside::mark(log.dir(), Some(recovery))?;
             }
         }
         self.release(&[shard])?;
-        reports(shard, LogReport::Deleted);
+        notify(shard, LogReport::Deleted);
         Ok(())
     }
 
-    /// For a member that was removed, and so cannot learn what has become of its shards.
+    /// Sets all replicas aside. This is for a member that was removed, and so cannot learn what has become of its shards.
     pub(super) fn set_all_aside(mut self) -> Result<(), Failure> {
         for log in self.logs.values_mut() {
             log.flush()?;
-            set_aside::mark(&log.dir, None)?;
+            set_aside::mark(log.dir(), None)?;
         }
         self.release(&Vec::from_iter(self.logs.keys().copied()))
     }
 
-    /// Gives up these replicas. The manifest comes first, because a start refuses a replica that it lists and that is not whole.
+    /// Gives up the replicas of these shards. The manifest is written first, because a start refuses a listed
+    /// replica that is incomplete.
     fn release(&mut self, shards: &[u16]) -> Result<(), Failure> {
         for &shard in shards {
             let replica =
-                self.logs.remove(&shard).expect("only a replica that was created is closed").mark().replica;
+                self.logs.remove(&shard).expect("only a replica that was created is closed").replica();
             self.deleted.insert(shard.into(), replica);
-            self.litter.push(directory_name(shard, replica));
+            self.stale_directories.push(directory_name(shard, replica));
         }
         self.write_manifest()?;
-        self.remove_litter();
+        self.remove_stale_directories();
         Ok(())
     }
 
-    /// Removes the list of the restored part, and the shards in it that another member has got.
+    /// Removes the file that lists the restored part, and the restored shards that the table has given to another member.
     pub(crate) fn forget_part(&mut self) -> Result<(), Failure> {
         let Some(part) = self.part.take() else { return Ok(()) };
-        part.remove(&self.dir, |shard, id| self.logs.get(&shard).is_some_and(|log| log.mark().replica == id))
+        part.remove(&self.dir, |shard, id| self.has_replica(shard, id))
     }
 
-    /// It fails while a snapshot is still being received there, and is repeated at the next tick.
-    fn remove_litter(&mut self) {
-        for name in mem::take(&mut self.litter) {
+    /// A removal fails while a snapshot is still being received into the directory. The next tick retries it.
+    fn remove_stale_directories(&mut self) {
+        for name in mem::take(&mut self.stale_directories) {
             if self.remove_directory(&name).is_err() && self.dir.has(&name).unwrap_or(true) {
-                self.litter.push(name);
+                self.stale_directories.push(name);
             }
         }
     }
 
+    /// Removes the directory of a deleted replica, or renames it if it is marked to be set aside.
     fn remove_directory(&mut self, name: &str) -> io::Result<()> {
         if !set_aside::is_marked(&self.dir.child(name))? {
             return self.dir.remove_child(name);
@@ -212,7 +249,8 @@ impl<D: Dir> ShardLogs<D> {
         set_aside::rename(&self.dir, name)
     }
 
-    /// The directory is listed for as long as it has such replicas, because an operator deletes them while the member runs.
+    /// Publishes the replicas that are set aside. This is repeated while there are any, because an operator may
+    /// delete them at any time.
     fn list_set_aside(&mut self, registry: &ReplicaRegistry) {
         if self.must_list_set_aside
             && let Ok(names) = set_aside::list(&self.dir)
@@ -223,126 +261,164 @@ impl<D: Dir> ShardLogs<D> {
     }
 
     pub(crate) fn dir_of(&self, shard: u16) -> &D {
-        &self.logs[&shard].dir
+        self.logs[&shard].dir()
     }
 
-    /// Takes the next commit of the journal.
+    /// Adds the records of the journal's next commit to the backlogs. Announces flushes and recycles the
+    /// journal when that is due.
     pub(crate) fn file(
         &mut self,
-        commit: Commit,
+        Commit { position, records }: Commit,
         registry: &ReplicaRegistry,
-        reports: Reports<'_>,
+        notify: Notify<'_>,
     ) -> Result<(), Failure> {
-        registry.budget().note_filed(commit.records.iter().map(ShardRecord::bytes).sum());
-        self.last = commit.stamp;
-        for record in commit.records {
-            let is_its_own = |log: &&mut OwnLog<D>| log.mark().replica == record.replica;
-            let Some(log) = self.logs.get_mut(&(record.shard as u16)).filter(is_its_own) else { continue };
-            let before = log.backlog.room();
-            log.add(commit.stamp, record)?;
-            self.room += log.backlog.room().saturating_sub(before);
-        }
-        self.measure_room(registry);
-        let (generation, now) = (generation_bytes(self.log_bytes), self.last.position);
-        let age = |log: &OwnLog<D>| log.backlog.oldest().map_or(0, |oldest| now - oldest.position);
-        if now >= self.reviewed_at + generation / REVIEWS {
-            self.reviewed_at = now;
-            self.count_room();
-            for (shard, log) in self.logs.iter_mut().filter(|(_, log)| !log.is_advised) {
-                log.is_advised =
-                    age(log) >= generation + u64::from(*shard) % REVIEWS * (generation / REVIEWS);
-                if log.is_advised {
-                    reports(*shard, LogReport::FlushIsNear);
-                }
+        assert_eq!(
+            position.index,
+            self.last_commit.index + 1,
+            "the journal's commits are filed out of order"
+        );
+        registry.budget().note_filed(records.iter().map(ShardRecord::bytes).sum());
+        self.last_commit = position;
+        for record in records {
+            // The record's replica may have been deleted since, and the shard may have a new replica here.
+            let Some(log) = self.logs.get_mut(&(record.shard as u16)) else { continue };
+            if log.replica() != record.replica {
+                continue;
             }
+            let former_bytes = log.backlog().flush_bytes();
+            log.add(position, record)?;
+            self.reserved_bytes += log.backlog().flush_bytes().saturating_sub(former_bytes);
         }
-        if now >= self.recycled_at + generation / 2 {
-            self.recycled_at = now;
-            let is_old =
-                |log: &&mut OwnLog<D>| age(log) >= 5 * generation / 2 && Rule::OldRecordsAreFlushed.holds();
-            self.logs.values_mut().filter(is_old).try_for_each(OwnLog::flush)?;
-            self.write_manifest()?;
+        self.publish_free_bytes(registry);
+
+        let generation = generation_bytes(self.log_bytes);
+        if position.written_bytes >= self.reviewed_at + generation / REVIEWS_PER_GENERATION {
+            self.reviewed_at = position.written_bytes;
+            self.count_reserved_bytes();
+            self.announce_flushes(generation, notify);
+        }
+        if position.written_bytes >= self.recycled_at + generation / 2 {
+            self.recycled_at = position.written_bytes;
+            self.recycle_journal(generation)?;
         }
         Ok(())
     }
 
+    /// Gives the nodes with an old backlog the chance to take a checkpoint before the flush.
+    fn announce_flushes(&mut self, generation: u64, notify: Notify<'_>) {
+        for (&shard, log) in &mut self.logs {
+            let stagger = u64::from(shard) % REVIEWS_PER_GENERATION * (generation / REVIEWS_PER_GENERATION);
+            if backlog_age(log, self.last_commit) >= generation + stagger && log.announce_flush() {
+                notify(shard, LogReport::FlushIsNear);
+            }
+        }
+    }
+
+    /// Flushes the backlogs that are 2.5 generations old, and then releases the segments that no backlog needs.
+    fn recycle_journal(&mut self, generation: u64) -> Result<(), Failure> {
+        for log in self.logs.values_mut() {
+            if backlog_age(log, self.last_commit) >= 5 * generation / 2 && Rule::OldRecordsAreFlushed.holds()
+            {
+                log.flush()?;
+            }
+        }
+        self.write_manifest()
+    }
+
+    /// Runs a request of a shard's node, and reports the result to that node.
     pub(crate) fn serve(
         &mut self,
         shard: u16,
         request: LogRequest,
         registry: &ReplicaRegistry,
-        reports: Reports<'_>,
+        notify: Notify<'_>,
     ) -> Result<(), Failure> {
         let log = self.log(shard);
         match request {
             LogRequest::Job(job) => {
-                let name = |log: &OwnLog<D>| directory_name(shard, log.mark().replica);
+                let name = |log: &OwnLog<D>| directory_name(shard, log.replica());
                 let done = log.run(job, registry.count()).map_err(|failure| inside(&name(log), failure))?;
-                reports(shard, LogReport::Done(done));
+                notify(shard, LogReport::Done(done));
             }
             LogRequest::Examine(message) => {
                 let snapshot = SnapshotMeta { index: message.snapshot_index(), ..SnapshotMeta::default() };
-                let examined = match snapshot_file::checkpoint(&log.dir, snapshot) {
+                let examined = match snapshot_file::checkpoint(log.dir(), snapshot) {
                     Ok(checkpoint) => Some(Box::new((*message, checkpoint))),
                     Err(failure @ Failure::Format(_)) => return Err(failure),
-                    // The leader sends it again.
+                    // The leader will send the snapshot again.
                     Err(_) => None,
                 };
-                reports(shard, LogReport::Examined(examined));
+                notify(shard, LogReport::Examined(examined));
             }
         }
         Ok(())
     }
 
-    /// Measures the disk for the nodes, which must not wait for it.
-    pub(crate) fn tick(&mut self, registry: &ReplicaRegistry, reports: Reports<'_>) {
-        self.remove_litter();
+    /// Does the periodic work. That includes measuring the disk for the nodes, which must not block on it.
+    pub(crate) fn tick(&mut self, registry: &ReplicaRegistry, notify: Notify<'_>) {
+        self.remove_stale_directories();
         self.list_set_aside(registry);
-        self.count_room();
-        self.measure_room(registry);
+        self.count_reserved_bytes();
+        self.publish_free_bytes(registry);
         if registry.budget().is_disk_full() {
-            // The journal stands still, and only checkpoints can release room.
-            for (shard, log) in self.logs.iter_mut().filter(|(_, log)| log.backlog.first_index().is_some()) {
-                if !mem::replace(&mut log.is_advised, true) {
-                    reports(*shard, LogReport::FlushIsNear);
+            // The journal stands still, so the backlogs do not age. Only checkpoints can release their reserved space.
+            for (&shard, log) in &mut self.logs {
+                if log.backlog().first_index().is_some() && log.announce_flush() {
+                    notify(shard, LogReport::FlushIsNear);
                 }
             }
         }
         let own_bytes: u64 = self.logs.values().map(OwnLog::bytes).sum();
         registry.publish_log_bytes(own_bytes + self.journal.usage().kept);
-        let mut unchecked = self.logs.range(self.next_check..);
-        for (shard, log) in unchecked.by_ref().take(FILE_CHECKS) {
-            log.lost_snapshot()
-                .into_iter()
-                .for_each(|index| reports(*shard, LogReport::SnapshotIsLost(index)));
+        self.check_snapshot_files(notify);
+    }
+
+    fn check_snapshot_files(&mut self, notify: Notify<'_>) {
+        let mut unchecked = self.logs.range(self.next_file_check..);
+        for (&shard, log) in unchecked.by_ref().take(FILE_CHECKS_PER_TICK) {
+            if let Some(index) = log.lost_snapshot() {
+                notify(shard, LogReport::SnapshotIsLost(index));
+            }
         }
-        self.next_check = unchecked.next().map_or(0, |(shard, _)| *shard);
+        self.next_file_check = unchecked.next().map_or(0, |(shard, _)| *shard);
     }
 
-    fn count_room(&mut self) {
-        self.room = self.logs.values().map(|log| log.backlog.room()).sum();
+    fn count_reserved_bytes(&mut self) {
+        self.reserved_bytes = self.logs.values().map(|log| log.backlog().flush_bytes()).sum();
     }
 
-    fn measure_room(&self, registry: &ReplicaRegistry) {
-        self.dir.set_aside(if Rule::BacklogKeepsItsRoom.holds() { self.room } else { 0 });
-        registry.budget().free_bytes.store(self.dir.free_bytes().unwrap_or(u64::MAX), Relaxed);
+    /// Reserves the space for the backlogs, and publishes how much of the disk is free beyond that.
+    fn publish_free_bytes(&self, registry: &ReplicaRegistry) {
+        self.dir.set_aside(if Rule::BacklogKeepsItsRoom.holds() { self.reserved_bytes } else { 0 });
+        registry.budget().publish_free_bytes(self.dir.free_bytes().unwrap_or(u64::MAX));
     }
 
     fn log(&mut self, shard: u16) -> &mut OwnLog<D> {
         self.logs.get_mut(&shard).expect("only a replica that was created runs")
     }
 
-    /// Lists the replicas, and gives up the commits that no backlog needs.
-    fn write_manifest(&self) -> Result<(), Failure> {
-        let needed =
-            self.logs.values().filter_map(|log| log.backlog.oldest()).map(|oldest| oldest.index).min();
-        let index =
-            needed.filter(|_| Rule::JournalIsRecycledLast.holds()).map_or(self.last.index, |first| first - 1);
+    /// Replaces the journal's manifest: lists the replicas, and releases the commits that no backlog needs.
+    fn write_manifest(&mut self) -> Result<(), Failure> {
+        let oldest_commits = self.logs.values().filter_map(|log| log.backlog().oldest_commit());
+        let index = match oldest_commits.map(|commit| commit.index).min() {
+            Some(first_needed) if Rule::JournalIsRecycledLast.holds() => first_needed - 1,
+            _ => self.last_commit.index,
+        };
+        assert!(index >= self.recycled_index, "a backlog needs commit {}, which is recycled", index + 1);
+        assert!(index <= self.last_commit.index, "commit {index} is recycled before it is filed");
+        self.recycled_index = index;
         let marks = self.logs.iter().map(|(shard, log)| (u32::from(*shard), log.mark())).collect();
-        let base = Box::new(JournalBase {
-            index,
-            replicas: Replicas { member: self.member, marks, deleted: self.deleted.clone() },
-        });
-        self.journal.run(Job::Truncate(base, Keep { from: u64::MAX, bytes_min: 0, bytes_max: 0 })).map(drop)
+        let replicas = Replicas { member: self.member, marks, deleted: self.deleted.clone() };
+        let keep_nothing = Keep { from: u64::MAX, bytes_min: 0, bytes_max: 0 };
+        self.journal.run(Job::Truncate(Box::new(JournalBase { index, replicas }), keep_nothing))?;
+        Ok(())
     }
 }
+
+/// The bytes that the journal has written since the oldest commit that the backlog needs, or 0 for an empty backlog.
+fn backlog_age<D: Dir>(log: &OwnLog<D>, last_commit: CommitPosition) -> u64 {
+    log.backlog().oldest_commit().map_or(0, |oldest| last_commit.written_bytes - oldest.written_bytes)
+}
+
+#[cfg(test)]
+mod tests;

@@ -10,9 +10,10 @@
 //!   restored               lists the shards that were restored here, until they run
 //! ```
 //!
-//! A `worker` is the part of a raft thread, with a `slot` for each shard. Its records go to the `journal`, and from there to `logs`, which
-//! keeps them in memory until a checkpoint covers them or the journal needs their space. A slot without a replica passes its calls to its
-//! `relay`. The `coordinator` exchanges reports with the other members, and keeps the table in step with them through the `planner`.
+//! A `worker` is the part of a raft thread, with a `slot` for each shard. Its records go to the `journal`, and from there to
+//! `logs`, which keeps them in memory until a checkpoint covers them or the journal needs their space. A slot without a replica
+//! passes its calls to its `relay`. The `coordinator` exchanges reports with the other members, and keeps the table in step with
+//! them through the `planner`.
 
 mod backlog;
 pub(crate) mod barrier;
@@ -52,6 +53,8 @@ pub(crate) mod start;
 pub(crate) mod state_tasks;
 pub(crate) mod supervisor;
 pub(crate) mod table;
+#[cfg(test)]
+mod test_support;
 pub(crate) mod traffic;
 pub(crate) mod witness;
 pub(crate) mod worker;

@@ -2,7 +2,7 @@
 
 use crate::Failure;
 
-/// The directory of a state machine, in that of its replica. A replica without it has never run.
+/// The directory of a state machine, inside its replica's directory. A replica without this directory has never run.
 pub(crate) const STATE: &str = "state";
 
 pub(super) fn directory_name(shard: u16, replica: u64) -> String {
@@ -15,7 +15,7 @@ pub(crate) fn replica_of(name: &str) -> Option<(u16, u64)> {
     Some((shard.parse().ok()?, replica.parse().ok()?))
 }
 
-/// Names the directory in a message about damage.
+/// Adds the name of the directory to a failure that reports damage.
 pub(super) fn inside(name: &str, failure: Failure) -> Failure {
     if let Failure::Damaged(text) = failure { Failure::Damaged(format!("{name}: {text}")) } else { failure }
 }

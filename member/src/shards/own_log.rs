@@ -1,14 +1,15 @@
-//! The log of one replica: its files, and the records that have not reached them yet.
+//! The own log of one replica: its files, and the [`Backlog`] of records that have not reached them yet.
 //!
-//! A checkpoint replaces only the manifest, and drops the entries before it from the backlog. So the files may have a gap before the
-//! checkpoint, and end before it.
+//! A checkpoint replaces only the manifest, and drops the entries before it from the backlog. So the segments may have a gap
+//! before the checkpoint, and may end before the checkpoint. [`logs`](super::logs) decides when a backlog is flushed.
 
+use std::mem;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
 use super::backlog::Backlog;
-use super::journal::{LogMark, ShardRecord, Stamp};
+use super::journal::{CommitPosition, LogMark, ShardRecord};
 use super::names::{directory_name, inside};
 use crate::apply::applier::Applier;
 use crate::apply::clients::Clients;
@@ -27,10 +28,11 @@ use crate::wal::segments::{Done, Job, Keep, Segments};
 use crate::wal::writer::Writer;
 use crate::{Failure, StateMachine};
 
-/// An own log has segments of an eighth of this at most, because each of many shards keeps its last one.
+/// The maximum `log_bytes` of an own log, whose segments have an eighth of it. Segments are small because every
+/// shard keeps its last one.
 const LOG_BYTES_MAX: u64 = 2 << 20;
 
-/// The reads of all shards for one follower return about so many chunks together.
+/// When all shards read entries for one follower, they return about this many chunks together.
 const FETCHED_CHUNKS_MAX: u64 = 64;
 
 pub(super) fn own_log_bytes(log_bytes: u64) -> u64 {
@@ -38,33 +40,51 @@ pub(super) fn own_log_bytes(log_bytes: u64) -> u64 {
 }
 
 pub(super) struct OwnLog<D: Dir> {
-    pub(super) dir: D,
+    dir: D,
     replica: u64,
     writer: Writer<D, MemberBase>,
-    /// The index of the checkpoint in the manifest, and whether it has a snapshot file.
-    checkpoint: (u64, bool),
-    pub(super) backlog: Backlog,
-    /// The node knows that the oldest records of the backlog will be flushed soon.
-    pub(super) is_advised: bool,
+    checkpoint: CheckpointInfo,
+    backlog: Backlog,
+    /// True if the node has been told that the backlog will be flushed soon. A flush, a checkpoint or a
+    /// received snapshot resets it.
+    is_flush_announced: bool,
 }
 
-/// What the journal has of one replica at a start.
+/// The checkpoint in the manifest of an own log.
+#[derive(Clone, Copy)]
+struct CheckpointInfo {
+    index: u64,
+    has_snapshot_file: bool,
+}
+
+impl CheckpointInfo {
+    const fn of(base: &MemberBase) -> Self {
+        Self {
+            index: base.checkpoint.snapshot.index,
+            has_snapshot_file: base.checkpoint.file_bytes.is_some(),
+        }
+    }
+}
+
+/// The records of one replica that a start has read from the journal.
 #[derive(Default)]
-pub(super) struct Journaled {
+pub(super) struct ReplayedRecords {
+    /// The last snapshot that the replica has received. It makes all earlier records obsolete.
     installed: Option<Manifest<MemberBase>>,
     backlog: Backlog,
 }
 
-impl Journaled {
+impl ReplayedRecords {
     pub(super) fn add(&mut self, ShardRecord { record, installed, .. }: ShardRecord) {
         if let Some(base) = installed.filter(|_| Rule::InstallIsReplayed.holds()) {
             *self = Self { installed: Some(Manifest::new(*base, record.hard_state)), ..Self::default() };
         }
-        self.backlog.add(Stamp::default(), record);
+        // The start flushes this backlog at once, so the position of its commits does not matter.
+        self.backlog.add(CommitPosition::default(), record);
     }
 }
 
-/// A replica whose log is whole, and whose state machine has not been opened.
+/// A replica whose own log is complete, and whose state machine has not been opened yet.
 pub(crate) struct UnopenedReplica<D> {
     pub(crate) shard: u16,
     pub(crate) dir: D,
@@ -104,13 +124,16 @@ impl<D: Dir> OwnLog<D> {
         Ok(Self::new(shard, dir, writer, manifest, Entries::after(index, term)))
     }
 
-    /// Adds what the journal has. That may repeat what the files have, from any earlier time on.
+    /// Opens the files, checks them against the `mark` in the journal's manifest, and appends the records from the journal.
+    ///
+    /// The journal's records may repeat what the files already have, from any earlier time on. So a crash
+    /// during a start does no harm.
     pub(super) fn open(
         shard: u16,
         dir: D,
         log_bytes: u64,
         mark: LogMark,
-        Journaled { installed, mut backlog }: Journaled,
+        ReplayedRecords { installed, mut backlog }: ReplayedRecords,
     ) -> Result<(Self, UnopenedReplica<D>), Failure> {
         let log_bytes = own_log_bytes(log_bytes);
         let log = scan::<MemberBase>(&dir, log_bytes)?;
@@ -120,7 +143,8 @@ impl<D: Dir> OwnLog<D> {
             return Err(Failure::Damaged("the log is that of another replica".to_owned()));
         }
         let (mut writer, mut manifest, mut entries) = log.open(&dir, log_bytes)?;
-        let (end, checkpoint) = (writer.end(), manifest.base.last_entry().0);
+        let end = writer.end();
+        let (checkpoint, _) = manifest.base.last_entry();
         let is_short =
             (end.segment, end.offset) < (mark.segment, mark.offset) || checkpoint < mark.checkpoint;
         if is_short && Rule::OwnLogIsChecked.holds() {
@@ -128,10 +152,12 @@ impl<D: Dir> OwnLog<D> {
         }
         if let Some(installed) = installed.filter(|it| it.base.last_entry().0 > checkpoint) {
             let (index, term) = installed.base.last_entry();
-            (manifest, entries) = (installed, Entries::after(index, term));
+            manifest = installed;
+            entries = Entries::after(index, term);
             writer.install(manifest.clone())?;
             writer.remove_old_files()?;
         }
+        // The files have all entries up to their commit index, and committed entries are never replaced.
         backlog.drop_before(manifest.hard_state.commit + 1);
         if let Some(mut record) = backlog.take() {
             let last = record.entries.last().map_or_else(|| entries.last(), |entry| entry.index);
@@ -145,12 +171,11 @@ impl<D: Dir> OwnLog<D> {
             record.hard_state = later(manifest.hard_state, record.hard_state);
             manifest.hard_state = record.hard_state;
             writer.write(&record)?;
-            // They are slices of whole commits.
-            let is_kept = |entry: &StoredEntry| entry.index > record.hard_state.commit;
-            record
-                .entries
-                .iter()
-                .for_each(|it| entries.append(if is_kept(it) { copy_of(it) } else { it.clone() }));
+            for entry in &record.entries {
+                // An uncommitted entry stays in memory, where its slice would keep a whole commit of the journal alive.
+                let stays_in_memory = entry.index > record.hard_state.commit;
+                entries.append(if stays_in_memory { copy_of(entry) } else { entry.clone() });
+            }
         }
         entries.evict(manifest.hard_state.commit, 0);
         Ok(Self::new(shard, dir, writer, manifest, entries))
@@ -163,7 +188,8 @@ impl<D: Dir> OwnLog<D> {
         manifest: Manifest<MemberBase>,
         entries: Entries,
     ) -> (Self, UnopenedReplica<D>) {
-        let (replica, checkpoint) = (manifest.base.identity.id, checkpoint_of(&manifest.base));
+        let replica = manifest.base.identity.id;
+        let checkpoint = CheckpointInfo::of(&manifest.base);
         let unopened = UnopenedReplica {
             shard,
             dir: dir.clone(),
@@ -171,66 +197,93 @@ impl<D: Dir> OwnLog<D> {
             manifest,
             entries,
         };
-        (Self { dir, replica, writer, checkpoint, backlog: Backlog::default(), is_advised: false }, unopened)
+        let log =
+            Self { dir, replica, writer, checkpoint, backlog: Backlog::default(), is_flush_announced: false };
+        (log, unopened)
     }
 
+    pub(super) const fn dir(&self) -> &D {
+        &self.dir
+    }
+
+    pub(super) const fn replica(&self) -> u64 {
+        self.replica
+    }
+
+    pub(super) const fn backlog(&self) -> &Backlog {
+        &self.backlog
+    }
+
+    /// How far the files go, for the journal's manifest.
     pub(super) fn mark(&self) -> LogMark {
         let end = self.writer.end();
         LogMark {
             replica: self.replica,
             segment: end.segment,
             offset: end.offset,
-            checkpoint: self.checkpoint.0,
+            checkpoint: self.checkpoint.index,
         }
     }
 
+    /// The size of the frames in the segments.
     pub(super) fn bytes(&self) -> u64 {
         self.writer.segments.usage().kept
     }
 
-    pub(super) fn add(
-        &mut self,
-        stamp: Stamp,
-        ShardRecord { record, installed, .. }: ShardRecord,
-    ) -> Result<(), Failure> {
+    /// Takes a record that is durable in the journal. A received snapshot goes to the files at once, and all else to the backlog.
+    pub(super) fn add(&mut self, commit: CommitPosition, record: ShardRecord) -> Result<(), Failure> {
+        let ShardRecord { replica, record, installed, .. } = record;
+        assert_eq!(replica, self.replica, "an own log gets the record of another replica");
         match installed {
             Some(base) => self.install(*base, record.hard_state)?,
-            None => self.backlog.add(stamp, record),
+            None => self.backlog.add(commit, record),
         }
         Ok(())
     }
 
     fn install(&mut self, base: MemberBase, hard_state: HardState) -> Result<(), Failure> {
-        (self.checkpoint, self.backlog, self.is_advised) = (checkpoint_of(&base), Backlog::default(), false);
+        self.checkpoint = CheckpointInfo::of(&base);
+        self.backlog = Backlog::default();
+        self.is_flush_announced = false;
         self.writer.install(Manifest::new(base, hard_state))
     }
 
-    pub(super) fn flush(&mut self) -> Result<(), Failure> {
-        self.is_advised = false;
-        Ok(self.backlog.take().map_or(Ok(()), |record| self.writer.write(&record))?)
+    /// Notes that a flush is near. Returns true if the node does not know that yet, and must be notified.
+    pub(super) const fn announce_flush(&mut self) -> bool {
+        !mem::replace(&mut self.is_flush_announced, true)
     }
 
-    /// The term and the index of the last entry in the files, which are read for that.
+    /// Appends the backlog to the files, and fsyncs them. The replica then needs nothing from the journal.
+    pub(super) fn flush(&mut self) -> Result<(), Failure> {
+        self.is_flush_announced = false;
+        if let Some(record) = self.backlog.take() {
+            self.writer.write(&record)?;
+        }
+        Ok(())
+    }
+
+    /// Reads the files, and returns the term and the index of their last entry. Returns `None` if they cannot be read.
     pub(super) fn read_last_entry(&self) -> Option<(u64, u64)> {
         let entries = scan::<MemberBase>(&self.dir, LOG_BYTES_MAX).ok()??.entries;
         Some((entries.term(entries.last())?, entries.last()))
     }
 
-    /// Does a job of a node whose process has so many shards.
+    /// Runs a job of the replica's node. `shards` is the number of shards in the cluster.
     pub(super) fn run(&mut self, job: Job<MemberBase>, shards: u16) -> Result<Done, Failure> {
         match job {
             // A snapshot was installed while the job waited for the journal.
-            Job::Truncate(base, _) if base.last_entry().0 < self.checkpoint.0 => Ok(Done::Truncated(0)),
+            Job::Truncate(base, _) if base.last_entry().0 < self.checkpoint.index => Ok(Done::Truncated(0)),
             Job::Truncate(base, keep) => self.truncate(base, keep),
             Job::Read { follower, index } => {
                 let chunk_bytes = limits().chunk_bytes;
                 let bytes = chunk_bytes.min(FETCHED_CHUNKS_MAX * chunk_bytes / u64::from(shards));
                 let entries = match self.backlog.entries_from(index) {
-                    Some(entries) => within(entries, bytes).to_vec(),
-                    // They are slices of frames that may be much larger.
-                    None => {
-                        within(&self.writer.segments.read_ahead(index)?, bytes).iter().map(copy_of).collect()
-                    }
+                    Some(entries) => first_entries(entries, bytes).to_vec(),
+                    // The entries are copied, because they are slices of frames that may be much larger.
+                    None => first_entries(&self.writer.segments.read_ahead(index)?, bytes)
+                        .iter()
+                        .map(copy_of)
+                        .collect(),
                 };
                 Ok(Done::Read { follower, entries })
             }
@@ -238,42 +291,47 @@ impl<D: Dir> OwnLog<D> {
         }
     }
 
+    /// Makes a new checkpoint durable, and drops the entries before it that no follower needs.
     fn truncate(&mut self, base: Box<MemberBase>, keep: Keep) -> Result<Done, Failure> {
-        // The files must not have another entry at the checkpoint's index, or before it.
+        // If the backlog replaces entries in the files, dropping it would leave the stale entries at or before the checkpoint.
         let replaces = self.backlog.first_index().is_some_and(|first| first <= self.writer.last_index());
         if replaces && Rule::ReplacementIsFlushed.holds() {
             self.flush()?;
         }
-        (self.checkpoint, self.is_advised) = (checkpoint_of(&base), false);
-        let next = self.checkpoint.0 + 1;
+        self.checkpoint = CheckpointInfo::of(&base);
+        self.is_flush_announced = false;
+        let next = self.checkpoint.index + 1;
         self.backlog.drop_before(keep.from.min(next));
-        // The entries in the node's memory are the least that is kept for followers.
+        // The files keep no minimum for followers, because the node's memory has the latest entries.
         let done = self.writer.segments.run(Job::Truncate(base, Keep { bytes_min: 0, ..keep }))?;
+        // If there is a gap between the files and the backlog, the log begins after the gap.
         let first = self.backlog.first_index().unwrap_or(next);
         Ok(if self.writer.last_index() + 1 < first { Done::Truncated(first) } else { done })
     }
 
-    /// Returns the index of the checkpoint, if its snapshot file is gone.
+    /// Returns the index of the checkpoint if its snapshot file is gone.
     pub(super) fn lost_snapshot(&self) -> Option<u64> {
-        let (index, has_file) = self.checkpoint;
-        (has_file && self.dir.has(&snapshot_file::name(index)).is_ok_and(|has| !has)).then_some(index)
+        let CheckpointInfo { index, has_snapshot_file } = self.checkpoint;
+        let is_lost = has_snapshot_file && matches!(self.dir.has(&snapshot_file::name(index)), Ok(false));
+        is_lost.then_some(index)
     }
 }
 
-const fn checkpoint_of(base: &MemberBase) -> (u64, bool) {
-    (base.checkpoint.snapshot.index, base.checkpoint.file_bytes.is_some())
-}
-
-/// The first entries, up to the one that reaches this size.
-fn within(entries: &[StoredEntry], bytes: u64) -> &[StoredEntry] {
+/// Returns the first entries, up to and including the one with which their data reaches `bytes`.
+fn first_entries(entries: &[StoredEntry], bytes: u64) -> &[StoredEntry] {
     let mut total = 0;
-    let last = entries.iter().position(|entry| {
+    for (at, entry) in entries.iter().enumerate() {
         total += entry.data.len() as u64;
-        total >= bytes
-    });
-    last.map_or(entries, |last| &entries[..=last])
+        if total >= bytes {
+            return &entries[..=at];
+        }
+    }
+    entries
 }
 
 fn copy_of(entry: &StoredEntry) -> StoredEntry {
     StoredEntry { data: Bytes::copy_from_slice(&entry.data), ..*entry }
 }
+
+#[cfg(test)]
+mod tests;

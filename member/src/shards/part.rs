@@ -1,4 +1,6 @@
-//! The shards that one initial member has restored from a backup. They wait as snapshot files until the first table gives them to it.
+//! A part: the shards that one initial member has restored from a backup.
+//!
+//! They wait as snapshot files until the first table places them at that member. The file `restored` lists them until then.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +21,7 @@ pub(super) const NAME: &str = "restored";
 const MAGIC: &[u8; 8] = b"RAFTRPRT";
 const FORMAT: u32 = 1;
 
-/// The file has less than 32 KiB.
+/// The most bytes that are read. An intact file has less than 32 KiB.
 const BYTES_MAX: u64 = 64 << 10;
 
 /// A restored shard begins with one replica, which has this id.
@@ -36,9 +38,10 @@ pub(crate) struct Part {
     pub(crate) shards: u32,
     #[prost(uint32, tag = "4")]
     pub(super) replicas: u32,
-    /// That of the restore, in microseconds since 1970.
+    /// The time of the restore, in microseconds since 1970.
     #[prost(uint64, tag = "5")]
     pub(super) time: u64,
+    /// For each restored shard, the last entry that its snapshot covers.
     #[prost(btree_map = "uint32, message", tag = "6")]
     pub(super) snapshots: BTreeMap<u32, LastEntry>,
 }
@@ -60,10 +63,10 @@ impl Part {
         let mut bytes = vec![0; file.size()?.min(BYTES_MAX) as usize];
         file.read_at(0, &mut bytes)?;
         read_header(NAME, MAGIC, FORMAT, &bytes)?;
-        let whole = bytes
+        let intact = bytes
             .split_last_chunk()
             .filter(|(body, checksum)| crc32fast::hash(body).to_le_bytes() == **checksum);
-        let part = whole.and_then(|(body, _)| Self::decode(body.get(HEADER_BYTES..)?).ok());
+        let part = intact.and_then(|(body, _)| Self::decode(body.get(HEADER_BYTES..)?).ok());
         part.map(Some).ok_or_else(|| Failure::Damaged(format!("{NAME} is damaged")))
     }
 
@@ -73,13 +76,11 @@ impl Part {
         Ok(replace(dir, &format!("{NAME}.part"), NAME, |file| file.write_at(0, &bytes))?)
     }
 
-    /// Removes its file, and the directories for which `is_used` returns false.
+    /// Removes the part's file, and the directories of the replicas for which `is_used` returns false.
     pub(super) fn remove(&self, dir: &impl Dir, is_used: impl Fn(u16, u64) -> bool) -> Result<(), Failure> {
-        for shard in
-            self.snapshots.keys().map(|shard| *shard as u16).filter(|it| !is_used(*it, RESTORED_REPLICA))
-        {
+        for shard in self.snapshots.keys().map(|shard| *shard as u16) {
             let name = directory_name(shard, RESTORED_REPLICA);
-            if dir.has(&name)? {
+            if !is_used(shard, RESTORED_REPLICA) && dir.has(&name)? {
                 dir.remove_child(&name)?;
             }
         }
@@ -93,7 +94,8 @@ impl Part {
 
     pub(super) fn check_settings(&self, config: &Config) -> Result<(), Failure> {
         if self.name != config.name {
-            let (own, other) = (config.name.clone(), self.name.clone());
+            let own = config.name.clone();
+            let other = self.name.clone();
             return Err(Failure::OtherCluster { own, other, place: "its data directory".to_owned() });
         }
         config.check_shards("the restored backup", self.shards, self.replicas)
@@ -105,7 +107,7 @@ impl Part {
         if table.restored_from == self.cluster { Ok(()) } else { Err(Failure::Layout(text.to_owned())) }
     }
 
-    /// Creates the log of a replica that it `has`.
+    /// Creates the own log of a replica that is in this part.
     pub(super) fn create_log(
         &self,
         dir: &impl Dir,
@@ -116,7 +118,7 @@ impl Part {
     }
 }
 
-/// Gives the initial replica `base` a log that goes on from the snapshot file in its directory.
+/// Creates the own log of the initial replica `base`. The log continues from the snapshot file in `dir`.
 pub(super) fn create_log(
     dir: &impl Dir,
     log_bytes: u64,

@@ -1,6 +1,7 @@
 //! Makes the initial members of a new cluster from a backup, with or without shards.
 //!
-//! A member has the only replica of each shard that it has restored. The others join the root group, and get replicas like any new member.
+//! Each restored shard begins with one replica, at the member that has restored it. The other members join the root group, and
+//! get replicas like any new member.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -24,20 +25,20 @@ use crate::wire::hello::Identity;
 use crate::wire::membership::Membership;
 use crate::{Config, Failure};
 
-/// Notes that a restore begins, unless the directory has a member.
+/// Marks the directory as being restored. Fails if the directory has a member.
 pub(crate) fn mark(dir: &impl Dir, log_bytes: u64) -> Result<(), Failure> {
-    forget_shards(dir)?;
+    unmark_shards(dir)?;
     restore::mark(dir, log_bytes)
 }
 
-/// Returns the highest index in the backup.
+/// Restores a whole backup at one member. Returns the highest write index in the backup.
 pub(crate) fn restore_in(
     dir: &impl Dir,
     config: &Config,
     origin: Origin,
     mut backup: impl Read,
 ) -> Result<u64, Failure> {
-    forget_shards(dir)?;
+    unmark_shards(dir)?;
     let label = restore::begin(dir, config, &mut backup)?;
     if label.shards == 0 {
         return restore::restore_member(dir, config, origin, label, backup);
@@ -46,23 +47,24 @@ pub(crate) fn restore_in(
     fill(dir, || restore_shards(dir, &config, origin, label, backup))
 }
 
-/// Restores the shards that fall to this member by its place in `config.members`, and returns them.
+/// Restores this member's part of a backup, and returns its shards. The shards are dealt out in the order of `config.members`.
 pub(crate) fn restore_part_in(
     dir: &impl Dir,
     config: &Config,
     origin: Origin,
     mut backup: impl Read,
 ) -> Result<Vec<u16>, Failure> {
-    forget_shards(dir)?;
+    unmark_shards(dir)?;
     let label = restore::begin(dir, config, &mut backup)?;
     if label.replicas == 0 {
         let text = "the backup is of a cluster without spread shards, whose members have all data: restore it whole, at one member";
         return Err(Failure::Layout(text.to_owned()));
     }
-    // The clock is checked now, and not at the start.
+    // A wrong clock fails the restore now, instead of the first start later.
     gap::entry(Position::default(), 0, 0, origin.time)?;
     let config = with_layout(config, &label);
-    let place = config.members.iter().position(|url| *url == config.url).expect("it lists itself");
+    let place =
+        config.members.iter().position(|url| *url == config.url).expect("a valid config lists its own URL");
     let is_own = |shard| shard as usize % config.members.len() == place;
     let Label { shards, replicas, cluster, .. } = label;
     let mut part = Part {
@@ -75,14 +77,12 @@ pub(crate) fn restore_part_in(
     };
     fill(dir, || {
         backup::read_some_parts(label, backup, is_own, |label, file| {
-            backup::store(
-                &dir.create_child(&directory_name(label.shard as u16, RESTORED_REPLICA))?,
-                label,
-                file,
-            )?;
+            let replica = dir.create_child(&directory_name(label.shard as u16, RESTORED_REPLICA))?;
+            backup::store(&replica, label, file)?;
             part.snapshots.insert(label.shard, LastEntry { index: label.index, term: label.term });
             Ok(())
         })?;
+        // The first member bootstraps the root group, and the others join it.
         if place == 0 {
             Journal::create(&dir.create_child(JOURNAL)?, config.log_bytes, Replicas::default())?;
             create_root(dir, &config, origin, Table { restored_from: cluster, ..Table::default() })?;
@@ -96,17 +96,19 @@ fn with_layout(config: &Config, label: &Label) -> Config {
     Config { shards: label.shards as u16, replicas: label.replicas as u8, ..config.clone() }
 }
 
-/// Lets `write` fill a directory whose restore has begun, and finishes that.
+/// Lets `write` fill a directory whose restore has begun, and then marks the restore as finished.
 fn fill<T>(dir: &impl Dir, write: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
-    remove_parts(dir)?;
-    // They may have filled the disk.
-    let result = write().inspect_err(|_| drop(remove_parts(dir)))?;
+    remove_contents(dir)?;
+    // The files of a failed attempt may have filled the disk.
+    let result = write().inspect_err(|_| drop(remove_contents(dir)))?;
     mark_shards(dir)?;
-    restore::finish(dir).map(|()| result)
+    restore::finish(dir)?;
+    Ok(result)
 }
 
-/// Takes back the mark of a directory whose member has never had a cluster, or whose restore has not succeeded.
-fn forget_shards(dir: &impl Dir) -> Result<(), Failure> {
+/// Removes the mark that says that a directory has shards. Fails unless the member has never been in a cluster,
+/// or a restore is unfinished.
+fn unmark_shards(dir: &impl Dir) -> Result<(), Failure> {
     if dir.has(ROOT)? && dir.child(ROOT).has(manifest::NAME).unwrap_or(false) && !dir.has(UNFINISHED)? {
         return Err(Failure::NotEmpty);
     }
@@ -121,13 +123,17 @@ fn forget_shards(dir: &impl Dir) -> Result<(), Failure> {
     Ok(())
 }
 
-fn remove_parts(dir: &impl Dir) -> Result<(), Failure> {
+/// Removes all that a restore of shards writes.
+fn remove_contents(dir: &impl Dir) -> Result<(), Failure> {
     if dir.has(part::NAME)? {
         dir.remove(part::NAME)?;
     }
-    let mut parts =
-        dir.names()?.into_iter().filter(|name| [ROOT, JOURNAL].contains(&&**name) || is_of_shard(name));
-    Ok(parts.try_for_each(|name| dir.remove_child(&name))?)
+    for name in dir.names()? {
+        if name == ROOT || name == JOURNAL || is_of_shard(&name) {
+            dir.remove_child(&name)?;
+        }
+    }
+    Ok(())
 }
 
 fn restore_shards(
@@ -140,10 +146,12 @@ fn restore_shards(
     let root = Identity::new(config, origin.cluster, origin.id);
     let alone = Membership::bootstrap(root.id, &config.url, &[]);
     let table = planner::plan_alone(config.shards, &alone);
-    let (mut marks, mut highest) = (BTreeMap::new(), 0);
+    let mut marks = BTreeMap::new();
+    let mut highest = 0;
     backup::read_parts(first, backup, |label, file| {
-        let (shard, last) = (label.shard as u16, LastEntry { index: label.index, term: label.term });
-        let base = table.first_base(shard, &root).expect("it has all shards");
+        let shard = label.shard as u16;
+        let last = LastEntry { index: label.index, term: label.term };
+        let base = table.first_base(shard, &root).expect("the only member has all shards");
         let dir = dir.create_child(&directory_name(shard, base.identity.id))?;
         backup::store(&dir, label, file)?;
         let checkpoint =
@@ -154,12 +162,15 @@ fn restore_shards(
     })?;
     let replicas = Replicas { member: root.id, marks, ..Replicas::default() };
     Journal::create(&dir.create_child(JOURNAL)?, config.log_bytes, replicas)?;
-    create_root(dir, config, origin, table).map(|()| highest)
+    create_root(dir, config, origin, table)?;
+    Ok(highest)
 }
 
-/// The ids of clients are indexes of the root group, so these jump too.
+/// Bootstraps the root group with this table. Its indexes jump like those of the shards, because they serve as
+/// the ids of clients.
 fn create_root(dir: &impl Dir, config: &Config, origin: Origin, table: Table) -> Result<(), Failure> {
-    let (dir, config) = (dir.create_child(ROOT)?, root_config(config));
+    let dir = dir.create_child(ROOT)?;
+    let config = root_config(config);
     let start = Start::bootstrap(&dir, &config, origin.cluster, origin.id, Root::new(table, drop))?;
     create_after_gap(&dir, config.log_bytes, start.log.manifest.base, origin.time).map(drop)
 }

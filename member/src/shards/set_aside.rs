@@ -1,7 +1,8 @@
 //! Keeps the directory of a replica that may have the only copy of a write, and reads it for the operator.
 //!
-//! The replica's backlog is flushed first, so that the directory is whole without the journal. Then it gets a marker file, and the
-//! journal's manifest lists it as deleted. Last it is renamed, which a start completes after a crash. No member touches it again.
+//! The replica's backlog is flushed first, so that the directory is complete without the journal. Then the directory gets a
+//! marker file, and the journal's manifest lists the replica as deleted. Last the directory is renamed; after a crash the next
+//! start does that. No member touches the directory again.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -19,7 +20,7 @@ use crate::snapshot::base::MemberBase;
 use crate::wal::scan::scan;
 use crate::{Failure, StateMachine};
 
-/// The name of the replica's directory follows this.
+/// The prefix that a replica's directory gets when it is set aside.
 const PREFIX: &str = "set-aside-";
 
 /// Marks the directory of a replica whose own log has all its records. The marker tells the operator why.
@@ -33,7 +34,7 @@ pub(super) fn mark(replica: &impl Dir, recovery: Option<&RecoveryRecord>) -> io:
         None => "The member was removed while it had this replica.\n".to_owned(),
     };
     let marker = replica.create(SET_ASIDE_MARKER)?;
-    // The file counts even if a full disk leaves it empty.
+    // The marker counts even if a full disk leaves it empty.
     let _ = marker.write_at(0, cause.as_bytes());
     marker.sync()?;
     replica.sync()
@@ -64,7 +65,8 @@ pub(crate) fn not_set_aside() -> Failure {
     ))
 }
 
-/// Restores the last snapshot of a replica that was set aside, and applies all later entries, also those not known to be committed.
+/// Restores the last snapshot of a replica that was set aside, and applies all later entries, also those not
+/// known to be committed.
 pub(crate) fn read_state<S: StateMachine>(
     dir: &impl Dir,
     open: impl FnOnce() -> Result<S, Failure>,
