@@ -1,7 +1,25 @@
-//! The calls of one shard at a member without a replica. They go to the leader, in one batch of writes and one of queries at a time.
+//! Passes the calls of one spread shard to its leader, at a member that has no replica that can take them.
 //!
-//! A write is applied in the term of its batch or never, so the leader can say that it had no effect, and the relay sends it to the next
-//! one. If the response is lost, nothing can tell, and the write is `Unknown`.
+//! A relayed write takes these steps. Queries take the same steps in a separate queue, so they never wait for a write.
+//!
+//! 1. The shard's worker gives the [`ShardCall`] to [`Relay::add`], where it waits in order with a deadline.
+//! 2. [`Relay::learn`] gets the leader and its term (a [`Route`]) from the members' reports, or from an earlier response.
+//! 3. [`Relay::next_batch`] takes the waiting writes, and the worker sends them to the leader's member in one request that names
+//!    the term. Only one batch of writes is in flight at a time, which keeps their order.
+//! 4. The leader's [`relay_server`](super::relay_server) accepts the batch only if it leads in that term. It proposes the writes
+//!    like its own, and responds with their results when it has applied them.
+//! 5. [`Relay::complete`] passes the results to the callers.
+//!
+//! The term fences a write: it is applied in the term of its batch or never. So there are three outcomes:
+//!
+//! - The write was applied, or refused for good. The caller gets that result.
+//! - The write has had no effect: it was not sent or not accepted, or its leader was deposed. The relay retries it until its
+//!   deadline. But if a later write of the batch may have been applied, this one is refused, because a retry would reorder them.
+//! - No response arrives: the request has failed or timed out, or the leader is silent and has a successor. The caller gets
+//!   [`Error::Unknown`], because a retry could apply the write twice. A query is retried instead.
+//!
+//! When a replica here begins to take calls, [`Relay::take_unsent`] hands it the waiting calls, once no earlier
+//! call is in flight.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,20 +36,20 @@ use crate::wire::command::{Command, Kind};
 use crate::wire::relay::{CallOutcome, Ending, RelayResponse, RelayedCall, Route};
 use crate::{Error, Refusal, Sharded};
 
-/// A call that works at every member.
+/// A write or a query that any member can take, with or without a replica of the shard.
 pub(crate) struct ShardCall {
     pub(crate) body: RelayedCall,
     pub(crate) is_query: bool,
-    /// The term of a `write_in`.
+    /// The only term in which the write may be applied, as for `write_in`.
     pub(crate) term: Option<u64>,
     pub(crate) reply: Reply<Vec<u8>>,
 }
 
-/// What became of a request.
+/// What became of the request with a batch.
 pub(crate) enum Relayed {
     Response(Bytes),
     NotSent,
-    /// The leader may have got it.
+    /// The request was sent, and no response has arrived. The leader may have accepted the batch.
     Lost,
 }
 
@@ -39,26 +57,40 @@ pub(crate) enum Relayed {
 pub(super) struct Relay {
     /// The leader with the highest term that this member has heard of.
     route: Route,
-    /// The writes, and the queries.
-    queues: [CallQueue; 2],
+    writes: CallQueue,
+    queries: CallQueue,
 }
 
+/// The calls of one kind, in the order of their arrival. That is also the order of their deadlines.
 #[derive(Default)]
 struct CallQueue {
-    /// The calls of the batch that is on its way, and those after it, each in order and with its deadline.
-    sent: VecDeque<(ShardCall, Duration)>,
-    waiting: VecDeque<(ShardCall, Duration)>,
-    /// The number and the route of that batch, and how many of its first calls have timed out.
-    number: u64,
-    route: Route,
-    expired: usize,
-    /// It waits for the next tick, or for another leader.
+    /// The calls of the one batch that is in flight.
+    in_flight: VecDeque<QueuedCall>,
+    /// The calls after that batch.
+    waiting: VecDeque<QueuedCall>,
+    /// The last batch that was begun.
+    batch: Batch,
+    /// True if the next batch must wait for the next tick, or for another leader.
     is_paused: bool,
-    /// Why the last batch was not taken, unless there was no leader.
+    /// Why the leader has not accepted the last batch. A call that times out gets this refusal, or else `NoLeader`.
     obstacle: Option<Refusal>,
 }
 
+struct QueuedCall {
+    call: ShardCall,
+    deadline: Duration,
+}
+
+#[derive(Default)]
+struct Batch {
+    number: u64,
+    route: Route,
+    /// How many of the batch's first calls have timed out. The response still has outcomes for them.
+    expired_calls: usize,
+}
+
 impl ShardCall {
+    /// Converts the call for the node of a replica at this member.
     pub(super) fn into_input<S: Sharded>(self) -> Input<S> {
         let Self { body: RelayedCall { data, client, number }, is_query, term, reply } = self;
         if is_query {
@@ -78,57 +110,52 @@ impl ShardCall {
 
 impl Relay {
     pub(super) fn is_empty(&self) -> bool {
-        self.queues.iter().all(CallQueue::is_empty)
+        self.writes.is_empty() && self.queries.is_empty()
     }
 
     pub(super) fn has_writes(&self) -> bool {
-        !self.queues[0].is_empty()
+        !self.writes.is_empty()
     }
 
+    /// Queues a call. Its deadline must not be before that of an earlier call.
     pub(super) fn add(&mut self, call: ShardCall, deadline: Duration) {
-        self.queues[usize::from(call.is_query)].waiting.push_back((call, deadline));
+        let queue = if call.is_query { &mut self.queries } else { &mut self.writes };
+        debug_assert!(
+            queue.waiting.back().is_none_or(|last| last.deadline <= deadline),
+            "a deadline goes back"
+        );
+        queue.waiting.push_back(QueuedCall { call, deadline });
     }
 
+    /// Adopts the route if it names a leader of a later term.
     pub(super) fn learn(&mut self, route: Route) {
         if route.member != 0 && route.term > self.route.term {
             self.route = route;
-            self.queues.iter_mut().for_each(|queue| queue.is_paused = false);
+            self.writes.is_paused = false;
+            self.queries.is_paused = false;
         }
     }
 
-    /// The calls that can go to the replica here instead, because no earlier one is on its way.
+    /// Removes the waiting calls for the replica at this member. Calls that would overtake a batch in flight stay.
     pub(super) fn take_unsent(&mut self) -> impl Iterator<Item = ShardCall> {
-        let queues =
-            self.queues.iter_mut().filter(|queue| queue.sent.is_empty() || !Rule::WritesTakeOneWay.holds());
-        queues.flat_map(|queue| queue.waiting.drain(..)).map(|(call, _)| call)
+        self.writes.take_unsent().chain(self.queries.take_unsent())
     }
 
-    /// Begins the next batch of one kind under this number, if one is due.
+    /// Begins the next batch of queries or of writes under this number, if one can be sent now.
     pub(super) fn next_batch(&mut self, has_queries: bool, number: u64) -> Option<(Route, Vec<RelayedCall>)> {
-        let (queue, route) = (&mut self.queues[usize::from(has_queries)], self.route);
-        if route.member == 0 || queue.is_paused || !queue.sent.is_empty() {
+        assert!(!self.writes.awaits(number) && !self.queries.awaits(number), "batch {number} is in flight");
+        let queue = if has_queries { &mut self.queries } else { &mut self.writes };
+        if self.route.member == 0 || queue.is_paused || !queue.in_flight.is_empty() {
             return None;
         }
-        let mut bytes = 0;
-        while queue.sent.len() < BATCH_COMMANDS_MAX
-            && bytes < BATCH_BYTES_MAX
-            && let Some((call, deadline)) = queue.waiting.pop_front()
-        {
-            if call.term.is_some_and(|term| term != route.term) {
-                call.refuse(Refusal::Deposed);
-                continue;
-            }
-            bytes += call.body.data.len();
-            queue.sent.push_back((call, deadline));
-        }
-        (queue.number, queue.route, queue.expired) = (number, route, 0);
-        (!queue.sent.is_empty())
-            .then(|| (route, queue.sent.iter().map(|(call, _)| call.body.clone()).collect()))
+        let calls = queue.begin_batch(number, self.route);
+        (!calls.is_empty()).then_some((self.route, calls))
     }
 
+    /// Takes the result of the request with this number. The result is ignored if the relay has given that batch up.
     pub(super) fn complete(&mut self, number: u64, relayed: Relayed) {
         let Some(queue) =
-            self.queues.iter_mut().find(|queue| queue.number == number && !queue.sent.is_empty())
+            [&mut self.writes, &mut self.queries].into_iter().find(|queue| queue.awaits(number))
         else {
             return;
         };
@@ -137,73 +164,132 @@ impl Relay {
             Relayed::NotSent => Some(RelayResponse::default()),
             Relayed::Lost => None,
         };
-        let Some(RelayResponse { leader, outcomes }) = response else {
-            queue.is_paused = queue.route == self.route;
-            return queue.lose_batch();
-        };
-        queue.is_paused = !queue.answer(outcomes) && queue.route == self.route;
-        self.learn(leader);
-    }
-
-    /// `hears` tells whether a member still reports.
-    pub(super) fn tick(&mut self, now: Duration, hears: impl Fn(u64) -> bool) {
-        for queue in &mut self.queues {
-            queue.is_paused = false;
-            // A leader that is cut off closes no connection.
-            if queue.route.term < self.route.term && !hears(queue.route.member) {
+        // An immediate retry at the same leader would most likely fail again.
+        let has_same_leader = queue.batch.route == self.route;
+        match response {
+            Some(RelayResponse { leader, outcomes }) => {
+                let may_continue = queue.answer(outcomes);
+                queue.is_paused = !may_continue && has_same_leader;
+                self.learn(leader);
+            }
+            None => {
+                queue.is_paused = has_same_leader;
                 queue.lose_batch();
             }
-            queue.expire(now, &queue.obstacle.clone().unwrap_or(Refusal::NoLeader));
+        }
+    }
+
+    /// Ends the pauses, and fails the calls whose deadline has passed. `hears` tells whether a member still sends reports.
+    pub(super) fn tick(&mut self, now: Duration, hears: impl Fn(u64) -> bool) {
+        for queue in [&mut self.writes, &mut self.queries] {
+            queue.is_paused = false;
+            // A leader that is cut off closes no connection, so its batch would hold up all later calls until it times out.
+            if queue.batch.route.term < self.route.term && !hears(queue.batch.route.member) {
+                queue.lose_batch();
+            }
+            let refusal = queue.obstacle.clone().unwrap_or(Refusal::NoLeader);
+            queue.expire(now, &refusal);
         }
     }
 }
 
 impl CallQueue {
     fn is_empty(&self) -> bool {
-        self.sent.is_empty() && self.waiting.is_empty()
+        self.in_flight.is_empty() && self.waiting.is_empty()
     }
 
-    /// Answers the calls of the batch, and lets the last ones wait again if they have had no effect. Returns false if a pause is due.
+    /// True if the batch with this number is in flight.
+    fn awaits(&self, number: u64) -> bool {
+        self.batch.number == number && !self.in_flight.is_empty()
+    }
+
+    fn take_unsent(&mut self) -> impl Iterator<Item = ShardCall> {
+        let may_leave = self.in_flight.is_empty() || !Rule::WritesTakeOneWay.holds();
+        let count = if may_leave { self.waiting.len() } else { 0 };
+        self.waiting.drain(..count).map(|queued| queued.call)
+    }
+
+    /// Moves the first waiting calls into a new batch, and returns their bodies. Refuses the writes that are
+    /// bound to another term.
+    fn begin_batch(&mut self, number: u64, route: Route) -> Vec<RelayedCall> {
+        assert!(
+            self.in_flight.is_empty(),
+            "batch {number} begins while batch {} is in flight",
+            self.batch.number
+        );
+        assert!(route.term >= self.batch.route.term, "batch {number} goes to the leader of an earlier term");
+        let mut bytes = 0;
+        while self.in_flight.len() < BATCH_COMMANDS_MAX
+            && bytes < BATCH_BYTES_MAX
+            && let Some(queued) = self.waiting.pop_front()
+        {
+            if queued.call.term.is_some_and(|term| term != route.term) {
+                queued.call.refuse(Refusal::Deposed);
+                continue;
+            }
+            bytes += queued.call.body.data.len();
+            self.in_flight.push_back(queued);
+        }
+        self.batch = Batch { number, route, expired_calls: 0 };
+        self.in_flight.iter().map(|queued| queued.call.body.clone()).collect()
+    }
+
+    /// Answers the calls of the batch, and queues those that can be retried again. Returns true if the next
+    /// batch may follow at once.
     fn answer(&mut self, mut outcomes: Vec<CallOutcome>) -> bool {
-        let is_repeated =
-            |it: &CallOutcome| matches!(it.ending(), Ending::Again | Ending::LeaderIsBehind | Ending::Later);
-        let decided = outcomes.iter().rposition(|it| !is_repeated(it)).map_or(0, |last| last + 1);
-        let next = outcomes.get(decided).map(CallOutcome::ending);
-        self.obstacle = (next == Some(Ending::LeaderIsBehind)).then_some(Refusal::LeaderBehind);
+        // Only the writes after the last one that may have had an effect can be retried in order.
+        let decided = outcomes.iter().rposition(|outcome| !is_retryable(outcome)).map_or(0, |last| last + 1);
+        let first_retried = outcomes.get(decided).map(CallOutcome::ending);
+        self.obstacle = (first_retried == Some(Ending::LeaderIsBehind)).then_some(Refusal::LeaderBehind);
         outcomes.truncate(decided);
-        let mut queries = Vec::new();
-        for outcome in outcomes.into_iter().skip(self.expired) {
-            match self.sent.pop_front() {
-                Some(query) if query.0.is_query && is_repeated(&outcome) => queries.push(query),
-                Some((call, _)) => call.reply.send(result_of(outcome)),
-                None => break,
+
+        // The order of queries does not matter, so any of them can be retried.
+        let mut retried_queries = Vec::new();
+        for outcome in outcomes.into_iter().skip(self.batch.expired_calls) {
+            let Some(queued) = self.in_flight.pop_front() else { break };
+            if queued.call.is_query && is_retryable(&outcome) {
+                retried_queries.push(queued);
+            } else {
+                queued.call.reply.send(result_of(outcome));
             }
         }
-        queries.into_iter().rev().for_each(|query| self.sent.push_front(query));
-        let is_done = self.sent.is_empty();
-        self.withdraw_batch();
-        is_done || next == Some(Ending::Again)
-    }
-
-    fn withdraw_batch(&mut self) {
-        self.sent.drain(..).rev().for_each(|call| self.waiting.push_front(call));
-    }
-
-    fn lose_batch(&mut self) {
-        if self.sent.front().is_some_and(|(call, _)| !call.is_query) && Rule::LostRelayIsUnknown.holds() {
-            self.sent.drain(..).for_each(|(call, _)| call.reply.send(Err(Error::Unknown)));
+        for query in retried_queries.into_iter().rev() {
+            self.in_flight.push_front(query);
         }
-        self.withdraw_batch();
+        let is_all_answered = self.in_flight.is_empty();
+        self.requeue_batch();
+        is_all_answered || first_retried == Some(Ending::Again)
     }
 
+    /// Puts the calls in flight back before the waiting calls.
+    fn requeue_batch(&mut self) {
+        while let Some(queued) = self.in_flight.pop_back() {
+            self.waiting.push_front(queued);
+        }
+    }
+
+    /// Gives up on a response. The outcome of the batch's writes is unknown, and its queries are retried.
+    fn lose_batch(&mut self) {
+        let has_writes = self.in_flight.front().is_some_and(|queued| !queued.call.is_query);
+        if has_writes && Rule::LostRelayIsUnknown.holds() {
+            for queued in self.in_flight.drain(..) {
+                queued.call.reply.send(Err(Error::Unknown));
+            }
+        }
+        self.requeue_batch();
+    }
+
+    /// Fails the calls whose deadline has passed: a write in flight with `Unknown`, and any other call with `refusal`.
     fn expire(&mut self, now: Duration, refusal: &Refusal) {
-        let count = self.sent.partition_point(|(_, deadline)| *deadline <= now);
-        self.expired += count;
-        for (call, _) in self.sent.drain(..count) {
+        let count = self.in_flight.partition_point(|queued| queued.deadline <= now);
+        self.batch.expired_calls += count;
+        for QueuedCall { call, .. } in self.in_flight.drain(..count) {
             call.reply.send(Err(if call.is_query { refusal.clone().into() } else { Error::Unknown }));
         }
-        let count = self.waiting.partition_point(|(_, deadline)| *deadline <= now);
-        self.waiting.drain(..count).for_each(|(call, _)| call.refuse(refusal.clone()));
+        let count = self.waiting.partition_point(|queued| queued.deadline <= now);
+        for QueuedCall { call, .. } in self.waiting.drain(..count) {
+            call.refuse(refusal.clone());
+        }
     }
 }
 
@@ -213,7 +299,12 @@ impl Drop for CallQueue {
     }
 }
 
-/// A write that has had no effect is refused if a later one has had its own.
+/// True if the call has had no effect, and a later attempt may succeed.
+fn is_retryable(outcome: &CallOutcome) -> bool {
+    matches!(outcome.ending(), Ending::Again | Ending::LeaderIsBehind | Ending::Later)
+}
+
+/// The caller's result. An unapplied write is refused, not retried, if a later one may be applied: a retry would reorder them.
 fn result_of(outcome: CallOutcome) -> Result<Vec<u8>, Error> {
     Err(match outcome.ending() {
         Ending::Answered => return Ok(outcome.answer),
@@ -226,3 +317,6 @@ fn result_of(outcome: CallOutcome) -> Result<Vec<u8>, Error> {
         Ending::Again | Ending::Later => Refusal::NoLeader.into(),
     })
 }
+
+#[cfg(test)]
+mod tests;

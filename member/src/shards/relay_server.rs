@@ -1,4 +1,11 @@
-//! The leader's end of a [relay](super::relay). It makes the calls of a batch like its own, and responds when all are answered.
+//! The leader's end of a [relay](super::relay).
+//!
+//! 1. A request arrives as an [`Incoming`]. Unless the replica here leads in the request's term, the shard's
+//!    worker drops the request. The response then has no outcomes, which means that no call has had an effect,
+//!    and names the leader that this member knows.
+//! 2. [`RelayServer::serve`] submits each call to the node like a call of this member. Each write is bound to the request's term.
+//! 3. A [`Collector`] waits for the results without a thread or a task. The thread that produces the last
+//!    result sends the response.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -13,32 +20,39 @@ use crate::pending::Calls;
 use crate::wire::relay::{CallOutcome, Ending, RelayHead, RelayRequest, RelayResponse, Route};
 use crate::{Error, Pending, Refusal};
 
-/// A response ends with the answer to a query that reaches this size. The later queries are sent again.
+/// A response ends with the query at which its answers reach this size. The relay sends the later queries again.
 const QUERY_ANSWER_BYTES_MAX: usize = 16 << 20;
 
 type Respond = Box<dyn FnOnce(Bytes) + Send>;
 
-/// A request from another member, or from this one. If it is dropped, it responds that it has had no effect.
+/// A request from another member, or from this one. If it is dropped unserved, it responds that no call has had an effect.
 pub(crate) struct Incoming {
     member: u64,
     request: RelayRequest,
     respond: Option<Respond>,
-    /// The leader that such a response names.
+    /// The leader that the response names if the request is dropped unserved.
     pub(super) leader: Route,
 }
 
 pub(super) struct RelayServer {
     calls: Arc<Calls>,
-    /// The start and the number of the last batch of writes from each member.
-    last_batches: BTreeMap<u64, (u64, u64)>,
+    /// The last batch of writes that was accepted from each member.
+    last_batches: BTreeMap<u64, BatchId>,
 }
 
-/// The thread that gives the last answer also responds.
+struct BatchId {
+    /// The incarnation of the sender's process. The numbers begin again with each one.
+    start: u64,
+    number: u64,
+}
+
+/// Collects the results of one batch. It is the waker of the call that it waits for.
 struct Collector(Mutex<Collecting>);
 
 struct Collecting {
+    /// The calls whose results are not collected yet, in the order of the batch.
     pending: Vec<Pending<Vec<u8>>>,
-    /// The last one first, so that the earlier answers wake nothing.
+    /// The results in reverse order. Polling the last call first saves a wake-up per call.
     outcomes: Vec<CallOutcome>,
     has_queries: bool,
     respond: Option<Respond>,
@@ -72,23 +86,28 @@ impl RelayServer {
         Self { calls: all.part(), last_batches: BTreeMap::new() }
     }
 
+    /// Forgets the last batches of former members.
     pub(super) fn keep_only(&mut self, is_member: impl Fn(&u64) -> bool) {
         self.last_batches.retain(|member, _| is_member(member));
     }
 
-    /// This member leads in the term of the request. Calls beyond the limit get no outcome, and are sent again.
+    /// Submits the calls of a request. The replica here must lead in the request's term.
+    ///
+    /// The first call beyond the limit of open calls is refused, and the later ones get no outcome. The relay
+    /// retries all of them.
     pub(super) fn serve(&mut self, incoming: &mut Incoming, mut submit: impl FnMut(ShardCall)) {
         let RelayHead { term, start, number, has_queries, .. } = incoming.request.head;
         if !has_queries {
-            // It was given up, and has come late over an old connection.
+            // The relay has given such a batch up, and it arrives late over an old connection. Its writes must
+            // not follow later ones.
             let is_late = self
                 .last_batches
                 .get(&incoming.member)
-                .is_some_and(|last| last.0 == start && last.1 >= number);
+                .is_some_and(|last| last.start == start && last.number >= number);
             if is_late {
                 return;
             }
-            self.last_batches.insert(incoming.member, (start, number));
+            self.last_batches.insert(incoming.member, BatchId { start, number });
         }
         let mut pending = Vec::new();
         for body in incoming.request.calls.drain(..) {
@@ -100,19 +119,22 @@ impl RelayServer {
         }
         let collecting =
             Collecting { pending, outcomes: Vec::new(), has_queries, respond: incoming.respond.take() };
+        // This polls for the first time, and so registers the collector as a waker.
         Arc::new(Collector(Mutex::new(collecting))).wake();
     }
 }
 
 impl Wake for Collector {
     fn wake(self: Arc<Self>) {
-        let (waker, mut collecting) = (Waker::from(Arc::clone(&self)), lock(&self.0));
+        let waker = Waker::from(Arc::clone(&self));
+        let mut collecting = lock(&self.0);
         while let Some(last) = collecting.pending.last_mut() {
             let Poll::Ready(result) = Pin::new(last).poll(&mut Context::from_waker(&waker)) else { return };
             collecting.pending.pop();
             collecting.outcomes.push(outcome_of(result));
         }
-        let (mut outcomes, mut bytes) = (Vec::new(), 0);
+        let mut outcomes = Vec::new();
+        let mut bytes = 0;
         while let Some(outcome) = collecting.outcomes.pop() {
             if collecting.has_queries && bytes >= QUERY_ANSWER_BYTES_MAX {
                 outcomes.push(CallOutcome { ending: Ending::Again.into(), answer: Vec::new() });
@@ -156,27 +178,23 @@ mod tests {
         head: RelayHead,
         count: usize,
     ) -> (Vec<ShardCall>, impl Fn() -> Option<Vec<Ending>> + use<>) {
-        let (request, (respond, response)) =
-            (RelayRequest { head, calls: vec![RelayedCall::default(); count] }, channel());
+        let request = RelayRequest { head, calls: vec![RelayedCall::default(); count] };
+        let (respond, response) = channel();
         let mut calls = Vec::new();
         server.serve(&mut Incoming::new(1, request, move |body| _ = respond.send(body)), |call| {
             calls.push(call)
         });
-        (calls, move || {
-            Some(
-                RelayResponse::decode(response.try_recv().ok()?)?
-                    .outcomes
-                    .iter()
-                    .map(CallOutcome::ending)
-                    .collect(),
-            )
-        })
+        let endings = move || {
+            let response = RelayResponse::decode(response.try_recv().ok()?)?;
+            Some(response.outcomes.iter().map(CallOutcome::ending).collect())
+        };
+        (calls, endings)
     }
 
     #[test]
     fn a_batch_of_writes_is_answered_as_a_whole_and_not_taken_after_a_later_one() {
-        let (mut server, head) =
-            (RelayServer::new(&Arc::default()), RelayHead { number: 5, ..RelayHead::default() });
+        let mut server = RelayServer::new(&Arc::default());
+        let head = RelayHead { number: 5, ..RelayHead::default() };
         let (mut calls, response) = serve(&mut server, head, 3);
         calls.remove(2).refuse(Refusal::Deposed);
         calls.remove(0).reply.send(Ok(Vec::new()));
@@ -193,7 +211,9 @@ mod tests {
     fn queries_beyond_a_large_answer_are_sent_again() {
         let head = RelayHead { has_queries: true, ..RelayHead::default() };
         let (calls, response) = serve(&mut RelayServer::new(&Arc::default()), head, 3);
-        calls.into_iter().for_each(|call| call.reply.send(Ok(vec![0; QUERY_ANSWER_BYTES_MAX])));
+        for call in calls {
+            call.reply.send(Ok(vec![0; QUERY_ANSWER_BYTES_MAX]));
+        }
         assert_eq!(response(), Some(vec![Ending::Answered, Ending::Again]));
     }
 }
