@@ -14,24 +14,25 @@ use crate::{Config, Refusal};
 pub(super) struct Context<'a> {
     pub(super) config: &'a Config,
     /// The id of this member.
-    pub(super) own: u64,
+    pub(super) own_id: u64,
     pub(super) table: &'a Table,
+    /// This member's view of the root group.
     pub(super) root: &'a View,
     pub(super) registry: &'a ReplicaRegistry,
     pub(super) reports: &'a Arc<MemberReports>,
     pub(super) now: Now,
 }
 
-/// Where an edit stands with the present table.
+/// What an edit needs next, given the current table.
 pub(super) enum Step {
     Done,
     Refused(Refusal),
-    /// It has no effect so far. Has the refusal, should the time be over.
+    /// The edit has had no effect so far, and is retried. The caller gets this refusal at its deadline.
     NotYet(Refusal),
     Propose(Box<Table>),
-    /// The root group must remove this member. That may take effect at any later time.
+    /// The root group must remove the member with this id. The removal may take effect at any later time.
     Remove(u64),
-    /// The table has it, and its caller waits for the result. It may set a new deadline.
+    /// The edit has begun, and its caller waits for the result. A value is the new deadline of the call.
     Underway(Option<Duration>),
 }
 
@@ -41,9 +42,11 @@ impl Step {
         if is_certain { Self::Refused(refusal) } else { Self::NotYet(refusal) }
     }
 
+    /// Proposes the next version of the table, with this change.
     pub(super) fn propose(table: &Table, change: impl FnOnce(&mut Table)) -> Self {
         let mut next = Box::new(Table { version: table.version + 1, ..table.clone() });
         change(&mut next);
+        next.assert_follows(table);
         Self::Propose(next)
     }
 }

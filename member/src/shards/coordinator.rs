@@ -1,4 +1,8 @@
-//! Connects the root group with the shards of this member: it reports, proposes tables, creates replicas, and completes removals.
+//! Connects the root group with the shards of this member. Every member has one coordinator.
+//!
+//! At each [`Coordinator::tick`] it creates the replicas that the table places here, reports to the other members, advances the
+//! [`edits`](super::edits) of callers, and computes the health. At the root group's leader it also proposes the
+//! [`planner`]'s next table, and removes the members that have left. The driver carries out the returned [`Directive`]s.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,8 +20,8 @@ use super::planner::{self, Plan, Situation};
 use super::registry::ReplicaRegistry;
 use super::removals::has_root_majority;
 use super::reporter::{self, ReportTimer};
-use super::silence::Silence;
-use super::table::Table;
+use super::silence::SilenceTracker;
+use super::table::{Placed, Table};
 use super::witness::{Connectivity, Witness};
 use crate::group::time::Now;
 use crate::group::view::View;
@@ -27,19 +31,21 @@ use crate::wire::hello::Identity;
 use crate::wire::report::MemberReport;
 use crate::{Config, Failure};
 
-/// So many replicas are created with one write of the journal's manifest. They start while the next ones are created.
+/// One write of the journal's manifest creates up to this many replicas. They start while the next ones are created.
 const CREATED_AT_ONCE: usize = 64;
 
-/// A follower of the root group plans only for its health, after so many ticks or a change.
+/// A follower of the root group plans only to report its health. It plans again after this many ticks, or after a change.
 const FOLLOWER_PLAN_TICKS: u32 = 5;
 
+/// What the driver must do for the coordinator.
 pub(crate) enum Directive {
-    /// A write of the next table to the root group. It is repeated if it has no effect.
+    /// Proposes this write of the next table to the root group. The coordinator repeats the directive if it has no effect.
     Propose(Vec<u8>),
-    /// Removes the member with this id and URL from the root group. That is repeated too.
+    /// Removes the member with this id and URL from the root group. The coordinator repeats the directive if it has no effect.
     Remove(u64, String),
+    /// Creates a replica of each of these shards, with this base of its log.
     Create(Vec<(u16, MemberBase)>),
-    /// The replicas of the restored part have been created.
+    /// Removes the list of the restored part, whose replicas the preceding directives create.
     ForgetPart,
     /// Sends this request to all other members.
     Report(Bytes),
@@ -47,23 +53,47 @@ pub(crate) enum Directive {
 
 pub(crate) struct Coordinator {
     config: Config,
-    /// That of this member in the root group.
+    /// The identity of this member in the root group.
     identity: Identity,
     /// For each shard, the highest id of a replica that this member has had.
-    created: Vec<u64>,
+    highest_ids: Vec<u64>,
+    /// The restored part of a backup, until the first table arrives.
     part: Option<Part>,
     report_timer: ReportTimer,
-    silence: Silence,
+    silence: SilenceTracker,
     witness: Witness,
     edits: Edits,
-    /// The last plan, the version of its table with the number of voters, and its time.
+    /// The last plan. The health shows its figures.
     plan: Plan,
-    planned: Option<((u64, usize), Duration)>,
-    /// The version of the last proposed table, and when it may be proposed again.
-    proposed: (u64, Duration),
-    /// The next member to remove, and until when its calls are waited for.
-    draining: Option<(u64, Duration)>,
+    last_planning: Option<Planning>,
+    last_proposal: Option<Proposal>,
+    /// The next member to remove from the root group.
+    draining: Option<Drain>,
+    /// The earliest time for the next removal from the root group.
     next_removal: Duration,
+}
+
+/// When a plan was made, and from what.
+#[derive(Clone, Copy)]
+struct Planning {
+    table_version: u64,
+    root_voters: usize,
+    time: Duration,
+}
+
+#[derive(Clone, Copy)]
+struct Proposal {
+    table_version: u64,
+    /// The time from which a table of that version may be proposed again.
+    retry_at: Duration,
+}
+
+/// A member that has no replicas left, and that may still be relaying calls.
+#[derive(Clone, Copy)]
+struct Drain {
+    member: u64,
+    /// The time at which the member is removed even if it still has calls.
+    deadline: Duration,
 }
 
 impl Coordinator {
@@ -73,26 +103,28 @@ impl Coordinator {
         registry: &ReplicaRegistry,
         holdings: Holdings,
     ) -> Self {
-        let mut created = vec![0; config.shards.into()];
-        for (shard, id) in holdings.deleted.iter().filter(|_| Rule::DeletedReplicaStaysDeleted.holds()) {
-            created[usize::from(*shard)] = *id;
+        let mut highest_ids = vec![0; config.shards.into()];
+        if Rule::DeletedReplicaStaysDeleted.holds() {
+            for (shard, id) in holdings.deleted {
+                highest_ids[usize::from(shard)] = id;
+            }
         }
         for (shard, id) in holdings.replicas {
-            created[usize::from(shard)] = id;
+            highest_ids[usize::from(shard)] = id;
             registry.assign(shard, id);
         }
         Self {
             config: config.clone(),
             identity,
-            created,
+            highest_ids,
             part: holdings.part,
             report_timer: ReportTimer::default(),
-            silence: Silence::default(),
+            silence: SilenceTracker::default(),
             witness: Witness::default(),
             edits: Edits::default(),
             plan: Plan::default(),
-            planned: None,
-            proposed: (0, Duration::ZERO),
+            last_planning: None,
+            last_proposal: None,
             draining: None,
             next_removal: Duration::ZERO,
         }
@@ -102,10 +134,13 @@ impl Coordinator {
         self.edits.add(edit, &self.config, now);
     }
 
+    /// The driver calls this when it learns that this member was removed from the root group.
     pub(crate) fn note_removed(&mut self) {
         self.edits.answer_own(self.identity.id);
     }
 
+    /// Returns the current health, and what the driver must do.
+    ///
     /// `root` must be at least as recent as `table`, or a member that the table has would seem to be gone.
     pub(crate) fn tick(
         &mut self,
@@ -115,12 +150,13 @@ impl Coordinator {
         connectivity: impl Fn(u64) -> Connectivity,
         now: Now,
     ) -> Result<(ClusterHealth, Vec<Directive>), Failure> {
-        let mut directives = self.create(table, registry)?;
+        let mut directives = self.create_replicas(table, registry)?;
         // Without spread shards, reports only say that replicas are removed.
         if self.config.is_spread() || table.shards.iter().any(|row| !row.retired.is_empty()) {
             let report = Arc::new(self.report(table, root, registry, connectivity, now.elapsed));
-            let is_due = self.report_timer.is_due(&report, self.config.tick(), now.elapsed);
-            directives.extend(is_due.then(|| Directive::Report(report.to_request())));
+            if self.report_timer.take_due(&report, self.config.tick(), now.elapsed) {
+                directives.push(Directive::Report(report.to_request()));
+            }
             registry.note_report(self.identity.id, report, now.elapsed);
         }
         let reports = &Arc::new(registry.current_reports(&self.config, &root.membership, now.elapsed));
@@ -130,25 +166,34 @@ impl Coordinator {
             && root.membership.is_bootstrapped();
         self.replan(table, root, reports, leads, now);
         let context =
-            Context { config: &self.config, own: self.identity.id, table, root, registry, reports, now };
+            Context { config: &self.config, own_id: self.identity.id, table, root, registry, reports, now };
         let requests = self.edits.tick(&context);
         for member in requests.removals {
             directives.push(Directive::Remove(member, root.membership.url_of(member).to_owned()));
         }
-        let next = requests.table.or_else(|| self.plan.next.take().filter(|_| leads));
-        let retry = now.elapsed + self.config.election_timeout;
-        if let Some(next) =
-            next.filter(|next| next.version != self.proposed.0 || now.elapsed >= self.proposed.1)
+        // An edit comes before the plan. Any member may propose an edit.
+        let mut next = requests.table;
+        if next.is_none() && leads {
+            next = self.plan.next.take();
+        }
+        if let Some(next) = next
+            && self.may_propose(next.version, now.elapsed)
         {
-            self.proposed = (next.version, retry);
+            let retry_at = now.elapsed + self.config.election_timeout;
+            self.last_proposal = Some(Proposal { table_version: next.version, retry_at });
             directives.push(Directive::Propose(next.into_write(table)));
         }
 
         let cluster_health = ClusterHealth::new(&context, &self.plan);
-        if leads {
-            directives.extend(self.complete_removal(table, root, reports, now.elapsed));
+        if leads && let Some(removal) = self.complete_removal(table, root, reports, now.elapsed) {
+            directives.push(removal);
         }
         Ok((cluster_health, directives))
+    }
+
+    /// False while an earlier proposal of this version is probably still on its way.
+    fn may_propose(&self, version: u64, now: Duration) -> bool {
+        self.last_proposal.is_none_or(|last| last.table_version != version || now >= last.retry_at)
     }
 
     fn report(
@@ -174,7 +219,10 @@ impl Coordinator {
         report
     }
 
-    /// The root group's removal closes the member's connections, so one that runs gets the time of a call to finish those that it relays.
+    /// Removes a leaving member from the root group once it has no replicas.
+    ///
+    /// The removal closes the member's connections. So a member that runs gets up to one call timeout to finish
+    /// the calls that it relays.
     fn complete_removal(
         &mut self,
         table: &Table,
@@ -182,7 +230,7 @@ impl Coordinator {
         reports: &MemberReports,
         now: Duration,
     ) -> Option<Directive> {
-        // The root group may need a member that runs until it has removed dead ones.
+        // The root group may need a running member for its majority until it has removed the dead members.
         let is_spare = |id: &&u64| {
             has_root_majority(root, |other| other != **id) || !Rule::SpareMemberLeavesFirst.holds()
         };
@@ -190,61 +238,84 @@ impl Coordinator {
             table.leaving.iter().filter(|id| table.is_departing(**id) || !Rule::ReplicasLeaveFirst.holds());
         let (&id, member) =
             departing.filter(is_spare).find_map(|id| root.membership.members.get_key_value(id))?;
-        self.draining.take_if(|(member, _)| *member != id);
-        let (_, deadline) = *self.draining.get_or_insert((id, now + self.config.timeout));
-        let has_calls =
-            self.config.is_spread() && reports.heard.get(&id).is_some_and(|report| !report.is_drained);
-        if now < self.next_removal || has_calls && now < deadline && Rule::RemovedMemberFinishesCalls.holds()
-        {
+        let drain = match self.draining {
+            Some(drain) if drain.member == id => drain,
+            _ => Drain { member: id, deadline: now + self.config.timeout },
+        };
+        self.draining = Some(drain);
+        let has_calls = self.config.is_spread() && reports.of(id).is_some_and(|report| !report.is_drained);
+        let awaits_calls = has_calls && now < drain.deadline && Rule::RemovedMemberFinishesCalls.holds();
+        if now < self.next_removal || awaits_calls {
             return None;
         }
         self.next_removal = now + self.config.election_timeout;
         Some(Directive::Remove(id, member.url.clone()))
     }
 
-    fn create(&mut self, table: &Table, registry: &ReplicaRegistry) -> Result<Vec<Directive>, Failure> {
+    /// Returns the directives for the replicas that the table places at this member, and that this member has never had.
+    fn create_replicas(
+        &mut self,
+        table: &Table,
+        registry: &ReplicaRegistry,
+    ) -> Result<Vec<Directive>, Failure> {
         let part = self.part.take_if(|_| !table.shards.is_empty());
-        part.as_ref().map_or(Ok(()), |part| part.check_cluster(table))?;
-        let mut bases = Vec::new();
-        for ((row, created), shard) in table.shards.iter().zip(&mut self.created).zip(0..) {
-            let own = row.replicas.iter().find(|it| it.home == self.identity.id && it.id > *created);
-            // An earlier replica must be deleted first.
-            if let Some(own) = own.filter(|_| registry.replica(shard).id().is_none()) {
-                *created = own.id;
-                registry.assign(shard, own.id);
-                bases.extend(table.first_base(shard, &self.identity).map(|base| (shard, base)));
-            }
+        if let Some(part) = &part {
+            part.check_cluster(table)?;
         }
-        let batches = bases.chunks(CREATED_AT_ONCE).map(|some| Directive::Create(some.to_vec()));
-        Ok(batches.chain(part.map(|_| Directive::ForgetPart)).collect())
+        let mut bases = Vec::new();
+        for ((row, highest_id), shard) in table.shards.iter().zip(&mut self.highest_ids).zip(0..) {
+            let is_new_here =
+                |replica: &&Placed| replica.home == self.identity.id && replica.id > *highest_id;
+            let Some(replica) = row.replicas.iter().find(is_new_here) else { continue };
+            // An earlier replica of the shard must be deleted first.
+            if registry.replica(shard).id().is_some() {
+                continue;
+            }
+            *highest_id = replica.id;
+            registry.assign(shard, replica.id);
+            let base = table.first_base(shard, &self.identity).expect("the row has a replica at this member");
+            bases.push((shard, base));
+        }
+        let mut directives = Vec::new();
+        for batch in bases.chunks(CREATED_AT_ONCE) {
+            directives.push(Directive::Create(batch.to_vec()));
+        }
+        if part.is_some() {
+            directives.push(Directive::ForgetPart);
+        }
+        Ok(directives)
     }
 
+    /// Runs the planner if that is due. `leads` is true at the root group's leader.
     fn replan(&mut self, table: &Table, root: &View, reports: &MemberReports, leads: bool, now: Now) {
-        let Config { shards, replicas, .. } = self.config;
-        let overdue = self.silence.review(&self.config, table, &root.membership, reports, now.elapsed);
-        let inputs = (table.version, root.membership.voters().count());
-        let is_fresh = |(former, time)| {
-            former == inputs && now.elapsed < time + self.config.tick() * FOLLOWER_PLAN_TICKS
+        let timeouts = self.silence.review(&self.config, table, &root.membership, reports, now.elapsed);
+        let root_voters = root.membership.voters().count();
+        let is_fresh = |last: Planning| {
+            last.table_version == table.version
+                && last.root_voters == root_voters
+                && now.elapsed < last.time + self.config.tick() * FOLLOWER_PLAN_TICKS
         };
+        // A table that was planned at an earlier tick is never proposed.
         self.plan.next = None;
-        let is_due = match self.config.is_spread() {
-            true => leads || !self.planned.is_some_and(is_fresh),
-            false => leads && planner::is_due_everywhere(table, &root.membership),
+        let is_due = if self.config.is_spread() {
+            leads || !self.last_planning.is_some_and(is_fresh)
+        } else {
+            leads && planner::is_due_everywhere(table, &root.membership)
         };
-        if is_due {
-            let (root, silent, stalled, time) =
-                (&*root.membership, &*overdue.silent, &*overdue.moves, now.wall);
-            let situation = Situation {
-                shards,
-                replicas,
-                root,
-                reports,
-                silent,
-                overdue: &overdue.members,
-                stalled,
-                time,
-            };
-            (self.plan, self.planned) = (planner::plan(table, &situation), Some((inputs, now.elapsed)));
+        if !is_due {
+            return;
         }
+        let situation = Situation {
+            shards: self.config.shards,
+            replicas: self.config.replicas,
+            root: &root.membership,
+            reports,
+            silent: &timeouts.silent,
+            overdue: &timeouts.overdue,
+            stalled: &timeouts.stalled,
+            time: now.wall,
+        };
+        self.plan = planner::plan(table, &situation);
+        self.last_planning = Some(Planning { table_version: table.version, root_voters, time: now.elapsed });
     }
 }

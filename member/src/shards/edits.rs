@@ -1,4 +1,6 @@
-//! The calls at this member that change the table or fence members. Each proposes its change until a table has it, or is refused and has no effect.
+//! The calls at this member that change the table or fence members.
+//!
+//! Each call proposes its change until a table has it. A call is refused only if it is certain to have had no effect.
 
 use std::mem;
 use std::time::Duration;
@@ -12,14 +14,15 @@ use super::witness::silence_time;
 use crate::pending::Reply;
 use crate::{Config, Error, Refusal};
 
-/// After this many election timeouts, all reports at this member are newer than a call, and so is what their senders have heard.
+/// After this many election timeouts a call is *settled*: all reports at this member are newer than the call, and so is what
+/// their senders have heard. A refusal that rests on the reports is final then.
 const SETTLING_ELECTIONS: u32 = 2;
 
 pub(crate) enum Edit {
     Remove(Removal, Reply<()>),
-    /// Has the member.
+    /// Cancels the removal of the member with this id.
     CancelRemoval(u64, Reply<()>),
-    /// Has the end, in microseconds since 1970.
+    /// Suspends replica moves until this time, in microseconds since 1970.
     Suspend(u64, Reply<()>),
     Recover(Recovery),
     Fence(Fencing, Reply<()>),
@@ -29,15 +32,17 @@ struct EditCall {
     edit: Edit,
     began: Duration,
     deadline: Duration,
-    /// The version of the table that it has proposed. That may take effect until another table has this version.
+    /// The version of the table that the call has proposed. The proposal may take effect until any table has this version.
     proposed: Option<u64>,
-    /// The edit may have had an effect that the present table does not show, so it is never refused. Either this member has skipped such a
-    /// version, or it has asked the root group for a removal.
+    /// True if the edit may have had an effect that the current table does not show, so that it must not be refused. Either this
+    /// member has not seen the table with the proposed version, or the call has asked the root group for a removal.
     may_have_effect: bool,
 }
 
 #[derive(Default)]
-pub(super) struct Edits(Vec<EditCall>);
+pub(super) struct Edits {
+    calls: Vec<EditCall>,
+}
 
 /// What the edits ask of the root group at one tick.
 #[derive(Default)]
@@ -81,23 +86,25 @@ impl Edit {
 impl Edits {
     pub(super) fn add(&mut self, edit: Edit, config: &Config, now: Duration) {
         let deadline = now + edit.timeout(config);
-        self.0.push(EditCall { edit, began: now, deadline, proposed: None, may_have_effect: false });
+        self.calls.push(EditCall { edit, began: now, deadline, proposed: None, may_have_effect: false });
     }
 
-    /// This member was removed, and will not see that in its root group.
+    /// Answers the calls that remove this member. A removed member never sees its removal in its own root group.
     pub(super) fn answer_own(&mut self, own: u64) {
         let is_own =
-            |call: &mut EditCall| matches!(&call.edit, Edit::Remove(removal, _) if removal.member == own);
-        self.0.extract_if(.., is_own).for_each(|call| call.edit.answer(Ok(())));
+            |call: &mut EditCall| matches!(&call.edit, Edit::Remove(removal, _) if removal.member() == own);
+        for call in self.calls.extract_if(.., is_own) {
+            call.edit.answer(Ok(()));
+        }
     }
 
-    /// Answers the calls that are over, and returns what the others ask for.
+    /// Answers the calls that have finished, and returns what the others ask of the root group.
     pub(super) fn tick(&mut self, context: &Context<'_>) -> Requests {
         let mut requests = Requests::default();
-        for mut call in mem::take(&mut self.0) {
+        for mut call in mem::take(&mut self.calls) {
             match call.advance(context, &mut requests) {
                 Some(result) => call.edit.answer(result),
-                None => self.0.push(call),
+                None => self.calls.push(call),
             }
         }
         requests
@@ -105,9 +112,10 @@ impl Edits {
 }
 
 impl EditCall {
+    /// Returns the call's result if it has finished. Only the first call that wants to change the table at a tick may propose.
     fn advance(&mut self, context: &Context<'_>, requests: &mut Requests) -> Option<Result<(), Error>> {
         let Context { config, table, now, .. } = context;
-        let is_over = now.elapsed >= self.deadline;
+        let has_timed_out = now.elapsed >= self.deadline;
         let is_settled = now.elapsed >= self.began + config.election_timeout * SETTLING_ELECTIONS;
         if let Some(decided) = self.proposed.take_if(|proposed| *proposed <= table.version) {
             // Only with spread shards can a later table take an edit back.
@@ -119,14 +127,14 @@ impl EditCall {
                 self.deadline = deadline;
                 return None;
             }
-            Step::Propose(next) if !is_over => {
+            Step::Propose(next) if !has_timed_out => {
                 if requests.table.is_none() {
                     self.proposed = Some(next.version);
                     requests.table = Some(*next);
                 }
                 return None;
             }
-            Step::Remove(member) if !is_over => {
+            Step::Remove(member) if !has_timed_out => {
                 self.may_have_effect = true;
                 requests.removals.push(member);
                 return None;
@@ -138,6 +146,6 @@ impl EditCall {
             Step::NotYet(refusal) => refusal.into(),
             Step::Propose(_) | Step::Remove(_) => Refusal::Changing.into(),
         };
-        is_over.then_some(Err(error))
+        has_timed_out.then_some(Err(error))
     }
 }

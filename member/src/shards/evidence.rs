@@ -1,7 +1,7 @@
 //! Decides from the reports of all members whether a member is lost. One member's silence is no evidence of that.
 //!
-//! The witnesses are the members that this one hears, with itself, and they must be a majority. A single witness that hears a member
-//! outweighs all others. So does an operator who has reached it.
+//! The witnesses are this member and the members that it hears, and they must be a majority. A single witness that hears a member
+//! outweighs all other witnesses. So does an operator who has reached that member.
 
 use super::context::Context;
 use crate::Refusal;
@@ -11,21 +11,21 @@ use crate::wire::report::MemberReport;
 /// How a refusal names the operator as a witness.
 const OPERATOR: &str = "raftring-ctl";
 
-/// What is known of one member.
+/// What is known about one member, the subject.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Liveness {
-    /// This member has a recent report of it.
+    /// This member has a recent report from the subject.
     Heard,
-    /// This member has none, but the witness with this id hears it.
+    /// This member has no recent report from the subject, but the witness with this id hears the subject.
     HeardBy(u64),
     ReachedByOperator,
-    /// No witness hears it, but some have not listened for long enough.
+    /// No witness hears the subject, but some have not listened for long enough.
     Undecided,
-    /// No witness has heard it for long. It may be dead, or serve behind a partition.
+    /// No witness has heard the subject for a long time. The subject may be dead, or may serve behind a partition.
     Silent,
-    /// Its host has refused the connections of every witness for long, so its process is gone.
+    /// The subject's host has refused the connections of every witness for a long time, so the process is gone.
     Stopped,
-    /// It is no longer in the root group, and can never take part again.
+    /// The subject is no longer in the root group, and can never take part again.
     Removed,
 }
 
@@ -54,8 +54,8 @@ impl<'a> Evidence<'a> {
         probe: Option<&'a OperatorProbe>,
     ) -> Result<Self, Refusal> {
         let Context { root, reports, .. } = context;
-        if let Some((member, _)) = reports.heard.iter().find(|(_, report)| !report.is_witness) {
-            return Err(Refusal::Outdated(root.membership.url_of(*member).to_owned()));
+        if let Some((member, _)) = reports.iter().find(|(_, report)| !report.is_witness) {
+            return Err(Refusal::Outdated(root.membership.url_of(member).to_owned()));
         }
         let voters = root.membership.voters();
         let witnesses = voters.clone().filter(|id| reports.hears(*id)).count();
@@ -96,11 +96,11 @@ impl<'a> Evidence<'a> {
         self.probe.zip(url).is_some_and(|(probe, url)| !probe.unreached.contains(url))
     }
 
-    /// The URL of a member that runs, and the name of a witness that reaches it.
+    /// If a witness reaches the member, returns the URL of the member and the name of that witness.
     pub(super) fn sighting(&self, member: u64) -> Option<(String, String)> {
         let url = |id| self.context.root.membership.url_of(id).to_owned();
         let witness = match self.liveness(member) {
-            Liveness::Heard => url(self.context.own),
+            Liveness::Heard => url(self.context.own_id),
             Liveness::HeardBy(witness) => url(witness),
             Liveness::ReachedByOperator => OPERATOR.to_owned(),
             _ => return None,
@@ -109,8 +109,8 @@ impl<'a> Evidence<'a> {
     }
 
     fn witnesses(&self) -> impl Iterator<Item = (u64, &'a MemberReport)> {
-        let own = self.context.own;
-        let all = self.context.reports.heard.iter().map(|(id, report)| (*id, &**report));
+        let own = self.context.own_id;
+        let all = self.context.reports.iter();
         all.filter(move |(id, _)| *id == own || Rule::AllWitnessesAreAsked.holds())
     }
 }

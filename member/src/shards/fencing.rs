@@ -1,6 +1,7 @@
 //! Removes the members that an operator has declared lost, without waiting for their replicas to move.
 //!
-//! The root group remembers removed ids, and every member refuses their connections. So such a member never votes or replicates again.
+//! The root group remembers removed ids, and every member refuses their connections. So such a member never
+//! votes or replicates again.
 
 use std::time::Duration;
 
@@ -12,13 +13,20 @@ use crate::Refusal;
 pub(crate) struct Fencing {
     members: Vec<u64>,
     probe: Option<OperatorProbe>,
-    /// The member whose removal was requested last, and when that request may be repeated.
-    requested: Option<(u64, Duration)>,
+    last_request: Option<RemovalRequest>,
+}
+
+/// A request to the root group to remove a member.
+#[derive(Clone, Copy)]
+struct RemovalRequest {
+    member: u64,
+    /// The time from which the request may be repeated.
+    retry_at: Duration,
 }
 
 impl Fencing {
     pub(crate) const fn new(members: Vec<u64>, probe: Option<OperatorProbe>) -> Self {
-        Self { members, probe, requested: None }
+        Self { members, probe, last_request: None }
     }
 
     /// The evidence is checked before each removal, so a member that is heard meanwhile stays.
@@ -39,10 +47,11 @@ impl Fencing {
         if remaining.iter().any(|id| evidence.liveness(*id) == Liveness::Undecided) {
             return Step::NotYet(Refusal::Changing);
         }
-        if self.requested.is_some_and(|(member, retry)| member == next && now.elapsed < retry) {
+        if self.last_request.is_some_and(|last| last.member == next && now.elapsed < last.retry_at) {
             return Step::Underway(None);
         }
-        self.requested = Some((next, now.elapsed + config.election_timeout));
+        let retry_at = now.elapsed + config.election_timeout;
+        self.last_request = Some(RemovalRequest { member: next, retry_at });
         Step::Remove(next)
     }
 }

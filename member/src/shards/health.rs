@@ -1,4 +1,5 @@
-//! The health of all shards. With spread shards it follows from the reports of their leaders, and otherwise from the replicas here.
+//! The health of all shards. With spread shards it follows from the reports of their leaders, and otherwise
+//! from the local replicas.
 
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -14,31 +15,33 @@ use crate::group::view::{ShardHealth, View};
 use crate::limits::RECENT_TICKS;
 use crate::wire::membership::{Membership, replica_context};
 
-/// All shards at one time.
+/// The health of all shards at one tick of the coordinator.
 #[derive(Clone, Default)]
 pub(crate) struct ClusterHealth {
     pub(crate) health: Arc<ShardHealth>,
+    /// True if every shard would keep its majority without any one of its voters.
     pub(crate) can_lose_voter: bool,
     pub(crate) reports: Arc<MemberReports>,
     /// Why there is no first table.
     pub(crate) unplaced: Option<String>,
     leaving: Vec<u64>,
-    /// The largest state of a shard.
+    /// The size of the largest state of a local replica.
     snapshot_bytes: u64,
     time: Duration,
 }
 
-/// One shard with a leader.
-struct Standing {
+/// The voters of one shard that has a leader.
+struct Quorum {
     voters: usize,
+    /// The number of voters that respond and keep up, including the leader.
     ready: usize,
-    /// It has the replicas that it should have.
+    /// True if the shard has the replicas that it should have.
     is_placed: bool,
     can_lose_voter: bool,
 }
 
 impl ClusterHealth {
-    /// That of a member that has not started.
+    /// The health of a member that has not started yet.
     pub(crate) fn blank(config: &Config) -> Self {
         Self {
             health: Arc::new(ShardHealth {
@@ -63,35 +66,47 @@ impl ClusterHealth {
             ..Self::default()
         };
         for shard in 0..registry.count() {
-            let (info, row) = (registry.replica(shard), table.row(shard));
+            let info = registry.replica(shard);
+            let row = table.row(shard);
             let view = info.running().map(|(_, view)| view);
-            health.failed.extend(info.has_failed().then_some(shard));
+            if info.has_failed() {
+                health.failed.push(shard);
+            }
             let is_dropped = config.is_spread() && info.id().is_some_and(|id| table.has_dropped(shard, id));
-            health.local.extend((info.votes() && !is_dropped).then_some(shard));
-            health.led += u16::from(
-                view.is_some_and(|it| it.role == raft::StateRole::Leader && !it.is_late(now.elapsed)),
-            );
+            if info.votes() && !is_dropped {
+                health.local.push(shard);
+            }
+            if view.is_some_and(|view| view.role == raft::StateRole::Leader && !view.is_late(now.elapsed)) {
+                health.led += 1;
+            }
             cluster_health.snapshot_bytes = info.state_bytes().max(cluster_health.snapshot_bytes);
-            let standing = match config.is_spread() {
-                true => row.and_then(|row| reported(shard, row, context)),
-                false => view.map(|view| seen(view, row, now.elapsed)),
+            let quorum = if config.is_spread() {
+                row.and_then(|row| quorum_from_reports(shard, row, context))
+            } else {
+                view.map(|view| quorum_from_view(view, row, now.elapsed))
             };
-            let Some(Standing { voters, ready, is_placed, can_lose_voter }) =
-                standing.filter(|it| it.ready > 0)
+            let Some(Quorum { voters, ready, is_placed, can_lose_voter }) =
+                quorum.filter(|quorum| quorum.ready > 0)
             else {
-                health.leaderless.extend((config.is_spread() || !info.has_failed()).then_some(shard));
+                // Without spread shards, a member whose replica has failed cannot know whether the shard has a leader.
+                if config.is_spread() || !info.has_failed() {
+                    health.leaderless.push(shard);
+                }
                 cluster_health.can_lose_voter = false;
                 continue;
             };
-            // Under load a voter may lag too much for a transfer, and still count for the majority.
+            // Under load a voter may lag too much for a leadership transfer, and still count for the majority.
             let healthy = if can_lose_voter { ready.max(voters / 2 + 2) } else { ready };
-            health.under_replicated.extend((!is_placed || healthy < voters).then_some(shard));
+            if !is_placed || healthy < voters {
+                health.under_replicated.push(shard);
+            }
             cluster_health.can_lose_voter &= is_placed && can_lose_voter;
         }
         if config.is_spread() {
             health.moving =
                 (0..).zip(&table.shards).filter(|(_, row)| row.is_moving()).map(|(shard, _)| shard).collect();
-            (health.moves_left, health.obstacle) = (plan.moves_left.max(health.moving.len()), plan.obstacle);
+            health.moves_left = plan.moves_left.max(health.moving.len());
+            health.obstacle = plan.obstacle;
             health.absent = table
                 .absent
                 .iter()
@@ -105,7 +120,7 @@ impl ClusterHealth {
         Self { health: Arc::new(health), ..cluster_health }
     }
 
-    /// Lets the view of the root group speak for the whole member.
+    /// Adds the health and the sizes of the shards to the root group's view, which then describes the whole member.
     pub(crate) fn amend(&self, root: &mut View, registry: &ReplicaRegistry, now: Duration) {
         let is_recent = now <= self.time + root.tick * RECENT_TICKS as u32;
         root.can_lose_voter &= self.can_lose_voter && is_recent;
@@ -115,29 +130,34 @@ impl ClusterHealth {
         root.log_bytes += registry.log_bytes();
         root.snapshot_bytes = root.snapshot_bytes.max(self.snapshot_bytes);
         for id in &self.leaving {
-            Arc::make_mut(&mut root.membership)
-                .members
-                .entry(*id)
-                .and_modify(|member| member.is_leaving = true);
+            if let Some(member) = Arc::make_mut(&mut root.membership).members.get_mut(id) {
+                member.is_leaving = true;
+            }
         }
     }
 
-    /// The view of a shard that has no replica here. It has no indexes.
+    /// Builds the view of a shard that has no replica here, from the table and the leader's report. The view has no log indexes.
     pub(crate) fn view_from_afar(&self, shard: u16, table: &Table, tick: Duration) -> View {
-        let (led, mut membership) = (self.reports.led(shard), Membership::default());
-        let mut view =
-            View { term: led.map_or(0, |(_, led)| led.term), time: self.time, tick, ..View::default() };
+        let leader = self.reports.led(shard);
+        let term = leader.map_or(0, |(_, report)| report.term);
+        let mut view = View { term, time: self.time, tick, ..View::default() };
         let Some(row) = table.row(shard) else { return view };
-        for replica in row.listed().filter(|it| led.is_none_or(|(_, led)| !led.removed.contains(&it.id))) {
+        let mut membership = Membership::default();
+        for replica in row.listed() {
+            let is_voter = match leader {
+                Some((_, report)) if report.removed.contains(&replica.id) => continue,
+                Some((_, report)) => report.voters.contains(&replica.id),
+                None => row.joining.is_none_or(|joining| joining.id != replica.id),
+            };
             membership.add(replica.id, &replica_context(&table.url(replica.home), replica.home));
-            if led.map_or_else(
-                || row.joining.is_none_or(|it| it.id != replica.id),
-                |(_, led)| led.voters.contains(&replica.id),
-            ) {
+            if is_voter {
                 membership.promote(replica.id);
             }
-            if let Some((_, led)) = led.filter(|(member, _)| *member == replica.home) {
-                (view.leader, view.can_lose_voter) = (replica.id, led.can_lose_voter);
+            if let Some((member, report)) = leader
+                && member == replica.home
+            {
+                view.leader = replica.id;
+                view.can_lose_voter = report.can_lose_voter;
             }
         }
         View { membership: Arc::new(membership), ..view }
@@ -149,10 +169,11 @@ fn blank_health(config: &Config) -> ShardHealth {
     ShardHealth { count: config.shards, replicas: config.replicas, zone, ..ShardHealth::default() }
 }
 
-fn seen(view: &View, row: Option<&Row>, now: Duration) -> Standing {
+/// The quorum as the local replica sees it. This is for shards on every member.
+fn quorum_from_view(view: &View, row: Option<&Row>, now: Duration) -> Quorum {
     let membership = &view.membership;
     let is_whole = |row: &Row| membership.members.len() == row.replicas.len() && row.retired.is_empty();
-    Standing {
+    Quorum {
         voters: membership.members.len(),
         ready: ready_voters(view, now).count(),
         is_placed: row
@@ -161,20 +182,28 @@ fn seen(view: &View, row: Option<&Row>, now: Duration) -> Standing {
     }
 }
 
-fn reported(shard: u16, row: &Row, Context { config, table, reports, .. }: &Context<'_>) -> Option<Standing> {
-    let (leader, led) = reports.led(shard)?;
+/// The quorum as the shard's leader reports it. A voter whose member is not heard here does not count as ready.
+fn quorum_from_reports(
+    shard: u16,
+    row: &Row,
+    Context { config, table, reports, .. }: &Context<'_>,
+) -> Option<Quorum> {
+    let (leader, report) = reports.led(shard)?;
     let is_heard = |id: &u64| row.listed().all(|it| it.id != *id || reports.hears(it.home));
-    Some(Standing {
-        voters: led.voters.len(),
-        ready: led.ready.iter().filter(|id| is_heard(id)).count(),
-        is_placed: led.voters.len() >= table.members.len().min(config.replicas.into()),
-        can_lose_voter: led.can_lose_voter && reports.is_fresh(leader) && led.voters.iter().all(is_heard),
+    Some(Quorum {
+        voters: report.voters.len(),
+        ready: report.ready.iter().filter(|id| is_heard(id)).count(),
+        is_placed: report.voters.len() >= table.members.len().min(config.replicas.into()),
+        can_lose_voter: report.can_lose_voter
+            && reports.is_fresh(leader)
+            && report.voters.iter().all(is_heard),
     })
 }
 
-/// What the start of the member `own` waits for: the number of replicas, and a value that changes while they make progress.
+/// Returns how many replicas the start of the member `own` still waits for, and a value that changes while they make progress.
 ///
-/// With every shard everywhere they must vote, and not be the only voter of a larger cluster. Spread ones must only have started.
+/// With every shard on every member, each replica must vote, and must not be the only voter of a larger cluster. A spread replica
+/// must only have started.
 pub(crate) fn awaited(
     config: &Config,
     own: u64,
@@ -183,14 +212,17 @@ pub(crate) fn awaited(
     root: &Membership,
 ) -> (usize, u64) {
     let has_replicas = (0..registry.count()).any(|shard| registry.replica(shard).id().is_some());
-    let (voters_min, mut count, mut progress) = (root.voters().take(2).count(), 0, 0_u64);
+    let voters_min = root.voters().count().min(2);
+    let mut count = 0;
+    let mut progress = 0_u64;
     for shard in 0..registry.count() {
         let info = registry.replica(shard);
         let is_ready = match (info.view(), table.row(shard)) {
             _ if info.has_failed() => true,
             (view, Some(row)) if config.is_spread() => {
-                let is_own = |it: &&_| row.initial.contains(it) || info.id().is_some();
-                view.is_some() || !row.replicas.iter().filter(is_own).any(|it| it.home == own)
+                // A replica that a move is about to bring here is not awaited before it is created.
+                let is_awaited = |it: &&_| row.initial.contains(it) || info.id().is_some();
+                view.is_some() || !row.replicas.iter().filter(is_awaited).any(|it| it.home == own)
             }
             // After a crash the root group may not know that its first table was committed.
             (view, None) if config.is_spread() => view.is_some() || has_replicas && info.id().is_none(),

@@ -9,55 +9,88 @@ use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
 use crate::wire::relay::Route;
 use crate::wire::report::{LeaderReport, MemberReport};
 
-/// A member repeats an unchanged report after so many ticks.
+/// A member repeats an unchanged report after this many ticks.
 pub(super) const REPORT_TICKS: u32 = 3;
 
-/// Each with its time of arrival. The coordinator drops those of former members.
+/// The last report of each member, with its time of arrival. The coordinator drops the reports of former members.
 pub(super) type LastReports = BTreeMap<u64, (Duration, Arc<MemberReport>)>;
 
-/// What one member knows of all others at one time.
+/// What this member knows about all members at one time.
 #[derive(Default)]
 pub(crate) struct MemberReports {
-    /// The members that were heard within an election timeout, with this one.
-    pub(super) heard: BTreeMap<u64, Arc<MemberReport>>,
-    /// Those whose next report is overdue.
+    /// The reports that have arrived within an election timeout, including this member's own. Their senders count as heard.
+    heard: BTreeMap<u64, Arc<MemberReport>>,
+    /// The heard members whose next report is overdue.
     late: Vec<u64>,
-    /// For each shard the leader with the highest term: its member, and the place in that member's report.
-    leaders: Vec<Option<(u64, usize)>>,
+    /// For each shard, the leader with the highest term.
+    leaders: Vec<Option<LeaderLocation>>,
+}
+
+/// Where `heard` has the report of a shard's leader.
+#[derive(Clone, Copy)]
+struct LeaderLocation {
+    member: u64,
+    /// The index in [`MemberReport::led`].
+    index: usize,
 }
 
 impl MemberReports {
     pub(super) fn new(config: &Config, last: &LastReports, now: Duration) -> Self {
-        let is_within = |time: &Duration, ticks| now <= *time + config.tick() * ticks;
         let mut reports = Self { leaders: vec![None; config.shards.into()], ..Self::default() };
-        for (member, (time, report)) in last.iter().filter(|(_, it)| is_within(&it.0, ELECTION_TICKS as u32))
-        {
-            reports.heard.insert(*member, Arc::clone(report));
-            reports.late.extend((!is_within(time, REPORT_TICKS + RECENT_TICKS as u32)).then_some(*member));
-            for (at, led) in report.led.iter().enumerate().filter(|(_, it)| it.shard < config.shards.into()) {
-                if reports.led(led.shard as u16).is_none_or(|(_, known)| known.term < led.term) {
-                    reports.leaders[led.shard as usize] = Some((*member, at));
+        for (&member, (arrival, report)) in last {
+            let is_older_than = |ticks: u32| now > *arrival + config.tick() * ticks;
+            if is_older_than(ELECTION_TICKS as u32) {
+                continue;
+            }
+            reports.heard.insert(member, Arc::clone(report));
+            if is_older_than(REPORT_TICKS + RECENT_TICKS as u32) {
+                reports.late.push(member);
+            }
+            for (index, leader) in report.led.iter().enumerate() {
+                if leader.shard < config.shards.into()
+                    && reports.leader_report(leader.shard as u16).is_none_or(|known| known.term < leader.term)
+                {
+                    reports.leaders[leader.shard as usize] = Some(LeaderLocation { member, index });
                 }
             }
         }
         reports
     }
 
-    /// The member that leads a shard, and what it says.
+    /// The member that leads a shard, and its report on that shard.
     pub(crate) fn led(&self, shard: u16) -> Option<(u64, &LeaderReport)> {
-        let (member, at) = (*self.leaders.get(usize::from(shard))?)?;
-        Some((member, &self.heard[&member].led[at]))
+        let LeaderLocation { member, index } = (*self.leaders.get(usize::from(shard))?)?;
+        Some((member, &self.heard[&member].led[index]))
+    }
+
+    pub(super) fn leader_report(&self, shard: u16) -> Option<&LeaderReport> {
+        self.led(shard).map(|(_, leader)| leader)
+    }
+
+    pub(super) fn has_leader(&self, shard: u16) -> bool {
+        self.led(shard).is_some()
     }
 
     pub(super) fn route(&self, shard: u16) -> Option<Route> {
-        self.led(shard).map(|(member, led)| Route { term: led.term, member })
+        self.led(shard).map(|(member, leader)| Route { term: leader.term, member })
     }
 
+    /// True if a report of this member has arrived within an election timeout.
     pub(super) fn hears(&self, member: u64) -> bool {
         self.heard.contains_key(&member)
     }
 
-    /// True if the report of a member still vouches for the health of its shards.
+    /// The report of a member, if that member is heard.
+    pub(super) fn of(&self, member: u64) -> Option<&MemberReport> {
+        self.heard.get(&member).map(Arc::as_ref)
+    }
+
+    /// The heard members and their reports, in the order of their ids.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (u64, &MemberReport)> {
+        self.heard.iter().map(|(member, report)| (*member, report.as_ref()))
+    }
+
+    /// True if the report of a member is recent enough to vouch for the health of the shards that it leads.
     pub(super) fn is_fresh(&self, member: u64) -> bool {
         self.hears(member) && !self.late.contains(&member)
     }

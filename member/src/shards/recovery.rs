@@ -1,13 +1,13 @@
-//! Decides whether a spread shard has lost its majority, and from which replica it goes on.
+//! Decides whether a spread shard has lost its majority, and from which replica it continues.
 //!
-//! Every replica must be accounted for first: its member is [evidently lost](super::evidence), or has reported the replica's log. The
-//! table then keeps the best replica, retires all others, and records how far the survivor's log went. The rest follows from that table:
+//! Every replica must be accounted for first: its member is [evidently lost](super::evidence), or has reported
+//! the replica's log. The table then keeps the best replica, retires all others, and records how far the
+//! survivor's log went. The rest follows from that table:
 //!
-//! | who | does |
-//! |---|---|
-//! | the survivor | becomes the only voter, by a [forced append](super::forced_append) |
-//! | a retired replica | takes no more messages. It is deleted, or [set aside](super::set_aside) if it has entries that the survivor lacked |
-//! | the planner | drops the retired replicas, and repairs the shard |
+//! - The survivor becomes the only voter, by a [forced append](super::forced_append).
+//! - A retired replica takes no more messages. It is deleted, or [set aside](super::set_aside) if it has
+//!   entries that the survivor lacked.
+//! - The planner drops the retired replicas, and repairs the shard.
 
 use super::context::{Context, Step};
 use super::evidence::{Evidence, Liveness, OperatorProbe};
@@ -34,16 +34,19 @@ pub(crate) struct Recovery {
     shard: u16,
     probe: Option<OperatorProbe>,
     reply: Reply<RecoveredShard>,
-    /// The version of the table when the call began. A recovery in a later table answers this call, whichever call has proposed it.
+    /// The version of the table when the call began. A recovery in a later table answers this call, whichever
+    /// call has proposed it.
     first_version: Option<u64>,
-    /// That recovery, once the table has it.
+    /// The recovery that answers this call, once the table has it.
     outcome: Option<RecoveredShard>,
 }
 
 /// A replica at a member that this one hears.
 struct Reachable<'a> {
     placed: Placed,
-    /// `None` while the replica starts, hangs or follows a leader, and after it has failed.
+    /// True if the member is troubled, and so may never report the replica's log.
+    is_troubled: bool,
+    /// The replica's log. `None` while the replica starts, hangs or follows a leader, and after it has failed.
     log: Option<&'a Orphan>,
     /// False for a replica that an earlier recovery has retired.
     takes_messages: bool,
@@ -77,14 +80,15 @@ impl Recovery {
             last_index: record.last_index,
         });
         let survivor_leads =
-            reports.led(self.shard).is_some_and(|(_, led)| led.voters == [record.survivor.id]);
+            reports.leader_report(self.shard).is_some_and(|leader| leader.voters == [record.survivor.id]);
         if survivor_leads || !row.is_recovering { Step::Done } else { Step::Underway(None) }
     }
 
+    /// Proposes a recovery if the shard has evidently lost its majority.
     fn decide(&self, row: &Row, context: &Context<'_>, is_settled: bool) -> Step {
-        if let Some((_, led)) = context.reports.led(self.shard) {
+        if let Some(leader) = context.reports.leader_report(self.shard) {
             // A leader without a majority steps down soon.
-            let has_majority = 2 * led.ready.len() > led.voters.len();
+            let has_majority = 2 * leader.ready.len() > leader.voters.len();
             return if has_majority {
                 Step::Refused(Refusal::NotLost)
             } else {
@@ -102,9 +106,8 @@ impl Recovery {
         if let Some(objection) = object_to_loss(row, &evidence, context, is_settled) {
             return objection;
         }
-        // A replica that is starting may have the best log. One at a troubled member may never report it.
-        let will_report =
-            |it: &Reachable<'_>| it.log.is_none() && !context.reports.heard[&it.placed.home].is_troubled;
+        // A replica that is starting may have the best log. A replica at a troubled member may never report its log.
+        let will_report = |it: &Reachable<'_>| it.log.is_none() && !it.is_troubled;
         if reachable.iter().any(will_report) && Rule::StartingReplicaCounts.holds() {
             return Step::NotYet(Refusal::Changing);
         }
@@ -153,10 +156,11 @@ fn object_to_loss(
 fn reachable_replicas<'a>(shard: u16, row: &Row, context: &Context<'a>) -> Vec<Reachable<'a>> {
     let mut reachable = Vec::new();
     for &placed in row.listed() {
-        let Some(report) = context.reports.heard.get(&placed.home) else { continue };
+        let Some(report) = context.reports.of(placed.home) else { continue };
         let mut logs = report.orphans.iter().chain(&report.empty);
         let log = logs.find(|it| it.shard == u32::from(shard) && it.replica == placed.id);
-        reachable.push(Reachable { placed, log, takes_messages: row.retiring_recovery(placed.id).is_none() });
+        let takes_messages = row.retiring_recovery(placed.id).is_none();
+        reachable.push(Reachable { placed, is_troubled: report.is_troubled, log, takes_messages });
     }
     reachable
 }
@@ -175,8 +179,8 @@ fn could_elect_leader(row: &Row, reachable: &[Reachable<'_>]) -> bool {
     if active.iter().filter_map(|it| it.log).any(could_win) && Rule::RunningMajorityIsKept.holds() {
         return true;
     }
-    // A replica that has not reported may know later voters than the others. Then only the table can tell: any replica that runs may
-    // vote, and of those that are gone, all but the joining and the retired ones do.
+    // A replica that has not reported may know later voters than the others. Then only the table can tell: any replica that runs
+    // may vote, and of those that are gone, all but the joining and the retired ones do.
     let is_gone_voter = |replica: &&Placed| {
         active.iter().all(|it| it.placed != **replica) && row.joining.is_none_or(|it| it.id != replica.id)
     };
@@ -184,14 +188,14 @@ fn could_elect_leader(row: &Row, reachable: &[Reachable<'_>]) -> bool {
     has_unknown_log && active.len() > row.replicas.iter().filter(is_gone_voter).count()
 }
 
-/// True if this member would not get the table, or could not take the forced append. A recovery cannot be taken back, so the shard
+/// True if the member would not get the table, or could not take the forced append. A recovery cannot be taken back, so the shard
 /// would wait for that member even after all others have returned.
 fn is_impaired(member: u64, context: &Context<'_>) -> bool {
-    let report = &context.reports.heard[&member];
+    let report = context.reports.of(member).expect("the survivor's member is heard");
     report.is_disk_full || report.unheard.iter().any(|it| it.member == context.root.leader)
 }
 
-/// The most up-to-date replica that has a log. Of equal ones, a replica that no move is removing comes first.
+/// The most up-to-date replica that has a log. Among equal replicas, one that is not retired comes first.
 fn best_log<'a>(row: &Row, reachable: &[Reachable<'a>]) -> Option<(Placed, &'a Orphan)> {
     let with_log =
         reachable.iter().filter_map(|it| Some((it.placed, it.log.filter(|log| log.last_index > 0)?)));

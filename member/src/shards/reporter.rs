@@ -1,7 +1,6 @@
 //! Makes the reports of this member, and decides when to send them.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use raft::StateRole;
@@ -15,31 +14,42 @@ use crate::group::view::View;
 use crate::limits::ELECTION_TICKS;
 use crate::wire::report::{LeaderReport, MemberReport, Orphan};
 
-/// New replicas leave so many times `log_bytes` free for the journal and its records, or this share of the volume if that is less.
+/// New replicas must leave disk space for the journal and its flushes: `log_bytes` times this factor, or the volume divided by
+/// `VOLUME_DIVISOR` if that is less.
 const LOG_BYTES_FACTOR: u64 = 7;
 const VOLUME_DIVISOR: u64 = 10;
 
 #[derive(Default)]
 pub(super) struct ReportTimer {
-    /// The last report that was sent, and its time.
-    sent: Option<(Arc<MemberReport>, Duration)>,
+    last_sent: Option<SentReport>,
+}
+
+struct SentReport {
+    report: Arc<MemberReport>,
+    time: Duration,
 }
 
 impl ReportTimer {
-    /// True if this report must be sent. A change is sent after a tick, unless only the room has changed.
-    pub(super) fn is_due(&mut self, report: &Arc<MemberReport>, tick: Duration, now: Duration) -> bool {
-        let is_due = self.sent.as_ref().is_none_or(|(sent, time)| {
-            let has_changed = || **sent != MemberReport { room: sent.room, ..MemberReport::clone(report) };
-            let age = now + tick / 2 - *time;
+    /// Returns true if this report must be sent, and then counts it as sent.
+    ///
+    /// A changed report is due after one tick, and an unchanged one after `REPORT_TICKS`. A change of the free
+    /// disk space does not count.
+    pub(super) fn take_due(&mut self, report: &Arc<MemberReport>, tick: Duration, now: Duration) -> bool {
+        let is_due = self.last_sent.as_ref().is_none_or(|sent| {
+            let has_changed =
+                || *sent.report != MemberReport { room: sent.report.room, ..MemberReport::clone(report) };
+            // Half a tick is added, so that a tick that comes slightly early still counts.
+            let age = now + tick / 2 - sent.time;
             age >= tick * REPORT_TICKS || age >= tick && has_changed()
         });
         if is_due {
-            self.sent = Some((Arc::clone(report), now));
+            self.last_sent = Some(SentReport { report: Arc::clone(report), time: now });
         }
         is_due
     }
 }
 
+/// Describes this member's disk, the shards that it leads, and its replicas that have no leader.
 pub(super) fn report(
     config: &Config,
     registry: &ReplicaRegistry,
@@ -47,10 +57,10 @@ pub(super) fn report(
     part: Option<&Part>,
     now: Duration,
 ) -> MemberReport {
-    let kept = (LOG_BYTES_FACTOR * config.log_bytes).min(registry.volume_bytes() / VOLUME_DIVISOR);
+    let journal_bytes = (LOG_BYTES_FACTOR * config.log_bytes).min(registry.volume_bytes() / VOLUME_DIVISOR);
     let mut report = MemberReport {
         zone: config.zone.clone(),
-        room: registry.budget().free_bytes.load(Relaxed).saturating_sub(kept),
+        room: registry.budget().free_bytes().saturating_sub(journal_bytes),
         is_troubled: registry.take_hung_journal()
             || registry.has_had_failure()
             || registry.budget().is_disk_full(),
@@ -62,18 +72,18 @@ pub(super) fn report(
     };
     for shard in 0..registry.count() {
         let info = registry.replica(shard);
-        report
-            .lingering
-            .extend(info.id().filter(|id| table.has_dropped(shard, *id)).map(|_| u32::from(shard)));
+        if info.id().is_some_and(|id| table.has_dropped(shard, id)) {
+            report.lingering.push(shard.into());
+        }
         let Some((replica, view)) = info.running().filter(|(_, view)| !view.is_older(ELECTION_TICKS, now))
         else {
             continue;
         };
         if view.role == StateRole::Leader {
-            // A busy leader still leads, but vouches for no health.
-            let led = describe(shard, view, table.row(shard), view.time);
-            let can_lose_voter = led.can_lose_voter && !view.is_late(now);
-            report.led.push(LeaderReport { can_lose_voter, bytes: info.state_bytes(), ..led });
+            // A leader whose view is late still leads, but does not vouch for the health of its shard.
+            let leader = describe(shard, view, table.row(shard), view.time);
+            let can_lose_voter = leader.can_lose_voter && !view.is_late(now);
+            report.led.push(LeaderReport { can_lose_voter, bytes: info.state_bytes(), ..leader });
         } else if view.ready_voters == 0 && !view.membership.members.is_empty() {
             let (last_term, last_index) = view.last_durable_entry;
             report.orphans.push(Orphan {
@@ -103,7 +113,7 @@ pub(super) fn empty_replicas(registry: &ReplicaRegistry, table: &Table, own: u64
     empty
 }
 
-/// A follower knows most of this, too.
+/// Describes a group's voters as in a leader's report. A follower's view has most of these facts too.
 pub(super) fn describe(shard: u16, view: &View, row: Option<&Row>, now: Duration) -> LeaderReport {
     let retired = row.iter().flat_map(|row| &row.retired).map(|replica| replica.id);
     LeaderReport {
@@ -121,6 +131,7 @@ pub(super) fn describe(shard: u16, view: &View, row: Option<&Row>, now: Duration
 
 /// The leader, and the voters that respond to it and keep up.
 pub(super) fn ready_voters(view: &View, now: Duration) -> impl Iterator<Item = u64> {
+    // The view has one bit for each voter, in the order of their ids.
     let ready = if view.is_late(now) { 0 } else { view.ready_voters };
     view.membership.voters().zip(0..u64::BITS).filter(move |(_, at)| ready >> at & 1 == 1).map(|(id, _)| id)
 }

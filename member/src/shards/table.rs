@@ -1,4 +1,30 @@
-//! Which member has which replica. The table is the state of the root group, and no write or query waits for it.
+//! The table says which member has which replica of each shard. It is the state of the root group, and no write
+//! or query waits for it.
+//!
+//! The table only states the target. A shard's own Raft log decides its membership, and its leader works towards the target. A
+//! replica's id is unique within its shard and never reused, so an old table does no harm.
+//!
+//! # A replica move
+//!
+//! The root group's leader runs the [`planner`](super::planner) at each tick of its
+//! [`coordinator`](super::coordinator), and proposes the result. Every member applies it in [`Root`], and
+//! passes [`Table::target`] to its nodes. A move from member A to B takes three tables:
+//!
+//! 1. **Joining.** The planner's `begin_move` adds a replica at B to [`Row::replicas`], and names it in [`Row::joining`].
+//!    - B's coordinator creates the replica with an empty log (`create_replicas`, [`Table::first_base`]).
+//!    - The shard's leader adds the replica as a learner ([`placement`](crate::group::placement)), sends it a snapshot, and
+//!      promotes it when it has caught up. The shard now has one voter more than before.
+//! 2. **Retired.** The leader's [report](super::reporter) shows that the new replica votes and keeps up, and that a majority has
+//!    applied the promotion. The planner's `advance_move` then moves A's replica to [`Row::retired`].
+//!    - A's replica keeps running. It finishes its calls and relays new ones. If it leads, it transfers the leadership.
+//!    - The shard's leader removes the replica from the membership.
+//! 3. **Dropped.** The leader's report shows that a majority has applied the removal. The planner's
+//!    `drop_removed` then takes the replica out of the row.
+//!    - A closes its replica once [`Table::has_dropped`] is true and a leader reports voters without that replica.
+//!    - [`ShardLogs::delete`](super::logs::ShardLogs::delete) deletes the replica's directory.
+//!
+//! If B falls silent, has trouble or leaves, or if the move takes too long, `advance_move` cancels the move: it retires the new
+//! replica instead of the old one, and the rest is the same.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, Write};
@@ -16,22 +42,24 @@ use crate::wire::membership::{Membership, replica_context};
 use crate::wire::version::PROTOCOL_OF_PACKS;
 use crate::{Entry, StateMachine};
 
-/// A row remembers this many recoveries. Older ones are merged, so their replicas may be set aside without need.
+/// A row remembers this many recoveries. Older ones are merged, so the replicas that they retired may be set aside needlessly.
 const RECOVERIES_MAX: usize = 8;
 
-/// A write to the root group is a table, which replaces the one whose version is lower by 1. The rows that it keeps are empty in it.
+/// A write to the root group is also a table: it replaces the table of the previous version, and has an empty
+/// row for each unchanged row.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Table {
-    /// It is 0 until all initial members vote in the root group. The table is empty until then.
+    /// Each change adds 1. The table has no rows until all initial members vote in the root group.
     #[prost(uint64, tag = "1")]
     pub(crate) version: u64,
-    /// The members that have replicas, in the order of their ids.
+    /// The members that should have replicas, in the order of their ids: the voters of the root group that are not leaving.
     #[prost(fixed64, repeated, tag = "2")]
     pub(crate) members: Vec<u64>,
-    /// The members that are removed from the root group once the shards have removed their replicas.
+    /// The members that will be removed from the root group once the shards have removed their replicas.
     #[prost(fixed64, repeated, tag = "3")]
     pub(crate) leaving: Vec<u64>,
-    /// The URL that each home of a replica had when it got its first one.
+    /// The URL that each member had when the table first listed it. It only names a replica in messages, and a
+    /// URL change does not update it.
     #[prost(btree_map = "fixed64, string", tag = "4")]
     pub(crate) urls: BTreeMap<u64, String>,
     #[prost(message, repeated, tag = "5")]
@@ -42,40 +70,42 @@ pub(crate) struct Table {
     /// The `members` that have been silent for too long. Their replicas are replaced.
     #[prost(fixed64, repeated, tag = "7")]
     pub(crate) absent: Vec<u64>,
-    /// Until then only removals move replicas. In microseconds since 1970.
+    /// Until this time, only the removal of a member moves replicas. In microseconds since 1970.
     #[prost(uint64, tag = "8")]
     pub(crate) suspended_until: u64,
-    /// The cluster whose backup the initial members have restored in parts, or 0.
+    /// The id of the cluster whose backup the initial members have restored in parts, or 0.
     #[prost(fixed64, tag = "9")]
     pub(crate) restored_from: u64,
 }
 
-/// One shard. A replica moves in three tables: another one is `joining`, then it is `retired`, then it is not listed.
+/// The replicas of one shard. [`Row::broken_invariant`] lists what holds for every row.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Row {
-    /// In the order of preference for the leadership.
+    /// The replicas that the shard should have, in the order of preference for the leadership.
     #[prost(message, repeated, tag = "1")]
     pub(crate) replicas: Vec<Placed>,
-    /// Each new replica takes this id, and raises it.
+    /// The id of the next new replica.
     #[prost(uint64, tag = "2")]
     pub(crate) next_id: u64,
     /// The voters with which the shard's log begins. They never change.
     #[prost(message, repeated, tag = "3")]
     pub(crate) initial: Vec<Placed>,
-    /// The replicas that the shard must remove. They run until it has.
+    /// The replicas that the shard must remove. They keep running until it has removed them.
     #[prost(message, repeated, tag = "4")]
     pub(crate) retired: Vec<Placed>,
     #[prost(message, optional, tag = "5")]
     pub(crate) joining: Option<Joining>,
-    /// The only one of `replicas` removes the retired ones without a majority.
+    /// True during a [recovery](super::recovery): `replicas` has only the survivor, which removes the retired
+    /// ones without a majority.
     #[prost(bool, tag = "6")]
     pub(crate) is_recovering: bool,
-    /// The oldest comes first. A member that returns much later still finds the recovery that has retired its replica.
+    /// The shard's recoveries, the oldest first. A member that returns much later still finds the one that has
+    /// retired its replica.
     #[prost(message, repeated, tag = "7")]
     pub(crate) recoveries: Vec<RecoveryRecord>,
 }
 
-/// From which replica a recovery has gone on, and how far the log of that replica went.
+/// The replica from which a recovery has continued, and how far that replica's log went.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(crate) struct RecoveryRecord {
     /// The version of the first table that has this record.
@@ -86,10 +116,12 @@ pub(crate) struct RecoveryRecord {
     /// The recovery has retired all other replicas whose ids are below this one.
     #[prost(uint64, tag = "3")]
     pub(crate) next_id: u64,
+    /// The term and the index of the survivor's last entry.
     #[prost(uint64, tag = "4")]
     pub(crate) last_term: u64,
     #[prost(uint64, tag = "5")]
     pub(crate) last_index: u64,
+    /// The survivor's commit index.
     #[prost(uint64, tag = "6")]
     pub(crate) committed: u64,
 }
@@ -104,31 +136,33 @@ impl RecoveryRecord {
     }
 }
 
-/// The last of the `replicas` of a spread shard, until it votes.
+/// The new replica of a spread shard, until it votes. It is the last one in [`Row::replicas`].
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(crate) struct Joining {
     #[prost(uint64, tag = "1")]
     pub(crate) id: u64,
-    /// The replica that is retired then, unless the shard has too few.
+    /// The replica that is retired when the new one votes, or `None` if the shard has too few replicas.
     #[prost(uint64, optional, tag = "2")]
     pub(crate) replaces: Option<u64>,
 }
 
+/// A replica and its place.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(crate) struct Placed {
     #[prost(uint64, tag = "1")]
     pub(crate) id: u64,
-    /// The member that has it.
+    /// The member that has the replica.
     #[prost(fixed64, tag = "2")]
     pub(crate) home: u64,
 }
 
 impl Row {
+    /// True if the shard should have this replica, which excludes a retired one.
     pub(crate) fn has(&self, id: u64) -> bool {
         self.replicas.iter().any(|replica| replica.id == id)
     }
 
-    /// The replicas that may still be in the shard.
+    /// The replicas that may be in the shard's membership: the wanted ones and the retired ones.
     pub(crate) fn listed(&self) -> impl Iterator<Item = &Placed> + Clone {
         self.replicas.iter().chain(&self.retired)
     }
@@ -141,13 +175,15 @@ impl Row {
         self.joining.is_some() || !self.retired.is_empty() || self.is_recovering
     }
 
-    /// Returns the id of the new replica.
+    /// Adds a replica at this member, and returns its id.
     pub(crate) fn add(&mut self, home: u64) -> u64 {
-        self.replicas.push(Placed { id: self.next_id, home });
+        let id = self.next_id;
+        self.replicas.push(Placed { id, home });
         self.next_id += 1;
-        self.next_id - 1
+        id
     }
 
+    /// Retires the matching replicas. If the joining replica is among them, its move is cancelled.
     pub(crate) fn retire(&mut self, is_retired: impl Fn(&Placed) -> bool) {
         self.retired.extend(self.replicas.extract_if(.., |replica| is_retired(replica)));
         self.joining = self.joining.filter(|joining| self.has(joining.id));
@@ -162,17 +198,57 @@ impl Row {
         self.is_recovering = true;
         self.recoveries.push(record);
         if self.recoveries.len() > RECOVERIES_MAX {
-            // The shorter log of the oldest record stands for both.
+            // The two oldest records are merged. The shorter log, which is that of the oldest, stands for both.
             let RecoveryRecord { last_term, last_index, committed, .. } = self.recoveries.remove(0);
             self.recoveries[0] = RecoveryRecord { last_term, last_index, committed, ..self.recoveries[0] };
         }
     }
 
-    /// The recovery since which the shard has gone on without this replica, if there is one.
+    /// The recovery since which the shard has continued without this replica, if there is one.
     pub(crate) fn retiring_recovery(&self, replica: u64) -> Option<&RecoveryRecord> {
         let since_it_survived = self.recoveries.iter().rev().take_while(|it| it.survivor.id != replica);
         since_it_survived.filter(|it| replica < it.next_id).last()
     }
+
+    /// Describes what is wrong with this row, if anything is.
+    fn broken_invariant(&self) -> Option<&'static str> {
+        // A retired replica does not count here: with every shard on every member, the planner does not wait for its removal.
+        if has_duplicates(self.replicas.iter().map(|replica| replica.home)) {
+            Some("a member has two replicas")
+        } else if has_duplicates(self.listed().map(|replica| replica.id)) {
+            Some("two replicas have the same id")
+        } else if self.listed().any(|replica| replica.id >= self.next_id) {
+            Some("a replica's id is not below `next_id`")
+        } else if self
+            .joining
+            .is_some_and(|joining| self.replicas.last().is_none_or(|last| last.id != joining.id))
+        {
+            Some("the joining replica is not the last one")
+        } else {
+            None
+        }
+    }
+
+    /// Describes why this row cannot follow `former`, if it cannot.
+    fn broken_succession(&self, former: &Self) -> Option<&'static str> {
+        let is_new_or_kept =
+            |replica: &Placed| replica.id >= former.next_id || former.listed().any(|it| it == replica);
+        if self.next_id < former.next_id {
+            Some("`next_id` goes back")
+        } else if !self.listed().all(is_new_or_kept) {
+            Some("a replica's id is reused")
+        } else if self.initial != former.initial {
+            Some("the initial voters change")
+        } else {
+            None
+        }
+    }
+}
+
+fn has_duplicates(values: impl Iterator<Item = u64>) -> bool {
+    let mut values = Vec::from_iter(values);
+    values.sort_unstable();
+    values.windows(2).any(|pair| pair[0] == pair[1])
 }
 
 impl Table {
@@ -180,27 +256,56 @@ impl Table {
         self.shards.get(usize::from(shard))
     }
 
-    /// The write that turns `former` into this table. A rebalance makes several a second, and each goes to all members.
+    /// Panics unless this table, which this member has built from `former`, keeps all invariants. That keeps a
+    /// bug out of the root group.
+    ///
+    /// Another member, perhaps of another release, has built `former`. So a row that was already broken there is not checked.
+    pub(super) fn assert_follows(&self, former: &Self) {
+        assert_eq!(self.version, former.version + 1, "a table skips a version");
+        assert!(
+            former.shards.is_empty() || self.shards.len() == former.shards.len(),
+            "the number of shards changes"
+        );
+        for (shard, row) in self.shards.iter().enumerate() {
+            let broken = match former.shards.get(shard) {
+                Some(former) if former == row || former.broken_invariant().is_some() => None,
+                Some(former) => row.broken_invariant().or_else(|| row.broken_succession(former)),
+                None => row.broken_invariant(),
+            };
+            if let Some(broken) = broken {
+                panic!("in the row of shard {shard}, {broken}: {row:?}");
+            }
+        }
+    }
+
+    /// Encodes the write that turns `former` into this table.
+    ///
+    /// Unchanged rows are left empty, because a rebalance makes several writes a second, and each goes to all members.
     pub(crate) fn into_write(mut self, former: &Self) -> Vec<u8> {
-        for (row, _) in self.shards.iter_mut().zip(&former.shards).filter(|(row, former)| row == former) {
-            *row = Row::default();
+        for (row, former) in self.shards.iter_mut().zip(&former.shards) {
+            if row == former {
+                *row = Row::default();
+            }
         }
         self.encode_to_vec()
     }
 
-    /// Returns `None` if the write was made for another table.
+    /// Returns the table after this write, or `None` if the write was made for another version.
     pub(crate) fn after_write(&self, write: &[u8]) -> Option<Self> {
         let mut next = Self::decode(write).ok().filter(|next| next.version == self.version + 1)?;
-        for (row, former) in next.shards.iter_mut().zip(&self.shards).filter(|(row, _)| row.next_id == 0) {
-            row.clone_from(former);
+        for (row, former) in next.shards.iter_mut().zip(&self.shards) {
+            let is_unchanged = row.next_id == 0;
+            if is_unchanged {
+                row.clone_from(former);
+            }
         }
         Some(next)
     }
 
-    /// True if this replica can be deleted. A table from before its creation says nothing about it.
+    /// True if the table no longer lists this replica. A table from before the replica's creation says nothing about it.
     pub(super) fn has_dropped(&self, shard: u16, replica: u64) -> bool {
-        let is_newer = |row: &Row| replica < row.next_id || !Rule::OnlyDroppedReplicaIsDeleted.holds();
-        self.row(shard).is_some_and(|row| is_newer(row) && row.listed().all(|it| it.id != replica))
+        let knows_replica = |row: &Row| replica < row.next_id || !Rule::OnlyDroppedReplicaIsDeleted.holds();
+        self.row(shard).is_some_and(|row| knows_replica(row) && row.listed().all(|it| it.id != replica))
     }
 
     pub(super) fn is_retired_by_recovery(&self, shard: u16, replica: u64) -> bool {
@@ -221,13 +326,16 @@ impl Table {
         self.urls.get(&home).cloned().unwrap_or_default()
     }
 
+    /// The row of a shard, in the form that the shard's node works towards.
     pub(crate) fn target(&self, shard: u16) -> Option<Target> {
         let row = self.row(shard)?;
         let replica = |&Placed { id, home }| TargetReplica { id, home, url: self.url(home) };
         Some(Target { replicas: row.replicas.iter().map(replica).collect(), next_id: row.next_id })
     }
 
-    /// What the replica of a shard at the member `root` begins with. An initial one is a voter. A later one waits for a snapshot.
+    /// The base of the log of a new replica, at the member whose identity in the root group is `root`.
+    ///
+    /// An initial replica begins as a voter. A later one begins empty, and waits for a snapshot.
     pub(crate) fn first_base(&self, shard: u16, root: &Identity) -> Option<MemberBase> {
         let row = self.row(shard)?;
         let own = row.replicas.iter().find(|replica| replica.home == root.id)?;
@@ -256,7 +364,7 @@ impl Table {
 /// The state machine of the root group.
 pub(crate) struct Root {
     table: Arc<Table>,
-    /// Gets each new table.
+    /// The callback that gets each new table.
     report: Box<dyn Fn(Arc<Table>) + Send>,
 }
 
@@ -293,58 +401,4 @@ impl StateMachine for Root {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Adds a replica and recovers the shard from it. The survivor's log ends at ten times its id, in the term of its id.
-    fn recover_from_new_replica(row: &mut Row) -> u64 {
-        let id = row.add(row.next_id);
-        let survivor = Placed { id, home: id };
-        row.begin_recovery(RecoveryRecord {
-            version: id,
-            survivor,
-            next_id: row.next_id,
-            last_term: id,
-            last_index: 10 * id,
-            committed: 10 * id - 2,
-        });
-        id
-    }
-
-    #[test]
-    fn a_replica_is_compared_with_the_first_recovery_that_it_has_not_survived() {
-        let mut row = Row { next_id: 1, ..Row::default() };
-        let first = row.add(1);
-        let second = recover_from_new_replica(&mut row);
-        let third = recover_from_new_replica(&mut row);
-        let later = row.add(9);
-        let versions = [first, second, third, later].map(|id| row.retiring_recovery(id).map(|it| it.version));
-        assert_eq!(versions, [Some(second), Some(third), None, None]);
-    }
-
-    #[test]
-    fn a_merged_record_covers_no_more_than_each_of_its_recoveries() {
-        let mut row = Row { next_id: 1, ..Row::default() };
-        for _ in 0..3 * RECOVERIES_MAX {
-            recover_from_new_replica(&mut row);
-        }
-        assert_eq!(row.recoveries.len(), RECOVERIES_MAX);
-        for retired in &row.retired {
-            let record = row.retiring_recovery(retired.id).expect("a recovery has retired it");
-            assert!(record.last_term <= retired.id + 1, "replica {}", retired.id);
-        }
-        assert!(row.retiring_recovery(row.replicas[0].id).is_none());
-    }
-
-    #[test]
-    fn a_log_is_covered_only_if_none_of_its_entries_can_be_a_lost_write() {
-        let record =
-            RecoveryRecord { last_term: 5, last_index: 50, committed: 48, ..RecoveryRecord::default() };
-        for covered in [(0, 0), (4, 48), (5, 50)] {
-            assert!(record.covers(covered), "{covered:?}");
-        }
-        for later in [(4, 49), (5, 51), (6, 10)] {
-            assert!(!record.covers(later), "{later:?}");
-        }
-    }
-}
+mod tests;

@@ -1,4 +1,4 @@
-//! What this member can testify about the members that it does not hear. Each of its reports carries that.
+//! What this member can testify about the members that it does not hear. Each of its reports carries this testimony.
 //!
 //! A recovery acts on the testimony of all members together: see [`evidence`](super::evidence).
 
@@ -9,14 +9,15 @@ use crate::Config;
 use crate::rules::Rule;
 use crate::wire::report::Unheard;
 
-/// A member counts as stopped after its host has refused all connections for this long, which a restart does not take.
+/// A member counts as stopped after its host has refused all connections for this time, and for `STOP_ELECTIONS_MIN` election
+/// timeouts. A restart takes less.
 const STOP_TIME_MIN: Duration = Duration::from_secs(5);
 const STOP_ELECTIONS_MIN: u32 = 5;
 
 /// A member counts as silent this many election timeouts later, so that a member that was killed counts as stopped first.
 const SILENCE_ELECTIONS_EXTRA: u32 = 2;
 
-/// A witness begins to count again if it has not run for this share of the time until a member counts as stopped.
+/// A witness restarts its timers after a pause of its own that is longer than the stop time divided by this.
 const PAUSE_DIVISOR: u32 = 5;
 
 /// The state of this member's connections to another one.
@@ -30,7 +31,7 @@ pub(crate) enum Connectivity {
     Down,
 }
 
-/// The time since a member was last heard.
+/// A period in which a member has not been heard.
 #[derive(Clone, Copy)]
 struct Outage {
     began: Duration,

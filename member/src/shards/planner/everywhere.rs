@@ -1,4 +1,4 @@
-//! A replica of every shard on every member.
+//! Places a replica of every shard on every member.
 
 use super::leaders;
 use crate::shards::table::{Placed, Row, Table};
@@ -10,14 +10,18 @@ pub(super) fn place(Table { members, shards: rows, .. }: &mut Table, shards: u16
     for row in &mut *rows {
         row.retire(|replica| !members.contains(&replica.home));
         if row.replicas.len() < members.len() {
-            let lacking = members.iter().filter(|home| row.replicas.iter().all(|it| it.home != **home));
-            Vec::from_iter(lacking).into_iter().for_each(|home| _ = row.add(*home));
+            for &member in &*members {
+                if row.replicas.iter().all(|replica| replica.home != member) {
+                    row.add(member);
+                }
+            }
         }
     }
     leaders::even_out(rows, members);
 }
 
-/// The second choices differ too, so that all survivors share the shards of a member that fails. They campaign in the order of their ids.
+/// Rotates the preferred leader from shard to shard. The second choices rotate too, so that all survivors share the shards of a
+/// member that fails: replicas campaign in the order of their ids.
 fn first_row(shard: usize, members: &[u64]) -> Row {
     let mut homes = members.to_vec();
     homes.rotate_left(shard % members.len());
@@ -25,6 +29,7 @@ fn first_row(shard: usize, members: &[u64]) -> Row {
     initial_row(homes)
 }
 
+/// The row of a new shard whose initial voters are at these members, in the order of preference.
 pub(super) fn initial_row(homes: Vec<u64>) -> Row {
     let replicas: Vec<_> = homes.into_iter().zip(1..).map(|(home, id)| Placed { id, home }).collect();
     Row { next_id: replicas.len() as u64 + 1, initial: replicas.clone(), replicas, ..Row::default() }

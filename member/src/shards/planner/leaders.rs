@@ -1,4 +1,5 @@
-//! Gives each member as many first choices for the leadership.
+//! Makes each member the preferred leader of equally many shards. The preferred leader of a shard is the first
+//! replica in its row.
 
 use std::cmp::Reverse;
 use std::collections::btree_map::Entry;
@@ -6,48 +7,71 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::shards::table::Row;
 
-/// The shards that prefer each member.
-type Firsts = BTreeMap<u64, Vec<usize>>;
+/// For each member, the shards whose preferred leader it is.
+type Preferences = BTreeMap<u64, Vec<usize>>;
 
-/// Changes first choices until no member could pass one on to a member that has two fewer.
+/// A shard and its new preferred leader.
+struct Reassignment {
+    shard: usize,
+    to: u64,
+}
+
+/// Reorders replicas until no member could pass a preference on to a member that has at least two fewer.
 pub(super) fn even_out(rows: &mut [Row], members: &[u64]) {
-    let mut firsts: Firsts = members.iter().map(|member| (*member, Vec::new())).collect();
+    let mut preferences: Preferences = members.iter().map(|member| (*member, Vec::new())).collect();
     for (shard, row) in rows.iter().enumerate() {
-        firsts.entry(row.replicas[0].home).and_modify(|shards| shards.push(shard));
+        if let Some(shards) = preferences.get_mut(&row.replicas[0].home) {
+            shards.push(shard);
+        }
     }
-    loop {
-        let mut counts = Vec::from_iter(firsts.iter().map(|(member, shards)| (shards.len(), *member)));
-        counts.sort_unstable_by_key(|count| Reverse(*count));
-        let least = counts.last().map_or(0, |(count, _)| *count);
-        let mut givers = counts.into_iter().take_while(|(count, _)| *count >= least + 2);
-        let Some(chain) = givers.find_map(|(_, from)| chain_from(from, rows, &firsts)) else { return };
-        for (shard, to) in chain {
-            firsts.entry(rows[shard].replicas[0].home).or_default().retain(|other| *other != shard);
-            firsts.entry(to).or_default().push(shard);
+    while let Some(chain) = next_chain(rows, &preferences) {
+        for Reassignment { shard, to } in chain {
+            let from = rows[shard].replicas[0].home;
+            preferences.entry(from).or_default().retain(|other| *other != shard);
+            preferences.entry(to).or_default().push(shard);
+            // The sort is stable, so the other replicas keep their order.
             rows[shard].replicas.sort_by_key(|replica| replica.home != to);
         }
     }
 }
 
-/// The shortest chain of shards, each with its new first choice, that takes one from this member to one that has two fewer.
-fn chain_from(from: u64, rows: &[Row], firsts: &Firsts) -> Option<Vec<(usize, u64)>> {
+/// Finds a chain that takes a preference from a member that has too many. The member with the most is tried first.
+fn next_chain(rows: &[Row], preferences: &Preferences) -> Option<Vec<Reassignment>> {
+    let mut counts = Vec::from_iter(preferences.iter().map(|(member, shards)| (shards.len(), *member)));
+    counts.sort_unstable_by_key(|count| Reverse(*count));
+    let least = counts.last().map_or(0, |(count, _)| *count);
+    let mut givers = counts.into_iter().take_while(|(count, _)| *count >= least + 2);
+    givers.find_map(|(_, from)| chain_from(from, rows, preferences))
+}
+
+/// Searches breadth-first for the shortest chain that takes a preference from this member to one that has at least two fewer.
+///
+/// A preference can only go to a member that has a replica of the shard. So members in between may each get one
+/// shard and give another.
+fn chain_from(from: u64, rows: &[Row], preferences: &Preferences) -> Option<Vec<Reassignment>> {
     // Each member that was reached, with the shard that it would get.
-    let (mut reached, mut queue) = (BTreeMap::new(), VecDeque::from([from]));
+    let mut reached = BTreeMap::new();
+    let mut queue = VecDeque::from([from]);
     while let Some(giver) = queue.pop_front() {
-        let others =
-            firsts[&giver].iter().flat_map(|shard| rows[*shard].replicas.iter().map(|it| (it.home, *shard)));
-        for (member, shard) in others.filter(|(member, _)| *member != from && firsts.contains_key(member)) {
-            if let Entry::Vacant(entry) = reached.entry(member) {
-                entry.insert(shard);
-                queue.push_back(member);
+        for &shard in &preferences[&giver] {
+            for member in rows[shard].replicas.iter().map(|replica| replica.home) {
+                if member != from
+                    && preferences.contains_key(&member)
+                    && let Entry::Vacant(entry) = reached.entry(member)
+                {
+                    entry.insert(shard);
+                    queue.push_back(member);
+                }
             }
         }
-        let (count, last) = reached.keys().map(|member| (firsts[member].len(), *member)).min()?;
-        if count + 2 <= firsts[&from].len() {
-            let step = |to| Some((*reached.get(&to)?, to));
-            return Some(
-                std::iter::successors(step(last), |(shard, _)| step(rows[*shard].replicas[0].home)).collect(),
-            );
+        let (count, mut to) = reached.keys().map(|member| (preferences[member].len(), *member)).min()?;
+        if count + 2 <= preferences[&from].len() {
+            let mut chain = Vec::new();
+            while let Some(&shard) = reached.get(&to) {
+                chain.push(Reassignment { shard, to });
+                to = rows[shard].replicas[0].home;
+            }
+            return Some(chain);
         }
     }
     None

@@ -1,4 +1,13 @@
-//! Computes the next table from the last one and the members' reports. It is a pure function, which the root group's leader calls.
+//! Computes the next table from the current one and the members' reports. [`plan`] is a pure function, and only the root group's
+//! leader proposes its result. The [table](super::table) explains the steps of a replica move.
+//!
+//! | module | job |
+//! |---|---|
+//! | [`everywhere`] | places a replica of every shard on every member |
+//! | [`first`] | makes the first table for spread shards |
+//! | [`spread`] | begins, advances and cancels the replica moves of spread shards |
+//! | [`hosts`] | computes each member's zone, load and quota |
+//! | [`leaders`] | evens out the preferred leaders |
 
 mod everywhere;
 mod first;
@@ -13,19 +22,20 @@ use super::table::{Row, Table};
 use crate::group::view::MoveObstacle;
 use crate::wire::membership::Membership;
 
-/// All that a plan depends on, beside the last table.
+/// All that a plan depends on, beside the current table.
 pub(super) struct Situation<'a> {
     pub(super) shards: u16,
-    /// 0 for a replica on every member.
+    /// The replication factor, or 0 for a replica on every member.
     pub(super) replicas: u8,
     pub(super) root: &'a Membership,
     pub(super) reports: &'a MemberReports,
-    /// The members that have been silent for too long to be the target of a move, and for too long to keep their replicas.
+    /// The members that have been silent for too long to be the target of a replica move.
     pub(super) silent: &'a [u64],
+    /// The members that have been silent for too long to keep their replicas.
     pub(super) overdue: &'a [u64],
     /// The shards whose new replica has taken too long.
     pub(super) stalled: &'a [u16],
-    /// Microseconds since 1970.
+    /// The wall clock, in microseconds since 1970.
     pub(super) time: u64,
 }
 
@@ -33,25 +43,26 @@ pub(super) struct Situation<'a> {
 pub(super) struct Plan {
     /// `None` if the table needs no change now.
     pub(super) next: Option<Table>,
+    /// An estimate of the replica moves that are under way or still needed.
     pub(super) moves_left: usize,
     pub(super) obstacle: Option<MoveObstacle>,
     /// Why the first table cannot be made.
     pub(super) unplaced: Option<String>,
 }
 
-/// The members that should have replicas, and those that are leaving.
-fn wanted(table: &Table, root: &Membership) -> (Vec<u64>, Vec<u64>) {
-    let is_leaving = |id: &u64| table.leaving.contains(id);
-    (
-        root.voters().filter(|id| !is_leaving(id)).collect(),
-        root.members.keys().copied().filter(is_leaving).collect(),
-    )
+/// The members that should have replicas: the voters of the root group that are not leaving.
+fn wanted_members(table: &Table, root: &Membership) -> Vec<u64> {
+    root.voters().filter(|id| !table.leaving.contains(id)).collect()
 }
 
-/// True if the table has the root group's voters, and no other member.
+/// The leaving members that the root group has not removed yet.
+fn leaving_members(table: &Table, root: &Membership) -> Vec<u64> {
+    root.members.keys().copied().filter(|id| table.leaving.contains(id)).collect()
+}
+
+/// True if the table lists the root group's voters, and no other member.
 pub(super) fn is_current(table: &Table, root: &Membership) -> bool {
-    let (members, leaving) = wanted(table, root);
-    table.members == members && table.leaving == leaving
+    table.members == wanted_members(table, root) && table.leaving == leaving_members(table, root)
 }
 
 /// False if a plan for shards on every member would change nothing.
@@ -60,34 +71,41 @@ pub(super) fn is_due_everywhere(table: &Table, root: &Membership) -> bool {
     !is_current(table, root) || table.shards.iter().any(has_work)
 }
 
-/// True if so many members are silent that the cause may be a partition.
-pub(super) fn are_many(silent: usize, members: usize) -> bool {
+/// True if more than a fifth of the members, and at least two, are silent. The cause may then be a partition.
+pub(super) fn suggests_partition(silent: usize, members: usize) -> bool {
     silent > (members / 5).max(1)
 }
 
 pub(super) fn plan(table: &Table, situation: &Situation<'_>) -> Plan {
-    let (members, leaving) = wanted(table, situation.root);
+    let members = wanted_members(table, situation.root);
     if members.is_empty() {
         return Plan::default();
     }
-    let mut next = Table { members, leaving, ..table.clone() };
+    let mut next = Table { members, leaving: leaving_members(table, situation.root), ..table.clone() };
     drop_removed(&mut next, situation.reports);
-    let mut plan = Plan::default();
-    match situation.replicas {
-        0 => everywhere::place(&mut next, situation.shards),
-        _ => plan = spread::place(&mut next, situation),
-    }
+    let plan = if situation.replicas == 0 {
+        everywhere::place(&mut next, situation.shards);
+        Plan::default()
+    } else {
+        spread::place(&mut next, situation)
+    };
     if next.shards.is_empty() || next == *table {
         return plan;
     }
-    let Table { urls, members, shards, .. } = &mut next;
+    update_urls(&mut next, situation.root);
+    next.version += 1;
+    next.assert_follows(table);
+    Plan { next: Some(next), ..plan }
+}
+
+/// Adds the URLs of new members, and drops those of former members that no row names.
+fn update_urls(Table { urls, members, shards, .. }: &mut Table, root: &Membership) {
     let is_named =
         |home| shards.iter().flat_map(|row| row.listed().chain(&row.initial)).any(|it| it.home == home);
     urls.retain(|home, _| members.contains(home) || is_named(*home));
-    members
-        .iter()
-        .for_each(|home| _ = urls.entry(*home).or_insert_with(|| situation.root.url_of(*home).to_owned()));
-    Plan { next: Some(Table { version: table.version + 1, ..next }), ..plan }
+    for &member in &*members {
+        urls.entry(member).or_insert_with(|| root.url_of(member).to_owned());
+    }
 }
 
 /// The table of a restored cluster, whose only member has all shards.
@@ -95,18 +113,21 @@ pub(super) fn plan_alone(shards: u16, root: &Membership) -> Table {
     let reports = &MemberReports::default();
     let situation =
         Situation { shards, replicas: 0, root, reports, silent: &[], overdue: &[], stalled: &[], time: 0 };
-    plan(&Table::default(), &situation).next.expect("it has a member")
+    plan(&Table::default(), &situation).next.expect("the root group has a voter")
 }
 
-/// The last step of a move. The members then delete these replicas.
+/// The last step of a replica move: drops the retired replicas whose removal a majority of their shard has
+/// applied. Their members then delete them.
 fn drop_removed(table: &mut Table, reports: &MemberReports) {
     for (row, shard) in table.shards.iter_mut().zip(0..) {
-        let Some((_, led)) = reports.led(shard).filter(|(_, led)| led.is_settled) else { continue };
-        // Retired replicas that have not heard of a recovery may have elected a leader.
-        if row.is_recovering && !led.voters.iter().all(|id| row.has(*id)) {
+        let Some(leader) = reports.leader_report(shard).filter(|leader| leader.is_settled) else { continue };
+        // Retired replicas that have not heard of a recovery may have elected a leader, whose report does not count.
+        if row.is_recovering && !leader.voters.iter().all(|id| row.has(*id)) {
             continue;
         }
-        row.retired.retain(|replica| !led.removed.contains(&replica.id));
-        row.is_recovering &= !row.retired.is_empty();
+        row.retired.retain(|replica| !leader.removed.contains(&replica.id));
+        if row.retired.is_empty() {
+            row.is_recovering = false;
+        }
     }
 }

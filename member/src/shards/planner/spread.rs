@@ -1,113 +1,146 @@
-//! Moves the replicas of spread shards: first to repair and to drain, then to obey the zones, and last to even out the members.
+//! Moves the replicas of spread shards. The [table](crate::shards::table) explains the steps of one replica move.
+//!
+//! Each plan first advances the moves that are under way (`advance_move`), and then begins new ones, in this order:
+//!
+//! 1. `repair` replaces the replicas of leaving, removed and absent members, adds missing replicas, and thins out crowded zones.
+//! 2. `balance` moves replicas from hosts above their quota to hosts below it, unless a shard with a leader waits for its repair.
+//! 3. When no move is left, the preferred [leaders] are evened out.
 
 use std::collections::BTreeMap;
 
-use super::hosts::{Host, Hosts, lot, staying};
-use super::{Plan, Situation, are_many, first, leaders};
+use super::hosts::{Host, Hosts, staying, tie_breaker};
+use super::{Plan, Situation, first, leaders, suggests_partition};
 use crate::group::view::MoveObstacle;
 use crate::rules::Rule;
 use crate::shards::table::{Joining, Placed, Row, Table};
 
-/// A member receives so many new replicas at a time, and its leaders send so many.
+/// The most new replicas that one member receives at a time.
 pub(super) const INCOMING_MAX: usize = 2;
+
+/// The most new replicas that the leaders at one member send at a time.
 pub(super) const OUTGOING_MAX: usize = 4;
 
-/// A new replica needs room for its snapshot, for a state on disk, and for its next snapshot.
+/// A new replica needs this many times the size of its state: for the snapshot that it receives, a state on
+/// disk, and its next snapshot.
 const ROOM_FACTOR: u64 = 3;
 
-/// A move that a shard needs.
+/// A repair that a shard needs.
 #[derive(Clone, Copy)]
-struct Need {
+struct Repair {
+    shard: u16,
+    /// `None` if the shard only gets one more replica.
     replaces: Option<Placed>,
-    /// It goes on during a suspension or a partition, because no silent member could make it needless.
+    /// True if the return of a silent member could not make the repair needless. It then goes on during a
+    /// suspension or a partition.
     is_certain: bool,
+}
+
+/// A replica that could move to even out the hosts.
+#[derive(Clone, Copy)]
+struct Candidate {
+    shard: u16,
+    replica: Placed,
+    /// The index of the host that has the replica now.
+    from: usize,
+}
+
+/// The replica moves to one member.
+#[derive(Clone, Copy, Default)]
+struct IncomingMoves {
+    count: usize,
+    /// The disk space that the new replicas will need.
+    bytes: u64,
 }
 
 struct Planner<'a> {
     situation: &'a Situation<'a>,
     hosts: Hosts,
-    /// For each member: the moves to it and the room that they need, and the moves that its leaders send.
-    incoming: BTreeMap<u64, (usize, u64)>,
+    incoming: BTreeMap<u64, IncomingMoves>,
+    /// For each member, the number of replica moves in the shards that it leads.
     outgoing: BTreeMap<u64, usize>,
     /// What has kept a move from beginning.
     obstacle: Option<MoveObstacle>,
 }
 
 pub(super) fn place(table: &mut Table, situation: &Situation<'_>) -> Plan {
-    let Situation { reports, root, shards, replicas, .. } = *situation;
-    table.zones.retain(|id, _| root.members.contains_key(id) && !reports.hears(*id));
-    table.zones.extend(reports.heard.iter().filter_map(|(id, report)| Some((*id, report.zone.clone()?))));
+    let reports = situation.reports;
+    update_zones(table, situation);
     if table.shards.is_empty() {
         return Plan { unplaced: first::place(table, situation).err(), ..Plan::default() };
     }
     let pause = review_members(table, situation);
-    (0..shards).for_each(|shard| advance_move(table, shard, situation));
-
-    let hosts = Hosts::new(table, shards, replicas);
-    let mut planner =
-        Planner { situation, hosts, incoming: BTreeMap::new(), outgoing: BTreeMap::new(), obstacle: None };
-    for (row, shard) in table.shards.iter().zip(0..).filter(|(row, _)| row.joining.is_some()) {
-        planner.count_move(shard, row.replicas[row.replicas.len() - 1].home);
-        if reports.led(shard).is_some_and(|(_, led)| led.has_failed_snapshot) {
-            planner.obstacle = Some(MoveObstacle::NoSnapshot);
-        }
+    for shard in 0..situation.shards {
+        advance_move(table, shard, situation);
     }
+
+    let mut planner = Planner::new(table, situation);
     let waiting = planner.repair(table, pause);
     // A shard that has lost its majority may wait for good, and must not hold up the others.
-    let is_repairing = waiting.iter().any(|shard| reports.led(*shard).is_some());
+    let is_repairing = waiting.iter().any(|shard| reports.has_leader(*shard));
     let uneven = if is_repairing { 0 } else { planner.balance(&mut table.shards, pause) };
     let moves_left = table.shards.iter().filter(|row| row.is_moving()).count() + waiting.len() + uneven;
     if moves_left == 0 && pause.is_none() {
         leaders::even_out(&mut table.shards, &Vec::from_iter(planner.hosts.all.iter().map(|host| host.id)));
     }
+
+    let awaits_survivor = |(row, shard): (&Row, u16)| row.is_recovering && !reports.has_leader(shard);
     // The replicas of a silent member wait for their repair, although no move is due yet.
     let is_missed = |id: &u64| !reports.hears(*id) && table.count_at(*id) > 0;
-    let obstacle = planner.obstacle.or_else(|| pause.filter(|_| table.members.iter().any(is_missed)));
-    let awaits_survivor = |(row, shard): (&Row, u16)| row.is_recovering && reports.led(shard).is_none();
     let obstacle = if table.shards.iter().zip(0..).any(awaits_survivor) {
         Some(MoveObstacle::Recovering)
     } else {
-        obstacle
+        planner.obstacle.or_else(|| pause.filter(|_| table.members.iter().any(is_missed)))
     };
     Plan { moves_left, obstacle, ..Plan::default() }
 }
 
-/// Updates the absent members. Returns why moves should wait.
+/// Takes the zones of the heard members from their reports. A silent member keeps its last zone.
+fn update_zones(table: &mut Table, Situation { reports, root, .. }: &Situation<'_>) {
+    table.zones.retain(|id, _| root.members.contains_key(id) && !reports.hears(*id));
+    for (id, report) in reports.iter() {
+        if let Some(zone) = &report.zone {
+            table.zones.insert(id, zone.clone());
+        }
+    }
+}
+
+/// Updates the absent members. Returns why replica moves should pause, if they should.
 fn review_members(
     table: &mut Table,
     Situation { reports, overdue, time, .. }: &Situation<'_>,
 ) -> Option<MoveObstacle> {
     table.absent.retain(|id| table.members.contains(id) && !reports.hears(*id));
+    // An absent member no longer counts once all its replicas are replaced.
     let counts = |id: &&u64| !reports.hears(**id) && (!table.absent.contains(id) || table.count_at(**id) > 0);
-    let silent = Vec::from_iter(table.members.iter().filter(counts).copied());
+    let unheard = Vec::from_iter(table.members.iter().filter(counts).copied());
     if *time < table.suspended_until {
         return Some(MoveObstacle::Suspended);
     }
-    if are_many(silent.len(), table.members.len()) && Rule::PartitionMovesNothing.holds() {
+    if suggests_partition(unheard.len(), table.members.len()) && Rule::PartitionMovesNothing.holds() {
         return Some(MoveObstacle::ManySilent);
     }
-    table.absent.extend(silent.iter().filter(|id| overdue.contains(id)));
+    table.absent.extend(unheard.iter().filter(|id| overdue.contains(id)));
     table.absent.sort_unstable();
     table.absent.dedup();
-    silent.iter().any(|id| !table.absent.contains(id)).then_some(MoveObstacle::Silent)
+    unheard.iter().any(|id| !table.absent.contains(id)).then_some(MoveObstacle::Silent)
 }
 
-/// Retires the old replica when the new one votes, or the new one if it gets nowhere.
+/// The second step of a replica move: retires the old replica when the new one votes. If the move is stuck,
+/// retires the new one instead.
 fn advance_move(table: &mut Table, shard: u16, Situation { reports, silent, stalled, .. }: &Situation<'_>) {
     let row = &mut table.shards[usize::from(shard)];
-    let (Some(Joining { id, replaces }), Some((_, led))) = (row.joining, reports.led(shard)) else { return };
+    let Some(Joining { id, replaces }) = row.joining else { return };
+    let Some(leader) = reports.leader_report(shard) else { return };
     let last = row.replicas.len() - 1;
     let home = row.replicas[last].home;
     let is_stuck = silent.contains(&home)
         || stalled.contains(&shard)
-        || reports.heard.get(&home).is_some_and(|report| report.is_troubled);
-    if led.is_settled && led.voters.contains(&id) && led.ready.contains(&id) {
+        || reports.of(home).is_some_and(|report| report.is_troubled);
+    if leader.is_settled && leader.voters.contains(&id) && leader.ready.contains(&id) {
         // The new replica takes the old one's rank for the leadership.
-        row.replicas
-            .iter()
-            .position(|it| Some(it.id) == replaces)
-            .into_iter()
-            .for_each(|at| row.replicas.swap(at, last));
+        if let Some(rank) = row.replicas.iter().position(|replica| Some(replica.id) == replaces) {
+            row.replicas.swap(rank, last);
+        }
         row.joining = None;
         row.retire(|replica| Some(replica.id) == replaces);
     } else if (is_stuck || !table.members.contains(&home)) && Rule::StuckMoveIsCancelled.holds() {
@@ -115,69 +148,93 @@ fn advance_move(table: &mut Table, shard: u16, Situation { reports, silent, stal
     }
 }
 
-impl Planner<'_> {
-    /// Begins the moves that single shards need, and returns the shards that wait. The shards with the fewest replicas come first.
+impl<'a> Planner<'a> {
+    /// Counts the replica moves that are under way.
+    fn new(table: &Table, situation: &'a Situation<'a>) -> Self {
+        let hosts = Hosts::new(table, situation.shards, situation.replicas);
+        let mut planner =
+            Self { situation, hosts, incoming: BTreeMap::new(), outgoing: BTreeMap::new(), obstacle: None };
+        for (row, shard) in table.shards.iter().zip(0..).filter(|(row, _)| row.joining.is_some()) {
+            planner.count_move(shard, row.replicas[row.replicas.len() - 1].home);
+            if situation.reports.leader_report(shard).is_some_and(|leader| leader.has_failed_snapshot) {
+                planner.obstacle = Some(MoveObstacle::NoSnapshot);
+            }
+        }
+        planner
+    }
+
+    /// Begins the repairs, and returns the shards whose repair must wait. The shards with the fewest live replicas come first.
     fn repair(&mut self, table: &mut Table, pause: Option<MoveObstacle>) -> Vec<u16> {
-        let needs = |(row, shard)| Some((shard, self.need_of(row, &table.absent)?));
-        let mut needs = Vec::from_iter(table.shards.iter().zip(0..).filter_map(needs));
+        let rows = table.shards.iter().zip(0..);
+        let mut repairs =
+            Vec::from_iter(rows.filter_map(|(row, shard)| self.needed_repair(shard, row, &table.absent)));
         let live = |row: &Row| row.replicas.iter().filter(|it| self.situation.reports.hears(it.home)).count();
-        needs.sort_by_cached_key(|(shard, _): &(u16, _)| live(&table.shards[usize::from(*shard)]));
+        repairs.sort_by_cached_key(|repair| live(&table.shards[usize::from(repair.shard)]));
         let mut waiting = Vec::new();
-        for (shard, Need { replaces, is_certain }) in needs {
-            let row = &mut table.shards[usize::from(shard)];
-            let is_at_host = replaces.is_some_and(|replica| self.hosts.find(replica.home).is_some());
-            let pause = pause.filter(|pause| !is_certain && (*pause != MoveObstacle::Silent || is_at_host));
-            let others =
-                row.replicas.iter().filter(|it| Some(**it) != replaces && table.members.contains(&it.home));
-            let has_enough = others.count() >= table.members.len().min(self.situation.replicas.into());
-            let has_begun = if let Some(obstacle) = pause {
-                self.obstacle = Some(obstacle);
-                false
-            } else if self.situation.reports.led(shard).is_none() {
-                self.obstacle = Some(MoveObstacle::NoLeader);
-                false
-            } else if row.is_moving() {
-                false
-            } else if has_enough
-                || is_certain
-                    && row.replicas.len() > 1
-                    && replaces.is_some()
-                    && !self.has_place(row, replaces)
-            {
-                row.retire(|replica| Some(*replica) == replaces);
-                true
-            } else {
-                self.begin_best_move(row, shard, replaces)
-            };
-            waiting.extend((!has_begun).then_some(shard));
+        for repair in repairs {
+            if !self.begin_repair(table, repair, pause) {
+                waiting.push(repair.shard);
+            }
         }
         waiting
     }
 
-    fn need_of(&self, row: &Row, absent: &[u64]) -> Option<Need> {
-        let need =
-            |replaces: Option<&Placed>, is_certain| Some(Need { replaces: replaces.copied(), is_certain });
+    /// The most urgent repair of a shard, if it needs any.
+    fn needed_repair(&self, shard: u16, row: &Row, absent: &[u64]) -> Option<Repair> {
+        // A replica at a member that is leaving or removed must go.
         let mut homeless = staying(row).filter(|replica| self.hosts.find(replica.home).is_none());
-        if let Some(replica) = homeless.clone().find(|replica| !absent.contains(&replica.home)) {
-            return need(Some(replica), true);
+        if let Some(&replica) = homeless.clone().find(|replica| !absent.contains(&replica.home)) {
+            return Some(Repair { shard, replaces: Some(replica), is_certain: true });
         }
-        // An absent member keeps a replica that no other can take.
+        // The shard has too few replicas at hosts. An absent member keeps its replica if no other member can take one.
         let hosted = staying(row).count() - homeless.clone().count();
         if hosted < self.hosts.replicas {
-            let replaces = homeless.next().filter(|_| staying(row).count() >= self.situation.replicas.into());
-            return need(replaces, replaces.is_none());
+            let is_complete = staying(row).count() >= self.situation.replicas.into();
+            let replaces = if is_complete { homeless.next().copied() } else { None };
+            return Some(Repair { shard, replaces, is_certain: replaces.is_none() });
         }
+        // A zone has too many replicas. The host that is furthest above its quota gives its replica up.
         let host_of = |replica: &Placed| self.hosts.find(replica.home).map(|at| &self.hosts.all[at]);
         let is_crowded = |it: &&Placed| {
             host_of(it).is_some_and(|host| self.hosts.in_zone(host.zone, staying(row)) > self.hosts.zone_max)
         };
-        let crowded =
-            staying(row).filter(is_crowded).min_by_key(|it| host_of(it).map(|host| host.deficit()))?;
-        need(Some(crowded), false)
+        let crowded = staying(row).filter(is_crowded).min_by_key(|it| host_of(it).map(Host::deficit))?;
+        Some(Repair { shard, replaces: Some(*crowded), is_certain: false })
     }
 
-    /// The removal of one dead member does not wait for a place at another.
-    fn has_place(&self, row: &Row, replaces: Option<Placed>) -> bool {
+    /// Returns false if the repair must wait.
+    fn begin_repair(&mut self, table: &mut Table, repair: Repair, pause: Option<MoveObstacle>) -> bool {
+        let Repair { shard, replaces, is_certain } = repair;
+        let row = &mut table.shards[usize::from(shard)];
+        // A member that has only just fallen silent does not hold up the replacement of an absent member's replica.
+        let is_at_host = replaces.is_some_and(|replica| self.hosts.find(replica.home).is_some());
+        let applies = |pause: &MoveObstacle| !is_certain && (*pause != MoveObstacle::Silent || is_at_host);
+        if let Some(obstacle) = pause.filter(applies) {
+            self.obstacle = Some(obstacle);
+            return false;
+        }
+        if !self.situation.reports.has_leader(shard) {
+            self.obstacle = Some(MoveObstacle::NoLeader);
+            return false;
+        }
+        if row.is_moving() {
+            return false;
+        }
+        // The replica is retired without a successor if the shard has enough others, or if it must go and no host fits.
+        let others =
+            row.replicas.iter().filter(|it| Some(**it) != replaces && table.members.contains(&it.home));
+        let has_enough = others.count() >= table.members.len().min(self.situation.replicas.into());
+        let must_go = is_certain && replaces.is_some() && row.replicas.len() > 1;
+        if has_enough || must_go && !self.has_fitting_host(row, replaces) {
+            row.retire(|replica| Some(*replica) == replaces);
+            return true;
+        }
+        self.begin_best_move(row, shard, replaces)
+    }
+
+    /// True if a host fits the replica. For the replica of a silent member, silent hosts do not count: the removal of one dead
+    /// member must not wait for another dead member.
+    fn has_fitting_host(&self, row: &Row, replaces: Option<Placed>) -> bool {
         let silent = self.situation.silent;
         let is_dead = replaces.is_some_and(|replica| silent.contains(&replica.home));
         let mut hosts =
@@ -185,122 +242,161 @@ impl Planner<'_> {
         hosts.any(|(at, _)| self.hosts.fits(at, row, replaces.map(|it| it.id)))
     }
 
-    /// A host that is above its share gets the replica only if all that fit are. So no replica moves twice.
+    /// Begins a move to the host that is furthest below its quota. Returns false if the move must wait.
+    ///
+    /// While any host that could take the replica is below its quota, the move waits for such a host. So no replica moves twice.
     fn begin_best_move(&mut self, row: &mut Row, shard: u16, replaces: Option<Placed>) -> bool {
         let fits = |at: &usize| self.hosts.fits(*at, row, replaces.map(|it| it.id));
-        let able =
-            Vec::from_iter((0..self.hosts.all.len()).filter(fits).filter(|at| self.can_take(*at, shard)));
+        let fitting = Vec::from_iter((0..self.hosts.all.len()).filter(fits));
+        let able = Vec::from_iter(fitting.iter().copied().filter(|at| self.can_take(*at, shard)));
         let deficit = |at: &usize| self.hosts.all[*at].deficit();
-        let Some(least) = able.iter().map(deficit).max().map(|most| most.min(1)) else {
-            let is_heard = |at: usize| self.situation.reports.hears(self.hosts.all[at].id);
-            let are_heard = (0..self.hosts.all.len()).filter(fits).any(is_heard);
-            self.obstacle = Some(if are_heard { MoveObstacle::NoRoom } else { MoveObstacle::Silent });
+        let Some(largest_deficit) = able.iter().map(deficit).max() else {
+            let is_any_heard = fitting.iter().any(|at| self.situation.reports.hears(self.hosts.all[*at].id));
+            self.obstacle = Some(if is_any_heard { MoveObstacle::NoRoom } else { MoveObstacle::Silent });
             return false;
         };
-        let free = able.into_iter().filter(|at| deficit(at) >= least && self.has_slot(*at, shard));
-        let best = free.max_by_key(|at| (deficit(at), lot(shard, self.hosts.all[*at].id)));
-        best.inspect(|at| self.begin_move(row, shard, replaces, *at)).is_some()
+        let deficit_min = largest_deficit.min(1);
+        let free =
+            able.into_iter().filter(|at| deficit(at) >= deficit_min && self.is_below_move_limits(*at, shard));
+        let Some(best) = free.max_by_key(|at| (deficit(at), tie_breaker(shard, self.hosts.all[*at].id)))
+        else {
+            return false;
+        };
+        self.begin_move(row, shard, replaces, best);
+        true
     }
 
-    /// Moves replicas from hosts above their shares to hosts below. Returns how many moves are left after those that it has begun.
+    /// Moves replicas from hosts above their quota to hosts below it. Returns how many more moves are needed
+    /// after those that have begun.
     fn balance(&mut self, rows: &mut [Row], pause: Option<MoveObstacle>) -> usize {
-        let mut left = 0;
+        let mut moves_left = 0;
         for to in 0..self.hosts.all.len() {
-            while self.hosts.all[to].deficit() > 0 {
-                let offers = Vec::from_iter(self.offers_for(to, rows, |from| from.deficit() < 0));
-                let is_idle = |shard: u16| {
-                    !rows[usize::from(shard)].is_moving() && self.situation.reports.led(shard).is_some()
-                };
-                let able = Vec::from_iter(offers.iter().filter(|(shard, ..)| self.can_take(to, *shard)));
-                let rank = |(shard, _, from): &&&(u16, Placed, usize)| {
-                    let (from, to) = (&self.hosts.all[*from], &self.hosts.all[to]);
-                    (from.zone == to.zone, -from.deficit(), lot(*shard, to.id))
-                };
-                let free = able
-                    .iter()
-                    .filter(|(shard, ..)| pause.is_none() && is_idle(*shard) && self.has_slot(to, *shard));
-                if let Some(&&(shard, replica, _)) = free.max_by_key(rank) {
-                    self.begin_move(&mut rows[usize::from(shard)], shard, Some(replica), to);
-                    continue;
-                }
-                if !offers.is_empty() {
-                    left += self.hosts.all[to].deficit() as usize;
-                    self.obstacle =
-                        pause.or(self.obstacle).or_else(|| able.is_empty().then_some(MoveObstacle::NoRoom));
-                }
-                break;
-            }
+            moves_left += self.fill_host(to, rows, pause);
         }
-        if left == 0 && pause.is_none() && !rows.iter().any(Row::is_moving) {
+        if moves_left == 0 && pause.is_none() && !rows.iter().any(Row::is_moving) {
             self.begin_detour(rows);
         }
-        left
+        moves_left
     }
 
-    /// The zones may let no host above its share give to one below. A move over a third host then brings them closer.
-    fn begin_detour(&mut self, rows: &mut [Row]) {
-        let hosts = &self.hosts.all;
-        let detour = hosts.iter().enumerate().find_map(|(at, to)| {
-            let gives = |from: &Host| from.load >= to.load + 2 && (from.deficit() < 0 || to.deficit() > 0);
-            let mut offers = hosts.iter().any(gives).then(|| self.offers_for(at, rows, gives))?;
-            let can_begin = |shard| self.situation.reports.led(shard).is_some() && self.can_take(at, shard);
-            offers.find(|(shard, ..)| can_begin(*shard)).map(|(shard, replica, _)| (shard, replica, at))
-        });
-        if let Some((shard, replica, to)) = detour {
+    /// Begins moves to one host until it reaches its quota. Returns how many more moves must wait.
+    fn fill_host(&mut self, to: usize, rows: &mut [Row], pause: Option<MoveObstacle>) -> usize {
+        while self.hosts.all[to].deficit() > 0 {
+            let mut candidates = Vec::from_iter(self.candidates_for(to, rows, |from| from.deficit() < 0));
+            if candidates.is_empty() {
+                return 0;
+            }
+            candidates.retain(|candidate| self.can_take(to, candidate.shard));
+            let can_begin = |candidate: &&Candidate| {
+                pause.is_none()
+                    && !rows[usize::from(candidate.shard)].is_moving()
+                    && self.situation.reports.has_leader(candidate.shard)
+                    && self.is_below_move_limits(to, candidate.shard)
+            };
+            let target = &self.hosts.all[to];
+            let rank = |candidate: &&Candidate| {
+                let source = &self.hosts.all[candidate.from];
+                (source.zone == target.zone, -source.deficit(), tie_breaker(candidate.shard, target.id))
+            };
+            let Some(&Candidate { shard, replica, .. }) =
+                candidates.iter().filter(can_begin).max_by_key(rank)
+            else {
+                let lack_of_room = candidates.is_empty().then_some(MoveObstacle::NoRoom);
+                self.obstacle = pause.or(self.obstacle).or(lack_of_room);
+                return target.deficit() as usize;
+            };
             self.begin_move(&mut rows[usize::from(shard)], shard, Some(replica), to);
+        }
+        0
+    }
+
+    /// The zones may forbid every move from a host above its quota to a host below it. One move via a third
+    /// host then brings them closer.
+    fn begin_detour(&mut self, rows: &mut [Row]) {
+        for to in 0..self.hosts.all.len() {
+            if let Some(Candidate { shard, replica, .. }) = self.detour_to(to, rows) {
+                self.begin_move(&mut rows[usize::from(shard)], shard, Some(replica), to);
+                return;
+            }
         }
     }
 
-    /// The replicas that could move to this host, each with its shard and its present host.
-    fn offers_for<'a>(
-        &'a self,
+    /// Finds a replica for this host at a host that has at least two more. One of the two hosts must get closer to its quota.
+    fn detour_to(&self, to: usize, rows: &[Row]) -> Option<Candidate> {
+        let target = &self.hosts.all[to];
+        let gives =
+            |from: &Host| from.load >= target.load + 2 && (from.deficit() < 0 || target.deficit() > 0);
+        // This saves a pass over all rows.
+        if !self.hosts.all.iter().any(gives) {
+            return None;
+        }
+        let can_begin = |shard| self.situation.reports.has_leader(shard) && self.can_take(to, shard);
+        self.candidates_for(to, rows, gives).find(|candidate| can_begin(candidate.shard))
+    }
+
+    /// The replicas that fit the host `to`, of those at hosts for which `gives` returns true.
+    fn candidates_for<'b>(
+        &'b self,
         to: usize,
-        rows: &'a [Row],
-        gives: impl Fn(&Host) -> bool + 'a,
-    ) -> impl Iterator<Item = (u16, Placed, usize)> + 'a {
+        rows: &'b [Row],
+        gives: impl Fn(&Host) -> bool + 'b,
+    ) -> impl Iterator<Item = Candidate> + 'b {
+        let hosts = &self.hosts;
         let replicas =
             rows.iter().zip(0..).flat_map(|(row, shard)| staying(row).map(move |it| (row, shard, *it)));
         replicas.filter_map(move |(row, shard, replica)| {
-            let from = self.hosts.find(replica.home).filter(|from| gives(&self.hosts.all[*from]))?;
-            self.hosts.fits(to, row, Some(replica.id)).then_some((shard, replica, from))
+            let from = hosts.find(replica.home).filter(|from| gives(&hosts.all[*from]))?;
+            hosts.fits(to, row, Some(replica.id)).then_some(Candidate { shard, replica, from })
         })
     }
 
-    fn room_for(&self, shard: u16) -> u64 {
-        self.situation.reports.led(shard).map_or(0, |(_, led)| led.bytes.saturating_mul(ROOM_FACTOR))
+    /// The disk space that a new replica of this shard needs.
+    fn needed_bytes(&self, shard: u16) -> u64 {
+        self.situation
+            .reports
+            .leader_report(shard)
+            .map_or(0, |leader| leader.bytes.saturating_mul(ROOM_FACTOR))
     }
 
+    fn incoming_at(&self, at: usize) -> IncomingMoves {
+        self.incoming.get(&self.hosts.all[at].id).copied().unwrap_or_default()
+    }
+
+    /// True if the host is heard and healthy, has the disk space, and has deleted its last replica of the shard.
     fn can_take(&self, at: usize, shard: u16) -> bool {
-        let id = self.hosts.all[at].id;
-        let promised = self.incoming.get(&id).map_or(0, |(_, room)| *room);
-        self.situation.reports.heard.get(&id).is_some_and(|report| {
+        self.situation.reports.of(self.hosts.all[at].id).is_some_and(|report| {
             !report.is_troubled
-                && report.room > promised.saturating_add(self.room_for(shard))
+                && report.room > self.incoming_at(at).bytes.saturating_add(self.needed_bytes(shard))
                 && !report.lingering.contains(&shard.into())
         })
     }
 
-    fn has_slot(&self, at: usize, shard: u16) -> bool {
-        let leader = self.situation.reports.led(shard).map(|(member, _)| member);
-        self.incoming.get(&self.hosts.all[at].id).is_none_or(|(count, _)| *count < INCOMING_MAX)
-            && leader.and_then(|member| self.outgoing.get(&member)).is_none_or(|count| *count < OUTGOING_MAX)
+    /// True if the host may receive one more replica now, and the shard's leader may send one more.
+    fn is_below_move_limits(&self, at: usize, shard: u16) -> bool {
+        let outgoing = self.situation.reports.led(shard).and_then(|(member, _)| self.outgoing.get(&member));
+        self.incoming_at(at).count < INCOMING_MAX && outgoing.is_none_or(|count| *count < OUTGOING_MAX)
     }
 
+    /// The first step of a replica move: adds a joining replica at the host `to`.
     fn begin_move(&mut self, row: &mut Row, shard: u16, replaces: Option<Placed>, to: usize) {
         let home = self.hosts.all[to].id;
-        row.joining = Some(Joining { id: row.add(home), replaces: replaces.map(|replica| replica.id) });
+        assert!(!row.is_moving(), "shard {shard} begins a replica move during another one");
+        assert!(!row.is_at(home), "shard {shard} gets a second replica at member {home:x}");
+        let id = row.add(home);
+        row.joining = Some(Joining { id, replaces: replaces.map(|replica| replica.id) });
         self.hosts.all[to].load += 1;
-        replaces
-            .and_then(|it| self.hosts.find(it.home))
-            .into_iter()
-            .for_each(|from| self.hosts.all[from].load -= 1);
+        if let Some(from) = replaces.and_then(|replica| self.hosts.find(replica.home)) {
+            self.hosts.all[from].load -= 1;
+        }
         self.count_move(shard, home);
     }
 
+    /// Counts a replica move towards the limits of its target member and of the shard's leader.
     fn count_move(&mut self, shard: u16, to: u64) {
-        let needed = self.room_for(shard);
-        let (count, room) = self.incoming.entry(to).or_default();
-        (*count, *room) = (*count + 1, room.saturating_add(needed));
+        let needed_bytes = self.needed_bytes(shard);
+        let incoming = self.incoming.entry(to).or_default();
+        incoming.count += 1;
+        incoming.bytes = incoming.bytes.saturating_add(needed_bytes);
         if let Some((leader, _)) = self.situation.reports.led(shard) {
             *self.outgoing.entry(leader).or_default() += 1;
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::hosts::lot;
+use super::hosts::tie_breaker;
 use super::spread::INCOMING_MAX;
 use super::*;
 use crate::Config;
@@ -25,7 +25,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// With 0 zones the members name none.
+    /// With 0 zones, the members have no zone.
     fn new(shards: u16, replicas: u8, members: u64, zones: u64) -> Self {
         let mut cluster = Self {
             config: Config { shards, replicas, ..Config::new("a", "", [""]) },
@@ -35,7 +35,9 @@ impl Cluster {
             overdue: Vec::new(),
             last: Plan::default(),
         };
-        (1..=members).for_each(|id| cluster.add(id, zones));
+        for id in 1..=members {
+            cluster.add(id, zones);
+        }
         assert_eq!(cluster.settle(), 0, "the first table is final");
         cluster
     }
@@ -54,24 +56,24 @@ impl Cluster {
             let ready = Vec::from_iter(row.replicas.iter().filter(|it| self.running.contains_key(&it.home)));
             let ids = |replicas: &[Placed]| Vec::from_iter(replicas.iter().map(|it| it.id));
             if 2 * ready.len() > row.replicas.len() {
-                let (voters, removed) = (ids(&row.replicas), ids(&row.retired));
-                let led = LeaderReport {
+                let leader = LeaderReport {
                     shard,
-                    voters,
-                    removed,
+                    voters: ids(&row.replicas),
+                    ready: ready.iter().map(|it| it.id).collect(),
+                    removed: ids(&row.retired),
                     is_settled: true,
                     bytes: SHARD_BYTES,
                     ..LeaderReport::default()
                 };
-                let led = LeaderReport { ready: ready.iter().map(|it| it.id).collect(), ..led };
-                reports.entry(ready[0].home).or_default().led.push(led);
+                reports.entry(ready[0].home).or_default().led.push(leader);
             }
         }
         let reports: LastReports =
             reports.into_iter().map(|(id, it)| (id, (Duration::ZERO, Arc::new(it)))).collect();
-        let (reports, Config { shards, replicas, .. }) =
-            (&MemberReports::new(&self.config, &reports, Duration::ZERO), self.config.clone());
-        let (root, overdue) = (&self.root, &self.overdue);
+        let reports = &MemberReports::new(&self.config, &reports, Duration::ZERO);
+        let Config { shards, replicas, .. } = self.config;
+        let root = &self.root;
+        let overdue = &self.overdue;
         let situation =
             Situation { shards, replicas, root, reports, silent: overdue, overdue, stalled: &[], time: 1 };
         self.last = plan(&self.table, &situation);
@@ -139,14 +141,16 @@ impl Cluster {
 
 fn counts<'a>(replicas: impl Iterator<Item = &'a Placed>) -> BTreeMap<u64, usize> {
     let mut counts = BTreeMap::new();
-    replicas.for_each(|replica| *counts.entry(replica.home).or_default() += 1);
+    for replica in replicas {
+        *counts.entry(replica.home).or_default() += 1;
+    }
     counts
 }
 
 /// Shards, replicas and members: the largest, and seeded ones.
 fn sizes() -> impl Iterator<Item = (u16, u8, u64)> {
     let seeded = (0..40).map(|seed| {
-        let draw = |what, end| lot(seed, what) % end;
+        let draw = |what, end| tie_breaker(seed, what) % end;
         (1 + draw(1, 100) as u16, [3, 3, 5, 7][draw(2, 4) as usize], 3 + u64::from(draw(3, 12)))
     });
     [(1, 3, 3), (64, 3, 3), (1_024, 3, 61)].into_iter().chain(seeded)
@@ -159,11 +163,14 @@ fn members_that_join_leave_and_die_move_little_more_than_their_share() {
         let mut cluster = Cluster::new(shards, replicas, members, 0);
         cluster.assert_even(1);
         let assert_moves = |cluster: &mut Cluster, least: &dyn Fn(&Cluster) -> usize| {
-            let (moves, least) = (cluster.settle(), least(cluster));
+            let moves = cluster.settle();
+            let least = least(cluster);
             assert!(moves <= least + least / 4 + 2, "{moves} moves, of which {least} are needed");
         };
 
-        (1..=3).for_each(|new| cluster.add(members + new, 0));
+        for new in 1..=3 {
+            cluster.add(members + new, 0);
+        }
         let before = cluster.loads();
         let gained = |cluster: &Cluster| {
             cluster.loads().iter().map(|(id, load)| load.saturating_sub(*before.get(id).unwrap_or(&0))).sum()
@@ -191,12 +198,14 @@ fn members_that_join_leave_and_die_move_little_more_than_their_share() {
 #[test]
 fn no_zone_has_a_majority_while_there_are_enough_zones() {
     for ((shards, replicas, per_zone), zones) in sizes().zip([3, 4, 5].into_iter().cycle()) {
-        let (zones, replicas) = (zones, replicas.min(5));
+        let replicas = replicas.min(5);
         let members = zones * (2 + per_zone % 3);
         println!("{shards} shards with {replicas} replicas on {members} members in {zones} zones");
         let mut cluster = Cluster::new(shards.min(256), replicas, members, zones);
         cluster.assert_even(2);
-        (1..=zones).for_each(|new| cluster.add(members + new, zones));
+        for new in 1..=zones {
+            cluster.add(members + new, zones);
+        }
         cluster.settle();
         cluster.assert_even(2);
         cluster.kill(1);
@@ -208,7 +217,7 @@ fn no_zone_has_a_majority_while_there_are_enough_zones() {
 #[test]
 fn the_members_of_a_zone_are_even_after_any_joins_and_removals() {
     for seed in 0..150 {
-        let draw = |what, end: u64| u64::from(lot(seed, what)) % end;
+        let draw = |what, end: u64| u64::from(tie_breaker(seed, what)) % end;
         let zones = 3 + draw(0, 3);
         let mut cluster = Cluster::new(4 + draw(1, 20) as u16, 3, 6, zones);
         for step in 1..8 {
@@ -221,7 +230,8 @@ fn the_members_of_a_zone_are_even_after_any_joins_and_removals() {
                 cluster.add(10 * step + draw(30 + step, 10), zones);
             }
             cluster.settle();
-            let (table, ids) = (&cluster.table, || cluster.running.keys().copied());
+            let table = &cluster.table;
+            let ids = || cluster.running.keys().copied();
             let is_even = |id| {
                 ids().all(|other| {
                     id % zones != other % zones || table.count_at(id) <= table.count_at(other) + 1
@@ -261,7 +271,8 @@ fn repairs_begin_before_any_other_move() {
 #[test]
 fn nothing_moves_during_a_partition_or_a_suspension_except_for_a_removal() {
     let mut cluster = Cluster::new(64, 3, 6, 3);
-    [3, 6].into_iter().for_each(|id| cluster.kill(id));
+    cluster.kill(3);
+    cluster.kill(6);
     assert_eq!((cluster.settle(), cluster.last.obstacle), (0, Some(MoveObstacle::ManySilent)));
     cluster.add(7, 3);
     assert_eq!((cluster.settle(), cluster.last.obstacle), (0, Some(MoveObstacle::ManySilent)));
@@ -278,7 +289,8 @@ fn nothing_moves_during_a_partition_or_a_suspension_except_for_a_removal() {
 fn a_dead_member_is_drained_although_the_only_other_place_is_dead_too() {
     let mut cluster = Cluster::new(8, 3, 6, 3);
     cluster.table.suspended_until = 2;
-    [1, 4].into_iter().for_each(|id| cluster.kill(id));
+    cluster.kill(1);
+    cluster.kill(4);
     cluster.table.leaving.push(1);
     assert_eq!((cluster.settle(), cluster.table.count_at(1)), (0, 0));
 }
@@ -286,7 +298,9 @@ fn a_dead_member_is_drained_although_the_only_other_place_is_dead_too() {
 #[test]
 fn a_shard_without_replicas_keeps_no_new_member_from_its_share() {
     let mut cluster = Cluster::new(64, 3, 4, 0);
-    cluster.table.shards[0].replicas.iter_mut().for_each(|replica| replica.home += 100);
+    for replica in &mut cluster.table.shards[0].replicas {
+        replica.home += 100;
+    }
     cluster.add(5, 0);
     cluster.settle();
     assert!(cluster.table.count_at(5) >= 63 * 3 / 5 - 3, "{:?}", cluster.loads());
