@@ -37,7 +37,7 @@ fn the_member_imports_only_from_earlier_layers_and_never_in_a_circle() {
 }
 
 #[test]
-fn the_node_of_the_member_has_two_files_at_most() {
+fn the_node_of_the_member_stays_in_its_module() {
     let tree = Tree::read();
     let member = imports::Member::of(&tree);
     assert_tidy(&member.node_files());

@@ -18,10 +18,10 @@ const WARNINGS: [&str; 4] = [".warn(", "warn!(", "error!(", "crit!("];
 const INDIRECT: [(&str, &str, &str); 7] = [
     ("api/events.rs", "line", "cannot be reached"),
     ("apply/applier.rs", "ahead", "which are not applied again"),
-    ("group/node.rs", "BackupIsCancelled", "a backup is cancelled, because writes need its space"),
-    ("group/node.rs", "CopyIsNotFrozen", "writes have changed the copy of the state"),
-    ("group/node.rs", "Warning::Behind", "the state machine is too far behind the log"),
-    ("group/node.rs", "Warning::NoLink", "this member has no link to the leader"),
+    ("group/node/snapshots.rs", "BackupIsCancelled", "a backup is cancelled, because writes need its space"),
+    ("group/node/snapshots.rs", "CopyIsNotFrozen", "writes have changed the copy of the state"),
+    ("group/node/calls.rs", "Warning::Behind", "the state machine is too far behind the log"),
+    ("group/node/calls.rs", "Warning::NoLink", "this member has no link to the leader"),
     ("group/warnings.rs", "text()", "the disk hangs: check it"),
 ];
 

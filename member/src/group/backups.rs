@@ -9,9 +9,9 @@ use crate::{Backup, Refusal};
 
 #[derive(Default)]
 pub(super) struct Backups {
-    /// Their reads are confirmed. They share the next snapshot.
+    /// The backups whose read index is confirmed. They share the next snapshot.
     waiting: Vec<Reply<Backup>>,
-    /// Their snapshot is being taken.
+    /// The backups whose snapshot is being taken.
     begun: Vec<Reply<Backup>>,
 }
 
@@ -28,21 +28,25 @@ impl Backups {
         self.waiting.push(reply);
     }
 
-    /// A snapshot is requested.
+    /// Assigns the waiting backups to a snapshot that has just been requested.
     pub(super) fn begin(&mut self) {
+        assert!(self.begun.is_empty(), "a snapshot is requested while backups wait for an earlier one");
         self.begun.append(&mut self.waiting);
     }
 
+    /// Fails the backups whose snapshot has failed.
     pub(super) fn refuse(&mut self, cause: &str) {
-        self.begun.drain(..).for_each(|reply| reply.send(Err(Refusal::Snapshot(cause.to_owned()).into())));
+        for reply in self.begun.drain(..) {
+            reply.send(Err(Refusal::Snapshot(cause.to_owned()).into()));
+        }
     }
 
-    /// The snapshot was discarded, and the next one will do.
+    /// Lets the backups whose snapshot was discarded wait for the next snapshot.
     pub(super) fn retry(&mut self) {
         self.waiting.append(&mut self.begun);
     }
 
-    /// Opens the file before a later checkpoint can remove it.
+    /// Answers the backups of this checkpoint. Each opens the file now, before a later checkpoint can remove it.
     pub(super) fn answer(
         &mut self,
         identity: &Identity,

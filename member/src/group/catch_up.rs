@@ -7,10 +7,11 @@ use raft::ProgressState;
 use super::raft_state::RaftState;
 use crate::limits::ELECTION_TICKS;
 
-/// The next chunk is read while fewer appends are on their way, and at each tick, because these may have been lost.
+/// The next chunk is read while fewer appends than this are in flight. It is also read at each tick, because appends may be lost.
 const IN_FLIGHT_MAX: usize = 8;
 
-/// The log is kept for a silent member for an election timeout, and a second more for so many bytes of the last snapshot.
+/// The assumed rate at which a follower restores a snapshot. The leader keeps the log for a silent follower for an election
+/// timeout, plus the time that the last snapshot takes at this rate.
 const BYTES_PER_SECOND: u64 = 10 << 20;
 
 /// At the leader, each other member with its progress.
@@ -28,20 +29,34 @@ const fn first_needed(progress: &raft::Progress) -> u64 {
     }
 }
 
-/// Returns the followers whose fetched entries are still of use, and those that need the chunk with an index.
-pub(super) fn plan_fetches(state: &RaftState, has_ticked: bool) -> (Vec<u64>, Vec<(u64, u64)>) {
-    let (log, mut used, mut needed) = (state.log(), Vec::new(), Vec::new());
-    let on_disk = log.entries.first()..log.entries.first_in_memory();
-    for (id, progress) in followers(state).filter(|(_, progress)| on_disk.contains(&progress.next_idx)) {
+/// Which chunks of old entries a leader needs in memory.
+#[derive(Default)]
+pub(super) struct FetchPlan {
+    /// The followers whose fetched chunk is still of use.
+    pub(super) in_use: Vec<u64>,
+    pub(super) needed: Vec<Fetch>,
+}
+
+/// A follower needs the chunk that begins with the entry at `index`.
+pub(super) struct Fetch {
+    pub(super) follower: u64,
+    pub(super) index: u64,
+}
+
+pub(super) fn plan_fetches(state: &RaftState, has_ticked: bool) -> FetchPlan {
+    let log = state.log();
+    let only_on_disk = log.entries.first()..log.entries.first_in_memory();
+    let mut plan = FetchPlan::default();
+    for (id, progress) in followers(state).filter(|(_, progress)| only_on_disk.contains(&progress.next_idx)) {
         let has_room =
             !state.peers.health(id).is_behind && (progress.ins.count() < IN_FLIGHT_MAX || has_ticked);
         if log.has_fetched(id, progress.next_idx) {
-            used.push(id);
+            plan.in_use.push(id);
         } else if has_room && progress.state != ProgressState::Snapshot && state.peers.responds(id) {
-            needed.push((id, progress.next_idx));
+            plan.needed.push(Fetch { follower: id, index: progress.next_idx });
         }
     }
-    (used, needed)
+    plan
 }
 
 /// The followers that need entries from before the log.
@@ -50,18 +65,19 @@ pub(super) fn beyond_log(state: &RaftState) -> impl Iterator<Item = u64> {
     followers(state).filter(move |(_, progress)| first_needed(progress) < first).map(|(id, _)| id)
 }
 
+/// True if a follower that responds needs entries from before the log.
 pub(super) fn is_snapshot_awaited(state: &RaftState) -> bool {
     beyond_log(state).any(|id| state.peers.responds(id))
 }
 
 /// True if a follower receives a snapshot, or waits for one.
 pub(super) fn is_snapshot_needed(state: &RaftState) -> bool {
-    let receives =
-        |(id, it): (u64, &raft::Progress)| it.state == ProgressState::Snapshot && state.peers.responds(id);
-    followers(state).any(receives) || is_snapshot_awaited(state)
+    let is_receiving = followers(state)
+        .any(|(id, progress)| progress.state == ProgressState::Snapshot && state.peers.responds(id));
+    is_receiving || is_snapshot_awaited(state)
 }
 
-/// The same, apart from followers whose last transfer has just failed.
+/// Like [`is_snapshot_needed`], but ignores followers whose last transfer has just failed.
 pub(super) fn is_snapshot_due(state: &RaftState) -> bool {
     let first = state.log().entries.first();
     followers(state).any(|(id, progress)| {
@@ -70,7 +86,7 @@ pub(super) fn is_snapshot_due(state: &RaftState) -> bool {
     })
 }
 
-/// The first entry to keep for followers. One that is receiving a large snapshot would otherwise need another afterwards.
+/// The first entry to keep for followers. A follower that is receiving a large snapshot would otherwise need another afterwards.
 pub(super) fn first_to_keep(state: &RaftState, state_bytes: u64) -> u64 {
     let ticks = ELECTION_TICKS + state.ticks_in(Duration::from_secs(state_bytes / BYTES_PER_SECOND));
     let heard = followers(state).filter(|(id, _)| state.peers.was_heard_within(*id, ticks));

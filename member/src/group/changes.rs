@@ -16,36 +16,43 @@ use crate::wire::membership::REPLICA;
 use crate::wire::version::PROTOCOL_OF_PACKS;
 use crate::{Config, Failure, MEMBERS_MAX, url};
 
-/// A learner becomes a voter when it lacks at most so many of the entries that were committed a tick ago, and
-/// its state machine is at most an election timeout behind the leader's.
+/// The most entries that a learner may lack at its promotion, of those that were committed a tick ago. Its state machine must
+/// also be at most an election timeout behind the leader's.
 const LAG_MAX: u64 = 100;
 
-/// A member that replaces a lost disk is no member for a moment. It asks to join several times within this time.
+/// How long a request to join from an earlier release delays the upgrade. A member that replaces a lost disk is outside the
+/// membership for a moment, and asks to join several times within this time.
 const JOIN_TIME: Duration = Duration::from_secs(10);
 
 /// Decides who may join.
 pub(super) struct Admissions {
     require_allow: bool,
     lists_no_other: bool,
-    /// The cluster keeps its protocol until then. Each request to join from an earlier release moves it.
+    /// The cluster keeps its protocol until this time. Each request to join from an earlier release postpones it.
     upgrade_after: Duration,
 }
 
 impl Admissions {
     pub(super) const fn new(config: &Config) -> Self {
-        let (require_allow, lists_no_other) = (config.require_allow, config.lists_no_other());
-        Self { require_allow, lists_no_other, upgrade_after: Duration::ZERO }
+        Self {
+            require_allow: config.require_allow,
+            lists_no_other: config.lists_no_other(),
+            upgrade_after: Duration::ZERO,
+        }
     }
 
-    /// A member with an empty data directory asks for this until it has a snapshot.
+    /// Decides on a request to join. A member with an empty data directory repeats that request until it has a snapshot.
     pub(super) fn admit(&mut self, state: &RaftState, joiner: &Joiner) -> Option<Action> {
-        let (RaftState { membership, peers, .. }, id, url) = (state, joiner.id, &*joiner.url);
+        let RaftState { membership, peers, .. } = state;
+        let id = joiner.id;
+        let url = &*joiner.url;
         let is_known = id == 0 || membership.members.contains_key(&id) || membership.removed.contains(&id);
         if is_known || self.lists_no_other || !url::is_normal(url) {
             return None;
         }
         if self.require_allow && !membership.is_allowed(url) {
-            // A read replica uses its `allow` up when it is added. If it fails before its first snapshot, it returns with another id.
+            // A read replica uses its `allow` up when it is added. If it fails before its first snapshot, it
+            // returns with another id.
             let has_failed =
                 |id: &u64| state.matched(*id) == 0 && peers.is_silent(*id) && peers.contact(*id).is_new;
             return membership
@@ -57,7 +64,7 @@ impl Admissions {
             return None;
         }
         match membership.id_at(url) {
-            // It has lost its data, because another member has its URL.
+            // The former member has lost its data, because the joiner has its URL.
             Some(former) if peers.is_silent(former) || !Rule::OnlySilentIsReplaced.holds() => {
                 Some(Action::Change(ConfChangeRemoveNode, former, String::new()))
             }
@@ -69,9 +76,12 @@ impl Admissions {
         }
     }
 
-    /// Every member hears each request to join, so the next leader knows of it, too.
+    /// True if the joiner speaks the cluster's protocol. An older joiner also postpones the upgrade. Every member gets each
+    /// request to join, so the next leader postpones the upgrade too.
     fn is_compatible(&mut self, state: &RaftState, joiner: &Joiner) -> bool {
-        let (url, speaks, needs) = (&joiner.url, joiner.protocol, state.membership.protocol());
+        let url = &joiner.url;
+        let speaks = joiner.protocol;
+        let needs = state.membership.protocol();
         if speaks < PROTOCOL_OF_PACKS.min(state.protocol) {
             self.upgrade_after = state.now.elapsed + JOIN_TIME;
         }
@@ -84,7 +94,8 @@ impl Admissions {
         speaks >= needs && (joiner.votes || needs >= PROTOCOL_OF_PACKS) || !Rule::JoinerSpeaksProtocol.holds()
     }
 
-    /// At the leader, the switch is due once all members have reported that they can follow it. Earlier releases cannot join then.
+    /// At the leader, switches to protocol 2 once all members have reported that they speak it. Earlier
+    /// releases cannot join then.
     pub(super) fn upgrade(&self, state: &RaftState) -> Option<Action> {
         let speaks_it = |id| state.peers.health(id).protocol >= PROTOCOL_OF_PACKS;
         let is_due = state.is_leader()
@@ -97,9 +108,13 @@ impl Admissions {
     }
 }
 
-/// At the leader, promotes a learner that has caught up, or removes a member that is marked. `own` is the leader's health.
+/// At the leader, promotes a learner that has caught up, or removes a member that is marked as leaving. `own`
+/// is the leader's health.
 pub(super) fn next_change(state: &RaftState, own: Health) -> Option<Action> {
-    let RaftState { membership, peers, .. } = Some(state).filter(|it| it.is_leader())?;
+    if !state.is_leader() {
+        return None;
+    }
+    let RaftState { membership, peers, .. } = state;
     let learner = membership.members.iter().find(|(id, member)| {
         let is_candidate = !member.is_voter && (!member.is_replica || !Rule::ReplicaIsNotPromoted.holds());
         is_candidate && !member.is_leaving && has_caught_up(state, **id)
@@ -122,7 +137,7 @@ pub(super) fn next_change(state: &RaftState, own: Health) -> Option<Action> {
 }
 
 fn has_caught_up(state: &RaftState, id: u64) -> bool {
-    // A member that matches any entry has a snapshot. Its state may still be `Probe`, while nothing is written.
+    // A member that matches any entry has a snapshot. Its progress may still be `Probe`, while nothing is written.
     let matched = state.matched(id);
     let is_near = matched > 0 && matched + LAG_MAX >= state.indexes_ago(1).committed;
     // A voter whose state machine fails would cost the cluster its majority.
@@ -172,8 +187,9 @@ mod tests {
 
     #[test]
     fn a_new_url_is_added_and_a_known_one_is_replaced_once_its_member_is_silent() {
-        let (mut state, new, known) =
-            (RaftState::leader(), joiner("http://m4:1", 2), joiner("http://m2:1", 2));
+        let mut state = RaftState::leader();
+        let new = joiner("http://m4:1", 2);
+        let known = joiner("http://m2:1", 2);
         let added = Action::Change(ConfChangeAddLearnerNode, 9, new.url.clone());
         assert_eq!(admissions(false).admit(&state, &new), Some(added));
         assert_eq!(admissions(false).admit(&RaftState::follower(), &new), None);
@@ -186,7 +202,8 @@ mod tests {
 
     #[test]
     fn an_upgrade_waits_for_all_members_and_for_joiners_of_an_earlier_release() {
-        let (mut state, mut admissions) = (RaftState::leader(), admissions(false));
+        let mut state = RaftState::leader();
+        let mut admissions = admissions(false);
         state.hear(2, Health::good());
         assert_eq!(admissions.upgrade(&state), None);
         state.hear(3, Health::good());

@@ -1,4 +1,4 @@
-//! When the node makes its state durable, how much of the log it keeps then, and when it takes no more entries.
+//! When the node makes its state durable, how much of the log it keeps then, and when it accepts no more entries.
 
 use std::mem;
 use std::time::Duration;
@@ -15,21 +15,25 @@ use crate::wal::segments::{Done, Keep};
 use crate::wire::membership::Membership;
 use crate::{Refusal, disk};
 
-/// Single writes take a block each. A checkpoint is also due when they have filled an interval, and at least this, on disk.
+/// A single write takes a whole block, so the log may grow much faster on disk than its entries do. A checkpoint is therefore
+/// also due when the log has written a whole interval to the disk, and at least this many bytes.
 const DISK_INTERVAL_MIN: u64 = 4 << 20;
 
-/// Entries of fewer blocks are copied faster than a checkpoint is made.
+/// Entries that fill fewer blocks than this are copied to a shard's own log faster than a checkpoint is made.
 const WORTHWHILE_BLOCKS: u64 = 4;
 
-/// The pause after a failed snapshot, which doubles so often. A backup does not wait for it.
+/// The backoff after the first failed snapshot. A backup does not wait for the backoff.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
+
+/// How many times further failures double that backoff.
 const PAUSE_DOUBLINGS_MAX: u32 = 5;
 
 /// How far the log was when a checkpoint was requested.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Mark {
-    /// `Position::bytes` of the last applied entry, and `Usage::written`.
+    /// `Position::bytes` of the last applied entry.
     pub(super) applied_bytes: u64,
+    /// `Usage::written` of the log.
     pub(super) written: u64,
     pub(super) time: Duration,
 }
@@ -45,29 +49,31 @@ struct Failed {
 pub(super) struct Checkpoints {
     log_bytes: u64,
     volume_bytes: u64,
-    /// The last checkpoint. Its bytes are at most those of `pending`, and those of the last applied entry.
+    /// The last checkpoint. Its `applied_bytes` never exceed those of `pending` or of the last applied entry.
     last: Mark,
     /// The checkpoint that the applier works on, from its request to its report. There is one at a time.
     pending: Option<Mark>,
-    /// The checkpoints whose old files are not yet removed. The next one waits for that, because it may need their room or name.
+    /// How many checkpoints have old files that are not removed yet. The next checkpoint waits, because it may need
+    /// their space or name.
     truncations: u32,
     /// The applied bytes when the state machine last declined to sync. `None` if it has not since the last checkpoint.
     declined_at: Option<u64>,
     failed: Option<Failed>,
-    /// At the last tick the log needed a snapshot that fails, and had used half of the reserve.
+    /// True if, at the last tick, the log needed a snapshot that keeps failing, and less than half of the disk reserve was free.
     is_out_of_room: bool,
-    /// A checkpoint is due however little was written, until the next one is finished.
+    /// True if a checkpoint is due however little was written. The next finished checkpoint clears this.
     is_due: bool,
-    /// The size of the snapshot that is being written, at the last tick, and for how many ticks it has not grown.
+    /// The size of the snapshot that is being written, at the last tick.
     saved_bytes: u64,
+    /// For how many ticks a snapshot that is requested, or that has failed and is awaited, has not grown.
     idle_ticks: u64,
     /// For how many ticks the thread that reads and truncates the log has had work, and has finished none.
     job_ticks: u64,
-    /// Writes have changed a copy of the state, so this process takes no more copies.
+    /// True once writes have changed a copy of the state. This process then takes no more copies.
     has_unfrozen_copy: bool,
     /// The size of the last snapshot that this process has taken or installed, even if later checkpoints have none.
     state_bytes: u64,
-    /// The applier has a `Work::Notify` in its queue.
+    /// True while the applier has a `Work::Notify` in its queue.
     is_applier_awaited: bool,
 }
 
@@ -85,9 +91,10 @@ impl Checkpoints {
         state.log().file_bytes().unwrap_or(self.state_bytes)
     }
 
-    /// The bytes of entries between two snapshots. A snapshot costs no more than the writes before it.
+    /// The bytes of entries between two snapshots. The interval grows with the state, so that a snapshot costs no more than
+    /// the writes before it.
     fn interval(&self, state: &RaftState) -> u64 {
-        self.log_bytes.min(state.allowance.bytes.logged / 4).max(state.log().file_bytes().unwrap_or(0))
+        self.log_bytes.min(state.limits.bytes.logged / 4).max(state.log().file_bytes().unwrap_or(0))
     }
 
     /// The bytes of the entries since the last checkpoint.
@@ -110,26 +117,26 @@ impl Checkpoints {
 
     /// True if the queue of the state machine is full, or the log on disk.
     pub(super) fn is_behind(&self, state: &RaftState) -> bool {
-        let is_full = self.footprint(state).unapplied >= state.allowance.bytes.unapplied;
-        (is_full || self.is_log_full(state)) && Rule::LogIsBounded.holds() || state.allowance.disk.is_some()
+        let is_full = self.footprint(state).unapplied >= state.limits.bytes.unapplied;
+        (is_full || self.is_log_full(state)) && Rule::LogIsBounded.holds() || state.limits.disk.is_some()
     }
 
-    /// That happens if a snapshot fails, or does not finish.
+    /// The log fills up if a snapshot fails, or does not finish.
     fn is_log_full(&self, state: &RaftState) -> bool {
-        let bytes_max = state.allowance.bytes.logged.max(4 * self.interval(state));
+        let bytes_max = state.limits.bytes.logged.max(4 * self.interval(state));
         self.grown_bytes(state) >= bytes_max || self.is_out_of_room
     }
 
-    /// Why this member takes no more entries, if it does not.
+    /// The reason why this member accepts no more entries, or `None` if it accepts them.
     pub(super) fn obstacle(&self, state: &RaftState) -> Option<Refusal> {
         match &self.failed {
             Some(failed) if self.is_log_full(state) => Some(Refusal::Snapshot(failed.cause.clone())),
-            _ if state.allowance.disk.is_some() => state.allowance.disk.map(DiskTrouble::refusal),
+            _ if state.limits.disk.is_some() => state.limits.disk.map(DiskTrouble::refusal),
             _ => self.is_behind(state).then_some(Refusal::Behind),
         }
     }
 
-    /// Returns true if the applier must report when it has done the work so far, so that the node takes entries again at once.
+    /// Returns true if the applier must report when it has done the work so far, so that the node accepts entries again at once.
     pub(super) fn await_applier(&mut self, state: &RaftState) -> bool {
         let is_needed = self.is_behind(state) && state.progress.bytes() < state.applied.bytes;
         is_needed && !mem::replace(&mut self.is_applier_awaited, true)
@@ -147,14 +154,17 @@ impl Checkpoints {
         written: impl FnOnce() -> u64,
     ) -> Option<CheckpointRequest> {
         let is_wanted = state.log().take_snapshot_wanted();
-        let file = (!self.is_changing()).then(|| self.next(state, has_backups, is_wanted))??;
+        if self.is_changing() {
+            return None;
+        }
+        let file = self.next(state, has_backups, is_wanted)?;
         let Position { index, term, bytes, .. } = state.applied;
         self.pending = Some(Mark { applied_bytes: bytes, written: written(), time: state.now.elapsed });
         let snapshot = SnapshotMeta { index, term, membership: Membership::clone(&state.membership) };
         Some(CheckpointRequest { snapshot, file, may_copy: !self.has_unfrozen_copy, reserve: self.reserve() })
     }
 
-    /// `is_wanted` says that raft has asked for a snapshot in vain.
+    /// The kind of checkpoint that is due, if any. `is_wanted` is true if raft-rs has asked for a snapshot and got none.
     fn next(&self, state: &RaftState, has_backups: bool, is_wanted: bool) -> Option<WithFile> {
         let has_file = state.log().file_bytes().is_some();
         let is_later = state.applied.index > state.log().snapshot_index();
@@ -188,24 +198,27 @@ impl Checkpoints {
 
     /// For how many ticks a follower has waited for a snapshot that fails or does not grow, or for entries from the disk.
     pub(super) fn hang_ticks(&self, state: &RaftState) -> u64 {
-        match catch_up::is_snapshot_awaited(state) {
-            true => self.idle_ticks.max(self.job_ticks),
-            false if state.log().is_fetching() => self.job_ticks,
-            false => 0,
+        if catch_up::is_snapshot_awaited(state) {
+            self.idle_ticks.max(self.job_ticks)
+        } else if state.log().is_fetching() {
+            self.job_ticks
+        } else {
+            0
         }
     }
 
-    /// `has_less_free` tells whether the volume has less than so many bytes free.
+    /// `written` is `Usage::written` of the log. `has_less_free(n)` returns true if the volume has less than `n` bytes free.
     pub(super) fn tick(&mut self, state: &RaftState, written: u64, has_less_free: impl FnOnce(u64) -> bool) {
-        let (saved, has_failed) = (state.progress.saving.bytes(), self.failed.is_some());
+        let saved = state.progress.saving.bytes();
+        let has_failed = self.failed.is_some();
         let is_idle = mem::replace(&mut self.saved_bytes, saved) == saved;
         // An attempt that grows and then fails is no progress.
         let hangs = has_failed && catch_up::is_snapshot_awaited(state) || is_idle && self.pending.is_some();
         self.idle_ticks = if hangs { self.idle_ticks + u64::from(is_idle) } else { 0 };
         self.job_ticks += u64::from(self.truncations > 0 || state.log().is_fetching());
-        self.is_due |= written.saturating_sub(self.last.written)
-            >= DISK_INTERVAL_MIN.max(self.interval(state))
-            && state.applied.index > state.log().snapshot_index();
+        let written_since = written.saturating_sub(self.last.written);
+        let has_new_entries = state.applied.index > state.log().snapshot_index();
+        self.is_due |= written_since >= DISK_INTERVAL_MIN.max(self.interval(state)) && has_new_entries;
         // A state machine that syncs needs no snapshot to truncate the log.
         self.is_out_of_room = has_failed
             && self.declined_at.is_some()
@@ -224,26 +237,34 @@ impl Checkpoints {
         self.is_due = true;
     }
 
-    pub(super) fn note_declined(&mut self) {
-        self.declined_at = self.pending.take().map(|mark| mark.applied_bytes);
+    /// The applier has reported on the pending checkpoint. Returns the mark of its request.
+    const fn take_pending(&mut self) -> Mark {
+        self.pending.take().expect("the applier reports on a checkpoint that was requested")
+    }
+
+    /// The state machine cannot sync, and the request wanted no file.
+    pub(super) const fn note_declined(&mut self) {
+        self.declined_at = Some(self.take_pending().applied_bytes);
     }
 
     pub(super) fn note_failed(&mut self, cause: String, now: Duration) {
         let count = self.failed.as_ref().map_or(0, |failed| failed.count);
         let retry_at = now + FAILURE_PAUSE * (1 << count.min(PAUSE_DOUBLINGS_MAX));
         self.failed = Some(Failed { cause, count: count.saturating_add(1), retry_at });
-        self.pending = None;
+        self.take_pending();
     }
 
     pub(super) const fn note_unfrozen_copy(&mut self) {
         self.has_unfrozen_copy = true;
-        self.pending = None;
+        self.take_pending();
     }
 
     /// The applier has finished the checkpoint. Returns its request's mark.
     pub(super) fn note_finished(&mut self, checkpoint: &Checkpoint) -> Mark {
-        self.failed.take_if(|_| checkpoint.file_bytes.is_some());
-        self.pending.take().expect("a checkpoint was requested")
+        if checkpoint.file_bytes.is_some() {
+            self.failed = None;
+        }
+        self.take_pending()
     }
 
     /// The log has a new checkpoint, taken or installed. Returns what its truncation keeps.
@@ -258,13 +279,16 @@ impl Checkpoints {
         Keep {
             from: catch_up::first_to_keep(state, self.state_bytes),
             bytes_min: self.log_bytes / 4,
-            bytes_max: bytes_max.min(self.volume_bytes / VOLUME_DIVISOR).min(state.allowance.bytes.logged),
+            bytes_max: bytes_max.min(self.volume_bytes / VOLUME_DIVISOR).min(state.limits.bytes.logged),
         }
     }
 
     pub(super) fn note_job(&mut self, done: &Done) {
         self.job_ticks = 0;
-        self.truncations -= u32::from(matches!(done, Done::Truncated(_)));
+        if matches!(done, Done::Truncated(_)) {
+            assert!(self.truncations > 0, "a truncation has finished that was not submitted");
+            self.truncations -= 1;
+        }
     }
 }
 
@@ -280,7 +304,8 @@ mod tests {
 
     #[test]
     fn one_checkpoint_follows_each_interval_and_waits_for_the_last_truncation() {
-        let (mut checkpoints, mut state) = (Checkpoints::new(LOG_BYTES, 1 << 30), RaftState::follower());
+        let mut checkpoints = Checkpoints::new(LOG_BYTES, 1 << 30);
+        let mut state = RaftState::follower();
         state.applied.bytes = LOG_BYTES - 1;
         assert!(request(&mut checkpoints, &state, false).is_none());
         state.applied.bytes += 1;
@@ -296,8 +321,9 @@ mod tests {
 
     #[test]
     fn a_failed_snapshot_is_retried_after_a_pause_and_named_once_the_log_is_full() {
-        let (mut checkpoints, mut state) = (Checkpoints::new(LOG_BYTES, 0), RaftState::follower());
-        state.allowance.bytes.logged = 4 * LOG_BYTES;
+        let mut checkpoints = Checkpoints::new(LOG_BYTES, 0);
+        let mut state = RaftState::follower();
+        state.limits.bytes.logged = 4 * LOG_BYTES;
         state.applied.bytes = LOG_BYTES;
         for pause in [10, 20] {
             assert!(request(&mut checkpoints, &state, false) == Some(WithFile::UnlessSynced));

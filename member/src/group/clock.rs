@@ -1,8 +1,8 @@
 //! The time with which a leader stamps writes.
 //!
 //! Members apply the highest stamp so far, so one stamp from the future would stop the time for all later writes. A leader
-//! therefore checks its clock against those of the voters, and continues from the last stamp when the clocks are before it.
-//! All times are microseconds since 1970.
+//! therefore checks its clock against those of the voters, and continues from the last stamp when the clocks are behind that
+//! stamp. All times are microseconds since 1970.
 
 use std::time::Duration;
 
@@ -12,15 +12,15 @@ use super::time::{Now, Reading};
 use super::warnings::Warning;
 use crate::rules::Rule;
 
-/// A leader uses its own clock if that is so close to the clock of the majority, which arrives with the network's delay.
+/// A leader uses its own clock if that differs by at most this from the majority's clock, which arrives with the network's delay.
 const SKEW_MAX: u64 = 2_000_000;
 
-/// Stamps that are ahead of the clocks lose one part in so many, which is the rate at which NTP slews a clock.
+/// Stamps that are ahead of the clocks run slower by 1 / `SLEW_DIVISOR`, which is the rate at which NTP slews a clock.
 const SLEW_DIVISOR: u64 = 2_000;
 
 #[derive(Default)]
 pub(super) struct Clock {
-    /// The highest stamp that this member has applied or given out. It runs on, and each tick sets it back by a little.
+    /// The highest stamp that this member has applied or given out. The reading runs on, and each tick slews it back.
     last_stamp: Reading,
 }
 
@@ -36,7 +36,8 @@ impl Clock {
 
     /// The stamp for a leader's next entries. `None` until a majority has responded to one of its heartbeats.
     pub(super) fn next_stamp(&mut self, state: &RaftState) -> Option<u64> {
-        let (now, voters) = (state.now, || state.membership.voters());
+        let now = state.now;
+        let voters = || state.membership.voters();
         let clock_of = |id| match state.peers.contact(id) {
             _ if id == state.id() => Some(now.wall),
             Contact { reporting: Reporting::Reported(_), clock, .. } if Rule::ClockIsChecked.holds() => {
@@ -85,7 +86,6 @@ fn majority_time(mut known: Vec<u64>, voters: usize) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-
     use super::*;
 
     const SECOND: u64 = 1_000_000;
@@ -99,7 +99,9 @@ mod tests {
         let mut clock = Clock::default();
         assert_eq!(clock.stamp(1_001 * SECOND, at(0)), 1_001 * SECOND);
         assert_eq!(clock.stamp(1_005 * SECOND, at(5)), 1_006 * SECOND);
-        (0..30_000).for_each(|_| clock.tick(Duration::from_millis(100)));
+        for _ in 0..30_000 {
+            clock.tick(Duration::from_millis(100));
+        }
         assert_eq!(clock.stamp(4_000 * SECOND, at(3_000)), 4_000 * SECOND);
     }
 

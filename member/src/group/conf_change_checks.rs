@@ -1,4 +1,5 @@
-//! What the leader answers to a request to remove a member, to cancel that or to move it, and what its [result](crate::wire::conf_change_result) means.
+//! How the leader decides a request to remove a member, to cancel a removal or to change a member's URL, and what the
+//! [result](crate::wire::conf_change_result) means for the caller.
 
 use super::peers::{Contact, Reporting};
 use super::raft_state::{Action, RaftState};
@@ -11,18 +12,20 @@ use crate::wire::command::{Command, Kind};
 use crate::wire::conf_change_result::ConfChangeResult;
 use crate::wire::health::Health;
 
-/// At the leader, replaces the requests among these commands by conf_change_checks. Returns what it does once it has appended them.
-pub(super) fn judge(state: &RaftState, own: Health, commands: &mut [Command]) -> Option<Action> {
+/// At the leader, replaces the membership requests among these commands by their results. Returns what the leader must do once it
+/// has appended the commands. `own` is the leader's health.
+pub(super) fn decide_requests(state: &RaftState, own: Health, commands: &mut [Command]) -> Option<Action> {
     let mut action = None;
     for command in commands {
         let is_changing = action.is_some() || state.raft.raft.has_pending_conf();
-        let (verdict, id) = match ConfChangeResult::of(command) {
+        // `id` is the member that the result is about, or 0.
+        let (mut result, id) = match ConfChangeResult::of(command) {
             None if command.kind() != Kind::Move => continue,
             None if is_changing => (ConfChangeResult::Later, 0),
             None => match moves::obstacle(state, own, command) {
-                Some(verdict) => verdict,
+                Some(obstacle) => obstacle,
                 None => {
-                    // Until the move is applied, no member is admitted that has its URL or lacks its protocol.
+                    // Until the URL change is applied, no member is admitted that has the new URL or lacks the protocol for it.
                     action = Some(Action::HoldChanges);
                     continue;
                 }
@@ -32,32 +35,30 @@ pub(super) fn judge(state: &RaftState, own: Health, commands: &mut [Command]) ->
                 (ConfChangeResult::Later, 0)
             }
             Some(ConfChangeResult::RequestToRemove) => match state.membership.id_at(command.url()) {
-                Some(id) => judge_removal(state, own, id),
-                // The request can only take an `allow` back.
+                Some(id) => decide_removal(state, own, id),
+                // No member has the URL, so the request can only take an `allow` back.
                 None => continue,
             },
-            Some(ConfChangeResult::RequestToCancel) => judge_cancellation(state, command.client),
+            Some(ConfChangeResult::RequestToCancel) => decide_cancellation(state, command.client),
             _ => continue,
         };
-        action = match verdict {
+        match result {
             // The next leader removes this one, and so knows that the removal is committed.
-            ConfChangeResult::Removing if id == state.id() => Some(Action::StepDown),
-            ConfChangeResult::Removing => Some(Action::Remove(id)),
-            // No marked member is removed until the verdict is applied.
-            ConfChangeResult::Cancelled => Some(Action::HoldChanges),
-            _ => action,
-        };
-        if verdict == ConfChangeResult::Removing && id == state.id() {
-            ConfChangeResult::Later
-        } else {
-            verdict
+            ConfChangeResult::Removing if id == state.id() => {
+                action = Some(Action::StepDown);
+                result = ConfChangeResult::Later;
+            }
+            ConfChangeResult::Removing => action = Some(Action::Remove(id)),
+            // No member that is marked as leaving is removed until the cancellation is applied.
+            ConfChangeResult::Cancelled => action = Some(Action::HoldChanges),
+            _ => {}
         }
-        .replace(command, id);
+        result.replace(command, id);
     }
     action
 }
 
-fn judge_removal(state: &RaftState, own: Health, id: u64) -> (ConfChangeResult, u64) {
+fn decide_removal(state: &RaftState, own: Health, id: u64) -> (ConfChangeResult, u64) {
     if state.membership.voters().eq([id]) {
         (ConfChangeResult::LastVoter, id)
     } else if let Some(other) = state.membership.leaving().find(|other| *other != id) {
@@ -69,8 +70,9 @@ fn judge_removal(state: &RaftState, own: Health, id: u64) -> (ConfChangeResult, 
     }
 }
 
-/// A member of an earlier release keeps the mark, and would act on it as a leader.
-fn judge_cancellation(state: &RaftState, id: u64) -> (ConfChangeResult, u64) {
+/// A removal cannot be cancelled while a voter of an earlier release runs. That voter would keep the mark, and
+/// act on it as a leader.
+fn decide_cancellation(state: &RaftState, id: u64) -> (ConfChangeResult, u64) {
     let mut may_lead = state.peers.others().filter(|id| !state.membership.members[id].is_replica);
     let obstacle = may_lead.find_map(|id| match state.peers.contact(id) {
         Contact { reporting: Reporting::Reported(health), .. } if health.reads_verdicts => None,
@@ -79,13 +81,14 @@ fn judge_cancellation(state: &RaftState, id: u64) -> (ConfChangeResult, u64) {
         }
         _ => state.peers.responds(id).then_some((ConfChangeResult::Outdated, id)),
     });
-    match state.membership.members.contains_key(&id) {
-        true => obstacle.unwrap_or((ConfChangeResult::Cancelled, id)),
-        false => (ConfChangeResult::NotAMember, id),
+    if state.membership.members.contains_key(&id) {
+        obstacle.unwrap_or((ConfChangeResult::Cancelled, id))
+    } else {
+        (ConfChangeResult::NotAMember, id)
     }
 }
 
-/// What an applied `Remove` or `Move` means for its caller. `marked` is what it has done to the membership.
+/// What an applied `Remove` or `Move` means for its caller. `marked` is the member that the command has marked as leaving.
 pub(super) fn decided(
     state: &RaftState,
     command: &Command,

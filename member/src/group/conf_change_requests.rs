@@ -1,5 +1,5 @@
 //! The calls of `remove`, `cancel_removal` and `move_member` at this member. Each repeats its request until the leader's
-//! [verdict](crate::wire::verdict) is final, or its time is over.
+//! [result](crate::wire::conf_change_result) is final, or its time is over.
 
 use std::mem;
 use std::sync::mpsc::{Receiver, channel};
@@ -22,23 +22,37 @@ pub(crate) const MAJORITY_WAIT_TICKS: usize = 5 * ELECTION_TICKS;
 #[derive(Clone, PartialEq)]
 pub(crate) enum ConfChangeRequest {
     Remove,
-    /// Leaves another member alone that has taken over the URL.
+    /// Removes the member only if it has this id, and so spares another member that has taken over the URL.
     RemoveId(u64),
     Cancel,
-    /// Has the new URL.
+    /// Gives the member this new URL.
     Move(String),
 }
 
 enum Stage {
-    /// A request is to be sent now.
+    /// A request must be proposed now.
     Due,
+    /// A request is proposed. Its result arrives when the request is applied, or fails.
     Requested(Receiver<Result<Decided, Error>>),
-    Removing(u64, Option<u64>),
+    /// The leader is removing the member `id`. With a term, the removal is committed in that term or never.
+    Removing { id: u64, term: Option<u64> },
+    /// The last request had no effect, and the call waits for a retry.
     Paused,
 }
 
-struct OrderCall {
-    order: ConfChangeRequest,
+impl Stage {
+    const fn may_follow(&self, former: &Self) -> bool {
+        matches!(
+            (former, self),
+            (Self::Due, Self::Requested(_) | Self::Paused)
+                | (Self::Requested(_), Self::Removing { .. } | Self::Paused)
+                | (Self::Removing { .. } | Self::Paused, Self::Due)
+        )
+    }
+}
+
+struct ConfChangeCall {
+    request: ConfChangeRequest,
     url: String,
     reply: Reply<()>,
     stage: Stage,
@@ -46,12 +60,12 @@ struct OrderCall {
     deadline: Duration,
     /// Why the requests so far had no effect. `None` before the first one.
     obstacle: Option<Refusal>,
-    /// The tick of the first verdict that the remaining voters are no majority.
+    /// The tick of the first result which says that the remaining voters are no majority.
     lacks_majority_since: Option<u64>,
 }
 
 #[derive(Default)]
-pub(super) struct ConfChangeRequests(Vec<OrderCall>);
+pub(super) struct ConfChangeRequests(Vec<ConfChangeCall>);
 
 impl ConfChangeRequests {
     pub(super) const fn is_empty(&self) -> bool {
@@ -60,13 +74,13 @@ impl ConfChangeRequests {
 
     pub(super) fn add(
         &mut self,
-        order: ConfChangeRequest,
+        request: ConfChangeRequest,
         url: String,
         reply: Reply<()>,
         deadline: Duration,
     ) {
-        self.0.push(OrderCall {
-            order,
+        self.0.push(ConfChangeCall {
+            request,
             url,
             reply,
             stage: Stage::Due,
@@ -76,21 +90,22 @@ impl ConfChangeRequests {
         });
     }
 
-    /// The leader may decide otherwise now.
+    /// Repeats the paused requests, because the leader may decide otherwise now.
     pub(super) fn retry(&mut self) {
         for call in self.0.iter_mut().filter(|call| matches!(call.stage, Stage::Paused)) {
-            call.stage = Stage::Due;
+            call.enter(Stage::Due);
         }
     }
 
-    /// This member was removed, and will not apply the entries that say so.
-    pub(super) fn answer_own(&mut self, url: &str) {
-        for call in self.0.extract_if(.., |call| call.order == ConfChangeRequest::Remove && call.url == url) {
+    /// Answers the calls that remove this member. It was removed, and will not apply the entries that say so.
+    pub(super) fn answer_own_removal(&mut self, url: &str) {
+        for call in self.0.extract_if(.., |call| call.request == ConfChangeRequest::Remove && call.url == url)
+        {
             call.reply.send(Ok(()));
         }
     }
 
-    /// Answers the calls that are over, and passes the requests that are due to `propose`, with the term of a fenced one.
+    /// Answers the calls that are over, and passes the requests that are due to `propose`, each with its term if it is fenced.
     pub(super) fn advance<A>(
         &mut self,
         state: &RaftState,
@@ -106,70 +121,80 @@ impl ConfChangeRequests {
     }
 }
 
-impl OrderCall {
+impl ConfChangeCall {
+    fn enter(&mut self, next: Stage) {
+        assert!(next.may_follow(&self.stage), "a request to change the membership skips a stage");
+        self.stage = next;
+    }
+
+    /// Waits for the next retry. The caller gets the obstacle if the deadline comes first.
+    fn pause(&mut self, obstacle: Refusal) {
+        self.obstacle = Some(obstacle);
+        self.enter(Stage::Paused);
+    }
+
+    /// Returns the answer for the caller once the call is over.
     fn advance<A>(
         &mut self,
         state: &RaftState,
         is_stopping: bool,
         propose: &mut impl FnMut(Command, Option<u64>, Caller<A>),
     ) -> Option<Result<(), Error>> {
+        let is_expired = state.now.elapsed >= self.deadline;
         if let Stage::Requested(decided) = &self.stage {
-            self.stage = match decided.try_recv().ok()? {
+            match decided.try_recv().ok()? {
                 Ok(Decided::Done) => return Some(Ok(())),
-                Ok(Decided::Removing(id, term)) => Stage::Removing(id, term),
-                Ok(Decided::NotYet(Refusal::NoMajorityWithout)) if self.has_waited_for_majority(state) => {
-                    return Some(Err(Refusal::NoMajorityWithout.into()));
-                }
+                Ok(Decided::Removing(id, term)) => self.enter(Stage::Removing { id, term }),
                 Ok(Decided::NotYet(obstacle)) => {
-                    self.obstacle = Some(obstacle);
-                    Stage::Paused
+                    if obstacle == Refusal::NoMajorityWithout && self.has_waited_for_majority(state) {
+                        return Some(Err(obstacle.into()));
+                    }
+                    self.pause(obstacle);
                 }
-                Err(Error::Refused(Refusal::Deposed)) => {
-                    self.obstacle = Some(Refusal::Changing);
-                    Stage::Paused
-                }
+                Err(Error::Refused(Refusal::Deposed)) => self.pause(Refusal::Changing),
                 Err(error) => return Some(Err(error)),
-            };
+            }
         }
-        if let Stage::Removing(id, term) = self.stage {
+        if let Stage::Removing { id, term } = self.stage {
             if !state.membership.members.contains_key(&id) {
                 return Some(Ok(()));
             }
             if term.is_none_or(|term| term == state.applied.term) {
-                return (state.now.elapsed >= self.deadline).then_some(Err(Error::Unknown));
+                return is_expired.then_some(Err(Error::Unknown));
             }
+            // The term has ended without the removal, so the next leader must decide again.
             self.obstacle = Some(Refusal::Changing);
-            self.stage = Stage::Due;
+            self.enter(Stage::Due);
         }
-        if let Some(obstacle) = self.obstacle.take_if(|_| state.now.elapsed >= self.deadline || is_stopping) {
+        if (is_expired || is_stopping)
+            && let Some(obstacle) = self.obstacle.take()
+        {
             return Some(Err(obstacle.into()));
         }
         if matches!(self.stage, Stage::Due) {
-            self.stage = match self.request(state) {
-                Ok((request, term)) => {
+            match self.command(state) {
+                Ok((command, term)) => {
                     let (sender, decided) = channel();
-                    propose(request, term, Caller::ConfChange(sender));
-                    Stage::Requested(decided)
+                    propose(command, term, Caller::ConfChange(sender));
+                    self.enter(Stage::Requested(decided));
                 }
-                Err(Refusal::NoLeader) => {
-                    self.obstacle = Some(Refusal::NoLeader);
-                    Stage::Paused
-                }
+                Err(Refusal::NoLeader) => self.pause(Refusal::NoLeader),
                 Err(refusal) => return Some(Err(refusal.into())),
-            };
+            }
         }
         None
     }
 
-    /// The first call begins the wait.
+    /// True once the remaining voters have lacked a majority for too long. The first call of this method begins that wait.
     fn has_waited_for_majority(&mut self, state: &RaftState) -> bool {
         let waited = state.ticks - *self.lacks_majority_since.get_or_insert(state.ticks);
         waited >= state.ticks_in(MAJORITY_WAIT).max(MAJORITY_WAIT_TICKS) as u64
     }
 
-    fn request(&self, state: &RaftState) -> Result<(Command, Option<u64>), Refusal> {
+    /// Returns the command to propose, with its term if it is fenced.
+    fn command(&self, state: &RaftState) -> Result<(Command, Option<u64>), Refusal> {
         let id = state.membership.id_at(&self.url).ok_or(Refusal::NotAMember);
-        match &self.order {
+        match &self.request {
             ConfChangeRequest::RemoveId(wanted) if id != Ok(*wanted) => Err(Refusal::NotAMember),
             ConfChangeRequest::Remove | ConfChangeRequest::RemoveId(_) => {
                 Ok((ConfChangeResult::request_to_remove(&self.url), None))

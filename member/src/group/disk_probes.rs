@@ -2,9 +2,13 @@
 
 use std::time::Duration;
 
-/// An idle member probes its disk so often, in ticks and at least in time. The disk counts as hanging after nearly as long.
-const INTERVAL: (u32, Duration) = (4, Duration::from_millis(400));
-const TIMEOUT: (u32, Duration) = (3, Duration::from_millis(300));
+/// An idle member probes its disk at the longer of these two intervals.
+const INTERVAL_TICKS: u32 = 4;
+const INTERVAL_MIN: Duration = Duration::from_millis(400);
+
+/// The disk counts as hanging when a probe has taken the longer of these two times.
+const TIMEOUT_TICKS: u32 = 3;
+const TIMEOUT_MIN: Duration = Duration::from_millis(300);
 
 pub(super) struct DiskProbes {
     interval: Duration,
@@ -19,11 +23,10 @@ pub(super) struct DiskProbes {
 
 impl DiskProbes {
     pub(super) fn new(tick: Duration) -> Self {
-        let [interval, timeout] = [INTERVAL, TIMEOUT].map(|(ticks, least)| least.max(tick * ticks));
-        // Ticks are not exact.
         Self {
-            interval: interval - tick / 2,
-            timeout,
+            // Ticks are not exact, so a probe may begin half a tick early.
+            interval: INTERVAL_MIN.max(tick * INTERVAL_TICKS) - tick / 2,
+            timeout: TIMEOUT_MIN.max(tick * TIMEOUT_TICKS),
             written: 0,
             used_at: Duration::ZERO,
             is_probing: false,
@@ -36,7 +39,8 @@ impl DiskProbes {
         if self.is_probing {
             return false;
         }
-        if std::mem::replace(&mut self.written, written) != written {
+        if written != self.written {
+            self.written = written;
             self.used_at = now;
             self.has_failed = false;
         }

@@ -9,18 +9,18 @@ use crate::Failure;
 use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
 use crate::wire::health::{CAN_LOSE_VOTER, Health};
 
-/// A voter counts toward a majority if its disk has the entries that were committed so many ticks ago.
+/// A voter counts toward a majority if its disk has the entries that were committed this many ticks ago.
 const PERSISTED_TICKS: usize = 5;
 
 pub(super) struct HealthTracker {
     disk: DiskProbes,
     has_tls: bool,
-    /// At the last tick this member had connections with too few voters to elect a leader without any one of them.
-    /// It is set before the first tick too.
+    /// True if, at the last tick, this member was connected to too few voters to elect a leader after the loss of any one of
+    /// them. The flag is also true before the first tick.
     is_isolated: bool,
-    /// Before this tick, all that the node knows and all that waits in its inbox may be from before a pause of its thread.
+    /// Before this tick, the node's knowledge and the contents of its inbox may date from before a pause of its thread.
     stale_until: u64,
-    /// What this member tells others. Each review sets it, and a pause or a proposed membership change clears it.
+    /// What this member reports. Each review sets the flag, and a pause or a proposed membership change clears it.
     can_lose_voter: bool,
 }
 
@@ -35,22 +35,20 @@ impl HealthTracker {
         }
     }
 
-    /// Returns true if a probe of the disk must begin.
-    pub(super) fn tick(
-        &mut self,
-        state: &RaftState,
-        written: u64,
-        is_connected: impl Fn(u64) -> bool,
-    ) -> bool {
+    /// For a node with its own disk, whose log has `written` bytes so far. Returns true if a probe of the disk must begin.
+    pub(super) fn tick_disk(&mut self, state: &RaftState, written: u64) -> bool {
         let must_probe = self.disk.tick(state.now.elapsed, written);
         if self.disk.hangs(state.now.elapsed) {
             state.warn(Warning::DiskHangs, || "the disk hangs: check it".to_owned());
         }
-        // Followers exchange no messages until an election, so only the transport knows whether they could.
+        must_probe
+    }
+
+    /// Followers exchange no messages until an election, so only the transport knows whether they could elect a leader.
+    pub(super) fn check_connections(&mut self, state: &RaftState, is_connected: impl Fn(u64) -> bool) {
         let voters = || state.membership.voters();
         let connected = voters().filter(|id| *id == state.id() || is_connected(*id)).count();
         self.is_isolated = connected <= voters().count() / 2 + 1;
-        must_probe
     }
 
     pub(super) fn note_probe(&mut self, state: &RaftState, outcome: io::Result<()>) {
@@ -93,15 +91,17 @@ impl HealthTracker {
         self.can_lose_voter
     }
 
-    /// The leader decides, and its heartbeats tell the others.
+    /// Updates `can_lose_voter`. The leader decides, and the followers take the result from its heartbeats.
     pub(super) fn review(&mut self, state: &RaftState, own: Health) {
-        let (raft, voters) = (&state.raft.raft, state.membership.voters().count());
+        let raft = &state.raft.raft;
+        let voters = state.membership.voters().count();
         let can_lose_voter = if state.is_leader() {
             let healthy = state.membership.voters().filter(|id| is_healthy(state, own, *id)).count();
-            // If most disks hang, nothing is committed that they could lack.
-            let (then, committed) = (state.indexes_ago(PERSISTED_TICKS), raft.raft_log.committed);
+            // If most disks hang, nothing is committed that they could lack, so they would count as healthy.
+            let then = state.indexes_ago(PERSISTED_TICKS);
+            let committed = raft.raft_log.committed;
             let is_stuck = then.committed == committed && then.last > committed;
-            // The answer for the members after a change may be another.
+            // A pending membership change may change the result.
             healthy > voters / 2 + 1 && !is_stuck && !raft.has_pending_conf()
         } else {
             state.leader_says(CAN_LOSE_VOTER)
@@ -120,29 +120,29 @@ pub(super) fn has_quorum_without(state: &RaftState, own: Health, id: u64) -> boo
 
 /// True if a member runs, is going to stay, and persists new entries.
 fn persists(state: &RaftState, own: Health, id: u64) -> bool {
-    let (health, persisted) = match id == state.id() {
-        true => (own, state.raft.raft.raft_log.persisted),
-        false => (state.peers.health(id), state.matched(id)),
-    };
+    let is_own = id == state.id();
+    let health = if is_own { own } else { state.peers.health(id) };
+    let persisted = if is_own { state.raft.raft.raft_log.persisted } else { state.matched(id) };
     state.stays(id, health) && persisted >= state.indexes_ago(PERSISTED_TICKS).committed
 }
 
+/// True if a member persists new entries, its state machine keeps up, and it could take part in an election.
 fn is_healthy(state: &RaftState, own: Health, id: u64) -> bool {
     let index = state.indexes_ago(ELECTION_TICKS).committed;
-    let (is_isolated, keeps_up) = match id == state.id() {
-        true => (own.is_isolated, !own.is_behind && own.applied >= index),
-        false => (state.peers.health(id).is_isolated, state.has_applied(id, index)),
-    };
+    let is_own = id == state.id();
+    let is_isolated = if is_own { own.is_isolated } else { state.peers.health(id).is_isolated };
+    let keeps_up = if is_own { !own.is_behind && own.applied >= index } else { state.has_applied(id, index) };
     persists(state, own, id) && keeps_up && !(is_isolated && state.membership.is_voter(id))
 }
 
-/// True if a follower hears its leader, or a leader a majority.
+/// True if a follower hears its leader, or a leader hears a majority.
 pub(super) fn has_leader(state: &RaftState) -> bool {
-    let (voters, is_reachable) =
-        (|| state.membership.voters(), |id: &u64| state.peers.was_heard_within(*id, RECENT_TICKS));
-    match state.is_leader() {
-        true => voters().filter(is_reachable).count() > voters().count() / 2,
-        false => is_reachable(&state.raft.raft.leader_id),
+    let is_reachable = |id: &u64| state.peers.was_heard_within(*id, RECENT_TICKS);
+    if state.is_leader() {
+        let voters = || state.membership.voters();
+        voters().filter(is_reachable).count() > voters().count() / 2
+    } else {
+        is_reachable(&state.raft.raft.leader_id)
     }
 }
 
@@ -152,7 +152,8 @@ mod tests {
 
     #[test]
     fn a_voter_can_be_lost_while_all_three_are_healthy_and_the_leader_was_not_paused() {
-        let (mut state, good) = (RaftState::leader(), Health::good());
+        let mut state = RaftState::leader();
+        let good = Health::good();
         let mut health_tracker = HealthTracker::new(state.tick, false);
         assert!(
             health_tracker.health(&state, false, false).is_isolated,

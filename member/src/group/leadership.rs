@@ -12,46 +12,52 @@ use crate::rules::Rule;
 use crate::wire::health::{CHECKS_TRANSFERS, Health, NAMES_SUCCESSORS};
 use crate::{Error, Refusal};
 
-/// A leader transfers its leadership when another voter has been ahead for so long.
+/// A stalled leader transfers its leadership when another voter has been ahead of it for this time.
 const WAIT: Duration = Duration::from_secs(1);
 
-/// That wait doubles so often, so that members that are slow by turns do not pass the leadership around.
+/// How many times further transfers double that wait. The backoff keeps members that are slow in turn from passing the
+/// leadership around.
 const DOUBLINGS_MAX: u32 = 5;
 
-/// The wait is short again when the state machine has kept up for so long.
+/// The backoff resets when this member has not stalled for this time.
 const CALM_TIME: Duration = Duration::from_secs(60);
 
-/// A snapshot hangs if it has not grown for so long. That doubles with each transfer that it causes, because a large state may
-/// take long before its first byte, at every member.
+/// A snapshot hangs if it has not grown for this time. The time doubles with each transfer that a hang causes, because a large
+/// state may take long before its first byte, at every member.
 pub(super) const HANG_TIME: Duration = Duration::from_secs(10);
 
-/// A report of a follower has at least the entries that were committed so many ticks ago, if its state machine keeps up.
+/// A report of a follower has at least the entries that were committed this many ticks ago, if its state machine keeps up.
 const REPORT_TICKS: usize = 3;
 
 /// A call of `Member::transfer_leadership`.
 struct TransferCall {
     to: u64,
-    /// The tick at which it was called.
+    /// The tick at which the call arrived.
     tick: u64,
     deadline: Duration,
-    /// A leader has begun the transfer, or may have.
+    /// True if a leader has begun the transfer, or may have.
     has_begun: bool,
     reply: Reply<()>,
+}
+
+/// A transfer that begins when its target responds to a heartbeat, so that no write waits for a voter that has just died.
+struct RequestedTransfer {
+    to: u64,
+    /// The tick of the last request.
+    tick: u64,
 }
 
 #[derive(Default)]
 pub(super) struct Transfers {
     calls: Vec<TransferCall>,
-    /// The voter that a caller wants as the leader, and the tick of that request. The transfer begins when the voter responds to a
-    /// heartbeat, so that no write waits for a voter that has just died.
-    requested: Option<(u64, u64)>,
-    /// What this leader's heartbeats say since the last review: see [`NAMES_SUCCESSORS`].
+    requested: Option<RequestedTransfer>,
+    /// The successors that this leader's heartbeats name since the last review: see [`NAMES_SUCCESSORS`].
     successors: u64,
-    /// For how many ticks in a row each voter has kept up while this leader has not. A transfer empties it.
+    /// For how many ticks in a row each voter has kept up while this leader has not. A transfer clears the counts.
     ahead_ticks: BTreeMap<u64, usize>,
-    /// The transfers that this member has begun because it was stalled, and for how many ticks it has kept up since. The first
-    /// returns to 0 after `CALM_TIME`.
+    /// The transfers that this member has begun because it was stalled. The count returns to 0 after `CALM_TIME`.
     recent: u32,
+    /// The ticks since this member was last stalled.
     calm_ticks: usize,
     /// The transfers since the start that a hanging snapshot or disk read has caused.
     hangs: u32,
@@ -62,12 +68,15 @@ impl Transfers {
         self.successors
     }
 
-    /// A bit for each voter, in the order of their ids. It is set for a leader that is heard, and for those that could succeed it.
+    /// A bit for each voter, in the order of their ids. The bit is set for a leader that is heard, and for its
+    /// possible successors.
     pub(super) fn ready_voters(&self, state: &RaftState) -> u64 {
         let leader = state.raft.raft.leader_id;
         let named = if state.is_leader() { self.successors } else { state.peers.contact(leader).successors };
-        let at = state.membership.voters().position(|id| id == leader);
-        at.filter(|_| state.peers.has_reported(leader)).map_or(0, |at| named | 1 << at)
+        match state.membership.voters().position(|id| id == leader) {
+            Some(at) if state.peers.has_reported(leader) => named | 1 << at,
+            _ => 0,
+        }
     }
 
     /// The leader has changed.
@@ -95,7 +104,7 @@ impl Transfers {
                 continue;
             }
             if call.deadline <= state.now.elapsed {
-                self.requested.take_if(|(requested, _)| *requested == call.to);
+                self.requested.take_if(|requested| requested.to == call.to);
                 let error = if call.has_begun { Error::Unknown } else { obstacle(state, call.to).into() };
                 call.reply.send(Err(error));
                 continue;
@@ -103,7 +112,8 @@ impl Transfers {
             if state.is_leader() {
                 actions.extend(self.request(state, call.to));
             } else if state.ticks > call.tick && would_transfer(state, call.to) {
-                // By now a heartbeat says whether the voter was alive at the time of the call. A leader of 0.2 would not check that.
+                // By now a heartbeat says whether the voter was alive at the time of the call. A leader of 0.2
+                // would not check that.
                 call.has_begun = true;
                 actions.push(Action::Transfer(call.to));
             }
@@ -112,21 +122,26 @@ impl Transfers {
         actions
     }
 
-    /// At the leader. Writes wait for a transfer, so it begins none that would take long.
+    /// At the leader, requests a transfer. Writes wait during a transfer, so the leader ignores a request that would take long.
     pub(super) fn request(&mut self, state: &RaftState, to: u64) -> Option<Action> {
         if !state.is_leader() || !can_lead(state, to) || state.raft.raft.lead_transferee.is_some() {
             return None;
         }
-        let former = self.requested.replace((to, state.ticks));
-        former.is_none_or(|(_, tick)| tick < state.ticks).then_some(Action::Ping)
+        let former = self.requested.replace(RequestedTransfer { to, tick: state.ticks });
+        former.is_none_or(|former| former.tick < state.ticks).then_some(Action::Ping)
     }
 
-    /// This member has responded to a heartbeat.
+    /// The member `from` has responded to a heartbeat. Begins the transfer to that member, if one was requested recently.
     pub(super) fn note_response(&mut self, state: &RaftState, from: u64) -> Option<Action> {
-        let (_, tick) = self.requested.take_if(|(to, _)| *to == from)?;
-        let begins = state.ticks <= tick + RECENT_TICKS as u64 && state.is_leader() && can_lead(state, from);
-        self.calls.iter_mut().for_each(|call| call.has_begun |= begins && call.to == from);
-        begins.then_some(Action::Transfer(from))
+        let requested = self.requested.take_if(|requested| requested.to == from)?;
+        let is_recent = state.ticks <= requested.tick + RECENT_TICKS as u64;
+        if !is_recent || !state.is_leader() || !can_lead(state, from) {
+            return None;
+        }
+        for call in self.calls.iter_mut().filter(|call| call.to == from) {
+            call.has_begun = true;
+        }
+        Some(Action::Transfer(from))
     }
 
     /// Updates the successors for the next heartbeats. Returns true if a transfer goes to a voter that has died since it began.
@@ -136,8 +151,8 @@ impl Transfers {
         state.raft.raft.lead_transferee.is_some_and(|id| !state.peers.has_reported(id))
     }
 
-    /// A leader whose state machine hangs would soon accept no writes, or let no member catch up, although the others could.
-    /// `hang_ticks` is for how long a follower has waited for it.
+    /// Transfers the leadership away from a stalled leader, which would soon accept no writes or let no member catch up, although
+    /// another voter could. `hang_ticks` is how long a follower has waited for a snapshot or for old entries.
     pub(super) fn tick(&mut self, state: &RaftState, own: Health, hang_ticks: u64) -> Option<Action> {
         let hangs = hang_ticks >> self.hangs.min(u64::BITS - 1) >= state.ticks_in(HANG_TIME) as u64;
         let is_stalled = hangs || own.is_behind || own.applied < state.indexes_ago(ELECTION_TICKS).committed;
@@ -150,10 +165,12 @@ impl Transfers {
         self.ahead_ticks = ahead.map(|id| (id, self.ahead_ticks.get(&id).unwrap_or(&0) + 1)).collect();
         let wait = state.ticks_in(WAIT) << self.recent.min(DOUBLINGS_MAX);
         let (&next, _) = self.ahead_ticks.iter().find(|(_, ticks)| **ticks >= wait)?;
-        let cause = match hangs {
-            true => "a follower needs a snapshot or old entries, and this member fails to provide them",
-            false if state.allowance.disk.is_some() => "the disk hangs, is too slow or is nearly full",
-            false => "the state machine hangs or is too slow",
+        let cause = if hangs {
+            "a follower needs a snapshot or old entries, and this member fails to provide them"
+        } else if state.limits.disk.is_some() {
+            "the disk hangs, is too slow or is nearly full"
+        } else {
+            "the state machine hangs or is too slow"
         };
         let url = state.membership.url_of(next);
         state.warn(Warning::Stalled, || format!("{cause}: transferring the leadership to {url}"));
@@ -164,7 +181,7 @@ impl Transfers {
     }
 }
 
-/// At the leader, a responsive voter: one whose state machine keeps up, and then one with the longest log.
+/// At the leader, the best responsive voter. A state machine that keeps up counts first, and then the length of the log.
 pub(super) fn successor(state: &RaftState) -> Option<u64> {
     let successors = state.membership.voters().filter(|id| state.is_leader() && is_successor(state, *id));
     successors.max_by_key(|id| (can_lead(state, *id), state.matched(*id)))
@@ -174,6 +191,7 @@ fn is_successor(state: &RaftState, id: u64) -> bool {
     id != state.id() && state.membership.is_voter(id) && state.stays(id, state.peers.health(id))
 }
 
+/// At the leader, true for another voter that responds, is going to stay, and whose state machine keeps up.
 pub(super) fn can_lead(state: &RaftState, id: u64) -> bool {
     is_successor(state, id) && state.has_applied(id, state.indexes_ago(REPORT_TICKS).committed)
 }
@@ -184,7 +202,8 @@ fn would_transfer(state: &RaftState, id: u64) -> bool {
         return can_lead(state, id);
     }
     let named = state.peers.contact(state.raft.raft.leader_id).successors;
-    let is_named = state.membership.voters().position(|it| it == id).is_some_and(|at| named >> at & 1 == 1);
+    let position = state.membership.voters().position(|voter| voter == id);
+    let is_named = position.is_some_and(|at| named >> at & 1 == 1);
     state.leader_says(CHECKS_TRANSFERS) && (is_named || !state.leader_says(NAMES_SUCCESSORS))
 }
 
@@ -218,7 +237,8 @@ mod tests {
 
     #[test]
     fn a_requested_transfer_begins_when_its_voter_responds_again() {
-        let (mut transfers, mut state) = (Transfers::default(), RaftState::leader());
+        let mut transfers = Transfers::default();
+        let mut state = RaftState::leader();
         let [heard, silent, unknown] =
             ["http://m2:1", "http://m3:1", "http://m4:1"].map(|url| call(&mut transfers, &state, url));
         state.hear(2, Health::good());
@@ -235,7 +255,8 @@ mod tests {
 
     #[test]
     fn a_stalled_leader_waits_twice_as_long_before_each_further_transfer() {
-        let (mut transfers, mut state) = (Transfers::default(), RaftState::leader());
+        let mut transfers = Transfers::default();
+        let mut state = RaftState::leader();
         let stalled = Health { is_behind: true, ..Health::good() };
         state.hear(2, stalled);
         state.hear(3, Health::good());

@@ -16,20 +16,21 @@ use crate::wal::manifest::Manifest;
 use crate::wal::record::{HardState, Record, StoredEntry};
 
 pub(crate) struct Log {
-    /// As in the last record that was returned, durable or not. Only the commit index may be later.
+    /// The hard state of the last record that `append` has returned, durable or not. Only the commit index may be later.
     hard_state: HardState,
     pub(crate) entries: Entries,
     /// The last checkpoint. Its index never decreases, and lies between the entry before the log's first and the commit index.
     snapshot: SnapshotMeta,
-    /// The size of its file. `None` if it has none, or if that was lost.
+    /// The size of the checkpoint's snapshot file. `None` if the checkpoint has no file, or the file was lost.
     file_bytes: Option<u64>,
     /// The members after the entry from which raft starts.
     initial_members: ConfState,
-    /// Entries from the disk, for each follower that needs them. They are empty while they are being read.
+    /// Entries from the disk, for each follower that needs them. A chunk is empty while it is being read.
     fetched: BTreeMap<u64, Vec<StoredEntry>>,
-    /// Since the node last looked, raft has asked for a snapshot, and no file named its receiver.
+    /// True if raft-rs has asked for a snapshot since the node last looked, and there was no file that lists the
+    /// receiver as a member.
     is_snapshot_wanted: Cell<bool>,
-    /// These members get no snapshot for now, because the last transfer has failed.
+    /// The members that get no snapshot for now, because their last transfer has failed or this shard has no permit.
     withheld: BTreeSet<u64>,
 }
 
@@ -47,7 +48,7 @@ impl Log {
         }
     }
 
-    /// Returns the record that makes the change durable.
+    /// Appends entries and updates the hard state in memory. Returns the record that makes the change durable.
     pub(super) fn append(&mut self, entries: &[Entry], state: Option<&eraftpb::HardState>) -> Record {
         let entries: Vec<_> = entries.iter().map(StoredEntry::from_raft).collect();
         for entry in &entries {
@@ -108,7 +109,7 @@ impl Log {
         self.hard_state
     }
 
-    /// Returns true if the last checkpoint had this file until now.
+    /// Forgets the snapshot file at this index. Returns true if the last checkpoint had that file until now.
     pub(super) fn lose_file(&mut self, index: u64) -> bool {
         index == self.snapshot.index
             && Rule::LostSnapshotIsReplaced.holds()
@@ -131,7 +132,7 @@ impl Log {
         self.fetched.get(&follower).is_some_and(|chunk| from_index(chunk, index).is_some())
     }
 
-    /// Drops the fetched entries of all other followers.
+    /// Keeps the fetched chunks of these followers and the chunks that are being read, and drops all others.
     pub(super) fn keep_fetched(&mut self, followers: &[u64]) {
         self.fetched.retain(|id, chunk| chunk.is_empty() || followers.contains(id));
     }
@@ -141,7 +142,8 @@ impl Log {
         self.fetched.insert(follower, Vec::new()).is_none()
     }
 
-    /// Returns true if any of the entries can be sent. Those that were not committed may have been replaced since they were read.
+    /// Keeps the committed entries of a chunk: the others may have been replaced since they were read. Returns
+    /// true if any are left.
     pub(super) fn finish_fetch(&mut self, follower: u64, mut entries: Vec<StoredEntry>) -> bool {
         let is_committed = |entry: &&StoredEntry| {
             self.entries.term(entry.index).is_none_or(|term| term == entry.term)
@@ -149,7 +151,11 @@ impl Log {
         };
         entries.truncate(entries.iter().take_while(is_committed).count());
         self.fetched.remove(&follower);
-        !entries.is_empty() && self.fetched.insert(follower, entries).is_none()
+        if entries.is_empty() {
+            return false;
+        }
+        self.fetched.insert(follower, entries);
+        true
     }
 }
 
@@ -162,12 +168,16 @@ fn from_index(chunk: &[StoredEntry], index: u64) -> Option<&[StoredEntry]> {
 /// Converts the first entry, and as many more as fit into `bytes`.
 fn take_within<'a>(entries: impl Iterator<Item = &'a StoredEntry>, bytes: u64) -> Vec<Entry> {
     let mut total = 0;
-    let fits = |entry: &&StoredEntry| {
+    let mut taken = Vec::new();
+    for entry in entries {
         let is_first = total == 0;
         total += entry.bytes();
-        is_first || total <= bytes
-    };
-    entries.take_while(fits).map(StoredEntry::to_raft).collect()
+        if !is_first && total > bytes {
+            break;
+        }
+        taken.push(entry.to_raft());
+    }
+    taken
 }
 
 impl Storage for Log {
@@ -187,7 +197,8 @@ impl Storage for Log {
         max_size: impl Into<Option<u64>>,
         context: GetEntriesContext,
     ) -> raft::Result<Vec<Entry>> {
-        let (count, bytes) = (high.saturating_sub(low) as usize, max_size.into().unwrap_or(u64::MAX));
+        let count = high.saturating_sub(low) as usize;
+        let bytes = max_size.into().unwrap_or(u64::MAX);
         if low < self.entries.first() {
             Err(StorageError::Compacted.into())
         } else if high > self.entries.last() + 1 {
@@ -197,7 +208,8 @@ impl Storage for Log {
         } else {
             assert!(context.can_async(), "entry {low} is not applied, and not in memory");
             let chunk = self.fetched.values().find_map(|chunk| from_index(chunk, low));
-            Ok(take_within(chunk.ok_or(StorageError::LogTemporarilyUnavailable)?.iter().take(count), bytes))
+            let chunk = chunk.ok_or(StorageError::LogTemporarilyUnavailable)?;
+            Ok(take_within(chunk.iter().take(count), bytes))
         }
     }
 
@@ -215,7 +227,8 @@ impl Storage for Log {
         Ok(self.entries.last())
     }
 
-    /// A member ignores a snapshot that does not name it. raft-rs asks again, when the node has taken a newer one.
+    /// A member ignores a snapshot whose membership lacks it. In that case the node takes a newer snapshot, and
+    /// raft-rs asks again.
     fn snapshot(&self, _: u64, to: u64) -> raft::Result<eraftpb::Snapshot> {
         let SnapshotMeta { index, term, membership } = &self.snapshot;
         if self.withheld.contains(&to) {

@@ -1,9 +1,10 @@
-//! One Raft group, without I/O: the network and the log are traits, the state machine is a queue, and time is an argument.
+//! One Raft group, without I/O: all outputs go to a [`Driver`](ports::Driver), and time is an argument.
 //!
-//! `node` and `rounds` do the wiring. Each other part owns its state, reads the [`RaftState`](raft_state::RaftState), and returns decisions.
+//! `node` does the wiring. Each other part owns its state, reads the [`RaftState`](raft_state::RaftState), and returns decisions.
 
 mod backups;
 pub(crate) mod batch_outcome;
+pub(crate) mod blocking_driver;
 mod catch_up;
 mod changes;
 mod checkpoints;
@@ -23,11 +24,11 @@ pub(crate) mod raft_state;
 pub(crate) mod read_rounds;
 pub(crate) mod reads;
 pub(crate) mod resource_limits;
-mod rounds;
 pub(crate) mod shared_reads;
 pub(crate) mod status;
 mod stop;
 pub(crate) mod time;
+mod timeouts;
 mod validate;
 pub(crate) mod view;
 pub(crate) mod waits;

@@ -1,7 +1,7 @@
 //! How a member gets another URL, and keeps its data and its vote.
 //!
-//! A `Move` gives it a second URL, and the others then dial both. So a mistyped URL harms no member, and the restart may follow at
-//! any time. Once another member has reached it at the new URL, it proposes its `Arrival`, which drops the old one.
+//! A `Move` gives the member a second URL, and the others then dial both. So a mistyped URL harms no member, and the restart may
+//! follow at any time. Once it has been reached at the new URL, the member proposes its `Arrival`, which drops the old URL.
 
 use std::time::Duration;
 
@@ -21,11 +21,12 @@ use crate::{Failure, Refusal, url};
 /// A member that is not reached at its new URL warns after this time.
 const REACH_TIME: Duration = Duration::from_secs(5);
 
-/// Returns the command for a call, and the term whose leader is known to read it. A leader of an earlier release would refuse the
-/// whole batch, and all writes of this member after it.
+/// Returns the command for a call, and the term whose leader is known to understand the command. A leader of an earlier release
+/// would refuse the whole batch, and all later writes of this member.
 pub(super) fn request(state: &RaftState, id: u64, url: &str) -> Result<(Command, u64), Refusal> {
     state.membership.check_move(id, url)?;
-    let (leader, term) = (state.raft.raft.leader_id, state.raft.raft.term);
+    let leader = state.raft.raft.leader_id;
+    let term = state.raft.raft.term;
     if !state.is_leader()
         && (state.peers.contact(leader).leader_term != term || !state.peers.has_reported(leader))
     {
@@ -37,7 +38,8 @@ pub(super) fn request(state: &RaftState, id: u64, url: &str) -> Result<(Command,
     Ok((Command { client: id, ..Command::new(Kind::Move, url.to_owned()) }, term))
 }
 
-/// At the leader, the verdict that replaces a move, with the member that it is about. `own` is the leader's health.
+/// At the leader, the result that replaces a `Move` which cannot go ahead, and the member that is the reason.
+/// `own` is the leader's health.
 ///
 /// A member that this leader has never heard does not count, because the member to move may be down.
 pub(super) fn obstacle(state: &RaftState, own: Health, request: &Command) -> Option<(ConfChangeResult, u64)> {
@@ -50,7 +52,7 @@ pub(super) fn obstacle(state: &RaftState, own: Health, request: &Command) -> Opt
         let health = match reporting {
             _ if id == state.id() => own,
             Reporting::Unknown if silent_ticks <= RECENT_TICKS => return Some((ConfChangeResult::Later, 0)),
-            // In protocol 1 a member may be down that is the reason for that protocol.
+            // In protocol 1 the member that is down may be the old release that keeps the cluster at that protocol.
             Reporting::Unknown if membership.protocol() >= PROTOCOL_OF_PACKS => return None,
             _ => peers.health(id),
         };
@@ -60,7 +62,7 @@ pub(super) fn obstacle(state: &RaftState, own: Health, request: &Command) -> Opt
         (url::is_secure(request.url()) && !health.has_tls && id != request.client)
             .then_some((ConfChangeResult::NoCertificate, id))
     };
-    membership.members.keys().copied().find_map(of_member).filter(|_| Rule::AllCanFollowMove.holds())
+    if Rule::AllCanFollowMove.holds() { membership.members.keys().copied().find_map(of_member) } else { None }
 }
 
 /// True from a member's start at a new URL until it has applied its `Arrival`.
@@ -68,7 +70,8 @@ pub(super) fn is_arriving(state: &RaftState, own: &Identity) -> bool {
     state.membership.members.get(&own.id).is_some_and(|member| member.url != own.url)
 }
 
-/// The cause, if a member whose move is pending lacks entries that it has acknowledged: another copy of its directory has run.
+/// Explains why a member lacks entries that it has acknowledged, if its URL change is pending: another copy of its
+/// directory has run.
 pub(super) fn outdated_copy(state: &RaftState, own: &Identity) -> Option<Failure> {
     let member = state.membership.members.get(&own.id)?;
     if member.url == own.url {
@@ -78,14 +81,14 @@ pub(super) fn outdated_copy(state: &RaftState, own: &Identity) -> Option<Failure
     Some(Failure::Damaged(cause.to_owned()))
 }
 
-/// Completes the move of this member.
+/// Completes the URL change of this member.
 #[derive(Default)]
 pub(super) struct Arrivals {
-    /// Set for good when another member has connected to this one's new URL. Connections in the other direction prove nothing.
+    /// True once another member has connected to this member's new URL. Connections in the other direction prove nothing.
     is_reached: bool,
-    /// For how many ticks it has heard a leader without that.
+    /// For how many ticks this member has heard a leader without being reached.
     unreached_ticks: usize,
-    /// When the last `Arrival` times out. There is no other before.
+    /// When the last `Arrival` times out. No other `Arrival` is proposed before this time.
     deadline: Duration,
 }
 
@@ -105,7 +108,7 @@ impl Arrivals {
         if member.arrived_at > own.moves && !member.has_url(&own.url) {
             return Err(Failure::Elsewhere(member.url.clone()));
         }
-        // While it catches up, it waits for the move that has given it its URL.
+        // A member that catches up waits until it has applied the `Move` that has given it its URL.
         let has_moved = member.url != own.url && (member.arrived_at..=member.moves).contains(&own.moves);
         if !has_moved || state.now.elapsed < self.deadline {
             return Ok(None);
@@ -120,7 +123,8 @@ impl Arrivals {
         }
         self.unreached_ticks += usize::from(health::has_leader(state));
         if self.unreached_ticks > state.ticks_in(REACH_TIME) {
-            let (new, old) = (&own.url, &member.url);
+            let new = &own.url;
+            let old = &member.url;
             let cure =
                 format!("check its certificate, the firewall and the pending move, or restart it at {old}");
             state.warn(Warning::NotReached, || {

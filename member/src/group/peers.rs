@@ -12,39 +12,47 @@ use crate::wire::batch::{BatchId, LEADER_IS_BEHIND};
 use crate::wire::health::{CAN_LOSE_VOTER, Health};
 use crate::wire::membership::Membership;
 
-/// The pause after a snapshot transfer has failed begins at two ticks, and doubles up to 2 to this power.
+/// The backoff after a failed snapshot transfer begins at two ticks, and doubles up to 2 to the power of this number.
 const PAUSE_DOUBLINGS_MAX: u32 = 5;
 
-/// It has an entry for each member, this one included.
 pub(super) struct Peers {
     own: u64,
+    /// A contact for each member, this member included.
     contacts: BTreeMap<u64, Contact>,
-    /// For each member, the last batch that this one has accepted, and the last that it has rejected for good. Both only increase.
-    batches: BTreeMap<u64, (BatchId, BatchId)>,
+    batches: BTreeMap<u64, LastBatches>,
 }
 
-/// It is reset when the leader changes, because followers do not hear from each other.
+/// The last batches that another member has forwarded to this one. Both ids only increase.
+#[derive(Default)]
+struct LastBatches {
+    accepted: BatchId,
+    /// The last batch that this member has rejected for good.
+    rejected: BatchId,
+}
+
+/// What this member has heard from a peer. A contact is reset when the leader changes, because followers do not hear each other.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Contact {
     was_heard: bool,
-    /// The ticks since its last message, or since the reset.
+    /// The ticks since the peer's last message, or since the reset.
     pub(super) silent_ticks: usize,
-    /// The ticks since its raft thread last sent a heartbeat, or a response to one. That is at least `silent_ticks`. It is `None`
-    /// before the first one, and after the member has refused a connection.
+    /// The ticks since the peer's raft thread last sent a heartbeat or a heartbeat response, which are at least `silent_ticks`.
+    /// `None` before the first such message, and after the peer has refused a connection.
     unreported_ticks: Option<usize>,
-    /// Its health and its clock, from the last such response.
+    /// The peer's health and clock, from its last heartbeat response.
     pub(super) reporting: Reporting,
     pub(super) clock: Reading,
-    /// The term and the flags of its last heartbeat, and the successors that this names.
+    /// The term, the flags and the named successors of the peer's last heartbeat.
     pub(super) leader_term: u64,
     pub(super) leader_flags: u64,
     pub(super) successors: u64,
-    /// This leader has admitted the member, and has not allowed its URL again.
+    /// True if this leader has admitted the peer, and has not allowed its URL again.
     pub(super) is_new: bool,
-    /// The snapshot transfers that have failed in a row, up to `PAUSE_DOUBLINGS_MAX`, and the ticks until the next one.
+    /// The snapshot transfers that have failed in a row, up to `PAUSE_DOUBLINGS_MAX`.
     snapshot_failures: u32,
+    /// The ticks until the next snapshot transfer may begin.
     pub(super) snapshot_pause: usize,
-    /// The index after which an append probes its log, until it responds to that.
+    /// The index after which an append probes the peer's log, until the peer responds to that probe.
     probe: Option<u64>,
     /// The ticks until a probe may count as lost again.
     loss_pause: usize,
@@ -54,7 +62,7 @@ pub(super) struct Contact {
 pub(super) enum Reporting {
     #[default]
     Unknown,
-    /// Earlier releases report nothing.
+    /// The peer responds without its health, as earlier releases do.
     NotReported,
     Reported(Health),
 }
@@ -65,15 +73,19 @@ impl Peers {
         Self { own, contacts, batches: BTreeMap::new() }
     }
 
-    /// What a leader has said about the former voters no longer holds.
+    /// Adopts a new membership. What a leader has reported about the loss of one of the former voters no longer holds.
     pub(super) fn set_members(&mut self, membership: &Membership) {
         self.contacts = membership.members.keys().map(|id| (*id, self.contact(*id))).collect();
-        self.contacts.values_mut().for_each(|contact| contact.leader_flags &= !CAN_LOSE_VOTER);
+        for contact in self.contacts.values_mut() {
+            contact.leader_flags &= !CAN_LOSE_VOTER;
+        }
         self.batches.retain(|id, _| membership.members.contains_key(id));
     }
 
     pub(super) fn reset_contacts(&mut self) {
-        self.contacts.values_mut().for_each(|contact| *contact = Contact::default());
+        for contact in self.contacts.values_mut() {
+            *contact = Contact::default();
+        }
     }
 
     pub(super) fn tick(&mut self) {
@@ -93,7 +105,7 @@ impl Peers {
         self.contacts.get(&id).copied().unwrap_or_default()
     }
 
-    /// A member that has reported nothing has none of the flags.
+    /// The last health that a peer has reported. If it has reported none, no flag is set.
     pub(super) fn health(&self, id: u64) -> Health {
         if let Reporting::Reported(health) = self.contact(id).reporting { health } else { Health::default() }
     }
@@ -103,7 +115,8 @@ impl Peers {
         id != self.own && self.contact(id).silent_ticks > ELECTION_TICKS
     }
 
-    /// Unlike `!is_silent`, false if a new leader has not heard from the member yet.
+    /// True if a member was heard within an election timeout. Unlike `!is_silent`, this is false if
+    /// a new leader has not heard from the member yet.
     pub(super) fn responds(&self, id: u64) -> bool {
         self.was_heard_within(id, ELECTION_TICKS)
     }
@@ -113,12 +126,12 @@ impl Peers {
         id == self.own || was_heard && silent_ticks <= ticks
     }
 
-    /// The test for all that needs a member to be alive now: health, removals and leadership transfers.
+    /// True if a member's raft thread has just shown that it runs. Health, removals and leadership transfers all use this test.
     pub(super) fn has_reported(&self, id: u64) -> bool {
         id == self.own || self.contact(id).unreported_ticks.is_some_and(|ticks| ticks <= RECENT_TICKS)
     }
 
-    /// Returns true for a heartbeat, and for a response that the sender's raft thread has made.
+    /// Records a message. Returns true for a heartbeat, and for a heartbeat response that the sender's raft thread has made.
     pub(super) fn note_received(&mut self, message: &Message, now: Now) -> bool {
         let Some(contact) = self.contacts.get_mut(&message.from()) else { return false };
         contact.was_heard = true;
@@ -126,11 +139,13 @@ impl Peers {
         match message.r#type() {
             MessageType::MsgAppResp => {
                 let index = message.index();
-                contact
-                    .probe
-                    .take_if(|probe| if message.reject() { index == *probe } else { index > *probe });
-                // The probe was lost, or this is a late ack of an earlier append. There may be many of those.
-                if contact.loss_pause == 0 && contact.probe.take_if(|probe| index == *probe).is_some() {
+                let answers = |probe| if message.reject() { index == probe } else { index > probe };
+                if contact.probe.is_some_and(answers) {
+                    contact.probe = None;
+                } else if contact.probe == Some(index) && contact.loss_pause == 0 {
+                    // The probe was lost, or this is a late ack of an earlier append. There may be many late
+                    // acks, hence the pause.
+                    contact.probe = None;
                     contact.loss_pause = ELECTION_TICKS;
                 }
                 return false;
@@ -155,11 +170,15 @@ impl Peers {
 
     /// A member has refused a connection, so its process has probably exited.
     pub(super) fn note_refused(&mut self, id: u64) {
-        self.contacts.entry(id).and_modify(|contact| contact.unreported_ticks = None);
+        if let Some(contact) = self.contacts.get_mut(&id) {
+            contact.unreported_ticks = None;
+        }
     }
 
     pub(super) fn set_new(&mut self, id: u64, is_new: bool) {
-        self.contacts.entry(id).and_modify(|contact| contact.is_new = is_new);
+        if let Some(contact) = self.contacts.get_mut(&id) {
+            contact.is_new = is_new;
+        }
     }
 
     /// raft-rs would send the next snapshot at the next heartbeat, however often the transfer fails, so a failure begins a pause.
@@ -178,15 +197,15 @@ impl Peers {
     /// While raft-rs probes a log, it repeats the whole append at each heartbeat, which fills a slow link. So a probe has one
     /// entry, and its repetitions have none. If the probe was lost, the response to one of them lets the next probe through.
     pub(super) fn limit_probe(&mut self, append: &mut eraftpb::Message) {
-        if let Some(contact) =
-            self.contacts.get_mut(&append.to).filter(|_| Rule::SlowAppendIsNotResent.holds())
+        if let Some(contact) = self.contacts.get_mut(&append.to)
+            && Rule::SlowAppendIsNotResent.holds()
         {
             let is_repeated = contact.probe.replace(append.index) == Some(append.index);
             append.entries.truncate(if is_repeated { 0 } else { 1 });
         }
     }
 
-    /// The leader's response to a batch that it must not append: one that it has, or that it rejects for good.
+    /// The leader's response to a batch that it must not append: a batch that it has already, or that it rejects for good.
     pub(super) fn screen_batch(
         &mut self,
         from: u64,
@@ -195,7 +214,7 @@ impl Peers {
     ) -> Option<&'static str> {
         // Earlier releases would send a rejected batch again.
         let may_reject = is_behind && matches!(self.contact(from).reporting, Reporting::Reported(_));
-        let (accepted, rejected) = self.batches.entry(from).or_default();
+        let LastBatches { accepted, rejected } = self.batches.entry(from).or_default();
         if batch <= *accepted && Rule::BatchIsAcceptedOnce.holds() {
             return Some("");
         }
@@ -206,7 +225,7 @@ impl Peers {
     }
 
     pub(super) fn note_accepted(&mut self, from: u64, batch: BatchId) {
-        self.batches.entry(from).or_default().0 = batch;
+        self.batches.entry(from).or_default().accepted = batch;
     }
 }
 
@@ -240,7 +259,8 @@ mod tests {
     fn a_batch_is_accepted_once_and_a_rejected_one_never() {
         let mut state = RaftState::leader();
         state.hear(2, Health::good());
-        let (peers, batch) = (&mut state.peers, |number| BatchId { term: 2, start: 1, number });
+        let peers = &mut state.peers;
+        let batch = |number| BatchId { term: 2, start: 1, number };
         assert_eq!(peers.screen_batch(2, batch(1), false), None);
         peers.note_accepted(2, batch(1));
         assert_eq!(peers.screen_batch(2, batch(2), true), Some(LEADER_IS_BEHIND));

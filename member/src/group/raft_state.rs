@@ -26,8 +26,9 @@ use crate::{Config, Failure};
 pub(crate) struct StartLog {
     pub(crate) manifest: Manifest<MemberBase>,
     pub(crate) entries: Entries,
-    /// The last entry that the state machine has, and the members after it.
+    /// The last entry that the state machine has.
     pub(crate) applied: Position,
+    /// The members after that entry.
     pub(crate) membership: Membership,
 }
 
@@ -67,20 +68,21 @@ pub(super) struct RaftState {
     pub(super) raft: RawNode<Log>,
     /// The last entry in the applier's queue. It never decreases, and lies between `progress` and raft's commit index.
     pub(super) applied: Position,
-    /// The members after that entry. `peers` has the same ids. Each view shares them.
+    /// The members after that entry. `peers` has the same ids. Each view shares this value.
     pub(super) membership: Arc<Membership>,
     pub(super) peers: Peers,
     pub(super) progress: Arc<Progress>,
-    pub(super) allowance: ResourceLimits,
-    pub(super) warnings: Warnings,
+    pub(super) limits: ResourceLimits,
+    warnings: Warnings,
     /// The highest protocol that this member speaks. The cluster uses this or a lower one.
     pub(super) protocol: u32,
     /// When the current turn began.
     pub(super) now: Now,
-    /// The heartbeat interval, and the ticks since the start. Ticks that a pause has skipped do not count.
+    /// The heartbeat interval.
     pub(super) tick: Duration,
+    /// The ticks since the start. Ticks that a pause has skipped do not count.
     pub(super) ticks: u64,
-    /// The indexes at the ticks of the last election timeout, the latest first. It is never empty.
+    /// The indexes at the ticks of the last election timeout, the latest first. There is at least one.
     history: VecDeque<Indexes>,
 }
 
@@ -93,7 +95,8 @@ impl RaftState {
         now: Now,
     ) -> Result<Self, Failure> {
         let StartLog { manifest, entries, applied, membership } = log;
-        let (id, committed) = (manifest.base.identity.id, manifest.hard_state.commit);
+        let id = manifest.base.identity.id;
+        let committed = manifest.hard_state.commit;
         let settings = raft::Config {
             applied: applied.index,
             election_tick: ELECTION_TICKS,
@@ -114,7 +117,7 @@ impl RaftState {
             peers: Peers::new(id, &membership),
             membership: Arc::new(membership),
             progress,
-            allowance: ResourceLimits::whole(config.log_bytes, volume_bytes),
+            limits: ResourceLimits::whole(config.log_bytes, volume_bytes),
             warnings: Warnings::new(config.logger.clone()),
             protocol: config.protocol,
             now,
@@ -124,7 +127,7 @@ impl RaftState {
         })
     }
 
-    /// Ends a tick.
+    /// Adds the current indexes to the history, at the end of a tick.
     pub(super) fn record_indexes(&mut self) {
         let log = &self.raft.raft.raft_log;
         self.history.truncate(ELECTION_TICKS - 1);
@@ -143,18 +146,22 @@ impl RaftState {
         assert!(log.persisted <= log.last_index(), "a persisted entry is not in the log");
     }
 
-    /// At most an election timeout ago. At a tick, 1 is the tick before.
+    /// The indexes `ticks` ticks ago, and at most an election timeout ago. During a tick, 1 means the tick before.
     pub(super) fn indexes_ago(&self, ticks: usize) -> Indexes {
         self.history[ticks.min(self.history.len()) - 1]
     }
 
-    /// For waits that do not depend on the election timeout.
+    /// Converts a time to ticks, rounding up, for waits that do not depend on the election timeout.
     pub(super) const fn ticks_in(&self, time: Duration) -> usize {
         time.as_nanos().div_ceil(self.tick.as_nanos()) as usize
     }
 
     pub(super) fn warn(&self, warning: Warning, text: impl FnOnce() -> String) {
         self.warnings.log(warning, self.now.elapsed, text);
+    }
+
+    pub(super) const fn logger(&self) -> &slog::Logger {
+        self.warnings.logger()
     }
 
     pub(super) fn log(&self) -> &Log {
@@ -223,7 +230,7 @@ mod tests {
             Self::new(&config, log, Arc::default(), 0, Now::default()).expect("a valid log")
         }
 
-        /// The same member as the leader of term 2. It has heard no other yet.
+        /// The member of `follower` as the leader of term 2, before it has heard any other member.
         pub(in crate::group) fn leader() -> Self {
             let mut state = Self::follower();
             state.raft.raft.become_candidate();
@@ -241,7 +248,9 @@ mod tests {
                 &raftring::raft_rs::from_raft_rs(response).expect("a valid message"),
                 self.now,
             );
-            self.raft.raft.mut_prs().get_mut(id).into_iter().for_each(|progress| progress.matched = 1);
+            if let Some(progress) = self.raft.raft.mut_prs().get_mut(id) {
+                progress.matched = 1;
+            }
         }
 
         pub(in crate::group) fn pass(&mut self, ticks: usize) {
@@ -255,7 +264,7 @@ mod tests {
     }
 
     impl Health {
-        /// Of a member of this release that has applied entry 1.
+        /// The health of a member of this release that has applied entry 1.
         pub(in crate::group) fn good() -> Self {
             Self { applied: 1, protocol: PROTOCOL, reads_verdicts: true, ..Self::default() }
         }

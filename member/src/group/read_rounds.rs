@@ -20,10 +20,10 @@ use crate::wire::health::{HeartbeatMarks, ROUND_CONTEXT_BYTES};
 pub(crate) struct PublishedState {
     pub(crate) term: u64,
     pub(crate) committed: u64,
-    /// This member leads, does not stop, and has committed an entry of its term. Until then its commit index may lack
+    /// True if this member leads, is not stopping, and has committed an entry of its term. Until then its commit index may lack
     /// entries that an earlier leader has committed.
     pub(crate) may_confirm: bool,
-    /// For the followers whose raft thread gets the heartbeats of a round, as in earlier releases.
+    /// What the heartbeats of a round carry for followers whose raft thread gets them, as in earlier releases.
     pub(crate) marks: HeartbeatMarks,
     /// When the raft thread's turn began.
     pub(crate) time: Duration,
@@ -44,7 +44,7 @@ pub(super) struct ReadRounds {
 struct Begun {
     first: u64,
     last: u64,
-    /// The commit index at the start of the last round. It serves earlier rounds, too.
+    /// The commit index at the start of the last round. That index is also valid for the earlier rounds.
     index: u64,
 }
 
@@ -58,7 +58,7 @@ impl ReadRounds {
         self.tick
     }
 
-    /// Returns true if that ends the rounds under way.
+    /// Takes a new state. Returns true if the new state ends the rounds under way.
     pub(super) fn publish(&mut self, published: PublishedState) -> bool {
         assert!(published.term >= self.published.term, "the term has decreased");
         assert!(published.committed >= self.published.committed, "the commit index has decreased");
@@ -67,7 +67,7 @@ impl ReadRounds {
         has_ended && self.begun.take().is_some()
     }
 
-    /// Takes the voters in the order of their ids. Returns true if that ends the rounds under way.
+    /// Takes the voters in the order of their ids. Returns true if a change ends the rounds under way.
     pub(super) fn set_voters(&mut self, voters: impl Iterator<Item = u64> + Clone) -> bool {
         if voters.clone().eq(self.confirmed.keys().copied()) {
             return false;
@@ -76,7 +76,8 @@ impl ReadRounds {
         self.begun.take().is_some()
     }
 
-    /// Heartbeats of a leader whose raft thread hangs would prevent its replacement.
+    /// True if this member can confirm reads. A leader whose raft thread hangs must not, because its heartbeats would
+    /// prevent an election.
     pub(super) fn may_begin(&self, now: Duration) -> bool {
         let has_hung = self.is_older(ELECTION_TICKS, now) && Rule::HungLeaderBeginsNoRound.holds();
         self.published.may_confirm && self.confirmed.contains_key(&self.id) && !has_hung
@@ -84,7 +85,8 @@ impl ReadRounds {
 
     /// Returns the heartbeats of a round. Its number must be above that of all earlier ones.
     pub(super) fn begin(&mut self, number: u64, now: Duration) -> Vec<Message> {
-        assert!(self.may_begin(now) && self.begun.is_none_or(|begun| begun.last < number));
+        assert!(self.may_begin(now), "a round begins at a member that cannot confirm reads");
+        assert!(self.begun.is_none_or(|begun| begun.last < number), "round {number} follows a later round");
         let first = self.begun.map_or(number, |begun| begun.first);
         self.begun = Some(Begun { first, last: number, index: self.published.committed });
         self.confirmed.insert(self.id, number);
@@ -98,7 +100,7 @@ impl ReadRounds {
         self.confirmed.keys().filter(|id| **id != self.id).map(heartbeat).collect()
     }
 
-    /// The response to the heartbeat of a round. Without one, the raft thread must get the heartbeat.
+    /// The response to the heartbeat of a round. Returns `None` if the raft thread must get the heartbeat.
     pub(super) fn respond(&self, heartbeat: &raftpb::Message, number: u64) -> Option<Message> {
         let is_in_term = heartbeat.term() == self.published.term || !Rule::RoundNeedsSameTerm.holds();
         is_in_term.then(|| {
@@ -121,7 +123,7 @@ impl ReadRounds {
         let begun = self.begun?;
         let majority = self.confirmed.len() / 2 + usize::from(Rule::RoundNeedsMajority.holds());
         let has_majority =
-            |number: &u64| self.confirmed.values().filter(|it| *it >= number).count() >= majority;
+            |number: &u64| self.confirmed.values().filter(|last| *last >= number).count() >= majority;
         let number = self.confirmed.values().copied().filter(has_majority).max()?;
         (number >= begun.first).then_some((number, begun.index))
     }
@@ -133,7 +135,9 @@ impl ReadRounds {
     fn message(&self, kind: MessageType, to: u64, term: u64, number: u64) -> Message {
         let mut message = Message::default();
         message.set_msg_type(kind);
-        (message.from, message.to, message.term) = (self.id, to, term);
+        message.from = self.id;
+        message.to = to;
+        message.term = term;
         message.set_context(number.to_le_bytes().into_iter().collect());
         message
     }

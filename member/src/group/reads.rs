@@ -8,7 +8,7 @@ use crate::pending::Reply;
 use crate::rules::Rule;
 use crate::{Backup, Refusal};
 
-/// A request to raft-rs without an answer is repeated after this time, because it is dropped while there is no leader.
+/// A request to raft-rs without an answer is repeated after this time, because raft-rs drops requests while there is no leader.
 pub(super) const RETRY: Duration = Duration::from_millis(200);
 
 pub(crate) enum Reader<S> {
@@ -29,23 +29,23 @@ impl<S> Reader<S> {
 }
 
 pub(super) struct Reads<S> {
-    /// What the contexts of requests begin with. It differs from that of other members and of earlier starts.
+    /// What the contexts of requests begin with. The prefix is unique to this member and this start.
     prefix: Vec<u8>,
     /// The number of the last request that was sent.
     last_request: u64,
     /// When to repeat the last request, until it is answered.
     retry_at: Option<Duration>,
-    /// Each read with the first request that can confirm it.
-    unconfirmed: VecDeque<(u64, WaitingRead<S>)>,
-    /// Each read with the index that must be applied before it.
-    confirmed: VecDeque<(u64, WaitingRead<S>)>,
+    /// The reads that wait for a read index. Each awaits the first request that can confirm it.
+    unconfirmed: VecDeque<WaitingRead<S>>,
+    /// The reads that wait for the state machine. Each awaits the entry at its read index.
+    confirmed: VecDeque<WaitingRead<S>>,
     /// The first request that can confirm the last backup.
     backup_request: Option<u64>,
     lag: Lag,
 }
 
 /// A follower that was down or cut off may need a snapshot, which would leave the outcome of its forwarded writes unknown. So
-/// after it was without a leader, they wait until it has applied an entry of a later term, or the index of a read.
+/// after a time without a leader, its writes wait until it has applied an entry of a later term, or the entry at a read index.
 #[derive(Clone, Copy, PartialEq)]
 enum Lag {
     CaughtUp,
@@ -56,6 +56,8 @@ enum Lag {
 
 struct WaitingRead<S> {
     read: Reader<S>,
+    /// The number of a request while the read is unconfirmed, and then the index of an entry.
+    awaited: u64,
     deadline: Duration,
 }
 
@@ -78,18 +80,15 @@ impl<S> Reads<S> {
         if matches!(read, Reader::Backup(_)) {
             self.backup_request = Some(request);
         }
-        self.unconfirmed.push_back((request, WaitingRead { read, deadline }));
+        self.unconfirmed.push_back(WaitingRead { read, awaited: request, deadline });
     }
 
     pub(super) fn has_callers(&self) -> bool {
-        self.unconfirmed
-            .iter()
-            .chain(&self.confirmed)
-            .any(|(_, waiting)| !matches!(waiting.read, Reader::CatchUp))
+        self.unconfirmed.iter().chain(&self.confirmed).any(|waiting| !matches!(waiting.read, Reader::CatchUp))
     }
 
     pub(super) fn has_unconfirmed_backup(&self) -> bool {
-        self.unconfirmed.front().is_some_and(|(first, _)| Some(*first) <= self.backup_request)
+        self.unconfirmed.front().is_some_and(|first| Some(first.awaited) <= self.backup_request)
     }
 
     /// The number of the request to send now. Without an answer, another one is due after `retry`.
@@ -107,7 +106,7 @@ impl<S> Reads<S> {
         [&self.prefix[..], &request.to_le_bytes()].concat()
     }
 
-    /// The last request will not be answered.
+    /// Makes the next request due at once, because the last request will not be answered.
     pub(super) const fn retry(&mut self) {
         self.retry_at = None;
     }
@@ -126,7 +125,7 @@ impl<S> Reads<S> {
         self.lag != Lag::CaughtUp
     }
 
-    /// Writes wait for this lagging member, so it begins its own read unless it has one.
+    /// Begins the read that ends the lag of this member, for which writes wait, unless such a read is under way.
     pub(super) fn catch_up(&mut self, now: Duration, deadline: Duration) {
         if !matches!(self.lag, Lag::Reading(until) if now < until) {
             self.lag = Lag::Reading(deadline);
@@ -137,42 +136,43 @@ impl<S> Reads<S> {
     /// raft-rs has answered a request, perhaps of an earlier start.
     pub(super) fn confirm_context(&mut self, context: &[u8], index: u64) {
         let request = context.strip_prefix(&*self.prefix).and_then(|number| number.try_into().ok());
-        request.into_iter().for_each(|request| self.confirm(u64::from_le_bytes(request), index));
+        if let Some(request) = request {
+            self.confirm(u64::from_le_bytes(request), index);
+        }
     }
 
+    /// Gives this read index to all reads that had arrived before the request was sent.
     pub(super) fn confirm(&mut self, request: u64, index: u64) {
         if request == self.last_request {
             self.retry_at = None;
         }
-        let count = self.unconfirmed.partition_point(|(first, _)| *first <= request);
-        self.confirmed.extend(self.unconfirmed.drain(..count).map(|(_, waiting)| (index, waiting)));
+        let count = self.unconfirmed.partition_point(|waiting| waiting.awaited <= request);
+        self.confirmed
+            .extend(self.unconfirmed.drain(..count).map(|waiting| WaitingRead { awaited: index, ..waiting }));
     }
 
     /// The reads that can follow the entry at `applied`.
     pub(super) fn take_ready(&mut self, applied: u64) -> impl Iterator<Item = Reader<S>> {
-        let is_ready = |(index, _): &&(u64, _)| *index <= applied || !Rule::ReadWaitsForIndex.holds();
+        let is_ready =
+            |waiting: &&WaitingRead<S>| waiting.awaited <= applied || !Rule::ReadWaitsForIndex.holds();
         let count = self.confirmed.iter().take_while(is_ready).count();
-        if self.confirmed.range(..count).any(|(_, waiting)| matches!(waiting.read, Reader::CatchUp)) {
+        if self.confirmed.range(..count).any(|waiting| matches!(waiting.read, Reader::CatchUp)) {
             self.lag = Lag::CaughtUp;
         }
-        self.confirmed.drain(..count).map(|(_, waiting)| waiting.read)
+        self.confirmed.drain(..count).map(|waiting| waiting.read)
     }
 
     /// Returns the reads whose time is over, each with its cause.
     pub(super) fn take_expired(&mut self, now: Duration, refusal: &Refusal) -> Vec<(Reader<S>, Refusal)> {
         let mut expired = Vec::new();
-        // The leader has confirmed these, and this member lacks their entries.
-        let lacks = if matches!(
-            refusal,
-            Refusal::Behind | Refusal::Snapshot(_) | Refusal::SlowDisk | Refusal::FullDisk
-        ) {
-            refusal
-        } else {
-            &Refusal::CatchingUp
+        // A confirmed read has waited for entries that this member lacks, so only a local cause can explain its timeout.
+        let local_cause = match refusal {
+            Refusal::Behind | Refusal::Snapshot(_) | Refusal::SlowDisk | Refusal::FullDisk => refusal,
+            _ => &Refusal::CatchingUp,
         };
-        for (queue, refusal) in [(&mut self.confirmed, lacks), (&mut self.unconfirmed, refusal)] {
-            let count = queue.partition_point(|(_, waiting)| waiting.deadline <= now);
-            expired.extend(queue.drain(..count).map(|(_, waiting)| (waiting.read, refusal.clone())));
+        for (queue, refusal) in [(&mut self.confirmed, local_cause), (&mut self.unconfirmed, refusal)] {
+            let count = queue.partition_point(|waiting| waiting.deadline <= now);
+            expired.extend(queue.drain(..count).map(|waiting| (waiting.read, refusal.clone())));
         }
         expired
     }
@@ -184,7 +184,8 @@ mod tests {
 
     #[test]
     fn a_read_needs_a_later_request_and_its_index() {
-        let (mut reads, now) = (Reads::<()>::new(1, 1), Duration::ZERO);
+        let mut reads = Reads::<()>::new(1, 1);
+        let now = Duration::ZERO;
         reads.catch_up(now, RETRY);
         reads.catch_up(now, RETRY);
         let first = reads.next_request(now, RETRY).expect("a read waits");

@@ -4,29 +4,30 @@ use crate::Refusal;
 use crate::limits::limits;
 use crate::wal::entries::tail_bytes;
 
-/// The log after the checkpoint, and the log that is kept for followers, each take at most this share of the volume.
+/// The log after the checkpoint, and the log that is kept for followers, each take at most 1 / `VOLUME_DIVISOR` of the volume.
 pub(super) const VOLUME_DIVISOR: u64 = 4;
 
-/// Limits the entries of a leader that are not committed.
+/// The most bytes of uncommitted entries at a leader.
 pub(super) const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 
 /// Bytes of entries, in use or allowed.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Footprint {
-    /// In the queue of the state machine. At the limit the node takes no more entries.
+    /// The entries in the queue of the state machine. At the limit the node accepts no more entries.
     pub(crate) unapplied: u64,
-    /// At a leader. At the limit further writes wait.
+    /// The uncommitted entries of a leader. At the limit further writes wait.
     pub(crate) uncommitted: u64,
-    /// In memory. Applied entries beyond the limit are evicted.
+    /// The entries in memory. Applied entries beyond the limit are evicted.
     pub(crate) cached: u64,
-    /// After the checkpoint. A quarter of the limit makes a checkpoint due, and at the limit the node takes no more entries.
+    /// The entries after the checkpoint. A quarter of the limit makes a checkpoint due, and at the limit the
+    /// node accepts no more.
     pub(crate) logged: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ResourceLimits {
     pub(crate) bytes: Footprint,
-    /// The node takes no entries, because of the disk that it shares.
+    /// A problem of the disk that the shards share. The node accepts no entries while there is one.
     pub(crate) disk: Option<DiskTrouble>,
     pub(crate) may_send_snapshots: bool,
 }
@@ -47,7 +48,7 @@ impl DiskTrouble {
 }
 
 impl ResourceLimits {
-    /// What a whole process may use.
+    /// The limits of a whole process.
     pub(crate) fn whole(log_bytes: u64, volume_bytes: u64) -> Self {
         let bytes = Footprint {
             unapplied: limits().unapplied_bytes_min.max(2 * log_bytes),

@@ -17,20 +17,33 @@ use crate::apply::work::{Read, Work};
 use crate::pending::Reply;
 use crate::{Backup, Config, StateMachine};
 
-/// The default is closed: it leaves everything to the raft thread.
+/// The default value is closed: it takes no read and no message, and so leaves everything to the raft thread.
 pub(crate) struct SharedReads<S: StateMachine> {
     pub(super) reads: Reads<S>,
     rounds: ReadRounds,
     timeout: Duration,
-    applier: Option<Sender<Vec<Work<S>>>>,
+    /// The applier's queue, if the node's [driver](super::ports::Driver::direct_queue) lets reads go there directly.
+    direct_queue: Option<Sender<Vec<Work<S>>>>,
     /// The entries up to this index are in the applier's queue.
     queued: u64,
-    /// They are confirmed, and wait for the raft thread.
-    backups: Vec<Reply<Backup>>,
-    /// The applier has failed. These are dropped when the member ends, and not under the lock.
+    released: Released<S>,
+    /// The reads that a failed applier has not taken. They are dropped when the member stops, and not under the lock.
     undelivered: Vec<Work<S>>,
-    /// A round has begun since the raft thread last asked.
+    /// True if a round has begun since the raft thread last asked.
     has_new_round: bool,
+}
+
+/// Confirmed calls whose entries are in the applier's queue, and which the raft thread must take further.
+pub(super) struct Released<S: StateMachine> {
+    /// The reads that must pass the node's driver, because there is no direct queue.
+    pub(super) reads: Vec<Work<S>>,
+    pub(super) backups: Vec<Reply<Backup>>,
+}
+
+impl<S: StateMachine> Default for Released<S> {
+    fn default() -> Self {
+        Self { reads: Vec::new(), backups: Vec::new() }
+    }
 }
 
 /// How the raft thread asks for the next read index.
@@ -46,18 +59,18 @@ impl<S: StateMachine> Default for SharedReads<S> {
             reads: Reads::new(0, 0),
             rounds: ReadRounds::default(),
             timeout: Duration::ZERO,
-            applier: None,
+            direct_queue: None,
             queued: 0,
-            backups: Vec::new(),
+            released: Released::default(),
             undelivered: Vec::new(),
             has_new_round: false,
         }
     }
 }
 
-/// For any thread. It sends the messages after it has released the lock.
+/// The methods for any thread. The caller sends the returned messages after it has released the lock.
 impl<S: StateMachine> SharedReads<S> {
-    /// Returns the read if the raft thread must get it.
+    /// Adds a read, and returns the heartbeats of its round if one begins. Returns the read if the raft thread must get it.
     pub(crate) fn submit(&mut self, read: Read<S>, now: Duration) -> Result<Vec<Message>, Read<S>> {
         if !self.may_begin_round(now) {
             return Err(read);
@@ -66,7 +79,7 @@ impl<S: StateMachine> SharedReads<S> {
         Ok(self.begin_round(now))
     }
 
-    /// Takes a message of the round with this number. Returns `None` if the raft thread must get it.
+    /// Takes a message of the round with this number. Returns `None` if the raft thread must get the message.
     pub(crate) fn receive(
         &mut self,
         message: &raftpb::Message,
@@ -78,11 +91,11 @@ impl<S: StateMachine> SharedReads<S> {
         }
         self.rounds.note_response(message, number);
         self.confirm();
-        // Otherwise the response only wakes the raft thread, which sends the next request.
-        self.may_begin_round(now).then(|| self.begin_round(now))
+        // If no round can begin here, the response only wakes the raft thread, which sends the next request.
+        if self.may_begin_round(now) { Some(self.begin_round(now)) } else { None }
     }
 
-    /// Only the raft thread can go on with a backup, so it should be the one that confirms it.
+    /// Only the raft thread can go on with a backup, so that thread should confirm the backup too.
     fn may_begin_round(&self, now: Duration) -> bool {
         self.rounds.may_begin(now) && !self.reads.has_unconfirmed_backup()
     }
@@ -105,29 +118,35 @@ impl<S: StateMachine> SharedReads<S> {
 
     /// Queues the confirmed reads after their entries.
     fn release(&mut self) {
-        let mut work = Vec::new();
         for reader in self.reads.take_ready(self.queued) {
             match reader {
-                Reader::State(read) => work.push(Work::Read(read)),
-                Reader::Backup(reply) => self.backups.push(reply),
+                Reader::State(read) => self.released.reads.push(Work::Read(read)),
+                Reader::Backup(reply) => self.released.backups.push(reply),
                 Reader::CatchUp => {}
             }
         }
-        let applier = self.applier.as_ref().filter(|_| !work.is_empty());
-        if let Some(Err(unsent)) = applier.map(|applier| applier.send(work)) {
+        if let Some(queue) = &self.direct_queue
+            && !self.released.reads.is_empty()
+            && let Err(unsent) = queue.send(mem::take(&mut self.released.reads))
+        {
             self.undelivered.extend(unsent.0);
         }
     }
 }
 
-/// For the raft thread.
+/// The methods for the raft thread.
 impl<S: StateMachine> SharedReads<S> {
-    pub(super) fn open(config: &Config, member: u64, start: u64, applier: Sender<Vec<Work<S>>>) -> Self {
+    pub(super) fn open(
+        config: &Config,
+        member: u64,
+        start: u64,
+        direct_queue: Option<Sender<Vec<Work<S>>>>,
+    ) -> Self {
         Self {
             reads: Reads::new(member, start),
             rounds: ReadRounds::new(member, config.tick()),
             timeout: config.timeout,
-            applier: Some(applier),
+            direct_queue,
             ..Self::default()
         }
     }
@@ -144,11 +163,12 @@ impl<S: StateMachine> SharedReads<S> {
         }
     }
 
-    /// The entries up to `index` are in the applier's queue now. Returns the backups that can begin.
-    pub(super) fn note_queued(&mut self, index: u64) -> Vec<Reply<Backup>> {
+    /// The entries up to `index` are in the applier's queue now. Returns the calls that the raft thread must take further.
+    pub(super) fn note_queued(&mut self, index: u64) -> Released<S> {
+        assert!(index >= self.queued, "the applier's queue goes back from entry {} to {index}", self.queued);
         self.queued = index;
         self.release();
-        mem::take(&mut self.backups)
+        mem::take(&mut self.released)
     }
 
     pub(super) const fn take_new_round(&mut self) -> bool {
@@ -157,9 +177,11 @@ impl<S: StateMachine> SharedReads<S> {
 
     pub(super) fn next_request(&mut self, now: Duration) -> Option<Request> {
         if self.may_begin_round(now) {
-            return Some(self.begin_round(now)).filter(|it| !it.is_empty()).map(Request::Heartbeats);
+            let heartbeats = self.begin_round(now);
+            return if heartbeats.is_empty() { None } else { Some(Request::Heartbeats(heartbeats)) };
         }
-        self.reads.next_request(now, RETRY).map(|number| Request::ReadIndex(self.reads.context(number)))
+        let number = self.reads.next_request(now, RETRY)?;
+        Some(Request::ReadIndex(self.reads.context(number)))
     }
 }
 

@@ -21,13 +21,14 @@ pub struct Status {
     pub learners: Vec<String>,
     /// The URLs of the members that never [vote](crate::Config::votes), sorted.
     pub replicas: Vec<String>,
-    /// The URLs of the members that will be removed as soon as the others are a majority, sorted. Only a caller or a leader of
-    /// release 0.3.0 or earlier leaves a removal pending: see [`Member::cancel_removal`](crate::Member::cancel_removal).
+    /// The URLs of the members whose removal is pending, sorted. With [`Shards`](crate::Shards) every removal is pending while
+    /// the shards remove the member's replicas. Without shards, only a caller or a leader of release 0.3.0 or earlier leaves a
+    /// removal pending, until the others are a majority: see [`Member::cancel_removal`](crate::Member::cancel_removal).
     pub leaving: Vec<String>,
-    /// The old and the new URL of each member whose [move](crate::Member::move_member) is pending, sorted. The other lists have
-    /// the old one.
+    /// The old and the new URL of each member whose [URL change](crate::Member::move_member) is pending, sorted. The other lists
+    /// have the old URL.
     pub moving: Vec<(String, String)>,
-    /// raft's term. It grows with each election.
+    /// The Raft term, which grows with each election.
     pub term: u64,
     /// The last committed index, counted like [`Entry::index`](crate::Entry::index).
     pub committed: u64,
@@ -36,12 +37,14 @@ pub struct Status {
     /// The cluster would go on serving if any one voter stopped now: wait for this before each step of a rolling restart.
     ///
     /// The leader counts the voters that respond, whose disks and state machines keep up, and that have not
-    /// [announced their stop](crate::Member::announce_stop). It tells all members. A member that does not count itself, hangs, or
+    /// [announced their stop](crate::Member::announce_stop). It reports the result to all members.
+    /// A member that does not count itself, hangs, or
     /// hears no leader, says `false`. A loss shows within an election timeout, mostly after four heartbeats.
     pub can_lose_voter: bool,
     /// At the leader, the other members, sorted by URL. Empty at other members.
     pub peers: Vec<Peer>,
-    /// Only in [`Shards::status`](crate::Shards::status), whose leader, term and indexes are those of the root group.
+    /// The health of the shards. Only [`Shards::status`](crate::Shards::status) has it, and the leader, the term and the indexes
+    /// are then those of the root group.
     #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
     pub shards: Option<ShardHealth>,
 }
@@ -54,9 +57,12 @@ impl Status {
             urls.sort();
             urls
         };
-        let moving =
-            view.membership.members.values().filter_map(|it| Some((it.url.clone(), it.moving_to.clone()?)));
-        let mut moving: Vec<_> = moving.collect();
+        let mut moving = Vec::new();
+        for member in view.membership.members.values() {
+            if let Some(new_url) = &member.moving_to {
+                moving.push((member.url.clone(), new_url.clone()));
+            }
+        }
         moving.sort();
         let applied = view.progress.write_index();
         Self {

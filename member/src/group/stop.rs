@@ -1,19 +1,20 @@
-//! A graceful stop: first the calls that wait, then the leadership.
+//! A graceful stop: the node first finishes the calls that wait, and then transfers the leadership.
 
 use std::time::Duration;
 
 use super::raft_state::Action;
 use crate::rules::Rule;
 
-#[derive(Clone, Copy, Default, PartialEq)]
+/// The phases of a stop, in their order. None is skipped.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) enum Stop {
     #[default]
     NotAsked,
     /// The member serves on, but the cluster no longer counts on it.
     Announced,
-    /// Backups are waited for until this time. Each other call has an earlier deadline.
+    /// The node takes no new calls. It waits for backups until this time, and each other call has an earlier deadline.
     FinishingCalls(Duration),
-    /// raft-rs gives a transfer up after an election timeout.
+    /// A leader transfers its leadership. raft-rs aborts the transfer after an election timeout.
     Transferring,
 }
 
@@ -26,17 +27,32 @@ impl Stop {
         matches!(self, Self::FinishingCalls(_) | Self::Transferring)
     }
 
-    /// Returns true the first time.
+    fn enter(&mut self, next: Self) {
+        let is_next = matches!(
+            (*self, next),
+            (Self::NotAsked, Self::Announced)
+                | (Self::Announced, Self::FinishingCalls(_))
+                | (Self::FinishingCalls(_), Self::Transferring)
+        );
+        assert!(is_next, "a stop goes from {self:?} to {next:?}");
+        *self = next;
+    }
+
+    /// Announces the stop. Returns true the first time.
     pub(super) fn announce(&mut self) -> bool {
         let is_first = !self.is_announced();
-        *self = if is_first { Self::Announced } else { *self };
+        if is_first {
+            self.enter(Self::Announced);
+        }
         is_first
     }
 
-    /// Returns true the first time.
-    pub(super) const fn begin(&mut self, deadline: Duration) -> bool {
+    /// Begins a stop that was announced. Returns true the first time.
+    pub(super) fn begin(&mut self, deadline: Duration) -> bool {
         let is_first = !self.has_begun();
-        *self = if is_first { Self::FinishingCalls(deadline) } else { *self };
+        if is_first {
+            self.enter(Self::FinishingCalls(deadline));
+        }
         is_first
     }
 
@@ -46,7 +62,7 @@ impl Stop {
         if (has_calls || has_backups && now < deadline) && Rule::StopFinishesCalls.holds() {
             return None;
         }
-        *self = Self::Transferring;
+        self.enter(Self::Transferring);
         Some(Action::StepDown)
     }
 }
@@ -57,7 +73,8 @@ mod tests {
 
     #[test]
     fn a_stop_waits_for_calls_without_a_limit_and_for_backups_until_its_deadline() {
-        let (mut stop, deadline) = (Stop::NotAsked, Duration::from_secs(5));
+        let mut stop = Stop::NotAsked;
+        let deadline = Duration::from_secs(5);
         assert!(stop.announce() && !stop.announce());
         assert_eq!(stop.advance(deadline, false, false), None);
         assert!(stop.begin(deadline) && !stop.begin(Duration::MAX) && !stop.announce());

@@ -4,15 +4,16 @@ use std::time::Duration;
 
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Now {
-    /// Since any fixed moment.
+    /// The monotonic time since any fixed moment.
     pub(crate) elapsed: Duration,
-    /// Microseconds since 1970.
+    /// The wall clock, in microseconds since 1970.
     pub(crate) wall: u64,
 }
 
 /// A reading of a clock, which is continued by this member's monotonic clock.
 #[derive(Clone, Copy, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) struct Reading {
+    /// What the clock would have shown when `Now::elapsed` was zero, in microseconds.
     at_zero: u64,
 }
 

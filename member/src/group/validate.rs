@@ -9,7 +9,9 @@ use crate::Failure;
 use crate::rules::Rule;
 use crate::wire::membership::Membership;
 
-/// A leader has every committed entry, unless a majority has lost acknowledged ones. raft-rs would ack whatever such a leader
+/// Fails if an append or a snapshot contradicts an entry that is committed here.
+///
+/// A leader has every committed entry, unless a majority has lost acknowledged entries. raft-rs would ack whatever such a leader
 /// sends for the indexes that are committed here.
 pub(super) fn check_committed(state: &RaftState, message: &raftpb::Message) -> Result<(), Failure> {
     let before = match message.r#type() {
@@ -24,7 +26,7 @@ pub(super) fn check_committed(state: &RaftState, message: &raftpb::Message) -> R
     let Some(before) = before else { return Ok(()) };
     let log = &state.raft.raft.raft_log;
     let named = iter::once(before).chain(message.entries.iter().map(|entry| (entry.index(), entry.term())));
-    // raft-rs knows term 0 for an entry that is compacted.
+    // raft-rs returns term 0 for an entry that is compacted.
     let differs = |(index, term): &(u64, u64)| log.term(*index).is_ok_and(|own| own != 0 && own != *term);
     match named.take_while(|(index, _)| *index <= log.committed).find(differs) {
         Some((index, _)) => Err(Failure::Diverged(index)),
@@ -32,7 +34,7 @@ pub(super) fn check_committed(state: &RaftState, message: &raftpb::Message) -> R
     }
 }
 
-/// Returns what raft-rs may get of an append.
+/// Returns the part of an append that raft-rs may get, if any.
 pub(super) fn screen_append(
     state: &RaftState,
     mut append: raftpb::Message,
@@ -43,13 +45,13 @@ pub(super) fn screen_append(
     if append.entries.iter().any(|entry| entry.r#type == Some(EntryType::EntryConfChangeV2 as i32)) {
         return None;
     }
-    if let Some(first) = append.entries.first().filter(|_| is_behind) {
+    if is_behind && let Some(first) = append.entries.first() {
         // The leader sends the entries again. The first entry of a new leader is kept, because reads wait for it.
         let begins_term = first.data().is_empty() && first.term() > log.last_term();
         append.entries.truncate(1);
         return begins_term.then_some(append);
     }
-    // raft-rs ignores a whole append that begins before the commit index. On a slow link it would take long to send it again.
+    // raft-rs ignores a whole append that begins before the commit index. Sending it again would take long on a slow link.
     if append.index() < log.committed
         && let Some(at) = append.entries.iter().position(|entry| entry.index() == log.committed)
     {

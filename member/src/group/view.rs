@@ -18,13 +18,13 @@ use crate::wire::membership::Membership;
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Peer {
-    /// Its URL.
+    /// The member's URL.
     pub url: String,
-    /// The committed entries of raft that it has not reported as applied. An entry may have several writes.
+    /// The committed Raft entries that the member has not reported as applied. An entry may have several writes.
     pub lag: u64,
-    /// False until it has responded to this leader. Until then `lag` counts all entries, whatever the member has.
+    /// False until the member has responded to this leader. Until then `lag` counts all entries, whatever the member has.
     pub is_lag_known: bool,
-    /// The time since its last message, or since the election, in whole heartbeat intervals.
+    /// The time since the member's last message, or since the election, in whole heartbeat intervals.
     pub silence: Duration,
 }
 
@@ -35,35 +35,38 @@ pub struct Peer {
 pub struct ShardHealth {
     /// The number of shards.
     pub count: u16,
-    /// How many of them this member leads.
+    /// How many shards this member leads.
     pub led: u16,
-    /// Those of which this member hears no leader, or whose replica here has not started unless they are spread. Calls wait for one.
+    /// The shards whose leader this member does not hear. Unless the shards are spread, the list also has those whose local
+    /// replica has not started. Calls wait for a leader.
     pub leaderless: Vec<u16>,
-    /// Those that have a leader, and a replica that is down, lags or does not vote yet.
+    /// The shards that have a leader, and a replica that is down, lags or does not vote yet.
     pub under_replicated: Vec<u16>,
-    /// Those whose state machine has failed at this member. Its log has the cause, and a restart tries them again.
+    /// The shards whose state machine has failed at this member. The member's log has the cause, and a restart tries them again.
     pub failed: Vec<u16>,
-    /// This member's disk is so full that its replicas take no writes.
+    /// True if this member's disk is too full for its replicas to accept writes.
     pub is_disk_full: bool,
-    /// The replicas of each shard with [`Layout::spread`](crate::Layout::spread), and otherwise 0. The fields after `local` are then empty.
+    /// The replicas of each shard with [`Layout::spread`](crate::Layout::spread), and otherwise 0. The fields after
+    /// `local` are then empty.
     pub replicas: u8,
-    /// Those of which this member has a replica that votes.
+    /// The shards of which this member has a replica that votes.
     pub local: Vec<u16>,
     /// The [zone](crate::Config::zone) of this member.
     pub zone: Option<String>,
-    /// Those that are gaining or losing a replica.
+    /// The shards that are gaining or losing a replica.
     pub moving: Vec<u16>,
     /// About how many replicas have still to move, with those under way. It is 0 when all shards are repaired and spread evenly.
     pub moves_left: usize,
     /// Why moves that are due do not go on, or a silent member is not replaced.
     pub obstacle: Option<MoveObstacle>,
-    /// The URLs of the members that have been silent for [too long](crate::Config::replace_after), sorted. They lose their replicas, and
-    /// stay members until they return or are removed.
+    /// The URLs of the members that have been silent for [too long](crate::Config::replace_after), sorted. They lose their
+    /// replicas, and stay members until they return or are removed.
     pub absent: Vec<String>,
     /// The end of a [suspension](crate::Shards::suspend_moves) that is in force.
     pub suspended_until: Option<SystemTime>,
-    /// The directories, in this member's data directory, of replicas that may have writes which a [recovery](crate::Shard::recover) has
-    /// lost. They stay until an operator has [read](crate::read_set_aside) and deleted them.
+    /// The directories, in this member's data directory, of replicas that may have writes which a
+    /// [recovery](crate::Shard::recover) has lost. They stay until an operator has
+    /// [read](crate::read_set_aside) and deleted them.
     pub set_aside: Vec<String>,
 }
 
@@ -74,7 +77,7 @@ pub struct ShardHealth {
 pub enum MoveObstacle {
     /// An operator has [suspended](crate::Shards::suspend_moves) the moves.
     Suspended,
-    /// So many members are silent that the cause may be a partition.
+    /// Many members are silent, so the cause may be a partition.
     ManySilent,
     /// A member is silent, and may return before it is replaced.
     Silent,
@@ -115,13 +118,13 @@ pub(crate) struct View {
     pub(crate) committed: u64,
     /// [`Position::shift`](crate::apply::progress::Position::shift) of the last applied entry.
     pub(crate) shift: u64,
-    /// The state machine restores a received snapshot, so another one would be dropped.
+    /// True while the state machine restores a received snapshot. The node would drop another snapshot.
     pub(crate) is_restoring: bool,
     /// The size of the log on disk.
     pub(crate) log_bytes: u64,
     /// The size of the last snapshot, or 0 if this process has seen none.
     pub(crate) snapshot_bytes: u64,
-    /// Until then the membership may be an earlier one, and the start may fail.
+    /// True once the node has started. Until then the membership may be an earlier one, and the start may fail.
     pub(crate) has_started: bool,
     pub(crate) has_stopped: bool,
     pub(crate) progress: Arc<Progress>,
@@ -133,20 +136,21 @@ pub(crate) struct View {
     pub(crate) has_failed_snapshot: bool,
     /// The term and the index of the last entry that survives a crash.
     pub(crate) last_durable_entry: (u64, u64),
-    /// In the root group of a cluster with shards: their health, and its time on their clock.
+    /// The health of the shards, in the root group of a cluster with shards.
     pub(crate) shards: Option<Arc<ShardHealth>>,
+    /// When `shards` was determined, on the clock of the shards.
     pub(crate) health_time: Duration,
     /// The free bytes that a snapshot of a shard may take. The root group does not know what is set aside for the journal.
     pub(crate) shard_room: Option<u64>,
     pub(crate) is_superseded: bool,
     pub(crate) peers: Vec<Peer>,
-    /// When the node published it. The next view follows within a tick.
+    /// When the node published this view. The next view follows within a tick.
     pub(crate) time: Duration,
     pub(crate) tick: Duration,
 }
 
 impl View {
-    /// What still holds at this time. A thread that hangs cannot report that itself.
+    /// Returns the view without the claims that have expired by `now`. A raft thread that hangs cannot withdraw them itself.
     pub(crate) fn at(mut self, now: Duration) -> Self {
         self.can_lose_voter &= !self.is_late(now);
         if self.is_older(ELECTION_TICKS, now) {
@@ -156,7 +160,7 @@ impl View {
         self
     }
 
-    /// True if it no longer vouches for the health of any member.
+    /// True if the view is too old to vouch for the health of any member.
     pub(crate) fn is_late(&self, now: Duration) -> bool {
         self.is_older(RECENT_TICKS + 1, now)
     }
@@ -174,7 +178,7 @@ pub(super) fn describe_peers(state: &RaftState) -> Vec<Peer> {
             if let Reporting::Reported(health) = reporting { health.applied } else { state.matched(id) };
         Peer {
             url: state.membership.url_of(id).to_owned(),
-            // Its report is from the last heartbeat.
+            // The peer's report is from the last heartbeat, so it is compared with the commit index of that time.
             lag: state.indexes_ago(2).committed.saturating_sub(applied),
             is_lag_known: applied > 0 || !matches!(reporting, Reporting::Unknown),
             // The tick that is under way is counted already.

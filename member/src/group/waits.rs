@@ -6,8 +6,9 @@ use super::raft_state::RaftState;
 use crate::pending::Reply;
 
 pub(crate) enum Wait {
+    /// Waits until this member leads and can accept writes. The answer is the term.
     Leading(Reply<u64>),
-    /// Has the term.
+    /// Waits until this member no longer leads in this term.
     Deposed(u64, Reply<()>),
 }
 
@@ -23,10 +24,12 @@ impl Waits {
         mem::take(&mut self.0)
     }
 
-    /// Ends the waits that are over, and those that their callers have dropped: a loop may drop one at each of its rounds.
-    /// Returns the callers that learn of this member's leadership, once the state machine has applied what is in its queue.
+    /// Ends the waits that are over, and the waits that their callers have dropped: a `select` loop may drop one in
+    /// each iteration. Returns the callers that must learn of this member's leadership, once the state machine has
+    /// applied what is in its queue.
     pub(super) fn advance(&mut self, state: &RaftState, is_stopping: bool) -> Vec<Reply<u64>> {
-        let (term, mut leading) = (state.is_leader().then_some(state.raft.raft.term), Vec::new());
+        let term = state.is_leader().then_some(state.raft.raft.term);
+        let mut leading = Vec::new();
         let can_write = term == Some(state.applied.term) && state.membership.is_bootstrapped();
         for wait in mem::take(&mut self.0) {
             match wait {
@@ -50,15 +53,15 @@ mod tests {
 
     #[test]
     fn a_leader_is_reported_once_it_has_applied_its_term_and_dropped_waits_go() {
-        let (mut waits, mut state, calls) = (Waits::default(), RaftState::leader(), Arc::<Calls>::default());
+        let mut waits = Waits::default();
+        let mut state = RaftState::leader();
+        let calls = Arc::<Calls>::default();
         let [(leading, _pending), (dropped, _)] = [(); 2].map(|()| calls.begin(0, Error::Unknown));
         let [(former, is_over), (current, goes_on)] = [(); 2].map(|()| calls.begin(0, Error::Unknown));
-        [leading, dropped].into_iter().flatten().for_each(|reply| waits.add(Wait::Leading(reply)));
-        [former, current]
-            .into_iter()
-            .flatten()
-            .zip(1..)
-            .for_each(|(reply, term)| waits.add(Wait::Deposed(term, reply)));
+        waits.add(Wait::Leading(leading.expect("room")));
+        waits.add(Wait::Leading(dropped.expect("room")));
+        waits.add(Wait::Deposed(1, former.expect("room")));
+        waits.add(Wait::Deposed(2, current.expect("room")));
         assert!(waits.advance(&state, false).is_empty());
         assert_eq!(is_over.wait(), Ok(()));
         state.applied.term = 2;

@@ -27,14 +27,18 @@ pub(super) enum Warning {
 }
 
 pub(super) struct Warnings {
-    pub(super) logger: slog::Logger,
-    /// When each was last logged. No decision depends on it, so parts may warn through a shared reference.
+    logger: slog::Logger,
+    /// When each warning was last logged. No decision depends on these times, so parts may warn through a shared reference.
     last: RefCell<BTreeMap<Warning, Duration>>,
 }
 
 impl Warnings {
     pub(super) fn new(logger: slog::Logger) -> Self {
         Self { logger, last: RefCell::default() }
+    }
+
+    pub(super) const fn logger(&self) -> &slog::Logger {
+        &self.logger
     }
 
     pub(super) fn log(&self, warning: Warning, now: Duration, text: impl FnOnce() -> String) {

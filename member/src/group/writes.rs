@@ -1,8 +1,8 @@
 //! The commands that wait at this member. Each is applied once and in order, although it is sent again after a loss.
 //!
 //! Commands are proposed to the leader of the term of the last applied entry. Only that leader accepts them, and it accepts
-//! each batch once. When this member applies an entry of a later term, it has applied all that the earlier one will ever
-//! commit. So the commands that still wait were lost, and are proposed to the next leader.
+//! each batch once. When this member applies an entry of a later term, it has applied all that the earlier leader will
+//! ever commit. So the commands that still wait were lost, and are proposed to the next leader.
 //!
 //! A batch may take any time on a slow link. So a request that times out is followed by a probe, which is the batch without
 //! its commands. The link keeps them in order, so the response to the probe says whether the batch must be sent again.
@@ -21,7 +21,7 @@ use crate::wire::command::Command;
 use crate::wire::pack::pack;
 use crate::{Error, Refusal};
 
-/// The pause after a batch was refused begins at one tick, and doubles so often.
+/// How many times the backoff after a refused batch doubles. The backoff begins at one tick.
 const PAUSE_DOUBLINGS_MAX: u32 = 3;
 
 /// What became of a request to the leader.
@@ -43,16 +43,17 @@ pub(super) struct Writes<A> {
     member: u64,
     /// The number of the last call of this start. Each command adds 1.
     last_call: u64,
-    /// In the order of the calls, which is that of their deadlines.
+    /// The commands in the order of their calls, which is also the order of their deadlines.
     waiting: VecDeque<WaitingWrite<A>>,
-    /// How many of the first commands the leader has, or may have. It is at most their number, and 0 when a term begins.
+    /// How many of the first `waiting` commands the leader has, or may have. The count is 0 when a term begins.
     proposed: usize,
-    /// Commands are proposed to the leader of this batch's term.
+    /// The id of the last batch. Commands are proposed to the leader of its term.
     last_batch: BatchId,
     /// The last batch, until the leader has confirmed it. There is one at a time, so that batches stay in order.
     unconfirmed: Option<Unconfirmed>,
-    /// The outcome of the last request, and the ticks until the next request.
+    /// The outcome of the last request.
     outcome: Forwarded,
+    /// The ticks until the next request may be sent.
     pause_ticks: u32,
     /// Requests that have failed since the last batch was accepted.
     failures: u32,
@@ -60,7 +61,7 @@ pub(super) struct Writes<A> {
 
 struct WaitingWrite<A> {
     command: Command,
-    /// It must not be proposed to the leader of another term.
+    /// The term of a fenced command, which must not be proposed to another term's leader.
     term: Option<u64>,
     caller: Caller<A>,
     deadline: Duration,
@@ -72,10 +73,12 @@ struct Unconfirmed {
     next: Next,
 }
 
+/// What happens next to an unconfirmed batch.
 #[derive(Clone, Copy, PartialEq)]
 enum Next {
-    /// No earlier request had this batch.
+    /// The response to the first request with this batch is awaited.
     FirstResponse,
+    /// The response to a repetition or a probe is awaited, so an earlier request may have reached the leader.
     Response,
     Resend,
     Probe,
@@ -114,11 +117,13 @@ impl<A> Writes<A> {
 
     /// The next commands that no leader has. Only writes that are waiting already share a pack.
     pub(super) fn next_commands(&self, may_pack: bool) -> Vec<Command> {
-        let (mut commands, mut bytes, mut next) = (Vec::new(), 0, self.proposed);
+        let mut commands = Vec::new();
+        let mut bytes = 0;
+        let mut next = self.proposed;
         while next < self.waiting.len() && commands.len() < BATCH_COMMANDS_MAX && bytes < BATCH_BYTES_MAX {
             let rest = self.waiting.range(next..).map(|waiting| &waiting.command);
-            let command =
-                may_pack.then(|| pack(rest)).flatten().unwrap_or_else(|| self.waiting[next].command.clone());
+            let packed = if may_pack { pack(rest) } else { None };
+            let command = packed.unwrap_or_else(|| self.waiting[next].command.clone());
             next += command.count() as usize;
             bytes += command.data.len();
             commands.push(command);
@@ -138,6 +143,7 @@ impl<A> Writes<A> {
             return None;
         }
         let first_call = self.waiting.front().map_or(u64::MAX, |first| first.command.call);
+        // A batch whose calls have all timed out is not sent again.
         let is_abandoned =
             |batch: &mut Unconfirmed| batch.next == Next::Resend && first_call >= batch.calls.end;
         self.unconfirmed.take_if(|batch| is_abandoned(batch) && Rule::SlowBatchIsNotResent.holds());
@@ -160,6 +166,7 @@ impl<A> Writes<A> {
         let commands = self.next_commands(may_pack);
         let calls = commands.first()?.call..commands.last()?.calls().end;
         self.proposed += commands.iter().map(Command::count).sum::<u64>() as usize;
+        assert!(self.proposed <= self.waiting.len(), "only waiting commands are forwarded");
         self.last_batch.number += 1;
         let body = Batch { id: self.last_batch, commands }.encode();
         self.unconfirmed = Some(Unconfirmed { body: body.clone(), calls, next: Next::FirstResponse });
@@ -181,13 +188,16 @@ impl<A> Writes<A> {
             Forwarded::NoLink if batch.next == Next::FirstResponse => self.withdraw_batch(),
             _ => batch.next = Next::Resend,
         }
-        // Without a link an attempt costs no bandwidth.
-        self.pause_ticks =
-            if outcome == Forwarded::NoLink { 1 } else { 1 << self.failures.min(PAUSE_DOUBLINGS_MAX) };
-        self.failures = self.failures.saturating_add((outcome != Forwarded::NoLink).into());
+        // Without a link an attempt costs no bandwidth, so it needs no backoff.
+        if outcome == Forwarded::NoLink {
+            self.pause_ticks = 1;
+        } else {
+            self.pause_ticks = 1 << self.failures.min(PAUSE_DOUBLINGS_MAX);
+            self.failures = self.failures.saturating_add(1);
+        }
     }
 
-    /// No leader has the commands of the batch, so their callers can still get a refusal.
+    /// Takes back a batch that no leader has, so that its callers can still get a refusal.
     fn withdraw_batch(&mut self) {
         if let Some(batch) = self.unconfirmed.take() {
             self.proposed = self.waiting.partition_point(|waiting| waiting.command.call < batch.calls.start);
@@ -211,7 +221,8 @@ impl<A> Writes<A> {
         self.failures = 0;
     }
 
-    /// An entry of this term is applied. Returns true for the first one.
+    /// An entry of this term is applied. Returns true for the first such entry, which shows that earlier leaders have lost the
+    /// commands that still wait.
     pub(super) fn reach_term(&mut self, term: u64) -> bool {
         let is_later = term > self.last_batch.term;
         if is_later {
@@ -246,7 +257,7 @@ impl<A> Writes<A> {
         self.waiting.drain(..count).map(|waiting| waiting.caller).collect()
     }
 
-    /// A snapshot was installed. It may contain commands that a leader had, and does not say which.
+    /// A snapshot was installed. It may contain any command that a leader had, so the outcome of these commands is unknown.
     pub(super) fn skip_to(&mut self, term: u64) {
         while self.proposed > 0 && Rule::SkippedIsUnknown.holds() {
             self.fail_first(&Refusal::NoLeader);
@@ -258,11 +269,13 @@ impl<A> Writes<A> {
     pub(super) fn tick(&mut self, now: Duration, refusal: &Refusal) -> bool {
         self.pause_ticks = self.pause_ticks.saturating_sub(1);
         let expired = self.waiting.partition_point(|waiting| waiting.deadline <= now);
-        (0..expired).for_each(|_| self.fail_first(refusal));
+        for _ in 0..expired {
+            self.fail_first(refusal);
+        }
         expired > 0
     }
 
-    /// The refusal is used only if no leader can have the command.
+    /// Fails the first command: with the refusal if no leader can have the command, and otherwise with an unknown outcome.
     fn fail_first(&mut self, refusal: &Refusal) {
         let error = if self.proposed > 0 { Error::Unknown } else { refusal.clone().into() };
         self.proposed = self.proposed.saturating_sub(1);
@@ -288,7 +301,8 @@ mod tests {
 
     #[test]
     fn a_batch_is_probed_after_a_timeout_and_only_a_later_term_gets_its_commands_again() {
-        let (mut writes, calls) = (Writes::<()>::new(1, 1, 2), Arc::<Calls>::default());
+        let mut writes = Writes::<()>::new(1, 1, 2);
+        let calls = Arc::<Calls>::default();
         let mut add = |term| {
             let (reply, pending) = calls.begin(0, Refusal::Ended.into());
             writes.add(
@@ -299,7 +313,8 @@ mod tests {
             );
             pending
         };
-        let (plain, fenced) = (add(None), add(Some(2)));
+        let plain = add(None);
+        let fenced = add(Some(2));
         let sent = |writes: &mut Writes<()>| {
             writes
                 .next_request(false)

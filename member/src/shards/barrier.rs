@@ -1,53 +1,59 @@
-//! The network and the log of one shard's node. Neither ever waits.
+//! The write barrier of a shard: how its node meets the contract of [`Driver`](crate::group::ports::Driver) without blocking.
 //!
-//! When the node asks for a blocking write, the record only joins the next batch for the journal. The node then believes that it
-//! is durable, so the gate holds back all that the node does from there on until it is: **the barrier**. That includes heartbeats,
-//! whose commit index may count the record, and the work for the state machine. To the other members the node has merely waited.
+//! The shards of a worker add their records to one [`JournalQueue`], which goes to the journal as one numbered batch after
+//! each turn. When a node sets a barrier, its [`WriteBarrier`] notes the batch with the node's last record. The node goes
+//! on as if that record were durable, and all its later outputs are held, in order, until the batch is durable. That
+//! includes heartbeats, whose commit index may count the record, and the work for the state machine. To the other members
+//! the node has merely waited for its disk.
+//!
+//! ```text
+//!   node:      send A, append with barrier, send B, apply C
+//!   batch 7:           [record] ---------- fsync ----------> durable
+//!   released:  A                                             B, C
+//! ```
+//!
+//! # What passes the barrier
+//!
+//! The node reaches the network, the log and the applier only through its driver, and a shard's driver puts every output in here.
+//! So the results of writes and reads pass the barrier too: the applier gives them. A shard's `SharedReads` has no queue to the
+//! applier, and returns its confirmed reads to the node. Responses to read rounds are held like other messages.
+//!
+//! # What does not, and why that is safe
+//!
+//! The node answers some callers itself. None of these answers claims that a record is durable.
+//!
+//! - **A refusal of a call that was never proposed**, or **an unknown outcome**, is true whatever a crash loses.
+//! - **A refusal of a write that an earlier leader has lost** follows from a committed entry of a later term. A follower has that
+//!   commit index from its leader, whose message passed the leader's barrier. A new leader's first append follows the barrier of
+//!   its first entry, so that entry is durable here before any ack can commit it. A sole voter needs no ack, but no other replica
+//!   could commit the lost write either.
+//! - **The response to a forwarded batch** says only that the batch is in the leader's log, durable or not. The follower keeps
+//!   the commands until it applies them or an entry of a later term.
+//! - **The end of a leadership transfer, or of a wait for the loss of the leadership**, reports a role, which no crash preserves.
+//! - **A backup** gets a checkpoint that the applier has made from released work, and its file is opened by a held job.
+//!
+//! Commands about members are also answered by the node, but only the root group has them, and that group is a `Member`.
+//! The worker's own outputs bypass the barrier too, and say nothing about a replica's log: the locations of peers, requests to
+//! examine a received file, and relayed calls.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io::{self, Read};
+use std::mem;
 use std::rc::Rc;
-use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::Sender;
 
-use bytes::Bytes;
-use raft::RawNode;
-use raft::eraftpb::{Message, MessageType};
+use raft::eraftpb::Message;
 
 use super::journal::ShardRecord;
 use super::logs::LogRequest;
-use super::registry::ReplicaRegistry;
-use crate::apply::work::Work;
-use crate::group::log::Log;
-use crate::group::ports::{Network, Store};
-use crate::group::view::View;
+use crate::limits::ELECTION_TICKS;
 use crate::rules::Rule;
 use crate::snapshot::base::MemberBase;
-use crate::snapshot::checkpoint::{Checkpoint, SnapshotMeta};
-use crate::wal::manifest::Manifest;
 use crate::wal::record::Record;
-use crate::wal::segments::{Job, Usage};
-use crate::{Failure, StateMachine};
 
-/// While so many outputs wait for the journal, further views and then further messages are dropped. Both are repeated.
-const HELD_VIEWS_MAX: usize = 32;
-const HELD_MESSAGES_MAX: usize = 128;
-
-/// What the gates of one raft thread share.
-pub(super) struct Common {
-    pub(super) registry: Arc<ReplicaRegistry>,
-    /// The records of the next batch, and its number. The first batch has number 1.
-    pub(super) records: Vec<ShardRecord>,
-    pub(super) next_batch: u64,
-    /// The last batch that is durable.
-    pub(super) durable: u64,
-    /// The members with which the transport had a connection at the last tick.
-    pub(super) connected: Vec<u64>,
-}
-
-/// For the thread of the own logs, which does them in order. So a snapshot file is open before a later checkpoint removes it.
+/// A job for the thread of the own logs. That thread keeps the order, so a snapshot file is open before a later
+/// checkpoint removes it.
 pub(crate) enum LogJob {
     Request(LogRequest),
     /// Sends this MsgSnap with its file.
@@ -56,234 +62,372 @@ pub(crate) enum LogJob {
     OpenSnapshot(u64, Sender<io::Result<Box<dyn Read + Send>>>),
 }
 
-pub(super) enum Held<S: StateMachine> {
-    Messages(Vec<Message>),
-    Forward { leader: u64, number: u64, batch: Bytes },
-    Work(Vec<Work<S>>),
-    LogJob(LogJob),
-    View(Box<View>),
+/// The records of one worker on their way to the journal. Batches are numbered from 1, and become durable in that order.
+#[derive(Default)]
+pub(super) struct JournalQueue {
+    /// The records of the open batch, whose number is `submitted + 1`.
+    records: Vec<ShardRecord>,
+    /// The last batch that went to the journal.
+    submitted: u64,
+    /// The last batch that is durable. It is at most `submitted`.
+    durable: u64,
+    /// The shards with records in each batch, in the order of the batches, until they are woken.
+    waiters: VecDeque<Waiter>,
+    /// The ticks since the journal last finished a batch of this worker, or got a batch while it had none.
+    quiet_ticks: usize,
 }
 
-pub(super) struct Gate<S: StateMachine> {
+struct Waiter {
+    batch: u64,
     shard: u16,
-    pub(super) replica: u64,
-    common: Rc<RefCell<Common>>,
-    /// The last batch that the node believes to be durable, and the last one with a record of it.
-    barrier: u64,
-    pub(super) last_batch: u64,
-    /// Each output with the barrier at its time.
-    held: VecDeque<(u64, Held<S>)>,
-    /// The batch of each asynchronous write that the node does not count yet, and how many it counts.
-    in_flight: VecDeque<u64>,
-    persisted: u64,
-    /// The member of each other replica, and the changes that the transport does not know yet.
-    homes: BTreeMap<u64, u64>,
-    pub(super) new_homes: Vec<(u64, Option<u64>)>,
-    /// The files of the snapshots that the node gets in this turn.
-    pub(super) examined: Vec<Checkpoint>,
-    /// The node has asked for a probe of the disk, which the worker makes for all its shards.
-    pub(super) is_probing: bool,
 }
 
-impl<S: StateMachine> Gate<S> {
-    pub(super) const fn new(shard: u16, replica: u64, common: Rc<RefCell<Common>>) -> Self {
+impl JournalQueue {
+    const fn open_batch(&self) -> u64 {
+        self.submitted + 1
+    }
+
+    /// True while the journal has a batch of this worker.
+    const fn is_busy(&self) -> bool {
+        self.durable < self.submitted
+    }
+
+    pub(super) const fn tick(&mut self) {
+        self.quiet_ticks += 1;
+    }
+
+    /// True if the journal has had a batch for more than an election timeout, and has finished none.
+    pub(super) fn hangs(&self) -> bool {
+        self.is_busy() && self.quiet_ticks > ELECTION_TICKS && Rule::HungJournalYields.holds()
+    }
+
+    /// Closes the open batch if it is due, and returns its number and its records.
+    ///
+    /// An idle worker submits an empty batch after each election timeout. This probe lets its leaders transfer the leadership
+    /// before a write finds out that the journal hangs.
+    pub(super) fn take_batch(&mut self) -> Option<(u64, Vec<ShardRecord>)> {
+        let is_probe_due = !self.is_busy() && self.quiet_ticks >= ELECTION_TICKS;
+        if self.records.is_empty() && !is_probe_due {
+            return None;
+        }
+        if !self.is_busy() {
+            self.quiet_ticks = 0;
+        }
+        self.submitted += 1;
+        Some((self.submitted, mem::take(&mut self.records)))
+    }
+
+    /// The journal has made the batches up to this one durable.
+    pub(super) fn note_durable(&mut self, batch: u64) {
+        assert!(batch > self.durable, "the durable batch goes from {} to {batch}", self.durable);
+        assert!(batch <= self.submitted, "batch {batch} is durable before it was submitted");
+        self.durable = batch;
+        self.quiet_ticks = 0;
+    }
+
+    /// Returns the next shard whose records have become durable, and which therefore needs a turn.
+    pub(super) fn pop_woken(&mut self) -> Option<u16> {
+        if self.waiters.front()?.batch > self.durable {
+            return None;
+        }
+        self.waiters.pop_front().map(|waiter| waiter.shard)
+    }
+}
+
+/// Passes the records of one replica to the journal, and holds its outputs of type `T` until the records before them are durable.
+pub(super) struct WriteBarrier<T> {
+    shard: u16,
+    replica: u64,
+    journal: Rc<RefCell<JournalQueue>>,
+    /// The last batch with a record of this replica.
+    last_batch: u64,
+    /// The batch that must be durable before the next output is released. It never decreases, and is at most `last_batch`.
+    awaited_batch: u64,
+    held: VecDeque<HeldOutput<T>>,
+    /// The batch that the last released output had awaited.
+    released_batch: u64,
+    /// The batch of each asynchronous record that the node does not count as persisted yet.
+    uncounted: VecDeque<u64>,
+    /// How many asynchronous records the node counts as persisted.
+    counted: u64,
+}
+
+struct HeldOutput<T> {
+    awaited_batch: u64,
+    output: T,
+}
+
+impl<T> WriteBarrier<T> {
+    pub(super) const fn new(shard: u16, replica: u64, journal: Rc<RefCell<JournalQueue>>) -> Self {
         Self {
             shard,
             replica,
-            common,
-            barrier: 0,
+            journal,
             last_batch: 0,
+            awaited_batch: 0,
             held: VecDeque::new(),
-            in_flight: VecDeque::new(),
-            persisted: 0,
-            homes: BTreeMap::new(),
-            new_homes: Vec::new(),
-            examined: Vec::new(),
-            is_probing: false,
+            released_batch: 0,
+            uncounted: VecDeque::new(),
+            counted: 0,
         }
     }
 
-    pub(super) fn home_of(&self, replica: u64) -> Option<u64> {
-        self.homes.get(&replica).copied()
+    /// Appends a record for which all later outputs wait. `installed` is the log's new base, if the record installs a snapshot.
+    pub(super) fn append_with_barrier(&mut self, record: Record, installed: Option<Box<MemberBase>>) {
+        let batch = self.append(record, installed);
+        self.await_batch(batch);
     }
 
-    pub(super) fn replica_at(&self, member: u64) -> Option<u64> {
-        self.homes.iter().find(|(_, home)| **home == member).map(|(replica, _)| *replica)
+    /// Appends a record for which no output waits until the node counts it as persisted.
+    pub(super) fn append_async(&mut self, record: Record) {
+        let batch = self.append(record, None);
+        self.uncounted.push_back(batch);
     }
 
-    pub(super) fn add_home(&mut self, replica: u64, home: u64) {
-        if replica != self.replica && self.homes.insert(replica, home).is_none() {
-            self.new_homes.push((replica, Some(home)));
+    /// Returns how many asynchronous records are durable, or precede a barrier.
+    pub(super) fn count_persisted(&mut self) -> u64 {
+        let durable = self.durable_batch();
+        self.count_up_to(durable)
+    }
+
+    /// Makes all later outputs wait for the asynchronous records so far, and returns the number of these records.
+    pub(super) fn barrier_after_appends(&mut self) -> u64 {
+        self.count_up_to(self.last_batch)
+    }
+
+    fn count_up_to(&mut self, last: u64) -> u64 {
+        while let Some(&batch) = self.uncounted.front()
+            && batch <= last
+        {
+            self.uncounted.pop_front();
+            self.counted += 1;
+            self.await_batch(batch);
         }
+        self.counted
     }
 
-    pub(super) fn hold(&mut self, output: Held<S>) {
-        let limit = match output {
-            Held::View(_) => HELD_VIEWS_MAX,
-            Held::Messages(_) => HELD_MESSAGES_MAX,
-            _ => usize::MAX,
-        };
-        if self.held.len() < limit || self.barrier <= self.common.borrow().durable {
-            self.held.push_back((self.barrier, output));
-        }
-    }
-
-    /// The next output that need not wait any longer.
-    pub(super) fn release(&mut self) -> Option<Held<S>> {
-        let (barrier, _) = self.held.front()?;
-        let is_free = *barrier <= self.common.borrow().durable || !Rule::OutputsWaitForJournal.holds();
-        is_free.then(|| self.held.pop_front())?.map(|(_, output)| output)
-    }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.held.is_empty()
-    }
-
-    pub(super) fn holds_forward(&self) -> bool {
-        self.held.iter().any(|(_, output)| matches!(output, Held::Forward { .. }))
-    }
-
-    fn write(&mut self, record: Record, installed: Option<Box<MemberBase>>) -> u64 {
-        let mut common = self.common.borrow_mut();
-        common.records.push(ShardRecord {
+    /// Adds a record to the open batch, and returns the number of that batch.
+    fn append(&mut self, record: Record, installed: Option<Box<MemberBase>>) -> u64 {
+        let mut journal = self.journal.borrow_mut();
+        let batch = journal.open_batch();
+        journal.records.push(ShardRecord {
             shard: self.shard.into(),
             replica: self.replica,
             record,
             installed,
         });
-        self.last_batch = common.next_batch;
-        self.last_batch
-    }
-}
-
-/// The node's end of a gate.
-pub(super) struct Port<S: StateMachine>(pub(super) Rc<RefCell<Gate<S>>>);
-
-impl<S: StateMachine> Port<S> {
-    fn hold(&self, output: Held<S>) {
-        self.0.borrow_mut().hold(output);
-    }
-}
-
-impl<S: StateMachine> Network for Port<S> {
-    fn send(&mut self, _: &mut RawNode<Log>, mut messages: Vec<Message>) {
-        for message in messages.extract_if(.., |message| message.get_msg_type() == MessageType::MsgSnapshot) {
-            self.hold(Held::LogJob(LogJob::SendSnapshot(Box::new(message))));
+        if self.last_batch < batch {
+            self.last_batch = batch;
+            journal.waiters.push_back(Waiter { batch, shard: self.shard });
         }
-        self.hold(Held::Messages(messages));
+        batch
     }
 
-    fn forward(&mut self, leader: u64, number: u64, batch: Bytes) {
-        self.hold(Held::Forward { leader, number, batch });
+    fn await_batch(&mut self, batch: u64) {
+        // Only a batch with a record of this replica wakes its shard.
+        assert!(batch <= self.last_batch, "outputs wait for batch {batch}, which has no record of theirs");
+        self.awaited_batch = self.awaited_batch.max(batch);
     }
 
-    fn publish(&mut self, view: View) {
-        let gate = &mut *self.0.borrow_mut();
-        view.membership.members.iter().for_each(|(id, member)| gate.add_home(*id, member.home));
-        // What is held may still be for a replica that was removed.
-        if gate.homes.len() >= view.membership.members.len() && gate.held.is_empty() {
-            let removed = view.membership.removed.iter().filter(|id| gate.homes.remove(id).is_some());
-            gate.new_homes.extend(removed.map(|id| (*id, None)));
-        }
-        gate.hold(Held::View(Box::new(view)));
+    fn durable_batch(&self) -> u64 {
+        self.journal.borrow().durable
     }
 
-    fn is_connected(&self, id: u64) -> bool {
-        let gate = self.0.borrow();
-        gate.home_of(id).is_some_and(|home| gate.common.borrow().connected.contains(&home))
-    }
-}
-
-impl<S: StateMachine> Store for Port<S> {
-    fn persist(&mut self, record: &Record) -> io::Result<()> {
-        let mut gate = self.0.borrow_mut();
-        gate.barrier = gate.write(record.clone(), None);
-        Ok(())
+    pub(super) fn hold(&mut self, output: T) {
+        self.held.push_back(HeldOutput { awaited_batch: self.awaited_batch, output });
     }
 
-    fn begin_persist(&mut self, record: Record) -> io::Result<()> {
-        let mut gate = self.0.borrow_mut();
-        let batch = gate.write(record, None);
-        gate.in_flight.push_back(batch);
-        Ok(())
-    }
-
-    fn persisted(&mut self, all: bool) -> io::Result<u64> {
-        let gate = &mut *self.0.borrow_mut();
-        let durable = if all { u64::MAX } else { gate.common.borrow().durable };
-        let count = gate.in_flight.partition_point(|batch| *batch <= durable);
-        gate.barrier = gate.in_flight.drain(..count).fold(gate.barrier, u64::max);
-        gate.persisted += count as u64;
-        Ok(gate.persisted)
-    }
-
-    fn read_checkpoint(&self, snapshot: SnapshotMeta) -> Result<Checkpoint, Failure> {
-        let gate = self.0.borrow();
-        let file = gate.examined.iter().find(|file| file.snapshot.index == snapshot.index);
-        Ok(Checkpoint {
-            snapshot,
-            ..file.expect("a snapshot is installed in the turn that brings it").clone()
-        })
-    }
-
-    fn install(&mut self, Manifest { base, hard_state, .. }: Manifest<MemberBase>) -> Result<(), Failure> {
-        let mut gate = self.0.borrow_mut();
-        gate.barrier = gate.write(Record { hard_state, entries: Vec::new() }, Some(Box::new(base)));
-        Ok(())
-    }
-
-    fn submit(&mut self, job: Job<MemberBase>) {
-        match job {
-            Job::Probe => self.0.borrow_mut().is_probing = true,
-            job => self.hold(Held::LogJob(LogJob::Request(LogRequest::Job(job)))),
+    /// Holds an output that the node repeats anyway. Drops it if it would have to wait, and `held_max` outputs wait already.
+    pub(super) fn hold_or_drop(&mut self, output: T, held_max: usize) {
+        if self.held.len() < held_max || self.awaited_batch <= self.durable_batch() {
+            self.hold(output);
         }
     }
 
-    /// The registry has the sum of all logs.
-    fn usage(&self) -> Usage {
-        Usage::default()
-    }
-
-    fn free_bytes(&self) -> io::Result<u64> {
-        Ok(self.0.borrow().common.borrow().registry.budget().free_bytes.load(Relaxed))
-    }
-
-    /// A received file was examined, and the thread of the own logs reports the loss of the checkpoint's file.
-    fn has_snapshot(&self, _: u64) -> io::Result<bool> {
-        Ok(true)
-    }
-
-    fn open_snapshot(&mut self, index: u64) -> io::Result<Box<dyn Read + Send>> {
-        let (sender, opened) = channel();
-        self.hold(Held::LogJob(LogJob::OpenSnapshot(index, sender)));
-        Ok(Box::new(AwaitedFile { opened, file: None }))
-    }
-
-    /// The thread of the own logs does that.
-    fn cancel_backups(&mut self, _: u64) -> bool {
-        false
-    }
-
-    /// A later removal could hit the same snapshot, received again. So the file stays until the next checkpoint or start.
-    fn remove_snapshot(&mut self, _: u64) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-/// Its first read waits until another thread has opened the file.
-struct AwaitedFile {
-    opened: Receiver<io::Result<Box<dyn Read + Send>>>,
-    file: Option<Box<dyn Read + Send>>,
-}
-
-impl Read for AwaitedFile {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        match &mut self.file {
-            Some(file) => file.read(buffer),
-            None => {
-                let ended = |_| io::Error::other("the member has not opened the snapshot");
-                self.file.insert(self.opened.recv().map_err(ended)??).read(buffer)
-            }
+    /// Returns the oldest output, unless it must still wait. This is the only way in which an output leaves.
+    pub(super) fn release(&mut self) -> Option<T> {
+        let durable = self.durable_batch();
+        let must_wait = self.held.front()?.awaited_batch > durable;
+        if must_wait && Rule::OutputsWaitForJournal.holds() {
+            return None;
         }
+        let HeldOutput { awaited_batch, output } = self.held.pop_front()?;
+        assert!(awaited_batch >= self.released_batch, "an output is released after one from a later batch");
+        self.released_batch = awaited_batch;
+        assert!(
+            self.released_batch <= durable || !Rule::OutputsWaitForJournal.holds(),
+            "an output is released before batch {awaited_batch} is durable"
+        );
+        Some(output)
+    }
+
+    /// The outputs that have not been released, the oldest first.
+    pub(super) fn held(&self) -> impl Iterator<Item = &T> {
+        self.held.iter().map(|held| &held.output)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.held.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::iter;
+
+    use super::*;
+    use crate::rules::SWITCHED_OFF;
+
+    type Journal = Rc<RefCell<JournalQueue>>;
+
+    fn barrier(shard: u16, journal: &Journal) -> WriteBarrier<&'static str> {
+        WriteBarrier::new(shard, 1, Rc::clone(journal))
+    }
+
+    fn released(barrier: &mut WriteBarrier<&'static str>) -> Vec<&'static str> {
+        iter::from_fn(|| barrier.release()).collect()
+    }
+
+    /// Submits the open batch, and returns its number.
+    fn submit(journal: &Journal) -> u64 {
+        let (number, _) = journal.borrow_mut().take_batch().expect("a batch is due");
+        number
+    }
+
+    /// Reports a batch as durable, and returns the shards that this wakes.
+    fn finish(journal: &Journal, batch: u64) -> Vec<u16> {
+        let mut journal = journal.borrow_mut();
+        journal.note_durable(batch);
+        iter::from_fn(|| journal.pop_woken()).collect()
+    }
+
+    #[test]
+    fn each_output_waits_for_the_barrier_before_it_and_keeps_its_place() {
+        let journal = Journal::default();
+        let mut barrier = barrier(0, &journal);
+        barrier.hold("before");
+        barrier.append_with_barrier(Record::default(), None);
+        barrier.hold("vote");
+        let first = submit(&journal);
+        barrier.hold("heartbeat");
+        barrier.append_with_barrier(Record::default(), None);
+        barrier.hold("ack");
+        let second = submit(&journal);
+
+        assert_eq!(released(&mut barrier), ["before"]);
+        finish(&journal, first);
+        assert_eq!(released(&mut barrier), ["vote", "heartbeat"]);
+        finish(&journal, second);
+        assert_eq!(released(&mut barrier), ["ack"]);
+        assert!(barrier.is_empty());
+    }
+
+    #[test]
+    fn an_asynchronous_record_holds_nothing_and_counts_once_it_is_durable() {
+        let journal = Journal::default();
+        let mut barrier = barrier(0, &journal);
+        barrier.append_async(Record::default());
+        let first = submit(&journal);
+        barrier.append_async(Record::default());
+        assert_eq!(barrier.count_persisted(), 0);
+        barrier.hold("append");
+        assert_eq!(released(&mut barrier), ["append"]);
+
+        finish(&journal, first);
+        assert_eq!(barrier.count_persisted(), 1);
+        barrier.hold("ack");
+        assert_eq!(released(&mut barrier), ["ack"]);
+    }
+
+    #[test]
+    fn records_that_are_counted_early_hold_the_later_outputs() {
+        let journal = Journal::default();
+        let mut barrier = barrier(0, &journal);
+        barrier.append_async(Record::default());
+        let first = submit(&journal);
+        barrier.append_async(Record::default());
+        let second = submit(&journal);
+        assert_eq!(barrier.barrier_after_appends(), 2);
+        barrier.hold("ack");
+
+        finish(&journal, first);
+        assert_eq!(barrier.count_persisted(), 2);
+        assert!(released(&mut barrier).is_empty());
+        finish(&journal, second);
+        assert_eq!(released(&mut barrier), ["ack"]);
+    }
+
+    #[test]
+    fn shards_share_a_batch_but_no_barrier_and_each_is_woken_once() {
+        let journal = Journal::default();
+        let mut voting = barrier(3, &journal);
+        let mut appending = barrier(5, &journal);
+        voting.append_with_barrier(Record::default(), None);
+        appending.append_async(Record::default());
+        appending.append_async(Record::default());
+        appending.hold("append");
+        assert_eq!(released(&mut appending), ["append"]);
+
+        let (first, records) = journal.borrow_mut().take_batch().expect("there are records");
+        assert_eq!(Vec::from_iter(records.iter().map(|record| record.shard)), [3, 5, 5]);
+        voting.append_async(Record::default());
+        let second = submit(&journal);
+        assert_eq!(finish(&journal, first), [3, 5]);
+        assert_eq!(finish(&journal, second), [3]);
+    }
+
+    #[test]
+    fn a_repeated_output_is_dropped_only_behind_a_full_barrier() {
+        let journal = Journal::default();
+        let mut barrier = barrier(0, &journal);
+        barrier.hold_or_drop("first", 1);
+        barrier.hold_or_drop("need not wait", 1);
+        barrier.append_with_barrier(Record::default(), None);
+        barrier.hold_or_drop("has room", 3);
+        barrier.hold_or_drop("dropped", 3);
+        barrier.hold("never dropped");
+        finish(&journal, submit(&journal));
+        assert_eq!(released(&mut barrier), ["first", "need not wait", "has room", "never dropped"]);
+    }
+
+    #[test]
+    fn an_idle_journal_is_probed_and_hangs_if_the_probe_does_not_finish() {
+        let mut journal = JournalQueue::default();
+        for _ in 0..ELECTION_TICKS {
+            assert!(journal.take_batch().is_none());
+            journal.tick();
+        }
+        assert!(matches!(journal.take_batch(), Some((1, records)) if records.is_empty()));
+        for _ in 0..=ELECTION_TICKS {
+            assert!(!journal.hangs());
+            journal.tick();
+            assert!(journal.take_batch().is_none());
+        }
+        assert!(journal.hangs());
+        journal.note_durable(1);
+        assert!(!journal.hangs());
+    }
+
+    #[test]
+    #[should_panic(expected = "the durable batch goes from 2 to 1")]
+    fn the_durable_batch_must_grow() {
+        JournalQueue { submitted: 2, durable: 2, ..JournalQueue::default() }.note_durable(1);
+    }
+
+    #[test]
+    #[should_panic(expected = "batch 1 is durable before it was submitted")]
+    fn the_open_batch_cannot_be_durable() {
+        JournalQueue::default().note_durable(1);
+    }
+
+    #[test]
+    fn without_its_rule_the_barrier_releases_early_instead_of_panicking() {
+        let mut barrier = barrier(0, &Journal::default());
+        barrier.append_with_barrier(Record::default(), None);
+        barrier.hold("vote");
+        SWITCHED_OFF.set(Some(Rule::OutputsWaitForJournal));
+        let early = released(&mut barrier);
+        SWITCHED_OFF.set(None);
+        assert_eq!(early, ["vote"]);
     }
 }

@@ -1,7 +1,7 @@
 //! Makes the survivor of a recovery the only voter of its shard.
 //!
-//! The survivor gets an append as if from a leader of a far later term. That append commits all that the survivor has, removes all other
-//! replicas, and lets the indexes [jump](crate::cluster::gap).
+//! The survivor gets an append as if from a leader of a far later term. That append commits all the survivor's entries,
+//! removes all other replicas, and lets the indexes [jump](crate::cluster::gap).
 
 use prost::Message as _;
 use raftring::raftpb::ConfChangeType::{ConfChangeAddLearnerNode, ConfChangeAddNode, ConfChangeRemoveNode};
@@ -15,9 +15,11 @@ use crate::group::placement::{Target, TargetReplica, unremoved};
 use crate::rules::mutant;
 use crate::wire::membership::{Membership, change_of, replica_context};
 
-/// The append that the replica `own` must get now, if the table has chosen it. Returns `None` also while the clock is not set.
+/// Returns the append that the replica `own` must get now, if the table has chosen that replica as the survivor. Returns `None`
+/// while the wall clock, `time`, is not set.
 ///
-/// A restart may bring the same table back after the recovery. The append is not repeated then, because all older ids are removed.
+/// A restart may bring the same table back after the recovery. The append is not repeated then, because all
+/// older ids are removed.
 pub(super) fn forced_append<S: StateMachine>(
     node: &Node<S>,
     own: u64,
@@ -30,7 +32,7 @@ pub(super) fn forced_append<S: StateMachine>(
     let survivor = target.replicas.iter().find(|replica| replica.id == own)?;
     let sender = unremoved(node.membership(), &target).next()?;
     let (committed, last_time) = node.committed()?;
-    let gap = gap::entry(committed, node.leader().1, last_time, time).ok()?;
+    let gap = gap::entry(committed, node.term(), last_time, time).ok()?;
 
     let mut changes = changes(&node.membership_at_last_entry()?, &target, survivor);
     mutant!(RecoveryRemovesAllOthers, {
@@ -42,9 +44,15 @@ pub(super) fn forced_append<S: StateMachine>(
         contents.push((EntryType::EntryConfChange, change.encode_to_vec().into()));
     }
     let (last_term, last_index) = node.last_entry();
-    let entries = Vec::from_iter(contents.into_iter().zip(last_index + 1..).map(|((kind, data), index)| {
-        Entry { term: Some(gap.term), index: Some(index), r#type: Some(kind as i32), data: Some(data) }
-    }));
+    let mut entries = Vec::new();
+    for ((kind, data), index) in contents.into_iter().zip(last_index + 1..) {
+        entries.push(Entry {
+            term: Some(gap.term),
+            index: Some(index),
+            r#type: Some(kind as i32),
+            data: Some(data),
+        });
+    }
     Some(Message {
         r#type: Some(MessageType::MsgApp as i32),
         from: Some(sender),
@@ -58,8 +66,8 @@ pub(super) fn forced_append<S: StateMachine>(
     })
 }
 
-/// The changes that leave the survivor alone in this membership. A survivor that has missed moves knows replicas that the table has
-/// forgotten, and one that was being moved away may have removed itself.
+/// The changes that leave the survivor alone in this membership. A survivor that has missed moves knows replicas that the table
+/// has forgotten, and a survivor that was being moved away may have removed itself.
 fn changes(membership: &Membership, target: &Target, survivor: &TargetReplica) -> Vec<ConfChange> {
     let mut changes = Vec::new();
     if !membership.members.contains_key(&survivor.id) {

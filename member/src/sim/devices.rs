@@ -12,8 +12,9 @@ use raft::eraftpb::{Message, MessageType};
 use super::SimDir;
 use crate::Failure;
 use crate::disk::Dir as _;
+use crate::group::blocking_driver::{Network, Store};
 use crate::group::log::Log;
-use crate::group::ports::{Network, Store};
+use crate::group::ports::OwnDisk;
 use crate::group::view::View;
 use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::{Checkpoint, SnapshotMeta};
@@ -24,7 +25,7 @@ use crate::wal::segments::{Done, Job, Usage};
 use crate::wal::writer::Writer;
 
 pub(super) enum Output {
-    /// A MsgSnap has its file, if that is still there.
+    /// A Raft message. A MsgSnap comes with its snapshot file, unless that file is gone.
     Message(Box<Message>, Option<Vec<u8>>),
     Batch {
         leader: u64,
@@ -33,7 +34,7 @@ pub(super) enum Output {
     },
 }
 
-/// The network and the store of a node.
+/// The handle through which a node and the simulator share the node's [`Devices`].
 #[derive(Clone)]
 pub(super) struct Io(pub(super) Rc<RefCell<Devices>>);
 
@@ -42,12 +43,14 @@ pub(super) struct Devices {
     writer: Writer<SimDir, MemberBase>,
     pub(super) jobs: VecDeque<Job<MemberBase>>,
     pub(super) done: Vec<Result<Done, Failure>>,
-    /// What a save thread would write next.
+    /// The records that a save thread would write next, merged into one.
     pub(super) waiting: Option<Record>,
+    /// How many asynchronous writes were begun, and how many of them are durable.
     begun: u64,
     persisted: u64,
+    /// The error of an asynchronous write. No further write follows it.
     error: Option<io::ErrorKind>,
-    /// The raft thread has waited for the disk.
+    /// True if the raft thread has waited for the disk.
     pub(super) has_waited: bool,
     pub(super) outputs: Vec<Output>,
     /// The member with which the transport has no connection.
@@ -77,7 +80,9 @@ impl Io {
 impl Devices {
     /// Does the work of the save thread.
     pub(super) fn write_waiting(&mut self) {
-        if let Some(record) = self.waiting.take().filter(|_| self.error.is_none()) {
+        if let Some(record) = self.waiting.take()
+            && self.error.is_none()
+        {
             match self.writer.write(&record) {
                 Ok(()) => self.persisted = self.begun,
                 Err(error) => self.error = Some(error.kind()),
@@ -88,11 +93,15 @@ impl Devices {
     /// Does one job of the thread for segments. That thread exits after a failure.
     pub(super) fn run_job(&mut self) {
         if let Some(job) = self.jobs.pop_front() {
-            self.done.push(self.writer.segments.run(job).inspect_err(|_| self.jobs.clear()));
+            let done = self.writer.segments.run(job);
+            if done.is_err() {
+                self.jobs.clear();
+            }
+            self.done.push(done);
         }
     }
 
-    /// The code runs on after the power has failed, but nothing leaves the machine.
+    /// Sends an output. The simulated code runs on after the power has failed, but nothing leaves the machine then.
     pub(super) fn output(&mut self, output: Output) {
         if !self.dir.disk.has_failed() {
             self.outputs.push(output);
@@ -164,29 +173,35 @@ impl Store for Io {
         self.0.borrow_mut().jobs.push_back(job);
     }
 
-    fn usage(&self) -> Usage {
-        self.0.borrow().writer.segments.usage()
-    }
-
     fn free_bytes(&self) -> io::Result<u64> {
         self.0.borrow().dir.free_bytes()
-    }
-
-    fn has_snapshot(&self, index: u64) -> io::Result<bool> {
-        self.0.borrow().dir.has(&snapshot_file::name(index))
-    }
-
-    /// Its backups are copies, which take no room.
-    fn cancel_backups(&mut self, _: u64) -> bool {
-        false
     }
 
     fn open_snapshot(&mut self, index: u64) -> io::Result<Box<dyn io::Read + Send>> {
         let bytes = self.0.borrow().dir.read(&snapshot_file::name(index));
         Ok(Box::new(io::Cursor::new(bytes.ok_or(io::ErrorKind::NotFound)?)))
     }
+}
+
+impl OwnDisk for Io {
+    fn usage(&self) -> Usage {
+        self.0.borrow().writer.segments.usage()
+    }
+
+    fn begin_probe(&mut self) {
+        self.submit(Job::Probe);
+    }
+
+    fn has_snapshot(&self, index: u64) -> io::Result<bool> {
+        self.0.borrow().dir.has(&snapshot_file::name(index))
+    }
 
     fn remove_snapshot(&mut self, index: u64) -> io::Result<()> {
         self.0.borrow().dir.remove(&snapshot_file::name(index))
+    }
+
+    /// A simulated backup is a copy in memory, so none occupies space on the disk.
+    fn cancel_backups(&mut self, _: u64) -> bool {
+        false
     }
 }

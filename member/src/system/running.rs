@@ -24,6 +24,7 @@ use crate::apply::saving;
 use crate::apply::work::Work;
 use crate::cluster::open::{self, Start};
 use crate::error::{catching, lock};
+use crate::group::blocking_driver::BlockingDriver;
 use crate::group::node::Node;
 use crate::group::ports::{Input, Ports};
 use crate::group::reads::Reader;
@@ -313,10 +314,9 @@ impl<S: StateMachine> Shared<S> {
             let inbox = Arc::clone(&self.inbox);
             let applier_dir = dir.clone();
             apply_thread = Some(spawn("raft-state", move || apply(applier, &queue, &applier_dir, &inbox))?);
+            let store = DiskStore::start(dir.clone(), writer, &self.inbox)?;
             let ports = Ports {
-                store: Box::new(DiskStore::start(dir.clone(), writer, &self.inbox)?),
-                network: Box::new(network),
-                applier: work,
+                driver: Box::new(BlockingDriver::new(network, store, work)),
                 shared_reads: Arc::clone(&self.shared_reads),
                 progress: Arc::clone(&self.progress),
                 volume_bytes: dir.volume_bytes()?,

@@ -1,4 +1,4 @@
-//! The threads that work on the log: one appends, and one reads old entries and truncates.
+//! The store of a `Member`, with the two threads that work on its log: one appends, and one reads old entries and truncates.
 
 use std::io;
 use std::sync::mpsc::{Sender, channel};
@@ -12,7 +12,8 @@ use super::directory::Directory;
 use super::host::spawn;
 use crate::disk::Dir as _;
 use crate::error::{catching, lock};
-use crate::group::ports::{Input, Store};
+use crate::group::blocking_driver::Store;
+use crate::group::ports::{Input, OwnDisk};
 use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::{Checkpoint, SnapshotMeta};
 use crate::snapshot::snapshot_file;
@@ -25,7 +26,7 @@ use crate::{Failure, StateMachine};
 pub(super) struct DiskStore<S: StateMachine> {
     dir: Directory,
     inbox: Arc<Inbox<Input<S>>>,
-    /// The raft thread uses it only while the appending thread is idle.
+    /// The raft thread uses the writer only while the appending thread is idle.
     writer: Arc<Mutex<Writer<Directory, MemberBase>>>,
     appends: SaveThread<Record>,
     jobs: Jobs,
@@ -40,9 +41,10 @@ impl<S: StateMachine> DiskStore<S> {
     ) -> Result<Self, Failure> {
         let jobs = Jobs::start(&writer.segments, inbox)?;
         let writer = Arc::new(Mutex::new(writer));
-        let (shared_writer, woken) = (Arc::clone(&writer), Arc::clone(inbox));
-        let appends =
-            SaveThread::start(move |record| lock(&shared_writer).write(&record), move || woken.saved())?;
+        let shared_writer = Arc::clone(&writer);
+        let raft_inbox = Arc::clone(inbox);
+        let write = move |record| lock(&shared_writer).write(&record);
+        let appends = SaveThread::start(write, move || raft_inbox.saved())?;
         Ok(Self { dir, inbox: Arc::clone(inbox), writer, appends, jobs, backups: BackupFiles::default() })
     }
 }
@@ -80,42 +82,55 @@ impl<S: StateMachine> Store for DiskStore<S> {
     }
 
     fn submit(&mut self, job: Job<MemberBase>) {
-        if let Some((queue, _)) = &self.jobs.running {
-            // A thread that has failed has reported why.
-            let _ = queue.send(job);
+        if let Some(thread) = &self.jobs.thread {
+            // A thread that has failed has reported the cause.
+            let _ = thread.queue.send(job);
         }
-    }
-
-    fn usage(&self) -> Usage {
-        self.jobs.segments.usage()
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
         self.dir.free_bytes()
     }
 
-    fn has_snapshot(&self, index: u64) -> io::Result<bool> {
-        self.dir.has(&snapshot_file::name(index))
-    }
-
     fn open_snapshot(&mut self, index: u64) -> io::Result<Box<dyn io::Read + Send>> {
         let file = fs_err::File::open(self.dir.path().join(snapshot_file::name(index)))?;
         Ok(Box::new(self.backups.add(file)))
     }
+}
 
-    fn cancel_backups(&mut self, reserve: u64) -> bool {
-        self.backups.make_room(|| self.dir.free_bytes(), reserve)
+impl<S: StateMachine> OwnDisk for DiskStore<S> {
+    fn usage(&self) -> Usage {
+        self.jobs.segments.usage()
+    }
+
+    fn begin_probe(&mut self) {
+        self.submit(Job::Probe);
+    }
+
+    fn has_snapshot(&self, index: u64) -> io::Result<bool> {
+        self.dir.has(&snapshot_file::name(index))
     }
 
     fn remove_snapshot(&mut self, index: u64) -> io::Result<()> {
         self.dir.remove(&snapshot_file::name(index))
     }
+
+    fn cancel_backups(&mut self, reserve: u64) -> bool {
+        self.backups.make_room(|| self.dir.free_bytes(), reserve)
+    }
 }
 
-/// The thread for the jobs of one log. Its queue has one read for each follower, and the checkpoints.
+/// The background jobs of one log.
 struct Jobs {
     segments: Arc<Segments<Directory, MemberBase>>,
-    running: Option<(Sender<Job<MemberBase>>, JoinHandle<()>)>,
+    /// `None` after `finish`.
+    thread: Option<JobThread>,
+}
+
+struct JobThread {
+    /// The queue needs no limit: it has at most one read for each follower, one probe, and the truncations.
+    queue: Sender<Job<MemberBase>>,
+    handle: JoinHandle<()>,
 }
 
 impl Jobs {
@@ -124,8 +139,9 @@ impl Jobs {
         inbox: &Arc<Inbox<Input<S>>>,
     ) -> Result<Self, Failure> {
         let (queue, jobs) = channel();
-        let (log, inbox) = (Arc::clone(segments), Arc::clone(inbox));
-        let thread = spawn("raft-segments", move || {
+        let log = Arc::clone(segments);
+        let inbox = Arc::clone(inbox);
+        let handle = spawn("raft-segments", move || {
             for job in jobs {
                 let done = catching(|| log.run(job));
                 let has_failed = done.is_err();
@@ -135,14 +151,14 @@ impl Jobs {
                 }
             }
         })?;
-        Ok(Self { segments: Arc::clone(segments), running: Some((queue, thread)) })
+        Ok(Self { segments: Arc::clone(segments), thread: Some(JobThread { queue, handle }) })
     }
 
     /// Returns when all jobs are done.
     fn finish(&mut self) {
-        if let Some((queue, thread)) = self.running.take() {
+        if let Some(JobThread { queue, handle }) = self.thread.take() {
             drop(queue);
-            let _ = thread.join();
+            let _ = handle.join();
         }
     }
 }

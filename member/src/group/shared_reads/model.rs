@@ -35,8 +35,9 @@ type Batch = Vec<Work<Applied>>;
 struct Cluster {
     leader: Mutex<SharedReads<Applied>>,
     follower: Mutex<SharedReads<Applied>>,
-    /// The leader's applier.
-    queue: (Sender<Batch>, Receiver<Batch>),
+    /// Both ends of the queue of the leader's applier.
+    queue: Sender<Batch>,
+    queued: Receiver<Batch>,
     /// The last entry that any client may have seen.
     seen: Mutex<u64>,
 }
@@ -68,15 +69,16 @@ fn lock<T>(mutex: &Mutex<T>) -> loom::sync::MutexGuard<'_, T> {
 
 impl Cluster {
     fn new() -> Self {
-        let (config, queue) = (Config::new("model", "http://a:1", ["http://a:1"]), channel());
+        let config = Config::new("model", "http://a:1", ["http://a:1"]);
+        let (queue, queued) = channel();
         let [leader, follower] = [1, 2].map(|id| {
-            let mut shared_reads = SharedReads::open(&config, id, 1, queue.0.clone());
+            let mut shared_reads = SharedReads::open(&config, id, 1, Some(queue.clone()));
             shared_reads.set_voters(1..=3);
             shared_reads.publish(published(1, 1, id == 1));
             shared_reads.note_queued(1);
             Mutex::new(shared_reads)
         });
-        Self { leader, follower, queue, seen: Mutex::new(1) }
+        Self { leader, follower, queue, queued, seen: Mutex::new(1) }
     }
 
     fn step(&self, step: Step) {
@@ -90,7 +92,7 @@ impl Cluster {
             Step::Queue => {
                 // loom switches threads only at its own locks.
                 let _turn = lock(&self.leader);
-                self.queue.0.send(vec![Work::Notify]).expect("the queue is open");
+                self.queue.send(vec![Work::Notify]).expect("the queue is open");
             }
             Step::PublishQueued => drop(lock(&self.leader).note_queued(2)),
             Step::PublishTerm => lock(&self.follower).publish(published(2, 1, false)),
@@ -121,12 +123,18 @@ fn explore(leader: [Step; 4], follower: [Step; 2]) -> (usize, usize) {
         let cluster = Rc::new(Cluster::new());
         let threads = [leader.to_vec(), follower.to_vec()].map(|steps| {
             let cluster = Rc::clone(&cluster);
-            thread::spawn(move || steps.into_iter().for_each(|step| cluster.step(step)))
+            thread::spawn(move || {
+                for step in steps {
+                    cluster.step(step);
+                }
+            })
         });
         cluster.read(outcome.clone());
-        threads.into_iter().for_each(|thread| thread.join().expect("no panic"));
+        for thread in threads {
+            thread.join().expect("no panic");
+        }
         let mut state = Applied(1);
-        for work in cluster.queue.1.try_iter().flatten() {
+        for work in cluster.queued.try_iter().flatten() {
             match work {
                 Work::Read(read) => read(Ok(&state)),
                 _ => state.0 = 2,

@@ -1,0 +1,115 @@
+//! What a node reports about itself: its view and its read state to other threads, and its health to other members.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Node;
+use crate::StateMachine;
+use crate::group::raft_state::Action;
+use crate::group::read_rounds::PublishedState;
+use crate::group::view::{self, View};
+use crate::rules::{Rule, mutant};
+use crate::wire::health::{
+    CAN_LOSE_VOTER, CHECKS_TRANSFERS, Health, HeartbeatMarks, NAMES_SUCCESSORS, TAKES_MOVES,
+};
+use crate::wire::version::PROTOCOL_OF_MOVES;
+
+/// How long a cluster counts as superseded after the last notice from a recovered cluster.
+const SUPERSEDED_TIME: Duration = Duration::from_secs(60);
+
+impl<S: StateMachine> Node<S> {
+    /// Reviews everything that depends on the members, the leader or their health, and publishes a new view.
+    pub(super) fn publish(&mut self) {
+        self.must_review_waits = true;
+        self.shared_reads().set_voters(self.state.membership.voters());
+        self.health_tracker.review(&self.state, self.health());
+        let is_transferee_dead = self.transfers.review(&self.state);
+        if is_transferee_dead {
+            self.state.raft.raft.abort_leader_transfer();
+            if self.stop.has_begun() {
+                self.act([Action::StepDown]);
+            }
+        }
+        // The view of a shard has no size of its log, because the registry has the sum of all logs.
+        let log_bytes = self.driver.own_disk().map_or(0, |disk| disk.usage().kept);
+        let view = self.view(log_bytes);
+        self.driver.publish(view);
+    }
+
+    fn view(&self, log_bytes: u64) -> View {
+        let state = &self.state;
+        let raft = &state.raft.raft;
+        let log = &raft.raft_log;
+        let checkpoints = self.snapshots.checkpoints();
+        View {
+            membership: Arc::clone(&state.membership),
+            role: raft.state,
+            leader: raft.leader_id,
+            term: raft.term,
+            committed: log.committed,
+            shift: state.applied.shift,
+            is_restoring: self.snapshots.is_restoring(),
+            log_bytes,
+            snapshot_bytes: checkpoints.snapshot_bytes(state),
+            has_started: self.has_started,
+            has_stopped: false,
+            progress: state.progress.clone(),
+            can_lose_voter: self.health_tracker.can_lose_voter(),
+            ready_voters: self.transfers.ready_voters(state),
+            is_settled: self.placement.is_settled(state),
+            has_failed_snapshot: checkpoints.has_failed(),
+            last_durable_entry: (log.term(log.persisted).unwrap_or(0), log.persisted),
+            shards: None,
+            health_time: Duration::ZERO,
+            shard_room: None,
+            is_superseded: self.superseded_at.is_some_and(|time| state.now.elapsed < time + SUPERSEDED_TIME),
+            peers: view::describe_peers(state),
+            time: state.now.elapsed,
+            tick: state.tick,
+        }
+    }
+
+    /// Publishes the state that read rounds rely on. This must precede every output that reveals the term or the commit index.
+    pub(super) fn publish_for_reads(&self) {
+        // The deliberate bug publishes only at a tick.
+        mutant!(StateIsPublishedFirst, {
+            if self.next_tick() < self.state.now.elapsed + self.state.tick * 9 / 10 {
+                return;
+            }
+        });
+        let raft = &self.state.raft.raft;
+        let has_commit_in_term =
+            self.state.applied.term == raft.term || !Rule::RoundNeedsCommitInTerm.holds();
+        self.shared_reads().publish(PublishedState {
+            term: raft.term,
+            committed: raft.raft_log.committed,
+            // A stop waits for its reads, so the raft thread must learn when they end.
+            may_confirm: self.state.is_leader() && has_commit_in_term && !self.stop.has_begun(),
+            marks: self.heartbeat_marks(),
+            time: self.state.now.elapsed,
+        });
+    }
+
+    /// True if this node accepts no more entries, because of its state machine, its log or its disk.
+    pub(super) fn is_behind(&self) -> bool {
+        self.snapshots.checkpoints().is_behind(&self.state)
+    }
+
+    /// What this node adds to its heartbeat responses.
+    pub(super) fn health(&self) -> Health {
+        let health = self.health_tracker.health(&self.state, self.is_behind(), self.stop.is_announced());
+        Health { is_released: self.placement.is_retired(&self.state) && !self.has_calls(), ..health }
+    }
+
+    /// What this node adds to its heartbeats.
+    pub(super) fn heartbeat_marks(&self) -> HeartbeatMarks {
+        let mut flags = CHECKS_TRANSFERS | NAMES_SUCCESSORS;
+        if self.health_tracker.can_lose_voter() {
+            flags |= CAN_LOSE_VOTER;
+        }
+        if self.state.protocol >= PROTOCOL_OF_MOVES {
+            flags |= TAKES_MOVES;
+        }
+        HeartbeatMarks { flags, successors: self.transfers.successors() }
+    }
+}

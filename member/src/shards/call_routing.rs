@@ -1,0 +1,118 @@
+//! Which way the calls of a spread shard take: to the replica at this member, or through the [`Relay`] to the shard's leader.
+//!
+//! The writes of a member to a shard must keep their order. So they wait in only one of the two places at a time: while the relay
+//! has writes, later writes join them, and the relay sends none that could overtake a write of the replica.
+
+use super::relay::{Relay, Relayed, ShardCall};
+use super::running_replica::RunningReplica;
+use super::worker_context::WorkerContext;
+use crate::group::ports::Input;
+use crate::group::time::Now;
+use crate::rules::Rule;
+use crate::wire::relay::Route;
+use crate::{Refusal, Sharded};
+
+/// The calls of one shard that the local replica does not take. In all methods, `replica` is that replica if it runs.
+pub(super) struct CallRouting {
+    shard: u16,
+    relay: Relay,
+}
+
+impl CallRouting {
+    pub(super) fn new(shard: u16) -> Self {
+        Self { shard, relay: Relay::default() }
+    }
+
+    pub(super) fn is_relaying(&self) -> bool {
+        !self.relay.is_empty()
+    }
+
+    /// Returns the input for the local replica, if that takes the call. Otherwise relays or refuses the call.
+    pub(super) fn route<S: Sharded>(
+        &mut self,
+        call: ShardCall,
+        replica: Option<&RunningReplica<S>>,
+        context: &WorkerContext<S>,
+        now: Now,
+    ) -> Option<Input<S>> {
+        let keeps_order = call.is_query || !self.relay.has_writes();
+        if takes_calls(replica) && keeps_order {
+            return Some(call.into_input());
+        }
+        if context.is_stopping() {
+            call.refuse(Refusal::Ended);
+        } else if context.is_departing() {
+            call.refuse(Refusal::Leaving);
+        } else {
+            self.relay.add(call, now.elapsed + context.config().timeout);
+        }
+        None
+    }
+
+    /// Handles the outcome of the relayed batch with this number.
+    pub(super) fn complete(&mut self, number: u64, relayed: Relayed) {
+        self.relay.complete(number, relayed);
+    }
+
+    /// If the local replica takes calls by now, moves the calls that the relay has not sent to its `inputs`.
+    pub(super) fn return_unsent<S: Sharded>(
+        &mut self,
+        replica: Option<&RunningReplica<S>>,
+        inputs: &mut Vec<Input<S>>,
+    ) {
+        if takes_calls(replica) {
+            inputs.extend(self.relay.take_unsent().map(ShardCall::into_input));
+        }
+    }
+
+    /// The shard's leader, from the members' reports or from the local replica, whichever knows the later term.
+    pub(super) fn leader<S: Sharded>(
+        &self,
+        replica: Option<&RunningReplica<S>>,
+        context: &WorkerContext<S>,
+    ) -> Route {
+        let reported = context.reports().route(self.shard).unwrap_or_default();
+        match replica.and_then(|replica| replica.route_to_leader(context.member_id())) {
+            Some(local) if local.term > reported.term => local,
+            _ => reported,
+        }
+    }
+
+    /// Fails the relayed calls whose time is over, and sends the batches that are due.
+    pub(super) fn advance<S: Sharded>(
+        &mut self,
+        replica: Option<&RunningReplica<S>>,
+        context: &mut WorkerContext<S>,
+        now: Now,
+        has_ticked: bool,
+    ) {
+        if !self.is_relaying() {
+            return;
+        }
+        self.relay.learn(self.leader(replica, context));
+        if has_ticked {
+            self.relay.tick(now.elapsed, |member| context.reports().hears(member));
+        }
+        if takes_calls(replica) {
+            // The unsent calls go to the local replica in its next turn.
+            return;
+        }
+        // The earlier writes of this member must be decided, or be ahead of the relayed writes in the leader's queue.
+        let writes_must_wait = replica.is_some_and(RunningReplica::has_writes_to_overtake);
+        if !writes_must_wait || !Rule::WritesTakeOneWay.holds() {
+            self.send_batch(false, context);
+        }
+        self.send_batch(true, context);
+    }
+
+    /// Sends the next batch of writes, or with `has_queries` that of queries, if one is due.
+    fn send_batch<S: Sharded>(&mut self, has_queries: bool, context: &mut WorkerContext<S>) {
+        if let Some((route, calls)) = self.relay.next_batch(has_queries, context.next_relay_number()) {
+            context.relay(self.shard, route, has_queries, calls);
+        }
+    }
+}
+
+fn takes_calls<S: Sharded>(replica: Option<&RunningReplica<S>>) -> bool {
+    replica.is_some_and(RunningReplica::takes_calls)
+}

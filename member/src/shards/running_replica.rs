@@ -1,0 +1,283 @@
+//! A replica that runs at this member: its node, its driver, and its share of the member's resources.
+
+use std::mem;
+use std::sync::{Arc, Mutex};
+
+use raft::INVALID_ID;
+use raftring::raft_rs::Mail;
+use raftring::raftpb::{Message, MessageType};
+
+use super::barrier::LogJob;
+use super::budget::Share;
+use super::forced_append::forced_append;
+use super::logs::{LogReport, LogRequest};
+use super::names::{directory_name, inside};
+use super::relay_server::{Incoming, RelayServer};
+use super::shard_driver::ShardDriver;
+use super::table::Table;
+use super::traffic::{Resumed, ShardEvent};
+use super::worker_context::WorkerContext;
+use crate::error::lock;
+use crate::group::node::Node;
+use crate::group::ports::{Input, Ports};
+use crate::group::read_rounds::round_of;
+use crate::group::resource_limits::{DiskTrouble, Footprint};
+use crate::group::shared_reads::SharedReads;
+use crate::group::time::Now;
+use crate::group::waits::Wait;
+use crate::rules::Rule;
+use crate::wire::relay::Route;
+use crate::{Config, Failure, Sharded};
+
+pub(super) struct RunningReplica<S: Sharded> {
+    shard: u16,
+    id: u64,
+    node: Node<S>,
+    driver: ShardDriver<S>,
+    shared_reads: Arc<Mutex<SharedReads<S>>>,
+    share: Share,
+    /// [`Node::takes_calls`] after the last turn, if the shards are spread. After a start this is false until the node has heard
+    /// of a leader, because the replica may have been removed while this member was down.
+    takes_calls: bool,
+    /// How many received snapshots wait for the thread of the own logs to examine their files.
+    unexamined_snapshots: usize,
+    relay_server: RelayServer,
+    logger: slog::Logger,
+}
+
+impl<S: Sharded> RunningReplica<S> {
+    pub(super) fn start(
+        shard: u16,
+        Resumed { log, progress, logger }: Resumed,
+        context: &WorkerContext<S>,
+        now: Now,
+    ) -> Result<Self, Failure> {
+        let id = log.manifest.base.identity.id;
+        let driver = ShardDriver::new(shard, id, context);
+        let shared_reads = Arc::default();
+        let ports = Ports {
+            driver: driver.for_node(),
+            shared_reads: Arc::clone(&shared_reads),
+            progress,
+            volume_bytes: context.registry().volume_bytes(),
+        };
+        let config = Config { logger: logger.clone(), ..context.config().clone() };
+        let node = Node::start(&config, log, ports, now)
+            .map_err(|failure| inside(&directory_name(shard, id), failure))?;
+        Ok(Self {
+            shard,
+            id,
+            node,
+            driver,
+            shared_reads,
+            share: Share::default(),
+            takes_calls: false,
+            unexamined_snapshots: 0,
+            relay_server: RelayServer::new(context.registry().relayed_calls()),
+            logger,
+        })
+    }
+
+    pub(super) const fn id(&self) -> u64 {
+        self.id
+    }
+
+    pub(super) const fn logger(&self) -> &slog::Logger {
+        &self.logger
+    }
+
+    /// True once the node has stopped, and all its outputs have left.
+    pub(super) fn has_stopped(&self) -> bool {
+        self.node.has_stopped() && !self.driver.holds_outputs()
+    }
+
+    /// The replica of this shard that another member has.
+    pub(super) fn replica_at(&self, member: u64) -> Option<u64> {
+        self.driver.replica_at(member)
+    }
+
+    /// Passes the node its row of the table. Returns false if there is no row yet.
+    pub(super) fn place(&mut self, table: &Table, mail: &mut Mail<Input<S>>) -> bool {
+        let Some(target) = table.target(self.shard) else { return false };
+        for replica in &target.replicas {
+            self.driver.add_peer(replica.id, replica.home);
+        }
+        self.relay_server
+            .keep_only(|member| table.members.contains(member) || table.leaving.contains(member));
+        mail.tasks.push(Input::Place(target));
+        true
+    }
+
+    // What the routing of calls asks.
+
+    pub(super) const fn takes_calls(&self) -> bool {
+        self.takes_calls
+    }
+
+    fn is_leader(&self) -> bool {
+        self.node.leader_id() == self.id
+    }
+
+    /// The member with the leader that the node knows. `member_id` is the id of this member.
+    pub(super) fn route_to_leader(&self, member_id: u64) -> Option<Route> {
+        let member =
+            if self.is_leader() { member_id } else { self.driver.member_of(self.node.leader_id())? };
+        Some(Route { term: self.node.term(), member })
+    }
+
+    /// True if a write that is relayed now could reach the leader's queue before a write that the node has taken earlier.
+    pub(super) fn has_writes_to_overtake(&self) -> bool {
+        self.node.has_writes() && !self.is_leader() || self.driver.holds_forward()
+    }
+
+    /// Passes the calls of a relayed batch to the node, if the node leads in the term of the batch.
+    pub(super) fn serve(&mut self, incoming: &mut Incoming, mail: &mut Mail<Input<S>>) {
+        if self.is_leader() && self.node.term() == incoming.term() {
+            self.relay_server.serve(incoming, |call| mail.tasks.push(call.into_input()));
+        }
+    }
+
+    // Input and turns.
+
+    /// Adds an event from the transport or the own log to the `mail` for the node's next turn.
+    pub(super) fn deliver(
+        &mut self,
+        event: ShardEvent<S>,
+        mail: &mut Mail<Input<S>>,
+        context: &mut WorkerContext<S>,
+        now: Now,
+    ) {
+        match event {
+            ShardEvent::Messages(messages) => self.receive(messages, mail, context, now),
+            ShardEvent::Batch { member, from, body, respond } => {
+                // A member may forward only the batches of its own replica.
+                if self.driver.member_of(from) == Some(member) {
+                    mail.tasks.push(Input::Batch { from, body, respond });
+                }
+            }
+            ShardEvent::Responded { replica, number, outcome } => {
+                // The request may have come from an earlier replica at this member.
+                if replica == self.id {
+                    mail.tasks.push(Input::Responded { number, outcome });
+                }
+            }
+            ShardEvent::Unreachable(id) => _ = mail.unreachable.insert(id),
+            ShardEvent::SnapshotSent(id, status) => mail.snapshots.push((id, status)),
+            ShardEvent::Log(LogReport::Done(done)) => mail.tasks.push(Input::Store(Ok(done))),
+            ShardEvent::Log(LogReport::FlushIsNear) => mail.tasks.push(Input::FlushIsNear),
+            ShardEvent::Log(LogReport::SnapshotIsLost(index)) => {
+                mail.tasks.push(Input::SnapshotIsLost(index))
+            }
+            ShardEvent::Log(LogReport::Examined(examined)) => {
+                assert!(self.unexamined_snapshots > 0, "a snapshot is examined that was not received");
+                self.unexamined_snapshots -= 1;
+                if let Some(examined) = examined {
+                    let (message, checkpoint) = *examined;
+                    mail.messages.push(message);
+                    self.driver.add_received_snapshot(checkpoint);
+                }
+            }
+            _ => unreachable!("the shard's state handles the other events"),
+        }
+    }
+
+    fn receive(
+        &mut self,
+        messages: Vec<Message>,
+        mail: &mut Mail<Input<S>>,
+        context: &mut WorkerContext<S>,
+        now: Now,
+    ) {
+        // Otherwise the replicas that a recovery has retired could elect a second leader, and acknowledge writes.
+        if context.table().is_retired_by_recovery(self.shard, self.id) && Rule::RecoveryIsolatesOthers.holds()
+        {
+            return;
+        }
+        // Messages to other ids are for an earlier replica at this member.
+        for message in messages.into_iter().filter(|message| message.to() == self.id) {
+            if message.is(MessageType::MsgSnap) {
+                // This thread must not read the file. The message comes back with the file's description.
+                self.unexamined_snapshots += 1;
+                let request = LogRequest::Examine(Box::new(message));
+                context.outputs().log_jobs.push((self.shard, LogJob::Request(request)));
+            } else if !self.overtakes_snapshot(&message) && !self.handle_read_round(&message, now) {
+                mail.messages.push(message);
+            }
+        }
+    }
+
+    /// True for an append that follows an unexamined snapshot. The node would reject it, and the leader would send
+    /// the snapshot again.
+    fn overtakes_snapshot(&self, message: &Message) -> bool {
+        self.unexamined_snapshots > 0
+            && message.is(MessageType::MsgApp)
+            && Rule::NoAppendOvertakesSnapshot.holds()
+    }
+
+    /// Does what the I/O thread of a `Member` does for a read round. Returns false if the node must get the message.
+    fn handle_read_round(&self, message: &Message, now: Now) -> bool {
+        let Some(number) = round_of(message) else { return false };
+        let Some(responses) = lock(&self.shared_reads).receive(message, number, now.elapsed) else {
+            return false;
+        };
+        self.driver.hold_messages(responses);
+        true
+    }
+
+    /// Gives the node a turn with the `mail`, and passes on the outputs that need not wait for the journal.
+    pub(super) fn turn(
+        &mut self,
+        mail: &mut Mail<Input<S>>,
+        context: &mut WorkerContext<S>,
+        now: Now,
+        has_ticked: bool,
+    ) -> Result<(), Failure> {
+        if has_ticked
+            && let Some(append) = forced_append(&self.node, self.id, self.shard, context.table(), now.wall)
+        {
+            mail.messages.push(append);
+        }
+        self.renew_limits(context, has_ticked);
+        self.node
+            .turn(mem::take(mail), now)
+            .map_err(|failure| inside(&directory_name(self.shard, self.id), failure))?;
+
+        let has_heard_of_leader =
+            self.takes_calls || self.node.leader_id() != INVALID_ID || !Rule::CallsAwaitLeader.holds();
+        self.takes_calls = context.config().is_spread() && has_heard_of_leader && self.node.takes_calls();
+        self.driver.end_turn(context, &mut mail.tasks);
+        Ok(())
+    }
+
+    /// Reports what the node uses to the member's budget, and gives the node its new limits.
+    fn renew_limits(&mut self, context: &WorkerContext<S>, has_ticked: bool) {
+        let needs_permit = (has_ticked || self.share.has_permit) && self.node.has_snapshot_to_send();
+        let mut limits =
+            context.registry().budget().renew(&mut self.share, self.node.footprint(), needs_permit);
+        if context.journal_hangs() {
+            limits.disk = Some(DiskTrouble::Slow);
+        }
+        self.node.set_limits(limits);
+    }
+
+    // The end of a replica.
+
+    /// Fails the calls of a replica that the table has dropped. Returns true once no backup and no output waits any more.
+    pub(super) fn prepare_to_close(&mut self) -> bool {
+        self.node.give_up_calls() && !self.driver.holds_outputs()
+    }
+
+    /// Returns the replica's share to the member's budget.
+    pub(super) fn release_share(&mut self, context: &WorkerContext<S>) {
+        context.registry().budget().renew(&mut self.share, Footprint::default(), false);
+    }
+
+    pub(super) fn take_waits(&mut self) -> Vec<Wait> {
+        self.node.take_waits()
+    }
+
+    #[cfg(test)]
+    pub(super) const fn node(&mut self) -> &mut Node<S> {
+        &mut self.node
+    }
+}
