@@ -6,9 +6,9 @@ use std::path::Path;
 
 use raftring::Tls;
 
-use crate::{Config, Failure};
+use crate::{Config, Failure, os_error};
 
-/// A longer file is not that of a token.
+/// A file of this size or more is refused as a token file.
 const TOKEN_FILE_BYTES_MAX: u64 = 8 << 10;
 
 impl Config {
@@ -40,8 +40,9 @@ impl Config {
             [None, None, None] => {}
             [Some(cert), Some(key), Some(authority)] => {
                 let tls = self.tls.get_or_insert_with(|| Tls::without_authority("", ""));
-                (tls.cert_file, tls.key_file, tls.trusted_ca_file) =
-                    (cert.into(), key.into(), Some(authority.into()));
+                tls.cert_file = cert.into();
+                tls.key_file = key.into();
+                tls.trusted_ca_file = Some(authority.into());
             }
             _ => return wrong("tls", "set all of RAFTRING_CERT, RAFTRING_KEY and RAFTRING_CACERT, or none"),
         }
@@ -57,18 +58,21 @@ impl Config {
 /// # Errors
 /// [`Failure::Config`] if the file cannot be read, or has anything but one word.
 pub fn read_token(path: impl AsRef<Path>) -> Result<String, Failure> {
-    let (path, mut bytes) = (path.as_ref(), Vec::new());
+    let path = path.as_ref();
+    let mut bytes = Vec::new();
     let wrong = |advice| Failure::Config { setting: "admin_token", advice };
-    let read =
-        fs_err::File::open(path).and_then(|file| file.take(TOKEN_FILE_BYTES_MAX).read_to_end(&mut bytes));
+    let read = os_error::open(path).and_then(|file| file.take(TOKEN_FILE_BYTES_MAX).read_to_end(&mut bytes));
     read.map_err(|error| wrong(error.to_string()))?;
     let token = token_in(&bytes).filter(|_| (bytes.len() as u64) < TOKEN_FILE_BYTES_MAX);
     token.ok_or_else(|| wrong(format!("{} must have the token and nothing else", path.display())))
 }
 
+/// Returns the only word in `file`, whose byte order mark selects the encoding.
 fn token_in(file: &[u8]) -> Option<String> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        String::from_utf16(&Vec::from_iter(bytes.as_chunks().0.iter().copied().map(unit))).ok()
+    let utf16 = |bytes: &[u8], decode_unit: fn([u8; 2]) -> u16| {
+        let (pairs, _odd_byte) = bytes.as_chunks();
+        let units = Vec::from_iter(pairs.iter().copied().map(decode_unit));
+        String::from_utf16(&units).ok()
     };
     let text = match file {
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,

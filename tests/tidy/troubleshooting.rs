@@ -9,7 +9,10 @@ const PAGE: &str = "docs/troubleshooting.md";
 const ALERTS: &str = "docs/alerts.yml";
 
 /// The public enums of the member that are no errors.
-const NO_ERRORS: [&str; 1] = ["StartProgress"];
+const NO_ERRORS: [&str; 2] = ["Cure", "StartProgress"];
+
+/// Has a value of each variant of each error, which the tests of cures and of front ends go through.
+const SAMPLES: &str = "member/src/error_samples.rs";
 
 /// The calls with which a member warns.
 const WARNINGS: [&str; 4] = [".warn(", "warn!(", "error!(", "crit!("];
@@ -129,17 +132,39 @@ fn differences(kind: &str, existing: &[&str], listed: &[&str]) -> Vec<String> {
         .collect()
 }
 
-fn variants(sources: &Sources) -> Vec<String> {
-    let mut enums = vec![("Event", warning_events(sources))];
+/// The public enums of the member that are errors, each with its variants.
+fn error_enums(sources: &Sources) -> Vec<(&str, Vec<&str>)> {
+    let mut enums = Vec::new();
     for item in sources.below("member/src/").flat_map(|file| blocks(&file.text, "pub enum ")) {
+        let name = identifier(&item["pub enum ".len()..]);
         let variants = item.lines().filter(|line| line.starts_with(char::is_uppercase)).map(identifier);
-        enums.push((identifier(&item["pub enum ".len()..]), variants.collect()));
+        if !NO_ERRORS.contains(&name) {
+            enums.push((name, variants.collect()));
+        }
     }
+    enums
+}
+
+fn variants(sources: &Sources) -> Vec<String> {
+    let mut enums = error_enums(sources);
+    enums.push(("Event", warning_events(sources)));
     let compare = |(name, variants): &(&str, Vec<&str>)| {
         let listed = Vec::from_iter(sources.text(PAGE).split(&format!("`{name}::")).skip(1).map(identifier));
         differences(&format!("{name}::"), variants, &listed)
     };
-    enums.iter().filter(|(name, _)| !NO_ERRORS.contains(name)).flat_map(compare).collect()
+    enums.iter().flat_map(compare).collect()
+}
+
+fn missing_samples(sources: &Sources) -> Vec<String> {
+    let mut complaints = Vec::new();
+    for (name, variants) in error_enums(sources) {
+        let samples =
+            Vec::from_iter(sources.text(SAMPLES).split(&format!("{name}::")).skip(1).map(identifier));
+        for variant in variants.iter().filter(|variant| !samples.contains(variant)) {
+            complaints.push(format!("{SAMPLES}: add a value of {name}::{variant}"));
+        }
+    }
+    complaints
 }
 
 fn unquoted_messages(sources: &Sources) -> Vec<String> {
@@ -197,6 +222,11 @@ fn the_page_has_each_error_warning_and_alert_and_no_other() {
 }
 
 #[test]
+fn each_variant_of_an_error_has_a_sample() {
+    assert_tidy(&missing_samples(&Sources::read()));
+}
+
+#[test]
 fn a_change_on_either_side_is_found() {
     let sources = Sources::read();
     let check = |rule: fn(&Sources) -> Vec<String>, old: &str, new: &str, path: &str, expected: &str| {
@@ -214,7 +244,8 @@ fn a_change_on_either_side_is_found() {
     check(unquoted_messages, "so heartbeats are late", "gone", PAGE, "a turn of the shards");
     check(unquoted_messages, "may have no room", "has no space", "status.rs", "has no space");
     check(unquoted_messages, "Warning::NoLink", "Warning::Wet", "node.rs", "add it to `INDIRECT`");
-    check(stale_quotes, "the term is over", "too late", "error.rs", "the term is over");
+    check(missing_samples, "\nLocked,", "\nLocked,\nWet(u8),", "error.rs", "a value of Failure::Wet");
+    check(stale_quotes, "the term is over", "too late", ".rs", "the term is over");
     check(alerts, "RaftringPanic", "RaftringWet", ALERTS, "entry for the alert RaftringWet");
     check(alerts, "RaftringPanic", "RaftringWet", PAGE, "RaftringWet does not exist");
     check(alerts, "#raftringpanic", "#panic", ALERTS, "RaftringPanic needs the annotation");

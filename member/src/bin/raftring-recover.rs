@@ -1,4 +1,4 @@
-//! Calls `raftring_member::inspect` and `recover`. It works for the data directory of any application.
+//! Calls `raftring_member::inspect` and `recover`. This program works for the data directory of any application.
 
 use std::env;
 use std::error::Error;
@@ -33,9 +33,11 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    result
-        .inspect_err(|error| eprintln!("raftring-recover: {error}"))
-        .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+    if let Err(error) = result {
+        eprintln!("raftring-recover: {error}");
+        return ExitCode::FAILURE;
+    }
+    ExitCode::SUCCESS
 }
 
 fn compare(dirs: &[OsString]) -> Result<(), Box<dyn Error>> {
@@ -57,7 +59,8 @@ fn compare(dirs: &[OsString]) -> Result<(), Box<dyn Error>> {
     let best = usable.iter().max_by_key(|(_, found)| (found.last_term, found.last_index));
     let (best, latest) = best.ok_or("none of the directories can be used")?;
     if let Some((other, _)) = usable.iter().find(|(_, found)| found.cluster != latest.cluster) {
-        let (best, other) = (best.display(), other.display());
+        let best = best.display();
+        let other = other.display();
         return Err(format!(
             "{best} and {other} are of different clusters, or one is already recovered: leave one out"
         )

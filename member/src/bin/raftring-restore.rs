@@ -1,4 +1,4 @@
-//! Calls `raftring_member::restore`. It works for the backup of any application.
+//! Calls `raftring_member::restore`. This program works for the backup of any application.
 
 use std::env;
 use std::ffi::OsStr;
@@ -36,9 +36,11 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    result
-        .inspect_err(|failure| eprintln!("raftring-restore: {failure}"))
-        .map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+    if let Err(failure) = result {
+        eprintln!("raftring-restore: {failure}");
+        return ExitCode::FAILURE;
+    }
+    ExitCode::SUCCESS
 }
 
 fn verify(name: &OsStr) -> Result<(), Failure> {

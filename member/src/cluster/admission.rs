@@ -1,7 +1,6 @@
-//! What a member that has a cluster waits for before `Member::open` returns: its own vote, and those of all initial members.
+//! What a member that has a cluster waits for before `Member::open` returns: its own vote, and the votes of all initial members.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::mem;
 use std::time::Duration;
 
 use super::progress::{Patience, WAIT_MAX};
@@ -9,21 +8,31 @@ use crate::group::view::View;
 use crate::wire::hello::{Hello, Hellos, Identity};
 use crate::{Config, Failure};
 
-/// Replaces `WAIT_MAX` for a member that has a leader, which may have to take a large snapshot first, or that restores one.
+/// The limit instead of `WAIT_MAX` while a member waits for its state: its leader may have to take a large snapshot first, and
+/// its state machine must restore that snapshot.
 const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(3_600);
 
 pub(crate) struct Admission {
     identity: Identity,
-    /// Set for good once the member is seen without a vote. It then also waits for its state machine, which a leader of an
-    /// earlier release does not.
+    /// Set for good once the member is seen without a vote. The member then also waits for its state machine to catch up, because
+    /// a leader of an earlier release promotes a learner without waiting for that.
     is_joining: bool,
-    /// The commit index when a joining member was first seen with its vote. Its state machine must reach it.
+    /// The commit index when a joining member was first seen with its vote. The state machine must reach this index.
     committed_at_vote: Option<u64>,
-    /// The response with the most members and moves, of the last round that had one. Not used after the first snapshot.
+    /// The response with the most members and URL changes, from the last round that had a response. The first
+    /// snapshot supersedes it.
     others: Hello,
-    /// The limit of the wait, the commit index and the applied index at the last round. Each change renews `patience`.
-    progress: (Duration, u64, u64),
+    /// The state at the last round. Each change renews `patience`.
+    progress: JoinProgress,
     patience: Patience,
+}
+
+#[derive(PartialEq)]
+struct JoinProgress {
+    /// The limit of the wait, which depends on what the member waits for.
+    limit: Duration,
+    committed: u64,
+    applied: u64,
 }
 
 impl Admission {
@@ -34,51 +43,62 @@ impl Admission {
             is_joining: found.is_some(),
             committed_at_vote: None,
             others: found.unwrap_or_default(),
-            progress: (WAIT_MAX, 0, 0),
+            progress: JoinProgress { limit: WAIT_MAX, committed: 0, applied: 0 },
             patience: Patience::new(WAIT_MAX, now),
         }
     }
 
-    /// True if only the state machine may still be missing.
+    /// True if this member has joined and all initial members vote. The state machine may still lag.
     pub(crate) fn is_admitted(&self, view: &View) -> bool {
         view.has_started && view.membership.has_joined(self.identity.id) && view.membership.is_bootstrapped()
     }
 
+    /// True once `Member::open` may return. `applied` is the last entry that the state machine has applied.
     pub(crate) fn is_done(&mut self, view: &View, applied: u64) -> bool {
         self.is_joining |= view.has_started && !view.membership.has_joined(self.identity.id);
-        self.is_admitted(view)
-            && (!self.is_joining || applied >= *self.committed_at_vote.get_or_insert(view.committed))
+        if !self.is_admitted(view) {
+            return false;
+        }
+        if !self.is_joining {
+            return true;
+        }
+        let committed_at_vote = *self.committed_at_vote.get_or_insert(view.committed);
+        applied >= committed_at_vote
     }
 
-    /// Until its first snapshot a member knows the others only from their responses. It connects to these.
+    /// Returns the members to connect to until the first snapshot arrives. Until then this member knows them only from responses.
     pub(crate) fn contacts(&self, view: &View) -> Option<&BTreeMap<u64, String>> {
         (view.has_started && view.membership.members.is_empty()).then_some(&self.others.members)
     }
 
-    /// Where it asks to join meanwhile. The URLs of pending moves count, because all others may move before one admits it.
+    /// Returns the URLs at which this member asks to join. They include the targets of pending URL changes, because all other
+    /// members may move before one of them admits this member.
     pub(crate) fn urls_to_ask(&self, config: &Config) -> Vec<String> {
         let pending = self.others.moves.values().filter_map(|(_, _, moving_to)| moving_to.as_ref());
         let urls = self.others.members.values().chain(pending).chain(&config.members);
         Vec::from_iter(BTreeSet::from_iter(urls.cloned()))
     }
 
-    /// Takes the responses to those requests.
+    /// Handles the responses to the requests to join.
     pub(crate) fn note_responses(&mut self, answers: Hellos) {
         let hellos = answers.into_iter().filter_map(|(_, answer)| answer.ok());
-        let known = hellos.filter(|it| it.cluster == self.identity.cluster && !it.members.is_empty());
-        let moves = |hello: &Hello| hello.moves.values().fold(0_u64, |sum, it| sum.saturating_add(it.0));
+        let known =
+            hellos.filter(|hello| hello.cluster == self.identity.cluster && !hello.members.is_empty());
+        let moves =
+            |hello: &Hello| hello.moves.values().fold(0_u64, |sum, (count, ..)| sum.saturating_add(*count));
         if let Some(best) = known.max_by_key(|hello| (hello.members.len(), moves(hello))) {
             self.others = best;
         }
     }
 
-    /// The initial members that have not asked to join. After a restore they may be in a cluster of their own.
+    /// Returns the URLs of the initial members that have not asked to join. After a restore they may be in a separate cluster.
     pub(crate) fn awaited(View { membership, .. }: &View) -> Vec<String> {
         let is_awaited = |url: &&String| !membership.is_bootstrapped() && membership.id_at(url).is_none();
         membership.allowed.iter().filter(is_awaited).cloned().collect()
     }
 
-    /// Returns what the member waits for, or fails if it has waited for too long. `awaited` has the responses of those members.
+    /// Returns what the member waits for, or fails if it has waited for too long. `awaited` has the responses of the members that
+    /// [`Self::awaited`] has returned.
     pub(crate) fn go_on(
         &mut self,
         config: &Config,
@@ -88,7 +108,8 @@ impl Admission {
         awaited: &Hellos,
         now: Duration,
     ) -> Result<String, Failure> {
-        let (url, membership) = (&config.url, &view.membership);
+        let url = &config.url;
+        let membership = &view.membership;
         let is_foreign = |hello: &Hello| hello.cluster != self.identity.cluster && !hello.members.is_empty();
         let describe = |url: &String| match awaited.iter().find(|(asked, _)| asked == url) {
             None => format!("{url} has not caught up (see its log)"),
@@ -109,25 +130,35 @@ impl Admission {
         } else if has_leader {
             format!("it waits for the leader's state: see the leader's log, and check that it reaches {url}")
         } else if config.votes {
+            let has_shards = config.shards > 0;
+            let allow = config
+                .vocabulary
+                .name_or("allow", if has_shards { "`Shards::allow`" } else { "`Member::allow`" });
+            let last_resort = if has_shards {
+                "restore a backup".to_owned()
+            } else {
+                format!("see {}", config.vocabulary.name("recover"))
+            };
             format!(
                 "no leader has admitted it: check that a majority runs with its data and reaches {url}, and call \
-                 `{}::allow` if the cluster requires it. If most disks are lost, {}",
-                if config.shards > 0 { "Shards" } else { "Member" },
-                if config.shards > 0 { "restore a backup" } else { "see `recover`" }
+                 {allow} if the cluster requires it. If most disks are lost, {last_resort}"
             )
         } else {
+            let allow = config.vocabulary.name_or("allow", "`Member::allow`");
             format!(
                 "no leader has admitted this read replica: check that a majority runs and reaches {url}, that all \
-                 members are upgraded, and call `Member::allow` if the cluster requires it"
+                 members are upgraded, and call {allow} if the cluster requires it"
             )
         };
         let needs_state = is_applying || has_leader && membership.is_bootstrapped();
         let limit = if needs_state { SNAPSHOT_WAIT_MAX } else { WAIT_MAX };
-        let progress = (limit, view.committed, applied);
-        if mem::replace(&mut self.progress, progress) != progress || receives_snapshot {
+        let progress = JoinProgress { limit, committed: view.committed, applied };
+        if progress != self.progress || receives_snapshot {
+            self.progress = progress;
             self.patience = Patience::new(limit, now);
         }
-        self.patience.go_on(config, &reason, now).map(|()| reason)
+        self.patience.go_on(config, &reason, now)?;
+        Ok(reason)
     }
 }
 
@@ -172,7 +203,8 @@ mod tests {
 
     #[test]
     fn contacts_come_from_the_own_cluster_until_the_first_snapshot() {
-        let (mut admission, empty) = (admission(Some(hello(5, 1))), view(Membership::default(), 0));
+        let mut admission = admission(Some(hello(5, 1)));
+        let empty = view(Membership::default(), 0);
         for (hellos, known) in [([hello(6, 4), hello(5, 0)], 1), ([hello(5, 3), hello(5, 2)], 3)] {
             admission.note_responses(hellos.map(|hello| (String::new(), Ok(hello))).into());
             assert_eq!(admission.contacts(&empty).map(BTreeMap::len), Some(known));
@@ -182,7 +214,8 @@ mod tests {
 
     #[test]
     fn a_member_that_joins_also_asks_where_the_others_are_moving() {
-        let (mut admission, new) = (admission(Some(hello(5, 1))), "http://c:1");
+        let mut admission = admission(Some(hello(5, 1)));
+        let new = "http://c:1";
         let moving = Hello { moves: [(0, (1, 0, Some(new.to_owned())))].into(), ..hello(5, 1) };
         admission.note_responses([moving, hello(5, 1)].map(|hello| (String::new(), Ok(hello))).into());
         admission.note_responses(vec![(URLS[1].to_owned(), Err("it has moved".to_owned()))]);
@@ -191,7 +224,8 @@ mod tests {
 
     #[test]
     fn an_initial_member_in_another_cluster_is_named() {
-        let (config, mut admission) = (config(), admission(None));
+        let config = config();
+        let mut admission = admission(None);
         let view = view(Membership::bootstrap(1, URLS[0], &config.members), 1);
         let awaited: Hellos =
             Admission::awaited(&view).into_iter().map(|url| (url, Ok(hello(6, 1)))).collect();
@@ -202,7 +236,8 @@ mod tests {
 
     #[test]
     fn progress_renews_the_wait_and_a_leader_extends_it() {
-        let (config, mut admission) = (config(), admission(None));
+        let config = config();
+        let mut admission = admission(None);
         let mut goes_on = |leader, receives_snapshot, now| {
             let view = View { leader, ..view(Membership::default(), 0) };
             admission.go_on(&config, &view, 0, receives_snapshot, &Vec::new(), now).is_ok()

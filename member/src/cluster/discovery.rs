@@ -1,4 +1,4 @@
-//! How a member with an empty data directory finds its cluster. It asks all others of its list who they are.
+//! How a member with an empty data directory finds its cluster. The member asks all other members of its list for their `Hello`.
 //!
 //! | the others | this member |
 //! |---|---|
@@ -7,10 +7,11 @@
 //! | some do not answer | waits |
 //!
 //! So a member that has lost its disk never bootstraps a second cluster beside the members of its list. A member that lists no
-//! other cannot ask, so its cluster must not grow.
+//! other member cannot ask, so its cluster must not grow.
 //!
-//! A cluster may also have members outside the list. These dial the URLs of their peers, and a recovered member announces itself
-//! at the URLs of the former members. So a member listens before it bootstraps, and waits while it hears either.
+//! A cluster may also have members outside the list. Those members dial the URLs of their peers, and a recovered member announces
+//! itself at the URLs of the former members. So a member listens before it bootstraps, and waits while it gets dials
+//! or announcements.
 
 use std::time::Duration;
 
@@ -20,43 +21,46 @@ use crate::wire::hello::{Hello, Hellos, read_announcement};
 use crate::wire::membership::Membership;
 use crate::{Config, Failure, url};
 
-/// A member listens so long for members outside its list before it bootstraps a cluster. They dial at least once a second.
+/// How long a member listens for members outside its list before it bootstraps a cluster. Those members dial at
+/// least once a second.
 const LISTEN_TIME: Duration = Duration::from_millis(1_200);
 
-/// No cluster is bootstrapped for so long after a member of another one has connected. It dials again after 10 s.
+/// How long a bootstrap is put off after a member of an existing cluster has connected. That member dials again after 10 s.
 const SILENCE_TIME: Duration = Duration::from_secs(12);
 
-/// Between two announcements at one URL. It is well below `LISTEN_TIME`.
+/// The time between two announcements at one URL, which is well below `LISTEN_TIME`.
 pub(crate) const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The next step of a member with an empty data directory.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Decision {
     Bootstrap,
-    /// The cluster of this member.
+    /// Join the cluster of the member that has sent this `Hello`.
     Join(Hello),
-    /// Has the reason.
+    /// Ask again later. The text is the reason.
     Wait(String),
 }
 
 pub(crate) struct Discovery {
     config: Config,
-    /// The end of the listening time. It never changes.
+    /// The end of the listening time, which never changes.
     listens_until: Duration,
-    /// Zero until the first dial or announcement. Each one moves it to `SILENCE_TIME` later, which is after `listens_until`.
+    /// `SILENCE_TIME` after the last dial or announcement, which is after `listens_until`. Zero if there was none.
     silent_until: Duration,
     /// The URL of the last recovered member that has announced itself.
     recovered: Option<String>,
     /// Set when this member's URL leads to a member of a cluster, and cleared only when it leads to a new member. Otherwise a
-    /// copy of another's settings would replace that member as soon as it restarts. Behind a NAT the URL may lead nowhere.
+    /// process with a copy of another member's settings would replace that member as soon as that member restarts. A URL that
+    /// does not respond changes nothing, because behind a NAT a member may not reach its own URL.
     is_url_taken: bool,
-    /// Set for good to the URL of a member that was found running, and is to move here. It would be replaced as soon as it stops.
+    /// The URL of a member that was found running, and that is to move to this member's URL. The field is never cleared, because
+    /// a join would replace that member as soon as it stops.
     mover: Option<String>,
     patience: Patience,
 }
 
 impl Discovery {
-    /// Only a member whose URL no earlier cluster can have had need not listen.
+    /// `listens` may be false only if no earlier cluster can have had this member's URL.
     pub(crate) fn new(config: Config, listens: bool, now: Duration) -> Self {
         Self {
             config,
@@ -69,13 +73,14 @@ impl Discovery {
         }
     }
 
-    /// A member of an existing cluster has connected.
+    /// Puts the bootstrap off, because a member of an existing cluster has connected.
     pub(crate) fn note_dial(&mut self, now: Duration) {
         if Rule::BootstrapWaitsForSilence.holds() {
             self.silent_until = now + SILENCE_TIME;
         }
     }
 
+    /// Handles the body of a POST, which may be the announcement of a recovered member.
     pub(crate) fn note_form(&mut self, form: &str, now: Duration) {
         if let Some(url) = read_announcement(form, &self.config.name) {
             self.recovered = Some(url.to_owned());
@@ -83,7 +88,8 @@ impl Discovery {
         }
     }
 
-    /// The URL at which the owner of this member's URL may run. `note_doubted` then needs the response from there.
+    /// Returns where another member that owns this member's URL may run. The caller asks there, and passes the response to
+    /// `note_doubted`.
     pub(crate) fn doubted_url(&self, answers: &Hellos) -> Option<String> {
         let Ok(Decision::Join(cluster)) = decide_by_list(&self.config, answers) else { return None };
         let mut members = cluster.members.keys().filter_map(|id| cluster.urls_of(*id));
@@ -92,8 +98,8 @@ impl Discovery {
     }
 
     pub(crate) fn note_doubted(&mut self, hello: &Hello) {
-        let sender =
-            hello.members.iter().find(|(_, url)| **url == hello.url).and_then(|(id, _)| hello.urls_of(*id));
+        let sender_id = hello.members.iter().find(|(_, url)| **url == hello.url).map(|(id, _)| *id);
+        let sender = sender_id.and_then(|id| hello.urls_of(id));
         if hello.url == self.config.url {
             self.is_url_taken = hello.cluster != 0 && Rule::TakenUrlIsNotUsed.holds();
         } else if sender.is_some_and(|sender| sender.has_url(&self.config.url)) {
@@ -101,22 +107,28 @@ impl Discovery {
         }
     }
 
-    /// Decides after a round of questions to the other members of the list. Fails if it has waited for too long.
+    /// Decides after a round of questions to the other members of the list. Fails if the member has waited for too long.
     pub(crate) fn decide(&mut self, answers: &Hellos, now: Duration) -> Result<Decision, Failure> {
         let config = &self.config;
+        let members_setting = config.vocabulary.name("members");
         let mut reason = match decide_by_list(config, answers)? {
             Decision::Join(_) if self.mover.is_some() => format!(
                 "the member at {} is to move here with its data: stop both, and start this one with that member's directory",
                 self.mover.as_deref().unwrap_or_default()
             ),
             Decision::Join(_) if self.is_url_taken => {
-                format!("another member runs at {}, or did: give this one its own `url`", config.url)
+                format!(
+                    "another member runs at {}, or did: give this one its own {}",
+                    config.url,
+                    config.vocabulary.name("url")
+                )
             }
             Decision::Join(hello) => return check_reachable(config, &hello).map(|()| Decision::Join(hello)),
             Decision::Bootstrap if now < self.silent_until => {
-                "members of an existing cluster connect to this URL: add them to `members` to join it, or stop them to \
-                 bootstrap a new one"
-                    .to_owned()
+                format!(
+                    "members of an existing cluster connect to this URL: add them to {members_setting} to join it, or stop \
+                     them to bootstrap a new one"
+                )
             }
             Decision::Bootstrap if now < self.listens_until => {
                 "it listens for members of an existing cluster, before it bootstraps a new one".to_owned()
@@ -125,22 +137,27 @@ impl Discovery {
             Decision::Wait(reason) => reason,
         };
         if let Some(url) = &self.recovered {
-            reason = format!("the cluster was recovered at {url}: add it to `members`");
+            reason = format!("the cluster was recovered at {url}: add it to {members_setting}");
         }
-        self.patience.go_on(config, &reason, now).map(|()| Decision::Wait(reason))
+        self.patience.go_on(config, &reason, now)?;
+        Ok(Decision::Wait(reason))
     }
 }
 
-/// The URLs at which a member that has started announces itself: after a recovery those of the former members, while it is alone.
+/// Returns the URLs at which a running member announces itself. While a recovered member is alone, these are the URLs of the
+/// former members.
 pub(crate) fn announced_urls(membership: &Membership) -> &[String] {
     let announces = membership.members.len() == 1 && Rule::RecoveryIsAnnounced.holds();
     if announces { &membership.allowed } else { &[] }
 }
 
-/// The leader would admit a member that it can never reach.
+/// Refuses a loopback URL in a cluster of other machines, whose leader would admit a member that it can never reach.
 fn check_reachable(config: &Config, cluster: &Hello) -> Result<(), Failure> {
     let is_only_local = url::is_loopback(&config.url) && config.listen.is_none();
-    let Some(remote) = cluster.members.values().find(|member| is_only_local && url::is_remote(member)) else {
+    if !is_only_local {
+        return Ok(());
+    }
+    let Some(remote) = cluster.members.values().find(|member| url::is_remote(member)) else {
         return Ok(());
     };
     let advice = format!(
@@ -150,7 +167,7 @@ fn check_reachable(config: &Config, cluster: &Hello) -> Result<(), Failure> {
     Err(Failure::Config { setting: "url", advice })
 }
 
-/// The table at the top of this file.
+/// Implements the table at the top of this file.
 fn decide_by_list(config: &Config, answers: &Hellos) -> Result<Decision, Failure> {
     let hellos = || answers.iter().filter_map(|(asked, answer)| Some((asked, answer.as_ref().ok()?)));
     for (asked, hello) in hellos() {
@@ -158,13 +175,17 @@ fn decide_by_list(config: &Config, answers: &Hellos) -> Result<Decision, Failure
             return Err(Failure::Format(format!("the member at {asked}, with protocol {},", hello.needs)));
         }
         if hello.name != config.name {
-            let (own, other) = (config.name.clone(), hello.name.clone());
-            return Err(Failure::OtherCluster { own, other, place: asked.clone() });
+            return Err(Failure::OtherCluster {
+                own: config.name.clone(),
+                other: hello.name.clone(),
+                place: asked.clone(),
+            });
         }
         if hello.cluster != 0 {
             config.check_shards(&format!("the member at {asked}"), hello.shards, hello.replicas)?;
         }
-        // A new member with this URL is this member itself, behind a load balancer or another name.
+        // A response with this member's URL and no cluster is no conflict: it is this member's own, through a load balancer or
+        // another host name.
         if hello.url == config.url && hello.cluster != 0 {
             let advice =
                 format!("the member at {asked} calls itself {}, too: give each member one URL", hello.url);
@@ -203,9 +224,10 @@ fn decide_by_list(config: &Config, answers: &Hellos) -> Result<Decision, Failure
         ));
     }
     let obstacle = answers.iter().find_map(|(asked, answer)| match answer {
-        Err(error) if Rule::AllAreNew.holds() => {
-            Some(format!("{asked} does not answer ({error}); if it has moved, correct `members`"))
-        }
+        Err(error) if Rule::AllAreNew.holds() => Some(format!(
+            "{asked} does not answer ({error}); if it has moved, correct {}",
+            config.vocabulary.name("members")
+        )),
         Ok(hello) if hello.url == config.url => Some(format!(
             "{asked} leads to this member itself: list each initial member by its own URL, once"
         )),
@@ -310,6 +332,13 @@ mod tests {
     }
 
     #[test]
+    fn an_obstacle_names_settings_in_the_words_of_the_application() {
+        let mut discovery = Discovery::new(config(0).with_vocabulary(|_| Some("--peers")), false, MS);
+        discovery.note_dial(MS);
+        assert_among_new(&mut discovery, MS, "add them to --peers to join it");
+    }
+
+    #[test]
     fn only_an_announcement_of_the_same_name_delays_a_bootstrap() {
         let mut discovery = Discovery::new(config(0), false, MS);
         for (name, expected) in [("bank", "Bootstrap"), ("shop", "recovered at http://d:1")] {
@@ -332,7 +361,9 @@ mod tests {
             (&without_it, Some(new(0)), true),
         ] {
             assert_eq!(discovery.doubted_url(answers), Some(config(0).url));
-            at_own_url.iter().for_each(|hello| discovery.note_doubted(hello));
+            if let Some(hello) = &at_own_url {
+                discovery.note_doubted(hello);
+            }
             let decided = discovery.decide(answers, MS).expect("a decision");
             assert_eq!(matches!(decided, Decision::Join(_)), joins, "{decided:?}");
         }

@@ -1,7 +1,7 @@
 //! The entry with which a restored or recovered cluster skips all indexes and terms that a former cluster may have given out.
 //!
-//! Nothing tells how far the former cluster has come, or whether the same backup was restored before. So both numbers jump to
-//! the time since 2025, counted faster than any cluster writes or elects. Client ids are indexes, and jump with them.
+//! A member cannot know the last index of the former cluster, or whether the same backup was restored before. So both numbers
+//! jump to the time since 2025, counted faster than any cluster writes or elects. Client ids are indexes, and jump with them.
 
 use prost::Message as _;
 
@@ -12,8 +12,9 @@ use crate::rules::Rule;
 use crate::wal::record::StoredEntry;
 use crate::wire::command::{Command, Kind};
 
-/// After a [`restore`](crate::restore) or a [`recover`](crate::recover), the [index](crate::Entry::index) of the first write exceeds
-/// that of the write before it by more than this. A state machine that counts revisions of its own lets them jump then, too.
+/// After a [`restore`](crate::restore) or a [`recover`](crate::recover), the [index](crate::Entry::index) of the first write
+/// exceeds the index of the previous write by more than this. A state machine that counts its own revisions should
+/// let them jump then, too.
 pub const INDEX_GAP_MIN: u64 = 1 << 16;
 
 const TERM_GAP_MIN: u64 = 16;
@@ -28,12 +29,14 @@ const ORIGIN_MS: u64 = 1_735_689_600_000;
 #[derive(Clone, Copy)]
 pub(crate) struct Origin {
     pub(crate) cluster: u64,
+    /// The Raft id of the first member.
     pub(crate) id: u64,
+    /// The wall clock, in microseconds since 1970.
     pub(crate) time: u64,
 }
 
-/// Returns the entry after `last`. `term` is the highest that the member has seen, `last_time` the time of the last write, and
-/// `now` this machine's clock, both in microseconds since 1970.
+/// Returns the gap entry after `last`. `term` is the highest term that the member has seen, `last_time` the time of the last
+/// write, and `now` this machine's clock, both in microseconds since 1970.
 pub(crate) fn entry(last: Position, term: u64, last_time: u64, now: u64) -> Result<StoredEntry, Failure> {
     let now_ms = (now / 1_000).checked_sub(ORIGIN_MS).ok_or(Failure::Clock)?;
     let since_write_ms = now_ms.saturating_sub((last_time / 1_000).saturating_sub(ORIGIN_MS));
@@ -42,7 +45,8 @@ pub(crate) fn entry(last: Position, term: u64, last_time: u64, now: u64) -> Resu
         match now_ms.saturating_mul(per_ms) {
             _ if !Rule::IdentifiersJump.holds() => last + 1,
             by_clock if by_clock >= least => by_clock,
-            // The clock of an earlier restore was ahead.
+            // The clock of an earlier restore was ahead. Adding the time since the last write keeps two restores of
+            // one backup apart.
             _ => least.saturating_add(since_write_ms.saturating_mul(per_ms)),
         }
     };
@@ -75,7 +79,8 @@ mod tests {
 
     #[test]
     fn a_later_restore_begins_after_all_that_an_earlier_one_can_have_given_out() {
-        let (first, now) = (Position { index: 7, term: 2, ..Position::default() }, ORIGIN + 2 * YEAR);
+        let first = Position { index: 7, term: 2, ..Position::default() };
+        let now = ORIGIN + 2 * YEAR;
         let from_the_future = after_gap(first, now, now + YEAR).expect("a gap");
         for backup in [first, from_the_future] {
             let [one, two] = [1, 2].map(|n| after_gap(backup, now, now + n * SECOND).expect("a gap"));

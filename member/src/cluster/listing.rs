@@ -1,4 +1,4 @@
-//! Lists the log of a stopped member for an operator, with each write of a pack apart.
+//! Lists the log of a stopped member for an operator. Each write of a pack is listed separately.
 
 use std::ops::ControlFlow;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -19,26 +19,27 @@ use crate::wire::pack::{self, PackedWrite};
 pub(crate) const NO_LISTING: &str = "the logs of shards cannot be listed, because their latest entries are only in the \
     shared journal: see the member's log output for the cause of a failed shard, or list root/ for changes of members";
 
-/// This file is in the directory of a replica that was set aside. Its log is whole without the journal.
+/// The name of the file that marks the directory of a replica that was set aside. The log of such a replica is whole without the
+/// journal.
 pub(crate) const SET_ASIDE_MARKER: &str = "set-aside";
 
 /// A write or another entry, from [`read_log`](crate::read_log).
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct LogEntry<'a> {
-    /// Counted like [`Entry::index`](crate::Entry::index), and as in the message about a panic in `apply`.
+    /// The write index, as in [`Entry::index`](crate::Entry::index) and in the message about a panic in `apply`.
     pub index: u64,
-    /// The index of Raft's entry, as in metrics and log lines. Small writes share one.
+    /// The index of Raft's entry, as in metrics and log lines. Small writes share one entry.
     pub raft_index: u64,
     /// The term of that entry.
     pub term: u64,
-    /// The member had stored that it is committed. Later entries may be committed, too.
+    /// True if the entry is at or below the commit index that the member has stored. Later entries may be committed, too.
     pub is_committed: bool,
     /// `write`, or a word for an entry that the state machine does not get, such as `election` or `add-learner`.
     pub kind: &'static str,
     /// The leader's time, if the entry has one.
     pub time: Option<SystemTime>,
-    /// The client and the number of a [`write_once`](crate::Member::write_once). Its repetitions are listed, too.
+    /// The client and the number of a [`write_once`](crate::Member::write_once). Repetitions of the write are listed, too.
     pub once: Option<(u64, u64)>,
     /// The data of a write. For other kinds, a text for people.
     pub data: &'a [u8],
@@ -52,12 +53,16 @@ pub(crate) fn read_log_in(
     if log.manifest.base.identity.shard.is_some() && !dir.has(SET_ASIDE_MARKER)? {
         return Err(Failure::Layout(NO_LISTING.to_owned()));
     }
-    let (checkpoint, commit) = (&log.manifest.base.checkpoint, log.manifest.hard_state.commit);
-    let (base, mut shift) = (checkpoint.snapshot.index, checkpoint.head.shift);
-    let (first, last) = (log.entries.first(), log.entries.last());
+    let commit = log.manifest.hard_state.commit;
+    let checkpoint_index = log.manifest.base.checkpoint.snapshot.index;
+    // The write index minus the Raft index. An entry of n writes adds n - 1.
+    let mut shift = log.manifest.base.checkpoint.head.shift;
+    let first = log.entries.first();
+    let last = log.entries.last();
     let read = log.into_reader(dir);
-    // Only the checkpoint has both indexes, and the log may begin before it.
-    read(first..base + 1, &mut |entry| {
+    // Only the checkpoint stores the shift. The log may begin before the checkpoint, so this computes the shift at
+    // its first entry.
+    read(first..checkpoint_index + 1, &mut |entry| {
         shift = shift.saturating_sub(Command::of_entry(entry)?.map_or(0, |command| command.count() - 1));
         Ok(ControlFlow::Continue(()))
     })?;
@@ -97,18 +102,17 @@ fn visit_command(
         Kind::Write => return visit(write),
         Kind::WriteOnce => return visit(LogEntry { once: Some((command.client, command.number)), ..write }),
         Kind::Pack => {
-            return pack::unpack(&command.data).zip(plain.index..).try_for_each(
-                |(PackedWrite { range, once }, index)| {
-                    visit(LogEntry { index, once, data: &command.data[range], ..write })
-                },
-            );
+            for (PackedWrite { range, once }, index) in pack::unpack(&command.data).zip(plain.index..) {
+                visit(LogEntry { index, once, data: &command.data[range], ..write })?;
+            }
+            return ControlFlow::Continue(());
         }
         Kind::NewClient => ("new-client", String::new()),
         Kind::Allow => ("allow", command.url().to_owned()),
         Kind::Remove => {
-            let verdict =
-                ConfChangeResult::of(command).map(|verdict| format!("{verdict:?}")).unwrap_or_default();
-            ("verdict", format!("{verdict} {}", command.url()))
+            let result =
+                ConfChangeResult::of(command).map(|result| format!("{result:?}")).unwrap_or_default();
+            ("verdict", format!("{result} {}", command.url()))
         }
         Kind::Move => ("move", format!("{:x} {}", command.client, command.url())),
         Kind::Arrival => ("arrival", format!("{:x} {}", command.client, command.url())),
@@ -119,6 +123,7 @@ fn visit_command(
     visit(LogEntry { kind, data: text.trim().as_bytes(), ..write })
 }
 
+/// Returns the `kind` and the text of a membership change.
 fn describe_change(entry: &StoredEntry) -> Result<(&'static str, String), Failure> {
     let change = ConfChange::decode(entry.data.clone())
         .map_err(|_| Failure::Format(format!("entry {}", entry.index)))?;

@@ -1,7 +1,8 @@
 //! Whether a member with data may start at the URL in its settings.
 //!
-//! Its own log may lack a [move](crate::group::moves) that was ordered while it was down. So it asks the others, and the report
-//! with the most moves counts. That also shows a second copy of its directory that runs, or has moved on.
+//! The member's own log may lack a [URL change](crate::group::moves) that was requested while the member was down. So the member
+//! asks the others, and believes the report with the most URL changes. The responses also reveal a member that runs from a second
+//! copy of the directory, or that has moved on to another URL.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,10 +15,11 @@ use crate::wire::hello::{Hello, Hellos, Identity};
 use crate::wire::membership::{MemberInfo, Membership};
 use crate::{Config, Failure, StateMachine};
 
-/// Between two attempts to reach a member at the URL to which it is moving.
+/// The time between two attempts to reach a member at the URL to which it is moving.
 pub(crate) const REACH_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The other members whose moves are pending, each with its old and its new URL. Each member tries to reach them.
+/// Returns the id, the old URL and the new URL of each other member whose URL change is pending. Every member tries to reach
+/// these members at their new URLs.
 pub(crate) fn pending_moves(membership: &Membership, own: u64) -> Vec<(u64, String, String)> {
     let others = membership.members.iter().filter(|(id, _)| **id != own);
     others.filter_map(|(id, member)| Some((*id, member.url.clone(), member.moving_to.clone()?))).collect()
@@ -30,7 +32,8 @@ pub(crate) struct Location {
 
 impl Location {
     pub(crate) fn of(log: &StartLog) -> Result<Self, Failure> {
-        let (mut membership, commit) = (log.membership.clone(), log.manifest.hard_state.commit);
+        let mut membership = log.membership.clone();
+        let commit = log.manifest.hard_state.commit;
         for entry in log.entries.tail_from(log.applied.index + 1).take_while(|entry| entry.index <= commit) {
             membership.replay(entry)?;
         }
@@ -42,12 +45,13 @@ impl Location {
         Vec::from_iter(BTreeSet::from_iter(urls.cloned()))
     }
 
-    /// True if the member could start at its new URL only with a response that it has not got. The others may be starting, too.
+    /// True if neither the log nor a response confirms that the member has moved to `url`. Asking again can help, because the
+    /// other members may still be starting.
     pub(crate) fn lacks_report(&self, url: &str, own: &Identity, answers: &Hellos) -> bool {
         matches!(self.check(url, own, answers), Err(Failure::OtherUrl(_)))
     }
 
-    /// Fails unless the member may run at `config.url`. A new URL becomes that of the directory.
+    /// Fails unless the member may run at `config.url`. If that URL is new, it is stored in the log's manifest.
     pub(crate) fn settle<S: StateMachine, D: Dir>(
         self,
         config: &Config,
@@ -63,7 +67,7 @@ impl Location {
         Ok(())
     }
 
-    /// Returns the number of the member's moves.
+    /// Fails unless the member may run at `url`. Returns the number of its URL changes.
     fn check(&self, url: &str, own: &Identity, answers: &Hellos) -> Result<u64, Failure> {
         let hellos = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
         let mut hellos = hellos.filter(|hello| hello.cluster == own.cluster);
@@ -75,9 +79,11 @@ impl Location {
             moves: own.moves,
             ..MemberInfo::default()
         });
-        // A process with an empty directory knows no members.
-        let is_twin =
-            |it: &&Hello| it.url != url && latest.has_url(&it.url) && it.members.contains_key(&own.id);
+        // A twin is this member, running at its other URL. A process with an empty directory is none, because it
+        // knows no members.
+        let is_twin = |hello: &&Hello| {
+            hello.url != url && latest.has_url(&hello.url) && hello.members.contains_key(&own.id)
+        };
         match hellos.find(is_twin) {
             _ if !latest.has_url(url) && own.url != url => Err(Failure::OtherUrl(latest.url)),
             _ if !Rule::MemberRunsOnce.holds() => Ok(latest.moves),

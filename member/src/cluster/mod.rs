@@ -1,6 +1,8 @@
-//! How a member gets into a cluster: by its own log, a bootstrap, a join, a restore or a recovery. Files are behind a trait.
+//! How a member gets into a cluster: by its own log, a bootstrap, a join, a restore or a recovery. All file access goes through
+//! the trait `Dir`, so the simulator runs this code.
 
 pub(crate) mod admission;
+pub(crate) mod backup_part;
 pub(crate) mod discovery;
 pub(crate) mod gap;
 pub(crate) mod listing;

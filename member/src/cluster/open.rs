@@ -1,4 +1,4 @@
-//! What a member starts from: the files that it has, or new ones.
+//! Opens the log and the state that a member starts from, or creates them for a new member.
 
 use std::io;
 
@@ -25,9 +25,11 @@ use crate::{Config, Failure, StateMachine};
 /// The index and the term of the snapshot with which a cluster begins.
 pub(crate) const FIRST: u64 = 1;
 
-/// An empty file. While it exists, no member starts in the directory for the first time: it could bootstrap an empty cluster.
+/// The name of the empty file that marks an unfinished restore. While the file exists, no member starts in the directory for the
+/// first time, because that member could bootstrap an empty cluster.
 pub(crate) const UNFINISHED: &str = "restoring";
 
+/// The log and the state machine of a member, ready for its node.
 pub(crate) struct Start<S: StateMachine, D: Dir> {
     pub(crate) writer: Writer<D, MemberBase>,
     pub(crate) log: StartLog,
@@ -50,7 +52,7 @@ pub(crate) fn find_log(dir: &impl Dir, log_bytes: u64) -> Result<Option<Scanned<
     Ok(log.filter(|log| !log.manifest.base.checkpoint.snapshot.membership.members.is_empty()))
 }
 
-/// Like `find_log`, and checks that the log is of this cluster. `applied` is what its state machine has.
+/// Like `find_log`, and checks that the log fits the settings. `applied` is the index of the last write in the state machine.
 pub(crate) fn read_log(
     dir: &impl Dir,
     config: &Config,
@@ -60,11 +62,15 @@ pub(crate) fn read_log(
     if let Some(log) = &log {
         let Identity { name, url, shards, replicas, .. } = &log.manifest.base.identity;
         if *name != config.name {
-            let (own, other) = (config.name.clone(), name.clone());
-            return Err(Failure::OtherCluster { own, other, place: "its data directory".to_owned() });
+            return Err(Failure::OtherCluster {
+                own: config.name.clone(),
+                other: name.clone(),
+                place: "its data directory".to_owned(),
+            });
         }
         config.check_shards("the data directory", *shards, *replicas)?;
-        // Otherwise the member may have moved. A log of format 1 has not, and must stay unchanged.
+        // Another URL may be the result of a move, which `Location` checks later. But a member with a log of format 1 has never
+        // moved, and is refused here, before opening the log converts it.
         if *url != config.url && log.is_format_1() {
             return Err(Failure::OtherUrl(url.clone()));
         }
@@ -79,7 +85,7 @@ pub(crate) fn read_log(
 }
 
 impl<S: StateMachine, D: Dir> Start<S, D> {
-    /// Continues from what `read_log` has returned. The entries that do not fit into memory are applied here.
+    /// Continues from the log that `read_log` has returned. The entries that do not fit into memory are applied here.
     pub(crate) fn resume(
         dir: &D,
         config: &Config,
@@ -100,9 +106,11 @@ impl<S: StateMachine, D: Dir> Start<S, D> {
         id: u64,
         state: S,
     ) -> Result<Self, Failure> {
-        // No snapshot is ever without a log, so a log that is missing was lost.
+        // An empty log is created before the snapshot file. A snapshot file without a log then always means that the
+        // log was lost.
         let Self { log, applier, .. } = Self::join(dir, config, cluster, id, state)?;
-        let (identity, state) = (log.manifest.base.identity, applier.state);
+        let identity = log.manifest.base.identity;
+        let state = applier.state;
         let index = if Rule::LogBeginsWithSnapshot.holds() { FIRST } else { 0 };
         let mut membership = Membership::bootstrap(identity.id, &config.url, &config.members);
         let head = SnapshotHead { index, ..SnapshotHead::default() };
@@ -118,15 +126,15 @@ impl<S: StateMachine, D: Dir> Start<S, D> {
     /// Prepares to join a cluster, whose leader will send a snapshot.
     pub(crate) fn join(dir: &D, config: &Config, cluster: u64, id: u64, state: S) -> Result<Self, Failure> {
         snapshot_file::keep_only(dir, 0)?;
-        // The id is random, so a member that has lost its disk cannot vote in place of the former one.
+        // The id is random, so a member that has lost its disk cannot vote in place of its former self.
         let mut identity = Identity::new(config, cluster, id);
         mutant!(IdsAreNew, { identity.id = crc32fast::hash(config.url.as_bytes()).into() });
         Self::create(dir, config, MemberBase { identity, ..MemberBase::default() }, state)
     }
 
     fn create(dir: &D, config: &Config, base: MemberBase, state: S) -> Result<Self, Failure> {
-        let (applied, membership) =
-            (Position::of(&base.checkpoint, 0), base.checkpoint.snapshot.membership.clone());
+        let applied = Position::of(&base.checkpoint, 0);
+        let membership = base.checkpoint.snapshot.membership.clone();
         let (writer, manifest) = create_log(dir, config.log_bytes, base)?;
         let entries = Entries::after(applied.index, applied.term);
         let applier = Applier::new(state, applied.index, config.logger.clone());
@@ -143,15 +151,16 @@ pub(crate) fn replay<S: StateMachine, D: Dir>(
     applier: Applier<S>,
 ) -> Result<(StartLog, Applier<S>), Failure> {
     let Manifest { base: MemberBase { checkpoint, .. }, hard_state, .. } = &mut manifest;
-    // What was applied is committed. The node passes all of that on before it requests a checkpoint, so a state is never
-    // ahead of the index of its checkpoint.
     let mut applied = Position::of(checkpoint, 0);
-    let (entry, is_gap) = entry_of(applier.state.applied(), applied, segments, entries.last())?;
-    // The state is that of the former cluster. At later starts it can only be from a backup whose view was not frozen.
+    let (state_entry, is_gap) = entry_of(applier.state.applied(), applied, segments, entries.last())?;
+    // At the first start after a restore or a recovery, a state whose last write falls into the gap is left over from the former
+    // cluster. At later starts, such a state can only come from a backup whose view was not frozen.
     if is_gap && hard_state.start == 0 {
         return Err(Failure::StateAhead(applier.state.applied()));
     }
-    hard_state.commit = hard_state.commit.max(entry);
+    // The entries that the state machine has applied are committed. The node passes all committed entries to the applier before
+    // it requests a checkpoint, so a state is never ahead of the index of its checkpoint.
+    hard_state.commit = hard_state.commit.max(state_entry);
     let mut membership = checkpoint.snapshot.membership.clone();
     mutant!(OnlyNamedFileCounts, {
         if let Some(index) = snapshot_file::indexes(dir)?.pop() {
@@ -167,7 +176,9 @@ pub(crate) fn replay<S: StateMachine, D: Dir>(
         for entry in chunk? {
             let command = membership.replay(&entry)?;
             applied.advance(&entry, command.as_ref());
-            work.extend(command.map(|command| Work::Apply(applied, command, Vec::new())));
+            if let Some(command) = command {
+                work.push(Work::Apply(applied, command, Vec::new()));
+            }
         }
         work.push(Work::Advance(applied));
         applier = applier.run(work, dir, drop)?;
@@ -176,7 +187,7 @@ pub(crate) fn replay<S: StateMachine, D: Dir>(
     Ok((StartLog { manifest, entries, applied, membership }, applier))
 }
 
-/// Replaces the directory's log by an empty one after this base.
+/// Replaces the directory's log by an empty log that begins after `base`.
 pub(crate) fn create_log<D: Dir>(
     dir: &D,
     log_bytes: u64,
@@ -189,8 +200,8 @@ pub(crate) fn create_log<D: Dir>(
     Ok((writer, manifest))
 }
 
-/// The index of the entry with the application's index `write`, or that of the checkpoint if this is later. Also returns whether
-/// that entry is a gap.
+/// Returns the Raft index of the entry that has the write index `write`, or the checkpoint's index if the checkpoint includes
+/// that write. Also returns whether the entry is a [gap](super::gap). `last` is the index of the log's last entry.
 fn entry_of<D: Dir>(
     write: u64,
     checkpoint: Position,

@@ -8,24 +8,25 @@ use crate::{Config, Failure};
 /// How long `Member::open` waits without progress.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(120);
 
-/// Between two log lines about a wait.
+/// The time between two log lines about a wait.
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Limits a wait, and logs its reason.
 pub(super) struct Patience {
-    /// The wait fails from this time on. It never changes: progress begins a new wait.
-    end: Duration,
-    /// `LOG_INTERVAL` after the last log line, or after the beginning.
+    /// The wait fails from this time on. The deadline never changes: progress begins a new `Patience`.
+    deadline: Duration,
+    /// The time of the next log line: `LOG_INTERVAL` after the last line, or after the beginning of the wait.
     next_line: Duration,
 }
 
 impl Patience {
     pub(super) fn new(limit: Duration, now: Duration) -> Self {
-        Self { end: now + limit, next_line: now + LOG_INTERVAL }
+        Self { deadline: now + limit, next_line: now + LOG_INTERVAL }
     }
 
+    /// Fails with `reason` at the deadline. Until then it logs `reason` every `LOG_INTERVAL`.
     pub(super) fn go_on(&mut self, config: &Config, reason: &str, now: Duration) -> Result<(), Failure> {
-        if now >= self.end {
+        if now >= self.deadline {
             return Err(Failure::NotJoined(reason.to_owned()));
         }
         if now >= self.next_line {
@@ -40,46 +41,47 @@ impl Patience {
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[non_exhaustive]
 pub enum StartProgress {
-    /// It reads and verifies its log.
+    /// The member reads and verifies its log.
     ReadingLog {
         /// Bytes read so far.
         bytes: u64,
     },
-    /// It restores its own snapshot, and applies its log.
+    /// The member restores its own snapshot, and applies its log.
     Replaying {
         /// Bytes read so far. A snapshot is read twice, first to verify it.
         bytes: u64,
     },
-    /// Its data directory is empty, and it asks the members of its list. Has the obstacle.
+    /// The data directory is empty, and the member asks the members of its list. The text is the obstacle.
     FindingCluster(String),
-    /// It has a cluster, and waits for other members. Has the obstacle.
+    /// The member has a cluster, and waits for other members. The text is the obstacle.
     Joining(String),
-    /// It receives the leader's snapshot.
+    /// The member receives the leader's snapshot.
     ReceivingSnapshot {
         /// Bytes received so far.
         bytes: u64,
         /// The size of the snapshot.
         size: u64,
     },
-    /// Its state machine restores that snapshot.
+    /// The state machine restores the leader's snapshot.
     Restoring {
         /// Bytes that the state machine has not read yet.
         bytes_left: u64,
     },
-    /// Its state machine applies the entries after that snapshot.
+    /// The state machine applies the entries after the leader's snapshot.
     CatchingUp {
         /// The index of the last applied entry.
         applied: u64,
-        /// The index of the last entry that it knows to be committed.
+        /// The index of the last entry that the member knows to be committed.
         committed: u64,
     },
     /// The start has succeeded. From here on [`Member::status`](crate::Member::status) describes the member.
     Started,
-    /// The start has failed. Has the message of the [`Failure`](crate::Failure).
+    /// The start has failed. The text is the message of the [`Failure`](crate::Failure).
     Failed(String),
     /// The start was cancelled, and has released the data directory and the port.
     Cancelled,
-    /// It runs the function that was passed to [`Member::start_with`](crate::Member::start_with), before it reads its log.
+    /// The member runs the function that was passed to [`Member::start_with`](crate::Member::start_with), before it
+    /// reads its log.
     OpeningState,
 }
 

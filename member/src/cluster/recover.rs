@@ -35,7 +35,7 @@ pub struct Inspected {
     pub url: String,
     /// The term of the last entry. Of two logs, the one with the higher `(last_term, last_index)` is more up to date.
     pub last_term: u64,
-    /// The index of the last entry. It says nothing by itself: a deposed leader may have the longest log.
+    /// The index of the last entry. The index alone says nothing: a deposed leader may have the longest log.
     pub last_index: u64,
 }
 
@@ -46,13 +46,13 @@ pub struct Inspected {
 pub struct Recovered {
     /// The name of the cluster, which stays.
     pub name: String,
-    /// The URL of its only member.
+    /// The URL of the cluster's only member.
     pub url: String,
     /// The term of the last entry in the directory.
     pub last_term: u64,
     /// The index of that entry. Writes that the directory does not have are lost, even if they were acknowledged.
     pub last_index: u64,
-    /// How many of the entries were not known to be committed. They are now, even if their
+    /// How many of the entries were not known to be committed. They are committed now, even if their
     /// callers got [`Unknown`](crate::Error::Unknown).
     pub uncommitted: u64,
 }
@@ -64,6 +64,7 @@ pub(crate) fn inspect_in(dir: &impl Dir) -> Result<Inspected, Failure> {
     Ok(Inspected { name, cluster, url, last_term, last_index })
 }
 
+/// Rewrites the log for a new cluster whose only member is at `url`. All entries count as committed, and a [gap] follows them.
 pub(crate) fn recover_in(
     dir: &impl Dir,
     url: String,
@@ -76,7 +77,8 @@ pub(crate) fn recover_in(
     let Manifest { base: MemberBase { identity, mut checkpoint }, hard_state, .. } = manifest;
     let chunks = || old.segments.read_all(checkpoint.snapshot.index + 1, last_index + 1);
     let mut former = checkpoint.snapshot.membership.clone();
-    let (mut last, mut last_time) = (Position::of(&checkpoint, 0), checkpoint.head.time);
+    let mut last = Position::of(&checkpoint, 0);
+    let mut last_time = checkpoint.head.time;
     for chunk in chunks() {
         for entry in chunk? {
             let command = former.replay(&entry)?;
@@ -85,7 +87,7 @@ pub(crate) fn recover_in(
         }
     }
     let gap = gap::entry(last, hard_state.term, last_time, origin.time)?;
-    // Entries about members become empty ones, so that all writes keep their indexes.
+    // Membership changes become empty entries, so that all writes keep their indexes.
     let chunks = chunks().map(|chunk| {
         let mut entries = chunk?;
         for entry in &mut entries {
@@ -102,17 +104,19 @@ pub(crate) fn recover_in(
         Identity { url: url.clone(), cluster: origin.cluster, id: origin.id, moves: 0, ..identity };
     let mut membership = Membership::bootstrap(identity.id, &url, &[]);
     membership.needs = former.needs.max(PROTOCOL_OF_PACKS);
-    membership.allowed = urls(former).into_iter().filter(|former| *former != url).take(MEMBERS_MAX).collect();
+    let former_urls = urls(former);
+    membership.allowed = former_urls.into_iter().filter(|other| *other != url).take(MEMBERS_MAX).collect();
     membership.is_recovered = !membership.allowed.is_empty();
     checkpoint.snapshot.membership = membership;
-    let (name, uncommitted) = (identity.name.clone(), last_index - hard_state.commit);
+    let name = identity.name.clone();
+    let uncommitted = last_index - hard_state.commit;
     let hard_state = HardState { term: gap.term, commit: gap.index, ..HardState::default() };
     let manifest = Manifest::new(MemberBase { identity, checkpoint }, hard_state);
     Writer::create(dir, manifest, chunks.chain([Ok(vec![gap])]), log_bytes)?;
     Ok(Recovered { name, url, last_term, last_index, uncommitted })
 }
 
-/// Returns the log, if it and its snapshot are whole.
+/// Returns the log of a member without shards, after verifying the log and its snapshot file.
 fn read(dir: &impl Dir, log_bytes: u64) -> Result<Scanned<MemberBase>, Failure> {
     let log =
         scan::<MemberBase>(dir, log_bytes)?.filter(|log| log.manifest.base.checkpoint.snapshot.index > 0);
@@ -130,16 +134,18 @@ fn read(dir: &impl Dir, log_bytes: u64) -> Result<Scanned<MemberBase>, Failure> 
     Ok(log)
 }
 
-/// Its term and its index.
+/// Returns the term and the index of the last entry.
 fn last_entry(entries: &Entries) -> (u64, u64) {
     (entries.term(entries.last()).expect("a log knows its last term"), entries.last())
 }
 
-/// The URLs of the members, and those that an earlier recovery still waits for.
+/// Returns the URLs of the members, and the URLs that an earlier recovery still waits for.
 fn urls(membership: Membership) -> BTreeSet<String> {
-    let awaited =
-        membership.allowed.into_iter().filter(|_| membership.members.len() == 1 || membership.is_recovered);
-    awaited.chain(membership.members.values().flat_map(MemberInfo::urls).cloned()).collect()
+    let mut urls = BTreeSet::from_iter(membership.members.values().flat_map(MemberInfo::urls).cloned());
+    if membership.members.len() == 1 || membership.is_recovered {
+        urls.extend(membership.allowed);
+    }
+    urls
 }
 
 impl fmt::Display for Recovered {

@@ -18,7 +18,7 @@ use crate::wire::membership::Membership;
 use crate::wire::version::PROTOCOL_OF_PACKS;
 use crate::{Config, Failure};
 
-/// Notes that a restore begins, unless the directory has a member.
+/// Durably marks the directory as having an unfinished restore. Fails if the directory has the data of a member.
 pub(crate) fn mark(dir: &impl Dir, log_bytes: u64) -> Result<(), Failure> {
     let log = open::find_log(dir, log_bytes)?;
     if !open::is_unfinished(dir, log.as_ref())? {
@@ -40,7 +40,7 @@ pub(crate) fn begin(dir: &impl Dir, config: &Config, backup: &mut impl Read) -> 
     backup::read_label(backup)?.of_cluster(&config.name)
 }
 
-/// Goes on with a backup without shards. Returns its index.
+/// Restores a backup without shards, whose `label` `begin` has read. Returns the index of the backup's last write.
 pub(crate) fn restore_member(
     dir: &impl Dir,
     config: &Config,
@@ -52,7 +52,7 @@ pub(crate) fn restore_member(
     let mut membership = Membership::bootstrap(identity.id, &config.url, &config.members);
     membership.needs = label.protocol.max(PROTOCOL_OF_PACKS);
     let snapshot = SnapshotMeta { index: label.index, term: label.term, membership };
-    // As at a bootstrap, no snapshot is ever without a log.
+    // As at a bootstrap, an empty log is created before the snapshot file, so that a missing log always means a lost log.
     snapshot_file::keep_only(dir, 0)?;
     open::create_log(
         dir,
@@ -60,13 +60,18 @@ pub(crate) fn restore_member(
         MemberBase { identity: identity.clone(), ..MemberBase::default() },
     )?;
     let stored = backup::read_parts(label, backup, |label, file| backup::store(dir, label, file));
-    let checkpoint = stored.and_then(|()| snapshot_file::checkpoint(dir, snapshot)).inspect_err(|_| {
-        // It may have filled the disk.
-        let _ = snapshot_file::keep_only(dir, 0);
-    })?;
+    let checkpoint = match stored.and_then(|()| snapshot_file::checkpoint(dir, snapshot)) {
+        Ok(checkpoint) => checkpoint,
+        Err(failure) => {
+            // The partial snapshot file may have filled the disk.
+            let _ = snapshot_file::keep_only(dir, 0);
+            return Err(failure);
+        }
+    };
     let index = Position::of(&checkpoint, 0).write_index();
     create_after_gap(dir, config.log_bytes, MemberBase { identity, checkpoint }, origin.time)?;
-    finish(dir).map(|()| index)
+    finish(dir)?;
+    Ok(index)
 }
 
 /// Creates a log whose only entry is the [gap] after this base.
@@ -84,6 +89,7 @@ pub(crate) fn create_after_gap<D: Dir>(
     Ok(writer)
 }
 
+/// Durably removes the mark of an unfinished restore.
 pub(crate) fn finish(dir: &impl Dir) -> Result<(), Failure> {
     dir.remove(UNFINISHED)?;
     Ok(dir.sync()?)

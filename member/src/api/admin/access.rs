@@ -1,15 +1,18 @@
-//! Who may change the cluster or read its data.
+//! Authenticates the requests that change the cluster or read its data.
 
 use raftring::{Answer, Request};
 use subtle::ConstantTimeEq as _;
 
 use super::operation::rejection;
+use crate::vocabulary::Vocabulary;
 use crate::{Config, url};
 
 pub(super) enum Access {
     /// The transport has verified the certificate of each client that gets as far as a route.
     Certificate,
+    /// Each request must have this bearer token.
     Token(String),
+    /// The member has neither mutual TLS nor a token, and rejects every operation.
     Closed,
 }
 
@@ -32,19 +35,23 @@ impl Access {
         }
     }
 
-    pub(super) fn check(&self, request: &Request) -> Result<(), Answer> {
+    pub(super) fn check(&self, request: &Request, vocabulary: Vocabulary) -> Result<(), Answer> {
         match self {
             Self::Certificate => Ok(()),
             Self::Token(token) if is_bearer_of(token, request.header("Authorization")) => Ok(()),
             Self::Token(_) => {
-                Err(rejection(401, "the token is missing, or is not this member's `admin_token`")
-                    .header("WWW-Authenticate", "Bearer")
-                    .expect("the header is valid"))
+                let setting = vocabulary.name("admin_token");
+                let answer =
+                    rejection(401, &format!("the token is missing, or is not this member's {setting}"));
+                Err(answer.header("WWW-Authenticate", "Bearer").expect("the header is valid"))
             }
-            Self::Closed => Err(rejection(
-                403,
-                "this member has neither mutual TLS nor a token: restart it with `Config::admin_token`",
-            )),
+            Self::Closed => {
+                let setting = vocabulary.name_or("admin_token", "`Config::admin_token`");
+                Err(rejection(
+                    403,
+                    &format!("this member has neither mutual TLS nor a token: restart it with {setting}"),
+                ))
+            }
         }
     }
 }
@@ -64,8 +71,10 @@ mod tests {
     #[test]
     fn only_verified_certificates_on_the_own_port_replace_the_token() {
         let verified = Tls::new("cert", "key", "ca");
-        let (mut insecure, mut public) = (verified.clone(), Tls::without_authority("cert", "key"));
-        (insecure.insecure, public.client_cert_auth) = (true, true);
+        let mut insecure = verified.clone();
+        insecure.insecure = true;
+        let mut public = Tls::without_authority("cert", "key");
+        public.client_cert_auth = true;
         for (url, tls, is_enough) in [
             ("https://a:1", Some(verified.clone()), true),
             ("http://a:1", Some(verified), false),

@@ -1,8 +1,10 @@
 //! The routes for operators on the peer port, which `raftring-ctl` uses. `member/ctl/README.md` describes them.
 //!
-//! They are served on an I/O thread, so nothing here waits: each call of the member gets a thread in `operations`.
+//! The routes are served on an I/O thread, so they must not block: `operations` starts a thread for each call of the member.
 
 mod access;
+mod cures;
+mod obstacle;
 mod operation;
 mod operations;
 mod report;
@@ -20,34 +22,39 @@ use crate::error::lock;
 use crate::system::host::random_id;
 use crate::system::running::{OperatorRoutes, Running};
 use crate::system::start_control::StartControl;
+use crate::vocabulary::Vocabulary;
 use crate::{Config, Member, StartProgress, StateMachine};
 
 pub(super) struct Admin<S: StateMachine> {
     access: Access,
+    vocabulary: Vocabulary,
     reporter: Reporter,
-    /// That of the start, until it has succeeded.
+    /// The progress of the start, or `None` once the start has succeeded.
     progress: Mutex<Option<Arc<Mutex<StartProgress>>>>,
-    /// While the raft thread runs. It does not keep the member running.
+    /// The member, while its raft thread runs. This handle does not keep the member running.
     member: Mutex<Option<Member<S>>>,
-    /// For a root group, from the end of the start until its raft thread exits.
+    /// The calls of a member with shards, from the end of the start until the raft thread of its root group exits.
     shards: Mutex<Option<Arc<dyn ShardCalls>>>,
     operations: Operations,
 }
 
 impl<S: StateMachine> Admin<S> {
     pub(super) fn new(config: &Config, control: &StartControl) -> Arc<Self> {
-        let (access, start) = (Access::of(config), format!("{:x}", random_id()));
+        let access = Access::of(config);
+        let incarnation = format!("{:x}", random_id());
         Arc::new(Self {
-            reporter: Reporter::new(config, access.name(), &start),
+            reporter: Reporter::new(config, access.name(), &incarnation),
             access,
+            vocabulary: config.vocabulary,
             progress: Mutex::new(Some(Arc::clone(&control.progress))),
             member: Mutex::default(),
             shards: Mutex::default(),
-            operations: Operations::new(start, config.logger.clone()),
+            operations: Operations::new(incarnation, config.logger.clone()),
         })
     }
 
     pub(super) fn note_started(&self, shards: Option<Arc<dyn ShardCalls>>) {
+        // After `detach`, nothing would drop `shards` again. The lock keeps `detach` from running in between.
         let member = lock(&self.member);
         *lock(&self.shards) = shards.filter(|_| member.is_some());
         *lock(&self.progress) = None;
@@ -79,15 +86,11 @@ impl<S: StateMachine> Routes for Admin<S> {
                 let text = member.map(|member| self.reporter.metrics(member.transport())).unwrap_or_default();
                 Answer::new(200, TEXT_CONTENT_TYPE, text).expect("the content type is valid")
             }
-            (_, Some(path)) => match self.access.check(&request) {
+            (_, Some(path)) => match self.access.check(&request, self.vocabulary) {
                 Ok(()) => {
-                    let callee = |member| Callee { member, shards: lock(&self.shards).clone() };
-                    return self.operations.serve(
-                        path,
-                        &request,
-                        member.filter(|_| progress.is_none()).map(callee),
-                        reply,
-                    );
+                    let started = member.filter(|_| progress.is_none());
+                    let callee = started.map(|member| Callee { member, shards: lock(&self.shards).clone() });
+                    return self.operations.serve(path, &request, callee, reply);
                 }
                 Err(denial) => denial,
             },

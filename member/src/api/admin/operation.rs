@@ -1,4 +1,4 @@
-//! The thread of one operation. It waits for the call, keeps its outcome, and reads the chunks of a backup.
+//! The thread of one operation, which waits for the call, keeps its outcome, and reads the chunks of a backup.
 
 use std::io::Read;
 use std::sync::mpsc::Receiver;
@@ -8,63 +8,70 @@ use bytes::Bytes;
 use raftring::{Answer, Reply};
 use serde_json::{Value, json};
 
+use super::cures;
 use crate::{Backup, Error, Pending, RecoveredShard, Refusal};
 
-/// A request waits so long for the outcome, and then gets "running".
+/// How long a request waits for the outcome before it gets the state "running".
 const POLL_WAIT: Duration = Duration::from_millis(500);
 
-/// One response has at most so many bytes of a backup.
+/// The most bytes of a backup in one response.
 const CHUNK_BYTES_MAX: u64 = 4 << 20;
 
+/// What a request wants from an operation.
 pub(super) enum Ask {
     Outcome,
     Bytes { offset: u64, length: u64 },
 }
 
-pub(super) type Question = (Ask, Reply);
+/// A request that waits for the thread of its operation.
+pub(super) struct Question {
+    pub(super) ask: Ask,
+    pub(super) reply: Reply,
+}
 
+/// A call of the member that has no outcome yet.
 pub(super) enum Underway {
     Change(Pending<()>),
     Recovery(Pending<RecoveredShard>),
-    /// Unless it is fetched, it only renews the snapshot.
     Backup {
         pending: Pending<Backup>,
+        /// False if the operator only wants a new snapshot, and will not download the backup.
         is_fetched: bool,
     },
 }
 
-/// A request is not served. That says nothing about an operation that has begun.
+/// The response to a request that is not served. It says nothing about the outcome of an operation that has begun.
 pub(super) fn rejection(status: u16, message: &str) -> Answer {
     Answer::new(status, "application/json", json!({"message": message}).to_string()).expect("a valid status")
 }
 
-/// The outcome of a call that this member has not begun, and that another one may accept.
+/// The outcome of a call that this member has not begun, and that another member may accept.
 pub(super) fn unavailable(message: &str) -> Answer {
     Answer::json(json!({"state": "refused", "message": message, "try_another": true}).to_string())
 }
 
-/// The same if it has too many open operations. The order may be repeated under the same id.
+/// Like `unavailable`, for a member with too many open operations. The client may repeat the call under the same id.
 pub(super) fn full(message: &str) -> Answer {
     Answer::json(
         json!({"state": "refused", "message": message, "try_another": true, "full": true}).to_string(),
     )
 }
 
-/// Returns when the operation is closed, or has had no question for `idle_max`. That does not cancel a change.
+/// Answers questions until the operation is closed, or has had none for `idle_max`. Neither cancels a membership change.
 pub(super) fn run(mut call: Underway, questions: &Receiver<Question>, idle_max: Duration) {
     let (outcome, mut download, first) = loop {
-        let Ok((ask, reply)) = questions.recv_timeout(idle_max) else { return };
+        let Ok(question) = questions.recv_timeout(idle_max) else { return };
         match call.wait() {
-            Ok((outcome, backup)) => break (outcome, backup.map(Download::new), (ask, reply)),
-            Err(same) => call = same,
+            Ok((outcome, backup)) => break (outcome, backup.map(Download::new), question),
+            Err(still_running) => call = still_running,
         }
-        reply.answer(match ask {
+        question.reply.answer(match question.ask {
             Ask::Outcome => Answer::json(json!({"state": "running"}).to_string()),
             Ask::Bytes { .. } => rejection(409, "the backup is not ready"),
         });
     };
     let later = std::iter::from_fn(|| questions.recv_timeout(idle_max).ok());
-    for (ask, reply) in [first].into_iter().chain(later) {
+    for Question { ask, reply } in [first].into_iter().chain(later) {
         reply.answer(match (ask, &mut download) {
             (Ask::Outcome, _) => Answer::json(outcome.to_string()),
             (Ask::Bytes { offset, length }, Some(download)) => match download.chunk(offset, length) {
@@ -77,7 +84,7 @@ pub(super) fn run(mut call: Underway, questions: &Receiver<Question>, idle_max: 
 }
 
 impl Underway {
-    /// Returns the outcome, or itself.
+    /// Waits for up to `POLL_WAIT`. Returns the outcome with the backup to download, or `Err(self)` while the call runs.
     fn wait(self) -> Result<(Value, Option<Backup>), Self> {
         let result = match self {
             Self::Change(pending) => pending
@@ -104,24 +111,42 @@ impl Underway {
     }
 }
 
+/// `message` must stay the text of `Display`, because `raftring-ctl` 0.4.0 replaces the names of calls in it.
 fn outcome_of(error: &Error) -> Value {
-    use Refusal::{
-        Behind, Busy, CatchingUp, Changing, Ended, FullDisk, Leaving, NoLeader, NoLink, NoReplica,
-        ShardFailed, SlowDisk, SlowLink, Snapshot, TooFewWitnesses,
-    };
     let Error::Refused(refusal) = error else { return json!({"state": "unknown"}) };
-    let is_local =
-        matches!(
-            refusal,
-            NoLeader | CatchingUp | Changing | NoLink | SlowLink | Busy | Behind | Ended | Snapshot(_)
-        ) || matches!(refusal, ShardFailed(_) | SlowDisk | FullDisk | Leaving | NoReplica | TooFewWitnesses);
-    json!({"state": "refused", "message": refusal.to_string(), "try_another": is_local})
+    json!({
+        "state": "refused", "message": refusal.to_string(), "try_another": is_local(refusal),
+        "kind": refusal.kind(), "reason": refusal.reason(), "cure": cures::to_json(&refusal.cure()),
+    })
 }
 
-/// A backup can be read only once. The last chunk is kept, because its response may be lost.
+/// True if the cause may lie with this member, so that another member may accept the call.
+const fn is_local(refusal: &Refusal) -> bool {
+    matches!(
+        refusal,
+        Refusal::NoLeader
+            | Refusal::CatchingUp
+            | Refusal::Changing
+            | Refusal::NoLink
+            | Refusal::SlowLink
+            | Refusal::Busy
+            | Refusal::Behind
+            | Refusal::Ended
+            | Refusal::Snapshot(_)
+            | Refusal::ShardFailed(_)
+            | Refusal::SlowDisk
+            | Refusal::FullDisk
+            | Refusal::Leaving
+            | Refusal::NoReplica
+            | Refusal::TooFewWitnesses
+    )
+}
+
+/// Serves a backup in chunks. A backup can be read only once, so the last chunk is kept in case its response is lost.
 struct Download<R> {
-    /// After a failed read, its cause.
+    /// The rest of the backup, or the cause of a failed read.
     source: Result<R, String>,
+    /// The offset of `chunk` in the backup.
     start: u64,
     chunk: Bytes,
 }
@@ -133,11 +158,13 @@ impl<R: Read> Download<R> {
 
     /// Returns up to `length` bytes, and none at the end.
     fn chunk(&mut self, offset: u64, length: u64) -> Result<Bytes, String> {
-        let (length, end) = (length.clamp(1, CHUNK_BYTES_MAX), self.start + self.chunk.len() as u64);
+        let length = length.clamp(1, CHUNK_BYTES_MAX);
+        let end = self.start + self.chunk.len() as u64;
         if offset == end {
-            (self.start, self.chunk) = (end, Bytes::new());
-            let (source, mut bytes) = (self.source.as_mut().map_err(|cause| cause.clone())?, Vec::new());
-            bytes.reserve_exact(length as usize);
+            self.start = end;
+            self.chunk = Bytes::new();
+            let source = self.source.as_mut().map_err(|cause| cause.clone())?;
+            let mut bytes = Vec::with_capacity(length as usize);
             if let Err(error) = source.take(length).read_to_end(&mut bytes) {
                 let cause = format!("the member cannot read its snapshot: {error}");
                 self.source = Err(cause.clone());
@@ -171,6 +198,18 @@ mod tests {
     }
 
     #[test]
+    fn a_refusal_keeps_the_message_that_earlier_clients_show_and_has_its_cure_as_data() {
+        let refusal = Refusal::RemovalPending("http://a:1".to_owned());
+        let expected = json!({
+            "state": "refused", "try_another": false, "kind": "removal_pending",
+            "message": "the removal of http://a:1 is pending, and would follow: take it back with `cancel_removal` first",
+            "reason": "the removal of http://a:1 is pending, and would follow",
+            "cure": [{"action": "cancel_removal", "url": "http://a:1"}, {"action": "wait"}],
+        });
+        assert_eq!(outcome_of(&refusal.into()), expected);
+    }
+
+    #[test]
     fn a_chunk_is_bounded() {
         let chunk = Download::new(io::repeat(0)).chunk(0, u64::MAX).expect("a chunk");
         assert_eq!(chunk.len() as u64, CHUNK_BYTES_MAX);
@@ -192,7 +231,8 @@ mod tests {
 
     #[test]
     fn an_abandoned_operation_lets_go_of_its_backup() {
-        let ((sender, pending), (_questions, asked)) = (Pending::new(Error::Unknown), sync_channel(1));
+        let (sender, pending) = Pending::new(Error::Unknown);
+        let (_questions, asked) = sync_channel(1);
         run(Underway::Backup { pending, is_fetched: true }, &asked, Duration::from_millis(1));
         assert!(sender.is_canceled());
     }

@@ -2,7 +2,8 @@
 //!
 //! A call may take longer than a route may, and a backup is larger than a response. So a client begins an operation under
 //! an id that it chooses, polls it, fetches its bytes, and closes it. Each of these requests can be repeated.
-//! A repeated order names the start of the member, because a restart forgets which ids have begun.
+//! The JSON body that begins an operation is its *order*. A repeated order names the member's incarnation, because a member
+//! forgets at a restart which ids have begun.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
@@ -18,24 +19,24 @@ use crate::shards::evidence::OperatorProbe;
 use crate::system::host::spawn;
 use crate::{Backup, Member, Pending, RecoveredShard, StateMachine};
 
-/// Open operations. Each has a thread.
+/// The most open operations. Each operation has a thread.
 const OPERATIONS_MAX: usize = 16;
 
-/// So many of them may be backups, each with the space of a snapshot and the memory of a chunk.
+/// The most open backups. Each backup holds the disk space of a snapshot and the memory of a chunk.
 const BACKUPS_MAX: usize = 4;
 
-/// Requests that wait for the thread of one operation.
+/// The most requests that wait for the thread of one operation.
 const QUESTIONS_MAX: usize = 4;
 
 /// An operation is closed after this time without a request.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
-/// The latest ids that have begun a call. None of them begins another, so a late copy of an order has no effect.
+/// How many ids each list of `UsedIds` remembers.
 const USED_IDS_MAX: usize = 1024;
 
 const ID_BYTES_MAX: usize = 64;
 
-/// An order has two lists of members' URLs at most.
+/// The size limit of an order, which has at most two lists of members' URLs.
 const ORDER_BYTES_MAX: usize = 64 << 10;
 
 /// The calls that a member with shards does not leave to its root group.
@@ -62,64 +63,92 @@ enum Call {
     Allow(String),
     TransferLeadership(String),
     Move(String, String),
-    /// Zero resumes them.
+    /// A time of zero resumes the moves.
     SuspendMoves(Duration),
     DeclareLost(Vec<String>, Option<OperatorProbe>),
     RecoverShard(u64, Option<OperatorProbe>),
-    /// These have the shard, in a cluster with shards.
+    /// A backup of this shard, or of a cluster without shards.
     Backup(Option<u64>),
+    /// A snapshot of this shard, or of a cluster without shards.
     Snapshot(Option<u64>),
 }
 
 struct OpenOperation {
     call: Call,
-    /// `None` once it is closed. It counts until its thread has exited, which may take as long as the disk hangs.
+    /// `None` once the operation is closed. It counts against the limits until its thread has exited, which a
+    /// hanging disk delays.
     questions: Option<SyncSender<Question>>,
-    /// The thread has the other reference.
+    /// The operation's thread holds the only other reference, and drops it when it exits.
     thread: Arc<()>,
+}
+
+/// The latest ids that have begun a call, newest first. No such id begins another call, so a late copy of an order has no effect.
+#[derive(Default)]
+struct UsedIds {
+    /// The ids of backups and snapshots of single shards. One backup of all shards uses enough ids to displace all others.
+    of_shards: VecDeque<String>,
+    others: VecDeque<String>,
+}
+
+impl UsedIds {
+    fn contains(&self, id: &str) -> bool {
+        self.others.iter().chain(&self.of_shards).any(|used| used == id)
+    }
+
+    fn insert(&mut self, id: &str, call: &Call) {
+        let ids = match call {
+            Call::Backup(Some(_)) | Call::Snapshot(Some(_)) => &mut self.of_shards,
+            _ => &mut self.others,
+        };
+        ids.truncate(USED_IDS_MAX - 1);
+        ids.push_front(id.to_owned());
+    }
 }
 
 pub(super) struct Operations {
     open: Mutex<BTreeMap<String, OpenOperation>>,
-    /// It is locked after `open`. The second list is for calls of single shards, of which one backup has enough to displace all others.
-    used_ids: Mutex<[VecDeque<String>; 2]>,
-    /// It differs at each start of the member.
-    start: String,
+    /// This mutex is locked after `open`.
+    used_ids: Mutex<UsedIds>,
+    /// A random id that differs at each start of the member. The JSON calls it `start`.
+    incarnation: String,
     logger: slog::Logger,
 }
 
 impl Operations {
-    pub(super) fn new(start: String, logger: slog::Logger) -> Self {
-        Self { open: Mutex::default(), used_ids: Mutex::default(), start, logger }
+    pub(super) fn new(incarnation: String, logger: slog::Logger) -> Self {
+        Self { open: Mutex::default(), used_ids: Mutex::default(), incarnation, logger }
     }
 
     pub(super) fn close_all(&self) {
         lock(&self.open).clear();
     }
 
-    /// `path` follows `/operations/`. `member` is `None` until it has started.
+    /// `path` is the part after `/operations/`. `callee` is `None` until the member has started.
     pub(super) fn serve<S: StateMachine>(
         &self,
         path: &str,
         request: &Request,
-        member: Option<Callee<S>>,
+        callee: Option<Callee<S>>,
         reply: Reply,
     ) {
         let mut open = lock(&self.open);
         open.retain(|_, operation| Arc::strong_count(&operation.thread) > 1);
         let (id, part) = path.split_once('/').unwrap_or((path, ""));
         let is_in_id = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
+        // `Err` has a response that needs no thread, which is not always a rejection.
         let ask = match (&*request.method, part) {
             _ if !(1..=ID_BYTES_MAX).contains(&id.len()) || !id.bytes().all(is_in_id) => {
                 Err(rejection(400, &format!("an id has 1 to {ID_BYTES_MAX} letters, digits and `-`")))
             }
-            ("POST", "") => self.begin(&mut open, id, request, member).map(|()| Ask::Outcome),
+            ("POST", "") => self.begin(&mut open, id, request, callee).map(|()| Ask::Outcome),
             ("GET", "") => Ok(Ask::Outcome),
             ("GET", "bytes") => {
                 read_range(&request.query).ok_or_else(|| rejection(400, "give `offset` and `length`"))
             }
             ("POST", "close") => {
-                open.entry(id.to_owned()).and_modify(|operation| operation.questions = None);
+                if let Some(operation) = open.get_mut(id) {
+                    operation.questions = None;
+                }
                 Err(Answer::json("{}"))
             }
             _ => Err(Answer::not_found()),
@@ -127,10 +156,10 @@ impl Operations {
         match (ask, open.get(id).and_then(|operation| operation.questions.as_ref())) {
             (Err(answer), _) => reply.answer(answer),
             (Ok(_), None) => reply.answer(missing()),
-            (Ok(ask), Some(questions)) => match questions.try_send((ask, reply)) {
+            (Ok(ask), Some(questions)) => match questions.try_send(Question { ask, reply }) {
                 Ok(()) => {}
-                Err(TrySendError::Disconnected((_, reply))) => reply.answer(missing()),
-                Err(TrySendError::Full((_, reply))) => {
+                Err(TrySendError::Disconnected(Question { reply, .. })) => reply.answer(missing()),
+                Err(TrySendError::Full(Question { reply, .. })) => {
                     reply.answer(rejection(
                         429,
                         "earlier requests for this operation still wait: repeat this one",
@@ -140,13 +169,13 @@ impl Operations {
         }
     }
 
-    /// Does nothing if the same call has this id already.
+    /// Starts the thread of the call in `request`, unless the same call has this id already.
     fn begin<S: StateMachine>(
         &self,
         open: &mut BTreeMap<String, OpenOperation>,
         id: &str,
         request: &Request,
-        member: Option<Callee<S>>,
+        callee: Option<Callee<S>>,
     ) -> Result<(), Answer> {
         let order = Some(&request.body).filter(|body| body.len() <= ORDER_BYTES_MAX);
         let order: Value = order.and_then(|body| serde_json::from_slice(body).ok()).unwrap_or_default();
@@ -159,17 +188,18 @@ impl Operations {
                 Err(rejection(409, "another call has this id"))
             };
         }
-        let (mut used_ids, start) = (lock(&self.used_ids), order["start"].as_str());
-        if start.is_some_and(|start| start != self.start) || used_ids.iter().flatten().any(|used| used == id)
-        {
+        let mut used_ids = lock(&self.used_ids);
+        // Only a repeated order names an incarnation.
+        let incarnation = order["start"].as_str();
+        if incarnation.is_some_and(|named| named != self.incarnation) || used_ids.contains(id) {
             return Err(missing());
         }
-        // The first copy of a repeated order may still arrive, so this is no final refusal.
+        // The first copy of a repeated order may still arrive, so a repetition gets status 429 instead of a final refusal.
         let refuse = |cause: &str, answer: fn(&str) -> Answer| {
-            if start.is_some() { rejection(429, cause) } else { answer(cause) }
+            if incarnation.is_some() { rejection(429, cause) } else { answer(cause) }
         };
         let unavailable = |cause: &str| refuse(cause, operation::unavailable);
-        let callee = member.ok_or_else(|| unavailable("this member is starting"))?;
+        let callee = callee.ok_or_else(|| unavailable("this member is starting"))?;
         if order["cluster"] != format!("{:x}", callee.member.0.identity().cluster) {
             return Err(rejection(412, "this member is not of the cluster that the request names"));
         }
@@ -183,20 +213,21 @@ impl Operations {
             );
             return Err(refuse(&cause, operation::full));
         }
-        let ((questions, asked), thread) = (sync_channel(QUESTIONS_MAX), Arc::new(()));
-        let (own_call, alive, logger, from) =
-            (call.clone(), Arc::clone(&thread), self.logger.clone(), request.from);
+        let (questions, asked) = sync_channel(QUESTIONS_MAX);
+        let thread = Arc::new(());
+        let alive = Arc::clone(&thread);
+        let own_call = call.clone();
+        let logger = self.logger.clone();
+        let from = request.from;
         spawn("raft-operation", move || {
             slog::info!(logger, "an operator at {} calls {:?}", from, own_call);
             operation::run(own_call.begin(callee), &asked, IDLE_MAX);
             drop(alive);
         })
         .map_err(|failure| unavailable(&failure.to_string()))?;
-        let used_ids =
-            &mut used_ids[usize::from(matches!(call, Call::Backup(Some(_)) | Call::Snapshot(Some(_))))];
-        used_ids.truncate(USED_IDS_MAX - 1);
-        used_ids.push_front(id.to_owned());
-        open.insert(id.to_owned(), OpenOperation { call, questions: Some(questions), thread });
+        used_ids.insert(id, &call);
+        let replaced = open.insert(id.to_owned(), OpenOperation { call, questions: Some(questions), thread });
+        assert!(replaced.is_none(), "an id has at most one open operation");
         Ok(())
     }
 }
@@ -222,7 +253,7 @@ impl Call {
         })
     }
 
-    /// Returns why a cluster with so many shards, or without any, does not have this call.
+    /// Fails with the reason if the cluster does not have this call. `shards` is its number of shards, if it has any.
     fn check(&self, shards: Option<u16>) -> Result<(), String> {
         Err(match (self, shards) {
             (
@@ -257,14 +288,14 @@ impl Call {
         };
         let checked = || shards.as_ref().expect("`check` refuses this call without shards");
         match self {
-            Self::Remove(url) => Underway::Change(
-                shards.as_ref().map_or_else(|| member.remove(&url), |shards| shards.remove(&url)),
-            ),
-            Self::CancelRemoval(url) => Underway::Change(
-                shards
-                    .as_ref()
-                    .map_or_else(|| member.cancel_removal(&url), |shards| shards.cancel_removal(&url)),
-            ),
+            Self::Remove(url) => Underway::Change(match &shards {
+                Some(shards) => shards.remove(&url),
+                None => member.remove(&url),
+            }),
+            Self::CancelRemoval(url) => Underway::Change(match &shards {
+                Some(shards) => shards.cancel_removal(&url),
+                None => member.cancel_removal(&url),
+            }),
             Self::SuspendMoves(time) => Underway::Change(checked().suspend_moves(time)),
             Self::DeclareLost(urls, probe) => Underway::Change(checked().declare_lost(&urls, probe)),
             Self::RecoverShard(shard, probe) => Underway::Recovery(checked().recover(shard as u16, probe)),

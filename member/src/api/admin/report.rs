@@ -8,6 +8,7 @@ use raftring::Transport;
 use raftring::metrics::{self, Families};
 use serde_json::{Value, json};
 
+use super::cures;
 use crate::error::lock;
 use crate::{Config, Member, MoveObstacle, ShardHealth, StartProgress, StateMachine, Status};
 
@@ -15,8 +16,9 @@ use crate::{Config, Member, MoveObstacle, ShardHealth, StartProgress, StateMachi
 const COLLECT_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct Reporter {
-    /// The status of a member that has no cluster yet. It has all fields.
+    /// The status of a member that has no cluster yet, with all fields. A running member overwrites the fields that it knows.
     blank: Value,
+    /// The metrics that were collected last.
     collected: Mutex<Option<Arc<Collected>>>,
 }
 
@@ -27,9 +29,9 @@ struct Collected {
 }
 
 impl Reporter {
-    pub(super) fn new(config: &Config, access: &str, start: &str) -> Self {
+    pub(super) fn new(config: &Config, access: &str, incarnation: &str) -> Self {
         let mut blank = json!({
-            "name": config.name, "url": config.url, "listed": config.members, "access": access, "start": start,
+            "name": config.name, "url": config.url, "listed": config.members, "access": access, "start": incarnation,
             "release": env!("CARGO_PKG_VERSION"), "protocol": config.protocol,
             "election_timeout_ms": config.election_timeout.as_millis() as u64,
             "state": "starting", "waits_for": null, "cluster": null, "cluster_protocol": null, "role": null,
@@ -48,15 +50,16 @@ impl Reporter {
         Self { blank, collected: Mutex::default() }
     }
 
-    /// `progress` is that of a start that has not succeeded yet.
+    /// `progress` is `None` once the start has succeeded.
     pub(super) fn status<S: StateMachine>(
         &self,
         member: Option<&Member<S>>,
         progress: Option<StartProgress>,
     ) -> Value {
         let mut status = self.blank.clone();
-        if let (Some(fields), Some(Value::Object(known))) =
-            (status.as_object_mut(), member.map(|member| self.describe(member)))
+        if let Some(member) = member
+            && let Value::Object(known) = self.describe(member)
+            && let Some(fields) = status.as_object_mut()
         {
             fields.extend(known);
         }
@@ -72,7 +75,8 @@ impl Reporter {
     }
 
     fn describe<S: StateMachine>(&self, member: &Member<S>) -> Value {
-        let (view, identity) = (member.0.view(), member.0.identity());
+        let view = member.0.view();
+        let identity = member.0.identity();
         let role = view.membership.members.get(&identity.id).map(|own| match own {
             _ if view.leader == identity.id => "leader",
             own if own.is_voter => "follower",
@@ -88,7 +92,7 @@ impl Reporter {
         });
         let moving = status.moving.iter().map(|(from, to)| json!({"from": from, "to": to}));
         let collected = self.collect(member.transport());
-        let gauge = |name| least(&collected.families, name);
+        let gauge = |name| lowest_gauge(&collected.families, name);
         let mut fields = json!({
             "state": state, "cluster": format!("{:x}", identity.cluster), "cluster_protocol": protocol, "role": role,
             "leader": status.leader, "term": status.term, "committed": status.committed, "applied": status.applied,
@@ -122,7 +126,7 @@ fn describe_shards(health: &ShardHealth) -> Value {
         "under_replicated": health.under_replicated, "failed": health.failed, "disk_full": health.is_disk_full,
     });
     if health.replicas > 0 {
-        let obstacle = health.obstacle.map(|it| json!({"kind": name_of(it), "message": it.to_string()}));
+        let obstacle = health.obstacle.map(describe_obstacle);
         let until = health.suspended_until.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
         fields["spread"] = json!({
             "replicas": health.replicas, "zone": health.zone, "local": health.local, "moving": health.moving,
@@ -133,20 +137,15 @@ fn describe_shards(health: &ShardHealth) -> Value {
     fields
 }
 
-const fn name_of(obstacle: MoveObstacle) -> &'static str {
-    match obstacle {
-        MoveObstacle::Suspended => "suspended",
-        MoveObstacle::ManySilent => "many_silent",
-        MoveObstacle::Silent => "silent",
-        MoveObstacle::NoRoom => "no_room",
-        MoveObstacle::NoSnapshot => "no_snapshot",
-        MoveObstacle::NoLeader => "no_leader",
-        MoveObstacle::Recovering => "recovering",
-    }
+fn describe_obstacle(obstacle: MoveObstacle) -> Value {
+    json!({
+        "kind": obstacle.kind(), "message": obstacle.to_string(), "reason": obstacle.reason(),
+        "cure": cures::to_json(&obstacle.cure()),
+    })
 }
 
-/// The lowest value of a gauge.
-fn least(families: &Families, name: &str) -> Option<u64> {
+/// Returns the lowest value among the samples of the gauge `name`.
+fn lowest_gauge(families: &Families, name: &str) -> Option<u64> {
     let samples = families.iter().filter(|family| family.name == name).flat_map(|family| &family.samples);
     let level = |sample: &metrics::Sample| match sample.value {
         metrics::Value::Level(level) => Some(level as u64),

@@ -1,0 +1,469 @@
+//! The kind, the reason and the cure of each error, for front ends that word errors themselves.
+
+use std::collections::BTreeSet;
+
+use crate::error::{describe_sightings, disk_cure, restore_cure};
+use crate::{CALL_BYTES_MAX, CALLS_MAX, Cure, Error, Failure, MEMBERS_MAX, Refusal, WRITE_BYTES_MAX};
+
+const OWN_THREAD: &str = "a state machine or a read cannot wait for its own member";
+
+/// The parts of an error. One `match` makes all three, so that a new variant cannot lack one.
+pub(crate) struct Diagnosis {
+    pub(crate) kind: &'static str,
+    pub(crate) reason: String,
+    pub(crate) cure: Vec<Cure>,
+}
+
+impl Diagnosis {
+    pub(crate) fn new<const N: usize>(
+        kind: &'static str,
+        reason: impl Into<String>,
+        cure: [Cure; N],
+    ) -> Self {
+        const { assert!(N > 0, "each error has a cure") };
+        Self { kind, reason: reason.into(), cure: cure.into() }
+    }
+}
+
+impl Error {
+    /// The name of the variant in snake case, such as `unknown`. For a refusal it is [`Refusal::kind`].
+    #[must_use]
+    pub fn kind(&self) -> &'static str {
+        self.diagnose().kind
+    }
+
+    /// What is wrong, without the advice that `Display` adds.
+    #[must_use]
+    pub fn reason(&self) -> String {
+        self.diagnose().reason
+    }
+
+    /// The actions that can help. There is at least one.
+    #[must_use]
+    pub fn cure(&self) -> Vec<Cure> {
+        self.diagnose().cure
+    }
+
+    fn diagnose(&self) -> Diagnosis {
+        match self {
+            Self::Refused(refusal) => {
+                let diagnosis = refusal.diagnose();
+                Diagnosis { reason: format!("refused: {}", diagnosis.reason), ..diagnosis }
+            }
+            Self::Unknown => Diagnosis::new(
+                "unknown",
+                "the outcome is unknown: the call may take effect, now or later",
+                [Cure::CheckOutcome],
+            ),
+            Self::AppliedBefore => {
+                Diagnosis::new("applied_before", "this write was applied before", [Cure::GoOn])
+            }
+            Self::WouldDeadlock => Diagnosis::new("would_deadlock", OWN_THREAD, [Cure::FixProgram]),
+        }
+    }
+}
+
+impl Refusal {
+    /// The name of the variant in snake case, such as `no_leader`.
+    #[must_use]
+    pub fn kind(&self) -> &'static str {
+        self.diagnose().kind
+    }
+
+    /// What is wrong, without the advice that `Display` adds. A text in the variant is included unchanged, and may
+    /// have its own advice.
+    #[must_use]
+    pub fn reason(&self) -> String {
+        self.diagnose().reason
+    }
+
+    /// The actions that can help. There is at least one.
+    #[must_use]
+    pub fn cure(&self) -> Vec<Cure> {
+        self.diagnose().cure
+    }
+
+    fn diagnose(&self) -> Diagnosis {
+        match self {
+            Self::NoLeader => Diagnosis::new(
+                "no_leader",
+                "no leader has answered in time",
+                [
+                    Cure::StartMembers,
+                    Cure::RepairNetwork,
+                    Cure::ReadLogs,
+                    Cure::Retry,
+                    Cure::RecoverShard { shard: None },
+                    Cure::RecoverCluster,
+                    Cure::RestoreBackup,
+                ],
+            ),
+            Self::NoCommit => Diagnosis::new(
+                "no_commit",
+                "the leader cannot commit",
+                [Cure::StartMembers, Cure::ReadLogs, Cure::RepairDisk],
+            ),
+            Self::CatchingUp => Diagnosis::new(
+                "catching_up",
+                "this member is catching up with the leader",
+                [Cure::Retry, Cure::TryAnotherMember, Cure::ReadLogs],
+            ),
+            Self::LeaderBehind => Diagnosis::new(
+                "leader_behind",
+                "the leader's state machine is too far behind the log",
+                [Cure::SlowDown, raise("log_bytes")],
+            ),
+            Self::NoLink => Diagnosis::new(
+                "no_link",
+                "this member has no link to the leader",
+                [Cure::RepairNetwork, Cure::TryAnotherMember, Cure::ReadLogs],
+            ),
+            Self::SlowLink => Diagnosis::new(
+                "slow_link",
+                "earlier writes are still on their way to the leader",
+                [Cure::SlowDown, raise("timeout")],
+            ),
+            Self::Busy => Diagnosis::new(
+                "busy",
+                format!("{CALLS_MAX} calls or {} MiB wait at this member", CALL_BYTES_MAX >> 20),
+                [Cure::SlowDown],
+            ),
+            Self::Behind => Diagnosis::new(
+                "behind",
+                "the state machine is too far behind the log",
+                [Cure::SlowDown, raise("log_bytes")],
+            ),
+            Self::TooLarge => Diagnosis::new(
+                "too_large",
+                format!("a write has at most {} MiB", WRITE_BYTES_MAX >> 20),
+                [Cure::CorrectArguments],
+            ),
+            Self::Ended => Diagnosis::new(
+                "ended",
+                "this member is stopping or has stopped",
+                [Cure::FindFailure, Cure::TryAnotherMember],
+            ),
+            Self::Panicked => {
+                Diagnosis::new("panicked", "the function of the read has panicked", [Cure::FixProgram])
+            }
+            Self::UnknownClient => {
+                Diagnosis::new("unknown_client", "the client is unknown or has expired", [Cure::NewClient])
+            }
+            Self::OldNumber => Diagnosis::new(
+                "old_number",
+                "the number is below that of the client's last write",
+                [Cure::CorrectArguments],
+            ),
+            Self::Url(cause) => Diagnosis::new("url", cause, [Cure::CorrectArguments]),
+            Self::NotAMember => {
+                Diagnosis::new("not_a_member", "no member has this URL", [Cure::ChooseMember])
+            }
+            Self::LastVoter => {
+                Diagnosis::new("last_voter", "the last voter cannot be removed", [Cure::AddMember])
+            }
+            Self::TooManyAllowed => Diagnosis::new(
+                "too_many_allowed",
+                format!("{MEMBERS_MAX} URLs are allowed already"),
+                [Cure::RemoveAllowedUrl],
+            ),
+            Self::Deposed => Diagnosis::new("deposed", "the term is over", [Cure::AwaitLeadership]),
+            Self::NotAVoter => Diagnosis::new(
+                "not_a_voter",
+                "that member does not vote, and cannot lead",
+                [Cure::ChooseVoter],
+            ),
+            Self::Snapshot(_) => Diagnosis::new(
+                "snapshot",
+                self.to_string(),
+                [Cure::MakeRoom { url: None }, Cure::TryAnotherMember, Cure::FixProgram],
+            ),
+            Self::NoMajorityWithout => Diagnosis::new(
+                "no_majority_without",
+                "without that member the others would be no majority",
+                [Cure::StartMembers, Cure::Retry, Cure::RemoveLostMembers],
+            ),
+            Self::RemovalPending(url) => Diagnosis::new(
+                "removal_pending",
+                format!("the removal of {url} is pending, and would follow"),
+                [Cure::CancelRemoval { url: url.clone() }, Cure::Wait],
+            ),
+            Self::Changing => Diagnosis::new(
+                "changing",
+                "the members or their leader were changing, or this member was paused or its disk hung",
+                [Cure::Retry],
+            ),
+            Self::CannotLead(url) => Diagnosis::new(
+                "cannot_lead",
+                format!("{url} is down, lags or is stopping, and cannot take the leadership"),
+                [Cure::ReadLogs, Cure::ChooseVoter],
+            ),
+            Self::Outdated(url) => Diagnosis::new(
+                "outdated",
+                format!("{url} is of an earlier release, which does not have this call"),
+                [Cure::Upgrade { url: Some(url.clone()) }],
+            ),
+            Self::UrlInUse => Diagnosis::new(
+                "url_in_use",
+                "another member has the new URL, or is moving there",
+                [Cure::VacateUrl],
+            ),
+            Self::NoCertificate(url) => Diagnosis::new(
+                "no_certificate",
+                format!("{url} has no certificate, and could not connect to the new URL"),
+                [Cure::AddCertificate { url: url.clone() }],
+            ),
+            Self::ShardFailed(cause) => Diagnosis::new(
+                "shard_failed",
+                format!("this shard has stopped at this member, until that restarts ({cause})"),
+                [Cure::TryAnotherMember, Cure::RestartFailedShards],
+            ),
+            Self::SlowDisk => Diagnosis::new(
+                "slow_disk",
+                "this member's disk hangs or is too slow for the writes",
+                [Cure::RepairDisk, Cure::TryAnotherMember],
+            ),
+            Self::FullDisk => Diagnosis::new(
+                "full_disk",
+                "this member's disk is nearly full",
+                [Cure::MakeRoom { url: None }, Cure::TryAnotherMember],
+            ),
+            Self::Leaving => {
+                Diagnosis::new("leaving", "this member is being removed", [Cure::TryAnotherMember])
+            }
+            Self::NoMajorityInShard(shard) => Diagnosis::new(
+                "no_majority_in_shard",
+                format!("without that member shard {shard} would have no majority"),
+                [
+                    Cure::RestartFailedShards,
+                    Cure::StartMembers,
+                    Cure::Wait,
+                    Cure::RecoverShard { shard: Some(*shard) },
+                ],
+            ),
+            Self::NoReplica => {
+                Diagnosis::new("no_replica", "this member has no replica of the shard", [Cure::TryReplica])
+            }
+            Self::NoRoom => Diagnosis::new(
+                "no_room",
+                "the other members have no room for that member's shards",
+                [Cure::AddMember, Cure::MakeRoom { url: None }],
+            ),
+            Self::NotSpread => Diagnosis::new(
+                "not_spread",
+                "this cluster has every shard on every member",
+                [Cure::UseSpreadShards],
+            ),
+            Self::RemovalIsFinal => Diagnosis::new(
+                "removal_is_final",
+                "that removal cannot be cancelled any more",
+                [Cure::Wait, Cure::AddMember],
+            ),
+            Self::Cancelled => Diagnosis::new("cancelled", self.to_string(), [Cure::GoOn]),
+            Self::NotLost => Diagnosis::new(
+                "not_lost",
+                "a majority of the shard's replicas runs, so it needs no recovery",
+                [Cure::GoOn, Cure::ReadLogs],
+            ),
+            Self::NoSurvivor => Diagnosis::new(
+                "no_survivor",
+                "no replica of the shard runs",
+                [Cure::StartMembers, Cure::RestartFailedShards, Cure::RepairDisk, Cure::RestoreBackup],
+            ),
+            Self::StillReached(sightings) => Diagnosis::new(
+                "still_reached",
+                format!("a member that still runs is not lost: {}", describe_sightings(sightings)),
+                [Cure::RepairNetwork, stop_reached(sightings)],
+            ),
+            Self::MaybeCutOff(urls) => Diagnosis::new(
+                "maybe_cut_off",
+                format!("no member hears {}, which may only be cut off and still serve", urls.join(", ")),
+                [Cure::RepairNetwork, Cure::DeclareLost { urls: urls.clone() }],
+            ),
+            Self::TooFewWitnesses => Diagnosis::new(
+                "too_few_witnesses",
+                "this member hears too few others to tell which are lost",
+                [Cure::TryAnotherMember, Cure::RepairNetwork],
+            ),
+            Self::SurvivorIsImpaired(url) => Diagnosis::new(
+                "survivor_is_impaired",
+                format!(
+                    "{url} has the best replica, but its disk is nearly full or it does not reach the root group's leader"
+                ),
+                [Cure::MakeRoom { url: Some(url.clone()) }, Cure::RepairNetwork],
+            ),
+        }
+    }
+}
+
+impl Failure {
+    /// The name of the variant in snake case, such as `other_cluster`.
+    #[must_use]
+    pub fn kind(&self) -> &'static str {
+        self.diagnose().kind
+    }
+
+    /// What is wrong, without the advice that `Display` adds. A text in the variant is included unchanged, and may
+    /// have its own advice.
+    #[must_use]
+    pub fn reason(&self) -> String {
+        self.diagnose().reason
+    }
+
+    /// The actions that can help. There is at least one.
+    #[must_use]
+    pub fn cure(&self) -> Vec<Cure> {
+        self.diagnose().cure
+    }
+
+    fn diagnose(&self) -> Diagnosis {
+        match self {
+            Self::Config { setting, .. } => Diagnosis::new("config", self.to_string(), [correct(setting)]),
+            Self::OtherCluster { own, other, place } => Diagnosis::new(
+                "other_cluster",
+                format!("this member is for cluster {own:?}, but {place} belongs to {other:?}"),
+                [correct("name"), correct("members"), Cure::CorrectArguments],
+            ),
+            Self::OtherUrl(url) => Diagnosis::new(
+                "other_url",
+                format!(
+                    "the directory belongs to the member at {url}, and no member that has responded knows of a move"
+                ),
+                [
+                    correct("url"),
+                    Cure::MoveMember { url: url.clone() },
+                    Cure::StartMembers,
+                    correct("members"),
+                ],
+            ),
+            Self::Locked => Diagnosis::new(
+                "locked",
+                "the directory is in use",
+                [Cure::ProvideResource, Cure::CorrectArguments],
+            ),
+            Self::NoData => {
+                Diagnosis::new("no_data", "the directory has no data of a member", [Cure::CorrectArguments])
+            }
+            Self::NotJoined(_) => Diagnosis::new(
+                "not_joined",
+                self.to_string(),
+                [Cure::StartMembers, Cure::RepairNetwork, Cure::ReadLogs],
+            ),
+            Self::Removed => Diagnosis::new(
+                "removed",
+                "this member was removed from the cluster",
+                [Cure::GoOn, Cure::Rejoin],
+            ),
+            Self::Disk(error) => Diagnosis::new("disk", error.to_string(), [disk_cure(error).cure]),
+            Self::Damaged(cause) => Diagnosis::new("damaged", cause, [Cure::Rejoin]),
+            Self::Format(what) => Diagnosis::new(
+                "format",
+                format!("{what} has a format that this release does not know"),
+                [Cure::Upgrade { url: None }],
+            ),
+            Self::StateAhead(write) => Diagnosis::new(
+                "state_ahead",
+                format!("the state machine has write {write}, but the log has not"),
+                [Cure::RepairDirectory, Cure::Rejoin],
+            ),
+            Self::Restore(error) => Diagnosis::new(
+                "restore",
+                format!("the state machine cannot restore its state: {error}"),
+                [restore_cure(error).cure],
+            ),
+            Self::Panicked(_) => Diagnosis::new("panicked", self.to_string(), [Cure::FixProgram]),
+            Self::Start(cause) => Diagnosis::new("start", cause, [Cure::ProvideResource]),
+            Self::NotEmpty => Diagnosis::new(
+                "not_empty",
+                "the directory has the data of a member",
+                [Cure::CorrectArguments],
+            ),
+            Self::Backup(cause) => Diagnosis::new(
+                "backup",
+                format!("the backup cannot be used: {cause}"),
+                [Cure::CorrectArguments],
+            ),
+            Self::Unrestored => Diagnosis::new(
+                "unrestored",
+                "a restore into this directory has failed or was interrupted",
+                [Cure::RestoreBackup, Cure::Rejoin],
+            ),
+            Self::Clock => {
+                Diagnosis::new("clock", "this machine's clock is before 2025 or far ahead", [Cure::SetClock])
+            }
+            Self::Diverged(index) => Diagnosis::new(
+                "diverged",
+                format!(
+                    "the leader lacks entry {index}, which is committed here, so other members have lost acknowledged writes"
+                ),
+                [Cure::RecoverFromThisMember],
+            ),
+            Self::Open(_) => Diagnosis::new("open", self.to_string(), [Cure::FixProgram, Cure::Rejoin]),
+            Self::WouldDeadlock => Diagnosis::new("would_deadlock", OWN_THREAD, [Cure::FixProgram]),
+            Self::Elsewhere(url) => Diagnosis::new(
+                "elsewhere",
+                format!("this member runs at {url}, or has moved there"),
+                [Cure::StopMembers { urls: vec![url.clone()] }, Cure::CorrectArguments],
+            ),
+            Self::Layout(cause) => Diagnosis::new("layout", cause, [Cure::CorrectArguments]),
+        }
+    }
+}
+
+fn correct(setting: &str) -> Cure {
+    Cure::CorrectSetting { setting: setting.to_owned() }
+}
+
+fn raise(setting: &str) -> Cure {
+    Cure::RaiseSetting { setting: setting.to_owned() }
+}
+
+/// Names each member once, although several witnesses may reach it.
+fn stop_reached(sightings: &[(String, String)]) -> Cure {
+    let members = BTreeSet::from_iter(sightings.iter().map(|(member, _witness)| member.clone()));
+    Cure::StopMembers { urls: Vec::from_iter(members) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::error_samples::{URL, errors, failures, obstacles, refusals};
+
+    #[test]
+    fn each_variant_has_its_own_kind_a_reason_from_its_message_and_a_cure() {
+        macro_rules! check {
+            ($samples:expr) => {
+                let mut kinds = BTreeSet::new();
+                for sample in $samples {
+                    let message = sample.to_string();
+                    let reason = sample.reason();
+                    assert!(kinds.insert(sample.kind()), "{message}");
+                    assert!(!sample.cure().is_empty(), "{message}");
+                    // The message of a failed shard has its advice in the middle.
+                    assert!(message.starts_with(&reason) || sample.kind() == "shard_failed", "{reason}");
+                    assert!(!reason.is_empty() && !reason.contains('`'), "{reason}");
+                }
+            };
+        }
+        check!(errors());
+        check!(refusals());
+        check!(failures());
+        check!(obstacles());
+    }
+
+    #[test]
+    fn the_kind_of_a_refusal_is_its_variant() {
+        for refusal in refusals() {
+            let debug = format!("{refusal:?}").to_lowercase();
+            assert_eq!(debug.split('(').next(), Some(&*refusal.kind().replace('_', "")));
+        }
+    }
+
+    #[test]
+    fn a_cure_has_the_data_that_its_action_needs() {
+        let url = || URL.to_owned();
+        assert_eq!(Error::from(Refusal::RemovalPending(url())).cure()[0], Cure::CancelRemoval { url: url() });
+        assert!(Refusal::NoMajorityInShard(7).cure().contains(&Cure::RecoverShard { shard: Some(7) }));
+        let sightings = vec![(url(), "http://b:1".to_owned()), (url(), "http://c:1".to_owned())];
+        assert!(Refusal::StillReached(sightings).cure().contains(&Cure::StopMembers { urls: vec![url()] }));
+    }
+}

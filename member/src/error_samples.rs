@@ -1,0 +1,110 @@
+//! One value of each variant of each error, for the tests of this crate, of `raftring-ctl` and of the reference service.
+//! `tests/tidy/troubleshooting.rs` checks that no variant is missing.
+
+use std::io;
+use std::sync::Arc;
+
+use super::{Error, Failure, MoveObstacle, Refusal};
+
+/// The text in every variant that has one.
+pub(crate) const URL: &str = "http://a:1";
+
+fn text() -> String {
+    URL.to_owned()
+}
+
+fn io_error() -> Arc<io::Error> {
+    Arc::new(io::Error::other(URL))
+}
+
+pub(crate) fn errors() -> Vec<Error> {
+    vec![Error::Refused(Refusal::Busy), Error::Unknown, Error::AppliedBefore, Error::WouldDeadlock]
+}
+
+pub(crate) fn refusals() -> Vec<Refusal> {
+    vec![
+        Refusal::NoLeader,
+        Refusal::NoCommit,
+        Refusal::CatchingUp,
+        Refusal::LeaderBehind,
+        Refusal::NoLink,
+        Refusal::SlowLink,
+        Refusal::Busy,
+        Refusal::Behind,
+        Refusal::TooLarge,
+        Refusal::Ended,
+        Refusal::Panicked,
+        Refusal::UnknownClient,
+        Refusal::OldNumber,
+        Refusal::Url(text()),
+        Refusal::NotAMember,
+        Refusal::LastVoter,
+        Refusal::TooManyAllowed,
+        Refusal::Deposed,
+        Refusal::NotAVoter,
+        Refusal::Snapshot(text()),
+        Refusal::NoMajorityWithout,
+        Refusal::RemovalPending(text()),
+        Refusal::Changing,
+        Refusal::CannotLead(text()),
+        Refusal::Outdated(text()),
+        Refusal::UrlInUse,
+        Refusal::NoCertificate(text()),
+        Refusal::ShardFailed(text()),
+        Refusal::SlowDisk,
+        Refusal::FullDisk,
+        Refusal::Leaving,
+        Refusal::NoMajorityInShard(7),
+        Refusal::NoReplica,
+        Refusal::NoRoom,
+        Refusal::NotSpread,
+        Refusal::RemovalIsFinal,
+        Refusal::Cancelled,
+        Refusal::NotLost,
+        Refusal::NoSurvivor,
+        Refusal::StillReached(vec![(text(), text())]),
+        Refusal::MaybeCutOff(vec![text()]),
+        Refusal::TooFewWitnesses,
+        Refusal::SurvivorIsImpaired(text()),
+    ]
+}
+
+pub(crate) fn failures() -> Vec<Failure> {
+    vec![
+        Failure::Config { setting: "url", advice: text() },
+        Failure::OtherCluster { own: text(), other: text(), place: text() },
+        Failure::OtherUrl(text()),
+        Failure::Locked,
+        Failure::NoData,
+        Failure::NotJoined(text()),
+        Failure::Removed,
+        Failure::Disk(io_error()),
+        Failure::Damaged(text()),
+        Failure::Format(text()),
+        Failure::StateAhead(7),
+        Failure::Restore(io_error()),
+        Failure::Panicked(text()),
+        Failure::Start(text()),
+        Failure::NotEmpty,
+        Failure::Backup(text()),
+        Failure::Unrestored,
+        Failure::Clock,
+        Failure::Diverged(7),
+        Failure::Open(io_error()),
+        Failure::WouldDeadlock,
+        Failure::Elsewhere(text()),
+        Failure::Layout(text()),
+    ]
+}
+
+pub(crate) fn obstacles() -> Vec<MoveObstacle> {
+    vec![
+        MoveObstacle::Suspended,
+        MoveObstacle::ManySilent,
+        MoveObstacle::Silent,
+        MoveObstacle::NoRoom,
+        MoveObstacle::NoSnapshot,
+        MoveObstacle::NoLeader,
+        MoveObstacle::Recovering,
+    ]
+}

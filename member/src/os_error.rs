@@ -1,0 +1,67 @@
+//! Keeps the errno of an I/O error that is wrapped, and finds it again.
+//!
+//! `fs_err` adds the path to an error and keeps its `ErrorKind`, but hides its errno. Its feature `expose_original_error` would
+//! take the cause out of every message, also in the application. `EMFILE` and `ENFILE` have no stable `ErrorKind`, so a call that
+//! needs a file descriptor adds the path here instead.
+
+use std::error::Error;
+use std::fs::OpenOptions;
+use std::path::Path;
+use std::{io, iter};
+
+#[derive(Debug, thiserror::Error)]
+#[error("{context}: {source}")]
+struct WithContext {
+    context: String,
+    source: io::Error,
+}
+
+/// Puts `context` before the message of `error`, and keeps its kind and its errno.
+pub(crate) fn with_context(error: io::Error, context: String) -> io::Error {
+    io::Error::new(error.kind(), WithContext { context, source: error })
+}
+
+/// Like `fs_err::OpenOptions::open`, with the same message.
+pub(crate) fn open_with(path: &Path, options: &OpenOptions) -> io::Result<fs_err::File> {
+    match options.open(path) {
+        Ok(file) => Ok(fs_err::File::from_parts(file, path)),
+        Err(error) => Err(with_context(error, format!("failed to open file `{}`", path.display()))),
+    }
+}
+
+/// Opens a file or a directory for reading.
+pub(crate) fn open(path: &Path) -> io::Result<fs_err::File> {
+    open_with(path, OpenOptions::new().read(true))
+}
+
+/// Returns `error` and each I/O error that has caused it, also through errors of other types.
+pub(crate) fn causes(error: &io::Error) -> impl Iterator<Item = &io::Error> {
+    let first: &(dyn Error + 'static) = error;
+    iter::successors(Some(first), |error| wrapped_by(*error)).filter_map(|error| error.downcast_ref())
+}
+
+fn wrapped_by<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a (dyn Error + 'static)> {
+    match error.downcast_ref::<io::Error>() {
+        // `io::Error::source` skips the wrapped error, and returns the source of that error.
+        Some(error) => Some(error.get_ref()?),
+        None => error.source(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::io::Errno;
+
+    use super::*;
+
+    #[test]
+    fn a_file_that_cannot_be_opened_has_the_message_of_fs_err_and_its_errno() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = dir.path().join("missing");
+        let error = open(&path).expect_err("it is missing");
+        assert_eq!(error.to_string(), fs_err::File::open(&path).expect_err("it is missing").to_string());
+        assert_eq!(error.kind(), io::ErrorKind::NotFound);
+        let wrapped = io::Error::other(error);
+        assert_eq!(causes(&wrapped).find_map(Errno::from_io_error), Some(Errno::NOENT));
+    }
+}
