@@ -1,19 +1,8 @@
-//! The library's messages name its calls. This gives them the names of the commands that the cluster has.
+//! Words the cures of refusals and obstacles with the commands that the cluster has.
 
-const COMMANDS: [(&str, &str); 9] = [
-    ("`Shards::declare_lost`", "`recover-shard --lost`"),
-    ("`Shard::recover`", "`recover-shard`"),
-    ("`status()`", "`raftring-ctl status`"),
-    ("`Status::shards` of each member", "`raftring-ctl status`"),
-    ("`ended()` returns", "its log says"),
-    ("`cancel_removal`", "`cancel-removal`"),
-    ("use `Shard::query`, or a member that `Shard::status` lists", "it has moved"),
-    ("`Layout::spread`", "spread shards"),
-    ("or resume them", "or run `resume-moves`"),
-];
-
-/// A message ends with the cures for a lost majority, which begin with these words.
-const RECOVERY: &str = "see `recover`";
+use raftring_member::Cure;
+use serde::Deserialize;
+use serde_json::Value;
 
 /// The kind of a cluster, which decides what commands it has.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -23,49 +12,143 @@ pub(crate) enum Layout {
     Spread,
 }
 
-pub(crate) fn for_operators(message: &str, layout: Layout) -> String {
-    let cure = match layout {
-        Layout::NoShards => RECOVERY,
-        Layout::Everywhere => "restore a backup",
-        Layout::Spread => "restore a backup; if only shards have lost their majority, see `recover-shard`",
-    };
-    let mut message = message
-        .split_once(RECOVERY)
-        .map_or_else(|| message.to_owned(), |(cause, _)| format!("{cause}{cure}"));
-    if layout == Layout::Everywhere {
-        message = message.replace("take it back with `cancel_removal` first", "wait until it is over");
+/// The fields that a member sends beside the `message` of a refusal or an obstacle. A member of 0.4.0 sends none.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Diagnosis {
+    reason: String,
+    /// A list of [`Cure`]s. It is parsed late, because a later release may send actions that this one does not know.
+    cure: Value,
+}
+
+impl Diagnosis {
+    /// Returns the text for an operator. That is the member's `message`, unless a cure is a command here or does not
+    /// fit the layout.
+    pub(crate) fn describe(&self, message: &str, layout: Layout) -> String {
+        match Vec::<Cure>::deserialize(&self.cure) {
+            Ok(cure) => reword(&self.reason, &cure, layout).unwrap_or_else(|| message.to_owned()),
+            Err(_) => message.to_owned(),
+        }
     }
-    COMMANDS.iter().fold(message, |message, (call, command)| message.replace(call, command))
+}
+
+/// Returns `None` if the library's own advice suits an operator.
+fn reword(reason: &str, cure: &[Cure], layout: Layout) -> Option<String> {
+    if cure.iter().all(|action| is_possible(action, layout) && own_words(action).is_none()) {
+        return None;
+    }
+    let possible = cure.iter().filter(|action| is_possible(action, layout));
+    let texts =
+        Vec::from_iter(possible.map(|action| own_words(action).unwrap_or_else(|| action.to_string())));
+    Some(format!("{reason}: {}", texts.join(", or ")))
+}
+
+fn is_possible(action: &Cure, layout: Layout) -> bool {
+    match action {
+        Cure::RecoverCluster => layout == Layout::NoShards,
+        Cure::RecoverShard { .. } => layout == Layout::Spread,
+        Cure::CancelRemoval { .. } => layout != Layout::Everywhere,
+        _ => true,
+    }
+}
+
+/// Words the actions for which the library's message names one of its calls.
+fn own_words(action: &Cure) -> Option<String> {
+    let text = match action {
+        Cure::ChooseMember => "`raftring-ctl status` lists them",
+        Cure::ChooseVoter => "choose a voter that `raftring-ctl status` lists",
+        Cure::FindFailure => "its log says why",
+        Cure::TryReplica => "it has moved",
+        Cure::UseSpreadShards => "the command is for spread shards",
+        Cure::RestartFailedShards => "restart the members at which `raftring-ctl status` shows failed shards",
+        Cure::CancelRemoval { url } => &format!("take it back with `cancel-removal {url}` first"),
+        Cure::ResumeMoves => "run `resume-moves`",
+        Cure::DeclareLost { urls } => &format!(
+            "make sure that they are lost for good and name them in `recover-shard --lost {}`",
+            urls.join(",")
+        ),
+        Cure::RecoverShard { shard: Some(shard) } => {
+            &format!("run `recover-shard {shard}` if its majority is lost")
+        }
+        Cure::RecoverShard { shard: None } => "see `recover-shard` if only shards have lost their majority",
+        Cure::RecoverCluster => "see `recover` if most disks are lost",
+        _ => return None,
+    };
+    Some(text.to_owned())
 }
 
 #[cfg(test)]
 mod tests {
-    use raftring_member::Refusal::{
-        Ended, NoLeader, NoMajorityInShard, NoReplica, NotAMember, NotAVoter, NotSpread, RemovalPending,
-    };
+    use std::path::Path;
+
+    use clap::CommandFactory as _;
+    use raftring_member::{Failure, Refusal};
+    use serde_json::json;
 
     use super::*;
+    use crate::cli::Cli;
+    use crate::error_samples::{URL, failures, obstacles, refusals};
+    use crate::exit::Problem;
 
-    #[test]
-    fn no_refusal_recommends_a_call_that_shards_lack() {
-        for refusal in [NoLeader, RemovalPending("http://a:1".to_owned())] {
-            let message = for_operators(&refusal.to_string(), Layout::Everywhere);
-            assert!(!message.contains("recover") && !message.contains("cancel"), "{message}");
+    const LAYOUTS: [Layout; 3] = [Layout::NoShards, Layout::Everywhere, Layout::Spread];
+
+    fn text_of(refusal: &Refusal, layout: Layout) -> String {
+        reword(&refusal.reason(), &refusal.cure(), layout).unwrap_or_else(|| refusal.to_string())
+    }
+
+    /// Settings are allowed, because this program cannot know what the application calls them.
+    #[track_caller]
+    fn assert_names_only_commands(text: &str) {
+        for quoted in text.split('`').skip(1).step_by(2) {
+            let name = quoted.trim_start_matches("raftring-ctl ").split(' ').next().unwrap_or_default();
+            let is_setting = ["log_bytes", "members", "timeout", "tls"].contains(&name);
+            assert!(is_setting || Cli::command().find_subcommand(name).is_some(), "{text}");
         }
-        assert!(for_operators(&NoLeader.to_string(), Layout::Spread).ends_with("`recover-shard`"));
-        assert!(for_operators(&NoLeader.to_string(), Layout::NoShards).ends_with("`recover`"));
     }
 
     #[test]
-    fn no_refusal_names_a_call_of_the_library() {
-        let pending = RemovalPending("http://a:1".to_owned());
-        for refusal in
-            [Ended, NoLeader, NoMajorityInShard(1), NoReplica, NotAMember, NotAVoter, NotSpread, pending]
-        {
-            for layout in [Layout::NoShards, Layout::Everywhere, Layout::Spread] {
-                let message = for_operators(&refusal.to_string(), layout);
-                assert!(!message.contains("::") && !message.contains(['_', '(']), "{message}");
+    fn no_refusal_recommends_a_command_that_the_layout_lacks() {
+        for refusal in [Refusal::NoLeader, Refusal::RemovalPending(URL.to_owned())] {
+            let text = text_of(&refusal, Layout::Everywhere);
+            assert!(!text.contains("recover") && !text.contains("cancel"), "{text}");
+        }
+        let [no_shards, _, spread] = LAYOUTS.map(|layout| text_of(&Refusal::NoLeader, layout));
+        assert!(spread.contains("`recover-shard`") && !spread.contains("`recover`"), "{spread}");
+        assert!(no_shards.contains("`recover`") && !no_shards.contains("`recover-shard`"), "{no_shards}");
+    }
+
+    #[test]
+    fn no_message_names_a_call_of_the_library() {
+        for refusal in refusals() {
+            // Only writes get these refusals.
+            if !matches!(refusal, Refusal::UnknownClient | Refusal::Deposed) {
+                for layout in LAYOUTS {
+                    assert_names_only_commands(&text_of(&refusal, layout));
+                }
             }
         }
+        for obstacle in obstacles() {
+            let text = reword(&obstacle.reason(), &obstacle.cure(), Layout::Spread);
+            assert_names_only_commands(&text.unwrap_or_else(|| obstacle.to_string()));
+        }
+        for failure in failures() {
+            // This program runs no state machine.
+            if !matches!(failure, Failure::Restore(_)) {
+                assert_names_only_commands(&Problem::of_file(Path::new("data"), failure).message);
+            }
+        }
+    }
+
+    #[test]
+    fn the_message_of_an_earlier_or_a_later_release_is_shown_as_it_is() {
+        let message = "no member has this URL: `status()` lists them";
+        let describe = |json| {
+            let diagnosis: Diagnosis = serde_json::from_value(json).expect("valid");
+            diagnosis.describe(message, Layout::NoShards)
+        };
+        let with_action = |action| json!({"reason": "no `status()`", "cure": [{"action": action, "new": 1}]});
+        assert_eq!(describe(json!({})), message);
+        assert_eq!(describe(with_action("later")), message);
+        assert_eq!(describe(with_action("choose_member")), "no `status()`: `raftring-ctl status` lists them");
     }
 }

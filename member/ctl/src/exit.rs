@@ -43,22 +43,20 @@ impl Problem {
         if matches!(self.exit, Exit::Failed | Exit::Usage) { self } else { self.at(url) }
     }
 
-    /// Replaces advice that is meant for programmers.
+    /// Words the failure of a call on the backup or the directory at `path`. The library's advice is for a member that runs.
     pub(crate) fn of_file(path: &Path, failure: Failure) -> Self {
         let problem = match failure {
             Failure::Config { setting: "name", advice } => {
                 return Exit::Usage.because(format!("--name: {advice}"));
             }
             Failure::Config { advice, .. } => return Exit::Usage.because(advice),
-            Failure::Backup(cause) => format!("the backup cannot be used: {cause}"),
+            Failure::Backup(_) | Failure::Damaged(_) => failure.reason(),
             Failure::OtherCluster { own, other, .. } => format!("it is of cluster {other:?}, not of {own:?}"),
             Failure::Locked => "the directory is in use: stop the member that runs in it".to_owned(),
             Failure::NoData => {
                 "this is no data directory of a member: give the one with member.wal".to_owned()
             }
             Failure::Format(what) => format!("{what} is of a later release: upgrade raftring-ctl"),
-            Failure::Layout(cause) => cause.replace("recover single", "use `recover-shard` for single"),
-            Failure::Damaged(damage) => damage,
             failure => failure.to_string(),
         };
         Exit::Failed.because(problem).at(path.display())

@@ -6,6 +6,10 @@ mod changes;
 mod cli;
 mod client;
 mod drain;
+#[cfg(test)]
+#[expect(dead_code, reason = "this program gets only some kinds of errors")]
+#[path = "../../src/error_samples.rs"]
+mod error_samples;
 mod exit;
 mod interrupt;
 mod log;
@@ -28,6 +32,8 @@ mod wait;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser as _};
+#[cfg(test)]
+use raftring_member::{Error, Failure, MoveObstacle, Refusal};
 use serde_json::json;
 
 use crate::cli::{Cli, Command};

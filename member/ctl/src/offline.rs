@@ -6,7 +6,8 @@ use std::io::{self, BufReader, IsTerminal as _, Read};
 use std::path::{Path, PathBuf};
 
 use raftring_member::{
-    Config, Failure, Inspected, InspectedBackup, count_shards, inspect, inspect_backup, restore_part,
+    Config, Failure, Inspected, InspectedBackup, count_shards, find_backup_part, inspect, inspect_backup,
+    restore_part,
 };
 use serde_json::json;
 
@@ -29,7 +30,7 @@ pub(crate) fn verify(
     let backup = open(file, "verifying")?;
     let found = match part {
         Some(part) => part.inspect(backup),
-        None => inspect_backup(backup).map_err(suggest_part),
+        None => inspect_backup(backup).map_err(|failure| suggest_part(file, failure)),
     };
     let found = found.map_err(|failure| Problem::of_file(file, failure))?;
     let InspectedBackup { name, index, last_write, shards, replicas, .. } = found;
@@ -65,14 +66,20 @@ pub(crate) fn verify(
     out.say(&json, &[&verdict, NO_CUT])
 }
 
-/// For a file that was read as a whole backup.
-fn suggest_part(failure: Failure) -> Failure {
+/// Adds advice if the file at `path` was read as a whole backup, and is a part.
+fn suggest_part(path: &Path, failure: Failure) -> Failure {
     match failure {
-        Failure::Backup(cause) if cause.contains("shards of part") => {
+        Failure::Backup(cause) if is_part(path) => {
             Failure::Backup(format!("{cause}: give --part, or join all parts with `cat`"))
         }
         failure => failure,
     }
+}
+
+/// Reads the backup again, which is impossible for a pipe.
+fn is_part(path: &Path) -> bool {
+    let path = if path == Path::new("-") { Path::new("/dev/stdin") } else { path };
+    path.is_file() && open(path, "reading").is_ok_and(|backup| find_backup_part(backup).is_some())
 }
 
 pub(crate) fn restore(out: &Output, arguments: &Restore, scheme: &str) -> Result<(), Problem> {
@@ -108,8 +115,8 @@ pub(crate) fn restore(out: &Output, arguments: &Restore, scheme: &str) -> Result
         })?;
         report_part(out, name, directory, &urls, &shards);
     } else {
-        let index =
-            raftring_member::restore(directory, &config, backup).map_err(suggest_part).map_err(failed)?;
+        let restored = raftring_member::restore(directory, &config, backup);
+        let index = restored.map_err(|failure| failed(suggest_part(file, failure)))?;
         report_whole(out, name, directory, &urls, index);
     }
     // A backup has no URLs, so it cannot say whether its cluster used TLS.
@@ -174,7 +181,7 @@ pub(crate) fn compare(out: &Output, directories: &[PathBuf]) -> Result<(), Probl
     for directory in directories {
         // It may have the latest writes, so only the operator can decide to do without it.
         let found = inspect(directory).map_err(|failure| match failure {
-            Failure::Layout(_) => Problem::of_file(directory, failure),
+            Failure::Layout(_) => cannot_recover(directory, failure),
             _ => Problem::of_file(directory, failure)
                 .at("nothing was compared; correct or leave out a directory"),
         })?;
@@ -201,7 +208,7 @@ pub(crate) fn compare(out: &Output, directories: &[PathBuf]) -> Result<(), Probl
 }
 
 pub(crate) fn recover(out: &Output, directory: &Path, url: &str, is_confirmed: bool) -> Result<(), Problem> {
-    let failed = |failure| Problem::of_file(directory, failure);
+    let failed = |failure| cannot_recover(directory, failure);
     urls::complete(url, "http")?;
     let Inspected { name, url: former, last_term, last_index, .. } = inspect(directory).map_err(failed)?;
     let url = urls::complete(url, urls::scheme_of(&former))?;
@@ -222,6 +229,16 @@ pub(crate) fn recover(out: &Output, directory: &Path, url: &str, is_confirmed: b
     });
     out.report_done(&json, &Vec::from_iter(done.to_string().lines()));
     Ok(())
+}
+
+/// Names the command for the recovery of a shard, to which the library's message only alludes.
+fn cannot_recover(directory: &Path, failure: Failure) -> Problem {
+    let has_shards = matches!(failure, Failure::Layout(_));
+    let mut problem = Problem::of_file(directory, failure);
+    if has_shards {
+        problem.message += "; a spread shard is recovered with `recover-shard`";
+    }
+    problem
 }
 
 fn open(path: &Path, what: &'static str) -> Result<Box<dyn Read>, Problem> {

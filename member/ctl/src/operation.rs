@@ -10,7 +10,7 @@ use raftring_member::raftring::{GetOptions, GetReply};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::advice::{Layout, for_operators};
+use crate::advice::{Diagnosis, Layout};
 use crate::client::{Client, NoResponse, is_overloaded};
 use crate::exit::{Exit, Problem};
 use crate::output::note;
@@ -52,6 +52,8 @@ pub(crate) struct Operation {
 pub(crate) struct Outcome {
     state: String,
     pub(crate) message: String,
+    #[serde(flatten)]
+    diagnosis: Diagnosis,
     try_another: bool,
     full: bool,
     pub(crate) index: u64,
@@ -183,8 +185,8 @@ impl Operation {
                     "running" => None,
                     "done" => return Ok(outcome),
                     "refused" => {
-                        let Outcome { message, try_another, full: is_full, .. } = outcome;
-                        let message = for_operators(&message, self.layout);
+                        let Outcome { message, diagnosis, try_another, full: is_full, .. } = outcome;
+                        let message = diagnosis.describe(&message, self.layout);
                         let problem = Exit::Refused.because(format!("refused: {message}"));
                         return Err(Setback { problem, try_another, is_full });
                     }

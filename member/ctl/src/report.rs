@@ -7,7 +7,7 @@ use raftring_member::raftring::GetReply;
 use raftring_member::{MEMBERS_MAX, normalize_url};
 use serde::{Deserialize, Serialize};
 
-use crate::advice::{Layout, for_operators};
+use crate::advice::{Diagnosis, Layout};
 use crate::client::{Client, NEEDS_CERTIFICATE, is_overloaded};
 use crate::exit::{Exit, Problem};
 use crate::operation::RETRY_PAUSE;
@@ -94,6 +94,8 @@ pub(crate) struct Spread {
 pub(crate) struct Obstacle {
     pub(crate) kind: String,
     pub(crate) message: String,
+    #[serde(flatten, skip_serializing)]
+    pub(crate) diagnosis: Diagnosis,
 }
 
 #[derive(Clone, Debug, Deserialize, Serialize)]
@@ -126,7 +128,7 @@ impl Report {
             503 => return Err(Exit::Unreachable.because("it is overloaded or stopping (status 503)")),
             _ => None,
         };
-        report.filter(Self::is_valid).map(Self::with_valid_advice).ok_or_else(|| {
+        report.filter(Self::is_valid).ok_or_else(|| {
             let cause =
                 format!("status {}, and not the response of a member: give its peer URL", reply.status);
             Exit::Unreachable.because(cause)
@@ -159,13 +161,6 @@ impl Report {
         let lengths = [self.members().count(), self.listed.len(), self.moving.len()];
         lengths.iter().all(|length| *length <= MEMBERS_MAX)
             && self.urls().chain(&self.listed).chain([&self.url]).all(is_normal)
-    }
-
-    fn with_valid_advice(mut self) -> Self {
-        if self.shards.is_some() {
-            self.waits_for = self.waits_for.as_deref().map(|text| for_operators(text, self.layout()));
-        }
-        self
     }
 
     /// `None` for a cluster without shards.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 
-use crate::advice::{Layout, for_operators};
+use crate::advice::Layout;
 use crate::report::{Shards, Spread};
 use crate::survey::Survey;
 
@@ -151,7 +151,7 @@ pub(crate) fn moves_left(spread: &Spread) -> Option<String> {
     };
     text += &format!(", {} under way", spread.moving.len());
     if let Some(obstacle) = &spread.obstacle {
-        text += &format!("; {}", for_operators(&obstacle.message, Layout::Spread));
+        text += &format!("; {}", obstacle.diagnosis.describe(&obstacle.message, Layout::Spread));
     }
     Some(text)
 }

@@ -7,6 +7,7 @@ use tokio::time::timeout;
 
 use crate::command::{Command, Done, EXPIRIES_MAX};
 use crate::store::Store;
+use crate::wording;
 
 pub(crate) const INTERVAL: Duration = Duration::from_millis(500);
 
@@ -20,7 +21,8 @@ pub(crate) async fn run(member: Member<Store>, interval: Duration) {
             if let Ok(Ok(true)) = member.read_stale(|store| store.view()?.has_leases()).await
                 && let Err(error) = expire_all(&member, term).await
             {
-                tracing::info!("leases may expire late in term {term}: {error}");
+                let text = wording::of_error(&error);
+                tracing::info!(kind = error.kind(), "leases may expire late in term {term}: {text}");
             }
             if timeout(interval, &mut deposed).await.is_ok() {
                 break;

@@ -132,7 +132,7 @@ pub(crate) struct Problem(StatusCode, String);
 
 impl Problem {
     pub(crate) fn new(status: StatusCode, text: impl ToString) -> Self {
-        Self(status, wording::for_operators(&text.to_string()))
+        Self(status, text.to_string())
     }
 }
 
@@ -148,9 +148,9 @@ impl From<Error> for Problem {
         use raftring_member::Refusal::{LastVoter, NotAMember, NotAVoter, Url};
         match error {
             Error::Refused(Url(_) | NotAMember | NotAVoter | LastVoter) => {
-                Self::new(StatusCode::BAD_REQUEST, error)
+                Self::new(StatusCode::BAD_REQUEST, wording::of_error(&error))
             }
-            Error::Refused(_) => Self::new(StatusCode::SERVICE_UNAVAILABLE, error),
+            Error::Refused(_) => Self::new(StatusCode::SERVICE_UNAVAILABLE, wording::of_error(&error)),
             _ => Self::new(
                 StatusCode::GATEWAY_TIMEOUT,
                 "the outcome is unknown: a write may be applied, now or later",

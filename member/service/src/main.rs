@@ -5,6 +5,10 @@ mod capacity;
 mod changes;
 mod client;
 mod command;
+#[cfg(test)]
+#[expect(dead_code, reason = "this program gets only some kinds of errors")]
+#[path = "../../src/error_samples.rs"]
+mod error_samples;
 mod expiry;
 mod http;
 mod settings;
@@ -23,7 +27,9 @@ use std::sync::{Arc, OnceLock};
 use std::{env, io};
 
 use axum::http::StatusCode;
-use raftring_member::{Member, StartWatch, StateMachine};
+#[cfg(test)]
+use raftring_member::{Error, MoveObstacle, Refusal};
+use raftring_member::{Failure, Member, StartProgress, StartWatch, StateMachine};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
@@ -54,8 +60,12 @@ struct App {
 impl App {
     fn member(&self) -> Result<&Member<Store>, Problem> {
         self.member.get().ok_or_else(|| {
-            let progress = self.start.get().map(|start| start.progress().to_string());
-            let progress = progress.as_deref().unwrap_or("locking the directory");
+            let progress = match self.start.get().map(StartWatch::progress) {
+                None => "locking the directory".to_owned(),
+                // The process is about to log the failure and exit.
+                Some(StartProgress::Failed(_)) => "failed: its log says why".to_owned(),
+                Some(progress) => progress.to_string(),
+            };
             Problem::new(StatusCode::SERVICE_UNAVAILABLE, format!("starting: {progress}"))
         })
     }
@@ -74,7 +84,7 @@ impl App {
 
 fn main() -> ExitCode {
     // A full pipe must not block the member's threads.
-    let (writer, _flush_at_exit) = tracing_appender::non_blocking(wording::Log);
+    let (writer, _flush_at_exit) = tracing_appender::non_blocking(io::stderr());
     tracing_subscriber::fmt().with_writer(writer).init();
     let result = match &env::args_os().skip(1).collect::<Vec<_>>()[..] {
         [] => Settings::from_environment().and_then(run),
@@ -88,8 +98,12 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    let result = result.inspect_err(|error| tracing::error!("{}", wording::of_error(&**error)));
-    result.map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+    let Err(error) = result else { return ExitCode::SUCCESS };
+    match error.downcast_ref::<Failure>() {
+        Some(failure) => tracing::error!(kind = failure.kind(), "{}", wording::of_failure(failure)),
+        None => tracing::error!("{error}"),
+    }
+    ExitCode::FAILURE
 }
 
 fn restore(Settings { dir, member, .. }: Settings) -> Result<()> {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use raftring_member::Config;
 use raftring_member::raftring::Tls;
 
-use crate::Result;
+use crate::{Result, wording};
 
 pub(crate) const USAGE: &str = "usage: raftring-service                    runs a member
        raftring-service restore < BACKUP   fills the empty data directory of one member of a new cluster
@@ -61,10 +61,11 @@ impl Settings {
         for name in unknown(&names.collect::<Vec<_>>()) {
             tracing::warn!("{name} is not a setting, and is ignored: --help lists the settings");
         }
-        let (name, url): (String, String) = (required("KV_CLUSTER")?, required("KV_URL")?);
-        // This reads RAFTRING_TOKEN. KV_ADMIN_TOKEN is separate: its port may be more private than the peer port.
-        let mut member =
-            Config::new(name, url, [required::<String>("KV_MEMBERS")?]).log_to_tracing().with_env()?;
+        let name: String = required("KV_CLUSTER")?;
+        let url: String = required("KV_URL")?;
+        let member = Config::new(name, url, [required::<String>("KV_MEMBERS")?]);
+        // `with_env` reads RAFTRING_TOKEN. KV_ADMIN_TOKEN is separate: its port may be more private than the peer port.
+        let mut member = member.with_vocabulary(wording::vocabulary).log_to_tracing().with_env()?;
         if let Some(dir) = optional::<PathBuf>("KV_TLS_DIR")? {
             member.tls = Some(Tls::new(dir.join("tls.crt"), dir.join("tls.key"), dir.join("ca.crt")));
         }

@@ -4,7 +4,7 @@ use std::io::{self, BufRead, Write};
 use std::path::Path;
 
 use raftring_member::{Entry, FrozenView, StateMachine};
-use redb::{Database, Durability};
+use redb::{CommitError, Database, Durability, StorageError, TableError};
 
 use crate::Result;
 use crate::changes::Changes;
@@ -90,8 +90,37 @@ impl StateMachine for Store {
 
     fn restore(self, from: &mut dyn BufRead) -> io::Result<Self> {
         let transaction = self.database.begin_write().map_err(io::Error::other)?;
-        Tables::restore(transaction, from).map_err(io::Error::other)?;
+        Tables::restore(transaction, from).map_err(with_io_kind)?;
         self.changes.wake_all();
         Ok(self)
+    }
+}
+
+/// Keeps the kind of an I/O error inside redb, so that the member recognizes a full disk. redb's errors have no `source`.
+fn with_io_kind(error: Box<dyn std::error::Error + Send + Sync>) -> io::Error {
+    let storage_error = if let Some(TableError::Storage(inner)) = error.downcast_ref() {
+        Some(inner)
+    } else if let Some(CommitError::Storage(inner)) = error.downcast_ref() {
+        Some(inner)
+    } else {
+        error.downcast_ref()
+    };
+    match storage_error {
+        Some(StorageError::Io(cause)) => io::Error::new(cause.kind(), error),
+        _ => io::Error::other(error),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_disk_keeps_its_kind() {
+        let full = || StorageError::Io(io::ErrorKind::StorageFull.into());
+        for error in [full().into(), TableError::Storage(full()).into(), CommitError::Storage(full()).into()]
+        {
+            assert_eq!(with_io_kind(error).kind(), io::ErrorKind::StorageFull);
+        }
     }
 }
