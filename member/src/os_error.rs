@@ -5,7 +5,7 @@
 //! needs a file descriptor adds the path here instead.
 
 use std::error::Error;
-use std::fs::OpenOptions;
+use std::fs::{self, OpenOptions, ReadDir};
 use std::path::Path;
 use std::{io, iter};
 
@@ -34,6 +34,12 @@ pub(crate) fn open(path: &Path) -> io::Result<fs_err::File> {
     open_with(path, OpenOptions::new().read(true))
 }
 
+/// Like `fs_err::read_dir`, with the same message if the directory cannot be opened.
+pub(crate) fn read_dir(path: &Path) -> io::Result<ReadDir> {
+    fs::read_dir(path)
+        .map_err(|error| with_context(error, format!("failed to read directory `{}`", path.display())))
+}
+
 /// Returns `error` and each I/O error that has caused it, also through errors of other types.
 pub(crate) fn causes(error: &io::Error) -> impl Iterator<Item = &io::Error> {
     let first: &(dyn Error + 'static) = error;
@@ -60,6 +66,8 @@ mod tests {
         let path = dir.path().join("missing");
         let error = open(&path).expect_err("it is missing");
         assert_eq!(error.to_string(), fs_err::File::open(&path).expect_err("it is missing").to_string());
+        let [own, other] = [read_dir(&path).map(drop), fs_err::read_dir(&path).map(drop)];
+        assert_eq!(own.map_err(|error| error.to_string()), other.map_err(|error| error.to_string()));
         assert_eq!(error.kind(), io::ErrorKind::NotFound);
         let wrapped = io::Error::other(error);
         assert_eq!(causes(&wrapped).find_map(Errno::from_io_error), Some(Errno::NOENT));

@@ -4,7 +4,7 @@ use std::io;
 
 use raftring::{StartError, TlsFileError};
 
-use crate::Failure;
+use crate::{Failure, Refusal};
 
 /// Has the function of [`Config::with_vocabulary`](crate::Config::with_vocabulary). A name is chosen when a text is made, so the
 /// application's own words in that text, such as a path, are never changed.
@@ -40,6 +40,30 @@ impl Vocabulary {
         }
     }
 
+    /// Describes a refusal for a log line. Of the refusals that are logged, only `Behind` names a setting.
+    pub(crate) fn describe_refusal(self, refusal: &Refusal) -> String {
+        match refusal {
+            Refusal::Behind => {
+                format!("{}: write more slowly, or raise {}", refusal.reason(), self.name("log_bytes"))
+            }
+            _ => refusal.to_string(),
+        }
+    }
+
+    /// Describes an event of the transport for a log line.
+    #[cfg(feature = "tracing")]
+    pub(crate) fn describe_event(self, event: &raftring::Event) -> String {
+        match event {
+            raftring::Event::TlsReloaded { error: Some(error) } => {
+                format!(
+                    "the old certificates and keys stay in use: {}",
+                    self.describe_tls_file(error.clone())
+                )
+            }
+            _ => event.to_string(),
+        }
+    }
+
     /// Describes why the transport cannot start. The transport's own advice recommends port 0, which a member cannot use.
     pub(crate) fn start_failure(self, error: StartError) -> Failure {
         let url = self.name("url");
@@ -71,6 +95,14 @@ mod tests {
     use rustix::io::Errno;
 
     use super::*;
+
+    #[test]
+    fn a_logged_refusal_differs_from_its_message_only_in_the_name_of_the_setting() {
+        assert_eq!(Vocabulary::LIBRARY.describe_refusal(&Refusal::Behind), Refusal::Behind.to_string());
+        assert!(
+            Vocabulary::new(|_| Some("--log")).describe_refusal(&Refusal::Behind).ends_with("raise --log")
+        );
+    }
 
     #[test]
     fn a_taken_port_has_its_own_advice_in_the_words_of_the_application() {

@@ -9,6 +9,7 @@ use tracing::Level;
 use tracing::field::display;
 
 use crate::Config;
+use crate::vocabulary::Vocabulary;
 
 /// `tracing::event!` for a level that is not a constant. The fields are evaluated only if the event is enabled.
 macro_rules! event {
@@ -39,13 +40,15 @@ impl Config {
     pub fn log_to_tracing(mut self) -> Self {
         let url = self.url.clone();
         self.logger = slog::Logger::root(ToTracing { url: url.clone() }, slog::o!());
-        self.observer =
-            Arc::new(LogObserver::new(raftring::Level::Debug, move |line| log_transport(&url, line)));
+        let vocabulary = self.vocabulary;
+        self.observer = Arc::new(LogObserver::new(raftring::Level::Debug, move |line| {
+            log_transport(&url, vocabulary, line)
+        }));
         self
     }
 }
 
-fn log_transport(url: &str, line: &LogLine<'_>) {
+fn log_transport(url: &str, vocabulary: Vocabulary, line: &LogLine<'_>) {
     let level = match line.level {
         raftring::Level::Error => Level::ERROR,
         raftring::Level::Warn => Level::WARN,
@@ -55,7 +58,7 @@ fn log_transport(url: &str, line: &LogLine<'_>) {
     let member = line.transport.member;
     let peer = line.event.peer().map(display);
     let left_out = (line.left_out > 0).then_some(line.left_out);
-    event!("raftring", level, %url, %member, peer, left_out, "{}", line.event);
+    event!("raftring", level, %url, %member, peer, left_out, "{}", vocabulary.describe_event(line.event));
 }
 
 /// A drain from `slog` to `tracing`. The drain of the crate `tracing-slog` cannot add the URL, and gives all events the target

@@ -104,5 +104,5 @@ pub(crate) enum Decided {
     /// The member with this id is being removed. If a term is given, the removal happens in that term or never.
     Removing(u64, Option<u64>),
     /// Retry later. The caller gets this refusal at its deadline.
-    NotYet(Refusal),
+    RetryLater(Refusal),
 }

@@ -130,7 +130,8 @@ pub(super) fn next_change(state: &RaftState, own: Health) -> Option<Action> {
     let url = membership.url_of(membership.leaving().next()?);
     if peers.others().all(|id| peers.responds(id) || peers.is_silent(id)) {
         state.warn(Warning::RemovalIsPending, || {
-            format!("{url} is removed as soon as the others are a majority: `cancel_removal` keeps it")
+            let call = state.vocabulary.name("cancel_removal");
+            format!("{url} is removed as soon as the others are a majority: {call} keeps it")
         });
     }
     None

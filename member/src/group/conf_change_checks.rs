@@ -75,7 +75,7 @@ fn decide_removal(state: &RaftState, own: Health, id: u64) -> (ConfChangeResult,
 fn decide_cancellation(state: &RaftState, id: u64) -> (ConfChangeResult, u64) {
     let mut may_lead = state.peers.others().filter(|id| !state.membership.members[id].is_replica);
     let obstacle = may_lead.find_map(|id| match state.peers.contact(id) {
-        Contact { reporting: Reporting::Reported(health), .. } if health.reads_verdicts => None,
+        Contact { reporting: Reporting::Reported(health), .. } if health.reads_conf_change_results => None,
         Contact { reporting: Reporting::Unknown, silent_ticks, .. } => {
             (silent_ticks <= RECENT_TICKS).then_some((ConfChangeResult::Later, 0))
         }
@@ -98,10 +98,10 @@ pub(super) fn decided(
     Ok(match ConfChangeResult::of(command) {
         Some(ConfChangeResult::Removing) => Decided::Removing(command.client, Some(state.applied.term)),
         Some(ConfChangeResult::Cancelled) => Decided::Done,
-        Some(ConfChangeResult::Later) => Decided::NotYet(Refusal::Changing),
-        Some(ConfChangeResult::NoMajority) => Decided::NotYet(Refusal::NoMajorityWithout),
+        Some(ConfChangeResult::Later) => Decided::RetryLater(Refusal::Changing),
+        Some(ConfChangeResult::NoMajority) => Decided::RetryLater(Refusal::NoMajorityWithout),
         Some(ConfChangeResult::OtherIsMarked) => {
-            Decided::NotYet(Refusal::RemovalPending(url(command.client)))
+            Decided::RetryLater(Refusal::RemovalPending(url(command.client)))
         }
         Some(ConfChangeResult::Outdated) => return Err(Refusal::Outdated(url(command.client))),
         Some(ConfChangeResult::RequestToCancel) => {

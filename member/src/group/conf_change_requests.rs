@@ -145,7 +145,7 @@ impl ConfChangeCall {
             match decided.try_recv().ok()? {
                 Ok(Decided::Done) => return Some(Ok(())),
                 Ok(Decided::Removing(id, term)) => self.enter(Stage::Removing { id, term }),
-                Ok(Decided::NotYet(obstacle)) => {
+                Ok(Decided::RetryLater(obstacle)) => {
                     if obstacle == Refusal::NoMajorityWithout && self.has_waited_for_majority(state) {
                         return Some(Err(obstacle.into()));
                     }

@@ -78,7 +78,7 @@ impl HealthTracker {
             clock: state.now.wall,
             protocol: state.protocol,
             is_stopping,
-            reads_verdicts: true,
+            reads_conf_change_results: true,
             is_repeated: false,
             is_disk_broken: self.disk.is_disk_broken(state.now.elapsed),
             is_isolated: self.is_isolated,

@@ -16,6 +16,7 @@ use crate::apply::progress::{Position, Progress};
 use crate::limits::ELECTION_TICKS;
 use crate::rules::Rule;
 use crate::snapshot::base::MemberBase;
+use crate::vocabulary::Vocabulary;
 use crate::wal::entries::Entries;
 use crate::wal::manifest::Manifest;
 use crate::wire::health::Health;
@@ -74,6 +75,7 @@ pub(super) struct RaftState {
     pub(super) progress: Arc<Progress>,
     pub(super) limits: ResourceLimits,
     warnings: Warnings,
+    pub(super) vocabulary: Vocabulary,
     /// The highest protocol that this member speaks. The cluster uses this or a lower one.
     pub(super) protocol: u32,
     /// When the current turn began.
@@ -119,6 +121,7 @@ impl RaftState {
             progress,
             limits: ResourceLimits::whole(config.log_bytes, volume_bytes),
             warnings: Warnings::new(config.logger.clone()),
+            vocabulary: config.vocabulary,
             protocol: config.protocol,
             now,
             tick: config.tick(),
@@ -266,7 +269,7 @@ mod tests {
     impl Health {
         /// The health of a member of this release that has applied entry 1.
         pub(in crate::group) fn good() -> Self {
-            Self { applied: 1, protocol: PROTOCOL, reads_verdicts: true, ..Self::default() }
+            Self { applied: 1, protocol: PROTOCOL, reads_conf_change_results: true, ..Self::default() }
         }
     }
 

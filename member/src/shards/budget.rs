@@ -19,7 +19,7 @@ pub(crate) struct Budget {
     /// The limit of each resource for all shards together, in bytes.
     total: [u64; RESOURCES],
     shards: u64,
-    /// The sum of all [`Share`]s.
+    /// The sum of all [`BudgetShare`]s.
     used: [AtomicU64; RESOURCES],
     /// How many more shards may take and send a snapshot for another member.
     free_permits: AtomicU64,
@@ -30,14 +30,14 @@ pub(crate) struct Budget {
     /// With more unfiled bytes than this, the disk counts as slow.
     unfiled_bytes_max: u64,
     /// Free disk bytes, minus the space reserved for flushing the backlogs. Only [`Budget::publish_free_bytes`] writes it.
-    pub(super) free_bytes: AtomicU64,
+    free_bytes: AtomicU64,
     /// The disk bytes that a snapshot must leave free.
     reserve: u64,
 }
 
 /// What the budget has counted for one shard.
 #[derive(Default)]
-pub(super) struct Share {
+pub(super) struct BudgetShare {
     used: [u64; RESOURCES],
     /// True if the shard may take and send a snapshot for another member.
     pub(super) has_permit: bool,
@@ -64,7 +64,12 @@ impl Budget {
     }
 
     /// Records what a shard uses now, and returns what it may use.
-    pub(super) fn renew(&self, share: &mut Share, used: Footprint, needs_permit: bool) -> ResourceLimits {
+    pub(super) fn renew(
+        &self,
+        share: &mut BudgetShare,
+        used: Footprint,
+        needs_permit: bool,
+    ) -> ResourceLimits {
         let used = to_array(used);
         let mut allowed = [0; RESOURCES];
         for (resource, limit) in allowed.iter_mut().enumerate() {
@@ -96,7 +101,7 @@ impl Budget {
         if Rule::BudgetIsShared.holds() { limit } else { total }
     }
 
-    fn renew_permit(&self, share: &mut Share, needs_permit: bool) {
+    fn renew_permit(&self, share: &mut BudgetShare, needs_permit: bool) {
         if needs_permit && !share.has_permit {
             share.has_permit =
                 self.free_permits.fetch_update(Relaxed, Relaxed, |free| free.checked_sub(1)).is_ok();
@@ -158,7 +163,7 @@ mod tests {
         let budget = Budget::new(&config, 1 << 40);
         let mut total = 0;
         for shard in 0..100 {
-            let mut share = Share::default();
+            let mut share = BudgetShare::default();
             let unapplied = budget.renew(&mut share, Footprint::default(), false).bytes.unapplied;
             assert!(unapplied >= if shard == 0 { config.log_bytes } else { config.log_bytes / 50 });
             budget.renew(&mut share, Footprint { unapplied, ..Footprint::default() }, false);
@@ -170,13 +175,14 @@ mod tests {
     #[test]
     fn a_shard_gets_a_snapshot_permit_only_while_one_is_free() {
         let budget = Budget::new(&Config { shards: 100, ..Config::new("a", "", [""]) }, 1 << 40);
-        let renew =
-            |share: &mut Share, needs| budget.renew(share, Footprint::default(), needs).may_send_snapshots;
-        let mut holders = Vec::from_iter((0..budget.permits_max).map(|_| Share::default()));
+        let renew = |share: &mut BudgetShare, needs| {
+            budget.renew(share, Footprint::default(), needs).may_send_snapshots
+        };
+        let mut holders = Vec::from_iter((0..budget.permits_max).map(|_| BudgetShare::default()));
         for share in &mut holders {
             assert!(renew(share, true));
         }
-        let mut late = Share::default();
+        let mut late = BudgetShare::default();
         assert!(!renew(&mut late, true));
         assert!(!renew(&mut holders[0], false));
         assert!(renew(&mut late, true));

@@ -172,7 +172,7 @@ impl<S: Sharded> ShardCalls<S> {
         let local = is_local.then(|| replica.view().cloned().unwrap_or_default());
         drop(replica);
 
-        let from_reports = || self.router.health().view_from_afar(shard, &self.router.table(), config.tick());
+        let from_reports = || self.router.health().remote_view(shard, &self.router.table(), config.tick());
         let mut view = local.unwrap_or_else(from_reports);
         for replica in Arc::make_mut(&mut view.membership).members.values_mut() {
             let Some(member) = root.membership.members.get(&replica.home) else { continue };

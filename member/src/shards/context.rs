@@ -28,7 +28,7 @@ pub(super) enum Step {
     Done,
     Refused(Refusal),
     /// The edit has had no effect so far, and is retried. The caller gets this refusal at its deadline.
-    NotYet(Refusal),
+    RetryLater(Refusal),
     Propose(Box<Table>),
     /// The root group must remove the member with this id. The removal may take effect at any later time.
     Remove(u64),
@@ -39,7 +39,7 @@ pub(super) enum Step {
 impl Step {
     /// Refuses the edit now if its cause is certain, and otherwise at its deadline.
     pub(super) const fn refuse_if(is_certain: bool, refusal: Refusal) -> Self {
-        if is_certain { Self::Refused(refusal) } else { Self::NotYet(refusal) }
+        if is_certain { Self::Refused(refusal) } else { Self::RetryLater(refusal) }
     }
 
     /// Proposes the next version of the table, with this change.

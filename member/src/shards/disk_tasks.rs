@@ -81,7 +81,7 @@ impl LogTask {
         let registry = router.registry();
         let report = &mut |shard, report| router.push(shard, ShardEvent::Log(report));
         match self {
-            Self::Commit(commit) => logs.file(commit, registry, report)?,
+            Self::Commit(commit) => logs.add_commit(commit, registry, report)?,
             Self::Jobs(jobs) => {
                 for (shard, job) in jobs {
                     match job {

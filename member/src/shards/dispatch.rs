@@ -56,7 +56,7 @@ pub(crate) fn dispatch<S: Sharded>(
         ports.append(batch, records)?;
     }
     // The routes come before the messages that need them.
-    for (shard, replica, member) in outputs.homes.drain(..) {
+    for (shard, replica, member) in outputs.routes.drain(..) {
         ports.set_route(shard, replica, member);
     }
     if !outputs.messages.is_empty() {

@@ -143,7 +143,7 @@ impl EditCall {
             Step::Refused(Refusal::Cancelled) => return Some(Err(Refusal::Cancelled.into())),
             _ if self.proposed.is_some() || self.may_have_effect => Error::Unknown,
             Step::Refused(refusal) => return Some(Err(refusal.into())),
-            Step::NotYet(refusal) => refusal.into(),
+            Step::RetryLater(refusal) => refusal.into(),
             Step::Propose(_) | Step::Remove(_) => Refusal::Changing.into(),
         };
         has_timed_out.then_some(Err(error))

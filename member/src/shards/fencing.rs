@@ -45,7 +45,7 @@ impl Fencing {
             return Step::refuse_if(is_settled, Refusal::StillReached(sightings));
         }
         if remaining.iter().any(|id| evidence.liveness(*id) == Liveness::Undecided) {
-            return Step::NotYet(Refusal::Changing);
+            return Step::RetryLater(Refusal::Changing);
         }
         if self.last_request.is_some_and(|last| last.member == next && now.elapsed < last.retry_at) {
             return Step::Underway(None);

@@ -137,8 +137,8 @@ impl ClusterHealth {
     }
 
     /// Builds the view of a shard that has no replica here, from the table and the leader's report. The view has no log indexes.
-    pub(crate) fn view_from_afar(&self, shard: u16, table: &Table, tick: Duration) -> View {
-        let leader = self.reports.led(shard);
+    pub(crate) fn remote_view(&self, shard: u16, table: &Table, tick: Duration) -> View {
+        let leader = self.reports.leader(shard);
         let term = leader.map_or(0, |(_, report)| report.term);
         let mut view = View { term, time: self.time, tick, ..View::default() };
         let Some(row) = table.row(shard) else { return view };
@@ -188,7 +188,7 @@ fn quorum_from_reports(
     row: &Row,
     Context { config, table, reports, .. }: &Context<'_>,
 ) -> Option<Quorum> {
-    let (leader, report) = reports.led(shard)?;
+    let (leader, report) = reports.leader(shard)?;
     let is_heard = |id: &u64| row.listed().all(|it| it.id != *id || reports.hears(it.home));
     Some(Quorum {
         voters: report.voters.len(),

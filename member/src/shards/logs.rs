@@ -3,7 +3,7 @@
 //!
 //! A record is durable as soon as the journal has it. The journal can reuse a segment only when no replica needs a record in it:
 //!
-//! 1. [`ShardLogs::file`] takes each commit of the journal, in order, and adds its records to the in-memory
+//! 1. [`ShardLogs::add_commit`] takes each commit of the journal, in order, and adds its records to the in-memory
 //!    [backlog](super::backlog) of each replica's [`OwnLog`]. A backlog remembers the oldest commit that it still needs. Its age
 //!    is the number of bytes that the journal has written since that commit, in [generations](generation_bytes).
 //! 2. When a backlog is 1 to 2 generations old, `announce_flushes` sends [`LogReport::FlushIsNear`] to the node, which takes a
@@ -266,7 +266,7 @@ impl<D: Dir> ShardLogs<D> {
 
     /// Adds the records of the journal's next commit to the backlogs. Announces flushes and recycles the
     /// journal when that is due.
-    pub(crate) fn file(
+    pub(crate) fn add_commit(
         &mut self,
         Commit { position, records }: Commit,
         registry: &ReplicaRegistry,

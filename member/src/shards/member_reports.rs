@@ -58,21 +58,21 @@ impl MemberReports {
     }
 
     /// The member that leads a shard, and its report on that shard.
-    pub(crate) fn led(&self, shard: u16) -> Option<(u64, &LeaderReport)> {
+    pub(crate) fn leader(&self, shard: u16) -> Option<(u64, &LeaderReport)> {
         let LeaderLocation { member, index } = (*self.leaders.get(usize::from(shard))?)?;
         Some((member, &self.heard[&member].led[index]))
     }
 
     pub(super) fn leader_report(&self, shard: u16) -> Option<&LeaderReport> {
-        self.led(shard).map(|(_, leader)| leader)
+        self.leader(shard).map(|(_, leader)| leader)
     }
 
     pub(super) fn has_leader(&self, shard: u16) -> bool {
-        self.led(shard).is_some()
+        self.leader(shard).is_some()
     }
 
     pub(super) fn route(&self, shard: u16) -> Option<Route> {
-        self.led(shard).map(|(member, leader)| Route { term: leader.term, member })
+        self.leader(shard).map(|(member, leader)| Route { term: leader.term, member })
     }
 
     /// True if a report of this member has arrived within an election timeout.

@@ -10,10 +10,20 @@
 //!   restored               lists the shards that were restored here, until they run
 //! ```
 //!
-//! A `worker` is the part of a raft thread, with a `slot` for each shard. Its records go to the `journal`, and from there to
-//! `logs`, which keeps them in memory until a checkpoint covers them or the journal needs their space. A slot without a replica
-//! passes its calls to its `relay`. The `coordinator` exchanges reports with the other members, and keeps the table in step with
-//! them through the `planner`.
+//! The modules, by the thread that runs them. `system/shards/` provides those threads, and the `router` has their queues.
+//!
+//! | thread | modules | job |
+//! |---|---|---|
+//! | a caller | `calls`, `start` | counts a call, and passes it to its worker or to the root group |
+//! | a worker | `worker`, `shard_state`, `running_replica` | gives each of its shards a turn |
+//! | | `shard_driver`, `barrier`, `dispatch` | holds a node's outputs until its records are durable, and passes them on |
+//! | | `call_routing`, `relay`, `relay_server` | takes a call to the leader's member, if the replica here cannot take it |
+//! | the journal's | `disk_tasks`, `journal` | gives the records of all shards one fsync |
+//! | the own logs' | `disk_tasks`, `logs`, `own_log`, `backlog` | keeps the records until a checkpoint covers them, and recycles the journal |
+//! | a pool | `state_tasks` | runs the state machines |
+//! | the supervisor's | `supervisor`, `coordinator`, `planner`, `edits` | exchanges reports with the other members, and proposes the next table |
+//!
+//! The header of `table` follows a replica move, that of `relay` a relayed write, and that of `logs` the recycling of the journal.
 
 mod backlog;
 pub(crate) mod barrier;

@@ -64,7 +64,7 @@ impl Recovery {
     /// `is_settled` says that the reports are newer than the call, so that a refusal which rests on them is final.
     pub(super) fn step(&mut self, context: &Context<'_>, is_settled: bool) -> Step {
         let Context { table, root, reports, .. } = context;
-        let Some(row) = table.row(self.shard) else { return Step::NotYet(Refusal::NoSurvivor) };
+        let Some(row) = table.row(self.shard) else { return Step::RetryLater(Refusal::NoSurvivor) };
         let first_version = *self.first_version.get_or_insert(table.version);
         let Some(record) = row.recoveries.last() else { return self.decide(row, context, is_settled) };
 
@@ -92,7 +92,7 @@ impl Recovery {
             return if has_majority {
                 Step::Refused(Refusal::NotLost)
             } else {
-                Step::NotYet(Refusal::Changing)
+                Step::RetryLater(Refusal::Changing)
             };
         }
         let evidence = match Evidence::gather(context, self.probe.as_ref()) {
@@ -109,7 +109,7 @@ impl Recovery {
         // A replica that is starting may have the best log. A replica at a troubled member may never report its log.
         let will_report = |it: &Reachable<'_>| it.log.is_none() && !it.is_troubled;
         if reachable.iter().any(will_report) && Rule::StartingReplicaCounts.holds() {
-            return Step::NotYet(Refusal::Changing);
+            return Step::RetryLater(Refusal::Changing);
         }
         let Some((survivor, log)) = best_log(row, &reachable) else {
             return Step::refuse_if(is_settled, Refusal::NoSurvivor);
@@ -147,7 +147,7 @@ fn object_to_loss(
         return Some(Step::refuse_if(is_certain, Refusal::StillReached(sightings)));
     }
     if doubtful.iter().any(|home| evidence.liveness(*home) == Liveness::Undecided) {
-        return Some(Step::NotYet(Refusal::Changing));
+        return Some(Step::RetryLater(Refusal::Changing));
     }
     let silent = Vec::from_iter(doubtful.iter().map(|home| context.root.membership.url_of(*home).to_owned()));
     (!silent.is_empty()).then_some(Step::Refused(Refusal::MaybeCutOff(silent)))

@@ -33,7 +33,7 @@ use crate::pending::Reply;
 use crate::rules::Rule;
 use crate::wire::batch::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use crate::wire::command::{Command, Kind};
-use crate::wire::relay::{CallOutcome, Ending, RelayResponse, RelayedCall, Route};
+use crate::wire::relay::{CallOutcome, RelayResponse, RelayStatus, RelayedCall, Route};
 use crate::{Error, Refusal, Sharded};
 
 /// A write or a query that any member can take, with or without a replica of the shard.
@@ -240,7 +240,7 @@ impl CallQueue {
         // Only the writes after the last one that may have had an effect can be retried in order.
         let decided = outcomes.iter().rposition(|outcome| !is_retryable(outcome)).map_or(0, |last| last + 1);
         let first_retried = outcomes.get(decided).map(CallOutcome::ending);
-        self.obstacle = (first_retried == Some(Ending::LeaderIsBehind)).then_some(Refusal::LeaderBehind);
+        self.obstacle = (first_retried == Some(RelayStatus::LeaderIsBehind)).then_some(Refusal::LeaderBehind);
         outcomes.truncate(decided);
 
         // The order of queries does not matter, so any of them can be retried.
@@ -258,7 +258,7 @@ impl CallQueue {
         }
         let is_all_answered = self.in_flight.is_empty();
         self.requeue_batch();
-        is_all_answered || first_retried == Some(Ending::Again)
+        is_all_answered || first_retried == Some(RelayStatus::Again)
     }
 
     /// Puts the calls in flight back before the waiting calls.
@@ -301,20 +301,20 @@ impl Drop for CallQueue {
 
 /// True if the call has had no effect, and a later attempt may succeed.
 fn is_retryable(outcome: &CallOutcome) -> bool {
-    matches!(outcome.ending(), Ending::Again | Ending::LeaderIsBehind | Ending::Later)
+    matches!(outcome.ending(), RelayStatus::Again | RelayStatus::LeaderIsBehind | RelayStatus::Later)
 }
 
 /// The caller's result. An unapplied write is refused, not retried, if a later one may be applied: a retry would reorder them.
 fn result_of(outcome: CallOutcome) -> Result<Vec<u8>, Error> {
     Err(match outcome.ending() {
-        Ending::Answered => return Ok(outcome.answer),
-        Ending::Unknown => Error::Unknown,
-        Ending::AppliedBefore => Error::AppliedBefore,
-        Ending::UnknownClient => Refusal::UnknownClient.into(),
-        Ending::OldNumber => Refusal::OldNumber.into(),
-        Ending::Panicked => Refusal::Panicked.into(),
-        Ending::LeaderIsBehind => Refusal::LeaderBehind.into(),
-        Ending::Again | Ending::Later => Refusal::NoLeader.into(),
+        RelayStatus::Answered => return Ok(outcome.answer),
+        RelayStatus::Unknown => Error::Unknown,
+        RelayStatus::AppliedBefore => Error::AppliedBefore,
+        RelayStatus::UnknownClient => Refusal::UnknownClient.into(),
+        RelayStatus::OldNumber => Refusal::OldNumber.into(),
+        RelayStatus::Panicked => Refusal::Panicked.into(),
+        RelayStatus::LeaderIsBehind => Refusal::LeaderBehind.into(),
+        RelayStatus::Again | RelayStatus::Later => Refusal::NoLeader.into(),
     })
 }
 

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use super::relay::ShardCall;
 use crate::error::lock;
 use crate::pending::Calls;
-use crate::wire::relay::{CallOutcome, Ending, RelayHead, RelayRequest, RelayResponse, Route};
+use crate::wire::relay::{CallOutcome, RelayHead, RelayRequest, RelayResponse, RelayStatus, Route};
 use crate::{Error, Pending, Refusal};
 
 /// A response ends with the query at which its answers reach this size. The relay sends the later queries again.
@@ -137,7 +137,7 @@ impl Wake for Collector {
         let mut bytes = 0;
         while let Some(outcome) = collecting.outcomes.pop() {
             if collecting.has_queries && bytes >= QUERY_ANSWER_BYTES_MAX {
-                outcomes.push(CallOutcome { ending: Ending::Again.into(), answer: Vec::new() });
+                outcomes.push(CallOutcome { ending: RelayStatus::Again.into(), answer: Vec::new() });
                 break;
             }
             bytes += outcome.answer.len();
@@ -152,15 +152,15 @@ impl Wake for Collector {
 fn outcome_of(result: Result<Vec<u8>, Error>) -> CallOutcome {
     use Refusal::{Behind, Busy, FullDisk, SlowDisk, Snapshot};
     let ending = match &result {
-        Ok(_) => Ending::Answered,
-        Err(Error::Unknown | Error::WouldDeadlock) => Ending::Unknown,
-        Err(Error::AppliedBefore) => Ending::AppliedBefore,
-        Err(Error::Refused(Refusal::UnknownClient)) => Ending::UnknownClient,
-        Err(Error::Refused(Refusal::OldNumber)) => Ending::OldNumber,
-        Err(Error::Refused(Refusal::Panicked)) => Ending::Panicked,
-        Err(Error::Refused(Refusal::Deposed)) => Ending::Again,
-        Err(Error::Refused(Behind | Busy | FullDisk | SlowDisk | Snapshot(_))) => Ending::LeaderIsBehind,
-        Err(Error::Refused(_)) => Ending::Later,
+        Ok(_) => RelayStatus::Answered,
+        Err(Error::Unknown | Error::WouldDeadlock) => RelayStatus::Unknown,
+        Err(Error::AppliedBefore) => RelayStatus::AppliedBefore,
+        Err(Error::Refused(Refusal::UnknownClient)) => RelayStatus::UnknownClient,
+        Err(Error::Refused(Refusal::OldNumber)) => RelayStatus::OldNumber,
+        Err(Error::Refused(Refusal::Panicked)) => RelayStatus::Panicked,
+        Err(Error::Refused(Refusal::Deposed)) => RelayStatus::Again,
+        Err(Error::Refused(Behind | Busy | FullDisk | SlowDisk | Snapshot(_))) => RelayStatus::LeaderIsBehind,
+        Err(Error::Refused(_)) => RelayStatus::Later,
     };
     CallOutcome { ending: ending.into(), answer: result.unwrap_or_default() }
 }
@@ -177,7 +177,7 @@ mod tests {
         server: &mut RelayServer,
         head: RelayHead,
         count: usize,
-    ) -> (Vec<ShardCall>, impl Fn() -> Option<Vec<Ending>> + use<>) {
+    ) -> (Vec<ShardCall>, impl Fn() -> Option<Vec<RelayStatus>> + use<>) {
         let request = RelayRequest { head, calls: vec![RelayedCall::default(); count] };
         let (respond, response) = channel();
         let mut calls = Vec::new();
@@ -200,7 +200,7 @@ mod tests {
         calls.remove(0).reply.send(Ok(Vec::new()));
         assert_eq!(response(), None);
         drop(calls);
-        assert_eq!(response(), Some(vec![Ending::Answered, Ending::Unknown, Ending::Again]));
+        assert_eq!(response(), Some(vec![RelayStatus::Answered, RelayStatus::Unknown, RelayStatus::Again]));
 
         let (calls, response) = serve(&mut server, RelayHead { number: 4, ..head }, 1);
         assert_eq!((calls.len(), response()), (0, Some(Vec::new())));
@@ -214,6 +214,6 @@ mod tests {
         for call in calls {
             call.reply.send(Ok(vec![0; QUERY_ANSWER_BYTES_MAX]));
         }
-        assert_eq!(response(), Some(vec![Ending::Answered, Ending::Again]));
+        assert_eq!(response(), Some(vec![RelayStatus::Answered, RelayStatus::Again]));
     }
 }

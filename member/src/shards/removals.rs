@@ -66,7 +66,7 @@ impl Removal {
         let deadline = *self.majority_deadline.get_or_insert(now.elapsed + wait);
         match self.obstacle(context) {
             Some(obstacle) if now.elapsed >= deadline => Step::Refused(obstacle),
-            Some(obstacle) => Step::NotYet(obstacle),
+            Some(obstacle) => Step::RetryLater(obstacle),
             None => Step::propose(table, |table| {
                 table.members.retain(|id| *id != member);
                 table.leaving.push(member);

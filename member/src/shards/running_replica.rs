@@ -8,7 +8,7 @@ use raftring::raft_rs::Mail;
 use raftring::raftpb::{Message, MessageType};
 
 use super::barrier::LogJob;
-use super::budget::Share;
+use super::budget::BudgetShare;
 use super::forced_append::forced_append;
 use super::logs::{LogReport, LogRequest};
 use super::names::{directory_name, inside};
@@ -35,7 +35,7 @@ pub(super) struct RunningReplica<S: Sharded> {
     node: Node<S>,
     driver: ShardDriver<S>,
     shared_reads: Arc<Mutex<SharedReads<S>>>,
-    share: Share,
+    share: BudgetShare,
     /// [`Node::takes_calls`] after the last turn, if the shards are spread. After a start this is false until the node has heard
     /// of a leader, because the replica may have been removed while this member was down.
     takes_calls: bool,
@@ -70,7 +70,7 @@ impl<S: Sharded> RunningReplica<S> {
             node,
             driver,
             shared_reads,
-            share: Share::default(),
+            share: BudgetShare::default(),
             takes_calls: false,
             unexamined_snapshots: 0,
             relay_server: RelayServer::new(context.registry().relayed_calls()),

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::sync::mpsc::{Receiver, channel};
 
 use bytes::Bytes;
@@ -136,7 +135,7 @@ impl<S: Sharded> ShardDriver<S> {
         let outputs = context.outputs();
         state.received_snapshots.clear();
         for change in state.peer_changes.drain(..) {
-            outputs.homes.push((shard, change.replica, change.member));
+            outputs.routes.push((shard, change.replica, change.member));
         }
         while let Some(output) = state.barrier.release() {
             match output {
@@ -257,7 +256,7 @@ impl<S: Sharded> Driver<S> for ShardDriver<S> {
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        Ok(self.0.borrow().registry.budget().free_bytes.load(Relaxed))
+        Ok(self.0.borrow().registry.budget().free_bytes())
     }
 
     fn is_connected(&self, id: u64) -> bool {

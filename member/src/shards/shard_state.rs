@@ -208,7 +208,7 @@ impl<S: Sharded> ShardState<S> {
         let Some(dropped) = id.filter(|id| context.table().has_dropped(self.shard, *id)) else { return };
         // The shard may have lost its other replicas since it dropped this one, which is then the last copy.
         let goes_on =
-            context.reports().led(self.shard).is_some_and(|(_, led)| !led.voters.contains(&dropped));
+            context.reports().leader(self.shard).is_some_and(|(_, led)| !led.voters.contains(&dropped));
         if !goes_on && Rule::DroppedReplicaAwaitsLeader.holds() {
             return;
         }

@@ -86,7 +86,7 @@ pub(crate) struct Resumed {
 /// What the write barriers of a worker have released in one turn. Each `u16` is a shard.
 pub(crate) struct Outputs<S: Sharded> {
     /// Routes for the transport: a replica and its member, or `None` if the replica is gone.
-    pub(crate) homes: Vec<(u16, u64, Option<u64>)>,
+    pub(crate) routes: Vec<(u16, u64, Option<u64>)>,
     pub(crate) messages: Vec<(u16, Message)>,
     pub(crate) forwards: Vec<Forward>,
     pub(crate) relays: Vec<RelayBatch>,

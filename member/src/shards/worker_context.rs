@@ -58,7 +58,7 @@ impl<S: Sharded> WorkerContext<S> {
             incarnation: now.wall,
             last_relayed: 0,
             outputs: Outputs {
-                homes: Vec::new(),
+                routes: Vec::new(),
                 messages: Vec::new(),
                 forwards: Vec::new(),
                 relays: Vec::new(),

@@ -14,7 +14,7 @@ use std::time::Duration;
 use raft::StateRole;
 use raftring::Cores;
 
-use super::asker::Asker;
+use super::hello_client::HelloClient;
 use super::periodic::Periodic;
 use crate::Config;
 use crate::cluster::location::{REACH_INTERVAL, pending_moves};
@@ -35,7 +35,7 @@ pub(super) struct Notices {
 
 struct Notifier {
     identity: Identity,
-    asker: Asker,
+    client: HelloClient,
     logger: slog::Logger,
     /// The departed members at whose URLs a member has responded.
     notified: Mutex<BTreeSet<u64>>,
@@ -47,7 +47,7 @@ impl Notices {
     pub(super) fn new(config: &Config, cores: &Cores, identity: &Identity) -> Self {
         let sender = Notifier {
             identity: identity.clone(),
-            asker: Asker::new(config, cores),
+            client: HelloClient::new(config, cores),
             logger: config.logger.clone(),
             notified: Mutex::default(),
             running: Mutex::default(),
@@ -96,15 +96,15 @@ impl Notices {
 
 impl Notifier {
     fn notify_removed(&self, id: u64, url: &str) {
-        if self.asker.ask(url, Some(&Notice::Removed(id).to_form(&self.identity))).is_ok() {
+        if self.client.ask(url, Some(&Notice::Removed(id).to_form(&self.identity))).is_ok() {
             lock(&self.notified).insert(id);
         }
     }
 
     /// Notifies the new URL, unless the member still runs at its old URL: it would then warn of a request in the wrong scheme.
     fn notify_reached(&self, id: u64, old: &str, new: &str) {
-        if !self.asker.ask(old, None).is_ok_and(|hello| hello.url == old) {
-            let _ = self.asker.ask(new, Some(&Notice::Reached(id).to_form(&self.identity)));
+        if !self.client.ask(old, None).is_ok_and(|hello| hello.url == old) {
+            let _ = self.client.ask(new, Some(&Notice::Reached(id).to_form(&self.identity)));
         }
     }
 
@@ -112,7 +112,7 @@ impl Notifier {
         let Identity { name, cluster, url: own_url, .. } = &self.identity;
         let form = Notice::Superseded(own_url.clone()).to_form(&self.identity);
         let is_former = |it: Hello| it.name == *name && it.cluster != *cluster && !it.members.is_empty();
-        if !self.asker.ask(url, Some(&form)).is_ok_and(is_former) {
+        if !self.client.ask(url, Some(&form)).is_ok_and(is_former) {
             lock(&self.running).remove(url);
         } else if lock(&self.running).insert(url.to_owned()) {
             slog::warn!(

@@ -54,7 +54,7 @@ pub(crate) struct Health {
     /// The sender has announced its stop.
     pub(crate) is_stopping: bool,
     /// The sender's release applies the [result](super::conf_change_result) that cancels a removal.
-    pub(crate) reads_verdicts: bool,
+    pub(crate) reads_conf_change_results: bool,
     /// The sender's raft thread is blocked, and another thread has repeated the last response.
     pub(crate) is_repeated: bool,
     /// A probe of the sender's idle disk hangs, or has failed.
@@ -71,7 +71,7 @@ pub(crate) struct Health {
 const IS_PRESENT: u64 = 1;
 const IS_BEHIND: u64 = 2;
 const IS_STOPPING: u64 = 4;
-const READS_VERDICTS: u64 = 8;
+const READS_CONF_CHANGE_RESULTS: u64 = 8;
 const IS_REPEATED: u64 = 16;
 const IS_DISK_BROKEN: u64 = 32;
 const IS_ISOLATED: u64 = 64;
@@ -87,7 +87,7 @@ impl Health {
             | IS_PRESENT
             | flag(self.is_behind, IS_BEHIND)
             | flag(self.is_stopping, IS_STOPPING)
-            | flag(self.reads_verdicts, READS_VERDICTS)
+            | flag(self.reads_conf_change_results, READS_CONF_CHANGE_RESULTS)
             | flag(self.is_repeated, IS_REPEATED)
             | flag(self.is_disk_broken, IS_DISK_BROKEN)
             | flag(self.is_isolated, IS_ISOLATED)
@@ -103,7 +103,7 @@ impl Health {
             clock: response.log_term(),
             protocol: (response.reject_hint() >> u32::BITS) as u32,
             is_stopping: has(IS_STOPPING),
-            reads_verdicts: has(READS_VERDICTS),
+            reads_conf_change_results: has(READS_CONF_CHANGE_RESULTS),
             is_repeated: has(IS_REPEATED),
             is_disk_broken: has(IS_DISK_BROKEN),
             is_isolated: has(IS_ISOLATED),

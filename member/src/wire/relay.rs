@@ -58,7 +58,7 @@ pub(crate) struct Route {
 
 /// How a relayed call has ended at the leader's member.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, prost::Enumeration)]
-pub(crate) enum Ending {
+pub(crate) enum RelayStatus {
     /// The call may or may not have had an effect. An unknown value from a later release also reads as this one.
     Unknown = 0,
     Answered = 1,
@@ -76,7 +76,7 @@ pub(crate) enum Ending {
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct CallOutcome {
-    #[prost(enumeration = "Ending", tag = "1")]
+    #[prost(enumeration = "RelayStatus", tag = "1")]
     pub(crate) ending: i32,
     #[prost(bytes = "vec", tag = "2")]
     pub(crate) answer: Vec<u8>,
@@ -146,7 +146,7 @@ mod tests {
             drop((RelayRequest::decode(&changed), RelayResponse::decode(changed.slice(1..))));
         }
 
-        let outcome = CallOutcome { ending: Ending::Answered.into(), answer: b"a".into() };
+        let outcome = CallOutcome { ending: RelayStatus::Answered.into(), answer: b"a".into() };
         let response = RelayResponse { leader: Route { term: 2, member: 0 }, outcomes: vec![outcome] };
         let bytes = Bytes::from_static(b"\x02\x08\x02\x05\x08\x01\x12\x01a");
         assert_eq!((response.encode(), RelayResponse::decode(bytes.clone())), (bytes, Some(response)));

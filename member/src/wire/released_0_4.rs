@@ -16,7 +16,7 @@ use super::health::{
 };
 use super::hello::{Hello, Identity, Notice};
 use super::membership::{Departed, MemberInfo, Membership, replica_context};
-use super::relay::{CallOutcome, Ending, RelayHead, RelayRequest, RelayResponse, RelayedCall, Route};
+use super::relay::{CallOutcome, RelayHead, RelayRequest, RelayResponse, RelayStatus, RelayedCall, Route};
 use super::report::{LeaderReport, MemberReport, Orphan};
 use crate::Config;
 
@@ -99,15 +99,15 @@ fn the_fields_of_relayed_calls() {
         member: 0x1d => b"\x11\x1d\0\0\0\0\0\0\0",
     });
     assert_fields!(CallOutcome {
-        ending: Ending::Unknown.into() => b"",
-        ending: Ending::Answered.into() => b"\x08\x01",
-        ending: Ending::AppliedBefore.into() => b"\x08\x02",
-        ending: Ending::UnknownClient.into() => b"\x08\x03",
-        ending: Ending::OldNumber.into() => b"\x08\x04",
-        ending: Ending::Panicked.into() => b"\x08\x05",
-        ending: Ending::Again.into() => b"\x08\x06",
-        ending: Ending::LeaderIsBehind.into() => b"\x08\x07",
-        ending: Ending::Later.into() => b"\x08\x08",
+        ending: RelayStatus::Unknown.into() => b"",
+        ending: RelayStatus::Answered.into() => b"\x08\x01",
+        ending: RelayStatus::AppliedBefore.into() => b"\x08\x02",
+        ending: RelayStatus::UnknownClient.into() => b"\x08\x03",
+        ending: RelayStatus::OldNumber.into() => b"\x08\x04",
+        ending: RelayStatus::Panicked.into() => b"\x08\x05",
+        ending: RelayStatus::Again.into() => b"\x08\x06",
+        ending: RelayStatus::LeaderIsBehind.into() => b"\x08\x07",
+        ending: RelayStatus::Later.into() => b"\x08\x08",
         answer: "a".into() => b"\x12\x01a",
     });
 }
@@ -230,7 +230,7 @@ fn each_flag_in_the_response_to_a_heartbeat() {
     for (health, flag) in [
         (Health { is_behind: true, ..Default::default() }, 2),
         (Health { is_stopping: true, ..Default::default() }, 4),
-        (Health { reads_verdicts: true, ..Default::default() }, 8),
+        (Health { reads_conf_change_results: true, ..Default::default() }, 8),
         (Health { is_repeated: true, ..Default::default() }, 16),
         (Health { is_disk_broken: true, ..Default::default() }, 32),
         (Health { is_isolated: true, ..Default::default() }, 64),

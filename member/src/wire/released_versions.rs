@@ -118,7 +118,7 @@ fn the_flags_that_earlier_releases_ignore() {
     response.set_msg_type(eraftpb::MessageType::MsgHeartbeatResponse);
     Health { is_stopping: true, is_disk_broken: true, ..Health::default() }.write(&mut response);
     assert_eq!(response.reject_hint, 1 | 4 | 32);
-    Health { reads_verdicts: true, is_isolated: true, ..Health::default() }.write(&mut response);
+    Health { reads_conf_change_results: true, is_isolated: true, ..Health::default() }.write(&mut response);
     health::repeat(&mut response);
     assert_eq!((response.reject_hint, NAMES_SUCCESSORS), (1 | 8 | 16 | 64, 4));
 }

@@ -186,7 +186,7 @@ impl<S: StateMachine> Node<S> {
             Refusal::Behind | Refusal::Snapshot(_) | Refusal::SlowDisk | Refusal::FullDisk
                 if has_failed || self.state.is_leader() =>
             {
-                self.state.warn(Warning::Behind, || cause.to_string())
+                self.state.warn(Warning::Behind, || self.state.vocabulary.describe_refusal(&cause))
             }
             Refusal::NoLink if has_failed => self.state.warn(Warning::NoLink, || cause.to_string()),
             _ => {}

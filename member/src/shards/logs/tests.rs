@@ -70,12 +70,12 @@ impl Storage {
         self.journal.write(vec![record]).expect("the disk works").expect("a record makes a commit")
     }
 
-    fn file(&mut self, commit: Commit) {
+    fn add_commit(&mut self, commit: Commit) {
         let notify = &mut |shard, report| {
             assert!(matches!(report, LogReport::FlushIsNear));
             self.announced.push(shard);
         };
-        self.logs.file(commit, &self.registry, notify).expect("the disk works");
+        self.logs.add_commit(commit, &self.registry, notify).expect("the disk works");
     }
 
     /// Writes and files the next entry of a shard. Its commit takes one block of the journal.
@@ -84,7 +84,7 @@ impl Storage {
         self.last_indexes.insert(shard, index);
         let commit =
             self.commit(shard, self.logs.logs[&shard].replica(), record(TERM, index..index + 1, index));
-        self.file(commit);
+        self.add_commit(commit);
     }
 
     /// Takes a checkpoint at the last entry of a shard.
@@ -196,7 +196,7 @@ fn a_skipped_commit_is_a_bug() {
     let mut storage = Storage::new(&[1]);
     storage.commit(1, 1, record(TERM, 2..3, 1));
     let second = storage.commit(1, 1, record(TERM, 3..4, 1));
-    storage.file(second);
+    storage.add_commit(second);
 }
 
 #[test]
@@ -220,7 +220,7 @@ fn the_records_of_a_deleted_replica_never_reach_its_successor() {
 
     let restarted = storage.after_power_cut(0);
     assert_eq!((restarted.last_flushed(1), &restarted.logs.deleted), (1, &[(1, 1)].into()));
-    storage.file(late);
+    storage.add_commit(late);
     assert!(storage.logs.logs[&1].backlog().oldest_commit().is_none());
 }
 

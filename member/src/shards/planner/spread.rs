@@ -373,7 +373,8 @@ impl<'a> Planner<'a> {
 
     /// True if the host may receive one more replica now, and the shard's leader may send one more.
     fn is_below_move_limits(&self, at: usize, shard: u16) -> bool {
-        let outgoing = self.situation.reports.led(shard).and_then(|(member, _)| self.outgoing.get(&member));
+        let outgoing =
+            self.situation.reports.leader(shard).and_then(|(member, _)| self.outgoing.get(&member));
         self.incoming_at(at).count < INCOMING_MAX && outgoing.is_none_or(|count| *count < OUTGOING_MAX)
     }
 
@@ -397,7 +398,7 @@ impl<'a> Planner<'a> {
         let incoming = self.incoming.entry(to).or_default();
         incoming.count += 1;
         incoming.bytes = incoming.bytes.saturating_add(needed_bytes);
-        if let Some((leader, _)) = self.situation.reports.led(shard) {
+        if let Some((leader, _)) = self.situation.reports.leader(shard) {
             *self.outgoing.entry(leader).or_default() += 1;
         }
     }

@@ -43,8 +43,9 @@ fn batch(route: Route, data: &str) -> Option<(Route, String)> {
 }
 
 /// A response in which each call's answer is its position in the batch.
-fn response(endings: &[Ending]) -> Relayed {
-    let outcome = |(ending, at): (&Ending, u8)| CallOutcome { ending: (*ending).into(), answer: vec![at] };
+fn response(endings: &[RelayStatus]) -> Relayed {
+    let outcome =
+        |(ending, at): (&RelayStatus, u8)| CallOutcome { ending: (*ending).into(), answer: vec![at] };
     let outcomes = endings.iter().zip(0..).map(outcome).collect();
     Relayed::Response(RelayResponse { leader: Route::default(), outcomes }.encode())
 }
@@ -67,7 +68,7 @@ fn calls_wait_for_a_leader_and_go_to_that_of_the_highest_term() {
     relay.learn(SUCCESSOR);
     relay.learn(LEADER);
     assert_eq!(send(&mut relay, WRITES, 1), batch(SUCCESSOR, "a"));
-    relay.complete(1, response(&[Ending::Answered]));
+    relay.complete(1, response(&[RelayStatus::Answered]));
     assert_eq!(result(answer), Some(Ok(vec![0])));
     assert!(relay.is_empty());
 }
@@ -79,9 +80,9 @@ fn one_batch_of_each_kind_is_in_flight_at_a_time() {
     assert_eq!([send(relay, WRITES, 1), send(relay, QUERIES, 2)], [batch(LEADER, "ab"), batch(LEADER, "q")]);
     let _second = [add(relay, WRITES, "c"), add(relay, QUERIES, "r")];
     assert_eq!([send(relay, WRITES, 3), send(relay, QUERIES, 3)], [None, None]);
-    relay.complete(2, response(&[Ending::Answered]));
+    relay.complete(2, response(&[RelayStatus::Answered]));
     assert_eq!([send(relay, WRITES, 3), send(relay, QUERIES, 3)], [None, batch(LEADER, "r")]);
-    relay.complete(1, response(&[Ending::Answered; 2]));
+    relay.complete(1, response(&[RelayStatus::Answered; 2]));
     assert_eq!(send(relay, WRITES, 4), batch(LEADER, "c"));
 }
 
@@ -104,7 +105,7 @@ fn a_write_without_effect_is_retried_in_order_unless_a_later_write_was_applied()
     let [a, b, _c, _d] = ["a", "b", "c", "d"].map(|data| add(relay, WRITES, data));
     send(relay, WRITES, 1);
     let _e = add(relay, WRITES, "e");
-    relay.complete(1, response(&[Ending::Later, Ending::Answered, Ending::Again]));
+    relay.complete(1, response(&[RelayStatus::Later, RelayStatus::Answered, RelayStatus::Again]));
     assert_eq!([result(a), result(b)], [Some(Err(Refusal::NoLeader.into())), Some(Ok(vec![1]))]);
     assert_eq!(send(relay, WRITES, 2), batch(LEADER, "cde"));
 }
@@ -114,7 +115,7 @@ fn a_query_without_an_answer_is_retried_even_if_a_later_query_was_answered() {
     let relay = &mut relay_to_leader();
     let [_q, r, _s] = ["q", "r", "s"].map(|data| add(relay, QUERIES, data));
     send(relay, QUERIES, 1);
-    relay.complete(1, response(&[Ending::Later, Ending::Answered, Ending::Again]));
+    relay.complete(1, response(&[RelayStatus::Later, RelayStatus::Answered, RelayStatus::Again]));
     assert_eq!(result(r), Some(Ok(vec![1])));
     assert_eq!(send(relay, QUERIES, 2), batch(LEADER, "qs"));
 }
@@ -165,7 +166,7 @@ fn a_batch_is_given_up_only_if_its_leader_is_silent_and_has_a_successor() {
     relay.tick(Duration::ZERO, |member| member != LEADER.member);
     assert_eq!(result(a), Some(Err(Error::Unknown)));
     assert_eq!(send(relay, WRITES, 2), batch(SUCCESSOR, "b"));
-    relay.complete(1, response(&[Ending::Answered]));
+    relay.complete(1, response(&[RelayStatus::Answered]));
     assert_eq!(result(b), None, "the late response is not taken for that of the next batch");
 }
 
@@ -177,14 +178,14 @@ fn a_call_that_times_out_in_flight_does_not_shift_the_answers_of_the_others() {
     let late = add(relay, WRITES, "b");
     send(relay, WRITES, 1);
     tick(relay, DEADLINE / 2);
-    relay.complete(1, response(&[Ending::Answered; 2]));
+    relay.complete(1, response(&[RelayStatus::Answered; 2]));
     assert_eq!([result(early), result(late)], [Some(Err(Error::Unknown)), Some(Ok(vec![1]))]);
 }
 
 #[test]
 fn a_waiting_call_is_refused_at_its_deadline_with_the_last_obstacle() {
     for (ending, refusal) in
-        [(Ending::LeaderIsBehind, Refusal::LeaderBehind), (Ending::Later, Refusal::NoLeader)]
+        [(RelayStatus::LeaderIsBehind, Refusal::LeaderBehind), (RelayStatus::Later, Refusal::NoLeader)]
     {
         let relay = &mut relay_to_leader();
         let answer = add(relay, WRITES, "a");
@@ -238,6 +239,6 @@ fn a_response_with_too_many_outcomes_answers_only_its_own_batch() {
     let _sent = add(relay, WRITES, "a");
     send(relay, WRITES, 1);
     let _waiting = add(relay, WRITES, "b");
-    relay.complete(1, response(&[Ending::Answered; 3]));
+    relay.complete(1, response(&[RelayStatus::Answered; 3]));
     assert_eq!(send(relay, WRITES, 2), batch(LEADER, "b"));
 }

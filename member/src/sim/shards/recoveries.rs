@@ -272,7 +272,7 @@ fn writes_that_the_survivor_had_not_synced_are_set_aside() {
     assert_passes(Shape::SPREAD, |world| {
         let (mut homes, others) = hold_placement(world)?;
         world.pause_clients()?;
-        let (leader, _) = world.member(others[0]).cluster_health.reports.led(0).ok_or("no leader")?;
+        let (leader, _) = world.member(others[0]).cluster_health.reports.leader(0).ok_or("no leader")?;
         homes.sort_by_key(|at| world.machines[*at].id == Some(leader));
         let [one, other, survivor] = homes;
         world.machines[survivor].app.hangs_until.insert(Thread::Journal, FOR_EVER);

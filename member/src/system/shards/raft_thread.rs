@@ -58,8 +58,9 @@ impl<S: Sharded> RaftThread<S> {
                 slog::warn!(
                     config.logger,
                     "a turn of the shards takes {:.1?}, so heartbeats are late: give the process more CPU time, use a release \
-                     build, or raise `election_timeout`",
-                    took
+                     build, or raise {}",
+                    took,
+                    config.vocabulary.name("election_timeout")
                 );
             }
         }

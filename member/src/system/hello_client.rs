@@ -10,12 +10,12 @@ use crate::wire::hello::{HELLO_BYTES_MAX, HELLO_PATH, Hello};
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
-pub(super) struct Asker {
+pub(super) struct HelloClient {
     cores: Cores,
     options: GetOptions,
 }
 
-impl Asker {
+impl HelloClient {
     pub(super) fn new(config: &Config, cores: &Cores) -> Self {
         let mut options = GetOptions::within(ANSWER_TIMEOUT);
         options.tls = config.tls.clone();
