@@ -36,11 +36,11 @@ pub(crate) trait Dir: Clone {
     fn remove(&self, name: &str) -> io::Result<()>;
     /// Fsyncs the directory, which makes the names of its files durable.
     fn sync(&self) -> io::Result<()>;
-    /// Returns the free bytes on the volume, minus the bytes that are set aside.
+    /// Returns the free bytes on the volume, minus the bytes that are reserved.
     fn free_bytes(&self) -> io::Result<u64>;
-    /// Sets `bytes` aside for writes that cannot be refused any more, in place of the former amount. Child directories share the
+    /// Reserves `bytes` for writes that cannot be refused any more, in place of the former amount. Child directories share the
     /// amount.
-    fn set_aside(&self, bytes: u64);
+    fn reserve_bytes(&self, bytes: u64);
     /// Returns a subdirectory, which need not exist. The handle keeps no descriptor open.
     fn child(&self, name: &str) -> Self;
     /// Creates a subdirectory unless it exists. Its name is durable after the next `sync` of this directory.

@@ -1,4 +1,6 @@
 //! The rules that keep a member safe and serving. The simulator switches each one off, and must notice that.
+//!
+//! Outside the tests `Rule::holds` is the constant `true`, so a reader of the product can skip each such condition.
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Rule {
@@ -182,6 +184,8 @@ pub(crate) enum Rule {
     LostRelayIsUnknown,
     /// The writes of a member to a shard wait either at its replica or in its relay.
     WritesTakeOneWay,
+    /// A retired replica that still believes that it leads keeps the relay from sending writes to its successor.
+    DeposedLeaderHoldsRelay,
     /// A member counts as lost only if no witness reaches it. The witnesses are the members that the deciding member hears.
     AllWitnessesAreAsked,
     /// The witnesses must be a majority of the root group's voters.

@@ -238,7 +238,7 @@ fn decide_by_list(config: &Config, answers: &Hellos) -> Result<Decision, Failure
         Ok(hello) if hello.replicas != u32::from(config.replicas) => Some(format!(
             "{asked} has another number of replicas: give all initial members the same `Layout`"
         )),
-        Ok(hello) if hello.is_replica => {
+        Ok(hello) if hello.is_read_replica => {
             Some(format!("{asked} is a read replica: take it out of the list of initial members"))
         }
         Ok(hello) if hello.cluster != 0 => Some(format!(
@@ -289,7 +289,10 @@ mod tests {
             (decide_at_a(Hello { listed: vec![URLS[1].into()], ..member(1, 5) }, None), "lists no other"),
             (decide_at_a(Hello { protocol: 9, ..member(1, 5) }, None), "Join"),
             (decide_at_a(later, None), "http://b:1, with protocol 9, has a format"),
-            (decide_at_a(Hello { is_replica: true, ..new(1) }, Some(new(2))), "http://b:1 is a read replica"),
+            (
+                decide_at_a(Hello { is_read_replica: true, ..new(1) }, Some(new(2))),
+                "http://b:1 is a read replica",
+            ),
             (decide_at_a(member(0, 5), None), "give each member one URL"),
             (decide_at_a(new(0), Some(new(2))), "http://b:1 leads to this member itself"),
             (decide_at_a(new(0), Some(member(2, 5))), "Join"),

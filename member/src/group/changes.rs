@@ -116,7 +116,8 @@ pub(super) fn next_change(state: &RaftState, own: Health) -> Option<Action> {
     }
     let RaftState { membership, peers, .. } = state;
     let learner = membership.members.iter().find(|(id, member)| {
-        let is_candidate = !member.is_voter && (!member.is_replica || !Rule::ReplicaIsNotPromoted.holds());
+        let is_candidate =
+            !member.is_voter && (!member.is_read_replica || !Rule::ReplicaIsNotPromoted.holds());
         is_candidate && !member.is_leaving && has_caught_up(state, **id)
     });
     if let Some((id, _)) = learner {
@@ -162,7 +163,7 @@ pub(super) fn check_settings(config: &Config, state: &RaftState) -> Result<(), F
         let problem = "this member lists no other, and would bootstrap a second cluster if it lost its disk";
         return Err(Failure::Config { setting: "members", advice: format!("{problem}: add {}", other.url) });
     }
-    let advice = match members.get(&state.id()).map(|own| (own.is_replica, config.votes)) {
+    let advice = match members.get(&state.id()).map(|own| (own.is_read_replica, config.votes)) {
         Some((true, true)) => {
             "this member has joined as a read replica: set `false`, or delete its data directory to join as a voter"
         }

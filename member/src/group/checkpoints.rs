@@ -226,7 +226,7 @@ impl Checkpoints {
             && has_less_free(self.reserve() / 2);
     }
 
-    /// The journal will soon copy the entries since the checkpoint to this shard's own log, unless a checkpoint covers them.
+    /// The entries since the checkpoint will soon be flushed to this shard's own log, unless a checkpoint covers them.
     pub(super) fn note_flush_is_near(&mut self, state: &RaftState) {
         let cost = state.log().file_bytes().unwrap_or(0).max(WORTHWHILE_BLOCKS * limits().block_bytes);
         self.is_due |= self.grown_bytes(state) >= cost;

@@ -3,7 +3,7 @@
 
 use super::peers::{Contact, Reporting};
 use super::raft_state::{Action, RaftState};
-use super::{health, moves};
+use super::{health, url_changes};
 use crate::Refusal;
 use crate::apply::work::Decided;
 use crate::limits::RECENT_TICKS;
@@ -22,7 +22,7 @@ pub(super) fn decide_requests(state: &RaftState, own: Health, commands: &mut [Co
         let (mut result, id) = match ConfChangeResult::of(command) {
             None if command.kind() != Kind::Move => continue,
             None if is_changing => (ConfChangeResult::Later, 0),
-            None => match moves::obstacle(state, own, command) {
+            None => match url_changes::obstacle(state, own, command) {
                 Some(obstacle) => obstacle,
                 None => {
                     // Until the URL change is applied, no member is admitted that has the new URL or lacks the protocol for it.
@@ -73,7 +73,7 @@ fn decide_removal(state: &RaftState, own: Health, id: u64) -> (ConfChangeResult,
 /// A removal cannot be cancelled while a voter of an earlier release runs. That voter would keep the mark, and
 /// act on it as a leader.
 fn decide_cancellation(state: &RaftState, id: u64) -> (ConfChangeResult, u64) {
-    let mut may_lead = state.peers.others().filter(|id| !state.membership.members[id].is_replica);
+    let mut may_lead = state.peers.others().filter(|id| !state.membership.members[id].is_read_replica);
     let obstacle = may_lead.find_map(|id| match state.peers.contact(id) {
         Contact { reporting: Reporting::Reported(health), .. } if health.reads_conf_change_results => None,
         Contact { reporting: Reporting::Unknown, silent_ticks, .. } => {

@@ -5,8 +5,8 @@ use std::mem;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
-use super::moves;
 use super::raft_state::RaftState;
+use super::url_changes;
 use crate::apply::work::{Caller, Decided};
 use crate::limits::ELECTION_TICKS;
 use crate::pending::Reply;
@@ -201,7 +201,7 @@ impl ConfChangeCall {
             }
             ConfChangeRequest::Cancel => Ok((ConfChangeResult::request_to_cancel(id?), None)),
             ConfChangeRequest::Move(url) => {
-                moves::request(state, id?, url).map(|(request, term)| (request, Some(term)))
+                url_changes::request(state, id?, url).map(|(request, term)| (request, Some(term)))
             }
         }
     }

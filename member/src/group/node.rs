@@ -30,7 +30,6 @@ use super::clock::Clock;
 use super::conf_change_requests::ConfChangeRequests;
 use super::health::HealthTracker;
 use super::leadership::Transfers;
-use super::moves::{self, Arrivals};
 use super::placement::Placement;
 use super::ports::{Driver, Input, Ports};
 use super::raft_state::{RaftState, StartLog};
@@ -38,6 +37,7 @@ use super::shared_reads::SharedReads;
 use super::stop::Stop;
 use super::time::Now;
 use super::timeouts::Timeouts;
+use super::url_changes::{self, Arrivals};
 use super::waits::Waits;
 use super::warnings::Warning;
 use super::writes::Writes;
@@ -308,7 +308,7 @@ impl<S: StateMachine> Node<S> {
             disk.begin_probe();
         }
         // While this member changes its URL, the others may be unable to dial it, so its connections do not count.
-        let is_arriving = moves::is_arriving(&self.state, &self.identity);
+        let is_arriving = url_changes::is_arriving(&self.state, &self.identity);
         self.health_tracker.check_connections(&self.state, |id| !is_arriving && self.driver.is_connected(id));
     }
 

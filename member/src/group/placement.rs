@@ -26,7 +26,7 @@ const DOUBLINGS_MAX: u32 = 5;
 /// The backoff resets after this many periods without a transfer to a preferred leader.
 const CALM_WAITS: u64 = 4;
 
-/// How many ticks a voter that the table has dropped gets to learn of that, and to finish its calls.
+/// How many ticks a voter that the table has retired gets to learn of that, and to finish its calls.
 const RELEASE_TICKS_MAX: u64 = 5 * ELECTION_TICKS as u64;
 
 /// How many recent replica ids get a removal in the log even if they never joined, so that an old table cannot add them. A
@@ -59,7 +59,7 @@ impl Target {
     }
 }
 
-/// The replicas that the table has dropped, and whose removal this membership lacks.
+/// The replicas that the table has retired or dropped, and whose removal this membership lacks.
 pub(crate) fn unremoved<'a>(
     membership: &'a Membership,
     target: &'a Target,
@@ -108,7 +108,7 @@ impl Placement {
         self.target = Some(target);
     }
 
-    /// True if the table has dropped this replica.
+    /// True if the table has retired or dropped this replica.
     pub(super) fn is_retired(&self, state: &RaftState) -> bool {
         self.target.as_ref().is_some_and(|target| state.id() < target.next_id && !target.has(state.id()))
     }
@@ -131,8 +131,8 @@ impl Placement {
         if self.first_term != Some(raft.term) || raft.leader_id != INVALID_ID {
             self.first_term = None;
         }
-        // A table that is older than this replica is ignored. It may drop the survivor of a later recovery, which has taken a
-        // retired replica back.
+        // A table that is older than this replica is ignored. Such a table may list a replica as retired which a later recovery has
+        // made the shard's survivor, and that replica must not be removed.
         let target = self.target.as_ref().filter(|target| state.id() < target.next_id)?;
         if self.seen.as_ref().is_none_or(|seen| !Arc::ptr_eq(&seen.membership, &state.membership)) {
             self.seen = Some(SeenMembership {
@@ -189,7 +189,7 @@ fn should_campaign(state: &RaftState, target: &Target, has_just_started: bool) -
     is_preferred && may_campaign && has_just_started
 }
 
-/// At the leader, removes a dropped replica, or else adds a new replica as a learner. `changes` promotes
+/// At the leader, removes a retired replica, or else adds a new replica as a learner. `changes` promotes
 /// learners, as in any group.
 fn next_change(state: &RaftState, own: Health, target: &Target, awaits_release: bool) -> Option<Action> {
     let membership = &state.membership;

@@ -154,7 +154,7 @@ pub(crate) enum Input<S: StateMachine> {
     Superseded(String),
     /// Where the replicas of this shard belong.
     Place(Target),
-    /// The journal will soon copy this shard's entries to its own log.
+    /// This shard's backlog will soon be flushed to its own log.
     FlushIsNear,
 }
 

@@ -6,6 +6,10 @@
 //! includes heartbeats, whose commit index may count the record, and the work for the state machine. To the other members
 //! the node has merely waited for its disk.
 //!
+//! Votes, replaced entries and snapshots set a barrier. An ordinary append sets none: the node withholds its ack itself, until the
+//! driver counts the record's batch as durable. While a journal hangs, the oldest held outputs stay, but further views and messages are
+//! dropped, because the node repeats those.
+//!
 //! ```text
 //!   node:      send A, append with barrier, send B, apply C
 //!   batch 7:           [record] ---------- fsync ----------> durable

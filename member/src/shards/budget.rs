@@ -25,10 +25,10 @@ pub(crate) struct Budget {
     free_permits: AtomicU64,
     permits_max: u64,
     /// The size of the records that the workers have passed to the journal, and that the thread of the own logs
-    /// has not filed yet.
-    unfiled_bytes: AtomicU64,
-    /// With more unfiled bytes than this, the disk counts as slow.
-    unfiled_bytes_max: u64,
+    /// has not added to the backlogs yet.
+    queued_bytes: AtomicU64,
+    /// With more queued bytes than this, the disk counts as slow.
+    queued_bytes_max: u64,
     /// Free disk bytes, minus the space reserved for flushing the backlogs. Only [`Budget::publish_free_bytes`] writes it.
     free_bytes: AtomicU64,
     /// The disk bytes that a snapshot must leave free.
@@ -56,8 +56,8 @@ impl Budget {
             used: Default::default(),
             free_permits: limits().snapshot_permits.into(),
             permits_max: limits().snapshot_permits,
-            unfiled_bytes: 0.into(),
-            unfiled_bytes_max: total.unapplied / 2,
+            queued_bytes: 0.into(),
+            queued_bytes_max: total.unapplied / 2,
             free_bytes: u64::MAX.into(),
             reserve: reserve(config.log_bytes, volume_bytes),
         }
@@ -113,19 +113,19 @@ impl Budget {
     }
 
     fn disk_trouble(&self) -> Option<DiskTrouble> {
-        if self.unfiled_bytes.load(Relaxed) > self.unfiled_bytes_max {
+        if self.queued_bytes.load(Relaxed) > self.queued_bytes_max {
             Some(DiskTrouble::Slow)
         } else {
             self.is_disk_full().then_some(DiskTrouble::Full)
         }
     }
 
-    /// True if the shards must accept no entries. An unfiled record needs space twice: in the journal, and for
+    /// True if the shards must accept no entries. A queued record needs space twice: in the journal, and for
     /// the flush of its backlog.
     pub(super) fn is_disk_full(&self) -> bool {
         // The journal preallocates `growth_bytes` at a time.
         let bytes_min = self.reserve / 2 + limits().growth_bytes;
-        self.free_bytes() < bytes_min + 2 * self.unfiled_bytes.load(Relaxed)
+        self.free_bytes() < bytes_min + 2 * self.queued_bytes.load(Relaxed)
     }
 
     /// The disk bytes that snapshots may take.
@@ -142,14 +142,17 @@ impl Budget {
     }
 
     /// A worker calls this before it passes records to the journal.
-    pub(super) fn note_unfiled(&self, bytes: u64) {
-        self.unfiled_bytes.fetch_add(bytes, Relaxed);
+    pub(super) fn note_queued(&self, bytes: u64) {
+        self.queued_bytes.fetch_add(bytes, Relaxed);
     }
 
     /// The thread of the own logs calls this when it gets the commit with those records.
-    pub(super) fn note_filed(&self, bytes: u64) {
-        let unfiled = self.unfiled_bytes.fetch_sub(bytes, Relaxed);
-        assert!(unfiled >= bytes, "{bytes} bytes are filed, but the workers have passed on only {unfiled}");
+    pub(super) fn note_dequeued(&self, bytes: u64) {
+        let queued = self.queued_bytes.fetch_sub(bytes, Relaxed);
+        assert!(
+            queued >= bytes,
+            "{bytes} bytes reach the backlogs, but the workers have queued only {queued}"
+        );
     }
 }
 

@@ -1,9 +1,9 @@
 //! Which way the calls of a spread shard take: to the replica at this member, or through the [`Relay`] to the shard's leader.
 //!
-//! The writes of a member to a shard must keep their order. So they wait in only one of the two places at a time: while the relay
-//! has writes, later writes join them, and the relay sends none that could overtake a write of the replica.
+//! The writes of a member to a shard must keep their order. So while the relay has writes, later writes join them there. And a
+//! retired replica may still have earlier writes, so the relay sends no write that could overtake one of those.
 
-use super::relay::{Relay, Relayed, ShardCall};
+use super::relay::{Relay, RequestOutcome, ShardCall};
 use super::running_replica::RunningReplica;
 use super::worker_context::WorkerContext;
 use crate::group::ports::Input;
@@ -16,6 +16,12 @@ use crate::{Refusal, Sharded};
 pub(super) struct CallRouting {
     shard: u16,
     relay: Relay,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum BatchKind {
+    Writes,
+    Queries,
 }
 
 impl CallRouting {
@@ -50,7 +56,7 @@ impl CallRouting {
     }
 
     /// Handles the outcome of the relayed batch with this number.
-    pub(super) fn complete(&mut self, number: u64, relayed: Relayed) {
+    pub(super) fn complete(&mut self, number: u64, relayed: RequestOutcome) {
         self.relay.complete(number, relayed);
     }
 
@@ -98,15 +104,16 @@ impl CallRouting {
             return;
         }
         // The earlier writes of this member must be decided, or be ahead of the relayed writes in the leader's queue.
-        let writes_must_wait = replica.is_some_and(RunningReplica::has_writes_to_overtake);
+        let writes_must_wait = replica.is_some_and(|replica| replica.could_be_overtaken(self.relay.term()));
         if !writes_must_wait || !Rule::WritesTakeOneWay.holds() {
-            self.send_batch(false, context);
+            self.send_batch(BatchKind::Writes, context);
         }
-        self.send_batch(true, context);
+        self.send_batch(BatchKind::Queries, context);
     }
 
-    /// Sends the next batch of writes, or with `has_queries` that of queries, if one is due.
-    fn send_batch<S: Sharded>(&mut self, has_queries: bool, context: &mut WorkerContext<S>) {
+    /// Sends the next batch of this kind, if one is due.
+    fn send_batch<S: Sharded>(&mut self, kind: BatchKind, context: &mut WorkerContext<S>) {
+        let has_queries = kind == BatchKind::Queries;
         if let Some((route, calls)) = self.relay.next_batch(has_queries, context.next_relay_number()) {
             context.relay(self.shard, route, has_queries, calls);
         }

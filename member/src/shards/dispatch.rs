@@ -11,7 +11,7 @@ use raftring::raftpb::Message;
 
 use super::disk_tasks::LogTask;
 use super::journal::ShardRecord;
-use super::relay::Relayed;
+use super::relay::RequestOutcome;
 use super::relay_server::Incoming;
 use super::router::Router;
 use super::traffic::{Forward, Outputs, RelayBatch, ShardEvent};
@@ -97,14 +97,15 @@ fn relay<S: Sharded>(batch: RelayBatch, router: &Arc<Router<S>>, ports: &mut imp
     let number = request.head.number;
     if member == ports.member() {
         let own = Arc::clone(router);
-        let respond = move |body| own.push(shard, ShardEvent::Relayed(number, Relayed::Response(body)));
+        let respond =
+            move |body| own.push(shard, ShardEvent::Relayed(number, RequestOutcome::Response(body)));
         router.push(shard, ShardEvent::Relay(Incoming::new(member, request, respond)));
         return;
     }
     let event = move |response: Result<_, _>| {
-        ShardEvent::Relayed(number, response.map_or(Relayed::Lost, Relayed::Response))
+        ShardEvent::Relayed(number, response.map_or(RequestOutcome::Lost, RequestOutcome::Response))
     };
     if ports.request(shard, member, request.encode(), router.config().timeout, event).is_err() {
-        router.push(shard, ShardEvent::Relayed(number, Relayed::NotSent));
+        router.push(shard, ShardEvent::Relayed(number, RequestOutcome::NotSent));
     }
 }

@@ -1,5 +1,5 @@
-//! The own logs of all shards, and the recycling of the [journal](super::journal). One thread runs this, and no
-//! write waits for it.
+//! The own logs of all shards, and the recycling of the [journal](super::journal). One thread runs this.
+//! No single write waits for that thread, but if it falls far behind, the [budget](super::budget) stops all shards from taking entries.
 //!
 //! A record is durable as soon as the journal has it. The journal can reuse a segment only when no replica needs a record in it:
 //!
@@ -14,9 +14,10 @@
 //! 4. After each half generation, `recycle_journal` flushes every backlog that is 2.5 generations old to its own log, whatever
 //!    the state machine does. So an idle or stuck shard cannot pin the journal, which stays within about three generations.
 //! 5. `write_manifest` then advances the index in the journal's manifest to just before the oldest commit that any backlog needs.
-//!    Only when that manifest is durable are the older segments [renamed for reuse](crate::wal::segments).
+//!    Only when that manifest is durable are the older segments [renamed for reuse](crate::wal::segments), or deleted if
+//!    there are enough spare ones.
 //!
-//! After a crash, [`files::open`](super::files::open) replays the commits after the manifest's index into the own logs.
+//! At every start, [`files::open`](super::files::open) replays the commits after the manifest's index into the own logs.
 //!
 //! Neither a flush nor that replay can be refused, so the disk space for flushing all backlogs is reserved: no snapshot may take
 //! it, and the shards accept no entries unless it is free.
@@ -88,7 +89,7 @@ pub(crate) struct ShardLogs<D: Dir> {
     must_list_set_aside: bool,
     /// The restored part of a backup, until its replicas have been created.
     part: Option<Part>,
-    /// The last commit that was filed.
+    /// The last commit whose records were added to the backlogs.
     last_commit: CommitPosition,
     /// The index in the journal's manifest. A start would not replay the commits up to it.
     recycled_index: u64,
@@ -102,7 +103,8 @@ pub(crate) struct ShardLogs<D: Dir> {
 }
 
 impl<D: Dir> ShardLogs<D> {
-    /// Takes over after the replay, when the own logs have all records of the journal. Completes what a crash has interrupted.
+    /// Takes over after the replay, when the own logs have all records of the journal. Removes the directories whose
+    /// creation a crash has interrupted. The first tick removes those whose deletion it has interrupted.
     pub(super) fn new(
         dir: &D,
         log_bytes: u64,
@@ -272,12 +274,8 @@ impl<D: Dir> ShardLogs<D> {
         registry: &ReplicaRegistry,
         notify: Notify<'_>,
     ) -> Result<(), Failure> {
-        assert_eq!(
-            position.index,
-            self.last_commit.index + 1,
-            "the journal's commits are filed out of order"
-        );
-        registry.budget().note_filed(records.iter().map(ShardRecord::bytes).sum());
+        assert_eq!(position.index, self.last_commit.index + 1, "the journal's commits arrive out of order");
+        registry.budget().note_dequeued(records.iter().map(ShardRecord::bytes).sum());
         self.last_commit = position;
         for record in records {
             // The record's replica may have been deleted since, and the shard may have a new replica here.
@@ -389,7 +387,7 @@ impl<D: Dir> ShardLogs<D> {
 
     /// Reserves the space for the backlogs, and publishes how much of the disk is free beyond that.
     fn publish_free_bytes(&self, registry: &ReplicaRegistry) {
-        self.dir.set_aside(if Rule::BacklogKeepsItsRoom.holds() { self.reserved_bytes } else { 0 });
+        self.dir.reserve_bytes(if Rule::BacklogKeepsItsRoom.holds() { self.reserved_bytes } else { 0 });
         registry.budget().publish_free_bytes(self.dir.free_bytes().unwrap_or(u64::MAX));
     }
 
@@ -405,7 +403,7 @@ impl<D: Dir> ShardLogs<D> {
             _ => self.last_commit.index,
         };
         assert!(index >= self.recycled_index, "a backlog needs commit {}, which is recycled", index + 1);
-        assert!(index <= self.last_commit.index, "commit {index} is recycled before it is filed");
+        assert!(index <= self.last_commit.index, "commit {index} is recycled before the backlogs have it");
         self.recycled_index = index;
         let marks = self.logs.iter().map(|(shard, log)| (u32::from(*shard), log.mark())).collect();
         let replicas = Replicas { member: self.member, marks, deleted: self.deleted.clone() };

@@ -126,8 +126,8 @@ impl<D: Dir> OwnLog<D> {
 
     /// Opens the files, checks them against the `mark` in the journal's manifest, and appends the records from the journal.
     ///
-    /// The journal's records may repeat what the files already have, from any earlier time on. So a crash
-    /// during a start does no harm.
+    /// The journal's records may repeat what the files already have, so a crash during a start does no harm: committed entries
+    /// are skipped, the other entries replace those with the same indexes, and the later of the two hard states wins.
     pub(super) fn open(
         shard: u16,
         dir: D,

@@ -1,9 +1,9 @@
-//! What the threads of a member share about its shards. Each value has one writer, and every thread may read it.
+//! What the threads of a member share about its shards. Only the methods here change it, and every thread may read it.
 //!
 //! | writer | values |
 //! |---|---|
-//! | the coordinator | the id of a new replica |
-//! | the worker of a shard | the replica's view, failure, closing and deletion; a hung journal; the end of a drain |
+//! | the coordinator | the id of a new replica; this member's own report |
+//! | the worker of a shard | the replica's view, failure, closing and deletion; a hung journal, until the next report; the end of a drain |
 //! | the thread of the own logs | the size of the logs; the replicas that are set aside |
 //! | the thread that measures the disk | the size of each state machine's files |
 //! | the transport | the last report of each other member |
@@ -38,9 +38,10 @@ pub(crate) struct ReplicaRegistry {
 /// This member's replica of one shard.
 pub(crate) struct ReplicaInfo {
     phase: Phase,
-    /// The id is set from before the directory is created until after it is deleted.
+    /// The id is set from before the directory is created until the journal's manifest no longer lists the replica.
     id: Option<u64>,
-    /// The last view that has passed the write barrier, so all that it says is durable.
+    /// The last view that has passed the write barrier, so its term is durable. Its commit index
+    /// may be ahead of the durable entries.
     view: Option<View>,
     /// The size of the state machine's files, as last measured.
     file_bytes: u64,
@@ -162,7 +163,7 @@ impl ReplicaRegistry {
         self.has_had_failure.store(true, Relaxed);
     }
 
-    /// The replica keeps its id, so that no other replica of the shard is created before its directory is gone.
+    /// The replica keeps its id, so that no other replica of the shard is created before this one is deleted.
     pub(super) fn mark_closed(&self, shard: u16) {
         let mut info = self.enter(shard, Phase::Closed);
         info.view = None;

@@ -3,18 +3,22 @@
 //! A relayed write takes these steps. Queries take the same steps in a separate queue, so they never wait for a write.
 //!
 //! 1. The shard's worker gives the [`ShardCall`] to [`Relay::add`], where it waits in order with a deadline.
-//! 2. [`Relay::learn`] gets the leader and its term (a [`Route`]) from the members' reports, or from an earlier response.
+//! 2. [`Relay::learn`] gets the leader and its term (a [`Route`]) from the members' reports, the local replica or an earlier
+//!    response.
 //! 3. [`Relay::next_batch`] takes the waiting writes, and the worker sends them to the leader's member in one request that names
-//!    the term. Only one batch of writes is in flight at a time, which keeps their order.
-//! 4. The leader's [`relay_server`](super::relay_server) accepts the batch only if it leads in that term. It proposes the writes
-//!    like its own, and responds with their results when it has applied them.
+//!    the term. The relay awaits one batch of writes at a time, which keeps their order. A batch that it has given up may still be
+//!    on its way, so the leader refuses a batch that arrives after a later one.
+//! 4. That member's replica takes the batch only if it leads in that term (`RunningReplica::serve`). Its
+//!    [`relay_server`](super::relay_server) proposes the writes like its own, and responds with their results when it has applied them.
 //! 5. [`Relay::complete`] passes the results to the callers.
 //!
-//! The term fences a write: it is applied in the term of its batch or never. So there are three outcomes:
+//! The term fences a write: it is applied in the term of its batch or never. So there are four outcomes:
 //!
 //! - The write was applied, or refused for good. The caller gets that result.
 //! - The write has had no effect: it was not sent or not accepted, or its leader was deposed. The relay retries it until its
 //!   deadline. But if a later write of the batch may have been applied, this one is refused, because a retry would reorder them.
+//! - The leader responds that it does not know the outcome, because the write has timed out there. The caller gets
+//!   [`Error::Unknown`].
 //! - No response arrives: the request has failed or timed out, or the leader is silent and has a successor. The caller gets
 //!   [`Error::Unknown`], because a retry could apply the write twice. A query is retried instead.
 //!
@@ -46,7 +50,7 @@ pub(crate) struct ShardCall {
 }
 
 /// What became of the request with a batch.
-pub(crate) enum Relayed {
+pub(crate) enum RequestOutcome {
     Response(Bytes),
     NotSent,
     /// The request was sent, and no response has arrived. The leader may have accepted the batch.
@@ -127,6 +131,11 @@ impl Relay {
         queue.waiting.push_back(QueuedCall { call, deadline });
     }
 
+    /// The term that the next batch will name.
+    pub(super) const fn term(&self) -> u64 {
+        self.route.term
+    }
+
     /// Adopts the route if it names a leader of a later term.
     pub(super) fn learn(&mut self, route: Route) {
         if route.member != 0 && route.term > self.route.term {
@@ -153,16 +162,16 @@ impl Relay {
     }
 
     /// Takes the result of the request with this number. The result is ignored if the relay has given that batch up.
-    pub(super) fn complete(&mut self, number: u64, relayed: Relayed) {
+    pub(super) fn complete(&mut self, number: u64, relayed: RequestOutcome) {
         let Some(queue) =
             [&mut self.writes, &mut self.queries].into_iter().find(|queue| queue.awaits(number))
         else {
             return;
         };
         let response = match relayed {
-            Relayed::Response(body) => RelayResponse::decode(body),
-            Relayed::NotSent => Some(RelayResponse::default()),
-            Relayed::Lost => None,
+            RequestOutcome::Response(body) => RelayResponse::decode(body),
+            RequestOutcome::NotSent => Some(RelayResponse::default()),
+            RequestOutcome::Lost => None,
         };
         // An immediate retry at the same leader would most likely fail again.
         let has_same_leader = queue.batch.route == self.route;

@@ -4,6 +4,7 @@
 //!    worker drops the request. The response then has no outcomes, which means that no call has had an effect,
 //!    and names the leader that this member knows.
 //! 2. [`RelayServer::serve`] submits each call to the node like a call of this member. Each write is bound to the request's term.
+//!    A batch of writes that arrives after a later batch of the same member is dropped, as in step 1.
 //! 3. A [`Collector`] waits for the results without a thread or a task. The thread that produces the last
 //!    result sends the response.
 
@@ -98,8 +99,8 @@ impl RelayServer {
     pub(super) fn serve(&mut self, incoming: &mut Incoming, mut submit: impl FnMut(ShardCall)) {
         let RelayHead { term, start, number, has_queries, .. } = incoming.request.head;
         if !has_queries {
-            // The relay has given such a batch up, and it arrives late over an old connection. Its writes must
-            // not follow later ones.
+            // A batch that the relay has given up may arrive late, over an old connection. Its writes must not follow those of a
+            // later batch.
             let is_late = self
                 .last_batches
                 .get(&incoming.member)

@@ -125,9 +125,12 @@ impl<S: Sharded> RunningReplica<S> {
         Some(Route { term: self.node.term(), member })
     }
 
-    /// True if a write that is relayed now could reach the leader's queue before a write that the node has taken earlier.
-    pub(super) fn has_writes_to_overtake(&self) -> bool {
-        self.node.has_writes() && !self.is_leader() || self.driver.holds_forward()
+    /// True if a write that is relayed now, to the leader of `term`, could reach that leader before a write that the node has taken.
+    pub(super) fn could_be_overtaken(&self, term: u64) -> bool {
+        // A write that is relayed to this node queues behind the earlier writes. But the node may not know yet that it was deposed.
+        let goes_to_this_node =
+            self.is_leader() && (term <= self.node.term() || !Rule::DeposedLeaderHoldsRelay.holds());
+        self.node.has_writes() && !goes_to_this_node || self.driver.holds_forward()
     }
 
     /// Passes the calls of a relayed batch to the node, if the node leads in the term of the batch.
@@ -188,7 +191,7 @@ impl<S: Sharded> RunningReplica<S> {
         context: &mut WorkerContext<S>,
         now: Now,
     ) {
-        // Otherwise the replicas that a recovery has retired could elect a second leader, and acknowledge writes.
+        // The replicas that a recovery has retired take no messages. They could elect a second leader, and acknowledge writes.
         if context.table().is_retired_by_recovery(self.shard, self.id) && Rule::RecoveryIsolatesOthers.holds()
         {
             return;

@@ -179,7 +179,7 @@ impl<S: Sharded> DriverState<S> {
         if self.peer_members.len() < membership.members.len() {
             return;
         }
-        // A held output may still be for a replica that was removed. Only work for the applier never is.
+        // A held output may still be addressed to a removed replica, and needs its route. Work for the applier needs none.
         if self.barrier.held().any(|output| !matches!(output, Output::Work(_))) {
             return;
         }

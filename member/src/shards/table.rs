@@ -16,15 +16,17 @@
 //!      promotes it when it has caught up. The shard now has one voter more than before.
 //! 2. **Retired.** The leader's [report](super::reporter) shows that the new replica votes and keeps up, and that a majority has
 //!    applied the promotion. The planner's `advance_move` then moves A's replica to [`Row::retired`].
-//!    - A's replica keeps running. It finishes its calls and relays new ones. If it leads, it transfers the leadership.
+//!    - A's replica keeps running. It relays new calls, and gets up to five election timeouts to finish its open calls. If it
+//!      leads, it transfers the leadership.
 //!    - The shard's leader removes the replica from the membership.
 //! 3. **Dropped.** The leader's report shows that a majority has applied the removal. The planner's
 //!    `drop_removed` then takes the replica out of the row.
 //!    - A closes its replica once [`Table::has_dropped`] is true and a leader reports voters without that replica.
 //!    - [`ShardLogs::delete`](super::logs::ShardLogs::delete) deletes the replica's directory.
 //!
-//! If B falls silent, has trouble or leaves, or if the move takes too long, `advance_move` cancels the move: it retires the new
-//! replica instead of the old one, and the rest is the same.
+//! During step 1, `advance_move` cancels the move if B falls silent, has trouble or leaves, or if the move takes too long: it retires
+//! the new replica instead of the old one, and the rest is the same. Like each step, that needs a report from the shard's leader.
+//! After step 1 there is no way back, and a lost B is replaced like any other member.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, Write};

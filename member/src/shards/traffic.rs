@@ -10,7 +10,7 @@ use super::barrier::LogJob;
 use super::journal::ShardRecord;
 use super::logs::LogReport;
 use super::member_reports::MemberReports;
-use super::relay::{Relayed, ShardCall};
+use super::relay::{RequestOutcome, ShardCall};
 use super::relay_server::Incoming;
 use super::table::Table;
 use crate::apply::progress::Progress;
@@ -70,7 +70,7 @@ pub(crate) enum ShardEvent<S: Sharded> {
     /// Calls that a member has relayed to this one, because it takes this member for the leader.
     Relay(Box<Incoming>),
     /// The outcome of the [`RelayBatch`] with this number.
-    Relayed(u64, Relayed),
+    Relayed(u64, RequestOutcome),
     Unreachable(MemberId),
     SnapshotSent(MemberId, SnapshotStatus),
     Log(LogReport),

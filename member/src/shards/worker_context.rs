@@ -142,7 +142,7 @@ impl<S: Sharded> WorkerContext<S> {
     pub(super) fn submit_batch(&mut self) {
         let Some((number, records)) = self.journal.borrow_mut().take_batch() else { return };
         assert!(self.outputs.batch.is_none(), "the batch of an earlier turn has not gone to the journal");
-        self.registry.budget().note_unfiled(records.iter().map(ShardRecord::bytes).sum());
+        self.registry.budget().note_queued(records.iter().map(ShardRecord::bytes).sum());
         self.outputs.batch = Some((number, records));
     }
 

@@ -20,7 +20,7 @@ pub(crate) struct SimDir {
     pub(crate) is_full: Rc<Cell<bool>>,
     /// Other data leaves only this many bytes for the member's files.
     pub(crate) capacity: Rc<Cell<Option<u64>>>,
-    pub(crate) aside: Rc<Cell<u64>>,
+    pub(crate) reserved: Rc<Cell<u64>>,
     /// A write has failed, of another file than a snapshot. Only that may stop a member.
     pub(crate) has_failed_log: Rc<Cell<bool>>,
     /// The free bytes after the last write to a snapshot, and the size of that snapshot.
@@ -152,11 +152,11 @@ impl Dir for SimDir {
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        Ok(self.free().saturating_sub(self.aside.get()))
+        Ok(self.free().saturating_sub(self.reserved.get()))
     }
 
-    fn set_aside(&self, bytes: u64) {
-        self.aside.set(bytes);
+    fn reserve_bytes(&self, bytes: u64) {
+        self.reserved.set(bytes);
     }
 }
 

@@ -102,7 +102,9 @@ impl List {
     }
 
     fn share(&self) {
-        self.shared.iter().for_each(|shared| shared.lock().expect("no panic").clone_from(&self.writes));
+        if let Some(shared) = &self.shared {
+            shared.lock().expect("no panic").clone_from(&self.writes);
+        }
     }
 }
 
@@ -137,7 +139,10 @@ impl StateMachine for List {
             }
             return Err(io::Error::other("`save` fails"));
         }
-        self.visible().as_flattened().iter().try_for_each(|number| to.write_all(&number.to_le_bytes()))
+        for number in self.visible().as_flattened() {
+            to.write_all(&number.to_le_bytes())?;
+        }
+        Ok(())
     }
 
     fn restore(mut self, from: &mut dyn BufRead) -> io::Result<Self> {

@@ -81,7 +81,7 @@ fn list_members(view: &View) -> Vec<ListedMember> {
         let mut listed = ListedMember::default();
         listed.id = MemberId(*id);
         listed.url.clone_from(&member.url);
-        listed.role = match (member.is_voter, member.is_replica) {
+        listed.role = match (member.is_voter, member.is_read_replica) {
             (true, _) => "voter",
             (false, false) => "learner",
             (false, true) => "replica",

@@ -40,7 +40,7 @@ pub(crate) struct Place {
 #[derive(Clone, Copy)]
 pub(super) struct Salt {
     pub(super) owner: u64,
-    pub(super) generation: u64,
+    pub(super) origin_segment: u64,
 }
 
 #[derive(Clone, Copy)]
@@ -88,7 +88,9 @@ impl FrameHead {
         let mut hasher = crc32fast::Hasher::new();
         hasher.update(&bytes[..12]);
         hasher.update(
-            [place.segment, place.offset, salt.owner, salt.generation].map(u64::to_le_bytes).as_flattened(),
+            [place.segment, place.offset, salt.owner, salt.origin_segment]
+                .map(u64::to_le_bytes)
+                .as_flattened(),
         );
         bytes[12..].copy_from_slice(&hasher.finalize().to_le_bytes());
         bytes

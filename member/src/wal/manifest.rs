@@ -64,8 +64,8 @@ pub(crate) struct Manifest<B> {
     /// it.
     pub(crate) hard_state: HardState,
     /// The number of the segment with which this log was created. A received snapshot or a recovery creates a new log.
-    pub(super) generation: u64,
-    /// The number of the segment with the first frame. The number begins at `generation`, and each truncation may raise it.
+    pub(super) origin_segment: u64,
+    /// The number of the segment with the first frame. The number begins at `origin_segment`, and each truncation may raise it.
     pub(super) first_segment: u64,
     /// The size that the first segment is durably known to have.
     pub(super) first_segment_bytes: u64,
@@ -77,7 +77,7 @@ struct LogFields {
     #[prost(message, required, tag = "3")]
     hard_state: HardState,
     #[prost(uint64, tag = "4")]
-    generation: u64,
+    origin_segment: u64,
     #[prost(uint64, tag = "5")]
     first_segment: u64,
     #[prost(uint64, tag = "6")]
@@ -87,16 +87,16 @@ struct LogFields {
 impl<B: Base> Manifest<B> {
     /// Returns the manifest of a new log. `Writer::create` fills in the segment numbers.
     pub(crate) const fn new(base: B, hard_state: HardState) -> Self {
-        Self { base, hard_state, generation: 0, first_segment: 0, first_segment_bytes: 0 }
+        Self { base, hard_state, origin_segment: 0, first_segment: 0, first_segment_bytes: 0 }
     }
 
     pub(super) fn salt(&self) -> Salt {
-        Salt { owner: self.base.id(), generation: self.generation }
+        Salt { owner: self.base.id(), origin_segment: self.origin_segment }
     }
 
     pub(super) fn write(&self, dir: &impl Dir) -> io::Result<()> {
-        let Self { ref base, hard_state, generation, first_segment, first_segment_bytes } = *self;
-        let fields = LogFields { hard_state, generation, first_segment, first_segment_bytes };
+        let Self { ref base, hard_state, origin_segment, first_segment, first_segment_bytes } = *self;
+        let fields = LogFields { hard_state, origin_segment, first_segment, first_segment_bytes };
         let mut bytes = [header(MAGIC, FORMAT), base.encode_to_vec(), fields.encode_to_vec()].concat();
         bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
         replace(dir, PART, NAME, |file| file.write_at(0, &bytes))
@@ -109,8 +109,14 @@ impl<B: Base> Manifest<B> {
             return None;
         }
         let body = bytes.get(HEADER_BYTES..)?;
-        let LogFields { hard_state, generation, first_segment, first_segment_bytes } =
+        let LogFields { hard_state, origin_segment, first_segment, first_segment_bytes } =
             LogFields::decode(body).ok()?;
-        Some(Self { base: B::decode(body).ok()?, hard_state, generation, first_segment, first_segment_bytes })
+        Some(Self {
+            base: B::decode(body).ok()?,
+            hard_state,
+            origin_segment,
+            first_segment,
+            first_segment_bytes,
+        })
     }
 }

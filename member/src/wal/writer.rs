@@ -39,8 +39,8 @@ impl<D: Dir, B: Base> Writer<D, B> {
         chunks: impl IntoIterator<Item = Result<Vec<StoredEntry>, Failure>>,
         log_bytes: u64,
     ) -> Result<Self, Failure> {
-        manifest.generation = segments::numbers(dir)?.last().map_or(1, |last| last + 1);
-        manifest.first_segment = manifest.generation;
+        manifest.origin_segment = segments::numbers(dir)?.last().map_or(1, |last| last + 1);
+        manifest.first_segment = manifest.origin_segment;
         manifest.first_segment_bytes = segment_bytes(log_bytes);
         let fill = || -> Result<Self, Failure> {
             dir.create(&segments::name(manifest.first_segment))?;
@@ -54,7 +54,7 @@ impl<D: Dir, B: Base> Writer<D, B> {
         let writer = fill().inspect_err(|_| {
             // The new segments may have filled the disk.
             for segment in segments::numbers(dir).unwrap_or_default() {
-                if segment >= manifest.generation {
+                if segment >= manifest.origin_segment {
                     let _ = dir.remove(&segments::name(segment));
                 }
             }
@@ -87,7 +87,7 @@ impl<D: Dir, B: Base> Writer<D, B> {
         })
     }
 
-    /// The place of the next frame. The place never goes back, not even in a later generation.
+    /// The place of the next frame. The place never goes back, not even when a new log replaces this one.
     pub(crate) fn end(&self) -> Place {
         lock(&self.segments.index).end
     }

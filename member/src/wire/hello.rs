@@ -69,7 +69,7 @@ pub(crate) struct Hello {
     /// The sender's `Config::members`.
     pub(crate) listed: Vec<String>,
     /// True if the sender is a read replica.
-    pub(crate) is_replica: bool,
+    pub(crate) is_read_replica: bool,
     /// The sender's [`Identity::shards`].
     pub(crate) shards: u32,
     /// The sender's [`Identity::replicas`].
@@ -91,7 +91,7 @@ impl Hello {
             name: config.name.clone(),
             url: config.url.clone(),
             listed: config.members.clone(),
-            is_replica: !config.votes,
+            is_read_replica: !config.votes,
             shards: config.shards.into(),
             replicas: config.replicas.into(),
             ..Self::default()
@@ -136,7 +136,7 @@ impl Hello {
         if self.replicas > 0 {
             let _ = writeln!(text, "replicas {}", self.replicas);
         }
-        if self.is_replica {
+        if self.is_read_replica {
             text += "votes no\n";
         }
         for url in &self.listed {
@@ -175,7 +175,7 @@ impl Hello {
                 Some(("replicas", count)) => hello.replicas = count.parse().ok()?,
                 Some(("name", name)) => hello.name = name.to_owned(),
                 Some(("url", url)) => hello.url = normal(url)?,
-                Some(("votes", "no")) => hello.is_replica = true,
+                Some(("votes", "no")) => hello.is_read_replica = true,
                 Some(("cluster", id)) => cluster = number(id),
                 Some(("listed", url)) => hello.listed.push(normal(url)?),
                 Some(("member", member)) => {

@@ -79,7 +79,7 @@ pub(crate) struct MemberInfo {
     pub(crate) is_leaving: bool,
     /// True for a read replica: a learner that is never promoted.
     #[prost(bool, tag = "4")]
-    pub(crate) is_replica: bool,
+    pub(crate) is_read_replica: bool,
     /// The new URL during a URL change, from the `Move` until the `Arrival`. The member may then run at either URL. No other
     /// member has the new URL.
     #[prost(string, optional, tag = "5")]
@@ -147,7 +147,7 @@ impl Membership {
 
     /// True for a voter, and for a read replica.
     pub(crate) fn has_joined(&self, id: u64) -> bool {
-        self.members.get(&id).is_some_and(|member| member.is_voter || member.is_replica)
+        self.members.get(&id).is_some_and(|member| member.is_voter || member.is_read_replica)
     }
 
     pub(crate) fn voters(&self) -> impl Iterator<Item = u64> + Clone {
@@ -235,7 +235,8 @@ impl Membership {
     /// Adds a learner. `context` is its URL, followed by [`REPLICA`] for a read replica, or by [`AT`] and the home for a shard's
     /// replica.
     pub(crate) fn add(&mut self, id: u64, context: &str) {
-        let (url, is_replica) = context.strip_suffix(REPLICA).map_or((context, false), |url| (url, true));
+        let (url, is_read_replica) =
+            context.strip_suffix(REPLICA).map_or((context, false), |url| (url, true));
         let (url, home) = url.split_once(AT).unwrap_or((url, ""));
         self.departed.retain(|departed| departed.url != url);
         // Only the recovery of a shard adds a removed replica again.
@@ -243,10 +244,10 @@ impl Membership {
         self.members.entry(id).or_insert_with(|| MemberInfo {
             url: url.to_owned(),
             home: u64::from_str_radix(home, 16).unwrap_or(0),
-            is_replica,
+            is_read_replica,
             ..MemberInfo::default()
         });
-        if is_replica {
+        if is_read_replica {
             self.stop_awaiting(url);
         }
     }

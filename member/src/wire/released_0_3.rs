@@ -182,7 +182,7 @@ fn the_membership_in_a_snapshot() {
     let membership = Membership::read(bytes).expect("a membership");
     let members = membership.members.iter();
     let members: Vec<_> =
-        members.map(|(id, it)| (*id, &*it.url, it.is_voter, it.is_leaving, it.is_replica)).collect();
+        members.map(|(id, it)| (*id, &*it.url, it.is_voter, it.is_leaving, it.is_read_replica)).collect();
     assert_eq!(members, [(0x1d, A, true, true, false), (0x1f, "http://c:1", false, false, true)]);
     assert_eq!((&membership.removed, &membership.allowed), (&vec![0x1e], &vec![B.to_owned()]));
     assert_eq!((membership.protocol(), membership.initial_state), (2, Some(0x0102_0304)));

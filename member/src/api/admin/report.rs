@@ -80,7 +80,7 @@ impl Reporter {
         let role = view.membership.members.get(&identity.id).map(|own| match own {
             _ if view.leader == identity.id => "leader",
             own if own.is_voter => "follower",
-            own if own.is_replica => "replica",
+            own if own.is_read_replica => "replica",
             _ => "learner",
         });
         let protocol = view.membership.protocol();

@@ -12,7 +12,7 @@ use super::Node;
 use crate::apply::work::{Caller, Work};
 use crate::group::log::Log;
 use crate::group::read_rounds::round_of;
-use crate::group::{conf_change_checks, moves, validate};
+use crate::group::{conf_change_checks, url_changes, validate};
 use crate::rules::Rule;
 use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::SnapshotMeta;
@@ -109,6 +109,7 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
         Some(&mut self.saves)
     }
 
+    /// raftring's `round` withholds the acks and votes that depend on this record until `saved` counts it.
     fn begin_save(&mut self, entries: &[Entry], hard_state: Option<&HardState>) -> Result<(), Failure> {
         let record = self.state.raft.mut_store().append(entries, hard_state);
         Ok(self.driver.append_async(record)?)
@@ -158,7 +159,7 @@ impl<S: StateMachine> Node<S> {
     fn step_raft(&mut self, message: raftpb::Message) -> Result<(), Failure> {
         match raft_rs::step(&mut self.state.raft, message) {
             Err(error) if error.is_fatal() => {
-                Err(moves::outdated_copy(&self.state, &self.identity).unwrap_or_else(|| error.into()))
+                Err(url_changes::outdated_copy(&self.state, &self.identity).unwrap_or_else(|| error.into()))
             }
             _ => Ok(()),
         }

@@ -72,7 +72,7 @@ impl<S: StateMachine> Node<S> {
         !self.writes.is_empty()
     }
 
-    /// True if this replica votes, and the table has not dropped it.
+    /// True if this replica votes, and the table has neither retired nor dropped it.
     pub(crate) fn takes_calls(&self) -> bool {
         self.state.membership.is_voter(self.state.id()) && !self.placement.is_retired(&self.state)
     }

@@ -66,7 +66,7 @@ impl Storage {
     /// Makes a record durable, without filing it.
     fn commit(&mut self, shard: u16, replica: u64, record: Record) -> Commit {
         let record = shard_record(shard, replica, record);
-        self.registry.budget().note_unfiled(record.bytes());
+        self.registry.budget().note_queued(record.bytes());
         self.journal.write(vec![record]).expect("the disk works").expect("a record makes a commit")
     }
 
@@ -183,7 +183,7 @@ fn every_durable_entry_survives_a_power_cut_at_any_stage_of_the_recycling() {
 }
 
 #[test]
-fn a_commit_that_was_never_filed_survives_a_later_manifest() {
+fn a_commit_that_never_reached_the_backlogs_survives_a_later_manifest() {
     let mut storage = Storage::new(&[1]);
     storage.commit(1, 1, record(TERM, 2..4, 1));
     storage.create(2, 1);
@@ -191,7 +191,7 @@ fn a_commit_that_was_never_filed_survives_a_later_manifest() {
 }
 
 #[test]
-#[should_panic(expected = "the journal's commits are filed out of order")]
+#[should_panic(expected = "the journal's commits arrive out of order")]
 fn a_skipped_commit_is_a_bug() {
     let mut storage = Storage::new(&[1]);
     storage.commit(1, 1, record(TERM, 2..3, 1));

@@ -43,11 +43,11 @@ fn batch(route: Route, data: &str) -> Option<(Route, String)> {
 }
 
 /// A response in which each call's answer is its position in the batch.
-fn response(endings: &[RelayStatus]) -> Relayed {
+fn response(endings: &[RelayStatus]) -> RequestOutcome {
     let outcome =
         |(ending, at): (&RelayStatus, u8)| CallOutcome { ending: (*ending).into(), answer: vec![at] };
     let outcomes = endings.iter().zip(0..).map(outcome).collect();
-    Relayed::Response(RelayResponse { leader: Route::default(), outcomes }.encode())
+    RequestOutcome::Response(RelayResponse { leader: Route::default(), outcomes }.encode())
 }
 
 /// `None` if the call has no answer yet.
@@ -125,19 +125,19 @@ fn a_batch_that_was_not_accepted_waits_for_the_next_tick_or_for_another_leader()
     let relay = &mut relay_to_leader();
     let _answer = add(relay, WRITES, "a");
     send(relay, WRITES, 1);
-    relay.complete(1, Relayed::NotSent);
+    relay.complete(1, RequestOutcome::NotSent);
     assert_eq!(send(relay, WRITES, 2), None);
     tick(relay, Duration::ZERO);
     assert_eq!(send(relay, WRITES, 2), batch(LEADER, "a"));
     let redirect = RelayResponse { leader: SUCCESSOR, outcomes: Vec::new() };
-    relay.complete(2, Relayed::Response(redirect.encode()));
+    relay.complete(2, RequestOutcome::Response(redirect.encode()));
     assert_eq!(send(relay, WRITES, 3), batch(SUCCESSOR, "a"));
 }
 
 #[test]
 fn without_a_valid_response_a_write_is_unknown_and_a_query_is_retried() {
-    let failures: [fn() -> Relayed; 2] =
-        [|| Relayed::Lost, || Relayed::Response(Bytes::from_static(b"\xff"))];
+    let failures: [fn() -> RequestOutcome; 2] =
+        [|| RequestOutcome::Lost, || RequestOutcome::Response(Bytes::from_static(b"\xff"))];
     for failure in failures {
         let relay = &mut relay_to_leader();
         let write = add(relay, WRITES, "a");
@@ -215,7 +215,7 @@ fn a_local_replica_gets_no_write_that_would_overtake_a_batch_in_flight() {
     send(relay, WRITES, 1);
     let _later = [add(relay, WRITES, "b"), add(relay, QUERIES, "q")];
     assert_eq!(take(relay), ["q"]);
-    relay.complete(1, Relayed::NotSent);
+    relay.complete(1, RequestOutcome::NotSent);
     assert_eq!(take(relay), ["a", "b"]);
     assert!(relay.is_empty());
 }

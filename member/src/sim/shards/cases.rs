@@ -94,8 +94,11 @@ fn members_that_fill_their_disks_refuse_writes_and_still_serve_reads_and_restart
         let reported = world.members().filter(|(_, it)| it.cluster_health.health.is_disk_full).count();
         check(reported >= 2, || format!("only {reported} members report a full disk"))?;
 
-        (0..3).for_each(|at| world.end(at, End::PowerCut));
-        let (before, first) = (world.lives(), world.next_number());
+        for at in 0..3 {
+            world.end(at, End::PowerCut);
+        }
+        let before = world.lives();
+        let first = world.next_number();
         // The member whose disk was full first lacks entries.
         let readers = |world: &World<'_>, shard: usize| {
             world.machines.iter().filter(|it| it.app.served[shard][1] > first).count()
@@ -114,8 +117,8 @@ fn a_member_that_returns_under_load_gets_one_snapshot_of_each_shard_and_few_at_a
         world.run_for(40 * SECOND)?;
         world.network.shard_snapshot_time = 500 * MS;
         world.repair()?;
-        let (most, all) =
-            (world.members().map(|(_, it)| it.most_transfers).max(), world.counts.shard_transfers);
+        let most = world.members().map(|(_, it)| it.most_transfers).max();
+        let all = world.counts.shard_transfers;
         check(most == Some(limits().snapshot_permits), || format!("{most:?} snapshots at a time"))?;
         check(all == u64::from(SHARDS), || format!("{all} snapshots"))
     });
@@ -239,12 +242,11 @@ fn a_member_that_has_lost_one_of_its_directories_does_not_start() {
     for lost in ["journal", "shard-0-", "root"] {
         let case = |world: &mut World<'_>| {
             world.switch_off(0);
-            let (dir, id) = (&world.machines[0].dir, world.machines[0].id.filter(|_| lost != "root"));
-            dir.names()
-                .expect("names")
-                .iter()
-                .filter(|name| name.starts_with(lost))
-                .for_each(|name| _ = dir.remove_child(name));
+            let dir = &world.machines[0].dir;
+            let id = world.machines[0].id.filter(|_| lost != "root");
+            for name in dir.names().expect("names").iter().filter(|name| name.starts_with(lost)) {
+                _ = dir.remove_child(name);
+            }
             check(matches!(files::open(dir, LOG_BYTES, id), Err(Failure::Damaged(_))), || "it starts".into())
         };
         assert_eq!(in_cluster(0, case), Ok(()), "{lost}");
@@ -255,7 +257,9 @@ fn a_member_that_has_lost_one_of_its_directories_does_not_start() {
 #[ignore = "long"]
 fn a_state_machine_that_panics_at_all_members_stops_only_its_shard() {
     let case = |world: &mut World<'_>| {
-        (0..3).for_each(|at| world.machines[at].app.fails = Some((SHARDS - 1, Step::Apply)));
+        for at in 0..3 {
+            world.machines[at].app.fails = Some((SHARDS - 1, Step::Apply));
+        }
         world.run_for(5 * SECOND)?;
         world.end(0, End::PowerCut);
         world.run_for(5 * SECOND)?;

@@ -136,7 +136,10 @@ fn run(world: &mut World<'_>, operation: Operation, mishap: Mishap) -> Result<()
     check(ended.is_none(), || format!("machine {ended:?} has stopped"))?;
     world.repair()?;
     world.run_for(SECOND)?;
-    backups.into_iter().try_for_each(|(shard, seen, backup)| world.read_backup(shard, seen, backup).map(drop))
+    for (shard, seen, backup) in backups {
+        world.read_backup(shard, seen, backup)?;
+    }
+    Ok(())
 }
 
 fn survive_all(shape: Shape) {
@@ -175,7 +178,9 @@ fn each_operation_survives_each_mishap_in_the_recovery_of_a_shard() {
             let callers = [loss.survivor, other.ok_or("no other member")?];
             let mishap = callers.into_iter().flat_map(mishaps_at).nth(seed).ok_or("no mishap")?;
             mishap.strike(world, |world| {
-                callers.into_iter().for_each(|at| drop(world.begin_recovery(at, 0, None)));
+                for at in callers {
+                    drop(world.begin_recovery(at, 0, None));
+                }
                 Ok(())
             })?;
             world.run_for(8 * SECOND)?;

@@ -13,7 +13,7 @@ use crate::sim::faults::End;
 use crate::sim::history::{Step, check};
 use crate::sim::network::Cut;
 use crate::sim::sweeps::without;
-use crate::sim::world::{FOR_EVER, SECOND};
+use crate::sim::world::{FOR_EVER, MS, SECOND};
 
 const GROWING: Shape = Shape { initial: 3, ..Shape::SPREAD };
 
@@ -22,9 +22,9 @@ const SEARCHED_SEEDS: u64 = 20;
 
 #[track_caller]
 pub(super) fn assert_passes(shape: Shape, case: impl Fn(&mut World<'_>) -> Result<(), Broken>) {
-    SEEDS.for_each(|seed| {
-        in_shape(shape, seed, &case).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"))
-    });
+    for seed in SEEDS {
+        in_shape(shape, seed, &case).unwrap_or_else(|broken| panic!("seed {seed}: {broken}"));
+    }
 }
 
 #[track_caller]
@@ -60,8 +60,8 @@ fn move_away_and_back(world: &mut World<'_>, at: usize) -> Result<(), Broken> {
 fn a_replica_that_was_cut_off_while_all_others_were_replaced_elects_no_second_leader() {
     assert_passes(Shape::SPREAD, |world| {
         world.cluster.busy_shards = 1;
-        let (isolated, row) =
-            (world.homes_of(0)[0], |world: &World<'_>| world.cluster.root.table().shards[0].clone());
+        let isolated = world.homes_of(0)[0];
+        let row = |world: &World<'_>| world.cluster.root.table().shards[0].clone();
         let first = row(world).replicas;
         world.suspend_moves(0, 100 * SECOND);
         world.network.shard_cuts.insert((isolated, 0), FOR_EVER);
@@ -99,18 +99,29 @@ fn a_shard_that_has_moved_away_and_back_does_not_replay_its_old_records() {
     });
 }
 
-/// nats-io/nats-server#5382. A start has a table of any earlier time.
+/// Cuts the power. After the start the shards have an old table, because the root group's state machine is slow to replay its log.
+fn restart_with_old_table(world: &mut World<'_>, at: usize) -> Result<(), Broken> {
+    world.end(at, End::PowerCut);
+    world.machines[at].applier_until = world.now + 3 * SECOND;
+    world.run_for(4 * SECOND)
+}
+
+/// nats-io/nats-server#5382.
 #[test]
 #[ignore = "long"]
 fn a_start_with_an_old_table_deletes_no_replica_and_revives_none() {
     assert_needs(&[Rule::DeletedReplicaStaysDeleted], Shape::SPREAD, |world| {
+        world.hold_moves(0)?;
+        let at = world.homes_of(0)[1];
+        let home = world.member(at).id;
+        world.change_row(0, |row| row.retire(|replica| replica.home == home))?;
+        world.run_until(|world| world.machines[at].app.deleted[0] > 0)?;
+        restart_with_old_table(world, at)?;
+        world.release_moves()?;
+        world.repair()?;
+
         move_away_and_back(world, 4)?;
-        for _ in 0..6 {
-            world.end(4, End::PowerCut);
-            let until = world.now + 3 * SECOND;
-            world.machines[4].cut_off(until);
-            world.run_for(4 * SECOND)?;
-        }
+        restart_with_old_table(world, 4)?;
         world.repair()
     });
 }
@@ -181,7 +192,9 @@ fn a_move_that_is_called_off_as_it_completes_leaves_three_replicas() {
 fn any_member_can_be_stopped_during_a_rebalance_when_the_health_says_so() {
     assert_needs(&[Rule::StopWaitsForRelays], GROWING, |world| {
         world.network.shard_snapshot_time = SECOND;
-        (3..6).for_each(|at| world.switch_on(at));
+        for at in 3..6 {
+            world.switch_on(at);
+        }
         for at in 0..6 {
             world.run_for(SECOND)?;
             world.run_until(|world| {
@@ -203,19 +216,77 @@ fn any_member_can_be_stopped_during_a_rebalance_when_the_health_says_so() {
 #[test]
 #[ignore = "long"]
 fn no_write_fails_while_a_cluster_grows_and_shrinks() {
-    let rules = [Rule::RetiredReplicaFinishesCalls, Rule::RemovedMemberFinishesCalls];
-    assert_needs(&rules, GROWING, |world| {
+    assert_needs(&[Rule::RetiredReplicaFinishesCalls], GROWING, |world| {
         world.call_interval = SECOND / 50;
         world.network.latency = SECOND / 100;
-        (3..6).for_each(|at| world.switch_on(at));
+        for at in 3..6 {
+            world.switch_on(at);
+        }
         world.run_until_healthy()?;
         let loads = Vec::from_iter(world.members().map(|(_, it)| it.cluster_health.health.local.len()));
         check(loads.iter().all(|load| (2..=3).contains(load)), || {
             format!("the members have {loads:?} replicas")
         })?;
-        (0..3).try_for_each(|at| world.remove_until_gone(5, at))?;
+        for at in 0..3 {
+            world.remove_until_gone(5, at)?;
+        }
         world.run_until_healthy()?;
         check(world.counts.failed_calls == 0, || format!("{} calls have failed", world.counts.failed_calls))
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn a_member_is_removed_only_after_slow_leaders_have_answered_its_calls() {
+    assert_needs(&[Rule::RemovedMemberFinishesCalls], Shape::SPREAD, |world| {
+        let id = world.member(1).id;
+        world.remove(0, id);
+        world.run_until(|world| world.cluster.root.table().count_at(id) == 0)?;
+        // The member has not applied that table yet, unless it was the first to do so.
+        let until = world.now + 2 * SECOND;
+        for shard in 0..SHARDS {
+            world.write(1, shard, None);
+            for at in [0, 2, 3, 4] {
+                world.machines[at].app.hangs_until.insert(Thread::State(shard), until);
+            }
+        }
+        world.cluster.busy_shards = 0;
+        world.run_until(|world| world.machines[1].app.calls.is_empty())?;
+        check(world.is_running(1) && world.counts.unknown == 0, || {
+            "the member has left with open calls".into()
+        })?;
+        world.run_until(|world| world.machines[1].is_off)
+    });
+}
+
+/// The leader's workers hang with a write that no other replica has. They go on after the shard has elected a successor and the table has
+/// retired their replica, and they learn of both from the reports before any Raft message arrives.
+#[test]
+#[ignore = "long"]
+fn a_relayed_write_does_not_overtake_one_at_a_deposed_leader() {
+    assert_needs(&[Rule::DeposedLeaderHoldsRelay], Shape::SPREAD, |world| {
+        world.hold_moves(0)?;
+        world.pause_clients()?;
+        let leader_of = |world: &World<'_>, at: usize| {
+            world.machines[at].app.member()?.cluster_health.reports.leader(0).map(|(member, _)| member)
+        };
+        let home = leader_of(world, 0).ok_or("no leader")?;
+        let at = world.machine_of(home).ok_or("the leader does not run")?;
+        let resume = world.now + 3 * SECOND;
+        world.network.shard_cuts.insert((at, 0), resume + 3 * MS);
+        world.write(at, 0, None);
+        world.run_for(10 * MS)?;
+        for worker in 0..world.cluster.workers {
+            world.machines[at].app.hangs_until.insert(Thread::Worker(worker), resume);
+        }
+        world.advance_to(resume - 30 * MS)?;
+        check(leader_of(world, at).is_some_and(|leader| leader != home), || "there is no successor".into())?;
+        world.change_row(0, |row| row.retire(|replica| replica.home == home))?;
+        world.advance_to(resume + 3 * MS)?;
+        world.write(at, 0, None);
+        world.run_for(SECOND)?;
+        world.release_moves()?;
+        world.repair()
     });
 }
 
@@ -244,7 +315,9 @@ fn all_shards_serve_and_none_moves_while_one_of_three_zones_is_cut_off() {
         // The first to return does not get the other one replaced.
         world.machines[0].cut_off(0);
         world.run_for(REPLACE_AFTER / 2)?;
-        [0, 3].into_iter().for_each(|at| world.machines[at].is_off = false);
+        for at in [0, 3] {
+            world.machines[at].is_off = false;
+        }
         world.repair()?;
         check(replicas(world) == before, || "replicas have moved".into())
     });
@@ -291,7 +364,8 @@ fn a_move_to_a_member_with_a_slow_disk_takes_one_snapshot() {
         world.run_until(|world| world.counts.shard_transfers > 0)?;
         world.machines[5].app.hangs_until.insert(Thread::Logs, world.now + SECOND);
         world.run_until(World::is_healthy)?;
-        let (sent, moved) = (world.counts.shard_transfers, world.counts.deleted_replicas);
+        let sent = world.counts.shard_transfers;
+        let moved = world.counts.deleted_replicas;
         check(sent == moved, || format!("{sent} snapshots for {moved} moves"))
     });
 }
@@ -319,7 +393,9 @@ fn a_move_whose_snapshot_fails_is_reported() {
         world.suspend_moves(0, 100 * SECOND);
         world.switch_on(3);
         world.run_for(2 * SECOND)?;
-        (0..3).for_each(|at| world.machines[at].app.fails = Some((0, Step::Save)));
+        for at in 0..3 {
+            world.machines[at].app.fails = Some((0, Step::Save));
+        }
         world.move_replica(0, 0, 3)?;
         world.run_for(SECOND)?;
         world.suspend_moves(0, 0);
@@ -340,8 +416,12 @@ fn a_drain_during_which_two_members_die_ends_after_their_removal() {
         world.remove(2, id);
         world.run_until(|world| !has_replica(world, 1))?;
         // They share a zone, and so no shard.
-        [0, 3].into_iter().for_each(|at| world.switch_off(at));
-        [0, 3].into_iter().try_for_each(|at| world.remove_until_gone(2, at))?;
+        for at in [0, 3] {
+            world.switch_off(at);
+        }
+        for at in [0, 3] {
+            world.remove_until_gone(2, at)?;
+        }
         world.run_until_healthy()
     });
 }

@@ -113,7 +113,8 @@ fn members_behind_a_refusing_firewall_are_not_lost_while_the_operator_reaches_th
 fn a_member_that_hears_only_the_leader_of_the_root_group_decides_nothing() {
     assert_needs(&[Rule::WitnessesAreMajority], SEVEN, |world| {
         let ([asked, one, other], others) = hold_placement(world)?;
-        let (leader, unasked) = (others[0], &others[1..]);
+        let leader = others[0];
+        let unasked = &others[1..];
         world.lead_root(leader)?;
         separate(world, &[asked, leader], &[one, other], Cut::Refuses);
         separate(world, &[asked], unasked, Cut::Drops);

@@ -7,7 +7,8 @@ use crate::sim::counts::Counts;
 use crate::sim::sweeps::{assert_repeats, assert_rules_are_noticed, assert_seeds_pass, without_panic};
 
 /// Only the runs without shards count these.
-const OTHER_COUNTERS: [&str; 12] = [
+const OTHER_COUNTERS: [&str; 13] = [
+    "packs",
     "fenced",
     "backups",
     "failed_backups",

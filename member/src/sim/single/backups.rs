@@ -34,7 +34,8 @@ impl World<'_> {
     pub(super) fn check_backup(&mut self, mut backup: Backup, seen: usize) -> Result<(), Broken> {
         let mut bytes = Vec::new();
         backup.read_to_end(&mut bytes).map_err(|error| error.to_string())?;
-        let (dir, config) = (SimDir::default(), &self.machines[0].config);
+        let dir = SimDir::default();
+        let config = &self.machines[0].config;
         let restore = || -> Result<_, Failure> {
             let index = restore_in(&dir, config, ANY_ORIGIN, &*bytes)?;
             let log = open::read_log(&dir, config, 0)?.expect("a restored member is not new");
@@ -58,7 +59,9 @@ impl World<'_> {
         let Some((bytes, count)) = self.cluster.backup.take() else { return Ok(()) };
         for _ in 0..=self.random(2) {
             let at = self.random(3) as usize;
-            (0..MACHINES).for_each(|at| self.wipe(at));
+            for at in 0..MACHINES {
+                self.wipe(at);
+            }
             let origin = self.begin_cluster(count);
             if self.restore_badly(at, origin, &bytes) {
                 self.run_for(3_700 * MS)?;
@@ -76,7 +79,9 @@ impl World<'_> {
 
     /// The power fails, the backup is truncated, or the disk is full. Returns false if the restore had not begun.
     fn restore_badly(&mut self, at: usize, origin: Origin, bytes: &[u8]) -> bool {
-        let (mishap, changes, size) = (self.random(3), 1 + self.random(90), self.random(bytes.len() as u64));
+        let mishap = self.random(3);
+        let changes = 1 + self.random(90);
+        let size = self.random(bytes.len() as u64);
         let machine = &mut self.machines[at];
         machine.dir.disk.fail_after(Some(changes).filter(|_| mishap == 0));
         machine.dir.capacity.set(Some(size).filter(|_| mishap == 1));
@@ -91,11 +96,14 @@ impl World<'_> {
 
     /// All disks but one are lost, and the operator recovers that one. The power may fail meanwhile, or the disk be full.
     pub(super) fn recover_cluster(&mut self) -> Result<(), Broken> {
-        let (at, changes) = (self.random(3) as usize, 1 + self.random(200));
+        let at = self.random(3) as usize;
+        let changes = 1 + self.random(200);
         let count = self.process(at).applier.as_ref().map_or(0, |applier| applier.state.writes.len());
         self.end(at, End::Kill);
         self.machines[at].config.protocol = PROTOCOL;
-        (0..MACHINES).filter(|other| *other != at).for_each(|other| self.wipe(other));
+        for other in (0..MACHINES).filter(|other| *other != at) {
+            self.wipe(other);
+        }
         let origin = self.begin_cluster(count);
         let machine = &mut self.machines[at];
         let recover =
@@ -144,7 +152,8 @@ fn a_backup_that_is_cut_changed_or_extended_is_refused() {
         .run_until(|world| world.cluster.backup.as_ref().is_some_and(|(_, count)| *count > 0))
         .expect("a backup");
     let (bytes, _) = world.cluster.backup.take().expect("a backup");
-    let (dir, config) = (SimDir::default(), &world.machines[0].config);
+    let dir = SimDir::default();
+    let config = &world.machines[0].config;
     let is_refused = |bytes: &[u8]| {
         let failure = restore_in(&dir, config, ANY_ORIGIN, bytes).err();
         assert_eq!(verify_backup(&config.name, bytes).is_err(), failure.is_some());

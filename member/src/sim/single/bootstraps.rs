@@ -27,7 +27,8 @@ fn initial_members_start_empty(seed: u64, recovers: bool) -> Result<(), Broken> 
     if recovers {
         let count = world.process(UNLISTED).applier.as_ref().map_or(0, |it| it.state.writes.len());
         world.end(UNLISTED, End::Kill);
-        let (origin, machine) = (world.begin_cluster(count), &world.machines[UNLISTED]);
+        let origin = world.begin_cluster(count);
+        let machine = &world.machines[UNLISTED];
         let recovered =
             recover_in(&machine.dir, machine.config.url.clone(), origin, machine.config.log_bytes);
         drop(recovered.map_err(|failure| failure.to_string())?);
@@ -56,7 +57,9 @@ fn initial_members_start_empty(seed: u64, recovers: bool) -> Result<(), Broken> 
 fn settings_are_copied(seed: u64) -> Result<(), Broken> {
     let mut counts = Counts::default();
     let mut world = World::calm(seed, 1 << 20, &mut counts);
-    world.machines.iter_mut().for_each(|machine| machine.config.require_allow = false);
+    for machine in &mut world.machines {
+        machine.config.require_allow = false;
+    }
     world.machines[UNLISTED].is_off = true;
     world.run_until(|world| world.settled_voters() == UNLISTED)?;
     world.machines[UNLISTED].config = world.machines[1].config.clone();

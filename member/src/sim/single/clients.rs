@@ -60,7 +60,9 @@ impl World<'_> {
                 let may_grow = self.network.slow_link.is_none() && self.history.writes.len() < 2_000;
                 let Limits { pack_writes, .. } = if may_grow { limits() } else { Limits::SMALLEST };
                 let count = if self.random(40) == 0 { 2 * pack_writes as u64 } else { 3 };
-                (0..=self.random(count)).for_each(|_| self.write(at, 0, None));
+                for _ in 0..=self.random(count) {
+                    self.write(at, 0, None);
+                }
                 if self.random(4) == 0 {
                     self.repeat(at);
                 }
@@ -105,7 +107,8 @@ impl World<'_> {
     }
 
     pub(super) fn write(&mut self, at: usize, padding: usize, term: Option<u64>) {
-        let (id, (reply, pending)) = (self.next_number(), begin());
+        let id = self.next_number();
+        let (reply, pending) = begin();
         self.history.origins.insert(id, self.machines[at].life);
         let command = Command::new(
             Kind::Write,
@@ -132,8 +135,9 @@ impl World<'_> {
         };
         let next = self.next_number();
         self.cluster.repeater.number += u64::from(self.cluster.repeater.write.is_none());
-        let (id, number, (reply, pending)) =
-            (*self.cluster.repeater.write.get_or_insert(next), self.cluster.repeater.number, begin());
+        let id = *self.cluster.repeater.write.get_or_insert(next);
+        let number = self.cluster.repeater.number;
+        let (reply, pending) = begin();
         let command = Command { client, number, ..Command::new(Kind::WriteOnce, id.to_le_bytes().to_vec()) };
         self.begin(
             at,

@@ -32,7 +32,8 @@ impl World<'_> {
         let Some((last, _)) = before.last_frame else { return };
         // The blocks just before the last write are the hardest case.
         let segment = last.segment.saturating_sub(self.random(4) / 3);
-        let (name, byte) = (segments::name(segment), [0, 0xa5][self.random(2) as usize]);
+        let name = segments::name(segment);
+        let byte = [0, 0xa5][self.random(2) as usize];
         let Some(bytes) = dir.disk.read(&name) else { return };
         let blocks = if segment == last.segment { last.offset } else { bytes.len() as u64 }
             .div_ceil(limits().block_bytes);
@@ -54,7 +55,8 @@ impl World<'_> {
     pub(super) fn cut_segment(&mut self, at: usize, may_lose_disk: bool) {
         let Some((dir, before)) = self.kill_and_read(at) else { return };
         let Some((last, _)) = before.last_frame else { return };
-        let (name, size) = (segments::name(last.segment), self.random(last.offset + 1));
+        let name = segments::name(last.segment);
+        let size = self.random(last.offset + 1);
         let Some(bytes) = dir.disk.read(&name) else { return };
         dir.disk.set_len(&name, size as usize);
         self.counts.cut_segments += 1;
@@ -80,10 +82,9 @@ impl World<'_> {
         dir.disk.set_len(manifest::NAME, 0);
         dir.disk.append(manifest::NAME, &bytes);
         dir.disk.sync(manifest::NAME);
-        segments::numbers(&dir)
-            .expect("names")
-            .into_iter()
-            .for_each(|segment| dir.disk.remove(&segments::name(segment)));
+        for segment in segments::numbers(&dir).expect("names") {
+            dir.disk.remove(&segments::name(segment));
+        }
         dir.disk.sync_folder();
         dir.disk.fail_after(Some(1 + self.random(60)).filter(|changes| *changes < 30));
         self.counts.migrations += 1;

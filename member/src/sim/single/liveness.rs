@@ -89,13 +89,18 @@ impl World<'_> {
         let healthy =
             self.cluster.lasting.as_ref().map(|lasting| lasting.healthy.clone()).unwrap_or_default();
         if self.random(2) == 0 {
-            healthy.iter().for_each(|at| self.damage_snapshot(*at));
-            self.cluster.lasting.iter_mut().for_each(|lasting| lasting.has_damaged_snapshots = true);
+            for at in &healthy {
+                self.damage_snapshot(*at);
+            }
+            if let Some(lasting) = &mut self.cluster.lasting {
+                lasting.has_damaged_snapshots = true;
+            }
         }
         if let Some(at) = self.network.slow_link {
             self.write_large(at);
         }
-        let (first_call, end) = (self.next_number(), self.now + BOUND);
+        let first_call = self.next_number();
+        let end = self.now + BOUND;
         let serves =
             |world: &Self, at: usize| world.machines[at].app.served.iter().all(|call| *call > first_call);
         self.run_until(|world| world.now >= end || healthy.iter().all(|at| serves(world, *at)))?;
@@ -128,7 +133,9 @@ impl World<'_> {
         let Some(lasting) = &mut self.cluster.lasting else { return };
         lasting.is_repaired = true;
         let broken = lasting.broken;
-        self.machines.iter_mut().for_each(|machine| machine.app.fails = None);
+        for machine in &mut self.machines {
+            machine.app.fails = None;
+        }
         let machine = &mut self.machines[broken];
         machine.is_off = false;
         machine.heal();

@@ -103,7 +103,9 @@ impl Case<'_> {
 
     /// The wrong target is no member where the operation needs one, and otherwise the leader.
     fn begin(&mut self, operation: Operation, is_wrong: bool, target_id: u64) {
-        let ([leader, _, target], caller, world) = (self.voters, self.caller, &mut self.world);
+        let [leader, _, target] = self.voters;
+        let caller = self.caller;
+        let world = &mut self.world;
         let (member, id) = if is_wrong { (SPARE, 0) } else { (target, target_id) };
         let process = if is_wrong { leader } else { target };
         match operation {
@@ -130,7 +132,9 @@ impl Case<'_> {
             }
             Operation::Stop => {
                 self.hit.push(process);
-                world.machines[process].process.iter_mut().for_each(|process| process.mail.closed = true);
+                if let Some(process) = &mut world.machines[process].process {
+                    process.mail.closed = true;
+                }
                 world.announce_stop(process);
             }
             Operation::Upgrade => {
@@ -148,7 +152,9 @@ impl Case<'_> {
     }
 
     fn run(mut self, operation: Operation, mishap: Mishap) -> Result<(), Broken> {
-        let (lives, term, id) = (self.world.lives(), self.world.term(), self.id(self.voters[2]));
+        let lives = self.world.lives();
+        let term = self.world.term();
+        let id = self.id(self.voters[2]);
         if let Mishap::DiskFull(role) | Mishap::Fails(role, _) | Mishap::Dead(role) = mishap {
             // The member that joins is no voter yet.
             let at = self
@@ -226,7 +232,8 @@ impl Case<'_> {
                     (answer, has_led && !is_elected)
                 }
                 Begun::Move(id, url, mut call) => {
-                    let (answer, is_pending) = (poll(&mut call), membership.id_at(&url) == Some(id));
+                    let answer = poll(&mut call);
+                    let is_pending = membership.id_at(&url) == Some(id);
                     if is_pending {
                         self.world.restart_at(self.voters[2], &url);
                     }
@@ -257,10 +264,14 @@ fn run(seed: u64, operation: Operation, mishap: Mishap, asks_leader: bool) -> Re
     let mut counts = Counts::default();
     let mut world = World::calm(seed, 1 << 10, &mut counts);
     let kinds = if seed % 4 < 2 { DATABASE } else { Kinds::default() };
-    world.machines.iter_mut().for_each(|machine| machine.app.state = List::new(kinds));
+    for machine in &mut world.machines {
+        machine.app.state = List::new(kinds);
+    }
     world.machines[SPARE].is_off = true;
     if operation == Operation::Upgrade {
-        (0..SPARE).for_each(|at| world.machines[at].config.protocol = FIRST_PROTOCOL);
+        for at in 0..SPARE {
+            world.machines[at].config.protocol = FIRST_PROTOCOL;
+        }
     }
     world.run_until(|world| world.settled_voters() == 3)?;
     world.run_for(2 * SECOND)?;

@@ -28,7 +28,9 @@ fn with_three(kinds: Kinds, log_bytes: u64, scenario: impl Fn(&mut World<'_>, [u
     for seed in 0..3 {
         let mut counts = Counts::default();
         let mut world = World::calm(seed, log_bytes, &mut counts);
-        world.machines.iter_mut().for_each(|machine| machine.app.state = List::new(kinds));
+        for machine in &mut world.machines {
+            machine.app.state = List::new(kinds);
+        }
         world.machines[3].is_off = true;
         world.run_until(|world| world.settled_voters() == 3).expect("a cluster");
         world.pass(FAULTS_END + 2 * SECOND);
@@ -91,10 +93,13 @@ fn a_snapshot_that_does_not_fit_stops_no_member() {
     with_three(DATABASE, 2 << 10, |world, [leader, other, lagging]| {
         world.switch_off(lagging);
         world.pass(20 * SECOND);
-        [leader, other].into_iter().for_each(|at| world.leave_no_room(at));
+        for at in [leader, other] {
+            world.leave_no_room(at);
+        }
         world.switch_on(lagging);
         world.switch_on(3);
-        let (lives, backup) = (world.lives(), world.back_up(other));
+        let lives = world.lives();
+        let backup = world.back_up(other);
         let refusal = world.answer(backup).expect_err("no room").to_string();
         assert!(refusal.contains("must stay free for the log: make room"), "{refusal}");
         world.pass(20 * SECOND);
@@ -110,16 +115,22 @@ fn a_snapshot_that_does_not_fit_stops_no_member() {
 fn members_whose_snapshots_all_fail_serve_reads_and_name_the_cause() {
     with_three(Kinds::default(), 1 << 10, |world, [leader, ..]| {
         let lives = world.lives();
-        world.machines.iter_mut().for_each(|machine| machine.app.fails = Some(Step::Save));
+        for machine in &mut world.machines {
+            machine.app.fails = Some(Step::Save);
+        }
         let is_named =
             |refusal: &Refusal| matches!(refusal, Refusal::Snapshot(cause) if cause.contains("`save`"));
-        (0..100).for_each(|_| world.write(leader, 2 << 10, None));
+        for _ in 0..100 {
+            world.write(leader, 2 << 10, None);
+        }
         world
             .run_until(|world| world.machines[leader].app.refusals.iter().any(is_named))
             .expect("the log is full");
         let first = world.next_number();
         world.run_until(|world| world.machines[leader].app.served[1] > first).expect("a read");
-        world.machines.iter_mut().for_each(|machine| machine.app.fails = None);
+        for machine in &mut world.machines {
+            machine.app.fails = None;
+        }
         world.run_until(|world| world.machines[leader].app.served[0] > first).expect("a write");
         assert_eq!(world.lives(), lives);
     });
@@ -208,8 +219,11 @@ fn a_removal_that_an_earlier_release_has_left_pending_is_cancelled() {
 #[ignore = "long"]
 fn removals_at_once_never_remove_the_last_voter() {
     with_three(Kinds::default(), 1 << 20, |world, members| {
-        (world.cluster.may_all_leave, world.cluster.may_be_alone) = (true, true);
-        members.into_iter().for_each(|at| world.machines[at].is_off = true);
+        world.cluster.may_all_leave = true;
+        world.cluster.may_be_alone = true;
+        for at in members {
+            world.machines[at].is_off = true;
+        }
         let calls = members.map(|at| (at, world.order_removal(at, ConfChangeRequest::Remove, at)));
         let kept: Vec<_> = calls
             .into_iter()
@@ -242,7 +256,8 @@ fn a_removal_is_answered_truthfully_whenever_the_leader_dies() {
 #[ignore = "long"]
 fn a_removed_member_learns_of_it_although_all_that_it_knows_were_replaced() {
     with_cluster(1 << 20, |world, leader, lost| {
-        (world.machines[lost].deaf_until, world.machines[lost].mute_until) = (FOR_EVER, FOR_EVER);
+        world.machines[lost].deaf_until = FOR_EVER;
+        world.machines[lost].mute_until = FOR_EVER;
         assert_eq!(world.remove(leader, lost), Ok(()));
         for at in (0..MACHINES).filter(|at| *at != lost) {
             world.end(at, End::LostDisk);
@@ -252,7 +267,8 @@ fn a_removed_member_learns_of_it_although_all_that_it_knows_were_replaced() {
                 .expect("it joins");
             world.pass(SECOND);
         }
-        (world.machines[lost].deaf_until, world.machines[lost].mute_until) = (0, 0);
+        world.machines[lost].deaf_until = 0;
+        world.machines[lost].mute_until = 0;
         world.pass(SECOND);
         assert_eq!(world.counts.removals, 1);
     });
@@ -304,7 +320,8 @@ fn transfers_at_once_twice_and_to_the_wrong_member_leave_a_leader() {
             assert_eq!(world.answer(call), Ok(()));
         }
         world.pass(SECOND);
-        let (leader, term) = (world.leader().expect("a leader"), world.term());
+        let leader = world.leader().expect("a leader");
+        let term = world.term();
         for (to, expected) in [(leader, Ok(())), (3, Err(Refusal::NotAMember.into()))] {
             let call = world.transfer(one, to);
             assert_eq!((world.answer(call), world.term()), (expected, term));
@@ -335,9 +352,13 @@ fn a_voter_that_has_announced_its_stop_serves_and_is_not_counted_on() {
 #[ignore = "long"]
 fn a_cluster_whose_followers_all_wait_for_their_disks_cannot_lose_a_voter() {
     with_three(Kinds::default(), 1 << 20, |world, [leader, one, other]| {
-        [one, other].into_iter().for_each(|at| world.machines[at].disk_until = FOR_EVER);
+        for at in [one, other] {
+            world.machines[at].disk_until = FOR_EVER;
+        }
         // The raft thread would persist a single entry itself.
-        (0..4).for_each(|_| world.write(leader, 4 << 10, None));
+        for _ in 0..4 {
+            world.write(leader, 4 << 10, None);
+        }
         world.pass(SECOND);
         assert!(world.processes().all(|(_, process)| !process.view().can_lose_voter));
     });
@@ -393,8 +414,11 @@ fn leaders_stop_beside_a_dead_voter_and_all_at_once() {
         assert_eq!(world.process(follower).node.node().raft.state, raft::StateRole::Candidate);
         world.switch_on(dead);
         world.run_until(|world| world.settled_voters() == 3 && world.leader().is_some()).expect("a cluster");
-        let (lives, began) = (world.lives(), world.now);
-        members.into_iter().for_each(|at| world.process(at).mail.closed = true);
+        let lives = world.lives();
+        let began = world.now;
+        for at in members {
+            world.process(at).mail.closed = true;
+        }
         world
             .run_until(|world| members.iter().all(|at| world.machines[*at].life != lives[*at]))
             .expect("they stop");
@@ -430,10 +454,14 @@ fn an_allow_admits_one_member_however_often_it_is_given() {
 fn the_protocol_waits_for_a_dead_member_of_an_earlier_release() {
     let mut counts = Counts::default();
     let mut world = World::calm(0, 1 << 10, &mut counts);
-    world.machines.iter_mut().for_each(|machine| machine.config.protocol = FIRST_PROTOCOL);
+    for machine in &mut world.machines {
+        machine.config.protocol = FIRST_PROTOCOL;
+    }
     world.run_until(|world| world.settled_voters() == MACHINES).expect("a cluster");
     world.switch_off(3);
-    (0..3).for_each(|at| world.upgrade(at));
+    for at in 0..3 {
+        world.upgrade(at);
+    }
     world.pass(15 * SECOND);
     world.assert_serves(0);
     assert_eq!(world.process(0).view().membership.protocol(), FIRST_PROTOCOL);
@@ -446,14 +474,18 @@ fn the_protocol_waits_for_a_dead_member_of_an_earlier_release() {
 fn start_from_old_copies(seed: u64) -> Result<(), Broken> {
     let mut counts = Counts::default();
     let mut world = World::calm(seed, 1 << 20, &mut counts);
-    world.machines.iter_mut().for_each(|machine| machine.app.state = List::default());
+    for machine in &mut world.machines {
+        machine.app.state = List::default();
+    }
     world.machines[3].is_off = true;
     world.run_until(|world| world.settled_voters() == 3)?;
     world.run_for(SECOND)?;
     let copies = [1, 2].map(|at| world.machines[at].dir.disk.after_power_cut(seed));
     world.run_for(5 * SECOND)?;
     let cluster = world.process(0).identity.cluster;
-    (0..3).for_each(|at| world.switch_off(at));
+    for at in 0..3 {
+        world.switch_off(at);
+    }
     // Their last messages are lost.
     world.run_for(3 * SECOND)?;
     for (at, copy) in [1, 2].into_iter().zip(copies) {

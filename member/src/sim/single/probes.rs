@@ -25,7 +25,8 @@ fn copies_after_late_acks(seed: u64, follows_small_write: bool) -> u64 {
     world.run_for(500 * MS).expect("nothing breaks");
     let leader = world.leader().expect("a leader");
     let follower = (leader + 1) % MACHINES;
-    let (to, from) = (world.process(leader).identity.id, world.process(follower).identity.id);
+    let to = world.process(leader).identity.id;
+    let from = world.process(follower).identity.id;
     let index = loop {
         world.run_for(MS).expect("nothing breaks");
         let raft = &world.process(leader).node.node().raft;
@@ -42,7 +43,9 @@ fn copies_after_late_acks(seed: u64, follows_small_write: bool) -> u64 {
     world.write_large(leader);
     world.run_for(10 * MS).expect("nothing breaks");
     world.call_interval = call_interval;
-    (0..MACHINES).for_each(|at| world.soon(call_interval, at, Event::Call));
+    for at in 0..MACHINES {
+        world.soon(call_interval, at, Event::Call);
+    }
     world.machines[follower].deaf_until = 0;
     world.network.slow_link = Some(follower);
     // No true response arrives before the late ones.
@@ -50,7 +53,8 @@ fn copies_after_late_acks(seed: u64, follows_small_write: bool) -> u64 {
     world.network.busy_until[leader][follower] = idle_at;
     world.process(leader).mail.unreachable.insert(MemberId(from));
 
-    let (r#type, term) = (Some(MessageType::MsgAppResp as i32), Some(world.process(leader).view().term));
+    let r#type = Some(MessageType::MsgAppResp as i32);
+    let term = Some(world.process(leader).view().term);
     let ack =
         Message { r#type, term, from: Some(from), to: Some(to), index: Some(index), ..Message::default() };
     for _ in 0..5 {

@@ -61,7 +61,9 @@ impl World<'_> {
     }
 
     pub(super) fn announce_stop(&mut self, at: usize) {
-        self.machines[at].process.iter_mut().for_each(|process| process.has_announced_stop = true);
+        if let Some(process) = &mut self.machines[at].process {
+            process.has_announced_stop = true;
+        }
         self.input(at, Input::AnnounceStop);
     }
 
@@ -99,7 +101,8 @@ impl World<'_> {
                 it.app.unwell_since.is_none_or(|since| self.now <= since + ELECTION_TIMEOUT)
             })
         };
-        let (well, all) = (membership.voters().filter(counts).count(), membership.voters().count());
+        let well = membership.voters().filter(counts).count();
+        let all = membership.voters().count();
         check(!view.can_lose_voter || well > all / 2 + 1, || {
             format!("`can_lose_voter` is true, with {well} of {all} voters well: {}", self.describe())
         })

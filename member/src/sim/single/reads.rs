@@ -33,7 +33,9 @@ fn a_leader_serves_reads_while_all_raft_threads_are_blocked() {
             |world: &World<'_>| world.processes().all(|(_, it)| it.io.0.borrow().waiting.is_none());
         world.run_until(is_persisted).expect("nothing breaks");
         let until = world.now + 600 * MS;
-        world.machines.iter_mut().for_each(|machine| machine.raft_thread_until = until);
+        for machine in &mut world.machines {
+            machine.raft_thread_until = until;
+        }
         world.pass(50 * MS);
         assert!(world.serves_read(leader, 20 * MS));
     });
@@ -62,7 +64,8 @@ fn a_deposed_leader_that_has_not_noticed_serves_no_stale_read() {
         with_cluster(1 << 20, |world, leader, follower| {
             world.pass(FAULTS_END);
             // Its raft thread blocks just after the others have begun an election.
-            let (url, term) = (world.machines[follower].config.url.clone(), world.term());
+            let url = world.machines[follower].config.url.clone();
+            let term = world.term();
             world.input(leader, Input::Transfer(url, begin().0));
             world.run_until(|world| world.term() > term).expect("an election");
             world.machines[leader].raft_thread_until = world.now + SECOND;
@@ -80,10 +83,13 @@ fn a_deposed_leader_that_has_not_noticed_serves_no_stale_read() {
 #[test]
 fn a_leader_that_stops_first_finishes_its_reads() {
     with_cluster(1 << 20, |world, leader, _| {
-        let (life, before) = (world.machines[leader].life, world.counts.reads);
+        let life = world.machines[leader].life;
+        let before = world.counts.reads;
         // The heartbeats of their round are lost.
         world.machines[leader].mute_until = world.now + 10 * MS;
-        (0..20).for_each(|_| world.read(leader));
+        for _ in 0..20 {
+            world.read(leader);
+        }
         world.process(leader).mail.closed = true;
         world.run_until(|world| world.machines[leader].life != life).expect("it stops");
         assert!(world.counts.reads >= before + 20 && world.counts.stops == 1, "{:?}", world.counts);
@@ -115,10 +121,13 @@ fn reads_do_not_keep_a_hung_leader_in_office_among_earlier_releases() {
     assert_needs(Rule::HungLeaderBeginsNoRound, "is not replaced", |seed| {
         let mut counts = Counts::default();
         let mut world = World::calm(seed, 1 << 20, &mut counts);
-        world.machines.iter_mut().for_each(|machine| machine.config.protocol = FIRST_PROTOCOL);
+        for machine in &mut world.machines {
+            machine.config.protocol = FIRST_PROTOCOL;
+        }
         world.run_until(|world| world.settled_voters() == MACHINES)?;
         world.run_for(SECOND)?;
-        let (leader, term) = (world.leader().expect("a leader"), world.term());
+        let leader = world.leader().expect("a leader");
+        let term = world.term();
         // Its other threads go on, and only the raft threads of the followers respond to them.
         world.machines[leader].raft_thread_until = FOR_EVER;
         for _ in 0..50 {

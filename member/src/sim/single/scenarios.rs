@@ -34,7 +34,9 @@ pub(super) fn with_cluster(log_bytes: u64, scenario: impl Fn(&mut World<'_>, usi
         let mut world = World::calm(seed, log_bytes, &mut counts);
         world.run_until(|world| world.settled_voters() == MACHINES).expect("a cluster");
         world.pass(SECOND);
-        world.machines.iter_mut().for_each(|machine| machine.app.refusals.clear());
+        for machine in &mut world.machines {
+            machine.app.refusals.clear();
+        }
         let leader = world.leader().expect("a leader");
         scenario(&mut world, leader, (leader + 1) % MACHINES);
     }
@@ -77,7 +79,8 @@ fn a_leader_whose_process_dies_is_replaced_within_a_few_ticks() {
 #[ignore = "long"]
 fn refused_dials_of_one_follower_do_not_depose_the_leader() {
     with_cluster(1 << 20, |world, leader, _| {
-        let (term, id) = (world.term(), world.process(leader).identity.id);
+        let term = world.term();
+        let id = world.process(leader).identity.id;
         for follower in (0..40).map(|round| round % MACHINES).filter(|at| *at != leader) {
             world.schedule(world.now, follower, Event::DialRefused(MemberId(id)));
             world.pass(250 * MS);
@@ -103,7 +106,9 @@ fn a_leader_whose_state_machine_hangs_is_replaced_before_a_write_fails() {
 fn a_leader_whose_snapshot_hangs_lets_another_one_send_it() {
     with_cluster(1 << 20, |world, leader, follower| {
         world.machines[leader].copy_until = FOR_EVER;
-        world.process(leader).applier.iter_mut().for_each(|applier| applier.state.kinds.has_view = true);
+        if let Some(applier) = &mut world.process(leader).applier {
+            applier.state.kinds.has_view = true;
+        }
         world.end(follower, End::LostDisk);
         world.pass(20 * SECOND);
         assert!(world.settled_voters() == MACHINES && world.leader() != Some(leader));
@@ -128,7 +133,9 @@ fn a_leader_that_cannot_read_or_truncate_its_log_lets_another_one_serve_a_follow
 fn members_that_are_all_slow_keep_their_leader_most_of_the_time() {
     with_cluster(1 << 10, |world, _, _| {
         let term = world.term();
-        (0..MACHINES).for_each(|at| world.machines[at].apply_time = SLOW_APPLY + at as u64 * 10 * MS);
+        for at in 0..MACHINES {
+            world.machines[at].apply_time = SLOW_APPLY + at as u64 * 10 * MS;
+        }
         world.pass(60 * SECOND);
         assert!(world.term() <= term + MACHINES as u64, "{} elections", world.term() - term);
     });
@@ -209,7 +216,9 @@ fn a_refusal_names_its_cause() {
     });
     with_cluster(1 << 10, |world, leader, follower| {
         // Only the follower has room, and it is not known to keep up.
-        (0..MACHINES).for_each(|at| world.machines[at].applier_until = FOR_EVER);
+        for at in 0..MACHINES {
+            world.machines[at].applier_until = FOR_EVER;
+        }
         world.machines[follower].config.log_bytes = 1 << 20;
         world.end(follower, End::Kill);
         assert_eq!(world.refusals(leader), [Refusal::Behind]);
@@ -240,9 +249,13 @@ fn the_protocol_stays_while_the_last_member_of_an_earlier_release_replaces_its_d
 fn a_member_that_stops_first_completes_its_writes() {
     for stops_leader in [false, true] {
         with_cluster(1 << 20, |world, leader, follower| {
-            let (at, term) = (if stops_leader { leader } else { follower }, world.term());
-            let (life, before) = (world.machines[at].life, world.counts.writes);
-            (0..20).for_each(|_| world.write(at, 0, None));
+            let at = if stops_leader { leader } else { follower };
+            let term = world.term();
+            let life = world.machines[at].life;
+            let before = world.counts.writes;
+            for _ in 0..20 {
+                world.write(at, 0, None);
+            }
             world.process(at).mail.closed = true;
             world.run_until(|world| world.machines[at].life != life).expect("it stops");
             assert!(world.counts.writes >= before + 20 && world.counts.stops == 1, "{:?}", world.counts);
@@ -283,7 +296,8 @@ fn all_members_know_whether_the_cluster_can_lose_a_voter() {
 #[ignore = "long"]
 fn a_transfer_to_a_silent_voter_holds_up_no_write() {
     with_cluster(1 << 20, |world, leader, follower| {
-        let (url, third) = (world.machines[follower].config.url.clone(), (follower + 1) % MACHINES);
+        let url = world.machines[follower].config.url.clone();
+        let third = (follower + 1) % MACHINES;
         world.machines[follower].deaf_until = world.now + 4 * SECOND;
         world.pass(1_500 * MS);
         world.input(third, Input::Transfer(url, begin().0));
@@ -301,8 +315,10 @@ fn a_transfer_to_a_silent_voter_holds_up_no_write() {
 fn writes_at_a_follower_that_returns_and_needs_a_snapshot_have_a_known_outcome() {
     for restarts in [true, false] {
         with_cluster(1 << 10, |world, _, follower| {
-            let (machine, back) = (&mut world.machines[follower], world.now + 15 * SECOND);
-            (machine.deaf_until, machine.mute_until) = (back, back);
+            let machine = &mut world.machines[follower];
+            let back = world.now + 15 * SECOND;
+            machine.deaf_until = back;
+            machine.mute_until = back;
             world.pass(14 * SECOND);
             if restarts {
                 world.end(follower, End::Kill);

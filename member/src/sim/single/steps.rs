@@ -84,7 +84,8 @@ impl Leader {
     }
 
     fn receive(&mut self, kind: MessageType, message: Message) -> Result<(), Failure> {
-        let (r#type, term) = (Some(kind as i32), Some(self.process.view().term));
+        let r#type = Some(kind as i32);
+        let term = Some(self.process.view().term);
         self.process.mail.messages.push(Message { r#type, from: Some(2), to: Some(1), term, ..message });
         self.turn()
     }
@@ -92,7 +93,8 @@ impl Leader {
     /// Returns the response.
     fn forward(&mut self, number: u64, command: Command) -> Option<Bytes> {
         let id = BatchId { term: self.process.view().term, start: 1, number };
-        let (body, (sender, responses)) = (Batch { id, commands: vec![command] }.encode(), channel());
+        let body = Batch { id, commands: vec![command] }.encode();
+        let (sender, responses) = channel();
         self.input(Input::Batch { from: 2, body, respond: Box::new(move |body| _ = sender.send(body)) });
         responses.try_recv().ok()
     }
@@ -104,7 +106,8 @@ impl Leader {
     fn write_and_apply(&mut self, count: u64) {
         for _ in 0..count {
             self.input(Input::Command(write(), None, Caller::Write(begin().0)));
-            let (applier, work) = (self.process.applier.take().expect("it runs"), self.work());
+            let applier = self.process.applier.take().expect("it runs");
+            let work = self.work();
             let done = |outcome| match outcome {
                 Outcome::Report(report) => self.process.mail.tasks.push(Input::Applier(Ok(report))),
                 Outcome::View(_) => unreachable!("the list makes no copies"),
@@ -158,7 +161,8 @@ fn what_a_later_release_sends_is_refused_with_the_cure() {
 /// Earlier releases wrote such snapshots from a copy that was not frozen.
 #[test]
 fn writes_that_a_snapshot_has_beyond_its_index_are_not_applied_again() {
-    let (dir, mut ahead) = (SimDir::default(), List::default());
+    let dir = SimDir::default();
+    let mut ahead = List::default();
     ahead.writes = vec![[0, 5, 0, 0], [0, 6, 0, 0]];
     let head = SnapshotHead { index: 5, last_write: 5, ..SnapshotHead::default() };
     let file_bytes = snapshot_file::write(&dir, &head, |to| ahead.save(to)).ok();
@@ -177,7 +181,8 @@ fn writes_that_a_snapshot_has_beyond_its_index_are_not_applied_again() {
 fn a_follower_forwards_a_transfer_only_to_a_leader_that_checks_it() {
     for flags in [0, CHECKS_TRANSFERS] {
         let mut member = Leader::asked_to_admit(&URLS);
-        let (r#type, term) = (Some(MessageType::MsgHeartbeat as i32), Some(member.process.view().term + 1));
+        let r#type = Some(MessageType::MsgHeartbeat as i32);
+        let term = Some(member.process.view().term + 1);
         let heartbeat = Message {
             r#type,
             term,

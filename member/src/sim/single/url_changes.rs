@@ -49,7 +49,8 @@ impl World<'_> {
     pub(super) fn begin_move(&mut self, at: usize) {
         let has_arrived = |it: &&Process| it.view().membership.url_of(it.identity.id) == it.identity.url;
         if let Some(id) = self.machines[at].process.as_ref().filter(has_arrived).map(|it| it.identity.id) {
-            let (url, operator) = (self.fresh_url(at), self.random(MACHINES as u64) as usize);
+            let url = self.fresh_url(at);
+            let operator = self.random(MACHINES as u64) as usize;
             let call = self.order_move(operator, at, &url);
             self.machines[at].app.moving = Some(Move { id, url, call });
         }
@@ -86,7 +87,9 @@ impl World<'_> {
         url.clone_into(&mut self.machines[at].config.url);
         for other in 0..MACHINES {
             let Machine { config, discovery, .. } = &mut self.machines[other];
-            config.members.iter_mut().filter(|it| **it == former).for_each(|it| url.clone_into(it));
+            for it in config.members.iter_mut().filter(|it| **it == former) {
+                url.clone_into(it);
+            }
             config.members.sort();
             if other == at || discovery.is_some() {
                 self.end(other, End::Kill);
@@ -123,13 +126,15 @@ fn with_three(
 ) -> Result<(), Broken> {
     let mut counts = Counts::default();
     let mut world = World::calm(seed, 1 << 10, &mut counts);
-    world
-        .machines
-        .iter_mut()
-        .zip(protocols)
-        .for_each(|(machine, protocol)| machine.config.protocol = protocol);
-    world.machines.iter_mut().for_each(|machine| machine.config.require_allow = false);
-    world.machines.iter_mut().for_each(|machine| machine.app.state = List::new(Kinds::default()));
+    for (machine, protocol) in world.machines.iter_mut().zip(protocols) {
+        machine.config.protocol = protocol;
+    }
+    for machine in &mut world.machines {
+        machine.config.require_allow = false;
+    }
+    for machine in &mut world.machines {
+        machine.app.state = List::new(Kinds::default());
+    }
     world.machines[SPARE].is_off = true;
     world.run_until(|world| world.settled_voters() == 3)?;
     world.run_for(FAULTS_END)?;
@@ -138,7 +143,9 @@ fn with_three(
 }
 
 fn always(scenario: impl Fn(&mut World<'_>, [usize; 3]) -> Result<(), Broken>) {
-    (0..4).for_each(|seed| assert_eq!(with_three(seed, [PROTOCOL; 3], &scenario), Ok(()), "seed {seed}"));
+    for seed in 0..4 {
+        assert_eq!(with_three(seed, [PROTOCOL; 3], &scenario), Ok(()), "seed {seed}");
+    }
 }
 
 #[test]
@@ -154,7 +161,8 @@ fn a_cluster_goes_to_https_once_all_members_have_certificates() {
             world.run_for(5 * SECOND)?;
         }
         for at in 0..SPARE {
-            let (id, url) = (world.process(at).identity.id, secure(world, at));
+            let id = world.process(at).identity.id;
+            let url = secure(world, at);
             assert_eq!(world.move_to(follower, at, &url)?, Ok(()));
             world.restart_at(at, &url);
             world.run_for(5 * SECOND)?;
@@ -168,7 +176,8 @@ fn a_cluster_goes_to_https_once_all_members_have_certificates() {
 #[test]
 fn a_mistyped_move_harms_no_member_and_is_replaced_or_taken_back() {
     always(|world, [leader, follower, target]| {
-        let (id, own) = (world.process(target).identity.id, world.url(target));
+        let id = world.process(target).identity.id;
+        let own = world.url(target);
         assert_eq!(world.move_to(follower, target, &world.url(leader))?, Err(Refusal::UrlInUse.into()));
         assert_eq!(world.move_to(follower, SPARE, "http://typo:1")?, Err(Refusal::NotAMember.into()));
         assert_eq!(world.move_to(follower, target, "http://typo:1")?, Ok(()));
@@ -207,8 +216,8 @@ fn a_member_moves_while_it_is_down_and_finds_others_that_have_moved_meanwhile() 
 #[test]
 fn a_move_that_overtakes_an_arrival_does_not_stop_the_member() {
     always(|world, [leader, _, target]| {
-        let (id, [first, second]) =
-            (world.process(target).identity.id, [(); 2].map(|()| world.fresh_url(target)));
+        let id = world.process(target).identity.id;
+        let [first, second] = [(); 2].map(|()| world.fresh_url(target));
         assert_eq!(world.move_to(leader, target, &first)?, Ok(()));
         world.restart_at(target, &first);
         world.run_until(|world| world.machines[target].process.is_some())?;
@@ -226,7 +235,8 @@ fn a_move_that_overtakes_an_arrival_does_not_stop_the_member() {
 fn a_member_that_cannot_be_dialled_at_its_new_url_is_not_counted_and_can_return() {
     assert_needs(Rule::NewUrlIsReached, "is counted", |seed| {
         with_three(seed, [PROTOCOL; 3], |world, [leader, _, target]| {
-            let (old, new) = (world.url(target), world.fresh_url(target));
+            let old = world.url(target);
+            let new = world.fresh_url(target);
             assert_eq!(world.move_to(leader, target, &new)?, Ok(()));
             world.machines[target].refuses_dials = true;
             world.restart_at(target, &new);
@@ -310,7 +320,8 @@ fn a_move_that_has_succeeded_survives_a_power_cut_of_all_members() {
 fn of_two_copies_of_a_directory_only_one_runs() {
     assert_needs(Rule::MemberRunsOnce, "runs twice", |seed| {
         with_three(seed, [PROTOCOL; 3], |world, [leader, _, target]| {
-            let (id, url) = (world.process(target).identity.id, world.url(SPARE));
+            let id = world.process(target).identity.id;
+            let url = world.url(SPARE);
             assert_eq!(world.move_to(leader, target, &url)?, Ok(()));
             let copy = |world: &mut World<'_>| {
                 world.machines[SPARE].dir.disk = world.machines[target].dir.disk.after_power_cut(seed)

@@ -73,7 +73,7 @@ impl<S: Sharded> WorkerPorts<S> for RaftThread<S> {
         self.transport.id().0
     }
 
-    /// The shards' budget limits the records, so they count as empty for the journal's thread, and this call never waits.
+    /// `begin` would wait if too many entries or bytes were queued. It is told 0 of each, because the shards' budget limits them.
     fn append(&mut self, batch: u64, mut records: Vec<ShardRecord>) -> Result<(), Failure> {
         self.journal.begin(0, 0, |commit| {
             commit.add(self.worker, batch, &mut records);
