@@ -58,6 +58,13 @@ pub struct Tls {
     pub insecure: bool,
     /// An additional check by the application, which runs after all other checks.
     pub verifier: Option<Arc<dyn VerifyMember>>,
+    /// Lets errors name settings as the application's operators know them, such as `--cacert` for `trusted_ca_file`.
+    ///
+    /// The function gets the name of a field of `Tls`, or `remote.cert_file` or `remote.trusted_ca_file` for a setting of the
+    /// other member. It returns the application's word, or `None` to keep the name, which is the default. The words appear in
+    /// the texts that a [`TlsError`] carries and in [`TlsFileError::advice`]. [`TlsFileError::setting`] stays the name of the
+    /// field, and paths and the names in certificates never change.
+    pub vocabulary: fn(&str) -> Option<&'static str>,
 }
 
 impl Tls {
@@ -90,6 +97,7 @@ impl Tls {
             watch_interval: None,
             insecure: false,
             verifier: None,
+            vocabulary: |_| None,
         }
     }
 

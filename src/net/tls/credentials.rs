@@ -14,6 +14,7 @@ use rustls::{Error, SupportedCipherSuite, SupportedProtocolVersion};
 use super::expiry::expiries;
 use super::files::{File, Files};
 use super::verifier::Verifier;
+use super::vocabulary::Vocabulary;
 use crate::net::resolve::{Resolver, look_up_name};
 use crate::sync::RwLock;
 use crate::tls::{Tls, TlsError, TlsFileError, TlsVersion};
@@ -104,8 +105,10 @@ impl Current {
             TlsVersion::V1_2 => &[&TLS13, &TLS12],
             TlsVersion::V1_3 => &[&TLS13],
         };
-        let unusable =
-            |_| refuse("cipher_suites", "none of them belongs to TLS 1.3, which `min_version` requires");
+        let unusable = |_| {
+            let min_version = Vocabulary::of(settings).name("min_version");
+            refuse("cipher_suites", format!("none of them belongs to TLS 1.3, which {min_version} requires"))
+        };
 
         let client = ClientConfig::builder_with_provider(Arc::clone(&provider));
         let client = client.with_protocol_versions(versions).map_err(unusable)?;
@@ -162,20 +165,27 @@ const fn requires_certificates(settings: &Tls) -> bool {
 }
 
 fn check(settings: &Tls) -> Result<(), TlsFileError> {
-    let (has_certificate, has_key) =
-        (settings.client_cert_file.is_some(), settings.client_key_file.is_some());
-    let (has_cn, has_hostname) = (!settings.allowed_cn.is_empty(), !settings.allowed_hostname.is_empty());
-    let is_unchecked = !requires_certificates(settings);
-    let unchecked = "members that connect would not be checked: set `trusted_ca_file`, and not `insecure`";
-    let problems = [
-        (has_certificate && !has_key, "client_key_file", "not set, but `client_cert_file` is: set both"),
-        (has_key && !has_certificate, "client_cert_file", "not set, but `client_key_file` is: set both"),
-        (has_cn && has_hostname, "allowed_cn", "not together with `allowed_hostname`: clear one of them"),
-        (has_cn && is_unchecked, "allowed_cn", unchecked),
-        (has_hostname && is_unchecked, "allowed_hostname", unchecked),
-    ];
-    if let Some((_, setting, advice)) = problems.into_iter().find(|(is_found, ..)| *is_found) {
-        return Err(refuse(setting, advice));
+    let name = |field| Vocabulary::of(settings).name(field);
+    let incomplete_pair =
+        |missing, given| refuse(missing, format!("not set, but {} is: set both", name(given)));
+    match (&settings.client_cert_file, &settings.client_key_file) {
+        (Some(_), None) => return Err(incomplete_pair("client_key_file", "client_cert_file")),
+        (None, Some(_)) => return Err(incomplete_pair("client_cert_file", "client_key_file")),
+        _ => {}
+    }
+    let has_cn = !settings.allowed_cn.is_empty();
+    let has_hostname = !settings.allowed_hostname.is_empty();
+    if has_cn && has_hostname {
+        let advice = format!("not together with {}: clear one of them", name("allowed_hostname"));
+        return Err(refuse("allowed_cn", advice));
+    }
+    if (has_cn || has_hostname) && !requires_certificates(settings) {
+        let advice = format!(
+            "members that connect would not be checked: set {}, and not {}",
+            name("trusted_ca_file"),
+            name("insecure")
+        );
+        return Err(refuse(if has_cn { "allowed_cn" } else { "allowed_hostname" }, advice));
     }
     settings.server_name.as_deref().map_or(Ok(()), |name| host("server_name", name).map(drop))
 }
@@ -217,6 +227,7 @@ fn verifier(settings: &Tls, files: &Files, provider: &CryptoProvider) -> Result<
         allowed_hostname: hosts.collect::<Result<_, _>>()?,
         insecure: settings.insecure,
         algorithms: provider.signature_verification_algorithms,
+        vocabulary: Vocabulary::of(settings),
     })
 }
 

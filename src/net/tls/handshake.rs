@@ -14,6 +14,7 @@ use super::explain::explain;
 use super::keys::{Direction, Keys};
 use super::open::{Opener, record_len};
 use super::seal::Sealer;
+use super::vocabulary::Vocabulary;
 use crate::buf::{Chain, Pool};
 use crate::net::conn::{Conn, Network};
 use crate::proto::peer_url::PeerUrl;
@@ -25,9 +26,11 @@ const RECEIVED_BYTES_MAX: usize = 64 << 10;
 /// Performs the client handshake on a connection to `url`. The connection's deadline limits the time.
 pub(crate) async fn connect(conn: &mut Conn, network: &Network<'_>, url: &PeerUrl) -> Result<(), TlsError> {
     let credentials = network.credentials.ok_or(TlsError::NotConfigured)?;
+    let vocabulary = Vocabulary::of(&credentials.settings);
     let name = credentials.server_name(url.host())?;
-    let client = UnbufferedClientConnection::new(credentials.client(), name).map_err(explain)?;
-    let certificate = shake_hands(conn, Side::Client(client)).await?;
+    let client = UnbufferedClientConnection::new(credentials.client(), name)
+        .map_err(|error| explain(error, vocabulary))?;
+    let certificate = shake_hands(conn, Side::Client(client), vocabulary).await?;
     let (certificate, id, address) = (certificate.as_deref(), network.member, conn.remote);
     credentials.settings.verify(&CertifiedMember { certificate, id, address })
 }
@@ -35,8 +38,10 @@ pub(crate) async fn connect(conn: &mut Conn, network: &Network<'_>, url: &PeerUr
 /// Performs the server handshake, and returns the client certificate, if any.
 pub(crate) async fn accept(conn: &mut Conn, network: &Network<'_>) -> Result<Option<Vec<u8>>, TlsError> {
     let credentials = network.credentials.ok_or(TlsError::NotConfigured)?;
-    let server = UnbufferedServerConnection::new(credentials.server()).map_err(explain)?;
-    let certificate = shake_hands(conn, Side::Server(server)).await?;
+    let vocabulary = Vocabulary::of(&credentials.settings);
+    let server =
+        UnbufferedServerConnection::new(credentials.server()).map_err(|error| explain(error, vocabulary))?;
+    let certificate = shake_hands(conn, Side::Server(server), vocabulary).await?;
     let checked = credentials.check_address(certificate.as_deref(), conn.remote.ip(), network).await;
     if checked.is_err() {
         deny(conn).await;
@@ -55,8 +60,13 @@ pub(crate) async fn deny(conn: &mut Conn) {
 }
 
 /// Returns the certificate of the other side in DER format, if it has sent one.
-async fn shake_hands(conn: &mut Conn, side: Side) -> Result<Option<Vec<u8>>, TlsError> {
-    let (mut handshake, pool) = (Handshake::new(side), conn.pool().clone());
+async fn shake_hands(
+    conn: &mut Conn,
+    side: Side,
+    vocabulary: Vocabulary,
+) -> Result<Option<Vec<u8>>, TlsError> {
+    let mut handshake = Handshake::new(side, vocabulary);
+    let pool = conn.pool().clone();
     let ended = |conn: &Conn, error: io::Error| {
         if conn.socket().is_shut_down() { TlsError::Timeout } else { TlsError::Closed(error.to_string()) }
     };
@@ -88,6 +98,7 @@ pub(super) struct Handshake {
     received: Vec<u8>,
     /// Data that followed the last message of the handshake.
     early: Vec<u8>,
+    vocabulary: Vocabulary,
 }
 
 pub(super) enum Side {
@@ -96,20 +107,24 @@ pub(super) enum Side {
 }
 
 impl Handshake {
-    pub(super) const fn new(side: Side) -> Self {
-        Self { side, received: Vec::new(), early: Vec::new() }
+    pub(super) const fn new(side: Side, vocabulary: Vocabulary) -> Self {
+        Self { side, received: Vec::new(), early: Vec::new(), vocabulary }
     }
 
     /// Handles received bytes. Returns the bytes to send, even after an error, and true when the handshake is
     /// complete.
     pub(super) fn handle_bytes(&mut self, bytes: &[u8]) -> (Vec<u8>, Result<bool, TlsError>) {
-        let Self { side, received, early } = self;
+        let Self { side, received, early, vocabulary } = self;
         received.extend_from_slice(bytes);
         let (mut to_send, mut failure) = (Vec::new(), None);
         loop {
             let (used, is_blocked) = match side {
-                Side::Client(client) => handle(client.process_tls_records(received), &mut to_send, early),
-                Side::Server(server) => handle(server.process_tls_records(received), &mut to_send, early),
+                Side::Client(client) => {
+                    handle(client.process_tls_records(received), &mut to_send, early, *vocabulary)
+                }
+                Side::Server(server) => {
+                    handle(server.process_tls_records(received), &mut to_send, early, *vocabulary)
+                }
             };
             received.drain(..used);
             match is_blocked {
@@ -143,8 +158,9 @@ impl Handshake {
             Side::Client(client) => client.dangerous_into_kernel_connection().map(keys),
             Side::Server(server) => server.dangerous_into_kernel_connection().map(keys),
         }
-        .map_err(explain)?;
-        let opener = Opener::new(Arc::clone(&keys), secrets.rx, pool, &self.early, &self.received);
+        .map_err(|error| explain(error, self.vocabulary))?;
+        let opener =
+            Opener::new(Arc::clone(&keys), secrets.rx, pool, &self.early, &self.received, self.vocabulary);
         Ok((Halves { sealer: Sealer::new(keys, secrets.tx), opener: Box::new(opener) }, certificate))
     }
 }
@@ -155,6 +171,7 @@ fn handle<Data>(
     status: UnbufferedStatus<'_, '_, Data>,
     to_send: &mut Vec<u8>,
     early: &mut Vec<u8>,
+    vocabulary: Vocabulary,
 ) -> (usize, Result<bool, TlsError>) {
     let mut is_blocked = Ok(false);
     match status.state {
@@ -168,7 +185,7 @@ fn handle<Data>(
         // A server without client certificates may write before it has received the last message.
         Ok(ConnectionState::WriteTraffic(_) | ConnectionState::BlockedHandshake) => is_blocked = Ok(true),
         Ok(_) => is_blocked = Err(TlsError::Closed("during the handshake".to_owned())),
-        Err(error) => is_blocked = Err(explain(error)),
+        Err(error) => is_blocked = Err(explain(error, vocabulary)),
     }
     (status.discard, is_blocked)
 }

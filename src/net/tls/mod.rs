@@ -17,6 +17,7 @@ mod self_signed;
 #[cfg(test)]
 mod tests;
 mod verifier;
+mod vocabulary;
 
 pub(crate) use credentials::Credentials;
 pub(crate) use handshake::{accept, connect, deny};

@@ -8,8 +8,9 @@ use rustls::crypto::cipher::{InboundOpaqueMessage, MessageDecrypter};
 use rustls::{AlertDescription, ConnectionTrafficSecrets, ContentType, Error, ProtocolVersion};
 use smallvec::SmallVec;
 
-use super::explain::explain;
+use super::explain::{explain, explain_record};
 use super::keys::{Direction, Keys};
+use super::vocabulary::Vocabulary;
 use crate::buf::{BLOCK_BYTES, Block, Pool};
 use crate::tls::TlsError;
 
@@ -55,6 +56,8 @@ pub(crate) struct Opener {
     is_ended: bool,
     /// The error to return after the last data.
     failure: Option<TlsError>,
+    /// For alerts: in TLS 1.3 a client learns only after its handshake that its certificate is refused.
+    vocabulary: Vocabulary,
 }
 
 impl Opener {
@@ -66,6 +69,7 @@ impl Opener {
         pool: &Pool,
         early: &[u8],
         rest: &[u8],
+        vocabulary: Vocabulary,
     ) -> Self {
         let (plain, sealed) = (0..early.len(), early.len()..early.len() + rest.len());
         let mut block = if sealed.end > 0 { room(pool, sealed.end) } else { Block::default() };
@@ -85,6 +89,7 @@ impl Opener {
             without_data: 0,
             is_ended: false,
             failure: None,
+            vocabulary,
         }
     }
 
@@ -163,7 +168,7 @@ impl Opener {
     fn open_next(&mut self) -> Result<bool, TlsError> {
         let Some(len) = record_len(&self.block[self.sealed.clone()]) else { return Ok(false) };
         if len > HEADER_BYTES + RECORD_BYTES_MAX {
-            return Err(explain(Error::PeerSentOversizedRecord));
+            return Err(explain_record(Error::PeerSentOversizedRecord));
         }
         if len > self.sealed.len() {
             return Ok(false);
@@ -173,7 +178,7 @@ impl Opener {
         let (header, payload) = record.split_at_mut(HEADER_BYTES);
         let version = ProtocolVersion::from(u16::from_be_bytes([header[1], header[2]]));
         let message = InboundOpaqueMessage::new(ContentType::from(header[0]), version, payload);
-        let message = self.cipher.decrypt(message, self.sequence).map_err(explain)?;
+        let message = self.cipher.decrypt(message, self.sequence).map_err(explain_record)?;
         self.sequence += 1;
         self.sealed.start += len;
         if message.typ != ContentType::ApplicationData {
@@ -200,7 +205,7 @@ impl Opener {
                 Ok(())
             }
             (ContentType::Alert, &[_, code]) => {
-                Err(explain(Error::AlertReceived(AlertDescription::from(code))))
+                Err(explain(Error::AlertReceived(AlertDescription::from(code)), self.vocabulary))
             }
             (ContentType::Handshake, [_, ..]) if self.keys.can_update() => self.handle_handshake(content),
             _ => Err(unexpected()),
@@ -228,7 +233,7 @@ impl Opener {
                 }
                 // The next record has another key.
                 [KEY_UPDATE, 0, 0, 1, is_requested @ (0 | 1)] if part.is_empty() => {
-                    let secrets = self.keys.next(Direction::Received).map_err(explain)?;
+                    let secrets = self.keys.next(Direction::Received).map_err(explain_record)?;
                     (self.cipher, self.sequence) = (self.keys.decrypter(secrets), 0);
                     if is_requested == 1 {
                         self.keys.request_update();

@@ -10,6 +10,7 @@ use super::credentials::provider;
 use super::keys::Keys;
 use super::open::Opener;
 use super::seal::Sealer;
+use super::vocabulary::Vocabulary;
 use crate::buf::{Chain, Pool};
 
 /// A KeyUpdate message, except for its last byte.
@@ -67,7 +68,7 @@ fn receive(parts: &[Part<'_>]) -> (Opener, Vec<u8>) {
             }
         }
     }
-    (Opener::new(keys, (0, secrets()), &Pool::new(), &[], &[]), sealed.to_vec())
+    (Opener::new(keys, (0, secrets()), &Pool::new(), &[], &[], Vocabulary::LIBRARY), sealed.to_vec())
 }
 
 fn secrets() -> ConnectionTrafficSecrets {

@@ -5,6 +5,7 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use webpki::{Error, KeyUsage};
 
 use super::certificate::Certificate;
+use super::vocabulary::Vocabulary;
 
 /// The error from which rustls chooses the alert for the other member, and the reason.
 pub(super) type Refusal = (CertificateError, String);
@@ -56,7 +57,7 @@ impl<'a> Chain<'a> {
     }
 
     /// Explains an error of webpki.
-    pub(super) fn refusal(&self, error: &Error) -> Refusal {
+    pub(super) fn refusal(&self, error: &Error, vocabulary: Vocabulary) -> Refusal {
         let is_at_fault = |(n, one): &(usize, &Certificate<'_>)| match error {
             Error::CertExpired { not_after, .. } => one.dates().1 == *not_after,
             Error::CertNotValidYet { not_before, .. } => one.dates().0 == *not_before,
@@ -76,13 +77,14 @@ impl<'a> Chain<'a> {
             None | Some((0, _)) => (member, member.to_string()),
             Some((_, authority)) => (authority, format!("the authority {authority} of {member}")),
         };
-        let (kind, reason) = self.explain(one, error);
+        let (kind, reason) = self.explain(one, error, vocabulary);
         (kind, format!("{whose} {reason}"))
     }
 
     /// Says what is wrong with one of the certificates.
-    fn explain(&self, one: &Certificate<'_>, error: &Error) -> Refusal {
+    fn explain(&self, one: &Certificate<'_>, error: &Error, vocabulary: Vocabulary) -> Refusal {
         let unknown = |reason: &str| (CertificateError::UnknownIssuer, reason.to_owned());
+        let trusted = vocabulary.name("trusted_ca_file");
         match error {
             Error::CertExpired { not_after, time } => {
                 (CertificateError::Expired, format!("expired at {}; it is {}", date(*not_after), date(*time)))
@@ -103,20 +105,20 @@ impl<'a> Chain<'a> {
             Error::NameConstraintViolation => {
                 unknown("has a name that one of its authorities may not sign: see their name constraints")
             }
-            Error::CaUsedAsEndEntity if self.end == End::Trusted => unknown(
-                "is marked as an authority (CA:TRUE), which needs an authority of `trusted_ca_file` that has signed it \
-                 itself",
-            ),
+            Error::CaUsedAsEndEntity if self.end == End::Trusted => unknown(&format!(
+                "is marked as an authority (CA:TRUE), which needs an authority of {trusted} that has signed it itself"
+            )),
             Error::UnknownIssuer | Error::CaUsedAsEndEntity | Error::InvalidSignatureForPublicKey => {
                 let issuer = one.issuer();
                 match self.end {
                     End::Namesake => unknown(&format!(
-                        "is signed by {issuer}, but the authority of that name in `trusted_ca_file` has another key"
+                        "is signed by {issuer}, but the authority of that name in {trusted} has another key"
                     )),
-                    _ if one.is_issuer_of(one) => unknown("is self-signed and not in `trusted_ca_file`"),
+                    _ if one.is_issuer_of(one) => unknown(&format!("is self-signed and not in {trusted}")),
                     _ => unknown(&format!(
-                        "is signed by {issuer}, which is not in `trusted_ca_file` (intermediate authorities belong in \
-                         the `cert_file` of the other member)"
+                        "is signed by {issuer}, which is not in {trusted} (intermediate authorities belong in \
+                         the {} of the other member)",
+                        vocabulary.remote_name("cert_file")
                     )),
                 }
             }

@@ -8,7 +8,7 @@ use rustls::crypto::cipher::{MessageEncrypter, OutboundChunks, OutboundPlainMess
 use rustls::{ConnectionTrafficSecrets, ContentType, ProtocolVersion};
 use smallvec::SmallVec;
 
-use super::explain::explain;
+use super::explain::explain_record;
 use super::keys::{Direction, Keys};
 use crate::buf::Chain;
 use crate::tls::TlsError;
@@ -103,7 +103,7 @@ impl Sealer {
             return Err(TlsError::Closed("its key has encrypted as many records as is safe".to_owned()));
         }
         self.push(sealed, ContentType::Handshake, OutboundChunks::Single(&KEY_UPDATE))?;
-        let secrets = self.keys.next(Direction::Sent).map_err(explain)?;
+        let secrets = self.keys.next(Direction::Sent).map_err(explain_record)?;
         (self.cipher, self.sequence) = (self.keys.encrypter(secrets), 0);
         Ok(())
     }
@@ -116,7 +116,7 @@ impl Sealer {
     ) -> Result<(), TlsError> {
         // The version of the record, which is the same for TLS 1.3.
         let message = OutboundPlainMessage { typ, version: ProtocolVersion::TLSv1_2, payload };
-        let record = self.cipher.encrypt(message, self.sequence).map_err(explain)?;
+        let record = self.cipher.encrypt(message, self.sequence).map_err(explain_record)?;
         self.sequence += 1;
         sealed.push_payload(Bytes::from(record.encode()));
         Ok(())

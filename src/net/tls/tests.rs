@@ -13,6 +13,7 @@ use rustls::{ClientConnection, ConnectionCommon, ServerConnection, SideData};
 use super::Credentials;
 use super::explain::explain;
 use super::files::Files;
+use super::vocabulary::Vocabulary;
 use crate::tls::{Tls, TlsError, TlsVersion};
 
 /// A directory that is removed at the end of a test.
@@ -137,7 +138,7 @@ fn pass<A: SideData, B: SideData>(
     let mut bytes = bytes.as_slice();
     while !bytes.is_empty() && outcome.is_ok() {
         to.read_tls(&mut bytes.by_ref()).expect("read");
-        *outcome = to.process_new_packets().map(drop).map_err(explain);
+        *outcome = to.process_new_packets().map(drop).map_err(|error| explain(error, Vocabulary::LIBRARY));
     }
 }
 
@@ -177,6 +178,16 @@ fn members_of_one_authority_connect() {
         matches!((&client, &server), (Err(TlsError::Protocol(_)), Err(TlsError::Protocol(_)))),
         "{client:?} {server:?}"
     );
+}
+
+#[test]
+fn a_vocabulary_renames_settings_but_not_certificates() {
+    let dir = TempDir::new();
+    let mut client = Authority::new("ca").member(&dir, "a");
+    client.vocabulary = |name| (name == "trusted_ca_file").then_some("--cacert");
+    let server = Authority::new("`trusted_ca_file`").member(&dir, "b");
+    let parts = ["signed by `CN=`trusted_ca_file``, which is not in --cacert", "the `cert_file` of the"];
+    assert_refused(connect(&client, &server), &parts, "authority");
 }
 
 #[test]
@@ -577,7 +588,10 @@ fn a_response_in_plain_http_is_recognised() {
     let name = loaded.server_name("localhost").expect("a name");
     let mut client = ClientConnection::new(loaded.client(), name).expect("a connection");
     client.read_tls(&mut b"HTTP/1.1 400 Bad Request\r\n\r\n".as_slice()).expect("read");
-    assert_eq!(client.process_new_packets().map(drop).map_err(explain), Err(TlsError::PlainText));
+    assert_eq!(
+        client.process_new_packets().map(drop).map_err(|error| explain(error, Vocabulary::LIBRARY)),
+        Err(TlsError::PlainText)
+    );
 }
 
 /// Certificates as users make them.

@@ -12,6 +12,7 @@ use webpki::{EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeIdIter, KeyUsag
 
 use super::certificate::Certificate;
 use super::refusal::{Chain, Refusal, wrong_purpose};
+use super::vocabulary::Vocabulary;
 
 /// The object identifier of the purpose "any", which Go accepts.
 const ANY_PURPOSE: [usize; 5] = [2, 5, 29, 37, 0];
@@ -27,6 +28,7 @@ pub(super) struct Verifier {
     pub(super) allowed_hostname: Vec<ServerName<'static>>,
     pub(super) insecure: bool,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
+    pub(super) vocabulary: Vocabulary,
 }
 
 thread_local! {
@@ -120,7 +122,8 @@ impl Verifier {
             }
             checked => checked.map_err(|error| {
                 let has_signed = |one: &Certificate<'_>, other: &Certificate<'_>| self.has_signed(one, other);
-                Chain::new(certificate, intermediates, &self.authorities, has_signed).refusal(&error)
+                Chain::new(certificate, intermediates, &self.authorities, has_signed)
+                    .refusal(&error, self.vocabulary)
             }),
         }
     }
@@ -149,7 +152,8 @@ impl Verifier {
         if !self.revoked.contains(&certificate.serial()) {
             return Ok(());
         }
-        let reason = format!("{certificate} is revoked: `crl_file` has its serial number");
+        let reason =
+            format!("{certificate} is revoked: {} has its serial number", self.vocabulary.name("crl_file"));
         Err((CertificateError::Revoked, reason))
     }
 
@@ -168,14 +172,16 @@ impl Verifier {
         let has_name = |allowed: &String| certificate.common_name() == Some(allowed);
         if !self.allowed_cn.is_empty() && !self.allowed_cn.iter().any(has_name) {
             let allowed = self.allowed_cn.join(", ");
-            return refuse(format!("{certificate} has no common name of `allowed_cn`: {allowed}"));
+            let setting = self.vocabulary.name("allowed_cn");
+            return refuse(format!("{certificate} has no common name of {setting}: {allowed}"));
         }
         let allowed = &self.allowed_hostname;
         if !allowed.is_empty() && !allowed.iter().any(|name| certificate.is_valid_for(name)) {
             let misplaced = allowed.iter().find_map(|name| misplaced(certificate, name));
             let allowed = allowed.iter().map(ServerName::to_str).collect::<Vec<_>>().join(", ");
             return refuse(misplaced.unwrap_or_else(|| {
-                format!("{certificate} is valid for {hosts}, not for one of `allowed_hostname`: {allowed}")
+                let setting = self.vocabulary.name("allowed_hostname");
+                format!("{certificate} is valid for {hosts}, not for one of {setting}: {allowed}")
             }));
         }
         Ok(())

@@ -34,7 +34,8 @@ fn connected(credentials: &Credentials) -> (Halves, Halves) {
     let name = credentials.server_name("localhost").expect("a name");
     let client = UnbufferedClientConnection::new(credentials.client(), name).expect("a client");
     let server = UnbufferedServerConnection::new(credentials.server()).expect("a server");
-    let [mut client, mut server] = [Side::Client(client), Side::Server(server)].map(Handshake::new);
+    let [mut client, mut server] =
+        [Side::Client(client), Side::Server(server)].map(|side| Handshake::new(side, Vocabulary::LIBRARY));
     let (mut to_client, mut are_complete) = (Vec::new(), [false; 2]);
     while are_complete != [true; 2] {
         let (to_server, of_client) = client.handle_bytes(&to_client);
@@ -225,7 +226,8 @@ fn a_ticket_may_begin_in_the_last_read_of_the_handshake() {
     let server = UnbufferedServerConnection::new(Arc::new(config)).expect("a server");
     let name = credentials.server_name("localhost").expect("a name");
     let client = UnbufferedClientConnection::new(credentials.client(), name).expect("a client");
-    let [mut client, mut server] = [Side::Client(client), Side::Server(server)].map(Handshake::new);
+    let [mut client, mut server] =
+        [Side::Client(client), Side::Server(server)].map(|side| Handshake::new(side, Vocabulary::LIBRARY));
     let (hello, _) = client.handle_bytes(&[]);
     let (flight, _) = server.handle_bytes(&hello);
 
