@@ -12,7 +12,7 @@ use crate::duplicates::Duplicates;
 use crate::etcd::peer;
 use crate::inbox::{Inbox, Task};
 use crate::logging;
-use crate::tls::{peer_flags, peer_problem};
+use crate::tls::peer_problem;
 
 pub(crate) struct Callbacks {
     inbox: Arc<Inbox>,
@@ -34,7 +34,7 @@ impl Callbacks {
 }
 
 fn write_line(line: &LogLine<'_>) {
-    let text = peer_flags(&line.event.to_string());
+    let text = line.event.to_string();
     if line.level <= Level::Warn { logging::warn(text) } else { logging::info(text) }
 }
 

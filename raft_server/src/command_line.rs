@@ -6,9 +6,11 @@
 //!   ETCD_NAME=m1                       for flags that are not given
 //! ```
 
+use std::error::Error as _;
 use std::ffi::OsString;
 
 use anyhow::{Result, bail};
+use clap::error::ContextKind;
 use clap::{Arg, ArgAction, Command, CommandFactory as _, Parser as _};
 
 use crate::flags::Flags;
@@ -132,9 +134,7 @@ fn from_environment(
                 let mut arg = OsString::from(format!("--{}=", flag.get_long().unwrap_or_default()));
                 arg.push(value);
                 if let Err(error) = Flags::try_parse_from(["raft_server".into(), arg.clone()]) {
-                    let error = error.to_string();
-                    let why = error.lines().next().unwrap_or_default().trim_start_matches("error: ");
-                    bail!("{variable}: {why}");
+                    bail!("{variable}: {}", describe_refused_value(&error));
                 }
                 result.push(arg);
             }
@@ -156,6 +156,17 @@ pub(crate) fn go_bool(text: &str) -> Result<bool, String> {
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
         _ => Err("give `true` or `false`".to_owned()),
     }
+}
+
+/// Says in one line why clap has refused the value of a flag. clap's own message has several lines, with hints for flags.
+fn describe_refused_value(error: &clap::Error) -> String {
+    let (Some(flag), Some(value)) =
+        (error.get(ContextKind::InvalidArg), error.get(ContextKind::InvalidValue))
+    else {
+        return error.kind().to_string();
+    };
+    let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
+    format!("invalid value '{value}' for '{flag}'{cause}")
 }
 
 #[cfg(test)]
@@ -223,5 +234,8 @@ mod tests {
             let refused = with_variables(&[(name, value)], &[]).expect_err(name).to_string();
             assert!(refused.starts_with(name), "{refused}");
         }
+        let refused = with_variables(&[("ETCD_CORES", "many")], &[]).expect_err("no number").to_string();
+        assert!(refused.starts_with("ETCD_CORES: invalid value 'many' for '--cores <"), "{refused}");
+        assert!(refused.contains(">': ") && refused.lines().count() == 1, "{refused}");
     }
 }

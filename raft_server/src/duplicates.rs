@@ -9,9 +9,6 @@ use raftring::{Event, MemberId};
 
 use crate::failures::Failures;
 
-/// The reason of [`Event::WriterDown`] if a member connects while its stream is open.
-const REPLACED: &str = "replaced by a newer connection";
-
 /// A member that restarts replaces each of its two streams once.
 const REPLACEMENTS_MAX: usize = 4;
 
@@ -27,8 +24,8 @@ pub(crate) struct Duplicates {
 
 impl Duplicates {
     pub(crate) fn observe(&self, event: &Event) {
-        if let Event::WriterDown { peer, reason, .. } = event
-            && reason == REPLACED
+        if let Event::WriterDown { peer, .. } = event
+            && event.is_writer_replaced()
             && self.count(*peer, Instant::now()) > REPLACEMENTS_MAX
         {
             let cause = "its connections keep replacing each other: another process may use this id, such as one with a \

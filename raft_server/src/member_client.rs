@@ -9,7 +9,7 @@ use raftring::{ClusterId, Cores, GetOptions, GetReply, Tls};
 use serde::{Deserialize, Serialize};
 
 use crate::etcd::member::Member;
-use crate::tls::peer_flags;
+use crate::tls::{NO_PEER_CERTIFICATE, needs_certificate};
 
 /// The timeout for one response. etcd itself has no limit here.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -85,8 +85,9 @@ impl MemberClient {
     }
 
     fn get(&self, url: &str, path: &str) -> Result<GetReply> {
+        ensure!(self.options.tls.is_some() || !needs_certificate(url), "{url}{path}: {NO_PEER_CERTIFICATE}");
         let reply = raftring::get(&self.cores, &self.options, url, path);
-        let reply = reply.map_err(|error| anyhow!("{url}{path}: {}", peer_flags(&error.to_string())))?;
+        let reply = reply.map_err(|error| anyhow!("{url}{path}: {error}"))?;
         ensure!(reply.status == 200, "{url}{path} responds with status {}", reply.status);
         Ok(reply)
     }

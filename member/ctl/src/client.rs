@@ -14,16 +14,6 @@ use crate::cli::Connection;
 use crate::exit::{Exit, Problem};
 use crate::urls;
 
-/// The library's messages about certificates name its settings.
-const FLAGS: [(&str, &str); 6] = [
-    ("see its `trusted_ca_file`", "give one of the members' CA"),
-    ("the `cert_file` of the other member", "the member's certificate file"),
-    ("`trusted_ca_file`", "--cacert"),
-    ("`cert_file`", "--cert"),
-    ("`key_file`", "--key"),
-    ("`insecure`", "--insecure-skip-tls-verify"),
-];
-
 pub(crate) const NEEDS_CERTIFICATE: &str = "https needs --cert, --key and --cacert";
 
 #[derive(Clone)]
@@ -47,6 +37,7 @@ impl Client {
     pub(crate) fn new(settings: &Connection) -> Result<Self, Problem> {
         let mut options = GetOptions::within(settings.response_timeout);
         options.tls = tls(settings)?;
+        options.omit_url_address = true;
         let mut endpoints = Vec::new();
         for text in urls::split(&settings.endpoints) {
             let url = urls::complete(text, default_scheme(settings))?;
@@ -81,21 +72,18 @@ impl Client {
             None => get(&self.cores, options, url, path),
         };
         reply.map_err(|error| match error {
-            GetError::Connect(cause) => {
-                let address = format!("{}: ", url.rsplit('/').next().unwrap_or_default());
-                unsent(Exit::Unreachable.because(cause.strip_prefix(&address).unwrap_or(&cause)))
-            }
+            GetError::Connect(cause) => unsent(Exit::Unreachable.because(cause)),
             GetError::Url(_) | GetError::Options(_) => unsent(Exit::Usage.because(error)),
             GetError::Tls(TlsError::File(error)) => {
-                let flag = with_flags(&format!("`{}`", error.setting));
+                let flag = vocabulary(error.setting).unwrap_or(error.setting);
                 let file = error.file.map(|file| format!(" {}", file.display())).unwrap_or_default();
-                unsent(Exit::Usage.because(format!("{flag}{file}: {}", with_flags(&error.advice))))
+                unsent(Exit::Usage.because(format!("{flag}{file}: {}", error.advice)))
             }
             GetError::Tls(TlsError::Certificate(cause)) => {
-                unsent(Exit::Unauthorized.because(format!("its certificate is refused: {}", with_flags(&cause))))
+                unsent(Exit::Unauthorized.because(format!("its certificate is refused: {cause}")))
             }
             GetError::Tls(TlsError::Refused(cause)) => {
-                unsent(Exit::Unauthorized.because(format!("it refuses the certificate of --cert, which must be of its CA and valid for your address: {}", with_flags(&cause))))
+                unsent(Exit::Unauthorized.because(format!("it refuses the certificate of --cert, which must be of its CA and valid for your address: {cause}")))
             }
             GetError::Tls(TlsError::PlainText | TlsError::Required) => {
                 unsent(Exit::Unreachable.because(error))
@@ -106,8 +94,17 @@ impl Client {
     }
 }
 
-fn with_flags(message: &str) -> String {
-    FLAGS.iter().fold(message.to_owned(), |message, (setting, flag)| message.replace(setting, flag))
+/// The words for the library's settings in its messages about certificates.
+fn vocabulary(setting: &str) -> Option<&'static str> {
+    Some(match setting {
+        "cert_file" => "--cert",
+        "key_file" => "--key",
+        "trusted_ca_file" => "--cacert",
+        "insecure" => "--insecure-skip-tls-verify",
+        "remote.cert_file" => "certificate file",
+        "remote.trusted_ca_file" => "CA file",
+        _ => return None,
+    })
 }
 
 /// True if the transport has refused the request before any route saw it.
@@ -136,7 +133,9 @@ fn tls(settings: &Connection) -> Result<Option<Tls>, Problem> {
         (None, None) if authority.is_none() && !settings.insecure_skip_tls_verify => Ok(None),
         (Some(cert), Some(key)) => {
             let mut tls = Tls::without_authority(cert, key);
-            (tls.trusted_ca_file, tls.insecure) = (authority, settings.insecure_skip_tls_verify);
+            tls.trusted_ca_file = authority;
+            tls.insecure = settings.insecure_skip_tls_verify;
+            tls.vocabulary = vocabulary;
             Ok(Some(tls))
         }
         _ => Err(Exit::Usage.because("TLS needs a client certificate: give both --cert and --key")),

@@ -24,11 +24,13 @@ pub(crate) struct Problem {
     pub(crate) exit: Exit,
     /// It is escaped when it is printed.
     pub(crate) message: String,
+    /// The member has refused plain HTTP, and this command has a certificate with which it can try https.
+    pub(crate) may_try_https: bool,
 }
 
 impl Exit {
     pub(crate) fn because(self, message: impl Display) -> Problem {
-        Problem { exit: self, message: message.to_string() }
+        Problem { exit: self, message: message.to_string(), may_try_https: false }
     }
 }
 

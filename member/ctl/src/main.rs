@@ -45,7 +45,7 @@ fn main() -> ExitCode {
     let cli = Cli::parse();
     interrupt::survive_file_size_limit();
     let out = Output::new(cli.json);
-    let Err(Problem { exit, message }) = run(cli, &out) else { return ExitCode::SUCCESS };
+    let Err(Problem { exit, message, .. }) = run(cli, &out) else { return ExitCode::SUCCESS };
     output::note(&format!("raftring-ctl: {message}"));
     if out.owes_json() {
         let _ = out.result(&json!({"error": exit, "message": message}), &[]);

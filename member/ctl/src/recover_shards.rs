@@ -184,7 +184,7 @@ fn report_recoveries(
             Some(Ok(Outcome { url, index, term, .. })) => {
                 recovered.push(json!({"shard": shard, "url": url, "last_term": term, "last_index": index}))
             }
-            Some(Err(Problem { exit, message })) => {
+            Some(Err(Problem { exit, message, .. })) => {
                 failed.push(json!({"shard": shard, "error": exit, "message": message}))
             }
             None => failed.push(json!({"shard": shard, "error": Exit::Refused, "message": "not tried"})),

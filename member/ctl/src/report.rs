@@ -12,7 +12,7 @@ use crate::client::{Client, NEEDS_CERTIFICATE, is_overloaded};
 use crate::exit::{Exit, Problem};
 use crate::operation::RETRY_PAUSE;
 
-pub(crate) const REQUIRES_TLS: &str = "it requires TLS: its URL begins with https://";
+const REQUIRES_TLS: &str = "it requires TLS: its URL begins with https://";
 
 /// The response to `GET /status`. Fields of later releases are ignored.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -121,7 +121,7 @@ impl Report {
             404 => str::from_utf8(&get("/member")?.body).ok().and_then(Self::from_hello),
             400 if reply.body.ends_with(b"HTTPS server.\n") => {
                 return Err(match client.options.tls {
-                    Some(_) => Exit::Unreachable.because(REQUIRES_TLS),
+                    Some(_) => Problem { may_try_https: true, ..Exit::Unreachable.because(REQUIRES_TLS) },
                     None => Exit::Unauthorized.because(format!("{REQUIRES_TLS}, and {NEEDS_CERTIFICATE}")),
                 });
             }

@@ -8,7 +8,7 @@ use raftring_member::MEMBERS_MAX;
 
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
-use crate::report::{REQUIRES_TLS, Report};
+use crate::report::Report;
 
 /// The endpoints with both schemes, and two URLs for each member.
 const ADDRESSES_MAX: usize = 4 * MEMBERS_MAX;
@@ -143,7 +143,7 @@ fn ask(
 
 /// The URL to ask instead of an endpoint whose member has moved to https. There is no such step in the other direction.
 fn with_tls(url: &str, answer: &Result<Report, Problem>) -> Option<String> {
-    answer.as_ref().err().filter(|problem| problem.message == REQUIRES_TLS)?;
+    answer.as_ref().err().filter(|problem| problem.may_try_https)?;
     Some(format!("https:{}", url.strip_prefix("http:")?))
 }
 

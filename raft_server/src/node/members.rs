@@ -16,7 +16,7 @@ use crate::inbox::Task;
 use crate::logging;
 use crate::member_client::{VersionAnswer, Versions};
 use crate::state::{ADVICE, MembershipChange};
-use crate::tls::peer_flags;
+use crate::tls::{NO_PEER_CERTIFICATE, needs_certificate};
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Kind {
@@ -92,7 +92,13 @@ impl Node {
         // An existing peer keeps its URLs when it is added.
         let added = self.transport.add_peer(*id, peer_urls);
         if let Err(error) = added.and_then(|()| self.transport.update_peer(*id, peer_urls)) {
-            logging::warn(format!("member {id:x} cannot be reached: {}", peer_flags(&error.to_string())));
+            let cause = match peer_urls.iter().find(|url| needs_certificate(url)) {
+                Some(url) if !self.flags.tls.has_peer_certificate() => {
+                    format!("{url}: {NO_PEER_CERTIFICATE}")
+                }
+                _ => error.to_string(),
+            };
+            logging::warn(format!("member {id:x} cannot be reached: {cause}"));
         }
     }
 

@@ -28,7 +28,7 @@ use tokio_rustls::server::TlsStream;
 use crate::failures::Failures;
 use crate::logging;
 
-use super::{client_flags, problem};
+use super::{client_flag, problem};
 
 /// Certificates and rules for clients.
 pub(crate) struct ClientTls {
@@ -103,7 +103,7 @@ fn stamps(settings: &Tls) -> Vec<Option<Stamp>> {
 
 /// Reads the files.
 pub(super) fn config(settings: &Tls) -> Result<ServerConfig> {
-    settings.validate().map_err(|error| problem(&error, client_flags))?;
+    settings.validate().map_err(|error| problem(&error, client_flag))?;
     #[allow(deprecated, reason = "rustls marks ring because it has no post-quantum algorithms")]
     let mut provider = default_provider();
     if !settings.cipher_suites.is_empty() {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail, ensure};
 use clap::{ArgAction, Args, ValueEnum};
-use raftring::{NotDialable, Tls, TlsFileError, TlsVersion};
+use raftring::{Tls, TlsFileError, TlsVersion};
 
 use crate::command_line::go_bool;
 
@@ -93,6 +93,9 @@ enum MinVersion {
 /// A flag and its value; an empty value is none.
 type Flag<'a> = (&'a str, &'a Option<String>);
 
+/// Returns the flag from which a setting of raftring comes.
+type FlagOf = fn(&str) -> Option<&'static str>;
+
 impl TlsFlags {
     /// Finds flags that contradict each other, and files that cannot be used.
     pub(crate) fn check(&self) -> Result<()> {
@@ -124,7 +127,7 @@ impl TlsFlags {
     /// certificate is generated for these hosts.
     pub(crate) fn load_peers(&self, data: &Path, hosts: Vec<String>) -> Result<Option<Tls>> {
         match self.peers()? {
-            None if self.peer_auto_tls => self.self_signed(data, "peer", hosts).map(Some),
+            None if self.peer_auto_tls => self.self_signed(data, "peer", hosts, peer_flag).map(Some),
             tls => Ok(tls),
         }
     }
@@ -132,7 +135,7 @@ impl TlsFlags {
     /// Settings for connections of clients; `None` without a certificate.
     pub(crate) fn load_clients(&self, data: &Path, hosts: Vec<String>) -> Result<Option<Tls>> {
         match self.clients()? {
-            None if self.auto_tls => self.self_signed(data, "client", hosts).map(Some),
+            None if self.auto_tls => self.self_signed(data, "client", hosts, client_flag).map(Some),
             tls => Ok(tls),
         }
     }
@@ -157,7 +160,7 @@ impl TlsFlags {
         tls.allowed_cn = list(&self.peer_cert_allowed_cn);
         tls.allowed_hostname = list(&self.peer_cert_allowed_hostname);
         tls.skip_client_san_verification = self.peer_skip_client_san_verification;
-        Ok(Some(self.with_common_settings(tls)))
+        Ok(Some(self.with_common_settings(tls, peer_flag)))
     }
 
     fn clients(&self) -> Result<Option<Tls>> {
@@ -171,16 +174,18 @@ impl TlsFlags {
         tls.client_cert_auth = self.client_cert_auth || tls.trusted_ca_file.is_some();
         // Without client authentication no CA is needed.
         tls.insecure = !tls.client_cert_auth;
-        Ok(Some(self.with_common_settings(tls)))
+        Ok(Some(self.with_common_settings(tls, client_flag)))
     }
 
-    fn self_signed(&self, data: &Path, folder: &str, hosts: Vec<String>) -> Result<Tls> {
+    fn self_signed(&self, data: &Path, folder: &str, hosts: Vec<String>, flag_of: FlagOf) -> Result<Tls> {
         let tls = Tls::self_signed(data.join(SELF_SIGNED).join(folder), hosts);
-        Ok(self.with_common_settings(tls.map_err(|error| anyhow!("the self-signed certificate: {error}"))?))
+        let tls = tls.map_err(|error| anyhow!("the self-signed certificate: {error}"))?;
+        Ok(self.with_common_settings(tls, flag_of))
     }
 
     /// Adds the settings that clients and members have in common.
-    fn with_common_settings(&self, mut tls: Tls) -> Tls {
+    fn with_common_settings(&self, mut tls: Tls, flag_of: FlagOf) -> Tls {
+        tls.vocabulary = flag_of;
         tls.watch_interval = Some(WATCH_INTERVAL);
         tls.min_version = match self.tls_min_version {
             MinVersion::Tls12 => TlsVersion::V1_2,
@@ -221,44 +226,62 @@ fn list(value: &Option<String>) -> Vec<String> {
     names.filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }
 
-/// raftring's settings, and the flags from which they come.
-const FLAGS: [(&str, &str); 12] = [
-    ("Config::tls", "--peer-cert-file"),
-    ("cert_file", "--peer-cert-file"),
-    ("key_file", "--peer-key-file"),
-    ("client_cert_file", "--peer-client-cert-file"),
-    ("client_key_file", "--peer-client-key-file"),
-    ("client_cert_auth", "--peer-client-cert-auth"),
-    ("trusted_ca_file", "--peer-trusted-ca-file"),
-    ("crl_file", "--peer-crl-file"),
-    ("allowed_cn", "--peer-cert-allowed-cn"),
-    ("allowed_hostname", "--peer-cert-allowed-hostname"),
-    ("cipher_suites", "--cipher-suites"),
-    ("min_version", "--tls-min-version"),
-];
-
-/// Rewrites a raftring message about connections between members, with flags instead of settings.
-pub(crate) fn peer_flags(text: &str) -> String {
-    let without_tls = "it needs a certificate of this member: give --peer-cert-file and --peer-key-file";
-    let text = text.replace(&NotDialable::Tls.to_string(), without_tls);
-    let name = |text: String, (setting, flag): &(&str, &str)| text.replace(&format!("`{setting}`"), flag);
-    FLAGS.iter().fold(text, name)
+/// The flag from which a setting of raftring comes, for connections between members.
+fn peer_flag(setting: &str) -> Option<&'static str> {
+    Some(match setting {
+        "cert_file" | "remote.cert_file" => "--peer-cert-file",
+        "key_file" => "--peer-key-file",
+        "client_cert_file" => "--peer-client-cert-file",
+        "client_key_file" => "--peer-client-key-file",
+        "client_cert_auth" => "--peer-client-cert-auth",
+        "trusted_ca_file" | "remote.trusted_ca_file" => "--peer-trusted-ca-file",
+        "crl_file" => "--peer-crl-file",
+        "allowed_cn" => "--peer-cert-allowed-cn",
+        "allowed_hostname" => "--peer-cert-allowed-hostname",
+        "skip_client_san_verification" => "--peer-skip-client-san-verification",
+        _ => return common_flag(setting),
+    })
 }
 
-fn client_flags(text: &str) -> String {
-    peer_flags(text).replace("--peer-", "--")
+/// Like [`peer_flag`], for connections of clients.
+fn client_flag(setting: &str) -> Option<&'static str> {
+    Some(match setting {
+        "cert_file" => "--cert-file",
+        "key_file" => "--key-file",
+        "client_cert_auth" => "--client-cert-auth",
+        "trusted_ca_file" => "--trusted-ca-file",
+        _ => return common_flag(setting),
+    })
+}
+
+fn common_flag(setting: &str) -> Option<&'static str> {
+    match setting {
+        "cipher_suites" => Some("--cipher-suites"),
+        "min_version" => Some("--tls-min-version"),
+        _ => None,
+    }
+}
+
+/// Why a member without a certificate cannot connect to a URL for which [`needs_certificate`] is true.
+pub(crate) const NO_PEER_CERTIFICATE: &str =
+    "it needs a certificate of this member: give --peer-cert-file and --peer-key-file";
+
+/// True if the scheme of a peer URL selects TLS.
+pub(crate) fn needs_certificate(url: &str) -> bool {
+    let Some((scheme, _)) = url.trim().split_once("://") else { return false };
+    scheme.eq_ignore_ascii_case("https") || scheme.eq_ignore_ascii_case("unixs")
 }
 
 /// See [`problem`], for connections between members.
 pub(crate) fn peer_problem(error: &TlsFileError) -> anyhow::Error {
-    problem(error, peer_flags)
+    problem(error, peer_flag)
 }
 
 /// An unusable file or value, in one sentence that begins with the flag.
-fn problem(error: &TlsFileError, flags: impl Fn(&str) -> String) -> anyhow::Error {
-    let flag = flags(&format!("`{}`", error.setting));
+fn problem(error: &TlsFileError, flag_of: FlagOf) -> anyhow::Error {
+    let flag = flag_of(error.setting).unwrap_or(error.setting);
     let file = error.file.as_ref().map(|file| format!(" ({})", file.display())).unwrap_or_default();
     let is_missing = error.file.as_ref().is_some_and(|file| !file.exists());
     let cure = if is_missing { ": create it, or correct the path" } else { "" };
-    anyhow!("{flag}{file}: {}{cure}", flags(&error.advice))
+    anyhow!("{flag}{file}: {}{cure}", error.advice)
 }

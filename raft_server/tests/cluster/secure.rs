@@ -151,7 +151,13 @@ fn flags_for_certificates_that_cannot_work_are_refused_before_anything_is_writte
     let data = folder.path().join("data");
     let peers = format!("--peer-cert-file={cert} --peer-key-file={key}");
     let clients = format!("--cert-file={cert} --key-file={key}");
+    // The advice repeats this path, which must be taken neither for a setting nor for a flag.
+    let der = certificates.file("`cert_file`--peer-ca.der");
+    fs::write(&der, [0x30, 0]).expect("a file");
+    let convert = format!("-in {der} -out");
     for (flags, said) in [
+        (format!("{peers} --peer-trusted-ca-file={der}"), convert.as_str()),
+        (format!("{clients} --trusted-ca-file={der}"), convert.as_str()),
         (
             format!("--peer-cert-file={cert}"),
             "--peer-cert-file: the private key is missing: give --peer-key-file",

@@ -88,6 +88,11 @@ fn certificates_count_only_where_they_are_verified() {
         let text = site.expect(code, &format!("status -e {verified} {flags}"));
         assert!(text.contains(flag) && !text.contains("_file"), "{text}");
     }
+    // The advice repeats the path, which must not be taken for a setting.
+    fs::write(site.path("`cert_file`.der"), [0x30, 0]).expect("a file");
+    let text = site.expect(2, &format!("status -e {verified} --cacert `cert_file`.der"));
+    has(&text, "--cacert `cert_file`.der: in DER format");
+    has(&text, "-in `cert_file`.der -out");
     // Its endpoint is `http://`.
     site.expect(0, "snapshot");
     has(&site.expect(5, &format!("status -e {}:9003", site.host)), "begins with http://");
@@ -95,6 +100,13 @@ fn certificates_count_only_where_they_are_verified() {
     for command in ["status", "wait --can-lose-voter", &format!("status -e {verified}")] {
         has(&site.expect(6, command), "needs --cert");
     }
+}
+
+#[test]
+fn the_address_of_a_member_that_is_down_is_named_once() {
+    let site = Site::new();
+    let text = site.expect(5, &format!("status -e {}", site.url(0)));
+    has(&text, &format!("{}: Connection refused", site.url(0)));
 }
 
 #[test]
