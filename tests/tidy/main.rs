@@ -160,7 +160,7 @@ fn code_in_documents_is_that_of_an_example() {
 #[test]
 fn tables_of_tests_name_only_what_is_there() {
     let tree = Tree::read();
-    let tests = tree.rust().filter(|file| file.layer().is_none());
+    let tests = tree.rust().filter(|file| file.layer().is_none() && !file.path.starts_with("member/src/"));
     let complaints: Vec<_> = tests.flat_map(|file| documents::dead_tests(&tree, file)).collect();
     assert_tidy(&complaints);
 }

@@ -243,7 +243,7 @@ fn a_change_on_either_side_is_found() {
     check(unquoted_messages, "disk hangs:", "disk spins:", "health.rs", "the disk spins");
     check(unquoted_messages, "so heartbeats are late", "gone", PAGE, "a turn of the shards");
     check(unquoted_messages, "may have no room", "has no space", "status.rs", "has no space");
-    check(unquoted_messages, "Warning::NoLink", "Warning::Wet", "node.rs", "add it to `INDIRECT`");
+    check(unquoted_messages, "Warning::NoLink", "Warning::Wet", "calls.rs", "add it to `INDIRECT`");
     check(missing_samples, "\nLocked,", "\nLocked,\nWet(u8),", "error.rs", "a value of Failure::Wet");
     check(stale_quotes, "the term is over", "too late", ".rs", "the term is over");
     check(alerts, "RaftringPanic", "RaftringWet", ALERTS, "entry for the alert RaftringWet");
