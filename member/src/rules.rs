@@ -168,6 +168,8 @@ pub(crate) enum Rule {
     UnlistedReplicaIsRemoved,
     /// A start replays only the records of the present replica of a shard.
     RecordsNameTheirReplica,
+    /// The name of a new replica's directory is synced before the journal's manifest lists that replica.
+    ReplicaDirectoryIsSynced,
     /// A replica move is cancelled if its target is silent or unhealthy.
     StuckMoveIsCancelled,
     /// A replica that is moved away stays a voter until its calls are answered.

@@ -182,7 +182,10 @@ impl<D: Dir> ShardLogs<D> {
             self.logs.insert(shard, log);
             created.push(unopened);
         }
-        self.dir.sync()?;
+        // The directories of the replicas must be durable before the manifest lists them.
+        if Rule::ReplicaDirectoryIsSynced.holds() {
+            self.dir.sync()?;
+        }
         self.member = member;
         self.write_manifest()?;
         Ok(created)

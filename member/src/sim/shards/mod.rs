@@ -127,8 +127,8 @@ impl Cluster for WithShards {
         world.start_threads(at);
     }
 
-    fn finish_stop(world: &mut World<'_>, at: usize, _: bool) -> Result<bool, Broken> {
-        world.finish_stop(at)
+    fn finish_stop(world: &mut World<'_>, at: usize, is_done: bool) -> Result<bool, Broken> {
+        world.finish_stop(at, is_done)
     }
 
     fn end(world: &mut World<'_>, at: usize, root: Option<super::process::Process<Root>>, ending: Ending) {

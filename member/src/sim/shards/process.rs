@@ -282,7 +282,7 @@ impl World<'_> {
     }
 
     /// The root group has stopped. The process ends once its state machines have done their work, or the operator kills it if one hangs.
-    pub(super) fn finish_stop(&mut self, at: usize) -> Result<bool, Broken> {
+    pub(super) fn finish_stop(&mut self, at: usize, is_root_done: bool) -> Result<bool, Broken> {
         let app = &self.machines[at].app;
         let member = app.member().expect("only the supervisor stops the root group");
         let busy = Vec::from_iter((0..).zip(&member.states).filter(|(_, state)| state.task.is_some()));
@@ -290,7 +290,7 @@ impl World<'_> {
         if busy.iter().any(|(shard, _)| !hangs(*shard)) {
             return Ok(false);
         }
-        if busy.is_empty() && member.workers.iter().all(WorkerThread::has_exited) {
+        if is_root_done && busy.is_empty() && member.workers.iter().all(WorkerThread::has_exited) {
             check(app.calls.is_empty(), || "a member stops without answering its calls".into())?;
             self.counts.stops += 1;
         }

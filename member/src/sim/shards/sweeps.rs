@@ -38,13 +38,14 @@ fn a_seed_repeats_its_run() {
 }
 
 /// Each rule with a seed that notices it. `cases`, `moves` and `recoveries` notice the other rules of shards.
-const RULES: [(Rule, u64); 6] = [
-    (Rule::LostRelayIsUnknown, 0),
-    (Rule::WritesTakeOneWay, 0),
-    (Rule::OutputsWaitForJournal, 0),
+const RULES: [(Rule, u64); 7] = [
+    (Rule::LostRelayIsUnknown, 2),
+    (Rule::WritesTakeOneWay, 39),
+    (Rule::OutputsWaitForJournal, 4),
     (Rule::JournalIsRecycledLast, 0),
-    (Rule::ReplacementIsFlushed, 0),
-    (Rule::InstallIsReplayed, 0),
+    (Rule::ReplacementIsFlushed, 388),
+    (Rule::InstallIsReplayed, 45),
+    (Rule::ReplicaDirectoryIsSynced, 0),
 ];
 
 #[test]
