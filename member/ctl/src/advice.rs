@@ -52,11 +52,12 @@ fn is_possible(action: &Cure, layout: Layout) -> bool {
     }
 }
 
-/// Words the actions for which the library's message names one of its calls.
+/// Words the actions for which the library's message names one of its calls, or a setting that needs no name.
 fn own_words(action: &Cure) -> Option<String> {
     let text = match action {
         Cure::ChooseMember => "`raftring-ctl status` lists them",
         Cure::ChooseVoter => "choose a voter that `raftring-ctl status` lists",
+        Cure::AddCertificate { .. } => &action.to_string(),
         Cure::FindFailure => "its log says why",
         Cure::TryReplica => "it has moved",
         Cure::UseSpreadShards => "the command is for spread shards",
@@ -101,7 +102,7 @@ mod tests {
     fn assert_names_only_commands(text: &str) {
         for quoted in text.split('`').skip(1).step_by(2) {
             let name = quoted.trim_start_matches("raftring-ctl ").split(' ').next().unwrap_or_default();
-            let is_setting = ["log_bytes", "members", "timeout", "tls"].contains(&name);
+            let is_setting = ["log_bytes", "members", "timeout"].contains(&name);
             assert!(is_setting || Cli::command().find_subcommand(name).is_some(), "{text}");
         }
     }

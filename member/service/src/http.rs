@@ -36,14 +36,34 @@ const BACKLOG: u32 = 4_096;
 /// The connections in the backlog that are still served at a stop.
 const LAST_ACCEPTS_MAX: usize = 128;
 
-pub(crate) fn listen(address: SocketAddr) -> Result<TcpListener, String> {
-    let listen = || {
-        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-        socket.set_reuseaddr(true)?;
-        socket.bind(address)?;
-        socket.listen(BACKLOG)
-    };
-    listen().map_err(|error| format!("cannot listen on {address}: {error}"))
+/// An address that is bound, and refuses connections until it listens.
+pub(crate) struct Port {
+    socket: TcpSocket,
+    address: SocketAddr,
+    /// The variable that has the address.
+    variable: &'static str,
+}
+
+impl Port {
+    pub(crate) fn bind(address: SocketAddr, variable: &'static str) -> Result<Self, String> {
+        let bind = || {
+            let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+            socket.set_reuseaddr(true)?;
+            socket.bind(address)?;
+            Ok(Self { socket, address, variable })
+        };
+        bind().map_err(|error| cannot_listen(address, variable, &error))
+    }
+
+    pub(crate) fn listen(self) -> Result<TcpListener, String> {
+        self.socket.listen(BACKLOG).map_err(|error| cannot_listen(self.address, self.variable, &error))
+    }
+}
+
+fn cannot_listen(address: SocketAddr, variable: &str, error: &io::Error) -> String {
+    format!(
+        "cannot listen on {address} ({error}): stop the process that has this port, or correct {variable}"
+    )
 }
 
 /// Returns when `stopping` is set and all connections have closed. It interrupts no request: each connection closes

@@ -113,6 +113,13 @@ fn restore(Settings { dir, member, .. }: Settings) -> Result<()> {
         return Err(format!("{} has a database: restore into an empty directory", dir.display()).into());
     }
     let index = raftring_member::restore(&dir, &member, io::stdin().lock())?;
+    if raftring_member::count_shards(&dir)? > 0 {
+        return Err(format!(
+            "the backup has shards, and so is not of this service: delete {}",
+            dir.display()
+        )
+        .into());
+    }
     tracing::info!("restored the writes up to index {index}: start this member, and the others empty");
     Ok(())
 }
@@ -126,7 +133,9 @@ async fn run(settings: Settings) -> Result<()> {
             _ = interrupt.recv() => {}
         }
     });
-    let admins = http::listen(settings.admin_listen)?;
+    let admins = http::Port::bind(settings.admin_listen, "KV_ADMIN_LISTEN")?.listen()?;
+    // A member that found this port taken only after it had joined would exit as a dead voter.
+    let client_port = http::Port::bind(settings.client_listen, "KV_CLIENT_LISTEN")?;
     let capacity = Capacity::of_this_process();
     let app = Arc::new(App {
         settings,
@@ -146,8 +155,7 @@ async fn run(settings: Settings) -> Result<()> {
     // It runs under the lock of the directory, so a second process never touches the database.
     let open = move |dir: &Path| {
         Store::open(dir, history_bytes, changes).map_err(|error| {
-            let cure =
-                "if it is damaged and a majority of the members runs, delete the directory and start again";
+            let cure = store::cure_of_open(&*error);
             io::Error::other(format!("the database in {}: {error}; {cure}", dir.display()))
         })
     };
@@ -160,7 +168,8 @@ async fn run(settings: Settings) -> Result<()> {
     app.member.get_or_init(|| member.clone());
     tokio::spawn(expiry::run(member.clone(), expiry::INTERVAL));
 
-    let (listener, routes) = (http::listen(app.settings.client_listen)?, client::routes(Arc::clone(&app)));
+    let listener = client_port.listen()?;
+    let routes = client::routes(Arc::clone(&app));
     let clients =
         tokio::spawn(http::serve(listener, routes, app.capacity.connections, app.stopping.subscribe()));
     app.is_serving.store(true, Relaxed);

@@ -1,10 +1,11 @@
 //! The state machine: what the member needs of a database.
 
+use std::error::Error;
 use std::io::{self, BufRead, Write};
 use std::path::Path;
 
-use raftring_member::{Entry, FrozenView, StateMachine};
-use redb::{CommitError, Database, Durability, StorageError, TableError};
+use raftring_member::{Entry, Failure, FrozenView, StateMachine};
+use redb::{CommitError, Database, DatabaseError, Durability, StorageError, TableError};
 
 use crate::Result;
 use crate::changes::Changes;
@@ -96,24 +97,46 @@ impl StateMachine for Store {
     }
 }
 
-/// Keeps the kind of an I/O error inside redb, so that the member recognizes a full disk. redb's errors have no `source`.
-fn with_io_kind(error: Box<dyn std::error::Error + Send + Sync>) -> io::Error {
+/// The I/O error inside an error of redb, which has no `source`.
+fn io_cause<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a io::Error> {
     let storage_error = if let Some(TableError::Storage(inner)) = error.downcast_ref() {
-        Some(inner)
+        inner
     } else if let Some(CommitError::Storage(inner)) = error.downcast_ref() {
-        Some(inner)
+        inner
+    } else if let Some(DatabaseError::Storage(inner)) = error.downcast_ref() {
+        inner
     } else {
-        error.downcast_ref()
+        error.downcast_ref()?
     };
-    match storage_error {
-        Some(StorageError::Io(cause)) => io::Error::new(cause.kind(), error),
-        _ => io::Error::other(error),
-    }
+    if let StorageError::Io(cause) = storage_error { Some(cause) } else { None }
+}
+
+/// Keeps the kind of an I/O error inside redb, so that the member recognizes a full disk.
+fn with_io_kind(error: Box<dyn Error + Send + Sync>) -> io::Error {
+    io::Error::new(io_cause(&*error).map_or(io::ErrorKind::Other, io::Error::kind), error)
+}
+
+/// What helps if the database cannot be opened. An error of the operating system does not mean that the file is damaged.
+pub(crate) fn cure_of_open(error: &(dyn Error + 'static)) -> String {
+    let Some(errno) = io_cause(error).and_then(io::Error::raw_os_error) else {
+        return "if it is damaged and a majority of the members runs, delete the directory and start again"
+            .to_owned();
+    };
+    let cure = Failure::from(io::Error::from_raw_os_error(errno)).cure();
+    Vec::from_iter(cure.iter().map(ToString::to_string)).join(", or ")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_database_that_the_system_refuses_to_open_is_not_taken_for_damaged() {
+        let cure = |cause: io::Error| cure_of_open(&DatabaseError::Storage(StorageError::Io(cause)));
+        assert!(cure(rustix::io::Errno::ACCESS.into()).contains("the owner"));
+        assert!(cure(rustix::io::Errno::MFILE.into()).contains("open files"));
+        assert!(cure(io::ErrorKind::InvalidData.into()).contains("delete the directory"));
+    }
 
     #[test]
     fn a_full_disk_keeps_its_kind() {

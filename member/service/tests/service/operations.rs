@@ -1,9 +1,10 @@
 //! Failures, and the procedures of `docs/operations.md`.
 
+use std::net::TcpListener;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use raftring_testkit::wait_for;
+use raftring_testkit::{Process, wait_for};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::Signal;
@@ -96,6 +97,17 @@ fn the_database_is_not_touched_while_the_directory_is_locked() {
     assert!(!cluster.process(0).wait().success());
     assert!(cluster.log(0).contains("the directory is in use"), "{}", cluster.log(0));
     assert_eq!(fs::read_dir(cluster.dir(0)).expect("a directory").count(), 0);
+}
+
+#[test]
+fn a_member_whose_client_port_is_taken_exits_before_it_joins() {
+    let cluster = Cluster::of_one();
+    let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let mut command = cluster.command(0);
+    command.env("KV_CLIENT_LISTEN", taken.local_addr().expect("an address").to_string());
+    assert!(!Process::spawn(&mut command).wait().success());
+    assert!(cluster.log(0).contains("or correct KV_CLIENT_LISTEN"), "{}", cluster.log(0));
+    assert!(!cluster.dir(0).exists());
 }
 
 #[test]
