@@ -99,6 +99,14 @@ groups:
           summary: "Some shards of cluster {{ $labels.job }} have a replica that is down or lags: `raftring-ctl status` lists them. Stop no member."
           runbook: docs/troubleshooting.md#raftringshardsunderreplicated
 
+      - alert: RaftringProblem
+        expr: max by (job, Kind) (raftring_member_problems) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Cluster {{ $labels.job }} has a problem of the kind {{ $labels.Kind }}: `raftring-ctl status` shows the cause and the cure."
+          runbook: docs/troubleshooting.md#raftringproblem
+
       # These three are for spread shards. A silent member blocks a rebalance until it is replaced, so keep `for` above `replace_after`.
       - alert: RaftringMovesBlocked
         expr: max by (job) (raftring_member_moves_blocked) == 1

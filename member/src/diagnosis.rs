@@ -291,6 +291,16 @@ impl Refusal {
                 ),
                 [Cure::MakeRoom { url: Some(url.clone()) }, Cure::RepairNetwork],
             ),
+            Self::ShardIsFull => Diagnosis::new(
+                "shard_is_full",
+                "too many replicas of this shard are on full disks",
+                [Cure::MakeRoom { url: None }, Cure::AddMember],
+            ),
+            Self::Overloaded => Diagnosis::new(
+                "overloaded",
+                "calls arrive faster than the leader and its links can take them",
+                [Cure::SlowDown, raise("timeout")],
+            ),
         }
     }
 }
@@ -426,7 +436,7 @@ fn stop_reached(sightings: &[(String, String)]) -> Cure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error_samples::{URL, errors, failures, obstacles, refusals};
+    use crate::error_samples::{URL, errors, failures, obstacles, problems, refusals};
 
     #[test]
     fn each_variant_has_its_own_kind_a_reason_from_its_message_and_a_cure() {
@@ -448,6 +458,7 @@ mod tests {
         check!(refusals());
         check!(failures());
         check!(obstacles());
+        check!(problems());
     }
 
     #[test]

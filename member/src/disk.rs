@@ -12,7 +12,7 @@
 //! The manifest and a snapshot get their final names only when they are complete and durable. A snapshot or a segment is in use
 //! once the manifest refers to it; older ones are removed after that. Files with other names are left alone.
 
-use std::io;
+use std::{fmt, io};
 
 use crate::Failure;
 use crate::rules::Rule;
@@ -98,6 +98,10 @@ pub(crate) fn replace<F: Dir, E: From<io::Error>>(
         dir.sync()?;
     }
     Ok(())
+}
+
+pub(crate) fn deleted(file: impl fmt::Display) -> io::Error {
+    io::Error::new(io::ErrorKind::NotFound, format!("{file} was deleted while the member was running"))
 }
 
 pub(crate) fn header(magic: &[u8; 8], format: u32) -> Vec<u8> {

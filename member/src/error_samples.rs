@@ -4,7 +4,7 @@
 use std::io;
 use std::sync::Arc;
 
-use super::{Error, Failure, MoveObstacle, Refusal};
+use super::library::{Error, Failure, MoveObstacle, Problem, Refusal};
 
 /// The text in every variant that has one.
 pub(crate) const URL: &str = "http://a:1";
@@ -66,6 +66,8 @@ pub(crate) fn refusals() -> Vec<Refusal> {
         Refusal::MaybeCutOff(vec![text()]),
         Refusal::TooFewWitnesses,
         Refusal::SurvivorIsImpaired(text()),
+        Refusal::ShardIsFull,
+        Refusal::Overloaded,
     ]
 }
 
@@ -106,5 +108,21 @@ pub(crate) fn obstacles() -> Vec<MoveObstacle> {
         MoveObstacle::NoSnapshot,
         MoveObstacle::NoLeader,
         MoveObstacle::Recovering,
+        MoveObstacle::Stalled,
+    ]
+}
+
+pub(crate) fn problems() -> Vec<Problem> {
+    vec![
+        Problem::BrokenLink(text(), text()),
+        Problem::SlowMember(text()),
+        Problem::FullDisk(text()),
+        Problem::FillingDisk(text()),
+        Problem::WrongClock(text()),
+        Problem::StalledMove(7, text()),
+        Problem::MissingZone(text()),
+        Problem::SimilarZones("a".to_owned(), "A".to_owned()),
+        Problem::ZoneHoldsShards("a".to_owned()),
+        Problem::ZoneHoldsRootGroup("a".to_owned()),
     ]
 }

@@ -28,6 +28,10 @@ pub(crate) const ELECTION_TICKS: usize = 10;
 /// A member counts as reachable if it was heard within this number of ticks. Health and the causes of refusals use that.
 pub(crate) const RECENT_TICKS: usize = 3;
 
+/// A write that waits behind other writes is refused when only `Config::timeout` divided by this is left. If it were sent that late, it
+/// would probably end with an unknown outcome.
+pub(crate) const LAST_CHANCE_DIVISOR: u32 = 5;
+
 /// Sizes whose production values a short run would never reach. Each seed of the simulator chooses its own values, up to the
 /// production values.
 #[derive(Clone, Copy, Debug)]
@@ -40,6 +44,8 @@ pub(crate) struct Limits {
     pub(crate) unapplied_bytes_min: u64,
     /// For a member that catches up, a leader keeps four checkpoint intervals of its log, and at least these bytes.
     pub(crate) catch_up_bytes_min: u64,
+    /// An append ends with the entry that reaches this size. A leader may always have as many bytes uncommitted.
+    pub(crate) append_bytes: u64,
     /// The size of a block, which a file system writes and a disk loses as a whole. The size is part of the log's format.
     pub(crate) block_bytes: u64,
     /// The smallest size of a segment, a multiple of `block_bytes`. A segment otherwise has an eighth of `Config::log_bytes`.
@@ -62,6 +68,7 @@ impl Limits {
         pack_writes: 1_024,
         unapplied_bytes_min: 1 << 20,
         catch_up_bytes_min: 256 << 20,
+        append_bytes: 256 << 10,
         block_bytes: 4 << 10,
         segment_bytes_min: 32 << 10,
         growth_bytes: 256 << 10,
@@ -101,6 +108,7 @@ mod tests {
             pack_writes: 12,
             unapplied_bytes_min: 4 << 10,
             catch_up_bytes_min: 64 << 10,
+            append_bytes: 2 << 10,
             block_bytes: 64,
             segment_bytes_min: 512,
             growth_bytes: 512,
@@ -125,6 +133,7 @@ mod tests {
                 pack_writes: pick(|it| it.pack_writes as u64) as usize,
                 unapplied_bytes_min: pick(|it| it.unapplied_bytes_min),
                 catch_up_bytes_min: pick(|it| it.catch_up_bytes_min),
+                append_bytes: block_bytes * 32,
                 block_bytes,
                 segment_bytes_min: pick(|it| it.segment_bytes_min).max(block_bytes),
                 growth_bytes: pick(|it| it.growth_bytes).max(block_bytes),

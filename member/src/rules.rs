@@ -212,6 +212,40 @@ pub(crate) enum Rule {
     LaterReplicaIsSetAside,
     /// A dropped replica is deleted only while its member hears a leader that goes on without it.
     DroppedReplicaAwaitsLeader,
+    /// A removal whose caller has not seen the table with its proposal is not refused.
+    SkippedTableMayHaveEffect,
+    /// A leader that is far slower than another voter, or that reaches fewer members, transfers its leadership.
+    ImpairedLeaderYields,
+    /// The leadership does not return to a preferred replica that is impaired.
+    ImpairedMemberStaysFollower,
+    /// A member behind a broken link takes the health of the shards from a member that hears more.
+    CutOffMemberAsksOthers,
+    /// A shard whose majority is on full disks refuses writes, and still takes membership changes.
+    FullShardTakesChanges,
+    /// A member refuses writes early enough to keep the room for one snapshot.
+    FullDiskKeepsSnapshotRoom,
+    /// Replicas move away from a disk that is filling.
+    FillingDiskIsEvacuated,
+    /// The replicas of a member whose disk hangs are replaced like those of a silent member.
+    HungMemberIsReplaced,
+    /// A replica move that makes progress is not given up.
+    ProgressExtendsMove,
+    /// Other members are preferred to the target of a stalled replica move.
+    StalledTargetIsAvoided,
+    /// A shard that needs a retired replica for its majority is still repaired.
+    BlockedRemovalAllowsRepair,
+    /// A replica responds to a replica that it learns of only from a message.
+    SenderIsLearned,
+    /// A suspension of moves begins and ends by the clock of a majority.
+    SuspensionUsesClusterClock,
+    /// A leader has only as many uncommitted bytes as its followers commit in a short time.
+    UncommittedEntriesFollowRate,
+    /// A write that has waited behind other writes for most of its timeout is refused.
+    LateWriteIsRefused,
+    /// A write does not overtake an earlier write that waits for the root group.
+    ParkedWriteKeepsItsPlace,
+    /// A member stops when the directory of one of its replicas is deleted.
+    DeletedReplicaIsNoticed,
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use raftring::{StartError, TlsFileError};
 
 use crate::{Failure, Refusal};
 
-/// Has the function of [`Config::with_vocabulary`](crate::Config::with_vocabulary). A name is chosen when a text is made, so the
+/// A vocabulary holds the function of [`Config::with_vocabulary`](crate::Config::with_vocabulary). A name is chosen when a text is made, so the
 /// application's own words in that text, such as a path, are never changed.
 #[derive(Clone, Copy)]
 pub(crate) struct Vocabulary(fn(&str) -> Option<&'static str>);

@@ -1,5 +1,7 @@
 //! What a member reports about its cluster and its room for snapshots. These metrics are for a transport with one group.
 
+use std::collections::BTreeMap;
+
 use super::family::{Families, Kind, Value};
 use crate::id::MemberId;
 
@@ -62,6 +64,8 @@ pub(super) struct Health {
     pub(super) snapshot_room_bytes: Option<u64>,
     pub(super) snapshot_size_bytes: Option<u64>,
     pub(super) shards: Option<ShardCounts>,
+    /// The number of problems of each kind.
+    pub(super) problems: BTreeMap<&'static str, u64>,
 }
 
 impl Health {
@@ -136,6 +140,11 @@ impl Health {
             families.begin(Kind::Gauge, name, &["Local"], help);
             level.into_iter().for_each(|level| families.sample([&local], Value::Level(level as f64)));
         }
+        let help = "Impaired members, links, disks and clocks, and risks in the placement of replicas.";
+        families.begin(Kind::Gauge, "raftring_member_problems", &["Local", "Kind"], help);
+        for (kind, count) in &self.problems {
+            families.sample([&local, kind], Value::Level(*count as f64));
+        }
         let mut export = |name, help, level: fn(&ListedMember) -> Option<u64>| {
             families.begin(Kind::Gauge, name, &["Local", "Member", "Url", "Role"], help);
             for member in &self.members {
@@ -167,6 +176,7 @@ mod tests {
         };
         let lines = [
             r#"raftring_member_superseded{Local="1"} 1"#,
+            r#"raftring_member_problems{Local="1",Kind="broken_link"} 2"#,
             r#"raftring_member_snapshot_room_bytes{Local="1"} 700"#,
             r#"raftring_member_snapshot_size_bytes{Local="1"} 300"#,
             r#"raftring_member_info{Local="1",Member="1a",Url="http://a:1",Role="voter"} 1"#,
@@ -178,6 +188,7 @@ mod tests {
         assert!(!text().contains("room") && text().contains(r#"snapshot_failures_total{Local="1"} 0"#));
 
         metrics.report_superseded(true);
+        metrics.report_problems(["broken_link", "full_disk", "broken_link"]);
         metrics.report_snapshot_room(700, 300);
         metrics.count_snapshot_failure();
         let url = "http://a:1".to_owned();

@@ -135,6 +135,15 @@ impl MemberMetrics {
         self.0.totals.health.lock().is_superseded = Some(is_superseded);
     }
 
+    /// Replaces the problems that the member knows of. Each item is the kind of one problem, such as `broken_link`.
+    pub fn report_problems(&self, kinds: impl IntoIterator<Item = &'static str>) {
+        let mut health = self.0.totals.health.lock();
+        health.problems.clear();
+        for kind in kinds {
+            *health.problems.entry(kind).or_default() += 1;
+        }
+    }
+
     /// Sets the gauges of the volume's free bytes beyond its reserve, and of the estimated size of the next snapshot.
     pub fn report_snapshot_room(&self, room_bytes: u64, size_bytes: u64) {
         let mut health = self.0.totals.health.lock();

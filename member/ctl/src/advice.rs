@@ -22,6 +22,10 @@ pub(crate) struct Diagnosis {
 }
 
 impl Diagnosis {
+    pub(crate) fn reason(&self) -> &str {
+        &self.reason
+    }
+
     /// Returns the text for an operator. That is the member's `message`, unless a cure is a command here or does not
     /// fit the layout.
     pub(crate) fn describe(&self, message: &str, layout: Layout) -> String {
@@ -88,7 +92,7 @@ mod tests {
 
     use super::*;
     use crate::cli::Cli;
-    use crate::error_samples::{URL, failures, obstacles, refusals};
+    use crate::error_samples::{URL, failures, obstacles, problems, refusals};
     use crate::exit::Problem;
 
     const LAYOUTS: [Layout; 3] = [Layout::NoShards, Layout::Everywhere, Layout::Spread];
@@ -131,6 +135,9 @@ mod tests {
         for obstacle in obstacles() {
             let text = reword(&obstacle.reason(), &obstacle.cure(), Layout::Spread);
             assert_names_only_commands(&text.unwrap_or_else(|| obstacle.to_string()));
+        }
+        for problem in problems() {
+            assert_names_only_commands(&problem.to_string());
         }
         for failure in failures() {
             // This program runs no state machine.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
-use jiff::SignedDuration;
+use jiff::{Span, SpanRelativeTo};
 
 use crate::part::Part;
 
@@ -217,10 +217,12 @@ pub(crate) struct Restore {
 
 /// A number without a unit is seconds.
 fn time(text: &str) -> Result<Duration, String> {
-    let text = text.trim();
-    let with_unit = if text.parse::<f64>().is_ok() { format!("{text}s") } else { text.to_owned() };
-    let time = with_unit.parse::<SignedDuration>().ok().and_then(|time| time.try_into().ok());
-    time.ok_or_else(|| "write a time like 500ms, 90s, 10m or 1h30m".to_owned())
+    let text = text.trim().to_ascii_lowercase();
+    let with_unit = if text.parse::<f64>().is_ok() { format!("{text}s") } else { text };
+    let span = with_unit.parse::<Span>().ok();
+    let time = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
+    time.and_then(|time| time.try_into().ok())
+        .ok_or_else(|| "write a time like 500ms, 90s, 10m, 1h30m or 2d".to_owned())
 }
 
 fn suspension(text: &str) -> Result<Duration, String> {
@@ -248,6 +250,9 @@ mod tests {
     fn times_are_read_as_people_write_them() {
         for text in ["90", "90s", " 90 s", "1m30s", "1.5m", "90000ms", "90 seconds"] {
             assert_eq!(time(text), Ok(Duration::from_secs(90)), "{text}");
+        }
+        for text in ["1d", "24H", "1 Day", "PT24H"] {
+            assert_eq!(time(text), Ok(Duration::from_secs(86_400)), "{text}");
         }
         for text in ["", "-1", "soon", "nan", "1e99"] {
             assert!(time(text).is_err(), "{text}");

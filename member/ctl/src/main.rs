@@ -11,6 +11,7 @@ mod drain;
 #[path = "../../src/error_samples.rs"]
 mod error_samples;
 mod exit;
+mod findings;
 mod interrupt;
 mod log;
 mod offline;
@@ -33,7 +34,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser as _};
 #[cfg(test)]
-use raftring_member::{Error, Failure, MoveObstacle, Refusal};
+use raftring_member as library;
 use serde_json::json;
 
 use crate::cli::{Cli, Command};

@@ -1,5 +1,6 @@
 //! What one member says about itself and its cluster.
 
+use std::collections::BTreeMap;
 use std::thread;
 use std::time::Instant;
 
@@ -45,6 +46,8 @@ pub(crate) struct Report {
     pub(crate) leaving: Vec<String>,
     pub(crate) moving: Vec<Move>,
     pub(crate) peers: Vec<Peer>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) problems: Vec<Finding>,
     pub(crate) log_bytes: Option<u64>,
     pub(crate) room_bytes: Option<u64>,
     pub(crate) snapshot_bytes: Option<u64>,
@@ -81,17 +84,23 @@ pub(crate) struct Spread {
     pub(crate) local: Vec<u16>,
     pub(crate) moving: Vec<u16>,
     pub(crate) moves_left: usize,
-    pub(crate) obstacle: Option<Obstacle>,
+    pub(crate) obstacle: Option<Finding>,
     pub(crate) absent: Vec<String>,
     /// In seconds since 1970.
     pub(crate) suspended_until: Option<u64>,
     /// The directories of the replicas that this member has set aside. `None` for 0.4.0, which deletes them.
     pub(crate) set_aside: Option<Vec<String>>,
+    /// The last known zone of each member, by its URL.
+    #[serde(skip_serializing)]
+    pub(crate) zones: BTreeMap<String, String>,
+    /// `None` without zones, and for 0.4.0.
+    #[serde(skip_serializing)]
+    pub(crate) can_lose_zone: Option<bool>,
 }
 
-/// Why moves that are due do not begin.
+/// A problem of the cluster, or an obstacle to its replica moves.
 #[derive(Clone, Debug, Deserialize, Serialize)]
-pub(crate) struct Obstacle {
+pub(crate) struct Finding {
     pub(crate) kind: String,
     pub(crate) message: String,
     #[serde(flatten, skip_serializing)]
@@ -110,6 +119,12 @@ pub(crate) struct Peer {
     /// `None` until it has responded to this leader.
     pub(crate) lag: Option<u64>,
     pub(crate) silence_ms: u64,
+}
+
+impl Finding {
+    pub(crate) fn describe(&self, layout: Layout) -> String {
+        self.diagnosis.describe(&self.message, layout)
+    }
 }
 
 impl Report {

@@ -40,7 +40,7 @@ impl<'a> ShardHealth<'a> {
 
     pub(crate) fn json(&self) -> Value {
         let mut json = json!({
-            "count": self.count, "leaderless": self.anywhere(LEADERLESS),
+            "count": self.count, "leaderless": self.leaderless(),
             "under_replicated": self.anywhere(UNDER_REPLICATED), "failed": self.anywhere(FAILED),
         });
         if let Some(Spread { replicas, moving, moves_left, obstacle, absent, suspended_until, .. }) =
@@ -55,8 +55,8 @@ impl<'a> ShardHealth<'a> {
     }
 
     pub(crate) fn summary(&self) -> String {
-        let [leaderless, under_replicated, failed] =
-            [LEADERLESS, UNDER_REPLICATED, FAILED].map(|list| self.anywhere(list).len());
+        let leaderless = self.leaderless().len();
+        let [under_replicated, failed] = [UNDER_REPLICATED, FAILED].map(|list| self.anywhere(list).len());
         let states = format!("{leaderless} leaderless, {under_replicated} under-replicated, {failed} failed");
         let shards = counted(self.count);
         match self.spread {
@@ -83,7 +83,7 @@ impl<'a> ShardHealth<'a> {
         });
         self.lines("failed", FAILED)
             .map(cure)
-            .chain(self.lines("leaderless", LEADERLESS))
+            .chain(self.leaderless_lines())
             .chain(full)
             .chain(set_aside)
             .collect()
@@ -91,7 +91,13 @@ impl<'a> ShardHealth<'a> {
 
     pub(crate) fn notes(&self) -> Vec<String> {
         let mut notes = Vec::from_iter(self.under_replicated());
-        let Some(Spread { moving, absent, suspended_until, .. }) = self.spread else { return notes };
+        let Some(Spread { moving, moves_left, obstacle, absent, suspended_until, .. }) = self.spread else {
+            return notes;
+        };
+        // With moves left, the line about the balance has the obstacle.
+        if let Some(obstacle) = obstacle.as_ref().filter(|it| *moves_left == 0 && it.kind != "suspended") {
+            notes.push(format!("no replica is replaced now, because {}", obstacle.describe(Layout::Spread)));
+        }
         if !moving.is_empty() {
             notes.push(format!("{} moving: {}", counted(moving.len()), short_list(moving)));
         }
@@ -104,6 +110,12 @@ impl<'a> ShardHealth<'a> {
         notes
     }
 
+    fn leaderless_lines(&self) -> impl Iterator<Item = String> {
+        let are_all_led = self.leaderless().is_empty();
+        let state = if are_all_led { "with an unheard leader" } else { "leaderless" };
+        self.lines(state, LEADERLESS)
+    }
+
     /// The members agree on these but for a moment, so the line does not name them.
     fn under_replicated(&self) -> Option<String> {
         let shards = self.anywhere(UNDER_REPLICATED);
@@ -113,15 +125,21 @@ impl<'a> ShardHealth<'a> {
 
     /// The gravest reason among the shards why no voter can be lost.
     pub(crate) fn obstacle(&self) -> Option<String> {
-        self.lines("failed", FAILED)
-            .chain(self.lines("leaderless", LEADERLESS))
-            .chain(self.under_replicated())
-            .next()
+        self.lines("failed", FAILED).chain(self.leaderless_lines()).chain(self.under_replicated()).next()
     }
 
     /// The shards that any member reports as failed, leaderless or under-replicated.
     pub(crate) fn unhealthy(&self) -> BTreeSet<u16> {
         [FAILED, LEADERLESS, UNDER_REPLICATED].into_iter().flat_map(|list| self.anywhere(list)).collect()
+    }
+
+    /// A spread shard counts as leaderless only if no member hears its leader. Otherwise each member speaks for its own replica.
+    fn leaderless(&self) -> Vec<u16> {
+        let mut shards = self.anywhere(LEADERLESS);
+        if self.spread.is_some() {
+            shards.retain(|shard| self.reports.iter().all(|(_, it)| it.leaderless.contains(shard)));
+        }
+        shards
     }
 
     /// The shards that any member has in this list, in order.
@@ -151,7 +169,7 @@ pub(crate) fn moves_left(spread: &Spread) -> Option<String> {
     };
     text += &format!(", {} under way", spread.moving.len());
     if let Some(obstacle) = &spread.obstacle {
-        text += &format!("; {}", obstacle.diagnosis.describe(&obstacle.message, Layout::Spread));
+        text += &format!("; {}", obstacle.describe(Layout::Spread));
     }
     Some(text)
 }
@@ -205,6 +223,17 @@ mod tests {
         let (full, other) = (Shards { disk_full: true, ..Shards::default() }, Shards::default());
         let health = ShardHealth { count: 8, spread: None, reports: vec![("a", &other), ("b", &full)] };
         assert!(matches!(&health.problems()[..], [line] if line.starts_with("b takes no writes")));
+    }
+
+    #[test]
+    fn a_spread_shard_is_not_leaderless_while_a_member_hears_its_leader() {
+        let cut_off = Shards { leaderless: vec![1, 2], ..Shards::default() };
+        let other = Shards::default();
+        let spread = Spread { replicas: 3, ..Spread::default() };
+        let health =
+            ShardHealth { count: 8, spread: Some(&spread), reports: vec![("a", &cut_off), ("b", &other)] };
+        assert!(health.summary().contains(": 0 leaderless"), "{}", health.summary());
+        assert_eq!(health.problems(), ["2 shards with an unheard leader at a: 1-2"]);
     }
 
     #[test]

@@ -9,6 +9,7 @@ use serde_json::json;
 use crate::advice::Layout;
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
+use crate::findings::Findings;
 use crate::output::{Output, date, escape, table};
 use crate::report::Report;
 use crate::shard_health::ShardHealth;
@@ -38,6 +39,9 @@ struct Row<'a> {
     status: Option<&'a Report>,
     #[serde(skip)]
     report: Option<&'a Report>,
+    /// A member that does not respond has the zone that the others last knew.
+    #[serde(skip)]
+    zone: Option<&'a String>,
 }
 
 pub(crate) fn run(client: &Client, out: &Output) -> Result<(), Problem> {
@@ -63,6 +67,9 @@ pub(crate) fn run(client: &Client, out: &Output) -> Result<(), Problem> {
     let shards = ShardHealth::of(&survey);
     problems.extend(shards.iter().flat_map(ShardHealth::problems));
     notes.extend(shards.iter().flat_map(ShardHealth::notes));
+    let findings = Findings::of(&survey);
+    problems.extend(findings.problems());
+    notes.extend(findings.notes());
     for endpoint in client.endpoints.iter().filter(is_outside) {
         notes.extend(
             survey.answers[endpoint].clone().err().map(|it| format!("endpoint {endpoint}: {}", it.message)),
@@ -81,6 +88,10 @@ pub(crate) fn run(client: &Client, out: &Output) -> Result<(), Problem> {
     let balanced = view.spread().map(|_| wait::balanced(&survey));
     if let Some(balanced) = &balanced {
         json["balanced"] = balanced.is_ok().into();
+    }
+    let can_lose_zone = findings.can_lose_zone();
+    if let Some(can_lose_zone) = &can_lose_zone {
+        json["can_lose_zone"] = can_lose_zone.is_ok().into();
     }
 
     let headings = [
@@ -105,6 +116,7 @@ pub(crate) fn run(client: &Client, out: &Output) -> Result<(), Problem> {
     summary.extend(shards.as_ref().map(ShardHealth::summary));
     summary.extend(balanced.map(|balanced| verdict("balanced", balanced)));
     summary.push(verdict("can lose a voter", can_lose_voter));
+    summary.extend(can_lose_zone.map(|result| verdict("can lose a zone", result)));
     lines.extend(summary.iter().chain(&problems).chain(&notes).map(escape));
     out.result(&json, &lines)?;
     if problems.is_empty() {
@@ -140,6 +152,10 @@ impl<'a> Row<'a> {
             moving_to: view.moves_to(url),
             status: report.filter(|report| !report.is_old()),
             report,
+            zone: match report.and_then(Report::spread) {
+                Some(own) => own.zone.as_ref(),
+                None => view.spread().and_then(|spread| spread.zones.get(url)),
+            },
         }
     }
 
@@ -147,7 +163,7 @@ impl<'a> Row<'a> {
         let own = |field: fn(&Report) -> Option<String>| self.status.and_then(field).unwrap_or_default();
         [
             self.url.to_owned(),
-            own(|it| it.spread()?.zone.clone()),
+            self.zone.cloned().unwrap_or_default(),
             self.role.unwrap_or("unknown").to_owned(),
             own(|it| Some(it.spread()?.local.len().to_string())),
             own(|it| Some(it.shards.as_ref()?.led.to_string())),

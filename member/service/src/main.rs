@@ -28,7 +28,7 @@ use std::{env, io};
 
 use axum::http::StatusCode;
 #[cfg(test)]
-use raftring_member::{Error, MoveObstacle, Refusal};
+use raftring_member as library;
 use raftring_member::{Failure, Member, StartProgress, StartWatch, StateMachine};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Semaphore, watch};

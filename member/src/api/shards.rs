@@ -16,11 +16,10 @@ use crate::group::ports::Input;
 use crate::group::reads::Reader;
 use crate::group::waits::Wait;
 use crate::pending::Reply;
-use crate::shards::edits::Edit;
+use crate::shards::edits::{Edit, Suspension};
 use crate::shards::evidence::OperatorProbe;
 use crate::shards::recovery::Recovery;
 use crate::shards::table::Root;
-use crate::system::host::wall_clock;
 use crate::system::shards::running::{NewState, RunningShards};
 use crate::system::start_control::StartControl;
 use crate::wire::relay::RelayedCall;
@@ -200,14 +199,14 @@ impl<S: Sharded> Shards<S> {
     }
 
     /// Suspends replica moves for maintenance: for this time, at most a year, no silent member is replaced and no replica moves
-    /// to even out the members. Replica moves that have begun go on, and so do removals and the repair of lost disks. The call
-    /// replaces an earlier suspension, and a time of zero ends one.
+    /// to even out the members. Replica moves that have begun go on, and so do removals, the repair of lost disks and the moves
+    /// away from a filling disk. The call replaces an earlier suspension, and a time of zero ends one. The time counts by the
+    /// clocks of a majority.
     ///
     /// The call is refused with [`Refusal::NotSpread`] unless the shards are spread.
     pub fn suspend_moves(&self, time: Duration) -> Pending<()> {
-        let until =
-            if time.is_zero() { 0 } else { wall_clock() + time.min(SUSPENSION_MAX).as_micros() as u64 };
-        self.edit(move |reply| Edit::Suspend(until, reply))
+        let suspension = Suspension::new(time.min(SUSPENSION_MAX));
+        self.edit(move |reply| Edit::Suspend(suspension, reply))
     }
 
     /// Changes the URL of the member at `old` to `new`, like [`Member::move_member`]. A URL change is not a replica move.
@@ -296,7 +295,7 @@ impl<S: Sharded> Shard<S> {
     /// Makes a write that can be repeated, like [`Member::write_once`], with a client from [`Shards::new_client`]. Each shard
     /// keeps the client's last number, so one counter can serve all shards. Repeat a write in the same shard.
     ///
-    /// Until this member has heard of the client, its write waits for the root group, and later calls may overtake it.
+    /// Until this member has heard of the client, its write waits for the root group, and so do the later writes to this shard.
     pub fn write_once(&self, client: ClientId, number: u64, data: impl Into<Vec<u8>>) -> Pending<Vec<u8>> {
         self.call(RelayedCall { client: Some(client.0), number, ..write_of(data.into()) }, false, None)
     }

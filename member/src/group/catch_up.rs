@@ -8,7 +8,7 @@ use super::raft_state::RaftState;
 use crate::limits::ELECTION_TICKS;
 
 /// The next chunk is read while fewer appends than this are in flight. It is also read at each tick, because appends may be lost.
-const IN_FLIGHT_MAX: usize = 8;
+const IN_FLIGHT_MAX: usize = 32;
 
 /// The assumed rate at which a follower restores a snapshot. The leader keeps the log for a silent follower for an election
 /// timeout, plus the time that the last snapshot takes at this rate.
@@ -43,13 +43,15 @@ pub(super) struct Fetch {
     pub(super) index: u64,
 }
 
-pub(super) fn plan_fetches(state: &RaftState, has_ticked: bool) -> FetchPlan {
+/// `is_shard_full` says that the followers with a full disk take entries now.
+pub(super) fn plan_fetches(state: &RaftState, is_shard_full: bool, has_ticked: bool) -> FetchPlan {
     let log = state.log();
     let only_on_disk = log.entries.first()..log.entries.first_in_memory();
     let mut plan = FetchPlan::default();
     for (id, progress) in followers(state).filter(|(_, progress)| only_on_disk.contains(&progress.next_idx)) {
-        let has_room =
-            !state.peers.health(id).is_behind && (progress.ins.count() < IN_FLIGHT_MAX || has_ticked);
+        let health = state.peers.health(id);
+        let takes_entries = !health.is_behind || health.is_disk_full && is_shard_full;
+        let has_room = takes_entries && (progress.ins.count() < IN_FLIGHT_MAX || has_ticked);
         if log.has_fetched(id, progress.next_idx) {
             plan.in_use.push(id);
         } else if has_room && progress.state != ProgressState::Snapshot && state.peers.responds(id) {
@@ -57,6 +59,24 @@ pub(super) fn plan_fetches(state: &RaftState, has_ticked: bool) -> FetchPlan {
         }
     }
     plan
+}
+
+/// How far a leader has come in bringing a follower up to date.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct CatchUp {
+    /// The bytes written so far of the snapshot for which a follower waits.
+    pub(crate) saved_bytes: Option<u64>,
+    /// The committed entries that a learner has not applied, once it has restored its snapshot.
+    pub(crate) learner_lag: Option<u64>,
+}
+
+pub(super) fn describe(state: &RaftState) -> CatchUp {
+    let learners = followers(state).filter(|(id, _)| !state.membership.is_voter(*id));
+    let applied = learners.map(|(id, _)| state.peers.health(id).applied).filter(|applied| *applied > 0).min();
+    CatchUp {
+        saved_bytes: is_snapshot_awaited(state).then(|| state.progress.saving.bytes()),
+        learner_lag: applied.map(|applied| state.raft.raft.raft_log.committed.saturating_sub(applied)),
+    }
 }
 
 /// The followers that need entries from before the log.

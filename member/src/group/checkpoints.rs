@@ -115,10 +115,15 @@ impl Checkpoints {
         }
     }
 
-    /// True if the queue of the state machine is full, or the log on disk.
+    /// True if the node accepts no writes, because of its state machine, its log or the disk.
     pub(super) fn is_behind(&self, state: &RaftState) -> bool {
+        self.is_state_behind(state) || state.limits.disk.is_some()
+    }
+
+    /// True if the queue of the state machine is full, or the log on disk.
+    pub(super) fn is_state_behind(&self, state: &RaftState) -> bool {
         let is_full = self.footprint(state).unapplied >= state.limits.bytes.unapplied;
-        (is_full || self.is_log_full(state)) && Rule::LogIsBounded.holds() || state.limits.disk.is_some()
+        (is_full || self.is_log_full(state)) && Rule::LogIsBounded.holds()
     }
 
     /// The log fills up if a snapshot fails, or does not finish.

@@ -51,9 +51,11 @@ impl DiskProbes {
         self.is_probing
     }
 
-    pub(super) const fn finish(&mut self, has_worked: bool) {
+    /// Returns how long the probe has taken.
+    pub(super) fn finish(&mut self, now: Duration, has_worked: bool) -> Duration {
         self.is_probing = false;
         self.has_failed = !has_worked;
+        now - self.used_at
     }
 
     pub(super) fn is_disk_broken(&self, now: Duration) -> bool {
@@ -77,9 +79,9 @@ mod tests {
         let begun: Vec<_> = (10..30).filter(|ticks| probes.tick(tick * *ticks, 9)).collect();
         assert_eq!(begun, [13]);
         assert!(!probes.is_disk_broken(tick * 15) && probes.is_disk_broken(tick * 16));
-        probes.finish(false);
+        assert_eq!(probes.finish(tick * 30, false), tick * 17);
         assert!(probes.is_disk_broken(tick * 30) && probes.tick(tick * 30, 9));
-        probes.finish(true);
+        probes.finish(tick * 31, true);
         assert!(!probes.is_disk_broken(tick * 40));
     }
 }

@@ -1,19 +1,27 @@
 //! This member's health, and whether the cluster can lose a voter. `own` is always this member's health.
 
 use std::io;
+use std::time::Duration;
 
+use super::delay::{DelayMeter, Stalls};
 use super::disk_probes::DiskProbes;
 use super::raft_state::RaftState;
+use super::resource_limits::DiskTrouble;
 use super::warnings::Warning;
 use crate::Failure;
 use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
-use crate::wire::health::{CAN_LOSE_VOTER, Health};
+use crate::rules::Rule;
+use crate::wire::health::{CAN_LOSE_VOTER, Health, Impairment, SHARD_IS_FULL};
 
 /// A voter counts toward a majority if its disk has the entries that were committed this many ticks ago.
 const PERSISTED_TICKS: usize = 5;
 
 pub(super) struct HealthTracker {
     disk: DiskProbes,
+    /// Only a node with its own disk measures its delay.
+    delay: DelayMeter,
+    /// What the supervisor of a member with shards has last measured, and when that arrived.
+    member_impairment: Option<(Impairment, Duration)>,
     has_tls: bool,
     /// True if, at the last tick, this member was connected to too few voters to elect a leader after the loss of any one of
     /// them. The flag is also true before the first tick.
@@ -25,9 +33,11 @@ pub(super) struct HealthTracker {
 }
 
 impl HealthTracker {
-    pub(super) fn new(tick: std::time::Duration, has_tls: bool) -> Self {
+    pub(super) fn new(tick: Duration, has_tls: bool) -> Self {
         Self {
             disk: DiskProbes::new(tick),
+            delay: DelayMeter::new(tick * ELECTION_TICKS as u32),
+            member_impairment: None,
             has_tls,
             is_isolated: true,
             stale_until: 0,
@@ -36,7 +46,8 @@ impl HealthTracker {
     }
 
     /// For a node with its own disk, whose log has `written` bytes so far. Returns true if a probe of the disk must begin.
-    pub(super) fn tick_disk(&mut self, state: &RaftState, written: u64) -> bool {
+    pub(super) fn tick_disk(&mut self, state: &RaftState, written: u64, syncs: Stalls) -> bool {
+        self.delay.tick(syncs, state.now.elapsed);
         let must_probe = self.disk.tick(state.now.elapsed, written);
         if self.disk.hangs(state.now.elapsed) {
             state.warn(Warning::DiskHangs, || "the disk hangs: check it".to_owned());
@@ -52,7 +63,8 @@ impl HealthTracker {
     }
 
     pub(super) fn note_probe(&mut self, state: &RaftState, outcome: io::Result<()>) {
-        self.disk.finish(outcome.is_ok());
+        let took = self.disk.finish(state.now.elapsed, outcome.is_ok());
+        self.delay.note_stall(took);
         if let Err(error) = outcome {
             state.warn(Warning::ProbeFails, || {
                 format!("a probe of the disk has failed: {}", Failure::from(error))
@@ -60,8 +72,26 @@ impl HealthTracker {
         }
     }
 
-    /// The raft thread was blocked after this tick, or its process was paused.
-    pub(super) const fn note_pause(&mut self, ticks: u64) {
+    pub(super) const fn note_impairment(&mut self, impairment: Impairment, now: Duration) {
+        self.member_impairment = Some((impairment, now));
+    }
+
+    fn impairment(&self, state: &RaftState) -> Impairment {
+        let delay = self.delay.delay();
+        let Some((member, measured_at)) = self.member_impairment else {
+            return Impairment { unreachable: 0, delay };
+        };
+        // A supervisor that hangs sends no reports, so no other member hears this one.
+        let hangs = state.now.elapsed > measured_at + state.tick * ELECTION_TICKS as u32;
+        Impairment {
+            unreachable: if hangs { u8::MAX } else { member.unreachable },
+            delay: delay.max(member.delay),
+        }
+    }
+
+    /// The raft thread was blocked for this time after this tick, or its process was paused.
+    pub(super) fn note_pause(&mut self, ticks: u64, pause: Duration) {
+        self.delay.note_stall(pause);
         self.stale_until = ticks + RECENT_TICKS as u64 + 1;
         self.can_lose_voter = false;
     }
@@ -84,6 +114,8 @@ impl HealthTracker {
             is_isolated: self.is_isolated,
             has_tls: self.has_tls,
             is_released: false,
+            is_disk_full: is_disk_full(state, state.id()),
+            impairment: Some(self.impairment(state)),
         }
     }
 
@@ -110,6 +142,27 @@ impl HealthTracker {
         };
         self.can_lose_voter = can_lose_voter && voters >= 3 && state.ticks >= self.stale_until;
     }
+}
+
+fn is_disk_full(state: &RaftState, id: u64) -> bool {
+    if id == state.id() {
+        matches!(state.limits.disk, Some(DiskTrouble::Full | DiskTrouble::Exhausted))
+    } else {
+        state.peers.health(id).is_disk_full
+    }
+}
+
+/// True if a majority of the voters responds, but not without those whose disks are full. The leader decides, and the followers
+/// take the result from its heartbeats.
+pub(super) fn is_shard_full(state: &RaftState) -> bool {
+    if !state.is_leader() {
+        return state.leader_says(SHARD_IS_FULL);
+    }
+    let majority = state.membership.voters().count() / 2 + 1;
+    let responding = || state.membership.voters().filter(|id| state.peers.responds(*id));
+    responding().filter(|id| !is_disk_full(state, *id)).count() < majority
+        && responding().count() >= majority
+        && Rule::FullShardTakesChanges.holds()
 }
 
 /// At the leader, true if the other voters can commit entries without this member.
@@ -173,7 +226,7 @@ mod tests {
                 (can_lose_voter, has_quorum)
             );
         }
-        health_tracker.note_pause(state.ticks);
+        health_tracker.note_pause(state.ticks, state.tick);
         health_tracker.review(&state, good);
         assert!(!health_tracker.can_lose_voter());
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
+use super::impairment::least_impaired;
 use super::raft_state::{Action, RaftState};
 use super::warnings::Warning;
 use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
@@ -164,7 +165,8 @@ impl Transfers {
         let ahead = state.membership.voters().filter(|id| may_transfer && can_lead(state, *id));
         self.ahead_ticks = ahead.map(|id| (id, self.ahead_ticks.get(&id).unwrap_or(&0) + 1)).collect();
         let wait = state.ticks_in(WAIT) << self.recent.min(DOUBLINGS_MAX);
-        let (&next, _) = self.ahead_ticks.iter().find(|(_, ticks)| **ticks >= wait)?;
+        let due = self.ahead_ticks.iter().filter(|(_, ticks)| **ticks >= wait);
+        let next = least_impaired(state, due.map(|(id, _)| *id))?;
         let cause = if hangs {
             "a follower needs a snapshot or old entries, and this member fails to provide them"
         } else if state.limits.disk.is_some() {
@@ -187,7 +189,7 @@ pub(super) fn successor(state: &RaftState) -> Option<u64> {
     successors.max_by_key(|id| (can_lead(state, *id), state.matched(*id)))
 }
 
-fn is_successor(state: &RaftState, id: u64) -> bool {
+pub(super) fn is_successor(state: &RaftState, id: u64) -> bool {
     id != state.id() && state.membership.is_voter(id) && state.stays(id, state.peers.health(id))
 }
 

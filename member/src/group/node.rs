@@ -28,7 +28,7 @@ use super::catch_up;
 use super::changes::{self, Admissions};
 use super::clock::Clock;
 use super::conf_change_requests::ConfChangeRequests;
-use super::health::HealthTracker;
+use super::health::{self, HealthTracker};
 use super::leadership::Transfers;
 use super::placement::Placement;
 use super::ports::{Driver, Input, Ports};
@@ -40,7 +40,9 @@ use super::timeouts::Timeouts;
 use super::url_changes::{self, Arrivals};
 use super::waits::Waits;
 use super::warnings::Warning;
+use super::window::Window;
 use super::writes::Writes;
+use super::yielding::Yielding;
 use crate::apply::work::{Caller, Report, Work};
 use crate::error::lock;
 use crate::limits::RECENT_TICKS;
@@ -57,6 +59,9 @@ pub(crate) struct Node<S: StateMachine> {
 
     // The calls that wait at this node.
     writes: Writes<S::Answer>,
+    window: Window,
+    /// For how many ticks in a row the shard has been [full](health::is_shard_full).
+    full_ticks: usize,
     shared_reads: Arc<Mutex<SharedReads<S>>>,
     conf_changes: ConfChangeRequests,
     transfers: Transfers,
@@ -76,6 +81,7 @@ pub(crate) struct Node<S: StateMachine> {
     arrivals: Arrivals,
     placement: Placement,
     health_tracker: HealthTracker,
+    yielding: Yielding,
     failover: Failover,
     /// When a cluster that was recovered from this cluster last sent its notice.
     superseded_at: Option<Duration>,
@@ -102,6 +108,8 @@ impl<S: StateMachine> Node<S> {
             SharedReads::open(config, identity.id, hard_state.start, ports.driver.direct_queue());
         let mut node = Self {
             writes: Writes::new(identity.id, hard_state.start, log.applied.term),
+            window: Window::default(),
+            full_ticks: 0,
             shared_reads: ports.shared_reads,
             state: RaftState::new(config, log, ports.progress, ports.volume_bytes, now)?,
             // A shard shares its raft thread with other shards, so it never fsyncs there, not even a single entry.
@@ -120,6 +128,7 @@ impl<S: StateMachine> Node<S> {
             arrivals: Arrivals::default(),
             placement: Placement::new(hard_state.term),
             health_tracker: HealthTracker::new(config.tick(), config.tls.is_some()),
+            yielding: Yielding::default(),
             failover: Failover::default(),
             superseded_at: None,
             clock: Clock::default(),
@@ -157,7 +166,7 @@ impl<S: StateMachine> Node<S> {
     /// Handles messages and inputs, and everything that follows from them. After an error the node must be dropped.
     pub(crate) fn turn(&mut self, mut mail: Mail<Input<S>>, now: Now) -> Result<(), Failure> {
         if now.elapsed > self.next_tick() + self.state.tick * RECENT_TICKS as u32 {
-            self.health_tracker.note_pause(self.state.ticks);
+            self.health_tracker.note_pause(self.state.ticks, now.elapsed - self.next_tick());
         }
         self.timeouts.note_turn(now.elapsed, self.next_tick());
         self.state.now = now;
@@ -232,6 +241,9 @@ impl<S: StateMachine> Node<S> {
             Input::Applier(report) => self.handle_report(report?),
             Input::Store(done) => self.handle_job(done?),
             Input::Place(target) => self.placement.set_target(target),
+            Input::Impairment(impairment) => {
+                self.health_tracker.note_impairment(impairment, self.state.now.elapsed)
+            }
             Input::FlushIsNear => self.snapshots.note_flush_is_near(&self.state),
             Input::Reached => self.arrivals.note_reached(),
             Input::Removed => {
@@ -278,17 +290,20 @@ impl<S: StateMachine> Node<S> {
         raft_rs::tick(self)?;
         self.state.ticks += 1;
         self.clock.tick(self.state.tick);
+        self.full_ticks = if health::is_shard_full(&self.state) { self.full_ticks + 1 } else { 0 };
         self.time_out_calls();
         self.state.peers.tick();
         self.snapshots.tick(&mut self.state, &mut *self.driver);
         self.tick_health();
 
         let hang_ticks = self.snapshots.checkpoints().hang_ticks(&self.state);
-        let action = self.transfers.tick(&self.state, self.health(), hang_ticks);
+        let own = self.health();
+        let action = self.transfers.tick(&self.state, own, hang_ticks);
+        let action = action.or_else(|| self.yielding.tick(&self.state, own.impairment));
         self.act(action);
-        self.act(changes::next_change(&self.state, self.health()));
+        self.act(changes::next_change(&self.state, own));
         self.act(self.admissions.upgrade(&self.state));
-        let action = self.placement.tick(&self.state, self.health());
+        let action = self.placement.tick(&self.state, own);
         self.act(action);
         if let Some(arrival) = self.arrivals.tick(&self.state, &self.identity, self.deadline())?
             && !self.stop.has_begun()
@@ -303,7 +318,7 @@ impl<S: StateMachine> Node<S> {
 
     fn tick_health(&mut self) {
         if let Some(disk) = self.driver.own_disk()
-            && self.health_tracker.tick_disk(&self.state, disk.usage().written)
+            && self.health_tracker.tick_disk(&self.state, disk.usage().written, disk.take_syncs())
         {
             disk.begin_probe();
         }
@@ -315,6 +330,7 @@ impl<S: StateMachine> Node<S> {
     /// Moves all calls on as far as they get before the next round.
     fn advance(&mut self) {
         self.advance_conf_changes();
+        self.window.release_responses(&self.state);
         self.propose_writes();
         self.request_read_index();
         if mem::take(&mut self.must_review_waits) {
@@ -330,7 +346,7 @@ impl<S: StateMachine> Node<S> {
 
     /// Begins to read the old entries that followers need from the disk.
     fn fetch_entries(&mut self, has_ticked: bool) {
-        let plan = catch_up::plan_fetches(&self.state, has_ticked);
+        let plan = catch_up::plan_fetches(&self.state, self.full_ticks > 0, has_ticked);
         let log = self.state.raft.mut_store();
         log.keep_fetched(&plan.in_use);
         for catch_up::Fetch { follower, index } in plan.needed {

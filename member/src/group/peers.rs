@@ -97,7 +97,7 @@ impl Peers {
         }
     }
 
-    pub(super) fn others(&self) -> impl Iterator<Item = u64> {
+    pub(super) fn others(&self) -> impl Iterator<Item = u64> + Clone {
         self.contacts.keys().copied().filter(|id| *id != self.own)
     }
 

@@ -10,6 +10,7 @@ use raft::{INVALID_ID, StateRole};
 use raftring::raftpb::ConfChangeType::{ConfChangeAddLearnerNode, ConfChangeRemoveNode};
 
 use super::health;
+use super::impairment::{bars_return, least_impaired};
 use super::leadership::can_lead;
 use super::raft_state::{Action, RaftState};
 use crate::limits::{ELECTION_TICKS, MEMBERS_MAX};
@@ -147,7 +148,12 @@ impl Placement {
             return should_campaign(state, target, self.first_term.is_some()).then_some(Action::Campaign);
         }
 
-        let preferred = || target.ids().take_while(|id| *id != state.id());
+        let preferred = || {
+            target
+                .ids()
+                .take_while(|id| *id != state.id())
+                .filter(|id| !bars_return(state, own.impairment, *id))
+        };
         let ready: Vec<_> = preferred().filter(|id| can_lead(state, *id)).collect();
         let change = next_change(state, own, target, self.retiring_ticks < RELEASE_TICKS_MAX);
         let mut kept_up = BTreeMap::new();
@@ -209,7 +215,8 @@ fn next_change(state: &RaftState, own: Health, target: &Target, awaits_release: 
     match unremoved(membership, target).find(is_spare) {
         // The next leader removes this one, and so knows that the removal is committed.
         Some(id) if id == state.id() => {
-            return target.ids().find(|id| can_lead(state, *id)).map(Action::RequestTransfer);
+            let successors = target.ids().filter(|id| can_lead(state, *id));
+            return least_impaired(state, successors).map(Action::RequestTransfer);
         }
         Some(id) => return Some(Action::Change(ConfChangeRemoveNode, id, String::new())),
         None => {}

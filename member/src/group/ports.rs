@@ -10,6 +10,7 @@ use raft::eraftpb::Message;
 use raftring::metrics::MemberMetrics;
 
 use super::conf_change_requests::ConfChangeRequest;
+use super::delay::Stalls;
 use super::log::Log;
 use super::placement::Target;
 use super::reads::Reader;
@@ -26,6 +27,7 @@ use crate::wal::manifest::Manifest;
 use crate::wal::record::Record;
 use crate::wal::segments::{Done, Job, Usage};
 use crate::wire::command::Command;
+use crate::wire::health::Impairment;
 use crate::wire::hello::Joiner;
 use crate::{Failure, Refusal, StateMachine};
 
@@ -97,6 +99,8 @@ pub(crate) trait Driver<S: StateMachine> {
 /// adds up the logs, and the thread of the own logs checks snapshot files and cancels backups.
 pub(crate) trait OwnDisk {
     fn usage(&self) -> Usage;
+    /// The durations of the log's writes since the last call, each with its fsync.
+    fn take_syncs(&mut self) -> Stalls;
     /// Checks in the background whether the disk works. An [`Input::Store`] follows.
     fn begin_probe(&mut self);
     fn has_snapshot(&self, index: u64) -> io::Result<bool>;
@@ -154,6 +158,8 @@ pub(crate) enum Input<S: StateMachine> {
     Superseded(String),
     /// Where the replicas of this shard belong.
     Place(Target),
+    /// What the supervisor of a member with shards has measured. It arrives about once a tick.
+    Impairment(Impairment),
     /// This shard's backlog will soon be flushed to its own log.
     FlushIsNear,
 }

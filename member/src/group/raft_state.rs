@@ -13,7 +13,7 @@ use super::resource_limits::{ResourceLimits, UNCOMMITTED_BYTES_MAX};
 use super::time::Now;
 use super::warnings::{Warning, Warnings};
 use crate::apply::progress::{Position, Progress};
-use crate::limits::ELECTION_TICKS;
+use crate::limits::{ELECTION_TICKS, limits};
 use crate::rules::Rule;
 use crate::snapshot::base::MemberBase;
 use crate::vocabulary::Vocabulary;
@@ -106,7 +106,7 @@ impl RaftState {
             check_quorum: true,
             pre_vote: true,
             skip_bcast_commit: true,
-            max_size_per_msg: 1 << 20,
+            max_size_per_msg: limits().append_bytes,
             max_inflight_msgs: 512,
             max_uncommitted_size: UNCOMMITTED_BYTES_MAX,
             ..raft::Config::new(id)

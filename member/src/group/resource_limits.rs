@@ -27,22 +27,25 @@ pub(crate) struct Footprint {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ResourceLimits {
     pub(crate) bytes: Footprint,
-    /// A problem of the disk that the shards share. The node accepts no entries while there is one.
+    /// A problem of the disk that the shards share. The node accepts no writes while there is one.
     pub(crate) disk: Option<DiskTrouble>,
     pub(crate) may_send_snapshots: bool,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum DiskTrouble {
     Slow,
+    /// The remaining space is kept for giving up replicas. A follower accepts entries only while its leader accepts no writes.
     Full,
+    /// The remaining space is needed for the entries that are already accepted.
+    Exhausted,
 }
 
 impl DiskTrouble {
     pub(super) const fn refusal(self) -> Refusal {
         match self {
             Self::Slow => Refusal::SlowDisk,
-            Self::Full => Refusal::FullDisk,
+            Self::Full | Self::Exhausted => Refusal::FullDisk,
         }
     }
 }

@@ -1,5 +1,6 @@
 //! What a member reports about itself and its cluster.
 
+use super::problem::Problem;
 use super::view::{Peer, ShardHealth, View};
 use crate::wire::membership::MemberInfo;
 
@@ -43,6 +44,10 @@ pub struct Status {
     pub can_lose_voter: bool,
     /// At the leader, the other members, sorted by URL. Empty at other members.
     pub peers: Vec<Peer>,
+    /// What is wrong although the members run, sorted. Only the leader lists [slow members](Problem::SlowMember), and only
+    /// [`Shards::status`](crate::Shards::status) lists the other problems.
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Vec::is_empty"))]
+    pub problems: Vec<Problem>,
     /// The health of the shards. Only [`Shards::status`](crate::Shards::status) has it, and the leader, the term and the indexes
     /// are then those of the root group.
     #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Option::is_none"))]
@@ -79,6 +84,7 @@ impl Status {
             applied,
             can_lose_voter: view.can_lose_voter,
             peers: view.peers,
+            problems: view.problems,
             shards: view.shards.as_deref().cloned(),
         }
     }
@@ -91,6 +97,7 @@ impl Status {
             applied: 0,
             can_lose_voter: false,
             peers: Vec::new(),
+            problems: Vec::new(),
             shards: None,
             ..status.clone()
         };

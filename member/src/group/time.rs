@@ -12,21 +12,21 @@ pub(crate) struct Now {
 
 /// A reading of a clock, which is continued by this member's monotonic clock.
 #[derive(Clone, Copy, Default, Eq, Ord, PartialEq, PartialOrd)]
-pub(super) struct Reading {
+pub(crate) struct Reading {
     /// What the clock would have shown when `Now::elapsed` was zero, in microseconds.
     at_zero: u64,
 }
 
 impl Reading {
-    pub(super) const fn new(time: u64, now: Now) -> Self {
+    pub(crate) const fn new(time: u64, now: Now) -> Self {
         Self { at_zero: time.saturating_sub(now.elapsed.as_micros() as u64) }
     }
 
-    pub(super) const fn at(self, now: Now) -> u64 {
+    pub(crate) const fn at(self, now: Now) -> u64 {
         self.at_zero.saturating_add(now.elapsed.as_micros() as u64)
     }
 
-    pub(super) const fn set_back(&mut self, micros: u64) {
+    pub(crate) const fn set_back(&mut self, micros: u64) {
         self.at_zero = self.at_zero.saturating_sub(micros);
     }
 }

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::limits::LAST_CHANCE_DIVISOR;
+
 pub(super) struct Timeouts {
     /// How long a call may wait.
     timeout: Duration,
@@ -17,6 +19,11 @@ impl Timeouts {
     /// The deadline of a call that begins now.
     pub(super) fn deadline(&self, now: Duration) -> Duration {
         now + self.timeout
+    }
+
+    /// A write with an earlier deadline than this would probably not be answered in time if it were proposed now.
+    pub(super) fn last_chance(&self, now: Duration) -> Duration {
+        now + self.timeout / LAST_CHANCE_DIVISOR
     }
 
     /// Records the start of a turn. A turn that is late by more than half the timeout follows a long pause.

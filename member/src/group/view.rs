@@ -6,7 +6,9 @@ use std::time::{Duration, SystemTime};
 
 use raft::StateRole;
 
+use super::catch_up::CatchUp;
 use super::peers::{Contact, Reporting};
+use super::problem::Problem;
 use super::raft_state::RaftState;
 use crate::apply::progress::Progress;
 use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
@@ -39,6 +41,9 @@ pub struct ShardHealth {
     pub led: u16,
     /// The shards whose leader this member does not hear. Unless the shards are spread, the list also has those whose local
     /// replica has not started. Calls wait for a leader.
+    ///
+    /// With spread shards, a member behind a [broken link](Problem::BrokenLink) takes this list, `under_replicated`, `moves_left`
+    /// and `obstacle` from a member that hears more of the cluster.
     pub leaderless: Vec<u16>,
     /// The shards that have a leader, and a replica that is down, lags or does not vote yet.
     pub under_replicated: Vec<u16>,
@@ -59,8 +64,8 @@ pub struct ShardHealth {
     pub moves_left: usize,
     /// Why moves that are due do not go on, or a silent member is not replaced.
     pub obstacle: Option<MoveObstacle>,
-    /// The URLs of the members that have been silent for [too long](crate::Config::replace_after), sorted. They lose their
-    /// replicas, and stay members until they return or are removed.
+    /// The URLs of the members that have been silent for [too long](crate::Config::replace_after), or whose disks have
+    /// hung for as long, sorted. They lose their replicas, and stay members until they return or are removed.
     pub absent: Vec<String>,
     /// The end of a [suspension](crate::Shards::suspend_moves) that is in force.
     pub suspended_until: Option<SystemTime>,
@@ -68,6 +73,11 @@ pub struct ShardHealth {
     /// [recovery](crate::Shard::recover) has lost. They stay until an operator has
     /// [read](crate::read_set_aside) and deleted them.
     pub set_aside: Vec<String>,
+    /// The URL and the last known zone of each member that has a zone, sorted.
+    pub zones: Vec<(String, String)>,
+    /// The shards and the root group would keep their majorities if any one zone failed now. If the placement is the reason
+    /// why not, [`Status::problems`](crate::Status::problems) says so. It is `None` if no member has a zone.
+    pub can_lose_zone: Option<bool>,
 }
 
 /// Why replicas of spread shards do not move. `Display` prints the cause and the cure.
@@ -89,6 +99,8 @@ pub enum MoveObstacle {
     NoLeader,
     /// A [recovery](crate::Shard::recover) has begun, and its surviving replica does not lead yet.
     Recovering,
+    /// A move has made no progress for 30 election timeouts.
+    Stalled,
 }
 
 impl fmt::Display for MoveObstacle {
@@ -103,8 +115,9 @@ impl fmt::Display for MoveObstacle {
             Self::NoSnapshot => "the leader of a moving shard cannot take a snapshot: make room on its disk, and see its log",
             Self::NoLeader => "a shard has no leader: start or reconnect the members with its replicas, or recover it if they are lost",
             Self::Recovering => {
- "a recovery of a moving shard waits for its surviving replica: check that member's disk and links, or recover the shard again if it is lost too"
- }
+                "a recovery of a moving shard waits for its surviving replica: check that member's disk and links, or recover the shard again if it is lost too"
+            }
+            Self::Stalled => "a move makes no progress: see the logs of the members with the moving shards, and check their disks",
         })
     }
 }
@@ -134,6 +147,12 @@ pub(crate) struct View {
     /// [`Placement::is_settled`](super::placement::Placement::is_settled).
     pub(crate) is_settled: bool,
     pub(crate) has_failed_snapshot: bool,
+    /// The bytes of the applied entries that the last checkpoint lacks.
+    pub(crate) unsaved_bytes: u64,
+    /// [`is_shard_full`](super::health::is_shard_full).
+    pub(crate) is_shard_full: bool,
+    pub(crate) catch_up: CatchUp,
+    pub(crate) problems: Vec<Problem>,
     /// The term and the index of the last entry that survives a crash.
     pub(crate) last_durable_entry: (u64, u64),
     /// The health of the shards, in the root group of a cluster with shards.
@@ -156,6 +175,7 @@ impl View {
         if self.is_older(ELECTION_TICKS, now) {
             self.leader = raft::INVALID_ID;
             self.peers.clear();
+            self.problems.clear();
         }
         self
     }

@@ -15,6 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::apply::work::Caller;
+use crate::limits::ELECTION_TICKS;
 use crate::rules::Rule;
 use crate::wire::batch::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, Batch, BatchId};
 use crate::wire::command::Command;
@@ -57,6 +58,8 @@ pub(super) struct Writes<A> {
     pause_ticks: u32,
     /// Requests that have failed since the last batch was accepted.
     failures: u32,
+    /// The ticks for which the queue still counts as moving, after one of its commands was applied.
+    moving_ticks: usize,
 }
 
 struct WaitingWrite<A> {
@@ -97,6 +100,7 @@ impl<A> Writes<A> {
             outcome: Forwarded::Accepted,
             pause_ticks: 0,
             failures: 0,
+            moving_ticks: 0,
         }
     }
 
@@ -108,6 +112,19 @@ impl<A> Writes<A> {
         self.waiting.is_empty()
     }
 
+    pub(super) const fn has_proposed(&self) -> bool {
+        self.proposed > 0
+    }
+
+    pub(super) fn has_unproposed(&self) -> bool {
+        self.proposed < self.waiting.len()
+    }
+
+    /// True if a command of this member was applied within an election timeout.
+    pub(super) const fn is_moving(&self) -> bool {
+        self.moving_ticks > 0
+    }
+
     pub(super) fn add(&mut self, command: Command, term: Option<u64>, caller: Caller<A>, deadline: Duration) {
         self.last_call += 1;
         let command =
@@ -115,12 +132,14 @@ impl<A> Writes<A> {
         self.waiting.push_back(WaitingWrite { command, term, caller, deadline });
     }
 
-    /// The next commands that no leader has. Only writes that are waiting already share a pack.
-    pub(super) fn next_commands(&self, may_pack: bool) -> Vec<Command> {
+    /// The next commands that no leader has, up to the one that fills `room` bytes or a batch. Only writes that are waiting already
+    /// share a pack.
+    pub(super) fn next_commands(&self, may_pack: bool, room: u64) -> Vec<Command> {
+        let bytes_max = room.min(BATCH_BYTES_MAX as u64) as usize;
         let mut commands = Vec::new();
         let mut bytes = 0;
         let mut next = self.proposed;
-        while next < self.waiting.len() && commands.len() < BATCH_COMMANDS_MAX && bytes < BATCH_BYTES_MAX {
+        while next < self.waiting.len() && commands.len() < BATCH_COMMANDS_MAX && bytes < bytes_max {
             let rest = self.waiting.range(next..).map(|waiting| &waiting.command);
             let packed = if may_pack { pack(rest) } else { None };
             let command = packed.unwrap_or_else(|| self.waiting[next].command.clone());
@@ -163,7 +182,7 @@ impl<A> Writes<A> {
     }
 
     fn begin_batch(&mut self, may_pack: bool) -> Option<Bytes> {
-        let commands = self.next_commands(may_pack);
+        let commands = self.next_commands(may_pack, u64::MAX);
         let calls = commands.first()?.call..commands.last()?.calls().end;
         self.proposed += commands.iter().map(Command::count).sum::<u64>() as usize;
         assert!(self.proposed <= self.waiting.len(), "only waiting commands are forwarded");
@@ -246,6 +265,7 @@ impl<A> Writes<A> {
         if (applied.member, applied.start) != (self.member, self.last_batch.start) {
             return Vec::new();
         }
+        self.moving_ticks = ELECTION_TICKS;
         // The response to the batch may be lost or late.
         let confirms = self.unconfirmed.as_ref().is_some_and(|batch| batch.calls.contains(&applied.call));
         if confirms && Rule::SlowBatchIsNotResent.holds() {
@@ -268,11 +288,20 @@ impl<A> Writes<A> {
     /// Fails the commands whose time is over. Returns true if there were any.
     pub(super) fn tick(&mut self, now: Duration, refusal: &Refusal) -> bool {
         self.pause_ticks = self.pause_ticks.saturating_sub(1);
+        self.moving_ticks = self.moving_ticks.saturating_sub(1);
         let expired = self.waiting.partition_point(|waiting| waiting.deadline <= now);
         for _ in 0..expired {
             self.fail_first(refusal);
         }
         expired > 0
+    }
+
+    /// Refuses the commands that no leader has, and whose deadline is at most `latest`.
+    pub(super) fn refuse_unproposed(&mut self, latest: Duration, refusal: &Refusal) {
+        let end = self.waiting.partition_point(|waiting| waiting.deadline <= latest).max(self.proposed);
+        for waiting in self.waiting.drain(self.proposed..end) {
+            waiting.caller.fail(refusal.clone().into());
+        }
     }
 
     /// Fails the first command: with the refusal if no leader can have the command, and otherwise with an unknown outcome.

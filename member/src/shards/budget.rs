@@ -5,8 +5,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use super::disk_space::DiskSpace;
 use crate::Config;
-use crate::disk::reserve;
 use crate::group::resource_limits::{DiskTrouble, Footprint, ResourceLimits};
 use crate::limits::limits;
 use crate::rules::Rule;
@@ -24,15 +24,9 @@ pub(crate) struct Budget {
     /// How many more shards may take and send a snapshot for another member.
     free_permits: AtomicU64,
     permits_max: u64,
-    /// The size of the records that the workers have passed to the journal, and that the thread of the own logs
-    /// has not added to the backlogs yet.
-    queued_bytes: AtomicU64,
-    /// With more queued bytes than this, the disk counts as slow.
+    /// With more bytes than this in the journal's queue, the disk counts as slow.
     queued_bytes_max: u64,
-    /// Free disk bytes, minus the space reserved for flushing the backlogs. Only [`Budget::publish_free_bytes`] writes it.
-    free_bytes: AtomicU64,
-    /// The disk bytes that a snapshot must leave free.
-    reserve: u64,
+    disk: DiskSpace,
 }
 
 /// What the budget has counted for one shard.
@@ -56,10 +50,8 @@ impl Budget {
             used: Default::default(),
             free_permits: limits().snapshot_permits.into(),
             permits_max: limits().snapshot_permits,
-            queued_bytes: 0.into(),
             queued_bytes_max: total.unapplied / 2,
-            free_bytes: u64::MAX.into(),
-            reserve: reserve(config.log_bytes, volume_bytes),
+            disk: DiskSpace::new(config, volume_bytes),
         }
     }
 
@@ -112,47 +104,18 @@ impl Budget {
         }
     }
 
+    pub(super) const fn disk(&self) -> &DiskSpace {
+        &self.disk
+    }
+
     fn disk_trouble(&self) -> Option<DiskTrouble> {
-        if self.queued_bytes.load(Relaxed) > self.queued_bytes_max {
+        if self.disk.queued_bytes() > self.queued_bytes_max {
             Some(DiskTrouble::Slow)
+        } else if self.disk.is_exhausted() {
+            Some(DiskTrouble::Exhausted)
         } else {
-            self.is_disk_full().then_some(DiskTrouble::Full)
+            self.disk.is_full().then_some(DiskTrouble::Full)
         }
-    }
-
-    /// True if the shards must accept no entries. A queued record needs space twice: in the journal, and for
-    /// the flush of its backlog.
-    pub(super) fn is_disk_full(&self) -> bool {
-        // The journal preallocates `growth_bytes` at a time.
-        let bytes_min = self.reserve / 2 + limits().growth_bytes;
-        self.free_bytes() < bytes_min + 2 * self.queued_bytes.load(Relaxed)
-    }
-
-    /// The disk bytes that snapshots may take.
-    pub(super) fn snapshot_room(&self) -> u64 {
-        if self.is_disk_full() { 0 } else { self.free_bytes().saturating_sub(self.reserve) }
-    }
-
-    pub(super) fn free_bytes(&self) -> u64 {
-        self.free_bytes.load(Relaxed)
-    }
-
-    pub(super) fn publish_free_bytes(&self, bytes: u64) {
-        self.free_bytes.store(bytes, Relaxed);
-    }
-
-    /// A worker calls this before it passes records to the journal.
-    pub(super) fn note_queued(&self, bytes: u64) {
-        self.queued_bytes.fetch_add(bytes, Relaxed);
-    }
-
-    /// The thread of the own logs calls this when it gets the commit with those records.
-    pub(super) fn note_dequeued(&self, bytes: u64) {
-        let queued = self.queued_bytes.fetch_sub(bytes, Relaxed);
-        assert!(
-            queued >= bytes,
-            "{bytes} bytes reach the backlogs, but the workers have queued only {queued}"
-        );
     }
 }
 

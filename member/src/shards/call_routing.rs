@@ -56,8 +56,8 @@ impl CallRouting {
     }
 
     /// Handles the outcome of the relayed batch with this number.
-    pub(super) fn complete(&mut self, number: u64, relayed: RequestOutcome) {
-        self.relay.complete(number, relayed);
+    pub(super) fn complete(&mut self, number: u64, relayed: RequestOutcome, now: Now) {
+        self.relay.complete(number, relayed, now.elapsed);
     }
 
     /// If the local replica takes calls by now, moves the calls that the relay has not sent to its `inputs`.
@@ -97,24 +97,31 @@ impl CallRouting {
         }
         self.relay.learn(self.leader(replica, context));
         if has_ticked {
-            self.relay.tick(now.elapsed, |member| context.reports().hears(member));
+            self.relay.tick(now.elapsed, context.config().timeout, context.reports());
         }
         if takes_calls(replica) {
             // The unsent calls go to the local replica in its next turn.
             return;
         }
-        // The earlier writes of this member must be decided, or be ahead of the relayed writes in the leader's queue.
-        let writes_must_wait = replica.is_some_and(|replica| replica.could_be_overtaken(self.relay.term()));
-        if !writes_must_wait || !Rule::WritesTakeOneWay.holds() {
-            self.send_batch(BatchKind::Writes, context);
+        if context.reports().is_heard_by_other(self.relay.route().member) {
+            // The leader is behind a broken link. A write that was sent there would end with an unknown outcome.
+            return;
         }
-        self.send_batch(BatchKind::Queries, context);
+        // The earlier writes of this member must be decided, or be ahead of the relayed writes in the leader's queue.
+        let writes_must_wait =
+            replica.is_some_and(|replica| replica.could_be_overtaken(self.relay.route().term));
+        if !writes_must_wait || !Rule::WritesTakeOneWay.holds() {
+            self.send_batch(BatchKind::Writes, context, now);
+        }
+        self.send_batch(BatchKind::Queries, context, now);
     }
 
     /// Sends the next batch of this kind, if one is due.
-    fn send_batch<S: Sharded>(&mut self, kind: BatchKind, context: &mut WorkerContext<S>) {
+    fn send_batch<S: Sharded>(&mut self, kind: BatchKind, context: &mut WorkerContext<S>, now: Now) {
         let has_queries = kind == BatchKind::Queries;
-        if let Some((route, calls)) = self.relay.next_batch(has_queries, context.next_relay_number()) {
+        if let Some((route, calls)) =
+            self.relay.next_batch(has_queries, context.next_relay_number(), now.elapsed)
+        {
             context.relay(self.shard, route, has_queries, calls);
         }
     }

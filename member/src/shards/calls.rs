@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::edits::Edit;
 use super::evidence::OperatorProbe;
 use super::fencing::Fencing;
+use super::parked_writes::{ParkedWrites, Ticket};
 use super::relay::ShardCall;
 use super::removals::Removal;
 use super::router::{Router, Signal};
@@ -20,6 +21,7 @@ use crate::group::reads::Reader;
 use crate::group::view::View;
 use crate::group::waits::Wait;
 use crate::pending::{Calls, Reply};
+use crate::rules::Rule;
 use crate::wire::relay::RelayedCall;
 use crate::{Error, Pending, Refusal, Sharded};
 
@@ -47,13 +49,37 @@ pub(crate) struct ShardCalls<S: Sharded> {
     by_shard: Vec<Arc<Calls>>,
     /// Waits for the leadership have their own limit, so that an overload does not end the job of a leader.
     waits: Arc<Calls>,
+    parked: Vec<Arc<ParkedWrites<ShardCall>>>,
+}
+
+/// The place of a write that waits for the root group. If it is dropped unfilled, the later writes go on.
+struct ParkedWrite<S: Sharded> {
+    router: Arc<Router<S>>,
+    shard: u16,
+    queue: Arc<ParkedWrites<ShardCall>>,
+    ticket: Option<Ticket>,
+}
+
+impl<S: Sharded> ParkedWrite<S> {
+    fn fill(&mut self, call: Option<ShardCall>) {
+        if let Some(ticket) = self.ticket.take() {
+            self.queue.fill(ticket, call, |call| self.router.push(self.shard, ShardEvent::Call(call)));
+        }
+    }
+}
+
+impl<S: Sharded> Drop for ParkedWrite<S> {
+    fn drop(&mut self) {
+        self.fill(None);
+    }
 }
 
 impl<S: Sharded> ShardCalls<S> {
     pub(crate) fn new(router: Arc<Router<S>>, root: Arc<dyn RootGroup>) -> Self {
         let all = Arc::<Calls>::default();
         let by_shard = (0..router.registry().count()).map(|_| all.part()).collect();
-        Self { router, root, all, by_shard, waits: Arc::default() }
+        let parked = (0..router.registry().count()).map(|_| Arc::default()).collect();
+        Self { router, root, all, by_shard, waits: Arc::default(), parked }
     }
 
     /// Tells the members of a process apart, so that a thread which waits for its own member is noticed.
@@ -86,17 +112,31 @@ impl<S: Sharded> ShardCalls<S> {
         let if_dropped = if is_query { Refusal::Ended.into() } else { Error::Unknown };
         let call = self.by_shard[usize::from(shard)].begin(body.data.len(), if_dropped);
         let unknown_client = body.client.filter(|client| *client > self.root.applied());
-        let event = move |reply| ShardEvent::Call(ShardCall { body, is_query, term, reply });
-        let Some(client) = unknown_client else {
-            return self.begin(call, |reply| self.router.push(shard, event(reply)));
-        };
-        self.after_root_read(call, move |router, root, reply| {
-            if client <= root.applied() {
-                router.push(shard, event(reply));
-            } else {
-                reply.send(Err(Refusal::UnknownClient.into()));
+        self.begin(call, |reply| {
+            let call = ShardCall { body, is_query, term, reply };
+            let pass_on = |call| self.router.push(shard, ShardEvent::Call(call));
+            match unknown_client {
+                Some(client) => self.park(shard, client, call),
+                None if is_query || !Rule::ParkedWriteKeepsItsPlace.holds() => pass_on(call),
+                None => self.parked[usize::from(shard)].push(call, pass_on),
             }
         })
+    }
+
+    /// Holds a write, and the later writes to its shard, until a read of the root group shows whether its client exists.
+    fn park(&self, shard: u16, client: u64, call: ShardCall) {
+        let mut place = ParkedWrite {
+            router: Arc::clone(&self.router),
+            shard,
+            queue: Arc::clone(&self.parked[usize::from(shard)]),
+            ticket: Some(self.parked[usize::from(shard)].reserve()),
+        };
+        let root = Arc::clone(&self.root);
+        self.root.push(Input::Read(Reader::State(Box::new(move |read| match read {
+            Ok(_) if client <= root.applied() => place.fill(Some(call)),
+            Ok(_) => call.refuse(Refusal::UnknownClient),
+            Err(error) => call.reply.send(Err(error)),
+        }))));
     }
 
     pub(crate) fn remove(&self, url: String) -> Pending<()> {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::cluster_clock::ClusterClock;
 use super::member_reports::MemberReports;
 use super::registry::ReplicaRegistry;
 use super::table::Table;
@@ -21,6 +22,7 @@ pub(super) struct Context<'a> {
     pub(super) registry: &'a ReplicaRegistry,
     pub(super) reports: &'a Arc<MemberReports>,
     pub(super) now: Now,
+    pub(super) clock: &'a ClusterClock,
 }
 
 /// What an edit needs next, given the current table.

@@ -4,17 +4,21 @@
 //! [`edits`](super::edits) of callers, and computes the health. At the root group's leader it also proposes the
 //! [`planner`]'s next table, and removes the members that have left. The driver carries out the returned [`Directive`]s.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use raft::StateRole;
 
+use super::cluster_clock::ClusterClock;
 use super::context::Context;
 use super::edits::{Edit, Edits};
 use super::files::Holdings;
-use super::health::ClusterHealth;
+use super::health::{ClusterHealth, Findings};
+use super::links::{self, BrokenLinks};
 use super::member_reports::MemberReports;
+use super::move_progress::{MoveTracker, StalledMoves};
 use super::part::Part;
 use super::planner::{self, Plan, Situation};
 use super::registry::ReplicaRegistry;
@@ -23,12 +27,15 @@ use super::reporter::{self, ReportTimer};
 use super::silence::SilenceTracker;
 use super::table::{Placed, Table};
 use super::witness::{Connectivity, Witness};
+use crate::group::delay::DelayMeter;
 use crate::group::time::Now;
 use crate::group::view::View;
+use crate::limits::RECENT_TICKS;
 use crate::rules::Rule;
 use crate::snapshot::base::MemberBase;
+use crate::wire::health::Impairment;
 use crate::wire::hello::Identity;
-use crate::wire::report::MemberReport;
+use crate::wire::report::{HealthSummary, MemberReport};
 use crate::{Config, Failure};
 
 /// One write of the journal's manifest creates up to this many replicas. They start while the next ones are created.
@@ -60,6 +67,16 @@ pub(crate) struct Coordinator {
     /// The restored part of a backup, until the first table arrives.
     part: Option<Part>,
     report_timer: ReportTimer,
+    /// The reports at the last tick. The next report says whose they were.
+    reports: Arc<MemberReports>,
+    /// The health at the last tick, while a link is broken.
+    summary: Option<HealthSummary>,
+    ticked_at: Option<Duration>,
+    journal_hung_at: Option<Duration>,
+    delay: DelayMeter,
+    clock: ClusterClock,
+    links: BrokenLinks,
+    moves: MoveTracker,
     silence: SilenceTracker,
     witness: Witness,
     edits: Edits,
@@ -119,6 +136,14 @@ impl Coordinator {
             highest_ids,
             part: holdings.part,
             report_timer: ReportTimer::default(),
+            reports: Arc::default(),
+            summary: None,
+            ticked_at: None,
+            journal_hung_at: None,
+            delay: DelayMeter::new(config.election_timeout),
+            clock: ClusterClock::default(),
+            links: BrokenLinks::default(),
+            moves: MoveTracker::default(),
             silence: SilenceTracker::default(),
             witness: Witness::default(),
             edits: Edits::default(),
@@ -151,22 +176,39 @@ impl Coordinator {
         now: Now,
     ) -> Result<(ClusterHealth, Vec<Directive>), Failure> {
         let mut directives = self.create_replicas(table, registry)?;
-        // Without spread shards, reports only say that replicas are removed.
-        if self.config.is_spread() || table.shards.iter().any(|row| !row.retired.is_empty()) {
-            let report = Arc::new(self.report(table, root, registry, connectivity, now.elapsed));
-            if self.report_timer.take_due(&report, self.config.tick(), now.elapsed) {
-                directives.push(Directive::Report(report.to_request()));
-            }
-            registry.note_report(self.identity.id, report, now.elapsed);
+        registry
+            .disk()
+            .publish_states((0..registry.count()).map(|shard| registry.replica(shard).state_bytes_max()));
+        let journal_hangs = self.review_journal(registry, now.elapsed);
+        let mut report = self.report(table, root, registry, connectivity, now);
+        report.is_disk_hung = journal_hangs;
+        report.is_troubled |= journal_hangs;
+        let report = Arc::new(report);
+        if self.report_timer.take_due(&report, self.config.tick(), now.elapsed) {
+            directives.push(Directive::Report(report.to_request()));
         }
+        registry.note_report(self.identity.id, report, now.elapsed);
         let reports = &Arc::new(registry.current_reports(&self.config, &root.membership, now.elapsed));
+        self.reports = Arc::clone(reports);
 
+        self.measure_delay(registry, journal_hangs, now.elapsed);
+        self.clock.review(reports, &root.membership, now);
+        self.links.review(reports, &root.membership, self.config.election_timeout, now.elapsed);
+        let stalled = &self.moves.review(&self.config, table, reports, now.elapsed);
         let leads = root.role == StateRole::Leader
             && root.leader != raft::INVALID_ID
             && root.membership.is_bootstrapped();
-        self.replan(table, root, reports, leads, now);
-        let context =
-            Context { config: &self.config, own_id: self.identity.id, table, root, registry, reports, now };
+        self.replan(table, root, stalled, leads, now);
+        let context = Context {
+            config: &self.config,
+            own_id: self.identity.id,
+            table,
+            root,
+            registry,
+            reports,
+            now,
+            clock: &self.clock,
+        };
         let requests = self.edits.tick(&context);
         for member in requests.removals {
             directives.push(Directive::Remove(member, root.membership.url_of(member).to_owned()));
@@ -181,14 +223,50 @@ impl Coordinator {
         {
             let retry_at = now.elapsed + self.config.election_timeout;
             self.last_proposal = Some(Proposal { table_version: next.version, retry_at });
+            warn_of_abandoned_moves(&context, &next, stalled);
             directives.push(Directive::Propose(next.into_write(table)));
         }
 
-        let cluster_health = ClusterHealth::new(&context, &self.plan);
+        let findings = Findings {
+            plan: &self.plan,
+            links: &self.links,
+            wrong_clocks: self.clock.wrong_members(),
+            stalled,
+        };
+        let cluster_health = ClusterHealth::new(&context, &findings);
+        self.summary = cluster_health.summary.clone();
         if leads && let Some(removal) = self.complete_removal(table, root, reports, now.elapsed) {
             directives.push(removal);
         }
         Ok((cluster_health, directives))
+    }
+
+    /// What the last tick has found out about this member. `root` is the view that this tick had.
+    pub(super) fn impairment(&self, root: &View) -> Impairment {
+        let unreachable = links::count_unreachable(self.identity.id, &self.reports, &root.membership);
+        Impairment { unreachable, delay: self.delay.delay() }
+    }
+
+    /// Returns true if the journal hangs. A worker says so at each turn, which may be less often than the ticks here.
+    fn review_journal(&mut self, registry: &ReplicaRegistry, now: Duration) -> bool {
+        if registry.take_hung_journal() {
+            self.journal_hung_at = Some(now);
+        }
+        self.journal_hung_at.is_some_and(|time| now <= time + self.config.tick() * RECENT_TICKS as u32)
+    }
+
+    fn measure_delay(&mut self, registry: &ReplicaRegistry, journal_hangs: bool, now: Duration) {
+        let tick = self.config.tick();
+        let late_by =
+            self.ticked_at.replace(now).map_or(Duration::ZERO, |last| now.saturating_sub(last + tick));
+        if late_by > tick * RECENT_TICKS as u32 {
+            self.delay.note_stall(late_by);
+        }
+        // An fsync that hangs has no duration yet.
+        if journal_hangs {
+            self.delay.note_stall(self.config.election_timeout);
+        }
+        self.delay.tick(registry.take_syncs(), now);
     }
 
     /// False while an earlier proposal of this version is probably still on its way.
@@ -202,18 +280,25 @@ impl Coordinator {
         root: &View,
         registry: &ReplicaRegistry,
         connectivity: impl Fn(u64) -> Connectivity,
-        now: Duration,
+        now: Now,
     ) -> MemberReport {
-        let mut report = reporter::report(&self.config, registry, table, self.part.as_ref(), now);
+        let own = self.identity.id;
+        let heard = BTreeSet::from_iter(self.reports.iter().map(|(member, _)| member).chain([own]));
+        let mut report = MemberReport {
+            heard: heard.into_iter().collect(),
+            clock: Some(now.wall),
+            agreed_time: self.clock.agreed_time(now),
+            summary: self.summary.clone(),
+            ..reporter::report(&self.config, registry, table, self.part.as_ref(), now.elapsed)
+        };
         if self.config.is_spread() {
-            let own = self.identity.id;
-            let since = now.saturating_sub(self.config.election_timeout);
+            let since = now.elapsed.saturating_sub(self.config.election_timeout);
             let observe = |id: u64| {
                 (id, if registry.has_report_since(id, since) { Connectivity::Up } else { connectivity(id) })
             };
             let others = root.membership.members.keys().copied().filter(|id| *id != own);
             report.is_witness = true;
-            report.unheard = self.witness.observe(&self.config, others.map(observe), now);
+            report.unheard = self.witness.observe(&self.config, others.map(observe), now.elapsed);
             report.empty = reporter::empty_replicas(registry, table, own);
         }
         report
@@ -287,7 +372,8 @@ impl Coordinator {
     }
 
     /// Runs the planner if that is due. `leads` is true at the root group's leader.
-    fn replan(&mut self, table: &Table, root: &View, reports: &MemberReports, leads: bool, now: Now) {
+    fn replan(&mut self, table: &Table, root: &View, stalled: &StalledMoves, leads: bool, now: Now) {
+        let reports = &self.reports;
         let timeouts = self.silence.review(&self.config, table, &root.membership, reports, now.elapsed);
         let root_voters = root.membership.voters().count();
         let is_fresh = |last: Planning| {
@@ -312,10 +398,29 @@ impl Coordinator {
             reports,
             silent: &timeouts.silent,
             overdue: &timeouts.overdue,
-            stalled: &timeouts.stalled,
-            time: now.wall,
+            stalled,
+            time: self.clock.time(now),
         };
         self.plan = planner::plan(table, &situation);
         self.last_planning = Some(Planning { table_version: table.version, root_voters, time: now.elapsed });
+    }
+}
+
+fn warn_of_abandoned_moves(
+    Context { config, table, root, .. }: &Context<'_>,
+    next: &Table,
+    stalled: &StalledMoves,
+) {
+    for &shard in &stalled.abandoned {
+        let target = |table: &Table| table.row(shard)?.joining_home();
+        if let Some(member) = target(table).filter(|member| target(next) != Some(*member)) {
+            let url = root.membership.url_of(member);
+            slog::warn!(
+                config.logger,
+                "the move of shard {} to {} is given up, because it makes no progress",
+                shard,
+                url
+            );
+        }
     }
 }

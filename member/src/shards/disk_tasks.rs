@@ -107,7 +107,10 @@ impl LogTask {
     }
 }
 
-/// The thread of the own logs calls this once a tick.
-pub(crate) fn tick_logs<S: Sharded>(logs: &mut ShardLogs<impl Dir>, router: &Router<S>) {
-    logs.tick(router.registry(), &mut |shard, report| router.push(shard, ShardEvent::Log(report)));
+/// The thread of the own logs calls this once a tick. After an error the member must stop.
+pub(crate) fn tick_logs<S: Sharded>(
+    logs: &mut ShardLogs<impl Dir>,
+    router: &Router<S>,
+) -> Result<(), Failure> {
+    logs.tick(router.registry(), &mut |shard, report| router.push(shard, ShardEvent::Log(report)))
 }

@@ -12,6 +12,7 @@ use super::removals::{self, Removal};
 use super::table::Table;
 use super::witness::silence_time;
 use crate::pending::Reply;
+use crate::rules::Rule;
 use crate::{Config, Error, Refusal};
 
 /// After this many election timeouts a call is *settled*: all reports at this member are newer than the call, and so is what
@@ -22,10 +23,41 @@ pub(crate) enum Edit {
     Remove(Removal, Reply<()>),
     /// Cancels the removal of the member with this id.
     CancelRemoval(u64, Reply<()>),
-    /// Suspends replica moves until this time, in microseconds since 1970.
-    Suspend(u64, Reply<()>),
+    Suspend(Suspension, Reply<()>),
     Recover(Recovery),
     Fence(Fencing, Reply<()>),
+}
+
+/// One call of `suspend_moves`.
+pub(crate) struct Suspension {
+    time: Duration,
+    /// The value for [`Table::suspended_until`]. The first step sets it.
+    until: Option<u64>,
+}
+
+impl Suspension {
+    /// A time of zero ends a suspension.
+    pub(crate) const fn new(time: Duration) -> Self {
+        Self { time, until: None }
+    }
+
+    fn step(&mut self, Context { table, clock, now, .. }: &Context<'_>, is_settled: bool) -> Step {
+        // A member that has just started has not compared its clock with the others yet.
+        if clock.agreed_time(*now).is_none() && !is_settled && !self.time.is_zero() {
+            return Step::RetryLater(Refusal::Changing);
+        }
+        let end = if self.time.is_zero() {
+            0
+        } else {
+            clock.time(*now).saturating_add(self.time.as_micros() as u64)
+        };
+        let until = *self.until.get_or_insert(end);
+        if table.suspended_until == until {
+            Step::Done
+        } else {
+            Step::propose(table, |table| table.suspended_until = until)
+        }
+    }
 }
 
 struct EditCall {
@@ -67,6 +99,8 @@ impl Edit {
         match self {
             // The witnesses may only have begun to listen.
             Self::Recover(_) | Self::Fence(..) => config.timeout + silence_time(config),
+            // The call may have to wait until it is settled.
+            Self::Suspend(..) => config.timeout + config.election_timeout * SETTLING_ELECTIONS,
             _ => config.timeout,
         }
     }
@@ -75,8 +109,7 @@ impl Edit {
         match self {
             Self::Remove(removal, _) => removal.step(context),
             Self::CancelRemoval(member, _) => removals::cancel(*member, context),
-            Self::Suspend(until, _) if context.table.suspended_until == *until => Step::Done,
-            Self::Suspend(until, _) => Step::propose(context.table, |table| table.suspended_until = *until),
+            Self::Suspend(suspension, _) => suspension.step(context, is_settled),
             Self::Recover(recovery) => recovery.step(context, is_settled),
             Self::Fence(fencing, _) => fencing.step(context, is_settled),
         }
@@ -119,7 +152,8 @@ impl EditCall {
         let is_settled = now.elapsed >= self.began + config.election_timeout * SETTLING_ELECTIONS;
         if let Some(decided) = self.proposed.take_if(|proposed| *proposed <= table.version) {
             // Only with spread shards can a later table take an edit back.
-            self.may_have_effect |= decided < table.version && config.is_spread();
+            self.may_have_effect |=
+                decided < table.version && config.is_spread() && Rule::SkippedTableMayHaveEffect.holds();
         }
         let error = match self.edit.step(context, is_settled) {
             Step::Done => return Some(Ok(())),

@@ -5,15 +5,19 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use super::context::Context;
+use super::links::BrokenLinks;
 use super::member_reports::MemberReports;
+use super::move_progress::StalledMoves;
 use super::planner::{self, Plan};
 use super::registry::ReplicaRegistry;
 use super::reporter::ready_voters;
 use super::table::{Row, Table};
-use crate::Config;
+use super::zones;
 use crate::group::view::{ShardHealth, View};
 use crate::limits::RECENT_TICKS;
 use crate::wire::membership::{Membership, replica_context};
+use crate::wire::report::HealthSummary;
+use crate::{Config, MoveObstacle, Problem};
 
 /// The health of all shards at one tick of the coordinator.
 #[derive(Clone, Default)]
@@ -22,6 +26,9 @@ pub(crate) struct ClusterHealth {
     /// True if every shard would keep its majority without any one of its voters.
     pub(crate) can_lose_voter: bool,
     pub(crate) reports: Arc<MemberReports>,
+    pub(crate) problems: Vec<Problem>,
+    /// While a link is broken, the health as this member sees it by itself.
+    pub(super) summary: Option<HealthSummary>,
     /// Why there is no first table.
     pub(crate) unplaced: Option<String>,
     leaving: Vec<u64>,
@@ -29,6 +36,26 @@ pub(crate) struct ClusterHealth {
     snapshot_bytes: u64,
     time: Duration,
 }
+
+/// What the other parts of the coordinator have found out at this tick.
+pub(super) struct Findings<'a> {
+    pub(super) plan: &'a Plan,
+    pub(super) links: &'a BrokenLinks,
+    pub(super) wrong_clocks: &'a [u64],
+    pub(super) stalled: &'a StalledMoves,
+}
+
+/// In a [`HealthSummary`], the number of an obstacle is its position here, counted from 1. Add new obstacles at the end.
+const OBSTACLES: [MoveObstacle; 8] = [
+    MoveObstacle::Suspended,
+    MoveObstacle::ManySilent,
+    MoveObstacle::Silent,
+    MoveObstacle::NoRoom,
+    MoveObstacle::NoSnapshot,
+    MoveObstacle::NoLeader,
+    MoveObstacle::Recovering,
+    MoveObstacle::Stalled,
+];
 
 /// The voters of one shard that has a leader.
 struct Quorum {
@@ -52,15 +79,15 @@ impl ClusterHealth {
         }
     }
 
-    pub(super) fn new(context: &Context<'_>, plan: &Plan) -> Self {
+    pub(super) fn new(context: &Context<'_>, findings: &Findings<'_>) -> Self {
         let Context { config, table, root, registry, reports, now, .. } = *context;
-        let mut health =
-            ShardHealth { is_disk_full: registry.budget().is_disk_full(), ..blank_health(config) };
+        let mut health = ShardHealth { is_disk_full: registry.disk().is_full(), ..blank_health(config) };
         let mut cluster_health = Self {
             can_lose_voter: planner::is_current(table, &root.membership)
                 && (config.is_spread() || table.leaving.is_empty()),
             reports: Arc::clone(reports),
-            unplaced: plan.unplaced.clone(),
+            problems: problems(context, findings),
+            unplaced: findings.plan.unplaced.clone(),
             leaving: table.leaving.clone(),
             time: now.elapsed,
             ..Self::default()
@@ -103,21 +130,30 @@ impl ClusterHealth {
             cluster_health.can_lose_voter &= is_placed && can_lose_voter;
         }
         if config.is_spread() {
-            health.moving =
-                (0..).zip(&table.shards).filter(|(_, row)| row.is_moving()).map(|(shard, _)| shard).collect();
-            health.moves_left = plan.moves_left.max(health.moving.len());
-            health.obstacle = plan.obstacle;
-            health.absent = table
-                .absent
-                .iter()
-                .filter_map(|id| Some(root.membership.members.get(id)?.url.clone()))
-                .collect();
-            health.absent.sort();
-            health.set_aside = registry.set_aside();
-            let suspension = Some(table.suspended_until).filter(|until| now.wall < *until);
-            health.suspended_until = suspension.map(|until| UNIX_EPOCH + Duration::from_micros(until));
+            describe_moves(&mut health, context, findings.plan);
+            cluster_health.summary = (!findings.links.all().is_empty()).then(|| summarize(&health));
+            if let Some(summary) = findings.links.better_summary(context.own_id, root.leader, reports) {
+                adopt(&mut health, summary);
+            }
+            cluster_health.review_zones(&mut health, context);
         }
         Self { health: Arc::new(health), ..cluster_health }
+    }
+
+    fn review_zones(&mut self, health: &mut ShardHealth, Context { table, root, reports, .. }: &Context<'_>) {
+        let root = &root.membership;
+        for (member, zone) in table.zones.iter().filter(|(member, _)| root.members.contains_key(member)) {
+            health.zones.push((root.url_of(*member).to_owned(), zone.clone()));
+        }
+        health.zones.sort();
+        let problems = zones::problems(table, root);
+        health.can_lose_zone = (!health.zones.is_empty()).then(|| {
+            problems.is_empty()
+                && health.leaderless.is_empty()
+                && health.under_replicated.is_empty()
+                && zones::root_survives_each(table, root, |member| reports.hears(member))
+        });
+        self.problems.extend(problems);
     }
 
     /// Adds the health and the sizes of the shards to the root group's view, which then describes the whole member.
@@ -125,8 +161,10 @@ impl ClusterHealth {
         let is_recent = now <= self.time + root.tick * RECENT_TICKS as u32;
         root.can_lose_voter &= self.can_lose_voter && is_recent;
         root.shards = Some(Arc::clone(&self.health));
+        root.problems.extend_from_slice(&self.problems);
+        root.problems.sort();
         root.health_time = self.time;
-        root.shard_room = Some(registry.budget().snapshot_room());
+        root.shard_room = Some(registry.disk().snapshot_room());
         root.log_bytes += registry.log_bytes();
         root.snapshot_bytes = root.snapshot_bytes.max(self.snapshot_bytes);
         for id in &self.leaving {
@@ -162,6 +200,67 @@ impl ClusterHealth {
         }
         View { membership: Arc::new(membership), ..view }
     }
+}
+
+fn problems(Context { table, root, reports, .. }: &Context<'_>, findings: &Findings<'_>) -> Vec<Problem> {
+    let url = |member: u64| root.membership.url_of(member).to_owned();
+    let mut problems = Vec::new();
+    for &(one, other) in findings.links.all() {
+        let mut urls = [url(one), url(other)];
+        urls.sort();
+        let [one, other] = urls;
+        problems.push(Problem::BrokenLink(one, other));
+    }
+    for (member, report) in reports.iter() {
+        if report.is_disk_full {
+            problems.push(Problem::FullDisk(url(member)));
+        } else if report.is_disk_filling {
+            problems.push(Problem::FillingDisk(url(member)));
+        }
+    }
+    problems.extend(findings.wrong_clocks.iter().map(|member| Problem::WrongClock(url(*member))));
+    for &shard in &findings.stalled.shards {
+        if let Some(target) = table.row(shard).and_then(Row::joining_home) {
+            problems.push(Problem::StalledMove(shard, url(target)));
+        }
+    }
+    problems
+}
+
+fn describe_moves(health: &mut ShardHealth, context: &Context<'_>, plan: &Plan) {
+    let Context { table, root, registry, clock, now, .. } = *context;
+    health.moving =
+        (0..).zip(&table.shards).filter(|(_, row)| row.is_moving()).map(|(shard, _)| shard).collect();
+    health.moves_left = plan.moves_left.max(health.moving.len());
+    health.obstacle = plan.obstacle;
+    health.absent =
+        table.absent.iter().filter_map(|id| Some(root.membership.members.get(id)?.url.clone())).collect();
+    health.absent.sort();
+    health.set_aside = registry.set_aside();
+    let suspension = Some(table.suspended_until).filter(|until| clock.time(now) < *until);
+    health.suspended_until = suspension.map(|until| UNIX_EPOCH + Duration::from_micros(until));
+}
+
+fn summarize(health: &ShardHealth) -> HealthSummary {
+    let numbers = |shards: &[u16]| shards.iter().copied().map(u32::from).collect();
+    let position = OBSTACLES.iter().position(|obstacle| Some(*obstacle) == health.obstacle);
+    HealthSummary {
+        leaderless: numbers(&health.leaderless),
+        under_replicated: numbers(&health.under_replicated),
+        moves_left: health.moves_left as u32,
+        obstacle: position.map_or(0, |position| position as u32 + 1),
+    }
+}
+
+/// Replaces what this member can judge only in part by the summary of another member.
+fn adopt(health: &mut ShardHealth, summary: &HealthSummary) {
+    let count = health.count;
+    let shards =
+        |numbers: &[u32]| numbers.iter().filter(|it| **it < count.into()).map(|it| *it as u16).collect();
+    health.leaderless = shards(&summary.leaderless);
+    health.under_replicated = shards(&summary.under_replicated);
+    health.moves_left = summary.moves_left as usize;
+    health.obstacle = (summary.obstacle as usize).checked_sub(1).and_then(|at| OBSTACLES.get(at)).copied();
 }
 
 fn blank_health(config: &Config) -> ShardHealth {

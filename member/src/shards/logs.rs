@@ -36,18 +36,19 @@ use super::registry::ReplicaRegistry;
 use super::set_aside;
 use super::table::Table;
 use crate::Failure;
-use crate::disk::Dir;
+use crate::disk::{Dir, deleted};
 use crate::rules::Rule;
 use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::{Checkpoint, SnapshotMeta};
 use crate::snapshot::snapshot_file;
+use crate::wal::manifest;
 use crate::wal::segments::{Done, Job, Keep, Segments};
 
 /// How many times in a generation the ages of the backlogs are reviewed. The shards form as many groups, whose flushes are
 /// announced one review apart.
 const REVIEWS_PER_GENERATION: u64 = 8;
 
-/// At each tick, this many shards are checked for a lost snapshot file.
+/// At each tick, this many shards are checked for lost files.
 const FILE_CHECKS_PER_TICK: usize = 32;
 
 /// What a node asks of its own log.
@@ -96,7 +97,7 @@ pub(crate) struct ShardLogs<D: Dir> {
     /// The journal's written bytes at the last review of the backlogs, and at the last recycling.
     reviewed_at: u64,
     recycled_at: u64,
-    /// The shard with which the next check for lost snapshot files begins.
+    /// The shard with which the next check for lost files begins.
     next_file_check: u16,
     /// The disk space for flushing all backlogs. A commit only raises it, and each review and each tick count it again.
     reserved_bytes: u64,
@@ -278,7 +279,7 @@ impl<D: Dir> ShardLogs<D> {
         notify: Notify<'_>,
     ) -> Result<(), Failure> {
         assert_eq!(position.index, self.last_commit.index + 1, "the journal's commits arrive out of order");
-        registry.budget().note_dequeued(records.iter().map(ShardRecord::bytes).sum());
+        registry.disk().note_dequeued(records.iter().map(ShardRecord::bytes).sum());
         self.last_commit = position;
         for record in records {
             // The record's replica may have been deleted since, and the shard may have a new replica here.
@@ -356,12 +357,12 @@ impl<D: Dir> ShardLogs<D> {
     }
 
     /// Does the periodic work. That includes measuring the disk for the nodes, which must not block on it.
-    pub(crate) fn tick(&mut self, registry: &ReplicaRegistry, notify: Notify<'_>) {
+    pub(crate) fn tick(&mut self, registry: &ReplicaRegistry, notify: Notify<'_>) -> Result<(), Failure> {
         self.remove_stale_directories();
         self.list_set_aside(registry);
         self.count_reserved_bytes();
         self.publish_free_bytes(registry);
-        if registry.budget().is_disk_full() {
+        if registry.disk().is_full() {
             // The journal stands still, so the backlogs do not age. Only checkpoints can release their reserved space.
             for (&shard, log) in &mut self.logs {
                 if log.backlog().first_index().is_some() && log.announce_flush() {
@@ -371,17 +372,23 @@ impl<D: Dir> ShardLogs<D> {
         }
         let own_bytes: u64 = self.logs.values().map(OwnLog::bytes).sum();
         registry.publish_log_bytes(own_bytes + self.journal.usage().kept);
-        self.check_snapshot_files(notify);
+        self.check_files(notify)
     }
 
-    fn check_snapshot_files(&mut self, notify: Notify<'_>) {
+    /// A replica writes to its directory only now and then, so it could acknowledge writes long after that was deleted.
+    fn check_files(&mut self, notify: Notify<'_>) -> Result<(), Failure> {
         let mut unchecked = self.logs.range(self.next_file_check..);
         for (&shard, log) in unchecked.by_ref().take(FILE_CHECKS_PER_TICK) {
+            if matches!(log.dir().has(manifest::NAME), Ok(false)) && Rule::DeletedReplicaIsNoticed.holds() {
+                let name = directory_name(shard, log.replica());
+                return Err(deleted(format_args!("{name}/{}", manifest::NAME)).into());
+            }
             if let Some(index) = log.lost_snapshot() {
                 notify(shard, LogReport::SnapshotIsLost(index));
             }
         }
         self.next_file_check = unchecked.next().map_or(0, |(shard, _)| *shard);
+        Ok(())
     }
 
     fn count_reserved_bytes(&mut self) {
@@ -391,7 +398,7 @@ impl<D: Dir> ShardLogs<D> {
     /// Reserves the space for the backlogs, and publishes how much of the disk is free beyond that.
     fn publish_free_bytes(&self, registry: &ReplicaRegistry) {
         self.dir.reserve_bytes(if Rule::BacklogKeepsItsRoom.holds() { self.reserved_bytes } else { 0 });
-        registry.budget().publish_free_bytes(self.dir.free_bytes().unwrap_or(u64::MAX));
+        registry.disk().publish_free_bytes(self.dir.free_bytes().unwrap_or(u64::MAX));
     }
 
     fn log(&mut self, shard: u16) -> &mut OwnLog<D> {

@@ -1,6 +1,6 @@
 //! The last report of each member, and the leaders that follow from them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,8 +20,12 @@ pub(super) type LastReports = BTreeMap<u64, (Duration, Arc<MemberReport>)>;
 pub(crate) struct MemberReports {
     /// The reports that have arrived within an election timeout, including this member's own. Their senders count as heard.
     heard: BTreeMap<u64, Arc<MemberReport>>,
+    /// The time since each of these reports arrived.
+    ages: BTreeMap<u64, Duration>,
     /// The heard members whose next report is overdue.
     late: Vec<u64>,
+    /// The members that this member does not hear, and that another one does.
+    heard_by_others: BTreeSet<u64>,
     /// For each shard, the leader with the highest term.
     leaders: Vec<Option<LeaderLocation>>,
 }
@@ -43,6 +47,7 @@ impl MemberReports {
                 continue;
             }
             reports.heard.insert(member, Arc::clone(report));
+            reports.ages.insert(member, now.saturating_sub(*arrival));
             if is_older_than(REPORT_TICKS + RECENT_TICKS as u32) {
                 reports.late.push(member);
             }
@@ -54,6 +59,9 @@ impl MemberReports {
                 }
             }
         }
+        let listed = reports.heard.values().flat_map(|report| &report.heard);
+        reports.heard_by_others =
+            listed.copied().filter(|member| !reports.heard.contains_key(member)).collect();
         reports
     }
 
@@ -78,6 +86,26 @@ impl MemberReports {
     /// True if a report of this member has arrived within an election timeout.
     pub(super) fn hears(&self, member: u64) -> bool {
         self.heard.contains_key(&member)
+    }
+
+    /// True if a member is heard, and its disk does not hang. Otherwise its replicas count for no majority.
+    pub(super) fn works(&self, member: u64) -> bool {
+        self.of(member).is_some_and(|report| !report.is_disk_hung)
+    }
+
+    /// True if only other members hear this one.
+    pub(super) fn is_heard_by_other(&self, member: u64) -> bool {
+        self.heard_by_others.contains(&member)
+    }
+
+    /// True if this member does not hear some member that another one hears.
+    pub(super) fn misses_running_member(&self) -> bool {
+        !self.heard_by_others.is_empty()
+    }
+
+    /// The time since the report of a heard member arrived.
+    pub(super) fn age(&self, member: u64) -> Duration {
+        self.ages[&member]
     }
 
     /// The report of a member, if that member is heard.

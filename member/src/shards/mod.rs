@@ -22,6 +22,7 @@
 //! | the own logs' | `disk_tasks`, `logs`, `own_log`, `backlog` | keeps the records until a checkpoint covers them, and recycles the journal |
 //! | a pool | `state_tasks` | runs the state machines |
 //! | the supervisor's | `supervisor`, `coordinator`, `planner`, `edits` | exchanges reports with the other members, and proposes the next table |
+//! | | `health`, `links`, `zones`, `move_progress`, `cluster_clock` | finds out from those reports what is wrong |
 //!
 //! The header of `table` follows a replica move, that of `relay` a relayed write, and that of `logs` the recycling of the journal.
 
@@ -30,8 +31,10 @@ pub(crate) mod barrier;
 pub(crate) mod budget;
 mod call_routing;
 pub(crate) mod calls;
+mod cluster_clock;
 mod context;
 pub(crate) mod coordinator;
+pub(crate) mod disk_space;
 pub(crate) mod disk_tasks;
 pub(crate) mod dispatch;
 pub(crate) mod edits;
@@ -41,10 +44,13 @@ pub(crate) mod files;
 mod forced_append;
 pub(crate) mod health;
 pub(crate) mod journal;
+mod links;
 pub(crate) mod logs;
 pub(crate) mod member_reports;
+mod move_progress;
 pub(crate) mod names;
 pub(crate) mod own_log;
+mod parked_writes;
 pub(crate) mod part;
 mod planner;
 pub(crate) mod recovery;
@@ -72,3 +78,4 @@ pub(crate) mod traffic;
 pub(crate) mod witness;
 pub(crate) mod worker;
 mod worker_context;
+mod zones;

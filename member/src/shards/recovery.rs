@@ -88,8 +88,7 @@ impl Recovery {
     fn decide(&self, row: &Row, context: &Context<'_>, is_settled: bool) -> Step {
         if let Some(leader) = context.reports.leader_report(self.shard) {
             // A leader without a majority steps down soon.
-            let has_majority = 2 * leader.ready.len() > leader.voters.len();
-            return if has_majority {
+            return if leader.has_majority() {
                 Step::Refused(Refusal::NotLost)
             } else {
                 Step::RetryLater(Refusal::Changing)

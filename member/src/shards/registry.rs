@@ -4,19 +4,23 @@
 //! |---|---|
 //! | the coordinator | the id of a new replica; this member's own report |
 //! | the worker of a shard | the replica's view, failure, closing and deletion; a hung journal, until the next report; the end of a drain |
+//! | the thread of the journal | the durations of its fsyncs |
 //! | the thread of the own logs | the size of the logs; the replicas that are set aside |
 //! | the thread that measures the disk | the size of each state machine's files |
-//! | the transport | the last report of each other member |
+//! | the transport | the last report of each other member; the received bytes of a snapshot |
 
+use std::mem;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use super::budget::Budget;
+use super::disk_space::DiskSpace;
 use super::member_reports::{LastReports, MemberReports};
 use crate::Config;
 use crate::error::lock;
+use crate::group::delay::Stalls;
 use crate::group::view::View;
 use crate::pending::Calls;
 use crate::wire::membership::Membership;
@@ -29,6 +33,7 @@ pub(crate) struct ReplicaRegistry {
     relayed_calls: Arc<Calls>,
     volume_bytes: u64,
     log_bytes: AtomicU64,
+    syncs: Mutex<Stalls>,
     journal_hangs: AtomicBool,
     has_had_failure: AtomicBool,
     drained_shards: AtomicUsize,
@@ -45,6 +50,8 @@ pub(crate) struct ReplicaInfo {
     view: Option<View>,
     /// The size of the state machine's files, as last measured.
     file_bytes: u64,
+    /// The bytes so far of the snapshot that the replica is receiving, or 0.
+    received_bytes: u64,
 }
 
 /// The life of a replica at this member. After its deletion the shard may get another replica here.
@@ -71,7 +78,8 @@ impl Phase {
 }
 
 impl ReplicaInfo {
-    const ABSENT: Self = Self { phase: Phase::Absent, id: None, view: None, file_bytes: 0 };
+    const ABSENT: Self =
+        Self { phase: Phase::Absent, id: None, view: None, file_bytes: 0, received_bytes: 0 };
 
     pub(crate) const fn id(&self) -> Option<u64> {
         self.id
@@ -89,6 +97,15 @@ impl ReplicaInfo {
     /// The id and the view of a replica that runs.
     pub(crate) fn running(&self) -> Option<(u64, &View)> {
         self.id.zip(self.view()).filter(|_| !self.has_failed())
+    }
+
+    pub(super) const fn received_bytes(&self) -> u64 {
+        self.received_bytes
+    }
+
+    /// Like [`Self::state_bytes`], for a state that has grown by all writes since its last snapshot.
+    pub(super) fn state_bytes_max(&self) -> u64 {
+        self.view().map_or(0, |view| view.snapshot_bytes + view.unsaved_bytes).max(self.file_bytes)
     }
 
     /// Estimates the size of the next snapshot. A state in a database takes no snapshot until another member needs one.
@@ -110,6 +127,7 @@ impl ReplicaRegistry {
             relayed_calls: Arc::default(),
             volume_bytes,
             log_bytes: 0.into(),
+            syncs: Mutex::default(),
             journal_hangs: false.into(),
             has_had_failure: false.into(),
             drained_shards: 0.into(),
@@ -124,6 +142,10 @@ impl ReplicaRegistry {
 
     pub(crate) const fn budget(&self) -> &Budget {
         &self.budget
+    }
+
+    pub(super) const fn disk(&self) -> &DiskSpace {
+        self.budget.disk()
     }
 
     pub(crate) const fn volume_bytes(&self) -> u64 {
@@ -181,6 +203,19 @@ impl ReplicaRegistry {
 
     pub(crate) fn publish_file_bytes(&self, shard: u16, bytes: u64) {
         self.replica(shard).file_bytes = bytes;
+    }
+
+    pub(crate) fn publish_received_bytes(&self, shard: u16, bytes: u64) {
+        self.replica(shard).received_bytes = bytes;
+    }
+
+    /// The journal has taken this time for a commit or a probe.
+    pub(crate) fn note_sync(&self, took: Duration) {
+        lock(&self.syncs).add(took);
+    }
+
+    pub(super) fn take_syncs(&self) -> Stalls {
+        mem::take(&mut lock(&self.syncs))
     }
 
     /// The size of the journal and the own logs, as last measured.

@@ -14,7 +14,7 @@
 //!
 //! The term fences a write: it is applied in the term of its batch or never. So there are four outcomes:
 //!
-//! - The write was applied, or refused for good. The caller gets that result.
+//! - The write was applied, or refused for good, as by a leader that is full or overloaded. The caller gets that result.
 //! - The write has had no effect: it was not sent or not accepted, or its leader was deposed. The relay retries it until its
 //!   deadline. But if a later write of the batch may have been applied, this one is refused, because a retry would reorder them.
 //! - The leader responds that it does not know the outcome, because the write has timed out there. The caller gets
@@ -30,14 +30,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::member_reports::MemberReports;
 use crate::apply::work::{Caller, answering};
 use crate::group::ports::Input;
 use crate::group::reads::Reader;
+use crate::limits::LAST_CHANCE_DIVISOR;
 use crate::pending::Reply;
 use crate::rules::Rule;
 use crate::wire::batch::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX};
 use crate::wire::command::{Command, Kind};
-use crate::wire::relay::{CallOutcome, RelayResponse, RelayStatus, RelayedCall, Route};
+use crate::wire::relay::{CallOutcome, FinalCause, RelayResponse, RelayStatus, RelayedCall, Route};
 use crate::{Error, Refusal, Sharded};
 
 /// A write or a query that any member can take, with or without a replica of the shard.
@@ -76,8 +78,10 @@ struct CallQueue {
     batch: Batch,
     /// True if the next batch must wait for the next tick, or for another leader.
     is_paused: bool,
-    /// Why the leader has not accepted the last batch. A call that times out gets this refusal, or else `NoLeader`.
+    /// What the last response says about the calls that wait. A call that times out gets this refusal while the leader is heard.
     obstacle: Option<Refusal>,
+    /// How long the last two batches have taken, if the leader has answered them.
+    round_trips: [Duration; 2],
 }
 
 struct QueuedCall {
@@ -89,6 +93,7 @@ struct QueuedCall {
 struct Batch {
     number: u64,
     route: Route,
+    sent_at: Duration,
     /// How many of the batch's first calls have timed out. The response still has outcomes for them.
     expired_calls: usize,
 }
@@ -124,6 +129,10 @@ impl Relay {
     /// Queues a call. Its deadline must not be before that of an earlier call.
     pub(super) fn add(&mut self, call: ShardCall, deadline: Duration) {
         let queue = if call.is_query { &mut self.queries } else { &mut self.writes };
+        if queue.is_empty() {
+            // An earlier response says nothing about this call.
+            queue.obstacle = None;
+        }
         debug_assert!(
             queue.waiting.back().is_none_or(|last| last.deadline <= deadline),
             "a deadline goes back"
@@ -131,9 +140,9 @@ impl Relay {
         queue.waiting.push_back(QueuedCall { call, deadline });
     }
 
-    /// The term that the next batch will name.
-    pub(super) const fn term(&self) -> u64 {
-        self.route.term
+    /// The leader to which the next batch will go.
+    pub(super) const fn route(&self) -> Route {
+        self.route
     }
 
     /// Adopts the route if it names a leader of a later term.
@@ -151,18 +160,23 @@ impl Relay {
     }
 
     /// Begins the next batch of queries or of writes under this number, if one can be sent now.
-    pub(super) fn next_batch(&mut self, has_queries: bool, number: u64) -> Option<(Route, Vec<RelayedCall>)> {
+    pub(super) fn next_batch(
+        &mut self,
+        has_queries: bool,
+        number: u64,
+        now: Duration,
+    ) -> Option<(Route, Vec<RelayedCall>)> {
         assert!(!self.writes.awaits(number) && !self.queries.awaits(number), "batch {number} is in flight");
         let queue = if has_queries { &mut self.queries } else { &mut self.writes };
         if self.route.member == 0 || queue.is_paused || !queue.in_flight.is_empty() {
             return None;
         }
-        let calls = queue.begin_batch(number, self.route);
+        let calls = queue.begin_batch(number, self.route, now);
         (!calls.is_empty()).then_some((self.route, calls))
     }
 
     /// Takes the result of the request with this number. The result is ignored if the relay has given that batch up.
-    pub(super) fn complete(&mut self, number: u64, relayed: RequestOutcome) {
+    pub(super) fn complete(&mut self, number: u64, relayed: RequestOutcome, now: Duration) {
         let Some(queue) =
             [&mut self.writes, &mut self.queries].into_iter().find(|queue| queue.awaits(number))
         else {
@@ -177,27 +191,37 @@ impl Relay {
         let has_same_leader = queue.batch.route == self.route;
         match response {
             Some(RelayResponse { leader, outcomes }) => {
+                let round_trip = if outcomes.is_empty() { Duration::ZERO } else { now - queue.batch.sent_at };
+                queue.round_trips = [round_trip, queue.round_trips[0]];
                 let may_continue = queue.answer(outcomes);
                 queue.is_paused = !may_continue && has_same_leader;
                 self.learn(leader);
             }
             None => {
                 queue.is_paused = has_same_leader;
+                queue.obstacle = None;
                 queue.lose_batch();
             }
         }
     }
 
-    /// Ends the pauses, and fails the calls whose deadline has passed. `hears` tells whether a member still sends reports.
-    pub(super) fn tick(&mut self, now: Duration, hears: impl Fn(u64) -> bool) {
+    /// Ends the pauses, and fails the calls whose deadline has passed or is too near. `timeout` is the time that each call has.
+    pub(super) fn tick(&mut self, now: Duration, timeout: Duration, reports: &MemberReports) {
         for queue in [&mut self.writes, &mut self.queries] {
             queue.is_paused = false;
             // A leader that is cut off closes no connection, so its batch would hold up all later calls until it times out.
-            if queue.batch.route.term < self.route.term && !hears(queue.batch.route.member) {
+            if queue.batch.route.term < self.route.term && !reports.hears(queue.batch.route.member) {
                 queue.lose_batch();
             }
-            let refusal = queue.obstacle.clone().unwrap_or(Refusal::NoLeader);
+            let refusal = match &queue.obstacle {
+                Some(obstacle) if reports.hears(self.route.member) => obstacle.clone(),
+                _ if reports.misses_running_member() => Refusal::NoLink,
+                _ => Refusal::NoLeader,
+            };
             queue.expire(now, &refusal);
+        }
+        if reports.hears(self.route.member) && Rule::LateWriteIsRefused.holds() {
+            self.writes.refuse_late_writes(now, timeout);
         }
     }
 }
@@ -220,7 +244,7 @@ impl CallQueue {
 
     /// Moves the first waiting calls into a new batch, and returns their bodies. Refuses the writes that are
     /// bound to another term.
-    fn begin_batch(&mut self, number: u64, route: Route) -> Vec<RelayedCall> {
+    fn begin_batch(&mut self, number: u64, route: Route, now: Duration) -> Vec<RelayedCall> {
         assert!(
             self.in_flight.is_empty(),
             "batch {number} begins while batch {} is in flight",
@@ -239,7 +263,7 @@ impl CallQueue {
             bytes += queued.call.body.data.len();
             self.in_flight.push_back(queued);
         }
-        self.batch = Batch { number, route, expired_calls: 0 };
+        self.batch = Batch { number, route, sent_at: now, expired_calls: 0 };
         self.in_flight.iter().map(|queued| queued.call.body.clone()).collect()
     }
 
@@ -249,7 +273,11 @@ impl CallQueue {
         // Only the writes after the last one that may have had an effect can be retried in order.
         let decided = outcomes.iter().rposition(|outcome| !is_retryable(outcome)).map_or(0, |last| last + 1);
         let first_retried = outcomes.get(decided).map(CallOutcome::ending);
-        self.obstacle = (first_retried == Some(RelayStatus::LeaderIsBehind)).then_some(Refusal::LeaderBehind);
+        self.obstacle = match first_retried {
+            Some(RelayStatus::LeaderIsBehind) => Some(Refusal::LeaderBehind),
+            Some(RelayStatus::Later) => None,
+            _ => (decided > 0).then_some(Refusal::Overloaded),
+        };
         outcomes.truncate(decided);
 
         // The order of queries does not matter, so any of them can be retried.
@@ -288,6 +316,21 @@ impl CallQueue {
         self.requeue_batch();
     }
 
+    /// While the leader answers batches, refuses the waiting writes for which the next answer would probably come too late.
+    fn refuse_late_writes(&mut self, now: Duration, timeout: Duration) {
+        if self.obstacle != Some(Refusal::Overloaded) {
+            return;
+        }
+        // One slow batch says little about the next one.
+        let round_trip = self.round_trips[0].min(self.round_trips[1]);
+        let margin = timeout / LAST_CHANCE_DIVISOR;
+        let needed = (round_trip + margin / 2).clamp(margin, timeout - margin / 2);
+        let count = self.waiting.partition_point(|queued| queued.deadline <= now + needed);
+        for QueuedCall { call, .. } in self.waiting.drain(..count) {
+            call.refuse(Refusal::Overloaded);
+        }
+    }
+
     /// Fails the calls whose deadline has passed: a write in flight with `Unknown`, and any other call with `refusal`.
     fn expire(&mut self, now: Duration, refusal: &Refusal) {
         let count = self.in_flight.partition_point(|queued| queued.deadline <= now);
@@ -311,6 +354,7 @@ impl Drop for CallQueue {
 /// True if the call has had no effect, and a later attempt may succeed.
 fn is_retryable(outcome: &CallOutcome) -> bool {
     matches!(outcome.ending(), RelayStatus::Again | RelayStatus::LeaderIsBehind | RelayStatus::Later)
+        && outcome.cause() == FinalCause::None
 }
 
 /// The caller's result. An unapplied write is refused, not retried, if a later one may be applied: a retry would reorder them.
@@ -322,7 +366,11 @@ fn result_of(outcome: CallOutcome) -> Result<Vec<u8>, Error> {
         RelayStatus::UnknownClient => Refusal::UnknownClient.into(),
         RelayStatus::OldNumber => Refusal::OldNumber.into(),
         RelayStatus::Panicked => Refusal::Panicked.into(),
-        RelayStatus::LeaderIsBehind => Refusal::LeaderBehind.into(),
+        RelayStatus::LeaderIsBehind => match outcome.cause() {
+            FinalCause::None => Refusal::LeaderBehind.into(),
+            FinalCause::ShardIsFull => Refusal::ShardIsFull.into(),
+            FinalCause::Overloaded => Refusal::Overloaded.into(),
+        },
         RelayStatus::Again | RelayStatus::Later => Refusal::NoLeader.into(),
     })
 }

@@ -7,9 +7,13 @@
 //!    A batch of writes that arrives after a later batch of the same member is dropped, as in step 1.
 //! 3. A [`Collector`] waits for the results without a thread or a task. The thread that produces the last
 //!    result sends the response.
+//!
+//! A response is in memory as a whole, and the size of an answer is known only when the call has run. So the server takes only as
+//! many calls of a batch as fitted into the last response, and the relay sends the others again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 
@@ -17,12 +21,24 @@ use bytes::Bytes;
 
 use super::relay::ShardCall;
 use crate::error::lock;
+use crate::group::ports::Input;
+use crate::group::reads::Reader;
 use crate::pending::Calls;
-use crate::wire::relay::{CallOutcome, RelayHead, RelayRequest, RelayResponse, RelayStatus, Route};
-use crate::{Error, Pending, Refusal};
+use crate::wire::batch::BATCH_COMMANDS_MAX;
+use crate::wire::relay::{
+    CallOutcome, FinalCause, RelayHead, RelayRequest, RelayResponse, RelayStatus, Route,
+};
+use crate::{Error, Pending, Refusal, Sharded};
 
-/// A response ends with the query at which its answers reach this size. The relay sends the later queries again.
-const QUERY_ANSWER_BYTES_MAX: usize = 16 << 20;
+/// The answers in one response should have this size. The queries of a batch do not run once their answers have reached it.
+const ANSWER_BYTES: usize = 16 << 20;
+
+/// Writes that are proposed cannot be stopped. Their answers beyond this size are dropped, and their outcome is then unknown.
+const WRITE_ANSWER_BYTES_MAX: usize = 256 << 20;
+
+/// A new leader takes this many calls of a batch. It then takes up to `CALLS_GROWTH` times as many as it has answered at once.
+const FIRST_CALLS_MAX: usize = 64;
+const CALLS_GROWTH: usize = 4;
 
 type Respond = Box<dyn FnOnce(Bytes) + Send>;
 
@@ -39,6 +55,9 @@ pub(super) struct RelayServer {
     calls: Arc<Calls>,
     /// The last batch of writes that was accepted from each member.
     last_batches: BTreeMap<u64, BatchId>,
+    /// How many calls of the next batch are taken. Each collector sets the value for its kind.
+    writes_max: Arc<AtomicUsize>,
+    queries_max: Arc<AtomicUsize>,
 }
 
 struct BatchId {
@@ -48,14 +67,20 @@ struct BatchId {
 }
 
 /// Collects the results of one batch. It is the waker of the call that it waits for.
-struct Collector(Mutex<Collecting>);
+struct Collector {
+    /// The size of the answers that are collected so far.
+    answer_bytes: Arc<AtomicUsize>,
+    calls_max: Arc<AtomicUsize>,
+    has_queries: bool,
+    /// True if the request has calls that were not taken.
+    has_more_calls: bool,
+    collecting: Mutex<Collecting>,
+}
 
 struct Collecting {
     /// The calls whose results are not collected yet, in the order of the batch.
-    pending: Vec<Pending<Vec<u8>>>,
-    /// The results in reverse order. Polling the last call first saves a wake-up per call.
+    pending: VecDeque<Pending<Vec<u8>>>,
     outcomes: Vec<CallOutcome>,
-    has_queries: bool,
     respond: Option<Respond>,
 }
 
@@ -84,7 +109,12 @@ impl Drop for Incoming {
 impl RelayServer {
     /// `all` limits the relayed calls of all shards.
     pub(super) fn new(all: &Arc<Calls>) -> Self {
-        Self { calls: all.part(), last_batches: BTreeMap::new() }
+        Self {
+            calls: all.part(),
+            last_batches: BTreeMap::new(),
+            writes_max: Arc::new(FIRST_CALLS_MAX.into()),
+            queries_max: Arc::new(FIRST_CALLS_MAX.into()),
+        }
     }
 
     /// Forgets the last batches of former members.
@@ -96,7 +126,7 @@ impl RelayServer {
     ///
     /// The first call beyond the limit of open calls is refused, and the later ones get no outcome. The relay
     /// retries all of them.
-    pub(super) fn serve(&mut self, incoming: &mut Incoming, mut submit: impl FnMut(ShardCall)) {
+    pub(super) fn serve<S: Sharded>(&mut self, incoming: &mut Incoming, mut submit: impl FnMut(Input<S>)) {
         let RelayHead { term, start, number, has_queries, .. } = incoming.request.head;
         if !has_queries {
             // A batch that the relay has given up may arrive late, over an old connection. Its writes must not follow those of a
@@ -110,111 +140,102 @@ impl RelayServer {
             }
             self.last_batches.insert(incoming.member, BatchId { start, number });
         }
-        let mut pending = Vec::new();
-        for body in incoming.request.calls.drain(..) {
+        let calls_max = Arc::clone(if has_queries { &self.queries_max } else { &self.writes_max });
+        let answer_bytes = Arc::<AtomicUsize>::default();
+        let count = incoming.request.calls.len();
+        let mut pending = VecDeque::new();
+        for body in incoming.request.calls.drain(..).take(calls_max.load(Relaxed)) {
             let if_dropped = if has_queries { Refusal::Ended.into() } else { Error::Unknown };
             let (reply, answer) = self.calls.begin(body.data.len(), if_dropped);
-            pending.push(answer);
+            pending.push_back(answer);
             let Some(reply) = reply else { break };
-            submit(ShardCall { body, is_query: has_queries, term: (!has_queries).then_some(term), reply });
+            let call = ShardCall { body, is_query: has_queries, term: (!has_queries).then_some(term), reply };
+            submit(unless_response_is_full(call.into_input(), &answer_bytes));
         }
+        let has_more_calls = pending.len() < count;
         let collecting =
-            Collecting { pending, outcomes: Vec::new(), has_queries, respond: incoming.respond.take() };
+            Mutex::new(Collecting { pending, outcomes: Vec::new(), respond: incoming.respond.take() });
         // This polls for the first time, and so registers the collector as a waker.
-        Arc::new(Collector(Mutex::new(collecting))).wake();
+        Arc::new(Collector { answer_bytes, calls_max, has_queries, has_more_calls, collecting }).wake();
     }
+}
+
+/// Lets a query run only while the response has room. `Overloaded` makes the relay send the query again.
+fn unless_response_is_full<S: Sharded>(input: Input<S>, answer_bytes: &Arc<AtomicUsize>) -> Input<S> {
+    let Input::Read(Reader::State(query)) = input else { return input };
+    let answer_bytes = Arc::clone(answer_bytes);
+    Input::Read(Reader::State(Box::new(move |state| {
+        let is_full = answer_bytes.load(Relaxed) >= ANSWER_BYTES;
+        query(if is_full { Err(Refusal::Overloaded.into()) } else { state });
+    })))
 }
 
 impl Wake for Collector {
     fn wake(self: Arc<Self>) {
         let waker = Waker::from(Arc::clone(&self));
-        let mut collecting = lock(&self.0);
-        while let Some(last) = collecting.pending.last_mut() {
-            let Poll::Ready(result) = Pin::new(last).poll(&mut Context::from_waker(&waker)) else { return };
-            collecting.pending.pop();
-            collecting.outcomes.push(outcome_of(result));
+        let mut collecting = lock(&self.collecting);
+        while let Some(first) = collecting.pending.front_mut() {
+            let Poll::Ready(result) = Pin::new(first).poll(&mut Context::from_waker(&waker)) else { return };
+            collecting.pending.pop_front();
+            collecting.outcomes.push(self.collect(result));
         }
-        let mut outcomes = Vec::new();
-        let mut bytes = 0;
-        while let Some(outcome) = collecting.outcomes.pop() {
-            if collecting.has_queries && bytes >= QUERY_ANSWER_BYTES_MAX {
-                outcomes.push(CallOutcome { ending: RelayStatus::Again.into(), answer: Vec::new() });
-                break;
-            }
-            bytes += outcome.answer.len();
-            outcomes.push(outcome);
+        let Some(respond) = collecting.respond.take() else { return };
+        let mut outcomes = std::mem::take(&mut collecting.outcomes);
+        self.size_next_batch(&outcomes);
+        if self.has_more_calls {
+            outcomes.push(outcome(RelayStatus::Again));
         }
-        if let Some(respond) = collecting.respond.take() {
-            respond(RelayResponse { leader: Route::default(), outcomes }.encode());
-        }
+        respond(RelayResponse { leader: Route::default(), outcomes }.encode());
     }
 }
 
-fn outcome_of(result: Result<Vec<u8>, Error>) -> CallOutcome {
-    use Refusal::{Behind, Busy, FullDisk, SlowDisk, Snapshot};
-    let ending = match &result {
-        Ok(_) => RelayStatus::Answered,
-        Err(Error::Unknown | Error::WouldDeadlock) => RelayStatus::Unknown,
-        Err(Error::AppliedBefore) => RelayStatus::AppliedBefore,
-        Err(Error::Refused(Refusal::UnknownClient)) => RelayStatus::UnknownClient,
-        Err(Error::Refused(Refusal::OldNumber)) => RelayStatus::OldNumber,
-        Err(Error::Refused(Refusal::Panicked)) => RelayStatus::Panicked,
-        Err(Error::Refused(Refusal::Deposed)) => RelayStatus::Again,
-        Err(Error::Refused(Behind | Busy | FullDisk | SlowDisk | Snapshot(_))) => RelayStatus::LeaderIsBehind,
-        Err(Error::Refused(_)) => RelayStatus::Later,
+impl Collector {
+    fn collect(&self, result: Result<Vec<u8>, Error>) -> CallOutcome {
+        match result {
+            Ok(answer) if self.answer_bytes.fetch_add(answer.len(), Relaxed) < WRITE_ANSWER_BYTES_MAX => {
+                CallOutcome { answer, ..outcome(RelayStatus::Answered) }
+            }
+            Ok(_) if !self.has_queries => outcome(RelayStatus::Unknown),
+            Ok(_) => outcome(RelayStatus::Again),
+            Err(Error::Refused(Refusal::Overloaded)) if self.has_queries => outcome(RelayStatus::Again),
+            Err(error) => outcome_of(&error),
+        }
+    }
+
+    fn size_next_batch(&self, outcomes: &[CallOutcome]) {
+        let answered = outcomes.iter().filter(|outcome| outcome.ending() == RelayStatus::Answered).count();
+        let Some(mean_bytes) = self.answer_bytes.load(Relaxed).checked_div(answered) else { return };
+        let fitting = ANSWER_BYTES / mean_bytes.max(1);
+        let trusted = self.calls_max.load(Relaxed).max(CALLS_GROWTH * answered);
+        self.calls_max.store(fitting.min(trusted).clamp(1, BATCH_COMMANDS_MAX), Relaxed);
+    }
+}
+
+fn outcome(ending: RelayStatus) -> CallOutcome {
+    CallOutcome { ending: ending.into(), ..CallOutcome::default() }
+}
+
+fn outcome_of(error: &Error) -> CallOutcome {
+    let refused_for_good =
+        |cause: FinalCause| CallOutcome { cause: cause.into(), ..outcome(RelayStatus::LeaderIsBehind) };
+    let refusal = match error {
+        Error::Unknown | Error::WouldDeadlock => return outcome(RelayStatus::Unknown),
+        Error::AppliedBefore => return outcome(RelayStatus::AppliedBefore),
+        Error::Refused(refusal) => refusal,
     };
-    CallOutcome { ending: ending.into(), answer: result.unwrap_or_default() }
+    match refusal {
+        Refusal::UnknownClient => outcome(RelayStatus::UnknownClient),
+        Refusal::OldNumber => outcome(RelayStatus::OldNumber),
+        Refusal::Panicked => outcome(RelayStatus::Panicked),
+        Refusal::Deposed => outcome(RelayStatus::Again),
+        Refusal::ShardIsFull | Refusal::FullDisk => refused_for_good(FinalCause::ShardIsFull),
+        Refusal::Overloaded => refused_for_good(FinalCause::Overloaded),
+        Refusal::Behind | Refusal::Busy | Refusal::SlowDisk | Refusal::Snapshot(_) => {
+            outcome(RelayStatus::LeaderIsBehind)
+        }
+        _ => outcome(RelayStatus::Later),
+    }
 }
 
 #[cfg(test)]
-mod tests {
-    use std::sync::mpsc::channel;
-
-    use super::*;
-    use crate::wire::relay::RelayedCall;
-
-    /// Returns the calls of the batch, and a function that returns the endings of its response.
-    fn serve(
-        server: &mut RelayServer,
-        head: RelayHead,
-        count: usize,
-    ) -> (Vec<ShardCall>, impl Fn() -> Option<Vec<RelayStatus>> + use<>) {
-        let request = RelayRequest { head, calls: vec![RelayedCall::default(); count] };
-        let (respond, response) = channel();
-        let mut calls = Vec::new();
-        server.serve(&mut Incoming::new(1, request, move |body| _ = respond.send(body)), |call| {
-            calls.push(call)
-        });
-        let endings = move || {
-            let response = RelayResponse::decode(response.try_recv().ok()?)?;
-            Some(response.outcomes.iter().map(CallOutcome::ending).collect())
-        };
-        (calls, endings)
-    }
-
-    #[test]
-    fn a_batch_of_writes_is_answered_as_a_whole_and_not_taken_after_a_later_one() {
-        let mut server = RelayServer::new(&Arc::default());
-        let head = RelayHead { number: 5, ..RelayHead::default() };
-        let (mut calls, response) = serve(&mut server, head, 3);
-        calls.remove(2).refuse(Refusal::Deposed);
-        calls.remove(0).reply.send(Ok(Vec::new()));
-        assert_eq!(response(), None);
-        drop(calls);
-        assert_eq!(response(), Some(vec![RelayStatus::Answered, RelayStatus::Unknown, RelayStatus::Again]));
-
-        let (calls, response) = serve(&mut server, RelayHead { number: 4, ..head }, 1);
-        assert_eq!((calls.len(), response()), (0, Some(Vec::new())));
-        assert_eq!(serve(&mut server, RelayHead { start: 1, number: 1, ..head }, 1).0.len(), 1);
-    }
-
-    #[test]
-    fn queries_beyond_a_large_answer_are_sent_again() {
-        let head = RelayHead { has_queries: true, ..RelayHead::default() };
-        let (calls, response) = serve(&mut RelayServer::new(&Arc::default()), head, 3);
-        for call in calls {
-            call.reply.send(Ok(vec![0; QUERY_ANSWER_BYTES_MAX]));
-        }
-        assert_eq!(response(), Some(vec![RelayStatus::Answered, RelayStatus::Again]));
-    }
-}
+mod tests;

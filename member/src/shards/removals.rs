@@ -92,7 +92,12 @@ impl Removal {
             return Some(Refusal::NoMajorityWithout);
         }
         if let Some(&shard) = self.unconfirmed.first() {
-            return Some(Refusal::NoMajorityInShard(shard));
+            let is_full = context.reports.leader_report(shard).is_some_and(|leader| leader.is_full);
+            return Some(if is_full && config.is_spread() {
+                Refusal::NoRoom
+            } else {
+                Refusal::NoMajorityInShard(shard)
+            });
         }
         (config.is_spread() && !self.has_room(context)).then_some(Refusal::NoRoom)
     }
@@ -104,9 +109,8 @@ impl Removal {
         let stays = |id| row.replicas.iter().any(|it| it.id == id && self.stays(it.home, context));
         if config.is_spread() {
             // A leader that has a majority now can add a replica at another member first.
-            let can_replace = |leader| {
-                are_majority(leader, |_| true)
-                    && table.members.iter().any(|id| !row.is_at(*id) && reports.hears(*id))
+            let can_replace = |leader: &LeaderReport| {
+                leader.has_majority() && table.members.iter().any(|id| !row.is_at(*id) && reports.hears(*id))
             };
             let can_spare = |leader| are_majority(leader, stays) || can_replace(leader);
             return !row.is_at(self.member) || reports.leader_report(shard).is_some_and(can_spare);

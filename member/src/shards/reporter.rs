@@ -7,17 +7,12 @@ use raft::StateRole;
 
 use super::member_reports::REPORT_TICKS;
 use super::part::Part;
-use super::registry::ReplicaRegistry;
+use super::registry::{ReplicaInfo, ReplicaRegistry};
 use super::table::{Row, Table};
 use crate::Config;
 use crate::group::view::View;
 use crate::limits::ELECTION_TICKS;
-use crate::wire::report::{LeaderReport, MemberReport, Orphan};
-
-/// New replicas must leave disk space for the journal and its flushes: `log_bytes` times this factor, or the volume divided by
-/// `VOLUME_DIVISOR` if that is less.
-const LOG_BYTES_FACTOR: u64 = 7;
-const VOLUME_DIVISOR: u64 = 10;
+use crate::wire::report::{LeaderReport, MemberReport, Orphan, Stage, StageProgress};
 
 #[derive(Default)]
 pub(super) struct ReportTimer {
@@ -33,14 +28,12 @@ impl ReportTimer {
     /// Returns true if this report must be sent, and then counts it as sent.
     ///
     /// A changed report is due after one tick, and an unchanged one after `REPORT_TICKS`. A change of the free
-    /// disk space does not count.
+    /// disk space or of the time does not count.
     pub(super) fn take_due(&mut self, report: &Arc<MemberReport>, tick: Duration, now: Duration) -> bool {
         let is_due = self.last_sent.as_ref().is_none_or(|sent| {
-            let has_changed =
-                || *sent.report != MemberReport { room: sent.report.room, ..MemberReport::clone(report) };
             // Half a tick is added, so that a tick that comes slightly early still counts.
             let age = now + tick / 2 - sent.time;
-            age >= tick * REPORT_TICKS || age >= tick && has_changed()
+            age >= tick * REPORT_TICKS || age >= tick && report.has_news_since(&sent.report)
         });
         if is_due {
             self.last_sent = Some(SentReport { report: Arc::clone(report), time: now });
@@ -57,14 +50,14 @@ pub(super) fn report(
     part: Option<&Part>,
     now: Duration,
 ) -> MemberReport {
-    let journal_bytes = (LOG_BYTES_FACTOR * config.log_bytes).min(registry.volume_bytes() / VOLUME_DIVISOR);
+    let disk = registry.disk();
     let mut report = MemberReport {
         zone: config.zone.clone(),
-        room: registry.budget().free_bytes().saturating_sub(journal_bytes),
-        is_troubled: registry.take_hung_journal()
-            || registry.has_had_failure()
-            || registry.budget().is_disk_full(),
-        is_disk_full: registry.budget().is_disk_full(),
+        room: disk.room(),
+        spare_room: Some(disk.spare_room()),
+        is_troubled: registry.has_had_failure() || disk.is_full(),
+        is_disk_full: disk.is_full(),
+        is_disk_filling: disk.is_filling(),
         is_drained: registry.is_drained(),
         restored_from: part.map_or(0, |part| part.cluster),
         restored: part.iter().flat_map(|part| part.snapshots.keys()).copied().collect(),
@@ -75,6 +68,7 @@ pub(super) fn report(
         if info.id().is_some_and(|id| table.has_dropped(shard, id)) {
             report.lingering.push(shard.into());
         }
+        report.stages.extend(stages(shard, &info));
         let Some((replica, view)) = info.running().filter(|(_, view)| !view.is_older(ELECTION_TICKS, now))
         else {
             continue;
@@ -97,6 +91,22 @@ pub(super) fn report(
         }
     }
     report
+}
+
+/// How far a replica has come in sending or getting a snapshot, and the entries after it.
+fn stages(shard: u16, info: &ReplicaInfo) -> impl Iterator<Item = StageProgress> {
+    let view = info.view();
+    let unrestored = view.map(|view| view.progress.unrestored_bytes()).filter(|bytes| *bytes > 0);
+    let stages = [
+        (Stage::Saving, view.and_then(|view| view.catch_up.saved_bytes)),
+        (Stage::Receiving, Some(info.received_bytes()).filter(|bytes| *bytes > 0)),
+        (Stage::Restoring, unrestored.map(|bytes| u64::MAX - bytes)),
+        (Stage::CatchingUp, view.and_then(|view| view.catch_up.learner_lag).map(|lag| u64::MAX - lag)),
+    ];
+    let describe = move |(stage, done): (Stage, Option<u64>)| {
+        Some(StageProgress { shard: shard.into(), stage: stage.into(), done: done? })
+    };
+    stages.into_iter().filter_map(describe)
 }
 
 /// The replicas that the table places at the member `own`, and that are not created yet or still wait for their first snapshot.
@@ -126,6 +136,7 @@ pub(super) fn describe(shard: u16, view: &View, row: Option<&Row>, now: Duration
         can_lose_voter: view.can_lose_voter && !view.is_late(now),
         bytes: view.snapshot_bytes,
         has_failed_snapshot: view.has_failed_snapshot,
+        is_full: view.is_shard_full,
     }
 }
 

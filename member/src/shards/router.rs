@@ -132,7 +132,7 @@ impl<S: Sharded> Router<S> {
         // The table is stored first, so that a replica which a worker closes is deleted by a table that is at least as recent.
         let former = mem::replace(&mut *lock(&self.table), Arc::clone(table));
         debug_assert!(former.version <= table.version, "table {} follows {}", table.version, former.version);
-        self.broadcast(|| WorkerInput::Table(Arc::clone(table)));
+        self.broadcast(|| WorkerInput::Table(Arc::downgrade(table)));
         self.signal(Signal::Table);
     }
 
@@ -150,11 +150,11 @@ impl<S: Sharded> Router<S> {
         lock(&self.health).amend(root, &self.registry, now);
     }
 
-    /// Takes Raft messages from the transport. If the worker's queue is full, they stay in `messages`.
-    pub(crate) fn receive(&self, shard: u16, messages: &mut Vec<Message>) {
+    /// Takes Raft messages that `member` has sent. If the worker's queue is full, they stay in `messages`.
+    pub(crate) fn receive(&self, shard: u16, member: u64, messages: &mut Vec<Message>) {
         let bytes = messages.iter().map(|message| size_of::<Message>() + message.payload_bytes()).sum();
         if self.inboxes.reserve(self.worker_of(shard), bytes) {
-            self.push(shard, ShardEvent::Messages(mem::take(messages)));
+            self.push(shard, ShardEvent::Messages(member, mem::take(messages)));
         }
     }
 
@@ -197,5 +197,26 @@ impl<S: Sharded> Router<S> {
     pub(crate) fn note_refused(&self, member: u64) {
         self.registry.note_refused(member);
         self.broadcast(|| WorkerInput::Refused(member));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shards::test_support::config;
+    use crate::sim::{Queues, ShardList};
+
+    #[test]
+    fn the_queue_of_a_worker_keeps_only_the_last_table_alive() {
+        let queues = Arc::new(Queues::new(1));
+        let router = Router::<ShardList>::new(config(), 0, queues.clone());
+        for version in 1..=800 {
+            router.set_table(&Arc::new(Table { version, ..Table::default() }));
+        }
+        let alive = |input: &WorkerInput<_>| match input {
+            WorkerInput::Table(table) => table.upgrade().map(|table| table.version),
+            _ => None,
+        };
+        assert_eq!(Vec::from_iter(lock(&queues.workers[0]).iter().filter_map(alive)), [800]);
     }
 }

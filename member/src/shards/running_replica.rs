@@ -136,7 +136,7 @@ impl<S: Sharded> RunningReplica<S> {
     /// Passes the calls of a relayed batch to the node, if the node leads in the term of the batch.
     pub(super) fn serve(&mut self, incoming: &mut Incoming, mail: &mut Mail<Input<S>>) {
         if self.is_leader() && self.node.term() == incoming.term() {
-            self.relay_server.serve(incoming, |call| mail.tasks.push(call.into_input()));
+            self.relay_server.serve(incoming, |input| mail.tasks.push(input));
         }
     }
 
@@ -151,7 +151,7 @@ impl<S: Sharded> RunningReplica<S> {
         now: Now,
     ) {
         match event {
-            ShardEvent::Messages(messages) => self.receive(messages, mail, context, now),
+            ShardEvent::Messages(member, messages) => self.receive(member, messages, mail, context, now),
             ShardEvent::Batch { member, from, body, respond } => {
                 // A member may forward only the batches of its own replica.
                 if self.driver.member_of(from) == Some(member) {
@@ -186,6 +186,7 @@ impl<S: Sharded> RunningReplica<S> {
 
     fn receive(
         &mut self,
+        member: u64,
         messages: Vec<Message>,
         mail: &mut Mail<Input<S>>,
         context: &mut WorkerContext<S>,
@@ -197,7 +198,9 @@ impl<S: Sharded> RunningReplica<S> {
             return;
         }
         // Messages to other ids are for an earlier replica at this member.
-        for message in messages.into_iter().filter(|message| message.to() == self.id) {
+        let own = self.id;
+        for message in messages.into_iter().filter(|message| message.to() == own) {
+            self.learn_sender(&message, member);
             if message.is(MessageType::MsgSnap) {
                 // This thread must not read the file. The message comes back with the file's description.
                 self.unexamined_snapshots += 1;
@@ -206,6 +209,24 @@ impl<S: Sharded> RunningReplica<S> {
             } else if !self.overtakes_snapshot(&message) && !self.handle_read_round(&message, now) {
                 mail.messages.push(message);
             }
+        }
+    }
+
+    /// A replica that has missed a move knows the new replica neither from its log nor, without the root group, from the table. Its
+    /// vote or its ack may still be needed for a majority.
+    fn learn_sender(&self, message: &Message, member: u64) {
+        let from = message.from();
+        // Other kinds of message may name another replica than their sender.
+        let needs_response = matches!(
+            message.r#type(),
+            MessageType::MsgPreVote | MessageType::MsgVote | MessageType::MsgHeartbeat
+        );
+        if needs_response
+            && self.driver.member_of(from).is_none()
+            && !self.node.membership().removed.contains(&from)
+            && Rule::SenderIsLearned.holds()
+        {
+            self.driver.add_unknown_peer(from, member);
         }
     }
 
@@ -239,6 +260,9 @@ impl<S: Sharded> RunningReplica<S> {
             && let Some(append) = forced_append(&self.node, self.id, self.shard, context.table(), now.wall)
         {
             mail.messages.push(append);
+        }
+        if has_ticked && let Some(impairment) = context.tick_impairment() {
+            mail.tasks.push(Input::Impairment(impairment));
         }
         self.renew_limits(context, has_ticked);
         self.node

@@ -30,13 +30,16 @@ use crate::wal::record::Record;
 use crate::wal::segments::Job;
 use crate::wire::batch::to_shard;
 use crate::wire::membership::Membership;
-use crate::{Failure, Sharded};
+use crate::{Failure, MEMBERS_MAX, Sharded};
 
 /// A view is dropped if this many outputs wait for the journal. The node publishes another at each tick.
 const HELD_VIEWS_MAX: usize = 32;
 
 /// Messages are dropped if this many outputs wait for the journal. Raft repeats lost messages.
 const HELD_MESSAGES_MAX: usize = 128;
+
+/// A replica learns of no further peer from its messages once it has this many peers.
+const PEERS_MAX: usize = 2 * MEMBERS_MAX;
 
 /// An output of the node, while it waits at the write barrier.
 enum Output<S: Sharded> {
@@ -102,6 +105,14 @@ impl<S: Sharded> ShardDriver<S> {
 
     pub(super) fn add_peer(&self, replica: u64, member: u64) {
         self.0.borrow_mut().add_peer(replica, member);
+    }
+
+    /// Adds a peer for which there is only its own word.
+    pub(super) fn add_unknown_peer(&self, replica: u64, member: u64) {
+        let mut state = self.0.borrow_mut();
+        if state.peer_members.len() < PEERS_MAX {
+            state.add_peer(replica, member);
+        }
     }
 
     /// Keeps the description of a received file for the next turn, in which the node gets its MsgSnap.
@@ -256,7 +267,7 @@ impl<S: Sharded> Driver<S> for ShardDriver<S> {
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        Ok(self.0.borrow().registry.budget().free_bytes())
+        Ok(self.0.borrow().registry.disk().free_bytes())
     }
 
     fn is_connected(&self, id: u64) -> bool {

@@ -237,7 +237,7 @@ impl<S: Sharded> ShardState<S> {
             }
             ShardEvent::Call(call) => self.deliver_input(call.into_input(), context),
             ShardEvent::Input(input) => self.deliver_input(input, context),
-            ShardEvent::Relayed(number, relayed) => self.routing.complete(number, relayed),
+            ShardEvent::Relayed(number, relayed) => self.routing.complete(number, relayed, now),
             ShardEvent::Relay(incoming) => self.serve(incoming, context),
             ShardEvent::Log(LogReport::Deleted) => {
                 self.enter(Phase::Empty, context);

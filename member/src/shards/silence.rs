@@ -1,4 +1,4 @@
-//! Measures how long members have been silent and how long replica moves have taken, because the planner has no memory.
+//! Measures how long members have been silent or their disks have hung, because the planner has no memory.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,32 +14,26 @@ use crate::wire::membership::Membership;
 /// `replace_after` if that is less.
 const TARGET_ELECTIONS_MAX: u32 = 10;
 
-/// A replica move is cancelled after this many election timeouts, plus `TRANSFER_FACTOR` times its snapshot's transfer time.
-const MOVE_ELECTIONS_MAX: u32 = 300;
-const TRANSFER_FACTOR: u64 = 20;
-
 #[derive(Default)]
 pub(super) struct SilenceTracker {
-    /// When each member was last heard. For a member that was never heard, when this member learned of it.
-    last_heard: BTreeMap<u64, Duration>,
+    members: BTreeMap<u64, LastSigns>,
     /// When a partition was last suspected. This member may have been the one that was cut off, so
     /// `replace_after` counts from then.
     last_partition: Duration,
-    /// When each replica move was first seen.
-    move_starts: BTreeMap<MoveId, Duration>,
 }
 
-#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
-struct MoveId {
-    shard: u16,
-    new_replica: u64,
+/// For a member that was never heard, both times are when this member learned of it.
+#[derive(Clone, Copy)]
+struct LastSigns {
+    heard: Duration,
+    /// When the member was last heard with a disk that did not hang.
+    worked: Duration,
 }
 
-/// The members and moves whose time is up, for the fields of the same names in a [`Situation`](super::planner::Situation).
+/// The members whose time is up, for the fields of the same names in a [`Situation`](super::planner::Situation).
 pub(super) struct Timeouts {
     pub(super) silent: Vec<u64>,
     pub(super) overdue: Vec<u64>,
-    pub(super) stalled: Vec<u16>,
 }
 
 impl SilenceTracker {
@@ -53,33 +47,29 @@ impl SilenceTracker {
         now: Duration,
     ) -> Timeouts {
         self.track_members(table, root, reports, now);
-        self.track_moves(table, now);
 
         let target_timeout = config.replace_after.min(config.election_timeout * TARGET_ELECTIONS_MAX);
-        let mut timeouts = Timeouts { silent: Vec::new(), overdue: Vec::new(), stalled: Vec::new() };
-        for (&member, &heard) in &self.last_heard {
+        let mut timeouts = Timeouts { silent: Vec::new(), overdue: Vec::new() };
+        for (&member, &LastSigns { heard, worked }) in &self.members {
             if now - heard >= target_timeout {
                 timeouts.silent.push(member);
             }
-            if now - heard.max(self.last_partition) >= config.replace_after {
+            if now - worked.max(self.last_partition) >= config.replace_after {
                 timeouts.overdue.push(member);
-            }
-        }
-        for (&MoveId { shard, .. }, &start) in &self.move_starts {
-            let state_bytes = reports.leader_report(shard).map_or(0, |leader| leader.bytes);
-            if now - start >= move_timeout(config, state_bytes) {
-                timeouts.stalled.push(shard);
             }
         }
         timeouts
     }
 
     fn track_members(&mut self, table: &Table, root: &Membership, reports: &MemberReports, now: Duration) {
-        self.last_heard.retain(|member, _| root.members.contains_key(member));
+        self.members.retain(|member, _| root.members.contains_key(member));
         for &member in root.members.keys() {
-            let last_heard = self.last_heard.entry(member).or_insert(now);
+            let last = self.members.entry(member).or_insert(LastSigns { heard: now, worked: now });
             if reports.hears(member) {
-                *last_heard = now;
+                last.heard = now;
+            }
+            if reports.works(member) || !Rule::HungMemberIsReplaced.holds() && reports.hears(member) {
+                last.worked = now;
             }
         }
         let unheard = table.members.iter().filter(|id| !reports.hears(**id) && !table.absent.contains(id));
@@ -87,21 +77,4 @@ impl SilenceTracker {
             self.last_partition = now;
         }
     }
-
-    fn track_moves(&mut self, table: &Table, now: Duration) {
-        let mut move_starts = BTreeMap::new();
-        for (row, shard) in table.shards.iter().zip(0..) {
-            if let Some(joining) = row.joining {
-                let id = MoveId { shard, new_replica: joining.id };
-                move_starts.insert(id, self.move_starts.get(&id).copied().unwrap_or(now));
-            }
-        }
-        self.move_starts = move_starts;
-    }
-}
-
-/// The longest time that a replica move may take. The transfer time assumes the full bandwidth limit.
-fn move_timeout(config: &Config, state_bytes: u64) -> Duration {
-    let transfer_seconds = state_bytes.saturating_mul(TRANSFER_FACTOR) / config.move_bytes_per_second;
-    config.election_timeout * MOVE_ELECTIONS_MAX + Duration::from_secs(transfer_seconds)
 }

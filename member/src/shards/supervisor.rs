@@ -45,6 +45,8 @@ pub(crate) struct Supervisor<S: Sharded> {
     path: PathBuf,
     running_workers: usize,
     next_tick: Duration,
+    /// The version of the table that the coordinator has last seen.
+    table_version: u64,
     stop_deadline: Option<Duration>,
 }
 
@@ -64,6 +66,7 @@ impl<S: Sharded> Supervisor<S> {
             root,
             path,
             next_tick: Duration::ZERO,
+            table_version: 0,
             stop_deadline: None,
         }
     }
@@ -82,6 +85,8 @@ impl<S: Sharded> Supervisor<S> {
     pub(crate) fn handle(&mut self, signal: Signal, ports: &mut impl SupervisorPorts) -> Result<(), Failure> {
         match signal {
             Signal::Failed(failure) => return Err(failure),
+            // A start replays many tables, each with its signal.
+            Signal::Table if self.router.table().version == self.table_version => {}
             Signal::Table => self.coordinate(ports)?,
             Signal::Edit(edit) => {
                 self.coordinator.edit(edit, ports.now().elapsed);
@@ -127,9 +132,10 @@ impl<S: Sharded> Supervisor<S> {
         let connectivity = |member| ports.connectivity(member);
         let (health, directives) =
             self.coordinator.tick(&table, &root, self.router.registry(), connectivity, now)?;
-        if self.router.config().is_spread() {
-            self.router.broadcast(|| WorkerInput::Reports(Arc::clone(&health.reports)));
-        }
+        self.table_version = table.version;
+        let impairment = self.coordinator.impairment(&root);
+        self.root.push(Input::Impairment(impairment));
+        self.router.broadcast(|| WorkerInput::Reports(Arc::clone(&health.reports), impairment));
         let former = self.router.replace_health(health.clone());
         self.log_changes(&former.health, &health.health);
         for directive in directives {
@@ -180,7 +186,7 @@ impl<S: Sharded> Supervisor<S> {
         for url in health.absent.iter().filter(|url| !former.absent.contains(url)) {
             slog::warn!(
                 logger,
-                "{} has been silent for too long, so its replicas are replaced: start it, or remove it",
+                "{} has been silent for too long, or its disk hangs, so its replicas are replaced: start or repair it, or remove it",
                 url
             );
         }

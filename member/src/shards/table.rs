@@ -24,7 +24,7 @@
 //!    - A closes its replica once [`Table::has_dropped`] is true and a leader reports voters without that replica.
 //!    - [`ShardLogs::delete`](super::logs::ShardLogs::delete) deletes the replica's directory.
 //!
-//! During step 1, `advance_move` cancels the move if B falls silent, has trouble or leaves, or if the move takes too long: it retires
+//! During step 1, `advance_move` cancels the move if B falls silent, has trouble or leaves, or if the move makes no progress: it retires
 //! the new replica instead of the old one, and the rest is the same. Like each step, that needs a report from the shard's leader.
 //! After step 1 there is no way back, and a lost B is replaced like any other member.
 
@@ -69,10 +69,11 @@ pub(crate) struct Table {
     /// The zone that each member has last reported, if it has one.
     #[prost(btree_map = "fixed64, string", tag = "6")]
     pub(crate) zones: BTreeMap<u64, String>,
-    /// The `members` that have been silent for too long. Their replicas are replaced.
+    /// The `members` that have been silent for too long, or whose disks have hung for as long. Their replicas are replaced.
     #[prost(fixed64, repeated, tag = "7")]
     pub(crate) absent: Vec<u64>,
-    /// Until this time, only the removal of a member moves replicas. In microseconds since 1970.
+    /// Until this time, only the removal of a member moves replicas. In microseconds since 1970, by the
+    /// [cluster's clock](super::cluster_clock).
     #[prost(uint64, tag = "8")]
     pub(crate) suspended_until: u64,
     /// The id of the cluster whose backup the initial members have restored in parts, or 0.
@@ -167,6 +168,16 @@ impl Row {
     /// The replicas that may be in the shard's membership: the wanted ones and the retired ones.
     pub(crate) fn listed(&self) -> impl Iterator<Item = &Placed> + Clone {
         self.replicas.iter().chain(&self.retired)
+    }
+
+    /// The replicas that the shard has when its move is done.
+    pub(super) fn staying(&self) -> impl Iterator<Item = &Placed> + Clone {
+        self.replicas.iter().filter(|replica| self.joining.is_none_or(|it| it.replaces != Some(replica.id)))
+    }
+
+    /// The member that is getting the new replica.
+    pub(crate) fn joining_home(&self) -> Option<u64> {
+        self.replicas.last().filter(|_| self.joining.is_some()).map(|replica| replica.home)
     }
 
     pub(crate) fn is_at(&self, member: u64) -> bool {

@@ -1,8 +1,11 @@
-//! Builds records and replicas for the unit tests of the journal and the own logs.
+//! Builds records, replicas and reports for the unit tests of the shards.
 
 use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
 
 use super::journal::ShardRecord;
+use super::member_reports::MemberReports;
 use crate::Config;
 use crate::sim::SimDir;
 use crate::snapshot::base::MemberBase;
@@ -10,6 +13,8 @@ use crate::snapshot::checkpoint::{Checkpoint, SnapshotMeta};
 use crate::wal::record::{HardState, Record, StoredEntry};
 use crate::wal::segments::{Job, Keep};
 use crate::wire::hello::Identity;
+use crate::wire::membership::Membership;
+use crate::wire::report::MemberReport;
 
 pub(super) const SHARDS: u16 = 8;
 
@@ -52,4 +57,20 @@ pub(super) fn truncation(base: MemberBase, keep_from: u64) -> Job<MemberBase> {
 /// A copy of the directory as a power cut could leave it.
 pub(super) fn after_power_cut(dir: &SimDir, seed: u64) -> SimDir {
     SimDir { disk: dir.disk.after_power_cut(seed), ..SimDir::default() }
+}
+
+/// A root group whose voters have the ids from 1 on.
+pub(super) fn members(count: u64) -> Membership {
+    let mut root = Membership::default();
+    for id in 1..=count {
+        root.add(id, &format!("http://m{id}:1"));
+        root.promote(id);
+    }
+    root
+}
+
+/// Reports that have just arrived, from the members with the ids from 1 on.
+pub(super) fn reports(all: impl IntoIterator<Item = MemberReport>) -> MemberReports {
+    let last = (1..).zip(all).map(|(id, report)| (id, (Duration::ZERO, Arc::new(report)))).collect();
+    MemberReports::new(&config(), &last, Duration::ZERO)
 }

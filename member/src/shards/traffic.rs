@@ -1,6 +1,6 @@
 //! What arrives at a worker, and what leaves it.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use raftring::raftpb::Message;
@@ -18,6 +18,7 @@ use crate::apply::work::Work;
 use crate::group::ports::Input;
 use crate::group::raft_state::StartLog;
 use crate::group::writes::Forwarded;
+use crate::wire::health::Impairment;
 use crate::wire::relay::RelayRequest;
 use crate::{Failure, Refusal, Sharded};
 
@@ -27,8 +28,10 @@ pub(crate) enum WorkerInput<S: Sharded> {
     Durable(u64),
     /// The host of the member with this id has refused a connection.
     Refused(u64),
-    Table(Arc<Table>),
-    Reports(Arc<MemberReports>),
+    /// The reference is weak, so the queue keeps no table alive that a later one has replaced.
+    Table(Weak<Table>),
+    /// The reports of all members, and what follows from them for this member.
+    Reports(Arc<MemberReports>, Impairment),
     AnnounceStop,
     Stop,
 }
@@ -53,7 +56,8 @@ pub(crate) enum ShardEvent<S: Sharded> {
     Call(ShardCall),
     /// An input that only the replica here can take.
     Input(Input<S>),
-    Messages(Vec<Message>),
+    /// Raft messages from the member with this id.
+    Messages(u64, Vec<Message>),
     /// An [`Input::Batch`] that the replica `from` at `member` has forwarded.
     Batch {
         member: u64,

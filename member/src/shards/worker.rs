@@ -135,11 +135,12 @@ impl<S: Sharded> Worker<S> {
             }),
             WorkerInput::Refused(member) => self.visit_shards(|state| state.note_refused(member)),
             WorkerInput::Table(table) => {
+                let Some(table) = table.upgrade() else { return Ok(()) };
                 let former = self.context.replace_table(Arc::clone(&table));
                 self.visit_shards(|state| state.update_table(&former, &table));
             }
-            WorkerInput::Reports(reports) => {
-                self.context.set_reports(reports);
+            WorkerInput::Reports(reports, impairment) => {
+                self.context.set_reports(reports, impairment);
                 self.visit_shards(|state| state.is_relaying());
             }
             WorkerInput::AnnounceStop => {

@@ -13,6 +13,7 @@ use super::registry::ReplicaRegistry;
 use super::table::Table;
 use super::traffic::{Outputs, RelayBatch};
 use crate::group::time::Now;
+use crate::wire::health::Impairment;
 use crate::wire::relay::{RelayHead, RelayRequest, RelayedCall, Route};
 use crate::{Config, Sharded};
 
@@ -26,6 +27,10 @@ pub(super) struct WorkerContext<S: Sharded> {
     /// [`Table::is_departing`] of `table`, for this member.
     is_departing: bool,
     reports: Arc<MemberReports>,
+    /// The impairment that has arrived since the last tick.
+    next_impairment: Option<Impairment>,
+    /// The impairment that the nodes get at this tick.
+    tick_impairment: Option<Impairment>,
     is_stopping: bool,
     /// This process's incarnation: the wall clock at startup. A leader compares batch numbers only within one incarnation.
     incarnation: u64,
@@ -54,6 +59,8 @@ impl<S: Sharded> WorkerContext<S> {
             table: Arc::default(),
             is_departing: false,
             reports: Arc::default(),
+            next_impairment: None,
+            tick_impairment: None,
             is_stopping: false,
             incarnation: now.wall,
             last_relayed: 0,
@@ -104,8 +111,13 @@ impl<S: Sharded> WorkerContext<S> {
         &self.reports
     }
 
-    pub(super) fn set_reports(&mut self, reports: Arc<MemberReports>) {
+    pub(super) fn set_reports(&mut self, reports: Arc<MemberReports>, impairment: Impairment) {
         self.reports = reports;
+        self.next_impairment = Some(impairment);
+    }
+
+    pub(super) const fn tick_impairment(&self) -> Option<Impairment> {
+        self.tick_impairment
     }
 
     pub(super) const fn is_stopping(&self) -> bool {
@@ -121,7 +133,8 @@ impl<S: Sharded> WorkerContext<S> {
         ConnectedMembers(Rc::clone(&self.connected.0))
     }
 
-    pub(super) fn tick(&self, is_connected: impl Fn(u64) -> bool) {
+    pub(super) fn tick(&mut self, is_connected: impl Fn(u64) -> bool) {
+        self.tick_impairment = self.next_impairment.take();
         let members = self.table.members.iter().chain(&self.table.leaving).copied();
         *self.connected.0.borrow_mut() = members.filter(|member| is_connected(*member)).collect();
         self.journal.borrow_mut().tick();
@@ -142,7 +155,7 @@ impl<S: Sharded> WorkerContext<S> {
     pub(super) fn submit_batch(&mut self) {
         let Some((number, records)) = self.journal.borrow_mut().take_batch() else { return };
         assert!(self.outputs.batch.is_none(), "the batch of an earlier turn has not gone to the journal");
-        self.registry.budget().note_queued(records.iter().map(ShardRecord::bytes).sum());
+        self.registry.disk().note_queued(records.iter().map(ShardRecord::bytes).sum());
         self.outputs.batch = Some((number, records));
     }
 

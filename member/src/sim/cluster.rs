@@ -69,6 +69,7 @@ pub(super) trait Cluster: Sized + 'static {
         _world: &mut World<'_, Self>,
         _at: usize,
         shard: u16,
+        _member: u64,
         _message: Message,
         _file: Option<Vec<u8>>,
     ) {

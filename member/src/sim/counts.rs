@@ -59,6 +59,7 @@ pub(super) struct Counts {
     pub(super) restores_in_parts: u64,
     pub(super) refused_recoveries: u64,
     pub(super) set_aside: u64,
+    pub(super) impairments: u64,
 }
 
 impl Counts {

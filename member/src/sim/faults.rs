@@ -4,8 +4,11 @@ use raftring::MemberId;
 
 use super::SimDir;
 use super::cluster::Cluster;
-use super::network::Cut;
+use super::network::{Cut, Degradation};
 use super::world::{Event, MS, SECOND, World};
+
+/// The time of an fsync on a disk that is slow for good.
+pub(super) const SLOW_SYNC: u64 = 400 * MS;
 
 const HOUR: i64 = 3_600_000_000;
 const YEAR: i64 = 8_760 * HOUR;
@@ -34,12 +37,15 @@ pub(super) enum Fault<Own> {
     Mute,
     /// The machine loses its links to one or two others, in one direction or in both.
     CutLinks,
+    /// The link to another machine becomes slow or lossy, in one direction.
+    DegradedLink,
     NoLink,
     /// A firewall refuses a dial to the leader of the own group, which runs.
     RefusedDial,
     Pause,
     HungApplier,
     HungDisk,
+    SlowDisk,
     ClockJump,
     /// The operator makes this machine the leader of the own group.
     Transfer,
@@ -125,11 +131,13 @@ impl<C: Cluster> World<'_, C> {
             Fault::Deaf => machine.deaf_until = until,
             Fault::Mute => machine.mute_until = until,
             Fault::CutLinks => self.cut_links(at),
+            Fault::DegradedLink => self.degrade_link(at),
             Fault::NoLink => machine.no_link_until = until,
             Fault::RefusedDial => self.refuse_dial(at),
             Fault::Pause => machine.paused_until = until,
             Fault::HungApplier => machine.applier_until = until,
             Fault::HungDisk => machine.disk_until = until,
+            Fault::SlowDisk => machine.slow_syncs = (count * 20 * MS, until + 5 * SECOND),
             Fault::ClockJump => self.jump_clock(),
             Fault::Transfer => {
                 let operator = self.random_machine();
@@ -156,6 +164,16 @@ impl<C: Cluster> World<'_, C> {
                 _ => self.network.cut_pair(at, other, Cut::Drops, until),
             }
         }
+    }
+
+    fn degrade_link(&mut self, at: usize) {
+        let until = self.now + self.random(10 * SECOND);
+        let other = self.random_machine();
+        let degradation = match self.random(2) {
+            0 => Degradation::Slow(self.network.slow_byte_time),
+            _ => Degradation::Lossy(2 + self.random(8)),
+        };
+        self.network.degraded.insert((at, other), (degradation, until));
     }
 
     fn jump_clock(&mut self) {

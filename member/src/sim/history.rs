@@ -29,10 +29,10 @@ pub(super) enum Step {
 pub(super) struct Kinds {
     pub(super) has_copy: bool,
     pub(super) has_view: bool,
-    /// It survives a crash.
+    /// The state has files that survive a crash.
     pub(super) has_own_disk: bool,
     pub(super) syncs: bool,
-    /// Its copies are handles of the same database, and so not frozen.
+    /// The copies of the state are handles of the same database, and so not frozen.
     pub(super) shares_with_copies: bool,
 }
 
@@ -68,7 +68,7 @@ impl List {
         Self { kinds, shared: kinds.shares_with_copies.then(Arc::default), ..Self::default() }
     }
 
-    /// The same state in a new process.
+    /// Returns the same state, as a new process opens it.
     pub(super) fn reopen(&self) -> Self {
         let shared = self.shared.as_ref().map(|_| Arc::new(Mutex::new(self.writes.clone())));
         Self { writes: self.writes.clone(), synced: Arc::clone(&self.synced), shared, ..*self }

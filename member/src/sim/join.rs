@@ -234,7 +234,7 @@ impl<C: Cluster> World<'_, C> {
         self.passes(to, at).then_some(hello)
     }
 
-    /// Of two machines with one URL in their settings, the URL leads to the first.
+    /// If two machines have the same URL in their settings, it leads to the first one.
     pub(super) fn machine_at(&self, url: &str) -> Option<usize> {
         self.machines.iter().position(|machine| machine.config.url == url)
     }

@@ -69,6 +69,8 @@ pub(super) struct Machine<C: Cluster> {
 
     // Faults of the disk.
     pub(super) disk_until: u64,
+    /// Each fsync of a log takes this much longer, until this time.
+    pub(super) slow_syncs: (u64, u64),
     /// Other data fills the volume until this time.
     pub(super) crowded_until: u64,
 }
@@ -103,6 +105,7 @@ impl<C: Cluster> Machine<C> {
             copy_until: 0,
             jobs_until: 0,
             disk_until: 0,
+            slow_syncs: (0, 0),
             crowded_until: 0,
         }
     }
@@ -118,6 +121,11 @@ impl<C: Cluster> Machine<C> {
     pub(super) const fn clocks(&self, now: u64) -> Now {
         let wall = (EPOCH + now + self.clock_error).saturating_add_signed(self.clock_jump);
         Now { elapsed: Duration::from_micros(now), wall }
+    }
+
+    pub(super) const fn sync_delay(&self, now: u64) -> u64 {
+        let (delay, until) = self.slow_syncs;
+        if now < until { delay } else { 0 }
     }
 
     /// The time until which the other members do not hear this one, or it does not hear them.
@@ -155,6 +163,7 @@ impl<C: Cluster> Machine<C> {
         self.apply_time = 0;
         self.copy_until = 0;
         self.disk_until = 0;
+        self.slow_syncs = (0, 0);
         self.crowded_until = 0;
     }
 }

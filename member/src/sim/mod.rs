@@ -30,6 +30,7 @@ mod threads;
 mod world;
 
 pub(crate) use self::dir::SimDir;
+pub(crate) use self::shards::{Queues, ShardList};
 pub(crate) use self::sweeps::seeds;
 
 /// Describes something that must not happen.

@@ -45,6 +45,8 @@ pub(super) struct Network {
     pub(super) busy_until: [[u64; MACHINES_MAX]; MACHINES_MAX],
     /// The links that are broken, each until a time.
     pub(super) cuts: BTreeMap<(usize, usize), (Cut, u64)>,
+    /// The links that are slow or lossy, each until a time.
+    pub(super) degraded: BTreeMap<(usize, usize), (Degradation, u64)>,
     /// No packet of this shard reaches or leaves this machine until a time.
     pub(super) shard_cuts: BTreeMap<(usize, u16), u64>,
     /// The time that the snapshot of a shard takes, on top of its link's time.
@@ -63,6 +65,7 @@ impl Default for Network {
             slow_byte_time: SLOW_BYTE_TIME,
             busy_until: Default::default(),
             cuts: BTreeMap::new(),
+            degraded: BTreeMap::new(),
             shard_cuts: BTreeMap::new(),
             shard_snapshot_time: MS,
             last_arrivals: Default::default(),
@@ -81,6 +84,18 @@ impl Network {
         self.cuts.get(&(from, to)).filter(|(_, until)| now < *until).map(|(cut, _)| *cut)
     }
 
+    fn degradation(&self, from: usize, to: usize, now: u64) -> Option<Degradation> {
+        self.degraded.get(&(from, to)).filter(|(_, until)| now < *until).map(|(degradation, _)| *degradation)
+    }
+
+    /// The microseconds that a byte takes, if the link is slow.
+    fn byte_time(&self, from: usize, to: usize, now: u64) -> Option<u64> {
+        match self.degradation(from, to, now) {
+            Some(Degradation::Slow(byte_time)) => Some(byte_time),
+            _ => self.slow_link.filter(|slow| *slow == from || *slow == to).map(|_| self.slow_byte_time),
+        }
+    }
+
     /// The time by which the packets of shards that were sent on this link have arrived.
     pub(super) fn drained_at(&self, from: usize, to: usize) -> u64 {
         let [shards, reports] = self.last_arrivals[from][to];
@@ -94,6 +109,14 @@ pub(super) enum Cut {
     Drops,
     /// A firewall refuses the dials, as a host without the process does.
     Refuses,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Degradation {
+    /// A byte takes this many microseconds.
+    Slow(u64),
+    /// One in this many packets is lost.
+    Lossy(u64),
 }
 
 /// Whose packet it is.
@@ -335,21 +358,21 @@ impl<C: Cluster> World<'_, C> {
             return None;
         }
         let time = self.arrival_time(from, at, &packet);
+        let from = self.machines[from].id.unwrap_or_default();
         if self.now < self.faults_end && self.random(packet.repeated_one_in()) == 0 {
             let later = time + self.random(2 * SECOND);
-            self.schedule(later, at, Event::Arrival { to, packet: packet.clone() });
+            self.schedule(later, at, Event::Arrival { from, to, packet: packet.clone() });
         }
-        self.schedule(time, at, Event::Arrival { to, packet });
+        self.schedule(time, at, Event::Arrival { from, to, packet });
         Some(time)
     }
 
     fn arrival_time(&mut self, from: usize, to: usize, packet: &Packet) -> u64 {
-        let is_slow = self.network.slow_link.is_some_and(|slow| slow == from || slow == to);
-        let time = match packet.bulk_bytes().filter(|_| is_slow) {
-            Some(bytes) => {
+        let time = match packet.bulk_bytes().zip(self.network.byte_time(from, to, self.now)) {
+            Some((bytes, byte_time)) => {
                 self.counts.slow_packets += 1;
                 let busy_until = &mut self.network.busy_until[from][to];
-                *busy_until = self.now.max(*busy_until) + bytes as u64 * self.network.slow_byte_time;
+                *busy_until = self.now.max(*busy_until) + bytes as u64 * byte_time;
                 *busy_until + self.network.latency
             }
             None => self.now + 1 + self.random(self.network.latency),
@@ -367,13 +390,13 @@ impl<C: Cluster> World<'_, C> {
         }
     }
 
-    pub(super) fn arrive(&mut self, at: usize, to: u64, packet: Packet) {
+    pub(super) fn arrive(&mut self, at: usize, from: u64, to: u64, packet: Packet) {
         if self.machines[at].process.as_ref().is_none_or(|process| process.identity.id != to) {
             return;
         }
         match packet {
             Packet::Message { traffic: Traffic::Shard(shard), message, file } => {
-                C::receive(self, at, shard, *message, file)
+                C::receive(self, at, shard, from, *message, file)
             }
             Packet::Message { message, file, .. } => self.receive_for_group(at, *message, file),
             Packet::Request(request, body) => {
@@ -422,7 +445,11 @@ impl<C: Cluster> World<'_, C> {
     pub(super) fn passes(&mut self, from: usize, to: usize) -> bool {
         let is_cut = self.now < self.machines[from].mute_until.max(self.machines[to].deaf_until)
             || self.network.cut(from, to, self.now).is_some();
-        !is_cut && self.random(self.network.lost_one_in) > 0
+        let lost_one_in = match self.network.degradation(from, to, self.now) {
+            Some(Degradation::Lossy(one_in)) => one_in,
+            _ => self.network.lost_one_in,
+        };
+        !is_cut && self.random(lost_one_in) > 0
     }
 
     /// Messages pass in both directions if either member can dial the other.

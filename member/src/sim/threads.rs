@@ -1,6 +1,7 @@
 //! Stands in for the threads of a member's own group, and checks what they do.
 
 use std::mem;
+use std::time::Duration;
 
 use raft::{Raft, StateRole};
 use raftring::raft_rs::Member as _;
@@ -47,11 +48,12 @@ impl<C: Cluster> World<'_, C> {
     /// Schedules the next step of a thread, unless it has one.
     pub(super) fn wake(&mut self, at: usize, thread: GroupThread) {
         let machine = &mut self.machines[at];
+        let synced_at = machine.disk_until.max(self.now + machine.sync_delay(self.now));
         let (blocked_until, within) = match thread {
             GroupThread::Raft => (machine.raft_thread_until, MS),
             GroupThread::Applier => (machine.applier_until, MS),
-            GroupThread::Save => (machine.disk_until, self.sync_time),
-            GroupThread::Segments => (machine.disk_until.max(machine.jobs_until), 4 * self.sync_time),
+            GroupThread::Save => (synced_at, self.sync_time),
+            GroupThread::Segments => (synced_at.max(machine.jobs_until), 4 * self.sync_time),
         };
         if machine.process.is_some() && machine.due.insert(thread) {
             let time = self.now.max(blocked_until).max(machine.paused_until) + self.random(within);
@@ -75,11 +77,18 @@ impl<C: Cluster> World<'_, C> {
             GroupThread::Applier => return self.apply(at),
             GroupThread::Save => {
                 self.process(at).io.0.borrow_mut().write_waiting();
+                let took = self.sync_duration(at);
+                self.process(at).io.0.borrow_mut().syncs.add(took);
                 self.wake(at, GroupThread::Raft);
             }
             GroupThread::Segments => self.process(at).io.0.borrow_mut().run_job(),
         }
         Ok(Ok(()))
+    }
+
+    /// How long an fsync takes on average at this machine now.
+    pub(super) fn sync_duration(&self, at: usize) -> Duration {
+        Duration::from_micros(self.sync_time / 2 + self.machines[at].sync_delay(self.now))
     }
 
     /// Wakes the threads that have got work in the last event, or finishes a stop.
@@ -123,7 +132,9 @@ impl<C: Cluster> World<'_, C> {
     }
 
     fn turn(&mut self, at: usize) -> Handled {
+        let sync_duration = self.sync_duration(at);
         let machine = &mut self.machines[at];
+        let sync_delay = machine.sync_delay(self.now);
         let now = machine.clocks(self.now);
         let process = machine.process.as_mut().expect("the process runs");
         let raft = &mut process.node.node().raft;
@@ -143,9 +154,13 @@ impl<C: Cluster> World<'_, C> {
         if let Err(failure) = process.node.turn(mem::take(&mut process.mail), now) {
             return Ok(Err(failure));
         }
-        // A turn takes no time, so a disk that hangs blocks the thread after the turn.
-        if mem::take(&mut process.io.0.borrow_mut().has_waited) && machine.disk_until == FOR_EVER {
-            machine.paused_until = FOR_EVER;
+        // A turn takes no time, so a disk that is slow or hangs blocks the thread after the turn.
+        if mem::take(&mut process.io.0.borrow_mut().has_waited) {
+            process.io.0.borrow_mut().syncs.add(sync_duration);
+            machine.raft_thread_until = machine.raft_thread_until.max(self.now + sync_delay);
+            if machine.disk_until == FOR_EVER {
+                machine.paused_until = FOR_EVER;
+            }
         }
         if machine.dir.disk.has_failed() {
             return Ok(Ok(()));

@@ -1,16 +1,20 @@
 //! Reports the cluster's health, the size of the log, and the progress of transfers and restores, as metrics and log lines.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftring::metrics::{ListedMember, MemberStorage, ShardCounts, SpreadCounts};
 use raftring::{MemberId, SnapshotHandle, Transport};
 
 use super::shared::Shared;
-use crate::StateMachine;
 use crate::group::view::{MoveObstacle, ShardHealth, View};
+use crate::{Problem, StateMachine};
 
 /// The time between two log lines about a long transfer or restore.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// A problem that returns within this time is not logged again.
+const PROBLEM_MEMORY: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(super) struct Meter {
@@ -18,6 +22,8 @@ pub(super) struct Meter {
     pub(super) transfers: Vec<SnapshotHandle>,
     /// The earliest time for the next log line, on the node's clock.
     next_line: Duration,
+    /// When each problem was last seen.
+    problems: BTreeMap<Problem, Duration>,
 }
 
 impl Meter {
@@ -33,6 +39,8 @@ impl Meter {
         if let Some(health) = &view.shards {
             transport.metrics().member.report_shards(counts_of(health));
         }
+        transport.metrics().member.report_problems(view.problems.iter().map(Problem::kind));
+        self.log_new_problems(view, &shared.config.logger);
 
         let is_busy = view.is_restoring || !self.transfers.is_empty();
         if !is_busy || view.time < self.next_line {
@@ -50,6 +58,15 @@ impl Meter {
         }
         if view.is_restoring {
             slog::info!(logger, "restoring a snapshot: {} bytes are left", storage.unrestored_bytes);
+        }
+    }
+
+    fn log_new_problems(&mut self, view: &View, logger: &slog::Logger) {
+        self.problems.retain(|_, seen_at| view.time < *seen_at + PROBLEM_MEMORY);
+        for problem in &view.problems {
+            if self.problems.insert(problem.clone(), view.time).is_none() {
+                slog::warn!(logger, "{}", problem);
+            }
         }
     }
 }

@@ -1,9 +1,10 @@
 //! The store of a `Member`, with the two threads that work on its log: one appends, and one reads old entries and truncates.
 
-use std::io;
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
+use std::time::Instant;
+use std::{io, mem};
 
 use raftring::raft_rs::{Inbox, SaveThread};
 
@@ -13,6 +14,7 @@ use super::host::spawn;
 use crate::disk::Dir as _;
 use crate::error::{catching, lock};
 use crate::group::blocking_driver::Store;
+use crate::group::delay::Stalls;
 use crate::group::ports::{Input, OwnDisk};
 use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::{Checkpoint, SnapshotMeta};
@@ -29,6 +31,7 @@ pub(super) struct DiskStore<S: StateMachine> {
     /// The raft thread uses the writer only while the appending thread is idle.
     writer: Arc<Mutex<Writer<Directory, MemberBase>>>,
     appends: SaveThread<Record>,
+    syncs: Arc<Mutex<Stalls>>,
     jobs: Jobs,
     backups: BackupFiles,
 }
@@ -43,16 +46,37 @@ impl<S: StateMachine> DiskStore<S> {
         let writer = Arc::new(Mutex::new(writer));
         let shared_writer = Arc::clone(&writer);
         let raft_inbox = Arc::clone(inbox);
-        let write = move |record| lock(&shared_writer).write(&record);
+        let syncs = Arc::default();
+        let shared_syncs = Arc::clone(&syncs);
+        let write = move |record| write_and_measure(&shared_writer, &record, &shared_syncs);
         let appends = SaveThread::start(write, move || raft_inbox.saved())?;
-        Ok(Self { dir, inbox: Arc::clone(inbox), writer, appends, jobs, backups: BackupFiles::default() })
+        Ok(Self {
+            dir,
+            inbox: Arc::clone(inbox),
+            writer,
+            appends,
+            syncs,
+            jobs,
+            backups: BackupFiles::default(),
+        })
     }
+}
+
+fn write_and_measure(
+    writer: &Mutex<Writer<Directory, MemberBase>>,
+    record: &Record,
+    syncs: &Mutex<Stalls>,
+) -> io::Result<()> {
+    let began = Instant::now();
+    lock(writer).write(record)?;
+    lock(syncs).add(began.elapsed());
+    Ok(())
 }
 
 impl<S: StateMachine> Store for DiskStore<S> {
     fn persist(&mut self, record: &Record) -> io::Result<()> {
         self.appends.saved(true)?;
-        lock(&self.writer).write(record)
+        write_and_measure(&self.writer, record, &self.syncs)
     }
 
     fn begin_persist(&mut self, record: Record) -> io::Result<()> {
@@ -101,6 +125,10 @@ impl<S: StateMachine> Store for DiskStore<S> {
 impl<S: StateMachine> OwnDisk for DiskStore<S> {
     fn usage(&self) -> Usage {
         self.jobs.segments.usage()
+    }
+
+    fn take_syncs(&mut self) -> Stalls {
+        mem::take(&mut lock(&self.syncs))
     }
 
     fn begin_probe(&mut self) {

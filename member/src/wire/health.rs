@@ -1,5 +1,7 @@
 //! What heartbeats and their responses carry in fields that Raft does not use in these messages.
 
+use std::time::Duration;
+
 use raft::eraftpb;
 use raftring::raftpb;
 
@@ -14,6 +16,9 @@ pub(crate) const CHECKS_TRANSFERS: u64 = 2;
 pub(crate) const NAMES_SUCCESSORS: u64 = 4;
 /// The leader can read a batch with a `Move`.
 pub(crate) const TAKES_MOVES: u64 = 8;
+/// The shard accepts no writes, because too many of its voters have a full disk. These voters then take the remaining entries and
+/// the membership changes.
+pub(crate) const SHARD_IS_FULL: u64 = 16;
 
 /// The size of the context in a heartbeat that a follower's I/O thread may respond to. That context is the number of a read
 /// round, little-endian. The contexts of raft-rs's ReadIndex requests are longer.
@@ -65,9 +70,28 @@ pub(crate) struct Health {
     pub(crate) has_tls: bool,
     /// The sender is a replica of a shard, knows that the table has retired it, and has no calls left.
     pub(crate) is_released: bool,
+    /// The sender is a replica of a shard, and its disk is full. `is_behind` is set too.
+    pub(crate) is_disk_full: bool,
+    pub(crate) impairment: Option<Impairment>,
 }
 
-// The flags of a `Health`, in `reject_hint` of the response. The upper half of that field has the protocol version.
+/// What makes a member a bad leader, although it runs.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) struct Impairment {
+    /// The number of members that this member does not hear, or that do not hear it. Only members with shards count them.
+    pub(crate) unreachable: u8,
+    /// How long a write typically waits for this member's disk, or for the end of a pause.
+    pub(crate) delay: Duration,
+}
+
+// `reject_hint` of a response has, from its lowest bit on: 16 bits for flags, 8 for the unreachable members, 8 for the delay, and 32
+// for the protocol version.
+const UNREACHABLE_SHIFT: u32 = 16;
+const DELAY_SHIFT: u32 = 24;
+
+/// The delay is rounded up to at least one such unit, so a zero means that the sender reports no impairment.
+const DELAY_UNIT: Duration = Duration::from_millis(10);
+
 const IS_PRESENT: u64 = 1;
 const IS_BEHIND: u64 = 2;
 const IS_STOPPING: u64 = 4;
@@ -77,6 +101,22 @@ const IS_DISK_BROKEN: u64 = 32;
 const IS_ISOLATED: u64 = 64;
 const HAS_TLS: u64 = 128;
 const IS_RELEASED: u64 = 256;
+const IS_DISK_FULL: u64 = 512;
+
+impl Impairment {
+    fn to_bits(self) -> u64 {
+        let units = self.delay.as_nanos().div_ceil(DELAY_UNIT.as_nanos()).clamp(1, u8::MAX.into()) as u64;
+        u64::from(self.unreachable) << UNREACHABLE_SHIFT | units << DELAY_SHIFT
+    }
+
+    fn from_bits(bits: u64) -> Option<Self> {
+        let units = (bits >> DELAY_SHIFT) as u8;
+        (units > 0).then(|| Self {
+            unreachable: (bits >> UNREACHABLE_SHIFT) as u8,
+            delay: DELAY_UNIT * units.into(),
+        })
+    }
+}
 
 impl Health {
     pub(crate) fn write(&self, response: &mut eraftpb::Message) {
@@ -92,7 +132,9 @@ impl Health {
             | flag(self.is_disk_broken, IS_DISK_BROKEN)
             | flag(self.is_isolated, IS_ISOLATED)
             | flag(self.has_tls, HAS_TLS)
-            | flag(self.is_released, IS_RELEASED);
+            | flag(self.is_released, IS_RELEASED)
+            | flag(self.is_disk_full, IS_DISK_FULL)
+            | self.impairment.map_or(0, Impairment::to_bits);
     }
 
     pub(crate) fn read(response: &raftpb::Message) -> Option<Self> {
@@ -109,6 +151,8 @@ impl Health {
             is_isolated: has(IS_ISOLATED),
             has_tls: has(HAS_TLS),
             is_released: has(IS_RELEASED),
+            is_disk_full: has(IS_DISK_FULL),
+            impairment: Impairment::from_bits(response.reject_hint()),
         })
     }
 }

@@ -74,12 +74,22 @@ pub(crate) enum RelayStatus {
     Later = 8,
 }
 
+/// Why the leader has refused a call for good. The status is then `LeaderIsBehind`, at which release 0.4.0 sends the call again.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, prost::Enumeration)]
+pub(crate) enum FinalCause {
+    None = 0,
+    ShardIsFull = 1,
+    Overloaded = 2,
+}
+
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct CallOutcome {
     #[prost(enumeration = "RelayStatus", tag = "1")]
     pub(crate) ending: i32,
     #[prost(bytes = "vec", tag = "2")]
     pub(crate) answer: Vec<u8>,
+    #[prost(enumeration = "FinalCause", tag = "3")]
+    pub(crate) cause: i32,
 }
 
 /// The outcomes of a request's calls, in order. If there are fewer outcomes than calls, the remaining calls have had no effect.
@@ -146,7 +156,7 @@ mod tests {
             drop((RelayRequest::decode(&changed), RelayResponse::decode(changed.slice(1..))));
         }
 
-        let outcome = CallOutcome { ending: RelayStatus::Answered.into(), answer: b"a".into() };
+        let outcome = CallOutcome { ending: RelayStatus::Answered.into(), answer: b"a".into(), cause: 0 };
         let response = RelayResponse { leader: Route { term: 2, member: 0 }, outcomes: vec![outcome] };
         let bytes = Bytes::from_static(b"\x02\x08\x02\x05\x08\x01\x12\x01a");
         assert_eq!((response.encode(), RelayResponse::decode(bytes.clone())), (bytes, Some(response)));

@@ -16,7 +16,7 @@ const BYTES_MAX: usize = 1 << 20;
 pub(crate) struct MemberReport {
     #[prost(string, optional, tag = "1")]
     pub(crate) zone: Option<String>,
-    /// The bytes of the sender's disk that new replicas may take.
+    /// The bytes of the sender's disk that new replicas may take in a repair.
     #[prost(uint64, tag = "2")]
     pub(crate) room: u64,
     /// The sender's disk is full, slow or hangs, or a state machine has failed since the sender's start. The sender gets no new
@@ -49,9 +49,68 @@ pub(crate) struct MemberReport {
     /// The replicas that the sender's table places at the sender, and that have no log there. Each has only its shard and its id.
     #[prost(message, repeated, tag = "12")]
     pub(crate) empty: Vec<Orphan>,
-    /// The sender's disk is full, so its replicas accept no more entries. `is_troubled` is set too.
+    /// The sender's disk is full, so its replicas accept no more writes. `is_troubled` is set too.
     #[prost(bool, tag = "13")]
     pub(crate) is_disk_full: bool,
+    /// The sender's disk is full or will soon be, so its replicas should move away.
+    #[prost(bool, tag = "14")]
+    pub(crate) is_disk_filling: bool,
+    /// The part of `room` that new replicas may take outside a repair. A member of release 0.4.0 sends none.
+    #[prost(uint64, optional, tag = "15")]
+    pub(crate) spare_room: Option<u64>,
+    /// The members whose reports the sender gets, in the order of their ids. The list has the sender itself, unless it is of 0.4.0.
+    #[prost(fixed64, repeated, tag = "16")]
+    pub(crate) heard: Vec<u64>,
+    /// The sender's wall clock, in microseconds since 1970.
+    #[prost(uint64, optional, tag = "17")]
+    pub(crate) clock: Option<u64>,
+    /// The time by the clock on which a majority has last agreed.
+    #[prost(uint64, optional, tag = "18")]
+    pub(crate) agreed_time: Option<u64>,
+    #[prost(message, repeated, tag = "19")]
+    pub(crate) stages: Vec<StageProgress>,
+    /// The sender adds this while it knows of a broken link, for the members at the ends of that link.
+    #[prost(message, optional, tag = "20")]
+    pub(crate) summary: Option<HealthSummary>,
+    /// The sender's journal has finished no fsync for an election timeout. `is_troubled` is set too.
+    #[prost(bool, tag = "21")]
+    pub(crate) is_disk_hung: bool,
+}
+
+/// The health of the shards, from the reports that the sender gets.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct HealthSummary {
+    #[prost(uint32, repeated, tag = "1")]
+    pub(crate) leaderless: Vec<u32>,
+    #[prost(uint32, repeated, tag = "2")]
+    pub(crate) under_replicated: Vec<u32>,
+    #[prost(uint32, tag = "3")]
+    pub(crate) moves_left: u32,
+    /// The number of the obstacle to the moves, or 0 if there is none.
+    #[prost(uint32, tag = "4")]
+    pub(crate) obstacle: u32,
+}
+
+/// A stage on the way of a replica that needs a snapshot. The leader reports the first and the last one, and that replica the others.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd, prost::Enumeration)]
+pub(crate) enum Stage {
+    Saving = 0,
+    Receiving = 1,
+    Restoring = 2,
+    CatchingUp = 3,
+}
+
+const STAGES: usize = 4;
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct StageProgress {
+    #[prost(uint32, tag = "1")]
+    pub(crate) shard: u32,
+    #[prost(enumeration = "Stage", tag = "2")]
+    pub(crate) stage: i32,
+    /// A number that grows as the stage goes on: the bytes that are done, or `u64::MAX` minus what is left.
+    #[prost(fixed64, tag = "3")]
+    pub(crate) done: u64,
 }
 
 /// A member from which the sender has neither a connection nor a recent report.
@@ -92,6 +151,9 @@ pub(crate) struct LeaderReport {
     pub(crate) bytes: u64,
     #[prost(bool, tag = "9")]
     pub(crate) has_failed_snapshot: bool,
+    /// A majority of the voters responds, but not without those whose disks are full. Those are not `ready`.
+    #[prost(bool, tag = "10")]
+    pub(crate) is_full: bool,
 }
 
 /// A replica at the sender that has a log, and hears no leader.
@@ -121,7 +183,20 @@ impl Orphan {
     }
 }
 
+impl LeaderReport {
+    /// True if the shard can commit a membership change.
+    pub(crate) const fn has_majority(&self) -> bool {
+        2 * self.ready.len() > self.voters.len() || self.is_full
+    }
+}
+
 impl MemberReport {
+    /// True if the reports differ in more than the values that change all the time.
+    pub(crate) fn has_news_since(&self, former: &Self) -> bool {
+        let Self { room, spare_room, clock, agreed_time, .. } = *former;
+        *former != Self { room, spare_room, clock, agreed_time, ..self.clone() }
+    }
+
     pub(crate) fn to_request(&self) -> Bytes {
         [&[FORMAT][..], &self.encode_to_vec()].concat().into()
     }
@@ -137,7 +212,11 @@ impl MemberReport {
             [self.led.len(), self.orphans.len(), self.empty.len(), self.lingering.len(), self.restored.len()];
         let ids = self.led.iter().flat_map(|led| [&led.voters, &led.ready, &led.removed]);
         let voters = self.orphans.iter().chain(&self.empty).map(|it| &it.voters);
-        shards.into_iter().all(|count| count <= SHARDS_MAX.into())
+        let summarized = self.summary.iter().flat_map(|it| [it.leaderless.len(), it.under_replicated.len()]);
+        shards.into_iter().chain(summarized).all(|count| count <= SHARDS_MAX.into())
+            && self.stages.len() <= STAGES * usize::from(SHARDS_MAX)
+            && self.stages.iter().all(|it| it.shard < SHARDS_MAX.into())
+            && self.heard.len() <= MEMBERS_MAX
             && ids.chain(voters).all(|ids| ids.len() <= MEMBERS_MAX)
             && self.unheard.len() <= MEMBERS_MAX
             && self.zone.as_deref().is_none_or(is_name)

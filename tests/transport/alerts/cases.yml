@@ -291,6 +291,18 @@ tests:
         exp_samples:
           - {labels: '{alertname="RaftringMemberAbsent",job="lost"}', value: 1}
 
+  - name: a problem that two members report, and one that has ended
+    interval: 1m
+    input_series:
+      - {series: 'raftring_member_problems{job="lasting",Local="1",Kind="broken_link"}', values: 1x6}
+      - {series: 'raftring_member_problems{job="lasting",Local="2",Kind="broken_link"}', values: 1x6}
+      - {series: 'raftring_member_problems{job="brief",Local="1",Kind="slow_member"}', values: 1x3 0x2}
+    promql_expr_test:
+      - expr: count by (alertname, job, Kind) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{alertname="RaftringProblem",job="lasting",Kind="broken_link"}', value: 1}
+
   - name: little room while a snapshot still fits, but not during a backup; a failed snapshot; a superseded cluster
     interval: 1m
     input_series:

@@ -328,3 +328,28 @@ fn other_clusters_refuse_what_is_for_spread_shards() {
     let _members = start(&site, "", 1, 2);
     refuse(&site, "has every shard on every member");
 }
+
+#[test]
+fn status_names_a_mistyped_zone_and_the_zone_of_a_member_that_is_down() {
+    let site = Site::new();
+    let zones = ["a", "b", "c", "A"];
+    let mut members =
+        start_with(&site, "m", 0..4, LAYOUT, |at, config| config.zone = Some(zones[at].to_owned()));
+    let reason = "the zones A and a differ only in case";
+    await_text(&site, "status", &[&format!("can lose a zone: no: {reason}"), "restart the members"]);
+    assert_eq!(site.run("status --json").json()["can_lose_zone"], false);
+    wait_for("the metric", || {
+        let text = members[0].shards.transport().metrics_text();
+        text.lines()
+            .any(|line| line.starts_with("raftring_member_problems") && line.contains("similar_zones"))
+            .then_some(())
+    });
+
+    drop(members.remove(2));
+    wait_for("the zone of the stopped member", || {
+        let out = site.run("status").out;
+        let row = out.lines().find(|line| line.starts_with(&site.url(2)) && line.contains("no response"))?;
+        (row.split_whitespace().nth(1) == Some("c")).then_some(())
+    });
+    assert_eq!(site.json(0, "suspend-moves 1D")["suspended_ms"], 86_400_000);
+}

@@ -57,6 +57,11 @@ impl MoveObstacle {
                 "a recovery of a moving shard waits for its surviving replica",
                 [Cure::RepairDisk, Cure::RepairNetwork, Cure::RecoverShard { shard: None }],
             ),
+            Self::Stalled => Diagnosis::new(
+                "stalled",
+                "a move makes no progress",
+                [Cure::ReadLogs, Cure::RestartFailedShards, Cure::RepairDisk],
+            ),
         }
     }
 }

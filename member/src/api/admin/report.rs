@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::cures;
 use crate::error::lock;
-use crate::{Config, Member, MoveObstacle, ShardHealth, StartProgress, StateMachine, Status};
+use crate::{Config, Member, MoveObstacle, Problem, ShardHealth, StartProgress, StateMachine, Status};
 
 /// Metrics are collected at most once in this time, so that no client can keep the I/O thread busy with them.
 const COLLECT_INTERVAL: Duration = Duration::from_millis(100);
@@ -36,7 +36,7 @@ impl Reporter {
             "election_timeout_ms": config.election_timeout.as_millis() as u64,
             "state": "starting", "waits_for": null, "cluster": null, "cluster_protocol": null, "role": null,
             "leader": null, "term": 0, "committed": 0, "applied": 0, "can_lose_voter": false,
-            "voters": [], "learners": [], "replicas": [], "leaving": [], "moving": [], "peers": [],
+            "voters": [], "learners": [], "replicas": [], "leaving": [], "moving": [], "peers": [], "problems": [],
             "log_bytes": null, "room_bytes": null, "snapshot_bytes": null, "certificate_expiry": null,
         });
         if config.shards > 0 {
@@ -99,6 +99,7 @@ impl Reporter {
             "can_lose_voter": status.can_lose_voter,
             "voters": status.voters, "learners": status.learners, "replicas": status.replicas,
             "leaving": status.leaving, "moving": Vec::from_iter(moving), "peers": Vec::from_iter(peers),
+            "problems": Vec::from_iter(status.problems.iter().map(describe_problem)),
             "log_bytes": gauge("raftring_member_log_bytes"),
             "room_bytes": gauge("raftring_member_snapshot_room_bytes"),
             "snapshot_bytes": gauge("raftring_member_snapshot_size_bytes"),
@@ -132,6 +133,7 @@ fn describe_shards(health: &ShardHealth) -> Value {
             "replicas": health.replicas, "zone": health.zone, "local": health.local, "moving": health.moving,
             "moves_left": health.moves_left, "obstacle": obstacle, "absent": health.absent,
             "suspended_until": until.map(|time| time.as_secs()), "set_aside": health.set_aside,
+            "zones": Value::from_iter(health.zones.iter().cloned()), "can_lose_zone": health.can_lose_zone,
         });
     }
     fields
@@ -141,6 +143,13 @@ fn describe_obstacle(obstacle: MoveObstacle) -> Value {
     json!({
         "kind": obstacle.kind(), "message": obstacle.to_string(), "reason": obstacle.reason(),
         "cure": cures::to_json(&obstacle.cure()),
+    })
+}
+
+fn describe_problem(problem: &Problem) -> Value {
+    json!({
+        "kind": problem.kind(), "message": problem.to_string(), "reason": problem.reason(),
+        "cure": cures::to_json(&problem.cure()),
     })
 }
 

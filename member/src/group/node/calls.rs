@@ -12,7 +12,9 @@ use crate::apply::work::Work;
 use crate::error::lock;
 use crate::group::shared_reads::{Request, SharedReads};
 use crate::group::warnings::Warning;
+use crate::group::window::Respond;
 use crate::group::{conf_change_checks, health};
+use crate::limits::{ELECTION_TICKS, limits};
 use crate::rules::{Rule, mutant};
 use crate::wire::batch::{Batch, unreadable_batch};
 use crate::wire::command::Command;
@@ -60,7 +62,7 @@ impl<S: StateMachine> Node<S> {
             self.shared_reads().reads.lose_leader();
             return;
         }
-        if term != self.writes.term() || self.is_behind() {
+        if term != self.writes.term() || self.refuses_writes() {
             return;
         }
         let may_pack = self.state.membership.protocol() >= PROTOCOL_OF_PACKS;
@@ -75,9 +77,16 @@ impl<S: StateMachine> Node<S> {
         }
     }
 
+    fn refuses_writes(&self) -> bool {
+        self.is_behind() || self.full_ticks > 0
+    }
+
     fn append_own_writes(&mut self, may_pack: bool) {
-        while self.accepts_proposals() {
-            let commands = self.writes.next_commands(may_pack);
+        while self.writes.has_unproposed() && self.accepts_proposals() {
+            // Like each follower, this member may always have one batch in flight.
+            let room_min = if self.writes.has_proposed() { 0 } else { limits().append_bytes };
+            let room = self.window.room(&self.state).max(room_min);
+            let commands = self.writes.next_commands(may_pack, room);
             let count = commands.iter().map(Command::count).sum::<u64>() as usize;
             if count == 0 || !self.append(commands) {
                 return;
@@ -87,19 +96,21 @@ impl<S: StateMachine> Node<S> {
     }
 
     /// Handles a batch that a follower has forwarded. Dropping `respond` refuses the batch, and the follower sends it again.
-    pub(super) fn serve_batch(&mut self, from: u64, body: Bytes, respond: impl FnOnce(Bytes)) {
+    pub(super) fn serve_batch(&mut self, from: u64, body: Bytes, respond: Respond) {
         let Some(batch) = Batch::decode(body) else {
             respond(unreadable_batch().into());
             return;
         };
-        if let Some(response) = self.accept_batch(from, batch) {
-            respond(response.into());
+        match self.accept_batch(from, batch) {
+            Some("") => self.window.confirm(&self.state, from, respond),
+            Some(cause) => respond(cause.into()),
+            None => {}
         }
     }
 
     /// Returns the response, which is empty if this leader has the batch in its log, from this request or an earlier one.
     fn accept_batch(&mut self, from: u64, batch: Batch) -> Option<&'static str> {
-        let is_behind = self.is_behind();
+        let is_behind = self.refuses_writes();
         let is_for_this_term =
             batch.id.term == self.state.raft.raft.term || !Rule::BatchBelongsToTerm.holds();
         let is_from_member = self.state.membership.members.contains_key(&from);
@@ -121,7 +132,7 @@ impl<S: StateMachine> Node<S> {
     fn accepts_proposals(&self) -> bool {
         let is_transferring = self.state.raft.raft.lead_transferee.is_some();
         let has_room = self.footprint().uncommitted < self.state.limits.bytes.uncommitted;
-        self.state.membership.is_bootstrapped() && !self.is_behind() && !is_transferring && has_room
+        self.state.membership.is_bootstrapped() && !self.refuses_writes() && !is_transferring && has_room
     }
 
     /// Stamps the commands of callers with the time, decides their membership requests, and appends all or none.
@@ -177,9 +188,13 @@ impl<S: StateMachine> Node<S> {
         for (read, refusal) in expired {
             read.fail(refusal);
         }
-        if cause == Refusal::NoCommit {
-            cause = self.writes.obstacle().unwrap_or(cause);
+        if self.full_ticks > 0 && cause != Refusal::FullDisk {
+            cause = Refusal::ShardIsFull;
+        } else if cause == Refusal::NoCommit {
+            let overload = self.writes.is_moving().then_some(Refusal::Overloaded);
+            cause = self.writes.obstacle().or(overload).unwrap_or(cause);
         }
+        self.refuse_early(&cause);
         let has_failed = self.writes.tick(now, &cause);
         match cause {
             // A follower that catches up is behind by nature, so it warns only if a write has failed.
@@ -192,6 +207,16 @@ impl<S: StateMachine> Node<S> {
             _ => {}
         }
         self.conf_changes.retry();
+    }
+
+    /// Refuses the writes that no leader has, and that would only wait for a refusal or end with an unknown outcome.
+    fn refuse_early(&mut self, cause: &Refusal) {
+        // A burst of writes can make a small disk count as full for a moment.
+        if self.full_ticks > ELECTION_TICKS {
+            self.writes.refuse_unproposed(Duration::MAX, cause);
+        } else if self.writes.is_moving() && Rule::LateWriteIsRefused.holds() {
+            self.writes.refuse_unproposed(self.timeouts.last_chance(self.state.now.elapsed), cause);
+        }
     }
 
     /// The most likely reason why a call that times out now has not been served.

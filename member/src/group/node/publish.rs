@@ -7,10 +7,12 @@ use super::Node;
 use crate::StateMachine;
 use crate::group::raft_state::Action;
 use crate::group::read_rounds::PublishedState;
+use crate::group::resource_limits::DiskTrouble;
 use crate::group::view::{self, View};
+use crate::group::{catch_up, impairment};
 use crate::rules::{Rule, mutant};
 use crate::wire::health::{
-    CAN_LOSE_VOTER, CHECKS_TRANSFERS, Health, HeartbeatMarks, NAMES_SUCCESSORS, TAKES_MOVES,
+    CAN_LOSE_VOTER, CHECKS_TRANSFERS, Health, HeartbeatMarks, NAMES_SUCCESSORS, SHARD_IS_FULL, TAKES_MOVES,
 };
 use crate::wire::version::PROTOCOL_OF_MOVES;
 
@@ -22,7 +24,8 @@ impl<S: StateMachine> Node<S> {
     pub(super) fn publish(&mut self) {
         self.must_review_waits = true;
         self.shared_reads().set_voters(self.state.membership.voters());
-        self.health_tracker.review(&self.state, self.health());
+        let own = self.health();
+        self.health_tracker.review(&self.state, own);
         let is_transferee_dead = self.transfers.review(&self.state);
         if is_transferee_dead {
             self.state.raft.raft.abort_leader_transfer();
@@ -32,11 +35,11 @@ impl<S: StateMachine> Node<S> {
         }
         // The view of a shard has no size of its log, because the registry has the sum of all logs.
         let log_bytes = self.driver.own_disk().map_or(0, |disk| disk.usage().kept);
-        let view = self.view(log_bytes);
+        let view = self.view(own, log_bytes);
         self.driver.publish(view);
     }
 
-    fn view(&self, log_bytes: u64) -> View {
+    fn view(&self, own: Health, log_bytes: u64) -> View {
         let state = &self.state;
         let raft = &state.raft.raft;
         let log = &raft.raft_log;
@@ -58,6 +61,10 @@ impl<S: StateMachine> Node<S> {
             ready_voters: self.transfers.ready_voters(state),
             is_settled: self.placement.is_settled(state),
             has_failed_snapshot: checkpoints.has_failed(),
+            unsaved_bytes: checkpoints.footprint(state).logged,
+            is_shard_full: self.full_ticks > 0,
+            catch_up: catch_up::describe(state),
+            problems: impairment::slow_members(state, own.impairment),
             last_durable_entry: (log.term(log.persisted).unwrap_or(0), log.persisted),
             shards: None,
             health_time: Duration::ZERO,
@@ -90,9 +97,21 @@ impl<S: StateMachine> Node<S> {
         });
     }
 
-    /// True if this node accepts no more entries, because of its state machine, its log or its disk.
+    /// True if this node accepts no more writes, because of its state machine, its log or its disk.
     pub(super) fn is_behind(&self) -> bool {
         self.snapshots.checkpoints().is_behind(&self.state)
+    }
+
+    /// True if this follower accepts appends. With a full disk it does so only while the leader accepts no writes. The log then
+    /// grows no further than by the uncommitted entries, and by the membership changes that move the replica away.
+    pub(super) fn takes_entries(&self) -> bool {
+        match self.state.limits.disk {
+            Some(DiskTrouble::Full) => {
+                self.state.leader_says(SHARD_IS_FULL)
+                    && !self.snapshots.checkpoints().is_state_behind(&self.state)
+            }
+            _ => !self.is_behind(),
+        }
     }
 
     /// What this node adds to its heartbeat responses.
@@ -109,6 +128,9 @@ impl<S: StateMachine> Node<S> {
         }
         if self.state.protocol >= PROTOCOL_OF_MOVES {
             flags |= TAKES_MOVES;
+        }
+        if self.full_ticks > 0 {
+            flags |= SHARD_IS_FULL;
         }
         HeartbeatMarks { flags, successors: self.transfers.successors() }
     }

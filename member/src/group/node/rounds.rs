@@ -58,7 +58,8 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
             MessageType::MsgSnap => self.step_snapshot(message),
             // Members send commands in batches, which the leader checks.
             MessageType::MsgProp => Ok(()),
-            MessageType::MsgApp => match validate::screen_append(&self.state, message, self.is_behind()) {
+            MessageType::MsgApp => match validate::screen_append(&self.state, message, !self.takes_entries())
+            {
                 Some(append) => self.step_raft(append),
                 None => Ok(()),
             },
@@ -125,6 +126,7 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
     }
 
     fn apply(&mut self, entries: Vec<Entry>) -> Result<(), Failure> {
+        self.window.note_commit(&self.state);
         for entry in entries {
             self.apply_entry(&entry)?;
         }

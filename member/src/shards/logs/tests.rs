@@ -66,7 +66,7 @@ impl Storage {
     /// Makes a record durable, without filing it.
     fn commit(&mut self, shard: u16, replica: u64, record: Record) -> Commit {
         let record = shard_record(shard, replica, record);
-        self.registry.budget().note_queued(record.bytes());
+        self.registry.disk().note_queued(record.bytes());
         self.journal.write(vec![record]).expect("the disk works").expect("a record makes a commit")
     }
 
@@ -204,9 +204,9 @@ fn the_space_for_a_flush_is_reserved_until_the_flush() {
     let mut storage = Storage::new(&[1]);
     storage.append(1);
     assert!(storage.logs.reserved_bytes > limits().segment_bytes_min);
-    assert_eq!(storage.registry.budget().free_bytes(), storage.dir.free_bytes().expect("the disk works"));
+    assert_eq!(storage.registry.disk().free_bytes(), storage.dir.free_bytes().expect("the disk works"));
     storage.logs.log(1).flush().expect("the disk works");
-    storage.logs.tick(&storage.registry, &mut |_, _| {});
+    storage.logs.tick(&storage.registry, &mut |_, _| {}).expect("no file is lost");
     assert_eq!(storage.logs.reserved_bytes, 0);
 }
 

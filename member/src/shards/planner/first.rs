@@ -23,7 +23,7 @@ pub(super) fn place(table: &mut Table, situation: &Situation<'_>) -> Result<(), 
             table.restored_from = cluster;
         }
         None => {
-            let mut hosts = Hosts::new(table, shards, replicas);
+            let mut hosts = Hosts::new(table, shards, replicas, |_| false);
             for shard in 0..shards {
                 table.shards.push(new_row(shard, shards, &mut hosts));
             }

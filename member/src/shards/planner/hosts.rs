@@ -33,13 +33,9 @@ impl Host {
     }
 }
 
-/// The replicas that a shard has when its move is done.
-pub(super) fn staying(row: &Row) -> impl Iterator<Item = &Placed> + Clone {
-    row.replicas.iter().filter(|replica| row.joining.is_none_or(|it| it.replaces != Some(replica.id)))
-}
-
 impl Hosts {
-    pub(super) fn new(table: &Table, shards: u16, replicas: u8) -> Self {
+    /// The quota of a host for which `is_tight` returns true is at most its load, so the other hosts share the rest.
+    pub(super) fn new(table: &Table, shards: u16, replicas: u8, is_tight: impl Fn(u64) -> bool) -> Self {
         let ids = Vec::from_iter(table.members.iter().copied().filter(|id| !table.absent.contains(id)));
         assert!(ids.is_sorted(), "the hosts are searched by id, but are not in order");
         let mut all = Vec::new();
@@ -52,17 +48,20 @@ impl Hosts {
         }
         let replicas = all.len().min(replicas.into());
         let mut hosts = Self { all, replicas, zone_max: zone_max(&zone_sizes, replicas) };
-        for replica in table.shards.iter().flat_map(staying) {
+        for replica in table.shards.iter().flat_map(Row::staying) {
             if let Some(at) = hosts.find(replica.home) {
                 hosts.all[at].load += 1;
             }
         }
-        hosts.assign_quotas(shards.into());
+        hosts.assign_quotas(shards.into(), is_tight);
         hosts
     }
 
     /// Deals the replicas out in rounds. The hosts with the highest load come first, so that a remainder causes no replica move.
-    fn assign_quotas(&mut self, shards: usize) {
+    fn assign_quotas(&mut self, shards: usize, is_tight: impl Fn(u64) -> bool) {
+        // A host without replicas keeps its quota, so that its lack of room shows as an obstacle.
+        let quota_max = |host: &Host| if host.load > 0 && is_tight(host.id) { host.load } else { shards };
+        let quotas_max = Vec::from_iter(self.all.iter().map(quota_max));
         let mut order = Vec::from_iter(0..self.all.len());
         order.sort_by_key(|at| Reverse(self.all[*at].load));
         let mut unassigned = shards * self.replicas;
@@ -72,7 +71,7 @@ impl Hosts {
                 return;
             }
             let host = &mut self.all[*at];
-            if zone_quotas[host.zone] < shards * self.zone_max {
+            if zone_quotas[host.zone] < shards * self.zone_max && host.quota < quotas_max[*at] {
                 host.quota += 1;
                 zone_quotas[host.zone] += 1;
                 unassigned -= 1;

@@ -6,9 +6,11 @@
 //! | [`everywhere`] | places a replica of every shard on every member |
 //! | [`first`] | makes the first table for spread shards |
 //! | [`spread`] | begins, advances and cancels the replica moves of spread shards |
+//! | [`evacuation`] | moves replicas away from disks that are filling |
 //! | [`hosts`] | computes each member's zone, load and quota |
 //! | [`leaders`] | evens out the preferred leaders |
 
+mod evacuation;
 mod everywhere;
 mod first;
 mod hosts;
@@ -18,6 +20,7 @@ mod spread;
 mod tests;
 
 use super::member_reports::MemberReports;
+use super::move_progress::StalledMoves;
 use super::table::{Row, Table};
 use crate::group::view::MoveObstacle;
 use crate::wire::membership::Membership;
@@ -31,11 +34,10 @@ pub(super) struct Situation<'a> {
     pub(super) reports: &'a MemberReports,
     /// The members that have been silent for too long to be the target of a replica move.
     pub(super) silent: &'a [u64],
-    /// The members that have been silent for too long to keep their replicas.
+    /// The members that have been silent, or whose disks have hung, for too long to keep their replicas.
     pub(super) overdue: &'a [u64],
-    /// The shards whose new replica has taken too long.
-    pub(super) stalled: &'a [u16],
-    /// The wall clock, in microseconds since 1970.
+    pub(super) stalled: &'a StalledMoves,
+    /// The time by the cluster's clock, in microseconds since 1970.
     pub(super) time: u64,
 }
 
@@ -111,8 +113,9 @@ fn update_urls(Table { urls, members, shards, .. }: &mut Table, root: &Membershi
 /// The table of a restored cluster, whose only member has all shards.
 pub(super) fn plan_alone(shards: u16, root: &Membership) -> Table {
     let reports = &MemberReports::default();
+    let stalled = &StalledMoves::default();
     let situation =
-        Situation { shards, replicas: 0, root, reports, silent: &[], overdue: &[], stalled: &[], time: 0 };
+        Situation { shards, replicas: 0, root, reports, silent: &[], overdue: &[], stalled, time: 0 };
     plan(&Table::default(), &situation).next.expect("the root group has a voter")
 }
 

@@ -3,12 +3,13 @@
 //! Each plan first advances the moves that are under way (`advance_move`), and then begins new ones, in this order:
 //!
 //! 1. `repair` replaces the replicas of leaving, removed and absent members, adds missing replicas, and thins out crowded zones.
-//! 2. `balance` moves replicas from hosts above their quota to hosts below it, unless a shard with a leader waits for its repair.
-//! 3. When no move is left, the preferred [leaders] are evened out.
+//! 2. [`evacuate`](super::evacuation) moves replicas away from disks that are filling.
+//! 3. `balance` moves replicas from hosts above their quota to hosts below it, unless a shard with a leader waits for its repair.
+//! 4. When no move is left, the preferred [leaders] are evened out.
 
 use std::collections::BTreeMap;
 
-use super::hosts::{Host, Hosts, staying, tie_breaker};
+use super::hosts::{Host, Hosts, tie_breaker};
 use super::{Plan, Situation, first, leaders, suggests_partition};
 use crate::group::view::MoveObstacle;
 use crate::rules::Rule;
@@ -17,7 +18,7 @@ use crate::shards::table::{Joining, Placed, Row, Table};
 /// The most new replicas that one member receives at a time.
 pub(super) const INCOMING_MAX: usize = 2;
 
-/// The most new replicas that the leaders at one member send at a time.
+/// The most new replicas that the leaders at one member send at a time. A full disk has room for only one snapshot.
 pub(super) const OUTGOING_MAX: usize = 4;
 
 /// A new replica needs this many times the size of its state: for the snapshot that it receives, a state on
@@ -33,6 +34,14 @@ struct Repair {
     /// True if the return of a silent member could not make the repair needless. It then goes on during a
     /// suspension or a partition.
     is_certain: bool,
+}
+
+/// Which of a host's free space a move may take.
+#[derive(Clone, Copy)]
+pub(super) enum Room {
+    /// A repair may leave a disk filling.
+    All,
+    Spare,
 }
 
 /// A replica that could move to even out the hosts.
@@ -52,9 +61,9 @@ struct IncomingMoves {
     bytes: u64,
 }
 
-struct Planner<'a> {
-    situation: &'a Situation<'a>,
-    hosts: Hosts,
+pub(super) struct Planner<'a> {
+    pub(super) situation: &'a Situation<'a>,
+    pub(super) hosts: Hosts,
     incoming: BTreeMap<u64, IncomingMoves>,
     /// For each member, the number of replica moves in the shards that it leads.
     outgoing: BTreeMap<u64, usize>,
@@ -75,6 +84,7 @@ pub(super) fn place(table: &mut Table, situation: &Situation<'_>) -> Plan {
 
     let mut planner = Planner::new(table, situation);
     let waiting = planner.repair(table, pause);
+    planner.evacuate(&mut table.shards);
     // A shard that has lost its majority may wait for good, and must not hold up the others.
     let is_repairing = waiting.iter().any(|shard| reports.has_leader(*shard));
     let uneven = if is_repairing { 0 } else { planner.balance(&mut table.shards, pause) };
@@ -89,9 +99,18 @@ pub(super) fn place(table: &mut Table, situation: &Situation<'_>) -> Plan {
     let obstacle = if table.shards.iter().zip(0..).any(awaits_survivor) {
         Some(MoveObstacle::Recovering)
     } else {
-        planner.obstacle.or_else(|| pause.filter(|_| table.members.iter().any(is_missed)))
+        let pause = pause.filter(|_| table.members.iter().any(is_missed));
+        planner.obstacle.or(pause).or_else(|| stall_obstacle(table, situation))
     };
     Plan { moves_left, obstacle, ..Plan::default() }
+}
+
+/// A move may be stalled because its shard needs a silent member for its majority.
+fn stall_obstacle(table: &Table, Situation { reports, stalled, .. }: &Situation<'_>) -> Option<MoveObstacle> {
+    let row = table.row(*stalled.shards.first()?)?;
+    let needs_silent =
+        row.joining.is_none() && row.replicas.iter().any(|replica| !reports.hears(replica.home));
+    Some(if needs_silent { MoveObstacle::Silent } else { MoveObstacle::Stalled })
 }
 
 /// Takes the zones of the heard members from their reports. A silent member keeps its last zone.
@@ -109,17 +128,21 @@ fn review_members(
     table: &mut Table,
     Situation { reports, overdue, time, .. }: &Situation<'_>,
 ) -> Option<MoveObstacle> {
-    table.absent.retain(|id| table.members.contains(id) && !reports.hears(*id));
+    table.absent.retain(|id| table.members.contains(id) && !reports.works(*id));
     // An absent member no longer counts once all its replicas are replaced.
-    let counts = |id: &&u64| !reports.hears(**id) && (!table.absent.contains(id) || table.count_at(**id) > 0);
-    let unheard = Vec::from_iter(table.members.iter().filter(counts).copied());
+    let counts = |id: &&u64| !reports.works(**id) && (!table.absent.contains(id) || table.count_at(**id) > 0);
+    let failing = Vec::from_iter(table.members.iter().filter(counts).copied());
+    let unheard = Vec::from_iter(failing.iter().copied().filter(|id| !reports.hears(*id)));
     if *time < table.suspended_until {
         return Some(MoveObstacle::Suspended);
     }
     if suggests_partition(unheard.len(), table.members.len()) && Rule::PartitionMovesNothing.holds() {
         return Some(MoveObstacle::ManySilent);
     }
-    table.absent.extend(unheard.iter().filter(|id| overdue.contains(id)));
+    // Many disks that hang at once probably have a common cause too, such as their storage network.
+    let replaceable =
+        if suggests_partition(failing.len(), table.members.len()) { &unheard } else { &failing };
+    table.absent.extend(replaceable.iter().filter(|id| overdue.contains(id)));
     table.absent.sort_unstable();
     table.absent.dedup();
     unheard.iter().any(|id| !table.absent.contains(id)).then_some(MoveObstacle::Silent)
@@ -134,7 +157,7 @@ fn advance_move(table: &mut Table, shard: u16, Situation { reports, silent, stal
     let last = row.replicas.len() - 1;
     let home = row.replicas[last].home;
     let is_stuck = silent.contains(&home)
-        || stalled.contains(&shard)
+        || stalled.abandoned.contains(&shard)
         || reports.of(home).is_some_and(|report| report.is_troubled);
     if leader.is_settled && leader.voters.contains(&id) && leader.ready.contains(&id) {
         // The new replica takes the old one's rank for the leadership.
@@ -148,10 +171,25 @@ fn advance_move(table: &mut Table, shard: u16, Situation { reports, silent, stal
     }
 }
 
+/// The disk space that a new replica of this shard needs.
+fn needed_bytes(shard: u16, situation: &Situation<'_>) -> u64 {
+    situation.reports.leader_report(shard).map_or(0, |leader| leader.bytes.saturating_mul(ROOM_FACTOR))
+}
+
+/// True if no shard that a member lacks fits into its spare room.
+fn has_no_spare_room(table: &Table, member: u64, situation: &Situation<'_>) -> bool {
+    let Some(spare_room) = situation.reports.of(member).and_then(|report| report.spare_room) else {
+        return false;
+    };
+    let mut lacked = table.shards.iter().zip(0..).filter(|(row, _)| !row.is_at(member));
+    lacked.all(|(_, shard)| spare_room <= needed_bytes(shard, situation))
+}
+
 impl<'a> Planner<'a> {
     /// Counts the replica moves that are under way.
     fn new(table: &Table, situation: &'a Situation<'a>) -> Self {
-        let hosts = Hosts::new(table, situation.shards, situation.replicas);
+        let is_tight = |member| has_no_spare_room(table, member, situation);
+        let hosts = Hosts::new(table, situation.shards, situation.replicas, is_tight);
         let mut planner =
             Self { situation, hosts, incoming: BTreeMap::new(), outgoing: BTreeMap::new(), obstacle: None };
         for (row, shard) in table.shards.iter().zip(0..).filter(|(row, _)| row.joining.is_some()) {
@@ -182,23 +220,23 @@ impl<'a> Planner<'a> {
     /// The most urgent repair of a shard, if it needs any.
     fn needed_repair(&self, shard: u16, row: &Row, absent: &[u64]) -> Option<Repair> {
         // A replica at a member that is leaving or removed must go.
-        let mut homeless = staying(row).filter(|replica| self.hosts.find(replica.home).is_none());
+        let mut homeless = row.staying().filter(|replica| self.hosts.find(replica.home).is_none());
         if let Some(&replica) = homeless.clone().find(|replica| !absent.contains(&replica.home)) {
             return Some(Repair { shard, replaces: Some(replica), is_certain: true });
         }
         // The shard has too few replicas at hosts. An absent member keeps its replica if no other member can take one.
-        let hosted = staying(row).count() - homeless.clone().count();
+        let hosted = row.staying().count() - homeless.clone().count();
         if hosted < self.hosts.replicas {
-            let is_complete = staying(row).count() >= self.situation.replicas.into();
+            let is_complete = row.staying().count() >= self.situation.replicas.into();
             let replaces = if is_complete { homeless.next().copied() } else { None };
             return Some(Repair { shard, replaces, is_certain: replaces.is_none() });
         }
         // A zone has too many replicas. The host that is furthest above its quota gives its replica up.
         let host_of = |replica: &Placed| self.hosts.find(replica.home).map(|at| &self.hosts.all[at]);
         let is_crowded = |it: &&Placed| {
-            host_of(it).is_some_and(|host| self.hosts.in_zone(host.zone, staying(row)) > self.hosts.zone_max)
+            host_of(it).is_some_and(|host| self.hosts.in_zone(host.zone, row.staying()) > self.hosts.zone_max)
         };
-        let crowded = staying(row).filter(is_crowded).min_by_key(|it| host_of(it).map(Host::deficit))?;
+        let crowded = row.staying().filter(is_crowded).min_by_key(|it| host_of(it).map(Host::deficit))?;
         Some(Repair { shard, replaces: Some(*crowded), is_certain: false })
     }
 
@@ -217,7 +255,7 @@ impl<'a> Planner<'a> {
             self.obstacle = Some(MoveObstacle::NoLeader);
             return false;
         }
-        if row.is_moving() {
+        if !self.may_begin_move(row, shard) {
             return false;
         }
         // The replica is retired without a successor if the shard has enough others, or if it must go and no host fits.
@@ -230,6 +268,17 @@ impl<'a> Planner<'a> {
             return true;
         }
         self.begin_best_move(row, shard, replaces)
+    }
+
+    /// A shard has one move at a time. But it cannot remove a retired replica that it needs for its majority, so the move that
+    /// gives it another majority must not wait for that removal.
+    pub(super) fn may_begin_move(&self, row: &Row, shard: u16) -> bool {
+        let Some(leader) = self.situation.reports.leader_report(shard) else { return false };
+        let ready = row.replicas.iter().filter(|replica| leader.ready.contains(&replica.id)).count();
+        let is_removal_blocked = row.retired.iter().any(|replica| leader.ready.contains(&replica.id))
+            && 2 * ready <= row.replicas.len()
+            && Rule::BlockedRemovalAllowsRepair.holds();
+        row.joining.is_none() && !row.is_recovering && (row.retired.is_empty() || is_removal_blocked)
     }
 
     /// True if a host fits the replica. For the replica of a silent member, silent hosts do not count: the removal of one dead
@@ -248,7 +297,12 @@ impl<'a> Planner<'a> {
     fn begin_best_move(&mut self, row: &mut Row, shard: u16, replaces: Option<Placed>) -> bool {
         let fits = |at: &usize| self.hosts.fits(*at, row, replaces.map(|it| it.id));
         let fitting = Vec::from_iter((0..self.hosts.all.len()).filter(fits));
-        let able = Vec::from_iter(fitting.iter().copied().filter(|at| self.can_take(*at, shard)));
+        let mut able =
+            Vec::from_iter(fitting.iter().copied().filter(|at| self.can_take(*at, shard, Room::All)));
+        let is_preferred = |at: &usize| !self.is_avoided(*at) && self.can_take(*at, shard, Room::Spare);
+        if able.iter().any(is_preferred) {
+            able.retain(is_preferred);
+        }
         let deficit = |at: &usize| self.hosts.all[*at].deficit();
         let Some(largest_deficit) = able.iter().map(deficit).max() else {
             let is_any_heard = fitting.iter().any(|at| self.situation.reports.hears(self.hosts.all[*at].id));
@@ -286,7 +340,7 @@ impl<'a> Planner<'a> {
             if candidates.is_empty() {
                 return 0;
             }
-            candidates.retain(|candidate| self.can_take(to, candidate.shard));
+            candidates.retain(|candidate| self.can_take(to, candidate.shard, Room::Spare));
             let can_begin = |candidate: &&Candidate| {
                 pause.is_none()
                     && !rows[usize::from(candidate.shard)].is_moving()
@@ -330,7 +384,8 @@ impl<'a> Planner<'a> {
         if !self.hosts.all.iter().any(gives) {
             return None;
         }
-        let can_begin = |shard| self.situation.reports.has_leader(shard) && self.can_take(to, shard);
+        let can_begin =
+            |shard| self.situation.reports.has_leader(shard) && self.can_take(to, shard, Room::Spare);
         self.candidates_for(to, rows, gives).find(|candidate| can_begin(candidate.shard))
     }
 
@@ -343,19 +398,15 @@ impl<'a> Planner<'a> {
     ) -> impl Iterator<Item = Candidate> + 'b {
         let hosts = &self.hosts;
         let replicas =
-            rows.iter().zip(0..).flat_map(|(row, shard)| staying(row).map(move |it| (row, shard, *it)));
+            rows.iter().zip(0..).flat_map(|(row, shard)| row.staying().map(move |it| (row, shard, *it)));
         replicas.filter_map(move |(row, shard, replica)| {
             let from = hosts.find(replica.home).filter(|from| gives(&hosts.all[*from]))?;
             hosts.fits(to, row, Some(replica.id)).then_some(Candidate { shard, replica, from })
         })
     }
 
-    /// The disk space that a new replica of this shard needs.
-    fn needed_bytes(&self, shard: u16) -> u64 {
-        self.situation
-            .reports
-            .leader_report(shard)
-            .map_or(0, |leader| leader.bytes.saturating_mul(ROOM_FACTOR))
+    pub(super) fn is_avoided(&self, at: usize) -> bool {
+        self.situation.stalled.avoided.contains(&self.hosts.all[at].id)
     }
 
     fn incoming_at(&self, at: usize) -> IncomingMoves {
@@ -363,25 +414,32 @@ impl<'a> Planner<'a> {
     }
 
     /// True if the host is heard and healthy, has the disk space, and has deleted its last replica of the shard.
-    fn can_take(&self, at: usize, shard: u16) -> bool {
+    pub(super) fn can_take(&self, at: usize, shard: u16, room: Room) -> bool {
         self.situation.reports.of(self.hosts.all[at].id).is_some_and(|report| {
+            let bytes = match room {
+                Room::All => report.room,
+                Room::Spare => report.spare_room.unwrap_or(report.room),
+            };
             !report.is_troubled
-                && report.room > self.incoming_at(at).bytes.saturating_add(self.needed_bytes(shard))
+                && bytes > self.incoming_at(at).bytes.saturating_add(needed_bytes(shard, self.situation))
                 && !report.lingering.contains(&shard.into())
         })
     }
 
     /// True if the host may receive one more replica now, and the shard's leader may send one more.
-    fn is_below_move_limits(&self, at: usize, shard: u16) -> bool {
-        let outgoing =
-            self.situation.reports.leader(shard).and_then(|(member, _)| self.outgoing.get(&member));
-        self.incoming_at(at).count < INCOMING_MAX && outgoing.is_none_or(|count| *count < OUTGOING_MAX)
+    pub(super) fn is_below_move_limits(&self, at: usize, shard: u16) -> bool {
+        let reports = self.situation.reports;
+        let may_send = reports.leader(shard).is_none_or(|(member, _)| {
+            let is_full = reports.of(member).is_some_and(|report| report.is_disk_full);
+            self.outgoing.get(&member).is_none_or(|count| *count < OUTGOING_MAX && !is_full)
+        });
+        self.incoming_at(at).count < INCOMING_MAX && may_send
     }
 
     /// The first step of a replica move: adds a joining replica at the host `to`.
-    fn begin_move(&mut self, row: &mut Row, shard: u16, replaces: Option<Placed>, to: usize) {
+    pub(super) fn begin_move(&mut self, row: &mut Row, shard: u16, replaces: Option<Placed>, to: usize) {
         let home = self.hosts.all[to].id;
-        assert!(!row.is_moving(), "shard {shard} begins a replica move during another one");
+        assert!(row.joining.is_none(), "shard {shard} begins a replica move during another one");
         assert!(!row.is_at(home), "shard {shard} gets a second replica at member {home:x}");
         let id = row.add(home);
         row.joining = Some(Joining { id, replaces: replaces.map(|replica| replica.id) });
@@ -394,7 +452,7 @@ impl<'a> Planner<'a> {
 
     /// Counts a replica move towards the limits of its target member and of the shard's leader.
     fn count_move(&mut self, shard: u16, to: u64) {
-        let needed_bytes = self.needed_bytes(shard);
+        let needed_bytes = needed_bytes(shard, self.situation);
         let incoming = self.incoming.entry(to).or_default();
         incoming.count += 1;
         incoming.bytes = incoming.bytes.saturating_add(needed_bytes);

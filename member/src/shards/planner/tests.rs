@@ -74,8 +74,16 @@ impl Cluster {
         let Config { shards, replicas, .. } = self.config;
         let root = &self.root;
         let overdue = &self.overdue;
-        let situation =
-            Situation { shards, replicas, root, reports, silent: overdue, overdue, stalled: &[], time: 1 };
+        let situation = Situation {
+            shards,
+            replicas,
+            root,
+            reports,
+            silent: overdue,
+            overdue,
+            stalled: &StalledMoves::default(),
+            time: 1,
+        };
         self.last = plan(&self.table, &situation);
         let Some(next) = self.last.next.take() else { return false };
         let joining =

@@ -30,6 +30,14 @@ enum CallKind {
     },
 }
 
+#[derive(Debug)]
+pub(super) struct FailedCall {
+    pub(super) at: usize,
+    pub(super) shard: u16,
+    pub(super) is_write: bool,
+    pub(super) error: Error,
+}
+
 /// A write that was answered before any history had it.
 #[derive(Debug)]
 pub(super) struct EarlyAnswer {
@@ -81,9 +89,14 @@ impl World<'_> {
     }
 
     pub(super) fn write(&mut self, at: usize, shard: u16, term: Option<u64>) {
+        self.write_padded(at, shard, term, 0);
+    }
+
+    pub(super) fn write_padded(&mut self, at: usize, shard: u16, term: Option<u64>, padding: usize) {
         let id = self.next_number();
         self.cluster.histories[usize::from(shard)].origins.insert(id, self.machines[at].life);
-        let data = [id, term.unwrap_or(0)].map(u64::to_le_bytes).concat().into();
+        let data =
+            [&id.to_le_bytes()[..], &term.unwrap_or(0).to_le_bytes(), &vec![0; padding]].concat().into();
         self.begin_call(at, shard, CallKind::Write, id, RelayedCall { data, ..RelayedCall::default() }, term);
     }
 
@@ -171,6 +184,8 @@ impl World<'_> {
         {
             self.print(format_args!("a call of shard {shard} fails at {at}: {error}"));
             self.counts.failed_calls += 1;
+            let is_write = !matches!(kind, CallKind::Read { .. });
+            self.cluster.failures.push(FailedCall { at, shard, is_write, error: error.clone() });
         }
         let cluster = &mut self.cluster;
         let history = &mut cluster.histories[usize::from(shard)];

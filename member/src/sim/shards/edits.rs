@@ -1,9 +1,11 @@
 //! The operator's calls that change the table, and the checks of their outcomes.
 
+use std::time::Duration;
+
 use super::World;
 use super::run::REPLACE_AFTER;
 use crate::pending::Reply;
-use crate::shards::edits::Edit;
+use crate::shards::edits::{Edit, Suspension};
 use crate::sim::Broken;
 use crate::sim::history::check;
 use crate::sim::operator::{POLL, poll};
@@ -59,8 +61,7 @@ impl World<'_> {
     }
 
     fn begin_suspension(&mut self, at: usize, time: u64) -> Option<Pending<()>> {
-        let until = self.machines[at].clocks(self.now).wall + time;
-        self.edit(at, move |reply| Edit::Suspend(until, reply))
+        self.edit(at, move |reply| Edit::Suspend(Suspension::new(Duration::from_micros(time)), reply))
     }
 
     pub(super) fn suspend_moves(&mut self, at: usize, time: u64) {
@@ -77,7 +78,7 @@ impl World<'_> {
         self.change_table(|table| table.suspended_until = 0)
     }
 
-    /// A suspension ends by the clock of the member that was asked for it, so the operator resumes the moves if that clock was wrong.
+    /// A suspension ends by the clocks of a majority, so the operator resumes the moves if those were wrong.
     pub(super) fn undo_long_suspension(&mut self) -> Result<(), Broken> {
         if !self.is_spread() {
             return Ok(());

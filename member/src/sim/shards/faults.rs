@@ -46,6 +46,8 @@ pub(super) const SPREAD_FAULTS: &[(u64, Fault<ShardFault>)] = &[
     (2, Fault::Deaf),
     (2, Fault::Mute),
     (2, Fault::CutLinks),
+    (2, Fault::DegradedLink),
+    (2, Fault::SlowDisk),
     (1, Fault::NoLink),
     (1, Fault::RefusedDial),
     (2, Fault::Pause),
@@ -71,7 +73,7 @@ pub(super) const SPREAD_FAULTS: &[(u64, Fault<ShardFault>)] = &[
     (20, Fault::Own(ShardFault::ReplicaMove)),
 ];
 
-const EVERYWHERE_COUNT: usize = 28;
+const EVERYWHERE_COUNT: usize = 30;
 pub(super) const EVERYWHERE_FAULTS: &[(u64, Fault<ShardFault>)] = SPREAD_FAULTS.split_at(EVERYWHERE_COUNT).0;
 
 impl World<'_> {
@@ -184,6 +186,7 @@ impl World<'_> {
         self.network.lost_one_in = u64::MAX;
         self.network.slow_link = None;
         self.network.cuts.clear();
+        self.network.degraded.clear();
         self.network.shard_cuts.clear();
         for at in 0..self.machines.len() {
             let machine = &mut self.machines[at];

@@ -3,20 +3,31 @@
 use std::mem;
 
 use super::run::URLS;
-use super::{Machine, World};
+use super::{Machine, PATIENCE, World};
 use crate::disk::Dir as _;
 use crate::shards::files::is_of_shard;
 use crate::sim::Broken;
 use crate::sim::history::check;
+use crate::sim::operator::POLL;
 
 impl World<'_> {
     /// Until each member that runs has served a new write and a new read in each shard.
     pub(super) fn run_until_served(&mut self) -> Result<(), Broken> {
+        self.run_until_others_serve(None)
+    }
+
+    pub(super) fn run_until_others_serve(&mut self, excused: Option<usize>) -> Result<(), Broken> {
         let first = self.next_number();
         let busy = mem::replace(&mut self.cluster.busy_shards, self.cluster.shard_count);
         let has_served =
             |machine: &Machine| machine.app.served.as_flattened().iter().all(|number| *number > first);
-        self.run_until(|world| world.machines.iter().all(|machine| machine.is_off || has_served(machine)))?;
+        self.run_until(|world| {
+            world
+                .machines
+                .iter()
+                .enumerate()
+                .all(|(at, it)| it.is_off || Some(at) == excused || has_served(it))
+        })?;
         self.cluster.busy_shards = busy;
         Ok(())
     }
@@ -27,7 +38,19 @@ impl World<'_> {
         check(self.cluster.early_answers.is_empty(), || {
             format!("answered writes are lost: {:?}", self.cluster.early_answers)
         })?;
-        self.run_until(Self::is_healthy)
+        self.run_until(|world| world.is_healthy() && world.problems().is_empty())
+    }
+
+    /// Like `run_until`, for a condition that is too costly to check after each event.
+    pub(super) fn poll_until(&mut self, is_over: impl Fn(&Self) -> bool) -> Result<(), Broken> {
+        let deadline = self.now + PATIENCE;
+        while !is_over(self) {
+            check(self.now < deadline, || {
+                format!("it does not happen: {:?} {}", self.problems(), self.describe())
+            })?;
+            self.run_for(POLL)?;
+        }
+        Ok(())
     }
 
     pub(super) fn is_healthy(&self) -> bool {

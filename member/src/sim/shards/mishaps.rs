@@ -36,7 +36,7 @@ fn operations(shape: Shape) -> impl Iterator<Item = Operation> {
 /// Most of them have their machine.
 #[derive(Clone, Copy, Debug)]
 enum Mishap {
-    /// Has the time since the operation began.
+    /// The kill comes this long after the operation has begun.
     Killed(usize, u64),
     Dead(usize),
     DiskFull(usize),

@@ -1,18 +1,22 @@
 //! Members with shards, whose own group is the root group. They have 1 to 5 shards, and 1 or 3 workers.
 //!
 //! In half of the seeds every shard is on every one of three or four members. In the others the shards are spread over five to seven.
-//! Each shard has the `History` of a whole cluster. `run` has the course of a random run, and `cases`, `moves` and `recoveries` have what
-//! a seed seldom brings.
+//! Each shard has the `History` of a whole cluster. `run` has the course of a random run, which often ends with one of the lasting
+//! `impairments`. `cases`, `moves`, `recoveries`, `gray_failures`, `full_disks` and `overload` have what a seed seldom brings.
 
 mod cases;
 mod clients;
 mod describe;
 mod edits;
 mod faults;
+mod full_disks;
+mod gray_failures;
 mod health;
+mod impairments;
 mod losses;
 mod mishaps;
 mod moves;
+mod overload;
 mod ports;
 mod process;
 mod recoveries;
@@ -29,13 +33,16 @@ use std::io;
 use bytes::Bytes;
 use raftring::{MemberId, Message, SnapshotStatus};
 
-use self::clients::{Call, EarlyAnswer, Repeater};
+use self::clients::{Call, EarlyAnswer, FailedCall, Repeater};
 use self::edits::Removal;
 use self::faults::{EVERYWHERE_FAULTS, SPREAD_FAULTS, ShardFault};
 use self::losses::Losses;
+use self::ports::Transfer;
 use self::process::Process;
+pub(crate) use self::process::Queues;
 use self::root::RootHistory;
 use self::run::Shape;
+pub(crate) use self::state::ShardList;
 use self::threads::Thread;
 use super::cluster::Cluster;
 use super::faults::{End, Ending, Fault, Strike};
@@ -65,6 +72,9 @@ struct WithShards {
     root: RootHistory,
     histories: Vec<History>,
     early_answers: Vec<EarlyAnswer>,
+    failures: Vec<FailedCall>,
+    /// The snapshots of shards that are on their way.
+    transfers: Vec<Transfer>,
     repeater: Repeater,
     removals: Vec<Removal>,
     losses: Losses,
@@ -169,8 +179,15 @@ impl Cluster for WithShards {
         Ok(())
     }
 
-    fn receive(world: &mut World<'_>, at: usize, shard: u16, message: Message, file: Option<Vec<u8>>) {
-        world.receive_for_shard(at, shard, message, file);
+    fn receive(
+        world: &mut World<'_>,
+        at: usize,
+        shard: u16,
+        member: u64,
+        message: Message,
+        file: Option<Vec<u8>>,
+    ) {
+        world.receive_for_shard(at, shard, member, message, file);
     }
 
     fn serve(

@@ -259,6 +259,29 @@ fn a_member_is_removed_only_after_slow_leaders_have_answered_its_calls() {
     });
 }
 
+/// The caller's supervisor hangs while the removal begins and is cancelled. The caller then sees only a table without it.
+#[test]
+#[ignore = "long"]
+fn a_removal_whose_table_its_member_has_skipped_is_not_refused() {
+    assert_needs(&[Rule::SkippedTableMayHaveEffect], Shape::SPREAD, |world| {
+        world.lead_root(1)?;
+        world.network.shard_snapshot_time = 5 * SECOND;
+        let id = world.member(2).id;
+        world.remove(0, id);
+        world.run_until(|world| world.cluster.root.table().leaving.contains(&id))?;
+        world.machines[0].app.hangs_until.insert(Thread::Supervisor, FOR_EVER);
+        world.cancel_removal(1, id);
+        world.run_until(|world| world.cluster.root.table().leaving.is_empty())?;
+        world.run_for(SECOND / 2)?;
+        world.machines[0].cut_off(FOR_EVER);
+        world.run_for(2 * SECOND)?;
+        world.machines[0].app.hangs_until.clear();
+        world.run_for(8 * SECOND)?;
+        world.network.shard_snapshot_time = MS;
+        world.repair()
+    });
+}
+
 /// The leader's workers hang with a write that no other replica has. They go on after the shard has elected a successor and the table has
 /// retired their replica, and they learn of both from the reports before any Raft message arrives.
 #[test]

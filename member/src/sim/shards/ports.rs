@@ -1,6 +1,8 @@
 //! Connects the supervisor, the workers and the own logs of a simulated member with the network and with each other.
 
 use std::io::{self, Read};
+use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 use std::vec::Drain;
 
@@ -29,6 +31,14 @@ use crate::sim::network::{Completion, Cut, Packet, Traffic, is_whole};
 use crate::sim::world::Event;
 use crate::sim::{Broken, SimDir};
 use crate::snapshot::snapshot_file;
+
+/// A snapshot that arrives at an even rate.
+pub(super) struct Transfer {
+    shard: u16,
+    receiver: u64,
+    bytes: u64,
+    time: Range<u64>,
+}
 
 pub(super) struct Ports<'w, 'a> {
     world: &'w mut World<'a>,
@@ -200,7 +210,9 @@ impl LogPorts<SimDir> for Ports<'_, '_> {
         }
         let has_sink = |to| world.has_group(to, shard, replica) && !world.router(to).is_restoring(shard);
         let file = file.filter(|_| world.machine_of(member).is_some_and(has_sink));
+        let bytes = file.as_ref().map_or(0, Vec::len) as u64;
         let (time, status) = world.send_snapshot(*at, member, Traffic::Shard(shard), message, file);
+        world.cluster.transfers.push(Transfer { shard, receiver: member, bytes, time: world.now..time });
         world.schedule(time, *at, Event::Own(ShardsEvent::SnapshotSent(shard, MemberId(replica), status)));
     }
 
@@ -223,11 +235,28 @@ impl World<'_> {
             .is_some_and(|member| member.states[usize::from(shard)].replica == Some(replica))
     }
 
+    /// Does what the sinks of a member do while they receive snapshots.
+    pub(super) fn publish_received_bytes(&mut self, at: usize) {
+        let now = self.now;
+        let id = self.member(at).id;
+        let registry = Arc::clone(&self.member(at).registry);
+        self.cluster.transfers.retain(|Transfer { shard, receiver, bytes, time }| {
+            let is_running = time.contains(&now);
+            if *receiver == id {
+                let received =
+                    if is_running { bytes * (now - time.start) / (time.end - time.start) } else { 0 };
+                registry.publish_received_bytes(*shard, received);
+            }
+            is_running || *receiver != id
+        });
+    }
+
     /// A MsgSnap is dropped unless its file can be stored.
     pub(super) fn receive_for_shard(
         &mut self,
         at: usize,
         shard: u16,
+        member: u64,
         message: Message,
         file: Option<Vec<u8>>,
     ) {
@@ -243,6 +272,6 @@ impl World<'_> {
                 return;
             }
         }
-        self.router(at).receive(shard, &mut vec![message]);
+        self.router(at).receive(shard, member, &mut vec![message]);
     }
 }

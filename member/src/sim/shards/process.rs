@@ -105,8 +105,8 @@ impl State {
 }
 
 /// The inboxes of the workers and the supervisor. After each event the simulator wakes the threads that have input.
-pub(super) struct Queues {
-    pub(super) workers: Vec<Mutex<Vec<WorkerInput<ShardList>>>>,
+pub(crate) struct Queues {
+    pub(crate) workers: Vec<Mutex<Vec<WorkerInput<ShardList>>>>,
     pub(super) signals: Mutex<VecDeque<Signal>>,
 }
 
@@ -131,6 +131,10 @@ impl Inboxes<ShardList> for Queues {
 }
 
 impl Queues {
+    pub(crate) fn new(workers: usize) -> Self {
+        Self { workers: (0..workers).map(|_| Mutex::default()).collect(), signals: Mutex::default() }
+    }
+
     /// Refuses the calls for a worker that has exited. Dropping one input may queue another.
     pub(super) fn refuse_calls(&self, worker: usize) {
         loop {
@@ -212,8 +216,7 @@ impl World<'_> {
             machine.dir.create_child(ROOT)?;
             machine.dir.sync()?;
         }
-        let workers = (0..self.cluster.workers).map(|_| Mutex::default()).collect();
-        let queues = Arc::new(Queues { workers, signals: Mutex::default() });
+        let queues = Arc::new(Queues::new(self.cluster.workers));
         machine.app.process = Some(Process {
             router: Router::new(machine.config.clone(), volume_bytes(), queues.clone()),
             queues,

@@ -41,6 +41,10 @@ impl Shape {
     pub(super) const fn is_spread(self) -> bool {
         self.replicas > 0
     }
+
+    pub(super) fn zone_of(self, at: usize) -> Option<String> {
+        at.checked_rem(self.zones).map(|zone| zone.to_string())
+    }
 }
 
 impl<'a> World<'a> {
@@ -79,6 +83,8 @@ impl<'a> World<'a> {
             root: Default::default(),
             histories: (0..shards).map(|_| History::default()).collect(),
             early_answers: Vec::new(),
+            failures: Vec::new(),
+            transfers: Vec::new(),
             repeater: Default::default(),
             removals: Vec::new(),
             losses: Default::default(),
@@ -89,7 +95,7 @@ impl<'a> World<'a> {
             let config = Config {
                 shards,
                 replicas: shape.replicas,
-                zone: at.checked_rem(shape.zones).map(|zone| zone.to_string()),
+                zone: shape.zone_of(at),
                 replace_after: Duration::from_micros(REPLACE_AFTER),
                 log_bytes,
                 ..Config::new("sim", url, &URLS[..shape.initial])
@@ -115,6 +121,9 @@ impl<'a> World<'a> {
         self.end_faults(&[]);
         self.undo_long_suspension()?;
         self.repair()?;
+        if self.random(3) == 0 {
+            return self.survive_random_impairment();
+        }
         match self.random(6) {
             0 => self.run_until_leaders_are_even(),
             1 => self.restore_cluster(),

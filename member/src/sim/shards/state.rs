@@ -5,7 +5,7 @@ use std::io::{self, BufRead, Write};
 use crate::sim::history::List;
 use crate::{Entry, FrozenView, Sharded, StateMachine};
 
-pub(super) struct ShardList(pub(super) List);
+pub(crate) struct ShardList(pub(super) List);
 
 pub(super) fn number_in(answer: &[u8]) -> usize {
     usize::from_le_bytes(answer.try_into().expect("a number"))

@@ -37,7 +37,7 @@ fn a_seed_repeats_its_run() {
     assert_repeats(run);
 }
 
-/// Each rule with a seed that notices it. `cases`, `moves` and `recoveries` notice the other rules of shards.
+/// Each rule with a seed that notices it. The cases notice the other rules of shards.
 const RULES: [(Rule, u64); 7] = [
     (Rule::LostRelayIsUnknown, 2),
     (Rule::WritesTakeOneWay, 39),

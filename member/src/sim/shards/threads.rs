@@ -99,7 +99,9 @@ impl World<'_> {
     pub(super) fn wake_thread(&mut self, at: usize, thread: Thread) {
         if self.member(at).due.insert(thread) {
             let within = if matches!(thread, Thread::Journal | Thread::Logs) { self.sync_time } else { MS };
-            self.soon(within, at, Event::Own(ShardsEvent::Run(thread)));
+            let delay = if thread == Thread::Journal { self.machines[at].sync_delay(self.now) } else { 0 };
+            let time = self.now + delay + 1 + self.random(within);
+            self.schedule(time, at, Event::Own(ShardsEvent::Run(thread)));
         }
     }
 
@@ -168,6 +170,7 @@ impl World<'_> {
         if now < supervisor.next_tick() {
             return Ok(());
         }
+        self.publish_received_bytes(at);
         supervisor.tick(&mut Ports::new(self, at))?;
         let next_tick = supervisor.next_tick().as_micros() as u64;
         self.schedule(next_tick, at, Event::Own(ShardsEvent::Wake(Thread::Supervisor)));
@@ -262,6 +265,7 @@ impl World<'_> {
     fn write_journal(&mut self, at: usize) -> Handled {
         let generation = generation_bytes(self.machines[at].config.log_bytes);
         let router = Arc::clone(self.router(at));
+        router.registry().note_sync(self.sync_duration(at));
         let member = self.member(at);
         let bytes_before = member.journal.kept_bytes();
         let is_filed = member.log_tasks.is_empty();
@@ -295,7 +299,7 @@ impl World<'_> {
     fn run_log_tasks(&mut self, at: usize, logs: &mut ShardLogs<SimDir>) -> Result<(), Failure> {
         let router = Arc::clone(self.router(at));
         if mem::take(&mut self.member(at).is_log_tick_due) {
-            tick_logs(logs, &router);
+            tick_logs(logs, &router)?;
         }
         while let Some(task) = self.member(at).log_tasks.pop_front() {
             let is_commit = matches!(task, LogTask::Commit(_));

@@ -132,7 +132,7 @@ impl World<'_> {
         self.machines[at].config.protocol = PROTOCOL;
     }
 
-    /// Begins the history of a cluster that has so many of the writes.
+    /// Begins the history of a cluster that has the first `count` writes.
     pub(super) fn begin_cluster(&mut self, count: usize) -> Origin {
         let origin =
             Origin { cluster: self.random(u64::MAX), id: self.random(u64::MAX), time: EPOCH + self.now };

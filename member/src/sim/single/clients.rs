@@ -19,15 +19,15 @@ use crate::{Backup, ClientId, Error, Pending, Refusal};
 
 pub(super) enum Call {
     Write(u64, Pending<usize>),
-    /// Has its number, and how many writes had been seen before it.
+    /// A read has its number, and how many writes had been seen before it.
     Read(u64, usize, Pending<usize>),
-    /// Has how many writes had been seen before it.
+    /// A backup has the number of writes that had been seen before it.
     Backup(usize, Pending<Backup>),
     /// The job of a leader, which waits to lead, and then to be deposed from this term.
     Leading(Pending<u64>),
     Deposed(u64, Pending<()>),
     NewClient(Pending<ClientId>),
-    /// Has the number, too.
+    /// This write also has its client's sequence number.
     WriteOnce(u64, u64, Pending<usize>),
 }
 
@@ -89,7 +89,7 @@ impl World<'_> {
         }
     }
 
-    /// Of an operator, who does not wait for the answer.
+    /// Makes the call of an operator, who does not wait for the answer.
     pub(super) fn order(&mut self, at: usize, kind: Kind, about: usize) {
         let command = Command::new(kind, self.machines[about].config.url.clone());
         self.input(at, Input::Command(command, None, Caller::Members(begin().0)));
@@ -101,7 +101,7 @@ impl World<'_> {
         pending
     }
 
-    /// It takes 3 s on a slow link.
+    /// Makes a write that takes 3 s on a slow link.
     pub(super) fn write_large(&mut self, at: usize) {
         self.write(at, (3_000 * MS / SLOW_BYTE_TIME) as usize, None);
     }

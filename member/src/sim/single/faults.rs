@@ -52,6 +52,8 @@ pub(super) const FAULTS: &[(u64, Fault<SingleFault>)] = &[
     (1, Fault::AllCrowded),
     (3, Fault::Own(SingleFault::UrlChange)),
     (2, Fault::Transfer),
+    (1, Fault::SlowDisk),
+    (1, Fault::DegradedLink),
 ];
 
 impl World<'_> {

@@ -8,7 +8,7 @@ use raftring::raft_rs::Member as _;
 
 use super::{MACHINES, World};
 use crate::sim::Broken;
-use crate::sim::faults::End;
+use crate::sim::faults::{End, SLOW_SYNC};
 use crate::sim::history::{Step, check};
 use crate::sim::world::{FOR_EVER, MS};
 use crate::snapshot::snapshot_file;
@@ -41,7 +41,7 @@ impl World<'_> {
         let leader = self.leader().filter(|_| self.random(2) == 0);
         let broken = leader.unwrap_or_else(|| healthy[self.random(healthy.len() as u64) as usize]);
         healthy.retain(|at| *at != broken);
-        let kind = self.random(17);
+        let kind = self.random(18);
         self.print(format_args!("lasting fault {kind} at {broken}"));
         self.cluster.lasting =
             Some(Lasting { broken, healthy, has_damaged_snapshots: false, is_repaired: false });
@@ -63,6 +63,7 @@ impl World<'_> {
             13 => machine.paused_until = FOR_EVER,
             14 => machine.disk_until = FOR_EVER,
             15 => self.announce_stop(broken),
+            16 => machine.slow_syncs = (SLOW_SYNC, FOR_EVER),
             _ => machine.app.fails = Some(Step::Restore),
         }
     }

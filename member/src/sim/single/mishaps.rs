@@ -43,7 +43,7 @@ enum Role {
 
 #[derive(Clone, Copy, Debug)]
 enum Mishap {
-    /// Has the time since the operation began.
+    /// The kill comes this long after the operation has begun.
     Killed(Role, u64),
     DiskFull(Role),
     Fails(Role, Step),

@@ -86,6 +86,7 @@ impl<'a> World<'a> {
         // The faults that have a duration run out.
         self.run_for(3 * SECOND)?;
         self.network.lost_one_in = u64::MAX;
+        self.network.degraded.clear();
         self.check_liveness()?;
         let time = self.history.last_time();
         self.repair();

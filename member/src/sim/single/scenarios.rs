@@ -5,17 +5,17 @@ use raftring::raft_rs::Member as _;
 
 use super::liveness::SLOW_APPLY;
 use super::{FAULTS_END, MACHINES, World};
-use crate::Refusal;
 use crate::group::ports::Input;
 use crate::rules::Rule;
 use crate::sim::Broken;
 use crate::sim::counts::Counts;
-use crate::sim::faults::End;
+use crate::sim::faults::{End, SLOW_SYNC};
 use crate::sim::operator::begin;
 use crate::sim::process::volume_bytes;
 use crate::sim::sweeps::without;
 use crate::sim::world::{Event, FOR_EVER, MS, SECOND};
 use crate::wire::version::FIRST_PROTOCOL;
+use crate::{Problem, Refusal};
 
 /// All runs pass with the rule, and one fails in this way without it.
 #[track_caller]
@@ -86,6 +86,25 @@ fn refused_dials_of_one_follower_do_not_depose_the_leader() {
             world.pass(250 * MS);
         }
         assert_eq!((world.leader(), world.term()), (Some(leader), term));
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn a_leader_with_slow_fsyncs_yields_once_and_is_named() {
+    with_cluster(1 << 20, |world, slow, _| {
+        let term = world.term();
+        world.machines[slow].slow_syncs = (SLOW_SYNC, FOR_EVER);
+        world.pass(10 * SECOND);
+        let leader = world.leader().expect("a leader");
+        assert_ne!(leader, slow);
+        world.pass(60 * SECOND);
+        assert_eq!(world.term(), term + 1);
+        let expected = [Problem::SlowMember(world.url(slow))];
+        assert_eq!(world.process(leader).view().problems, expected);
+        world.machines[slow].heal();
+        world.pass(5 * SECOND);
+        assert_eq!(world.process(leader).view().problems, []);
     });
 }
 

@@ -56,7 +56,7 @@ fn write() -> Command {
 }
 
 impl Leader {
-    /// Has bootstrapped a cluster of one, runs with this list, and was asked to let member 2 in.
+    /// Returns a member that has bootstrapped a cluster of one, runs with this list, and was asked to let member 2 in.
     fn asked_to_admit(listed: &[&str]) -> Self {
         Limits::SMALLEST.set();
         let dir = SimDir::default();

@@ -6,7 +6,7 @@ use crate::sim::Broken;
 use crate::sim::counts::Counts;
 use crate::sim::sweeps::{assert_repeats, assert_rules_are_noticed, assert_seeds_pass, without_panic};
 
-const COUNTERS_OF_SHARDS: [&str; 10] = [
+const COUNTERS_OF_SHARDS: [&str; 11] = [
     "failed_calls",
     "failed_shards",
     "shard_transfers",
@@ -17,6 +17,7 @@ const COUNTERS_OF_SHARDS: [&str; 10] = [
     "restores_in_parts",
     "refused_recoveries",
     "set_aside",
+    "impairments",
 ];
 
 fn run(seed: u64, counts: &mut Counts) -> Result<(), Broken> {

@@ -27,7 +27,7 @@ pub(super) struct Move {
     call: Pending<()>,
 }
 
-/// It tells the machines apart, because their moves change only the scheme and the port.
+/// The host tells the machines apart, because their moves change only the scheme and the port.
 pub(super) fn host(url: &str) -> &str {
     url.split(':').nth(1).expect("a host")
 }

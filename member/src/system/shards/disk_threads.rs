@@ -39,7 +39,9 @@ pub(super) fn start_journal<S: Sharded>(
             // A thread that has failed has reported why.
             let _ = logs.send(task);
         };
-        commit.write(&mut journal, &router, submit).map_err(|error| {
+        let written = commit.write(&mut journal, &router, submit);
+        router.registry().note_sync(began.elapsed());
+        written.map_err(|error| {
             let copy = io::Error::new(error.kind(), error.to_string());
             router.check(Err(error.into()));
             copy
@@ -74,7 +76,7 @@ impl<S: Sharded> LogThread<S> {
             }
             if Instant::now() >= next_tick {
                 next_tick = Instant::now() + router.config().tick();
-                tick_logs(&mut logs, &router);
+                tick_logs(&mut logs, &router)?;
                 self.cancel_backups_without_room();
             }
         }

@@ -126,8 +126,8 @@ impl Pool {
                 return None;
             }
             state.idle += 1;
-            let (woken, wait) =
-                self.arrived.wait_timeout(state, IDLE_MAX).unwrap_or_else(PoisonError::into_inner);
+            let waited = self.arrived.wait_timeout(state, IDLE_MAX);
+            let (woken, wait) = waited.unwrap_or_else(PoisonError::into_inner);
             state = woken;
             has_timed_out = wait.timed_out();
             state.idle -= 1;

@@ -11,11 +11,12 @@ use raftring::{MemberId, Message, Origin, Raft, Responder, SinkError, SnapshotSi
 
 use crate::group::time::Now;
 use crate::group::view::View;
+use crate::shards::registry::ReplicaRegistry;
 use crate::shards::router::{Inboxes, Respond, Router, Signal};
 use crate::shards::traffic::{ShardEvent, WorkerInput};
 use crate::system::host::wall_clock;
 use crate::system::shared::ShardHooks;
-use crate::system::snapshots::Sinks;
+use crate::system::snapshots::{CheckedSink, Sinks};
 use crate::{Config, Refusal, Sharded};
 
 /// Limits the messages and batches that wait for one worker. The transport keeps further messages, and a batch is sent again.
@@ -154,8 +155,8 @@ pub(super) struct Mailbox<S: Sharded> {
 }
 
 impl<S: Sharded> Raft for Mailbox<S> {
-    fn process(&self, _: Origin, messages: &mut Vec<Message>) {
-        self.router.receive(self.shard, messages);
+    fn process(&self, origin: Origin, messages: &mut Vec<Message>) {
+        self.router.receive(self.shard, origin.peer.0, messages);
     }
 
     /// The transport removes only members, and never replicas.
@@ -172,6 +173,39 @@ impl<S: Sharded> Raft for Mailbox<S> {
     }
 
     fn snapshot_sink(&self, snapshot: &Message) -> Result<Box<dyn SnapshotSink>, SinkError> {
-        Ok(Box::new(self.sinks.open(snapshot.snapshot_index(), self.router.is_restoring(self.shard))?))
+        let sink = self.sinks.open(snapshot.snapshot_index(), self.router.is_restoring(self.shard))?;
+        let registry = Arc::clone(self.router.registry());
+        Ok(Box::new(CountingSink { sink, count: ReceivedBytes { registry, shard: self.shard, bytes: 0 } }))
+    }
+}
+
+/// Shows the coordinator that a replica move makes progress.
+struct CountingSink {
+    sink: CheckedSink,
+    count: ReceivedBytes,
+}
+
+struct ReceivedBytes {
+    registry: Arc<ReplicaRegistry>,
+    shard: u16,
+    bytes: u64,
+}
+
+impl Drop for ReceivedBytes {
+    fn drop(&mut self) {
+        self.registry.publish_received_bytes(self.shard, 0);
+    }
+}
+
+impl SnapshotSink for CountingSink {
+    fn write(&mut self, bytes: &[u8]) -> Result<(), SinkError> {
+        self.sink.write(bytes)?;
+        self.count.bytes += bytes.len() as u64;
+        self.count.registry.publish_received_bytes(self.count.shard, self.count.bytes);
+        Ok(())
+    }
+
+    fn commit(self: Box<Self>) -> Result<(), SinkError> {
+        Box::new(self.sink).commit()
     }
 }

@@ -137,3 +137,17 @@ fn empty_and_largest_calls_and_very_large_answers_are_relayed() {
     assert_eq!(far.write(vec![1; WRITE_BYTES_MAX + 1]).wait(), Err(Refusal::TooLarge.into()));
     assert_eq!(far.query(vec![1; WRITE_BYTES_MAX + 1]).wait(), Err(Refusal::TooLarge.into()));
 }
+
+#[test]
+fn many_relayed_calls_with_large_answers_all_succeed() {
+    const CALLS: usize = 600;
+    let cluster =
+        start_with::<Repeater>(4, SPREAD, |_, config| config.election_timeout = Duration::from_secs(2));
+    let far = shard(cluster.member(homes(&cluster, 4, 0).1[0]), 0);
+    // Each answer has about 1 MiB, and all together are larger than any response may be.
+    let data = vec![255; 4 << 10];
+    let answer_bytes = Repeater.query(&data).len();
+    for call in Vec::from_iter((0..CALLS).map(|_| far.write(&*data))) {
+        assert_eq!(call.wait().map(|answer| answer.len()), Ok(answer_bytes));
+    }
+}

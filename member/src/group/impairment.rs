@@ -1,0 +1,98 @@
+//! Compares how impaired members are: how slow, and how many other members they do not reach.
+//!
+//! Each member reports its [`Impairment`] in its heartbeat responses. The leader [yields](super::yielding) by these reports.
+
+use std::time::Duration;
+
+use super::problem::Problem;
+use super::raft_state::RaftState;
+use crate::rules::Rule;
+use crate::wire::health::Impairment;
+
+/// A member is slow if its delay is at least this, and at least `SLOW_FACTOR` times that of another member.
+const SLOW_DELAY_MIN: Duration = Duration::from_millis(100);
+const SLOW_FACTOR: u32 = 4;
+
+impl Impairment {
+    fn is_slower_than(self, other: Self) -> bool {
+        self.delay >= SLOW_DELAY_MIN.max(other.delay * SLOW_FACTOR)
+    }
+
+    /// A broken link counts before a delay, because it fails calls.
+    pub(super) fn is_worse_than(self, other: Self) -> bool {
+        self.unreachable > other.unreachable
+            || self.unreachable == other.unreachable && self.is_slower_than(other)
+    }
+}
+
+/// The impairment that another member has reported. Release 0.4.0 reports none.
+pub(super) fn of(state: &RaftState, id: u64) -> Option<Impairment> {
+    state.peers.health(id).impairment
+}
+
+/// True if the leadership should not return to this preferred replica. Half the delay at which a leader yields is enough for
+/// that, so the leadership does not flap when the delay is near the limit.
+pub(super) fn bars_return(state: &RaftState, own: Option<Impairment>, id: u64) -> bool {
+    let Some((own, other)) = own.zip(of(state, id)) else { return false };
+    Impairment { delay: other.delay * 2, ..other }.is_worse_than(own)
+        && Rule::ImpairedMemberStaysFollower.holds()
+}
+
+/// At the leader, the members whose delay is far above the median of the other members.
+pub(super) fn slow_members(state: &RaftState, own: Option<Impairment>) -> Vec<Problem> {
+    let others = state.peers.others().filter(|id| state.peers.responds(*id));
+    let reported = others.map(|id| (id, of(state, id))).chain([(state.id(), own)]);
+    let known = reported.filter_map(|(id, impairment)| Some((id, impairment?)));
+    if !state.is_leader() || known.clone().all(|(_, impairment)| impairment.delay < SLOW_DELAY_MIN) {
+        return Vec::new();
+    }
+    let mut members = Vec::from_iter(known);
+    members.sort_by_key(|(_, impairment)| impairment.delay);
+    let (_, median) = members[members.len().saturating_sub(2) / 2];
+    members.retain(|(_, impairment)| impairment.is_slower_than(median));
+    members.iter().map(|(id, _)| Problem::SlowMember(state.membership.url_of(*id).to_owned())).collect()
+}
+
+/// The first of these members than which no later one is clearly better.
+pub(super) fn least_impaired(state: &RaftState, members: impl Iterator<Item = u64>) -> Option<u64> {
+    members.reduce(|best, id| {
+        let is_better = of(state, best).zip(of(state, id)).is_some_and(|(best, it)| best.is_worse_than(it));
+        if is_better { id } else { best }
+    })
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+    use crate::wire::health::Health;
+
+    pub(in crate::group) const fn impairment(unreachable: u8, delay_ms: u64) -> Option<Impairment> {
+        Some(Impairment { unreachable, delay: Duration::from_millis(delay_ms) })
+    }
+
+    pub(in crate::group) fn hear(
+        state: &mut RaftState,
+        second: Option<Impairment>,
+        third: Option<Impairment>,
+    ) {
+        state.hear(2, Health { impairment: second, ..Health::good() });
+        state.hear(3, Health { impairment: third, ..Health::good() });
+    }
+
+    #[test]
+    fn the_leadership_does_not_return_to_a_member_near_the_limit() {
+        let mut state = RaftState::leader();
+        hear(&mut state, impairment(0, 60), impairment(0, 40));
+        assert!(bars_return(&state, impairment(0, 10), 2));
+        assert!(!bars_return(&state, impairment(0, 10), 3));
+    }
+
+    #[test]
+    fn only_a_member_that_is_slower_than_most_others_is_named() {
+        let mut state = RaftState::leader();
+        hear(&mut state, impairment(0, 400), impairment(0, 10));
+        assert_eq!(slow_members(&state, impairment(0, 20)), [Problem::SlowMember("http://m2:1".to_owned())]);
+        hear(&mut state, impairment(0, 400), impairment(0, 300));
+        assert_eq!(slow_members(&state, impairment(0, 200)), []);
+    }
+}

@@ -1,0 +1,141 @@
+//! What is wrong with a cluster whose members still run.
+
+use std::fmt;
+
+use crate::Cure;
+use crate::diagnosis::Diagnosis;
+
+/// An impaired member, link, disk or clock, or a risk in the placement of replicas. `Display` prints the cause and the cure.
+///
+/// A member that is down is no `Problem`: see [`Status::peers`](crate::Status::peers) and [`ShardHealth`](crate::ShardHealth).
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub enum Problem {
+    /// The members at these URLs run, but at least one does not hear the other. Both transfer their leaderships to
+    /// members that reach more of the cluster.
+    BrokenLink(String, String),
+    /// The fsyncs or the pauses of the member at this URL take far longer than those of the others. It transfers its
+    /// leaderships to faster members.
+    SlowMember(String),
+    /// The replicas of the member at this URL accept no writes.
+    FullDisk(String),
+    /// The disk of the member at this URL will soon be full. Its spread replicas move to members that have room.
+    FillingDisk(String),
+    /// The clock of the member at this URL is far from the clocks of a majority.
+    WrongClock(String),
+    /// The new replica of this shard, at the member with this URL, makes no progress.
+    StalledMove(u16, String),
+    /// The member at this URL has no [zone](crate::Config::zone), although other members have one. It counts as a
+    /// separate zone.
+    MissingZone(String),
+    /// The names of these zones differ only in case. They count as two zones.
+    SimilarZones(String, String),
+    /// Some shards would lose their majority with this zone.
+    ZoneHoldsShards(String),
+    /// The root group would lose its majority with this zone.
+    ZoneHoldsRootGroup(String),
+}
+
+impl Problem {
+    /// The name of the variant in snake case, such as `broken_link`.
+    #[must_use]
+    pub fn kind(&self) -> &'static str {
+        self.diagnose().kind
+    }
+
+    /// What is wrong, without the advice that `Display` adds.
+    #[must_use]
+    pub fn reason(&self) -> String {
+        self.diagnose().reason
+    }
+
+    /// The actions that can help. There is at least one.
+    #[must_use]
+    pub fn cure(&self) -> Vec<Cure> {
+        self.diagnose().cure
+    }
+
+    fn diagnose(&self) -> Diagnosis {
+        let correct_zone = || Cure::CorrectSetting { setting: "zone".to_owned() };
+        match self {
+            Self::BrokenLink(one, other) => Diagnosis::new(
+                "broken_link",
+                format!("{one} and {other} both run, but do not reach each other"),
+                [Cure::RepairNetwork],
+            ),
+            Self::SlowMember(url) => Diagnosis::new(
+                "slow_member",
+                format!("{url} waits far longer for its disk or its CPU than the other members"),
+                [Cure::RepairDisk, Cure::ProvideResource],
+            ),
+            Self::FullDisk(url) => Diagnosis::new(
+                "full_disk",
+                format!("{url} takes no writes, because its disk is nearly full"),
+                [Cure::MakeRoom { url: Some(url.clone()) }],
+            ),
+            Self::FillingDisk(url) => Diagnosis::new(
+                "filling_disk",
+                format!("the disk of {url} will soon be full"),
+                [Cure::MakeRoom { url: Some(url.clone()) }, Cure::AddMember],
+            ),
+            Self::WrongClock(url) => Diagnosis::new(
+                "wrong_clock",
+                format!("the clock of {url} is far from the clocks of the majority"),
+                [Cure::SetClock],
+            ),
+            Self::StalledMove(shard, url) => Diagnosis::new(
+                "stalled_move",
+                format!("the move of shard {shard} to {url} makes no progress"),
+                [Cure::ReadLogs, Cure::StopMembers { urls: vec![url.clone()] }],
+            ),
+            Self::MissingZone(url) => Diagnosis::new(
+                "missing_zone",
+                format!("{url} has no zone, so a shard may get two replicas in its real zone"),
+                [correct_zone()],
+            ),
+            Self::SimilarZones(one, other) => Diagnosis::new(
+                "similar_zones",
+                format!("the zones {one} and {other} differ only in case, and count as two"),
+                [correct_zone()],
+            ),
+            Self::ZoneHoldsShards(zone) => Diagnosis::new(
+                "zone_holds_shards",
+                format!("some shards would lose their majority with the zone {zone}"),
+                [Cure::AddMember, Cure::Wait],
+            ),
+            Self::ZoneHoldsRootGroup(zone) => Diagnosis::new(
+                "zone_holds_root_group",
+                format!(
+                    "the zone {zone} has at least half of the members, so no replica could be repaired without it"
+                ),
+                [Cure::AddMember],
+            ),
+        }
+    }
+
+    const fn advice(&self) -> &'static str {
+        match self {
+            Self::BrokenLink(..) => "repair the network between them",
+            Self::SlowMember(_) => "check its disk and the load of its machine",
+            Self::FullDisk(_) => "make room on it",
+            Self::FillingDisk(_) => "make room on it, or add a member to which its replicas can move",
+            Self::WrongClock(_) => "set it",
+            Self::StalledMove(..) => {
+                "see the logs of that member and of the shard's leader, or stop that member"
+            }
+            Self::MissingZone(_) => "restart it with its zone",
+            Self::SimilarZones(..) => "restart the members that have the wrong name",
+            Self::ZoneHoldsShards(_) => {
+                "give the cluster at least three zones, and wait until it is balanced"
+            }
+            Self::ZoneHoldsRootGroup(_) => "add members in other zones",
+        }
+    }
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.reason(), self.advice())
+    }
+}

@@ -1,0 +1,92 @@
+//! The time on which the members agree, so that one wrong clock neither ends nor prolongs a suspension of moves.
+//!
+//! All times are microseconds since 1970.
+
+use super::member_reports::MemberReports;
+use crate::group::time::{Now, Reading};
+use crate::rules::Rule;
+use crate::wire::membership::Membership;
+
+/// Two clocks agree if they differ by at most this. That leaves room for the delay of a report.
+const SKEW_MAX: u64 = 10_000_000;
+
+#[derive(Default)]
+pub(super) struct ClusterClock {
+    /// The clock on which a majority has last agreed. It runs on while too few members are heard.
+    agreed: Option<Reading>,
+    /// The members whose clocks disagree with a majority now.
+    wrong: Vec<u64>,
+}
+
+impl ClusterClock {
+    pub(super) fn review(&mut self, reports: &MemberReports, root: &Membership, now: Now) {
+        // A reading in a report has run on since the report arrived.
+        let continued = |member, time: u64| time.saturating_add(reports.age(member).as_micros() as u64);
+        let mut clocks = Vec::new();
+        for (member, report) in reports.iter().filter(|(member, _)| root.is_voter(*member)) {
+            clocks.extend(report.clock.map(|clock| (member, continued(member, clock))));
+        }
+        let agrees = |one: u64, other: u64| one.abs_diff(other) <= SKEW_MAX;
+        let has_majority = |time: &u64| {
+            2 * clocks.iter().filter(|(_, clock)| agrees(*clock, *time)).count() > root.voters().count()
+        };
+
+        self.wrong.clear();
+        let mut candidates = [now.wall].into_iter().chain(clocks.iter().map(|(_, clock)| *clock));
+        if let Some(time) = candidates.find(has_majority) {
+            self.agreed = Some(Reading::new(time, now));
+            self.wrong
+                .extend(clocks.iter().filter(|(_, clock)| !agrees(*clock, time)).map(|(member, _)| *member));
+        } else if self.agreed.is_none() {
+            // This member has started since the last agreement, which another one may remember.
+            let remembered =
+                reports.iter().find_map(|(member, report)| Some(continued(member, report.agreed_time?)));
+            self.agreed = remembered.map(|time| Reading::new(time, now));
+        }
+    }
+
+    pub(super) fn agreed_time(&self, now: Now) -> Option<u64> {
+        self.agreed.map(|agreed| agreed.at(now))
+    }
+
+    /// The agreed time, or this member's own if there has been no agreement.
+    pub(super) fn time(&self, now: Now) -> u64 {
+        self.agreed_time(now).filter(|_| Rule::SuspensionUsesClusterClock.holds()).unwrap_or(now.wall)
+    }
+
+    pub(super) fn wrong_members(&self) -> &[u64] {
+        &self.wrong
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::shards::test_support::{members, reports};
+    use crate::wire::report::MemberReport;
+
+    const HOUR: u64 = 3_600_000_000;
+
+    fn report(hours: u64) -> MemberReport {
+        MemberReport { clock: Some(hours * HOUR), ..MemberReport::default() }
+    }
+
+    #[test]
+    fn a_member_with_a_wrong_clock_keeps_the_majority_s_time_while_another_member_is_down() {
+        let mut clock = ClusterClock::default();
+        let now = Now { elapsed: Duration::ZERO, wall: 2 * HOUR };
+        clock.review(&reports([report(2), report(10), report(10)]), &members(3), now);
+        assert_eq!((clock.time(now), clock.wrong_members()), (10 * HOUR, &[1][..]));
+
+        let later = Now { elapsed: Duration::from_micros(HOUR), wall: 3 * HOUR };
+        clock.review(&reports([report(3), report(11)]), &members(3), later);
+        assert_eq!((clock.time(later), clock.wrong_members()), (11 * HOUR, &[][..]));
+
+        let mut restarted = ClusterClock::default();
+        let remembering = MemberReport { agreed_time: Some(11 * HOUR), ..report(11) };
+        restarted.review(&reports([report(3), remembering]), &members(3), later);
+        assert_eq!(restarted.time(later), 11 * HOUR);
+    }
+}

@@ -1,0 +1,363 @@
+//! Incidents in which a member runs, but something about it is wrong. Each case passes, and fails without its rules.
+
+use super::World;
+use super::cases::SHARDS;
+use super::impairments::{EIGHT_HOURS, Impairment};
+use super::moves::{assert_needs, assert_passes};
+use super::run::{REPLACE_AFTER, Shape};
+use super::threads::Thread;
+use crate::apply::work::Caller;
+use crate::disk::Dir as _;
+use crate::group::ports::Input;
+use crate::rules::Rule;
+use crate::shards::files::is_of_shard;
+use crate::sim::Broken;
+use crate::sim::faults::End;
+use crate::sim::history::check;
+use crate::sim::network::Cut;
+use crate::sim::operator::begin;
+use crate::sim::world::{FOR_EVER, MS, SECOND};
+use crate::wire::command::{Command, Kind};
+use crate::wire::relay::RelayedCall;
+use crate::{MoveObstacle, Problem};
+
+const THREE: Shape = Shape { initial: 3, ..Shape::SPREAD };
+const THREE_ZONES: Shape = Shape { initial: 6, zones: 3, ..Shape::SPREAD };
+
+/// The term of each shard, and of the root group.
+fn terms(world: &World<'_>) -> Vec<Option<u64>> {
+    let term =
+        |shard| world.members().filter_map(|(_, it)| Some(it.registry.replica(shard).view()?.term)).max();
+    (0..SHARDS).map(term).chain([world.processes().map(|(_, it)| it.view().term).max()]).collect()
+}
+
+/// The impaired members lead nothing after `within`. From then on no leader changes, and no call fails.
+fn yields_for_good(world: &mut World<'_>, impairment: Impairment, within: u64) -> Result<(), Broken> {
+    let took = world.endure(impairment)?;
+    check(took < within, || format!("it takes {took} us"))?;
+    world.run_for(6 * SECOND)?;
+    let before = (terms(world), world.counts.failed_calls);
+    world.run_for(40 * SECOND)?;
+    check((terms(world), world.counts.failed_calls) == before, || {
+        format!("it does not rest: {}", world.describe())
+    })
+}
+
+/// cockroachdb/cockroach#21232.
+#[test]
+#[ignore = "long"]
+fn all_members_serve_while_the_root_group_s_leader_and_another_member_cannot_connect() {
+    for shape in [Shape::SPREAD, Shape::EVERYWHERE] {
+        assert_needs(&[Rule::ImpairedLeaderYields, Rule::ImpairedMemberStaysFollower], shape, |world| {
+            world.lead_root(0)?;
+            yields_for_good(world, Impairment::BrokenLink(0, 1), 5 * SECOND)?;
+            check(world.leader().is_some_and(|at| at > 1), || "an impaired member plans the moves".into())?;
+            check(world.cluster.root.table().absent.is_empty(), || "a member that runs is absent".into())
+        });
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn a_dead_member_is_replaced_beside_a_broken_link() {
+    assert_needs(&[Rule::ImpairedLeaderYields], Shape::SPREAD, |world| {
+        // A shard on all three of these members would have no majority, also if one end of the link were dead.
+        let are_together =
+            |three: [usize; 3]| (0..SHARDS).any(|it| three.iter().all(|at| world.homes_of(it).contains(at)));
+        let mut triples = (0..125).map(|number| [number % 5, number / 5 % 5, number / 25]);
+        let is_usable = |[a, b, c]: &[usize; 3]| a != b && b != c && a != c && !are_together([*a, *b, *c]);
+        let [one, other, dead] = triples.find(is_usable).ok_or("all triples have a shard")?;
+        world.lead_root(one)?;
+        world.endure(Impairment::BrokenLink(one, other))?;
+        let id = world.member(dead).id;
+        world.switch_off(dead);
+        world.run_until(|world| world.cluster.root.table().count_at(id) == 0)?;
+        world.run_until_served()?;
+        world.repair()
+    });
+}
+
+/// No replica of the shard reaches the far member, so its leader has no better successor.
+#[test]
+#[ignore = "long"]
+fn a_shard_whose_leader_is_behind_a_broken_link_is_not_leaderless() {
+    assert_needs(&[Rule::CutOffMemberAsksOthers], Shape::SPREAD, |world| {
+        let homes = world.homes_of(0);
+        let far = (0..5).find(|at| !homes.contains(at)).ok_or("no other member")?;
+        world.hold_moves(0)?;
+        for home in homes {
+            world.network.cut_pair(far, home, Cut::Drops, FOR_EVER);
+        }
+        world.run_for(12 * SECOND)?;
+        let health = &world.member(far).cluster_health.health;
+        check(health.leaderless.is_empty() && health.under_replicated.len() < SHARDS.into(), || {
+            world.describe()
+        })?;
+        world.cluster.failures.clear();
+        world.write(far, 0, None);
+        world.run_for(6 * SECOND)?;
+        let mut causes =
+            world.cluster.failures.iter().filter(|failure| (failure.at, failure.shard) == (far, 0));
+        check(causes.clone().count() > 0 && causes.all(|it| it.error.kind() == "no_link"), || {
+            "a wrong cause".into()
+        })
+    });
+}
+
+/// tikv/tikv#10754.
+#[test]
+#[ignore = "long"]
+fn a_member_with_slow_fsyncs_yields_its_leaderships_and_gets_them_back() {
+    for shape in [Shape::SPREAD, Shape::EVERYWHERE] {
+        assert_needs(&[Rule::ImpairedLeaderYields], shape, |world| {
+            world.lead_root(1)?;
+            yields_for_good(world, Impairment::SlowDisk(1), 8 * SECOND)?;
+            world.cure(&Problem::SlowMember(world.url(1)))?;
+            world.run_until(|world| world.led()[1] > 0)?;
+            world.run_until_healthy()
+        });
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn a_member_that_is_paused_most_of_the_time_yields_its_leaderships() {
+    assert_needs(&[Rule::ImpairedLeaderYields], Shape::SPREAD, |world| {
+        for _ in 0..25 {
+            world.machines[1].paused_until = world.now + 700 * MS;
+            world.advance_to(world.now + 800 * MS)?;
+        }
+        let is_named = world.problems().into_iter().eq([Problem::SlowMember(world.url(1))]);
+        check(is_named && world.led()[1] == 0, || format!("{:?} {}", world.problems(), world.describe()))
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn each_impairment_costs_no_more_than_a_death() {
+    let impairments = [
+        Impairment::OneWayLink(1, 2),
+        Impairment::FullDisk(1),
+        Impairment::HungJournal(1),
+        Impairment::WrongClock(1, EIGHT_HOURS),
+        Impairment::FailedReplica(1, 0),
+    ];
+    for impairment in impairments {
+        assert_passes(Shape::SPREAD, |world| world.survive(impairment, Some(3)));
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn the_replicas_of_a_member_whose_disk_hangs_are_replaced() {
+    assert_needs(&[Rule::HungMemberIsReplaced], Shape::SPREAD, |world| {
+        let id = world.member(1).id;
+        world.endure(Impairment::HungJournal(1))?;
+        world.run_for(4 * REPLACE_AFTER)?;
+        check(world.cluster.root.table().count_at(id) == 0, || world.describe())?;
+        world.repair()?;
+        check(world.cluster.root.table().count_at(id) > 0, || "it gets no replica again".into())
+    });
+}
+
+/// Adds a member, and returns when the first snapshot is on its way to it.
+fn begin_slow_moves(world: &mut World<'_>, snapshot_time: u64) -> Result<(), Broken> {
+    world.run_for(5 * SECOND)?;
+    world.cluster.busy_shards = 0;
+    world.network.shard_snapshot_time = snapshot_time;
+    world.switch_on(5);
+    world.run_until(|world| world.counts.shard_transfers > 0)
+}
+
+/// cockroachdb/cockroach#42625.
+#[test]
+#[ignore = "long"]
+fn a_move_over_a_slow_link_ends() {
+    assert_needs(&[Rule::ProgressExtendsMove], Shape::SPREAD, |world| {
+        begin_slow_moves(world, 330 * SECOND)?;
+        world.run_for(SECOND)?;
+        world.network.shard_snapshot_time = MS;
+        for _ in 0..34 {
+            world.run_for(10 * SECOND)?;
+            check(world.problems().is_empty(), || format!("{:?}", world.problems()))?;
+        }
+        world.run_until_healthy()?;
+        let counts = &world.counts;
+        check(counts.shard_transfers == counts.deleted_replicas, || {
+            format!("a move begins again: {counts:?}")
+        })
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn a_move_without_progress_is_reported_and_its_target_is_avoided() {
+    assert_needs(&[Rule::StalledTargetIsAvoided], Shape::SPREAD, |world| {
+        world.machines[5].app.hangs_until.extend((0..SHARDS).map(|shard| (Thread::State(shard), FOR_EVER)));
+        world.cluster.busy_shards = 0;
+        world.switch_on(5);
+        let is_named =
+            |problem: &Problem| matches!(problem, Problem::StalledMove(_, url) if url == "http://f:1");
+        world.poll_until(|world| world.problems().iter().any(is_named))?;
+        world.run_for(SECOND)?;
+        let obstacle = world.member(0).cluster_health.health.obstacle;
+        check(obstacle == Some(MoveObstacle::Stalled), || format!("the obstacle is {obstacle:?}"))?;
+
+        // The shards that move to the new member wait until those moves are given up. The others are repaired at once.
+        let id = world.member(1).id;
+        world.remove(0, id);
+        world.run_for(20 * SECOND)?;
+        let waiting = || world.cluster.root.table().shards.iter().filter(|row| row.is_at(id));
+        check(waiting().all(|row| row.joining.is_some()), || world.describe())?;
+        for _ in 0..3 {
+            world.run_for(100 * SECOND)?;
+        }
+        check(world.machines[1].is_off, || world.describe())?;
+        world.repair()
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn a_disk_that_is_lost_as_a_removal_begins_is_repaired() {
+    assert_needs(&[Rule::BlockedRemovalAllowsRepair], THREE, |world| {
+        world.lead_root(0)?;
+        let id = world.member(2).id;
+        world.remove(0, id);
+        world
+            .run_until(|world| world.cluster.root.table().shards.iter().any(|row| !row.retired.is_empty()))?;
+        world.end(1, End::Kill);
+        world.end(1, End::LostDisk);
+        world.run_until(|world| world.machines[2].is_off)?;
+        world.run_until_healthy()
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn a_member_that_dies_as_a_removal_begins_is_named_and_can_be_removed_too() {
+    assert_needs(&[Rule::BlockedRemovalAllowsRepair], THREE, |world| {
+        world.lead_root(0)?;
+        let id = world.member(2).id;
+        world.remove(0, id);
+        world
+            .run_until(|world| world.cluster.root.table().shards.iter().any(|row| !row.retired.is_empty()))?;
+        world.switch_off(1);
+        world.cluster.busy_shards = 0;
+        world.run_for(35 * SECOND)?;
+        let obstacle = world.member(0).cluster_health.health.obstacle;
+        check(obstacle == Some(MoveObstacle::Silent), || format!("the obstacle is {obstacle:?}"))?;
+        world.remove_until_gone(0, 1)?;
+        world.run_until(|world| world.machines[2].is_off)?;
+        world.run_until_healthy()
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn a_replica_that_has_missed_a_move_elects_the_new_one_without_the_root_group() {
+    assert_needs(&[Rule::SenderIsLearned], Shape::SPREAD, |world| {
+        let former = world.homes_of(0);
+        let behind = former[0];
+        let others = world.leave_behind(behind, true)?;
+        let new = others.into_iter().find(|at| !former.contains(at)).ok_or("no replica has moved")?;
+        for at in (0..5).filter(|at| *at != new) {
+            world.switch_off(at);
+        }
+        world.switch_on(behind);
+        world.cluster.busy_shards = 1;
+        let first = world.next_number();
+        world.run_until(|world| [behind, new].iter().all(|at| world.machines[*at].app.served[0][0] > first))
+    });
+}
+
+/// cockroachdb/cockroach#74909.
+#[test]
+#[ignore = "long"]
+fn a_suspension_holds_for_its_time_although_one_clock_is_wrong() {
+    const CALLER: usize = 0;
+    const PLANNER: usize = 1;
+    for (wrong, jump) in [(CALLER, -EIGHT_HOURS), (CALLER, EIGHT_HOURS), (PLANNER, EIGHT_HOURS)] {
+        assert_needs(&[Rule::SuspensionUsesClusterClock], Shape::SPREAD, |world| {
+            world.cluster.busy_shards = 0;
+            world.lead_root(PLANNER)?;
+            world.endure(Impairment::WrongClock(wrong, jump))?;
+            world.suspend_moves(CALLER, 4 * REPLACE_AFTER);
+            let id = world.member(4).id;
+            world.switch_off(4);
+            world.run_for(3 * REPLACE_AFTER)?;
+            check(world.cluster.root.table().absent.is_empty(), || "the suspension has no effect".into())?;
+            world.run_for(2 * REPLACE_AFTER)?;
+            check(world.cluster.root.table().count_at(id) == 0, || "the suspension does not end".into())
+        });
+    }
+}
+
+fn run_until_zones_say(world: &mut World<'_>, can_lose_zone: bool) -> Result<(), Broken> {
+    let agrees = |world: &World<'_>| {
+        world.members().all(|(_, it)| it.cluster_health.health.can_lose_zone == Some(can_lose_zone))
+    };
+    world.run_until(agrees)
+}
+
+/// pingcap/tidb#41427.
+#[test]
+#[ignore = "long"]
+fn a_missing_zone_is_named_and_its_cure_lets_any_zone_fail_again() {
+    assert_passes(THREE_ZONES, |world| {
+        run_until_zones_say(world, true)?;
+        world.restart_in_zone(3, None);
+        let missing = Problem::MissingZone(world.url(3));
+        world.poll_until(|world| world.problems_with_zones().iter().eq([&missing]))?;
+        run_until_zones_say(world, false)?;
+        world.cure(&missing)?;
+        world.run_until_healthy()?;
+        run_until_zones_say(world, true)?;
+
+        for at in [0, 3] {
+            world.switch_off(at);
+        }
+        run_until_zones_say(world, false)?;
+        world.run_until_served()?;
+        let health = &world.member(1).cluster_health.health;
+        check(health.zones.len() == 6 && health.obstacle == Some(MoveObstacle::ManySilent), || {
+            format!("{health:?}")
+        })
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn a_write_does_not_overtake_the_first_write_of_a_new_client() {
+    assert_needs(&[Rule::ParkedWriteKeepsItsPlace], Shape::SPREAD, |world| {
+        world.machines[1].applier_until = world.now + SECOND;
+        let (reply, new_client) = begin();
+        world.input(0, Input::Command(Command::new(Kind::NewClient, ""), None, Caller::NewClient(reply)));
+        let client = world.answer_of(new_client)?.map_err(|error| error.to_string())?;
+        let mut write = |client| {
+            let data = world.next_number().to_le_bytes().to_vec().into();
+            world.call_at(1, |calls| calls.call(0, RelayedCall { data, client, number: 1 }, false, None))
+        };
+        let calls = [write(Some(client.0)), write(None)];
+        let mut positions = Vec::new();
+        for call in calls {
+            let answer = world.await_answer(call.ok_or("the member does not run")?)?;
+            positions.push(super::state::number_in(&answer.map_err(|error| error.to_string())?));
+        }
+        check(positions.is_sorted(), || format!("the writes are at {positions:?}"))
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn a_member_stops_when_the_directory_of_an_idle_replica_is_deleted() {
+    assert_needs(&[Rule::DeletedReplicaIsNoticed], Shape::SPREAD, |world| {
+        world.pause_clients()?;
+        let dir = &world.machines[0].dir;
+        let name =
+            dir.names().expect("names").into_iter().find(|name| is_of_shard(name)).ok_or("no replica")?;
+        dir.remove_child(&name).map_err(|error| error.to_string())?;
+        let ended = world.run_for(SECOND);
+        check(ended.as_ref().is_err_and(|failure| failure.starts_with(&name)), || format!("{ended:?}"))
+    });
+}

@@ -1,0 +1,250 @@
+//! One member, link, disk, clock or replica is impaired for good. The cluster must do as well as if that member were dead.
+//!
+//! 1. The other members serve all shards, and the replicas of a healthy member can still be moved.
+//! 2. The health names what is impaired and nothing else, and no shard counts as leaderless.
+//! 3. The cluster is healthy again after an operator has carried out the cures that the health names.
+
+use std::collections::BTreeSet;
+
+use super::World;
+use super::threads::Thread;
+use crate::limits::limits;
+use crate::shards::calls::RootGroup as _;
+use crate::sim::Broken;
+use crate::sim::faults::{End, SLOW_SYNC};
+use crate::sim::history::{Step, check};
+use crate::sim::network::{Cut, Degradation};
+use crate::sim::world::{FOR_EVER, SECOND};
+use crate::{Cure, Problem};
+
+pub(super) const EIGHT_HOURS: i64 = 8 * 3_600 * SECOND as i64;
+
+/// Each `usize` is a machine. A link goes from the first one to the second one.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Impairment {
+    BrokenLink(usize, usize),
+    OneWayLink(usize, usize),
+    DegradedLink(usize, usize, Degradation),
+    SlowDisk(usize),
+    FullDisk(usize),
+    HungJournal(usize),
+    WrongClock(usize, i64),
+    FailedReplica(usize, u16),
+}
+
+impl Impairment {
+    /// The machine that may fail the calls of its own clients.
+    const fn excused(self) -> Option<usize> {
+        match self {
+            Self::SlowDisk(at) | Self::FullDisk(at) | Self::HungJournal(at) | Self::FailedReplica(at, _) => {
+                Some(at)
+            }
+            _ => None,
+        }
+    }
+
+    /// The machines that must give up all their leaderships.
+    fn followers(self) -> Vec<usize> {
+        match self {
+            Self::BrokenLink(one, other) | Self::OneWayLink(one, other) => vec![one, other],
+            Self::SlowDisk(at) | Self::HungJournal(at) => vec![at],
+            _ => Vec::new(),
+        }
+    }
+}
+
+impl World<'_> {
+    pub(super) fn survive_random_impairment(&mut self) -> Result<(), Broken> {
+        // The delay of a member falls only a few periods after its fault has ended.
+        self.advance_to(self.faults_end + 7 * SECOND)?;
+        let mut running = Vec::from_iter(self.members().map(|(at, _)| at));
+        if running.len() < 3 {
+            return Ok(());
+        }
+        let mut draw = |world: &mut Self| running.remove(world.random(running.len() as u64) as usize);
+        let one = draw(self);
+        let other = draw(self);
+        let healthy = draw(self);
+        let impairment = match self.random(10) {
+            0 | 1 => Impairment::BrokenLink(one, other),
+            2 => Impairment::OneWayLink(one, other),
+            3 => Impairment::DegradedLink(one, other, Degradation::Slow(self.network.slow_byte_time)),
+            4 => Impairment::DegradedLink(one, other, Degradation::Lossy(10)),
+            5 => Impairment::SlowDisk(one),
+            6 => Impairment::FullDisk(one),
+            7 => Impairment::HungJournal(one),
+            8 => Impairment::WrongClock(one, [EIGHT_HOURS, -EIGHT_HOURS][self.random(2) as usize]),
+            _ => Impairment::FailedReplica(one, self.random(self.cluster.shard_count.into()) as u16),
+        };
+        let drained = Some(healthy).filter(|_| self.random(2) == 0);
+        self.survive(impairment, drained).map_err(|broken| format!("{impairment:?}: {broken}"))
+    }
+
+    /// `drained` is a healthy machine that is removed meanwhile, if the cluster could spare it together with the impaired one.
+    pub(super) fn survive(&mut self, impairment: Impairment, drained: Option<usize>) -> Result<(), Broken> {
+        self.endure(impairment)?;
+        let can_spare =
+            self.is_spread() && self.members().count() >= usize::from(self.cluster.shape.replicas) + 2;
+        // A zone keeps its share of the replicas while its members run, even if none of them can take one.
+        let may_block_zone = self.cluster.shape.zones > 0
+            && matches!(impairment, Impairment::FullDisk(_) | Impairment::FailedReplica(..));
+        if let Some(at) = drained.filter(|_| can_spare && !may_block_zone) {
+            let caller = self
+                .members()
+                .map(|(at, _)| at)
+                .find(|other| *other != at && Some(*other) != impairment.excused());
+            self.remove_until_gone(caller.ok_or("no healthy member")?, at)?;
+            self.run_until(|world| world.machines[at].is_off)?;
+            self.run_until_others_serve(impairment.excused())?;
+        }
+        self.carry_out_cures(impairment)?;
+        self.run_until_healthy()
+    }
+
+    /// Returns when the health names the impairment, the leaders have left, and the other members serve. The result is the time that
+    /// the first two have taken.
+    pub(super) fn endure(&mut self, impairment: Impairment) -> Result<u64, Broken> {
+        let began = self.now;
+        self.print(format_args!("{impairment:?} for good"));
+        self.counts.impairments += 1;
+        self.impair(impairment);
+        let (expected, tolerated) = self.problems_of(impairment);
+        let is_wrong =
+            |problem: &&Problem| Some(*problem) != expected.as_ref() && Some(*problem) != tolerated.as_ref();
+        let blames_healthy = |world: &Self| world.problems().iter().any(|problem| is_wrong(&problem));
+        let is_named = |world: &Self| expected.as_ref().is_none_or(|it| world.problems().contains(it));
+        self.poll_until(|world| is_named(world) || blames_healthy(world))?;
+
+        let followers = impairment.followers();
+        let is_settled = |world: &Self| {
+            let mut others = world.members().filter(|(at, _)| Some(*at) != impairment.excused());
+            followers.iter().all(|at| world.led()[*at] == 0)
+                && others.all(|(_, member)| member.cluster_health.health.leaderless.is_empty())
+        };
+        self.poll_until(|world| is_settled(world) || blames_healthy(world))?;
+        let took = self.now - began;
+        let check_blame = |world: &Self| {
+            check(!blames_healthy(world), || format!("the health names {:?}", world.problems()))
+        };
+        check_blame(self)?;
+        self.run_until_others_serve(impairment.excused())?;
+        check_blame(self)?;
+        Ok(took)
+    }
+
+    fn impair(&mut self, impairment: Impairment) {
+        match impairment {
+            Impairment::BrokenLink(one, other) => self.network.cut_pair(one, other, Cut::Drops, FOR_EVER),
+            Impairment::OneWayLink(from, to) => {
+                _ = self.network.cuts.insert((from, to), (Cut::Drops, FOR_EVER))
+            }
+            Impairment::DegradedLink(from, to, how) => {
+                _ = self.network.degraded.insert((from, to), (how, FOR_EVER))
+            }
+            Impairment::SlowDisk(at) => self.machines[at].slow_syncs = (SLOW_SYNC, FOR_EVER),
+            Impairment::FullDisk(at) => {
+                // This leaves the disk exhausted, with some room for the log of the root group.
+                let machine = &mut self.machines[at];
+                machine.crowd(
+                    machine.dir.reserved.get() + limits().growth_bytes + machine.reserve() / 4,
+                    FOR_EVER,
+                );
+            }
+            Impairment::HungJournal(at) => {
+                _ = self.machines[at].app.hangs_until.insert(Thread::Journal, FOR_EVER)
+            }
+            Impairment::WrongClock(at, jump) => self.machines[at].clock_jump = jump,
+            Impairment::FailedReplica(at, shard) => self.machines[at].app.fails = Some((shard, Step::Apply)),
+        }
+    }
+
+    /// The problem that the health must name, and another one that it may name. Failed replicas have their own list.
+    fn problems_of(&self, impairment: Impairment) -> (Option<Problem>, Option<Problem>) {
+        let link = |one: usize, other: usize| {
+            Problem::BrokenLink(self.url(one.min(other)), self.url(one.max(other)))
+        };
+        match impairment {
+            Impairment::BrokenLink(one, other) | Impairment::OneWayLink(one, other) => {
+                (Some(link(one, other)), None)
+            }
+            Impairment::DegradedLink(from, to, _) => (None, Some(link(from, to))),
+            Impairment::SlowDisk(at) | Impairment::HungJournal(at) => {
+                (Some(Problem::SlowMember(self.url(at))), None)
+            }
+            Impairment::FullDisk(at) => {
+                (Some(Problem::FullDisk(self.url(at))), Some(Problem::FillingDisk(self.url(at))))
+            }
+            Impairment::WrongClock(at, _) => (Some(Problem::WrongClock(self.url(at))), None),
+            Impairment::FailedReplica(..) => (None, None),
+        }
+    }
+
+    /// What any member reports. The problems of zones are left out, because they follow from the shape of the cluster.
+    pub(super) fn problems(&self) -> BTreeSet<Problem> {
+        let mut problems = self.problems_with_zones();
+        problems.retain(|problem| {
+            !matches!(problem, Problem::ZoneHoldsShards(_) | Problem::ZoneHoldsRootGroup(_))
+        });
+        problems
+    }
+
+    pub(super) fn problems_with_zones(&self) -> BTreeSet<Problem> {
+        let processes = self.machines.iter().filter_map(|machine| machine.app.process.as_ref());
+        processes.flat_map(|process| process.root.view().problems).collect()
+    }
+
+    /// The operator knows only what the health says, and carries out the first cure of each problem.
+    fn carry_out_cures(&mut self, impairment: Impairment) -> Result<(), Broken> {
+        for problem in self.problems() {
+            self.cure(&problem)?;
+        }
+        let failed = self.members().filter(|(_, member)| !member.cluster_health.health.failed.is_empty());
+        for at in Vec::from_iter(failed.map(|(at, _)| at)) {
+            self.machines[at].app.fails = None;
+            self.end(at, End::Kill);
+        }
+        // These impairments may have no problem left to name, but could bring one back at any time.
+        match impairment {
+            Impairment::DegradedLink(..) => self.network.degraded.clear(),
+            Impairment::FullDisk(at) => self.machines[at].dir.capacity.set(None),
+            Impairment::FailedReplica(at, _) if self.machines[at].app.fails.take().is_some() => {
+                self.end(at, End::Kill)
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    pub(super) fn cure(&mut self, problem: &Problem) -> Result<(), Broken> {
+        self.print(format_args!("the operator cures: {problem}"));
+        let machine_at = |world: &Self, url: &str| world.machine_at(url).ok_or("the health names no machine");
+        match (problem, &problem.cure()[0]) {
+            (Problem::BrokenLink(one, other), Cure::RepairNetwork) => {
+                self.network.cut_pair(machine_at(self, one)?, machine_at(self, other)?, Cut::Drops, 0);
+            }
+            (Problem::SlowMember(url), Cure::RepairDisk) => {
+                let at = machine_at(self, url)?;
+                self.machines[at].slow_syncs = (0, 0);
+                self.machines[at].app.hangs_until.remove(&Thread::Journal);
+            }
+            (_, Cure::MakeRoom { url: Some(url) }) => {
+                self.machines[machine_at(self, url)?].dir.capacity.set(None)
+            }
+            (Problem::WrongClock(url), Cure::SetClock) => {
+                let at = machine_at(self, url)?;
+                self.machines[at].clock_jump = 0;
+            }
+            (Problem::MissingZone(url), Cure::CorrectSetting { setting }) if setting == "zone" => {
+                let at = machine_at(self, url)?;
+                self.restart_in_zone(at, self.cluster.shape.zone_of(at));
+            }
+            (problem, cure) => return Err(format!("the operator cannot {cure} against: {problem}")),
+        }
+        Ok(())
+    }
+
+    pub(super) fn restart_in_zone(&mut self, at: usize, zone: Option<String>) {
+        self.machines[at].config.zone = zone;
+        self.end(at, End::Kill);
+    }
+}
