@@ -105,7 +105,11 @@ func runSeed(c *cluster, seed uint64) (summary string) {
 			n.verify(c, random)
 		}
 	}
-	return fmt.Sprintf("%v; slowest recovery %.1f s", p, slowest.Seconds())
+	summary = fmt.Sprintf("%v; slowest recovery %.1f s", p, slowest.Seconds())
+	if !c.failed() && len(c.where((*member).isVoter)) >= 3 && random.IntN(2) == 0 {
+		summary += "; " + c.impairForGood(random)
+	}
+	return summary
 }
 
 // runRound lets each nemesis inject and heal one fault after another. It returns when all have healed.

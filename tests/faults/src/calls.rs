@@ -12,6 +12,8 @@
 //! | `status` | the term, the leader's URL or `-`, the voters' URLs, `/`, and the replicas' URLs |
 //! | `leaving` | the URLs of the members whose removal has begun |
 //! | `unhealthy` | what is wrong with which shards, or nothing |
+//! | `problems` | the kind and the reason of each problem that the member reports, separated by tabs |
+//! | `led` | the number of groups that the member leads |
 //! | `placement` | the voters' URLs of each shard, separated by commas |
 //! | `set-aside` | the directories that the health lists as set aside |
 //! | `recover SHARD` | the URL of the member whose replica goes on |
@@ -54,6 +56,8 @@ impl Service {
             "status" => return format!("ok {}", self.status()),
             "leaving" => return format!("ok {}", self.node.status().leaving.join(" ")),
             "unhealthy" => return format!("ok {}", self.unhealthy_shards()),
+            "problems" => return format!("ok {}", self.problems()),
+            "led" => return format!("ok {}", self.led()),
             "placement" => return format!("ok {}", self.placement()),
             "set-aside" => return format!("ok {}", self.health().set_aside.join(" ")),
             "recover" => return recover(self.node.shards(), arguments.parse().expect("a shard")),
@@ -148,6 +152,16 @@ impl Service {
             flaws.push(format!("with {} moves left (obstacle: {:?})", health.moves_left, health.obstacle));
         }
         flaws.join(", ")
+    }
+
+    fn problems(&self) -> String {
+        let problems = self.node.status().problems;
+        Vec::from_iter(problems.iter().map(|it| format!("{} {}", it.kind(), it.reason()))).join("\t")
+    }
+
+    fn led(&self) -> u16 {
+        let status = self.node.status();
+        u16::from(status.leader == Some(status.url)) + status.shards.map_or(0, |health| health.led)
     }
 
     fn placement(&self) -> String {
