@@ -31,6 +31,9 @@ use crate::wire::version::FIRST_PROTOCOL;
 
 const MACHINES_MAX: usize = 7;
 
+/// The sender of a snapshot learns the outcome up to this long after the transfer has ended.
+pub(super) const OUTCOME_DELAY_MAX: u64 = 100 * MS;
+
 /// The microseconds that a byte takes on a slow link, unless a run chooses another time.
 pub(super) const SLOW_BYTE_TIME: u64 = 125;
 
@@ -277,7 +280,7 @@ impl<C: Cluster> World<'_, C> {
         let arrival =
             file.and_then(|file| self.send(at, to, Packet::Message { traffic, message, file: Some(file) }));
         let status = if arrival.is_some() { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
-        (arrival.unwrap_or(self.now) + self.random(100 * MS), status)
+        (arrival.unwrap_or(self.now) + self.random(OUTCOME_DELAY_MAX), status)
     }
 
     fn forward(&mut self, at: usize, leader: u64, number: u64, body: Bytes) {

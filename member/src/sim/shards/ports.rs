@@ -27,7 +27,7 @@ use crate::shards::own_log::UnopenedReplica;
 use crate::shards::supervisor::SupervisorPorts;
 use crate::shards::traffic::ShardEvent;
 use crate::shards::witness::Connectivity;
-use crate::sim::network::{Completion, Cut, Packet, Traffic, is_whole};
+use crate::sim::network::{Completion, Cut, OUTCOME_DELAY_MAX, Packet, Traffic, is_whole};
 use crate::sim::world::Event;
 use crate::sim::{Broken, SimDir};
 use crate::snapshot::snapshot_file;
@@ -198,8 +198,6 @@ impl LogPorts<SimDir> for Ports<'_, '_> {
         let replica = message.to();
         let index = message.snapshot_index();
         let own = self.own();
-        own.transfers += 1;
-        own.most_transfers = own.most_transfers.max(own.transfers);
         let member = own.routes.get(&(shard, replica)).copied().unwrap_or(raft::INVALID_ID);
 
         let Self { world, at, .. } = self;
@@ -212,6 +210,11 @@ impl LogPorts<SimDir> for Ports<'_, '_> {
         let file = file.filter(|_| world.machine_of(member).is_some_and(has_sink));
         let bytes = file.as_ref().map_or(0, Vec::len) as u64;
         let (time, status) = world.send_snapshot(*at, member, Traffic::Shard(shard), message, file);
+        let now = world.now;
+        let own = world.member(*at);
+        own.transfer_ends.retain(|end| *end > now + OUTCOME_DELAY_MAX);
+        own.transfer_ends.push(time);
+        own.most_transfers = own.most_transfers.max(own.transfer_ends.len() as u64);
         world.cluster.transfers.push(Transfer { shard, receiver: member, bytes, time: world.now..time });
         world.schedule(time, *at, Event::Own(ShardsEvent::SnapshotSent(shard, MemberId(replica), status)));
     }

@@ -76,8 +76,9 @@ pub(super) struct Member {
 
     /// The transport's routes: the member for each shard and replica.
     pub(super) routes: BTreeMap<(u16, u64), u64>,
-    /// The snapshots that are on their way from this member, now and at most.
-    pub(super) transfers: u64,
+    /// When this member learns the outcome of each snapshot that it is sending.
+    pub(super) transfer_ends: Vec<u64>,
+    /// The most snapshots that were certainly on their way from this member at one time.
     pub(super) most_transfers: u64,
 }
 
@@ -271,7 +272,7 @@ impl World<'_> {
             is_log_tick_due: false,
             states: (0..registry.count()).map(|_| State::default()).collect(),
             routes: BTreeMap::new(),
-            transfers: 0,
+            transfer_ends: Vec::new(),
             most_transfers: 0,
         });
         self.open_states(at, replicas);

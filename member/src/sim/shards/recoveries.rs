@@ -118,6 +118,8 @@ fn a_member_that_hears_only_the_leader_of_the_root_group_decides_nothing() {
         world.lead_root(leader)?;
         separate(world, &[asked, leader], &[one, other], Cut::Refuses);
         separate(world, &[asked], unasked, Cut::Drops);
+        // The leader yields to no member that has as many broken links.
+        separate(world, &unasked[..1], &unasked[1..], Cut::Drops);
         world.run_for(LONG_OUTAGE)?;
         expect_refusal(&world.recover(asked, 0)?, |it| *it == Refusal::TooFewWitnesses)?;
         world.repair()
@@ -181,7 +183,11 @@ fn no_recovery_begins_that_its_survivor_could_not_finish() {
         |world, at| world.machines[at].crowd(NEARLY_FULL, FOR_EVER),
         |world, at| {
             let leader = world.leader().expect("the root group has a leader");
-            world.network.cut_pair(at, leader, Cut::Drops, FOR_EVER);
+            // Each member has a broken link, so the leader does not yield.
+            let rest =
+                Vec::from_iter(world.members().map(|(it, _)| it).filter(|it| ![at, leader].contains(it)));
+            separate(world, &[at], &[leader], Cut::Drops);
+            separate(world, &rest[..2], &rest[2..], Cut::Drops);
         },
     ];
     for impair in impairments {
@@ -196,6 +202,8 @@ fn no_recovery_begins_that_its_survivor_could_not_finish() {
             expect_refusal(&world.recover(others[1], 0)?, |it| {
                 *it == Refusal::SurvivorIsImpaired(URLS[survivor].into())
             })?;
+            // Replicas have left the full disk in spite of the suspension, and must return.
+            world.release_moves()?;
             world.repair()
         });
     }

@@ -117,7 +117,6 @@ impl World<'_> {
                 self.router(at).push(shard, ShardEvent::Input(Input::Applier(report)));
             }
             ShardsEvent::SnapshotSent(shard, to, status) => {
-                self.member(at).transfers -= 1;
                 self.router(at).push(shard, ShardEvent::SnapshotSent(to, status));
             }
         }
