@@ -114,6 +114,11 @@ pub enum Cure {
         /// The URLs of those members.
         urls: Vec<String>,
     },
+    /// Restart a member. Kill it if it does not stop.
+    RestartMember {
+        /// The URL of that member.
+        url: String,
+    },
     /// Restart the members that have [failed shards](crate::ShardHealth::failed).
     RestartFailedShards,
     /// Start a new member with an empty data directory.
@@ -194,6 +199,7 @@ impl fmt::Display for Cure {
             Self::SetClock => "set the clock",
             Self::StartMembers => "start the members that are down",
             Self::StopMembers { urls } => &format!("stop {}", urls.join(", ")),
+            Self::RestartMember { url } => &format!("restart {url}"),
             Self::RestartFailedShards => "restart the members with failed shards",
             Self::AddMember => "add a member",
             Self::RemoveLostMembers => "remove the members that are lost",

@@ -109,6 +109,7 @@ pub(crate) fn obstacles() -> Vec<MoveObstacle> {
         MoveObstacle::NoLeader,
         MoveObstacle::Recovering,
         MoveObstacle::Stalled,
+        MoveObstacle::Impaired,
     ]
 }
 
@@ -116,6 +117,8 @@ pub(crate) fn problems() -> Vec<Problem> {
     vec![
         Problem::BrokenLink(text(), text()),
         Problem::SlowMember(text()),
+        Problem::HungDisk(text()),
+        Problem::HungStateMachine(text()),
         Problem::FullDisk(text()),
         Problem::FillingDisk(text()),
         Problem::WrongClock(text()),

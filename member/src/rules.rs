@@ -226,8 +226,18 @@ pub(crate) enum Rule {
     FullDiskKeepsSnapshotRoom,
     /// Replicas move away from a disk that is filling.
     FillingDiskIsEvacuated,
-    /// The replicas of a member whose disk hangs are replaced like those of a silent member.
-    HungMemberIsReplaced,
+    /// The replicas of a member whose disk hangs, or that is impaired and lags, are replaced like those of a silent member.
+    FailingMemberIsReplaced,
+    /// Other members are preferred to an impaired one as the target of a replica move.
+    ImpairedMemberIsAvoided,
+    /// A link that carries reports counts as broken if it loses large packets, or if one end cannot dial the other.
+    UnreliableLinkIsBroken,
+    /// An impaired leader whose appends do not arrive gives up its leadership all the same.
+    StuckLeaderForcesTransfer,
+    /// A state machine that applies nothing is named, and its backups are refused.
+    HungStateIsNoticed,
+    /// A member with repeated long pauses counts as slow.
+    LongPausesAreRemembered,
     /// A replica move that makes progress is not given up.
     ProgressExtendsMove,
     /// Other members are preferred to the target of a stalled replica move.

@@ -221,6 +221,8 @@ fn the_end_of_a_silent_stream_does_not_end_a_newer_one_of_the_other_direction() 
     assert_eq!(unread.down_count(), 1, "it was replaced");
     let ended = |event: &Event| matches!(event, Event::ReaderDown { reason: ReadError::Silent, .. });
     wait_until("the silent ones have ended", || unread.one.application.count(ended) == 2);
+    let timeouts = |peer: u64| unread.one.transport().read_timeouts(peer, raftring::StreamKind::Msgapp);
+    assert!(timeouts(2) > 0 && timeouts(9) == 0);
     assert_eq!(unread.down_count(), 1);
 }
 

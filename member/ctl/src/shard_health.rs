@@ -102,7 +102,9 @@ impl<'a> ShardHealth<'a> {
             notes.push(format!("{} moving: {}", counted(moving.len()), short_list(moving)));
         }
         for url in absent {
-            notes.push(format!("{url} is absent, so others take its replicas: start it, or `remove` it"));
+            let runs = self.reports.iter().any(|(responding, _)| responding == url);
+            let cure = if runs { "cure its problem" } else { "start it" };
+            notes.push(format!("{url} is absent, so others take its replicas: {cure}, or `remove` it"));
         }
         if let Some(end) = suspended_until.and_then(|end| Timestamp::from_second(end.try_into().ok()?).ok()) {
             notes.push(format!("moves are suspended until {end}: `resume-moves` ends that"));

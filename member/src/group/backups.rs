@@ -7,12 +7,18 @@ use crate::snapshot::checkpoint::Checkpoint;
 use crate::wire::hello::Identity;
 use crate::{Backup, Refusal};
 
+struct Request {
+    reply: Reply<Backup>,
+    /// The state machine must apply the entries up to this one before it can save the snapshot.
+    index: u64,
+}
+
 #[derive(Default)]
 pub(super) struct Backups {
     /// The backups whose read index is confirmed. They share the next snapshot.
-    waiting: Vec<Reply<Backup>>,
+    waiting: Vec<Request>,
     /// The backups whose snapshot is being taken.
-    begun: Vec<Reply<Backup>>,
+    begun: Vec<Request>,
 }
 
 impl Backups {
@@ -24,8 +30,8 @@ impl Backups {
         !self.waiting.is_empty()
     }
 
-    pub(super) fn add(&mut self, reply: Reply<Backup>) {
-        self.waiting.push(reply);
+    pub(super) fn add(&mut self, reply: Reply<Backup>, index: u64) {
+        self.waiting.push(Request { reply, index });
     }
 
     /// Assigns the waiting backups to a snapshot that has just been requested.
@@ -36,8 +42,17 @@ impl Backups {
 
     /// Fails the backups whose snapshot has failed.
     pub(super) fn refuse(&mut self, cause: &str) {
-        for reply in self.begun.drain(..) {
+        for Request { reply, .. } in self.begun.drain(..) {
             reply.send(Err(Refusal::Snapshot(cause.to_owned()).into()));
+        }
+    }
+
+    /// Fails the backups that need an entry after `applied`. Another backup may only wait for a `save` that is slow to begin.
+    pub(super) fn refuse_after(&mut self, applied: u64) {
+        for requests in [&mut self.waiting, &mut self.begun] {
+            for Request { reply, .. } in requests.extract_if(.., |request| request.index > applied) {
+                reply.send(Err(Refusal::Behind.into()));
+            }
         }
     }
 
@@ -53,7 +68,7 @@ impl Backups {
         checkpoint: &Checkpoint,
         mut open: impl FnMut() -> io::Result<Box<dyn Read + Send>>,
     ) {
-        for reply in self.begun.drain(..) {
+        for Request { reply, .. } in self.begun.drain(..) {
             let file = open().map_err(|error| Refusal::Snapshot(error.to_string()).into());
             reply.send(file.map(|file| Backup::new(identity, checkpoint, file)));
         }

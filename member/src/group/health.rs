@@ -91,7 +91,7 @@ impl HealthTracker {
 
     /// The raft thread was blocked for this time after this tick, or its process was paused.
     pub(super) fn note_pause(&mut self, ticks: u64, pause: Duration) {
-        self.delay.note_stall(pause);
+        self.delay.note_pause(pause);
         self.stale_until = ticks + RECENT_TICKS as u64 + 1;
         self.can_lose_voter = false;
     }

@@ -13,15 +13,15 @@ use crate::wire::health::Impairment;
 const SLOW_DELAY_MIN: Duration = Duration::from_millis(100);
 const SLOW_FACTOR: u32 = 4;
 
-impl Impairment {
-    fn is_slower_than(self, other: Self) -> bool {
-        self.delay >= SLOW_DELAY_MIN.max(other.delay * SLOW_FACTOR)
-    }
+fn is_far_longer(delay: Duration, other: Duration) -> bool {
+    delay >= SLOW_DELAY_MIN.max(other.saturating_mul(SLOW_FACTOR))
+}
 
+impl Impairment {
     /// A broken link counts before a delay, because it fails calls.
     pub(super) fn is_worse_than(self, other: Self) -> bool {
         self.unreachable > other.unreachable
-            || self.unreachable == other.unreachable && self.is_slower_than(other)
+            || self.unreachable == other.unreachable && is_far_longer(self.delay, other.delay)
     }
 }
 
@@ -38,19 +38,23 @@ pub(super) fn bars_return(state: &RaftState, own: Option<Impairment>, id: u64) -
         && Rule::ImpairedMemberStaysFollower.holds()
 }
 
-/// At the leader, the members whose delay is far above the median of the other members.
+/// The members whose delay is far above the median of the other members.
+pub(crate) fn slow_among(mut delays: Vec<(u64, Duration)>) -> Vec<u64> {
+    delays.sort_by_key(|(_, delay)| *delay);
+    let Some(&(_, median)) = delays.get(delays.len().saturating_sub(2) / 2) else { return Vec::new() };
+    delays.into_iter().filter(|(_, delay)| is_far_longer(*delay, median)).map(|(id, _)| id).collect()
+}
+
+/// At the leader, the slow ones of the members that respond.
 pub(super) fn slow_members(state: &RaftState, own: Option<Impairment>) -> Vec<Problem> {
     let others = state.peers.others().filter(|id| state.peers.responds(*id));
     let reported = others.map(|id| (id, of(state, id))).chain([(state.id(), own)]);
-    let known = reported.filter_map(|(id, impairment)| Some((id, impairment?)));
-    if !state.is_leader() || known.clone().all(|(_, impairment)| impairment.delay < SLOW_DELAY_MIN) {
+    let delays = reported.filter_map(|(id, impairment)| Some((id, impairment?.delay)));
+    if !state.is_leader() || delays.clone().all(|(_, delay)| delay < SLOW_DELAY_MIN) {
         return Vec::new();
     }
-    let mut members = Vec::from_iter(known);
-    members.sort_by_key(|(_, impairment)| impairment.delay);
-    let (_, median) = members[members.len().saturating_sub(2) / 2];
-    members.retain(|(_, impairment)| impairment.is_slower_than(median));
-    members.iter().map(|(id, _)| Problem::SlowMember(state.membership.url_of(*id).to_owned())).collect()
+    let slow = slow_among(delays.collect());
+    slow.into_iter().map(|id| Problem::SlowMember(state.membership.url_of(id).to_owned())).collect()
 }
 
 /// The first of these members than which no later one is clearly better.

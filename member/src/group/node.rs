@@ -34,6 +34,7 @@ use super::placement::Placement;
 use super::ports::{Driver, Input, Ports};
 use super::raft_state::{RaftState, StartLog};
 use super::shared_reads::SharedReads;
+use super::state_watch::StateWatch;
 use super::stop::Stop;
 use super::time::Now;
 use super::timeouts::Timeouts;
@@ -82,6 +83,7 @@ pub(crate) struct Node<S: StateMachine> {
     placement: Placement,
     health_tracker: HealthTracker,
     yielding: Yielding,
+    state_watch: StateWatch,
     failover: Failover,
     /// When a cluster that was recovered from this cluster last sent its notice.
     superseded_at: Option<Duration>,
@@ -129,6 +131,7 @@ impl<S: StateMachine> Node<S> {
             placement: Placement::new(hard_state.term),
             health_tracker: HealthTracker::new(config.tick(), config.tls.is_some()),
             yielding: Yielding::default(),
+            state_watch: StateWatch::default(),
             failover: Failover::default(),
             superseded_at: None,
             clock: Clock::default(),
@@ -295,6 +298,10 @@ impl<S: StateMachine> Node<S> {
         self.state.peers.tick();
         self.snapshots.tick(&mut self.state, &mut *self.driver);
         self.tick_health();
+        self.state_watch.tick(&self.state, self.snapshots.is_restoring());
+        if self.state_watch.hangs(&self.state) {
+            self.snapshots.refuse_unreached_backups(&self.state);
+        }
 
         let hang_ticks = self.snapshots.checkpoints().hang_ticks(&self.state);
         let own = self.health();

@@ -12,12 +12,16 @@ use crate::diagnosis::Diagnosis;
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub enum Problem {
-    /// The members at these URLs run, but at least one does not hear the other. Both transfer their leaderships to
-    /// members that reach more of the cluster.
+    /// The members at these URLs run, but one does not hear the other, cannot dial it, or loses its large packets. Both
+    /// transfer their leaderships to members that reach more of the cluster.
     BrokenLink(String, String),
     /// The fsyncs or the pauses of the member at this URL take far longer than those of the others. It transfers its
     /// leaderships to faster members.
     SlowMember(String),
+    /// The journal of the member at this URL has finished no fsync for an election timeout.
+    HungDisk(String),
+    /// A state machine of the member at this URL has entries to apply, and has applied or saved nothing for 10 s.
+    HungStateMachine(String),
     /// The replicas of the member at this URL accept no writes.
     FullDisk(String),
     /// The disk of the member at this URL will soon be full. Its spread replicas move to members that have room.
@@ -61,13 +65,21 @@ impl Problem {
         match self {
             Self::BrokenLink(one, other) => Diagnosis::new(
                 "broken_link",
-                format!("{one} and {other} both run, but do not reach each other"),
+                format!("{one} and {other} both run, but connections between them fail"),
                 [Cure::RepairNetwork],
             ),
             Self::SlowMember(url) => Diagnosis::new(
                 "slow_member",
                 format!("{url} waits far longer for its disk or its CPU than the other members"),
                 [Cure::RepairDisk, Cure::ProvideResource],
+            ),
+            Self::HungDisk(url) => {
+                Diagnosis::new("hung_disk", format!("the disk of {url} hangs"), [Cure::RepairDisk])
+            }
+            Self::HungStateMachine(url) => Diagnosis::new(
+                "hung_state_machine",
+                format!("a state machine at {url} hangs"),
+                [Cure::RestartMember { url: url.clone() }, Cure::FixProgram],
             ),
             Self::FullDisk(url) => Diagnosis::new(
                 "full_disk",
@@ -87,7 +99,7 @@ impl Problem {
             Self::StalledMove(shard, url) => Diagnosis::new(
                 "stalled_move",
                 format!("the move of shard {shard} to {url} makes no progress"),
-                [Cure::ReadLogs, Cure::StopMembers { urls: vec![url.clone()] }],
+                [Cure::ReadLogs, Cure::RepairNetwork],
             ),
             Self::MissingZone(url) => Diagnosis::new(
                 "missing_zone",
@@ -116,13 +128,17 @@ impl Problem {
 
     const fn advice(&self) -> &'static str {
         match self {
-            Self::BrokenLink(..) => "repair the network between them",
+            Self::BrokenLink(..) => {
+                "check the network between them: its firewalls in both directions, and its MTU"
+            }
             Self::SlowMember(_) => "check its disk and the load of its machine",
+            Self::HungDisk(_) => "repair or replace it",
+            Self::HungStateMachine(_) => "restart that member, and find out what its state machine waits for",
             Self::FullDisk(_) => "make room on it",
             Self::FillingDisk(_) => "make room on it, or add a member to which its replicas can move",
             Self::WrongClock(_) => "set it",
             Self::StalledMove(..) => {
-                "see the logs of that member and of the shard's leader, or stop that member"
+                "see the logs of that member and of the shard's leader, and check the network between them"
             }
             Self::MissingZone(_) => "restart it with its zone",
             Self::SimilarZones(..) => "restart the members that have the wrong name",

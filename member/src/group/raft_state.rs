@@ -39,6 +39,8 @@ pub(super) enum Action {
     /// Sends heartbeats now.
     Ping,
     Transfer(u64),
+    /// Makes this voter campaign although it lacks uncommitted entries of the leader. If it wins, those are lost.
+    ForceTransfer(u64),
     /// Begins a transfer once this voter has responded to a heartbeat.
     RequestTransfer(u64),
     /// Asks for pre-votes.

@@ -101,6 +101,9 @@ pub enum MoveObstacle {
     Recovering,
     /// A move has made no progress for 30 election timeouts.
     Stalled,
+    /// The member that should get replicas is slow, has broken links, or has a state machine that hangs.
+    /// [`Status::problems`](crate::Status::problems) says which.
+    Impaired,
 }
 
 impl fmt::Display for MoveObstacle {
@@ -117,7 +120,8 @@ impl fmt::Display for MoveObstacle {
             Self::Recovering => {
                 "a recovery of a moving shard waits for its surviving replica: check that member's disk and links, or recover the shard again if it is lost too"
             }
-            Self::Stalled => "a move makes no progress: see the logs of the members with the moving shards, and check their disks",
+            Self::Stalled => "a move makes no progress: see the logs of the members with the moving shards, and check their disks and their network",
+            Self::Impaired => "an impaired member gets no replicas: repair its disk or its network, or see its log",
         })
     }
 }
@@ -152,6 +156,8 @@ pub(crate) struct View {
     /// [`is_shard_full`](super::health::is_shard_full).
     pub(crate) is_shard_full: bool,
     pub(crate) catch_up: CatchUp,
+    /// [`StateWatch::hangs`](super::state_watch::StateWatch::hangs).
+    pub(crate) is_state_hung: bool,
     pub(crate) problems: Vec<Problem>,
     /// The term and the index of the last entry that survives a crash.
     pub(crate) last_durable_entry: (u64, u64),

@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::impairment::{self, least_impaired};
 use super::leadership::{can_lead, is_successor};
 use super::raft_state::{Action, RaftState};
+use crate::limits::ELECTION_TICKS;
 use crate::rules::Rule;
 use crate::wire::health::Impairment;
 
@@ -52,14 +53,25 @@ impl Yielding {
         let wait = state.tick * (WAIT_TICKS << self.recent.min(DOUBLINGS_MAX));
         let due =
             self.better_since.iter().filter(|(id, since)| now >= **since + wait && can_lead(state, **id));
-        let next = least_impaired(state, due.map(|(id, _)| *id))?;
+        let due = due.map(|(id, _)| *id);
+        let is_stuck = is_stuck(state);
+        let next =
+            if is_stuck { due.max_by_key(|id| state.matched(*id))? } else { least_impaired(state, due)? };
         let url = state.membership.url_of(next);
         slog::info!(state.logger(), "{} is faster or reaches more members: transferring the leadership", url);
         self.better_since.clear();
         self.recent += 1;
         self.transferred_at = now;
-        Some(Action::Transfer(next))
+        Some(if is_stuck { Action::ForceTransfer(next) } else { Action::Transfer(next) })
     }
+}
+
+/// True if entries have waited for an election timeout, and none was committed. A normal transfer would never end then, because
+/// its target must first get all entries. Only the voter with the longest log can win without the leader's vote.
+fn is_stuck(state: &RaftState) -> bool {
+    let then = state.indexes_ago(ELECTION_TICKS);
+    let committed = state.raft.raft.raft_log.committed;
+    then.committed == committed && then.last > committed && Rule::StuckLeaderForcesTransfer.holds()
 }
 
 #[cfg(test)]

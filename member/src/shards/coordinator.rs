@@ -16,6 +16,7 @@ use super::context::Context;
 use super::edits::{Edit, Edits};
 use super::files::Holdings;
 use super::health::{ClusterHealth, Findings};
+use super::impaired_members;
 use super::links::{self, BrokenLinks};
 use super::member_reports::MemberReports;
 use super::move_progress::{MoveTracker, StalledMoves};
@@ -26,6 +27,7 @@ use super::removals::has_root_majority;
 use super::reporter::{self, ReportTimer};
 use super::silence::SilenceTracker;
 use super::table::{Placed, Table};
+use super::unreliable_links::{LinkCounters, UnreliableLinks};
 use super::witness::{Connectivity, Witness};
 use crate::group::delay::DelayMeter;
 use crate::group::time::Now;
@@ -75,6 +77,7 @@ pub(crate) struct Coordinator {
     journal_hung_at: Option<Duration>,
     delay: DelayMeter,
     clock: ClusterClock,
+    unreliable_links: UnreliableLinks,
     links: BrokenLinks,
     moves: MoveTracker,
     silence: SilenceTracker,
@@ -142,6 +145,7 @@ impl Coordinator {
             journal_hung_at: None,
             delay: DelayMeter::new(config.election_timeout),
             clock: ClusterClock::default(),
+            unreliable_links: UnreliableLinks::default(),
             links: BrokenLinks::default(),
             moves: MoveTracker::default(),
             silence: SilenceTracker::default(),
@@ -162,6 +166,11 @@ impl Coordinator {
     /// The driver calls this when it learns that this member was removed from the root group.
     pub(crate) fn note_removed(&mut self) {
         self.edits.answer_own(self.identity.id);
+    }
+
+    /// The driver calls this before each tick.
+    pub(super) fn observe_links(&mut self, counters_of: impl Fn(u64) -> LinkCounters, now: Duration) {
+        self.unreliable_links.observe(&self.config, &self.reports, counters_of, now);
     }
 
     /// Returns the current health, and what the driver must do.
@@ -194,11 +203,12 @@ impl Coordinator {
         self.measure_delay(registry, journal_hangs, now.elapsed);
         self.clock.review(reports, &root.membership, now);
         self.links.review(reports, &root.membership, self.config.election_timeout, now.elapsed);
-        let stalled = &self.moves.review(&self.config, table, reports, now.elapsed);
+        let impaired = &impaired_members::impaired(reports, &self.links);
+        let stalled = &self.moves.review(&self.config, table, reports, impaired, now.elapsed);
         let leads = root.role == StateRole::Leader
             && root.leader != raft::INVALID_ID
             && root.membership.is_bootstrapped();
-        self.replan(table, root, stalled, leads, now);
+        self.replan(table, root, impaired, stalled, leads, now);
         let context = Context {
             config: &self.config,
             own_id: self.identity.id,
@@ -260,7 +270,7 @@ impl Coordinator {
         let late_by =
             self.ticked_at.replace(now).map_or(Duration::ZERO, |last| now.saturating_sub(last + tick));
         if late_by > tick * RECENT_TICKS as u32 {
-            self.delay.note_stall(late_by);
+            self.delay.note_pause(late_by);
         }
         // An fsync that hangs has no duration yet.
         if journal_hangs {
@@ -283,9 +293,11 @@ impl Coordinator {
         now: Now,
     ) -> MemberReport {
         let own = self.identity.id;
-        let heard = BTreeSet::from_iter(self.reports.iter().map(|(member, _)| member).chain([own]));
+        let heard = self.reports.iter().map(|(member, _)| member);
+        let reliable = heard.filter(|member| !self.unreliable_links.contains(*member));
         let mut report = MemberReport {
-            heard: heard.into_iter().collect(),
+            heard: BTreeSet::from_iter(reliable.chain([own])).into_iter().collect(),
+            delay_micros: Some(self.delay.delay().as_micros() as u64),
             clock: Some(now.wall),
             agreed_time: self.clock.agreed_time(now),
             summary: self.summary.clone(),
@@ -372,9 +384,19 @@ impl Coordinator {
     }
 
     /// Runs the planner if that is due. `leads` is true at the root group's leader.
-    fn replan(&mut self, table: &Table, root: &View, stalled: &StalledMoves, leads: bool, now: Now) {
+    fn replan(
+        &mut self,
+        table: &Table,
+        root: &View,
+        impaired: &BTreeSet<u64>,
+        stalled: &StalledMoves,
+        leads: bool,
+        now: Now,
+    ) {
         let reports = &self.reports;
-        let timeouts = self.silence.review(&self.config, table, &root.membership, reports, now.elapsed);
+        let failing = &impaired_members::failing(table, reports, impaired, stalled);
+        let timeouts =
+            self.silence.review(&self.config, table, &root.membership, reports, failing, now.elapsed);
         let root_voters = root.membership.voters().count();
         let is_fresh = |last: Planning| {
             last.table_version == table.version
@@ -398,6 +420,8 @@ impl Coordinator {
             reports,
             silent: &timeouts.silent,
             overdue: &timeouts.overdue,
+            impaired,
+            failing,
             stalled,
             time: self.clock.time(now),
         };

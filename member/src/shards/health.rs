@@ -46,7 +46,7 @@ pub(super) struct Findings<'a> {
 }
 
 /// In a [`HealthSummary`], the number of an obstacle is its position here, counted from 1. Add new obstacles at the end.
-const OBSTACLES: [MoveObstacle; 8] = [
+const OBSTACLES: [MoveObstacle; 9] = [
     MoveObstacle::Suspended,
     MoveObstacle::ManySilent,
     MoveObstacle::Silent,
@@ -55,6 +55,7 @@ const OBSTACLES: [MoveObstacle; 8] = [
     MoveObstacle::NoLeader,
     MoveObstacle::Recovering,
     MoveObstacle::Stalled,
+    MoveObstacle::Impaired,
 ];
 
 /// The voters of one shard that has a leader.
@@ -163,6 +164,7 @@ impl ClusterHealth {
         root.shards = Some(Arc::clone(&self.health));
         root.problems.extend_from_slice(&self.problems);
         root.problems.sort();
+        root.problems.dedup();
         root.health_time = self.time;
         root.shard_room = Some(registry.disk().snapshot_room());
         root.log_bytes += registry.log_bytes();
@@ -212,6 +214,12 @@ fn problems(Context { table, root, reports, .. }: &Context<'_>, findings: &Findi
         problems.push(Problem::BrokenLink(one, other));
     }
     for (member, report) in reports.iter() {
+        if report.is_disk_hung {
+            problems.push(Problem::HungDisk(url(member)));
+        }
+        if report.is_state_hung {
+            problems.push(Problem::HungStateMachine(url(member)));
+        }
         if report.is_disk_full {
             problems.push(Problem::FullDisk(url(member)));
         } else if report.is_disk_filling {

@@ -56,6 +56,10 @@ impl BrokenLinks {
         &self.confirmed
     }
 
+    pub(super) fn count_at(&self, member: u64) -> usize {
+        self.confirmed.iter().filter(|(one, other)| *one == member || *other == member).count()
+    }
+
     /// If the member `own` is at a broken link, returns the health from a member that hears more, preferably the root group's leader.
     pub(super) fn better_summary<'a>(
         &self,
@@ -63,8 +67,7 @@ impl BrokenLinks {
         root_leader: u64,
         reports: &'a MemberReports,
     ) -> Option<&'a HealthSummary> {
-        let is_cut_off = self.confirmed.iter().any(|(one, other)| *one == own || *other == own);
-        if !is_cut_off || !Rule::CutOffMemberAsksOthers.holds() {
+        if self.count_at(own) == 0 || !Rule::CutOffMemberAsksOthers.holds() {
             return None;
         }
         let heard_here = reports.iter().count();
@@ -77,9 +80,10 @@ impl BrokenLinks {
 
 /// The number of voters that the member `own` does not hear, or that do not hear it. A member that is down counts at all others.
 pub(super) fn count_unreachable(own: u64, reports: &MemberReports, root: &Membership) -> u8 {
-    let is_reachable = |member: &u64| {
-        reports.of(*member).is_some_and(|it| it.heard.is_empty() || it.heard.binary_search(&own).is_ok())
+    let hears = |listener: u64, speaker: u64| {
+        reports.of(listener).is_some_and(|it| it.heard.is_empty() || it.heard.binary_search(&speaker).is_ok())
     };
+    let is_reachable = |member: &u64| hears(*member, own) && hears(own, *member);
     root.voters().filter(|member| *member != own && !is_reachable(member)).count() as u8
 }
 

@@ -88,11 +88,6 @@ impl MemberReports {
         self.heard.contains_key(&member)
     }
 
-    /// True if a member is heard, and its disk does not hang. Otherwise its replicas count for no majority.
-    pub(super) fn works(&self, member: u64) -> bool {
-        self.of(member).is_some_and(|report| !report.is_disk_hung)
-    }
-
     /// True if only other members hear this one.
     pub(super) fn is_heard_by_other(&self, member: u64) -> bool {
         self.heard_by_others.contains(&member)

@@ -43,6 +43,7 @@ pub(crate) mod fencing;
 pub(crate) mod files;
 mod forced_append;
 pub(crate) mod health;
+mod impaired_members;
 pub(crate) mod journal;
 mod links;
 pub(crate) mod logs;
@@ -75,6 +76,7 @@ pub(crate) mod table;
 #[cfg(test)]
 mod test_support;
 pub(crate) mod traffic;
+pub(crate) mod unreliable_links;
 pub(crate) mod witness;
 pub(crate) mod worker;
 mod worker_context;

@@ -12,10 +12,10 @@ use crate::Config;
 use crate::rules::Rule;
 use crate::wire::report::Stage;
 
-/// A move counts as stalled after this many election timeouts without progress.
+/// A move counts as stalled after this many election timeouts without progress. If its target is impaired, it is given up then.
 const STALL_ELECTIONS: u32 = 30;
 
-/// It is given up after this many, plus `TRANSFER_FACTOR` times its snapshot's transfer time. That leaves time for a `save` or a
+/// Another move is given up after this many, plus `TRANSFER_FACTOR` times its snapshot's transfer time. That leaves time for a `save` or a
 /// `restore` that works without writing or reading, and for members of 0.4.0, which report no progress.
 const ABANDON_ELECTIONS: u32 = 300;
 const TRANSFER_FACTOR: u64 = 20;
@@ -73,6 +73,7 @@ impl MoveTracker {
         config: &Config,
         table: &Table,
         reports: &MemberReports,
+        impaired: &BTreeSet<u64>,
         now: Duration,
     ) -> StalledMoves {
         let stall_time = config.election_timeout * STALL_ELECTIONS;
@@ -91,7 +92,7 @@ impl MoveTracker {
             stalled.shards.push(shard);
             let Some(target) = table.shards[usize::from(shard)].joining_home() else { continue };
             self.stalled_at.insert(target, now);
-            if idle >= abandon_time(config, leader.bytes) {
+            if impaired.contains(&target) || idle >= abandon_time(config, leader.bytes) {
                 stalled.abandoned.push(shard);
             }
         }
@@ -168,7 +169,8 @@ mod tests {
             let stages =
                 vec![StageProgress { shard, stage: Stage::Receiving.into(), done: received(second) }];
             let reports = reports([leader.clone(), MemberReport { stages, ..MemberReport::default() }]);
-            let stalled = tracker.review(&config(), &table, &reports, Duration::from_secs(second));
+            let stalled =
+                tracker.review(&config(), &table, &reports, &BTreeSet::new(), Duration::from_secs(second));
             assert_eq!(stalled.avoided.is_empty(), stalled.shards.is_empty());
             for (time, shards) in times.iter_mut().zip([stalled.shards, stalled.abandoned]) {
                 *time = time.or_else(|| (shards == [0]).then_some(second));

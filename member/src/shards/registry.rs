@@ -52,6 +52,8 @@ pub(crate) struct ReplicaInfo {
     file_bytes: u64,
     /// The bytes so far of the snapshot that the replica is receiving, or 0.
     received_bytes: u64,
+    /// True if the state machine hung when the replica was closed. The deletion waits until its call has returned.
+    is_closed_while_hung: bool,
 }
 
 /// The life of a replica at this member. After its deletion the shard may get another replica here.
@@ -78,8 +80,14 @@ impl Phase {
 }
 
 impl ReplicaInfo {
-    const ABSENT: Self =
-        Self { phase: Phase::Absent, id: None, view: None, file_bytes: 0, received_bytes: 0 };
+    const ABSENT: Self = Self {
+        phase: Phase::Absent,
+        id: None,
+        view: None,
+        file_bytes: 0,
+        received_bytes: 0,
+        is_closed_while_hung: false,
+    };
 
     pub(crate) const fn id(&self) -> Option<u64> {
         self.id
@@ -97,6 +105,10 @@ impl ReplicaInfo {
     /// The id and the view of a replica that runs.
     pub(crate) fn running(&self) -> Option<(u64, &View)> {
         self.id.zip(self.view()).filter(|_| !self.has_failed())
+    }
+
+    pub(super) fn is_state_hung(&self) -> bool {
+        self.is_closed_while_hung || self.running().is_some_and(|(_, view)| view.is_state_hung)
     }
 
     pub(super) const fn received_bytes(&self) -> u64 {
@@ -188,6 +200,7 @@ impl ReplicaRegistry {
     /// The replica keeps its id, so that no other replica of the shard is created before this one is deleted.
     pub(super) fn mark_closed(&self, shard: u16) {
         let mut info = self.enter(shard, Phase::Closed);
+        info.is_closed_while_hung = info.is_state_hung();
         info.view = None;
         info.file_bytes = 0;
     }

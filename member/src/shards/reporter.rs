@@ -68,6 +68,7 @@ pub(super) fn report(
         if info.id().is_some_and(|id| table.has_dropped(shard, id)) {
             report.lingering.push(shard.into());
         }
+        report.is_state_hung |= info.is_state_hung();
         report.stages.extend(stages(shard, &info));
         let Some((replica, view)) = info.running().filter(|(_, view)| !view.is_older(ELECTION_TICKS, now))
         else {

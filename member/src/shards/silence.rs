@@ -1,6 +1,6 @@
-//! Measures how long members have been silent or their disks have hung, because the planner has no memory.
+//! Measures how long members have been silent or [failing](super::impaired_members::failing), because the planner has no memory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::member_reports::MemberReports;
@@ -26,7 +26,7 @@ pub(super) struct SilenceTracker {
 #[derive(Clone, Copy)]
 struct LastSigns {
     heard: Duration,
-    /// When the member was last heard with a disk that did not hang.
+    /// When the member was last heard, and not failing.
     worked: Duration,
 }
 
@@ -44,9 +44,10 @@ impl SilenceTracker {
         table: &Table,
         root: &Membership,
         reports: &MemberReports,
+        failing: &BTreeSet<u64>,
         now: Duration,
     ) -> Timeouts {
-        self.track_members(table, root, reports, now);
+        self.track_members(table, root, reports, failing, now);
 
         let target_timeout = config.replace_after.min(config.election_timeout * TARGET_ELECTIONS_MAX);
         let mut timeouts = Timeouts { silent: Vec::new(), overdue: Vec::new() };
@@ -61,14 +62,21 @@ impl SilenceTracker {
         timeouts
     }
 
-    fn track_members(&mut self, table: &Table, root: &Membership, reports: &MemberReports, now: Duration) {
+    fn track_members(
+        &mut self,
+        table: &Table,
+        root: &Membership,
+        reports: &MemberReports,
+        failing: &BTreeSet<u64>,
+        now: Duration,
+    ) {
         self.members.retain(|member, _| root.members.contains_key(member));
         for &member in root.members.keys() {
             let last = self.members.entry(member).or_insert(LastSigns { heard: now, worked: now });
             if reports.hears(member) {
                 last.heard = now;
             }
-            if reports.works(member) || !Rule::HungMemberIsReplaced.holds() && reports.hears(member) {
+            if reports.hears(member) && !failing.contains(&member) {
                 last.worked = now;
             }
         }

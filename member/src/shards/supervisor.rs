@@ -12,6 +12,7 @@ use super::disk_tasks::LogTask;
 use super::files::Holdings;
 use super::router::{Router, Signal};
 use super::traffic::WorkerInput;
+use super::unreliable_links::LinkCounters;
 use super::witness::Connectivity;
 use crate::apply::work::Caller;
 use crate::group::conf_change_requests::ConfChangeRequest;
@@ -29,6 +30,7 @@ const STOP_ELECTIONS_MAX: u32 = 2;
 pub(crate) trait SupervisorPorts {
     fn now(&self) -> Now;
     fn connectivity(&self, member: u64) -> Connectivity;
+    fn link_counters(&self, member: u64) -> LinkCounters;
     /// The response is ignored, because the next report makes up for a lost one.
     fn send_report(&mut self, member: u64, report: Bytes);
     /// Queues a task for the thread of the own logs.
@@ -129,6 +131,7 @@ impl<S: Sharded> Supervisor<S> {
         let now = ports.now();
         let table = self.router.table();
         let root = self.root.view();
+        self.coordinator.observe_links(|member| ports.link_counters(member), now.elapsed);
         let connectivity = |member| ports.connectivity(member);
         let (health, directives) =
             self.coordinator.tick(&table, &root, self.router.registry(), connectivity, now)?;

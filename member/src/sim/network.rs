@@ -37,6 +37,10 @@ pub(super) const OUTCOME_DELAY_MAX: u64 = 100 * MS;
 /// The microseconds that a byte takes on a slow link, unless a run chooses another time.
 pub(super) const SLOW_BYTE_TIME: u64 = 125;
 
+/// A link with an MTU black hole loses packets above this size. It then stalls until the transport's read timeout.
+const SMALL_BYTES_MAX: usize = 64;
+const READ_TIMEOUT: u64 = 5 * SECOND;
+
 /// Each pair of `usize` is a directed link: the machine that sends, and the machine that receives.
 pub(super) struct Network {
     pub(super) lost_one_in: u64,
@@ -50,6 +54,10 @@ pub(super) struct Network {
     pub(super) cuts: BTreeMap<(usize, usize), (Cut, u64)>,
     /// The links that are slow or lossy, each until a time.
     pub(super) degraded: BTreeMap<(usize, usize), (Degradation, u64)>,
+    /// The machine whose links lose large packets.
+    pub(super) black_hole: Option<usize>,
+    /// When each link that has lost a large packet times out.
+    stalls: BTreeMap<(usize, usize), Vec<u64>>,
     /// No packet of this shard reaches or leaves this machine until a time.
     pub(super) shard_cuts: BTreeMap<(usize, u16), u64>,
     /// The time that the snapshot of a shard takes, on top of its link's time.
@@ -69,6 +77,8 @@ impl Default for Network {
             busy_until: Default::default(),
             cuts: BTreeMap::new(),
             degraded: BTreeMap::new(),
+            black_hole: None,
+            stalls: BTreeMap::new(),
             shard_cuts: BTreeMap::new(),
             shard_snapshot_time: MS,
             last_arrivals: Default::default(),
@@ -97,6 +107,25 @@ impl Network {
             Some(Degradation::Slow(byte_time)) => Some(byte_time),
             _ => self.slow_link.filter(|slow| *slow == from || *slow == to).map(|_| self.slow_byte_time),
         }
+    }
+
+    /// True if a black hole takes this packet. Like TCP, the link for appends then delivers nothing until it times out.
+    fn swallows(&mut self, from: usize, to: usize, packet: &Packet, now: u64) -> bool {
+        let is_affected = self.black_hole.is_some_and(|at| at == from || at == to);
+        let Some(bytes) = packet.bulk_bytes().filter(|_| is_affected) else { return false };
+        if matches!(packet, Packet::Message { file: Some(_), .. }) {
+            return true;
+        }
+        let timeouts = self.stalls.entry((from, to)).or_default();
+        let is_stalled = timeouts.last().is_some_and(|time| now < *time);
+        if !is_stalled && bytes > SMALL_BYTES_MAX {
+            timeouts.push(now + READ_TIMEOUT);
+        }
+        is_stalled || bytes > SMALL_BYTES_MAX
+    }
+
+    pub(super) fn read_timeouts(&self, from: usize, to: usize, now: u64) -> u64 {
+        self.stalls.get(&(from, to)).map_or(0, |times| times.partition_point(|time| *time <= now) as u64)
     }
 
     /// The time by which the packets of shards that were sent on this link have arrived.
@@ -263,7 +292,8 @@ impl<C: Cluster> World<'_, C> {
         Ok(())
     }
 
-    /// Returns when the sender learns the outcome, and that outcome. The transfer fails without a file, or without room for it.
+    /// Returns when the sender learns the outcome, and that outcome. The transfer fails without a file, without room for it, or
+    /// if the receiver cannot be dialled.
     pub(super) fn send_snapshot(
         &mut self,
         at: usize,
@@ -272,7 +302,8 @@ impl<C: Cluster> World<'_, C> {
         message: Box<Message>,
         file: Option<Vec<u8>>,
     ) -> (u64, SnapshotStatus) {
-        let receiver = self.machine_of(to).map(|receiver| &self.machines[receiver]);
+        let receiver =
+            self.machine_of(to).map(|receiver| &self.machines[receiver]).filter(|it| !it.refuses_dials);
         let fits = |file: &Vec<u8>| {
             receiver.is_some_and(|it| check_room(&it.dir, file.len() as u64, it.reserve()).is_ok())
         };
@@ -358,6 +389,9 @@ impl<C: Cluster> World<'_, C> {
             && self.are_connected(from, at)
             && self.carries(from, at, packet.traffic()))
         {
+            return None;
+        }
+        if self.network.swallows(from, at, &packet, self.now) {
             return None;
         }
         let time = self.arrival_time(from, at, &packet);

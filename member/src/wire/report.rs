@@ -1,5 +1,7 @@
 //! What each member with shards reports to all other members about itself and its replicas, a few times in each election timeout.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use prost::Message as _;
 
@@ -58,7 +60,8 @@ pub(crate) struct MemberReport {
     /// The part of `room` that new replicas may take outside a repair. A member of release 0.4.0 sends none.
     #[prost(uint64, optional, tag = "15")]
     pub(crate) spare_room: Option<u64>,
-    /// The members whose reports the sender gets, in the order of their ids. The list has the sender itself, unless it is of 0.4.0.
+    /// The members whose reports the sender gets over a link that is not [unreliable](crate::shards::unreliable_links), in the
+    /// order of their ids. The list has the sender itself, unless it is of 0.4.0.
     #[prost(fixed64, repeated, tag = "16")]
     pub(crate) heard: Vec<u64>,
     /// The sender's wall clock, in microseconds since 1970.
@@ -75,6 +78,12 @@ pub(crate) struct MemberReport {
     /// The sender's journal has finished no fsync for an election timeout. `is_troubled` is set too.
     #[prost(bool, tag = "21")]
     pub(crate) is_disk_hung: bool,
+    /// One of the sender's state machines [hangs](crate::group::state_watch).
+    #[prost(bool, tag = "22")]
+    pub(crate) is_state_hung: bool,
+    /// The sender's [delay](crate::group::delay).
+    #[prost(uint64, optional, tag = "23")]
+    pub(crate) delay_micros: Option<u64>,
 }
 
 /// The health of the shards, from the reports that the sender gets.
@@ -193,8 +202,12 @@ impl LeaderReport {
 impl MemberReport {
     /// True if the reports differ in more than the values that change all the time.
     pub(crate) fn has_news_since(&self, former: &Self) -> bool {
-        let Self { room, spare_room, clock, agreed_time, .. } = *former;
-        *former != Self { room, spare_room, clock, agreed_time, ..self.clone() }
+        let Self { room, spare_room, clock, agreed_time, delay_micros, .. } = *former;
+        *former != Self { room, spare_room, clock, agreed_time, delay_micros, ..self.clone() }
+    }
+
+    pub(crate) fn delay(&self) -> Option<Duration> {
+        self.delay_micros.map(Duration::from_micros)
     }
 
     pub(crate) fn to_request(&self) -> Bytes {

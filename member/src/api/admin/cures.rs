@@ -51,6 +51,7 @@ fn action_to_json(cure: &Cure) -> Value {
         Cure::Upgrade { url } => json!({"action": "upgrade", "url": url}),
         Cure::MakeRoom { url } => json!({"action": "make_room", "url": url}),
         Cure::StopMembers { urls } => json!({"action": "stop_members", "urls": urls}),
+        Cure::RestartMember { url } => json!({"action": "restart_member", "url": url}),
         Cure::CancelRemoval { url } => json!({"action": "cancel_removal", "url": url}),
         Cure::MoveMember { url } => json!({"action": "move_member", "url": url}),
         Cure::DeclareLost { urls } => json!({"action": "declare_lost", "urls": urls}),
@@ -61,8 +62,8 @@ fn action_to_json(cure: &Cure) -> Value {
 #[cfg(all(test, feature = "serde"))]
 mod tests {
     use super::*;
-    use crate::error_samples::{errors, failures, obstacles, refusals};
-    use crate::{Error, Failure, MoveObstacle, Refusal};
+    use crate::error_samples::{errors, failures, obstacles, problems, refusals};
+    use crate::{Error, Failure, MoveObstacle, Problem, Refusal};
 
     #[test]
     fn each_cure_is_read_as_it_was_written() {
@@ -71,6 +72,7 @@ mod tests {
         cure.extend(refusals().iter().flat_map(Refusal::cure));
         cure.extend(failures().iter().flat_map(Failure::cure));
         cure.extend(obstacles().iter().flat_map(MoveObstacle::cure));
+        cure.extend(problems().iter().flat_map(Problem::cure));
         assert_eq!(serde_json::from_value::<Vec<Cure>>(to_json(&cure)).expect("valid cures"), cure);
     }
 }

@@ -60,7 +60,12 @@ impl MoveObstacle {
             Self::Stalled => Diagnosis::new(
                 "stalled",
                 "a move makes no progress",
-                [Cure::ReadLogs, Cure::RestartFailedShards, Cure::RepairDisk],
+                [Cure::ReadLogs, Cure::RestartFailedShards, Cure::RepairDisk, Cure::RepairNetwork],
+            ),
+            Self::Impaired => Diagnosis::new(
+                "impaired",
+                "an impaired member gets no replicas",
+                [Cure::RepairDisk, Cure::RepairNetwork, Cure::ReadLogs],
             ),
         }
     }

@@ -23,6 +23,7 @@ impl<S: StateMachine> Node<S> {
         match action {
             Action::Ping => self.state.raft.ping(),
             Action::Transfer(id) => self.state.raft.transfer_leader(id),
+            Action::ForceTransfer(id) => self.state.raft.raft.send_timeout_now(id),
             Action::RequestTransfer(id) => {
                 let action = self.transfers.request(&self.state, id);
                 self.act(action);

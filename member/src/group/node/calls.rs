@@ -176,7 +176,7 @@ impl<S: StateMachine> Node<S> {
             self.driver.queue_work(released.reads);
         }
         for reply in released.backups {
-            self.snapshots.add_backup(reply);
+            self.snapshots.add_backup(&self.state, reply);
         }
     }
 

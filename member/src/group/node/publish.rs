@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Node;
-use crate::StateMachine;
 use crate::group::raft_state::Action;
 use crate::group::read_rounds::PublishedState;
 use crate::group::resource_limits::DiskTrouble;
@@ -15,6 +14,7 @@ use crate::wire::health::{
     CAN_LOSE_VOTER, CHECKS_TRANSFERS, Health, HeartbeatMarks, NAMES_SUCCESSORS, SHARD_IS_FULL, TAKES_MOVES,
 };
 use crate::wire::version::PROTOCOL_OF_MOVES;
+use crate::{Problem, StateMachine};
 
 /// How long a cluster counts as superseded after the last notice from a recovered cluster.
 const SUPERSEDED_TIME: Duration = Duration::from_secs(60);
@@ -44,6 +44,11 @@ impl<S: StateMachine> Node<S> {
         let raft = &state.raft.raft;
         let log = &raft.raft_log;
         let checkpoints = self.snapshots.checkpoints();
+        let is_state_hung = self.state_watch.hangs(state);
+        let mut problems = impairment::slow_members(state, own.impairment);
+        if is_state_hung {
+            problems.push(Problem::HungStateMachine(state.membership.url_of(state.id()).to_owned()));
+        }
         View {
             membership: Arc::clone(&state.membership),
             role: raft.state,
@@ -64,7 +69,8 @@ impl<S: StateMachine> Node<S> {
             unsaved_bytes: checkpoints.footprint(state).logged,
             is_shard_full: self.full_ticks > 0,
             catch_up: catch_up::describe(state),
-            problems: impairment::slow_members(state, own.impairment),
+            is_state_hung,
+            problems,
             last_durable_entry: (log.term(log.persisted).unwrap_or(0), log.persisted),
             shards: None,
             health_time: Duration::ZERO,

@@ -57,8 +57,13 @@ impl Snapshots {
     }
 
     /// Adds a backup whose read index is confirmed.
-    pub(super) fn add_backup(&mut self, reply: Reply<Backup>) {
-        self.backups.add(reply);
+    pub(super) fn add_backup(&mut self, state: &RaftState, reply: Reply<Backup>) {
+        self.backups.add(reply, state.applied.index);
+    }
+
+    /// The state machine hangs, so the callers should ask another member.
+    pub(super) fn refuse_unreached_backups(&mut self, state: &RaftState) {
+        self.backups.refuse_after(state.progress.index());
     }
 
     pub(super) fn note_flush_is_near(&mut self, state: &RaftState) {

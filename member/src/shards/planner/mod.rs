@@ -19,6 +19,8 @@ mod spread;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
+
 use super::member_reports::MemberReports;
 use super::move_progress::StalledMoves;
 use super::table::{Row, Table};
@@ -34,8 +36,12 @@ pub(super) struct Situation<'a> {
     pub(super) reports: &'a MemberReports,
     /// The members that have been silent for too long to be the target of a replica move.
     pub(super) silent: &'a [u64],
-    /// The members that have been silent, or whose disks have hung, for too long to keep their replicas.
+    /// The members that have been silent or failing for too long to keep their replicas.
     pub(super) overdue: &'a [u64],
+    /// [`impaired`](super::impaired_members::impaired).
+    pub(super) impaired: &'a BTreeSet<u64>,
+    /// [`failing`](super::impaired_members::failing).
+    pub(super) failing: &'a BTreeSet<u64>,
     pub(super) stalled: &'a StalledMoves,
     /// The time by the cluster's clock, in microseconds since 1970.
     pub(super) time: u64,
@@ -114,8 +120,19 @@ fn update_urls(Table { urls, members, shards, .. }: &mut Table, root: &Membershi
 pub(super) fn plan_alone(shards: u16, root: &Membership) -> Table {
     let reports = &MemberReports::default();
     let stalled = &StalledMoves::default();
-    let situation =
-        Situation { shards, replicas: 0, root, reports, silent: &[], overdue: &[], stalled, time: 0 };
+    let none = &BTreeSet::new();
+    let situation = Situation {
+        shards,
+        replicas: 0,
+        root,
+        reports,
+        silent: &[],
+        overdue: &[],
+        impaired: none,
+        failing: none,
+        stalled,
+        time: 0,
+    };
     plan(&Table::default(), &situation).next.expect("the root group has a voter")
 }
 

@@ -36,7 +36,7 @@ struct Repair {
     is_certain: bool,
 }
 
-/// Which of a host's free space a move may take.
+/// Which of a host's free space a move may take. An impaired host has no spare room.
 #[derive(Clone, Copy)]
 pub(super) enum Room {
     /// A repair may leave a disk filling.
@@ -126,22 +126,23 @@ fn update_zones(table: &mut Table, Situation { reports, root, .. }: &Situation<'
 /// Updates the absent members. Returns why replica moves should pause, if they should.
 fn review_members(
     table: &mut Table,
-    Situation { reports, overdue, time, .. }: &Situation<'_>,
+    Situation { reports, overdue, failing, time, .. }: &Situation<'_>,
 ) -> Option<MoveObstacle> {
-    table.absent.retain(|id| table.members.contains(id) && !reports.works(*id));
+    let works = |id: &u64| reports.hears(*id) && !failing.contains(id);
+    table.absent.retain(|id| table.members.contains(id) && !works(id));
     // An absent member no longer counts once all its replicas are replaced.
-    let counts = |id: &&u64| !reports.works(**id) && (!table.absent.contains(id) || table.count_at(**id) > 0);
-    let failing = Vec::from_iter(table.members.iter().filter(counts).copied());
-    let unheard = Vec::from_iter(failing.iter().copied().filter(|id| !reports.hears(*id)));
+    let counts = |id: &&u64| !works(id) && (!table.absent.contains(id) || table.count_at(**id) > 0);
+    let useless = Vec::from_iter(table.members.iter().filter(counts).copied());
+    let unheard = Vec::from_iter(useless.iter().copied().filter(|id| !reports.hears(*id)));
     if *time < table.suspended_until {
         return Some(MoveObstacle::Suspended);
     }
     if suggests_partition(unheard.len(), table.members.len()) && Rule::PartitionMovesNothing.holds() {
         return Some(MoveObstacle::ManySilent);
     }
-    // Many disks that hang at once probably have a common cause too, such as their storage network.
+    // Many members that fail at once probably have a common cause too, such as their storage network.
     let replaceable =
-        if suggests_partition(failing.len(), table.members.len()) { &unheard } else { &failing };
+        if suggests_partition(useless.len(), table.members.len()) { &unheard } else { &useless };
     table.absent.extend(replaceable.iter().filter(|id| overdue.contains(id)));
     table.absent.sort_unstable();
     table.absent.dedup();
@@ -355,8 +356,10 @@ impl<'a> Planner<'a> {
             let Some(&Candidate { shard, replica, .. }) =
                 candidates.iter().filter(can_begin).max_by_key(rank)
             else {
-                let lack_of_room = candidates.is_empty().then_some(MoveObstacle::NoRoom);
-                self.obstacle = pause.or(self.obstacle).or(lack_of_room);
+                let refusal =
+                    if self.is_impaired(to) { MoveObstacle::Impaired } else { MoveObstacle::NoRoom };
+                let refusal = candidates.is_empty().then_some(refusal);
+                self.obstacle = pause.or(self.obstacle).or(refusal);
                 return target.deficit() as usize;
             };
             self.begin_move(&mut rows[usize::from(shard)], shard, Some(replica), to);
@@ -409,6 +412,10 @@ impl<'a> Planner<'a> {
         self.situation.stalled.avoided.contains(&self.hosts.all[at].id)
     }
 
+    fn is_impaired(&self, at: usize) -> bool {
+        self.situation.impaired.contains(&self.hosts.all[at].id)
+    }
+
     fn incoming_at(&self, at: usize) -> IncomingMoves {
         self.incoming.get(&self.hosts.all[at].id).copied().unwrap_or_default()
     }
@@ -418,6 +425,7 @@ impl<'a> Planner<'a> {
         self.situation.reports.of(self.hosts.all[at].id).is_some_and(|report| {
             let bytes = match room {
                 Room::All => report.room,
+                Room::Spare if self.is_impaired(at) => 0,
                 Room::Spare => report.spare_room.unwrap_or(report.room),
             };
             !report.is_troubled

@@ -75,6 +75,8 @@ impl Cluster {
         let root = &self.root;
         let overdue = &self.overdue;
         let situation = Situation {
+            impaired: &BTreeSet::new(),
+            failing: &BTreeSet::new(),
             shards,
             replicas,
             root,

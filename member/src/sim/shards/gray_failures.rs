@@ -111,8 +111,15 @@ fn a_member_with_slow_fsyncs_yields_its_leaderships_and_gets_them_back() {
     for shape in [Shape::SPREAD, Shape::EVERYWHERE] {
         assert_needs(&[Rule::ImpairedLeaderYields], shape, |world| {
             world.lead_root(1)?;
+            // Otherwise the member would lose its replicas too.
+            if world.is_spread() {
+                world.hold_moves(0)?;
+            }
             yields_for_good(world, Impairment::SlowDisk(1), 8 * SECOND)?;
             world.cure(&Problem::SlowMember(world.url(1)))?;
+            if world.is_spread() {
+                world.release_moves()?;
+            }
             world.run_until(|world| world.led()[1] > 0)?;
             world.run_until_healthy()
         });
@@ -137,6 +144,7 @@ fn a_member_that_is_paused_most_of_the_time_yields_its_leaderships() {
 fn each_impairment_costs_no_more_than_a_death() {
     let impairments = [
         Impairment::OneWayLink(1, 2),
+        Impairment::HungStates(1),
         Impairment::FullDisk(1),
         Impairment::HungJournal(1),
         Impairment::WrongClock(1, EIGHT_HOURS),
@@ -149,14 +157,63 @@ fn each_impairment_costs_no_more_than_a_death() {
 
 #[test]
 #[ignore = "long"]
-fn the_replicas_of_a_member_whose_disk_hangs_are_replaced() {
-    assert_needs(&[Rule::HungMemberIsReplaced], Shape::SPREAD, |world| {
-        let id = world.member(1).id;
-        world.endure(Impairment::HungJournal(1))?;
-        world.run_for(4 * REPLACE_AFTER)?;
-        check(world.cluster.root.table().count_at(id) == 0, || world.describe())?;
-        world.repair()?;
-        check(world.cluster.root.table().count_at(id) > 0, || "it gets no replica again".into())
+fn the_replicas_of_a_member_that_hangs_or_cannot_keep_up_are_replaced() {
+    let cases = [
+        (Impairment::HungJournal(1), Rule::FailingMemberIsReplaced),
+        (Impairment::HungStates(1), Rule::HungStateIsNoticed),
+        (Impairment::SlowDisk(1), Rule::ImpairedMemberIsAvoided),
+    ];
+    for (impairment, rule) in cases {
+        assert_needs(&[rule], Shape::SPREAD, |world| {
+            let id = world.member(1).id;
+            world.endure(impairment)?;
+            world.run_for(4 * REPLACE_AFTER)?;
+            check(world.cluster.root.table().count_at(id) == 0, || world.describe())?;
+            check(!world.problems().is_empty(), || "it is no longer named".into())?;
+            world.repair()?;
+            check(world.cluster.root.table().count_at(id) > 0, || "it gets no replica again".into())
+        });
+    }
+}
+
+/// Hoverbear/old-raft-rs#27 and elastic/elasticsearch#20657.
+#[test]
+#[ignore = "long"]
+fn replicas_move_beside_a_member_that_cannot_be_dialled_or_loses_large_packets() {
+    let rules = [Rule::UnreliableLinkIsBroken, Rule::StuckLeaderForcesTransfer];
+    for (impairment, rules) in [(Impairment::Undialable(1), &rules[..1]), (Impairment::BlackHole(1), &rules)]
+    {
+        assert_needs(rules, Shape::SPREAD, |world| {
+            world.lead_root(1)?;
+            world.survive(impairment, Some(3))
+        });
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn no_replica_moves_to_an_impaired_member_while_another_one_can_take_it() {
+    assert_needs(&[Rule::ImpairedMemberIsAvoided], Shape::SPREAD, |world| {
+        world.endure(Impairment::Undialable(1))?;
+        world.run_for(5 * SECOND)?;
+        let began = world.now;
+        world.remove_until_gone(0, 3)?;
+        check(world.now < began + 20 * SECOND, || "a move has stalled".into())
+    });
+}
+
+/// elastic/elasticsearch#12725.
+#[test]
+#[ignore = "long"]
+fn a_member_with_long_pauses_is_named_between_them() {
+    assert_needs(&[Rule::LongPausesAreRemembered], Shape::SPREAD, |world| {
+        for _ in 0..3 {
+            world.machines[1].paused_until = world.now + 3 * SECOND;
+            world.advance_to(world.now + 9 * SECOND)?;
+        }
+        let is_named = world.problems().into_iter().eq([Problem::SlowMember(world.url(1))]);
+        check(is_named && world.led()[1] == 0, || format!("{:?} {}", world.problems(), world.describe()))?;
+        world.run_until(|world| world.led()[1] > 0)
     });
 }
 

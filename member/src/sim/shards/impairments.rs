@@ -25,29 +25,45 @@ pub(super) enum Impairment {
     BrokenLink(usize, usize),
     OneWayLink(usize, usize),
     DegradedLink(usize, usize, Degradation),
+    /// No other member can dial this one.
+    Undialable(usize),
+    /// All links of this member lose large packets.
+    BlackHole(usize),
     SlowDisk(usize),
     FullDisk(usize),
     HungJournal(usize),
     WrongClock(usize, i64),
     FailedReplica(usize, u16),
+    /// All state machines of this member hang.
+    HungStates(usize),
 }
 
 impl Impairment {
     /// The machine that may fail the calls of its own clients.
     const fn excused(self) -> Option<usize> {
         match self {
-            Self::SlowDisk(at) | Self::FullDisk(at) | Self::HungJournal(at) | Self::FailedReplica(at, _) => {
-                Some(at)
-            }
+            Self::BlackHole(at)
+            | Self::SlowDisk(at)
+            | Self::FullDisk(at)
+            | Self::HungJournal(at)
+            | Self::FailedReplica(at, _)
+            | Self::HungStates(at) => Some(at),
             _ => None,
         }
+    }
+
+    /// False if the health may be silent about this impairment. Failed replicas have their own list.
+    const fn must_be_named(self) -> bool {
+        !matches!(self, Self::DegradedLink(..) | Self::FailedReplica(..))
     }
 
     /// The machines that must give up all their leaderships.
     fn followers(self) -> Vec<usize> {
         match self {
             Self::BrokenLink(one, other) | Self::OneWayLink(one, other) => vec![one, other],
-            Self::SlowDisk(at) | Self::HungJournal(at) => vec![at],
+            Self::Undialable(at) | Self::BlackHole(at) | Self::SlowDisk(at) | Self::HungJournal(at) => {
+                vec![at]
+            }
             _ => Vec::new(),
         }
     }
@@ -57,6 +73,7 @@ impl World<'_> {
     pub(super) fn survive_random_impairment(&mut self) -> Result<(), Broken> {
         // The delay of a member falls only a few periods after its fault has ended.
         self.advance_to(self.faults_end + 7 * SECOND)?;
+        self.poll_until(|world| world.problems().is_empty())?;
         let mut running = Vec::from_iter(self.members().map(|(at, _)| at));
         if running.len() < 3 {
             return Ok(());
@@ -65,7 +82,8 @@ impl World<'_> {
         let one = draw(self);
         let other = draw(self);
         let healthy = draw(self);
-        let impairment = match self.random(10) {
+        let has_replicas = self.member(one).cluster_health.health.local.contains(&0);
+        let impairment = match self.random(12) {
             0 | 1 => Impairment::BrokenLink(one, other),
             2 => Impairment::OneWayLink(one, other),
             3 => Impairment::DegradedLink(one, other, Degradation::Slow(self.network.slow_byte_time)),
@@ -74,6 +92,8 @@ impl World<'_> {
             6 => Impairment::FullDisk(one),
             7 => Impairment::HungJournal(one),
             8 => Impairment::WrongClock(one, [EIGHT_HOURS, -EIGHT_HOURS][self.random(2) as usize]),
+            9 => Impairment::Undialable(one),
+            10 if has_replicas => Impairment::HungStates(one),
             _ => Impairment::FailedReplica(one, self.random(self.cluster.shard_count.into()) as u16),
         };
         let drained = Some(healthy).filter(|_| self.random(2) == 0);
@@ -108,11 +128,9 @@ impl World<'_> {
         self.print(format_args!("{impairment:?} for good"));
         self.counts.impairments += 1;
         self.impair(impairment);
-        let (expected, tolerated) = self.problems_of(impairment);
-        let is_wrong =
-            |problem: &&Problem| Some(*problem) != expected.as_ref() && Some(*problem) != tolerated.as_ref();
-        let blames_healthy = |world: &Self| world.problems().iter().any(|problem| is_wrong(&problem));
-        let is_named = |world: &Self| expected.as_ref().is_none_or(|it| world.problems().contains(it));
+        let is_cause = |world: &Self, problem| world.follows_from(impairment, problem);
+        let blames_healthy = |world: &Self| !world.problems().into_iter().all(|it| is_cause(world, it));
+        let is_named = |world: &Self| !impairment.must_be_named() || !world.problems().is_empty();
         self.poll_until(|world| is_named(world) || blames_healthy(world))?;
 
         let followers = impairment.followers();
@@ -141,6 +159,12 @@ impl World<'_> {
             Impairment::DegradedLink(from, to, how) => {
                 _ = self.network.degraded.insert((from, to), (how, FOR_EVER))
             }
+            Impairment::Undialable(at) => self.machines[at].refuses_dials = true,
+            Impairment::BlackHole(at) => self.network.black_hole = Some(at),
+            Impairment::HungStates(at) => {
+                let threads = (0..self.cluster.shard_count).map(|shard| (Thread::State(shard), FOR_EVER));
+                self.machines[at].app.hangs_until.extend(threads);
+            }
             Impairment::SlowDisk(at) => self.machines[at].slow_syncs = (SLOW_SYNC, FOR_EVER),
             Impairment::FullDisk(at) => {
                 // This leaves the disk exhausted, with some room for the log of the root group.
@@ -158,24 +182,24 @@ impl World<'_> {
         }
     }
 
-    /// The problem that the health must name, and another one that it may name. Failed replicas have their own list.
-    fn problems_of(&self, impairment: Impairment) -> (Option<Problem>, Option<Problem>) {
-        let link = |one: usize, other: usize| {
-            Problem::BrokenLink(self.url(one.min(other)), self.url(one.max(other)))
-        };
-        match impairment {
-            Impairment::BrokenLink(one, other) | Impairment::OneWayLink(one, other) => {
-                (Some(link(one, other)), None)
+    /// True if the health may name this problem.
+    fn follows_from(&self, impairment: Impairment, problem: Problem) -> bool {
+        match (impairment, problem) {
+            (
+                Impairment::BrokenLink(one, other)
+                | Impairment::OneWayLink(one, other)
+                | Impairment::DegradedLink(one, other, _),
+                Problem::BrokenLink(first, second),
+            ) => [first, second] == [self.url(one.min(other)), self.url(one.max(other))],
+            (Impairment::Undialable(at) | Impairment::BlackHole(at), Problem::BrokenLink(first, second)) => {
+                [first, second].contains(&self.url(at))
             }
-            Impairment::DegradedLink(from, to, _) => (None, Some(link(from, to))),
-            Impairment::SlowDisk(at) | Impairment::HungJournal(at) => {
-                (Some(Problem::SlowMember(self.url(at))), None)
-            }
-            Impairment::FullDisk(at) => {
-                (Some(Problem::FullDisk(self.url(at))), Some(Problem::FillingDisk(self.url(at))))
-            }
-            Impairment::WrongClock(at, _) => (Some(Problem::WrongClock(self.url(at))), None),
-            Impairment::FailedReplica(..) => (None, None),
+            (Impairment::SlowDisk(at), Problem::SlowMember(url))
+            | (Impairment::HungJournal(at), Problem::HungDisk(url) | Problem::SlowMember(url))
+            | (Impairment::FullDisk(at), Problem::FullDisk(url) | Problem::FillingDisk(url))
+            | (Impairment::WrongClock(at, _), Problem::WrongClock(url))
+            | (Impairment::HungStates(at), Problem::HungStateMachine(url)) => url == self.url(at),
+            _ => false,
         }
     }
 
@@ -220,9 +244,19 @@ impl World<'_> {
         let machine_at = |world: &Self, url: &str| world.machine_at(url).ok_or("the health names no machine");
         match (problem, &problem.cure()[0]) {
             (Problem::BrokenLink(one, other), Cure::RepairNetwork) => {
-                self.network.cut_pair(machine_at(self, one)?, machine_at(self, other)?, Cut::Drops, 0);
+                let ends = [machine_at(self, one)?, machine_at(self, other)?];
+                self.network.cut_pair(ends[0], ends[1], Cut::Drops, 0);
+                self.network.black_hole.take_if(|at| ends.contains(at));
+                for at in ends {
+                    self.machines[at].refuses_dials = false;
+                }
             }
-            (Problem::SlowMember(url), Cure::RepairDisk) => {
+            (_, Cure::RestartMember { url }) => {
+                let at = machine_at(self, url)?;
+                self.machines[at].app.hangs_until.clear();
+                self.end(at, End::Kill);
+            }
+            (Problem::SlowMember(url) | Problem::HungDisk(url), Cure::RepairDisk) => {
                 let at = machine_at(self, url)?;
                 self.machines[at].slow_syncs = (0, 0);
                 self.machines[at].app.hangs_until.remove(&Thread::Journal);

@@ -26,9 +26,11 @@ use crate::shards::journal::ShardRecord;
 use crate::shards::own_log::UnopenedReplica;
 use crate::shards::supervisor::SupervisorPorts;
 use crate::shards::traffic::ShardEvent;
+use crate::shards::unreliable_links::LinkCounters;
 use crate::shards::witness::Connectivity;
 use crate::sim::network::{Completion, Cut, OUTCOME_DELAY_MAX, Packet, Traffic, is_whole};
 use crate::sim::world::Event;
+use crate::sim::world::SECOND;
 use crate::sim::{Broken, SimDir};
 use crate::snapshot::snapshot_file;
 
@@ -95,6 +97,17 @@ impl SupervisorPorts for Ports<'_, '_> {
             Connectivity::Up
         } else {
             Connectivity::Down
+        }
+    }
+
+    fn link_counters(&self, member: u64) -> LinkCounters {
+        const PROBE_INTERVAL: u64 = 4 * SECOND;
+        let Self { world, at, .. } = self;
+        let Some(other) = world.machine_of(member) else { return LinkCounters::default() };
+        LinkCounters {
+            timeouts: world.network.read_timeouts(other, *at, world.now),
+            lost_probes: world.now / PROBE_INTERVAL,
+            is_last_probe_lost: other != *at && world.machines[other].refuses_dials,
         }
     }
 

@@ -15,7 +15,7 @@ use crate::sim::process::volume_bytes;
 use crate::sim::sweeps::without;
 use crate::sim::world::{Event, FOR_EVER, MS, SECOND};
 use crate::wire::version::FIRST_PROTOCOL;
-use crate::{Problem, Refusal};
+use crate::{Error, Problem, Refusal};
 
 /// All runs pass with the rule, and one fails in this way without it.
 #[track_caller]
@@ -351,4 +351,18 @@ fn writes_at_a_follower_that_returns_and_needs_a_snapshot_have_a_known_outcome()
             );
         });
     }
+}
+
+/// cockroachdb/cockroach#104262.
+#[test]
+fn a_member_whose_state_machine_hangs_says_so_and_refuses_its_backup() {
+    with_cluster(1 << 20, |world, _, follower| {
+        world.machines[follower].applier_until = FOR_EVER;
+        world.pass(SECOND);
+        let backup = world.back_up(follower);
+        world.pass(10 * SECOND);
+        let hung = Problem::HungStateMachine(world.machines[follower].config.url.clone());
+        assert_eq!(world.process(follower).view().problems, [hung]);
+        assert!(matches!(world.answer_of(backup), Ok(Err(Error::Refused(Refusal::Behind)))));
+    });
 }

@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftring::{StreamKind, Transport};
+use raftring::{RoundTripper, StreamKind, Transport};
 
 use super::appliers::Appliers;
 use super::disk_threads::{LogThread, start_journal};
@@ -20,6 +20,7 @@ use crate::shards::files::Files;
 use crate::shards::router::Signal;
 use crate::shards::supervisor::{Supervisor, SupervisorPorts};
 use crate::shards::table::Root;
+use crate::shards::unreliable_links::LinkCounters;
 use crate::shards::witness::Connectivity;
 use crate::system::backup_files::BackupFiles;
 use crate::system::directory::Directory;
@@ -161,6 +162,15 @@ impl<S: Sharded> SupervisorPorts for Ports<'_, S> {
             Connectivity::Up
         } else {
             Connectivity::Down
+        }
+    }
+
+    fn link_counters(&self, member: u64) -> LinkCounters {
+        let probes = self.transport.probe(member, RoundTripper::Snapshot).unwrap_or_default();
+        LinkCounters {
+            timeouts: self.transport.read_timeouts(member, StreamKind::Msgapp),
+            lost_probes: probes.lost,
+            is_last_probe_lost: probes.healthy == Some(false),
         }
     }
 
