@@ -131,7 +131,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "A member of cluster {{ $labels.job }} has been silent for too long, and loses its replicas: `raftring-ctl status` names it. Start or remove it."
+          summary: "A member of cluster {{ $labels.job }} has been silent or failing for too long, and loses its replicas: `raftring-ctl status` names it. Start, repair or remove it."
           runbook: docs/troubleshooting.md#raftringmemberabsent
 
       - alert: RaftringLittleSnapshotRoom

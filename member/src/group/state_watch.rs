@@ -6,21 +6,34 @@ use crate::rules::Rule;
 
 #[derive(Default)]
 pub(super) struct StateWatch {
-    /// The last applied write and the saved bytes, at the last tick.
-    write_index: u64,
-    saved_bytes: u64,
+    /// The last entry that the state machine must apply. A received snapshot does not count, because a restore may work for long
+    /// without reading.
+    due_index: u64,
+    last_signs: SignsOfWork,
     idle_ticks: usize,
 }
 
+#[derive(Default, PartialEq)]
+struct SignsOfWork {
+    write_index: u64,
+    saved_bytes: u64,
+    unrestored_bytes: u64,
+}
+
 impl StateWatch {
-    /// A restore does not count, because it may work for long without reading.
     pub(super) fn tick(&mut self, state: &RaftState, is_restoring: bool) {
+        if !is_restoring {
+            self.due_index = state.applied.index;
+        }
         let progress = &state.progress;
-        let write_index = progress.write_index();
-        let saved_bytes = progress.saving.bytes();
-        let has_work = progress.index() < state.applied.index && !is_restoring;
-        let is_idle = has_work && write_index == self.write_index && saved_bytes == self.saved_bytes;
-        *self = Self { write_index, saved_bytes, idle_ticks: if is_idle { self.idle_ticks + 1 } else { 0 } };
+        let signs = SignsOfWork {
+            write_index: progress.write_index(),
+            saved_bytes: progress.saving.bytes(),
+            unrestored_bytes: progress.unrestored_bytes(),
+        };
+        let is_idle = progress.index() < self.due_index && signs == self.last_signs;
+        self.idle_ticks = if is_idle { self.idle_ticks + 1 } else { 0 };
+        self.last_signs = signs;
     }
 
     pub(super) fn hangs(&self, state: &RaftState) -> bool {

@@ -64,8 +64,8 @@ pub struct ShardHealth {
     pub moves_left: usize,
     /// Why moves that are due do not go on, or a silent member is not replaced.
     pub obstacle: Option<MoveObstacle>,
-    /// The URLs of the members that have been silent for [too long](crate::Config::replace_after), or whose disks have
-    /// hung for as long, sorted. They lose their replicas, and stay members until they return or are removed.
+    /// The URLs of the members that have been silent for [too long](crate::Config::replace_after), or that have hung
+    /// or lagged for as long, sorted. They lose their replicas, and stay members until they return or are removed.
     pub absent: Vec<String>,
     /// The end of a [suspension](crate::Shards::suspend_moves) that is in force.
     pub suspended_until: Option<SystemTime>,

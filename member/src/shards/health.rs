@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use super::context::Context;
+use super::impaired_members;
 use super::links::BrokenLinks;
 use super::member_reports::MemberReports;
 use super::move_progress::StalledMoves;
@@ -213,9 +214,12 @@ fn problems(Context { table, root, reports, .. }: &Context<'_>, findings: &Findi
         let [one, other] = urls;
         problems.push(Problem::BrokenLink(one, other));
     }
+    let slow = impaired_members::slow(reports);
     for (member, report) in reports.iter() {
         if report.is_disk_hung {
             problems.push(Problem::HungDisk(url(member)));
+        } else if slow.contains(&member) {
+            problems.push(Problem::SlowMember(url(member)));
         }
         if report.is_state_hung {
             problems.push(Problem::HungStateMachine(url(member)));

@@ -12,14 +12,17 @@ use crate::rules::Rule;
 /// One broken link makes no member impaired, because each of its ends can still follow the leaders at the other members.
 const BROKEN_LINKS_MIN: usize = 2;
 
+pub(super) fn slow(reports: &MemberReports) -> Vec<u64> {
+    slow_among(reports.iter().filter_map(|(member, report)| Some((member, report.delay()?))).collect())
+}
+
 /// The members that are slow, whose state machine hangs, or that have broken links to at least half of the others. They get a new
 /// replica only in a repair, and only if no other member can take it.
 pub(super) fn impaired(reports: &MemberReports, links: &BrokenLinks) -> BTreeSet<u64> {
     if !Rule::ImpairedMemberIsAvoided.holds() {
         return BTreeSet::new();
     }
-    let delays = reports.iter().filter_map(|(member, report)| Some((member, report.delay()?)));
-    let mut members = BTreeSet::from_iter(slow_among(delays.collect()));
+    let mut members = BTreeSet::from_iter(slow(reports));
     let broken_min = BROKEN_LINKS_MIN.max(reports.iter().count() / 2);
     for (member, report) in reports.iter() {
         if report.is_state_hung || links.count_at(member) >= broken_min {

@@ -189,7 +189,7 @@ impl<S: Sharded> Supervisor<S> {
         for url in health.absent.iter().filter(|url| !former.absent.contains(url)) {
             slog::warn!(
                 logger,
-                "{} has been silent for too long, or its disk hangs, so its replicas are replaced: start or repair it, or remove it",
+                "{} has been silent for too long, or is failing, so its replicas are replaced: start or repair it, or remove it",
                 url
             );
         }
