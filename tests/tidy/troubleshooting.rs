@@ -26,7 +26,7 @@ const INDIRECT: [(&str, &str, &str); 8] = [
     ("group/node/calls.rs", "Warning::Behind", "the state machine is too far behind the log"),
     ("group/node/calls.rs", "Warning::NoLink", "this member has no link to the leader"),
     ("group/warnings.rs", "text()", "the disk hangs: check it"),
-    ("system/meter.rs", "problem", "both run, but do not reach each other"),
+    ("system/meter.rs", "problem", "both run, but connections between them fail"),
 ];
 
 /// Further calls and functions whose messages the page must all quote.

@@ -80,8 +80,17 @@ mod tests {
     use crate::group::impairment::tests::{hear, impairment};
 
     /// The tick of the first transfer of a leader with the first impairment, and its target.
-    fn transfer([own, second, third]: [Option<Impairment>; 3]) -> Option<(u32, Action)> {
+    fn transfer(impairments: [Option<Impairment>; 3]) -> Option<(u32, Action)> {
         let mut state = RaftState::leader();
+        let log = &mut state.raft.raft.raft_log;
+        log.committed = log.last_index();
+        transfer_from(state, impairments)
+    }
+
+    fn transfer_from(
+        mut state: RaftState,
+        [own, second, third]: [Option<Impairment>; 3],
+    ) -> Option<(u32, Action)> {
         let mut yielding = Yielding::default();
         (0..100).find_map(|tick| {
             state.pass(1);
@@ -102,5 +111,12 @@ mod tests {
         assert_eq!(transfer([slow, cut_off, impairment(0, 110)]), None);
         assert_eq!(transfer([impairment(0, 90), healthy, healthy]), None);
         assert_eq!(transfer([cut_off, None, None]), None, "an earlier release may be just as impaired");
+    }
+
+    #[test]
+    fn a_leader_that_commits_nothing_forces_the_transfer() {
+        let impairments = [impairment(1, 10), impairment(1, 10), impairment(0, 10)];
+        let forced = Some((WAIT_TICKS, Action::ForceTransfer(3)));
+        assert_eq!(transfer_from(RaftState::leader(), impairments), forced);
     }
 }
