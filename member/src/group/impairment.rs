@@ -74,11 +74,7 @@ pub(super) mod tests {
         Some(Impairment { unreachable, delay: Duration::from_millis(delay_ms) })
     }
 
-    pub(in crate::group) fn hear(
-        state: &mut RaftState,
-        second: Option<Impairment>,
-        third: Option<Impairment>,
-    ) {
+    fn hear(state: &mut RaftState, second: Option<Impairment>, third: Option<Impairment>) {
         state.hear(2, Health { impairment: second, ..Health::good() });
         state.hear(3, Health { impairment: third, ..Health::good() });
     }

@@ -243,7 +243,7 @@ mod tests {
             state
         }
 
-        /// A member that has entry 1 responds to a heartbeat.
+        /// A member that has all committed entries responds to a heartbeat.
         pub(in crate::group) fn hear(&mut self, id: u64, health: Health) {
             let mut response = raft::eraftpb::Message::default();
             response.set_msg_type(raft::eraftpb::MessageType::MsgHeartbeatResponse);
@@ -253,8 +253,9 @@ mod tests {
                 &raftring::raft_rs::from_raft_rs(response).expect("a valid message"),
                 self.now,
             );
+            let committed = self.raft.raft.raft_log.committed;
             if let Some(progress) = self.raft.raft.mut_prs().get_mut(id) {
-                progress.matched = 1;
+                progress.matched = committed;
             }
         }
 

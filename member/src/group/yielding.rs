@@ -77,7 +77,8 @@ fn is_stuck(state: &RaftState) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::group::impairment::tests::{hear, impairment};
+    use crate::group::impairment::tests::impairment;
+    use crate::wire::health::Health;
 
     /// The tick of the first transfer of a leader with the first impairment, and its target.
     fn transfer(impairments: [Option<Impairment>; 3]) -> Option<(u32, Action)> {
@@ -94,7 +95,10 @@ mod tests {
         let mut yielding = Yielding::default();
         (0..100).find_map(|tick| {
             state.pass(1);
-            hear(&mut state, second, third);
+            for (id, impairment) in [(2, second), (3, third)] {
+                let applied = state.raft.raft.raft_log.committed;
+                state.hear(id, Health { applied, impairment, ..Health::good() });
+            }
             Some((tick, yielding.tick(&state, own)?))
         })
     }
