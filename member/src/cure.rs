@@ -84,6 +84,10 @@ pub enum Cure {
         /// The URL of that member, or `None` for this member.
         url: Option<String>,
     },
+    /// Restart the members of earlier releases of this library with a later one.
+    UpgradeMembers,
+    /// Run a release of the application with a higher [`app_version`](crate::Config::app_version).
+    UpgradeProgram,
     /// Make the call in a cluster with [spread shards](crate::Layout::spread). The layout of a cluster never changes.
     UseSpreadShards,
 
@@ -121,6 +125,15 @@ pub enum Cure {
     },
     /// Restart the members that have [failed shards](crate::ShardHealth::failed).
     RestartFailedShards,
+    /// [Rebuild](crate::Shard::rebuild) one replica from the others.
+    RebuildReplica {
+        /// The number of its shard.
+        shard: u16,
+        /// The URL of its member.
+        url: String,
+    },
+    /// [Rebuild](crate::Shard::rebuild) the replicas that have [failed](crate::Problem::FailedReplica).
+    RebuildReplicas,
     /// Start a new member with an empty data directory.
     AddMember,
     /// [Remove](crate::Member::remove) the members that are lost for good.
@@ -188,6 +201,8 @@ impl fmt::Display for Cure {
             Self::AddCertificate { url } => &format!("restart {url} with a certificate"),
             Self::Upgrade { url: Some(url) } => &format!("upgrade {url}"),
             Self::Upgrade { url: None } => "upgrade this member",
+            Self::UpgradeMembers => "upgrade the members of earlier releases",
+            Self::UpgradeProgram => "run a later release of the program",
             Self::UseSpreadShards => "use a cluster with spread shards",
             Self::RepairNetwork => "repair the network",
             Self::MakeRoom { url: Some(url) } => &format!("make room on the disk of {url}"),
@@ -201,6 +216,8 @@ impl fmt::Display for Cure {
             Self::StopMembers { urls } => &format!("stop {}", urls.join(", ")),
             Self::RestartMember { url } => &format!("restart {url}"),
             Self::RestartFailedShards => "restart the members with failed shards",
+            Self::RebuildReplica { shard, url } => &format!("rebuild the replica of shard {shard} at {url}"),
+            Self::RebuildReplicas => "rebuild the replicas that have failed",
             Self::AddMember => "add a member",
             Self::RemoveLostMembers => "remove the members that are lost",
             Self::RemoveAllowedUrl => "remove an allowed URL that has not joined",

@@ -214,8 +214,8 @@ impl Refusal {
             ),
             Self::ShardFailed(cause) => Diagnosis::new(
                 "shard_failed",
-                format!("this shard has stopped at this member, until that restarts ({cause})"),
-                [Cure::TryAnotherMember, Cure::RestartFailedShards],
+                format!("a replica of this shard has failed ({cause})"),
+                [Cure::TryAnotherMember, Cure::RebuildReplicas, Cure::FixProgram],
             ),
             Self::SlowDisk => Diagnosis::new(
                 "slow_disk",
@@ -300,6 +300,16 @@ impl Refusal {
                 "overloaded",
                 "calls arrive faster than the leader and its links can take them",
                 [Cure::SlowDown, raise("timeout")],
+            ),
+            Self::NothingToRebuild => Diagnosis::new(
+                "nothing_to_rebuild",
+                "that member has no replica of the shard",
+                [Cure::CorrectArguments],
+            ),
+            Self::NotAllUpgraded => Diagnosis::new(
+                "not_all_upgraded",
+                "a member is down, or runs raftring 0.4.0 or earlier",
+                [Cure::StartMembers, Cure::UpgradeMembers],
             ),
         }
     }
@@ -415,6 +425,11 @@ impl Failure {
                 [Cure::StopMembers { urls: vec![url.clone()] }, Cure::CorrectArguments],
             ),
             Self::Layout(cause) => Diagnosis::new("layout", cause, [Cure::CorrectArguments]),
+            Self::AppVersion { needed, .. } => Diagnosis::new(
+                "app_version",
+                format!("the cluster has switched to version {needed} of the application"),
+                [Cure::UpgradeProgram],
+            ),
         }
     }
 }
@@ -448,8 +463,7 @@ mod tests {
                     let reason = sample.reason();
                     assert!(kinds.insert(sample.kind()), "{message}");
                     assert!(!sample.cure().is_empty(), "{message}");
-                    // The message of a failed shard has its advice in the middle.
-                    assert!(message.starts_with(&reason) || sample.kind() == "shard_failed", "{reason}");
+                    assert!(message.starts_with(&reason), "{reason}");
                     assert!(!reason.is_empty() && !reason.contains('`'), "{reason}");
                 }
             };

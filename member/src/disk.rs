@@ -152,3 +152,36 @@ impl Checksum {
         self.0.clone().finalize() == 0x2144_df1c
     }
 }
+
+/// Durably replaces a file by a header, `body`, and the CRC-32 of both.
+pub(crate) fn write_sealed(
+    dir: &impl Dir,
+    name: &str,
+    magic: &[u8; 8],
+    format: u32,
+    body: &[u8],
+) -> io::Result<()> {
+    let mut bytes = [&header(magic, format), body].concat();
+    bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
+    replace(dir, &format!("{name}.part"), name, |file| file.write_at(0, &bytes))
+}
+
+/// Returns the body of a file from [`write_sealed`], or `None` if the file is damaged or has more than `bytes_max`.
+pub(crate) fn read_sealed(
+    dir: &impl Dir,
+    name: &str,
+    magic: &[u8; 8],
+    format: u32,
+    bytes_max: u64,
+) -> Result<Option<Vec<u8>>, Failure> {
+    let file = dir.open(name)?;
+    let mut bytes = vec![0; file.size()?.min(bytes_max) as usize];
+    file.read_at(0, &mut bytes)?;
+    match read_header(name, magic, format, &bytes) {
+        Err(Failure::Damaged(_)) => return Ok(None),
+        result => result?,
+    };
+    let intact =
+        bytes.split_last_chunk().filter(|(body, checksum)| crc32fast::hash(body).to_le_bytes() == **checksum);
+    Ok(intact.and_then(|(body, _)| body.get(HEADER_BYTES..)).map(<[u8]>::to_vec))
+}

@@ -68,6 +68,8 @@ pub(crate) fn refusals() -> Vec<Refusal> {
         Refusal::SurvivorIsImpaired(text()),
         Refusal::ShardIsFull,
         Refusal::Overloaded,
+        Refusal::NothingToRebuild,
+        Refusal::NotAllUpgraded,
     ]
 }
 
@@ -96,6 +98,7 @@ pub(crate) fn failures() -> Vec<Failure> {
         Failure::WouldDeadlock,
         Failure::Elsewhere(text()),
         Failure::Layout(text()),
+        Failure::AppVersion { needed: 2, supported: 1 },
     ]
 }
 
@@ -127,5 +130,8 @@ pub(crate) fn problems() -> Vec<Problem> {
         Problem::SimilarZones("a".to_owned(), "A".to_owned()),
         Problem::ZoneHoldsShards("a".to_owned()),
         Problem::ZoneHoldsRootGroup("a".to_owned()),
+        Problem::FailedReplica { shard: 7, url: text(), cause: text() },
+        Problem::FailedMove { shard: 7, url: text(), cause: text() },
+        Problem::DifferentReplica { shard: Some(7), url: text(), index: 7 },
     ]
 }

@@ -20,7 +20,7 @@ pub const CALL_BYTES_MAX: usize = 64 << 20;
 pub(crate) const INDEX_MAX: u64 = 1 << 53;
 
 /// The highest [protocol](crate::wire::version) that this release speaks.
-pub(crate) const PROTOCOL: u32 = 3;
+pub(crate) const PROTOCOL: u32 = 4;
 
 /// The number of ticks in an election timeout. A tick is the heartbeat interval.
 pub(crate) const ELECTION_TICKS: usize = 10;

@@ -15,10 +15,17 @@ pub trait StateMachine: Sized + Send + 'static {
     /// state and `write`: not on a clock, a random number or the order of a `HashMap`.
     ///
     /// Answer an invalid write with an error of your own. A panic would stop every member, at every start.
+    ///
+    /// **Two releases of the program run side by side during an upgrade, and must treat each write alike.** So a release that
+    /// adds a command, or changes what one does, raises [`Config::app_version`](crate::Config::app_version), and keeps the old
+    /// behaviour for writes with a lower [`Entry::app_version`].
     fn apply(&mut self, write: Entry<'_>) -> Self::Answer;
 
     /// Applies several writes in order, and returns one answer for each. A database overrides it to commit one transaction for
     /// all of them. The member passes the writes that are waiting, up to 1,024 or 4 MiB, and never waits for more.
+    ///
+    /// The batches differ between members. So work that is done once for each batch, such as a purge of expired keys, must not
+    /// change any answer.
     fn apply_all(&mut self, writes: &[Entry<'_>]) -> impl Iterator<Item = Self::Answer> {
         writes.iter().map(|write| self.apply(*write))
     }
@@ -85,15 +92,60 @@ pub trait StateMachine: Sized + Send + 'static {
     fn applied(&self) -> u64 {
         0
     }
+
+    /// Returns a hash of the replicated state, which `raftring-ctl check` and
+    /// [`LocalCluster::assert_equal_replicas`](crate::LocalCluster::assert_equal_replicas) compare between the replicas, at one
+    /// index. Equal states must have equal digests, on every machine and in every release of the program.
+    ///
+    /// Writes wait for this method. For a large state, keep the wrapping sum of the hashes of all rows up to date in `apply`. A
+    /// panic counts as `None`.
+    fn digest(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// The state of one of the [`Shards`](crate::Shards). Answers and queries are bytes, so that any member can pass them on.
 ///
-/// The state runs on a pool of threads, one call at a time. A panic in `apply` or a failed `restore` stops only this shard, at
-/// this member.
+/// The state runs on a pool of threads, one call at a time. A panic in `apply`, a failed `restore` or a state that cannot be opened
+/// stops only this [replica](crate::Problem::FailedReplica). The replicas of a shard compare hashes of their answers to writes, and
+/// warn if they [differ](crate::Problem::DifferentReplica).
 pub trait Sharded: StateMachine<Answer = Vec<u8>> {
     /// Answers a [query](crate::Shard::query). The shard's writes wait for it. A panic fails only that query.
     fn query(&self, query: &[u8]) -> Vec<u8>;
+
+    /// Answers a query like [`query`](Self::query), for a state with values that expire. The member calls this method.
+    ///
+    /// `now` is the time by the clocks of a majority, and never before the [time](Entry::time) of the last write. The time of the
+    /// next write may be earlier than `now`, by the error of the leader's clock and the time that a write takes.
+    fn query_at(&self, query: &[u8], now: SystemTime) -> Vec<u8> {
+        let _ = now;
+        self.query(query)
+    }
+
+    /// Deletes all data whose key `is_own` rejects. A key is what the application passes to [`Shards::of`](crate::Shards::of).
+    ///
+    /// Only a backup that is [split](crate::split_backup) into more shards needs this method: each new shard restores the state
+    /// of its parent, and then calls it. After a crash it is called again. It must not change [`applied`](StateMachine::applied).
+    ///
+    /// # Errors
+    /// An error fails the replica like an error of `restore`. The default stops the member with
+    /// [`Failure::Layout`](crate::Failure::Layout).
+    fn retain(&mut self, is_own: &dyn Fn(&[u8]) -> bool) -> io::Result<()> {
+        let _ = is_own;
+        Err(io::Error::other(CannotRetain))
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the backup was split into more shards, but the state machine cannot drop the keys of other shards: implement \
+     `Sharded::retain`, or restore the backup as it is"
+)]
+pub(crate) struct CannotRetain;
+
+/// The shard of a key. No release can change this function.
+pub(crate) fn shard_of(key: &[u8], shards: u16) -> u16 {
+    (crc32fast::hash(key) % u32::from(shards)) as u16
 }
 
 /// A function that writes the state as it was when [`StateMachine::frozen_view`] returned. The function runs on another thread.
@@ -114,11 +166,14 @@ pub struct Entry<'a> {
     /// The term of the leader that accepted the write. The term is higher after each election, when clients may have been unable
     /// to write for a while: a lease can then get a grace period.
     pub term: u64,
+    /// The [version of the application](crate::Config::app_version) to which the cluster had switched. It never decreases, and
+    /// every member supports it. Keep it in the state if `save` or a query needs it.
+    pub app_version: u16,
 }
 
 impl<'a> Entry<'a> {
-    /// Creates a write for the tests of a state machine. The term is 0, and can be set.
+    /// Creates a write for the tests of a state machine. The term and the version are 0, and can be set.
     pub const fn new(data: &'a [u8], index: u64, time: SystemTime) -> Self {
-        Self { data, index, time, term: 0 }
+        Self { data, index, time, term: 0, app_version: 0 }
     }
 }

@@ -254,8 +254,36 @@ pub(crate) enum Rule {
     LateWriteIsRefused,
     /// A write does not overtake an earlier write that waits for the root group.
     ParkedWriteKeepsItsPlace,
-    /// A member stops when the directory of one of its replicas is deleted.
+    /// A replica stops when its directory is deleted.
     DeletedReplicaIsNoticed,
+    /// A replica that cannot be opened, or whose files are damaged, stops only itself.
+    ReplicaFailsAlone,
+    /// The journal's records of a damaged own log are kept in a file.
+    DamagedLogKeepsRecords,
+    /// A member gets no replica of a shard that has failed there.
+    FailedShardIsBarred,
+    /// The calls of a shard whose majority has failed are refused with that cause.
+    FailedShardIsNamed,
+    /// A replica is rebuilt only while the other replicas are a majority.
+    RebuildNeedsMajority,
+    /// The directory of a replica that is rebuilt is kept.
+    RebuiltReplicaIsKept,
+    /// The cluster switches to a version of the application only when all members support it.
+    AllSupportAppVersion,
+    /// The cluster does not switch while an operator holds its version.
+    HeldAppVersionStays,
+    /// A program applies no write and no snapshot of a later version.
+    OlderProgramIsRefused,
+    /// A snapshot has the version of its last write.
+    AppVersionIsInSnapshot,
+    /// A write to a shard has at least the version that its caller has seen.
+    CallerStampsAppVersion,
+    /// The replicas of a shard compare the hashes of their answers.
+    AnswersAreCompared,
+    /// A snapshot has the kept answers.
+    AnswersAreInSnapshot,
+    /// A submitted write is not refused after an attempt with an unknown outcome.
+    UnknownAttemptCounts,
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use std::io::{self, Write};
 
+use jiff::Timestamp;
 use slog::{Drain, Level, Never, OwnedKVList, Record};
 
 /// Prints the warnings and errors of the member and of its transport, but no lines of raft-rs.
@@ -14,7 +15,8 @@ impl Drain for Stderr {
     fn log(&self, record: &Record<'_>, _: &OwnedKVList) -> Result<(), Never> {
         if record.level().is_at_least(Level::Warning) && record.module().starts_with(env!("CARGO_CRATE_NAME"))
         {
-            let _ = io::stderr().write_all(format!("raftring-member: {}\n", record.msg()).as_bytes());
+            let line = format!("{:.3} raftring-member: {}\n", Timestamp::now(), record.msg());
+            let _ = io::stderr().write_all(line.as_bytes());
         }
         Ok(())
     }

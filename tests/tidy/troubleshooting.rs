@@ -25,7 +25,7 @@ const INDIRECT: [(&str, &str, &str); 8] = [
     ("group/node/snapshots.rs", "CopyIsNotFrozen", "writes have changed the copy of the state"),
     ("group/node/calls.rs", "Warning::Behind", "the state machine is too far behind the log"),
     ("group/node/calls.rs", "Warning::NoLink", "this member has no link to the leader"),
-    ("group/warnings.rs", "text()", "the disk hangs: check it"),
+    ("group/warnings.rs", "text()", "the disk hangs: a probe has waited for"),
     ("system/meter.rs", "problem", "both run, but connections between them fail"),
 ];
 

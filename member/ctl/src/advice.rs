@@ -51,6 +51,7 @@ fn is_possible(action: &Cure, layout: Layout) -> bool {
     match action {
         Cure::RecoverCluster => layout == Layout::NoShards,
         Cure::RecoverShard { .. } => layout == Layout::Spread,
+        Cure::RebuildReplica { .. } | Cure::RebuildReplicas => layout != Layout::NoShards,
         Cure::CancelRemoval { .. } => layout != Layout::Everywhere,
         _ => true,
     }
@@ -67,6 +68,12 @@ fn own_words(action: &Cure) -> Option<String> {
         Cure::UseSpreadShards => "the command is for spread shards",
         Cure::RestartFailedShards => "restart the members at which `raftring-ctl status` shows failed shards",
         Cure::CancelRemoval { url } => &format!("take it back with `cancel-removal {url}` first"),
+        Cure::RebuildReplica { shard, url } => {
+            &format!("run `rebuild-replica {url} {shard}` if the other replicas are right")
+        }
+        Cure::RebuildReplicas => {
+            "run `rebuild-replica` for the replicas that `raftring-ctl status` shows as failed"
+        }
         Cure::ResumeMoves => "run `resume-moves`",
         Cure::DeclareLost { urls } => &format!(
             "make sure that they are lost for good and name them in `recover-shard --lost {}`",

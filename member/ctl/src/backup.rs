@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use std::{mem, thread};
 
 use indicatif::{HumanBytes, ProgressBar, ProgressFinish, ProgressStyle};
-use raftring_member::verify_backup;
+use raftring_member::{inspect_backup_shards, verify_backup};
 use serde_json::json;
 use tempfile::NamedTempFile;
 
@@ -21,8 +21,9 @@ use crate::operation::{Operation, Outcome, RETRY_PAUSE, RETRY_TIME, Setback, at_
 use crate::output::Output;
 use crate::part::Part;
 use crate::partial;
+use crate::report::Report;
 use crate::shard_calls::{Sources, WORKERS, call_shard, each_shard, lock};
-use crate::shard_health::counted;
+use crate::shard_health::{counted, short_list};
 use crate::spread::require_spread;
 use crate::survey::Survey;
 
@@ -64,7 +65,13 @@ struct Fetched {
     bytes: u64,
 }
 
-pub(crate) fn save(client: &Client, out: &Output, given: &Path, part: Option<Part>) -> Result<(), Problem> {
+pub(crate) fn save(
+    client: &Client,
+    out: &Output,
+    given: &Path,
+    part: Option<Part>,
+    skips_failed: bool,
+) -> Result<(), Problem> {
     let failed = |error: io::Error| Exit::Failed.because(error).at(given.display());
     let path = destination(given)?;
     let directory = path.parent().expect("the path of a file is absolute");
@@ -77,7 +84,8 @@ pub(crate) fn save(client: &Client, out: &Output, given: &Path, part: Option<Par
     let mut file = unfinished.lock().as_ref().expect("it is not taken").file.reopen().map_err(failed)?;
 
     let survey = Survey::take(client)?;
-    let shards = shards_to_save(&survey, part)?;
+    let mut shards = shards_to_save(&survey, part)?;
+    let skipped = take_failed(&survey, &mut shards, skips_failed)?;
     let target = Target {
         unfinished: &unfinished,
         given,
@@ -95,6 +103,7 @@ pub(crate) fn save(client: &Client, out: &Output, given: &Path, part: Option<Par
     file.sync_all().and_then(|()| file.rewind()).map_err(failed)?;
     let reader = progress("verifying", bytes).wrap_read(BufReader::with_capacity(CHUNK_BYTES_MIN, file));
     let verified = match part {
+        _ if !skipped.is_empty() => inspect_backup_shards(reader, &shards).map(drop),
         Some(part) => part.inspect(reader).map(drop),
         None => verify_backup(&survey.view.name, reader),
     };
@@ -124,8 +133,45 @@ pub(crate) fn save(client: &Client, out: &Output, given: &Path, part: Option<Par
         json["part"] = part.to_string().into();
         contents = format!("part {part} of {contents}");
     }
-    out.report_done(&json, &[&format!("Saved {file}: {size} with {contents}, {sources}."), NO_CUT]);
+    let mut lines = vec![format!("Saved {file}: {size} with {contents}, {sources}."), NO_CUT.to_owned()];
+    if !skipped.is_empty() {
+        lines.push(format!(
+            "It lacks {} that failed: {}. Keep an older backup, from which `restore --fill-from` takes them.",
+            counted(skipped.len()),
+            short_list(&skipped)
+        ));
+        json["skipped"] = skipped.into();
+    }
+    out.report_done(&json, &Vec::from_iter(lines.iter().map(String::as_str)));
     Ok(())
+}
+
+/// Takes out the shards that have failed at half of their members or more, and so can serve no backup.
+fn take_failed(survey: &Survey, shards: &mut Vec<u16>, may_skip: bool) -> Result<Vec<u16>, Problem> {
+    let members = survey.members();
+    let reports = Vec::from_iter(members.iter().filter_map(|url| Some(survey.find(url).ok()?.1)));
+    let has_failed = |shard: &mut u16| {
+        let failed = reports.iter().filter(|report| report.has_failed(*shard)).count();
+        let running = reports.iter().filter(|report| report.has_replica(*shard)).count() - failed;
+        let has_leader = |report: &&Report| {
+            !report.has_failed(*shard)
+                && report.running_shards().is_some_and(|it| !it.leaderless.contains(shard))
+        };
+        failed > 0 && failed >= running && !reports.iter().any(has_leader)
+    };
+    let failed = Vec::from_iter(shards.extract_if(.., has_failed));
+    if !failed.is_empty() && (!may_skip || shards.is_empty()) {
+        let cure = if shards.is_empty() {
+            "see `raftring-ctl status`"
+        } else {
+            "add --skip-failed to save the others"
+        };
+        let list = short_list(&failed);
+        return Err(Exit::Refused.because(format!(
+            "nothing was saved: these shards have failed at most of their members: {list}; {cure}"
+        )));
+    }
+    Ok(failed)
 }
 
 fn shards_to_save(survey: &Survey, part: Option<Part>) -> Result<Vec<u16>, Problem> {

@@ -131,7 +131,7 @@ pub(crate) fn move_member(client: &Client, out: &Output, old: &str, new: &str) -
 }
 
 /// Also returns the URL that the user means.
-fn survey_for(client: &Client, url: &str) -> Result<(Survey, String), Problem> {
+pub(crate) fn survey_for(client: &Client, url: &str) -> Result<(Survey, String), Problem> {
     urls::complete(url, "http")?;
     let survey = Survey::take(client)?;
     let url = urls::among(url, &Vec::from_iter(survey.members()))?;

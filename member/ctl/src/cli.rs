@@ -74,6 +74,9 @@ pub(crate) enum Command {
         /// Give up after this time, such as 90s or 10m
         #[arg(long, default_value = "5m", value_name = "TIME", value_parser = time)]
         timeout: Duration,
+        /// Leave out the shards with failed replicas, as while you roll out a fix for them
+        #[arg(long, requires = "can_lose_voter", conflicts_with = "balanced")]
+        skip_failed: bool,
     },
     /// Remove a member, running or dead, or take back `allow`. Its spread shards move to the others first
     Remove {
@@ -126,6 +129,23 @@ pub(crate) enum Command {
         #[arg(long, short)]
         yes: bool,
     },
+    /// Give up a replica that has failed or differs, and copy it again from the others. Its member keeps the old files
+    RebuildReplica {
+        /// The URL of the member with that replica
+        url: String,
+        /// Numbers or ranges, such as 3 7-9
+        #[arg(required = true)]
+        shards: Vec<String>,
+    },
+    /// Compare the digests of all replicas, at one index for each shard
+    Check {
+        /// Only these shards, such as 3 7-9
+        shards: Vec<String>,
+    },
+    /// Keep the present version of the application, so that a new release can still be rolled back
+    HoldVersion,
+    /// Let the cluster switch to the highest version of the application that all members support. That is final
+    ReleaseVersion,
     /// Save a verified backup, with all shards if there are any. An existing file is replaced only by a whole one
     Backup {
         /// Where to save it
@@ -133,6 +153,9 @@ pub(crate) enum Command {
         /// Save only the spread shards that the K-th of N members restores, such as 2/6
         #[arg(long, value_name = "K/N")]
         part: Option<Part>,
+        /// Leave out the shards that have failed at most of their members. `restore --fill-from` takes those from an older backup
+        #[arg(long)]
+        skip_failed: bool,
     },
     /// Take a new snapshot at each member, one at a time
     Snapshot,
@@ -147,10 +170,13 @@ pub(crate) enum Command {
         #[arg(long, value_name = "K/N")]
         part: Option<Part>,
     },
-    /// Print the log of a stopped member (offline). With shards, only that of the root group, or of a replica that is set aside
+    /// Print the log of a stopped member (offline). With shards, give --shard or a subdirectory
     Log {
         /// Its data directory
         directory: PathBuf,
+        /// Print the writes to this shard
+        #[arg(long, value_name = "NUMBER")]
+        shard: Option<u16>,
         /// Begin at this index, such as the write in the message of a panic
         #[arg(long, value_name = "INDEX")]
         from: Option<u64>,
@@ -213,6 +239,12 @@ pub(crate) struct Restore {
     /// Restore only this member's part of the spread shards. Do that at every initial member, with the same URLs
     #[arg(long)]
     pub(crate) part: bool,
+    /// Split the shards into so many, a multiple of those in the backup. The application must implement `Sharded::retain`
+    #[arg(long, value_name = "COUNT")]
+    pub(crate) shards: Option<u16>,
+    /// Take the shards that the backup lacks from this older backup
+    #[arg(long, value_name = "FILE")]
+    pub(crate) fill_from: Option<PathBuf>,
 }
 
 /// A number without a unit is seconds.

@@ -6,8 +6,16 @@ use crate::report::Finding;
 use crate::survey::Survey;
 
 /// With one of these the cluster is not healthy. The other kinds are risks, and get a note.
-const UNHEALTHY: [&str; 5] =
-    ["broken_link", "hung_disk", "hung_state_machine", "slow_member", "stalled_move"];
+const UNHEALTHY: [&str; 8] = [
+    "broken_link",
+    "different_replica",
+    "failed_move",
+    "failed_replica",
+    "hung_disk",
+    "hung_state_machine",
+    "slow_member",
+    "stalled_move",
+];
 
 /// These explain why a zone cannot be lost.
 const OF_ZONES: [&str; 4] = ["missing_zone", "similar_zones", "zone_holds_root_group", "zone_holds_shards"];

@@ -1,18 +1,35 @@
 //! The command `log`.
 
 use std::fmt::Write as _;
+use std::fs;
 use std::io::{self, BufWriter, Write as _};
 use std::ops::ControlFlow;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use raftring_member::{LogEntry, read_log};
 use serde_json::json;
 
-use crate::exit::Problem;
+use crate::exit::{Exit, Problem};
 use crate::output::{Output, date, escape, json_text, note, written};
 
 /// Without `--full`, a line has so many bytes of a write.
 const SHOWN_BYTES: usize = 120;
+
+/// Returns the subdirectory with the replica of a shard. After a crash an earlier replica may still be there, with a lower id.
+pub(crate) fn directory_of(data: PathBuf, shard: Option<u16>) -> Result<PathBuf, Problem> {
+    let Some(shard) = shard else { return Ok(data) };
+    let entries = fs::read_dir(&data).map_err(|error| Exit::Failed.because(error).at(data.display()))?;
+    let prefix = format!("shard-{shard}-");
+    let id_of = |entry: fs::DirEntry| entry.file_name().to_str()?.strip_prefix(&prefix)?.parse::<u64>().ok();
+    match entries.flatten().filter_map(id_of).max() {
+        Some(id) => Ok(data.join(format!("{prefix}{id}"))),
+        None => Err(Exit::Failed
+            .because(format!(
+                "it has no replica of shard {shard}: give the data directory of a member that has one"
+            ))
+            .at(data.display())),
+    }
+}
 
 pub(crate) fn run(
     out: &Output,

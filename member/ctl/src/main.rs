@@ -1,8 +1,10 @@
 //! Operates a cluster of `raftring-member` through the peer port of any member. See `README.md` beside the manifest.
 
 mod advice;
+mod app_version;
 mod backup;
 mod changes;
+mod check;
 mod cli;
 mod client;
 mod drain;
@@ -19,6 +21,7 @@ mod operation;
 mod output;
 mod part;
 mod partial;
+mod rebuild;
 mod recover_shards;
 mod report;
 mod shard_calls;
@@ -58,7 +61,9 @@ fn run(cli: Cli, out: &Output) -> Result<(), Problem> {
     let client = || Client::new(&cli.connection);
     match cli.command {
         Command::Status => status::run(&client()?, out),
-        Command::Wait { conditions, timeout } => wait::run(&client()?, out, conditions, timeout),
+        Command::Wait { conditions, timeout, skip_failed } => {
+            wait::run(&client()?, out, conditions, timeout, skip_failed)
+        }
         Command::Remove { url, yes } => changes::remove(&client()?, out, &url, yes),
         Command::CancelRemoval { url } => changes::cancel_removal(&client()?, out, &url),
         Command::Allow { url } => changes::allow(&client()?, out, &url),
@@ -69,10 +74,18 @@ fn run(cli: Cli, out: &Output) -> Result<(), Problem> {
         Command::RecoverShard { shards, lost, yes } => {
             recover_shards::run(&client()?, out, &shards, &lost, yes)
         }
-        Command::Backup { file, part } => backup::save(&client()?, out, &file, part),
+        Command::RebuildReplica { url, shards } => rebuild::run(&client()?, out, &url, &shards),
+        Command::Check { shards } => check::run(&client()?, out, &shards),
+        Command::HoldVersion => app_version::hold(&client()?, out),
+        Command::ReleaseVersion => app_version::release(&client()?, out),
+        Command::Backup { file, part, skip_failed } => {
+            backup::save(&client()?, out, &file, part, skip_failed)
+        }
         Command::Snapshot => snapshot::run(&client()?, out),
         Command::Verify { file, name, part } => offline::verify(out, &file, name.as_deref(), part),
-        Command::Log { directory, from, limit, full } => log::run(out, &directory, from, limit, full),
+        Command::Log { directory, shard, from, limit, full } => {
+            log::run(out, &log::directory_of(directory, shard)?, from, limit, full)
+        }
         Command::Compare { directories } => offline::compare(out, &directories),
         Command::Recover { directory, url, yes } => offline::recover(out, &directory, &url, yes),
         Command::Restore(arguments) => offline::restore(out, &arguments, default_scheme(&cli.connection)),

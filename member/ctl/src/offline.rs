@@ -6,8 +6,8 @@ use std::io::{self, BufReader, IsTerminal as _, Read};
 use std::path::{Path, PathBuf};
 
 use raftring_member::{
-    Config, Failure, Inspected, InspectedBackup, count_shards, find_backup_part, inspect, inspect_backup,
-    restore_part,
+    Config, Failure, Inspected, InspectedBackup, count_shards, fill_backup, find_backup_part, inspect,
+    inspect_backup, restore_part, split_backup,
 };
 use serde_json::json;
 
@@ -83,7 +83,7 @@ fn is_part(path: &Path) -> bool {
 }
 
 pub(crate) fn restore(out: &Output, arguments: &Restore, scheme: &str) -> Result<(), Problem> {
-    let Restore { name, file, directory, url, others, part } = arguments;
+    let Restore { name, file, directory, url, others, part, .. } = arguments;
     let path = directory.to_string_lossy();
     // The members would then start in their real directories, and bootstrap an empty cluster.
     if !directory.is_dir() && urls::complete(&path, "http").is_ok() {
@@ -100,7 +100,7 @@ pub(crate) fn restore(out: &Output, arguments: &Restore, scheme: &str) -> Result
     let texts = Vec::from_iter([url.as_str()].into_iter().chain(urls::split(others)));
     let urls = urls::of_new_cluster(&texts, scheme).inspect_err(block_start)?;
     let config = Config::new(name, &urls[0], &urls);
-    let backup = open(file, "restoring").inspect_err(block_start)?;
+    let backup = open_to_restore(arguments).inspect_err(block_start)?;
     let failed = |failure| match failure {
         Failure::Backup(_) | Failure::OtherCluster { .. } | Failure::Format(_) => {
             Problem::of_file(file, failure)
@@ -130,6 +130,33 @@ pub(crate) fn restore(out: &Output, arguments: &Restore, scheme: &str) -> Result
 }
 
 /// The first URL is that of the restored member.
+/// Opens the backup, with the shards of `--fill-from`, and split as `--shards` says.
+fn open_to_restore(Restore { file, shards, fill_from, .. }: &Restore) -> Result<Box<dyn Read>, Problem> {
+    let open_file = |path: &Path| {
+        if path == Path::new("-") || path.exists() && !path.is_file() {
+            return Err(Exit::Usage
+                .because("--shards and --fill-from need regular files")
+                .at(path.display()));
+        }
+        let opened = File::open(path).map_err(|error| Exit::Failed.because(error).at(path.display()))?;
+        Ok(BufReader::with_capacity(READ_BYTES, opened))
+    };
+    Ok(match (fill_from, shards) {
+        (Some(older), _) => {
+            let filled = fill_backup(open_file(file)?, open_file(older)?, *shards);
+            Box::new(
+                filled.map_err(|failure| {
+                    Problem::of_file(file, failure).at(format!("with {}", older.display()))
+                })?,
+            )
+        }
+        (None, Some(shards)) => Box::new(
+            split_backup(open_file(file)?, *shards).map_err(|failure| Problem::of_file(file, failure))?,
+        ),
+        (None, None) => open(file, "restoring")?,
+    })
+}
+
 fn report_part(out: &Output, name: &str, directory: &Path, urls: &[String], restored: &[u16]) {
     let part = Part::of_member(&urls[0], urls);
     let mut lines = vec![

@@ -61,6 +61,8 @@ pub(crate) struct Outcome {
     /// After a recovery: the member whose replica goes on, and the term of its entry at `index`.
     pub(crate) url: String,
     pub(crate) term: u64,
+    /// After a check: the digest at `index`, in hexadecimal.
+    pub(crate) digest: Option<String>,
 }
 
 /// An operation has not succeeded.

@@ -205,7 +205,7 @@ fn report_recoveries(
 }
 
 /// Reads lists as `status` prints them. Returns each shard once, in order.
-fn read_shards(lists: &[String], count: u16) -> Result<Vec<u16>, Problem> {
+pub(crate) fn read_shards(lists: &[String], count: u16) -> Result<Vec<u16>, Problem> {
     let advice = format!("give shards from 0 to {}, as numbers or ranges", count.saturating_sub(1));
     let mut shards = BTreeSet::new();
     for item in urls::split(lists) {

@@ -27,6 +27,12 @@ pub(crate) struct Report {
     pub(crate) release: Option<String>,
     pub(crate) protocol: u32,
     pub(crate) cluster_protocol: Option<u32>,
+    /// The highest version of the application that the member supports. `None` for 0.4.0 and earlier.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) app_version: Option<u16>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) cluster_app_version: Option<u16>,
+    pub(crate) app_version_held: bool,
     /// It differs at each start of the member.
     pub(crate) start: Option<String>,
     pub(crate) access: String,

@@ -1,4 +1,4 @@
-//! A backup or a snapshot of each shard: a few at once, and at another member after a setback.
+//! A backup, a snapshot or a check of each shard: a few at once, and at another member after a setback.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -7,7 +7,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
@@ -68,9 +68,14 @@ pub(crate) fn each_shard(
 
 /// `call` is `backup` or `snapshot`.
 pub(crate) fn call_shard(operation: &Operation, call: &str, shard: u16) -> Result<Outcome, Setback> {
+    run_when_free(operation, &json!({"call": call, "shard": shard}))
+}
+
+/// Runs an order that changes no data, and waits for a member with too many open operations.
+pub(crate) fn run_when_free(operation: &Operation, order: &Value) -> Result<Outcome, Setback> {
     let (began, mut pause) = (Instant::now(), Duration::from_millis(1));
     loop {
-        match operation.run(json!({"call": call, "shard": shard})) {
+        match operation.run(order.clone()) {
             Err(setback) if setback.is_full && began.elapsed() < FULL_TIME => thread::sleep(pause),
             result => return result.map_err(Setback::of_snapshot),
         }

@@ -68,7 +68,8 @@ impl<'a> ShardHealth<'a> {
     }
 
     pub(crate) fn problems(&self) -> Vec<String> {
-        let cure = |line| line + "; the member's log has the cause, and a restart tries again";
+        let cure =
+            |line| line + "; a restart tries again, and `rebuild-replica` copies a replica from the others";
         let full = self.reports.iter().filter(|(_, shards)| shards.disk_full);
         let full = full.map(|(url, _)| {
             format!("{url} takes no writes, because its disk is nearly full: make room on it")
@@ -128,6 +129,11 @@ impl<'a> ShardHealth<'a> {
     /// The gravest reason among the shards why no voter can be lost.
     pub(crate) fn obstacle(&self) -> Option<String> {
         self.lines("failed", FAILED).chain(self.leaderless_lines()).chain(self.under_replicated()).next()
+    }
+
+    /// The shards whose replica has failed at any member.
+    pub(crate) fn failed(&self) -> Vec<u16> {
+        self.anywhere(FAILED)
     }
 
     /// The shards that any member reports as failed, leaderless or under-replicated.

@@ -14,7 +14,7 @@ use crate::output::{Output, date, escape, table};
 use crate::report::Report;
 use crate::shard_health::ShardHealth;
 use crate::survey::{Survey, cluster_of};
-use crate::wait;
+use crate::{app_version, wait};
 
 /// A certificate that expires within this time gets a note.
 const EXPIRY_NOTICE: Duration = Duration::from_secs(14 * 24 * 3600);
@@ -80,6 +80,7 @@ pub(crate) fn run(client: &Client, out: &Output) -> Result<(), Problem> {
     let mut json = json!({
         "name": view.name, "cluster": view.cluster, "protocol": view.cluster_protocol,
         "leader": view.leader, "term": known.map(|it| it.term), "committed": known.map(|it| it.committed),
+        "app_version": view.cluster_app_version, "app_version_held": view.app_version_held,
         "can_lose_voter": can_lose_voter.is_ok(), "members": rows, "problems": problems, "notes": notes,
     });
     if let Some(shards) = &shards {
@@ -102,6 +103,7 @@ pub(crate) fn run(client: &Client, out: &Output) -> Result<(), Problem> {
         "LEADS",
         "STATE",
         "RELEASE",
+        "APP",
         "APPLIED",
         "LAG",
         "SILENCE",
@@ -113,6 +115,7 @@ pub(crate) fn run(client: &Client, out: &Output) -> Result<(), Problem> {
     let group = if shards.is_some() { "root group: " } else { "" };
     let position = known.map(|it| format!(", {group}term {}, committed {}", it.term, it.committed));
     let mut summary = vec![String::new(), cluster_of(view) + &position.unwrap_or_default()];
+    summary.extend(app_version::summary(&survey));
     summary.extend(shards.as_ref().map(ShardHealth::summary));
     summary.extend(balanced.map(|balanced| verdict("balanced", balanced)));
     summary.push(verdict("can lose a voter", can_lose_voter));
@@ -159,7 +162,7 @@ impl<'a> Row<'a> {
         }
     }
 
-    fn cells(&self) -> [String; 13] {
+    fn cells(&self) -> [String; 14] {
         let own = |field: fn(&Report) -> Option<String>| self.status.and_then(field).unwrap_or_default();
         [
             self.url.to_owned(),
@@ -169,6 +172,7 @@ impl<'a> Row<'a> {
             own(|it| Some(it.shards.as_ref()?.led.to_string())),
             self.report.map_or("no response", |report| &report.state).to_owned(),
             self.report.map_or("", |_| self.release.unwrap_or("<= 0.3.0")).to_owned(),
+            own(|it| Some(it.app_version.filter(|version| *version > 0)?.to_string())),
             own(|it| Some(it.applied.to_string())),
             match (self.lag, self.silence_ms) {
                 (Some(lag), _) => lag.to_string(),

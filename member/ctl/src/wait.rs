@@ -9,7 +9,7 @@ use crate::cli::Conditions;
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
 use crate::output::{Output, note};
-use crate::shard_health::{ShardHealth, moves_left};
+use crate::shard_health::{ShardHealth, moves_left, short_list};
 use crate::spread::require_spread;
 use crate::survey::Survey;
 
@@ -27,14 +27,16 @@ pub(crate) fn run(
     out: &Output,
     conditions: Conditions,
     timeout: Duration,
+    skips_failed: bool,
 ) -> Result<(), Problem> {
     let (began, mut noted) = (Instant::now(), Instant::now());
     loop {
-        let problem = match Survey::take(client).and_then(|survey| hold(client, survey, conditions)) {
-            Ok(survey) => return report(out, &survey, conditions),
-            Err(problem) if matches!(problem.exit, Exit::Unhealthy | Exit::Unreachable) => problem,
-            Err(problem) => return Err(problem),
-        };
+        let problem =
+            match Survey::take(client).and_then(|survey| hold(client, survey, conditions, skips_failed)) {
+                Ok(survey) => return report(out, &survey, conditions),
+                Err(problem) if matches!(problem.exit, Exit::Unhealthy | Exit::Unreachable) => problem,
+                Err(problem) => return Err(problem),
+            };
         if began.elapsed() >= timeout {
             let problem = Exit::Unhealthy.because(problem.message);
             let lack = match conditions {
@@ -71,7 +73,12 @@ fn report(out: &Output, survey: &Survey, conditions: Conditions) -> Result<(), P
 }
 
 /// Returns the last survey if the condition lasts for an election timeout, because a member may notice a loss only after that time.
-fn hold(client: &Client, mut survey: Survey, conditions: Conditions) -> Result<Survey, Problem> {
+fn hold(
+    client: &Client,
+    mut survey: Survey,
+    conditions: Conditions,
+    skips_failed: bool,
+) -> Result<Survey, Problem> {
     if conditions.balanced {
         require_spread(&survey, "--balanced")?;
     }
@@ -97,7 +104,12 @@ fn hold(client: &Client, mut survey: Survey, conditions: Conditions) -> Result<S
             verdict.map_err(|obstacle| Exit::Unhealthy.because(obstacle))?;
         }
         if conditions.can_lose_voter {
-            can_lose_voter(&survey).map_err(|obstacle| Exit::Unhealthy.because(obstacle))?;
+            let verdict = match ShardHealth::of(&survey).filter(|it| skips_failed && !it.failed().is_empty())
+            {
+                Some(shards) => others_can_lose_voter(&survey, &shards),
+                None => can_lose_voter(&survey),
+            };
+            verdict.map_err(|obstacle| Exit::Unhealthy.because(obstacle))?;
         }
         if survey.view.term != term {
             return Err(Exit::Unhealthy.because("the leader has changed"));
@@ -107,6 +119,31 @@ fn hold(client: &Client, mut survey: Survey, conditions: Conditions) -> Result<S
         thread::sleep(PAUSE);
         is_last = began.elapsed() >= time;
         survey = survey.repeat(client)?;
+    }
+}
+
+/// The members say only whether all shards can lose a voter. So for the shards without a failed replica this asks for more: that
+/// all members run and follow one leader, and that none of these shards lacks a replica.
+fn others_can_lose_voter(survey: &Survey, shards: &ShardHealth<'_>) -> Result<(), String> {
+    let view = &survey.view;
+    let objection = |url: &String| match survey.find(url) {
+        Err(_) => Some(format!("{url} does not respond")),
+        Ok((_, report)) if report.state != "running" => Some(format!("{url} is {}", report.state)),
+        Ok((_, report)) if report.leader.is_none() || report.term != view.term => {
+            Some(format!("{url} knows no leader"))
+        }
+        Ok(_) => None,
+    };
+    view.voters.iter().find_map(objection).map_or(Ok(()), Err)?;
+    if view.voters.len() < 3 {
+        return Err("it has fewer than three voters".to_owned());
+    }
+    let mut unhealthy = Vec::from_iter(shards.unhealthy());
+    unhealthy.retain(|shard| !shards.failed().contains(shard));
+    if unhealthy.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("other shards lack a replica: {}", short_list(&unhealthy)))
     }
 }
 

@@ -12,7 +12,7 @@ use std::{env, fmt, fs, future, io, thread};
 
 use raftring::{Fault, Injection, InjectionId};
 
-use super::local_member::{CrashPoint, LocalMember, POLL};
+use super::local_member::{CrashPoint, LocalMember, POLL, compare_digests};
 use crate::error::lock;
 use crate::system::host::random_id;
 use crate::system::start_control::StartControl;
@@ -358,6 +358,31 @@ impl<S: StateMachine, M> LocalCluster<S, M> {
     /// Ends the partition. Faults that a test has injected through [`Member::transport`] stay.
     pub fn heal(&mut self) {
         self.partition(&[]);
+    }
+
+    /// Compares the [digests](StateMachine::digest) of all replicas at the members that run, at one index for each shard. Call it
+    /// at the end of a test, after [`LocalCluster::heal`]. Writes may go on meanwhile.
+    ///
+    /// # Panics
+    /// If two replicas differ, if the state machine has no digest, or if a member that runs cannot read.
+    #[track_caller]
+    pub fn assert_equal_replicas(&self) {
+        let members = (0..self.nodes.len()).map(|at| (at, self.local(at)));
+        let running = Vec::from_iter(members.filter(|(_, member)| member.status().is_running));
+        if let Err(cause) = compare_digests(&running) {
+            panic!("{cause}");
+        }
+    }
+
+    /// Changes the settings with which a member is [restarted](LocalCluster::restart), such as its
+    /// [`app_version`](Config::app_version). `configure` must leave `url`, `listen` and `members` as they are.
+    ///
+    /// # Errors
+    /// If `configure` has changed one of those.
+    #[track_caller]
+    pub fn configure(&mut self, at: usize, configure: impl FnOnce(&mut Config)) -> Result<(), Failure> {
+        self.nodes[at].config = configured(self.nodes[at].config.clone(), configure)?;
+        Ok(())
     }
 
     #[track_caller]

@@ -1,5 +1,6 @@
 //! What a [`LocalCluster`](crate::LocalCluster) needs of its members, with or without shards.
 
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -8,10 +9,12 @@ use std::time::Duration;
 
 use raftring::Transport;
 
+use super::check::Checked;
 use super::power_cut::{Image, Synced};
 use crate::error::lock;
+use crate::system::host::random_id;
 use crate::system::start_control::StartControl;
-use crate::{Error, Failure, Member, Pending, Refusal, Sharded, Shards, StateMachine, Status};
+use crate::{Error, Failure, Member, Pending, Refusal, Shard, Sharded, Shards, StateMachine, Status};
 
 /// The pause between two checks for a leader, or for room among a member's calls.
 pub(super) const POLL: Duration = Duration::from_millis(5);
@@ -25,6 +28,9 @@ pub(super) trait LocalMember: Debug {
     fn allow(&self, url: &str) -> Pending<()>;
     fn stop(&self) -> Pending<(), Failure>;
     fn ended(&self) -> Pending<(), Failure>;
+
+    /// One item for each shard, or a single one without shards. Each says whether this member has a replica of that group.
+    fn groups(&self) -> Vec<(Box<dyn Checked>, bool)>;
 
     /// Copies the state machine's files for a later crash. Call this right after the start.
     fn crash_point(&self, dir: PathBuf) -> CrashPoint;
@@ -52,6 +58,10 @@ impl<S: StateMachine> LocalMember for Member<S> {
 
     fn ended(&self) -> Pending<(), Failure> {
         self.ended()
+    }
+
+    fn groups(&self) -> Vec<(Box<dyn Checked>, bool)> {
+        vec![(Box::new(self.clone()), true)]
     }
 
     fn crash_point(&self, dir: PathBuf) -> CrashPoint {
@@ -106,6 +116,14 @@ impl<S: Sharded> LocalMember for Shards<S> {
         self.ended()
     }
 
+    fn groups(&self) -> Vec<(Box<dyn Checked>, bool)> {
+        let describe = |shard: Shard<S>| {
+            let has_replica = shard.local().is_some() && shard.status().is_running;
+            (Box::new(shard) as Box<dyn Checked>, has_replica)
+        };
+        self.all().map(describe).collect()
+    }
+
     /// Shards have no crash point: the proof that nothing was synced needs a state machine with its own thread.
     fn crash_point(&self, _: PathBuf) -> CrashPoint {
         CrashPoint::default()
@@ -116,4 +134,36 @@ impl<S: Sharded> LocalMember for Shards<S> {
         let _ = self.ended().wait();
         Ok(false)
     }
+}
+
+/// Compares the digests of all groups at these members, each with its number. Returns what is wrong.
+pub(super) fn compare_digests(members: &[(usize, &dyn LocalMember)]) -> Result<(), String> {
+    let groups = Vec::from_iter(members.iter().map(|(at, member)| (*at, member.groups())));
+    let (_, first) = groups.first().ok_or("no member runs")?;
+    for (group, (caller, _)) in first.iter().enumerate() {
+        let name = if members[0].1.status().shards.is_some() {
+            format!("shard {group}")
+        } else {
+            "the state".to_owned()
+        };
+        let failed = |error: Error| format!("{name} cannot be compared: {error}");
+        let id = random_id();
+        caller.begin_check(id).wait_timeout(Duration::MAX).unwrap_or(Err(Error::Unknown)).map_err(failed)?;
+        let mut members_by_digest = BTreeMap::<_, Vec<_>>::new();
+        for (at, groups) in groups.iter().filter(|(_, groups)| groups[group].1) {
+            // A replica that has got a snapshot instead of the check has the state of another replica.
+            let Some(digest) = groups[group].0.digest(id).wait().map_err(failed)? else { continue };
+            let value = digest.value.ok_or("the state machine has no `digest`, or that has panicked")?;
+            members_by_digest.entry(value).or_default().push(*at);
+        }
+        if members_by_digest.len() > 1 {
+            let sides =
+                Vec::from_iter(members_by_digest.iter().map(|(digest, at)| format!("{digest:#x} at {at:?}")));
+            return Err(format!(
+                "{name} differs between the members: its digest is {}",
+                sides.join(", and ")
+            ));
+        }
+    }
+    Ok(())
 }

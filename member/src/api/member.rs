@@ -7,6 +7,8 @@ use std::{fmt, io};
 use raftring::Transport;
 
 use super::arena;
+use super::check::{CheckCall, Checked};
+use crate::apply::checks::Digest;
 use crate::apply::work::{Caller, answering};
 use crate::group::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
@@ -15,7 +17,7 @@ use crate::group::waits::Wait;
 use crate::pending::Reply;
 use crate::system::running::Running;
 use crate::system::start_control::StartControl;
-use crate::wire::command::{Command, Kind};
+use crate::wire::command::{CHECK_CLIENT, CHECK_DATA, Command, Kind};
 use crate::{
     Backup, ClientId, Config, Error, Failure, Pending, Refusal, StateMachine, Status, WRITE_BYTES_MAX, url,
 };
@@ -82,7 +84,8 @@ impl<S: StateMachine> Member<S> {
     /// Makes a write that can be repeated, at any member, after [`Error::Unknown`] or a crash. The write is applied once; a
     /// repetition then returns [`Error::AppliedBefore`].
     ///
-    /// A client makes one write at a time, and gives each a higher `number`, beginning with 1.
+    /// A client makes one write at a time, and gives each a higher `number`, beginning with 1. To get the answer of a repeated
+    /// write, use [`Member::submit`].
     pub fn write_once(&self, client: ClientId, number: u64, data: impl Into<Vec<u8>>) -> Pending<S::Answer> {
         let command =
             Command { client: client.0, number, ..Command::new(Kind::WriteOnce, arena::keep(data.into())) };
@@ -195,12 +198,28 @@ impl<S: StateMachine> Member<S> {
         }
     }
 
+    /// Returns the [version of the application](Config::app_version) to which the cluster has switched, as far as this member knows.
+    /// Every later write at this member has at least this [`Entry::app_version`](crate::Entry::app_version), so ask before each
+    /// command that is new in a version. The call only reads a number.
+    pub fn app_version(&self) -> u16 {
+        self.0.progress().app_version() as u16
+    }
+
+    /// With `true`, keeps the cluster at its present [version of the application](Config::app_version), so that members can go back
+    /// to an earlier program. With `false`, lets it switch again. The hold outlasts restarts, but a backup does not have it.
+    ///
+    /// The call is refused with [`Refusal::NotAllUpgraded`] unless all members run raftring 0.5.0 or later. Afterwards none can go
+    /// back to an earlier release of raftring.
+    pub fn hold_app_version(&self, is_held: bool) -> Pending<()> {
+        self.0.call(0, Error::Unknown, |reply| Input::HoldAppVersion(is_held, reply))
+    }
+
     /// Returns the members, their leader and their health. The call never waits.
     pub fn status(&self) -> Status {
         Status::new(self.0.url(), self.0.view())
     }
 
-    /// Waits, without a timeout, until the leader, the term or the members differ from those in `seen`, and returns the status
+    /// Waits, without a timeout, until the leader, the term, the members or the version differ from those in `seen`, and returns the status
     /// then. Roles and pending membership changes count; indexes, `peers` and `can_lose_voter` do not. The call needs no
     /// majority.
     ///
@@ -281,6 +300,40 @@ impl<S: StateMachine> Member<S> {
                 self.0.call(bytes, Error::Unknown, input)
             }
         }
+    }
+}
+
+impl<S: StateMachine<Answer = Vec<u8>>> Member<S> {
+    /// Applies a write exactly once, and returns its answer. The call repeats the write after an unknown outcome or a
+    /// [transient](Refusal::is_transient) refusal, for six times [`Config::timeout`], and a repetition gets the original's answer.
+    ///
+    /// Submitted writes that wait at the same time are applied in **any order**. The repetitions end with this member, so a
+    /// client that goes on at another member needs [`Member::write_once`].
+    ///
+    /// A refusal means that no attempt has had an effect. The outcome is [`Error::Unknown`] only if the time is over, this member
+    /// stops, or a refusal that is not transient follows an unknown outcome. [`Error::AppliedBefore`] means that the write was
+    /// applied once, and that its answer is lost: it was [too large](crate::KEPT_ANSWER_BYTES_MAX) or displaced by later answers,
+    /// or the replica has restarted with the write in its database.
+    pub fn submit(&self, data: impl Into<Vec<u8>>) -> Pending<Vec<u8>> {
+        match data.into() {
+            data if data.len() > WRITE_BYTES_MAX => refused(Refusal::TooLarge),
+            data => self.0.submit_write(arena::keep(data)),
+        }
+    }
+}
+
+impl<S: StateMachine> Checked for Member<S> {
+    fn begin_check(&self, id: u64) -> CheckCall {
+        CheckCall::new(self.write_once(ClientId(CHECK_CLIENT), id, CHECK_DATA))
+    }
+
+    fn digest(&self, id: u64) -> Pending<Option<Digest>> {
+        let progress = Arc::clone(self.0.progress());
+        self.read(move |_| progress.checks.digest(id))
+    }
+
+    fn note_difference(&self, index: u64) {
+        self.0.progress().checks.note_difference(index);
     }
 }
 

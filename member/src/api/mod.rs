@@ -2,6 +2,7 @@
 
 pub(crate) mod admin;
 pub(crate) mod arena;
+mod check;
 pub(crate) mod events;
 pub(crate) mod local;
 pub(crate) mod local_member;

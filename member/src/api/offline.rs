@@ -6,12 +6,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::cluster::gap::Origin;
-use crate::cluster::listing::{NO_LISTING, read_log_in};
+use crate::cluster::listing::list;
 use crate::cluster::recover::{NO_RECOVERY, inspect_in, recover_in};
 use crate::config::LOG_BYTES;
 use crate::disk::Dir as _;
 use crate::shards::files::{JOURNAL, ROOT, is_of_shard};
-use crate::shards::names::STATE;
+use crate::shards::listing::{NAME_A_SHARD, read_replica_log};
+use crate::shards::names::{STATE, replica_of};
 use crate::shards::part::Part;
 use crate::shards::restore::{self, restore_in, restore_part_in};
 use crate::shards::set_aside;
@@ -19,6 +20,7 @@ use crate::snapshot::base::MemberBase;
 use crate::system::directory::Directory;
 use crate::system::host::{random_id, wall_clock};
 use crate::wal::manifest;
+use crate::wal::record::Record;
 use crate::wal::scan::scan;
 use crate::{Config, Failure, Inspected, LogEntry, Recovered, StateMachine, url};
 
@@ -34,15 +36,27 @@ pub fn inspect(dir: impl AsRef<Path>) -> Result<Inspected, Failure> {
 /// Passes the entries in the log of a stopped member to `visit`, in order, until `visit` breaks. The call changes nothing, and
 /// holds only a part of the log in memory. The member cannot start meanwhile.
 ///
+/// With shards, give a subdirectory of the data directory: `shard-7-2` for the writes to shard 7, or `root` for the membership
+/// changes. A replica that was [set aside](read_set_aside) or [rebuilt](crate::Shard::rebuild) can be listed while its member runs.
+///
 /// # Errors
-/// If the directory is in use or empty, or its log is damaged. [`Failure::Layout`] for a member with shards and for each of its
-/// shards, whose latest entries are only in the journal. Such a member's subdirectory `root`, which has the membership changes,
-/// can be listed. So can a replica that was [set aside](read_set_aside), also while its member runs.
+/// If the directory is in use or empty, or its log is damaged, and [`Failure::Layout`] for a whole directory with shards.
 pub fn read_log(
     dir: impl AsRef<Path>,
     visit: impl FnMut(LogEntry<'_>) -> ControlFlow<()>,
 ) -> Result<(), Failure> {
-    read_log_in(&without_part(Directory::lock_to_read(without_shards(dir.as_ref(), NO_LISTING)?)?)?, visit)
+    let path = fs_err::canonicalize(existing(dir.as_ref())?)?;
+    let replica = path.file_name().and_then(|name| replica_of(name.to_str()?));
+    if let Some(((shard, replica), data)) = replica.zip(path.parent().filter(|data| has_shards(data))) {
+        return read_replica_log(&Directory::lock_to_read(data)?, shard, replica, visit);
+    }
+    let dir = without_part(Directory::lock_to_read(without_shards(dir.as_ref(), NAME_A_SHARD)?)?)?;
+    let log = scan::<MemberBase>(&dir, LOG_BYTES)?.ok_or(Failure::NoData)?;
+    if log.manifest.base.identity.shard.is_some() && !set_aside::is_kept(&dir)? {
+        let cause = "the latest entries of a shard are in the journal: give this directory inside its whole data directory";
+        return Err(Failure::Layout(cause.to_owned()));
+    }
+    list(&dir, log, Record::default(), visit)
 }
 
 /// Returns the state of a replica that was [set aside](crate::ShardHealth::set_aside), to salvage writes that a
@@ -160,14 +174,16 @@ pub fn count_shards(dir: impl AsRef<Path>) -> Result<u16, Failure> {
 /// Refuses the directory of a member with shards, and the subdirectories of its journal and its shards. The check takes no lock,
 /// so that no operator stops a member for a call that is then refused.
 fn without_shards<'a>(dir: &'a Path, cause: &str) -> Result<&'a Path, Failure> {
-    let has_shards =
-        |dir: &Path| [ROOT, JOURNAL].iter().all(|part| dir.join(part).join(manifest::NAME).exists());
     let path = fs_err::canonicalize(existing(dir)?)?;
     let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
     if has_shards(&path) || (name == JOURNAL || is_of_shard(name)) && path.parent().is_some_and(has_shards) {
         return Err(Failure::Layout(cause.to_owned()));
     }
     Ok(dir)
+}
+
+fn has_shards(dir: &Path) -> bool {
+    [ROOT, JOURNAL].iter().all(|part| dir.join(part).join(manifest::NAME).exists())
 }
 
 /// Refuses a directory from [`restore_part`] that has no root group yet.

@@ -9,12 +9,16 @@ use raftring::Transport;
 
 use super::admin::{Admin, ShardCalls};
 use super::arena;
+use super::check::{CheckCall, Checked};
 use super::member::refused;
+use crate::apply::checks::Digest;
+use crate::apply::progress::Progress;
 use crate::apply::work::answering;
 use crate::error::catching;
 use crate::group::ports::Input;
 use crate::group::reads::Reader;
 use crate::group::waits::Wait;
+use crate::machine::shard_of;
 use crate::pending::Reply;
 use crate::shards::edits::{Edit, Suspension};
 use crate::shards::evidence::OperatorProbe;
@@ -22,6 +26,7 @@ use crate::shards::recovery::Recovery;
 use crate::shards::table::Root;
 use crate::system::shards::running::{NewState, RunningShards};
 use crate::system::start_control::StartControl;
+use crate::wire::command::{CHECK_CLIENT, CHECK_DATA};
 use crate::wire::relay::RelayedCall;
 use crate::{
     Backup, ClientId, Config, Failure, Member, Pending, RecoveredShard, Refusal, SHARDS_MAX, Sharded,
@@ -90,7 +95,8 @@ impl<S: Sharded> Shards<S> {
     /// relays calls meanwhile.
     ///
     /// # Errors
-    /// As [`Member::open_with`], and [`Failure::Layout`] if the directory or a listed member has another layout, or none.
+    /// As [`Member::open_with`], and [`Failure::Layout`] if the directory or a listed member has another layout, or none. A replica that cannot be
+    /// opened [fails alone](crate::Problem::FailedReplica), unless none can be opened.
     pub fn open(
         dir: impl AsRef<Path>,
         config: Config,
@@ -141,13 +147,32 @@ impl<S: Sharded> Shards<S> {
     /// Returns the shard of a key. The shard's number is the CRC-32 (IEEE) of the key modulo the number of shards, in every
     /// release.
     pub fn of(&self, key: impl AsRef<[u8]>) -> Shard<S> {
-        self.shard((crc32fast::hash(key.as_ref()) % u32::from(self.0.count())) as u16)
+        self.shard(shard_of(key.as_ref(), self.0.count()))
     }
 
     /// Returns all shards, in the order of their numbers.
     pub fn all(&self) -> impl ExactSizeIterator<Item = Shard<S>> + use<S> {
         let shards = self.clone();
         (0..self.0.count()).map(move |number| shards.shard(number))
+    }
+
+    /// Sends one [query](Shard::query) to all shards at once, and returns their answers in the order of their numbers. Each shard
+    /// answers at another moment, so the answers are **no consistent cut**.
+    pub fn query_all(&self, query: impl Into<Vec<u8>>) -> Vec<Pending<Vec<u8>>> {
+        let body = RelayedCall { data: query.into().into(), ..RelayedCall::default() };
+        self.all().map(|shard| shard.call(body.clone(), true, None)).collect()
+    }
+
+    /// Returns the [version of the application](Config::app_version) to which the cluster has switched, as far as this member knows.
+    /// Every later write at this member, to any shard, has at least this [`Entry::app_version`](crate::Entry::app_version). A shard
+    /// switches with the first such write.
+    pub fn app_version(&self) -> u16 {
+        self.0.root.progress().app_version() as u16
+    }
+
+    /// Keeps all shards at the present version of the application, or lets them switch again: see [`Member::hold_app_version`].
+    pub fn hold_app_version(&self, is_held: bool) -> Pending<()> {
+        self.root().hold_app_version(is_held)
     }
 
     /// Creates a client for [`Shard::write_once`]. One id serves all shards.
@@ -300,6 +325,17 @@ impl<S: Sharded> Shard<S> {
         self.call(RelayedCall { client: Some(client.0), number, ..write_of(data.into()) }, false, None)
     }
 
+    /// Applies a write exactly once, and returns its answer, also across elections, replica moves and snapshots. Submitted writes
+    /// that wait at the same time are applied in **any order**. [`Member::submit`] describes the repetitions and the errors.
+    ///
+    /// A member needs the root group whenever it has more submitted writes to a shard at one time than ever before.
+    pub fn submit(&self, data: impl Into<Vec<u8>>) -> Pending<Vec<u8>> {
+        match data.into() {
+            data if data.len() > WRITE_BYTES_MAX => refused(Refusal::TooLarge),
+            data => self.shards.0.calls.submit(self.number, arena::keep(data)),
+        }
+    }
+
     /// Waits until this member leads the shard, like [`Member::leading`]. Each shard has its own leader and its own terms.
     pub fn leading(&self) -> Pending<u64> {
         self.shards.0.calls.wait_for(self.number, Wait::Leading)
@@ -349,6 +385,27 @@ impl<S: Sharded> Shard<S> {
         self.shards.recover_after(self.number, None)
     }
 
+    /// Gives up this shard's replica at the member with this URL, and copies it again from the other replicas. This is for a
+    /// replica that has [failed](crate::Problem::FailedReplica) or [differs](crate::Problem::DifferentReplica). The shard serves
+    /// meanwhile, and that member need not run.
+    ///
+    /// The call returns when the rebuild has begun, which then goes on by itself. The member keeps the old directory as
+    /// `replaced-shard-*`, until an operator deletes it. The new replica has a new vote, and with [`Layout::spread`] it may be at
+    /// another member.
+    ///
+    /// The other replicas that run and keep up must be a majority. Otherwise the call is refused with
+    /// [`Refusal::NoMajorityInShard`] or [`Refusal::ShardFailed`]. It is also refused with [`Refusal::NotAMember`],
+    /// [`Refusal::NothingToRebuild`], or with [`Refusal::Outdated`] while a member of 0.4.0 runs.
+    pub fn rebuild(&self, url: &str) -> Pending<()> {
+        let calls = &self.shards.0.calls;
+        url::normalize(url)
+            .map_or_else(|cause| refused(Refusal::Url(cause)), |url| calls.rebuild(self.number, url))
+    }
+
+    fn progress(&self) -> Option<Arc<Progress>> {
+        self.shards.0.progress(self.number)
+    }
+
     fn call(&self, body: RelayedCall, is_query: bool, term: Option<u64>) -> Pending<Vec<u8>> {
         if body.data.len() > WRITE_BYTES_MAX {
             return refused(Refusal::TooLarge);
@@ -394,6 +451,23 @@ impl<S: Sharded> LocalReplica<S> {
     }
 }
 
+impl<S: Sharded> Checked for Shard<S> {
+    fn begin_check(&self, id: u64) -> CheckCall {
+        CheckCall::new(self.write_once(ClientId(CHECK_CLIENT), id, CHECK_DATA))
+    }
+
+    fn digest(&self, id: u64) -> Pending<Option<Digest>> {
+        let progress = self.progress();
+        LocalReplica(self.clone()).read(move |_| progress?.checks.digest(id))
+    }
+
+    fn note_difference(&self, index: u64) {
+        if let Some(progress) = self.progress() {
+            progress.checks.note_difference(index);
+        }
+    }
+}
+
 impl<S: Sharded> ShardCalls for Shards<S> {
     fn count(&self) -> u16 {
         self.0.count()
@@ -421,6 +495,14 @@ impl<S: Sharded> ShardCalls for Shards<S> {
 
     fn backup(&self, shard: u16) -> Pending<Backup> {
         LocalReplica(self.shard(shard)).backup()
+    }
+
+    fn rebuild(&self, shard: u16, url: &str) -> Pending<()> {
+        self.shard(shard).rebuild(url)
+    }
+
+    fn checked(&self, shard: u16) -> Box<dyn Checked> {
+        Box::new(self.shard(shard))
     }
 }
 

@@ -9,20 +9,24 @@ use std::{io, iter};
 
 use bytes::Bytes;
 
+use super::checks::{AnswerHasher, Digest};
 use super::clients::Clients;
+use super::kept_answers::{KeptAnswers, bytes_of};
 use super::progress::{Position, Progress};
 use super::saving::{self, Attempt, FREEZE_COPY, NotFrozen};
 use super::work::{Caller, CheckpointRequest, Report, WithFile, Work};
 use crate::disk::Dir;
 use crate::error::catching;
 use crate::limits::limits;
+use crate::machine::{CannotRetain, shard_of};
 use crate::pending::Reply;
 use crate::rules::Rule;
 use crate::snapshot::checkpoint::{Checkpoint, SnapshotHead};
 use crate::snapshot::snapshot_file;
-use crate::wire::command::{Command, Kind};
+use crate::wire::command::{Command, Kind, SUBMIT_NUMBERS, is_check};
 use crate::wire::pack::{self, PackedWrite};
-use crate::{Entry, Failure, FrozenView, StateMachine};
+use crate::wire::version::check_app_version;
+use crate::{Entry, Error, Failure, FrozenView, Sharded, StateMachine};
 
 /// One call of `StateMachine::apply_all` ends with the write that reaches this size.
 const BATCH_BYTES_MAX: usize = 4 << 20;
@@ -52,10 +56,21 @@ struct BatchedWrite<A> {
     completes: u64,
     term: u64,
     time: u64,
+    app_version: u16,
+    keeps_answer: bool,
     /// The position in `Applier::buffers` of the buffer with the write's data. `range` is the data's place in that buffer.
     buffer: usize,
     range: Range<usize>,
     reply: Option<Reply<A>>,
+}
+
+/// What only the applier of a shard has.
+struct ShardParts<S> {
+    number: u16,
+    count: u16,
+    /// `Sharded::retain`, for the shard with this number among so many.
+    retain: fn(&mut S, u16, u16) -> io::Result<()>,
+    hasher: AnswerHasher,
 }
 
 pub(crate) struct Applier<S: StateMachine> {
@@ -67,6 +82,12 @@ pub(crate) struct Applier<S: StateMachine> {
     last_write: u64,
     /// The time of that write, in microseconds since 1970. The time never decreases.
     time: u64,
+    /// The version of the application at that write. The version never decreases.
+    app_version: u32,
+    /// The highest version that the state machine supports.
+    supported_version: u16,
+    shard: Option<ShardParts<S>>,
+    kept_answers: KeptAnswers,
     /// The clients of `write_once`. The table already includes the writes in the batch.
     pub(crate) clients: Clients,
     /// The writes for the next `apply_all`, in order and all after `skipped`. The batch is empty between two calls of `run`.
@@ -81,9 +102,22 @@ pub(crate) struct Applier<S: StateMachine> {
     logger: slog::Logger,
 }
 
+impl<S: Sharded> Applier<S> {
+    /// Makes this the applier of the shard with this number.
+    pub(crate) fn of_shard(self, number: u16, count: u16) -> Self {
+        let retain = |state: &mut S, number, count| state.retain(&|key| shard_of(key, count) == number);
+        Self {
+            shard: Some(ShardParts { number, count, retain, hasher: AnswerHasher::default() }),
+            clients: Clients::of_shard(count.into()),
+            kept_answers: KeptAnswers::new(count.into()),
+            ..self
+        }
+    }
+}
+
 impl<S: StateMachine> Applier<S> {
     /// Returns an applier for a state without writes, which counts as the state at the entry `index`.
-    pub(crate) fn new(state: S, index: u64, logger: slog::Logger) -> Self {
+    pub(crate) fn new(state: S, index: u64, supported_version: u16, logger: slog::Logger) -> Self {
         let progress = Progress::default();
         progress.advance(index, index);
         Self {
@@ -92,6 +126,10 @@ impl<S: StateMachine> Applier<S> {
             skipped: 0,
             last_write: 0,
             time: 0,
+            app_version: 0,
+            supported_version,
+            shard: None,
+            kept_answers: KeptAnswers::new(1),
             clients: Clients::default(),
             batch: Vec::new(),
             batch_bytes: 0,
@@ -105,8 +143,15 @@ impl<S: StateMachine> Applier<S> {
     pub(crate) fn restore(mut self, dir: &impl Dir, checkpoint: Checkpoint) -> Result<Self, Failure> {
         assert!(self.batch.is_empty(), "a restore overtakes writes that are not applied");
         self.reached = Position::of(&checkpoint, self.reached.bytes);
-        let SnapshotHead { index, last_write, time, clients, expired_client, .. } = checkpoint.head;
+        let SnapshotHead { index, last_write, time, clients, expired_client, app_version, .. } =
+            checkpoint.head;
+        check_app_version(
+            app_version.max(checkpoint.snapshot.membership.app_version),
+            self.supported_version,
+        )?;
         self.skipped = self.state.applied();
+        // A state that has applied a later write has dropped its foreign keys before.
+        let has_foreign_keys = checkpoint.head.has_foreign_keys && self.skipped <= last_write;
         // A shard begins without a file, from the state that the application has made.
         let is_initial = last_write == 0 && checkpoint.file_bytes.is_none();
         if (self.skipped == 0 || self.skipped < last_write) && !is_initial {
@@ -129,12 +174,29 @@ impl<S: StateMachine> Applier<S> {
                 slog::warn!(self.logger, "{}: {}", ahead, FREEZE_COPY);
             }
         }
+        if has_foreign_keys {
+            self.drop_foreign_keys()?;
+        }
+        if let Some(shard) = &mut self.shard {
+            // The present period lacks the answers to the writes in the snapshot.
+            shard.hasher = AnswerHasher::default();
+        }
+        self.kept_answers.restore(&checkpoint.head.answers);
+        self.app_version = app_version;
         self.last_write = last_write;
         self.time = time;
         self.clients = self.clients.restored(clients, expired_client);
         self.progress.time.store(time, Relaxed);
         self.progress.advance(index, self.reached.write_index());
         Ok(self)
+    }
+
+    fn drop_foreign_keys(&mut self) -> Result<(), Failure> {
+        let Some(ShardParts { number, count, retain, .. }) = self.shard else { return Ok(()) };
+        retain(&mut self.state, number, count).map_err(|error| match error.get_ref() {
+            Some(cause) if cause.is::<CannotRetain>() => Failure::Layout(cause.to_string()),
+            _ => Failure::Restore(Arc::new(error)),
+        })
     }
 
     /// Does the work in order, and applies consecutive writes in batches. `done` gets the outcomes for the node.
@@ -220,13 +282,18 @@ impl<S: StateMachine> Applier<S> {
         write: PackedWrite,
         caller: Option<Caller<S::Answer>>,
     ) -> Result<(), Failure> {
-        if let Some((client, number)) = write.once
-            && let Err(error) = self.clients.admit(client, number, index)
-        {
-            if let Some(caller) = caller {
-                caller.fail(error);
+        check_app_version(command.app_version, self.supported_version)?;
+        if let Some((client, number)) = write.once {
+            let former = self.clients.last_index(client);
+            if let Err(error) = self.clients.admit(client, number, index) {
+                if is_check(client, &command.data[write.range]) {
+                    self.note_digest(number, index)?;
+                }
+                return self.refuse(error, former.filter(|_| SUBMIT_NUMBERS.contains(&number)), caller);
             }
-            return Ok(());
+            if let Some(former) = former {
+                self.kept_answers.forget(former);
+            }
         }
         if self.batch.len() >= limits().apply_writes || self.batch_bytes >= BATCH_BYTES_MAX {
             self.apply_batch()?;
@@ -234,6 +301,7 @@ impl<S: StateMachine> Applier<S> {
         assert!(index > self.last_write, "write {index} follows write {}", self.last_write);
         self.last_write = index;
         self.time = self.time.max(command.time);
+        self.app_version = self.app_version.max(command.app_version);
         if index <= self.skipped {
             return Ok(());
         }
@@ -249,10 +317,41 @@ impl<S: StateMachine> Applier<S> {
             completes: at.index - u64::from(index < at.write_index()),
             term: at.term,
             time: self.time,
+            app_version: self.app_version as u16,
+            keeps_answer: write.once.is_some_and(|(_, number)| SUBMIT_NUMBERS.contains(&number)),
             buffer: self.buffers.len() - 1,
             range: write.range,
             reply: if let Some(Caller::Write(reply)) = caller { Some(reply) } else { None },
         });
+        Ok(())
+    }
+
+    /// Answers a write that the client table has refused. A repeated submit gets the answer of the write at the index `original`.
+    fn refuse(
+        &mut self,
+        error: Error,
+        original: Option<u64>,
+        caller: Option<Caller<S::Answer>>,
+    ) -> Result<(), Failure> {
+        match (caller, original) {
+            (Some(Caller::Write(reply)), Some(original)) if error == Error::AppliedBefore => {
+                // The original may still be in the batch.
+                self.apply_batch()?;
+                reply.send(self.kept_answers.get(original).ok_or(error));
+            }
+            (Some(caller), _) => caller.fail(error),
+            (None, _) => {}
+        }
+        Ok(())
+    }
+
+    /// Publishes the digest of the state before the write index `index`, unless the state was opened with later writes.
+    fn note_digest(&mut self, check: u64, index: u64) -> Result<(), Failure> {
+        if self.skipped < index {
+            self.apply_batch()?;
+            let value = catching(|| Ok(self.state.digest())).unwrap_or(None);
+            self.progress.checks.publish_digest(check, Digest { index, value });
+        }
         Ok(())
     }
 
@@ -268,6 +367,9 @@ impl<S: StateMachine> Applier<S> {
             self.batch.clear();
             self.buffers.clear();
             self.batch_bytes = 0;
+            if let Some(shard) = &self.shard {
+                self.progress.checks.publish_hashes(shard.hasher.hashes());
+            }
         }
         // The applied writes are ahead of `reached` if their `Work::Advance` is still to come.
         if self.reached.write_index() >= self.progress.write_index() {
@@ -286,6 +388,7 @@ impl<S: StateMachine> Applier<S> {
             index: write.index,
             time: UNIX_EPOCH + Duration::from_micros(write.time),
             term: write.term,
+            app_version: write.app_version,
         };
         let entries: Vec<_> = self.batch.iter().map(entry).collect();
         let mut answers = self.state.apply_all(&entries);
@@ -295,6 +398,14 @@ impl<S: StateMachine> Applier<S> {
                 .ok_or_else(|| Failure::Panicked("`apply_all` has too few answers".to_owned()))?;
             self.progress.advance(write.completes, write.index);
             *answered += 1;
+            if let Some(bytes) = bytes_of(&answer) {
+                if let Some(shard) = &mut self.shard {
+                    shard.hasher.add(write.index, write.time, bytes);
+                }
+                if write.keeps_answer {
+                    self.kept_answers.keep(write.index, bytes);
+                }
+            }
             if let Some(reply) = write.reply.take() {
                 reply.send(Ok(answer));
             }
@@ -323,6 +434,13 @@ impl<S: StateMachine> Applier<S> {
             clients,
             shift: self.reached.shift,
             expired_client: self.clients.expired(),
+            app_version: if Rule::AppVersionIsInSnapshot.holds() { self.app_version } else { 0 },
+            answers: if Rule::AnswersAreInSnapshot.holds() {
+                self.kept_answers.to_list()
+            } else {
+                Vec::new()
+            },
+            has_foreign_keys: false,
         };
         let checkpoint = Checkpoint { snapshot, head, file_bytes: None };
         if file != WithFile::Always && is_synced {

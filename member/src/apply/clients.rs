@@ -63,6 +63,11 @@ impl Clients {
         ClientId(index)
     }
 
+    /// The write index of the client's last write.
+    pub(super) fn last_index(&self, id: u64) -> Option<u64> {
+        self.by_id.get(&id).map(|client| client.index)
+    }
+
     /// Records the write at `index` as the client's last one. Fails if the write must not be applied.
     pub(crate) fn admit(&mut self, id: u64, number: u64, index: u64) -> Result<(), Error> {
         let Some(&last) = self.by_id.get(&id) else { return Ok(self.admit_first(id, number, index)?) };

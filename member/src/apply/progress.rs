@@ -5,8 +5,10 @@
 
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use super::checks::Checks;
 use crate::snapshot::checkpoint::Checkpoint;
 use crate::wal::record::StoredEntry;
 use crate::wire::command::Command;
@@ -54,6 +56,10 @@ pub(crate) struct Progress {
     pub(super) time: AtomicU64,
     pub(crate) saving: Arc<Saving>,
     pub(super) unrestored: Arc<AtomicU64>,
+    pub(crate) checks: Checks,
+    /// The node sets these two values, for the callers and for the queries.
+    app_version: AtomicU32,
+    cluster_time: AtomicU64,
 }
 
 impl Progress {
@@ -81,6 +87,24 @@ impl Progress {
     /// The bytes of a snapshot that `StateMachine::restore` has still to read. It is 0 between restores.
     pub(crate) fn unrestored_bytes(&self) -> u64 {
         self.unrestored.load(Relaxed)
+    }
+
+    /// The version of the application in the node's membership. The state machine may not have reached the switch.
+    pub(crate) fn app_version(&self) -> u32 {
+        self.app_version.load(Relaxed)
+    }
+
+    pub(crate) fn publish_app_version(&self, version: u32) {
+        self.app_version.store(version, Relaxed);
+    }
+
+    /// The time for a query that runs now.
+    pub(crate) fn query_time(&self) -> SystemTime {
+        UNIX_EPOCH + Duration::from_micros(self.cluster_time.load(Relaxed).max(self.time()))
+    }
+
+    pub(crate) fn publish_cluster_time(&self, time: u64) {
+        self.cluster_time.store(time, Relaxed);
     }
 
     pub(super) fn advance(&self, index: u64, write_index: u64) {

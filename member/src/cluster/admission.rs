@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::progress::{Patience, WAIT_MAX};
 use crate::group::view::View;
 use crate::wire::hello::{Hello, Hellos, Identity};
+use crate::wire::version::check_app_version;
 use crate::{Config, Failure};
 
 /// The limit instead of `WAIT_MAX` while a member waits for its state: its leader may have to take a large snapshot first, and
@@ -108,6 +109,7 @@ impl Admission {
         awaited: &Hellos,
         now: Duration,
     ) -> Result<String, Failure> {
+        check_app_version(self.others.app_version, config.app_version)?;
         let url = &config.url;
         let membership = &view.membership;
         let is_foreign = |hello: &Hello| hello.cluster != self.identity.cluster && !hello.members.is_empty();

@@ -19,6 +19,7 @@ use super::progress::{Patience, WAIT_MAX};
 use crate::rules::Rule;
 use crate::wire::hello::{Hello, Hellos, read_announcement};
 use crate::wire::membership::Membership;
+use crate::wire::version::check_app_version;
 use crate::{Config, Failure, url};
 
 /// How long a member listens for members outside its list before it bootstraps a cluster. Those members dial at
@@ -181,6 +182,7 @@ fn decide_by_list(config: &Config, answers: &Hellos) -> Result<Decision, Failure
                 place: asked.clone(),
             });
         }
+        check_app_version(hello.app_version, config.app_version)?;
         if hello.cluster != 0 {
             config.check_shards(&format!("the member at {asked}"), hello.shards, hello.replicas)?;
         }

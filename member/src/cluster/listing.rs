@@ -7,21 +7,13 @@ use prost::Message as _;
 use raftring::raftpb::{ConfChange, ConfChangeType};
 
 use crate::Failure;
-use crate::config::LOG_BYTES;
 use crate::disk::Dir;
 use crate::snapshot::base::MemberBase;
-use crate::wal::record::StoredEntry;
-use crate::wal::scan::scan;
-use crate::wire::command::{Command, Kind};
+use crate::wal::record::{Record, StoredEntry};
+use crate::wal::scan::Scanned;
+use crate::wire::command::{Command, Kind, is_check};
 use crate::wire::conf_change_result::ConfChangeResult;
 use crate::wire::pack::{self, PackedWrite};
-
-pub(crate) const NO_LISTING: &str = "the logs of shards cannot be listed, because their latest entries are only in the \
-    shared journal: see the member's log output for the cause of a failed shard, or list root/ for changes of members";
-
-/// The name of the file that marks the directory of a replica that was set aside. The log of such a replica is whole without the
-/// journal.
-pub(crate) const SET_ASIDE_MARKER: &str = "set-aside";
 
 /// A write or another entry, from [`read_log`](crate::read_log).
 #[derive(Clone, Copy, Debug)]
@@ -45,20 +37,23 @@ pub struct LogEntry<'a> {
     pub data: &'a [u8],
 }
 
-pub(crate) fn read_log_in(
+/// Lists a log as if `tail` had been appended to it.
+pub(crate) fn list(
     dir: &impl Dir,
+    log: Scanned<MemberBase>,
+    mut tail: Record,
     mut visit: impl FnMut(LogEntry<'_>) -> ControlFlow<()>,
 ) -> Result<(), Failure> {
-    let log = scan::<MemberBase>(dir, LOG_BYTES)?.ok_or(Failure::NoData)?;
-    if log.manifest.base.identity.shard.is_some() && !dir.has(SET_ASIDE_MARKER)? {
-        return Err(Failure::Layout(NO_LISTING.to_owned()));
+    tail.entries.retain(|entry| entry.index > log.manifest.hard_state.commit);
+    let tail_start = tail.entries.first().map_or_else(|| log.entries.last() + 1, |entry| entry.index);
+    if tail_start > log.entries.last() + 1 {
+        return Err(Failure::Damaged("entries are missing between the log and the journal".to_owned()));
     }
-    let commit = log.manifest.hard_state.commit;
+    let commit = log.manifest.hard_state.commit.max(tail.hard_state.commit);
     let checkpoint_index = log.manifest.base.checkpoint.snapshot.index;
     // The write index minus the Raft index. An entry of n writes adds n - 1.
     let mut shift = log.manifest.base.checkpoint.head.shift;
     let first = log.entries.first();
-    let last = log.entries.last();
     let read = log.into_reader(dir);
     // Only the checkpoint stores the shift. The log may begin before the checkpoint, so this computes the shift at
     // its first entry.
@@ -66,7 +61,7 @@ pub(crate) fn read_log_in(
         shift = shift.saturating_sub(Command::of_entry(entry)?.map_or(0, |command| command.count() - 1));
         Ok(ControlFlow::Continue(()))
     })?;
-    read(first..last + 1, &mut |entry| {
+    let mut visit_entry = |entry: &StoredEntry| -> Result<_, Failure> {
         let plain = LogEntry {
             index: entry.index + shift,
             raft_index: entry.index,
@@ -88,7 +83,16 @@ pub(crate) fn read_log_in(
             }
             None => visit(plain),
         })
-    })
+    };
+    let mut flow = ControlFlow::Continue(());
+    read(first..tail_start, &mut |entry| visit_entry(entry).inspect(|next| flow = *next))?;
+    for entry in &tail.entries {
+        if flow.is_break() {
+            break;
+        }
+        flow = visit_entry(entry)?;
+    }
+    Ok(())
 }
 
 fn visit_command(
@@ -100,10 +104,10 @@ fn visit_command(
     let write = LogEntry { kind: "write", time, data: &command.data, ..plain };
     let (kind, text) = match command.kind() {
         Kind::Write => return visit(write),
-        Kind::WriteOnce => return visit(LogEntry { once: Some((command.client, command.number)), ..write }),
+        Kind::WriteOnce => return visit(with_client(write, Some((command.client, command.number)))),
         Kind::Pack => {
             for (PackedWrite { range, once }, index) in pack::unpack(&command.data).zip(plain.index..) {
-                visit(LogEntry { index, once, data: &command.data[range], ..write })?;
+                visit(with_client(LogEntry { index, data: &command.data[range], ..write }, once))?;
             }
             return ControlFlow::Continue(());
         }
@@ -117,10 +121,19 @@ fn visit_command(
         Kind::Move => ("move", format!("{:x} {}", command.client, command.url())),
         Kind::Arrival => ("arrival", format!("{:x} {}", command.client, command.url())),
         Kind::Upgrade => ("upgrade", format!("protocol {}", command.number)),
+        Kind::AppUpgrade => ("app-version", command.number.to_string()),
+        Kind::AppHold => ("app-version", if command.number > 0 { "held" } else { "released" }.to_owned()),
         Kind::Gap => ("gap", format!("{} indexes", command.number)),
         Kind::Invalid => unreachable!("`Command::of_entry` refuses it"),
     };
     visit(LogEntry { kind, data: text.trim().as_bytes(), ..write })
+}
+
+fn with_client(write: LogEntry<'_>, once: Option<(u64, u64)>) -> LogEntry<'_> {
+    match once {
+        Some((client, _)) if is_check(client, write.data) => LogEntry { kind: "check", data: &[], ..write },
+        _ => LogEntry { once, ..write },
+    }
 }
 
 /// Returns the `kind` and the text of a membership change.

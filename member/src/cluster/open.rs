@@ -93,7 +93,7 @@ impl<S: StateMachine, D: Dir> Start<S, D> {
         state: S,
     ) -> Result<Self, Failure> {
         let (writer, manifest, entries) = log.open(dir, config.log_bytes)?;
-        let applier = Applier::new(state, 0, config.logger.clone());
+        let applier = Applier::new(state, 0, config.app_version, config.logger.clone());
         let (log, applier) = replay(dir, &writer.segments, manifest, entries, applier)?;
         Ok(Self { writer, log, applier })
     }
@@ -113,6 +113,7 @@ impl<S: StateMachine, D: Dir> Start<S, D> {
         let state = applier.state;
         let index = if Rule::LogBeginsWithSnapshot.holds() { FIRST } else { 0 };
         let mut membership = Membership::bootstrap(identity.id, &config.url, &config.members);
+        membership.switch_app_version(config.app_version.into());
         let head = SnapshotHead { index, ..SnapshotHead::default() };
         let bytes = snapshot_file::write(dir, &head, |to| {
             membership.initial_state = Some(snapshot_file::checksum_of(to, |to| state.save(to))?);
@@ -137,7 +138,7 @@ impl<S: StateMachine, D: Dir> Start<S, D> {
         let membership = base.checkpoint.snapshot.membership.clone();
         let (writer, manifest) = create_log(dir, config.log_bytes, base)?;
         let entries = Entries::after(applied.index, applied.term);
-        let applier = Applier::new(state, applied.index, config.logger.clone());
+        let applier = Applier::new(state, applied.index, config.app_version, config.logger.clone());
         Ok(Self { writer, log: StartLog { manifest, entries, applied, membership }, applier })
     }
 }

@@ -104,6 +104,8 @@ pub(crate) fn recover_in(
         Identity { url: url.clone(), cluster: origin.cluster, id: origin.id, moves: 0, ..identity };
     let mut membership = Membership::bootstrap(identity.id, &url, &[]);
     membership.needs = former.needs.max(PROTOCOL_OF_PACKS);
+    membership.app_version = former.app_version;
+    membership.is_app_version_held = former.is_app_version_held;
     let former_urls = urls(former);
     membership.allowed = former_urls.into_iter().filter(|other| *other != url).take(MEMBERS_MAX).collect();
     membership.is_recovered = !membership.allowed.is_empty();

@@ -51,6 +51,7 @@ pub(crate) fn restore_member(
     let identity = Identity::new(config, origin.cluster, origin.id);
     let mut membership = Membership::bootstrap(identity.id, &config.url, &config.members);
     membership.needs = label.protocol.max(PROTOCOL_OF_PACKS);
+    membership.switch_app_version(label.app_version);
     let snapshot = SnapshotMeta { index: label.index, term: label.term, membership };
     // As at a bootstrap, an empty log is created before the snapshot file, so that a missing log always means a lost log.
     snapshot_file::keep_only(dir, 0)?;

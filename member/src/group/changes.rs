@@ -13,7 +13,7 @@ use crate::rules::Rule;
 use crate::wire::health::Health;
 use crate::wire::hello::Joiner;
 use crate::wire::membership::REPLICA;
-use crate::wire::version::PROTOCOL_OF_PACKS;
+use crate::wire::version::{PROTOCOL_OF_PACKS, check_app_version};
 use crate::{Config, Failure, MEMBERS_MAX, url};
 
 /// The most entries that a learner may lack at its promotion, of those that were committed a tick ago. Its state machine must
@@ -22,7 +22,7 @@ const LAG_MAX: u64 = 100;
 
 /// How long a request to join from an earlier release delays the upgrade. A member that replaces a lost disk is outside the
 /// membership for a moment, and asks to join several times within this time.
-const JOIN_TIME: Duration = Duration::from_secs(10);
+pub(super) const JOIN_TIME: Duration = Duration::from_secs(10);
 
 /// Decides who may join.
 pub(super) struct Admissions {
@@ -89,6 +89,10 @@ impl Admissions {
             state.warn(Warning::JoinerIsOutdated, || {
                 format!("{url} speaks protocol {speaks}, and cannot join a cluster with {needs}: upgrade it")
             });
+        }
+        // The joiner learns the cause from the response to its request.
+        if check_app_version(state.membership.app_version, joiner.app_version).is_err() {
+            return false;
         }
         // A leader of protocol 1 would promote a read replica.
         speaks >= needs && (joiner.votes || needs >= PROTOCOL_OF_PACKS) || !Rule::JoinerSpeaksProtocol.holds()
@@ -184,7 +188,7 @@ mod tests {
     }
 
     fn joiner(url: &str, protocol: u32) -> Joiner {
-        Joiner { id: 9, url: url.to_owned(), protocol, votes: true }
+        Joiner { id: 9, url: url.to_owned(), protocol, app_version: 0, votes: true }
     }
 
     #[test]

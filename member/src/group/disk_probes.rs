@@ -58,6 +58,11 @@ impl DiskProbes {
         now - self.used_at
     }
 
+    /// How long the present probe has taken so far.
+    pub(super) fn probe_time(&self, now: Duration) -> Duration {
+        now - self.used_at
+    }
+
     pub(super) fn is_disk_broken(&self, now: Duration) -> bool {
         self.has_failed || self.hangs(now)
     }

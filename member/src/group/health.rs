@@ -1,7 +1,7 @@
 //! This member's health, and whether the cluster can lose a voter. `own` is always this member's health.
 
-use std::io;
 use std::time::Duration;
+use std::{io, mem};
 
 use super::delay::{DelayMeter, Stalls};
 use super::disk_probes::DiskProbes;
@@ -18,6 +18,8 @@ const PERSISTED_TICKS: usize = 5;
 
 pub(super) struct HealthTracker {
     disk: DiskProbes,
+    /// True from the warning about a probe until that probe returns.
+    has_warned_of_hang: bool,
     /// Only a node with its own disk measures its delay.
     delay: DelayMeter,
     /// What the supervisor of a member with shards has last measured, and when that arrived.
@@ -36,6 +38,7 @@ impl HealthTracker {
     pub(super) fn new(tick: Duration, has_tls: bool) -> Self {
         Self {
             disk: DiskProbes::new(tick),
+            has_warned_of_hang: false,
             delay: DelayMeter::new(tick * ELECTION_TICKS as u32),
             member_impairment: None,
             has_tls,
@@ -50,7 +53,13 @@ impl HealthTracker {
         self.delay.tick(syncs, state.now.elapsed);
         let must_probe = self.disk.tick(state.now.elapsed, written);
         if self.disk.hangs(state.now.elapsed) {
-            state.warn(Warning::DiskHangs, || "the disk hangs: check it".to_owned());
+            state.warn(Warning::DiskHangs, || {
+                format!(
+                    "the disk hangs: a probe has waited for {:.1?}",
+                    self.disk.probe_time(state.now.elapsed)
+                )
+            });
+            self.has_warned_of_hang = true;
         }
         must_probe
     }
@@ -65,6 +74,9 @@ impl HealthTracker {
     pub(super) fn note_probe(&mut self, state: &RaftState, outcome: io::Result<()>) {
         let took = self.disk.finish(state.now.elapsed, outcome.is_ok());
         self.delay.note_stall(took);
+        if mem::take(&mut self.has_warned_of_hang) && outcome.is_ok() {
+            state.warn(Warning::DiskIsBack, || format!("the disk responds again, after {took:.1?}"));
+        }
         if let Err(error) = outcome {
             state.warn(Warning::ProbeFails, || {
                 format!("a probe of the disk has failed: {}", Failure::from(error))
@@ -107,6 +119,7 @@ impl HealthTracker {
             is_behind,
             clock: state.now.wall,
             protocol: state.protocol,
+            app_version: state.app_version,
             is_stopping,
             reads_conf_change_results: true,
             is_repeated: false,

@@ -2,6 +2,7 @@
 //!
 //! `node` does the wiring. Each other part owns its state, reads the [`RaftState`](raft_state::RaftState), and returns decisions.
 
+mod app_versions;
 mod backups;
 pub(crate) mod batch_outcome;
 pub(crate) mod blocking_driver;
@@ -30,6 +31,7 @@ pub(crate) mod shared_reads;
 pub(crate) mod state_watch;
 pub(crate) mod status;
 mod stop;
+pub(crate) mod submitter;
 pub(crate) mod time;
 mod timeouts;
 mod url_changes;

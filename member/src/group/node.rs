@@ -24,6 +24,7 @@ use std::time::Duration;
 use raftring::raft_rs::{self, Failover, Mail, Saves, Ticker};
 
 use self::snapshots::Snapshots;
+use super::app_versions::{AppVersions, Hold};
 use super::catch_up;
 use super::changes::{self, Admissions};
 use super::clock::Clock;
@@ -49,6 +50,7 @@ use crate::error::lock;
 use crate::limits::RECENT_TICKS;
 use crate::wal::segments::{Done, Job};
 use crate::wire::hello::Identity;
+use crate::wire::version::check_app_version;
 use crate::{Config, Failure, Refusal, StateMachine};
 
 pub(crate) struct Node<S: StateMachine> {
@@ -79,6 +81,7 @@ pub(crate) struct Node<S: StateMachine> {
 
     // The membership and its health.
     admissions: Admissions,
+    app_versions: AppVersions,
     arrivals: Arrivals,
     placement: Placement,
     health_tracker: HealthTracker,
@@ -127,6 +130,7 @@ impl<S: StateMachine> Node<S> {
             snapshots: Snapshots::new(config.log_bytes, ports.volume_bytes),
             committed_at_start: hard_state.commit,
             admissions: Admissions::new(config),
+            app_versions: AppVersions::default(),
             arrivals: Arrivals::default(),
             placement: Placement::new(hard_state.term),
             health_tracker: HealthTracker::new(config.tick(), config.tls.is_some()),
@@ -146,6 +150,7 @@ impl<S: StateMachine> Node<S> {
             raft_rs::round(&mut node)?;
         }
         changes::check_settings(config, &node.state)?;
+        node.check_app_version()?;
         if node.state.membership.voters().eq([node.identity.id]) {
             // No other member could lead.
             let _ = node.state.raft.campaign();
@@ -211,7 +216,9 @@ impl<S: StateMachine> Node<S> {
     fn handle(&mut self, input: Input<S>) -> Result<(), Failure> {
         let deadline = self.deadline();
         match input {
-            Input::Command(..) | Input::Read(_) | Input::ConfChange(..) if self.stop.has_begun() => {
+            Input::Command(..) | Input::Read(_) | Input::ConfChange(..) | Input::HoldAppVersion(..)
+                if self.stop.has_begun() =>
+            {
                 input.refuse(Refusal::Ended)
             }
             Input::Command(_, Some(term), caller) if term != self.state.raft.raft.term => {
@@ -233,11 +240,16 @@ impl<S: StateMachine> Node<S> {
                 // The first proposal is made now, so that it keeps its place among the other calls.
                 self.advance_conf_changes();
             }
+            Input::HoldAppVersion(is_held, reply) => {
+                self.app_versions.add(Hold { is_held, reply, deadline });
+                self.propose_holds();
+            }
             Input::AnnounceStop => self.announce_stop(),
             Input::Batch { from, body, respond } => self.serve_batch(from, body, respond),
             Input::Responded { number, outcome } => self.writes.responded(number, outcome),
             Input::SnapshotIsLost(index) => self.snapshots.note_lost_file(&mut self.state, index),
             Input::Join(joiner) => {
+                self.app_versions.note_joiner(&self.state, &joiner);
                 let action = self.admissions.admit(&self.state, &joiner);
                 self.act(action);
             }
@@ -310,6 +322,10 @@ impl<S: StateMachine> Node<S> {
         self.act(action);
         self.act(changes::next_change(&self.state, own));
         self.act(self.admissions.upgrade(&self.state));
+        if self.identity.shard.is_none() {
+            self.act(self.app_versions.upgrade(&self.state));
+        }
+        self.propose_holds();
         let action = self.placement.tick(&self.state, own);
         self.act(action);
         if let Some(arrival) = self.arrivals.tick(&self.state, &self.identity, self.deadline())?
@@ -321,6 +337,11 @@ impl<S: StateMachine> Node<S> {
         self.state.record_indexes();
         self.publish();
         Ok(())
+    }
+
+    /// Fails if the cluster has switched to a version of the application that this program does not support.
+    fn check_app_version(&self) -> Result<(), Failure> {
+        check_app_version(self.state.membership.app_version, self.state.app_version)
     }
 
     fn tick_health(&mut self) {

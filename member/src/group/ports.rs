@@ -129,6 +129,8 @@ pub(crate) enum Input<S: StateMachine> {
     Wait(Wait),
     /// A request about the member at this URL.
     ConfChange(ConfChangeRequest, String, Reply<()>),
+    /// Holds the version of the application, or releases it.
+    HoldAppVersion(bool, Reply<()>),
     AnnounceStop,
     /// Makes the member at this URL the leader.
     Transfer(String, Reply<()>),
@@ -174,6 +176,7 @@ impl<S: StateMachine> Input<S> {
             Self::Wait(Wait::Leading(reply)) => reply.send(Err(refusal.into())),
             Self::Wait(Wait::Deposed(_, reply))
             | Self::ConfChange(_, _, reply)
+            | Self::HoldAppVersion(_, reply)
             | Self::Transfer(_, reply) => reply.send(Err(refusal.into())),
             _ => {}
         }

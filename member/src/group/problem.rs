@@ -5,7 +5,7 @@ use std::fmt;
 use crate::Cure;
 use crate::diagnosis::Diagnosis;
 
-/// An impaired member, link, disk or clock, or a risk in the placement of replicas. `Display` prints the cause and the cure.
+/// An impaired member, replica, link, disk or clock, or a risk in the placement of replicas. `Display` prints the cause and the cure.
 ///
 /// A member that is down is no `Problem`: see [`Status::peers`](crate::Status::peers) and [`ShardHealth`](crate::ShardHealth).
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -39,6 +39,36 @@ pub enum Problem {
     ZoneHoldsShards(String),
     /// The root group would lose its majority with this zone.
     ZoneHoldsRootGroup(String),
+    /// A replica cannot be opened, restored or applied, or its files are damaged. It has stopped, and its member goes on. At most
+    /// eight are listed for one member, whose [`ShardHealth::failed`](crate::ShardHealth::failed) has them all.
+    FailedReplica {
+        /// The number of its shard.
+        shard: u16,
+        /// The URL of its member.
+        url: String,
+        /// The error or the panic, shortened to one line.
+        cause: String,
+    },
+    /// The new replica of a move has failed, usually in `restore`. The move is given up, and that member gets no replica of this
+    /// shard until it restarts. It still gets replicas of other shards.
+    FailedMove {
+        /// The number of the shard.
+        shard: u16,
+        /// The URL of the member that was to get the replica.
+        url: String,
+        /// The error or the panic, shortened to one line.
+        cause: String,
+    },
+    /// A replica has given other answers than the other replicas, or had another [digest](crate::StateMachine::digest). It keeps
+    /// serving. The problem is listed until the replica is rebuilt or its member restarts, and at most eight times for one member.
+    DifferentReplica {
+        /// The number of its shard, or `None` without shards.
+        shard: Option<u16>,
+        /// The URL of its member.
+        url: String,
+        /// The first difference that was found is at this [index](crate::Entry::index) or before it.
+        index: u64,
+    },
 }
 
 impl Problem {
@@ -123,6 +153,26 @@ impl Problem {
                 ),
                 [Cure::AddMember],
             ),
+            Self::FailedReplica { shard, url, cause } => Diagnosis::new(
+                "failed_replica",
+                format!("the replica of shard {shard} at {url} has failed ({cause})"),
+                [Cure::RebuildReplica { shard: *shard, url: url.clone() }, Cure::FixProgram],
+            ),
+            Self::FailedMove { shard, url, cause } => Diagnosis::new(
+                "failed_move",
+                format!("the move of shard {shard} to {url} has failed ({cause})"),
+                [Cure::FixRestore, Cure::RestartMember { url: url.clone() }],
+            ),
+            Self::DifferentReplica { shard: Some(shard), url, index } => Diagnosis::new(
+                "different_replica",
+                format!("the replica of shard {shard} at {url} differs from the others at index {index}"),
+                [Cure::FixProgram, Cure::RebuildReplica { shard: *shard, url: url.clone() }],
+            ),
+            Self::DifferentReplica { shard: None, url, index } => Diagnosis::new(
+                "different_replica",
+                format!("the state at {url} differs from the others at index {index}"),
+                [Cure::FixProgram, Cure::Rejoin],
+            ),
         }
     }
 
@@ -146,6 +196,15 @@ impl Problem {
                 "give the cluster at least three zones, and wait until it is balanced"
             }
             Self::ZoneHoldsRootGroup(_) => "add members in other zones",
+            Self::FailedReplica { .. } => {
+                "rebuild it; if a write or a snapshot makes every replica fail, restart the members with a fixed program"
+            }
+            Self::FailedMove { .. } => {
+                "fix that cause and restart the member, which gets no replica of the shard until then"
+            }
+            Self::DifferentReplica { .. } => {
+                "make the state machine deterministic, and then copy the state again from the others"
+            }
         }
     }
 }

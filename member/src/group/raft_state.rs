@@ -55,6 +55,8 @@ pub(super) enum Action {
     AllowAgain(u64),
     /// Proposes the switch to protocol 2.
     Upgrade,
+    /// Proposes the switch to this version of the application.
+    UpgradeApp(u16),
     /// Refuses membership changes until the last entry is applied.
     HoldChanges,
 }
@@ -80,6 +82,8 @@ pub(super) struct RaftState {
     pub(super) vocabulary: Vocabulary,
     /// The highest protocol that this member speaks. The cluster uses this or a lower one.
     pub(super) protocol: u32,
+    /// The highest version of the application that this member supports.
+    pub(super) app_version: u16,
     /// When the current turn began.
     pub(super) now: Now,
     /// The heartbeat interval.
@@ -125,6 +129,7 @@ impl RaftState {
             warnings: Warnings::new(config.logger.clone()),
             vocabulary: config.vocabulary,
             protocol: config.protocol,
+            app_version: config.app_version,
             now,
             tick: config.tick(),
             ticks: 0,

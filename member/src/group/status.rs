@@ -42,10 +42,16 @@ pub struct Status {
     /// A member that does not count itself, hangs, or
     /// hears no leader, says `false`. A loss shows within an election timeout, mostly after four heartbeats.
     pub can_lose_voter: bool,
+    /// The [version of the application](crate::Config::app_version) to which the cluster has switched.
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "is_default"))]
+    pub app_version: u16,
+    /// True while an operator [holds](crate::Member::hold_app_version) that version.
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "is_default"))]
+    pub is_app_version_held: bool,
     /// At the leader, the other members, sorted by URL. Empty at other members.
     pub peers: Vec<Peer>,
-    /// What is wrong although the members run, sorted. Only the leader lists [slow members](Problem::SlowMember), and only
-    /// [`Shards::status`](crate::Shards::status) lists the other problems.
+    /// What is wrong although the members run, sorted. Only the leader lists [slow members](Problem::SlowMember), and without
+    /// shards a member lists only its own hung or different state beside those.
     #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Vec::is_empty"))]
     pub problems: Vec<Problem>,
     /// The health of the shards. Only [`Shards::status`](crate::Shards::status) has it, and the leader, the term and the indexes
@@ -83,13 +89,15 @@ impl Status {
             committed: applied.max(view.committed + view.shift),
             applied,
             can_lose_voter: view.can_lose_voter,
+            app_version: view.membership.app_version as u16,
+            is_app_version_held: view.membership.is_app_version_held,
             peers: view.peers,
             problems: view.problems,
             shards: view.shards.as_deref().cloned(),
         }
     }
 
-    /// True if the leader, its term or the members differ.
+    /// True if the leader, its term, the members or the version differ.
     pub(crate) fn differs_from(&self, other: &Self) -> bool {
         let outline = |status: &Self| Self {
             url: String::new(),
@@ -103,4 +111,9 @@ impl Status {
         };
         outline(self) != outline(other)
     }
+}
+
+#[cfg(feature = "serde")]
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }

@@ -47,7 +47,8 @@ pub struct ShardHealth {
     pub leaderless: Vec<u16>,
     /// The shards that have a leader, and a replica that is down, lags or does not vote yet.
     pub under_replicated: Vec<u16>,
-    /// The shards whose state machine has failed at this member. The member's log has the cause, and a restart tries them again.
+    /// The shards whose replica has [failed](Problem::FailedReplica) at this member. A restart tries them again. A replica that has
+    /// [failed while it arrived](Problem::FailedMove) stays listed after its deletion.
     pub failed: Vec<u16>,
     /// True if this member's disk is too full for its replicas to accept writes.
     pub is_disk_full: bool,
@@ -91,7 +92,7 @@ pub enum MoveObstacle {
     ManySilent,
     /// A member is silent, and may return before it is replaced.
     Silent,
-    /// No member that could take a replica has the disk space, a working disk, and no failed state machine.
+    /// No member that could take a replica has the disk space and a working disk, and has had no failure of that shard.
     NoRoom,
     /// The leader of a moving shard fails to take the snapshot for the new replica.
     NoSnapshot,

@@ -13,6 +13,7 @@ pub(super) enum Warning {
     ClockDiffers,
     CopyIsNotFrozen,
     DiskHangs,
+    DiskIsBack,
     JoinerIsOutdated,
     NoLink,
     NotReached,

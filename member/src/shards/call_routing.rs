@@ -42,8 +42,8 @@ impl CallRouting {
         now: Now,
     ) -> Option<Input<S>> {
         let keeps_order = call.is_query || !self.relay.has_writes();
-        if takes_calls(replica) && keeps_order {
-            return Some(call.into_input());
+        if let Some(replica) = replica.filter(|replica| replica.takes_calls() && keeps_order) {
+            return Some(replica.input_of(call));
         }
         if context.is_stopping() {
             call.refuse(Refusal::Ended);
@@ -66,8 +66,8 @@ impl CallRouting {
         replica: Option<&RunningReplica<S>>,
         inputs: &mut Vec<Input<S>>,
     ) {
-        if takes_calls(replica) {
-            inputs.extend(self.relay.take_unsent().map(ShardCall::into_input));
+        if let Some(replica) = replica.filter(|replica| replica.takes_calls()) {
+            inputs.extend(self.relay.take_unsent().map(|call| replica.input_of(call)));
         }
     }
 
@@ -98,8 +98,13 @@ impl CallRouting {
         self.relay.learn(self.leader(replica, context));
         if has_ticked {
             self.relay.tick(now.elapsed, context.config().timeout, context.reports());
+            if let Some(cause) = context.reports().failure_of_majority(self.shard, context.table()) {
+                for call in self.relay.take_unsent() {
+                    call.refuse(Refusal::ShardFailed(cause.clone()));
+                }
+            }
         }
-        if takes_calls(replica) {
+        if replica.is_some_and(RunningReplica::takes_calls) {
             // The unsent calls go to the local replica in its next turn.
             return;
         }
@@ -125,8 +130,4 @@ impl CallRouting {
             context.relay(self.shard, route, has_queries, calls);
         }
     }
-}
-
-fn takes_calls<S: Sharded>(replica: Option<&RunningReplica<S>>) -> bool {
-    replica.is_some_and(RunningReplica::takes_calls)
 }

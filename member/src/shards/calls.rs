@@ -6,24 +6,30 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use super::edits::Edit;
 use super::evidence::OperatorProbe;
 use super::fencing::Fencing;
 use super::parked_writes::{ParkedWrites, Ticket};
+use super::rebuild::Rebuild;
 use super::relay::ShardCall;
 use super::removals::Removal;
 use super::router::{Router, Signal};
 use super::table::Root;
 use super::traffic::ShardEvent;
+use crate::apply::work::Caller;
 use crate::group::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
 use crate::group::reads::Reader;
+use crate::group::submitter::SubmitTarget;
 use crate::group::view::View;
 use crate::group::waits::Wait;
 use crate::pending::{Calls, Reply};
 use crate::rules::Rule;
+use crate::wire::command::{Command, Kind};
 use crate::wire::relay::RelayedCall;
-use crate::{Error, Pending, Refusal, Sharded};
+use crate::{ClientId, Error, Pending, Refusal, Sharded};
 
 /// This member's node in the root group. No method waits.
 pub(crate) trait RootGroup: Send + Sync {
@@ -35,6 +41,8 @@ pub(crate) trait RootGroup: Send + Sync {
     fn view(&self) -> View;
     /// The index of the last write that is applied.
     fn applied(&self) -> u64;
+    /// The version of the application to which the cluster has switched.
+    fn app_version(&self) -> u32;
     fn announce_stop(&self);
 }
 
@@ -105,10 +113,13 @@ impl<S: Sharded> ShardCalls<S> {
     pub(crate) fn call(
         &self,
         shard: u16,
-        body: RelayedCall,
+        mut body: RelayedCall,
         is_query: bool,
         term: Option<u64>,
     ) -> Pending<Vec<u8>> {
+        if !is_query && Rule::CallerStampsAppVersion.holds() {
+            body.app_version = self.root.app_version();
+        }
         let if_dropped = if is_query { Refusal::Ended.into() } else { Error::Unknown };
         let call = self.by_shard[usize::from(shard)].begin(body.data.len(), if_dropped);
         let unknown_client = body.client.filter(|client| *client > self.root.applied());
@@ -121,6 +132,11 @@ impl<S: Sharded> ShardCalls<S> {
                 None => self.parked[usize::from(shard)].push(call, pass_on),
             }
         })
+    }
+
+    pub(crate) fn submit(self: &Arc<Self>, shard: u16, data: Bytes) -> Pending<Vec<u8>> {
+        let pending = self.router.submitter().submit(self.clone(), shard, data);
+        pending.answered_by(self.address(), || Error::WouldDeadlock)
     }
 
     /// Holds a write, and the later writes to its shard, until a read of the root group shows whether its client exists.
@@ -152,6 +168,14 @@ impl<S: Sharded> ShardCalls<S> {
         let call = self.all.begin(url.len(), Error::Unknown);
         self.after_root_read(call, move |router, root, reply| match root.view().membership.id_at(&url) {
             Some(member) => router.signal(Signal::Edit(Edit::CancelRemoval(member, reply))),
+            None => reply.send(Err(Refusal::NotAMember.into())),
+        })
+    }
+
+    pub(crate) fn rebuild(&self, shard: u16, url: String) -> Pending<()> {
+        let call = self.all.begin(url.len(), Error::Unknown);
+        self.after_root_read(call, move |router, root, reply| match root.view().membership.id_at(&url) {
+            Some(member) => router.signal(Signal::Edit(Edit::Rebuild(Rebuild::new(shard, member), reply))),
             None => reply.send(Err(Refusal::NotAMember.into())),
         })
     }
@@ -221,6 +245,9 @@ impl<S: Sharded> ShardCalls<S> {
             }
             replica.url.clone_from(&member.url);
         }
+        let membership = Arc::make_mut(&mut view.membership);
+        membership.app_version = root.membership.app_version;
+        membership.is_app_version_held = root.membership.is_app_version_held;
         view.has_stopped = has_failed || root.has_stopped;
         let now = if view.has_stopped { Duration::MAX } else { now };
         view.at(now)
@@ -231,7 +258,25 @@ impl<S: Sharded> ShardCalls<S> {
         if !self.all.is_closed() {
             self.all.close();
             self.waits.close();
+            self.router.submitter().close();
             self.router.signal(Signal::Stop);
         }
+    }
+}
+
+impl<S: Sharded> SubmitTarget for ShardCalls<S> {
+    fn new_client(&self) -> Pending<ClientId> {
+        let command = Command::new(Kind::NewClient, "");
+        let call = self.all.begin(0, Error::Unknown);
+        self.begin(call, |reply| self.root.push(Input::Command(command, None, Caller::NewClient(reply))))
+    }
+
+    fn write_once(&self, shard: u16, client: ClientId, number: u64, data: Bytes) -> Pending<Vec<u8>> {
+        self.call(
+            shard,
+            RelayedCall { data, client: Some(client.0), number, ..RelayedCall::default() },
+            false,
+            None,
+        )
     }
 }

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use raft::StateRole;
 
 use super::cluster_clock::ClusterClock;
+use super::comparison::Comparison;
 use super::context::Context;
 use super::edits::{Edit, Edits};
 use super::files::Holdings;
@@ -77,6 +78,7 @@ pub(crate) struct Coordinator {
     journal_hung_at: Option<Duration>,
     delay: DelayMeter,
     clock: ClusterClock,
+    comparison: Comparison,
     unreliable_links: UnreliableLinks,
     links: BrokenLinks,
     moves: MoveTracker,
@@ -145,6 +147,7 @@ impl Coordinator {
             journal_hung_at: None,
             delay: DelayMeter::new(config.election_timeout),
             clock: ClusterClock::default(),
+            comparison: Comparison::default(),
             unreliable_links: UnreliableLinks::default(),
             links: BrokenLinks::default(),
             moves: MoveTracker::default(),
@@ -202,6 +205,8 @@ impl Coordinator {
 
         self.measure_delay(registry, journal_hangs, now.elapsed);
         self.clock.review(reports, &root.membership, now);
+        registry.publish_cluster_time(self.clock.time(now), now.elapsed);
+        self.comparison.review(self.identity.id, table, registry, reports, now.elapsed);
         self.links.review(reports, &root.membership, self.config.election_timeout, now.elapsed);
         let impaired = &impaired_members::impaired(reports, &self.links);
         let stalled = &self.moves.review(&self.config, table, reports, impaired, now.elapsed);
@@ -301,6 +306,7 @@ impl Coordinator {
             clock: Some(now.wall),
             agreed_time: self.clock.agreed_time(now),
             summary: self.summary.clone(),
+            answers: self.comparison.hashes().to_vec(),
             ..reporter::report(&self.config, registry, table, self.part.as_ref(), now.elapsed)
         };
         if self.config.is_spread() {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::context::{Context, Step};
 use super::fencing::Fencing;
+use super::rebuild::Rebuild;
 use super::recovery::Recovery;
 use super::removals::{self, Removal};
 use super::table::Table;
@@ -26,6 +27,7 @@ pub(crate) enum Edit {
     Suspend(Suspension, Reply<()>),
     Recover(Recovery),
     Fence(Fencing, Reply<()>),
+    Rebuild(Rebuild, Reply<()>),
 }
 
 /// One call of `suspend_moves`.
@@ -89,6 +91,7 @@ impl Edit {
             Self::Remove(_, reply)
             | Self::CancelRemoval(_, reply)
             | Self::Suspend(_, reply)
+            | Self::Rebuild(_, reply)
             | Self::Fence(_, reply) => reply.send(result),
             Self::Recover(recovery) => recovery.answer(result),
         }
@@ -112,6 +115,7 @@ impl Edit {
             Self::Suspend(suspension, _) => suspension.step(context, is_settled),
             Self::Recover(recovery) => recovery.step(context, is_settled),
             Self::Fence(fencing, _) => fencing.step(context, is_settled),
+            Self::Rebuild(rebuild, _) => rebuild.step(context, is_settled),
         }
     }
 }

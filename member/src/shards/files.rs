@@ -1,11 +1,13 @@
 //! Opens a data directory with shards, and replays the journal into their own logs. No code of the application runs here.
 //!
 //! The journal is created before the root group's log, and a replica after both. So if an earlier one of these is missing, it was
-//! lost, and the member does not start: a replica that began again with an empty log could vote twice.
+//! lost, and the member does not start: a replica that began again with an empty log could vote twice. A replica whose own files are
+//! [damaged](super::damaged_log) stays listed for the same reason, and fails alone.
 
 use std::collections::BTreeMap;
 
-use super::journal::{Journal, JournalBase, Replicas};
+use super::damaged_log::{DamagedLog, Unfiled};
+use super::journal::{Journal, JournalBase, Replicas, ShardRecord};
 use super::logs::ShardLogs;
 use super::names::{directory_name, inside, replica_of};
 use super::own_log::{OwnLog, ReplayedRecords, UnopenedReplica};
@@ -41,6 +43,8 @@ pub(crate) struct Holdings {
     pub(super) replicas: BTreeMap<u16, u64>,
     /// For each shard, the id of the last replica that was deleted here.
     pub(super) deleted: BTreeMap<u16, u64>,
+    /// The shards whose own log cannot be opened, each with the cause.
+    pub(crate) damaged: Vec<(u16, Failure)>,
     pub(crate) part: Option<Part>,
 }
 
@@ -118,13 +122,13 @@ pub(crate) fn open<D: Dir>(dir: &D, log_bytes: u64, member: Option<u64>) -> Resu
         _ => {}
     }
 
-    let mut replayed: BTreeMap<u32, ReplayedRecords> = BTreeMap::new();
+    let mut replayed: BTreeMap<u32, Vec<ShardRecord>> = BTreeMap::new();
     let journal = match log {
         Some(log) => Journal::open(&dir.child(JOURNAL), log, log_bytes, |record| {
             // The journal may still have records of replicas that are deleted.
             let Some(mark) = listed.marks.get(&record.shard) else { return };
             if mark.replica == record.replica || !Rule::RecordsNameTheirReplica.holds() {
-                replayed.entry(record.shard).or_default().add(record);
+                replayed.entry(record.shard).or_default().push(record);
             }
         }),
         None => Journal::create(&dir.create_child(JOURNAL)?, log_bytes, Replicas::default()),
@@ -134,21 +138,36 @@ pub(crate) fn open<D: Dir>(dir: &D, log_bytes: u64, member: Option<u64>) -> Resu
     dir.sync()?;
 
     let mut logs = BTreeMap::new();
+    let mut damaged_logs = BTreeMap::new();
     let mut replicas = Vec::new();
+    let mut damaged = Vec::new();
     for (&shard, &mark) in &listed.marks {
-        let records = replayed.remove(&shard).unwrap_or_default();
+        let mut unfiled = Unfiled::read(dir, shard as u16, mark)?;
+        unfiled.records.extend(replayed.remove(&shard).unwrap_or_default());
         let shard = shard as u16;
         let name = directory_name(shard, mark.replica);
-        let opened = OwnLog::open(shard, dir.child(&name), log_bytes, mark, records);
-        let (log, unopened) = opened.map_err(|failure| inside(&name, failure))?;
-        logs.insert(shard, log);
-        replicas.push(unopened);
+        let records = ReplayedRecords::of(&unfiled.records);
+        match OwnLog::open(shard, dir.child(&name), log_bytes, unfiled.mark, records) {
+            Ok((log, unopened)) => {
+                logs.insert(shard, log);
+                replicas.push(unopened);
+            }
+            Err(failure @ Failure::Damaged(_)) if Rule::ReplicaFailsAlone.holds() => {
+                damaged_logs.insert(shard, DamagedLog::new(dir, shard, unfiled));
+                damaged.push((shard, inside(&name, failure)));
+            }
+            Err(failure) => return Err(inside(&name, failure)),
+        }
+    }
+    if replicas.is_empty() && !damaged.is_empty() {
+        return Err(damaged.swap_remove(0).1);
     }
     let holdings = Holdings {
-        replicas: replicas.iter().map(|it| (it.shard, it.replica())).collect(),
+        replicas: listed.marks.iter().map(|(shard, mark)| (*shard as u16, mark.replica)).collect(),
+        damaged,
         deleted: listed.deleted.iter().map(|(shard, id)| (*shard as u16, *id)).collect(),
         part: part.clone(),
     };
-    let logs = ShardLogs::new(dir, log_bytes, &journal, listed, logs, part)?;
+    let logs = ShardLogs::new(dir, log_bytes, &journal, listed, logs, damaged_logs, part)?;
     Ok(Files { journal, logs, replicas, holdings })
 }

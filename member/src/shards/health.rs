@@ -17,7 +17,7 @@ use super::zones;
 use crate::group::view::{ShardHealth, View};
 use crate::limits::RECENT_TICKS;
 use crate::wire::membership::{Membership, replica_context};
-use crate::wire::report::HealthSummary;
+use crate::wire::report::{DifferentReplica, HealthSummary, NAMED_REPLICAS_MAX};
 use crate::{Config, MoveObstacle, Problem};
 
 /// The health of all shards at one tick of the coordinator.
@@ -98,10 +98,10 @@ impl ClusterHealth {
             let info = registry.replica(shard);
             let row = table.row(shard);
             let view = info.running().map(|(_, view)| view);
-            if info.has_failed() {
+            if info.failure().is_some() {
                 health.failed.push(shard);
             }
-            let is_dropped = config.is_spread() && info.id().is_some_and(|id| table.has_dropped(shard, id));
+            let is_dropped = info.id().is_some_and(|id| table.has_dropped(shard, id));
             if info.votes() && !is_dropped {
                 health.local.push(shard);
             }
@@ -223,6 +223,17 @@ fn problems(Context { table, root, reports, .. }: &Context<'_>, findings: &Findi
         }
         if report.is_state_hung {
             problems.push(Problem::HungStateMachine(url(member)));
+        }
+        for failed in report.failed.iter().take(NAMED_REPLICAS_MAX) {
+            let (shard, url, cause) = (failed.shard as u16, url(member), failed.cause.clone());
+            problems.push(if failed.is_arrival {
+                Problem::FailedMove { shard, url, cause }
+            } else {
+                Problem::FailedReplica { shard, url, cause }
+            });
+        }
+        for &DifferentReplica { shard, index } in &report.different {
+            problems.push(Problem::DifferentReplica { shard: Some(shard as u16), url: url(member), index });
         }
         if report.is_disk_full {
             problems.push(Problem::FullDisk(url(member)));

@@ -57,9 +57,9 @@ impl ShardRecord {
 
 /// The data of one entry of the journal.
 #[derive(prost::Message)]
-struct Records {
+pub(super) struct Records {
     #[prost(message, repeated, tag = "1")]
-    records: Vec<ShardRecord>,
+    pub(super) records: Vec<ShardRecord>,
 }
 
 /// Where a commit is in the journal.

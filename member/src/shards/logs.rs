@@ -28,6 +28,7 @@ use std::{io, mem};
 
 use raftring::raftpb::Message;
 
+use super::damaged_log::{self, DamagedLog};
 use super::journal::{Commit, CommitPosition, Journal, JournalBase, Replicas, ShardRecord, generation_bytes};
 use super::names::{STATE, directory_name, inside, replica_of};
 use super::own_log::{OwnLog, ReplayedRecords, UnopenedReplica};
@@ -36,7 +37,7 @@ use super::registry::ReplicaRegistry;
 use super::set_aside;
 use super::table::Table;
 use crate::Failure;
-use crate::disk::{Dir, deleted};
+use crate::disk::Dir;
 use crate::rules::Rule;
 use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::{Checkpoint, SnapshotMeta};
@@ -68,6 +69,8 @@ pub(crate) enum LogReport {
     FlushIsNear,
     /// The snapshot file of the checkpoint at this index is gone.
     SnapshotIsLost(u64),
+    /// The files are damaged or gone, so the replica must stop.
+    Damaged(Failure),
     /// The replica is gone, and no further report follows.
     Deleted,
 }
@@ -82,6 +85,8 @@ pub(crate) struct ShardLogs<D: Dir> {
     /// The id of this member, or 0 until it has created a replica.
     member: u64,
     logs: BTreeMap<u16, OwnLog<D>>,
+    /// The replicas that are listed too, but have no usable own log.
+    damaged: BTreeMap<u16, DamagedLog<D>>,
     /// For each shard, the id of the last replica that was deleted here.
     deleted: BTreeMap<u32, u64>,
     /// The directories of deleted replicas that have not been removed or renamed yet.
@@ -112,6 +117,7 @@ impl<D: Dir> ShardLogs<D> {
         journal: &Journal<D>,
         Replicas { member, deleted, .. }: Replicas,
         logs: BTreeMap<u16, OwnLog<D>>,
+        damaged: BTreeMap<u16, DamagedLog<D>>,
         part: Option<Part>,
     ) -> Result<Self, Failure> {
         let is_deleted = |(shard, id): (u16, u64)| deleted.get(&shard.into()).is_some_and(|last| id <= *last);
@@ -124,6 +130,7 @@ impl<D: Dir> ShardLogs<D> {
             journal: journal.segments(),
             member,
             logs,
+            damaged,
             deleted,
             stale_directories,
             must_list_set_aside: true,
@@ -137,6 +144,7 @@ impl<D: Dir> ShardLogs<D> {
         };
         shard_logs.remove_unlisted_replicas()?;
         shard_logs.write_manifest()?;
+        shard_logs.remove_unfiled_records()?;
         Ok(shard_logs)
     }
 
@@ -150,7 +158,7 @@ impl<D: Dir> ShardLogs<D> {
             }
             let replica = self.dir.child(&name);
             if !replica.has(STATE)?
-                && !set_aside::is_marked(&replica)?
+                && !set_aside::is_kept(&replica)?
                 && Rule::UnlistedReplicaIsRemoved.holds()
             {
                 self.dir.remove_child(&name)?;
@@ -160,7 +168,26 @@ impl<D: Dir> ShardLogs<D> {
     }
 
     fn has_replica(&self, shard: u16, id: u64) -> bool {
-        self.logs.get(&shard).is_some_and(|log| log.replica() == id)
+        self.replica_of(shard) == Some(id)
+    }
+
+    fn replica_of(&self, shard: u16) -> Option<u64> {
+        self.logs
+            .get(&shard)
+            .map(OwnLog::replica)
+            .or_else(|| self.damaged.get(&shard).map(DamagedLog::replica))
+    }
+
+    fn remove_unfiled_records(&self) -> Result<(), Failure> {
+        let is_damaged = |shard, id| self.damaged.get(&shard).is_some_and(|log| log.replica() == id);
+        damaged_log::remove_unused(&self.dir, is_damaged)
+    }
+
+    /// Stops using the files of a replica, and tells its worker.
+    fn give_up(&mut self, shard: u16, failure: Failure, notify: Notify<'_>) {
+        let log = self.logs.remove(&shard).expect("only an own log is found damaged");
+        notify(shard, LogReport::Damaged(inside(&directory_name(shard, log.replica()), failure)));
+        self.damaged.insert(shard, DamagedLog::new(&self.dir, shard, log.into_unfiled(shard)));
     }
 
     /// Creates replicas, and lists them in the journal's manifest before they can run. `member` is the id of this member.
@@ -171,7 +198,7 @@ impl<D: Dir> ShardLogs<D> {
     ) -> Result<Vec<UnopenedReplica<D>>, Failure> {
         let mut created = Vec::new();
         for (shard, base) in bases {
-            assert!(!self.logs.contains_key(&shard), "shard {shard} has a replica here");
+            assert!(self.replica_of(shard).is_none(), "shard {shard} has a replica here");
             let dir = self.dir.create_child(&directory_name(shard, base.identity.id))?;
             let (log, unopened) = match self.part.as_ref().filter(|part| part.has(shard, base.identity.id)) {
                 Some(part) => {
@@ -192,43 +219,63 @@ impl<D: Dir> ShardLogs<D> {
         Ok(created)
     }
 
-    /// Deletes a closed replica, or sets it aside if a recovery has gone on without some of its entries.
+    /// Deletes a closed replica. Its directory is kept if it was rebuilt, or if a recovery has gone on without some of its entries.
     pub(crate) fn delete(&mut self, shard: u16, table: &Table, notify: Notify<'_>) -> Result<(), Failure> {
-        let log = self.log(shard);
-        if let Some(recovery) = table.row(shard).and_then(|row| row.retiring_recovery(log.replica())) {
-            log.flush()?;
+        let replica = self.replica_of(shard).expect("only a replica that was created is closed");
+        if let Some(recovery) = table.row(shard).and_then(|row| row.retiring_recovery(replica)) {
+            let has_directory = self.complete_directory(shard)?;
             // A log that cannot be read may have any entries.
-            let is_covered = log.read_last_entry().is_some_and(|entry| recovery.covers(entry));
-            if !is_covered && Rule::LaterReplicaIsSetAside.holds() {
-                set_aside::mark(log.dir(), Some(recovery))?;
+            let last_entry = self.logs.get(&shard).and_then(OwnLog::read_last_entry);
+            let is_covered = last_entry.is_some_and(|entry| recovery.covers(entry));
+            if has_directory && !is_covered && Rule::LaterReplicaIsSetAside.holds() {
+                set_aside::mark(self.dir_of(shard), Some(recovery))?;
             }
+        } else if table.is_rebuilt(shard, replica)
+            && Rule::RebuiltReplicaIsKept.holds()
+            && self.complete_directory(shard)?
+        {
+            set_aside::mark_replaced(self.dir_of(shard))?;
         }
         self.release(&[shard])?;
         notify(shard, LogReport::Deleted);
         Ok(())
     }
 
+    /// Flushes the backlog of a replica whose directory is to be kept. Returns false if there is no directory.
+    fn complete_directory(&mut self, shard: u16) -> Result<bool, Failure> {
+        let replica = self.replica_of(shard).expect("only a replica that was created is kept");
+        let has_directory = self.dir.has(&directory_name(shard, replica))?;
+        if let Some(log) = self.logs.get_mut(&shard).filter(|_| has_directory) {
+            log.flush()?;
+        }
+        Ok(has_directory)
+    }
+
     /// Sets all replicas aside. This is for a member that was removed, and so cannot learn what has become of its shards.
     pub(super) fn set_all_aside(mut self) -> Result<(), Failure> {
-        for log in self.logs.values_mut() {
-            log.flush()?;
-            set_aside::mark(log.dir(), None)?;
+        let shards = Vec::from_iter(self.logs.keys().chain(self.damaged.keys()).copied());
+        for &shard in &shards {
+            if self.complete_directory(shard)? {
+                set_aside::mark(self.dir_of(shard), None)?;
+            }
         }
-        self.release(&Vec::from_iter(self.logs.keys().copied()))
+        self.release(&shards)
     }
 
     /// Gives up the replicas of these shards. The manifest is written first, because a start refuses a listed
     /// replica that is incomplete.
     fn release(&mut self, shards: &[u16]) -> Result<(), Failure> {
+        let has_damaged = shards.iter().any(|shard| self.damaged.contains_key(shard));
         for &shard in shards {
-            let replica =
-                self.logs.remove(&shard).expect("only a replica that was created is closed").replica();
+            let replica = self.replica_of(shard).expect("only a replica that was created is closed");
+            self.logs.remove(&shard);
+            self.damaged.remove(&shard);
             self.deleted.insert(shard.into(), replica);
             self.stale_directories.push(directory_name(shard, replica));
         }
         self.write_manifest()?;
         self.remove_stale_directories();
-        Ok(())
+        if has_damaged { self.remove_unfiled_records() } else { Ok(()) }
     }
 
     /// Removes the file that lists the restored part, and the restored shards that the table has given to another member.
@@ -246,13 +293,14 @@ impl<D: Dir> ShardLogs<D> {
         }
     }
 
-    /// Removes the directory of a deleted replica, or renames it if it is marked to be set aside.
+    /// Removes the directory of a deleted replica, or renames it if it is marked to be kept.
     fn remove_directory(&mut self, name: &str) -> io::Result<()> {
-        if !set_aside::is_marked(&self.dir.child(name))? {
+        let Some(kept_name) = set_aside::kept_name(&self.dir.child(name), name)? else {
             return self.dir.remove_child(name);
-        }
+        };
         self.must_list_set_aside = true;
-        set_aside::rename(&self.dir, name)
+        self.dir.rename(name, &kept_name)?;
+        self.dir.sync()
     }
 
     /// Publishes the replicas that are set aside. This is repeated while there are any, because an operator may
@@ -267,7 +315,7 @@ impl<D: Dir> ShardLogs<D> {
     }
 
     pub(crate) fn dir_of(&self, shard: u16) -> &D {
-        self.logs[&shard].dir()
+        self.logs.get(&shard).map_or_else(|| self.damaged[&shard].dir(), OwnLog::dir)
     }
 
     /// Adds the records of the journal's next commit to the backlogs. Announces flushes and recycles the
@@ -283,10 +331,15 @@ impl<D: Dir> ShardLogs<D> {
         self.last_commit = position;
         for record in records {
             // The record's replica may have been deleted since, and the shard may have a new replica here.
-            let Some(log) = self.logs.get_mut(&(record.shard as u16)) else { continue };
-            if log.replica() != record.replica {
+            let shard = record.shard as u16;
+            if !self.has_replica(shard, record.replica) {
                 continue;
             }
+            if let Some(damaged) = self.damaged.get_mut(&shard) {
+                damaged.add(record);
+                continue;
+            }
+            let log = self.log(shard);
             let former_bytes = log.backlog().flush_bytes();
             log.add(position, record)?;
             self.reserved_bytes += log.backlog().flush_bytes().saturating_sub(former_bytes);
@@ -301,7 +354,7 @@ impl<D: Dir> ShardLogs<D> {
         }
         if position.written_bytes >= self.recycled_at + generation / 2 {
             self.recycled_at = position.written_bytes;
-            self.recycle_journal(generation)?;
+            self.recycle_journal(generation, notify)?;
         }
         Ok(())
     }
@@ -317,12 +370,19 @@ impl<D: Dir> ShardLogs<D> {
     }
 
     /// Flushes the backlogs that are 2.5 generations old, and then releases the segments that no backlog needs.
-    fn recycle_journal(&mut self, generation: u64) -> Result<(), Failure> {
-        for log in self.logs.values_mut() {
+    fn recycle_journal(&mut self, generation: u64, notify: Notify<'_>) -> Result<(), Failure> {
+        let mut lost = Vec::new();
+        for (&shard, log) in &mut self.logs {
             if backlog_age(log, self.last_commit) >= 5 * generation / 2 && Rule::OldRecordsAreFlushed.holds()
             {
-                log.flush()?;
+                match log.flush() {
+                    Err(_) if is_missing(log) => lost.push(shard),
+                    flushed => flushed?,
+                }
             }
+        }
+        for shard in lost {
+            self.give_up(shard, missing(), notify);
         }
         self.write_manifest()
     }
@@ -335,13 +395,17 @@ impl<D: Dir> ShardLogs<D> {
         registry: &ReplicaRegistry,
         notify: Notify<'_>,
     ) -> Result<(), Failure> {
+        if self.damaged.contains_key(&shard) {
+            return Ok(());
+        }
         let log = self.log(shard);
         match request {
-            LogRequest::Job(job) => {
-                let name = |log: &OwnLog<D>| directory_name(shard, log.replica());
-                let done = log.run(job, registry.count()).map_err(|failure| inside(&name(log), failure))?;
-                notify(shard, LogReport::Done(done));
-            }
+            LogRequest::Job(job) => match log.run(job, registry.count()) {
+                Ok(done) => notify(shard, LogReport::Done(done)),
+                Err(failure @ Failure::Damaged(_)) => self.give_up(shard, failure, notify),
+                Err(_) if is_missing(log) => self.give_up(shard, missing(), notify),
+                Err(failure) => return Err(failure),
+            },
             LogRequest::Examine(message) => {
                 let snapshot = SnapshotMeta { index: message.snapshot_index(), ..SnapshotMeta::default() };
                 let examined = match snapshot_file::checkpoint(log.dir(), snapshot) {
@@ -372,23 +436,29 @@ impl<D: Dir> ShardLogs<D> {
         }
         let own_bytes: u64 = self.logs.values().map(OwnLog::bytes).sum();
         registry.publish_log_bytes(own_bytes + self.journal.usage().kept);
-        self.check_files(notify)
+        self.check_files(registry, notify);
+        Ok(())
     }
 
     /// A replica writes to its directory only now and then, so it could acknowledge writes long after that was deleted.
-    fn check_files(&mut self, notify: Notify<'_>) -> Result<(), Failure> {
+    fn check_files(&mut self, registry: &ReplicaRegistry, notify: Notify<'_>) {
         let mut unchecked = self.logs.range(self.next_file_check..);
+        let mut lost = Vec::new();
         for (&shard, log) in unchecked.by_ref().take(FILE_CHECKS_PER_TICK) {
-            if matches!(log.dir().has(manifest::NAME), Ok(false)) && Rule::DeletedReplicaIsNoticed.holds() {
-                let name = directory_name(shard, log.replica());
-                return Err(deleted(format_args!("{name}/{}", manifest::NAME)).into());
+            if is_missing(log) && Rule::DeletedReplicaIsNoticed.holds() {
+                // A replica that is being opened or closed belongs to another thread.
+                let info = registry.replica(shard);
+                lost.extend((info.view().is_some() || info.has_failed()).then_some(shard));
+                continue;
             }
             if let Some(index) = log.lost_snapshot() {
                 notify(shard, LogReport::SnapshotIsLost(index));
             }
         }
         self.next_file_check = unchecked.next().map_or(0, |(shard, _)| *shard);
-        Ok(())
+        for shard in lost {
+            self.give_up(shard, missing(), notify);
+        }
     }
 
     fn count_reserved_bytes(&mut self) {
@@ -415,12 +485,25 @@ impl<D: Dir> ShardLogs<D> {
         assert!(index >= self.recycled_index, "a backlog needs commit {}, which is recycled", index + 1);
         assert!(index <= self.last_commit.index, "commit {index} is recycled before the backlogs have it");
         self.recycled_index = index;
-        let marks = self.logs.iter().map(|(shard, log)| (u32::from(*shard), log.mark())).collect();
+        let mut marks =
+            BTreeMap::from_iter(self.logs.iter().map(|(shard, log)| (u32::from(*shard), log.mark())));
+        for (shard, log) in &mut self.damaged {
+            log.save(&self.dir)?;
+            marks.insert(u32::from(*shard), log.mark());
+        }
         let replicas = Replicas { member: self.member, marks, deleted: self.deleted.clone() };
         let keep_nothing = Keep { from: u64::MAX, bytes_min: 0, bytes_max: 0 };
         self.journal.run(Job::Truncate(Box::new(JournalBase { index, replicas }), keep_nothing))?;
         Ok(())
     }
+}
+
+fn is_missing<D: Dir>(log: &OwnLog<D>) -> bool {
+    matches!(log.dir().has(manifest::NAME), Ok(false))
+}
+
+fn missing() -> Failure {
+    Failure::Damaged(format!("{} is missing", manifest::NAME))
 }
 
 /// The bytes that the journal has written since the oldest commit that the backlog needs, or 0 for an empty backlog.

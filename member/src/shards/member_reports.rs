@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::table::{Placed, Table};
 use crate::Config;
 use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
 use crate::wire::relay::Route;
-use crate::wire::report::{LeaderReport, MemberReport};
+use crate::wire::report::{FailedReplica, LeaderReport, MemberReport};
 
 /// A member repeats an unchanged report after this many ticks.
 pub(super) const REPORT_TICKS: u32 = 3;
@@ -81,6 +82,22 @@ impl MemberReports {
 
     pub(super) fn route(&self, shard: u16) -> Option<Route> {
         self.leader(shard).map(|(member, leader)| Route { term: leader.term, member })
+    }
+
+    /// The report of this replica's failure, if its member is heard.
+    pub(super) fn failure_of(&self, shard: u16, replica: Placed) -> Option<&FailedReplica> {
+        self.of(replica.home)?.failure(shard).filter(|failed| failed.replica == replica.id)
+    }
+
+    /// Returns the cause if the shard has no leader, and its replicas that have not failed are no majority.
+    pub(super) fn failure_of_majority(&self, shard: u16, table: &Table) -> Option<String> {
+        let row = table.row(shard).filter(|_| !self.has_leader(shard))?;
+        let voters = row.replicas.iter().filter(|it| row.joining.is_none_or(|joining| joining.id != it.id));
+        let failed = Vec::from_iter(voters.clone().filter_map(|it| self.failure_of(shard, *it)));
+        let cause = failed.iter().map(|it| &it.cause).max_by_key(|cause| !cause.is_empty())?;
+        let cause = if cause.is_empty() { "the logs of their members have the cause" } else { cause };
+        let count = voters.count();
+        (2 * failed.len() >= count).then(|| format!("at {} of its {count} members: {cause}", failed.len()))
     }
 
     /// True if a report of this member has arrived within an election timeout.

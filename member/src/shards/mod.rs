@@ -7,6 +7,8 @@
 //!   shard-7-2/             replica 2 of shard 7: its own log and its snapshots
 //!   shard-7-2/state/       the files of its state machine
 //!   set-aside-shard-7-1/   a former replica that may have writes which its shard has lost
+//!   replaced-shard-7-1/    a former replica that was rebuilt
+//!   unfiled-shard-7-2      the journal's records for a replica whose own log is damaged
 //!   restored               lists the shards that were restored here, until they run
 //! ```
 //!
@@ -22,7 +24,7 @@
 //! | the own logs' | `disk_tasks`, `logs`, `own_log`, `backlog` | keeps the records until a checkpoint covers them, and recycles the journal |
 //! | a pool | `state_tasks` | runs the state machines |
 //! | the supervisor's | `supervisor`, `coordinator`, `planner`, `edits` | exchanges reports with the other members, and proposes the next table |
-//! | | `health`, `links`, `zones`, `move_progress`, `cluster_clock` | finds out from those reports what is wrong |
+//! | | `health`, `links`, `zones`, `move_progress`, `cluster_clock`, `comparison` | finds out from those reports what is wrong |
 //!
 //! The header of `table` follows a replica move, that of `relay` a relayed write, and that of `logs` the recycling of the journal.
 
@@ -32,8 +34,10 @@ pub(crate) mod budget;
 mod call_routing;
 pub(crate) mod calls;
 mod cluster_clock;
+mod comparison;
 mod context;
 pub(crate) mod coordinator;
+mod damaged_log;
 pub(crate) mod disk_space;
 pub(crate) mod disk_tasks;
 pub(crate) mod dispatch;
@@ -46,6 +50,7 @@ pub(crate) mod health;
 mod impaired_members;
 pub(crate) mod journal;
 mod links;
+pub(crate) mod listing;
 pub(crate) mod logs;
 pub(crate) mod member_reports;
 mod move_progress;
@@ -54,6 +59,7 @@ pub(crate) mod own_log;
 mod parked_writes;
 pub(crate) mod part;
 mod planner;
+mod rebuild;
 pub(crate) mod recovery;
 pub(crate) mod registry;
 pub(crate) mod relay;

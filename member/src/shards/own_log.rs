@@ -9,10 +9,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::backlog::Backlog;
+use super::damaged_log::Unfiled;
 use super::journal::{CommitPosition, LogMark, ShardRecord};
 use super::names::{directory_name, inside};
 use crate::apply::applier::Applier;
-use crate::apply::clients::Clients;
 use crate::cluster::open::{create_log, replay};
 use crate::disk::Dir;
 use crate::group::raft_state::StartLog;
@@ -22,11 +22,11 @@ use crate::snapshot::base::MemberBase;
 use crate::snapshot::snapshot_file;
 use crate::wal::entries::Entries;
 use crate::wal::manifest::{self, Base as _, Manifest};
-use crate::wal::record::{HardState, StoredEntry};
+use crate::wal::record::{HardState, Record, StoredEntry};
 use crate::wal::scan::{later, scan};
 use crate::wal::segments::{Done, Job, Keep, Segments};
 use crate::wal::writer::Writer;
-use crate::{Failure, StateMachine};
+use crate::{Failure, Sharded};
 
 /// The maximum `log_bytes` of an own log, whose segments have an eighth of it. Segments are small because every
 /// shard keeps its last one.
@@ -75,6 +75,19 @@ pub(super) struct ReplayedRecords {
 }
 
 impl ReplayedRecords {
+    pub(super) fn of(records: &[ShardRecord]) -> Self {
+        let mut replayed = Self::default();
+        for record in records {
+            replayed.add(record.clone());
+        }
+        replayed
+    }
+
+    /// Returns the last snapshot that was received, and all later records as one.
+    pub(super) fn into_parts(mut self) -> (Option<Manifest<MemberBase>>, Option<Record>) {
+        (self.installed, self.backlog.take())
+    }
+
     pub(super) fn add(&mut self, ShardRecord { record, installed, .. }: ShardRecord) {
         if let Some(base) = installed.filter(|_| Rule::InstallIsReplayed.holds()) {
             *self = Self { installed: Some(Manifest::new(*base, record.hard_state)), ..Self::default() };
@@ -99,13 +112,14 @@ impl<D: Dir> UnopenedReplica<D> {
     }
 
     /// Restores the state, and applies the entries that are known to be committed.
-    pub(crate) fn resume<S: StateMachine>(
+    pub(crate) fn resume<S: Sharded>(
         self,
         state: S,
+        app_version: u16,
         logger: slog::Logger,
     ) -> Result<(StartLog, Applier<S>), Failure> {
-        let mut applier = Applier::new(state, 0, logger);
-        applier.clients = Clients::of_shard(self.manifest.base.identity.shards as usize);
+        let shards = self.manifest.base.identity.shards as u16;
+        let applier = Applier::new(state, 0, app_version, logger).of_shard(self.shard, shards);
         let name = directory_name(self.shard, self.replica());
         replay(&self.dir, &self.segments, self.manifest, self.entries, applier)
             .map_err(|failure| inside(&name, failure))
@@ -248,6 +262,13 @@ impl<D: Dir> OwnLog<D> {
         self.writer.install(Manifest::new(base, hard_state))
     }
 
+    /// Gives the files up, and returns what they lack.
+    pub(super) fn into_unfiled(mut self, shard: u16) -> Unfiled {
+        let replica = self.replica;
+        let wrap = |record| ShardRecord { shard: shard.into(), replica, record, installed: None };
+        Unfiled { mark: self.mark(), records: Vec::from_iter(self.backlog.take().map(wrap)) }
+    }
+
     /// Notes that a flush is near. Returns true if the node does not know that yet, and must be notified.
     pub(super) const fn announce_flush(&mut self) -> bool {
         !mem::replace(&mut self.is_flush_announced, true)
@@ -256,10 +277,14 @@ impl<D: Dir> OwnLog<D> {
     /// Appends the backlog to the files, and fsyncs them. The replica then needs nothing from the journal.
     pub(super) fn flush(&mut self) -> Result<(), Failure> {
         self.is_flush_announced = false;
-        if let Some(record) = self.backlog.take() {
-            self.writer.write(&record)?;
+        let Some(commit) = self.backlog.oldest_commit() else { return Ok(()) };
+        let record = self.backlog.take().expect("the backlog has a record");
+        let written = self.writer.write(&record);
+        if written.is_err() {
+            // The member may go on without this replica, and must then keep its records.
+            self.backlog.add(commit, record);
         }
-        Ok(())
+        Ok(written?)
     }
 
     /// Reads the files, and returns the term and the index of their last entry. Returns `None` if they cannot be read.

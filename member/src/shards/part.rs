@@ -11,15 +11,19 @@ use super::names::directory_name;
 use super::own_log::own_log_bytes;
 use super::table::Table;
 use crate::cluster::restore::create_after_gap;
-use crate::disk::{Dir, File as _, HEADER_BYTES, header, read_header, replace};
+use crate::disk::{Dir, read_sealed, write_sealed};
+use crate::snapshot::backup::Label;
 use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::SnapshotMeta;
 use crate::snapshot::snapshot_file;
+use crate::wire::version::PROTOCOL_OF_APP_VERSIONS;
 use crate::{Config, Failure};
 
 pub(super) const NAME: &str = "restored";
 const MAGIC: &[u8; 8] = b"RAFTRPRT";
 const FORMAT: u32 = 1;
+/// Release 0.4.0 must refuse a part whose shards have foreign keys.
+const FORMAT_OF_SPLIT: u32 = 2;
 
 /// The most bytes that are read. An intact file has less than 32 KiB.
 const BYTES_MAX: u64 = 64 << 10;
@@ -52,6 +56,15 @@ pub(super) struct LastEntry {
     pub(super) index: u64,
     #[prost(uint64, tag = "2")]
     pub(super) term: u64,
+    /// True if the snapshot is that of the shard's parent.
+    #[prost(bool, tag = "3")]
+    pub(super) has_foreign_keys: bool,
+}
+
+impl LastEntry {
+    pub(super) const fn of(label: &Label) -> Self {
+        Self { index: label.index, term: label.term, has_foreign_keys: label.has_foreign_keys }
+    }
 }
 
 impl Part {
@@ -59,21 +72,15 @@ impl Part {
         if !dir.has(NAME)? {
             return Ok(None);
         }
-        let file = dir.open(NAME)?;
-        let mut bytes = vec![0; file.size()?.min(BYTES_MAX) as usize];
-        file.read_at(0, &mut bytes)?;
-        read_header(NAME, MAGIC, FORMAT, &bytes)?;
-        let intact = bytes
-            .split_last_chunk()
-            .filter(|(body, checksum)| crc32fast::hash(body).to_le_bytes() == **checksum);
-        let part = intact.and_then(|(body, _)| Self::decode(body.get(HEADER_BYTES..)?).ok());
+        let part = read_sealed(dir, NAME, MAGIC, FORMAT_OF_SPLIT, BYTES_MAX)?
+            .and_then(|body| Self::decode(&*body).ok());
         part.map(Some).ok_or_else(|| Failure::Damaged(format!("{NAME} is damaged")))
     }
 
     pub(super) fn write(&self, dir: &impl Dir) -> Result<(), Failure> {
-        let mut bytes = [header(MAGIC, FORMAT), self.encode_to_vec()].concat();
-        bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
-        Ok(replace(dir, &format!("{NAME}.part"), NAME, |file| file.write_at(0, &bytes))?)
+        let format =
+            if self.snapshots.values().any(|last| last.has_foreign_keys) { FORMAT_OF_SPLIT } else { FORMAT };
+        Ok(write_sealed(dir, NAME, MAGIC, format, &self.encode_to_vec())?)
     }
 
     /// Removes the part's file, and the directories of the replicas for which `is_used` returns false.
@@ -122,12 +129,16 @@ impl Part {
 pub(super) fn create_log(
     dir: &impl Dir,
     log_bytes: u64,
-    LastEntry { index, term }: LastEntry,
+    LastEntry { index, term, has_foreign_keys }: LastEntry,
     base: MemberBase,
     time: u64,
 ) -> Result<LogMark, Failure> {
     let MemberBase { identity, checkpoint } = base;
-    let checkpoint = snapshot_file::checkpoint(dir, SnapshotMeta { index, term, ..checkpoint.snapshot })?;
+    let mut checkpoint = snapshot_file::checkpoint(dir, SnapshotMeta { index, term, ..checkpoint.snapshot })?;
+    if has_foreign_keys {
+        checkpoint.head.has_foreign_keys = true;
+        checkpoint.snapshot.membership.needs = PROTOCOL_OF_APP_VERSIONS;
+    }
     let replica = identity.id;
     let end =
         create_after_gap(dir, own_log_bytes(log_bytes), MemberBase { identity, checkpoint }, time)?.end();

@@ -41,10 +41,11 @@ pub(crate) struct Recovery {
     outcome: Option<RecoveredShard>,
 }
 
-/// A replica at a member that this one hears.
+/// A replica at a member that this one hears. A damaged replica counts as lost. One that has failed at a write or a snapshot
+/// does not, because it runs again with a fixed program.
 struct Reachable<'a> {
     placed: Placed,
-    /// True if the member is troubled, and so may never report the replica's log.
+    /// True if the member is troubled or the replica has failed, so that the log may never be reported.
     is_troubled: bool,
     /// The replica's log. `None` while the replica starts, hangs or follows a leader, and after it has failed.
     log: Option<&'a Orphan>,
@@ -100,12 +101,13 @@ impl Recovery {
         };
         let reachable = reachable_replicas(self.shard, row, context);
         if could_elect_leader(row, &reachable) {
-            return Step::refuse_if(is_settled, Refusal::NotLost);
+            let cause = context.reports.failure_of_majority(self.shard, context.table);
+            return Step::refuse_if(is_settled, cause.map_or(Refusal::NotLost, Refusal::ShardFailed));
         }
         if let Some(objection) = object_to_loss(row, &evidence, context, is_settled) {
             return objection;
         }
-        // A replica that is starting may have the best log. A replica at a troubled member may never report its log.
+        // A replica that is starting may have the best log. A troubled replica may never report its log.
         let will_report = |it: &Reachable<'_>| it.log.is_none() && !it.is_troubled;
         if reachable.iter().any(will_report) && Rule::StartingReplicaCounts.holds() {
             return Step::RetryLater(Refusal::Changing);
@@ -156,10 +158,15 @@ fn reachable_replicas<'a>(shard: u16, row: &Row, context: &Context<'a>) -> Vec<R
     let mut reachable = Vec::new();
     for &placed in row.listed() {
         let Some(report) = context.reports.of(placed.home) else { continue };
+        let failure = context.reports.failure_of(shard, placed);
+        if failure.is_some_and(|failure| failure.is_damaged) {
+            continue;
+        }
+        let is_troubled = report.is_troubled || failure.is_some();
         let mut logs = report.orphans.iter().chain(&report.empty);
         let log = logs.find(|it| it.shard == u32::from(shard) && it.replica == placed.id);
         let takes_messages = row.retiring_recovery(placed.id).is_none();
-        reachable.push(Reachable { placed, is_troubled: report.is_troubled, log, takes_messages });
+        reachable.push(Reachable { placed, is_troubled, log, takes_messages });
     }
     reachable
 }

@@ -2,7 +2,7 @@
 //!
 //! | writer | values |
 //! |---|---|
-//! | the coordinator | the id of a new replica; this member's own report |
+//! | the coordinator | the id of a new replica; this member's own report; the cluster's time |
 //! | the worker of a shard | the replica's view, failure, closing and deletion; a hung journal, until the next report; the end of a drain |
 //! | the thread of the journal | the durations of its fsyncs |
 //! | the thread of the own logs | the size of the logs; the replicas that are set aside |
@@ -18,13 +18,13 @@ use std::time::Duration;
 use super::budget::Budget;
 use super::disk_space::DiskSpace;
 use super::member_reports::{LastReports, MemberReports};
-use crate::Config;
 use crate::error::lock;
 use crate::group::delay::Stalls;
 use crate::group::view::View;
 use crate::pending::Calls;
 use crate::wire::membership::Membership;
 use crate::wire::report::MemberReport;
+use crate::{Config, Failure};
 
 pub(crate) struct ReplicaRegistry {
     replicas: Vec<Mutex<ReplicaInfo>>,
@@ -35,7 +35,8 @@ pub(crate) struct ReplicaRegistry {
     log_bytes: AtomicU64,
     syncs: Mutex<Stalls>,
     journal_hangs: AtomicBool,
-    has_had_failure: AtomicBool,
+    /// The cluster's time minus the time since this member's start, in microseconds.
+    clock_offset: AtomicU64,
     drained_shards: AtomicUsize,
     set_aside: Mutex<Vec<String>>,
 }
@@ -54,6 +55,20 @@ pub(crate) struct ReplicaInfo {
     received_bytes: u64,
     /// True if the state machine hung when the replica was closed. The deletion waits until its call has returned.
     is_closed_while_hung: bool,
+    /// The failure of the shard's last replica here. The failure of an arriving replica outlasts its deletion.
+    failure: Option<ReplicaFailure>,
+}
+
+/// Why a replica has stopped.
+#[derive(Clone)]
+pub(crate) struct ReplicaFailure {
+    pub(super) replica: u64,
+    /// The failure without advice, in one line.
+    pub(crate) cause: String,
+    /// The failure, if its cause lies in the replica's own files.
+    pub(super) damage: Option<Failure>,
+    /// True for the new replica of a move. The planner gives that up, and must not try the same member again.
+    pub(super) is_arrival: bool,
 }
 
 /// The life of a replica at this member. After its deletion the shard may get another replica here.
@@ -62,7 +77,7 @@ enum Phase {
     Absent,
     /// The replica is being created or opened, or it runs.
     Assigned,
-    /// The state machine has failed. The files stay until the table drops the replica.
+    /// The replica has failed. The files stay until the table drops the replica.
     Failed,
     /// The table has dropped the replica, and its directory is being deleted.
     Closed,
@@ -87,6 +102,7 @@ impl ReplicaInfo {
         file_bytes: 0,
         received_bytes: 0,
         is_closed_while_hung: false,
+        failure: None,
     };
 
     pub(crate) const fn id(&self) -> Option<u64> {
@@ -100,6 +116,10 @@ impl ReplicaInfo {
 
     pub(crate) fn has_failed(&self) -> bool {
         self.phase == Phase::Failed
+    }
+
+    pub(crate) const fn failure(&self) -> Option<&ReplicaFailure> {
+        self.failure.as_ref()
     }
 
     /// The id and the view of a replica that runs.
@@ -141,7 +161,7 @@ impl ReplicaRegistry {
             log_bytes: 0.into(),
             syncs: Mutex::default(),
             journal_hangs: false.into(),
-            has_had_failure: false.into(),
+            clock_offset: 0.into(),
             drained_shards: 0.into(),
             set_aside: Mutex::default(),
         }
@@ -183,7 +203,9 @@ impl ReplicaRegistry {
 
     /// Records that this member has, or is about to create, the replica with this id.
     pub(super) fn assign(&self, shard: u16, id: u64) {
-        self.enter(shard, Phase::Assigned).id = Some(id);
+        let mut info = self.enter(shard, Phase::Assigned);
+        info.id = Some(id);
+        info.failure = None;
     }
 
     pub(super) fn publish(&self, shard: u16, view: View) {
@@ -192,26 +214,33 @@ impl ReplicaRegistry {
         info.view = Some(view);
     }
 
-    pub(super) fn mark_failed(&self, shard: u16) {
-        drop(self.enter(shard, Phase::Failed));
-        self.has_had_failure.store(true, Relaxed);
+    pub(super) fn mark_failed(&self, shard: u16, cause: String, damage: Option<Failure>, is_arrival: bool) {
+        let mut info = self.enter(shard, Phase::Failed);
+        let replica = info.id.expect("only a replica fails");
+        info.failure = Some(ReplicaFailure { replica, cause, damage, is_arrival });
     }
 
     /// The replica keeps its id, so that no other replica of the shard is created before this one is deleted.
     pub(super) fn mark_closed(&self, shard: u16) {
         let mut info = self.enter(shard, Phase::Closed);
+        info.failure.take_if(|failure| !failure.is_arrival);
         info.is_closed_while_hung = info.is_state_hung();
         info.view = None;
         info.file_bytes = 0;
     }
 
     pub(super) fn mark_deleted(&self, shard: u16) {
-        *self.enter(shard, Phase::Absent) = ReplicaInfo::ABSENT;
+        let mut info = self.enter(shard, Phase::Absent);
+        *info = ReplicaInfo { failure: info.failure.take(), ..ReplicaInfo::ABSENT };
     }
 
-    /// True if a state machine has failed since the start, even if its replica is deleted by now.
-    pub(super) fn has_had_failure(&self) -> bool {
-        self.has_had_failure.load(Relaxed)
+    pub(super) fn publish_cluster_time(&self, time: u64, now: Duration) {
+        self.clock_offset.store(time.saturating_sub(now.as_micros() as u64), Relaxed);
+    }
+
+    /// The time by the [cluster's clock](super::cluster_clock), in microseconds since 1970.
+    pub(super) fn cluster_time(&self, now: Duration) -> u64 {
+        self.clock_offset.load(Relaxed).saturating_add(now.as_micros() as u64)
     }
 
     pub(crate) fn publish_file_bytes(&self, shard: u16, bytes: u64) {

@@ -26,11 +26,13 @@
 //! call is in flight.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use super::member_reports::MemberReports;
+use crate::apply::progress::Progress;
 use crate::apply::work::{Caller, answering};
 use crate::group::ports::Input;
 use crate::group::reads::Reader;
@@ -99,15 +101,17 @@ struct Batch {
 }
 
 impl ShardCall {
-    /// Converts the call for the node of a replica at this member.
-    pub(super) fn into_input<S: Sharded>(self) -> Input<S> {
-        let Self { body: RelayedCall { data, client, number }, is_query, term, reply } = self;
+    /// Converts the call for the node of a replica at this member. `progress` is that replica's.
+    pub(super) fn into_input<S: Sharded>(self, progress: &Arc<Progress>) -> Input<S> {
+        let Self { body: RelayedCall { data, client, number, app_version }, is_query, term, reply } = self;
         if is_query {
-            return Input::Read(Reader::State(answering(reply, move |state: &S| state.query(&data))));
+            let progress = Arc::clone(progress);
+            let query = move |state: &S| state.query_at(&data, progress.query_time());
+            return Input::Read(Reader::State(answering(reply, query)));
         }
         let command = match client {
-            Some(client) => Command { client, number, ..Command::new(Kind::WriteOnce, data) },
-            None => Command::new(Kind::Write, data),
+            Some(client) => Command { client, number, app_version, ..Command::new(Kind::WriteOnce, data) },
+            None => Command { app_version, ..Command::new(Kind::Write, data) },
         };
         Input::Command(command, term, Caller::Write(reply))
     }

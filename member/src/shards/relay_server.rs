@@ -20,6 +20,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use bytes::Bytes;
 
 use super::relay::ShardCall;
+use crate::apply::progress::Progress;
 use crate::error::lock;
 use crate::group::ports::Input;
 use crate::group::reads::Reader;
@@ -126,7 +127,12 @@ impl RelayServer {
     ///
     /// The first call beyond the limit of open calls is refused, and the later ones get no outcome. The relay
     /// retries all of them.
-    pub(super) fn serve<S: Sharded>(&mut self, incoming: &mut Incoming, mut submit: impl FnMut(Input<S>)) {
+    pub(super) fn serve<S: Sharded>(
+        &mut self,
+        incoming: &mut Incoming,
+        progress: &Arc<Progress>,
+        mut submit: impl FnMut(Input<S>),
+    ) {
         let RelayHead { term, start, number, has_queries, .. } = incoming.request.head;
         if !has_queries {
             // A batch that the relay has given up may arrive late, over an old connection. Its writes must not follow those of a
@@ -150,7 +156,7 @@ impl RelayServer {
             pending.push_back(answer);
             let Some(reply) = reply else { break };
             let call = ShardCall { body, is_query: has_queries, term: (!has_queries).then_some(term), reply };
-            submit(unless_response_is_full(call.into_input(), &answer_bytes));
+            submit(unless_response_is_full(call.into_input(progress), &answer_bytes));
         }
         let has_more_calls = pending.len() < count;
         let collecting =

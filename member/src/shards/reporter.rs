@@ -12,7 +12,10 @@ use super::table::{Row, Table};
 use crate::Config;
 use crate::group::view::View;
 use crate::limits::ELECTION_TICKS;
-use crate::wire::report::{LeaderReport, MemberReport, Orphan, Stage, StageProgress};
+use crate::wire::report::{
+    DifferentReplica, FailedReplica, LeaderReport, MemberReport, NAMED_REPLICAS_MAX, Orphan, Stage,
+    StageProgress,
+};
 
 #[derive(Default)]
 pub(super) struct ReportTimer {
@@ -55,7 +58,7 @@ pub(super) fn report(
         zone: config.zone.clone(),
         room: disk.room(),
         spare_room: Some(disk.spare_room()),
-        is_troubled: registry.has_had_failure() || disk.is_full(),
+        is_troubled: disk.is_full(),
         is_disk_full: disk.is_full(),
         is_disk_filling: disk.is_filling(),
         is_drained: registry.is_drained(),
@@ -69,6 +72,7 @@ pub(super) fn report(
             report.lingering.push(shard.into());
         }
         report.is_state_hung |= info.is_state_hung();
+        add_findings(&mut report, shard, &info);
         report.stages.extend(stages(shard, &info));
         let Some((replica, view)) = info.running().filter(|(_, view)| !view.is_older(ELECTION_TICKS, now))
         else {
@@ -92,6 +96,26 @@ pub(super) fn report(
         }
     }
     report
+}
+
+/// Lists a replica that has failed, or that differs from the others.
+fn add_findings(report: &mut MemberReport, shard: u16, info: &ReplicaInfo) {
+    let shard = shard.into();
+    if let Some(failure) = info.failure() {
+        let is_named = report.failed.len() < NAMED_REPLICAS_MAX;
+        report.failed.push(FailedReplica {
+            shard,
+            replica: failure.replica,
+            cause: if is_named { failure.cause.clone() } else { String::new() },
+            is_damaged: failure.damage.is_some(),
+            is_arrival: failure.is_arrival,
+        });
+    }
+    if let Some(index) = info.running().and_then(|(_, view)| view.progress.checks.difference())
+        && report.different.len() < NAMED_REPLICAS_MAX
+    {
+        report.different.push(DifferentReplica { shard, index });
+    }
 }
 
 /// How far a replica has come in sending or getting a snapshot, and the entries after it.

@@ -75,17 +75,25 @@ pub(crate) fn restore_part_in(
         time: origin.time,
         snapshots: BTreeMap::new(),
     };
+    let mut app_version = 0;
     fill(dir, || {
         backup::read_some_parts(label, backup, is_own, |label, file| {
+            app_version = label.app_version.max(app_version);
             let replica = dir.create_child(&directory_name(label.shard as u16, RESTORED_REPLICA))?;
             backup::store(&replica, label, file)?;
-            part.snapshots.insert(label.shard, LastEntry { index: label.index, term: label.term });
+            part.snapshots.insert(label.shard, LastEntry::of(label));
             Ok(())
         })?;
         // The first member bootstraps the root group, and the others join it.
         if place == 0 {
             Journal::create(&dir.create_child(JOURNAL)?, config.log_bytes, Replicas::default())?;
-            create_root(dir, &config, origin, Table { restored_from: cluster, ..Table::default() })?;
+            create_root(
+                dir,
+                &config,
+                origin,
+                app_version,
+                Table { restored_from: cluster, ..Table::default() },
+            )?;
         }
         part.write(dir)
     })?;
@@ -148,9 +156,11 @@ fn restore_shards(
     let table = planner::plan_alone(config.shards, &alone);
     let mut marks = BTreeMap::new();
     let mut highest = 0;
+    let mut app_version = 0;
     backup::read_parts(first, backup, |label, file| {
+        app_version = label.app_version.max(app_version);
         let shard = label.shard as u16;
-        let last = LastEntry { index: label.index, term: label.term };
+        let last = LastEntry::of(label);
         let base = table.first_base(shard, &root).expect("the only member has all shards");
         let dir = dir.create_child(&directory_name(shard, base.identity.id))?;
         backup::store(&dir, label, file)?;
@@ -162,15 +172,21 @@ fn restore_shards(
     })?;
     let replicas = Replicas { member: root.id, marks, ..Replicas::default() };
     Journal::create(&dir.create_child(JOURNAL)?, config.log_bytes, replicas)?;
-    create_root(dir, config, origin, table)?;
+    create_root(dir, config, origin, app_version, table)?;
     Ok(highest)
 }
 
 /// Bootstraps the root group with this table. Its indexes jump like those of the shards, because they serve as
 /// the ids of clients.
-fn create_root(dir: &impl Dir, config: &Config, origin: Origin, table: Table) -> Result<(), Failure> {
+fn create_root(
+    dir: &impl Dir,
+    config: &Config,
+    origin: Origin,
+    app_version: u32,
+    table: Table,
+) -> Result<(), Failure> {
     let dir = dir.create_child(ROOT)?;
-    let config = root_config(config);
+    let config = Config { app_version: app_version.try_into().unwrap_or(u16::MAX), ..root_config(config) };
     let start = Start::bootstrap(&dir, &config, origin.cluster, origin.id, Root::new(table, drop))?;
     create_after_gap(&dir, config.log_bytes, start.log.manifest.base, origin.time).map(drop)
 }

@@ -16,6 +16,7 @@ use super::relay_server::Incoming;
 use super::table::{Root, Table};
 use super::traffic::{ShardEvent, WorkerInput};
 use crate::error::lock;
+use crate::group::submitter::Submitter;
 use crate::group::view::View;
 use crate::wire::batch::{REQUEST_BYTES_MAX, of_shard};
 use crate::wire::relay::RelayRequest;
@@ -53,6 +54,7 @@ pub(crate) struct Router<S: Sharded> {
     config: Config,
     registry: Arc<ReplicaRegistry>,
     inboxes: Arc<dyn Inboxes<S>>,
+    submitter: Arc<Submitter>,
     /// Only the root group's state machine replaces the table.
     table: Mutex<Arc<Table>>,
     /// Only the supervisor replaces the health.
@@ -64,6 +66,7 @@ impl<S: Sharded> Router<S> {
         Arc::new(Self {
             registry: Arc::new(ReplicaRegistry::new(&config, volume_bytes)),
             inboxes,
+            submitter: Submitter::new(config.timeout, true),
             table: Mutex::default(),
             health: Mutex::new(ClusterHealth::blank(&config)),
             config,
@@ -76,6 +79,10 @@ impl<S: Sharded> Router<S> {
 
     pub(crate) const fn registry(&self) -> &Arc<ReplicaRegistry> {
         &self.registry
+    }
+
+    pub(crate) const fn submitter(&self) -> &Arc<Submitter> {
+        &self.submitter
     }
 
     pub(crate) fn worker_count(&self) -> usize {

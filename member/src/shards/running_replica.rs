@@ -12,11 +12,13 @@ use super::budget::BudgetShare;
 use super::forced_append::forced_append;
 use super::logs::{LogReport, LogRequest};
 use super::names::{directory_name, inside};
+use super::relay::ShardCall;
 use super::relay_server::{Incoming, RelayServer};
 use super::shard_driver::ShardDriver;
 use super::table::Table;
 use super::traffic::{Resumed, ShardEvent};
 use super::worker_context::WorkerContext;
+use crate::apply::progress::Progress;
 use crate::error::lock;
 use crate::group::node::Node;
 use crate::group::ports::{Input, Ports};
@@ -42,7 +44,7 @@ pub(super) struct RunningReplica<S: Sharded> {
     /// How many received snapshots wait for the thread of the own logs to examine their files.
     unexamined_snapshots: usize,
     relay_server: RelayServer,
-    logger: slog::Logger,
+    progress: Arc<Progress>,
 }
 
 impl<S: Sharded> RunningReplica<S> {
@@ -58,10 +60,10 @@ impl<S: Sharded> RunningReplica<S> {
         let ports = Ports {
             driver: driver.for_node(),
             shared_reads: Arc::clone(&shared_reads),
-            progress,
+            progress: Arc::clone(&progress),
             volume_bytes: context.registry().volume_bytes(),
         };
-        let config = Config { logger: logger.clone(), ..context.config().clone() };
+        let config = Config { logger, ..context.config().clone() };
         let node = Node::start(&config, log, ports, now)
             .map_err(|failure| inside(&directory_name(shard, id), failure))?;
         Ok(Self {
@@ -74,7 +76,7 @@ impl<S: Sharded> RunningReplica<S> {
             takes_calls: false,
             unexamined_snapshots: 0,
             relay_server: RelayServer::new(context.registry().relayed_calls()),
-            logger,
+            progress,
         })
     }
 
@@ -82,8 +84,9 @@ impl<S: Sharded> RunningReplica<S> {
         self.id
     }
 
-    pub(super) const fn logger(&self) -> &slog::Logger {
-        &self.logger
+    /// Converts a call for the node.
+    pub(super) fn input_of(&self, call: ShardCall) -> Input<S> {
+        call.into_input(&self.progress)
     }
 
     /// True once the node has stopped, and all its outputs have left.
@@ -136,7 +139,7 @@ impl<S: Sharded> RunningReplica<S> {
     /// Passes the calls of a relayed batch to the node, if the node leads in the term of the batch.
     pub(super) fn serve(&mut self, incoming: &mut Incoming, mail: &mut Mail<Input<S>>) {
         if self.is_leader() && self.node.term() == incoming.term() {
-            self.relay_server.serve(incoming, |input| mail.tasks.push(input));
+            self.relay_server.serve(incoming, &self.progress, |input| mail.tasks.push(input));
         }
     }
 
@@ -264,6 +267,7 @@ impl<S: Sharded> RunningReplica<S> {
         if has_ticked && let Some(impairment) = context.tick_impairment() {
             mail.tasks.push(Input::Impairment(impairment));
         }
+        self.progress.publish_cluster_time(context.registry().cluster_time(now.elapsed));
         self.renew_limits(context, has_ticked);
         self.node
             .turn(mem::take(mail), now)

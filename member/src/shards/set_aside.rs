@@ -1,4 +1,4 @@
-//! Keeps the directory of a replica that may have the only copy of a write, and reads it for the operator.
+//! Keeps the directory of a replica that may have the only copy of a write, or that was rebuilt, and reads it for the operator.
 //!
 //! The replica's backlog is flushed first, so that the directory is complete without the journal. Then the directory gets a
 //! marker file, and the journal's manifest lists the replica as deleted. Last the directory is renamed; after a crash the next
@@ -13,15 +13,22 @@ use crate::apply::applier::Applier;
 use crate::apply::clients::Clients;
 use crate::apply::progress::Position;
 use crate::apply::work::Work;
-use crate::cluster::listing::SET_ASIDE_MARKER;
 use crate::config::LOG_BYTES;
 use crate::disk::{Dir, File as _};
 use crate::snapshot::base::MemberBase;
 use crate::wal::scan::scan;
 use crate::{Failure, StateMachine};
 
+/// The name of the file that marks the directory of a replica that was set aside.
+const SET_ASIDE_MARKER: &str = "set-aside";
+
 /// The prefix that a replica's directory gets when it is set aside.
 const PREFIX: &str = "set-aside-";
+
+/// The name of the file that marks the directory of a replica that was rebuilt, and the prefix that this directory gets. It has
+/// no write that its shard lacks, so the health does not list it.
+const REPLACED_MARKER: &str = "replaced";
+const REPLACED_PREFIX: &str = "replaced-";
 
 /// Marks the directory of a replica whose own log has all its records. The marker tells the operator why.
 pub(super) fn mark(replica: &impl Dir, recovery: Option<&RecoveryRecord>) -> io::Result<()> {
@@ -40,14 +47,24 @@ pub(super) fn mark(replica: &impl Dir, recovery: Option<&RecoveryRecord>) -> io:
     replica.sync()
 }
 
-pub(super) fn is_marked(replica: &impl Dir) -> io::Result<bool> {
-    replica.has(SET_ASIDE_MARKER)
+/// Marks the directory of a replica that was rebuilt.
+pub(super) fn mark_replaced(replica: &impl Dir) -> io::Result<()> {
+    replica.create(REPLACED_MARKER)?.sync()?;
+    replica.sync()
 }
 
-/// Gives the marked directory with this name its final name.
-pub(super) fn rename(data: &impl Dir, name: &str) -> io::Result<()> {
-    data.rename(name, &format!("{PREFIX}{name}"))?;
-    data.sync()
+/// The final name of a marked directory whose present name is `name`.
+pub(super) fn kept_name(replica: &impl Dir, name: &str) -> io::Result<Option<String>> {
+    Ok(if replica.has(SET_ASIDE_MARKER)? {
+        Some(format!("{PREFIX}{name}"))
+    } else {
+        replica.has(REPLACED_MARKER)?.then(|| format!("{REPLACED_PREFIX}{name}"))
+    })
+}
+
+/// True for the directory of a former replica, whose log is whole without the journal.
+pub(crate) fn is_kept(replica: &impl Dir) -> io::Result<bool> {
+    Ok(kept_name(replica, "")?.is_some())
 }
 
 /// The names of the replicas that are set aside in a data directory, in the order of their shards.
@@ -71,14 +88,14 @@ pub(crate) fn read_state<S: StateMachine>(
     dir: &impl Dir,
     open: impl FnOnce() -> Result<S, Failure>,
 ) -> Result<S, Failure> {
-    if !is_marked(dir)? {
+    if !is_kept(dir)? {
         return Err(not_set_aside());
     }
     let log = scan::<MemberBase>(dir, LOG_BYTES)?.ok_or(Failure::NoData)?;
     let MemberBase { identity, checkpoint } = log.manifest.base.clone();
     let mut position = Position::of(&checkpoint, 0);
     let mut membership = checkpoint.snapshot.membership.clone();
-    let mut applier = Applier::new(open()?, 0, slog::Logger::root(slog::Discard, slog::o!()));
+    let mut applier = Applier::new(open()?, 0, u16::MAX, slog::Logger::root(slog::Discard, slog::o!()));
     applier.clients = Clients::of_shard(identity.shards as usize);
 
     // The applier is passed by value, so it waits in an option between two entries.

@@ -15,15 +15,17 @@ use raftring::raft_rs::Mail;
 
 use super::call_routing::CallRouting;
 use super::logs::LogReport;
+use super::relay::ShardCall;
 use super::relay_server::Incoming;
 use super::running_replica::RunningReplica;
-use super::table::Table;
+use super::table::{Row, Table};
 use super::traffic::{Resumed, ShardEvent};
 use super::worker_context::WorkerContext;
 use crate::group::ports::Input;
 use crate::group::time::Now;
 use crate::group::waits::Wait;
 use crate::rules::Rule;
+use crate::wire::report::short_cause;
 use crate::{Failure, Refusal, Sharded};
 
 pub(super) struct ShardState<S: Sharded> {
@@ -40,7 +42,7 @@ enum Phase<S: Sharded> {
     /// This member has no replica, or the replica has not started.
     Empty,
     Running(Box<RunningReplica<S>>),
-    /// The state machine has failed or could not be opened, with this cause.
+    /// The replica has failed or could not be opened, with this cause.
     Failed(String),
     /// The table has dropped the replica, which is being deleted.
     Closed,
@@ -172,26 +174,26 @@ impl<S: Sharded> ShardState<S> {
         Ok(())
     }
 
-    /// Stops this shard after a bug in its state machine. Returns any other failure, such as one of the disk,
-    /// which stops the member.
+    /// Stops this replica after a bug in its state machine, or damage to its files. Returns any other failure, such as one of the
+    /// disk, which stops the member.
     pub(super) fn fail(&mut self, failure: Failure, context: &WorkerContext<S>) -> Result<(), Failure> {
-        let cause = match failure {
+        let (cause, damage) = match failure {
             _ if matches!(self.phase, Phase::Closed) => return Ok(()),
-            Failure::Panicked(text) => format!("its state machine has panicked: {text}"),
-            Failure::Restore(_) => failure.to_string(),
+            Failure::Panicked(text) => (format!("its state machine has panicked: {text}"), None),
+            Failure::Restore(_) => (failure.reason(), None),
+            Failure::Open(_) | Failure::Damaged(_) | Failure::StateAhead(_)
+                if Rule::ReplicaFailsAlone.holds() =>
+            {
+                (failure.reason(), Some(failure))
+            }
             failure => return Err(failure),
         };
-        let logger = match self.enter(Phase::Failed(cause.clone()), context) {
-            Some(replica) => replica.logger().clone(),
-            None => context.config().logger.clone(),
-        };
-        slog::error!(
-            logger,
-            "shard {} has stopped at this member, until that restarts: {}",
-            self.shard,
-            cause
-        );
-        context.registry().mark_failed(self.shard);
+        slog::error!(context.config().logger, "shard {} has stopped at this member: {}", self.shard, cause);
+        let cause = short_cause(&cause);
+        self.enter(Phase::Failed(cause.clone()), context);
+        let is_arrival =
+            context.table().row(self.shard).and_then(Row::joining_home) == Some(context.member_id());
+        context.registry().mark_failed(self.shard, cause.clone(), damage, is_arrival);
         for input in mem::take(&mut self.mail).tasks {
             input.refuse(Refusal::ShardFailed(cause.clone()));
         }
@@ -230,12 +232,7 @@ impl<S: Sharded> ShardState<S> {
     /// Handles all events but `Start` and `Failed`.
     pub(super) fn deliver(&mut self, event: ShardEvent<S>, context: &mut WorkerContext<S>, now: Now) {
         match event {
-            ShardEvent::Call(call) if context.config().is_spread() => {
-                if let Some(input) = self.routing.route(call, self.phase.replica(), context, now) {
-                    self.mail.tasks.push(input);
-                }
-            }
-            ShardEvent::Call(call) => self.deliver_input(call.into_input(), context),
+            ShardEvent::Call(call) => self.deliver_call(call, context, now),
             ShardEvent::Input(input) => self.deliver_input(input, context),
             ShardEvent::Relayed(number, relayed) => self.routing.complete(number, relayed, now),
             ShardEvent::Relay(incoming) => self.serve(incoming, context),
@@ -251,21 +248,44 @@ impl<S: Sharded> ShardState<S> {
         }
     }
 
+    fn deliver_call(&mut self, call: ShardCall, context: &WorkerContext<S>, now: Now) {
+        if let Some(cause) = context.reports().failure_of_majority(self.shard, context.table())
+            && Rule::FailedShardIsNamed.holds()
+        {
+            return call.refuse(Refusal::ShardFailed(cause));
+        }
+        if context.config().is_spread() {
+            return self.mail.tasks.extend(self.routing.route(call, self.phase.replica(), context, now));
+        }
+        match self.replica_for_calls(context) {
+            Ok(replica) => self.mail.tasks.push(replica.input_of(call)),
+            Err(refusal) => call.refuse(refusal),
+        }
+    }
+
     /// Queues an input for the local replica, or refuses it.
     fn deliver_input(&mut self, input: Input<S>, context: &WorkerContext<S>) {
-        let is_spread = context.config().is_spread();
-        match (&self.phase, input) {
-            (Phase::Running(_), call @ (Input::Command(..) | Input::Read(_)))
-                if !is_spread && context.table().leaving.contains(&context.member_id()) =>
-            {
-                call.refuse(Refusal::Leaving);
-            }
-            (Phase::Running(_), input) => self.mail.tasks.push(input),
-            (Phase::Failed(cause), input) => input.refuse(Refusal::ShardFailed(cause.clone())),
-            (Phase::Empty | Phase::Closed, wait @ Input::Wait(_)) => self.mail.tasks.push(wait),
-            (Phase::Empty | Phase::Closed, input) => {
-                input.refuse(if is_spread { Refusal::NoReplica } else { Refusal::CatchingUp });
-            }
+        match (&self.phase, &input) {
+            (Phase::Running(_), Input::Read(_)) | (Phase::Failed(_), _) => {}
+            (Phase::Running(_), _) | (_, Input::Wait(_)) => return self.mail.tasks.push(input),
+            (Phase::Empty | Phase::Closed, _) => {}
+        }
+        match self.replica_for_calls(context) {
+            Ok(_) => self.mail.tasks.push(input),
+            Err(refusal) => input.refuse(refusal),
+        }
+    }
+
+    /// The local replica, if it takes the calls that are not relayed.
+    fn replica_for_calls(&self, context: &WorkerContext<S>) -> Result<&RunningReplica<S>, Refusal> {
+        let table = context.table();
+        match &self.phase {
+            Phase::Failed(cause) => Err(Refusal::ShardFailed(cause.clone())),
+            Phase::Running(replica) if context.config().is_spread() => Ok(replica),
+            Phase::Running(_) if table.leaving.contains(&context.member_id()) => Err(Refusal::Leaving),
+            Phase::Running(replica) if !table.is_rebuilt(self.shard, replica.id()) => Ok(replica),
+            _ if context.config().is_spread() => Err(Refusal::NoReplica),
+            _ => Err(Refusal::CatchingUp),
         }
     }
 
@@ -291,7 +311,10 @@ impl<S: Sharded> ShardState<S> {
         if let Phase::Running(replica) = &mut self.phase {
             replica.turn(&mut self.mail, context, now, has_ticked)?;
         }
-        if has_ticked && context.config().is_spread() {
+        // A leaving member that has every shard keeps its replicas until it is removed.
+        if has_ticked
+            && (context.config().is_spread() || context.table().members.contains(&context.member_id()))
+        {
             self.close_if_dropped(context);
         }
         if !self.is_running() {

@@ -5,11 +5,14 @@
 //! 3. The driver starts the workers and the supervisor, and opens the state machines.
 //! 4. [`StartWait`] decides when `Shards::open` returns.
 
+use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::files::{self, Files};
 use super::health::awaited;
+use super::registry::ReplicaRegistry;
 use super::router::Router;
 use crate::disk::Dir;
 use crate::error::catching;
@@ -109,6 +112,9 @@ impl StartWait {
         let table = router.table();
         let root = root_view();
         let (count, progress) = awaited(config, own, router.registry(), &table, &root.membership);
+        if count == 0 && self.replicas_started_at.is_none() {
+            check_any_has_opened(router.registry())?;
+        }
         if count == 0 || self.replicas_started_at.is_some() {
             let since = *self.replicas_started_at.get_or_insert(now);
             let is_outdated = config.is_spread() && root.health_time <= since && !root.has_stopped;
@@ -139,5 +145,26 @@ impl StartWait {
             unplaced.unwrap_or_else(reason)
         );
         Ok(Awaited::Nothing)
+    }
+}
+
+/// Fails if this member has replicas, and none of them could be opened. The cause is then probably common to all, such as a wrong
+/// setting of the application.
+fn check_any_has_opened(registry: &ReplicaRegistry) -> Result<(), Failure> {
+    let mut first = None;
+    for shard in 0..registry.count() {
+        let info = registry.replica(shard);
+        match info.failure().and_then(|failure| failure.damage.clone()) {
+            Some(damage) if info.view().is_none() => first = first.or(Some((shard, damage))),
+            _ if info.id().is_some() => return Ok(()),
+            _ => {}
+        }
+    }
+    match first {
+        Some((shard, Failure::Open(error))) => {
+            Err(Failure::Open(Arc::new(io::Error::new(error.kind(), format!("shard {shard}: {error}")))))
+        }
+        Some((_, damage)) => Err(damage),
+        None => Ok(()),
     }
 }

@@ -15,17 +15,15 @@ use crate::{Failure, Sharded};
 pub(crate) fn open_state<S: Sharded, D: Dir>(
     replica: UnopenedReplica<D>,
     new_state: impl FnOnce(&D) -> io::Result<S>,
+    app_version: u16,
     logger: slog::Logger,
 ) -> Result<(Box<Resumed>, WorkQueue<S>), Failure> {
-    let shard = replica.shard;
     if !replica.dir.has(STATE)? {
         replica.dir.create_child(STATE)?;
         replica.dir.sync()?;
     }
-    let state = new_state(&replica.dir.child(STATE)).map_err(|error| {
-        Failure::Open(Arc::new(io::Error::new(error.kind(), format!("shard {shard}: {error}"))))
-    })?;
-    let (log, applier) = replica.resume(state, logger.clone())?;
+    let state = new_state(&replica.dir.child(STATE)).map_err(|error| Failure::Open(Arc::new(error)))?;
+    let (log, applier) = replica.resume(state, app_version, logger.clone())?;
     let resumed = Resumed { log, progress: Arc::clone(&applier.progress), logger };
     Ok((Box::new(resumed), WorkQueue { phase: Phase::Idle(Box::new(applier)), work: Vec::new() }))
 }

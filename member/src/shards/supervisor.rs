@@ -1,5 +1,6 @@
 //! Runs the [coordinator](super::coordinator), carries out its directives, and decides when the member has finished a stop.
 
+use std::mem;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use super::coordinator::{Coordinator, Directive};
 use super::disk_tasks::LogTask;
 use super::files::Holdings;
 use super::router::{Router, Signal};
-use super::traffic::WorkerInput;
+use super::traffic::{ShardEvent, WorkerInput};
 use super::unreliable_links::LinkCounters;
 use super::witness::Connectivity;
 use crate::apply::work::Caller;
@@ -57,12 +58,18 @@ impl<S: Sharded> Supervisor<S> {
         router: Arc<Router<S>>,
         root: Arc<dyn RootGroup>,
         identity: Identity,
-        holdings: Holdings,
+        mut holdings: Holdings,
         path: PathBuf,
     ) -> Self {
+        let own = identity.id;
+        let damaged = mem::take(&mut holdings.damaged);
+        let coordinator = Coordinator::new(router.config(), identity, router.registry(), holdings);
+        for (shard, failure) in damaged {
+            router.push(shard, ShardEvent::Failed(failure));
+        }
         Self {
-            own: identity.id,
-            coordinator: Coordinator::new(router.config(), identity, router.registry(), holdings),
+            own,
+            coordinator,
             running_workers: router.worker_count(),
             router,
             root,
@@ -105,12 +112,15 @@ impl<S: Sharded> Supervisor<S> {
     }
 
     pub(crate) fn tick(&mut self, ports: &mut impl SupervisorPorts) -> Result<(), Failure> {
-        self.next_tick = ports.now().elapsed + self.router.config().tick();
+        let now = ports.now().elapsed;
+        self.next_tick = now + self.router.config().tick();
+        self.router.submitter().tick(now);
         self.coordinate(ports)
     }
 
     /// Ends the open edits. If `failure` is this member's removal, the calls that asked for that have succeeded.
     pub(crate) fn finish(mut self, failure: Option<&Failure>) {
+        self.router.submitter().close();
         if matches!(failure, Some(Failure::Removed)) {
             self.coordinator.note_removed();
         }

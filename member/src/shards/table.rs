@@ -47,6 +47,9 @@ use crate::{Entry, StateMachine};
 /// A row remembers this many recoveries. Older ones are merged, so the replicas that they retired may be set aside needlessly.
 const RECOVERIES_MAX: usize = 8;
 
+/// A row remembers this many rebuilt replicas. A member that has been down for more rebuilds deletes its replica.
+const REBUILT_MAX: usize = 8;
+
 /// A write to the root group is also a table: it replaces the table of the previous version, and has an empty
 /// row for each unchanged row.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -106,6 +109,9 @@ pub(crate) struct Row {
     /// retired its replica.
     #[prost(message, repeated, tag = "7")]
     pub(crate) recoveries: Vec<RecoveryRecord>,
+    /// The ids of the last replicas that a [rebuild](super::rebuild) has retired. Their members keep their directories.
+    #[prost(uint64, repeated, tag = "8")]
+    pub(crate) rebuilt: Vec<u64>,
 }
 
 /// The replica from which a recovery has continued, and how far that replica's log went.
@@ -202,6 +208,13 @@ impl Row {
         self.joining = self.joining.filter(|joining| self.has(joining.id));
     }
 
+    /// Retires a replica whose directory must be kept. The planner then repairs the shard.
+    pub(super) fn begin_rebuild(&mut self, id: u64) {
+        self.retire(|replica| replica.id == id);
+        self.rebuilt.push(id);
+        self.rebuilt.drain(..self.rebuilt.len().saturating_sub(REBUILT_MAX));
+    }
+
     /// Keeps the survivor, even if a move has retired it, and retires all other replicas.
     pub(super) fn begin_recovery(&mut self, record: RecoveryRecord) {
         assert!(self.listed().any(|replica| *replica == record.survivor), "the survivor is not listed");
@@ -225,7 +238,6 @@ impl Row {
 
     /// Describes what is wrong with this row, if anything is.
     fn broken_invariant(&self) -> Option<&'static str> {
-        // A retired replica does not count here: with every shard on every member, the planner does not wait for its removal.
         if has_duplicates(self.replicas.iter().map(|replica| replica.home)) {
             Some("a member has two replicas")
         } else if has_duplicates(self.listed().map(|replica| replica.id)) {
@@ -319,6 +331,10 @@ impl Table {
     pub(super) fn has_dropped(&self, shard: u16, replica: u64) -> bool {
         let knows_replica = |row: &Row| replica < row.next_id || !Rule::OnlyDroppedReplicaIsDeleted.holds();
         self.row(shard).is_some_and(|row| knows_replica(row) && row.listed().all(|it| it.id != replica))
+    }
+
+    pub(super) fn is_rebuilt(&self, shard: u16, replica: u64) -> bool {
+        self.row(shard).is_some_and(|row| row.rebuilt.contains(&replica))
     }
 
     pub(super) fn is_retired_by_recovery(&self, shard: u16, replica: u64) -> bool {

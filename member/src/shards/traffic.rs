@@ -50,7 +50,7 @@ impl<S: Sharded> WorkerInput<S> {
 pub(crate) enum ShardEvent<S: Sharded> {
     /// The state machine is open, so the node can start.
     Start(Box<Resumed>),
-    /// The state machine has failed, or could not be opened.
+    /// The state machine has failed, or the replica could not be opened.
     Failed(Failure),
     /// A write or a query of this member. The replica here takes it, or the relay.
     Call(ShardCall),

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use raftring::raft_rs::Ticker;
 
+use super::logs::LogReport;
 use super::registry::ReplicaRegistry;
 use super::shard_state::ShardState;
 use super::traffic::{Outputs, ShardEvent, WorkerInput};
@@ -97,7 +98,9 @@ impl<S: Sharded> Worker<S> {
         }
         for shard in self.due.drain(..) {
             let state = self.shards.get_mut(&shard).expect("only a shard of this worker is due");
-            state.turn(&mut self.context, now, has_ticked)?;
+            state
+                .turn(&mut self.context, now, has_ticked)
+                .or_else(|failure| state.fail(failure, &self.context))?;
         }
         self.context.submit_batch();
         Ok(())
@@ -163,12 +166,16 @@ impl<S: Sharded> Worker<S> {
         match event {
             ShardEvent::Start(_) if self.context.is_stopping() => {}
             ShardEvent::Start(resumed) => {
-                state.start(*resumed, &self.context, now)?;
+                state
+                    .start(*resumed, &self.context, now)
+                    .or_else(|failure| state.fail(failure, &self.context))?;
                 if self.is_stop_announced {
                     state.announce_stop();
                 }
             }
-            ShardEvent::Failed(failure) => state.fail(failure, &self.context)?,
+            ShardEvent::Failed(failure) | ShardEvent::Log(LogReport::Damaged(failure)) => {
+                state.fail(failure, &self.context)?
+            }
             event => state.deliver(event, &mut self.context, now),
         }
         state.schedule(&mut self.due);

@@ -34,6 +34,8 @@ pub(super) struct Counts {
     /// Starts that were refused after a failed restore.
     pub(super) unrestored: u64,
     pub(super) recoveries: u64,
+    /// Processes that have started with a later version of the application.
+    pub(super) new_programs: u64,
 
     // The member's own group.
     /// Messages of read rounds that no raft thread has seen.
@@ -56,6 +58,9 @@ pub(super) struct Counts {
     pub(super) flush_notices: u64,
     pub(super) relayed: u64,
     pub(super) deleted_replicas: u64,
+    pub(super) damaged_replicas: u64,
+    pub(super) rebuilds: u64,
+    pub(super) submits: u64,
     pub(super) restores_in_parts: u64,
     pub(super) refused_recoveries: u64,
     pub(super) set_aside: u64,

@@ -195,6 +195,10 @@ impl<C: Cluster> World<'_, C> {
 
     /// Ends a process, and starts another one later, unless the machine is switched off.
     pub(super) fn end(&mut self, at: usize, end: End) {
+        if self.rolls_out && self.machines[at].config.app_version == 0 {
+            self.machines[at].config.app_version = 1;
+            self.counts.new_programs += 1;
+        }
         let seed = self.random(u64::MAX);
         let life = self.next_number();
         let keeps_unsynced = self.random(4) > 0;

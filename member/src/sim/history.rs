@@ -15,9 +15,14 @@ use crate::{Entry, FrozenView, StateMachine};
 /// The id, the index, the time and the term of a write.
 pub(super) type Applied = [u64; 4];
 
+/// For each version of the application, the first and the last position of a write with that version.
+pub(super) type Versions = BTreeMap<u16, (usize, usize)>;
+
 /// A method of the state machine.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Step {
+    /// The function that opens the state of a shard.
+    Open,
     Apply,
     Save,
     Sync,
@@ -54,6 +59,8 @@ impl Kinds {
 pub(super) struct List {
     pub(super) writes: Vec<Applied>,
     pub(super) fails: Option<Step>,
+    /// The versions of the application with which this process has applied writes.
+    versions: Versions,
     pub(super) kinds: Kinds,
     /// What no crash loses.
     pub(super) synced: Arc<Mutex<Vec<Applied>>>,
@@ -71,7 +78,13 @@ impl List {
     /// Returns the same state, as a new process opens it.
     pub(super) fn reopen(&self) -> Self {
         let shared = self.shared.as_ref().map(|_| Arc::new(Mutex::new(self.writes.clone())));
-        Self { writes: self.writes.clone(), synced: Arc::clone(&self.synced), shared, ..*self }
+        Self {
+            writes: self.writes.clone(),
+            versions: Versions::new(),
+            synced: Arc::clone(&self.synced),
+            shared,
+            ..*self
+        }
     }
 
     /// What the files of this state have at least after a crash.
@@ -91,7 +104,7 @@ impl List {
         }
     }
 
-    fn try_step(&self, step: Step) -> io::Result<()> {
+    pub(super) fn try_step(&self, step: Step) -> io::Result<()> {
         if self.fails == Some(step) { Err(io::Error::other(Self::FAILURE)) } else { Ok(()) }
     }
 
@@ -125,6 +138,8 @@ impl StateMachine for List {
             "a write for term {fence} is applied in term {}",
             write.term
         );
+        let position = self.writes.len();
+        self.versions.entry(write.app_version).or_insert((position, position)).1 = position;
         self.writes.push([id, write.index, time, write.term]);
         self.share();
         self.writes.len() - 1
@@ -193,6 +208,9 @@ pub(super) struct History {
     /// Which process has made a plain write, and the last one of each process that was applied.
     pub(super) origins: BTreeMap<u64, u64>,
     last_of_origin: BTreeMap<u64, u64>,
+    pub(super) versions: Versions,
+    /// The version that the member of each write knew at the call, unless that was 0.
+    pub(super) needed_versions: BTreeMap<u64, u16>,
     /// How many writes a client has seen.
     pub(super) seen: usize,
     leaders: BTreeMap<u64, u64>,
@@ -234,7 +252,22 @@ impl History {
             self.given.index = self.given.index.max(index);
             self.writes.push([id, index, time, term]);
         }
-        Ok(())
+        self.check_versions(list, known)
+    }
+
+    /// All replicas switch at the same write, and no write has a lower version than its caller knew. The writes from the position
+    /// `first_new` on are new.
+    fn check_versions(&mut self, list: &List, first_new: usize) -> Result<(), Broken> {
+        for (&version, &(first, last)) in &list.versions {
+            let known = self.versions.entry(version).or_insert((first, last));
+            *known = (known.0.min(first), known.1.max(last));
+            for [id, ..] in list.writes.iter().take(last + 1).skip(first.max(first_new)) {
+                let needed = self.needed_versions.remove(id).unwrap_or(0);
+                check(needed <= version, || format!("write {id} needs version {needed}, and has {version}"))?;
+            }
+        }
+        let are_apart = self.versions.values().is_sorted_by(|one, next| one.1 < next.0);
+        check(are_apart, || format!("the replicas switch at different writes: {:?}", self.versions))
     }
 
     /// Checks the entries that a state machine is about to apply. Returns how many of them are packs that no member has had before.

@@ -19,7 +19,7 @@ use crate::Failure;
 use crate::disk::{Checksum, Dir, HEADER_BYTES, header, read_header};
 use crate::limits::{PROTOCOL, SHARDS_MAX};
 use crate::wire::hello::Identity;
-use crate::wire::version::{PROTOCOL_OF_PACKS, SHARDS_OFFSET};
+use crate::wire::version::{PROTOCOL_OF_APP_VERSIONS, PROTOCOL_OF_PACKS, SHARDS_OFFSET};
 
 const MAGIC: &[u8; 8] = b"RAFTRBAK";
 const FORMAT: u32 = 1;
@@ -27,21 +27,21 @@ const FORMAT: u32 = 1;
 /// The most bytes that are read for a label. A real label has less than 256 bytes.
 const LABEL_BYTES_MAX: u32 = 4 << 10;
 
-#[derive(prost::Message)]
+#[derive(Clone, prost::Message)]
 pub(crate) struct Label {
     /// The name of the cluster.
     #[prost(string, tag = "1")]
-    name: String,
+    pub(super) name: String,
     /// The Raft index of the last entry in the snapshot.
     #[prost(uint64, tag = "2")]
     pub(crate) index: u64,
     #[prost(uint64, tag = "3")]
     pub(crate) term: u64,
-    /// The protocol version that the snapshot needs. The backup of a shard stores the version plus `SHARDS_OFFSET`.
+    /// The protocol version that the snapshot needs. The file of a shard has the version plus `SHARDS_OFFSET`.
     #[prost(uint32, tag = "4")]
     pub(crate) protocol: u32,
     #[prost(uint64, tag = "5")]
-    file_bytes: u64,
+    pub(super) file_bytes: u64,
     /// The number of shards. Only the backup of a shard has this field and the next two.
     #[prost(uint32, tag = "6")]
     pub(crate) shards: u32,
@@ -54,9 +54,24 @@ pub(crate) struct Label {
     /// The replication factor of a spread shard, and otherwise 0.
     #[prost(uint32, tag = "9")]
     pub(crate) replicas: u32,
+    /// True if the snapshot is that of the shard's parent: see [`split_backup`](crate::split_backup).
+    #[prost(bool, tag = "10")]
+    pub(crate) has_foreign_keys: bool,
+    /// The version of the application to which the cluster had switched, as far as the group knew.
+    #[prost(uint32, tag = "11")]
+    pub(crate) app_version: u32,
 }
 
 impl Label {
+    /// The bytes of a backup before its snapshot file.
+    pub(super) fn to_bytes(&self) -> Vec<u8> {
+        let offset = if self.shards > 0 { SHARDS_OFFSET } else { 0 };
+        let label = Self { protocol: self.protocol + offset, ..self.clone() }.encode_to_vec();
+        let mut bytes = [&header(MAGIC, FORMAT)[..], &(label.len() as u32).to_le_bytes(), &label].concat();
+        bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
+        bytes
+    }
+
     /// Fails unless the backup is of the cluster with this name.
     pub(crate) fn of_cluster(self, name: &str) -> Result<Self, Failure> {
         if self.name == name {
@@ -82,15 +97,19 @@ impl Backup {
     pub(crate) fn new(identity: &Identity, checkpoint: &Checkpoint, file: Box<dyn Read + Send>) -> Self {
         let SnapshotMeta { index, term, ref membership } = checkpoint.snapshot;
         let file_bytes = checkpoint.file_bytes.expect("a backup has a snapshot");
-        let protocol = membership.protocol().min(PROTOCOL_OF_PACKS);
-        let mut label =
-            Label { name: identity.name.clone(), index, term, protocol, file_bytes, ..Label::default() };
+        let app_version = membership.app_version.max(checkpoint.head.app_version);
+        let has_foreign_keys = checkpoint.head.has_foreign_keys;
+        let protocol = if app_version > 0 || has_foreign_keys {
+            PROTOCOL_OF_APP_VERSIONS
+        } else {
+            membership.protocol().min(PROTOCOL_OF_PACKS)
+        };
+        let name = identity.name.clone();
+        let mut label = Label { name, index, term, protocol, file_bytes, app_version, ..Label::default() };
         if let Identity { shard: Some(shard), shards, cluster, replicas, .. } = *identity {
-            label = Label { protocol: protocol + SHARDS_OFFSET, shards, shard, cluster, replicas, ..label };
+            label = Label { shards, shard, cluster, replicas, has_foreign_keys, ..label };
         }
-        let label = label.encode_to_vec();
-        let mut start = [&header(MAGIC, FORMAT)[..], &(label.len() as u32).to_le_bytes(), &label].concat();
-        start.extend(crc32fast::hash(&start).to_le_bytes());
+        let start = label.to_bytes();
         Self {
             index: index + checkpoint.head.shift,
             size: start.len() as u64 + file_bytes,
@@ -207,6 +226,15 @@ pub fn inspect_backup_part(
         return Err(Failure::Layout(text.to_owned()));
     }
     inspect_shards(first, backup, |shard| shard as usize % members == place)
+}
+
+/// Like [`inspect_backup`], for a backup that needs only these shards. Other shards are verified if they are there, and do not
+/// count for the index and the time.
+///
+/// # Errors
+/// [`Failure::Backup`] unless these shards are whole.
+pub fn inspect_backup_shards(mut backup: impl Read, shards: &[u16]) -> Result<InspectedBackup, Failure> {
+    inspect_shards(read_label(&mut backup)?, backup, |shard| shards.iter().any(|it| u32::from(*it) == shard))
 }
 
 fn inspect_shards(
@@ -334,7 +362,7 @@ pub(crate) fn read_label(backup: &mut impl Read) -> Result<Label, Failure> {
     }
 }
 
-fn unreadable(error: &io::Error) -> Failure {
+pub(super) fn unreadable(error: &io::Error) -> Failure {
     let is_cut = error.kind() == io::ErrorKind::UnexpectedEof;
     Failure::Backup(if is_cut { "it is truncated".to_owned() } else { error.to_string() })
 }

@@ -1,5 +1,7 @@
 //! What a member knows of its last durable state without reading that state.
 
+use bytes::Bytes;
+
 use crate::wire::membership::Membership;
 
 /// An entry up to which the state is durable: in a snapshot file, or in the state machine's own storage.
@@ -45,6 +47,25 @@ pub(crate) struct SnapshotHead {
     /// In a shard, the highest id of a client that was evicted.
     #[prost(uint64, tag = "6")]
     pub(crate) expired_client: u64,
+    /// The version of the application at the last write.
+    #[prost(uint32, tag = "7")]
+    pub(crate) app_version: u32,
+    /// The answers to the last submitted writes, the oldest first. They are a cache, and may differ between replicas.
+    #[prost(message, repeated, tag = "8")]
+    pub(crate) answers: Vec<KeptAnswer>,
+    /// True if the state is that of a shard's parent, and still has the keys of the shard's siblings. Only a manifest has this
+    /// flag, and only until the next checkpoint: another replica always gets a later snapshot.
+    #[prost(bool, tag = "9")]
+    pub(crate) has_foreign_keys: bool,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct KeptAnswer {
+    /// The write index of the write.
+    #[prost(uint64, tag = "1")]
+    pub(crate) index: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub(crate) answer: Bytes,
 }
 
 /// A client of `write_once`.

@@ -3,4 +3,5 @@
 pub(crate) mod backup;
 pub(crate) mod base;
 pub(crate) mod checkpoint;
+pub(crate) mod rearrange;
 pub(crate) mod snapshot_file;

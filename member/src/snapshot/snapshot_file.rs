@@ -26,7 +26,7 @@ const CHECKSUM_BYTES: u64 = 4;
 /// The extension that `raftring::SnapshotFolder` gives to the files that it receives.
 const EXTENSION: &str = ".snap.db";
 
-/// The largest size of a head. A head with a full client table has less than 3 MiB.
+/// The largest size of a head. A head with a full client table has about 2 MiB, and up to 1 MiB of kept answers.
 const HEAD_BYTES_MAX: u64 = 4 << 20;
 
 /// A file is fsynced each time it has grown by these bytes. One large fsync at the end would delay the fsyncs of the log.

@@ -7,6 +7,7 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 use std::{io, mem};
 
+use bytes::Bytes;
 use raftring::raft_rs::Inbox;
 use raftring::{Cores, CoresConfig, Routes, Transport};
 
@@ -21,21 +22,23 @@ use super::store::DiskStore;
 use crate::apply::applier::{Applier, Outcome};
 use crate::apply::progress::Progress;
 use crate::apply::saving;
-use crate::apply::work::Work;
+use crate::apply::work::{Caller, Work};
 use crate::cluster::open::{self, Start};
 use crate::error::{catching, lock};
 use crate::group::blocking_driver::BlockingDriver;
 use crate::group::node::Node;
 use crate::group::ports::{Input, Ports};
 use crate::group::reads::Reader;
+use crate::group::submitter::{SubmitTarget, Submitter};
 use crate::group::time::Now;
 use crate::group::view::View;
 use crate::group::waits::Wait;
 use crate::pending::{self, Calls, Reply};
 use crate::snapshot::snapshot_file;
+use crate::wire::command::{Command, Kind};
 use crate::wire::hello::Identity;
 use crate::{
-    Config, Error, Failure, MEMBERS_MAX, Pending, Refusal, StartProgress, StateMachine, Status, url,
+    ClientId, Config, Error, Failure, MEMBERS_MAX, Pending, Refusal, StartProgress, StateMachine, Status, url,
 };
 
 type DiskStart<S> = Start<S, Directory>;
@@ -131,6 +134,7 @@ impl<S: StateMachine> Running<S> {
         shard_hooks: Option<Arc<dyn ShardHooks>>,
     ) -> Result<Self, Failure> {
         let shared = Arc::new(Shared {
+            submitter: Submitter::new(config.timeout, false),
             config,
             identity: start.log.manifest.base.identity.clone(),
             inbox: Arc::default(),
@@ -241,6 +245,10 @@ impl<S: StateMachine> Running<S> {
         }
     }
 
+    pub(crate) fn progress(&self) -> &Arc<Progress> {
+        &self.shared.progress
+    }
+
     /// The application's index of the last write that is applied.
     pub(super) fn applied(&self) -> u64 {
         self.shared.progress.write_index()
@@ -284,6 +292,7 @@ impl<S: StateMachine> Running<S> {
     pub(crate) fn stop(&self) {
         self.calls.close();
         self.waits.close();
+        self.shared.submitter.close();
         drop(self.shared.status_waits.close());
         self.shared.inbox.close();
     }
@@ -292,6 +301,27 @@ impl<S: StateMachine> Running<S> {
         lock(&self.shared.end)
             .wait()
             .answered_by(address_of(&self.shared.progress), || Failure::WouldDeadlock)
+    }
+}
+
+impl<S: StateMachine<Answer = Vec<u8>>> Running<S> {
+    pub(crate) fn submit_write(&self, data: Bytes) -> Pending<Vec<u8>> {
+        let pending = self.shared.submitter.submit(Arc::new(self.without_thread()), 0, data);
+        pending.answered_by(address_of(&self.shared.progress), || Error::WouldDeadlock)
+    }
+}
+
+impl<S: StateMachine<Answer = Vec<u8>>> SubmitTarget for Running<S> {
+    fn new_client(&self) -> Pending<ClientId> {
+        let command = Command::new(Kind::NewClient, "");
+        self.call(0, Error::Unknown, |reply| Input::Command(command, None, Caller::NewClient(reply)))
+    }
+
+    fn write_once(&self, _: u16, client: ClientId, number: u64, data: Bytes) -> Pending<Vec<u8>> {
+        let command = Command { client: client.0, number, ..Command::new(Kind::WriteOnce, data) };
+        self.call(command.data.len(), Error::Unknown, |reply| {
+            Input::Command(command, None, Caller::Write(reply))
+        })
     }
 }
 
@@ -324,11 +354,16 @@ impl<S: StateMachine> Shared<S> {
             let now = || Now { wall: wall_clock(), elapsed: self.began.elapsed() };
             let mut node = Node::start(&self.config, log, ports, now())?;
             while !node.has_stopped() && !dir.is_cancelled() {
-                let mail = self.inbox.wait(self.began + node.next_tick());
+                let next_tick = node.next_tick();
+                let mail = self.inbox.wait(self.began + next_tick);
                 node.turn(mail, now())?;
+                if node.next_tick() != next_tick {
+                    self.submitter.tick(self.began.elapsed());
+                }
             }
             Ok(())
         });
+        self.submitter.close();
         let shared_reads = mem::take(&mut *lock(&self.shared_reads));
         drop(shared_reads);
         self.has_exited.store(true, SeqCst);

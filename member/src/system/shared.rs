@@ -17,6 +17,7 @@ use crate::apply::progress::Progress;
 use crate::error::{catching, lock};
 use crate::group::ports::Input;
 use crate::group::shared_reads::SharedReads;
+use crate::group::submitter::Submitter;
 use crate::group::view::View;
 use crate::wire::hello::Identity;
 use crate::{Config, Failure, Pending, StateMachine, Status};
@@ -45,6 +46,7 @@ pub(super) struct Shared<S: StateMachine> {
     pub(super) view: Mutex<View>,
     pub(super) changed: Condvar,
     pub(super) status_waits: StatusWaits,
+    pub(super) submitter: Arc<Submitter>,
     pub(super) progress: Arc<Progress>,
     /// The message about the first received snapshot that did not fit on the disk.
     pub(super) no_room: OnceLock<String>,

@@ -96,7 +96,7 @@ impl Batch {
 /// False for an invalid URL, and for the commands that only a leader or a restore writes.
 fn may_be_forwarded(command: &Command) -> bool {
     match command.kind() {
-        Kind::Upgrade | Kind::Gap => false,
+        Kind::Upgrade | Kind::AppUpgrade | Kind::Gap => false,
         Kind::Allow | Kind::Move | Kind::Arrival => url::is_normal(command.url()),
         Kind::Remove => {
             url::is_normal(command.url())

@@ -4,6 +4,19 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
+/// A `WriteOnce` of this client with this data is a check: each replica notes its digest there, under the write's number. No client
+/// has this id, so every release refuses the write, and it changes nothing.
+pub(crate) const CHECK_CLIENT: u64 = 0;
+pub(crate) const CHECK_DATA: &[u8] = b"raftring: check";
+
+/// A `WriteOnce` with one of these numbers is a submitted write. Its answer is kept, and a repetition gets that answer. Earlier
+/// releases treat it like any other.
+pub(crate) const SUBMIT_NUMBERS: Range<u64> = 0xf0 << 56..0xf1 << 56;
+
+pub(crate) fn is_check(client: u64, data: &[u8]) -> bool {
+    client == CHECK_CLIENT && data == CHECK_DATA
+}
+
 #[derive(Clone, Copy, Debug, Eq, PartialEq, prost::Enumeration)]
 pub(crate) enum Kind {
     /// Never written. Protobuf omits a 0, so such a command could be empty, and look like the first entry of a leader.
@@ -25,6 +38,10 @@ pub(crate) enum Kind {
     /// Finishes a URL change: the member whose id is in `client` runs at this URL, which replaces its former one. `number` is
     /// `Identity::moves` of that member's directory.
     Arrival = 10,
+    /// Switches to the version of the application in `number`, unless the version is held. From here on the cluster uses protocol 4.
+    AppUpgrade = 11,
+    /// Holds the version of the application if `number` is 1, and releases it if that is 0. From here on the cluster uses protocol 4.
+    AppHold = 12,
 }
 
 /// The data of an entry. A member stops at a kind that it does not know, so a new meaning needs a new kind.
@@ -53,6 +70,9 @@ pub(crate) struct Command {
     /// The sequence number of a `WriteOnce`. Other kinds that use this field document their own meaning.
     #[prost(uint64, tag = "8")]
     pub(crate) number: u64,
+    /// The version of the application that the leader or the caller knew. A write has the highest one so far in its log.
+    #[prost(uint32, tag = "9")]
+    pub(crate) app_version: u32,
 }
 
 impl Command {
@@ -65,7 +85,16 @@ impl Command {
     }
 
     pub(crate) fn is_about_members(&self) -> bool {
-        matches!(self.kind(), Kind::Allow | Kind::Remove | Kind::Upgrade | Kind::Move | Kind::Arrival)
+        matches!(
+            self.kind(),
+            Kind::Allow
+                | Kind::Remove
+                | Kind::Upgrade
+                | Kind::Move
+                | Kind::Arrival
+                | Kind::AppUpgrade
+                | Kind::AppHold
+        )
     }
 
     /// The number of calls in the command, which is also the number of write indexes that it takes.

@@ -28,9 +28,11 @@ impl Command {
 
     pub(super) fn is_valid(&self) -> bool {
         self.data.len() <= WRITE_BYTES_MAX
+            && self.app_version <= u16::MAX.into()
             && match self.kind() {
                 Kind::Invalid => false,
                 Kind::Upgrade => self.number <= PROTOCOL.into(),
+                Kind::AppUpgrade => self.number <= u16::MAX.into(),
                 Kind::Pack => pack::is_valid(self),
                 Kind::Gap => (1..INDEX_MAX).contains(&self.number),
                 _ => true,

@@ -19,6 +19,8 @@ pub(crate) const TAKES_MOVES: u64 = 8;
 /// The shard accepts no writes, because too many of its voters have a full disk. These voters then take the remaining entries and
 /// the membership changes.
 pub(crate) const SHARD_IS_FULL: u64 = 16;
+/// All members can apply an `AppHold`.
+pub(crate) const TAKES_HOLDS: u64 = 32;
 
 /// The size of the context in a heartbeat that a follower's I/O thread may respond to. That context is the number of a read
 /// round, little-endian. The contexts of raft-rs's ReadIndex requests are longer.
@@ -56,6 +58,8 @@ pub(crate) struct Health {
     pub(crate) clock: u64,
     /// The highest protocol version that the sender speaks.
     pub(crate) protocol: u32,
+    /// The highest version of the application that the sender supports.
+    pub(crate) app_version: u16,
     /// The sender has announced its stop.
     pub(crate) is_stopping: bool,
     /// The sender's release applies the [result](super::conf_change_result) that cancels a removal.
@@ -84,10 +88,12 @@ pub(crate) struct Impairment {
     pub(crate) delay: Duration,
 }
 
-// `reject_hint` of a response has, from its lowest bit on: 16 bits for flags, 8 for the unreachable members, 8 for the delay, and 32
-// for the protocol version.
+// `reject_hint` of a response has, from its lowest bit on: 16 bits for flags, 8 for the unreachable members, 8 for the delay, 16
+// for the protocol version, and 16 for the version of the application. Earlier releases read the last two as one protocol version.
 const UNREACHABLE_SHIFT: u32 = 16;
 const DELAY_SHIFT: u32 = 24;
+const PROTOCOL_SHIFT: u32 = 32;
+const APP_VERSION_SHIFT: u32 = 48;
 
 /// The delay is rounded up to at least one such unit, so a zero means that the sender reports no impairment.
 const DELAY_UNIT: Duration = Duration::from_millis(10);
@@ -123,7 +129,8 @@ impl Health {
         response.index = self.applied;
         response.log_term = self.clock;
         let flag = |is_set, flag| if is_set { flag } else { 0 };
-        response.reject_hint = u64::from(self.protocol) << u32::BITS
+        response.reject_hint = u64::from(self.app_version) << APP_VERSION_SHIFT
+            | u64::from(self.protocol) << PROTOCOL_SHIFT
             | IS_PRESENT
             | flag(self.is_behind, IS_BEHIND)
             | flag(self.is_stopping, IS_STOPPING)
@@ -143,7 +150,8 @@ impl Health {
             applied: response.index(),
             is_behind: has(IS_BEHIND),
             clock: response.log_term(),
-            protocol: (response.reject_hint() >> u32::BITS) as u32,
+            protocol: ((response.reject_hint() >> PROTOCOL_SHIFT) as u16).into(),
+            app_version: (response.reject_hint() >> APP_VERSION_SHIFT) as u16,
             is_stopping: has(IS_STOPPING),
             reads_conf_change_results: has(READS_CONF_CHANGE_RESULTS),
             is_repeated: has(IS_REPEATED),

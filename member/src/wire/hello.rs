@@ -62,6 +62,8 @@ pub(crate) struct Hello {
     pub(crate) protocol: u32,
     /// The lowest protocol version that the sender or its cluster accepts.
     pub(crate) needs: u32,
+    /// The version of the application to which the sender's cluster has switched.
+    pub(crate) app_version: u32,
     pub(crate) name: String,
     pub(crate) url: String,
     /// The id of the sender's cluster, or 0 while the sender is new.
@@ -105,6 +107,7 @@ impl Hello {
         Self {
             cluster: identity.cluster,
             needs: membership.protocol(),
+            app_version: membership.app_version,
             members,
             moves,
             ..Self::of_new(config)
@@ -135,6 +138,9 @@ impl Hello {
             write!(text, "protocol {protocol}\nneeds {needs}\nname {name}\nurl {url}\ncluster {cluster:x}\n");
         if self.replicas > 0 {
             let _ = writeln!(text, "replicas {}", self.replicas);
+        }
+        if self.app_version > 0 {
+            let _ = writeln!(text, "app {}", self.app_version);
         }
         if self.is_read_replica {
             text += "votes no\n";
@@ -173,6 +179,7 @@ impl Hello {
                 }
                 Some(("shards", count)) => hello.shards = count.parse().ok()?,
                 Some(("replicas", count)) => hello.replicas = count.parse().ok()?,
+                Some(("app", version)) => hello.app_version = version.parse().ok()?,
                 Some(("name", name)) => hello.name = name.to_owned(),
                 Some(("url", url)) => hello.url = normal(url)?,
                 Some(("votes", "no")) => hello.is_read_replica = true,
@@ -203,29 +210,39 @@ pub(crate) struct Joiner {
     pub(crate) id: u64,
     pub(crate) url: String,
     pub(crate) protocol: u32,
+    pub(crate) app_version: u16,
     pub(crate) votes: bool,
 }
 
 impl Joiner {
     pub(crate) fn new(config: &Config, id: u64) -> Self {
-        Self { id, url: config.url.clone(), protocol: config.protocol, votes: config.votes }
+        Self {
+            id,
+            url: config.url.clone(),
+            protocol: config.protocol,
+            app_version: config.app_version,
+            votes: config.votes,
+        }
     }
 }
 
 /// Returns the request to join, which a new member posts until it has received a snapshot.
 pub(crate) fn join_form(config: &Config, identity: &Identity) -> String {
-    let Joiner { id, url, protocol, votes } = Joiner::new(config, identity.id);
+    let Joiner { id, url, protocol, app_version, votes } = Joiner::new(config, identity.id);
     // Members of protocol 1 ignore the form of a read replica.
     let key = if votes { "join" } else { "replica" };
-    format!("{key}={:x}&protocol={protocol}&id={id:x}&url={url}", identity.cluster)
+    let app = if app_version > 0 { format!("&app={app_version}") } else { String::new() };
+    format!("{key}={:x}&protocol={protocol}{app}&id={id:x}&url={url}", identity.cluster)
 }
 
 /// Returns the member that wants to join this cluster. Fields of later releases are ignored.
 pub(crate) fn read_join_form(form: &str, cluster: u64) -> Option<Joiner> {
     let number = |name| u64::from_str_radix(field(form, name)?, 16).ok();
     let protocol = field(form, "protocol=").map_or(Some(FIRST_PROTOCOL), |version| version.parse().ok())?;
+    let app_version = field(form, "app=").map_or(Some(0), |version| version.parse().ok())?;
     let votes = number("join=") == Some(cluster);
-    let joiner = Joiner { id: number("id=")?, url: field(form, "url=")?.to_owned(), protocol, votes };
+    let joiner =
+        Joiner { id: number("id=")?, url: field(form, "url=")?.to_owned(), protocol, app_version, votes };
     (votes || number("replica=") == Some(cluster)).then_some(joiner)
 }
 

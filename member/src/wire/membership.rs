@@ -8,7 +8,7 @@ use raftring::raftpb::{ConfChange, ConfChangeType};
 
 use super::command::{Command, Kind};
 use super::conf_change_result::ConfChangeResult;
-use super::version::{FIRST_PROTOCOL, PROTOCOL_OF_MOVES};
+use super::version::{FIRST_PROTOCOL, PROTOCOL_OF_APP_VERSIONS, PROTOCOL_OF_MOVES};
 use crate::rules::Rule;
 use crate::wal::record::StoredEntry;
 use crate::{Failure, MEMBERS_MAX, Refusal, url};
@@ -56,6 +56,12 @@ pub(crate) struct Membership {
     /// True while `allowed` has URLs of the cluster from which this one was recovered.
     #[prost(bool, tag = "8")]
     pub(crate) is_recovered: bool,
+    /// The version of the application to which the cluster has switched. Shards have none, because their writes bring it.
+    #[prost(uint32, tag = "9")]
+    pub(crate) app_version: u32,
+    /// True while an operator keeps the cluster from switching to a later version.
+    #[prost(bool, tag = "10")]
+    pub(crate) is_app_version_held: bool,
 }
 
 /// A removed member, which the leader notifies at its former URL.
@@ -209,6 +215,17 @@ impl Membership {
                 self.needs = self.needs.max(command.number as u32);
                 Ok(None)
             }
+            Kind::AppUpgrade => {
+                if !self.is_app_version_held || !Rule::HeldAppVersionStays.holds() {
+                    self.switch_app_version(command.number as u32);
+                }
+                Ok(None)
+            }
+            Kind::AppHold => {
+                self.needs = self.needs.max(PROTOCOL_OF_APP_VERSIONS);
+                self.is_app_version_held = command.number > 0;
+                Ok(None)
+            }
             _ if ConfChangeResult::of(command) == Some(ConfChangeResult::Cancelled) => {
                 if let Some(member) = self.members.get_mut(&command.client) {
                     member.is_leaving = false;
@@ -217,6 +234,14 @@ impl Membership {
             }
             // The leader's other results have no URL, so they change nothing here.
             _ => self.request_removal(command.url()),
+        }
+    }
+
+    /// Raises the version of the application. Earlier releases of this library would ignore it, so they are shut out.
+    pub(crate) fn switch_app_version(&mut self, version: u32) {
+        if version > self.app_version {
+            self.app_version = version;
+            self.needs = self.needs.max(PROTOCOL_OF_APP_VERSIONS);
         }
     }
 

@@ -35,6 +35,7 @@ pub(crate) fn pack<'a>(commands: impl Iterator<Item = &'a Command> + Clone) -> O
     let first = commands.clone().next()?;
     let mut count = 0;
     let mut bytes = 0;
+    let mut app_version = 0;
     for (command, call) in commands.clone().zip(first.call..).take(limits().pack_writes) {
         let is_write = matches!(command.kind(), Kind::Write | Kind::WriteOnce);
         if !is_write
@@ -46,6 +47,7 @@ pub(crate) fn pack<'a>(commands: impl Iterator<Item = &'a Command> + Clone) -> O
         }
         count += 1;
         bytes += command.data.len();
+        app_version = command.app_version.max(app_version);
     }
     if count < 2 {
         return None;
@@ -66,7 +68,8 @@ pub(crate) fn pack<'a>(commands: impl Iterator<Item = &'a Command> + Clone) -> O
         data.extend_from_slice(&command.data);
     }
     let Command { member, start, call, .. } = *first;
-    let pack = Command { member, start, call, number: count as u64, ..Command::new(Kind::Pack, data) };
+    let pack =
+        Command { member, start, call, number: count as u64, app_version, ..Command::new(Kind::Pack, data) };
     debug_assert!(is_valid(&pack), "the members would refuse this pack of {count} writes");
     Some(pack)
 }

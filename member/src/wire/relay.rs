@@ -38,6 +38,9 @@ pub(crate) struct RelayedCall {
     pub(crate) client: Option<u64>,
     #[prost(uint64, tag = "3")]
     pub(crate) number: u64,
+    /// The version of the application that the caller's member knew at the call of a write.
+    #[prost(uint32, tag = "4")]
+    pub(crate) app_version: u32,
 }
 
 #[derive(Debug, PartialEq)]
@@ -107,7 +110,9 @@ impl RelayRequest {
     pub(crate) fn decode(request: &Bytes) -> Option<Self> {
         let body = request.strip_prefix(&[FORMAT]).filter(|body| body.len() <= REQUEST_BYTES_MAX)?;
         let (head, calls) = decode::<_, RelayedCall>(request.slice_ref(body))?;
-        calls.iter().all(|call| call.data.len() <= WRITE_BYTES_MAX).then_some(Self { head, calls })
+        let is_valid =
+            |call: &RelayedCall| call.data.len() <= WRITE_BYTES_MAX && call.app_version <= u16::MAX.into();
+        calls.iter().all(is_valid).then_some(Self { head, calls })
     }
 }
 
@@ -145,7 +150,7 @@ mod tests {
     #[test]
     fn requests_and_responses_keep_their_bytes_and_no_change_of_them_panics() {
         let head = RelayHead { shard: 1, term: 2, number: 3, ..RelayHead::default() };
-        let call = RelayedCall { data: "w".into(), client: Some(0), number: 4 };
+        let call = RelayedCall { data: "w".into(), client: Some(0), number: 4, app_version: 0 };
         let request = RelayRequest { head, calls: vec![call] };
         let bytes = Bytes::from_static(b"\x82\x06\x08\x01\x10\x02\x20\x03\x07\x0a\x01w\x10\x00\x18\x04");
         assert_eq!((request.encode(), RelayRequest::decode(&bytes)), (bytes.clone(), Some(request)));

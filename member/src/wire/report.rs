@@ -14,6 +14,15 @@ const FORMAT: u8 = 0x81;
 /// The largest encoded report. A report at all its limits is smaller.
 const BYTES_MAX: usize = 1 << 20;
 
+/// A report describes at most this many failed replicas, and as many that differ.
+pub(crate) const NAMED_REPLICAS_MAX: usize = 8;
+
+/// The longest cause of a failure in a report.
+const CAUSE_BYTES_MAX: usize = 400;
+
+/// A report has at most this many hashes for each shard.
+const HASHES_PER_SHARD: usize = 2;
+
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct MemberReport {
     #[prost(string, optional, tag = "1")]
@@ -21,8 +30,8 @@ pub(crate) struct MemberReport {
     /// The bytes of the sender's disk that new replicas may take in a repair.
     #[prost(uint64, tag = "2")]
     pub(crate) room: u64,
-    /// The sender's disk is full, slow or hangs, or a state machine has failed since the sender's start. The sender gets no new
-    /// replicas.
+    /// The sender's disk is full or hangs, so it gets no new replicas. A member of release 0.4.0 also sets this after a state
+    /// machine has failed.
     #[prost(bool, tag = "3")]
     pub(crate) is_troubled: bool,
     /// The shards that the sender leads.
@@ -84,6 +93,53 @@ pub(crate) struct MemberReport {
     /// The sender's [delay](crate::group::delay).
     #[prost(uint64, optional, tag = "23")]
     pub(crate) delay_micros: Option<u64>,
+    #[prost(message, repeated, tag = "24")]
+    pub(crate) failed: Vec<FailedReplica>,
+    /// The hashes of the latest answers of the sender's replicas, in the order of their shards.
+    #[prost(message, repeated, tag = "25")]
+    pub(crate) answers: Vec<AnswerHash>,
+    /// Up to [`NAMED_REPLICAS_MAX`] replicas at the sender that differ from the others.
+    #[prost(message, repeated, tag = "26")]
+    pub(crate) different: Vec<DifferentReplica>,
+}
+
+/// A replica that has failed at the sender.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct FailedReplica {
+    #[prost(uint32, tag = "1")]
+    pub(crate) shard: u32,
+    #[prost(uint64, tag = "2")]
+    pub(crate) replica: u64,
+    /// Only the first [`NAMED_REPLICAS_MAX`] replicas of a report have their cause.
+    #[prost(string, tag = "3")]
+    pub(crate) cause: String,
+    /// True if the cause lies in the replica's files, and not in a write or a snapshot that other replicas get too.
+    #[prost(bool, tag = "4")]
+    pub(crate) is_damaged: bool,
+    /// True for the new replica of a move. The sender gets no other replica of the shard until it restarts.
+    #[prost(bool, tag = "5")]
+    pub(crate) is_arrival: bool,
+}
+
+/// The hash of a replica's answers to the writes from `first` to `last`.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct AnswerHash {
+    #[prost(uint32, tag = "1")]
+    pub(crate) shard: u32,
+    #[prost(uint64, tag = "2")]
+    pub(crate) first: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) last: u64,
+    #[prost(fixed32, tag = "4")]
+    pub(crate) hash: u32,
+}
+
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct DifferentReplica {
+    #[prost(uint32, tag = "1")]
+    pub(crate) shard: u32,
+    #[prost(uint64, tag = "2")]
+    pub(crate) index: u64,
 }
 
 /// The health of the shards, from the reports that the sender gets.
@@ -185,6 +241,15 @@ pub(crate) struct Orphan {
     pub(crate) committed: u64,
 }
 
+/// Shortens the cause of a failure to one line that fits into a report.
+pub(crate) fn short_cause(cause: &str) -> String {
+    let mut line = cause.replace(char::is_control, " ");
+    while line.len() > CAUSE_BYTES_MAX {
+        line.pop();
+    }
+    line
+}
+
 impl Orphan {
     /// The term and the index of the last entry. Of two logs, the one with the higher value is more up to date.
     pub(crate) const fn last_entry(&self) -> (u64, u64) {
@@ -204,6 +269,15 @@ impl MemberReport {
     pub(crate) fn has_news_since(&self, former: &Self) -> bool {
         let Self { room, spare_room, clock, agreed_time, delay_micros, .. } = *former;
         *former != Self { room, spare_room, clock, agreed_time, delay_micros, ..self.clone() }
+    }
+
+    /// True if the sender is of release 0.4.0.
+    pub(crate) const fn is_outdated(&self) -> bool {
+        self.heard.is_empty()
+    }
+
+    pub(crate) fn failure(&self, shard: u16) -> Option<&FailedReplica> {
+        self.failed.iter().find(|failed| failed.shard == u32::from(shard))
     }
 
     pub(crate) fn delay(&self) -> Option<Duration> {
@@ -233,6 +307,17 @@ impl MemberReport {
             && ids.chain(voters).all(|ids| ids.len() <= MEMBERS_MAX)
             && self.unheard.len() <= MEMBERS_MAX
             && self.zone.as_deref().is_none_or(is_name)
+            && self.has_valid_findings()
+    }
+
+    fn has_valid_findings(&self) -> bool {
+        let is_line = |cause: &str| cause.len() <= CAUSE_BYTES_MAX && !cause.contains(char::is_control);
+        let shards = self.failed.iter().map(|it| it.shard).chain(self.different.iter().map(|it| it.shard));
+        self.failed.len() <= SHARDS_MAX.into()
+            && self.failed.iter().all(|failed| is_line(&failed.cause))
+            && self.answers.len() <= HASHES_PER_SHARD * usize::from(SHARDS_MAX)
+            && self.different.len() <= NAMED_REPLICAS_MAX
+            && shards.into_iter().all(|shard| shard < SHARDS_MAX.into())
     }
 }
 
@@ -264,6 +349,10 @@ mod tests {
                 ..MemberReport::default()
             },
             MemberReport { unheard: vec![Unheard::default(); MEMBERS_MAX + 1], ..MemberReport::default() },
+            MemberReport {
+                failed: vec![FailedReplica { cause: "a\nb".into(), ..FailedReplica::default() }],
+                ..MemberReport::default()
+            },
             MemberReport { lingering: vec![0; usize::from(SHARDS_MAX) + 1], ..MemberReport::default() },
         ] {
             assert_eq!(MemberReport::of_request(&wrong.to_request()), None);

@@ -2,6 +2,7 @@
 //! is given a target.
 
 mod addresses;
+mod application;
 mod availability;
 mod backups;
 mod calls;

@@ -1,6 +1,7 @@
 //! Runs the command against real members.
 
 mod access;
+mod application;
 mod faults;
 mod fixtures;
 mod offline;

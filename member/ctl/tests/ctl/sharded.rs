@@ -19,6 +19,7 @@ use crate::fixtures::Site;
 #[derive(Default)]
 pub(crate) struct Faults {
     pub(crate) panics: AtomicBool,
+    pub(crate) adds_noise: AtomicBool,
     pub(crate) refuses_snapshots: AtomicBool,
     pub(crate) holds_snapshots: AtomicBool,
     /// The snapshots that have begun.
@@ -34,6 +35,7 @@ impl StateMachine for Part {
     fn apply(&mut self, write: Entry<'_>) -> Vec<u8> {
         assert!(write.data != b"poison" || !self.1.panics.load(SeqCst), "a bad write");
         self.0.extend(write.data);
+        self.0.extend(self.1.adds_noise.load(SeqCst).then_some(b'~'));
         Vec::new()
     }
 
@@ -50,11 +52,23 @@ impl StateMachine for Part {
         self.0.clear();
         from.read_to_end(&mut self.0).map(|_| self)
     }
+
+    fn digest(&self) -> Option<u64> {
+        Some(self.0.len() as u64)
+    }
 }
 
 impl Sharded for Part {
     fn query(&self, _: &[u8]) -> Vec<u8> {
         self.0.clone()
+    }
+
+    /// The whole state is one key.
+    fn retain(&mut self, is_own: &dyn Fn(&[u8]) -> bool) -> io::Result<()> {
+        if !is_own(&self.0) {
+            self.0.clear();
+        }
+        Ok(())
     }
 }
 

@@ -146,8 +146,8 @@ fn commands_that_shards_lack_are_refused_and_change_nothing() {
     let refuse = |directory: &str| {
         has(&site.expect(1, &format!("compare {directory}")), "restore a backup");
         has(&site.expect(1, &format!("recover --yes {directory} {}", site.url(0))), "restore a backup");
-        if directory != "0/root" {
-            has(&site.expect(1, &format!("log {directory}")), "only in the shared journal");
+        if ["0", "0/journal"].contains(&directory) {
+            has(&site.expect(1, &format!("log {directory}")), "each with its own log");
         }
     };
     // No member has to be stopped to learn that.
@@ -156,8 +156,10 @@ fn commands_that_shards_lack_are_refused_and_change_nothing() {
     let before = contents(&site.path("0"));
     ["0", "0/journal", "0/root", &shard].into_iter().for_each(refuse);
     has(&site.expect(0, "log 0/root"), "add-learner");
+    has(&site.expect(0, &format!("log {shard}")), "election");
     assert!(contents(&site.path("0")) == before);
     fs::rename(site.path(&shard), site.path("moved")).expect("a directory");
+    has(&site.expect(1, "log moved"), "inside its whole data directory");
     refuse("moved");
 }
 

@@ -36,6 +36,9 @@ fn action_to_json(cure: &Cure) -> Value {
         Cure::SetClock => action("set_clock"),
         Cure::StartMembers => action("start_members"),
         Cure::RestartFailedShards => action("restart_failed_shards"),
+        Cure::RebuildReplicas => action("rebuild_replicas"),
+        Cure::UpgradeMembers => action("upgrade_members"),
+        Cure::UpgradeProgram => action("upgrade_program"),
         Cure::AddMember => action("add_member"),
         Cure::RemoveLostMembers => action("remove_lost_members"),
         Cure::RemoveAllowedUrl => action("remove_allowed_url"),
@@ -55,6 +58,9 @@ fn action_to_json(cure: &Cure) -> Value {
         Cure::CancelRemoval { url } => json!({"action": "cancel_removal", "url": url}),
         Cure::MoveMember { url } => json!({"action": "move_member", "url": url}),
         Cure::DeclareLost { urls } => json!({"action": "declare_lost", "urls": urls}),
+        Cure::RebuildReplica { shard, url } => {
+            json!({"action": "rebuild_replica", "shard": shard, "url": url})
+        }
         Cure::RecoverShard { shard } => json!({"action": "recover_shard", "shard": shard}),
     }
 }

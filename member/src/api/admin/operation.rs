@@ -9,6 +9,8 @@ use raftring::{Answer, Reply};
 use serde_json::{Value, json};
 
 use super::cures;
+use crate::api::check::CheckCall;
+use crate::apply::checks::Digest;
 use crate::{Backup, Error, Pending, RecoveredShard, Refusal};
 
 /// How long a request waits for the outcome before it gets the state "running".
@@ -33,6 +35,10 @@ pub(super) struct Question {
 pub(super) enum Underway {
     Change(Pending<()>),
     Recovery(Pending<RecoveredShard>),
+    Check(CheckCall),
+    Digest(Pending<Option<Digest>>),
+    /// The call had nothing to wait for.
+    Done,
     Backup {
         pending: Pending<Backup>,
         /// False if the operator only wants a new snapshot, and will not download the backup.
@@ -91,6 +97,16 @@ impl Underway {
                 .wait_timeout(POLL_WAIT)
                 .map_err(Self::Change)?
                 .map(|()| (json!({"state": "done"}), None)),
+            Self::Done => Ok((json!({"state": "done"}), None)),
+            Self::Check(mut call) => {
+                let Some(result) = call.wait_timeout(POLL_WAIT) else { return Err(Self::Check(call)) };
+                result.map(|()| (json!({"state": "done"}), None))
+            }
+            Self::Digest(pending) => pending.wait_timeout(POLL_WAIT).map_err(Self::Digest)?.map(|digest| {
+                let index = digest.map_or(0, |digest| digest.index);
+                let value = digest.and_then(|digest| digest.value).map(|value| format!("{value:016x}"));
+                (json!({"state": "done", "index": index, "digest": value}), None)
+            }),
             Self::Recovery(pending) => {
                 let result = pending.wait_timeout(POLL_WAIT).map_err(Self::Recovery)?;
                 result.map(|RecoveredShard { url, last_term, last_index }| {

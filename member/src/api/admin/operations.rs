@@ -14,6 +14,7 @@ use raftring::{Answer, Reply, Request};
 use serde_json::Value;
 
 use super::operation::{self, Ask, Question, Underway, rejection};
+use crate::api::check::Checked;
 use crate::error::lock;
 use crate::shards::evidence::OperatorProbe;
 use crate::system::host::spawn;
@@ -40,7 +41,7 @@ const ID_BYTES_MAX: usize = 64;
 const ORDER_BYTES_MAX: usize = 64 << 10;
 
 /// The calls that a member with shards does not leave to its root group.
-pub(crate) trait ShardCalls: Send + Sync {
+pub(in crate::api) trait ShardCalls: Send + Sync {
     fn count(&self) -> u16;
     fn remove(&self, url: &str) -> Pending<()>;
     fn cancel_removal(&self, url: &str) -> Pending<()>;
@@ -48,6 +49,8 @@ pub(crate) trait ShardCalls: Send + Sync {
     fn declare_lost(&self, urls: &[String], probe: Option<OperatorProbe>) -> Pending<()>;
     fn recover(&self, shard: u16, probe: Option<OperatorProbe>) -> Pending<RecoveredShard>;
     fn backup(&self, shard: u16) -> Pending<Backup>;
+    fn rebuild(&self, shard: u16, url: &str) -> Pending<()>;
+    fn checked(&self, shard: u16) -> Box<dyn Checked>;
 }
 
 /// A member that has started.
@@ -71,6 +74,18 @@ enum Call {
     Backup(Option<u64>),
     /// A snapshot of this shard, or of a cluster without shards.
     Snapshot(Option<u64>),
+    RebuildReplica(u64, String),
+    HoldAppVersion(bool),
+    /// A step of a check of this shard, or of a cluster without shards.
+    Check(Option<u64>, CheckStep),
+}
+
+/// The steps of a [check](crate::api::check).
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum CheckStep {
+    Begin { id: u64 },
+    Digest { id: u64 },
+    NoteDifference { index: u64 },
 }
 
 struct OpenOperation {
@@ -85,7 +100,7 @@ struct OpenOperation {
 /// The latest ids that have begun a call, newest first. No such id begins another call, so a late copy of an order has no effect.
 #[derive(Default)]
 struct UsedIds {
-    /// The ids of backups and snapshots of single shards. One backup of all shards uses enough ids to displace all others.
+    /// The ids of checks, and of backups and snapshots of single shards. One backup of all shards uses enough ids to displace all others.
     of_shards: VecDeque<String>,
     others: VecDeque<String>,
 }
@@ -97,7 +112,7 @@ impl UsedIds {
 
     fn insert(&mut self, id: &str, call: &Call) {
         let ids = match call {
-            Call::Backup(Some(_)) | Call::Snapshot(Some(_)) => &mut self.of_shards,
+            Call::Backup(Some(_)) | Call::Snapshot(Some(_)) | Call::Check(..) => &mut self.of_shards,
             _ => &mut self.others,
         };
         ids.truncate(USED_IDS_MAX - 1);
@@ -237,6 +252,7 @@ impl Call {
         let text = |field: &str| order[field].as_str().map(str::to_owned);
         let texts = |field: &str| serde_json::from_value::<Vec<String>>(order[field].clone()).ok();
         let probe = texts("unreached").map(|unreached| OperatorProbe { unreached });
+        let check = |step| Self::Check(order["shard"].as_u64(), step);
         Some(match order["call"].as_str()? {
             "remove" => Self::Remove(text("url")?),
             "cancel-removal" => Self::CancelRemoval(text("url")?),
@@ -249,6 +265,12 @@ impl Call {
             "recover-shard" => Self::RecoverShard(order["shard"].as_u64()?, probe),
             "backup" => Self::Backup(order["shard"].as_u64()),
             "snapshot" => Self::Snapshot(order["shard"].as_u64()),
+            "rebuild-replica" => Self::RebuildReplica(order["shard"].as_u64()?, text("url")?),
+            "hold-version" => Self::HoldAppVersion(true),
+            "release-version" => Self::HoldAppVersion(false),
+            "check" => check(CheckStep::Begin { id: order["check"].as_u64()? }),
+            "digest" => check(CheckStep::Digest { id: order["check"].as_u64()? }),
+            "note-difference" => check(CheckStep::NoteDifference { index: order["index"].as_u64()? }),
             _ => return None,
         })
     }
@@ -259,19 +281,23 @@ impl Call {
             (
                 Self::Backup(Some(_))
                 | Self::Snapshot(Some(_))
+                | Self::Check(Some(_), _)
+                | Self::RebuildReplica(..)
                 | Self::SuspendMoves(_)
                 | Self::DeclareLost(..)
                 | Self::RecoverShard(..),
                 None,
             ) => "this cluster has no shards".to_owned(),
-            (Self::Backup(shard) | Self::Snapshot(shard), Some(count))
+            (Self::Backup(shard) | Self::Snapshot(shard) | Self::Check(shard, _), Some(count))
                 if shard.is_none_or(|it| it >= count.into()) =>
             {
                 format!(
                     "this cluster has {count} shards: name one of them in `shard`, or upgrade `raftring-ctl`"
                 )
             }
-            (Self::RecoverShard(shard, _), Some(count)) if *shard >= count.into() => {
+            (Self::RecoverShard(shard, _) | Self::RebuildReplica(shard, _), Some(count))
+                if *shard >= count.into() =>
+            {
                 format!("there is no shard {shard}: give 0 to {}", count - 1)
             }
             (Self::TransferLeadership(_), Some(_)) => {
@@ -299,11 +325,28 @@ impl Call {
             Self::SuspendMoves(time) => Underway::Change(checked().suspend_moves(time)),
             Self::DeclareLost(urls, probe) => Underway::Change(checked().declare_lost(&urls, probe)),
             Self::RecoverShard(shard, probe) => Underway::Recovery(checked().recover(shard as u16, probe)),
+            Self::RebuildReplica(shard, url) => Underway::Change(checked().rebuild(shard as u16, &url)),
+            Self::HoldAppVersion(is_held) => Underway::Change(member.hold_app_version(is_held)),
+            Self::Check(None, step) => step.begin(&member),
+            Self::Check(Some(shard), step) => step.begin(&*checked().checked(shard as u16)),
             Self::Allow(url) => Underway::Change(member.allow(&url)),
             Self::TransferLeadership(url) => Underway::Change(member.transfer_leadership(&url)),
             Self::Move(old, new) => Underway::Change(member.move_member(&old, &new)),
             Self::Backup(shard) => Underway::Backup { pending: backup(shard), is_fetched: true },
             Self::Snapshot(shard) => Underway::Backup { pending: backup(shard), is_fetched: false },
+        }
+    }
+}
+
+impl CheckStep {
+    fn begin(self, group: &dyn Checked) -> Underway {
+        match self {
+            Self::Begin { id } => Underway::Check(group.begin_check(id)),
+            Self::Digest { id } => Underway::Digest(group.digest(id)),
+            Self::NoteDifference { index } => {
+                group.note_difference(index);
+                Underway::Done
+            }
         }
     }
 }

@@ -33,6 +33,7 @@ impl Reporter {
         let mut blank = json!({
             "name": config.name, "url": config.url, "listed": config.members, "access": access, "start": incarnation,
             "release": env!("CARGO_PKG_VERSION"), "protocol": config.protocol,
+            "app_version": config.app_version, "cluster_app_version": null, "app_version_held": false,
             "election_timeout_ms": config.election_timeout.as_millis() as u64,
             "state": "starting", "waits_for": null, "cluster": null, "cluster_protocol": null, "role": null,
             "leader": null, "term": 0, "committed": 0, "applied": 0, "can_lose_voter": false,
@@ -97,6 +98,7 @@ impl Reporter {
             "state": state, "cluster": format!("{:x}", identity.cluster), "cluster_protocol": protocol, "role": role,
             "leader": status.leader, "term": status.term, "committed": status.committed, "applied": status.applied,
             "can_lose_voter": status.can_lose_voter,
+            "cluster_app_version": status.app_version, "app_version_held": status.is_app_version_held,
             "voters": status.voters, "learners": status.learners, "replicas": status.replicas,
             "leaving": status.leaving, "moving": Vec::from_iter(moving), "peers": Vec::from_iter(peers),
             "problems": Vec::from_iter(status.problems.iter().map(describe_problem)),

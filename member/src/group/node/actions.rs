@@ -46,14 +46,16 @@ impl<S: StateMachine> Node<S> {
                 let is_proposed = self.propose([self.command_about(Kind::Allow, id)]);
                 self.state.peers.set_new(id, !is_proposed);
             }
-            Action::Upgrade => {
-                let command = Command { number: PROTOCOL_OF_PACKS.into(), ..Command::new(Kind::Upgrade, "") };
-                if self.propose([command]) {
-                    // No member is admitted until the switch is applied.
-                    self.hold_changes();
-                }
-            }
+            Action::Upgrade => self.propose_switch(Kind::Upgrade, PROTOCOL_OF_PACKS.into()),
+            Action::UpgradeApp(version) => self.propose_switch(Kind::AppUpgrade, version.into()),
             Action::HoldChanges => self.hold_changes(),
+        }
+    }
+
+    /// No member is admitted until the switch to this version is applied.
+    fn propose_switch(&mut self, kind: Kind, version: u64) {
+        if self.propose([Command { number: version, ..Command::new(kind, "") }]) {
+            self.hold_changes();
         }
     }
 

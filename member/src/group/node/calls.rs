@@ -8,8 +8,9 @@ use bytes::Bytes;
 use raft::INVALID_ID;
 
 use super::Node;
-use crate::apply::work::Work;
+use crate::apply::work::{Caller, Work};
 use crate::error::lock;
+use crate::group::app_versions::Hold;
 use crate::group::shared_reads::{Request, SharedReads};
 use crate::group::warnings::Warning;
 use crate::group::window::Respond;
@@ -17,7 +18,7 @@ use crate::group::{conf_change_checks, health};
 use crate::limits::{ELECTION_TICKS, limits};
 use crate::rules::{Rule, mutant};
 use crate::wire::batch::{Batch, unreadable_batch};
-use crate::wire::command::Command;
+use crate::wire::command::{Command, Kind};
 use crate::wire::version::PROTOCOL_OF_PACKS;
 use crate::{Refusal, StateMachine};
 
@@ -40,6 +41,13 @@ impl<S: StateMachine> Node<S> {
         let deadline = self.deadline();
         let propose = |request, term, caller| self.writes.add(request, term, caller, deadline);
         self.conf_changes.advance(&self.state, self.stop.has_begun(), propose);
+    }
+
+    pub(super) fn propose_holds(&mut self) {
+        for Hold { is_held, reply, .. } in self.app_versions.take_ready(&self.state) {
+            let command = Command { number: is_held.into(), ..Command::new(Kind::AppHold, "") };
+            self.writes.add(command, None, Caller::Members(reply), self.deadline());
+        }
     }
 
     /// Ends the waits for the leadership and the calls for its transfer that are over.
@@ -135,14 +143,17 @@ impl<S: StateMachine> Node<S> {
         self.state.membership.is_bootstrapped() && !self.refuses_writes() && !is_transferring && has_room
     }
 
-    /// Stamps the commands of callers with the time, decides their membership requests, and appends all or none.
+    /// Stamps the commands of callers with the time and the version, decides their membership requests, and appends all or none.
     fn append(&mut self, mut commands: Vec<Command>) -> bool {
         if !self.accepts_proposals() {
             return false;
         }
         let Some(time) = self.clock.next_stamp(&self.state) else { return false };
         let action = conf_change_checks::decide_requests(&self.state, self.health(), &mut commands);
-        let is_appended = self.propose(commands.into_iter().map(|command| Command { time, ..command }));
+        let agreed = self.state.membership.app_version;
+        let stamp =
+            |command: Command| Command { time, app_version: command.app_version.max(agreed), ..command };
+        let is_appended = self.propose(commands.into_iter().map(stamp));
         if is_appended {
             self.act(action);
         }

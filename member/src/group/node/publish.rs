@@ -8,10 +8,11 @@ use crate::group::raft_state::Action;
 use crate::group::read_rounds::PublishedState;
 use crate::group::resource_limits::DiskTrouble;
 use crate::group::view::{self, View};
-use crate::group::{catch_up, impairment};
+use crate::group::{app_versions, catch_up, impairment};
 use crate::rules::{Rule, mutant};
 use crate::wire::health::{
-    CAN_LOSE_VOTER, CHECKS_TRANSFERS, Health, HeartbeatMarks, NAMES_SUCCESSORS, SHARD_IS_FULL, TAKES_MOVES,
+    CAN_LOSE_VOTER, CHECKS_TRANSFERS, Health, HeartbeatMarks, NAMES_SUCCESSORS, SHARD_IS_FULL, TAKES_HOLDS,
+    TAKES_MOVES,
 };
 use crate::wire::version::PROTOCOL_OF_MOVES;
 use crate::{Problem, StateMachine};
@@ -23,6 +24,7 @@ impl<S: StateMachine> Node<S> {
     /// Reviews everything that depends on the members, the leader or their health, and publishes a new view.
     pub(super) fn publish(&mut self) {
         self.must_review_waits = true;
+        self.state.progress.publish_app_version(self.state.membership.app_version);
         self.shared_reads().set_voters(self.state.membership.voters());
         let own = self.health();
         self.health_tracker.review(&self.state, own);
@@ -48,6 +50,11 @@ impl<S: StateMachine> Node<S> {
         let mut problems = impairment::slow_members(state, own.impairment);
         if is_state_hung {
             problems.push(Problem::HungStateMachine(state.membership.url_of(state.id()).to_owned()));
+        }
+        if let Some(index) = state.progress.checks.difference() {
+            let shard = self.identity.shard.map(|shard| shard as u16);
+            let url = state.membership.url_of(state.id()).to_owned();
+            problems.push(Problem::DifferentReplica { shard, url, index });
         }
         View {
             membership: Arc::clone(&state.membership),
@@ -134,6 +141,9 @@ impl<S: StateMachine> Node<S> {
         }
         if self.state.protocol >= PROTOCOL_OF_MOVES {
             flags |= TAKES_MOVES;
+        }
+        if self.identity.shard.is_none() && app_versions::takes_holds(&self.state) {
+            flags |= TAKES_HOLDS;
         }
         if self.full_ticks > 0 {
             flags |= SHARD_IS_FULL;

@@ -85,6 +85,7 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
         let membership =
             Membership::read(&snapshot.data).ok_or_else(|| Failure::Format(format!("snapshot {index}")))?;
         self.state.membership = Arc::new(membership.clone());
+        self.check_app_version()?;
         let checkpoint = self.driver.read_checkpoint(SnapshotMeta { index, term, membership })?;
         let base = MemberBase { identity: self.identity.clone(), checkpoint: checkpoint.clone() };
         self.snapshots.install(&mut self.state, &mut *self.driver, base, hard_state)?;
@@ -277,10 +278,12 @@ impl<S: StateMachine> Node<S> {
     /// Applies a command that is about members, and answers its caller.
     fn apply_request(&mut self, command: &Command, caller: Option<Caller<S::Answer>>) -> Result<(), Failure> {
         let marked = Arc::make_mut(&mut self.state.membership).apply_request(command);
-        // At a start, the committed entries decide at which URL a member may run.
-        if matches!(command.kind(), Kind::Move | Kind::Arrival) && Rule::MoveIsDurable.holds() {
+        // At a start, the committed entries decide at which URL a member may run, and with which program.
+        let is_move = matches!(command.kind(), Kind::Move | Kind::Arrival);
+        if is_move && Rule::MoveIsDurable.holds() || command.kind() == Kind::AppUpgrade {
             self.persist_commit()?;
         }
+        self.check_app_version()?;
         // The view comes first, so that the caller finds its change in `Member::status`.
         self.publish();
         match caller {

@@ -11,7 +11,8 @@ pub(super) fn place(Table { members, shards: rows, .. }: &mut Table, shards: u16
         row.retire(|replica| !members.contains(&replica.home));
         if row.replicas.len() < members.len() {
             for &member in &*members {
-                if row.replicas.iter().all(|replica| replica.home != member) {
+                // The successor of a replica that is rebuilt waits until the shard has removed that replica.
+                if !row.is_at(member) {
                     row.add(member);
                 }
             }

@@ -88,7 +88,7 @@ pub(super) fn place(table: &mut Table, situation: &Situation<'_>) -> Plan {
     // A shard that has lost its majority may wait for good, and must not hold up the others.
     let is_repairing = waiting.iter().any(|shard| reports.has_leader(*shard));
     let uneven = if is_repairing { 0 } else { planner.balance(&mut table.shards, pause) };
-    let moves_left = table.shards.iter().filter(|row| row.is_moving()).count() + waiting.len() + uneven;
+    let moves_left = planner.count_moves(&table.shards, &waiting) + uneven;
     if moves_left == 0 && pause.is_none() {
         leaders::even_out(&mut table.shards, &Vec::from_iter(planner.hosts.all.iter().map(|host| host.id)));
     }
@@ -159,6 +159,7 @@ fn advance_move(table: &mut Table, shard: u16, Situation { reports, silent, stal
     let home = row.replicas[last].home;
     let is_stuck = silent.contains(&home)
         || stalled.abandoned.contains(&shard)
+        || reports.failure_of(shard, row.replicas[last]).is_some()
         || reports.of(home).is_some_and(|report| report.is_troubled);
     if leader.is_settled && leader.voters.contains(&id) && leader.ready.contains(&id) {
         // The new replica takes the old one's rank for the leadership.
@@ -216,6 +217,13 @@ impl<'a> Planner<'a> {
             }
         }
         waiting
+    }
+
+    /// The moves that are under way, and the repairs that are left. A shard may lack several replicas, as after a restore.
+    fn count_moves(&self, rows: &[Row], waiting: &[u16]) -> usize {
+        let lacked = |row: &Row| self.hosts.replicas.saturating_sub(row.staying().count());
+        let known: usize = rows.iter().map(|row| usize::from(row.is_moving()) + lacked(row)).sum();
+        known + waiting.iter().filter(|shard| lacked(&rows[usize::from(**shard)]) == 0).count()
     }
 
     /// The most urgent repair of a shard, if it needs any.
@@ -420,7 +428,7 @@ impl<'a> Planner<'a> {
         self.incoming.get(&self.hosts.all[at].id).copied().unwrap_or_default()
     }
 
-    /// True if the host is heard and healthy, has the disk space, and has deleted its last replica of the shard.
+    /// True if the host is heard and healthy, has the disk space, and has deleted its last replica of the shard, which had not failed.
     pub(super) fn can_take(&self, at: usize, shard: u16, room: Room) -> bool {
         self.situation.reports.of(self.hosts.all[at].id).is_some_and(|report| {
             let bytes = match room {
@@ -431,6 +439,7 @@ impl<'a> Planner<'a> {
             !report.is_troubled
                 && bytes > self.incoming_at(at).bytes.saturating_add(needed_bytes(shard, self.situation))
                 && !report.lingering.contains(&shard.into())
+                && (report.failure(shard).is_none() || !Rule::FailedShardIsBarred.holds())
         })
     }
 

@@ -61,9 +61,11 @@ fn serve(server: &mut RelayServer, head: RelayHead, count: usize) -> Served {
     let request = RelayRequest { head, calls: vec![RelayedCall::default(); count] };
     let (respond, response) = channel();
     let mut inputs = Vec::new();
-    server.serve(&mut Incoming::new(1, request, move |body| _ = respond.send(body)), |input| {
-        inputs.push(input)
-    });
+    server.serve(
+        &mut Incoming::new(1, request, move |body| _ = respond.send(body)),
+        &Arc::default(),
+        |input| inputs.push(input),
+    );
     Served { inputs, response }
 }
 

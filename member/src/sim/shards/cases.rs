@@ -232,14 +232,16 @@ fn an_own_log_that_has_lost_what_the_journal_gave_up_is_refused() {
         dir.disk.write_at(&dir.path(&name), end, &[0]);
         let machine = &world.machines[0];
         let opened = files::open(&machine.dir, LOG_BYTES, machine.id);
-        check(matches!(opened, Err(Failure::Damaged(_))), || "the damage is not noticed".into())
+        check(opened.is_ok_and(|files| files.holdings.damaged.len() == 1), || {
+            "the damage is not noticed".into()
+        })
     });
 }
 
 #[test]
 #[ignore = "long"]
-fn a_member_that_has_lost_one_of_its_directories_does_not_start() {
-    for lost in ["journal", "shard-0-", "root"] {
+fn a_member_that_has_lost_its_journal_its_root_group_or_all_replicas_does_not_start() {
+    for lost in ["journal", "shard-", "root"] {
         let case = |world: &mut World<'_>| {
             world.switch_off(0);
             let dir = &world.machines[0].dir;

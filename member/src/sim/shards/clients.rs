@@ -24,6 +24,7 @@ pub(super) struct Call {
 enum CallKind {
     Write,
     WriteOnce,
+    Submit,
     /// The read must find this many writes, because a client had seen them before.
     Read {
         seen: usize,
@@ -84,6 +85,7 @@ impl World<'_> {
                     self.write(at, shard, None);
                 }
             }
+            5 if self.cluster.submits => self.submit(at, shard),
             _ => self.write(at, shard, None),
         }
     }
@@ -95,9 +97,20 @@ impl World<'_> {
     pub(super) fn write_padded(&mut self, at: usize, shard: u16, term: Option<u64>, padding: usize) {
         let id = self.next_number();
         self.cluster.histories[usize::from(shard)].origins.insert(id, self.machines[at].life);
+        let version = self.process(at).view().membership.app_version as u16;
+        self.cluster.histories[usize::from(shard)]
+            .needed_versions
+            .extend((version > 0).then_some((id, version)));
         let data =
             [&id.to_le_bytes()[..], &term.unwrap_or(0).to_le_bytes(), &vec![0; padding]].concat().into();
         self.begin_call(at, shard, CallKind::Write, id, RelayedCall { data, ..RelayedCall::default() }, term);
+    }
+
+    pub(super) fn submit(&mut self, at: usize, shard: u16) {
+        let id = self.next_number();
+        let data = id.to_le_bytes().to_vec().into();
+        let pending = self.call_at(at, |calls| calls.submit(shard, data)).expect("the shards run");
+        self.machines[at].app.calls.push((shard, Call { kind: CallKind::Submit, id, pending }));
     }
 
     /// A new write goes to `shard`, and a repeated write to the shard of its first call.
@@ -111,6 +124,7 @@ impl World<'_> {
             data: id.to_le_bytes().to_vec().into(),
             client: Some(client),
             number: repeater.number,
+            app_version: 0,
         };
         self.begin_call(at, shard, CallKind::WriteOnce, id, body, None);
     }
@@ -197,7 +211,11 @@ impl World<'_> {
                 served[0] = id;
                 self.counts.writes += 1;
             }
-            (CallKind::Write, Err(Error::Refused(_))) => history.refused(id)?,
+            (CallKind::Submit, answer @ (Ok(_) | Err(Error::AppliedBefore))) => {
+                cluster.early_answers.push(EarlyAnswer { shard, id, position: answer.ok() });
+                self.counts.submits += 1;
+            }
+            (CallKind::Write | CallKind::Submit, Err(Error::Refused(_))) => history.refused(id)?,
             (CallKind::Read { seen }, Ok(found)) => {
                 history.read(found, seen)?;
                 served[1] = id;

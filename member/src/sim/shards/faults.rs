@@ -21,6 +21,10 @@ pub(super) enum ShardFault {
     HungLogs,
     HungState,
     FailingState,
+    /// The process is killed, and a replica loses its files.
+    DamagedReplica,
+    /// A replica is rebuilt without a reason.
+    Rebuild,
     // These are for spread shards.
     CancelRemovals,
     SuspendMoves,
@@ -63,6 +67,8 @@ pub(super) const SPREAD_FAULTS: &[(u64, Fault<ShardFault>)] = &[
     (2, Fault::Own(ShardFault::HungLogs)),
     (2, Fault::Own(ShardFault::HungState)),
     (2, Fault::Own(ShardFault::FailingState)),
+    (2, Fault::Own(ShardFault::DamagedReplica)),
+    (2, Fault::Own(ShardFault::Rebuild)),
     // The others strike only spread shards.
     (10, Fault::CutLinks),
     (6, Fault::Own(ShardFault::Removal)),
@@ -73,7 +79,7 @@ pub(super) const SPREAD_FAULTS: &[(u64, Fault<ShardFault>)] = &[
     (20, Fault::Own(ShardFault::ReplicaMove)),
 ];
 
-const EVERYWHERE_COUNT: usize = 30;
+const EVERYWHERE_COUNT: usize = 32;
 pub(super) const EVERYWHERE_FAULTS: &[(u64, Fault<ShardFault>)] = SPREAD_FAULTS.split_at(EVERYWHERE_COUNT).0;
 
 impl World<'_> {
@@ -103,7 +109,17 @@ impl World<'_> {
                     self.remove(caller, member);
                 }
             }
-            ShardFault::LostDisk | ShardFault::Removal => {}
+            ShardFault::DamagedReplica if may_shrink => {
+                self.cluster.has_rebuild = true;
+                self.damage_replica(at, shard);
+            }
+            ShardFault::Rebuild if may_shrink => {
+                self.cluster.has_rebuild = true;
+                let caller = self.random_machine();
+                drop(self.rebuild(caller, shard, at));
+            }
+            ShardFault::LostDisk | ShardFault::Removal | ShardFault::DamagedReplica | ShardFault::Rebuild => {
+            }
             ShardFault::CutShard => _ = self.network.shard_cuts.insert((at, shard), until + 2 * SECOND),
             ShardFault::HungJournal => _ = machine.app.hangs_until.insert(Thread::Journal, until),
             ShardFault::HungLogs => _ = machine.app.hangs_until.insert(Thread::Logs, until),
@@ -170,12 +186,14 @@ impl World<'_> {
             && root.voters().eq(table.members.iter().copied())
             && table.members.iter().all(has_disk)
             && !is_removing
+            && !self.cluster.has_rebuild
             && (0..).zip(&table.shards).all(is_placed)
     }
 
     /// Ends all faults. All members must then be healthy again.
     pub(super) fn repair(&mut self) -> Result<(), Broken> {
         self.end_faults(&[]);
+        self.rebuild_damaged()?;
         self.run_until_healthy()?;
         self.await_idle_recoveries()?;
         self.check_removals()

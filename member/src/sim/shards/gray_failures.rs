@@ -7,10 +7,8 @@ use super::moves::{assert_needs, assert_passes};
 use super::run::{REPLACE_AFTER, Shape};
 use super::threads::Thread;
 use crate::apply::work::Caller;
-use crate::disk::Dir as _;
 use crate::group::ports::Input;
 use crate::rules::Rule;
-use crate::shards::files::is_of_shard;
 use crate::sim::Broken;
 use crate::sim::faults::End;
 use crate::sim::history::check;
@@ -393,7 +391,9 @@ fn a_write_does_not_overtake_the_first_write_of_a_new_client() {
         let client = world.answer_of(new_client)?.map_err(|error| error.to_string())?;
         let mut write = |client| {
             let data = world.next_number().to_le_bytes().to_vec().into();
-            world.call_at(1, |calls| calls.call(0, RelayedCall { data, client, number: 1 }, false, None))
+            world.call_at(1, |calls| {
+                calls.call(0, RelayedCall { data, client, number: 1, app_version: 0 }, false, None)
+            })
         };
         let calls = [write(Some(client.0)), write(None)];
         let mut positions = Vec::new();
@@ -402,19 +402,5 @@ fn a_write_does_not_overtake_the_first_write_of_a_new_client() {
             positions.push(super::state::number_in(&answer.map_err(|error| error.to_string())?));
         }
         check(positions.is_sorted(), || format!("the writes are at {positions:?}"))
-    });
-}
-
-#[test]
-#[ignore = "long"]
-fn a_member_stops_when_the_directory_of_an_idle_replica_is_deleted() {
-    assert_needs(&[Rule::DeletedReplicaIsNoticed], Shape::SPREAD, |world| {
-        world.pause_clients()?;
-        let dir = &world.machines[0].dir;
-        let name =
-            dir.names().expect("names").into_iter().find(|name| is_of_shard(name)).ok_or("no replica")?;
-        dir.remove_child(&name).map_err(|error| error.to_string())?;
-        let ended = world.run_for(SECOND);
-        check(ended.as_ref().is_err_and(|failure| failure.starts_with(&name)), || format!("{ended:?}"))
     });
 }

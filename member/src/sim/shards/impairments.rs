@@ -34,6 +34,8 @@ pub(super) enum Impairment {
     HungJournal(usize),
     WrongClock(usize, i64),
     FailedReplica(usize, u16),
+    /// The replica of this shard gives other answers.
+    DifferentReplica(usize, u16),
     /// All state machines of this member hang.
     HungStates(usize),
 }
@@ -52,7 +54,7 @@ impl Impairment {
         }
     }
 
-    /// False if the health may be silent about this impairment. Failed replicas have their own list.
+    /// False if the health may be silent about this impairment. A machine may have no replica that could fail.
     const fn must_be_named(self) -> bool {
         !matches!(self, Self::DegradedLink(..) | Self::FailedReplica(..))
     }
@@ -94,6 +96,9 @@ impl World<'_> {
             8 => Impairment::WrongClock(one, [EIGHT_HOURS, -EIGHT_HOURS][self.random(2) as usize]),
             9 => Impairment::Undialable(one),
             10 if has_replicas => Impairment::HungStates(one),
+            _ if self.homes_of(0).len() >= 3 && self.random(2) == 0 => {
+                Impairment::DifferentReplica(self.homes_of(0)[0], 0)
+            }
             _ => Impairment::FailedReplica(one, self.random(self.cluster.shard_count.into()) as u16),
         };
         let drained = Some(healthy).filter(|_| self.random(2) == 0);
@@ -179,6 +184,7 @@ impl World<'_> {
             }
             Impairment::WrongClock(at, jump) => self.machines[at].clock_jump = jump,
             Impairment::FailedReplica(at, shard) => self.machines[at].app.fails = Some((shard, Step::Apply)),
+            Impairment::DifferentReplica(at, shard) => self.machines[at].app.differs = Some(shard),
         }
     }
 
@@ -199,6 +205,14 @@ impl World<'_> {
             | (Impairment::FullDisk(at), Problem::FullDisk(url) | Problem::FillingDisk(url))
             | (Impairment::WrongClock(at, _), Problem::WrongClock(url))
             | (Impairment::HungStates(at), Problem::HungStateMachine(url)) => url == self.url(at),
+            (
+                Impairment::FailedReplica(at, of),
+                Problem::FailedReplica { shard, url, .. } | Problem::FailedMove { shard, url, .. },
+            )
+            | (
+                Impairment::DifferentReplica(at, of),
+                Problem::DifferentReplica { shard: Some(shard), url, .. },
+            ) => (of, self.url(at)) == (shard, url),
             _ => false,
         }
     }
@@ -219,6 +233,9 @@ impl World<'_> {
 
     /// The operator knows only what the health says, and carries out the first cure of each problem.
     fn carry_out_cures(&mut self, impairment: Impairment) -> Result<(), Broken> {
+        for machine in &mut self.machines {
+            machine.app.differs = None;
+        }
         for problem in self.problems() {
             self.cure(&problem)?;
         }
@@ -267,6 +284,20 @@ impl World<'_> {
             (Problem::WrongClock(url), Cure::SetClock) => {
                 let at = machine_at(self, url)?;
                 self.machines[at].clock_jump = 0;
+            }
+            (Problem::FailedReplica { shard, url, .. }, Cure::RebuildReplica { .. })
+            | (Problem::DifferentReplica { shard: Some(shard), url, .. }, Cure::FixProgram) => {
+                let at = machine_at(self, url)?;
+                // With fewer than three replicas the others are no majority, and only a restart is left.
+                match self.replica_directory(at, *shard).filter(|_| self.homes_of(*shard).len() >= 3) {
+                    Some((_, id)) => self.rebuild_until_dropped(at, *shard, id)?,
+                    None => self.end(at, End::Kill),
+                }
+            }
+            (Problem::FailedMove { url, .. }, Cure::FixRestore) => {
+                let at = machine_at(self, url)?;
+                self.machines[at].app.fails = None;
+                self.end(at, End::Kill);
             }
             (Problem::MissingZone(url), Cure::CorrectSetting { setting }) if setting == "zone" => {
                 let at = machine_at(self, url)?;

@@ -358,8 +358,8 @@ impl World<'_> {
             let replica = name.strip_prefix("set-aside-").and_then(replica_of).ok_or("a wrong name")?;
             let files =
                 machine.app.state_files.get(&replica).map(|state| state.after_crash()).unwrap_or_default();
-            let state = set_aside::read_state(&machine.dir.child(&name), || Ok(ShardList(files)));
-            let ShardList(list) = state.map_err(|failure| format!("{name}: {failure}"))?;
+            let state = set_aside::read_state(&machine.dir.child(&name), || Ok(ShardList(files, false)));
+            let ShardList(list, _) = state.map_err(|failure| format!("{name}: {failure}"))?;
             ids.extend(list.writes.iter().map(|[id, ..]| *id));
             self.counts.set_aside += 1;
         }

@@ -21,6 +21,9 @@ enum Operation {
     Remove,
     Stop,
     Backup,
+    Rebuild,
+    /// The operator releases the version of the application, after all members have got a new program.
+    SwitchVersion,
     /// These are for spread shards.
     CancelRemoval,
     Suspend,
@@ -28,9 +31,11 @@ enum Operation {
 }
 
 fn operations(shape: Shape) -> impl Iterator<Item = Operation> {
-    use Operation::{Backup, CancelRemoval, Die, Join, Remove, ReplaceDisk, Stop, Suspend};
+    use Operation::{
+        Backup, CancelRemoval, Die, Join, Rebuild, Remove, ReplaceDisk, Stop, Suspend, SwitchVersion,
+    };
     let spread = [CancelRemoval, Suspend, Die].into_iter().filter(move |_| shape.replicas > 0);
-    [Join, ReplaceDisk, Remove, Stop, Backup].into_iter().chain(spread)
+    [Join, ReplaceDisk, Remove, Stop, Backup, Rebuild, SwitchVersion].into_iter().chain(spread)
 }
 
 /// Most of them have their machine.
@@ -103,6 +108,12 @@ fn begin(
             };
             backups.extend(shards.map(back_up));
         }
+        Operation::Rebuild => {
+            let shard = (0..world.cluster.shard_count)
+                .find(|shard| world.replica_directory(TARGET, *shard).is_some());
+            drop(world.rebuild(CALLER, shard.unwrap_or(0), TARGET));
+        }
+        Operation::SwitchVersion => drop(world.hold_version(CALLER, false)),
         Operation::CancelRemoval => {
             world.remove(CALLER, target);
             world.run_for(400 * MS)?;
@@ -118,6 +129,10 @@ fn begin(
 }
 
 fn run(world: &mut World<'_>, operation: Operation, mishap: Mishap) -> Result<(), Broken> {
+    world.cluster.submits = true;
+    if operation == Operation::SwitchVersion {
+        world.roll_out_held(1)?;
+    }
     world.run_for(SECOND)?;
     let lives = world.lives();
     let target = world.member(TARGET).id;

@@ -2,12 +2,15 @@
 //!
 //! In half of the seeds every shard is on every one of three or four members. In the others the shards are spread over five to seven.
 //! Each shard has the `History` of a whole cluster. `run` has the course of a random run, which often ends with one of the lasting
-//! `impairments`. `cases`, `moves`, `recoveries`, `gray_failures`, `full_disks` and `overload` have what a seed seldom brings.
+//! `impairments`. `cases`, `moves`, `recoveries`, `gray_failures`, `full_disks`, `overload`, `failed_replicas`, `app_versions` and
+//! `submits` have what a seed seldom brings.
 
+mod app_versions;
 mod cases;
 mod clients;
 mod describe;
 mod edits;
+mod failed_replicas;
 mod faults;
 mod full_disks;
 mod gray_failures;
@@ -19,11 +22,13 @@ mod moves;
 mod overload;
 mod ports;
 mod process;
+mod rebuilds;
 mod recoveries;
 mod restores;
 mod root;
 mod run;
 mod state;
+mod submits;
 mod sweeps;
 mod threads;
 
@@ -78,6 +83,12 @@ struct WithShards {
     repeater: Repeater,
     removals: Vec<Removal>,
     losses: Losses,
+    /// The clients also submit writes.
+    submits: bool,
+    /// The machine, the shard and the id of each replica whose files were damaged.
+    damaged: Vec<(usize, u16, u64)>,
+    /// A random fault has damaged or rebuilt a replica, so no other one may take a replica away.
+    has_rebuild: bool,
 }
 
 #[derive(Default)]
@@ -96,6 +107,8 @@ struct App {
     /// For each shard, the numbers of the last write and the last read that have succeeded here.
     served: Vec<[u64; 2]>,
     fails: Option<(u16, Step)>,
+    /// The replica of this shard gives other answers than the others.
+    differs: Option<u16>,
     hangs_until: BTreeMap<Thread, u64>,
 }
 
@@ -174,6 +187,8 @@ impl Cluster for WithShards {
             }
             Err(Failure::NotJoined(_)) => world.end(at, End::Kill),
             Err(failure) if failure.to_string().contains(List::FAILURE) => world.end(at, End::Kill),
+            // The member has no other replica, so it does not start, and the operator replaces its disk.
+            Err(Failure::Damaged(_)) if world.has_only_damaged_replica(at) => world.end(at, End::LostDisk),
             Err(failure) => return Err(failure.to_string()),
         }
         Ok(())

@@ -50,7 +50,7 @@ pub(super) struct Process {
 /// What the threads of the shards have. A step of a thread takes its part out of the `Option`, because it also needs the world.
 pub(super) struct Member {
     pub(super) id: u64,
-    pub(super) calls: ShardCalls<ShardList>,
+    pub(super) calls: Arc<ShardCalls<ShardList>>,
     pub(super) registry: Arc<ReplicaRegistry>,
     /// The threads whose next step is scheduled.
     pub(super) due: BTreeSet<Thread>,
@@ -191,7 +191,7 @@ impl World<'_> {
     pub(super) fn call_at<T>(
         &mut self,
         at: usize,
-        call: impl FnOnce(&ShardCalls<ShardList>) -> Pending<T>,
+        call: impl FnOnce(&Arc<ShardCalls<ShardList>>) -> Pending<T>,
     ) -> Option<Pending<T>> {
         let pending = call(&self.machines[at].app.member()?.calls);
         self.wake_receivers(at);
@@ -256,7 +256,7 @@ impl World<'_> {
             Supervisor::new(Arc::clone(router), process.root.clone(), identity, holdings, PathBuf::new());
         process.member = Some(Member {
             id,
-            calls: ShardCalls::new(Arc::clone(router), process.root.clone()),
+            calls: Arc::new(ShardCalls::new(Arc::clone(router), process.root.clone())),
             registry: Arc::clone(registry),
             due: BTreeSet::new(),
             supervisor: Some(supervisor),
@@ -329,7 +329,8 @@ impl World<'_> {
         let machine = &mut self.machines[at];
         let keeps_unsynced = ending.keeps_unsynced && !machine.dir.disk.has_failed();
         let app = &mut machine.app;
-        if let Some(Process { queues, root, member, .. }) = app.process.take() {
+        if let Some(Process { router, queues, root, member, .. }) = app.process.take() {
+            router.submitter().close();
             let states = member.map(|member| member.states).unwrap_or_default();
             for (kept, mut state) in app.states.iter_mut().zip(states) {
                 kept.survive(state.list().filter(|_| keeps_unsynced).map(mem::take));

@@ -60,6 +60,10 @@ impl RootGroup for RootHandle {
         lock(&self.view).progress.write_index()
     }
 
+    fn app_version(&self) -> u32 {
+        lock(&self.view).progress.app_version()
+    }
+
     fn announce_stop(&self) {
         self.push(Input::AnnounceStop);
     }

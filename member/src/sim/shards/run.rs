@@ -64,6 +64,8 @@ impl<'a> World<'a> {
         let mut world = Self::calm(seed, shape, shards, pick(seed, 4, [1_024, 2_048, 16_384]), counts);
         world.pick_conditions(shape.initial);
         world.faults_end = FAULTS_END;
+        world.rolls_out = pick(seed, 13, [0, 0, 1]) > 0;
+        world.cluster.submits = pick(seed, 14, [0, 1, 1]) > 0;
         world.network.slow_byte_time = SLOW_BYTE_TIME;
         world.network.shard_snapshot_time = pick(seed, 5, [MS, 50 * MS, 400 * MS]);
         world.call_interval = pick(seed, 6, [100 * MS, 200 * MS, 400 * MS]);
@@ -88,6 +90,9 @@ impl<'a> World<'a> {
             repeater: Default::default(),
             removals: Vec::new(),
             losses: Default::default(),
+            submits: false,
+            damaged: Vec::new(),
+            has_rebuild: false,
         };
         let mut world = Self::empty(seed, cluster, counts);
         world.call_interval = 100 * MS;
@@ -119,6 +124,7 @@ impl<'a> World<'a> {
         self.run_for(FAULTS_END)?;
         self.cluster.losses.recovers_at_each_start = false;
         self.end_faults(&[]);
+        self.rebuild_damaged()?;
         self.undo_long_suspension()?;
         self.repair()?;
         if self.random(3) == 0 {

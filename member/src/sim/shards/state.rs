@@ -5,10 +5,11 @@ use std::io::{self, BufRead, Write};
 use crate::sim::history::List;
 use crate::{Entry, FrozenView, Sharded, StateMachine};
 
-pub(crate) struct ShardList(pub(super) List);
+/// The flag makes each answer longer by one byte, which the clients ignore.
+pub(crate) struct ShardList(pub(super) List, pub(super) bool);
 
 pub(super) fn number_in(answer: &[u8]) -> usize {
-    usize::from_le_bytes(answer.try_into().expect("a number"))
+    usize::from_le_bytes(*answer.first_chunk().expect("a number"))
 }
 
 impl StateMachine for ShardList {
@@ -16,7 +17,9 @@ impl StateMachine for ShardList {
     type Answer = Vec<u8>;
 
     fn apply(&mut self, write: Entry<'_>) -> Vec<u8> {
-        self.0.apply(write).to_le_bytes().into()
+        let mut answer = self.0.apply(write).to_le_bytes().to_vec();
+        answer.extend(self.1.then_some(0));
+        answer
     }
 
     fn save(&self, to: &mut dyn Write) -> io::Result<()> {
@@ -24,11 +27,11 @@ impl StateMachine for ShardList {
     }
 
     fn restore(self, from: &mut dyn BufRead) -> io::Result<Self> {
-        self.0.restore(from).map(Self)
+        self.0.restore(from).map(|list| Self(list, self.1))
     }
 
     fn copy(&self) -> Option<Self> {
-        self.0.copy().map(Self)
+        self.0.copy().map(|list| Self(list, self.1))
     }
 
     fn frozen_view(&self) -> Option<FrozenView> {

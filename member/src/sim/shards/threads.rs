@@ -10,7 +10,6 @@ use super::ports::Ports;
 use super::process::State;
 use super::state::ShardList;
 use super::{ShardsEvent, World};
-use crate::Failure;
 use crate::apply::applier::Outcome;
 use crate::error::{catching, lock};
 use crate::group::ports::Input;
@@ -34,6 +33,7 @@ use crate::sim::threads::{GroupThread, fix_election_timeout};
 use crate::sim::world::{Event, Handled, MS, SECOND, mix};
 use crate::sim::{Broken, SimDir};
 use crate::wal::segments::Done;
+use crate::{Config, Failure};
 
 /// A thread that hangs looks at this interval whether the fault has ended early.
 const HANG_POLL: u64 = SECOND / 4;
@@ -235,6 +235,7 @@ impl World<'_> {
         if let Err(failure) = worker.turn(inputs, self.machines[at].clocks(self.now), is_connected) {
             return Ok(Err(failure));
         }
+        self.check_failed_replicas(at)?;
         let router = Arc::clone(self.router(at));
         for (shard, node) in worker.nodes() {
             // Only what has passed the write barrier counts: a sole voter believes that it leads before its term is durable.
@@ -344,7 +345,6 @@ impl World<'_> {
             Ok(()) => self.check_state(at, shard)?,
             Err(failure) => {
                 self.counts.failed_shards += 1;
-                check(fails.is_some() || matches!(failure, Failure::Disk(_)), || failure.to_string())?;
                 self.state(at, shard).queue = None;
                 self.router(at).push(shard, ShardEvent::Failed(failure));
             }
@@ -372,8 +372,9 @@ impl World<'_> {
         }
         let mut list = kept.reopen();
         list.fails = fails;
-        let opened =
-            catching(|| open_state(unopened, |_| Ok(ShardList(list)), machine.config.logger.clone()));
+        let new_state = |_: &SimDir| list.try_step(Step::Open).map(|()| ShardList(list, false));
+        let Config { app_version, logger, .. } = &machine.config;
+        let opened = catching(|| open_state(unopened, new_state, *app_version, logger.clone()));
         Ok(opened.map(|(resumed, queue)| {
             let state = self.state(at, shard);
             state.replica = Some(replica);
@@ -390,6 +391,7 @@ impl World<'_> {
         let work = Vec::from_iter(queue.take_work());
         self.history_of(at, shard).entries(&work)?;
 
+        applier.state.1 = self.machines[at].app.differs == Some(shard);
         let state = self.state(at, shard);
         let mut outcomes = Vec::new();
         applier.state.0.fails = fails;

@@ -122,7 +122,9 @@ impl Cluster for Single {
     fn end(world: &mut World<'_>, at: usize, process: Option<Process>, ending: Ending) {
         let machine = &mut world.machines[at];
         let last = process.and_then(|process| process.applier).map(|applier| applier.state);
-        machine.app.state.survive(last.filter(|_| ending.keeps_unsynced));
+        // What a state machine does after the power has failed reaches no disk.
+        let keeps_unsynced = ending.keeps_unsynced && !machine.dir.disk.has_failed();
+        machine.app.state.survive(last.filter(|_| keeps_unsynced));
         machine.app.calls.clear();
         if ending.end == End::LostDisk {
             machine.app.state = List::new(machine.app.state.kinds);

@@ -34,6 +34,7 @@ impl<'a> World<'a> {
         let mut world = Self::empty(seed, cluster, counts);
         world.pick_conditions(MACHINES);
         world.faults_end = FAULTS_END;
+        world.rolls_out = releases == 2 && pick(seed, 13, [0, 1, 1]) > 0;
         world.restore_time = pick(seed, 10, [0, 0, 1_500 * MS]);
         world.call_interval = pick(seed, 4, [200 * MS, 300 * MS, 600 * MS]);
         for (at, url) in URLS.into_iter().enumerate() {
@@ -70,6 +71,7 @@ impl<'a> World<'a> {
             machine.config.votes = true;
         }
         world.cluster = Single::default();
+        world.rolls_out = false;
         world.network = Network::default();
         world.sync_time = MS;
         world.restore_time = 0;

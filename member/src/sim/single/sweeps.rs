@@ -6,7 +6,10 @@ use crate::sim::Broken;
 use crate::sim::counts::Counts;
 use crate::sim::sweeps::{assert_repeats, assert_rules_are_noticed, assert_seeds_pass, without_panic};
 
-const COUNTERS_OF_SHARDS: [&str; 11] = [
+const COUNTERS_OF_SHARDS: [&str; 14] = [
+    "damaged_replicas",
+    "rebuilds",
+    "submits",
     "failed_calls",
     "failed_shards",
     "shard_transfers",

@@ -138,8 +138,9 @@ impl<S: Sharded> Appliers<S> {
         let id = replica.replica();
         let dir = replica.dir.clone();
         let logger = self.loggers.of(shard);
+        let app_version = self.router.config().app_version;
         let (resumed, queue) =
-            open_state(replica, |dir| (self.new_state)(shard, dir.path()), logger.clone())?;
+            open_state(replica, |dir| (self.new_state)(shard, dir.path()), app_version, logger.clone())?;
 
         let reserve = reserve(self.router.config().log_bytes, self.router.registry().volume_bytes());
         let no_room = move |text: &str| slog::warn!(logger, "{}: make room on the disk", text);

@@ -10,6 +10,7 @@ use super::appliers::Appliers;
 pub(crate) use super::appliers::NewState;
 use super::main_thread::MainThread;
 use super::runtime::Runtime;
+use crate::apply::progress::Progress;
 use crate::error::{catching, lock};
 use crate::group::ports::Input;
 use crate::group::view::View;
@@ -150,6 +151,11 @@ impl<S: Sharded> RunningShards<S> {
         !self.is_spread() || self.runtime.router.registry().replica(shard).votes()
     }
 
+    /// The progress of the local replica, if that runs.
+    pub(crate) fn progress(&self, shard: u16) -> Option<Arc<Progress>> {
+        self.runtime.router.registry().replica(shard).running().map(|(_, view)| Arc::clone(&view.progress))
+    }
+
     pub(crate) fn view(&self, shard: u16) -> View {
         self.calls.view(shard, self.runtime.elapsed())
     }
@@ -194,6 +200,10 @@ impl RootGroup for Running<Root> {
 
     fn applied(&self) -> u64 {
         Self::applied(self)
+    }
+
+    fn app_version(&self) -> u32 {
+        self.progress().app_version()
     }
 
     fn announce_stop(&self) {

@@ -7,6 +7,7 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use raftring_member::{Failure, Layout, Member, SHARDS_MAX, inspect, read_log, recover};
+use raftring_testkit::eventually;
 
 use super::{LAYOUT, SHARDS, assert_all_have, config, open, try_open, write_to_all};
 use crate::cluster::{Log, Site, Words, together, words};
@@ -67,7 +68,7 @@ fn a_directory_with_shards_opens_only_with_their_number() {
         assert_refused(dir, "recovered", || recover(part, &site.url(1)));
     }
     assert_refused(dir, "with shards", || inspect(dir));
-    assert_refused(dir, "logs of shards", || read_log(dir, |_| ControlFlow::Continue(())));
+    assert_refused(dir, "each with its own log", || read_log(dir, |_| ControlFlow::Continue(())));
 
     let member = open(&site, 0);
     assert!(matches!(try_open(&site, 0, config(&site, 0), LAYOUT), Err(Failure::Locked)));
@@ -115,10 +116,13 @@ fn a_directory_that_lacks_a_part_is_damaged_until_that_is_back() {
         fs::rename(&part, &away).expect("a part");
         for _ in 0..2 {
             let result = try_open(&site, 0, config(&site, 0), LAYOUT);
-            assert!(
-                matches!(&result, Err(Failure::Damaged(text)) if text.contains(name)),
-                "{name}: {result:?}"
-            );
+            match &result {
+                Ok(member) if name.starts_with("shard") => {
+                    eventually(|| super::health(member).failed.len() == 1)
+                }
+                Err(Failure::Damaged(text)) if !name.starts_with("shard") => assert!(text.contains(name)),
+                _ => panic!("{name}: {result:?}"),
+            }
             assert!(!part.exists(), "{name} was created again");
         }
         fs::rename(away, part).expect("a part");

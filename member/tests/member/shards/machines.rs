@@ -80,12 +80,11 @@ fn a_panic_at_the_replay_stops_only_its_shard() {
 }
 
 #[test]
-fn a_state_that_cannot_be_opened_fails_the_start_and_names_its_shard() {
+fn a_start_at_which_no_state_can_be_opened_fails_and_names_a_shard() {
     let site = Site::new(1);
-    let new =
-        |shard, _: &Path| if shard == 3 { Err(io::Error::other("no luck")) } else { Ok(List::default()) };
+    let new = |_, _: &Path| Err::<List, _>(io::Error::other("no luck"));
     let failure = Shards::open(site.dir(0), config(&site, 0), LAYOUT, new).expect_err("a failure");
-    assert!(matches!(&failure, Failure::Open(error) if error.to_string() == "shard 3: no luck"), "{failure}");
+    assert!(matches!(&failure, Failure::Open(error) if error.to_string() == "shard 0: no luck"), "{failure}");
     write_to_all(&super::open(&site, 0), "later");
 }
 

@@ -1,0 +1,207 @@
+//! The command `check`: compares the digests of the replicas, at one index for each shard.
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::Mutex;
+
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::client::Client;
+use crate::exit::{Exit, Problem};
+use crate::operation::{Operation, Outcome, Setback, at_any_member};
+use crate::output::{Output, escape};
+use crate::rebuild::refuse_outdated;
+use crate::recover_shards::read_shards;
+use crate::report::Report;
+use crate::shard_calls::{Sources, each_shard, lock, run_when_free};
+use crate::shard_health::counted;
+use crate::survey::Survey;
+
+/// What a check has found in one shard, or in a cluster without shards.
+#[derive(Default, Serialize)]
+struct Verdict {
+    shard: Option<u16>,
+    index: u64,
+    /// The digest at each member, by its URL.
+    digests: BTreeMap<String, String>,
+    /// The members whose digest is not that of a majority of those above.
+    different: Vec<String>,
+    /// Why each other replica was not compared, by the URL of its member.
+    unchecked: BTreeMap<String, String>,
+    /// Why the check has not begun.
+    error: Option<String>,
+}
+
+pub(crate) fn run(client: &Client, out: &Output, lists: &[String]) -> Result<(), Problem> {
+    let survey = Survey::take(client)?;
+    refuse_outdated(&survey)?;
+    let verdicts = match survey.view.shard_count() {
+        None if lists.is_empty() => {
+            let id = new_id();
+            at_any_member(client, &survey, None, |operation, _| begin(operation, None, id))?;
+            vec![compare(client, &survey, None, id)?]
+        }
+        None => return Err(Exit::Usage.because("this cluster has no shards: name none")),
+        Some(count) if lists.is_empty() => check_shards(client, &survey, &Vec::from_iter(0..count))?,
+        Some(count) => check_shards(client, &survey, &read_shards(lists, count)?)?,
+    };
+    let silent = Vec::from_iter(survey.members().into_iter().filter(|url| survey.find(url).is_err()));
+    let different = verdicts.iter().filter(|verdict| !verdict.different.is_empty()).count();
+    let is_complete =
+        silent.is_empty() && verdicts.iter().all(|it| it.unchecked.is_empty() && it.error.is_none());
+
+    let mut lines = Vec::from_iter(verdicts.iter().flat_map(Verdict::lines));
+    lines.extend(silent.iter().map(|url| format!("{url} does not respond, and was not compared")));
+    if different == 0 {
+        let replicas: usize = verdicts.iter().map(|verdict| verdict.digests.len()).sum();
+        let scope = survey.view.shards.as_ref().map(|_| format!(" of {}", counted(verdicts.len())));
+        lines.push(format!("No difference among {replicas} replicas{}.", scope.unwrap_or_default()));
+    }
+    let json =
+        json!({"equal": different == 0, "complete": is_complete, "silent": silent, "checks": verdicts});
+    out.result(&json, &Vec::from_iter(lines.iter().map(escape)))?;
+    if different > 0 {
+        let cure = match survey.view.shards {
+            Some(_) => "run `rebuild-replica URL SHARD` for each",
+            None => "start each such member with an empty data directory",
+        };
+        Err(Exit::Unhealthy
+            .because(format!("replicas differ: make the state machine deterministic, and {cure}")))
+    } else if is_complete {
+        Ok(())
+    } else {
+        Err(Exit::Unhealthy.because("not all replicas were compared"))
+    }
+}
+
+fn new_id() -> u64 {
+    RandomState::new().hash_one(())
+}
+
+/// A shard that cannot be checked does not keep the others from it.
+fn check_shards(client: &Client, survey: &Survey, shards: &[u16]) -> Result<Vec<Verdict>, Problem> {
+    let sources = Sources::new(client, survey)?;
+    let verdicts = Mutex::new(BTreeMap::new());
+    each_shard("checking", shards, |_, shard| {
+        let id = new_id();
+        let verdict = match sources.at_any(shard, |operation| begin(operation, Some(shard), id)) {
+            Ok(_) => compare(client, survey, Some(shard), id)?,
+            Err(problem) if problem.exit == Exit::Unauthorized => return Err(problem),
+            Err(problem) => {
+                Verdict { shard: Some(shard), error: Some(problem.message), ..Verdict::default() }
+            }
+        };
+        lock(&verdicts).insert(shard, verdict);
+        Ok(())
+    })?;
+    Ok(std::mem::take(&mut *lock(&verdicts)).into_values().collect())
+}
+
+/// Each replica keeps its digest of the last copy of a check, and `Verdict::judge` compares only those of one index. So a check
+/// with an unknown outcome can be repeated.
+fn begin(operation: &Operation, shard: Option<u16>, id: u64) -> Result<Outcome, Setback> {
+    run_when_free(operation, &json!({"call": "check", "shard": shard, "check": id}))
+}
+
+/// Fetches the digests of a check that has begun, and tells the members that differ.
+fn compare(client: &Client, survey: &Survey, shard: Option<u16>, id: u64) -> Result<Verdict, Problem> {
+    let call = |address: &str, report: &Report, order: Value| {
+        run_when_free(&Operation::new(client, address, report)?, &order).map_err(|setback| setback.problem)
+    };
+    let mut members = Vec::from_iter(survey.members().into_iter().filter_map(|url| survey.find(url).ok()));
+    members.retain(|(_, report)| shard.is_none_or(|shard| report.has_replica(shard)));
+
+    let mut verdict = Verdict { shard, ..Verdict::default() };
+    let mut found = Vec::new();
+    for (address, report) in &members {
+        let url = report.url.clone();
+        match call(address, report, json!({"call": "digest", "shard": shard, "check": id})) {
+            Ok(Outcome { index: 0, .. }) => _ = verdict.unchecked.insert(url, MISSED.to_owned()),
+            Ok(Outcome { index, digest: Some(digest), .. }) => found.push((url, index, digest)),
+            Ok(_) => {
+                let cause = "refused: its state machine offers no digest: implement `StateMachine::digest`";
+                return Err(Exit::Refused.because(cause).at(url));
+            }
+            Err(problem) => _ = verdict.unchecked.insert(url, problem.message),
+        }
+    }
+    verdict.judge(found);
+    for (address, report) in members.iter().filter(|(_, report)| verdict.different.contains(&report.url)) {
+        // The output has the difference even if the member misses it.
+        drop(call(
+            address,
+            report,
+            json!({"call": "note-difference", "shard": shard, "index": verdict.index}),
+        ));
+    }
+    Ok(verdict)
+}
+
+const MISSED: &str = "it has missed the check, as when it restarts or gets a snapshot: check again";
+
+impl Verdict {
+    /// Each item is the URL of a member, the index at which it has met the check, and its digest.
+    fn judge(&mut self, found: Vec<(String, u64, String)>) {
+        self.index = found.iter().map(|(_, index, _)| *index).max().unwrap_or(0);
+        for (url, index, digest) in found {
+            if index == self.index {
+                self.digests.insert(url, digest);
+            } else {
+                self.unchecked.insert(url, MISSED.to_owned());
+            }
+        }
+        let has_majority =
+            |digest| 2 * self.digests.values().filter(|it| *it == digest).count() > self.digests.len();
+        self.different = self
+            .digests
+            .iter()
+            .filter(|(_, digest)| !has_majority(*digest))
+            .map(|(url, _)| url.clone())
+            .collect();
+    }
+
+    fn lines(&self) -> Vec<String> {
+        let place = self.shard.map(|shard| format!("shard {shard}: ")).unwrap_or_default();
+        let mut lines = Vec::from_iter(self.error.iter().map(|error| format!("{place}not checked: {error}")));
+        if !self.different.is_empty() {
+            let digests =
+                Vec::from_iter(self.digests.iter().map(|(url, digest)| format!("{digest} at {url}")))
+                    .join(", ");
+            let who = if self.different.len() == self.digests.len() {
+                "no majority agrees".to_owned()
+            } else {
+                format!("the state differs at {}", self.different.join(", "))
+            };
+            lines.push(format!("{place}{who}; the digests at index {} are {digests}", self.index));
+        }
+        lines.extend(
+            self.unchecked.iter().map(|(url, cause)| format!("{place}{url} was not compared: {cause}")),
+        );
+        lines
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn judged(found: &[(&str, u64, &str)]) -> Verdict {
+        let mut verdict = Verdict::default();
+        verdict.judge(
+            found.iter().map(|(url, index, digest)| (url.to_string(), *index, digest.to_string())).collect(),
+        );
+        verdict
+    }
+
+    #[test]
+    fn the_replicas_outside_a_majority_differ_and_only_one_index_is_compared() {
+        assert_eq!(judged(&[("a", 7, "x"), ("b", 7, "y"), ("c", 7, "x")]).different, ["b"]);
+        assert_eq!(judged(&[("a", 7, "x"), ("b", 7, "y")]).different, ["a", "b"]);
+        let repeated = judged(&[("a", 7, "x"), ("b", 9, "y"), ("c", 9, "y")]);
+        assert_eq!(
+            (repeated.different.len(), Vec::from_iter(repeated.unchecked.into_keys())),
+            (0, vec!["a".to_owned()])
+        );
+    }
+}

@@ -1,0 +1,117 @@
+//! The commands for the application's state: its version, checks, rebuilds, and a poison write.
+
+use std::sync::atomic::Ordering::SeqCst;
+
+use raftring_member::Layout;
+use raftring_testkit::wait_for;
+use serde_json::{Value, json};
+
+use crate::fixtures::Site;
+use crate::sharded::{start, start_with, status_when};
+
+fn has_problem(status: &Value, text: &str) -> bool {
+    status["problems"].to_string().contains(text)
+}
+
+#[test]
+fn check_names_a_replica_that_differs_and_a_rebuild_repairs_it() {
+    let site = Site::new();
+    let members = start_with(&site, "data", 0..3, Layout::spread(4, 3), |_, _| {});
+    members[0].write_all();
+    site.expect(0, "wait --can-lose-voter");
+    assert!(site.expect(0, "check").contains("No difference among 12 replicas of 4 shards."));
+
+    members[2].faults.adds_noise.store(true, SeqCst);
+    members[2].write(1, "a");
+    wait_for("the replica has the write", || {
+        let replica = members[2].shards.all().nth(1)?.local()?;
+        replica.read(|_| ()).wait().ok()
+    });
+    members[2].faults.adds_noise.store(false, SeqCst);
+    let odd = site.url(2);
+    assert!(site.expect(7, "check").contains(&format!("shard 1: the state differs at {odd};")));
+    assert_eq!(site.json(7, "check 1")["checks"][0]["different"], json!([odd]));
+    site.expect(0, "check 0 2-3");
+    status_when(&site, |status| has_problem(status, &format!("rebuild-replica {odd} 1")));
+
+    assert!(site.expect(2, &format!("rebuild-replica {odd} 4")).contains("give shards from 0 to 3"));
+    assert!(site.expect(0, &format!("rebuild-replica {odd} 1")).contains("replaced-shard-*"));
+    status_when(&site, |status| status["problems"] == json!([]) && status["can_lose_voter"] == true);
+    assert!(site.expect(0, "check").contains("12 replicas"));
+}
+
+#[test]
+fn a_poison_write_is_listed_and_the_other_shards_are_backed_up() {
+    let site = Site::new();
+    let members = start(&site, "data", 3, 4);
+    members[0].write_all();
+    site.expect(0, "backup old");
+    members[0].write_all();
+    for member in &members {
+        member.faults.panics.store(true, SeqCst);
+    }
+    drop(members[0].shards.all().nth(2).expect("a shard").write("poison"));
+    let status = status_when(&site, |status| {
+        let members = status["members"].as_array().into_iter().flatten().map(|it| &it["status"]["shards"]);
+        let is_down = |shards: &Value| shards["failed"] == json!([2]) || shards["leaderless"] == json!([2]);
+        members.clone().all(is_down)
+            && members.filter(|it| it["failed"] == json!([2])).count() >= 2
+            && has_problem(status, "a bad write")
+    });
+    assert!(has_problem(&status, "the replica of shard 2 at"), "{status}");
+    assert!(site.expect(3, &format!("rebuild-replica {} 2", site.url(0))).contains("a bad write"));
+    assert!(site.expect(3, "backup new").contains("--skip-failed"));
+    site.expect(7, "wait --can-lose-voter --timeout 1s");
+    site.expect(0, "wait --can-lose-voter --skip-failed");
+    assert_eq!(site.json(0, "backup new --skip-failed")["skipped"], json!([2]));
+    let failed = members
+        .iter()
+        .position(|it| it.shards.status().shards.is_some_and(|it| it.failed == [2]))
+        .expect("a member");
+    assert!(site.expect(1, &format!("log data{failed} --shard 2")).contains("in use"));
+    drop(members);
+    assert!(site.expect(0, &format!("log data{failed} --shard 2")).contains("poison"));
+    assert!(site.expect(1, "log data0 --shard 4").contains("no replica of shard 4"));
+
+    let name = site.config(0, 1).name;
+    let restore = format!("restore --name {name} new restored0 {}", site.url(0));
+    assert!(site.expect(1, &restore).contains("such as shard 2"));
+    site.expect(0, &format!("{restore} --fill-from old"));
+    assert_eq!(start(&site, "restored", 1, 4)[0].states(), [&b"0;0;"[..], b"1;1;", b"2;", b"3;3;"]);
+}
+
+#[test]
+fn a_backup_is_restored_into_more_shards() {
+    let site = Site::new();
+    let members = start(&site, "data", 1, 2);
+    members[0].shards.of("key").write("key").wait().expect("a write");
+    site.expect(0, "backup file");
+    drop(members);
+    let restore = format!("restore --name {} file restored0 {}", site.config(0, 1).name, site.url(0));
+    assert!(site.expect(1, &format!("{restore} --shards 5")).contains("give a multiple of 2"));
+    site.expect(0, &format!("{restore} --shards 6"));
+    let members = start(&site, "restored", 1, 6);
+    assert_eq!(members[0].states().concat(), b"key");
+    assert_eq!(members[0].shards.of("key").query("").wait(), Ok(b"key".into()));
+}
+
+#[test]
+fn status_shows_the_versions_and_the_switch_waits_for_its_release() {
+    let site = Site::new();
+    let start = |version: u16| {
+        start_with(&site, "data", 0..2, Layout::everywhere(1), |_, config| config.app_version = version)
+    };
+    let members = start(1);
+    assert!(site.expect(0, "hold-version").contains("stays at version 1"));
+    drop(members);
+    let _members = start(2);
+    let status =
+        status_when(&site, |status| status["problems"] == json!([]) && status["app_version_held"] == true);
+    assert_eq!(
+        (&status["app_version"], &status["members"][1]["status"]["app_version"]),
+        (&json!(1), &json!(2))
+    );
+    assert!(site.run("status").out.contains("application version: 1, held until `release-version`"));
+    site.expect(0, "release-version");
+    status_when(&site, |status| status["app_version"] == 2);
+}

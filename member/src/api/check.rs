@@ -1,0 +1,41 @@
+//! The steps with which `raftring-ctl check` and a `LocalCluster` compare the digests of a group's replicas.
+//!
+//! 1. One member appends a check to the log. Each replica notes its digest when it gets there.
+//! 2. Each member with a replica returns that digest.
+//! 3. The member whose replica differs is told so, and lists the problem.
+
+use std::time::Duration;
+
+use crate::apply::checks::Digest;
+use crate::{Error, Pending, Refusal};
+
+/// A member without shards, or one shard at a member.
+pub(super) trait Checked {
+    fn begin_check(&self, id: u64) -> CheckCall;
+    /// Reads the local replica linearizably, so the check is applied unless a snapshot has covered it.
+    fn digest(&self, id: u64) -> Pending<Option<Digest>>;
+    fn note_difference(&self, index: u64);
+}
+
+/// The write with a check, whatever the type of the state machine's answers is.
+pub(super) struct CheckCall(Box<dyn FnMut(Duration) -> Option<Result<(), Error>> + Send>);
+
+impl CheckCall {
+    pub(super) fn new<A: Send + 'static>(write: Pending<A>) -> Self {
+        let mut write = Some(write);
+        Self(Box::new(move |timeout| match write.take()?.wait_timeout(timeout) {
+            // The check is in the log when its client, which does not exist, is refused.
+            Ok(Ok(_) | Err(Error::Refused(Refusal::UnknownClient))) => Some(Ok(())),
+            Ok(Err(error)) => Some(Err(error)),
+            Err(waiting) => {
+                write = Some(waiting);
+                None
+            }
+        }))
+    }
+
+    /// Returns `None` if there is no outcome yet.
+    pub(super) fn wait_timeout(&mut self, timeout: Duration) -> Option<Result<(), Error>> {
+        (self.0)(timeout)
+    }
+}

@@ -1,0 +1,126 @@
+//! What a replica notes so that it can be compared with the others: hashes of its answers, and digests of its state.
+
+use std::collections::VecDeque;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use crate::error::lock;
+
+/// The writes whose times fall into one period of this length share a hash. All replicas see the same times, so they agree on the
+/// periods without storing anything.
+const PERIOD_MICROS: u64 = 5_000_000;
+
+/// A replica remembers the digests of this many checks, which may run at the same time.
+const DIGESTS_MAX: usize = 4;
+
+/// The hash of the answers to all writes from `first` to `last`. Two hashes can be compared if both indexes are equal.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct HashedAnswers {
+    pub(crate) first: u64,
+    pub(crate) last: u64,
+    pub(crate) hash: u32,
+}
+
+/// The hashes of the last two periods with writes, the later one last.
+pub(crate) type LastHashes = [Option<HashedAnswers>; 2];
+
+#[derive(Default)]
+pub(super) struct AnswerHasher {
+    period: u64,
+    hashes: LastHashes,
+}
+
+impl AnswerHasher {
+    pub(super) fn add(&mut self, index: u64, time: u64, answer: &[u8]) {
+        let period = time / PERIOD_MICROS;
+        if period != self.period {
+            self.period = period;
+            self.hashes = [self.hashes[1], None];
+        }
+        let hashed = self.hashes[1].get_or_insert(HashedAnswers { first: index, last: index, hash: 0 });
+        let mut hasher = crc32fast::Hasher::new_with_initial(hashed.hash.wrapping_add(answer.len() as u32));
+        hasher.update(answer);
+        hashed.hash = hasher.finalize();
+        hashed.last = index;
+    }
+
+    pub(super) const fn hashes(&self) -> LastHashes {
+        self.hashes
+    }
+}
+
+/// What a replica has found at a check.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Digest {
+    /// The write index of the check.
+    pub(crate) index: u64,
+    /// `None` if the state machine offers no digest.
+    pub(crate) value: Option<u64>,
+}
+
+/// The applier writes the hashes and the digests, and any thread reads them.
+#[derive(Default)]
+pub(crate) struct Checks {
+    hashes: Mutex<LastHashes>,
+    /// The last digests, each with the id of its check.
+    digests: Mutex<VecDeque<(u64, Digest)>>,
+    /// The index at which this replica was first found to differ, or 0.
+    difference: AtomicU64,
+}
+
+impl Checks {
+    pub(crate) fn hashes(&self) -> LastHashes {
+        *lock(&self.hashes)
+    }
+
+    pub(super) fn publish_hashes(&self, hashes: LastHashes) {
+        *lock(&self.hashes) = hashes;
+    }
+
+    /// Returns `None` unless the replica has applied that check. It may have got a later snapshot instead.
+    pub(crate) fn digest(&self, check: u64) -> Option<Digest> {
+        lock(&self.digests).iter().find(|(id, _)| *id == check).map(|(_, digest)| *digest)
+    }
+
+    pub(super) fn publish_digest(&self, check: u64, digest: Digest) {
+        let mut digests = lock(&self.digests);
+        digests.truncate(DIGESTS_MAX - 1);
+        digests.push_front((check, digest));
+    }
+
+    pub(crate) fn difference(&self) -> Option<u64> {
+        Some(self.difference.load(Relaxed)).filter(|index| *index > 0)
+    }
+
+    pub(crate) fn note_difference(&self, index: u64) {
+        let _ = self.difference.compare_exchange(0, index, Relaxed, Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn hashes_of(writes: &[(u64, u64, &str)]) -> LastHashes {
+        let mut hasher = AnswerHasher::default();
+        for (index, second, answer) in writes {
+            hasher.add(*index, second * 1_000_000, answer.as_bytes());
+        }
+        hasher.hashes()
+    }
+
+    #[test]
+    fn a_replica_that_begins_later_has_the_same_hash_from_the_next_period_on() {
+        let writes = [(1, 5, "a"), (2, 9, "b"), (4, 10, "c"), (5, 14, "")];
+        let [whole, late] = [hashes_of(&writes), hashes_of(&writes[1..])];
+        assert_eq!([whole[0], late[0]].map(|it| it.map(|it| it.first)), [Some(1), Some(2)]);
+        assert_eq!(whole[1], late[1]);
+    }
+
+    #[test]
+    fn the_order_and_the_borders_of_answers_count() {
+        let hash = |one, other| hashes_of(&[(1, 5, one), (2, 5, other)])[1];
+        assert_ne!(hash("a", "b"), hash("b", "a"));
+        assert_ne!(hash("ab", ""), hash("a", "b"));
+    }
+}

@@ -1,0 +1,76 @@
+//! Decides whether a replica may be given up and copied again from the other replicas.
+//!
+//! A rebuild only retires the replica in the table, and the rest is an ordinary repair: the shard removes the replica, its member
+//! [keeps the directory](super::set_aside), and the planner adds a replica. That one has a new id, and so cannot repeat a vote.
+
+use super::context::{Context, Step};
+use super::table::{Placed, Row};
+use crate::Refusal;
+use crate::rules::Rule;
+
+/// One call of `rebuild`.
+pub(crate) struct Rebuild {
+    shard: u16,
+    member: u64,
+    /// The member's replica at the first step. The call never touches a successor of that replica.
+    replica: Option<Placed>,
+}
+
+impl Rebuild {
+    pub(crate) const fn new(shard: u16, member: u64) -> Self {
+        Self { shard, member, replica: None }
+    }
+
+    pub(super) fn step(&mut self, context: &Context<'_>, is_settled: bool) -> Step {
+        let Context { table, root, reports, .. } = context;
+        let Some(row) = table.row(self.shard) else { return Step::Refused(Refusal::NothingToRebuild) };
+        self.replica = self.replica.or_else(|| row.listed().find(|it| it.home == self.member).copied());
+        let Some(replica) = self.replica else { return Step::Refused(Refusal::NothingToRebuild) };
+        if row.rebuilt.contains(&replica.id) {
+            return Step::Done;
+        }
+        if !row.listed().any(|it| *it == replica) {
+            return Step::Refused(Refusal::NothingToRebuild);
+        }
+        // A leader of the root group that is of 0.4.0 would forget that the directory must be kept.
+        if let Some((outdated, _)) = reports.iter().find(|(_, report)| report.is_outdated()) {
+            return Step::Refused(Refusal::Outdated(root.membership.url_of(outdated).to_owned()));
+        }
+        if self.is_being_copied(row, replica, context) {
+            return Step::Done;
+        }
+        if !self.have_others_majority(row, replica, context) && Rule::RebuildNeedsMajority.holds() {
+            return match reports.failure_of_majority(self.shard, table) {
+                Some(cause) => Step::refuse_if(is_settled, Refusal::ShardFailed(cause)),
+                None => Step::RetryLater(Refusal::NoMajorityInShard(self.shard)),
+            };
+        }
+        Step::propose(table, |table| table.shards[usize::from(self.shard)].begin_rebuild(replica.id))
+    }
+
+    /// True for a new replica that does not vote yet, as when the call is repeated.
+    fn is_being_copied(&self, row: &Row, replica: Placed, Context { reports, .. }: &Context<'_>) -> bool {
+        let leader = reports.leader_report(self.shard);
+        row.has(replica.id)
+            && leader.is_some_and(|leader| !leader.voters.contains(&replica.id))
+            && reports.hears(replica.home)
+            && reports.failure_of(self.shard, replica).is_none()
+    }
+
+    /// True if the replicas that stay, and that run and keep up, are a majority of the present voters.
+    fn have_others_majority(
+        &self,
+        row: &Row,
+        replica: Placed,
+        Context { reports, .. }: &Context<'_>,
+    ) -> bool {
+        let Some(leader) = reports.leader_report(self.shard) else { return false };
+        let counts = |other: &&Placed| {
+            **other != replica
+                && leader.ready.contains(&other.id)
+                && reports.hears(other.home)
+                && reports.failure_of(self.shard, **other).is_none()
+        };
+        !row.is_recovering && 2 * row.replicas.iter().filter(counts).count() > leader.voters.len()
+    }
+}
