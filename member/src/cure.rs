@@ -134,6 +134,8 @@ pub enum Cure {
     },
     /// [Rebuild](crate::Shard::rebuild) the replicas that have [failed](crate::Problem::FailedReplica).
     RebuildReplicas,
+    /// Decide which of several different replicas is right, and name it in `raftring-ctl rebuild-replica --from`.
+    ChooseReplica,
     /// Start a new member with an empty data directory.
     AddMember,
     /// [Remove](crate::Member::remove) the members that are lost for good.
@@ -218,6 +220,7 @@ impl fmt::Display for Cure {
             Self::RestartFailedShards => "restart the members with failed shards",
             Self::RebuildReplica { shard, url } => &format!("rebuild the replica of shard {shard} at {url}"),
             Self::RebuildReplicas => "rebuild the replicas that have failed",
+            Self::ChooseReplica => "choose the replica to keep if all differ",
             Self::AddMember => "add a member",
             Self::RemoveLostMembers => "remove the members that are lost",
             Self::RemoveAllowedUrl => "remove an allowed URL that has not joined",

@@ -306,6 +306,21 @@ impl Refusal {
                 "that member has no replica of the shard",
                 [Cure::CorrectArguments],
             ),
+            Self::NoMajorityToCopy(shard) => Diagnosis::new(
+                "no_majority_to_copy",
+                format!("the other replicas of shard {shard} that run and keep up are no majority"),
+                [Cure::StartMembers, Cure::Wait],
+            ),
+            Self::LeaderDiffers => Diagnosis::new(
+                "leader_differs",
+                "the replica that leads the shard differs too, and would be copied",
+                [Cure::Retry, Cure::ChooseReplica],
+            ),
+            Self::MostReplicasFailed(cause) => Diagnosis::new(
+                "most_replicas_failed",
+                format!("most replicas of the shard have failed ({cause})"),
+                [Cure::FixProgram, Cure::RecoverShard { shard: None }, Cure::RestoreBackup],
+            ),
             Self::NotAllUpgraded => Diagnosis::new(
                 "not_all_upgraded",
                 "a member is down, or runs raftring 0.4.0 or earlier",

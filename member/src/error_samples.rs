@@ -70,6 +70,9 @@ pub(crate) fn refusals() -> Vec<Refusal> {
         Refusal::Overloaded,
         Refusal::NothingToRebuild,
         Refusal::NotAllUpgraded,
+        Refusal::NoMajorityToCopy(7),
+        Refusal::LeaderDiffers,
+        Refusal::MostReplicasFailed(text()),
     ]
 }
 
@@ -131,6 +134,7 @@ pub(crate) fn problems() -> Vec<Problem> {
         Problem::ZoneHoldsShards("a".to_owned()),
         Problem::ZoneHoldsRootGroup("a".to_owned()),
         Problem::FailedReplica { shard: 7, url: text(), cause: text() },
+        Problem::FailedShard { shard: 7, cause: text() },
         Problem::FailedMove { shard: 7, url: text(), cause: text() },
         Problem::DifferentReplica { shard: Some(7), url: text(), index: 7 },
     ]

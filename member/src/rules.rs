@@ -280,6 +280,10 @@ pub(crate) enum Rule {
     CallerStampsAppVersion,
     /// The replicas of a shard compare the hashes of their answers.
     AnswersAreCompared,
+    /// A leader whose state differs transfers its leadership.
+    DifferentReplicaYields,
+    /// No replica is rebuilt from a leader whose state differs.
+    DifferentReplicaIsNoSource,
     /// A snapshot has the kept answers.
     AnswersAreInSnapshot,
     /// A submitted write is not refused after an attempt with an unknown outcome.

@@ -71,9 +71,8 @@ fn own_words(action: &Cure) -> Option<String> {
         Cure::RebuildReplica { shard, url } => {
             &format!("run `rebuild-replica {url} {shard}` if the other replicas are right")
         }
-        Cure::RebuildReplicas => {
-            "run `rebuild-replica` for the replicas that `raftring-ctl status` shows as failed"
-        }
+        Cure::RebuildReplicas => "see the cure in `raftring-ctl status`",
+        Cure::ChooseReplica => "name the replica to keep in `rebuild-replica --from` if all differ",
         Cure::ResumeMoves => "run `resume-moves`",
         Cure::DeclareLost { urls } => &format!(
             "make sure that they are lost for good and name them in `recover-shard --lost {}`",

@@ -18,7 +18,7 @@ pub(crate) fn hold(client: &Client, out: &Output) -> Result<(), Problem> {
     let version = survey.reports().filter_map(|(_, report)| report.cluster_app_version).max().unwrap_or(0);
     out.report_done(
         &json!({"app_version": version, "app_version_held": true}),
-        &[&format!("The cluster stays at version {version} of the application until `release-version`.")],
+        &[&format!("The cluster stays at version {version} of the application until `release-version`. No lower version can run.")],
     );
     Ok(())
 }
@@ -27,10 +27,11 @@ pub(crate) fn release(client: &Client, out: &Output) -> Result<(), Problem> {
     let survey = Survey::take(client)?;
     refuse_outdated(&survey)?;
     send(client, &survey, None, &json!({"call": "release-version"}))?;
-    out.report_done(
-        &json!({"app_version_held": false}),
-        &["The version is not held. The cluster switches once all members run and support a later one."],
+    let version = survey.view.cluster_app_version.unwrap_or(0);
+    let done = format!(
+        "Version {version} is not held. The cluster switches once all members run and support a later one: see `status`."
     );
+    out.report_done(&json!({"app_version": version, "app_version_held": false}), &[&done]);
     Ok(())
 }
 

@@ -18,7 +18,7 @@ use crate::client::Client;
 use crate::exit::{Exit, Problem};
 use crate::interrupt::DroppedAtSignal;
 use crate::operation::{Operation, Outcome, RETRY_PAUSE, RETRY_TIME, Setback, at_any_member};
-use crate::output::Output;
+use crate::output::{Output, note};
 use crate::part::Part;
 use crate::partial;
 use crate::report::Report;
@@ -133,6 +133,9 @@ pub(crate) fn save(
         json["part"] = part.to_string().into();
         contents = format!("part {part} of {contents}");
     }
+    if !skipped.is_empty() {
+        contents = format!("{} of {contents}", shards.len());
+    }
     let mut lines = vec![format!("Saved {file}: {size} with {contents}, {sources}."), NO_CUT.to_owned()];
     if !skipped.is_empty() {
         lines.push(format!(
@@ -191,6 +194,7 @@ fn fetch_whole(client: &Client, survey: &Survey, target: &Target<'_>) -> Result<
         let Outcome { index, bytes, .. } =
             operation.run(json!({"call": "backup"})).map_err(Setback::of_snapshot)?;
         target.append(operation, bytes, &progress("downloading", bytes))?;
+        warn_if_different(survey, &report.url, None);
         Ok(Fetched { sources: BTreeMap::from([(report.url.clone(), 1)]), index, bytes })
     })
 }
@@ -209,12 +213,21 @@ fn fetch_shards(
             let outcome = call_shard(operation, "backup", shard)?;
             target.append(operation, outcome.bytes, &ProgressBar::hidden()).map(|()| outcome)
         })?;
+        warn_if_different(survey, &member, Some(shard));
         let mut fetched = lock(&fetched);
         *fetched.sources.entry(member).or_default() += 1;
         (fetched.index, fetched.bytes) = (fetched.index.max(index), fetched.bytes + bytes);
         Ok(())
     })?;
     Ok(mem::take(&mut *lock(&fetched)))
+}
+
+/// A replica that differs is asked last, because a backup of it is still better than none.
+fn warn_if_different(survey: &Survey, url: &str, shard: Option<u16>) {
+    if survey.find(url).is_ok_and(|(_, report)| report.differs(shard)) {
+        let what = shard.map_or_else(|| "the backup".to_owned(), |shard| format!("shard {shard}"));
+        note(&format!("Warning: {what} is from {url}, whose state differs from other replicas."));
+    }
 }
 
 impl Target<'_> {

@@ -46,15 +46,15 @@ pub(crate) fn run(client: &Client, out: &Output, lists: &[String]) -> Result<(),
         Some(count) if lists.is_empty() => check_shards(client, &survey, &Vec::from_iter(0..count))?,
         Some(count) => check_shards(client, &survey, &read_shards(lists, count)?)?,
     };
-    let silent = Vec::from_iter(survey.members().into_iter().filter(|url| survey.find(url).is_err()));
+    let silent = silent_members(&survey);
     let different = verdicts.iter().filter(|verdict| !verdict.different.is_empty()).count();
     let is_complete =
         silent.is_empty() && verdicts.iter().all(|it| it.unchecked.is_empty() && it.error.is_none());
 
     let mut lines = Vec::from_iter(verdicts.iter().flat_map(Verdict::lines));
     lines.extend(silent.iter().map(|url| format!("{url} does not respond, and was not compared")));
-    if different == 0 {
-        let replicas: usize = verdicts.iter().map(|verdict| verdict.digests.len()).sum();
+    let replicas: usize = verdicts.iter().map(|verdict| verdict.digests.len()).sum();
+    if different == 0 && replicas > 0 {
         let scope = survey.view.shards.as_ref().map(|_| format!(" of {}", counted(verdicts.len())));
         lines.push(format!("No difference among {replicas} replicas{}.", scope.unwrap_or_default()));
     }
@@ -62,9 +62,16 @@ pub(crate) fn run(client: &Client, out: &Output, lists: &[String]) -> Result<(),
         json!({"equal": different == 0, "complete": is_complete, "silent": silent, "checks": verdicts});
     out.result(&json, &Vec::from_iter(lines.iter().map(escape)))?;
     if different > 0 {
-        let cure = match survey.view.shards {
-            Some(_) => "run `rebuild-replica URL SHARD` for each",
-            None => "start each such member with an empty data directory",
+        let has_majorities = verdicts.iter().all(|it| it.different.len() < it.digests.len().max(1));
+        let cure = match (&survey.view.shards, has_majorities) {
+            (Some(_), true) => "run `rebuild-replica URL SHARD` for each replica that differs",
+            (Some(_), false) => {
+                "choose the replica to keep, and name it in `rebuild-replica URL SHARD --from URL`"
+            }
+            (None, true) => "start each member that differs with an empty data directory, one at a time",
+            (None, false) => {
+                "choose the member to keep: stop all members, and run `recover` with its data directory"
+            }
         };
         Err(Exit::Unhealthy
             .because(format!("replicas differ: make the state machine deterministic, and {cure}")))
@@ -73,6 +80,10 @@ pub(crate) fn run(client: &Client, out: &Output, lists: &[String]) -> Result<(),
     } else {
         Err(Exit::Unhealthy.because("not all replicas were compared"))
     }
+}
+
+fn silent_members(survey: &Survey) -> Vec<&String> {
+    survey.members().into_iter().filter(|url| survey.find(url).is_err()).collect()
 }
 
 fn new_id() -> u64 {
@@ -104,7 +115,7 @@ fn begin(operation: &Operation, shard: Option<u16>, id: u64) -> Result<Outcome, 
     run_when_free(operation, &json!({"call": "check", "shard": shard, "check": id}))
 }
 
-/// Fetches the digests of a check that has begun, and tells the members that differ.
+/// Fetches the digests of a check that has begun, and tells the members whose standing changes.
 fn compare(client: &Client, survey: &Survey, shard: Option<u16>, id: u64) -> Result<Verdict, Problem> {
     let call = |address: &str, report: &Report, order: Value| {
         run_when_free(&Operation::new(client, address, report)?, &order).map_err(|setback| setback.problem)
@@ -114,11 +125,15 @@ fn compare(client: &Client, survey: &Survey, shard: Option<u16>, id: u64) -> Res
 
     let mut verdict = Verdict { shard, ..Verdict::default() };
     let mut found = Vec::new();
+    let mut were_marked = Vec::new();
     for (address, report) in &members {
         let url = report.url.clone();
         match call(address, report, json!({"call": "digest", "shard": shard, "check": id})) {
             Ok(Outcome { index: 0, .. }) => _ = verdict.unchecked.insert(url, MISSED.to_owned()),
-            Ok(Outcome { index, digest: Some(digest), .. }) => found.push((url, index, digest)),
+            Ok(Outcome { index, digest: Some(digest), marked, .. }) => {
+                were_marked.extend(marked.then(|| url.clone()));
+                found.push((url, index, digest));
+            }
             Ok(_) => {
                 let cause = "refused: its state machine offers no digest: implement `StateMachine::digest`";
                 return Err(Exit::Refused.because(cause).at(url));
@@ -127,18 +142,23 @@ fn compare(client: &Client, survey: &Survey, shard: Option<u16>, id: u64) -> Res
         }
     }
     verdict.judge(found);
-    for (address, report) in members.iter().filter(|(_, report)| verdict.different.contains(&report.url)) {
-        // The output has the difference even if the member misses it.
-        drop(call(
-            address,
-            report,
-            json!({"call": "note-difference", "shard": shard, "index": verdict.index}),
-        ));
+    let are_all_equal =
+        verdict.different.is_empty() && verdict.unchecked.is_empty() && silent_members(survey).is_empty();
+    for (address, report) in &members {
+        let mark = if verdict.different.contains(&report.url) {
+            "mark-different"
+        } else if are_all_equal && were_marked.contains(&report.url) {
+            "mark-equal"
+        } else {
+            continue;
+        };
+        // The output has the result even if the member misses it.
+        drop(call(address, report, json!({"call": mark, "shard": shard, "index": verdict.index})));
     }
     Ok(verdict)
 }
 
-const MISSED: &str = "it has missed the check, as when it restarts or gets a snapshot: check again";
+const MISSED: &str = "it has missed the check, as when it restarts, gets a snapshot, or more than four checks run: check again";
 
 impl Verdict {
     /// Each item is the URL of a member, the index at which it has met the check, and its digest.

@@ -136,6 +136,9 @@ pub(crate) enum Command {
         /// Numbers or ranges, such as 3 7-9
         #[arg(required = true)]
         shards: Vec<String>,
+        /// Copy the state of the replica at this member, although it differs from the others
+        #[arg(long, value_name = "URL")]
+        from: Option<String>,
     },
     /// Compare the digests of all replicas, at one index for each shard
     Check {

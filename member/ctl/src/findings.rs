@@ -6,11 +6,12 @@ use crate::report::Finding;
 use crate::survey::Survey;
 
 /// With one of these the cluster is not healthy. The other kinds are risks, and get a note.
-const UNHEALTHY: [&str; 8] = [
+const UNHEALTHY: [&str; 9] = [
     "broken_link",
     "different_replica",
     "failed_move",
     "failed_replica",
+    "failed_shard",
     "hung_disk",
     "hung_state_machine",
     "slow_member",

@@ -74,7 +74,9 @@ fn run(cli: Cli, out: &Output) -> Result<(), Problem> {
         Command::RecoverShard { shards, lost, yes } => {
             recover_shards::run(&client()?, out, &shards, &lost, yes)
         }
-        Command::RebuildReplica { url, shards } => rebuild::run(&client()?, out, &url, &shards),
+        Command::RebuildReplica { url, shards, from } => {
+            rebuild::run(&client()?, out, &url, &shards, from.as_deref())
+        }
         Command::Check { shards } => check::run(&client()?, out, &shards),
         Command::HoldVersion => app_version::hold(&client()?, out),
         Command::ReleaseVersion => app_version::release(&client()?, out),

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use raftring_member::{
     Config, Failure, Inspected, InspectedBackup, count_shards, fill_backup, find_backup_part, inspect,
-    inspect_backup, restore_part, split_backup,
+    inspect_backup, inspect_backup_shards, restore_part, split_backup,
 };
 use serde_json::json;
 
@@ -72,6 +72,9 @@ fn suggest_part(path: &Path, failure: Failure) -> Failure {
         Failure::Backup(cause) if is_part(path) => {
             Failure::Backup(format!("{cause}: give --part, or join all parts with `cat`"))
         }
+        Failure::Backup(cause) if only_lacks_shards(path) => Failure::Backup(format!(
+            "{cause}; its other shards are whole: after `backup --skip-failed`, restore it with --fill-from"
+        )),
         failure => failure,
     }
 }
@@ -113,7 +116,7 @@ pub(crate) fn restore(out: &Output, arguments: &Restore, scheme: &str) -> Result
             Failure::Backup(_) => failed(failure).at(needs),
             failure => failed(failure),
         })?;
-        report_part(out, name, directory, &urls, &shards);
+        report_part(out, arguments, &urls, &shards);
     } else {
         let restored = raftring_member::restore(directory, &config, backup);
         let index = restored.map_err(|failure| failed(suggest_part(file, failure)))?;
@@ -157,7 +160,16 @@ fn open_to_restore(Restore { file, shards, fill_from, .. }: &Restore) -> Result<
     })
 }
 
-fn report_part(out: &Output, name: &str, directory: &Path, urls: &[String], restored: &[u16]) {
+fn only_lacks_shards(path: &Path) -> bool {
+    path.is_file() && open(path, "reading").is_ok_and(|backup| inspect_backup_shards(backup, &[]).is_ok())
+}
+
+fn report_part(
+    out: &Output,
+    Restore { name, directory, shards, .. }: &Restore,
+    urls: &[String],
+    restored: &[u16],
+) {
     let part = Part::of_member(&urls[0], urls);
     let mut lines = vec![
         format!("Restored part {part}, with {}: {}", counted(restored.len()), short_list(restored)),
@@ -170,7 +182,8 @@ fn report_part(out: &Output, name: &str, directory: &Path, urls: &[String], rest
             .into_iter()
             .map(|url| format!("   {} at {url}", Part::of_member(url, urls))),
     );
-    lines.push(format!("2. Start all members with the former layout, this one in {}.", directory.display()));
+    let layout = shards.map_or_else(|| "the former layout".to_owned(), counted);
+    lines.push(format!("2. Start all members with {layout}, this one in {}.", directory.display()));
     lines.push("3. Keep the backup until `raftring-ctl wait --balanced` succeeds.".to_owned());
     let json = json!({"name": name, "urls": urls, "part": part.to_string(), "restored": restored});
     out.report_done(&json, &Vec::from_iter(lines.iter().map(String::as_str)));

@@ -63,6 +63,8 @@ pub(crate) struct Outcome {
     pub(crate) term: u64,
     /// After a check: the digest at `index`, in hexadecimal.
     pub(crate) digest: Option<String>,
+    /// The replica counts as different, or as trusted.
+    pub(crate) marked: bool,
 }
 
 /// An operation has not succeeded.
@@ -137,7 +139,7 @@ pub(crate) fn in_order<'a>(
     members.sort_by_key(|(_, report)| {
         let is_it = |endpoint| survey.answers[endpoint].as_ref().is_ok_and(|it| it.url == report.url);
         let position = client.endpoints.iter().position(is_it).unwrap_or(usize::MAX);
-        (report.leader.is_none(), Some(&*report.url) == last, position)
+        (report.leader.is_none(), report.differs(None), Some(&*report.url) == last, position)
     });
     members
 }

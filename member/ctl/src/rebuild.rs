@@ -1,16 +1,30 @@
 //! The command `rebuild-replica`.
 
+use std::thread;
+use std::time::Duration;
+
 use serde_json::json;
 
 use crate::changes::{send, survey_for};
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
+use crate::operation::Operation;
 use crate::output::Output;
 use crate::recover_shards::read_shards;
+use crate::shard_calls::run_when_free;
 use crate::shard_health::short_list;
 use crate::survey::Survey;
 
-pub(crate) fn run(client: &Client, out: &Output, url: &str, lists: &[String]) -> Result<(), Problem> {
+/// The highest `Config::election_timeout`.
+const REPORT_WAIT_MAX: Duration = Duration::from_secs(30);
+
+pub(crate) fn run(
+    client: &Client,
+    out: &Output,
+    url: &str,
+    lists: &[String],
+    from: Option<&str>,
+) -> Result<(), Problem> {
     let (survey, url) = survey_for(client, url)?;
     let count = survey.view.shard_count().ok_or_else(|| {
         Exit::Refused.because(
@@ -18,25 +32,65 @@ pub(crate) fn run(client: &Client, out: &Output, url: &str, lists: &[String]) ->
         )
     })?;
     let shards = read_shards(lists, count)?;
-    refuse_outdated(&survey)?;
-    for (at, shard) in shards.iter().enumerate() {
-        send(client, &survey, None, &json!({"call": "rebuild-replica", "shard": shard, "url": url}))
-            .map_err(|problem| match &shards[..at] {
-                [] => problem.at(format!("shard {shard}")),
-                begun => problem.at(format!(
-                    "the rebuild of {} has begun, but not that of shard {shard}",
-                    short_list(begun)
-                )),
-            })?;
+    let source = from.map(|from| survey_for(client, from)).transpose()?.map(|(_, source)| source);
+    if source.as_ref() == Some(&url) {
+        return Err(Exit::Usage.because("--from names the replica to keep: give another member"));
     }
+    refuse_outdated(&survey)?;
+
+    let mut begun = Vec::new();
+    let mut problem = None;
+    for &shard in &shards {
+        let chosen = source.as_ref().map_or(Ok(()), |source| choose_source(client, &survey, shard, source));
+        let order = json!({"call": "rebuild-replica", "shard": shard, "url": url});
+        match chosen.and_then(|()| send(client, &survey, None, &order)) {
+            Ok(()) => begun.push(shard),
+            Err(setback) => {
+                problem = Some(setback.at(format!("shard {shard}")));
+                break;
+            }
+        }
+    }
+    if !begun.is_empty() {
+        report_begun(out, &url, &begun);
+    }
+    match problem {
+        None => Ok(()),
+        Some(problem) if begun.is_empty() => Err(problem),
+        Some(problem) => {
+            let rest = short_list(&shards[begun.len()..]);
+            Err(Exit::Unhealthy.because(format!("{}; repeat the command for {rest}", problem.message)))
+        }
+    }
+}
+
+fn report_begun(out: &Output, url: &str, shards: &[u16]) {
     let noun = if shards.len() == 1 { "shard" } else { "shards" };
     out.report_done(
         &json!({"url": url, "rebuilding": shards}),
         &[
-            &format!("Rebuilding {noun} {} of {url} from the other replicas. `wait --can-lose-voter` waits for that.", short_list(&shards)),
+            &format!("Rebuilding {noun} {} of {url} from the other replicas. `wait --can-lose-voter` waits for that.", short_list(shards)),
             "That member keeps the old files in its data directory as replaced-shard-*: delete them once you know the cause.",
         ],
     );
+}
+
+/// Marks all replicas but the one at `source` as different. They then leave the leadership to that one, which a new replica copies.
+fn choose_source(client: &Client, survey: &Survey, shard: u16, source: &str) -> Result<(), Problem> {
+    let mark = |url: &str, call: &str| {
+        let (address, report) = survey.find(url)?;
+        let operation = Operation::new(client, address, report)?;
+        let outcome = run_when_free(&operation, &json!({"call": call, "shard": shard}));
+        outcome.map(drop).map_err(|setback| setback.problem.at_member(address))
+    };
+    mark(source, "mark-trusted")?;
+    let runs_replica =
+        |url: &String| survey.find(url).is_ok_and(|(_, it)| it.has_replica(shard) && !it.has_failed(shard));
+    for url in survey.members().into_iter().filter(|url| *url != source && runs_replica(url)) {
+        mark(url, "mark-different")?;
+    }
+    // The member that decides must have the leader's next report.
+    thread::sleep(Duration::from_millis(survey.view.election_timeout_ms).min(REPORT_WAIT_MAX));
     Ok(())
 }
 

@@ -75,6 +75,8 @@ pub(crate) struct Shards {
     pub(crate) under_replicated: Vec<u16>,
     /// Only of this member's own replicas.
     pub(crate) failed: Vec<u16>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) different: Vec<u16>,
     pub(crate) disk_full: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) spread: Option<Spread>,
@@ -217,6 +219,14 @@ impl Report {
 
     pub(crate) fn has_failed(&self, shard: u16) -> bool {
         self.shards.as_ref().is_some_and(|shards| shards.failed.contains(&shard))
+    }
+
+    /// True if its replica of the shard, or its state without shards, is known to differ from the others.
+    pub(crate) fn differs(&self, shard: Option<u16>) -> bool {
+        match self.shards.as_ref().zip(shard) {
+            Some((shards, shard)) => shards.different.contains(&shard),
+            None => self.shards.is_none() && self.problems.iter().any(|it| it.kind == "different_replica"),
+        }
     }
 
     pub(crate) fn members(&self) -> impl Iterator<Item = &String> {

@@ -144,7 +144,9 @@ impl<'a> Sources<'a> {
         });
         let setbacks = lock(&self.setbacks);
         // A failed replica would refuse it, which says nothing about the other shards of its member.
-        members.sort_by_key(|(address, report)| (report.has_failed(shard), setbacks.get(*address)));
+        members.sort_by_key(|(address, report)| {
+            (report.has_failed(shard), report.differs(Some(shard)), setbacks.get(*address))
+        });
         members
     }
 

@@ -68,8 +68,7 @@ impl<'a> ShardHealth<'a> {
     }
 
     pub(crate) fn problems(&self) -> Vec<String> {
-        let cure =
-            |line| line + "; a restart tries again, and `rebuild-replica` copies a replica from the others";
+        let cure = |line| line + "; the member's log has the cause, and a restart tries again";
         let full = self.reports.iter().filter(|(_, shards)| shards.disk_full);
         let full = full.map(|(url, _)| {
             format!("{url} takes no writes, because its disk is nearly full: make room on it")

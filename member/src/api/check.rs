@@ -2,11 +2,13 @@
 //!
 //! 1. One member appends a check to the log. Each replica notes its digest when it gets there.
 //! 2. Each member with a replica returns that digest.
-//! 3. The member whose replica differs is told so, and lists the problem.
+//! 3. The member whose replica differs is told so, and lists the problem. So is one whose replica no longer differs.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::apply::checks::Digest;
+use crate::apply::progress::Progress;
 use crate::{Error, Pending, Refusal};
 
 /// A member without shards, or one shard at a member.
@@ -14,7 +16,8 @@ pub(super) trait Checked {
     fn begin_check(&self, id: u64) -> CheckCall;
     /// Reads the local replica linearizably, so the check is applied unless a snapshot has covered it.
     fn digest(&self, id: u64) -> Pending<Option<Digest>>;
-    fn note_difference(&self, index: u64);
+    /// The progress of the local replica, if that runs. It has the replica's standing.
+    fn progress(&self) -> Option<Arc<Progress>>;
 }
 
 /// The write with a check, whatever the type of the state machine's answers is.

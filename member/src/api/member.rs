@@ -9,6 +9,7 @@ use raftring::Transport;
 use super::arena;
 use super::check::{CheckCall, Checked};
 use crate::apply::checks::Digest;
+use crate::apply::progress::Progress;
 use crate::apply::work::{Caller, answering};
 use crate::group::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
@@ -332,8 +333,8 @@ impl<S: StateMachine> Checked for Member<S> {
         self.read(move |_| progress.checks.digest(id))
     }
 
-    fn note_difference(&self, index: u64) {
-        self.0.progress().checks.note_difference(index);
+    fn progress(&self) -> Option<Arc<Progress>> {
+        Some(Arc::clone(self.0.progress()))
     }
 }
 

@@ -378,7 +378,7 @@ impl<S: Sharded> Shard<S> {
     /// still have their data first.
     ///
     /// The call is refused with [`Refusal::NotLost`], [`Refusal::StillReached`], [`Refusal::MaybeCutOff`],
-    /// [`Refusal::TooFewWitnesses`], [`Refusal::NoSurvivor`], [`Refusal::SurvivorIsImpaired`], [`Refusal::NotSpread`], or with
+    /// [`Refusal::TooFewWitnesses`], [`Refusal::MostReplicasFailed`], [`Refusal::NoSurvivor`], [`Refusal::SurvivorIsImpaired`], [`Refusal::NotSpread`], or with
     /// [`Refusal::Outdated`] while a member of 0.4.0 runs. A recovery that has begun goes on after
     /// [`Error::Unknown`](crate::Error::Unknown), also if the other replicas return.
     pub fn recover(&self) -> Pending<RecoveredShard> {
@@ -393,17 +393,14 @@ impl<S: Sharded> Shard<S> {
     /// `replaced-shard-*`, until an operator deletes it. The new replica has a new vote, and with [`Layout::spread`] it may be at
     /// another member.
     ///
-    /// The other replicas that run and keep up must be a majority. Otherwise the call is refused with
-    /// [`Refusal::NoMajorityInShard`] or [`Refusal::ShardFailed`]. It is also refused with [`Refusal::NotAMember`],
-    /// [`Refusal::NothingToRebuild`], or with [`Refusal::Outdated`] while a member of 0.4.0 runs.
+    /// The new replica gets the state of the shard's leader. So the call is refused with [`Refusal::LeaderDiffers`] while that is
+    /// known to differ, and with [`Refusal::NoMajorityToCopy`] or [`Refusal::MostReplicasFailed`] unless the other replicas that
+    /// run and keep up are a majority. It is also refused with [`Refusal::NotAMember`], [`Refusal::NothingToRebuild`], or with
+    /// [`Refusal::Outdated`] while a member of 0.4.0 runs.
     pub fn rebuild(&self, url: &str) -> Pending<()> {
         let calls = &self.shards.0.calls;
         url::normalize(url)
             .map_or_else(|cause| refused(Refusal::Url(cause)), |url| calls.rebuild(self.number, url))
-    }
-
-    fn progress(&self) -> Option<Arc<Progress>> {
-        self.shards.0.progress(self.number)
     }
 
     fn call(&self, body: RelayedCall, is_query: bool, term: Option<u64>) -> Pending<Vec<u8>> {
@@ -461,10 +458,8 @@ impl<S: Sharded> Checked for Shard<S> {
         LocalReplica(self.clone()).read(move |_| progress?.checks.digest(id))
     }
 
-    fn note_difference(&self, index: u64) {
-        if let Some(progress) = self.progress() {
-            progress.checks.note_difference(index);
-        }
+    fn progress(&self) -> Option<Arc<Progress>> {
+        self.shards.0.progress(self.number)
     }
 }
 

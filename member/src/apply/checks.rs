@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use crate::error::lock;
 
@@ -58,14 +57,24 @@ pub(crate) struct Digest {
     pub(crate) value: Option<u64>,
 }
 
+/// What is known about the state of a replica.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) enum Standing {
+    #[default]
+    Unsuspected,
+    /// A difference was found at this write index, or before it.
+    Different(u64),
+    /// An operator has chosen this replica as the right one, although the others may outvote it.
+    Trusted,
+}
+
 /// The applier writes the hashes and the digests, and any thread reads them.
 #[derive(Default)]
 pub(crate) struct Checks {
     hashes: Mutex<LastHashes>,
     /// The last digests, each with the id of its check.
     digests: Mutex<VecDeque<(u64, Digest)>>,
-    /// The index at which this replica was first found to differ, or 0.
-    difference: AtomicU64,
+    standing: Mutex<Standing>,
 }
 
 impl Checks {
@@ -88,12 +97,25 @@ impl Checks {
         digests.push_front((check, digest));
     }
 
-    pub(crate) fn difference(&self) -> Option<u64> {
-        Some(self.difference.load(Relaxed)).filter(|index| *index > 0)
+    pub(crate) fn standing(&self) -> Standing {
+        *lock(&self.standing)
     }
 
+    pub(crate) fn difference(&self) -> Option<u64> {
+        if let Standing::Different(index) = self.standing() { Some(index) } else { None }
+    }
+
+    /// The other replicas have given other answers up to this index.
     pub(crate) fn note_difference(&self, index: u64) {
-        let _ = self.difference.compare_exchange(0, index, Relaxed, Relaxed);
+        let mut standing = lock(&self.standing);
+        if *standing == Standing::Unsuspected {
+            *standing = Standing::Different(index);
+        }
+    }
+
+    /// The result of a check, or the choice of an operator, replaces all that was known.
+    pub(crate) fn judge(&self, standing: Standing) {
+        *lock(&self.standing) = standing;
     }
 }
 

@@ -1,6 +1,8 @@
 //! Opens the log and the state that a member starts from, or creates them for a new member.
 
 use std::io;
+use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use crate::apply::applier::Applier;
 use crate::apply::progress::Position;
@@ -20,6 +22,7 @@ use crate::wal::writer::Writer;
 use crate::wire::command::{Command, Kind};
 use crate::wire::hello::Identity;
 use crate::wire::membership::Membership;
+use crate::wire::version::check_app_version;
 use crate::{Config, Failure, StateMachine};
 
 /// The index and the term of the snapshot with which a cluster begins.
@@ -82,6 +85,23 @@ pub(crate) fn read_log(
         return Err(Failure::StateAhead(applied));
     }
     Ok(log)
+}
+
+/// Explains why a state cannot be opened. A later release of the program may have changed its files, which then only look damaged.
+pub(crate) fn explain_unopened(dir: &impl Dir, config: &Config, error: io::Error) -> Failure {
+    let version = logged_app_version(dir, config.log_bytes).unwrap_or(0);
+    check_app_version(version, config.app_version).err().unwrap_or_else(|| Failure::Open(Arc::new(error)))
+}
+
+/// The version of the application after the last entry that is known to be committed.
+fn logged_app_version(dir: &impl Dir, log_bytes: u64) -> Result<u32, Failure> {
+    let log = find_log(dir, log_bytes)?.ok_or(Failure::NoData)?;
+    let SnapshotMeta { index, mut membership, .. } = log.manifest.base.checkpoint.snapshot.clone();
+    let committed = index + 1..log.manifest.hard_state.commit + 1;
+    log.into_reader(dir)(committed, &mut |entry| {
+        membership.replay(entry).map(|_| ControlFlow::Continue(()))
+    })?;
+    Ok(membership.app_version)
 }
 
 impl<S: StateMachine, D: Dir> Start<S, D> {

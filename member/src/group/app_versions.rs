@@ -9,16 +9,23 @@ use super::changes::JOIN_TIME;
 use super::health;
 use super::raft_state::{Action, RaftState};
 use crate::Refusal;
+use crate::limits::RECENT_TICKS;
 use crate::pending::Reply;
 use crate::rules::Rule;
 use crate::wire::health::TAKES_HOLDS;
 use crate::wire::hello::Joiner;
 use crate::wire::version::PROTOCOL_OF_APP_VERSIONS;
 
+/// A switch must have been possible for this many ticks. So each member has responded after the last other condition was met, and
+/// one that was stopped just before, to be rolled back, still counts as down.
+const READY_TICKS: usize = RECENT_TICKS + 2;
+
 #[derive(Default)]
 pub(super) struct AppVersions {
     /// The cluster keeps its version until this time. Each request to join from an earlier version postpones it.
     upgrade_after: Duration,
+    /// For how many ticks in a row a switch has been possible.
+    ready_ticks: usize,
     /// The calls that wait until all members are known to speak protocol 4.
     holds: Vec<Hold>,
 }
@@ -38,8 +45,15 @@ impl AppVersions {
         }
     }
 
-    /// At the leader, switches to the highest version that all members support. A member that is down counts with none.
-    pub(super) fn upgrade(&self, state: &RaftState) -> Option<Action> {
+    /// At the leader, switches to the highest version that all members support.
+    pub(super) fn tick(&mut self, state: &RaftState) -> Option<Action> {
+        let next = self.next_version(state);
+        self.ready_ticks = if next.is_some() { self.ready_ticks + 1 } else { 0 };
+        next.filter(|_| self.ready_ticks >= READY_TICKS).map(Action::UpgradeApp)
+    }
+
+    /// A member that is down supports no version.
+    fn next_version(&self, state: &RaftState) -> Option<u16> {
         let RaftState { membership, peers, .. } = state;
         let is_due = state.is_leader()
             && u32::from(state.app_version) > membership.app_version
@@ -50,10 +64,11 @@ impl AppVersions {
         if !is_due {
             return None;
         }
-        let supported = |id| if peers.responds(id) { peers.health(id).app_version } else { 0 };
+        let supported =
+            |id| if peers.was_heard_within(id, RECENT_TICKS) { peers.health(id).app_version } else { 0 };
         let others = peers.others().map(supported).filter(|_| Rule::AllSupportAppVersion.holds());
         let common = others.fold(state.app_version, u16::min);
-        (u32::from(common) > membership.app_version).then_some(Action::UpgradeApp(common))
+        (u32::from(common) > membership.app_version).then_some(common)
     }
 
     pub(super) fn add(&mut self, hold: Hold) {
@@ -94,15 +109,21 @@ mod tests {
 
     #[test]
     fn the_leader_switches_to_the_lowest_version_of_members_that_all_respond() {
-        let mut state = RaftState::leader();
-        state.app_version = 3;
-        let versions = AppVersions::default();
-        state.hear(2, Health { app_version: 2, ..Health::good() });
-        assert_eq!(versions.upgrade(&state), None);
-        state.hear(3, Health { app_version: 4, ..Health::good() });
-        assert_eq!(versions.upgrade(&state), Some(Action::UpgradeApp(2)));
-        state.pass(ELECTION_TICKS + 1);
-        assert_eq!(versions.upgrade(&state), None);
+        let switch_if_third_responds_for = |ticks: usize| {
+            let mut state = RaftState::leader();
+            state.app_version = 3;
+            let mut versions = AppVersions::default();
+            (0..ELECTION_TICKS).find_map(|tick| {
+                state.hear(2, Health { app_version: 2, ..Health::good() });
+                if tick < ticks {
+                    state.hear(3, Health { app_version: 4, ..Health::good() });
+                }
+                state.pass(1);
+                versions.tick(&state)
+            })
+        };
+        assert_eq!([0, 1].map(switch_if_third_responds_for), [None, None]);
+        assert_eq!(switch_if_third_responds_for(ELECTION_TICKS), Some(Action::UpgradeApp(2)));
     }
 
     #[test]

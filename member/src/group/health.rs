@@ -90,13 +90,16 @@ impl HealthTracker {
 
     fn impairment(&self, state: &RaftState) -> Impairment {
         let delay = self.delay.delay();
+        let is_different =
+            state.progress.checks.difference().is_some() && Rule::DifferentReplicaYields.holds();
         let Some((member, measured_at)) = self.member_impairment else {
-            return Impairment { unreachable: 0, delay };
+            return Impairment { unreachable: 0, is_different, delay };
         };
         // A supervisor that hangs sends no reports, so no other member hears this one.
         let hangs = state.now.elapsed > measured_at + state.tick * ELECTION_TICKS as u32;
         Impairment {
             unreachable: if hangs { u8::MAX } else { member.unreachable },
+            is_different,
             delay: delay.max(member.delay),
         }
     }

@@ -1,4 +1,4 @@
-//! Compares how impaired members are: how slow, and how many other members they do not reach.
+//! Compares how impaired members are: how slow, how many other members they do not reach, and whether their state differs.
 //!
 //! Each member reports its [`Impairment`] in its heartbeat responses. The leader [yields](super::yielding) by these reports.
 
@@ -18,10 +18,10 @@ fn is_far_longer(delay: Duration, other: Duration) -> bool {
 }
 
 impl Impairment {
-    /// A broken link counts before a delay, because it fails calls.
+    /// A broken link counts first, because it fails calls. A different state comes next, and a delay last.
     pub(super) fn is_worse_than(self, other: Self) -> bool {
-        self.unreachable > other.unreachable
-            || self.unreachable == other.unreachable && is_far_longer(self.delay, other.delay)
+        let [own_faults, other_faults] = [self, other].map(|it| (it.unreachable, it.is_different));
+        own_faults > other_faults || own_faults == other_faults && is_far_longer(self.delay, other.delay)
     }
 }
 
@@ -71,7 +71,7 @@ pub(super) mod tests {
     use crate::wire::health::Health;
 
     pub(in crate::group) const fn impairment(unreachable: u8, delay_ms: u64) -> Option<Impairment> {
-        Some(Impairment { unreachable, delay: Duration::from_millis(delay_ms) })
+        Some(Impairment { unreachable, is_different: false, delay: Duration::from_millis(delay_ms) })
     }
 
     fn hear(state: &mut RaftState, second: Option<Impairment>, third: Option<Impairment>) {

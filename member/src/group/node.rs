@@ -323,7 +323,8 @@ impl<S: StateMachine> Node<S> {
         self.act(changes::next_change(&self.state, own));
         self.act(self.admissions.upgrade(&self.state));
         if self.identity.shard.is_none() {
-            self.act(self.app_versions.upgrade(&self.state));
+            let action = self.app_versions.tick(&self.state);
+            self.act(action);
         }
         self.propose_holds();
         let action = self.placement.tick(&self.state, own);

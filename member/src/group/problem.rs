@@ -49,6 +49,13 @@ pub enum Problem {
         /// The error or the panic, shortened to one line.
         cause: String,
     },
+    /// So many replicas of a shard have failed that the others are no majority. The shard serves no call.
+    FailedShard {
+        /// The number of the shard.
+        shard: u16,
+        /// How many replicas have failed, and the cause at one of them.
+        cause: String,
+    },
     /// The new replica of a move has failed, usually in `restore`. The move is given up, and that member gets no replica of this
     /// shard until it restarts. It still gets replicas of other shards.
     FailedMove {
@@ -60,7 +67,8 @@ pub enum Problem {
         cause: String,
     },
     /// A replica has given other answers than the other replicas, or had another [digest](crate::StateMachine::digest). It keeps
-    /// serving. The problem is listed until the replica is rebuilt or its member restarts, and at most eight times for one member.
+    /// serving, but gives up its leadership. The problem is listed until a check finds no difference, the replica is rebuilt, or its
+    /// member restarts. At most eight are listed for one member.
     DifferentReplica {
         /// The number of its shard, or `None` without shards.
         shard: Option<u16>,
@@ -158,6 +166,11 @@ impl Problem {
                 format!("the replica of shard {shard} at {url} has failed ({cause})"),
                 [Cure::RebuildReplica { shard: *shard, url: url.clone() }, Cure::FixProgram],
             ),
+            Self::FailedShard { shard, cause } => Diagnosis::new(
+                "failed_shard",
+                format!("shard {shard} has failed ({cause})"),
+                [Cure::FixProgram, Cure::RecoverShard { shard: Some(*shard) }, Cure::RestoreBackup],
+            ),
             Self::FailedMove { shard, url, cause } => Diagnosis::new(
                 "failed_move",
                 format!("the move of shard {shard} to {url} has failed ({cause})"),
@@ -196,8 +209,9 @@ impl Problem {
                 "give the cluster at least three zones, and wait until it is balanced"
             }
             Self::ZoneHoldsRootGroup(_) => "add members in other zones",
-            Self::FailedReplica { .. } => {
-                "rebuild it; if a write or a snapshot makes every replica fail, restart the members with a fixed program"
+            Self::FailedReplica { .. } => "rebuild it, or fix the cause and restart that member",
+            Self::FailedShard { .. } => {
+                "restart the members with a fixed program; if the files are damaged, recover the shard or restore a backup"
             }
             Self::FailedMove { .. } => {
                 "fix that cause and restart the member, which gets no replica of the shard until then"

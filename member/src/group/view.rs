@@ -50,6 +50,9 @@ pub struct ShardHealth {
     /// The shards whose replica has [failed](Problem::FailedReplica) at this member. A restart tries them again. A replica that has
     /// [failed while it arrived](Problem::FailedMove) stays listed after its deletion.
     pub failed: Vec<u16>,
+    /// The shards whose replica at this member [differs](Problem::DifferentReplica) from the others.
+    #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Vec::is_empty"))]
+    pub different: Vec<u16>,
     /// True if this member's disk is too full for its replicas to accept writes.
     pub is_disk_full: bool,
     /// The replicas of each shard with [`Layout::spread`](crate::Layout::spread), and otherwise 0. The fields after

@@ -58,7 +58,7 @@ impl Yielding {
         let next =
             if is_stuck { due.max_by_key(|id| state.matched(*id))? } else { least_impaired(state, due)? };
         let url = state.membership.url_of(next);
-        slog::info!(state.logger(), "{} is faster or reaches more members: transferring the leadership", url);
+        slog::info!(state.logger(), "{} is less impaired: transferring the leadership", url);
         self.better_since.clear();
         self.recent += 1;
         self.transferred_at = now;

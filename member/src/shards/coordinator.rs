@@ -259,7 +259,7 @@ impl Coordinator {
     /// What the last tick has found out about this member. `root` is the view that this tick had.
     pub(super) fn impairment(&self, root: &View) -> Impairment {
         let unreachable = links::count_unreachable(self.identity.id, &self.reports, &root.membership);
-        Impairment { unreachable, delay: self.delay.delay() }
+        Impairment { unreachable, is_different: false, delay: self.delay.delay() }
     }
 
     /// Returns true if the journal hangs. A worker says so at each turn, which may be less often than the ticks here.

@@ -101,6 +101,9 @@ impl ClusterHealth {
             if info.failure().is_some() {
                 health.failed.push(shard);
             }
+            if view.is_some_and(|view| view.progress.checks.difference().is_some()) {
+                health.different.push(shard);
+            }
             let is_dropped = info.id().is_some_and(|id| table.has_dropped(shard, id));
             if info.votes() && !is_dropped {
                 health.local.push(shard);
@@ -225,8 +228,12 @@ fn problems(Context { table, root, reports, .. }: &Context<'_>, findings: &Findi
             problems.push(Problem::HungStateMachine(url(member)));
         }
         for failed in report.failed.iter().take(NAMED_REPLICAS_MAX) {
-            let (shard, url, cause) = (failed.shard as u16, url(member), failed.cause.clone());
-            problems.push(if failed.is_arrival {
+            let shard = failed.shard as u16;
+            let url = url(member);
+            let cause = failed.cause.clone();
+            problems.push(if let Some(cause) = reports.failure_of_majority(shard, table) {
+                Problem::FailedShard { shard, cause }
+            } else if failed.is_arrival {
                 Problem::FailedMove { shard, url, cause }
             } else {
                 Problem::FailedReplica { shard, url, cause }

@@ -41,9 +41,15 @@ impl Rebuild {
         }
         if !self.have_others_majority(row, replica, context) && Rule::RebuildNeedsMajority.holds() {
             return match reports.failure_of_majority(self.shard, table) {
-                Some(cause) => Step::refuse_if(is_settled, Refusal::ShardFailed(cause)),
-                None => Step::RetryLater(Refusal::NoMajorityInShard(self.shard)),
+                Some(cause) => Step::refuse_if(is_settled, Refusal::MostReplicasFailed(cause)),
+                None => Step::RetryLater(Refusal::NoMajorityToCopy(self.shard)),
             };
+        }
+        // A leader that differs gives up its leadership soon, unless all other replicas differ too.
+        if reports.leader_report(self.shard).is_some_and(|leader| leader.is_different)
+            && Rule::DifferentReplicaIsNoSource.holds()
+        {
+            return Step::RetryLater(Refusal::LeaderDiffers);
         }
         Step::propose(table, |table| table.shards[usize::from(self.shard)].begin_rebuild(replica.id))
     }

@@ -102,7 +102,7 @@ impl Recovery {
         let reachable = reachable_replicas(self.shard, row, context);
         if could_elect_leader(row, &reachable) {
             let cause = context.reports.failure_of_majority(self.shard, context.table);
-            return Step::refuse_if(is_settled, cause.map_or(Refusal::NotLost, Refusal::ShardFailed));
+            return Step::refuse_if(is_settled, cause.map_or(Refusal::NotLost, Refusal::MostReplicasFailed));
         }
         if let Some(objection) = object_to_loss(row, &evidence, context, is_settled) {
             return objection;

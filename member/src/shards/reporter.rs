@@ -162,6 +162,7 @@ pub(super) fn describe(shard: u16, view: &View, row: Option<&Row>, now: Duration
         bytes: view.snapshot_bytes,
         has_failed_snapshot: view.has_failed_snapshot,
         is_full: view.is_shard_full,
+        is_different: view.progress.checks.difference().is_some(),
     }
 }
 

@@ -74,7 +74,7 @@ impl<S: StateMachine> Running<S> {
         let dir = Directory::lock(path)?.with_reads(&control.reads);
         control.check()?;
         // After each failure the state is dropped before `dir` releases the lock.
-        let state = open_state(dir.path()).map_err(|error| Failure::Open(Arc::new(error)))?;
+        let state = open_state(dir.path()).map_err(|error| open::explain_unopened(&dir, &config, error))?;
         control.check()?;
         let cores = config.cores.clone().map_or_else(|| start_cores(&config), Ok)?;
         let driver = JoinDriver { config: &config, cores: &cores, control };

@@ -84,6 +84,8 @@ pub(crate) struct Health {
 pub(crate) struct Impairment {
     /// The number of members that this member does not hear, or that do not hear it. Only members with shards count them.
     pub(crate) unreachable: u8,
+    /// The replica differs from the others. New replicas get their state from the leader, so it must not lead.
+    pub(crate) is_different: bool,
     /// How long a write typically waits for this member's disk, or for the end of a pause.
     pub(crate) delay: Duration,
 }
@@ -108,17 +110,20 @@ const IS_ISOLATED: u64 = 64;
 const HAS_TLS: u64 = 128;
 const IS_RELEASED: u64 = 256;
 const IS_DISK_FULL: u64 = 512;
+const IS_DIFFERENT: u64 = 1_024;
 
 impl Impairment {
     fn to_bits(self) -> u64 {
         let units = self.delay.as_nanos().div_ceil(DELAY_UNIT.as_nanos()).clamp(1, u8::MAX.into()) as u64;
-        u64::from(self.unreachable) << UNREACHABLE_SHIFT | units << DELAY_SHIFT
+        let flags = if self.is_different { IS_DIFFERENT } else { 0 };
+        flags | u64::from(self.unreachable) << UNREACHABLE_SHIFT | units << DELAY_SHIFT
     }
 
     fn from_bits(bits: u64) -> Option<Self> {
         let units = (bits >> DELAY_SHIFT) as u8;
         (units > 0).then(|| Self {
             unreachable: (bits >> UNREACHABLE_SHIFT) as u8,
+            is_different: bits & IS_DIFFERENT != 0,
             delay: DELAY_UNIT * units.into(),
         })
     }

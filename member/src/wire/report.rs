@@ -219,6 +219,9 @@ pub(crate) struct LeaderReport {
     /// A majority of the voters responds, but not without those whose disks are full. Those are not `ready`.
     #[prost(bool, tag = "10")]
     pub(crate) is_full: bool,
+    /// The leader's own replica differs from the others.
+    #[prost(bool, tag = "11")]
+    pub(crate) is_different: bool,
 }
 
 /// A replica at the sender that has a log, and hears no leader.

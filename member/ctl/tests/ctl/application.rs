@@ -7,7 +7,7 @@ use raftring_testkit::wait_for;
 use serde_json::{Value, json};
 
 use crate::fixtures::Site;
-use crate::sharded::{start, start_with, status_when};
+use crate::sharded::{Running, start, start_with, status_when};
 
 fn has_problem(status: &Value, text: &str) -> bool {
     status["problems"].to_string().contains(text)
@@ -41,6 +41,37 @@ fn check_names_a_replica_that_differs_and_a_rebuild_repairs_it() {
 }
 
 #[test]
+fn if_all_replicas_differ_the_operator_chooses_the_one_that_is_copied() {
+    let site = Site::new();
+    let members = start(&site, "data", 3, 1);
+    let write_with_noise_from = |first: usize| {
+        for member in &members[first..] {
+            member.faults.adds_noise.store(true, SeqCst);
+        }
+        members[0].write(0, "a");
+        for member in &members {
+            member.states();
+            member.faults.adds_noise.store(false, SeqCst);
+        }
+    };
+    write_with_noise_from(1);
+    write_with_noise_from(2);
+    assert!(site.expect(7, "check").contains("no majority agrees"));
+    status_when(&site, |status| status["problems"].as_array().is_some_and(|it| it.len() == 3));
+    assert!(site.expect(0, "backup file").contains("whose state differs"));
+    assert!(site.expect(3, &format!("rebuild-replica {} 0", site.url(0))).contains("--from"));
+
+    for at in [0, 2] {
+        let rebuild = format!("rebuild-replica {} 0 --from {}", site.url(at), site.url(1));
+        wait_for("the rebuild begins", || (site.run(&rebuild).code == Some(0)).then_some(()));
+        site.expect(0, "wait --can-lose-voter");
+    }
+    site.expect(0, "check");
+    assert_eq!(Vec::from_iter(members.iter().flat_map(Running::states)), [b"a~a"; 3]);
+    status_when(&site, |status| status["problems"] == json!([]));
+}
+
+#[test]
 fn a_poison_write_is_listed_and_the_other_shards_are_backed_up() {
     let site = Site::new();
     let members = start(&site, "data", 3, 4);
@@ -58,7 +89,8 @@ fn a_poison_write_is_listed_and_the_other_shards_are_backed_up() {
             && members.filter(|it| it["failed"] == json!([2])).count() >= 2
             && has_problem(status, "a bad write")
     });
-    assert!(has_problem(&status, "the replica of shard 2 at"), "{status}");
+    assert!(has_problem(&status, "a bad write"), "{status}");
+    status_when(&site, |status| has_problem(status, "shard 2 has failed"));
     assert!(site.expect(3, &format!("rebuild-replica {} 2", site.url(0))).contains("a bad write"));
     assert!(site.expect(3, "backup new").contains("--skip-failed"));
     site.expect(7, "wait --can-lose-voter --timeout 1s");
@@ -75,7 +107,7 @@ fn a_poison_write_is_listed_and_the_other_shards_are_backed_up() {
 
     let name = site.config(0, 1).name;
     let restore = format!("restore --name {name} new restored0 {}", site.url(0));
-    assert!(site.expect(1, &restore).contains("such as shard 2"));
+    assert!(site.expect(1, &restore).contains("--fill-from"));
     site.expect(0, &format!("{restore} --fill-from old"));
     assert_eq!(start(&site, "restored", 1, 4)[0].states(), [&b"0;0;"[..], b"1;1;", b"2;", b"3;3;"]);
 }

@@ -39,6 +39,7 @@ fn action_to_json(cure: &Cure) -> Value {
         Cure::RebuildReplicas => action("rebuild_replicas"),
         Cure::UpgradeMembers => action("upgrade_members"),
         Cure::UpgradeProgram => action("upgrade_program"),
+        Cure::ChooseReplica => action("choose_replica"),
         Cure::AddMember => action("add_member"),
         Cure::RemoveLostMembers => action("remove_lost_members"),
         Cure::RemoveAllowedUrl => action("remove_allowed_url"),

@@ -36,7 +36,11 @@ pub(super) enum Underway {
     Change(Pending<()>),
     Recovery(Pending<RecoveredShard>),
     Check(CheckCall),
-    Digest(Pending<Option<Digest>>),
+    Digest {
+        pending: Pending<Option<Digest>>,
+        /// True if the replica counts as different or as trusted.
+        is_marked: bool,
+    },
     /// The call had nothing to wait for.
     Done,
     Backup {
@@ -102,11 +106,15 @@ impl Underway {
                 let Some(result) = call.wait_timeout(POLL_WAIT) else { return Err(Self::Check(call)) };
                 result.map(|()| (json!({"state": "done"}), None))
             }
-            Self::Digest(pending) => pending.wait_timeout(POLL_WAIT).map_err(Self::Digest)?.map(|digest| {
-                let index = digest.map_or(0, |digest| digest.index);
-                let value = digest.and_then(|digest| digest.value).map(|value| format!("{value:016x}"));
-                (json!({"state": "done", "index": index, "digest": value}), None)
-            }),
+            Self::Digest { pending, is_marked } => {
+                let result =
+                    pending.wait_timeout(POLL_WAIT).map_err(|pending| Self::Digest { pending, is_marked })?;
+                result.map(|digest| {
+                    let index = digest.map_or(0, |digest| digest.index);
+                    let value = digest.and_then(|digest| digest.value).map(|value| format!("{value:016x}"));
+                    (json!({"state": "done", "index": index, "digest": value, "marked": is_marked}), None)
+                })
+            }
             Self::Recovery(pending) => {
                 let result = pending.wait_timeout(POLL_WAIT).map_err(Self::Recovery)?;
                 result.map(|RecoveredShard { url, last_term, last_index }| {

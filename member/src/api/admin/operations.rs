@@ -15,10 +15,12 @@ use serde_json::Value;
 
 use super::operation::{self, Ask, Question, Underway, rejection};
 use crate::api::check::Checked;
+use crate::api::member::refused;
+use crate::apply::checks::Standing;
 use crate::error::lock;
 use crate::shards::evidence::OperatorProbe;
 use crate::system::host::spawn;
-use crate::{Backup, Member, Pending, RecoveredShard, StateMachine};
+use crate::{Backup, Member, Pending, RecoveredShard, Refusal, StateMachine};
 
 /// The most open operations. Each operation has a thread.
 const OPERATIONS_MAX: usize = 16;
@@ -85,7 +87,7 @@ enum Call {
 enum CheckStep {
     Begin { id: u64 },
     Digest { id: u64 },
-    NoteDifference { index: u64 },
+    Judge(Standing),
 }
 
 struct OpenOperation {
@@ -270,7 +272,11 @@ impl Call {
             "release-version" => Self::HoldAppVersion(false),
             "check" => check(CheckStep::Begin { id: order["check"].as_u64()? }),
             "digest" => check(CheckStep::Digest { id: order["check"].as_u64()? }),
-            "note-difference" => check(CheckStep::NoteDifference { index: order["index"].as_u64()? }),
+            "mark-different" => {
+                check(CheckStep::Judge(Standing::Different(order["index"].as_u64().unwrap_or(0))))
+            }
+            "mark-equal" => check(CheckStep::Judge(Standing::Unsuspected)),
+            "mark-trusted" => check(CheckStep::Judge(Standing::Trusted)),
             _ => return None,
         })
     }
@@ -342,9 +348,18 @@ impl CheckStep {
     fn begin(self, group: &dyn Checked) -> Underway {
         match self {
             Self::Begin { id } => Underway::Check(group.begin_check(id)),
-            Self::Digest { id } => Underway::Digest(group.digest(id)),
-            Self::NoteDifference { index } => {
-                group.note_difference(index);
+            Self::Digest { id } => {
+                let is_marked =
+                    group.progress().is_some_and(|it| it.checks.standing() != Standing::Unsuspected);
+                Underway::Digest { pending: group.digest(id), is_marked }
+            }
+            Self::Judge(standing) => {
+                let Some(progress) = group.progress() else {
+                    return Underway::Change(refused(Refusal::NothingToRebuild));
+                };
+                // An operator who names no index means the present state.
+                let present = Standing::Different(progress.write_index());
+                progress.checks.judge(if standing == Standing::Different(0) { present } else { standing });
                 Underway::Done
             }
         }

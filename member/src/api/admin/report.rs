@@ -126,7 +126,7 @@ impl Reporter {
 fn describe_shards(health: &ShardHealth) -> Value {
     let mut fields = json!({
         "count": health.count, "led": health.led, "leaderless": health.leaderless,
-        "under_replicated": health.under_replicated, "failed": health.failed, "disk_full": health.is_disk_full,
+        "under_replicated": health.under_replicated, "failed": health.failed, "different": health.different, "disk_full": health.is_disk_full,
     });
     if health.replicas > 0 {
         let obstacle = health.obstacle.map(describe_obstacle);

@@ -1,5 +1,7 @@
 //! Replicas that cannot be opened, fail at a write or a snapshot, or differ.
 
+use raft::StateRole;
+
 use super::World;
 use super::cases::SHARDS;
 use super::impairments::Impairment;
@@ -24,6 +26,10 @@ fn named_failures(world: &World<'_>) -> Vec<(usize, u16)> {
         _ => None,
     };
     world.problems().into_iter().filter_map(place).collect()
+}
+
+fn has_failed_shard(world: &World<'_>) -> bool {
+    world.problems().iter().any(|problem| matches!(problem, Problem::FailedShard { shard: 0, .. }))
 }
 
 fn fail_everywhere(world: &mut World<'_>, shard: u16, step: Step) {
@@ -111,7 +117,7 @@ fn no_replica_is_rebuilt_unless_the_others_are_a_majority() {
             world.machines[third].app.fails = Some((0, Step::Apply));
             world.poll_until(|world| !named_failures(world).is_empty())?;
             let answer = world.call_until_answered(|world| world.rebuild(first, 0, second))?;
-            check(answer == Err(Refusal::NoMajorityInShard(0).into()), || format!("{answer:?}"))?;
+            check(answer == Err(Refusal::NoMajorityToCopy(0).into()), || format!("{answer:?}"))?;
             world.repair()
         });
     }
@@ -142,7 +148,7 @@ fn a_poison_write_is_the_cause_of_each_refusal_until_the_program_is_fixed() {
     for shape in LAYOUTS {
         assert_needs(&[Rule::FailedShardIsNamed], shape, |world| {
             fail_everywhere(world, 0, Step::Apply);
-            world.poll_until(|world| named_failures(world).len() >= 2)?;
+            world.poll_until(has_failed_shard)?;
             world.run_for(7 * SECOND)?;
             world.cluster.failures.clear();
             world.run_for(7 * SECOND)?;
@@ -154,7 +160,8 @@ fn a_poison_write_is_the_cause_of_each_refusal_until_the_program_is_fixed() {
 
             if shape.is_spread() {
                 let answer = world.call_until_answered(|world| world.begin_recovery(0, 0, None))?;
-                check(answer.as_ref().is_err_and(names_cause), || format!("{answer:?}"))?;
+                let is_refused = matches!(answer, Err(Error::Refused(Refusal::MostReplicasFailed(_))));
+                check(is_refused, || format!("{answer:?}"))?;
             }
             world.repair()
         });
@@ -189,7 +196,7 @@ fn a_shard_with_two_damaged_replicas_is_recovered_from_the_third() {
         for &at in &homes[1..] {
             world.damage_replica(at, 0);
         }
-        world.poll_until(|world| named_failures(world).len() == 2)?;
+        world.poll_until(has_failed_shard)?;
         world.run_for(3 * SECOND)?;
         world.cluster.losses.permit = Permit::Lossless;
         let answer = world.call_until_answered(|world| world.begin_recovery(homes[0], 0, None))?;
@@ -211,4 +218,23 @@ fn a_replica_with_other_answers_is_named_within_ten_seconds_and_rebuilt() {
             world.survive(Impairment::DifferentReplica(at, 0), None)
         });
     }
+}
+
+#[test]
+#[ignore = "long"]
+fn a_leader_that_differs_yields_and_is_not_copied() {
+    let rules = [Rule::DifferentReplicaYields, Rule::DifferentReplicaIsNoSource];
+    assert_needs(&rules, Shape::EVERYWHERE, |world| {
+        let [leader, other, _] = world.homes_of(0)[..] else { return Err("not three replicas".into()) };
+        world.machines[leader].app.differs = Some(0);
+        world.run_until(|world| !world.problems().is_empty())?;
+        let answer = world.call_until_answered(|world| world.rebuild(other, 0, other))?;
+        let leads = world
+            .member(leader)
+            .registry
+            .replica(0)
+            .view()
+            .is_some_and(|view| view.role == StateRole::Leader);
+        check(answer.is_ok() && !leads, || format!("{answer:?}, and the replica that differs leads: {leads}"))
+    });
 }

@@ -213,6 +213,10 @@ impl World<'_> {
                 Impairment::DifferentReplica(at, of),
                 Problem::DifferentReplica { shard: Some(shard), url, .. },
             ) => (of, self.url(at)) == (shard, url),
+            // Of two replicas, one is half.
+            (Impairment::FailedReplica(_, of), Problem::FailedShard { shard, .. }) => {
+                of == shard && self.homes_of(shard).len() < 3
+            }
             _ => false,
         }
     }
@@ -299,6 +303,8 @@ impl World<'_> {
                 self.machines[at].app.fails = None;
                 self.end(at, End::Kill);
             }
+            // The caller restarts the members with failed replicas.
+            (Problem::FailedShard { .. }, Cure::FixProgram) => {}
             (Problem::MissingZone(url), Cure::CorrectSetting { setting }) if setting == "zone" => {
                 let at = machine_at(self, url)?;
                 self.restart_in_zone(at, self.cluster.shape.zone_of(at));

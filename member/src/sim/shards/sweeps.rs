@@ -40,11 +40,11 @@ fn a_seed_repeats_its_run() {
 /// Each rule with a seed that notices it. The cases notice the other rules of shards.
 const RULES: [(Rule, u64); 7] = [
     (Rule::LostRelayIsUnknown, 2),
-    (Rule::WritesTakeOneWay, 39),
-    (Rule::OutputsWaitForJournal, 4),
-    (Rule::JournalIsRecycledLast, 0),
-    (Rule::ReplacementIsFlushed, 388),
-    (Rule::InstallIsReplayed, 45),
+    (Rule::WritesTakeOneWay, 55),
+    (Rule::OutputsWaitForJournal, 16),
+    (Rule::JournalIsRecycledLast, 1),
+    (Rule::ReplacementIsFlushed, 693),
+    (Rule::InstallIsReplayed, 49),
     (Rule::ReplicaDirectoryIsSynced, 0),
 ];
 

@@ -84,6 +84,13 @@ fn two_bad_replicas_at_two_members_fail_alone_and_are_rebuilt() {
 
 #[test]
 fn the_only_replica_of_a_shard_loses_no_write_if_its_directory_is_moved_away_and_back() {
+    let has_failed = |member: &Shards<Counters>| {
+        member
+            .status()
+            .problems
+            .iter()
+            .any(|problem| matches!(problem, Problem::FailedShard { shard: 1, .. }))
+    };
     let layout = Layout::everywhere(2);
     let site = Site::new(1);
     let member = open(&site, 0, layout).expect("a member");
@@ -91,10 +98,10 @@ fn the_only_replica_of_a_shard_loses_no_write_if_its_directory_is_moved_away_and
     let replica = find(&site.dir(0), "shard-1-").expect("a replica");
     let elsewhere = site.dir(0).join("elsewhere");
     fs::rename(&replica, &elsewhere).expect("a move");
-    eventually(|| failures(&member).len() == 1);
+    eventually(|| has_failed(&member));
     drop(member);
     let member = open(&site, 0, layout).expect("a member");
-    eventually(|| failures(&member).len() == 1);
+    eventually(|| has_failed(&member));
     drop(member);
 
     fs::rename(&elsewhere, &replica).expect("a move");

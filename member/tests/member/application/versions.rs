@@ -53,6 +53,8 @@ fn members_are_upgraded_rolled_back_while_the_version_is_held_and_refused_after_
     config.app_version = 1;
     restore(site.dir(0), &config, &*backup).expect("a restore");
     assert!(is_refused_as_older(Member::open(site.dir(0), config.clone(), Counters::default())));
+    let unreadable = |_: &_| Err::<Counters, _>(std::io::Error::other("a later format"));
+    assert!(is_refused_as_older(Member::open_with(site.dir(0), config.clone(), unreadable)));
     config.app_version = 2;
     assert_eq!(Member::open(site.dir(0), config, Counters::default()).expect("a member").app_version(), 2);
 }
