@@ -240,6 +240,8 @@ pub(crate) enum Rule {
     LongPausesAreRemembered,
     /// A replica move that makes progress is not given up.
     ProgressExtendsMove,
+    /// A snapshot that is saved for a follower whose transfers keep failing is no progress.
+    FutileSaveIsNoProgress,
     /// Other members are preferred to the target of a stalled replica move.
     StalledTargetIsAvoided,
     /// A shard that needs a retired replica for its majority is still repaired.

@@ -6,6 +6,7 @@ use raft::ProgressState;
 
 use super::raft_state::RaftState;
 use crate::limits::ELECTION_TICKS;
+use crate::rules::Rule;
 
 /// The next chunk is read while fewer appends than this are in flight. It is also read at each tick, because appends may be lost.
 const IN_FLIGHT_MAX: usize = 32;
@@ -74,9 +75,17 @@ pub(super) fn describe(state: &RaftState) -> CatchUp {
     let learners = followers(state).filter(|(id, _)| !state.membership.is_voter(*id));
     let applied = learners.map(|(id, _)| state.peers.health(id).applied).filter(|applied| *applied > 0).min();
     CatchUp {
-        saved_bytes: is_snapshot_awaited(state).then(|| state.progress.saving.bytes()),
+        saved_bytes: is_save_progress(state).then(|| state.progress.saving.bytes()),
         learner_lag: applied.map(|applied| state.raft.raft.raft_log.committed.saturating_sub(applied)),
     }
+}
+
+/// True if a follower waits for a snapshot that may reach it. Each snapshot of a growing state is larger than the last, so the
+/// saves for a follower whose transfers keep failing would look like progress for ever.
+fn is_save_progress(state: &RaftState) -> bool {
+    let is_futile =
+        |id| state.peers.contact(id).do_snapshots_keep_failing() && Rule::FutileSaveIsNoProgress.holds();
+    beyond_log(state).any(|id| state.peers.responds(id) && !is_futile(id))
 }
 
 /// The followers that need entries from before the log.

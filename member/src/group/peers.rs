@@ -58,6 +58,12 @@ pub(super) struct Contact {
     loss_pause: usize,
 }
 
+impl Contact {
+    pub(super) const fn do_snapshots_keep_failing(&self) -> bool {
+        self.snapshot_failures == PAUSE_DOUBLINGS_MAX
+    }
+}
+
 #[derive(Clone, Copy, Default)]
 pub(super) enum Reporting {
     #[default]
@@ -191,7 +197,7 @@ impl Peers {
         } else {
             contact.snapshot_failures = 0;
         }
-        contact.snapshot_failures == PAUSE_DOUBLINGS_MAX
+        contact.do_snapshots_keep_failing()
     }
 
     /// While raft-rs probes a log, it repeats the whole append at each heartbeat, which fills a slow link. So a probe has one

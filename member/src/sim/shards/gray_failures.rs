@@ -200,6 +200,22 @@ fn no_replica_moves_to_an_impaired_member_while_another_one_can_take_it() {
     });
 }
 
+#[test]
+#[ignore = "long"]
+fn the_move_of_a_growing_shard_is_given_up_if_its_snapshots_keep_failing() {
+    assert_needs(&[Rule::FutileSaveIsNoProgress], Shape::SPREAD, |world| {
+        world.cluster.busy_shards = 1;
+        world.run_for(5 * SECOND)?;
+        let homes = world.homes_of(0);
+        let target = (0..Shape::SPREAD.initial).find(|at| !homes.contains(at)).ok_or("no free member")?;
+        // The move begins before the members have noticed that they cannot dial its target.
+        world.machines[target].refuses_dials = true;
+        let began = world.now;
+        world.remove_until_gone(homes[0], homes[1])?;
+        check(world.now < began + 60 * SECOND, || format!("the move goes on: {}", world.describe()))
+    });
+}
+
 /// elastic/elasticsearch#12725.
 #[test]
 #[ignore = "long"]

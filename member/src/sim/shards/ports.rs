@@ -9,7 +9,7 @@ use std::vec::Drain;
 use bytes::Bytes;
 use raft::eraftpb;
 use raftring::raft_rs::from_raft_rs;
-use raftring::{MemberId, Message, RequestError};
+use raftring::{MemberId, Message, RequestError, SnapshotStatus};
 
 use super::process::Member;
 use super::state::ShardList;
@@ -228,7 +228,9 @@ impl LogPorts<SimDir> for Ports<'_, '_> {
         own.transfer_ends.retain(|end| *end > now + OUTCOME_DELAY_MAX);
         own.transfer_ends.push(time);
         own.most_transfers = own.most_transfers.max(own.transfer_ends.len() as u64);
-        world.cluster.transfers.push(Transfer { shard, receiver: member, bytes, time: world.now..time });
+        if status == SnapshotStatus::Finish {
+            world.cluster.transfers.push(Transfer { shard, receiver: member, bytes, time: now..time });
+        }
         world.schedule(time, *at, Event::Own(ShardsEvent::SnapshotSent(shard, MemberId(replica), status)));
     }
 
