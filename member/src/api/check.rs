@@ -2,7 +2,8 @@
 //!
 //! 1. One member appends a check to the log. Each replica notes its digest when it gets there.
 //! 2. Each member with a replica returns that digest.
-//! 3. The member whose replica differs is told so, and lists the problem. So is one whose replica no longer differs.
+//! 3. The caller notifies each member whose replica differs, which then lists the problem.
+//!    It also notifies each member whose replica no longer differs.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -288,15 +288,19 @@ fn a_move_without_progress_is_reported_and_its_target_is_avoided() {
     });
 }
 
+/// Removes the member at machine 2, and returns when its first replica is retired.
+fn begin_removal(world: &mut World<'_>) -> Result<(), Broken> {
+    world.lead_root(0)?;
+    let id = world.member(2).id;
+    world.remove(0, id);
+    world.run_until(|world| world.cluster.root.table().shards.iter().any(|row| !row.retired.is_empty()))
+}
+
 #[test]
 #[ignore = "long"]
 fn a_disk_that_is_lost_as_a_removal_begins_is_repaired() {
     assert_needs(&[Rule::BlockedRemovalAllowsRepair], THREE, |world| {
-        world.lead_root(0)?;
-        let id = world.member(2).id;
-        world.remove(0, id);
-        world
-            .run_until(|world| world.cluster.root.table().shards.iter().any(|row| !row.retired.is_empty()))?;
+        begin_removal(world)?;
         world.end(1, End::Kill);
         world.end(1, End::LostDisk);
         world.run_until(|world| world.machines[2].is_off)?;
@@ -308,11 +312,7 @@ fn a_disk_that_is_lost_as_a_removal_begins_is_repaired() {
 #[ignore = "long"]
 fn a_member_that_dies_as_a_removal_begins_is_named_and_can_be_removed_too() {
     assert_needs(&[Rule::BlockedRemovalAllowsRepair], THREE, |world| {
-        world.lead_root(0)?;
-        let id = world.member(2).id;
-        world.remove(0, id);
-        world
-            .run_until(|world| world.cluster.root.table().shards.iter().any(|row| !row.retired.is_empty()))?;
+        begin_removal(world)?;
         world.switch_off(1);
         world.cluster.busy_shards = 0;
         world.run_for(35 * SECOND)?;

@@ -67,7 +67,7 @@ fn two_bad_replicas_at_two_members_fail_alone_and_are_rebuilt() {
         assert_eq!(count_all(&members[0]), ["2"; 3]);
 
         let shards = Vec::from_iter(members[0].all());
-        assert_eq!(shards[0].rebuild("http://nobody:1").wait(), Err(Refusal::NotAMember.into()));
+        assert_eq!(shards[0].rebuild("http://stranger:1").wait(), Err(Refusal::NotAMember.into()));
         for (shard, url, _) in named {
             eventually(|| shards[usize::from(shard)].rebuild(&url).wait().is_ok());
         }
