@@ -10,6 +10,9 @@ use crate::output::{Output, confirm, note};
 use crate::survey::{Survey, cluster_of};
 use crate::{drain, urls};
 
+const AFTER_REMOVAL: &str = "Take it out of the lists of the other members. Stop and disable its service, and only then delete its \
+                             directory: a member that starts with an empty directory joins again.";
+
 pub(crate) fn remove(client: &Client, out: &Output, url: &str, is_confirmed: bool) -> Result<(), Problem> {
     let (mut survey, url) = survey_for(client, url)?;
     let url = survey.view.moving.iter().find(|it| it.to == url).map_or(url, |it| it.from.clone());
@@ -45,12 +48,10 @@ pub(crate) fn remove(client: &Client, out: &Output, url: &str, is_confirmed: boo
     let voters = other_voters(&survey);
     let done = match is_member {
         true if survey.view.layout() == Layout::Spread => format!(
-            "Removed {url}. Take it out of the lists of the other members. Delete its directory, unless a shard was recovered without \
-             it: then that may have the only copy of some writes."
+            "Removed {url}. {AFTER_REMOVAL} Keep the directory if a shard was recovered without this member: it may have the only copy \
+             of some writes."
         ),
-        true => {
-            format!("Removed {url}. Delete its directory, and take it out of the lists of the other members.")
-        }
+        true => format!("Removed {url}. {AFTER_REMOVAL}"),
         false => format!("{url} is no longer allowed to join."),
     };
     out.report_done(

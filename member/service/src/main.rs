@@ -100,10 +100,15 @@ fn main() -> ExitCode {
     };
     let Err(error) = result else { return ExitCode::SUCCESS };
     match error.downcast_ref::<Failure>() {
-        Some(failure) => tracing::error!(kind = failure.kind(), "{}", wording::of_failure(failure)),
-        None => tracing::error!("{error}"),
+        Some(failure) => {
+            tracing::error!(kind = failure.kind(), "{}", wording::of_failure(failure));
+            ExitCode::from(failure.exit_code())
+        }
+        None => {
+            tracing::error!("{error}");
+            ExitCode::FAILURE
+        }
     }
-    ExitCode::FAILURE
 }
 
 fn restore(Settings { dir, member, .. }: Settings) -> Result<()> {

@@ -2,13 +2,14 @@
 
 use std::env::{self, VarError};
 use std::fmt::Display;
+use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use raftring_member::Config;
 use raftring_member::raftring::Tls;
+use raftring_member::{Config, Failure};
 
 use crate::{Result, wording};
 
@@ -77,11 +78,11 @@ impl Settings {
             optional("KV_ELECTION_TIMEOUT_MS")?.map_or(member.election_timeout, Duration::from_millis);
         let admin_token = optional::<String>("KV_ADMIN_TOKEN")?;
         if admin_token.as_ref().is_some_and(|token| token.len() < TOKEN_BYTES_MIN) {
-            return Err(format!("KV_ADMIN_TOKEN: give {TOKEN_BYTES_MIN} characters or more").into());
+            return Err(wrong("KV_ADMIN_TOKEN", format!("give {TOKEN_BYTES_MIN} characters or more")).into());
         }
         let history_bytes = optional::<u64>("KV_HISTORY_BYTES")?;
         if history_bytes.is_some_and(|bytes| bytes < HISTORY_BYTES_MIN) {
-            return Err(format!("KV_HISTORY_BYTES: give {HISTORY_BYTES_MIN} or more").into());
+            return Err(wrong("KV_HISTORY_BYTES", format!("give {HISTORY_BYTES_MIN} or more")).into());
         }
         Ok(Self {
             dir: required("KV_DIR")?,
@@ -113,22 +114,35 @@ fn unknown(names: &[String]) -> impl Iterator<Item = &String> {
 }
 
 /// Of the addresses of a host name it prefers IPv4, as members do for `localhost`.
-fn address(name: &str) -> Result<Option<SocketAddr>> {
+fn address(name: &'static str) -> Result<Option<SocketAddr>> {
     let Some(text) = optional::<String>(name)? else { return Ok(None) };
     let advice = "give a host of this machine and a port, such as 127.0.0.1:8080";
-    let found = text.to_socket_addrs().map_err(|error| format!("{name}: {text}: {error}; {advice}"))?;
-    Ok(Some(found.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| format!("{name}: {advice}"))?))
-}
-
-fn required<T: FromStr<Err: Display>>(name: &str) -> Result<T> {
-    optional(name)?.ok_or_else(|| format!("{name} is not set: --help lists the settings").into())
-}
-
-fn optional<T: FromStr<Err: Display>>(name: &str) -> Result<Option<T>> {
-    match env::var(name).as_deref().map(str::trim) {
-        Ok("") => Err(format!("{name} is empty").into()),
-        Ok(text) => Ok(Some(text.parse().map_err(|error| format!("{name}: {error}"))?)),
-        Err(VarError::NotPresent) => Ok(None),
-        Err(VarError::NotUnicode(_)) => Err(format!("{name} is not UTF-8").into()),
+    match text.to_socket_addrs() {
+        Ok(found) => {
+            Ok(Some(found.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| format!("{name}: {advice}"))?))
+        }
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+            Err(wrong(name, format!("{text}: {error}; {advice}")).into())
+        }
+        // The name may resolve at the next start.
+        Err(error) => Err(format!("{name}: {text}: {error}; {advice}").into()),
     }
+}
+
+fn required<T: FromStr<Err: Display>>(name: &'static str) -> Result<T, Failure> {
+    optional(name)?.ok_or_else(|| wrong(name, "it is not set; --help lists the settings"))
+}
+
+fn optional<T: FromStr<Err: Display>>(name: &'static str) -> Result<Option<T>, Failure> {
+    match env::var(name).as_deref().map(str::trim) {
+        Ok("") => Err(wrong(name, "it is empty")),
+        Ok(text) => Ok(Some(text.parse().map_err(|error| wrong(name, error))?)),
+        Err(VarError::NotPresent) => Ok(None),
+        Err(VarError::NotUnicode(_)) => Err(wrong(name, "it is not UTF-8")),
+    }
+}
+
+/// The exit code of this failure keeps systemd from restarting the service.
+fn wrong(setting: &'static str, advice: impl Display) -> Failure {
+    Failure::Config { setting, advice: advice.to_string() }
 }

@@ -140,11 +140,11 @@ fn a_member_that_waits_for_the_others_has_probes_and_metrics_and_can_be_stopped(
 }
 
 #[test]
-fn an_invalid_setting_is_named() {
+fn an_invalid_setting_is_named_and_prevents_a_restart() {
     for (name, value, message) in [
-        ("KV_DIR", None, "KV_DIR is not set"),
-        ("KV_MEMBERS", Some(" "), "KV_MEMBERS is empty"),
-        ("KV_ADMIN_TOKEN", Some(""), "KV_ADMIN_TOKEN is empty"),
+        ("KV_DIR", None, "KV_DIR: it is not set"),
+        ("KV_MEMBERS", Some(" "), "KV_MEMBERS: it is empty"),
+        ("KV_ADMIN_TOKEN", Some(""), "KV_ADMIN_TOKEN: it is empty"),
         ("KV_ADMIN_TOKEN", Some("short"), "KV_ADMIN_TOKEN: give 16"),
         ("RAFTRING_TOKEN", Some("short"), "RAFTRING_TOKEN: give 16"),
         ("KV_HISTORY_BYTES", Some("1"), "KV_HISTORY_BYTES: give"),
@@ -165,7 +165,7 @@ fn an_invalid_setting_is_named() {
         let cluster = Cluster::new();
         let mut command = cluster.command(0);
         command.env_remove(name).envs(value.map(|value| (name, value)));
-        assert_eq!(Process::spawn(&mut command).wait().code(), Some(1));
+        assert_eq!(Process::spawn(&mut command).wait().code(), Some(78), "{message}");
         assert!(cluster.log(0).contains(message), "{message}");
     }
 }

@@ -105,7 +105,7 @@ fn a_member_whose_client_port_is_taken_exits_before_it_joins() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
     let mut command = cluster.command(0);
     command.env("KV_CLIENT_LISTEN", taken.local_addr().expect("an address").to_string());
-    assert!(!Process::spawn(&mut command).wait().success());
+    assert_eq!(Process::spawn(&mut command).wait().code(), Some(1));
     assert!(cluster.log(0).contains("or correct KV_CLIENT_LISTEN"), "{}", cluster.log(0));
     assert!(!cluster.dir(0).exists());
 }
@@ -254,7 +254,10 @@ fn members_are_added_and_removed_and_a_replica_reads_without_a_majority() {
     host.admin(0, &format!("POST /admin/transfer-leadership?url={}", cluster.url(3))).ok();
     assert_eq!(cluster.leader(0), 3);
     host.admin(0, &format!("POST /admin/remove?url={}", cluster.url(3))).ok();
-    assert!(!cluster.process(3).wait().success() && cluster.log(3).contains("was removed"));
+    // The status 0 keeps a supervisor from restarting it, also after a reboot.
+    assert!(cluster.process(3).wait().success() && cluster.log(3).contains("was removed"));
+    cluster.spawn(3);
+    assert!(cluster.process(3).wait().success());
     assert_eq!(host.admin(0, "POST /admin/remove?url=nonsense").status, 400);
 
     fs::remove_dir_all(cluster.dir(3)).expect("it is ours");
