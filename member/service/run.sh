@@ -26,7 +26,7 @@ stop() {
     [ "$is_temporary" = 0 ] || rm -rf "$dir"
 }
 trap stop EXIT
-trap 'exit 0' INT TERM
+trap 'exit 0' HUP INT TERM
 
 mkdir -p "$dir"
 host=${KV_HOST:-127.0.0.1}

@@ -11,6 +11,7 @@ mod command;
 mod error_samples;
 mod expiry;
 mod http;
+mod logging;
 mod settings;
 mod store;
 mod tables;
@@ -83,9 +84,7 @@ impl App {
 }
 
 fn main() -> ExitCode {
-    // A full pipe must not block the member's threads.
-    let (writer, _flush_at_exit) = tracing_appender::non_blocking(io::stderr());
-    tracing_subscriber::fmt().with_writer(writer).init();
+    let _flush_at_exit = logging::init();
     let result = match &env::args_os().skip(1).collect::<Vec<_>>()[..] {
         [] => Settings::from_environment().and_then(run),
         [command] if command == "restore" => Settings::from_environment().and_then(restore),
@@ -132,6 +131,8 @@ fn restore(Settings { dir, member, .. }: Settings) -> Result<()> {
 #[tokio::main]
 async fn run(settings: Settings) -> Result<()> {
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    // SIGHUP would end the process, and systemd would count that as a clean exit.
+    let _ignored = signal(SignalKind::hangup())?;
     let mut signalled = pin!(async {
         tokio::select! {
             _ = terminate.recv() => {}

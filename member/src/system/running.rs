@@ -14,6 +14,7 @@ use raftring::{Cores, CoresConfig, Routes, Transport};
 use super::directory::Directory;
 use super::host::{random_id, spawn, wall_clock};
 use super::join::JoinDriver;
+use super::memory::Budget;
 use super::network::MemberNetwork;
 use super::shared::{End, OwnedThread, ShardHooks, Shared, log_failure};
 use super::start_control::StartControl;
@@ -71,6 +72,9 @@ impl<S: StateMachine> Running<S> {
         routes: Arc<dyn OperatorRoutes<S>>,
         shard_hooks: Option<Arc<dyn ShardHooks>>,
     ) -> Result<Self, Failure> {
+        if shard_hooks.is_none() {
+            Budget::ONE_GROUP.warn_if_over_limit(&config);
+        }
         let dir = Directory::lock(path)?.with_reads(&control.reads);
         control.check()?;
         // After each failure the state is dropped before `dir` releases the lock.

@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
+use std::os::unix::fs::MetadataExt;
 use std::process::{Command, Stdio};
 use std::{fs, thread};
 
@@ -168,6 +169,33 @@ fn an_invalid_setting_is_named_and_prevents_a_restart() {
         assert_eq!(Process::spawn(&mut command).wait().code(), Some(78), "{message}");
         assert!(cluster.log(0).contains(message), "{message}");
     }
+}
+
+#[test]
+fn lines_have_priorities_only_in_the_journal() {
+    let cluster = Cluster::new();
+    let path = cluster.root.path().join("journal");
+    let journal = fs::File::create(&path).expect("a file");
+    let metadata = journal.metadata().expect("it is open");
+    let mut command = cluster.command(0);
+    command.env("JOURNAL_STREAM", format!("{}:{}", metadata.dev(), metadata.ino()));
+    command.env("KV_UNKNOWN", "1").env_remove("KV_DIR");
+
+    Process::spawn(&mut command).wait();
+    assert!(!cluster.log(0).starts_with('<'), "{}", cluster.log(0));
+
+    Process::spawn(command.stderr(journal)).wait();
+    let lines = fs::read_to_string(path).expect("a file");
+    assert_eq!(Vec::from_iter(lines.lines().map(|line| &line[..3])), ["<4>", "<3>"]);
+}
+
+#[test]
+fn sighup_is_ignored() {
+    let mut cluster = Cluster::of_one();
+    cluster.start(&[0]);
+    cluster.process(0).signal(Signal::HUP);
+    cluster.host.call(0, "PUT /kv/a", "1").ok();
+    cluster.stop(0);
 }
 
 #[test]

@@ -22,6 +22,7 @@ use crate::shards::table::Root;
 use crate::shards::traffic::WorkerInput;
 use crate::system::directory::Directory;
 use crate::system::host::spawn;
+use crate::system::memory::Budget;
 use crate::system::running::{OperatorRoutes, Running};
 use crate::system::shared::{End, OwnedThread, log_failure};
 use crate::system::start_control::StartControl;
@@ -55,6 +56,7 @@ impl<S: Sharded> RunningShards<S> {
         let dir = Directory::lock(path)?.with_reads(&control.reads);
         let volume_bytes = dir.volume_bytes()?;
         let config = files::fit_to_volume(config, volume_bytes);
+        Budget::SHARDS.warn_if_over_limit(&config);
         let opening = Opening::new(&dir, &config)?;
 
         let cpus = thread::available_parallelism().map_or(1, NonZero::get);
