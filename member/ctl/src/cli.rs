@@ -224,6 +224,9 @@ pub(crate) struct Conditions {
     /// All spread shards have a leader and all their replicas, and no replica has to move
     #[arg(long)]
     pub(crate) balanced: bool,
+    /// Each endpoint has caught up and is not stopping, as its /readyz says
+    #[arg(long, conflicts_with_all = ["can_lose_voter", "balanced"])]
+    pub(crate) ready: bool,
 }
 
 #[derive(Args)]

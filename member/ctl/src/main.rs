@@ -21,6 +21,7 @@ mod operation;
 mod output;
 mod part;
 mod partial;
+mod ready;
 mod rebuild;
 mod recover_shards;
 mod report;
@@ -61,6 +62,9 @@ fn run(cli: Cli, out: &Output) -> Result<(), Problem> {
     let client = || Client::new(&cli.connection);
     match cli.command {
         Command::Status => status::run(&client()?, out),
+        Command::Wait { conditions, timeout, .. } if conditions.ready => {
+            ready::wait(&client()?, out, timeout)
+        }
         Command::Wait { conditions, timeout, skip_failed } => {
             wait::run(&client()?, out, conditions, timeout, skip_failed)
         }

@@ -14,10 +14,10 @@ use crate::spread::require_spread;
 use crate::survey::Survey;
 
 /// Between two rounds of questions.
-const PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 
 /// Between two lines about the obstacle.
-const NOTE_INTERVAL: Duration = Duration::from_secs(5);
+pub(crate) const NOTE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The highest `Config::election_timeout`.
 const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(30);

@@ -15,8 +15,11 @@ use raftring::{Fault, Injection, InjectionId};
 use super::local_member::{CrashPoint, LocalMember, POLL, compare_digests};
 use crate::error::lock;
 use crate::system::host::random_id;
+use crate::system::shards::running::States;
 use crate::system::start_control::StartControl;
-use crate::{Config, Failure, Layout, Member, Sharded, Shards, Starting, StateMachine, Status};
+use crate::{
+    Config, Failure, Layout, Member, Sharded, Shards, SharedDatabase, Starting, StateMachine, Status,
+};
 
 /// The most members in a local cluster. A partition takes two of a transport's 64 faults for each member on the other side, and
 /// twice as many while the partition changes.
@@ -146,8 +149,27 @@ impl<S: Sharded> LocalCluster<S, Shards<S>> {
         let new = Arc::new(new);
         Self::start_all(count, configure, move |dir| {
             let new = Arc::clone(&new);
-            let new = Box::new(move |shard, dir: &Path| new(shard, dir));
-            Box::new(move |config, control| Shards::open_controlled(&dir, config, layout, new, control))
+            let states = States::separate(move |shard, dir| new(shard, dir));
+            Box::new(move |config, control| Shards::open_controlled(&dir, config, layout, states, control))
+        })
+    }
+
+    /// Starts a cluster like [`LocalCluster::start_sharded`], with one database at each member. `open` is as in
+    /// [`Shards::start_shared`], for all members.
+    ///
+    /// # Errors
+    /// As [`Shards::open`].
+    pub fn start_shared<D: SharedDatabase<State = S>>(
+        count: usize,
+        layout: Layout,
+        configure: impl FnMut(usize, &mut Config),
+        open: impl Fn(&Path) -> io::Result<D> + Send + Sync + 'static,
+    ) -> Result<Self, Failure> {
+        let open = Arc::new(open);
+        Self::start_all(count, configure, move |dir| {
+            let open = Arc::clone(&open);
+            let states = States::shared(move |dir| open(dir));
+            Box::new(move |config, control| Shards::open_controlled(&dir, config, layout, states, control))
         })
     }
 

@@ -24,13 +24,13 @@ use crate::shards::edits::{Edit, Suspension};
 use crate::shards::evidence::OperatorProbe;
 use crate::shards::recovery::Recovery;
 use crate::shards::table::Root;
-use crate::system::shards::running::{NewState, RunningShards};
+use crate::system::shards::running::{OpenStates, RunningShards, States};
 use crate::system::start_control::StartControl;
 use crate::wire::command::{CHECK_CLIENT, CHECK_DATA};
 use crate::wire::relay::RelayedCall;
 use crate::{
     Backup, ClientId, Config, Failure, Member, Pending, RecoveredShard, Refusal, SHARDS_MAX, Sharded,
-    Starting, Status, WRITE_BYTES_MAX, url,
+    SharedDatabase, Starting, Status, WRITE_BYTES_MAX, url,
 };
 
 /// The longest suspension of replica moves.
@@ -103,7 +103,7 @@ impl<S: Sharded> Shards<S> {
         layout: Layout,
         new: impl Fn(u16, &Path) -> io::Result<S> + Send + Sync + 'static,
     ) -> Result<Self, Failure> {
-        Self::open_controlled(dir.as_ref(), config, layout, Box::new(new), &StartControl::default())
+        Self::open_controlled(dir.as_ref(), config, layout, States::separate(new), &StartControl::default())
     }
 
     /// Starts a member like [`Shards::open`], but on another thread, and returns at once.
@@ -115,7 +115,23 @@ impl<S: Sharded> Shards<S> {
     ) -> Starting<S, Self> {
         let dir = dir.as_ref().to_owned();
         Starting::run(Arc::default(), move |control| {
-            Self::open_controlled(&dir, config, layout, Box::new(new), control)
+            Self::open_controlled(&dir, config, layout, States::separate(new), control)
+        })
+    }
+
+    /// Starts a member like [`Shards::start`], with one database for the states of all its replicas.
+    ///
+    /// `open` opens that database in the subdirectory `database` of `dir`. The function runs on the thread of the start, so it may
+    /// block, and its error fails the start with [`Failure::Open`]. The database is dropped when the member has stopped.
+    pub fn start_shared<D: SharedDatabase<State = S>>(
+        dir: impl AsRef<Path>,
+        config: Config,
+        layout: Layout,
+        open: impl FnOnce(&Path) -> io::Result<D> + Send + 'static,
+    ) -> Starting<S, Self> {
+        let dir = dir.as_ref().to_owned();
+        Starting::run(Arc::default(), move |control| {
+            Self::open_controlled(&dir, config, layout, States::shared(open), control)
         })
     }
 
@@ -123,7 +139,7 @@ impl<S: Sharded> Shards<S> {
         dir: &Path,
         config: Config,
         Layout { shards, replicas, raft_threads }: Layout,
-        new: NewState<S>,
+        open_states: OpenStates<S>,
         control: &StartControl,
     ) -> Result<Self, Failure> {
         if !(1..=SHARDS_MAX).contains(&shards) {
@@ -138,7 +154,8 @@ impl<S: Sharded> Shards<S> {
             let config =
                 Config { shards, replicas: replicas.unwrap_or(0), ..config }.checked()?.with_observer()?;
             let admin = Admin::new(&config, control);
-            let running = RunningShards::open(dir, config, raft_threads, new, control, admin.clone())?;
+            let running =
+                RunningShards::open(dir, config, raft_threads, open_states, control, admin.clone())?;
             admin.note_started(Some(Arc::new(Self(Arc::new(running.without_thread())))));
             Ok(Self(Arc::new(running)))
         })

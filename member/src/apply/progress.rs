@@ -107,7 +107,7 @@ impl Progress {
         self.cluster_time.store(time, Relaxed);
     }
 
-    pub(super) fn advance(&self, index: u64, write_index: u64) {
+    pub(crate) fn advance(&self, index: u64, write_index: u64) {
         assert!(
             index >= self.index() && write_index >= self.write_index(),
             "the state goes back to entry {index}"

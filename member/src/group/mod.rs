@@ -25,6 +25,7 @@ pub(crate) mod ports;
 pub(crate) mod problem;
 pub(crate) mod raft_state;
 pub(crate) mod read_rounds;
+pub(crate) mod readiness;
 pub(crate) mod reads;
 pub(crate) mod resource_limits;
 pub(crate) mod shared_reads;

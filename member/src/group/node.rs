@@ -34,6 +34,7 @@ use super::leadership::Transfers;
 use super::placement::Placement;
 use super::ports::{Driver, Input, Ports};
 use super::raft_state::{RaftState, StartLog};
+use super::readiness::ReadinessTracker;
 use super::shared_reads::SharedReads;
 use super::state_watch::StateWatch;
 use super::stop::Stop;
@@ -87,6 +88,7 @@ pub(crate) struct Node<S: StateMachine> {
     health_tracker: HealthTracker,
     yielding: Yielding,
     state_watch: StateWatch,
+    readiness: ReadinessTracker,
     failover: Failover,
     /// When a cluster that was recovered from this cluster last sent its notice.
     superseded_at: Option<Duration>,
@@ -136,6 +138,7 @@ impl<S: StateMachine> Node<S> {
             health_tracker: HealthTracker::new(config.tick(), config.tls.is_some()),
             yielding: Yielding::default(),
             state_watch: StateWatch::default(),
+            readiness: ReadinessTracker::default(),
             failover: Failover::default(),
             superseded_at: None,
             clock: Clock::default(),
@@ -311,6 +314,7 @@ impl<S: StateMachine> Node<S> {
         self.snapshots.tick(&mut self.state, &mut *self.driver);
         self.tick_health();
         self.state_watch.tick(&self.state, self.snapshots.is_restoring());
+        self.readiness.tick(&self.state, self.snapshots.is_restoring());
         if self.state_watch.hangs(&self.state) {
             self.snapshots.refuse_unreached_backups(&self.state);
         }

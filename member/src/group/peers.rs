@@ -42,8 +42,9 @@ pub(super) struct Contact {
     /// The peer's health and clock, from its last heartbeat response.
     pub(super) reporting: Reporting,
     pub(super) clock: Reading,
-    /// The term, the flags and the named successors of the peer's last heartbeat.
+    /// The term, the commit index, the flags and the named successors of the peer's last heartbeat.
     pub(super) leader_term: u64,
+    pub(super) leader_commit: u64,
     pub(super) leader_flags: u64,
     pub(super) successors: u64,
     /// True if this leader has admitted the peer, and has not allowed its URL again.
@@ -158,6 +159,7 @@ impl Peers {
             }
             MessageType::MsgHeartbeat => {
                 contact.leader_term = message.term();
+                contact.leader_commit = message.index();
                 contact.leader_flags = message.reject_hint();
                 contact.successors = message.log_term();
             }

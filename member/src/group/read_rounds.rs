@@ -162,7 +162,7 @@ mod tests {
     const NOW: Duration = Duration::ZERO;
 
     fn published(term: u64, committed: u64) -> PublishedState {
-        let marks = HeartbeatMarks { flags: CAN_LOSE_VOTER, successors: 0 };
+        let marks = HeartbeatMarks { flags: CAN_LOSE_VOTER, ..HeartbeatMarks::default() };
         PublishedState { term, committed, may_confirm: true, marks, time: NOW }
     }
 

@@ -10,6 +10,7 @@ use super::catch_up::CatchUp;
 use super::peers::{Contact, Reporting};
 use super::problem::Problem;
 use super::raft_state::RaftState;
+use super::readiness::{Readiness, Unready};
 use crate::apply::progress::Progress;
 use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
 use crate::rules::Rule;
@@ -162,6 +163,11 @@ pub(crate) struct View {
     pub(crate) catch_up: CatchUp,
     /// [`StateWatch::hangs`](super::state_watch::StateWatch::hangs).
     pub(crate) is_state_hung: bool,
+    pub(crate) readiness: Readiness,
+    /// True if the node's thread has published no later view for a long time. [`View::at`] sets it.
+    pub(crate) is_hung: bool,
+    /// In the root group of a cluster with shards, why the replicas of the shards are not ready.
+    pub(crate) unready_shards: Option<Unready>,
     pub(crate) problems: Vec<Problem>,
     /// The term and the index of the last entry that survives a crash.
     pub(crate) last_durable_entry: (u64, u64),
@@ -182,6 +188,7 @@ impl View {
     /// Returns the view without the claims that have expired by `now`. A raft thread that hangs cannot withdraw them itself.
     pub(crate) fn at(mut self, now: Duration) -> Self {
         self.can_lose_voter &= !self.is_late(now);
+        self.is_hung = self.has_hung(now);
         if self.is_older(ELECTION_TICKS, now) {
             self.leader = raft::INVALID_ID;
             self.peers.clear();

@@ -14,6 +14,7 @@ use super::registry::ReplicaRegistry;
 use super::reporter::ready_voters;
 use super::table::{Row, Table};
 use super::zones;
+use crate::group::readiness::{Readiness, Unready};
 use crate::group::view::{ShardHealth, View};
 use crate::limits::RECENT_TICKS;
 use crate::wire::membership::{Membership, replica_context};
@@ -33,6 +34,7 @@ pub(crate) struct ClusterHealth {
     /// Why there is no first table.
     pub(crate) unplaced: Option<String>,
     leaving: Vec<u64>,
+    unready: Option<Unready>,
     /// The size of the largest state of a local replica.
     snapshot_bytes: u64,
     time: Duration,
@@ -77,6 +79,7 @@ impl ClusterHealth {
                 leaderless: (0..config.shards).collect(),
                 ..blank_health(config)
             }),
+            unready: Some(Unready::Behind),
             ..Self::default()
         }
     }
@@ -91,6 +94,7 @@ impl ClusterHealth {
             problems: problems(context, findings),
             unplaced: findings.plan.unplaced.clone(),
             leaving: table.leaving.clone(),
+            unready: unready(context),
             time: now.elapsed,
             ..Self::default()
         };
@@ -170,6 +174,7 @@ impl ClusterHealth {
         root.problems.sort();
         root.problems.dedup();
         root.health_time = self.time;
+        root.unready_shards = self.unready;
         root.shard_room = Some(registry.disk().snapshot_room());
         root.log_bytes += registry.log_bytes();
         root.snapshot_bytes = root.snapshot_bytes.max(self.snapshot_bytes);
@@ -206,6 +211,35 @@ impl ClusterHealth {
         }
         View { membership: Arc::new(membership), ..view }
     }
+}
+
+/// Why the replicas that the table assigns to this member are not ready.
+///
+/// A replica that is moving here does not count, and neither does one whose shard has no leader. Nor does a failed one beside others
+/// that run: a write that panics would otherwise take all members out of service.
+fn unready(Context { table, registry, own_id, now, .. }: &Context<'_>) -> Option<Unready> {
+    if table.shards.is_empty() {
+        return Some(Unready::Behind);
+    }
+    let mut assigned = 0;
+    let mut failed = 0;
+    let mut behind = 0;
+    for (shard, row) in (0..).zip(&table.shards) {
+        let Some(placed) = row.replicas.iter().find(|replica| replica.home == *own_id) else { continue };
+        assigned += 1;
+        let info = registry.replica(shard);
+        match info.running().filter(|(id, _)| *id == placed.id) {
+            None if info.has_failed() => failed += 1,
+            Some((_, view)) if view.has_hung(now.elapsed) => return Some(Unready::Hung),
+            Some((_, view)) if view.readiness == Readiness::Leaderless => {}
+            Some((_, view)) if view.readiness == Readiness::CaughtUp && info.votes() => {}
+            _ => behind += 1,
+        }
+    }
+    if failed > 0 && failed == assigned {
+        return Some(Unready::AllReplicasFailed);
+    }
+    (behind > 0).then_some(Unready::ReplicasBehind(behind))
 }
 
 fn problems(Context { table, root, reports, .. }: &Context<'_>, findings: &Findings<'_>) -> Vec<Problem> {

@@ -67,6 +67,13 @@ pub(crate) fn is_kept(replica: &impl Dir) -> io::Result<bool> {
     Ok(kept_name(replica, "")?.is_some())
 }
 
+/// True for the name of the directory of a replica, also of one that was set aside or rebuilt.
+pub(crate) fn is_of_replica(name: &str) -> bool {
+    ["", PREFIX, REPLACED_PREFIX]
+        .iter()
+        .any(|prefix| name.strip_prefix(prefix).and_then(replica_of).is_some())
+}
+
 /// The names of the replicas that are set aside in a data directory, in the order of their shards.
 pub(crate) fn list(data: &impl Dir) -> io::Result<Vec<String>> {
     let replica = |name: &String| name.strip_prefix(PREFIX).and_then(replica_of);

@@ -32,12 +32,15 @@ pub(crate) struct HeartbeatMarks {
     pub(crate) flags: u64,
     /// See [`NAMES_SUCCESSORS`].
     pub(crate) successors: u64,
+    /// The leader's commit index. The heartbeat's `commit` has no more than what its receiver has acknowledged.
+    pub(crate) committed: u64,
 }
 
 impl HeartbeatMarks {
     pub(crate) const fn write(self, heartbeat: &mut eraftpb::Message) {
         heartbeat.reject_hint = self.flags;
         heartbeat.log_term = self.successors;
+        heartbeat.index = self.committed;
     }
 
     /// Returns the marks for a heartbeat that is sent while the raft thread is blocked.

@@ -7,6 +7,7 @@ mod cures;
 mod obstacle;
 mod operation;
 mod operations;
+mod probes;
 mod report;
 
 use std::sync::{Arc, Mutex};
@@ -78,10 +79,14 @@ impl<S: StateMachine> Routes for Admin<S> {
         let member = lock(&self.member).clone();
         let progress = lock(&self.progress).as_ref().map(|progress| lock(progress).clone());
         let answer = match (&*request.path, request.path.strip_prefix("/operations/")) {
-            ("/status" | "/metrics", _) if !matches!(&*request.method, "GET" | "HEAD") => {
+            ("/status" | "/metrics" | "/livez" | "/readyz", _)
+                if !matches!(&*request.method, "GET" | "HEAD") =>
+            {
                 Answer::method_not_allowed("GET")
             }
             ("/status", _) => Answer::json(self.reporter.status(member.as_ref(), progress).to_string()),
+            ("/livez", _) => probes::liveness(),
+            ("/readyz", _) => probes::readiness(member.as_ref(), progress),
             ("/metrics", _) => {
                 let text = member.map(|member| self.reporter.metrics(member.transport())).unwrap_or_default();
                 Answer::new(200, TEXT_CONTENT_TYPE, text).expect("the content type is valid")

@@ -77,6 +77,9 @@ impl<S: StateMachine> Node<S> {
             is_shard_full: self.full_ticks > 0,
             catch_up: catch_up::describe(state),
             is_state_hung,
+            readiness: self.readiness.readiness(),
+            is_hung: false,
+            unready_shards: None,
             problems,
             last_durable_entry: (log.term(log.persisted).unwrap_or(0), log.persisted),
             shards: None,
@@ -148,6 +151,7 @@ impl<S: StateMachine> Node<S> {
         if self.full_ticks > 0 {
             flags |= SHARD_IS_FULL;
         }
-        HeartbeatMarks { flags, successors: self.transfers.successors() }
+        let committed = self.state.raft.raft.raft_log.committed;
+        HeartbeatMarks { flags, successors: self.transfers.successors(), committed }
     }
 }

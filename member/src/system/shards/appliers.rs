@@ -1,7 +1,5 @@
 //! Opens and runs the state machines of all shards on a pool of threads.
 
-use std::io;
-use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
@@ -11,6 +9,7 @@ use raftring::{Group, GroupError, Transport};
 use super::logger::ShardLoggers;
 use super::pool::{Pool, PoolSize, Task};
 use super::runtime::Mailbox;
+use super::states::States;
 use crate::apply::applier::{Applier, Outcome};
 use crate::apply::progress::Saving;
 use crate::apply::work::{Report, Work};
@@ -33,21 +32,20 @@ const HANGING_MAX: usize = 64;
 
 const VIEW_THREADS: PoolSize = PoolSize { usual: 2, most: 16, patience_ticks: 2 * ELECTION_TICKS };
 
-/// The application's function that opens the state machine of a shard in a directory.
-pub(crate) type NewState<S> = Box<dyn Fn(u16, &Path) -> io::Result<S> + Send + Sync>;
-
 pub(super) struct Appliers<S: Sharded> {
     router: Arc<Router<S>>,
     transport: Transport,
-    new_state: NewState<S>,
+    states: States<S>,
     loggers: ShardLoggers,
     /// The state machine of each shard, from before its node starts until its replica is closed.
     open_states: Vec<Mutex<Option<Arc<OpenState<S>>>>>,
     state_pool: Arc<Pool>,
-    /// These threads save frozen views.
+    /// These threads save frozen views, and sweep a shared database.
     view_pool: Arc<Pool>,
     /// The member stops, so no further state machine is opened.
     is_closed: AtomicBool,
+    /// True if the last sweep has failed, so that only the first failure is logged.
+    has_sweep_failed: AtomicBool,
 }
 
 /// The tasks of a shard share this, and the last task drops the state machine.
@@ -79,19 +77,20 @@ impl<S: Sharded> Appliers<S> {
     pub(super) fn new(
         router: &Arc<Router<S>>,
         transport: Transport,
-        new_state: NewState<S>,
+        states: States<S>,
         cpus: usize,
     ) -> Arc<Self> {
         let state_threads = PoolSize { usual: cpus, most: cpus + HANGING_MAX, patience_ticks: 1 };
         Arc::new(Self {
             router: Arc::clone(router),
             transport,
-            new_state,
+            states,
             loggers: ShardLoggers::new(router.config().logger.clone()),
             open_states: (0..router.registry().count()).map(|_| Mutex::default()).collect(),
             state_pool: Pool::new("raft-state", state_threads),
             view_pool: Pool::new("raft-snapshot", VIEW_THREADS),
             is_closed: false.into(),
+            has_sweep_failed: false.into(),
         })
     }
 
@@ -113,6 +112,33 @@ impl<S: Sharded> Appliers<S> {
         state.group.close();
         let _ = state.notify_on_drop.set(Arc::clone(&self.router));
         self.state_pool.run([Box::new(move || drop(state)) as Task]);
+    }
+
+    /// The [`Signal::Closed`] of this shard has arrived.
+    pub(super) fn note_closed(&self, shard: u16) {
+        if let Some(database) = self.states.database() {
+            database.note_closed(shard);
+        }
+    }
+
+    /// Begins to delete the rows of former replicas from a shared database.
+    pub(super) fn sweep(self: &Arc<Self>) {
+        let Some(database) = self.states.database().cloned() else { return };
+        let this = Arc::clone(self);
+        let sweep = move || {
+            let result = catching(|| Ok(database.sweep(|| this.is_closed.load(SeqCst))?));
+            let had_failed = this.has_sweep_failed.swap(result.is_err(), SeqCst);
+            if let Err(failure) = result
+                && !had_failed
+            {
+                slog::warn!(
+                    this.router.config().logger,
+                    "the rows of former replicas cannot be deleted from the database, and keep their space: {}",
+                    failure.reason()
+                );
+            }
+        };
+        self.view_pool.run([Box::new(sweep) as Task]);
     }
 
     /// Opens state machines on the pool. Each replica then starts at its worker, or fails there.
@@ -140,7 +166,7 @@ impl<S: Sharded> Appliers<S> {
         let logger = self.loggers.of(shard);
         let app_version = self.router.config().app_version;
         let (resumed, queue) =
-            open_state(replica, |dir| (self.new_state)(shard, dir.path()), app_version, logger.clone())?;
+            open_state(replica, |dir| self.states.open(shard, dir), app_version, logger.clone())?;
 
         let reserve = reserve(self.router.config().log_bytes, self.router.registry().volume_bytes());
         let no_room = move |text: &str| slog::warn!(logger, "{}: make room on the disk", text);
@@ -239,9 +265,12 @@ impl<S: Sharded> Appliers<S> {
         let registry = Arc::clone(self.router.registry());
         let path_of = |shard| Some((shard, self.state_of(shard).as_ref()?.dir.path().join(STATE)));
         let paths = Vec::from_iter((0..registry.count()).filter_map(path_of));
+        let database = self.states.database().map(|database| database.path());
         move || {
+            // Keys are hashed to their shards, so the replicas have about equal shares of a shared database.
+            let share = database.map_or(0, |path| application_bytes(&path) / paths.len().max(1) as u64);
             for (shard, path) in paths {
-                registry.publish_file_bytes(shard, application_bytes(&path));
+                registry.publish_file_bytes(shard, application_bytes(&path) + share);
             }
         }
     }

@@ -10,6 +10,7 @@
 //! | `raft-table` | the supervisor, and the start and the stop of all other threads |
 
 mod appliers;
+mod database;
 mod disk_threads;
 mod logger;
 mod main_thread;
@@ -17,3 +18,4 @@ mod pool;
 mod raft_thread;
 pub(crate) mod running;
 mod runtime;
+mod states;

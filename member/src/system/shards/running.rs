@@ -7,9 +7,9 @@ use std::thread;
 use std::time::Duration;
 
 use super::appliers::Appliers;
-pub(crate) use super::appliers::NewState;
 use super::main_thread::MainThread;
 use super::runtime::Runtime;
+pub(crate) use super::states::{OpenStates, States};
 use crate::apply::progress::Progress;
 use crate::error::{catching, lock};
 use crate::group::ports::Input;
@@ -49,7 +49,7 @@ impl<S: Sharded> RunningShards<S> {
         path: &Path,
         config: Config,
         raft_threads: Option<usize>,
-        new_state: NewState<S>,
+        open_states: OpenStates<S>,
         control: &StartControl,
         routes: Arc<dyn OperatorRoutes<Root>>,
     ) -> Result<Self, Failure> {
@@ -58,6 +58,9 @@ impl<S: Sharded> RunningShards<S> {
         let config = files::fit_to_volume(config, volume_bytes);
         Budget::SHARDS.warn_if_over_limit(&config);
         let opening = Opening::new(&dir, &config)?;
+        // A database that cannot be opened must fail the start before this member joins.
+        let states = open_states(&dir)?;
+        control.check()?;
 
         let cpus = thread::available_parallelism().map_or(1, NonZero::get);
         let workers = raft_threads.unwrap_or(cpus / CPUS_PER_RAFT_THREAD).clamp(1, config.shards.into());
@@ -83,7 +86,7 @@ impl<S: Sharded> RunningShards<S> {
             end: Arc::default(),
             thread: None,
         };
-        let appliers = Appliers::new(&runtime.router, root.transport().clone(), new_state, cpus);
+        let appliers = Appliers::new(&runtime.router, root.transport().clone(), states, cpus);
         let end = Arc::clone(&running.end);
         let address = running.calls.address();
         let own = root.identity().id;
