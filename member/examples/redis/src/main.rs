@@ -1,0 +1,85 @@
+//! A linearizable store that speaks the Redis protocol, on spread shards, tokio and one fjall database for each member.
+//!
+//! A command passes through the modules in this order: `connection`, `command`, `cluster`, `store` and `rows`. This file starts and
+//! stops the member.
+
+mod cluster;
+mod command;
+mod connection;
+mod messages;
+mod rows;
+mod settings;
+mod store;
+
+use std::pin::pin;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use raftring_member::{Failure, Shards};
+use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use crate::rows::Database;
+use crate::settings::Settings;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// How long a stop waits for the replies to the commands under way.
+const REPLIES_WAIT_MAX: Duration = Duration::from_secs(20);
+
+#[tokio::main]
+async fn main() -> ExitCode {
+    let Err(failure) = run().await else { return ExitCode::SUCCESS };
+    eprintln!("raftring-redis: {failure}");
+    // The code tells a supervisor whether a restart can help.
+    ExitCode::from(failure.exit_code())
+}
+
+async fn run() -> Result<(), Failure> {
+    let Settings { dir, config, layout, client_listen, drain } = Settings::from_environment()?;
+    let mut signalled = pin!(stop_signal()?);
+    // A member that found this port taken only after it had joined would exit as a dead voter.
+    let listener = TcpListener::bind(&client_listen).await;
+    let listener =
+        listener.map_err(|error| Failure::Start(format!("KV_CLIENT_LISTEN={client_listen}: {error}")))?;
+
+    let mut starting = Shards::start_shared(dir, config, layout, Database::open);
+    let shards = tokio::select! {
+        shards = &mut starting => shards?,
+        () = &mut signalled => return starting.cancel().await,
+    };
+    let (close_clients, closing) = watch::channel(());
+    let clients = tokio::spawn(connection::serve_all(listener, shards.clone(), closing));
+
+    tokio::select! {
+        // The member was removed, for example. The last line returns the cause.
+        _ = shards.ended() => {}
+        () = signalled => {
+            // From now on /readyz fails, so a load balancer has the time of the drain to notice.
+            shards.announce_stop();
+            sleep(drain).await;
+        }
+    }
+    drop(close_clients);
+    if timeout(REPLIES_WAIT_MAX, clients).await.is_err() {
+        eprintln!("raftring-redis: some clients get no reply, because the member stops");
+    }
+    // This transfers the leaderships, so the other members need no election.
+    shards.stop().await
+}
+
+/// Completes at SIGTERM or SIGINT. SIGHUP is ignored from now on.
+fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
+    drop(signal(SignalKind::hangup())?);
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    Ok(async move {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+    })
+}
