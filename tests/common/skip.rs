@@ -30,6 +30,8 @@ pub enum Need {
     NetworkNamespaces,
     Openssl,
     Promtool,
+    /// `redis-cli` and `redis-benchmark`.
+    RedisTools,
     /// Programs built from an earlier release, by `tests/run.sh`.
     Release,
     Root,

@@ -37,6 +37,7 @@ install_test_tools() {
     need etcd etcd-server etcd-client && need etcdctl etcd-client
     need curl curl
     need openssl openssl
+    need redis-cli redis-tools
     need strace strace
     # Only root can use them.
     [ "$(id -u)" != 0 ] || { need ip iproute2; need mkfs.ext4 e2fsprogs; }

@@ -22,6 +22,7 @@ mod monitoring;
 mod moves;
 mod opening;
 mod processes;
+mod readiness;
 mod recovery;
 mod released_routes;
 mod restores;

@@ -31,7 +31,7 @@ impl Operator {
         Self { cores, options, url }
     }
 
-    fn get(&self, path: &str) -> (u16, Vec<u8>) {
+    pub(crate) fn get(&self, path: &str) -> (u16, Vec<u8>) {
         let reply = get(&self.cores, &self.options, &self.url, path).expect("a response");
         (reply.status, reply.body)
     }

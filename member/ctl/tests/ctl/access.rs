@@ -95,6 +95,7 @@ fn certificates_count_only_where_they_are_verified() {
     has(&text, "-in `cert_file`.der -out");
     // Its endpoint is `http://`.
     site.expect(0, "snapshot");
+    site.expect(0, &format!("wait --ready -e {verified}"));
     has(&site.expect(5, &format!("status -e {}:9003", site.host)), "begins with http://");
     ["RAFTRING_CERT", "RAFTRING_KEY", "RAFTRING_CACERT"].into_iter().for_each(|name| site.set(name, ""));
     for command in ["status", "wait --can-lose-voter", &format!("status -e {verified}")] {
@@ -128,6 +129,7 @@ fn a_member_that_starts_says_what_it_waits_for() {
         Some(site.run("status")).filter(|run| run.code == Some(7) && run.out.contains(&waiting))
     });
     has(&site.expect(3, "allow a:1"), "starting");
+    has(&site.expect(7, &format!("wait --ready --timeout 1s -e {}", site.url(0))), "not ready after 1s");
 }
 
 #[test]

@@ -4,11 +4,10 @@ use std::io;
 use std::pin::pin;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::{Stream, StreamExt, stream};
 use raftring_member::Shards;
-use respite::{RespConfig, RespError, RespReader, RespRequest, RespWriter};
+use respite::{RespConfig, RespError, RespFrame, RespReader, RespWriter};
 use tokio::io::{AsyncWriteExt, DuplexStream, copy, duplex};
 use tokio::net::tcp::OwnedReadHalf;
 use tokio::net::{TcpListener, TcpStream};
@@ -25,7 +24,7 @@ use crate::store::Store;
 const CONNECTIONS_MAX: usize = 700;
 
 const REQUEST_BYTES_MAX: usize = 2 << 20;
-const ARGUMENTS_MAX: usize = 16 << 10;
+const WORDS_MAX: usize = 16 << 10;
 
 /// The most commands of one connection that run at once.
 const PARALLEL_COMMANDS_MAX: usize = 64;
@@ -112,37 +111,42 @@ fn commands(input: OwnedReadHalf) -> impl Stream<Item = Command> {
     limits.set_blob_limit(REQUEST_BYTES_MAX);
     stream::unfold(Some(RespReader::new(input, limits)), |reader| async {
         let mut reader = reader?;
-        match read_request(&mut reader).await {
-            Ok(request) => {
-                let (name, arguments) = request.split_first()?;
-                Some((Command::parse(name, arguments), Some(reader)))
-            }
+        match read_command(&mut reader).await {
+            Ok(command) => Some((command?, Some(reader))),
             Err(cause) => Some((Command::Invalid(format!("ERR Protocol error: {cause}")), None)),
         }
     })
 }
 
-/// Returns the words of the next request, or none at the end of the input.
-async fn read_request(reader: &mut RespReader<OwnedReadHalf>) -> Result<Vec<Bytes>, String> {
-    let limits = || format!("a request has at most {ARGUMENTS_MAX} arguments and {REQUEST_BYTES_MAX} bytes");
+/// Returns `None` at the end of the input.
+///
+/// This does not use `RespReader::request`, which in respite 0.4 garbles an inline command after an escape sequence.
+async fn read_command(reader: &mut RespReader<OwnedReadHalf>) -> Result<Option<Command>, String> {
+    let too_large = || format!("a request has at most {WORDS_MAX} words and {REQUEST_BYTES_MAX} bytes");
+    let malformed = || "expected an array of bulk strings; inline commands are not supported".to_owned();
+    let describe = |error| match error {
+        RespError::InvalidBlobLength => format!("invalid length: {}", too_large()),
+        _ => malformed(),
+    };
+    let count = match reader.frame().await.map_err(describe)? {
+        None => return Ok(None),
+        Some(RespFrame::Array(count @ 1..=WORDS_MAX)) => count,
+        Some(RespFrame::Array(1..)) => return Err(too_large()),
+        Some(_) => return Err(malformed()),
+    };
     let mut words = Vec::new();
     let mut bytes = 0;
-    while words.len() <= ARGUMENTS_MAX && bytes <= REQUEST_BYTES_MAX {
-        match reader.request().await {
-            Ok(Some(RespRequest::Argument(word))) => {
-                bytes += word.len();
-                words.push(word);
-            }
-            // Redis ignores an empty request.
-            Ok(Some(RespRequest::End)) if words.is_empty() => {}
-            Ok(Some(RespRequest::End)) => return Ok(words),
-            Ok(Some(RespRequest::InvalidArgument)) => return Err("unbalanced quotes in request".to_owned()),
-            Ok(None) => return Ok(Vec::new()),
-            Err(RespError::InvalidBlobLength) => return Err(format!("invalid bulk length: {}", limits())),
-            Ok(Some(RespRequest::Error(error))) | Err(error) => return Err(error.to_string()),
+    while words.len() < count {
+        let Some(RespFrame::BlobString(word)) = reader.frame().await.map_err(describe)? else {
+            return Err(malformed());
+        };
+        bytes += word.len();
+        if bytes > REQUEST_BYTES_MAX {
+            return Err(too_large());
         }
+        words.push(word);
     }
-    Err(limits())
+    Ok(Some(Command::parse(&words[0], &words[1..])))
 }
 
 async fn write(to: &mut RespWriter<DuplexStream>, reply: Reply) -> Result<(), RespError> {

@@ -42,7 +42,7 @@ async fn run() -> Result<(), Failure> {
     let Settings { dir, config, layout, client_listen, drain } = Settings::from_environment()?;
     let mut signalled = pin!(stop_signal()?);
     // A member that found this port taken only after it had joined would exit as a dead voter.
-    let listener = TcpListener::bind(&client_listen).await;
+    let listener = TcpListener::bind(client_listen).await;
     let listener =
         listener.map_err(|error| Failure::Start(format!("KV_CLIENT_LISTEN={client_listen}: {error}")))?;
 

@@ -2,6 +2,7 @@
 
 use std::env;
 use std::fmt::Display;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
@@ -9,12 +10,14 @@ use std::time::Duration;
 use raftring_member::{Config, Failure, Layout};
 
 const REPLICAS: u8 = 3;
+const SHARDS: u16 = 64;
+const CLIENT_LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 6379);
 
 pub(crate) struct Settings {
     pub(crate) dir: PathBuf,
     pub(crate) config: Config,
     pub(crate) layout: Layout,
-    pub(crate) client_listen: String,
+    pub(crate) client_listen: SocketAddr,
     /// How long a stopping member still accepts clients.
     pub(crate) drain: Duration,
 }
@@ -30,8 +33,8 @@ impl Settings {
         Ok(Self {
             dir: required("KV_DIR")?,
             config,
-            layout: Layout::spread(optional("KV_SHARDS")?.unwrap_or(64), REPLICAS),
-            client_listen: optional("KV_CLIENT_LISTEN")?.unwrap_or_else(|| "127.0.0.1:6379".to_owned()),
+            layout: Layout::spread(optional("KV_SHARDS")?.unwrap_or(SHARDS), REPLICAS),
+            client_listen: optional("KV_CLIENT_LISTEN")?.unwrap_or(CLIENT_LISTEN),
             drain: Duration::from_millis(optional("KV_DRAIN_MS")?.unwrap_or(0)),
         })
     }

@@ -9,6 +9,7 @@ mod processes;
 mod released;
 mod released_0_4;
 mod restores;
+mod shared_database;
 mod spread;
 
 use std::io::{self, BufRead, Write};

@@ -1,0 +1,124 @@
+//! Members that start, stop, die, join and leave.
+
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
+use std::sync::mpsc::{TryRecvError, channel};
+use std::{fs, thread};
+
+use raftring_testkit::{PATIENCE, Process, own_host};
+use rustix::process::Signal;
+
+use crate::cluster::{Cluster, ctl_program, has_redis_tools};
+
+/// The calls of one run of `redis-benchmark`, which fails at its first error.
+const ROUND_CALLS: u64 = 500;
+
+/// The sum of all values, by a scan at this member.
+fn sum(cluster: &Cluster, at: usize) -> u64 {
+    let keys = cluster.redis("redis-cli", at, "--scan").trim().replace('\n', " ");
+    let values = cluster.redis("redis-cli", at, &format!("MGET {keys}"));
+    values.lines().map(|value| value.parse::<u64>().expect("a counter")).sum()
+}
+
+fn increment(cluster: &Cluster, at: usize) -> u64 {
+    cluster.redis("redis-benchmark", at, &format!("-t incr -r 100 -c 10 -n {ROUND_CALLS} -q"));
+    ROUND_CALLS
+}
+
+#[test]
+#[ignore = "long"]
+fn counters_are_exact_while_the_cluster_grows_loses_a_member_and_drains_one() {
+    if !has_redis_tools() {
+        return;
+    }
+    let cluster = &Cluster::new(3, 10);
+    let [_first, mut killed, mut drained] = cluster.start([0, 1, 2]);
+    let (acknowledged, _others) = thread::scope(|scope| {
+        let load_at = |at| {
+            let (stop, stopped) = channel::<()>();
+            let rounds = (0..).take_while(move |_| stopped.try_recv() == Err(TryRecvError::Empty));
+            (stop, scope.spawn(move || rounds.map(|_| increment(cluster, at)).sum::<u64>()))
+        };
+        let at_old_member = load_at(0);
+        let added = cluster.start([3, 4]);
+        let at_new_member = load_at(3);
+        cluster.ctl("wait --balanced");
+        killed.kill();
+        let restarted = cluster.start([1]);
+        cluster.ctl("wait --balanced");
+        cluster.ctl(&format!("remove --yes {}", cluster.url(2)));
+        assert_eq!(drained.wait().code(), Some(0));
+        let loads = [at_old_member, at_new_member].map(|(_stop, load)| load);
+        (loads.map(|load| load.join().expect("no call fails")).iter().sum::<u64>(), (added, restarted))
+    });
+    for at in [0, 1, 3, 4] {
+        assert_eq!(sum(cluster, at), acknowledged);
+    }
+    cluster.ctl("check");
+    assert_eq!(cluster.command(2).status().expect("it starts").code(), Some(0), "it stays removed");
+}
+
+#[test]
+fn data_survives_a_kill_and_a_restore_into_more_shards() {
+    if !has_redis_tools() {
+        return;
+    }
+    let mut cluster = Cluster::new(1, 2);
+    let [mut member] = cluster.start([0]);
+    let mut acknowledged = increment(&cluster, 0);
+    cluster.ctl("backup first.backup");
+    acknowledged += increment(&cluster, 0);
+    member.kill();
+
+    let [mut member] = cluster.start([0]);
+    assert_eq!(sum(&cluster, 0), acknowledged);
+    let count = cluster.exchange(0, "DBSIZE;");
+    member.signal(Signal::HUP);
+    cluster.ctl("backup second.backup");
+    member.signal(Signal::TERM);
+    assert_eq!(member.wait().code(), Some(0));
+
+    // The old database stays, and the new replicas must not adopt its rows.
+    fs::rename(cluster.path("0"), cluster.path("old")).expect("it is renamed");
+    fs::create_dir(cluster.path("0")).expect("a directory");
+    cluster.ctl(&format!("restore --name redis --shards 6 second.backup 0 {}", cluster.url(0)));
+    fs::rename(cluster.path("old/database"), cluster.path("0/database")).expect("it is renamed");
+    cluster.shards = 6;
+    let _members = cluster.start([0]);
+    assert_eq!(sum(&cluster, 0), acknowledged);
+    assert_eq!(cluster.exchange(0, "DBSIZE;"), count);
+}
+
+#[test]
+fn a_wrong_setting_is_named_and_asks_for_no_restart() {
+    let cluster = Cluster::new(1, 1);
+    for (variable, value) in [("KV_DIR", ""), ("KV_SHARDS", "many"), ("KV_CLIENT_LISTEN", "6379")] {
+        let output = cluster.command(0).env(variable, value).output().expect("it starts");
+        assert_eq!(output.status.code(), Some(78), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains(variable), "{output:?}");
+    }
+}
+
+#[test]
+fn the_commands_that_run_sh_prints_work() {
+    if !has_redis_tools() {
+        return;
+    }
+    let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/run.sh"));
+    script
+        .env("PROGRAMS", ctl_program().parent().expect("a directory"))
+        .env("HOST_ADDRESS", own_host().to_string())
+        .env("KV_SHARDS", "4")
+        .env("KV_TIMEOUT_MS", PATIENCE.as_millis().to_string());
+    let mut script = Process::spawn(script.stdout(Stdio::piped()));
+    let lines = BufReader::new(script.stdout.take().expect("a pipe")).lines().map_while(Result::ok);
+    let commands = lines.take_while(|line| !line.starts_with("Ctrl-C")).filter(|line| line.starts_with("  "));
+    // A busy machine may show a late heartbeat as an unhealthy cluster.
+    let commands = Vec::from_iter(commands).join("\n").replace(" status", " status || [ $? = 7 ]");
+    let output = Command::new("bash").args(["-ec", &commands]).output().expect("it starts");
+    script.signal(Signal::TERM);
+    assert!(script.wait().success());
+    assert!(output.status.success(), "{output:?}");
+    let output = String::from_utf8_lossy(&output.stdout);
+    assert!(output.contains("OK\nhello\ngreeting\n") && output.ends_with("\n1001\n"), "{output}");
+}

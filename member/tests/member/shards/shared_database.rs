@@ -1,0 +1,148 @@
+//! One database for all replicas of a member.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::{fs, io};
+
+use raftring_member::{Failure, Layout, LocalCluster, ReplicaKey, Shards, SharedDatabase};
+use raftring_testkit::{eventually, wait_for};
+
+use super::{Cluster, List, SHARDS, assert_all_have, config, configure, health, retry, shard, write_to_all};
+use crate::cluster::Site;
+
+/// What outlasts the process of a member. The states themselves are in memory.
+#[derive(Default)]
+struct Disk {
+    /// The shard of each replica that has rows.
+    rows: BTreeMap<ReplicaKey, u16>,
+    deleted: BTreeSet<ReplicaKey>,
+    refuses_deletions: bool,
+    refused_deletions: usize,
+    is_open: bool,
+}
+
+/// The disk of each member, by the directory of its database.
+#[derive(Clone, Default)]
+struct Disks(Arc<Mutex<BTreeMap<PathBuf, Arc<Mutex<Disk>>>>>);
+
+impl Disks {
+    fn open(&self, dir: &Path) -> Database {
+        let database =
+            Database(Arc::clone(self.0.lock().expect("no panic").entry(dir.to_owned()).or_default()));
+        assert!(!lock(&database.0).is_open, "the last start still has the database");
+        lock(&database.0).is_open = true;
+        database
+    }
+}
+
+struct Database(Arc<Mutex<Disk>>);
+
+fn lock(disk: &Mutex<Disk>) -> MutexGuard<'_, Disk> {
+    disk.lock().expect("no panic")
+}
+
+impl Drop for Database {
+    fn drop(&mut self) {
+        lock(&self.0).is_open = false;
+    }
+}
+
+impl SharedDatabase for Database {
+    type State = List;
+
+    fn open(&self, shard: u16, key: ReplicaKey) -> io::Result<List> {
+        let mut disk = lock(&self.0);
+        assert!(!disk.deleted.contains(&key), "the rows of a replica were deleted before it had left");
+        assert_eq!(*disk.rows.entry(key).or_insert(shard), shard);
+        Ok(List::default())
+    }
+
+    fn replicas(&self) -> io::Result<Vec<ReplicaKey>> {
+        Ok(lock(&self.0).rows.keys().copied().collect())
+    }
+
+    fn delete(&self, key: ReplicaKey) -> io::Result<()> {
+        let mut disk = lock(&self.0);
+        if disk.refuses_deletions {
+            disk.refused_deletions += 1;
+            return Err(io::Error::other("as it was told"));
+        }
+        disk.rows.remove(&key);
+        disk.deleted.insert(key);
+        Ok(())
+    }
+}
+
+/// Starts three members. Also returns the data directory and the disk of member 0.
+fn start(layout: Layout) -> (Cluster, PathBuf, Arc<Mutex<Disk>>) {
+    let disks = Disks::default();
+    let opened = disks.clone();
+    let open = move |dir: &Path| Ok(opened.open(dir));
+    let cluster =
+        LocalCluster::start_shared(3, layout, |_, config| configure(config), open).expect("a cluster");
+    write_to_all(cluster.member(0), "word");
+    let (database, disk) = disks.0.lock().expect("no panic").clone().pop_first().expect("three disks");
+    (cluster, database.parent().expect("the data directory").to_owned(), disk)
+}
+
+fn shards_with_rows(disk: &Mutex<Disk>) -> Vec<u16> {
+    let mut shards = Vec::from_iter(lock(disk).rows.values().copied());
+    shards.sort_unstable();
+    shards
+}
+
+#[test]
+fn the_rows_of_a_replica_that_has_left_are_deleted_even_after_a_crash() {
+    let (mut cluster, _, disk) = start(Layout::spread(SHARDS, 3));
+    let first_keys = lock(&disk).rows.clone();
+    lock(&disk).refuses_deletions = true;
+    cluster.add(|_| ()).expect("a member");
+    eventually(|| lock(&disk).refused_deletions > 0);
+    cluster.crash(0).expect("a crash");
+    lock(&disk).refuses_deletions = false;
+    cluster.restart(0).expect("a restart");
+    eventually(|| {
+        let health = health(cluster.member(0));
+        health.moves_left == 0
+            && health.local.len() < SHARDS.into()
+            && shards_with_rows(&disk) == health.local
+    });
+    assert!(lock(&disk).rows.keys().all(|key| first_keys.contains_key(key)), "a restart keeps the keys");
+
+    retry(|| cluster.member(0).remove(&cluster.member(3).status().url));
+    eventually(|| shards_with_rows(&disk) == Vec::from_iter(0..SHARDS));
+    assert_all_have(cluster.member(0), "word");
+}
+
+#[test]
+fn a_rebuilt_replica_keeps_its_rows_until_its_directory_is_deleted() {
+    let (mut cluster, dir, disk) = start(Layout::everywhere(2));
+    retry(|| shard(cluster.member(1), 1).rebuild(&cluster.member(0).status().url));
+    eventually(|| shards_with_rows(&disk) == [0, 1, 1]);
+    let replaced = wait_for("the old directory", || {
+        let mut entries = fs::read_dir(&dir).expect("a directory").flatten();
+        Some(entries.find(|entry| entry.file_name().to_string_lossy().starts_with("replaced-"))?.path())
+    });
+    let old_key = ReplicaKey::of(&replaced.join("state")).expect("a directory").expect("a key");
+
+    // The deletion of these rows shows that a sweep has run.
+    let garbage = ReplicaKey([0xff; 8]);
+    lock(&disk).rows.insert(garbage, 0);
+    cluster.restart(0).expect("a restart");
+    eventually(|| lock(&disk).deleted.contains(&garbage));
+    assert_eq!(shards_with_rows(&disk), [0, 1, 1]);
+
+    fs::remove_dir_all(replaced).expect("it is deleted");
+    eventually(|| lock(&disk).deleted.contains(&old_key));
+    assert_eq!(shards_with_rows(&disk), [0, 1]);
+}
+
+#[test]
+fn a_database_that_cannot_be_opened_fails_the_start_before_the_member_joins() {
+    let site = Site::new(3);
+    let open = |_: &Path| Err::<Database, _>(io::Error::other("no magic number"));
+    let started = Shards::start_shared(site.dir(0), config(&site, 0), Layout::spread(SHARDS, 3), open).wait();
+    let Err(Failure::Open(error)) = started else { panic!("{started:?}") };
+    assert!(error.to_string().ends_with("/0/database: no magic number"), "{error}");
+}
