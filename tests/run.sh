@@ -4,8 +4,8 @@
 #   tests/run.sh           what every change must pass: format, lints, and the tests of every package
 #   tests/run.sh --long    what CI runs after that: the long tests, the simulators, the loom models, rolling upgrades,
 #                          real faults, the prost codec, aws-lc, the packages, the oldest supported Rust, and more lints
-#   tests/run.sh --all     both, with every combination of epoll and TLS, three releases of etcd, more seeds, and the
-#                          advisories of dependencies
+#   tests/run.sh --all     both, with every combination of epoll and TLS, three releases of etcd, more seeds, the
+#                          advisories of dependencies, and the recipes under systemd and podman
 #   tests/run.sh STEP...   only these steps: the functions `step_*` in tests/steps/
 #
 # CONTRIBUTING.md lists the variables. The last line sums up all tests, and the exit status is 0 if every step passed.
@@ -34,7 +34,7 @@ long_steps() {
     in_background member_simulator simulations models
     run other_features deployment faults etcd
     finish_background
-    [ "$all" = 0 ] || run exhaustive dependents
+    [ "$all" = 0 ] || run exhaustive dependents supervisors
     [ "${RAFTRING_FUZZ:-0}" != 1 ] || run fuzz
 }
 

@@ -4,11 +4,10 @@
 unchecked_scripts=(
     .ci/run
     member/service/run.sh
-    member/service/tests/kubernetes.py
     perf/run.sh
     tests/faults/run.sh
     tests/run.sh
-    tests/steps/{builds,deployment,etcd,packages,releases,tests,tools}.sh
+    tests/steps/{builds,etcd,packages,releases,tests,tools}.sh
 )
 
 # scripts <extension> <pattern>: prints the files with that extension, or whose `#!` line matches. Uncommitted files count.

@@ -150,6 +150,7 @@ fn targets(line: &str) -> Vec<String> {
             "tests/",
             "perf/",
             "benches/",
+            "deploy/",
             "examples/",
             "member/",
             "openraft/",

@@ -1,9 +1,11 @@
-# A pod with the volume and the settings of kv-0, for a restore or a recovery while the StatefulSet has no pods.
-# See docs/operations.md.
+# A pod with the volume and the settings of kv-a-0, for a restore or a recovery while the StatefulSets have no pods.
+# See docs/deployment.md.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
-  name: data-kv-0
+  name: data-kv-a-0
+  # The claims of the StatefulSets have the same labels.
+  labels: {app: kv, zone: a}
 spec:
   accessModes: [ReadWriteOnce]
   resources:
@@ -14,6 +16,8 @@ kind: Pod
 metadata:
   name: kv-maintenance
 spec:
+  # A new volume must be in the zone of kv-a-0.
+  nodeSelector: {topology.kubernetes.io/zone: zone-a}
   automountServiceAccountToken: false
   enableServiceLinks: false
   terminationGracePeriodSeconds: 1
@@ -25,7 +29,7 @@ spec:
     seccompProfile: {type: RuntimeDefault}
   containers:
     - name: kv
-      image: raftring-service:0.4.0
+      image: kv-server:1
       command: [sleep, infinity]
       env:
         - name: NAMESPACE
@@ -34,8 +38,8 @@ spec:
         - {name: PEERS, value: "kv-peers.$(NAMESPACE).svc.cluster.local:2380"}
         - {name: KV_CLUSTER, value: kv}
         - {name: KV_DIR, value: /data/kv}
-        - {name: KV_URL, value: "http://kv-0.$(PEERS)"}
-        - {name: KV_MEMBERS, value: "http://kv-0.$(PEERS),http://kv-1.$(PEERS),http://kv-2.$(PEERS)"}
+        - {name: KV_URL, value: "http://kv-a-0.$(PEERS)"}
+        - {name: KV_MEMBERS, value: "http://kv-a-0.$(PEERS),http://kv-b-0.$(PEERS),http://kv-c-0.$(PEERS)"}
       securityContext:
         allowPrivilegeEscalation: false
         readOnlyRootFilesystem: true
@@ -45,4 +49,4 @@ spec:
         - {name: data, mountPath: /data}
   volumes:
     - name: data
-      persistentVolumeClaim: {claimName: data-kv-0}
+      persistentVolumeClaim: {claimName: data-kv-a-0}
