@@ -5,15 +5,13 @@
 //! lost leader nor an overload makes all members unready at once.
 
 use std::fmt;
-use std::time::Duration;
 
 use super::raft_state::RaftState;
-use super::view::View;
 use crate::limits::ELECTION_TICKS;
 use crate::wire::health::NAMES_SUCCESSORS;
 
 /// How long a replica may lack committed entries, lack a leader after its start, or hang, before that counts.
-const PATIENCE_TICKS: usize = 5 * ELECTION_TICKS;
+pub(super) const PATIENCE_TICKS: usize = 5 * ELECTION_TICKS;
 
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) enum Readiness {
@@ -112,23 +110,6 @@ fn is_doubted_by_earlier_release(state: &RaftState) -> bool {
     leader.leader_commit == 0
         && state.leader_says(NAMES_SUCCESSORS)
         && position.is_some_and(|at| leader.successors >> at & 1 == 0)
-}
-
-impl View {
-    /// Returns why the member with this view is not ready. With shards, this must be the amended view of the root group.
-    pub(crate) fn unready(&self) -> Option<Unready> {
-        match self.readiness {
-            _ if self.is_hung => Some(Unready::Hung),
-            Readiness::Leaderless => Some(Unready::NoLeader),
-            Readiness::Behind => Some(Unready::Behind),
-            Readiness::CaughtUp => self.unready_shards,
-        }
-    }
-
-    /// True if the thread that has published this view has published no other for too long.
-    pub(crate) fn has_hung(&self, now: Duration) -> bool {
-        self.is_older(PATIENCE_TICKS, now)
-    }
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use super::catch_up::CatchUp;
 use super::peers::{Contact, Reporting};
 use super::problem::Problem;
 use super::raft_state::RaftState;
-use super::readiness::{Readiness, Unready};
+use super::readiness::{PATIENCE_TICKS, Readiness, Unready};
 use crate::apply::progress::Progress;
 use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
 use crate::rules::Rule;
@@ -195,6 +195,21 @@ impl View {
             self.problems.clear();
         }
         self
+    }
+
+    /// Returns why the member with this view is not ready. With shards, this must be the amended view of the root group.
+    pub(crate) fn unready(&self) -> Option<Unready> {
+        match self.readiness {
+            _ if self.is_hung => Some(Unready::Hung),
+            Readiness::Leaderless => Some(Unready::NoLeader),
+            Readiness::Behind => Some(Unready::Behind),
+            Readiness::CaughtUp => self.unready_shards,
+        }
+    }
+
+    /// True if the thread that has published this view has published no other for too long.
+    pub(crate) fn has_hung(&self, now: Duration) -> bool {
+        self.is_older(PATIENCE_TICKS, now)
     }
 
     /// True if the view is too old to vouch for the health of any member.
