@@ -22,12 +22,16 @@ use crate::id::MemberId;
 /// `Config::check_quorum`. Without them, or with `ReadOnlyOption::LeaseBased`, whose reads rely on the
 /// timeout, this function does nothing.
 pub fn forget_leader<T: Storage>(node: &mut RawNode<T>, gone: u64) -> bool {
+    forget(node, gone, &[])
+}
+
+fn forget<T: Storage>(node: &mut RawNode<T>, gone: u64, preferred: &[u64]) -> bool {
     let raft = &mut node.raft;
     if !follows(raft, gone) {
         return false;
     }
     raft.leader_id = INVALID_ID;
-    if let Some(rank) = rank(raft, gone) {
+    if let Some(rank) = rank(raft, gone, preferred) {
         // Voters that have not yet noticed the exit ignore the first pre-vote, and its sender may have the only complete log.
         let turn = if rank == 0 { survivors(raft, gone).count() } else { rank };
         campaign_after(raft, ticks_for(raft, turn));
@@ -50,6 +54,8 @@ pub struct Failover(Option<Turns>);
 #[derive(Debug)]
 struct Turns {
     gone: u64,
+    /// The voters whose turns come first.
+    preferred: Vec<u64>,
     /// The node's term at its last tick.
     term: u64,
     /// The ticks until the next campaign, and until the failover ends.
@@ -60,9 +66,20 @@ struct Turns {
 impl Failover {
     /// Calls [`forget_leader`], and returns its result.
     pub fn forget_leader<T: Storage>(&mut self, node: &mut RawNode<T>, gone: u64) -> bool {
-        let has_forgotten = forget_leader(node, gone);
+        self.forget_leader_preferring(node, gone, &[])
+    }
+
+    /// Like [`Failover::forget_leader`], but the `preferred` voters campaign before the others. Give all voters the same ids, or
+    /// two of them may campaign at once.
+    pub fn forget_leader_preferring<T: Storage>(
+        &mut self,
+        node: &mut RawNode<T>,
+        gone: u64,
+        preferred: &[u64],
+    ) -> bool {
+        let has_forgotten = forget(node, gone, preferred);
         if has_forgotten {
-            self.begin(&node.raft, gone);
+            self.begin(&node.raft, gone, preferred);
         }
         has_forgotten
     }
@@ -73,7 +90,7 @@ impl Failover {
         self.0.take_if(|turns| turns.left == 0 || raft.leader_id != INVALID_ID);
         let Some(turns) = &mut self.0 else { return };
         turns.left -= 1;
-        let Some(rank) = rank(raft, turns.gone) else { return };
+        let Some(rank) = rank(raft, turns.gone, &turns.preferred) else { return };
         if turns.term != raft.term {
             // An election is under way, whose fsyncs may take several ticks. A campaign would abort it.
             turns.term = raft.term;
@@ -96,16 +113,21 @@ impl Failover {
             member.peer_refused(peer);
             let raft = &member.node().raft;
             if has_followed && raft.leader_id == INVALID_ID {
-                self.begin(raft, peer);
+                self.begin(raft, peer, &[]);
             }
         }
     }
 
-    fn begin<T: Storage>(&mut self, raft: &Raft<T>, gone: u64) {
+    fn begin<T: Storage>(&mut self, raft: &Raft<T>, gone: u64, preferred: &[u64]) {
         // The last campaign comes after a whole election timeout, when a voter that has noticed nothing grants it too.
         let left = raft.election_timeout() + raft.heartbeat_timeout();
-        self.0 =
-            rank(raft, gone).map(|rank| Turns { gone, term: raft.term, wait: ticks_for(raft, rank), left });
+        self.0 = rank(raft, gone, preferred).map(|rank| Turns {
+            gone,
+            preferred: preferred.to_vec(),
+            term: raft.term,
+            wait: ticks_for(raft, rank),
+            left,
+        });
     }
 }
 
@@ -123,10 +145,11 @@ fn survivors<T: Storage>(raft: &Raft<T>, gone: u64) -> impl Iterator<Item = u64>
 }
 
 /// The number of voters whose turn comes before this node's, or `None` if it has no turn.
-fn rank<T: Storage>(raft: &Raft<T>, gone: u64) -> Option<usize> {
+fn rank<T: Storage>(raft: &Raft<T>, gone: u64, preferred: &[u64]) -> Option<usize> {
     // A single voter would become leader immediately, and raft-rs panics if its log is not persisted by then.
     let may_campaign = raft.promotable() && !raft.prs().is_singleton();
-    may_campaign.then(|| survivors(raft, gone).filter(|id| *id < raft.id).count())
+    let order = |id| (!preferred.contains(&id), id);
+    may_campaign.then(|| survivors(raft, gone).filter(|id| order(*id) < order(raft.id)).count())
 }
 
 /// The ticks that take at least so many heartbeat intervals. The first tick may come at once.

@@ -127,6 +127,18 @@ fn the_first_voter_with_a_sufficient_log_is_elected_at_its_turn() {
 }
 
 #[test]
+fn preferred_voters_have_the_first_turns() {
+    for (behind, elected) in [(&[][..], (2, 0)), (&[2], (1, 2))] {
+        let mut cluster = Cluster::new(3);
+        cluster.crash_leader(behind);
+        for (id, node) in &mut cluster.0 {
+            assert!(cluster.1.entry(*id).or_default().forget_leader_preferring(node, LEADER, &[2]));
+        }
+        assert_eq!(cluster.elect(), elected, "{behind:?} behind");
+    }
+}
+
+#[test]
 fn a_pre_vote_that_comes_too_early_is_made_up_for() {
     for (behind, elected) in [(&[][..], (2, 2)), (&[2], (1, 3))] {
         let mut cluster = Cluster::new(3);
