@@ -12,17 +12,18 @@ use crate::{Config, Failure, os_error};
 const TOKEN_FILE_BYTES_MAX: u64 = 8 << 10;
 
 impl Config {
-    /// Sets [`Config::admin_token`] and [`Config::tls`] from the environment variables that `raftring-ctl` reads, too, and
-    /// [`Config::zone`]. A setting stays as it is if its variables are unset or empty.
+    /// Sets [`Config::admin_token`] and [`Config::tls`] from the environment variables that `raftring-ctl` reads, too. It also sets
+    /// [`Config::zone`] and [`Config::leader_priority`]. A setting stays as it is if its variables are unset or empty.
     ///
     /// | variable | has |
     /// |---|---|
     /// | `RAFTRING_TOKEN` or `RAFTRING_TOKEN_FILE` | the token, or the path of a file with it |
     /// | `RAFTRING_CERT`, `RAFTRING_KEY`, `RAFTRING_CACERT` | the paths for [`Tls::new`]: all three or none |
     /// | `RAFTRING_ZONE` | the zone |
+    /// | `RAFTRING_LEADER_PRIORITY` | the priority, from 0 to 255 |
     ///
     /// # Errors
-    /// [`Failure::Config`] if the variables contradict each other, or the token's file cannot be read.
+    /// [`Failure::Config`] if the variables contradict each other, the token's file cannot be read, or the priority is invalid.
     pub fn with_env(self) -> Result<Self, Failure> {
         self.with_variables(|name| std::env::var_os(name))
     }
@@ -46,8 +47,17 @@ impl Config {
             }
             _ => return wrong("tls", "set all of RAFTRING_CERT, RAFTRING_KEY and RAFTRING_CACERT, or none"),
         }
-        let zone = get("RAFTRING_ZONE").map(|zone| zone.to_string_lossy().trim().to_owned());
-        self.zone = zone.filter(|zone| !zone.is_empty()).or(self.zone);
+        let trimmed =
+            |name| Some(get(name)?.to_string_lossy().trim().to_owned()).filter(|text| !text.is_empty());
+        self.zone = trimmed("RAFTRING_ZONE").or(self.zone);
+        if let Some(text) = trimmed("RAFTRING_LEADER_PRIORITY") {
+            let Ok(priority) = text.parse() else {
+                let advice =
+                    format!("RAFTRING_LEADER_PRIORITY is {text:?}: give a number from 0 to {}", u8::MAX);
+                return wrong("leader_priority", &advice);
+            };
+            self.leader_priority = priority;
+        }
         Ok(self)
     }
 }
@@ -107,6 +117,20 @@ mod tests {
         let both = [("RAFTRING_TOKEN", "t"), ("RAFTRING_TOKEN_FILE", "f")];
         for wrong in [&files[..2], &both, &both[1..], &[("RAFTRING_TOKEN_FILE", "/dev/zero")]] {
             assert!(matches!(with(wrong), Err(Failure::Config { .. })), "{wrong:?}");
+        }
+    }
+
+    #[test]
+    fn a_priority_is_a_number_up_to_255() {
+        let priority =
+            |text| with(&[("RAFTRING_LEADER_PRIORITY", text)]).map(|config| config.leader_priority);
+        assert_eq!([" 255\r", "1", " \r", ""].map(|text| priority(text).ok()), [255, 1, 0, 0].map(Some));
+        for wrong in ["256", "-1", "1.5", "high", "1 2"] {
+            let advice = format!("RAFTRING_LEADER_PRIORITY is \"{wrong}\": give a number from 0 to 255");
+            assert_eq!(
+                priority(wrong).expect_err("invalid").to_string(),
+                format!("leader_priority: {advice}")
+            );
         }
     }
 

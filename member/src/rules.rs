@@ -290,6 +290,12 @@ pub(crate) enum Rule {
     AnswersAreInSnapshot,
     /// A submitted write is not refused after an attempt with an unknown outcome.
     UnknownAttemptCounts,
+    /// A leader transfers its leadership to a healthy voter with a higher priority.
+    LeadershipFollowsPriority,
+    /// After a stop or a failure of the leader, the voter with the highest priority is the first to campaign.
+    SuccessorFollowsPriority,
+    /// A member that is leaving gets no leadership by its priority.
+    LeavingMemberLosesPriority,
 }
 
 #[cfg(test)]

@@ -37,6 +37,9 @@ pub(crate) struct Report {
     pub(crate) start: Option<String>,
     pub(crate) access: String,
     pub(crate) election_timeout_ms: u64,
+    /// `None` for 0.4.0 and earlier.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) leader_priority: Option<u8>,
     pub(crate) state: String,
     pub(crate) waits_for: Option<String>,
     pub(crate) role: Option<String>,

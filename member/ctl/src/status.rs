@@ -98,6 +98,7 @@ pub(crate) fn run(client: &Client, out: &Output) -> Result<(), Problem> {
     let headings = [
         "URL",
         "ZONE",
+        "PRIORITY",
         "ROLE",
         "REPLICAS",
         "LEADS",
@@ -162,11 +163,12 @@ impl<'a> Row<'a> {
         }
     }
 
-    fn cells(&self) -> [String; 14] {
+    fn cells(&self) -> [String; 15] {
         let own = |field: fn(&Report) -> Option<String>| self.status.and_then(field).unwrap_or_default();
         [
             self.url.to_owned(),
             self.zone.cloned().unwrap_or_default(),
+            own(|it| Some(it.leader_priority.filter(|priority| *priority > 0)?.to_string())),
             self.role.unwrap_or("unknown").to_owned(),
             own(|it| Some(it.spread()?.local.len().to_string())),
             own(|it| Some(it.shards.as_ref()?.led.to_string())),

@@ -131,6 +131,9 @@ impl<S: StateMachine> Member<S> {
     ///
     /// The transfer begins only when that voter responds, keeps up and is not stopping. If that does not happen within
     /// [`Config::timeout`], the call is refused with [`Refusal::CannotLead`].
+    ///
+    /// The transfer succeeds whatever the voter's [`Config::leader_priority`] is. But if a healthy voter has a higher priority, the
+    /// leadership goes there after ten election timeouts or more.
     pub fn transfer_leadership(&self, url: &str) -> Pending<()> {
         self.call_about(url::normalize(url), Input::Transfer)
     }

@@ -11,7 +11,7 @@ use super::warnings::Warning;
 use crate::Failure;
 use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
 use crate::rules::Rule;
-use crate::wire::health::{CAN_LOSE_VOTER, Health, Impairment, SHARD_IS_FULL};
+use crate::wire::health::{CAN_LOSE_VOTER, Health, Impairment, SHARD_IS_FULL, Standing};
 
 /// A voter counts toward a majority if its disk has the entries that were committed this many ticks ago.
 const PERSISTED_TICKS: usize = 5;
@@ -24,6 +24,8 @@ pub(super) struct HealthTracker {
     delay: DelayMeter,
     /// What the supervisor of a member with shards has last measured, and when that arrived.
     member_impairment: Option<(Impairment, Duration)>,
+    /// The setting, or what the supervisor of a member with shards has last made of it.
+    leader_priority: u8,
     has_tls: bool,
     /// True if, at the last tick, this member was connected to too few voters to elect a leader after the loss of any one of
     /// them. The flag is also true before the first tick.
@@ -35,12 +37,13 @@ pub(super) struct HealthTracker {
 }
 
 impl HealthTracker {
-    pub(super) fn new(tick: Duration, has_tls: bool) -> Self {
+    pub(super) fn new(tick: Duration, has_tls: bool, leader_priority: u8) -> Self {
         Self {
             disk: DiskProbes::new(tick),
             has_warned_of_hang: false,
             delay: DelayMeter::new(tick * ELECTION_TICKS as u32),
             member_impairment: None,
+            leader_priority,
             has_tls,
             is_isolated: true,
             stale_until: 0,
@@ -84,8 +87,9 @@ impl HealthTracker {
         }
     }
 
-    pub(super) const fn note_impairment(&mut self, impairment: Impairment, now: Duration) {
-        self.member_impairment = Some((impairment, now));
+    pub(super) const fn note_standing(&mut self, standing: Standing, now: Duration) {
+        self.member_impairment = Some((standing.impairment, now));
+        self.leader_priority = standing.leader_priority;
     }
 
     fn impairment(&self, state: &RaftState) -> Impairment {
@@ -123,6 +127,7 @@ impl HealthTracker {
             clock: state.now.wall,
             protocol: state.protocol,
             app_version: state.app_version,
+            leader_priority: self.leader_priority,
             is_stopping,
             reads_conf_change_results: true,
             is_repeated: false,
@@ -223,7 +228,7 @@ mod tests {
     fn a_voter_can_be_lost_while_all_three_are_healthy_and_the_leader_was_not_paused() {
         let mut state = RaftState::leader();
         let good = Health::good();
-        let mut health_tracker = HealthTracker::new(state.tick, false);
+        let mut health_tracker = HealthTracker::new(state.tick, false, 0);
         assert!(
             health_tracker.health(&state, false, false).is_isolated,
             "it has not checked its connections yet"

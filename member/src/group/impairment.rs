@@ -2,6 +2,7 @@
 //!
 //! Each member reports its [`Impairment`] in its heartbeat responses. The leader [yields](super::yielding) by these reports.
 
+use std::cmp::Reverse;
 use std::time::Duration;
 
 use super::problem::Problem;
@@ -57,12 +58,16 @@ pub(super) fn slow_members(state: &RaftState, own: Option<Impairment>) -> Vec<Pr
     slow.into_iter().map(|id| Problem::SlowMember(state.membership.url_of(id).to_owned())).collect()
 }
 
-/// The first of these members than which no later one is clearly better.
+/// The first of these members than which no later one is clearly better. The members with a higher priority come first.
 pub(super) fn least_impaired(state: &RaftState, members: impl Iterator<Item = u64>) -> Option<u64> {
-    members.reduce(|best, id| {
-        let is_better = of(state, best).zip(of(state, id)).is_some_and(|(best, it)| best.is_worse_than(it));
-        if is_better { id } else { best }
-    })
+    let mut members = Vec::from_iter(members);
+    members.sort_by_key(|id| Reverse(state.peers.health(*id).leader_priority));
+    members.into_iter().reduce(|best, id| if is_more_impaired(state, best, id) { id } else { best })
+}
+
+/// True if both members report their impairment, and the first one is clearly worse.
+pub(super) fn is_more_impaired(state: &RaftState, id: u64, other: u64) -> bool {
+    of(state, id).zip(of(state, other)).is_some_and(|(it, other)| it.is_worse_than(other))
 }
 
 #[cfg(test)]

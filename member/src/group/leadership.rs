@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
-use super::impairment::least_impaired;
+use super::impairment::{is_more_impaired, least_impaired};
 use super::raft_state::{Action, RaftState};
 use super::warnings::Warning;
 use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
@@ -54,6 +54,8 @@ pub(super) struct Transfers {
     requested: Option<RequestedTransfer>,
     /// The successors that this leader's heartbeats name since the last review: see [`NAMES_SUCCESSORS`].
     successors: u64,
+    /// Likewise, the [preferred successors](preferred_successors).
+    preferred_successors: u64,
     /// For how many ticks in a row each voter has kept up while this leader has not. A transfer clears the counts.
     ahead_ticks: BTreeMap<u64, usize>,
     /// The transfers that this member has begun because it was stalled. The count returns to 0 after `CALM_TIME`.
@@ -67,6 +69,10 @@ pub(super) struct Transfers {
 impl Transfers {
     pub(super) const fn successors(&self) -> u64 {
         self.successors
+    }
+
+    pub(super) const fn preferred_successors(&self) -> u64 {
+        self.preferred_successors
     }
 
     /// A bit for each voter, in the order of their ids. The bit is set for a leader that is heard, and for its
@@ -147,8 +153,9 @@ impl Transfers {
 
     /// Updates the successors for the next heartbeats. Returns true if a transfer goes to a voter that has died since it began.
     pub(super) fn review(&mut self, state: &RaftState) -> bool {
-        let voters = state.membership.voters().enumerate();
-        self.successors = voters.map(|(at, id)| u64::from(can_lead(state, id)) << at).sum();
+        let preferred = preferred_successors(state);
+        self.successors = voter_bits(state, |id| can_lead(state, id));
+        self.preferred_successors = voter_bits(state, |id| preferred.contains(&id));
         state.raft.raft.lead_transferee.is_some_and(|id| !state.peers.has_reported(id))
     }
 
@@ -183,10 +190,31 @@ impl Transfers {
     }
 }
 
-/// At the leader, the best responsive voter. A state machine that keeps up counts first, and then the length of the log.
+/// A bit for each voter, in the order of their ids.
+fn voter_bits(state: &RaftState, is_set: impl Fn(u64) -> bool) -> u64 {
+    state.membership.voters().enumerate().map(|(at, id)| u64::from(is_set(id)) << at).sum()
+}
+
+/// At the leader, the voters with the highest priority, of those that can lead and are not impaired. The list is empty while all
+/// successors have the same priority.
+fn preferred_successors(state: &RaftState) -> Vec<u64> {
+    let priority = |id: u64| state.peers.health(id).leader_priority;
+    let successors = || state.membership.voters().filter(|id| is_successor(state, *id));
+    let are_equal = successors().map(priority).min() == successors().map(priority).max();
+    if are_equal || !Rule::SuccessorFollowsPriority.holds() {
+        return Vec::new();
+    }
+    let able = || successors().filter(|id| can_lead(state, *id));
+    let Some(best) = least_impaired(state, able()) else { return Vec::new() };
+    able().filter(|id| priority(*id) == priority(best) && !is_more_impaired(state, *id, best)).collect()
+}
+
+/// At the leader, the best responsive voter. A state machine that keeps up counts first, the priority next, and then the length of
+/// the log.
 pub(super) fn successor(state: &RaftState) -> Option<u64> {
+    let preferred = preferred_successors(state);
     let successors = state.membership.voters().filter(|id| state.is_leader() && is_successor(state, *id));
-    successors.max_by_key(|id| (can_lead(state, *id), state.matched(*id)))
+    successors.max_by_key(|id| (can_lead(state, *id), preferred.contains(id), state.matched(*id)))
 }
 
 pub(super) fn is_successor(state: &RaftState, id: u64) -> bool {
@@ -229,6 +257,7 @@ mod tests {
 
     use super::*;
     use crate::Pending;
+    use crate::group::impairment::tests::impairment;
     use crate::pending::Calls;
 
     fn call(transfers: &mut Transfers, state: &RaftState, url: &str) -> Pending<()> {
@@ -253,6 +282,30 @@ mod tests {
         assert_eq!(heard.wait(), Err(Error::Unknown));
         assert_eq!(silent.wait(), Err(Refusal::CannotLead("http://m3:1".to_owned()).into()));
         assert_eq!(unknown.wait(), Err(Refusal::NotAMember.into()));
+    }
+
+    #[test]
+    fn the_successor_has_the_highest_priority_unless_it_lags_or_is_impaired() {
+        let plain = Health { impairment: impairment(0, 10), ..Health::good() };
+        let preferred = Health { leader_priority: 1, ..plain };
+        for (second, third, expected_bits, expected) in [
+            (preferred, plain, 0b010, 2),
+            (plain, preferred, 0b100, 3),
+            (Health { is_behind: true, ..preferred }, plain, 0b100, 3),
+            (Health { impairment: impairment(0, 400), ..preferred }, plain, 0b100, 3),
+            (Health { is_stopping: true, ..preferred }, plain, 0, 3),
+            (preferred, preferred, 0, 3),
+        ] {
+            let mut transfers = Transfers::default();
+            let mut state = RaftState::leader();
+            state.hear(2, second);
+            state.hear(3, third);
+            transfers.review(&state);
+            assert_eq!(
+                (transfers.preferred_successors(), successor(&state)),
+                (expected_bits, Some(expected))
+            );
+        }
     }
 
     #[test]

@@ -14,6 +14,8 @@ mod conf_change_checks;
 pub(crate) mod conf_change_requests;
 pub(crate) mod delay;
 mod disk_probes;
+mod election_order;
+mod failback;
 mod health;
 pub(crate) mod impairment;
 mod leadership;

@@ -29,6 +29,8 @@ use super::catch_up;
 use super::changes::{self, Admissions};
 use super::clock::Clock;
 use super::conf_change_requests::ConfChangeRequests;
+use super::election_order;
+use super::failback::Failback;
 use super::health::{self, HealthTracker};
 use super::leadership::Transfers;
 use super::placement::Placement;
@@ -87,6 +89,7 @@ pub(crate) struct Node<S: StateMachine> {
     placement: Placement,
     health_tracker: HealthTracker,
     yielding: Yielding,
+    failback: Failback,
     state_watch: StateWatch,
     readiness: ReadinessTracker,
     failover: Failover,
@@ -135,8 +138,9 @@ impl<S: StateMachine> Node<S> {
             app_versions: AppVersions::default(),
             arrivals: Arrivals::default(),
             placement: Placement::new(hard_state.term),
-            health_tracker: HealthTracker::new(config.tick(), config.tls.is_some()),
+            health_tracker: HealthTracker::new(config.tick(), config.tls.is_some(), config.leader_priority),
             yielding: Yielding::default(),
+            failback: Failback::default(),
             state_watch: StateWatch::default(),
             readiness: ReadinessTracker::default(),
             failover: Failover::default(),
@@ -259,9 +263,7 @@ impl<S: StateMachine> Node<S> {
             Input::Applier(report) => self.handle_report(report?),
             Input::Store(done) => self.handle_job(done?),
             Input::Place(target) => self.placement.set_target(target),
-            Input::Impairment(impairment) => {
-                self.health_tracker.note_impairment(impairment, self.state.now.elapsed)
-            }
+            Input::Standing(standing) => self.health_tracker.note_standing(standing, self.state.now.elapsed),
             Input::FlushIsNear => self.snapshots.note_flush_is_near(&self.state),
             Input::Reached => self.arrivals.note_reached(),
             Input::Removed => {
@@ -304,6 +306,7 @@ impl<S: StateMachine> Node<S> {
     }
 
     fn tick(&mut self) -> Result<(), Failure> {
+        election_order::adjust_timeout(&mut self.state);
         self.failover.before_tick(&mut self.state.raft);
         raft_rs::tick(self)?;
         self.state.ticks += 1;
@@ -332,6 +335,8 @@ impl<S: StateMachine> Node<S> {
         }
         self.propose_holds();
         let action = self.placement.tick(&self.state, own);
+        self.failback.tick(&self.state, own, self.placement.target(&self.state));
+        let action = action.or_else(|| self.failback.next_transfer(self.state.ticks));
         self.act(action);
         if let Some(arrival) = self.arrivals.tick(&self.state, &self.identity, self.deadline())?
             && !self.stop.has_begun()
@@ -400,7 +405,8 @@ impl<S: StateMachine> Node<S> {
     fn note_refused(&mut self, id: u64) {
         let has_reported = self.state.peers.has_reported(id);
         self.state.peers.note_refused(id);
-        if self.failover.forget_leader(&mut self.state.raft, id) || has_reported {
+        let preferred = Vec::from_iter(election_order::preferred(&self.state));
+        if self.failover.forget_leader_preferring(&mut self.state.raft, id, &preferred) || has_reported {
             self.publish();
             self.state.raft.ping();
         }

@@ -9,7 +9,7 @@ use super::time::{Now, Reading};
 use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
 use crate::rules::Rule;
 use crate::wire::batch::{BatchId, LEADER_IS_BEHIND};
-use crate::wire::health::{CAN_LOSE_VOTER, Health};
+use crate::wire::health::{CAN_LOSE_VOTER, Health, HeartbeatMarks};
 use crate::wire::membership::Membership;
 
 /// The backoff after a failed snapshot transfer begins at two ticks, and doubles up to 2 to the power of this number.
@@ -47,6 +47,7 @@ pub(super) struct Contact {
     pub(super) leader_commit: u64,
     pub(super) leader_flags: u64,
     pub(super) successors: u64,
+    pub(super) preferred_successors: u64,
     /// True if this leader has admitted the peer, and has not allowed its URL again.
     pub(super) is_new: bool,
     /// The snapshot transfers that have failed in a row, up to `PAUSE_DOUBLINGS_MAX`.
@@ -162,6 +163,7 @@ impl Peers {
                 contact.leader_commit = message.index();
                 contact.leader_flags = message.reject_hint();
                 contact.successors = message.log_term();
+                contact.preferred_successors = HeartbeatMarks::preferred_successors_in(message);
             }
             MessageType::MsgHeartbeatResp => match Health::read(message) {
                 Some(health) if health.is_repeated => return false,

@@ -1,31 +1,21 @@
-//! Brings the replicas and the leadership of a shard to where the table wants them. A group without a target gets no action.
+//! Brings the replicas of a shard to where the table wants them. A group without a target gets no action.
 //!
 //! The table only states the target, and may be out of date here. The shard's own log decides, and an old target does no harm:
 //! replica ids count up, and each id that the table has dropped is marked as removed in that log, even if it was never added.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use raft::{INVALID_ID, StateRole};
 use raftring::raftpb::ConfChangeType::{ConfChangeAddLearnerNode, ConfChangeRemoveNode};
 
 use super::health;
-use super::impairment::{bars_return, least_impaired};
+use super::impairment::least_impaired;
 use super::leadership::can_lead;
 use super::raft_state::{Action, RaftState};
 use crate::limits::{ELECTION_TICKS, MEMBERS_MAX};
 use crate::rules::Rule;
 use crate::wire::health::Health;
 use crate::wire::membership::{Membership, replica_context};
-
-/// How many ticks a preferred replica must keep up before it gets the leadership.
-pub(crate) const KEEP_UP_TICKS: u64 = 10 * ELECTION_TICKS as u64;
-
-/// How many times that period doubles while the leadership keeps coming back, as from a member that is slow only when it leads.
-const DOUBLINGS_MAX: u32 = 5;
-
-/// The backoff resets after this many periods without a transfer to a preferred leader.
-const CALM_WAITS: u64 = 4;
 
 /// How many ticks a voter that the table has retired gets to learn of that, and to finish its calls.
 const RELEASE_TICKS_MAX: u64 = 5 * ELECTION_TICKS as u64;
@@ -51,8 +41,14 @@ pub(crate) struct TargetReplica {
 }
 
 impl Target {
-    fn ids(&self) -> impl Iterator<Item = u64> {
+    pub(super) fn ids(&self) -> impl Iterator<Item = u64> {
         self.replicas.iter().map(|replica| replica.id)
+    }
+
+    /// False if the table is older than this replica, which then ignores the table. Such a table may list a replica as retired which
+    /// a later recovery has made the shard's survivor, and that replica must not be removed.
+    const fn knows(&self, id: u64) -> bool {
+        id < self.next_id
     }
 
     fn has(&self, id: u64) -> bool {
@@ -74,12 +70,6 @@ pub(super) struct Placement {
     target: Option<Target>,
     /// The term at the start, until this replica hears of a leader or of another term.
     first_term: Option<u64>,
-    /// At the leader, for how many ticks each replica that is preferred to this one has kept up, minus the ticks that it lagged.
-    kept_up: BTreeMap<u64, u64>,
-    /// The transfers to a preferred replica that have followed each other closely.
-    transfers: u32,
-    /// The tick of the last such transfer.
-    transferred_at: u64,
     seen: Option<SeenMembership>,
     /// For how many ticks this leader has had a replica to remove.
     retiring_ticks: u64,
@@ -94,24 +84,20 @@ struct SeenMembership {
 
 impl Placement {
     pub(super) const fn new(term: u64) -> Self {
-        Self {
-            target: None,
-            first_term: Some(term),
-            kept_up: BTreeMap::new(),
-            transfers: 0,
-            transferred_at: 0,
-            seen: None,
-            retiring_ticks: 0,
-        }
+        Self { target: None, first_term: Some(term), seen: None, retiring_ticks: 0 }
     }
 
     pub(super) fn set_target(&mut self, target: Target) {
         self.target = Some(target);
     }
 
+    pub(super) fn target(&self, state: &RaftState) -> Option<&Target> {
+        self.target.as_ref().filter(|target| target.knows(state.id()))
+    }
+
     /// True if the table has retired or dropped this replica.
     pub(super) fn is_retired(&self, state: &RaftState) -> bool {
-        self.target.as_ref().is_some_and(|target| state.id() < target.next_id && !target.has(state.id()))
+        self.target(state).is_some_and(|target| !target.has(state.id()))
     }
 
     /// True at a leader once a majority of voters has applied the current membership. A voter that has not applied it would still
@@ -132,9 +118,7 @@ impl Placement {
         if self.first_term != Some(raft.term) || raft.leader_id != INVALID_ID {
             self.first_term = None;
         }
-        // A table that is older than this replica is ignored. Such a table may list a replica as retired which a later recovery has
-        // made the shard's survivor, and that replica must not be removed.
-        let target = self.target.as_ref().filter(|target| state.id() < target.next_id)?;
+        let target = self.target.as_ref().filter(|target| target.knows(state.id()))?;
         if self.seen.as_ref().is_none_or(|seen| !Arc::ptr_eq(&seen.membership, &state.membership)) {
             self.seen = Some(SeenMembership {
                 membership: Arc::clone(&state.membership),
@@ -144,41 +128,9 @@ impl Placement {
         let is_retiring = state.is_leader() && unremoved(&state.membership, target).next().is_some();
         self.retiring_ticks = if is_retiring { self.retiring_ticks + 1 } else { 0 };
         if !state.is_leader() {
-            self.kept_up.clear();
             return should_campaign(state, target, self.first_term.is_some()).then_some(Action::Campaign);
         }
-
-        let preferred = || {
-            target
-                .ids()
-                .take_while(|id| *id != state.id())
-                .filter(|id| !bars_return(state, own.impairment, *id))
-        };
-        let ready: Vec<_> = preferred().filter(|id| can_lead(state, *id)).collect();
-        let change = next_change(state, own, target, self.retiring_ticks < RELEASE_TICKS_MAX);
-        let mut kept_up = BTreeMap::new();
-        for id in preferred().filter(|id| state.peers.responds(*id) && !state.peers.health(*id).is_stopping) {
-            let ticks = self.kept_up.get(&id).copied().unwrap_or(0);
-            // Under load each replica lags now and then, so a lag takes only one tick back and does not reset the count.
-            kept_up.insert(id, if ready.contains(&id) { ticks + 1 } else { ticks.saturating_sub(1) });
-        }
-        self.kept_up = kept_up;
-        change.or_else(|| self.next_transfer(state.ticks, &ready))
-    }
-
-    /// Transfers the leadership to the best of the `ready` replicas, which is the first, once that has kept up long enough.
-    fn next_transfer(&mut self, ticks: u64, ready: &[u64]) -> Option<Action> {
-        let wait = KEEP_UP_TICKS << self.transfers.min(DOUBLINGS_MAX);
-        if ticks >= self.transferred_at + CALM_WAITS * wait {
-            self.transfers = 0;
-        }
-        let next = ready
-            .first()
-            .filter(|id| self.kept_up.get(id) >= Some(&wait) || !Rule::PreferredReplicaWaits.holds())?;
-        self.kept_up.clear();
-        self.transfers = self.transfers.saturating_add(1);
-        self.transferred_at = ticks;
-        Some(Action::RequestTransfer(*next))
+        next_change(state, own, target, self.retiring_ticks < RELEASE_TICKS_MAX)
     }
 }
 

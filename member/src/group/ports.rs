@@ -27,7 +27,7 @@ use crate::wal::manifest::Manifest;
 use crate::wal::record::Record;
 use crate::wal::segments::{Done, Job, Usage};
 use crate::wire::command::Command;
-use crate::wire::health::Impairment;
+use crate::wire::health::Standing;
 use crate::wire::hello::Joiner;
 use crate::{Failure, Refusal, StateMachine};
 
@@ -160,8 +160,8 @@ pub(crate) enum Input<S: StateMachine> {
     Superseded(String),
     /// Where the replicas of this shard belong.
     Place(Target),
-    /// What the supervisor of a member with shards has measured. It arrives about once a tick.
-    Impairment(Impairment),
+    /// What the supervisor of a member with shards has found out. It arrives about once a tick.
+    Standing(Standing),
     /// This shard's backlog will soon be flushed to its own log.
     FlushIsNear,
 }

@@ -187,7 +187,9 @@ mod tests {
 
     #[test]
     fn a_leader_of_an_earlier_release_must_name_the_voter_as_a_successor() {
-        let naming = |successors| Some(HeartbeatMarks { flags: NAMES_SUCCESSORS, successors, committed: 0 });
+        let naming = |successors| {
+            Some(HeartbeatMarks { flags: NAMES_SUCCESSORS, successors, ..HeartbeatMarks::default() })
+        };
         let mut follower = Follower::new();
         assert_eq!(follower.run(ELECTION_TICKS, naming(0b100)), Readiness::Behind);
         assert_eq!(follower.run(1, naming(0b101)), Readiness::CaughtUp);

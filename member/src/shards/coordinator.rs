@@ -36,7 +36,7 @@ use crate::group::view::View;
 use crate::limits::RECENT_TICKS;
 use crate::rules::Rule;
 use crate::snapshot::base::MemberBase;
-use crate::wire::health::Impairment;
+use crate::wire::health::{Impairment, Standing};
 use crate::wire::hello::Identity;
 use crate::wire::report::{HealthSummary, MemberReport};
 use crate::{Config, Failure};
@@ -256,10 +256,22 @@ impl Coordinator {
         Ok((cluster_health, directives))
     }
 
-    /// What the last tick has found out about this member. `root` is the view that this tick had.
-    pub(super) fn impairment(&self, root: &View) -> Impairment {
+    /// What the last tick has found out about this member. `table` and `root` are the ones that this tick had.
+    pub(super) fn standing(&self, table: &Table, root: &View) -> Standing {
         let unreachable = links::count_unreachable(self.identity.id, &self.reports, &root.membership);
-        Impairment { unreachable, is_different: false, delay: self.delay.delay() }
+        Standing {
+            impairment: Impairment { unreachable, is_different: false, delay: self.delay.delay() },
+            leader_priority: self.leader_priority(table),
+        }
+    }
+
+    /// A leaving member falls to the lowest priority in the cluster, so that it attracts no leadership.
+    fn leader_priority(&self, table: &Table) -> u8 {
+        let own = self.config.leader_priority;
+        if !table.leaving.contains(&self.identity.id) || !Rule::LeavingMemberLosesPriority.holds() {
+            return own;
+        }
+        table.members.iter().map(|member| table.leader_priority(*member)).fold(own, u8::min)
     }
 
     /// Returns true if the journal hangs. A worker says so at each turn, which may be less often than the ticks here.
@@ -414,7 +426,7 @@ impl Coordinator {
         let is_due = if self.config.is_spread() {
             leads || !self.last_planning.is_some_and(is_fresh)
         } else {
-            leads && planner::is_due_everywhere(table, &root.membership)
+            leads && planner::is_due_everywhere(table, &root.membership, reports)
         };
         if !is_due {
             return;

@@ -56,6 +56,7 @@ pub(super) fn report(
     let disk = registry.disk();
     let mut report = MemberReport {
         zone: config.zone.clone(),
+        leader_priority: config.leader_priority.into(),
         room: disk.room(),
         spare_room: Some(disk.spare_room()),
         is_troubled: disk.is_full(),

@@ -264,8 +264,8 @@ impl<S: Sharded> RunningReplica<S> {
         {
             mail.messages.push(append);
         }
-        if has_ticked && let Some(impairment) = context.tick_impairment() {
-            mail.tasks.push(Input::Impairment(impairment));
+        if has_ticked && let Some(standing) = context.tick_standing() {
+            mail.tasks.push(Input::Standing(standing));
         }
         self.progress.publish_cluster_time(context.registry().cluster_time(now.elapsed));
         self.renew_limits(context, has_ticked);

@@ -146,9 +146,9 @@ impl<S: Sharded> Supervisor<S> {
         let (health, directives) =
             self.coordinator.tick(&table, &root, self.router.registry(), connectivity, now)?;
         self.table_version = table.version;
-        let impairment = self.coordinator.impairment(&root);
-        self.root.push(Input::Impairment(impairment));
-        self.router.broadcast(|| WorkerInput::Reports(Arc::clone(&health.reports), impairment));
+        let standing = self.coordinator.standing(&table, &root);
+        self.root.push(Input::Standing(standing));
+        self.router.broadcast(|| WorkerInput::Reports(Arc::clone(&health.reports), standing));
         let former = self.router.replace_health(health.clone());
         self.log_changes(&former.health, &health.health);
         for directive in directives {

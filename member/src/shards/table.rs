@@ -82,6 +82,9 @@ pub(crate) struct Table {
     /// The id of the cluster whose backup the initial members have restored in parts, or 0.
     #[prost(fixed64, tag = "9")]
     pub(crate) restored_from: u64,
+    /// The leader priority that each member has last reported, unless that is 0. A planner of release 0.4.0 drops the priorities.
+    #[prost(btree_map = "fixed64, uint32", tag = "10")]
+    pub(crate) leader_priorities: BTreeMap<u64, u32>,
 }
 
 /// The replicas of one shard. [`Row::broken_invariant`] lists what holds for every row.
@@ -349,6 +352,10 @@ impl Table {
     /// True if a member that is leaving has no replica left. No later table takes that back.
     pub(super) fn is_departing(&self, member: u64) -> bool {
         self.leaving.contains(&member) && self.count_at(member) == 0
+    }
+
+    pub(super) fn leader_priority(&self, member: u64) -> u8 {
+        self.leader_priorities.get(&member).map_or(0, |priority| *priority as u8)
     }
 
     pub(crate) fn url(&self, home: u64) -> String {

@@ -18,7 +18,7 @@ use crate::apply::work::Work;
 use crate::group::ports::Input;
 use crate::group::raft_state::StartLog;
 use crate::group::writes::Forwarded;
-use crate::wire::health::Impairment;
+use crate::wire::health::Standing;
 use crate::wire::relay::RelayRequest;
 use crate::{Failure, Refusal, Sharded};
 
@@ -31,7 +31,7 @@ pub(crate) enum WorkerInput<S: Sharded> {
     /// The reference is weak, so the queue keeps no table alive that a later one has replaced.
     Table(Weak<Table>),
     /// The reports of all members, and what follows from them for this member.
-    Reports(Arc<MemberReports>, Impairment),
+    Reports(Arc<MemberReports>, Standing),
     AnnounceStop,
     Stop,
 }

@@ -142,8 +142,8 @@ impl<S: Sharded> Worker<S> {
                 let former = self.context.replace_table(Arc::clone(&table));
                 self.visit_shards(|state| state.update_table(&former, &table));
             }
-            WorkerInput::Reports(reports, impairment) => {
-                self.context.set_reports(reports, impairment);
+            WorkerInput::Reports(reports, standing) => {
+                self.context.set_reports(reports, standing);
                 self.visit_shards(|state| state.is_relaying());
             }
             WorkerInput::AnnounceStop => {

@@ -13,7 +13,7 @@ use super::registry::ReplicaRegistry;
 use super::table::Table;
 use super::traffic::{Outputs, RelayBatch};
 use crate::group::time::Now;
-use crate::wire::health::Impairment;
+use crate::wire::health::Standing;
 use crate::wire::relay::{RelayHead, RelayRequest, RelayedCall, Route};
 use crate::{Config, Sharded};
 
@@ -27,10 +27,10 @@ pub(super) struct WorkerContext<S: Sharded> {
     /// [`Table::is_departing`] of `table`, for this member.
     is_departing: bool,
     reports: Arc<MemberReports>,
-    /// The impairment that has arrived since the last tick.
-    next_impairment: Option<Impairment>,
-    /// The impairment that the nodes get at this tick.
-    tick_impairment: Option<Impairment>,
+    /// The standing that has arrived since the last tick.
+    next_standing: Option<Standing>,
+    /// The standing that the nodes get at this tick.
+    tick_standing: Option<Standing>,
     is_stopping: bool,
     /// This process's incarnation: the wall clock at startup. A leader compares batch numbers only within one incarnation.
     incarnation: u64,
@@ -59,8 +59,8 @@ impl<S: Sharded> WorkerContext<S> {
             table: Arc::default(),
             is_departing: false,
             reports: Arc::default(),
-            next_impairment: None,
-            tick_impairment: None,
+            next_standing: None,
+            tick_standing: None,
             is_stopping: false,
             incarnation: now.wall,
             last_relayed: 0,
@@ -111,13 +111,13 @@ impl<S: Sharded> WorkerContext<S> {
         &self.reports
     }
 
-    pub(super) fn set_reports(&mut self, reports: Arc<MemberReports>, impairment: Impairment) {
+    pub(super) fn set_reports(&mut self, reports: Arc<MemberReports>, standing: Standing) {
         self.reports = reports;
-        self.next_impairment = Some(impairment);
+        self.next_standing = Some(standing);
     }
 
-    pub(super) const fn tick_impairment(&self) -> Option<Impairment> {
-        self.tick_impairment
+    pub(super) const fn tick_standing(&self) -> Option<Standing> {
+        self.tick_standing
     }
 
     pub(super) const fn is_stopping(&self) -> bool {
@@ -134,7 +134,7 @@ impl<S: Sharded> WorkerContext<S> {
     }
 
     pub(super) fn tick(&mut self, is_connected: impl Fn(u64) -> bool) {
-        self.tick_impairment = self.next_impairment.take();
+        self.tick_standing = self.next_standing.take();
         let members = self.table.members.iter().chain(&self.table.leaving).copied();
         *self.connected.0.borrow_mut() = members.filter(|member| is_connected(*member)).collect();
         self.journal.borrow_mut().tick();

@@ -26,12 +26,20 @@ pub(crate) const TAKES_HOLDS: u64 = 32;
 /// round, little-endian. The contexts of raft-rs's ReadIndex requests are longer.
 pub(crate) const ROUND_CONTEXT_BYTES: usize = 8;
 
+/// A receiver refuses a message with a number whose highest bit is set. So a heartbeat never names the 64th voter as a successor.
+const ACCEPTED_BITS: u64 = u64::MAX >> 1;
+
+/// `reject_hint` of a heartbeat has 16 bits for flags, and then the preferred successors among the first 47 voters.
+const PREFERRED_SHIFT: u32 = 16;
+
 /// What a leader adds to each heartbeat.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct HeartbeatMarks {
     pub(crate) flags: u64,
     /// See [`NAMES_SUCCESSORS`].
     pub(crate) successors: u64,
+    /// The successors that should campaign first, with the same bit for each voter. No bit is set while the priorities are equal.
+    pub(crate) preferred_successors: u64,
     /// The leader's commit index. The heartbeat's `commit` has no more than what its receiver has acknowledged.
     pub(crate) committed: u64,
 }
@@ -39,8 +47,13 @@ pub(crate) struct HeartbeatMarks {
 impl HeartbeatMarks {
     pub(crate) const fn write(self, heartbeat: &mut eraftpb::Message) {
         heartbeat.reject_hint = self.flags;
-        heartbeat.log_term = self.successors;
+        heartbeat.reject_hint = self.flags | (self.preferred_successors << PREFERRED_SHIFT) & ACCEPTED_BITS;
+        heartbeat.log_term = self.successors & ACCEPTED_BITS;
         heartbeat.index = self.committed;
+    }
+
+    pub(crate) fn preferred_successors_in(heartbeat: &raftpb::Message) -> u64 {
+        heartbeat.reject_hint() >> PREFERRED_SHIFT
     }
 
     /// Returns the marks for a heartbeat that is sent while the raft thread is blocked.
@@ -63,6 +76,8 @@ pub(crate) struct Health {
     pub(crate) protocol: u32,
     /// The highest version of the application that the sender supports.
     pub(crate) app_version: u16,
+    /// The sender's [`Config::leader_priority`](crate::Config::leader_priority).
+    pub(crate) leader_priority: u8,
     /// The sender has announced its stop.
     pub(crate) is_stopping: bool,
     /// The sender's release applies the [result](super::conf_change_result) that cancels a removal.
@@ -93,11 +108,20 @@ pub(crate) struct Impairment {
     pub(crate) delay: Duration,
 }
 
-// `reject_hint` of a response has, from its lowest bit on: 16 bits for flags, 8 for the unreachable members, 8 for the delay, 16
-// for the protocol version, and 16 for the version of the application. Earlier releases read the last two as one protocol version.
+/// How well a member with shards is suited to lead. All its nodes report this.
+#[derive(Clone, Copy)]
+pub(crate) struct Standing {
+    pub(crate) impairment: Impairment,
+    pub(crate) leader_priority: u8,
+}
+
+// `reject_hint` of a response has, from its lowest bit on: 16 bits for flags, 8 for the unreachable members, 8 for the delay, 8
+// for the protocol version, 8 for the leader priority, and 16 for the version of the application. Earlier releases read the last
+// three as one protocol version, which they only compare with a minimum.
 const UNREACHABLE_SHIFT: u32 = 16;
 const DELAY_SHIFT: u32 = 24;
 const PROTOCOL_SHIFT: u32 = 32;
+const LEADER_PRIORITY_SHIFT: u32 = 40;
 const APP_VERSION_SHIFT: u32 = 48;
 
 /// The delay is rounded up to at least one such unit, so a zero means that the sender reports no impairment.
@@ -138,6 +162,7 @@ impl Health {
         response.log_term = self.clock;
         let flag = |is_set, flag| if is_set { flag } else { 0 };
         response.reject_hint = u64::from(self.app_version) << APP_VERSION_SHIFT
+            | u64::from(self.leader_priority) << LEADER_PRIORITY_SHIFT
             | u64::from(self.protocol) << PROTOCOL_SHIFT
             | IS_PRESENT
             | flag(self.is_behind, IS_BEHIND)
@@ -158,8 +183,9 @@ impl Health {
             applied: response.index(),
             is_behind: has(IS_BEHIND),
             clock: response.log_term(),
-            protocol: ((response.reject_hint() >> PROTOCOL_SHIFT) as u16).into(),
+            protocol: ((response.reject_hint() >> PROTOCOL_SHIFT) as u8).into(),
             app_version: (response.reject_hint() >> APP_VERSION_SHIFT) as u16,
+            leader_priority: (response.reject_hint() >> LEADER_PRIORITY_SHIFT) as u8,
             is_stopping: has(IS_STOPPING),
             reads_conf_change_results: has(READS_CONF_CHANGE_RESULTS),
             is_repeated: has(IS_REPEATED),
@@ -180,5 +206,31 @@ pub(crate) fn repeat(message: &mut eraftpb::Message) {
     match message.get_msg_type() {
         eraftpb::MessageType::MsgHeartbeat => message.reject_hint &= !CAN_LOSE_VOTER,
         _ => message.reject_hint |= IS_REPEATED,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftring::raft_rs::{from_raft_rs, to_raft_rs};
+
+    use super::*;
+
+    #[test]
+    fn a_heartbeat_for_64_voters_is_accepted() {
+        let mut heartbeat = eraftpb::Message { from: 1, term: 1, ..eraftpb::Message::default() };
+        heartbeat.set_msg_type(eraftpb::MessageType::MsgHeartbeat);
+        HeartbeatMarks { successors: u64::MAX, preferred_successors: u64::MAX, ..HeartbeatMarks::default() }
+            .write(&mut heartbeat);
+        to_raft_rs(from_raft_rs(heartbeat).expect("a valid message")).expect("the receiver accepts it");
+    }
+
+    #[test]
+    fn the_priority_lies_between_the_two_versions() {
+        let health = Health { protocol: 3, leader_priority: u8::MAX, app_version: 7, ..Health::default() };
+        let mut response = eraftpb::Message::default();
+        response.set_msg_type(eraftpb::MessageType::MsgHeartbeatResponse);
+        health.write(&mut response);
+        assert_eq!(response.reject_hint, 0x0007_ff03_0000_0001);
+        assert_eq!(Health::read(&from_raft_rs(response).expect("a valid message")), Some(health));
     }
 }

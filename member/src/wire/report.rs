@@ -101,6 +101,9 @@ pub(crate) struct MemberReport {
     /// Up to [`NAMED_REPLICAS_MAX`] replicas at the sender that differ from the others.
     #[prost(message, repeated, tag = "26")]
     pub(crate) different: Vec<DifferentReplica>,
+    /// The sender's [`Config::leader_priority`](crate::Config::leader_priority).
+    #[prost(uint32, tag = "27")]
+    pub(crate) leader_priority: u32,
 }
 
 /// A replica that has failed at the sender.
@@ -310,6 +313,7 @@ impl MemberReport {
             && ids.chain(voters).all(|ids| ids.len() <= MEMBERS_MAX)
             && self.unheard.len() <= MEMBERS_MAX
             && self.zone.as_deref().is_none_or(is_name)
+            && self.leader_priority <= u8::MAX.into()
             && self.has_valid_findings()
     }
 
@@ -351,6 +355,7 @@ mod tests {
                 led: vec![LeaderReport { ready: vec![1; MEMBERS_MAX + 1], ..led }],
                 ..MemberReport::default()
             },
+            MemberReport { leader_priority: 256, ..MemberReport::default() },
             MemberReport { unheard: vec![Unheard::default(); MEMBERS_MAX + 1], ..MemberReport::default() },
             MemberReport {
                 failed: vec![FailedReplica { cause: "a\nb".into(), ..FailedReplica::default() }],

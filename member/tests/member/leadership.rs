@@ -3,7 +3,7 @@
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-use raftring_member::{CALLS_MAX, Failure, Member, Refusal, recover};
+use raftring_member::{CALLS_MAX, Config, Failure, LocalCluster, Member, Refusal, recover};
 use raftring_testkit::{PATIENCE, eventually};
 
 use crate::cluster::{Site, Words, leader, metric, together, words};
@@ -54,6 +54,20 @@ fn a_job_follows_the_leadership_and_a_deposed_leader_cannot_write() {
         Ok(later) => assert!(later > next_term, "it leads only after another election"),
         Err(error) => assert_eq!(error, Refusal::Ended.into()),
     }
+}
+
+#[test]
+fn the_leadership_goes_to_the_highest_priority_and_follows_a_restart_with_another() -> Result<(), Failure> {
+    let configure = |at, config: &mut Config| {
+        config.election_timeout = Duration::from_millis(300);
+        config.leader_priority = u8::from(at == 2);
+    };
+    let mut cluster = LocalCluster::start_with(3, configure, |_| Words::default())?;
+    eventually(|| cluster.leader() == 2);
+    cluster.configure(1, |config| config.leader_priority = 2)?;
+    cluster.restart(1)?;
+    eventually(|| cluster.leader() == 1);
+    Ok(())
 }
 
 #[test]

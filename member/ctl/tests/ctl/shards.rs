@@ -14,9 +14,27 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::fixtures::{Run, Site, has};
-use crate::sharded::{Part, begin_held_backup, contents, start, status_when};
+use crate::sharded::{Part, begin_held_backup, contents, start, start_with, status_when};
 
 const SHARDS: u16 = 12;
+
+#[test]
+fn status_shows_the_member_with_a_priority_leading_all_shards() {
+    let site = Site::new();
+    let _members = start_with(&site, "", 0..2, Layout::everywhere(4), |at, config| {
+        config.election_timeout = Duration::from_millis(300);
+        config.leader_priority = [0, 7][at];
+    });
+    status_when(&site, |status| {
+        let mut members = status["members"].as_array().into_iter().flatten().map(|it| &it["status"]);
+        members.any(|it| it["leader_priority"] == 7 && it["shards"]["led"] == 4 && it["role"] == "leader")
+    });
+    wait_for("the column", || {
+        let out = site.run("status").out;
+        let row = out.lines().find(|line| line.starts_with(&site.url(1)))?;
+        (out.contains("PRIORITY") && row.split_whitespace().nth(1) == Some("7")).then_some(())
+    });
+}
 
 #[test]
 fn status_names_the_shards_that_have_failed_or_lack_a_replica_or_a_leader() {

@@ -34,7 +34,7 @@ impl Reporter {
             "name": config.name, "url": config.url, "listed": config.members, "access": access, "start": incarnation,
             "release": env!("CARGO_PKG_VERSION"), "protocol": config.protocol,
             "app_version": config.app_version, "cluster_app_version": null, "app_version_held": false,
-            "election_timeout_ms": config.election_timeout.as_millis() as u64,
+            "election_timeout_ms": config.election_timeout.as_millis() as u64, "leader_priority": config.leader_priority,
             "state": "starting", "waits_for": null, "cluster": null, "cluster_protocol": null, "role": null,
             "leader": null, "term": 0, "committed": 0, "applied": 0, "can_lose_voter": false,
             "voters": [], "learners": [], "replicas": [], "leaving": [], "moving": [], "peers": [], "problems": [],

@@ -151,7 +151,11 @@ impl<S: StateMachine> Node<S> {
         if self.full_ticks > 0 {
             flags |= SHARD_IS_FULL;
         }
-        let committed = self.state.raft.raft.raft_log.committed;
-        HeartbeatMarks { flags, successors: self.transfers.successors(), committed }
+        HeartbeatMarks {
+            flags,
+            successors: self.transfers.successors(),
+            preferred_successors: self.transfers.preferred_successors(),
+            committed: self.state.raft.raft.raft_log.committed,
+        }
     }
 }

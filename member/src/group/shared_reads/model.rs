@@ -59,7 +59,12 @@ enum Step {
 }
 
 const fn published(term: u64, committed: u64, may_confirm: bool) -> PublishedState {
-    let marks = crate::wire::health::HeartbeatMarks { flags: 0, successors: 0, committed: 0 };
+    let marks = crate::wire::health::HeartbeatMarks {
+        flags: 0,
+        successors: 0,
+        preferred_successors: 0,
+        committed: 0,
+    };
     PublishedState { term, committed, may_confirm, marks, time: NOW }
 }
 

@@ -3,14 +3,16 @@
 use super::leaders;
 use crate::shards::table::{Placed, Row, Table};
 
-pub(super) fn place(Table { members, shards: rows, .. }: &mut Table, shards: u16) {
+pub(super) fn place(table: &mut Table, shards: u16) {
+    let members = &table.members.clone();
+    let rows = &mut table.shards;
     if rows.is_empty() {
         *rows = (0..shards.into()).map(|shard| first_row(shard, members)).collect();
     }
-    for row in &mut *rows {
+    for row in rows {
         row.retire(|replica| !members.contains(&replica.home));
         if row.replicas.len() < members.len() {
-            for &member in &*members {
+            for &member in members {
                 // The successor of a replica that is rebuilt waits until the shard has removed that replica.
                 if !row.is_at(member) {
                     row.add(member);
@@ -18,7 +20,7 @@ pub(super) fn place(Table { members, shards: rows, .. }: &mut Table, shards: u16
             }
         }
     }
-    leaders::even_out(rows, members);
+    leaders::choose(table, members);
 }
 
 /// Rotates the preferred leader from shard to shard. The second choices rotate too, so that all survivors share the shards of a

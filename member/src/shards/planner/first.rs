@@ -27,7 +27,7 @@ pub(super) fn place(table: &mut Table, situation: &Situation<'_>) -> Result<(), 
             for shard in 0..shards {
                 table.shards.push(new_row(shard, shards, &mut hosts));
             }
-            leaders::even_out(&mut table.shards, &table.members);
+            leaders::choose(table, &table.members.clone());
         }
     }
     Ok(())

@@ -1,11 +1,14 @@
-//! Makes each member the preferred leader of equally many shards. The preferred leader of a shard is the first
-//! replica in its row.
+//! Chooses the preferred leader of each shard, which is the first replica in its row.
+//!
+//! That replica has the highest leader priority in its row. Members of the same priority get equally many shards.
 
 use std::cmp::Reverse;
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::mem;
 
-use crate::shards::table::Row;
+use crate::shards::member_reports::MemberReports;
+use crate::shards::table::{Row, Table};
 
 /// For each member, the shards whose preferred leader it is.
 type Preferences = BTreeMap<u64, Vec<usize>>;
@@ -16,8 +19,31 @@ struct Reassignment {
     to: u64,
 }
 
-/// Reorders replicas until no member could pass a preference on to a member that has at least two fewer.
-pub(super) fn even_out(rows: &mut [Row], members: &[u64]) {
+/// The priorities that the table should have. A silent member keeps its last priority, so that its restart reorders no row.
+pub(super) fn priorities(table: &Table, reports: &MemberReports) -> BTreeMap<u64, u32> {
+    let priority = |member| match reports.of(member) {
+        Some(report) => report.leader_priority,
+        None => table.leader_priority(member).into(),
+    };
+    let all = table.members.iter().map(|member| (*member, priority(*member)));
+    all.filter(|(_, priority)| *priority > 0).collect()
+}
+
+/// Sorts each row by priority, and evens out the preferred leaders among these members. No row may have a joining replica.
+pub(super) fn choose(table: &mut Table, members: &[u64]) {
+    let mut rows = mem::take(&mut table.shards);
+    for row in &mut rows {
+        row.replicas.sort_by_key(|replica| Reverse(table.leader_priority(replica.home)));
+    }
+    for priority in BTreeSet::from_iter(members.iter().map(|member| table.leader_priority(*member))) {
+        let equals = members.iter().copied().filter(|member| table.leader_priority(*member) == priority);
+        even_out(&mut rows, &Vec::from_iter(equals));
+    }
+    table.shards = rows;
+}
+
+/// Reorders replicas until none of these members could pass a preference on to one of them that has at least two fewer.
+fn even_out(rows: &mut [Row], members: &[u64]) {
     let mut preferences: Preferences = members.iter().map(|member| (*member, Vec::new())).collect();
     for (shard, row) in rows.iter().enumerate() {
         if let Some(shards) = preferences.get_mut(&row.replicas[0].home) {

@@ -8,7 +8,7 @@
 //! | [`spread`] | begins, advances and cancels the replica moves of spread shards |
 //! | [`evacuation`] | moves replicas away from disks that are filling |
 //! | [`hosts`] | computes each member's zone, load and quota |
-//! | [`leaders`] | evens out the preferred leaders |
+//! | [`leaders`] | chooses the preferred leaders by priority, and evens them out |
 
 mod evacuation;
 mod everywhere;
@@ -74,9 +74,11 @@ pub(super) fn is_current(table: &Table, root: &Membership) -> bool {
 }
 
 /// False if a plan for shards on every member would change nothing.
-pub(super) fn is_due_everywhere(table: &Table, root: &Membership) -> bool {
+pub(super) fn is_due_everywhere(table: &Table, root: &Membership, reports: &MemberReports) -> bool {
     let has_work = |row: &Row| !row.retired.is_empty() || row.replicas.len() != table.members.len();
-    !is_current(table, root) || table.shards.iter().any(has_work)
+    !is_current(table, root)
+        || table.shards.iter().any(has_work)
+        || table.leader_priorities != leaders::priorities(table, reports)
 }
 
 /// True if more than a fifth of the members, and at least two, are silent. The cause may then be a partition.
@@ -90,6 +92,7 @@ pub(super) fn plan(table: &Table, situation: &Situation<'_>) -> Plan {
         return Plan::default();
     }
     let mut next = Table { members, leaving: leaving_members(table, situation.root), ..table.clone() };
+    next.leader_priorities = leaders::priorities(&next, situation.reports);
     drop_removed(&mut next, situation.reports);
     let plan = if situation.replicas == 0 {
         everywhere::place(&mut next, situation.shards);

@@ -5,7 +5,7 @@
 //! 1. `repair` replaces the replicas of leaving, removed and absent members, adds missing replicas, and thins out crowded zones.
 //! 2. [`evacuate`](super::evacuation) moves replicas away from disks that are filling.
 //! 3. `balance` moves replicas from hosts above their quota to hosts below it, unless a shard with a leader waits for its repair.
-//! 4. When no move is left, the preferred [leaders] are evened out.
+//! 4. When no move is left, the preferred [leaders] are chosen.
 
 use std::collections::BTreeMap;
 
@@ -90,7 +90,7 @@ pub(super) fn place(table: &mut Table, situation: &Situation<'_>) -> Plan {
     let uneven = if is_repairing { 0 } else { planner.balance(&mut table.shards, pause) };
     let moves_left = planner.count_moves(&table.shards, &waiting) + uneven;
     if moves_left == 0 && pause.is_none() {
-        leaders::even_out(&mut table.shards, &Vec::from_iter(planner.hosts.all.iter().map(|host| host.id)));
+        leaders::choose(table, &Vec::from_iter(planner.hosts.all.iter().map(|host| host.id)));
     }
 
     let awaits_survivor = |(row, shard): (&Row, u16)| row.is_recovering && !reports.has_leader(shard);

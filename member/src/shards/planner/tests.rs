@@ -167,6 +167,31 @@ fn sizes() -> impl Iterator<Item = (u16, u8, u64)> {
 }
 
 #[test]
+fn the_members_with_the_highest_priority_share_the_leaders_and_no_replica_moves() {
+    for replicas in [0, 3] {
+        let mut cluster = Cluster::new(64, replicas, 6, 3);
+        let leaders = |cluster: &Cluster| counts(cluster.table.shards.iter().map(|row| &row.replicas[0]));
+        for id in [1, 2, 4, 5] {
+            cluster.running.get_mut(&id).expect("it runs").leader_priority = 1;
+        }
+        assert_eq!(cluster.settle(), 0);
+        assert_eq!(leaders(&cluster), [(1, 16), (2, 16), (4, 16), (5, 16)].into());
+
+        let table = cluster.table.clone();
+        let report = cluster.running.remove(&1).expect("it runs");
+        cluster.settle();
+        assert!(cluster.table == table, "a silent member loses its priority");
+
+        cluster.running.insert(1, report);
+        for report in cluster.running.values_mut() {
+            report.leader_priority = 0;
+        }
+        assert_eq!(cluster.settle(), 0);
+        cluster.assert_even(1);
+    }
+}
+
+#[test]
 fn members_that_join_leave_and_die_move_little_more_than_their_share() {
     for (shards, replicas, members) in sizes() {
         println!("{shards} shards with {replicas} replicas on {members} members");

@@ -2,8 +2,8 @@
 //!
 //! In half of the seeds every shard is on every one of three or four members. In the others the shards are spread over five to seven.
 //! Each shard has the `History` of a whole cluster. `run` has the course of a random run, which often ends with one of the lasting
-//! `impairments`. `cases`, `moves`, `recoveries`, `gray_failures`, `full_disks`, `overload`, `failed_replicas`, `app_versions` and
-//! `submits` have what a seed seldom brings.
+//! `impairments`. `cases`, `moves`, `recoveries`, `gray_failures`, `full_disks`, `overload`, `failed_replicas`, `app_versions`,
+//! `priorities` and `submits` have what a seed seldom brings.
 
 mod app_versions;
 mod cases;
@@ -21,6 +21,7 @@ mod mishaps;
 mod moves;
 mod overload;
 mod ports;
+mod priorities;
 mod process;
 mod rebuilds;
 mod recoveries;

@@ -63,6 +63,7 @@ impl<'a> World<'a> {
         let shape = if seed % 4 < 2 { Shape::EVERYWHERE } else { spread };
         let mut world = Self::calm(seed, shape, shards, pick(seed, 4, [1_024, 2_048, 16_384]), counts);
         world.pick_conditions(shape.initial);
+        world.pick_priorities();
         world.faults_end = FAULTS_END;
         world.rolls_out = pick(seed, 13, [0, 0, 1]) > 0;
         world.cluster.submits = pick(seed, 14, [0, 1, 1]) > 0;
@@ -131,6 +132,7 @@ impl<'a> World<'a> {
             return self.survive_random_impairment();
         }
         match self.random(6) {
+            0 if self.has_priorities() => self.run_until_leaders_are_preferred(),
             0 => self.run_until_leaders_are_even(),
             1 => self.restore_cluster(),
             2 if self.is_spread() => self.replace_member(),

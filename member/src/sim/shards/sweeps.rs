@@ -43,7 +43,7 @@ const RULES: [(Rule, u64); 7] = [
     (Rule::WritesTakeOneWay, 55),
     (Rule::OutputsWaitForJournal, 16),
     (Rule::JournalIsRecycledLast, 1),
-    (Rule::ReplacementIsFlushed, 693),
+    (Rule::ReplacementIsFlushed, 697),
     (Rule::InstallIsReplayed, 49),
     (Rule::ReplicaDirectoryIsSynced, 0),
 ];

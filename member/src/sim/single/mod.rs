@@ -14,6 +14,7 @@ mod files;
 mod liveness;
 mod mishaps;
 mod operations;
+mod priorities;
 mod probes;
 mod promises;
 mod reads;

@@ -58,6 +58,7 @@ impl<'a> World<'a> {
                 if is_initial { 300 * MS } else { pick(seed, 7, [300 * MS, FAULTS_END / 2, FAULTS_END]) };
             world.add_machine(config, App { state, ..App::default() }, start_time);
         }
+        world.pick_priorities();
         world
     }
 
@@ -69,6 +70,7 @@ impl<'a> World<'a> {
             machine.config.log_bytes = log_bytes;
             machine.config.protocol = PROTOCOL;
             machine.config.votes = true;
+            machine.config.leader_priority = 0;
         }
         world.cluster = Single::default();
         world.rolls_out = false;
@@ -101,6 +103,9 @@ impl<'a> World<'a> {
         self.run_for(500 * MS)?;
         check(self.history.last_time() > time, || "the time of the writes stands still".into())?;
         self.check_snapshots_go()?;
+        if self.has_priorities() {
+            self.run_until(Self::is_leader_preferred)?;
+        }
         if self.cluster.backup.is_some() {
             self.restore_cluster()
         } else if self.random(3) == 0 {

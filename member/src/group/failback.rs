@@ -1,0 +1,151 @@
+//! Returns the leadership to a voter that is preferred to the leader, once that voter has kept up for a while.
+//!
+//! A higher [priority](crate::Config::leader_priority) counts first. Among the replicas of a shard with the same priority, the
+//! order in the table decides.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use super::impairment::bars_return;
+use super::leadership::can_lead;
+use super::placement::Target;
+use super::raft_state::{Action, RaftState};
+use crate::limits::ELECTION_TICKS;
+use crate::rules::Rule;
+use crate::wire::health::Health;
+
+/// How many ticks a preferred voter must keep up before it gets the leadership.
+const KEEP_UP_TICKS: u64 = 10 * ELECTION_TICKS as u64;
+
+/// How many times that period doubles while the leadership keeps coming back, as from a member that is slow only when it leads.
+const DOUBLINGS_MAX: u32 = 5;
+
+/// The backoff resets after this many periods without a transfer to a preferred voter.
+const CALM_WAITS: u64 = 4;
+
+#[derive(Default)]
+pub(super) struct Failback {
+    /// At the leader, for how many ticks each voter that is preferred to this one has kept up, minus the ticks that it lagged.
+    kept_up: BTreeMap<u64, u64>,
+    /// The most preferred of those voters that could lead at the last tick.
+    best: Option<u64>,
+    /// The transfers to a preferred voter that have followed each other closely.
+    transfers: u32,
+    /// The tick of the last such transfer.
+    transferred_at: u64,
+}
+
+impl Failback {
+    /// `own` is this member's health. Only a shard has a `target`.
+    pub(super) fn tick(&mut self, state: &RaftState, own: Health, target: Option<&Target>) {
+        let preferred = if state.is_leader() { preferred(state, own, target) } else { Vec::new() };
+        self.best = preferred.iter().copied().find(|id| can_lead(state, *id));
+        let runs = |id: &u64| state.peers.responds(*id) && !state.peers.health(*id).is_stopping;
+        let mut kept_up = BTreeMap::new();
+        for id in preferred.into_iter().filter(runs) {
+            let ticks = self.kept_up.get(&id).copied().unwrap_or(0);
+            // Under load each voter lags now and then, so a lag takes only one tick back and does not reset the count.
+            kept_up.insert(id, if can_lead(state, id) { ticks + 1 } else { ticks.saturating_sub(1) });
+        }
+        self.kept_up = kept_up;
+    }
+
+    /// Transfers the leadership to the best voter, once that has kept up long enough.
+    pub(super) fn next_transfer(&mut self, ticks: u64) -> Option<Action> {
+        let next = self.best?;
+        if ticks >= self.transferred_at + CALM_WAITS * self.wait() {
+            self.transfers = 0;
+        }
+        if self.kept_up.get(&next) < Some(&self.wait()) && Rule::PreferredReplicaWaits.holds() {
+            return None;
+        }
+        self.kept_up.clear();
+        self.transfers = self.transfers.saturating_add(1);
+        self.transferred_at = ticks;
+        Some(Action::RequestTransfer(next))
+    }
+
+    fn wait(&self) -> u64 {
+        KEEP_UP_TICKS << self.transfers.min(DOUBLINGS_MAX)
+    }
+}
+
+/// The members that are preferred to this leader and not impaired, the most preferred first.
+fn preferred(state: &RaftState, own: Health, target: Option<&Target>) -> Vec<u64> {
+    let health = |id| if id == state.id() { own } else { state.peers.health(id) };
+    // The sort is stable, so a member of the leader's priority is preferred only if it stands before the leader here.
+    let mut order = match target {
+        Some(target) => Vec::from_iter(target.ids().chain([state.id()])),
+        None => Vec::from_iter([state.id()].into_iter().chain(state.membership.voters())),
+    };
+    if Rule::LeadershipFollowsPriority.holds() {
+        order.sort_by_key(|id| Reverse(health(*id).leader_priority));
+    }
+    // Without shards, only the connections of a voter show that it has a broken link.
+    let is_cut_off = |id| target.is_none() && health(id).is_isolated && !own.is_isolated;
+    let ahead = order.into_iter().take_while(|id| *id != state.id());
+    ahead.filter(|id| !bars_return(state, own.impairment, *id) && !is_cut_off(*id)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::group::impairment::tests::impairment;
+    use crate::group::placement::TargetReplica;
+
+    fn with_priority(leader_priority: u8) -> Health {
+        Health { leader_priority, impairment: impairment(0, 10), ..Health::good() }
+    }
+
+    /// The ticks and the targets of the transfers that member 1 asks for in 80 election timeouts, while it stays the leader.
+    fn transfers([own, second, third]: [Health; 3], target: Option<&Target>) -> Vec<(u64, u64)> {
+        let mut state = RaftState::leader();
+        let mut failback = Failback::default();
+        let mut transfers = Vec::new();
+        while state.ticks < 8 * KEEP_UP_TICKS {
+            state.pass(1);
+            state.hear(2, second);
+            state.hear(3, third);
+            failback.tick(&state, own, target);
+            if let Some(Action::RequestTransfer(id)) = failback.next_transfer(state.ticks) {
+                transfers.push((state.ticks, id));
+            }
+        }
+        transfers
+    }
+
+    #[test]
+    fn the_highest_priority_gets_the_leadership_after_a_wait_that_doubles() {
+        assert_eq!(transfers([0, 1, 2].map(with_priority), None), [(100, 3), (300, 3), (700, 3)]);
+        assert_eq!(transfers([1, 1, 0].map(with_priority), None), []);
+    }
+
+    #[test]
+    fn a_voter_that_is_unfit_gets_no_leadership_by_its_priority() {
+        let high = with_priority(2);
+        for unfit in [
+            Health { impairment: impairment(0, 60), ..high },
+            Health { impairment: impairment(1, 10), ..high },
+            Health { is_isolated: true, ..high },
+            Health { is_stopping: true, ..high },
+            Health { is_disk_broken: true, ..high },
+            Health { is_behind: true, ..high },
+        ] {
+            assert_eq!(
+                transfers([with_priority(0), with_priority(1), unfit], None)[0],
+                (100, 2),
+                "{unfit:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_table_decides_only_among_equal_priorities() {
+        let replicas = [3, 2, 1].map(|id| TargetReplica { id, home: id, url: String::new() }).to_vec();
+        let target = Target { replicas, next_id: 4 };
+        let first = |priorities: [u8; 3]| {
+            transfers(priorities.map(with_priority), Some(&target)).first().map(|(_, id)| *id)
+        };
+        assert_eq!([[0, 0, 0], [1, 1, 0], [1, 0, 0]].map(first), [Some(3), Some(2), None]);
+    }
+}
