@@ -294,6 +294,8 @@ pub(crate) enum Rule {
     LeadershipFollowsPriority,
     /// After a stop or a failure of the leader, the voter with the highest priority is the first to campaign.
     SuccessorFollowsPriority,
+    /// A follower is ready only when it has applied its leader's commit index, and not merely its own.
+    ReadinessNeedsLeadersCommit,
     /// A member that is leaving gets no leadership by its priority.
     LeavingMemberLosesPriority,
 }

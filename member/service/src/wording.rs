@@ -7,6 +7,7 @@ pub(crate) fn vocabulary(name: &str) -> Option<&'static str> {
     Some(match name {
         "admin_token" => "RAFTRING_TOKEN",
         "election_timeout" => "KV_ELECTION_TIMEOUT_MS",
+        "leader_priority" => "RAFTRING_LEADER_PRIORITY",
         "listen" => "KV_PEER_LISTEN",
         "log_bytes" => "KV_LOG_BYTES",
         "members" => "KV_MEMBERS",

@@ -8,6 +8,7 @@ use std::fmt;
 
 use super::raft_state::RaftState;
 use crate::limits::ELECTION_TICKS;
+use crate::rules::Rule;
 use crate::wire::health::NAMES_SUCCESSORS;
 
 /// How long a replica may lack committed entries, lack a leader after its start, or hang, before that counts.
@@ -100,6 +101,7 @@ fn leader_commit(state: &RaftState) -> Option<u64> {
         return (state.applied.term == raft.term).then_some(committed);
     }
     let reported = state.peers.contact(raft.leader_id).leader_commit;
+    let reported = if Rule::ReadinessNeedsLeadersCommit.holds() { reported } else { 0 };
     state.peers.has_reported(raft.leader_id).then_some(reported.max(committed))
 }
 

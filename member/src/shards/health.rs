@@ -34,7 +34,7 @@ pub(crate) struct ClusterHealth {
     /// Why there is no first table.
     pub(crate) unplaced: Option<String>,
     leaving: Vec<u64>,
-    unready: Option<Unready>,
+    pub(crate) unready: Option<Unready>,
     /// The size of the largest state of a local replica.
     snapshot_bytes: u64,
     time: Duration,

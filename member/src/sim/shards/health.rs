@@ -67,6 +67,7 @@ impl World<'_> {
                 lists.iter().all(|it| it.is_empty())
                     && member.start_wait.is_none()
                     && member.awaited == 0
+                    && member.cluster_health.unready.is_none()
                     && health.moves_left == 0
                     && member.cluster_health.can_lose_voter == (count >= 3)
                     && (health.local.len(), directories()) == (own, own)

@@ -23,6 +23,7 @@ mod overload;
 mod ports;
 mod priorities;
 mod process;
+mod readiness;
 mod rebuilds;
 mod recoveries;
 mod restores;
