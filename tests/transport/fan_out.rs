@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 
 use raftring::raftpb::Message;
-use raftring::{Cores, CoresConfig, Event, Transport};
+use raftring::{Cores, CoresConfig, Event, Sent, Transport};
 use raftring_testkit::{PATIENCE, wait_until};
 
 use crate::common::{Member, app, disable_timeouts, peer_stats};
@@ -101,16 +101,27 @@ fn a_task_that_never_pauses_reaches_every_follower_in_order() {
 }
 
 #[test]
-fn a_slice_of_proposals_for_all_followers_keeps_the_order_of_each() {
-    let cores = Cores::start(&CoresConfig::default()).expect("cores start");
-    let (leader, followers) = start(&cores);
-    // Messages to member 0 are skipped.
-    let skipped = |index| Message { to: Some(0), ..app(index, 1) };
-    let batch: Vec<_> = (1..=PROPOSALS).flat_map(|index| appends(index).chain([skipped(index)])).collect();
-    let sent = leader.transport().send_slice(&batch);
-    assert_eq!((sent.accepted as u64, sent.dropped), (PROPOSALS * FOLLOWERS, 0));
-    expect_all(&followers);
-    stop(&leader, &followers);
+fn each_call_keeps_the_order_of_each_follower_in_a_batch_of_many_proposals() {
+    let calls: [fn(&Transport, Vec<Message>) -> Sent; 3] = [
+        |transport, batch| transport.send(batch),
+        |transport, batch| {
+            // The order of these messages is not that of their addresses.
+            let reversed = Vec::from_iter(batch.into_iter().rev());
+            transport.send_ref(reversed.iter().rev())
+        },
+        |transport, batch| transport.send_slice(&batch),
+    ];
+    for send in calls {
+        let cores = Cores::start(&CoresConfig::default()).expect("cores start");
+        let (leader, followers) = start(&cores);
+        // Messages to member 0 are skipped.
+        let skipped = |index| Message { to: Some(0), ..app(index, 1) };
+        let batch = (1..=PROPOSALS).flat_map(|index| appends(index).chain([skipped(index)])).collect();
+        let sent = send(leader.transport(), batch);
+        assert_eq!((sent.accepted as u64, sent.dropped), (PROPOSALS * FOLLOWERS, 0));
+        expect_all(&followers);
+        stop(&leader, &followers);
+    }
 }
 
 #[test]
