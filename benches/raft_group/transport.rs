@@ -192,7 +192,7 @@ impl Sender {
             Self::Streams(outboxes) => {
                 for message in messages {
                     let message = from_raft_rs(message).expect("settings that etcd has");
-                    outboxes[message.to() as usize - 1].push(&[message]);
+                    outboxes[message.to() as usize - 1].push([message]);
                 }
             }
             Self::Memory(queues) => {

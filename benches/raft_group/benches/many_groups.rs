@@ -241,7 +241,7 @@ impl Network {
                 for (messages, outbox) in
                     connections.values_mut().filter(|(messages, _)| !messages.is_empty())
                 {
-                    outbox.push(messages);
+                    outbox.push(messages.iter());
                     messages.clear();
                 }
             }

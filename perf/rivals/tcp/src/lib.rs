@@ -11,6 +11,7 @@
 
 pub mod on_tokio;
 
+use std::borrow::Borrow;
 use std::env;
 use std::iter;
 use std::net::{Shutdown, TcpStream};
@@ -28,7 +29,7 @@ use raftring_perf::inbox::Inbox;
 use raftring_perf::load::Load;
 use raftring_perf::message::member_id;
 use raftring_perf::meter::Meter;
-use raftring_perf::plan::{Host, Mode, Plan};
+use raftring_perf::plan::{self, Host, Mode, Plan, Sending};
 use raftring_perf::player::Player;
 use raftring_perf::scratch::Scratch;
 use raftring_perf::{affinity, certificate, drive, rtt};
@@ -150,6 +151,10 @@ pub struct Member {
     outboxes: FxHashMap<u64, Arc<Outbox>>,
     /// What its own thread has to answer, if it has one.
     inbox: Option<Inbox<Message>>,
+    /// With `--send owned` the leader makes and frees each message, as it does with raftring.
+    owns_sent: bool,
+    /// With `--receive owned` no received message is written over.
+    owns_received: bool,
 }
 
 impl Member {
@@ -162,6 +167,8 @@ impl Member {
             circles: rtt::Leader::new(plan, meter),
             outboxes: others.map(|other| (member_id(other), Arc::default())).collect(),
             inbox: (plan.mode != Mode::Push && plan.host == Host::Thread).then(Inbox::default),
+            owns_sent: number == 0 && plan.send == Sending::Owned,
+            owns_received: plan.receive == plan::Receive::Owned,
         }
     }
 
@@ -169,7 +176,11 @@ impl Member {
     pub fn send(&self, batch: &[Message]) {
         for messages in batch.chunk_by(|a, b| a.to == b.to) {
             if let Some(outbox) = messages[0].to.and_then(|id| self.outboxes.get(&id)) {
-                outbox.push(messages);
+                if self.owns_sent {
+                    outbox.push(messages.iter().cloned());
+                } else {
+                    outbox.push(messages);
+                }
             }
         }
     }
@@ -183,6 +194,9 @@ impl Member {
         match &self.inbox {
             Some(inbox) => inbox.put(messages.iter_mut().map(std::mem::take)),
             None => self.take(messages),
+        }
+        if self.owns_received {
+            messages.iter_mut().for_each(|message| message.entries = Vec::new());
         }
     }
 
@@ -229,11 +243,11 @@ impl Outbox {
     ///
     /// # Panics
     /// Never: a `Vec` has room for everything.
-    pub fn push(&self, messages: &[Message]) {
+    pub fn push(&self, messages: impl IntoIterator<Item = impl Borrow<Message>>) {
         let mut waiting = self.lock();
         let was_empty = waiting.is_empty();
         for message in messages {
-            message.encode_length_delimited(&mut *waiting).expect("a Vec has room for everything");
+            message.borrow().encode_length_delimited(&mut *waiting).expect("a Vec has room for everything");
         }
         drop(waiting);
         if let Some(wake) = self.wake.get().filter(|_| was_empty) {
