@@ -36,6 +36,7 @@ pub trait SharedDatabase: Send + Sync + 'static {
     fn replicas(&self) -> io::Result<Vec<ReplicaKey>>;
 
     /// Deletes all rows of a replica that has left for good. Its state has been dropped, and its key is never used again.
+    /// Start a compaction if the space would otherwise stay in use.
     ///
     /// # Errors
     /// After an error the member warns, and tries again later.

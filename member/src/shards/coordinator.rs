@@ -23,6 +23,7 @@ use super::member_reports::MemberReports;
 use super::move_progress::{MoveTracker, StalledMoves};
 use super::part::Part;
 use super::planner::{self, Plan, Situation};
+use super::readiness::ReplicaReadiness;
 use super::registry::ReplicaRegistry;
 use super::removals::has_root_majority;
 use super::reporter::{self, ReportTimer};
@@ -79,6 +80,7 @@ pub(crate) struct Coordinator {
     delay: DelayMeter,
     clock: ClusterClock,
     comparison: Comparison,
+    readiness: ReplicaReadiness,
     unreliable_links: UnreliableLinks,
     links: BrokenLinks,
     moves: MoveTracker,
@@ -131,6 +133,7 @@ impl Coordinator {
                 highest_ids[usize::from(shard)] = id;
             }
         }
+        let readiness = ReplicaReadiness::new(holdings.replicas.is_empty());
         for (shard, id) in holdings.replicas {
             highest_ids[usize::from(shard)] = id;
             registry.assign(shard, id);
@@ -148,6 +151,7 @@ impl Coordinator {
             delay: DelayMeter::new(config.election_timeout),
             clock: ClusterClock::default(),
             comparison: Comparison::default(),
+            readiness,
             unreliable_links: UnreliableLinks::default(),
             links: BrokenLinks::default(),
             moves: MoveTracker::default(),
@@ -247,6 +251,7 @@ impl Coordinator {
             links: &self.links,
             wrong_clocks: self.clock.wrong_members(),
             stalled,
+            unready: self.readiness.tick(&context),
         };
         let cluster_health = ClusterHealth::new(&context, &findings);
         self.summary = cluster_health.summary.clone();

@@ -14,7 +14,7 @@ use super::registry::ReplicaRegistry;
 use super::reporter::ready_voters;
 use super::table::{Row, Table};
 use super::zones;
-use crate::group::readiness::{Readiness, Unready};
+use crate::group::readiness::Unready;
 use crate::group::view::{ShardHealth, View};
 use crate::limits::RECENT_TICKS;
 use crate::wire::membership::{Membership, replica_context};
@@ -46,6 +46,7 @@ pub(super) struct Findings<'a> {
     pub(super) links: &'a BrokenLinks,
     pub(super) wrong_clocks: &'a [u64],
     pub(super) stalled: &'a StalledMoves,
+    pub(super) unready: Option<Unready>,
 }
 
 /// In a [`HealthSummary`], the number of an obstacle is its position here, counted from 1. Add new obstacles at the end.
@@ -94,7 +95,7 @@ impl ClusterHealth {
             problems: problems(context, findings),
             unplaced: findings.plan.unplaced.clone(),
             leaving: table.leaving.clone(),
-            unready: unready(context),
+            unready: findings.unready,
             time: now.elapsed,
             ..Self::default()
         };
@@ -211,35 +212,6 @@ impl ClusterHealth {
         }
         View { membership: Arc::new(membership), ..view }
     }
-}
-
-/// Why the replicas that the table assigns to this member are not ready.
-///
-/// A replica that is moving here does not count, and neither does one whose shard has no leader. Nor does a failed one beside others
-/// that run: a write that panics would otherwise take all members out of service.
-fn unready(Context { table, registry, own_id, now, .. }: &Context<'_>) -> Option<Unready> {
-    if table.shards.is_empty() {
-        return Some(Unready::Behind);
-    }
-    let mut assigned = 0;
-    let mut failed = 0;
-    let mut behind = 0;
-    for (shard, row) in (0..).zip(&table.shards) {
-        let Some(placed) = row.replicas.iter().find(|replica| replica.home == *own_id) else { continue };
-        assigned += 1;
-        let info = registry.replica(shard);
-        match info.running().filter(|(id, _)| *id == placed.id) {
-            None if info.has_failed() => failed += 1,
-            Some((_, view)) if view.has_hung(now.elapsed) => return Some(Unready::Hung),
-            Some((_, view)) if view.readiness == Readiness::Leaderless => {}
-            Some((_, view)) if view.readiness == Readiness::CaughtUp && info.votes() => {}
-            _ => behind += 1,
-        }
-    }
-    if failed > 0 && failed == assigned {
-        return Some(Unready::AllReplicasFailed);
-    }
-    (behind > 0).then_some(Unready::ReplicasBehind(behind))
 }
 
 fn problems(Context { table, root, reports, .. }: &Context<'_>, findings: &Findings<'_>) -> Vec<Problem> {

@@ -59,6 +59,7 @@ pub(crate) mod own_log;
 mod parked_writes;
 pub(crate) mod part;
 mod planner;
+mod readiness;
 mod rebuild;
 pub(crate) mod recovery;
 pub(crate) mod registry;

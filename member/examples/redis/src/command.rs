@@ -43,13 +43,18 @@ impl Command {
             ("ping", [] | [_]) => Self::Ping(arguments.first().cloned()),
             ("get", [key]) => Self::Get(checked_key(key)?),
             ("set", [key, value, options @ ..]) => Self::Write(parse_set(key, value, options)?),
-            ("incr", [key]) => Self::Write(Write::Increment { key: checked_key(key)? }),
+            ("incr", [key]) => Self::Write(Write::Increment { key: checked_key(key)?, by: 1 }),
+            // Some clients send this for INCR.
+            ("incrby", [key, by]) => Self::Write(Write::Increment {
+                key: checked_key(key)?,
+                by: integer(by).ok_or(NOT_AN_INTEGER)?,
+            }),
             ("del", [key]) => Self::Write(Write::Delete { key: checked_key(key)? }),
             ("del", [_, ..]) => Self::DeleteMany(keys()?),
             ("mget", [_, ..]) => Self::GetMany(keys()?),
             ("dbsize", []) => Self::Count,
             ("scan", [cursor, options @ ..]) => parse_scan(cursor, options)?,
-            ("ping" | "get" | "set" | "incr" | "del" | "mget" | "dbsize" | "scan", _) => {
+            ("ping" | "get" | "set" | "incr" | "incrby" | "del" | "mget" | "dbsize" | "scan", _) => {
                 return Err(format!("ERR wrong number of arguments for '{lowercase}' command"));
             }
             _ => return Err(unknown(name, arguments)),

@@ -4,6 +4,7 @@ use std::io;
 use std::pin::pin;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::join_all;
 use futures_util::{Stream, StreamExt, stream};
 use raftring_member::Shards;
@@ -111,17 +112,22 @@ fn commands(input: OwnedReadHalf) -> impl Stream<Item = Command> {
     limits.set_blob_limit(REQUEST_BYTES_MAX);
     stream::unfold(Some(RespReader::new(input, limits)), |reader| async {
         let mut reader = reader?;
-        match read_command(&mut reader).await {
-            Ok(command) => Some((command?, Some(reader))),
+        match read_request(&mut reader).await {
+            Ok(words) => {
+                let (name, arguments) = words.split_first()?;
+                // After a refused MULTI, the commands of the transaction would run one by one.
+                let goes_on = !name.eq_ignore_ascii_case(b"multi");
+                Some((Command::parse(name, arguments), goes_on.then_some(reader)))
+            }
             Err(cause) => Some((Command::Invalid(format!("ERR Protocol error: {cause}")), None)),
         }
     })
 }
 
-/// Returns `None` at the end of the input.
+/// Returns the words of the next request, or none at the end of the input.
 ///
 /// This does not use `RespReader::request`, which in respite 0.4 garbles an inline command after an escape sequence.
-async fn read_command(reader: &mut RespReader<OwnedReadHalf>) -> Result<Option<Command>, String> {
+async fn read_request(reader: &mut RespReader<OwnedReadHalf>) -> Result<Vec<Bytes>, String> {
     let too_large = || format!("a request has at most {WORDS_MAX} words and {REQUEST_BYTES_MAX} bytes");
     let malformed = || "expected an array of bulk strings; inline commands are not supported".to_owned();
     let describe = |error| match error {
@@ -129,7 +135,7 @@ async fn read_command(reader: &mut RespReader<OwnedReadHalf>) -> Result<Option<C
         _ => malformed(),
     };
     let count = match reader.frame().await.map_err(describe)? {
-        None => return Ok(None),
+        None => return Ok(Vec::new()),
         Some(RespFrame::Array(count @ 1..=WORDS_MAX)) => count,
         Some(RespFrame::Array(1..)) => return Err(too_large()),
         Some(_) => return Err(malformed()),
@@ -146,7 +152,7 @@ async fn read_command(reader: &mut RespReader<OwnedReadHalf>) -> Result<Option<C
         }
         words.push(word);
     }
-    Ok(Some(Command::parse(&words[0], &words[1..])))
+    Ok(words)
 }
 
 async fn write(to: &mut RespWriter<DuplexStream>, reply: Reply) -> Result<(), RespError> {

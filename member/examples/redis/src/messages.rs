@@ -11,12 +11,12 @@ use serde::{Deserialize, Serialize};
 pub(crate) enum Write {
     Set { key: Bytes, value: Bytes, only_if_absent: bool, seconds: Option<u32> },
     Delete { key: Bytes },
-    Increment { key: Bytes },
+    Increment { key: Bytes, by: i64 },
 }
 
 impl Write {
     pub(crate) const fn key(&self) -> &Bytes {
-        let (Self::Set { key, .. } | Self::Delete { key } | Self::Increment { key }) = self;
+        let (Self::Set { key, .. } | Self::Delete { key } | Self::Increment { key, .. }) = self;
         key
     }
 }

@@ -47,29 +47,29 @@ fn hash_and_key(name: &[u8]) -> (u32, &[u8]) {
 }
 
 impl Store {
-    pub(crate) fn open(rows: Rows) -> io::Result<Self> {
-        Ok(Self { applied: rows.applied()?, rows })
+    pub(crate) fn open(rows: Rows) -> Self {
+        Self { applied: rows.applied(), rows }
     }
 
-    fn get(&self, key: &[u8], now: SystemTime) -> io::Result<Option<Record>> {
-        Ok(self.rows.get(&row_name(key))?.and_then(|row| Record::if_alive(&row, now)))
+    fn get(&self, key: &[u8], now: SystemTime) -> Option<Record> {
+        Record::if_alive(&self.rows.get(&row_name(key))?, now)
     }
 
     /// `now` is the time in the log, which is the same at all replicas.
-    fn decide(&self, write: Write, now: SystemTime) -> io::Result<(Change, Reply)> {
+    fn decide(&self, write: Write, now: SystemTime) -> (Change, Reply) {
         let error = |text: &str| (Change::Keep, Reply::Error(text.to_owned()));
-        Ok(match write {
-            Write::Set { key, only_if_absent: true, .. } if self.get(&key, now)?.is_some() => {
+        match write {
+            Write::Set { key, only_if_absent: true, .. } if self.get(&key, now).is_some() => {
                 (Change::Keep, Reply::Value(None))
             }
             Write::Set { value, seconds, .. } => {
                 let expiry = seconds.map(|seconds| now + Duration::from_secs(seconds.into()));
                 (Change::Put(Record { value, expiry }), Reply::Status("OK".to_owned()))
             }
-            Write::Delete { key } => (Change::Delete, Reply::Integer(self.get(&key, now)?.is_some().into())),
-            Write::Increment { key } => {
-                let old = self.get(&key, now)?.unwrap_or_else(|| Record { value: "0".into(), expiry: None });
-                match integer(&old.value).map(|number| number.checked_add(1)) {
+            Write::Delete { key } => (Change::Delete, Reply::Integer(self.get(&key, now).is_some().into())),
+            Write::Increment { key, by } => {
+                let old = self.get(&key, now).unwrap_or_else(|| Record { value: "0".into(), expiry: None });
+                match integer(&old.value).map(|number| number.checked_add(by)) {
                     None => error(NOT_AN_INTEGER),
                     Some(None) => error("ERR increment or decrement would overflow"),
                     Some(Some(sum)) => {
@@ -77,40 +77,26 @@ impl Store {
                     }
                 }
             }
-        })
-    }
-
-    fn try_apply(&mut self, entry: Entry<'_>) -> io::Result<Reply> {
-        let write: Write = decode(entry.data);
-        let name = row_name(write.key());
-        let (change, reply) = self.decide(write, entry.time)?;
-        match change {
-            Change::Keep => self.rows.commit(entry.index, None)?,
-            Change::Put(record) => self.rows.commit(entry.index, Some((&name, Some(&encode(&record)))))?,
-            Change::Delete => self.rows.commit(entry.index, Some((&name, None)))?,
         }
-        self.applied = entry.index;
-        Ok(reply)
     }
 
-    fn count(&self, now: SystemTime) -> io::Result<i64> {
-        self.rows.scan(&[]).map(|row| Ok(i64::from(Record::if_alive(&row?.1, now).is_some()))).sum()
+    fn count(&self, now: SystemTime) -> i64 {
+        self.rows.scan(&[]).filter_map(|(_, row)| Record::if_alive(&row, now)).count() as i64
     }
 
     /// A page ends only between two hashes, because a cursor cannot tell keys with the same hash apart.
-    fn page(&self, from: u32, count: usize, now: SystemTime) -> io::Result<Page> {
+    fn page(&self, from: u32, count: usize, now: SystemTime) -> Page {
         let mut keys = Vec::new();
         let mut last_hash = from;
-        for (seen, row) in self.rows.scan(&from.to_be_bytes()).enumerate() {
-            let (name, value) = row?;
+        for (seen, (name, row)) in self.rows.scan(&from.to_be_bytes()).enumerate() {
             let (hash, key) = hash_and_key(&name);
             if seen >= count && hash != last_hash {
-                return Ok(Page { keys, next: Some(hash) });
+                return Page { keys, next: Some(hash) };
             }
-            keys.extend(Record::if_alive(&value, now).map(|_| Bytes::copy_from_slice(key)));
+            keys.extend(Record::if_alive(&row, now).map(|_| Bytes::copy_from_slice(key)));
             last_hash = hash;
         }
-        Ok(Page { keys, next: None })
+        Page { keys, next: None }
     }
 
     /// A snapshot is the index of the last write, and then the name and the value of each row.
@@ -119,8 +105,7 @@ impl Store {
         let rows = self.rows.scan(&[]);
         Box::new(move |to| {
             to.write_all(&applied.to_be_bytes())?;
-            for row in rows {
-                let (name, value) = row?;
+            for (name, value) in rows {
                 write_field(to, &name)?;
                 write_field(to, &value)?;
             }
@@ -132,9 +117,17 @@ impl Store {
 impl StateMachine for Store {
     type Answer = Vec<u8>;
 
-    fn apply(&mut self, write: Entry<'_>) -> Vec<u8> {
-        // An error of the disk must not become an answer, or the replicas would differ. The panic fails only this replica.
-        encode(&self.try_apply(write).expect("the database fails"))
+    fn apply(&mut self, entry: Entry<'_>) -> Vec<u8> {
+        let write: Write = decode(entry.data);
+        let name = row_name(write.key());
+        let (change, reply) = self.decide(write, entry.time);
+        match change {
+            Change::Keep => self.rows.commit(entry.index, None),
+            Change::Put(record) => self.rows.commit(entry.index, Some((&name, Some(&encode(&record))))),
+            Change::Delete => self.rows.commit(entry.index, Some((&name, None))),
+        }
+        self.applied = entry.index;
+        encode(&reply)
     }
 
     fn applied(&self) -> u64 {
@@ -142,7 +135,8 @@ impl StateMachine for Store {
     }
 
     fn sync_applied(&mut self) -> io::Result<bool> {
-        self.rows.sync().map(|()| true)
+        self.rows.sync();
+        Ok(true)
     }
 
     fn frozen_view(&self) -> Option<FrozenView> {
@@ -156,13 +150,13 @@ impl StateMachine for Store {
     /// The index stays 0 until the end, so after a crash the member restores the snapshot again.
     fn restore(self, from: &mut dyn BufRead) -> io::Result<Self> {
         let applied = u64::from_be_bytes(read_array(from)?);
-        self.rows.clear()?;
+        self.rows.clear();
         while !from.fill_buf()?.is_empty() {
             let name = read_field(from)?;
             let value = read_field(from)?;
-            self.rows.commit(0, Some((&name, Some(&value))))?;
+            self.rows.commit(0, Some((&name, Some(&value))));
         }
-        self.rows.commit(applied, None)?;
+        self.rows.commit(applied, None);
         Ok(Self { applied, ..self })
     }
 
@@ -179,22 +173,16 @@ impl Sharded for Store {
     }
 
     fn query_at(&self, query: &[u8], now: SystemTime) -> Vec<u8> {
-        let answer = match decode(query) {
-            Query::Get { key } => {
-                self.get(&key, now).map(|record| encode(&record.map(|record| record.value)))
-            }
-            Query::Count => self.count(now).map(|count| encode(&count)),
-            Query::Scan { from, count } => self.page(from, count, now).map(|page| encode(&page)),
-        };
-        answer.expect("the database fails")
+        match decode(query) {
+            Query::Get { key } => encode(&self.get(&key, now).map(|record| record.value)),
+            Query::Count => encode(&self.count(now)),
+            Query::Scan { from, count } => encode(&self.page(from, count, now)),
+        }
     }
 
     fn retain(&mut self, is_own: &dyn Fn(&[u8]) -> bool) -> io::Result<()> {
-        for row in self.rows.scan(&[]) {
-            let (name, _) = row?;
-            if !is_own(hash_and_key(&name).1) {
-                self.rows.commit(self.applied, Some((&name, None)))?;
-            }
+        for (name, _) in self.rows.scan(&[]).filter(|(name, _)| !is_own(hash_and_key(name).1)) {
+            self.rows.commit(self.applied, Some((&name, None)));
         }
         Ok(())
     }

@@ -5,6 +5,7 @@ use super::cases::{SHARDS, in_shape};
 use super::run::Shape;
 use crate::rules::Rule;
 use crate::sim::Broken;
+use crate::sim::faults::End;
 use crate::sim::history::check;
 use crate::sim::sweeps::without;
 use crate::sim::world::SECOND;
@@ -19,7 +20,9 @@ impl World<'_> {
     /// The last entry that each replica of this member has applied.
     fn applied_entries(&self, at: usize) -> Vec<u64> {
         let registry = self.router(at).registry();
-        (0..SHARDS).map(|shard| registry.replica(shard).view().map_or(0, |view| view.progress.index())).collect()
+        (0..SHARDS)
+            .map(|shard| registry.replica(shard).view().map_or(0, |view| view.progress.index()))
+            .collect()
     }
 }
 
@@ -56,6 +59,32 @@ fn a_member_stays_ready_while_the_others_die() {
             check(world.is_ready(2), || format!("the loss of member {other} makes it unready"))?;
         }
         Ok(())
+    };
+    assert_eq!(in_shape(SPREAD, 0, case), Ok(()));
+}
+
+#[test]
+fn a_member_stays_ready_while_it_takes_the_replicas_of_a_dead_one() {
+    let case = |world: &mut World<'_>| {
+        world.switch_off(3);
+        let has_all = |world: &World<'_>, at| {
+            (0..SHARDS).all(|shard| world.router(at).registry().replica(shard).votes())
+        };
+        world
+            .run_until(|world| (0..3).all(|at| has_all(world, at)) || (0..3).any(|at| !world.is_ready(at)))?;
+        check((0..3).all(|at| world.is_ready(at)), || "a new replica makes its member unready".to_owned())
+    };
+    assert_eq!(in_shape(Shape { machines: 4, initial: 4, zones: 0, ..SPREAD }, 0, case), Ok(()));
+}
+
+#[test]
+fn a_member_that_has_lost_its_disk_is_ready_only_when_its_replicas_are_back() {
+    let case = |world: &mut World<'_>| {
+        world.end(2, End::LostDisk);
+        world.run_until(|world| !world.is_ready(2))?;
+        world.run_until(|world| world.is_ready(2))?;
+        let has_all = (0..SHARDS).all(|shard| world.router(2).registry().replica(shard).votes());
+        check(has_all, || format!("it is ready without its replicas: {}", world.describe()))
     };
     assert_eq!(in_shape(SPREAD, 0, case), Ok(()));
 }

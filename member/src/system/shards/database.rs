@@ -45,7 +45,8 @@ impl<S: Sharded> Database<S> {
         let dir = data.create_child(DATABASE)?;
         data.sync()?;
         let application = open(dir.path()).map_err(|error| {
-            let text = format!("the database in {}: {error}", dir.path().display());
+            let cure = "if it is damaged, let the member rejoin with an empty directory";
+            let text = format!("the database in {}: {error}; {cure}", dir.path().display());
             Failure::Open(Arc::new(io::Error::new(error.kind(), text)))
         })?;
         Ok(Self {

@@ -17,6 +17,7 @@ const DIALOGUE: &[(&str, &str)] = &[
     ("SET b 7 nx EX 100000", "+OK"),
     ("INCR a", ":2"),
     ("INCR c", ":1"),
+    ("INCRBY c -3", ":-2"),
     ("MGET a missing b", "*3\r\n$1\r\n2\r\n$-1\r\n$1\r\n7"),
     ("DBSIZE", ":3"),
     ("DEL a a missing c", ":2"),
@@ -49,6 +50,15 @@ fn a_pipeline_gets_the_replies_of_redis_in_order() {
     let replies =
         String::from_iter((101..201).map(|number| format!("+OK\r\n:{number}\r\n$3\r\n{number}\r\n")));
     assert_eq!(cluster.exchange(0, &requests), replies);
+}
+
+#[test]
+fn no_command_of_a_refused_transaction_runs() {
+    let cluster = Cluster::new(1, 1);
+    let _members = cluster.start([0]);
+    let replies = cluster.exchange(0, "MULTI;SET a 1;EXEC;");
+    assert_eq!(replies, "-ERR unknown command 'MULTI', with args beginning with: \r\n");
+    assert_eq!(cluster.exchange(0, "GET a;"), "$-1\r\n");
 }
 
 #[test]

@@ -1,11 +1,12 @@
 //! Members that start, stop, die, join and leave.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{TryRecvError, channel};
 use std::{fs, thread};
 
-use raftring_testkit::{PATIENCE, Process, own_host};
+use raftring_testkit::{PATIENCE, Process, eventually, own_host, wait_for};
 use rustix::process::Signal;
 
 use crate::cluster::{Cluster, ctl_program, has_redis_tools};
@@ -78,15 +79,71 @@ fn data_survives_a_kill_and_a_restore_into_more_shards() {
     member.signal(Signal::TERM);
     assert_eq!(member.wait().code(), Some(0));
 
-    // The old database stays, and the new replicas must not adopt its rows.
-    fs::rename(cluster.path("0"), cluster.path("old")).expect("it is renamed");
+    fs::remove_dir_all(cluster.path("0")).expect("it is deleted");
     fs::create_dir(cluster.path("0")).expect("a directory");
     cluster.ctl(&format!("restore --name redis --shards 6 second.backup 0 {}", cluster.url(0)));
-    fs::rename(cluster.path("old/database"), cluster.path("0/database")).expect("it is renamed");
     cluster.shards = 6;
     let _members = cluster.start([0]);
     assert_eq!(sum(&cluster, 0), acknowledged);
     assert_eq!(cluster.exchange(0, "DBSIZE;"), count);
+}
+
+/// The files of fjall's tables at a member.
+fn tables(cluster: &Cluster, at: usize) -> Vec<PathBuf> {
+    let dir = cluster.path(&format!("{at}/database/keyspaces/1/tables"));
+    fs::read_dir(dir).expect("a directory").flatten().map(|entry| entry.path()).collect()
+}
+
+fn table_bytes(cluster: &Cluster, at: usize) -> u64 {
+    tables(cluster, at).iter().flat_map(fs::metadata).map(|file| file.len()).sum()
+}
+
+/// Writes more than one memtable holds.
+fn fill(cluster: &Cluster) {
+    let value = "x".repeat(1 << 20);
+    for key in 0..20 {
+        assert_eq!(cluster.exchange(0, &format!("SET {key} {value};")), "+OK\r\n");
+    }
+    eventually(|| table_bytes(cluster, 0) > 15 << 20);
+}
+
+#[test]
+#[ignore = "long"]
+fn former_replicas_give_their_space_back_without_further_writes() {
+    let cluster = Cluster::new(1, 2);
+    let [mut member] = cluster.start([0]);
+    fill(&cluster);
+    member.kill();
+    // A new cluster has other replicas, so all rows of this database are garbage.
+    fs::rename(cluster.path("0"), cluster.path("old")).expect("it is renamed");
+    fs::create_dir(cluster.path("0")).expect("a directory");
+    fs::rename(cluster.path("old/database"), cluster.path("0/database")).expect("it is renamed");
+    let _members = cluster.start([0]);
+    assert_eq!(cluster.exchange(0, "DBSIZE;"), ":0\r\n");
+    eventually(|| table_bytes(&cluster, 0) < 1 << 20);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_damaged_table_stops_the_member() {
+    let cluster = Cluster::new(1, 1);
+    let [mut member] = cluster.start([0]);
+    fill(&cluster);
+    member.signal(Signal::TERM);
+    member.wait();
+    for table in tables(&cluster, 0) {
+        let mut bytes = fs::read(&table).expect("a file");
+        let middle = bytes.len() / 2;
+        bytes[middle] ^= 1;
+        fs::write(table, bytes).expect("a file");
+    }
+    let mut member = Process::spawn(&mut cluster.command(0));
+    let status = wait_for("the exit", || {
+        // The member may exit at any moment, so the reply does not matter.
+        let _ = cluster.connect(0).map(|mut socket| socket.write_all(b"*1\r\n$6\r\nDBSIZE\r\n"));
+        member.exit_status()
+    });
+    assert_eq!(status.code(), Some(1));
 }
 
 #[test]
