@@ -24,7 +24,7 @@ HOST = "127.0.59.10"
 CLIENTS = 50
 PIPELINE = 16
 VALUE_BYTES = 256
-KEYS = 80_000
+KEYS = 85_000
 START_SECONDS_MAX = 300
 # Shards elect and spread their leaders during the first load.
 WARMUP_SECONDS = 12
@@ -38,7 +38,7 @@ class Result:
     # The CPU time of all servers for one write.
     cpu_micros: float
     # What one server sends to the disk for one write.
-    disk_bytes: float
+    disk_bytes: float | None
 
 
 @contextmanager
@@ -143,7 +143,7 @@ def measure_etcd(seconds: float, directory: Path) -> Result:
     command = [str(TARGET / "go-writes"), "--etcd", f"etcd={TARGET}/etcd-3.6", "--dir", str(directory), *flags]
     output = subprocess.run(command, capture_output=True, text=True, check=True).stdout
     fields = dict(re.findall(r"(\w+)=([\d.]+)", output))
-    return Result(float(fields["writes_per_s"]), float(fields["server_cpu_us_per_write"]), float("nan"))
+    return Result(float(fields["writes_per_s"]), float(fields["server_cpu_us_per_write"]), None)
 
 
 def print_footprint(program: Path, directory: Path) -> None:
@@ -159,13 +159,15 @@ def print_footprint(program: Path, directory: Path) -> None:
 
 
 def spread(values: list[float]) -> str:
+    if not values:
+        return "-"
     return f"{statistics.median(values):,.0f} ({min(values):,.0f}-{max(values):,.0f})"
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--seconds", type=float, default=8, help="the time of each measurement")
+    parser.add_argument("--seconds", type=float, default=15, help="the time of each measurement")
     parser.add_argument("--shards", type=int, default=256)
     parser.add_argument("--beside", type=Path, metavar="PROGRAM", help="another server with the example's variables")
     options = parser.parse_args()
@@ -192,7 +194,7 @@ def main() -> None:
     for name, rounds in results.items():
         rates = spread([result.rate for result in rounds])
         cpu = spread([result.cpu_micros for result in rounds])
-        disk = spread([result.disk_bytes for result in rounds])
+        disk = spread([result.disk_bytes for result in rounds if result.disk_bytes is not None])
         print(f"{name:20}{rates:>28}{cpu:>22}{disk:>26}")
     with tempfile.TemporaryDirectory(dir=TARGET) as directory:
         print_footprint(program, Path(directory))
