@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::{Arc, Mutex, TryLockError};
 
 use crate::disk::{Dir as _, File as _};
 use crate::error::lock;
@@ -26,15 +27,17 @@ pub(crate) struct Database<S> {
     data: Directory,
     /// The key of each shard's open state. Its rows stay even if its directory vanishes.
     open_keys: Mutex<BTreeMap<u16, ReplicaKey>>,
+    closed_count: AtomicU64,
     /// What the last successful sweep has seen. The lock is held during a sweep.
-    swept: Mutex<Option<Holders>>,
+    swept: Mutex<Option<Outline>>,
 }
 
-/// All that can keep rows alive.
+/// Rows can become garbage only when this changes.
 #[derive(PartialEq)]
-struct Holders {
+struct Outline {
+    /// The number of replicas that were closed. It shows a replica that has come and gone between two sweeps.
+    closed_count: u64,
     directories: BTreeSet<String>,
-    open_keys: BTreeSet<ReplicaKey>,
 }
 
 impl<S: Sharded> Database<S> {
@@ -53,6 +56,7 @@ impl<S: Sharded> Database<S> {
             application: Box::new(application),
             data: data.clone(),
             open_keys: Mutex::default(),
+            closed_count: AtomicU64::default(),
             swept: Mutex::default(),
         })
     }
@@ -79,13 +83,20 @@ impl<S: Sharded> Database<S> {
     /// The replica of this shard is closed, and its state is dropped.
     pub(super) fn note_closed(&self, shard: u16) {
         lock(&self.open_keys).remove(&shard);
+        self.closed_count.fetch_add(1, SeqCst);
     }
 
     /// Deletes the rows of the replicas that have left. Returns at once while another sweep runs, and ends early if `is_stopping`.
     pub(super) fn sweep(&self, is_stopping: impl Fn() -> bool) -> io::Result<()> {
-        let Ok(mut swept) = self.swept.try_lock() else { return Ok(()) };
-        let holders = self.holders()?;
-        if swept.as_ref() == Some(&holders) {
+        let mut swept = match self.swept.try_lock() {
+            Ok(swept) => swept,
+            // The application's code has panicked in an earlier sweep.
+            Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
+            Err(TryLockError::WouldBlock) => return Ok(()),
+        };
+        let outline =
+            Outline { closed_count: self.closed_count.load(SeqCst), directories: self.directories()? };
+        if swept.as_ref() == Some(&outline) {
             return Ok(());
         }
         // The keys are listed before the directories, so that the directory of a new replica is seen.
@@ -99,20 +110,17 @@ impl<S: Sharded> Database<S> {
         for key in garbage.into_iter().take_while(|_| !is_stopping()) {
             self.application.delete(key)?;
         }
-        *swept = Some(holders);
+        *swept = Some(outline);
         Ok(())
     }
 
-    fn holders(&self) -> io::Result<Holders> {
-        Ok(Holders {
-            directories: self.data.names()?.into_iter().filter(|name| is_of_replica(name)).collect(),
-            open_keys: lock(&self.open_keys).values().copied().collect(),
-        })
+    fn directories(&self) -> io::Result<BTreeSet<String>> {
+        Ok(self.data.names()?.into_iter().filter(|name| is_of_replica(name)).collect())
     }
 
     fn keys_in_use(&self) -> io::Result<BTreeSet<ReplicaKey>> {
-        let Holders { directories, open_keys: mut keys } = self.holders()?;
-        for name in directories {
+        let mut keys = BTreeSet::from_iter(lock(&self.open_keys).values().copied());
+        for name in self.directories()? {
             keys.extend(ReplicaKey::of(&self.data.path().join(name).join(STATE))?);
         }
         Ok(keys)

@@ -66,6 +66,9 @@ impl SharedDatabase for Database {
         let mut disk = lock(&self.0);
         if disk.refuses_deletions {
             disk.refused_deletions += 1;
+            let is_first = disk.refused_deletions == 1;
+            drop(disk);
+            assert!(!is_first, "the first refusal is a panic");
             return Err(io::Error::other("as it was told"));
         }
         disk.rows.remove(&key);
@@ -98,7 +101,7 @@ fn the_rows_of_a_replica_that_has_left_are_deleted_even_after_a_crash() {
     let first_keys = lock(&disk).rows.clone();
     lock(&disk).refuses_deletions = true;
     cluster.add(|_| ()).expect("a member");
-    eventually(|| lock(&disk).refused_deletions > 0);
+    eventually(|| lock(&disk).refused_deletions > 1);
     cluster.crash(0).expect("a crash");
     lock(&disk).refuses_deletions = false;
     cluster.restart(0).expect("a restart");
