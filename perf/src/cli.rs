@@ -311,7 +311,7 @@ pub struct CompareArgs {
     /// The set of loads.
     #[arg(long, value_enum, ignore_case = true, default_value = "standard", conflicts_with = "load")]
     pub suite: Suite,
-    /// raftring's I/O driver, in every load.
+    /// The I/O driver of raftring and of tcp-monoio, in every load.
     #[arg(long, value_enum, ignore_case = true, default_value = "auto")]
     pub driver: DriverName,
     /// Write plots and tables to this file as HTML; `-` is standard output.

@@ -18,6 +18,10 @@ const (
 	ratedBurstsMax = 1 << 16
 
 	windowDefault = 1024
+
+	// The only values that rafthttp has for these flags. Their defaults are those of raftring-perf, so that
+	// a load has the same name in both programs.
+	fixedFlags = "--spin never --driver epoll --host thread --send owned --receive owned"
 )
 
 // plan is everything that is fixed before the first message is sent.
@@ -31,8 +35,8 @@ type plan struct {
 	duration, warmup  time.Duration
 	cores             []int
 	spin              string
-	driver            string // ignored
-	send, receive     string // ignored
+	driver            string
+	send, receive     string
 	json, hgrm        string
 }
 
@@ -50,15 +54,15 @@ func parsePlan(args []string) (*plan, error) {
 	flags.StringVar(&p.json, "json", "", "write the report here as JSON; - is standard output")
 	flags.StringVar(&p.hgrm, "hgrm", "", "write the histogram into this directory")
 	cores := flags.String("cores", defaultCores(), "the cores to run on")
-	flags.StringVar(&p.host, "host", "core", "printed, otherwise ignored: Go has no cores of its own")
-	flags.StringVar(&p.spin, "spin", "adaptive", "ignored: Go's scheduler spins as it likes")
-	flags.StringVar(&p.driver, "driver", "auto", "ignored: Go waits for sockets by epoll")
+	flags.StringVar(&p.host, "host", "core", "only thread: Go cannot run the load on an I/O thread")
+	flags.StringVar(&p.spin, "spin", "adaptive", "only never: rafthttp does not poll")
+	flags.StringVar(&p.driver, "driver", "auto", "only epoll or auto: Go has no io_uring")
 	p.window, p.send, p.receive, p.burst = windowDefault, "lent", "lent", 1
 	if p.mode == push {
 		quantityVar(flags, &p.window, "window", windowDefault, countUnits,
 			"messages in flight to one follower, not yet processed")
-		flags.StringVar(&p.send, "send", p.send, "ignored: rafthttp always takes owned messages")
-		flags.StringVar(&p.receive, "receive", p.receive, "ignored: rafthttp always delivers owned messages")
+		flags.StringVar(&p.send, "send", p.send, "only owned: rafthttp always takes owned messages")
+		flags.StringVar(&p.receive, "receive", p.receive, "only owned: rafthttp always delivers owned messages")
 		quantityVar(flags, &p.rate, "rate", 0, countUnits, "messages per second offered to each follower")
 		quantityVar(flags, &p.burst, "burst", 1, countUnits, "messages in one burst of the rate")
 	}
@@ -114,6 +118,20 @@ func (p *plan) check(flags *flag.FlagSet) error {
 		return errors.New("--burst belongs to --rate: give both")
 	case isSet["rate"] && isSet["window"]:
 		return errors.New("--rate and --window exclude each other: give one")
+	}
+	for _, fixed := range []struct {
+		name       string
+		isHonoured bool
+	}{
+		{"spin", p.spin == "0"},
+		{"driver", p.driver == "epoll" || p.driver == "auto"},
+		{"host", p.host == "thread"},
+		{"send", p.send == "owned"},
+		{"receive", p.receive == "owned"},
+	} {
+		if isSet[fixed.name] && !fixed.isHonoured {
+			return fmt.Errorf("rafthttp always uses %s: leave --%s out", fixedFlags, fixed.name)
+		}
 	}
 	return nil
 }

@@ -32,6 +32,20 @@ func TestFlagsAreThoseOfRaftringPerf(t *testing.T) {
 	}
 }
 
+func TestAFlagThatCannotBeHonouredIsRefused(t *testing.T) {
+	if _, err := parsePlan(strings.Fields("push " + fixedFlags)); err != nil {
+		t.Error(err)
+	}
+	for name, value := range map[string]string{
+		"--spin": "50us", "--driver": "io_uring", "--host": "core", "--send": "lent", "--receive": "lent",
+	} {
+		_, err := parsePlan([]string{"push", name, value})
+		if err == nil || !strings.Contains(err.Error(), "leave "+name+" out") {
+			t.Errorf("%s %s: %v", name, value, err)
+		}
+	}
+}
+
 func TestQuantities(t *testing.T) {
 	for text, want := range map[string]uint64{
 		"4096": 4096, "+64": 64, "0": 0, "16k": 16 << 10, " 1 MiB ": 1 << 20, "1.5M": 3 << 19, "64kB": 64_000,

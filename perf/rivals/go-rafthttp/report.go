@@ -77,6 +77,7 @@ func report(p *plan, m *meter) error {
 	if isStandard(p.json) {
 		out = os.Stderr
 	}
+	fmt.Fprintln(out, implementation, "always uses", fixedFlags)
 	printPercentiles(out, "latency", latencies)
 	printPercentiles(out, "sent late", m.lateness)
 	fmt.Fprintln(out, r)

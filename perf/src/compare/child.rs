@@ -1,5 +1,6 @@
 //! Runs a load in a child process.
 
+use std::collections::BTreeSet;
 use std::env;
 use std::fs::{self, File};
 use std::io::BufReader;
@@ -9,6 +10,7 @@ use std::process::{Command, Output, Stdio};
 use anyhow::{Context, Result, bail, ensure};
 
 use super::suite::Case;
+use crate::cli::DriverName;
 use crate::machine::Machine;
 use crate::results::origin::Origin;
 use crate::results::report::{OWN_NAME, Report};
@@ -16,6 +18,31 @@ use crate::results::result_line::ResultLine;
 
 /// etcd's rafthttp: the name of its program, and in `RESULT impl=`.
 pub const RAFTHTTP: &str = "go-rafthttp";
+
+/// The baselines in `rivals/`, each with the flags of which it has only one value. It refuses other values.
+const FIXED_FLAGS: [(&str, &[(&str, &str)]); 4] = [
+    ("tcp-monoio", &[SLEEPS]),
+    ("tcp-tokio", &[SLEEPS, EPOLL]),
+    ("tonic", &[SLEEPS, EPOLL]),
+    (RAFTHTTP, &[SLEEPS, EPOLL, ("--host", "thread"), ("--send", "owned"), ("--receive", "owned")]),
+];
+const SLEEPS: (&str, &str) = ("--spin", "never");
+const EPOLL: (&str, &str) = ("--driver", "epoll");
+
+/// `None` for a program that is not in `rivals/`, such as another build of raftring-perf.
+fn fixed_flags(program: &str) -> Option<&'static [(&'static str, &'static str)]> {
+    FIXED_FLAGS.into_iter().find_map(|(name, flags)| (name == program).then_some(flags))
+}
+
+/// A line for each baseline among `programs`. It names the values that the baseline gets instead of those of a load.
+pub fn notes<'a>(programs: impl IntoIterator<Item = &'a str>) -> Vec<String> {
+    let note = |program| {
+        let flags: String =
+            fixed_flags(program)?.iter().map(|(flag, value)| format!(" {flag} {value}")).collect();
+        Some(format!("{program} always uses{flags}"))
+    };
+    programs.into_iter().collect::<BTreeSet<_>>().into_iter().filter_map(note).collect()
+}
 
 /// The program whose highest rate the shares refer to: the first of `rivals` that has `load`, or else raftring.
 #[must_use]
@@ -51,6 +78,30 @@ impl Program {
         Self { name, path: path.to_owned(), flags: Vec::new() }
     }
 
+    /// The same program with this I/O driver, if it is a baseline in `rivals/`. Other programs may not have the flag.
+    #[must_use]
+    pub fn with_driver(mut self, driver: DriverName) -> Self {
+        if fixed_flags(&self.name).is_some() {
+            self.flags.extend(driver.flags());
+        }
+        self
+    }
+
+    /// The arguments for `case`, in which each flag that is fixed in this program has its fixed value.
+    fn arguments(&self, case: &Case) -> Vec<String> {
+        let mut arguments = [&case.flags[..], &self.flags].concat();
+        for (flag, value) in fixed_flags(&self.name).unwrap_or_default() {
+            for at in 1..arguments.len() {
+                if arguments[at - 1] == *flag {
+                    arguments[at] = (*value).to_owned();
+                } else if arguments[at].split_once('=').is_some_and(|(name, _)| name == *flag) {
+                    arguments[at] = format!("{flag}={value}");
+                }
+            }
+        }
+        arguments
+    }
+
     /// Whether it has the subcommand of `case`. The program for etcd's rafthttp has no `load`.
     #[must_use]
     pub fn has(&self, case: &Case) -> bool {
@@ -66,11 +117,10 @@ impl Program {
         if json.exists() {
             fs::remove_file(&json).with_context(|| format!("cannot replace {}", json.display()))?;
         }
-        let machine = Machine::watch(cores);
+        let (arguments, machine) = (self.arguments(case), Machine::watch(cores));
         let output = Command::new(&self.path)
-            .args(&case.flags)
+            .args(&arguments)
             .args(case.cores(cores))
-            .args(&self.flags)
             .arg("--json")
             .arg(&json)
             .arg("--hgrm")
@@ -84,7 +134,7 @@ impl Program {
             .with_context(|| format!("{} is no list of reports", json.display()))?;
         // A program in another language does not note where it ran.
         for report in reports.iter_mut().filter(|report| report.origin.is_none()) {
-            let origin = Origin { build: String::new(), flags: case.flags.join(" "), ..machine.origin(None) };
+            let origin = Origin { build: String::new(), flags: arguments.join(" "), ..machine.origin(None) };
             report.origin = Some(origin);
         }
         Ok(reports)
@@ -104,4 +154,28 @@ fn check(output: &Output) -> Result<()> {
         line.parse::<ResultLine>()?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_baseline_gets_the_values_that_it_has_and_a_note_names_them() {
+        let case = Case::new("push --spin 50us --host=core --send lent", "--warmup 0");
+        let arguments = |name: &str| {
+            Program::rival(Path::new(name)).with_driver(DriverName::IoUring).arguments(&case)[1..].join(" ")
+        };
+        assert_eq!(arguments(RAFTHTTP), "--spin never --host=thread --send owned --warmup 0 --driver=epoll");
+        assert_eq!(arguments("tonic"), "--spin never --host=core --send lent --warmup 0 --driver=epoll");
+        assert_eq!(
+            arguments("tcp-monoio"),
+            "--spin never --host=core --send lent --warmup 0 --driver=io_uring"
+        );
+        assert_eq!(arguments("mine"), "--spin 50us --host=core --send lent --warmup 0");
+        assert_eq!(
+            notes([OWN_NAME, "tonic", "mine", "tonic"]),
+            ["tonic always uses --spin never --driver epoll"]
+        );
+    }
 }

@@ -4,7 +4,7 @@ use std::io::Write;
 
 use anyhow::{Result, anyhow, bail};
 
-use super::child::{Program, RAFTHTTP};
+use super::child::{self, Program, RAFTHTTP};
 use super::repeat::Runs;
 use super::suite::Case;
 use crate::cli::TurnsArgs;
@@ -144,6 +144,9 @@ pub fn run(args: &TurnsArgs, progress: &Progress) -> Result<()> {
     let Runs { all, counted } = turns.runs;
     writeln!(out, "\n{} of {all} runs were repeated because the host took CPU time away", all - counted)?;
     write!(out, "{}", machine.summary())?;
+    for note in child::notes(turns.rivals.iter().map(|rival| rival.name.as_str())) {
+        writeln!(out, "{note}")?;
+    }
     out.end()
 }
 

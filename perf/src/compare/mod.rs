@@ -105,7 +105,7 @@ impl<'a> Comparison<'a> {
             never.flags.push("--spin=never".to_owned());
             programs.push(never);
         }
-        programs.extend(args.turns.rivals.iter().map(|path| Program::rival(path)));
+        programs.extend(args.turns.rivals.iter().map(|path| Program::rival(path).with_driver(args.driver)));
         let floors = suite::floors(args);
         let loads = suite::cases(args);
         for program in &programs {

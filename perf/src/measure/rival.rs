@@ -5,8 +5,9 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use anyhow::{Result, bail, ensure};
-use clap::{Parser, Subcommand};
-use raftring::Driver;
+use clap::parser::ValueSource;
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use raftring::{Driver, Spin};
 
 use crate::cli::{LoadArgs, ProposeArgs, PushArgs};
 use crate::machine::Machine;
@@ -43,13 +44,20 @@ enum Command {
 pub fn main(player: &dyn Player) -> ExitCode {
     let run = || {
         signals::end_process_1()?;
-        let (plans, load) = match Cli::parse().command {
+        let matches = Cli::command().get_matches();
+        let (plans, load) = match Cli::from_arg_matches(&matches)?.command {
             Command::Push(args) => (vec![args.plan()?], args.load),
             Command::Rtt(args) => (vec![args.plan(Mode::Rtt)?], args),
             Command::Load(args) => (args.plans()?, args.load),
         };
         let is_here = plans.iter().all(|plan| plan.remote.is_empty());
         ensure!(is_here, "all followers are in this process: give a number of --followers");
+        let source = matches.subcommand().and_then(|(_, flags)| flags.value_source("spin"));
+        let asks_to_spin = source == Some(ValueSource::CommandLine) && load.spin != Spin::Never;
+        ensure!(
+            player.can_spin() || !asks_to_spin,
+            "idle threads always sleep: give --spin never, or leave it out"
+        );
         play_all(player, &plans, &load)
     };
     match run() {

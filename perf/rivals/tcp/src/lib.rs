@@ -10,6 +10,8 @@
 //! and both ends of a connection are on the cores where raftring has them.
 
 pub mod on_tokio;
+#[cfg(test)]
+mod tests;
 
 use std::borrow::Borrow;
 use std::env;
@@ -21,8 +23,8 @@ use std::thread;
 use anyhow::{Result, anyhow, ensure};
 use bytes::{Buf, Bytes, BytesMut};
 use prost::Message as _;
-use raftring::Tls;
 use raftring::raftpb::Message;
+use raftring::{Driver, Tls};
 use raftring_perf::credit::Wake;
 use raftring_perf::floor::link::{self, Wait};
 use raftring_perf::inbox::Inbox;
@@ -35,7 +37,8 @@ use raftring_perf::scratch::Scratch;
 use raftring_perf::{affinity, certificate, drive, rtt};
 use rustc_hash::FxHashMap;
 
-/// As raftring-perf has it.
+/// Every program that links this crate has the allocator of raftring-perf.
+#[cfg(not(test))]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -52,6 +55,8 @@ pub struct Tcp {
     pub name: &'static str,
     /// Whether it can encrypt its connections.
     pub has_tls: bool,
+    /// Whether it can use io_uring. Every runtime can use epoll.
+    pub has_io_uring: bool,
     /// Serves what is on one core, on a thread that is pinned to it, until every connection is closed.
     pub serve: fn(Share) -> Result<()>,
 }
@@ -65,6 +70,8 @@ pub struct Share {
     pub load: Option<(Load, Arc<Member>)>,
     /// The certificate, if connections are encrypted.
     pub tls: Option<Tls>,
+    /// The I/O driver of the runtime.
+    pub driver: Driver,
 }
 
 /// A member's end of the connection to another one.
@@ -84,11 +91,20 @@ impl Player for Tcp {
         self.name
     }
 
+    fn can_spin(&self) -> bool {
+        false
+    }
+
     fn play(&self, plan: &Plan, meter: &Arc<Meter>, watch: &mut dyn FnMut()) -> Result<()> {
         ensure!(!plan.tls || self.has_tls, "{} has no TLS: leave --tls out", self.name);
+        ensure!(
+            plan.driver != Driver::IoUring || self.has_io_uring,
+            "{} has no io_uring: give --driver epoll, or leave it out",
+            self.name
+        );
         let files = if plan.tls { Some(Scratch::new(&env::temp_dir())?) } else { None };
         let tls = files.as_ref().map(|files| certificate::make(files.path())).transpose()?;
-        let share = |_| Share { tls: tls.clone(), ..Share::default() };
+        let share = |_| Share { tls: tls.clone(), driver: plan.driver, ..Share::default() };
         let mut shares: Vec<Share> = plan.cores.iter().map(share).collect();
         let leader = Arc::new(Member::new(0, plan, meter));
         let mut members = vec![Arc::clone(&leader)];

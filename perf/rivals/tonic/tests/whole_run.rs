@@ -35,5 +35,15 @@ fn messages_arrive_from_a_core_and_from_a_thread() {
 
 #[test]
 fn messages_circle() {
-    run("rtt --followers 16");
+    run("rtt --followers 16 --spin never --driver epoll");
+}
+
+#[test]
+fn a_flag_that_cannot_be_honoured_is_refused() {
+    for (flag, cure) in [("--spin=50us", "give --spin never"), ("--driver=io_uring", "give --driver epoll")] {
+        let output =
+            Command::new(env!("CARGO_BIN_EXE_tonic")).args(["rtt", flag]).output().expect("it starts");
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && errors.contains(cure), "{flag}: {errors}");
+    }
 }

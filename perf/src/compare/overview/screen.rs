@@ -5,6 +5,7 @@ use std::io::Write;
 use anyhow::Result;
 
 use super::{Summary, title};
+use crate::compare::child;
 use crate::compare::page::plot;
 use crate::results::report::Report;
 use crate::results::saved;
@@ -24,9 +25,9 @@ const BAR: usize = 30;
 /// The histogram starts where a program has this share of its latencies, so that a few fast ones do not take its rows.
 const FIRST_BAR_MIN: f64 = 0.02;
 
-/// Prints where the results are from, and whether other programs have disturbed them.
+/// Prints where the results are from, whether they were disturbed, and the fixed flags of the baselines.
 pub fn print_origin(out: &mut impl Write, reports: &[Report]) -> Result<()> {
-    for line in saved::origin(reports) {
+    for line in saved::origin(reports).into_iter().chain(child::notes(reports.iter().map(Report::program))) {
         writeln!(out, "{line:.COLUMNS$}")?;
     }
     Ok(())

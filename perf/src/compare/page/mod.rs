@@ -10,8 +10,8 @@ use std::path::Path;
 use anyhow::Result;
 
 use super::overview::Summary;
-use super::sweep;
 use super::table::{self, median_run};
+use super::{child, sweep};
 use crate::cli::ReportArgs;
 use crate::output::{self, Output};
 use crate::results::origin;
@@ -90,6 +90,7 @@ fn render(reports: &[Report], title: &str) -> String {
     );
     let hosts: BTreeSet<&str> = reports.iter().filter_map(|run| Some(&*run.origin.as_ref()?.host)).collect();
     let origin = hosts.iter().map(|host| format!("Host: {host}")).chain(saved::origin(reports));
+    let origin = origin.chain(child::notes(reports.iter().map(Report::program)));
     page += &format!("<p>{}</p>\n", origin.map(|line| escape(&line)).collect::<Vec<_>>().join("<br>"));
     if let Some(summary) = Summary::of_saved(reports) {
         page += &summary::render(&summary, &names);

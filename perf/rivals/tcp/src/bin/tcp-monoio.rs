@@ -1,4 +1,4 @@
-//! Plain TCP on monoio: a ring on each core, or epoll where io_uring is not available, and two tasks a connection.
+//! Plain TCP on monoio: each core has a ring or epoll, as `--driver` says, and each connection has two tasks.
 
 // What clippy.toml forbids endangers a server that runs for months; a plain program has no such guards.
 #![allow(clippy::disallowed_methods)]
@@ -14,22 +14,34 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Poll, Waker};
 use std::thread::{self, ThreadId};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use bytes::BytesMut;
 use monoio::buf::IoBufMut;
 use monoio::io::{AsyncReadRent, AsyncWriteRentExt};
 use monoio::net::{TcpStream, UnixStream};
 use monoio::utils::is_legacy;
-use monoio::{FusionDriver, RuntimeBuilder};
+use monoio::{FusionDriver, FusionRuntime, IoUringDriver, LegacyDriver, RuntimeBuilder};
+use raftring::Driver;
 use raftring_perf::{drive, rival};
 use raftring_perf_tcp::{End, Incoming, Outbox, READ_BYTES, Share, Tcp};
 
 fn main() -> ExitCode {
-    rival::main(&Tcp { name: "tcp-monoio", has_tls: false, serve })
+    rival::main(&Tcp { name: "tcp-monoio", has_tls: false, has_io_uring: true, serve })
+}
+
+fn runtime(driver: Driver) -> Result<FusionRuntime<IoUringDriver, LegacyDriver>> {
+    Ok(match driver {
+        Driver::Epoll => RuntimeBuilder::<LegacyDriver>::new().build()?.into(),
+        Driver::IoUring => RuntimeBuilder::<IoUringDriver>::new()
+            .build()
+            .context("io_uring is not available: give --driver epoll, or leave it out")?
+            .into(),
+        _ => RuntimeBuilder::<FusionDriver>::new().build()?,
+    })
 }
 
 fn serve(share: Share) -> Result<()> {
-    RuntimeBuilder::<FusionDriver>::new().build()?.block_on(async {
+    runtime(share.driver)?.block_on(async {
         let (socket, rung) = StdUnixStream::pair()?;
         // epoll needs sockets that do not block, and io_uring those that do.
         rung.set_nonblocking(is_legacy())?;

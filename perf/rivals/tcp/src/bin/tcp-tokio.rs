@@ -6,5 +6,10 @@ use raftring_perf::rival;
 use raftring_perf_tcp::{Tcp, on_tokio};
 
 fn main() -> ExitCode {
-    rival::main(&Tcp { name: "tcp-tokio", has_tls: cfg!(feature = "rustls"), serve: on_tokio::serve })
+    rival::main(&Tcp {
+        name: "tcp-tokio",
+        has_tls: cfg!(feature = "rustls"),
+        has_io_uring: false,
+        serve: on_tokio::serve,
+    })
 }
