@@ -359,6 +359,8 @@ fn run(process: u64, kind: &str, case: Case, ports: &[String]) -> Result<()> {
             heartbeat_tick,
             pre_vote: true,
             check_quorum: true,
+            // Followers learn the commit index from the next append or heartbeat, which halves the messages of a write.
+            skip_bcast_commit: true,
             ..RaftConfig::new(own)
         };
         let mut node = RawNode::new(&config, log, &slog::Logger::root(slog::Discard, slog::o!()))?;
