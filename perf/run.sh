@@ -4,7 +4,7 @@
 #   perf/run.sh                        an overview on one screen, beside plain TCP (2 minutes after the build);
 #                                      `--details` adds two latencies and all tables
 #   perf/run.sh --lto ...              any of these with link-time optimisation
-#   perf/run.sh --quick                a short comparison, within three minutes after the build
+#   perf/run.sh --quick                a short comparison, within three minutes after the build; too few rounds to rank
 #   perf/run.sh --rivals               compared with etcd's rafthttp in Go, gRPC with tonic, and plain TCP on tokio and
 #                                      on monoio: five rounds
 #   perf/run.sh --rival tonic ...      only this transport, in any comparison: go-rafthttp, tcp-tokio, tcp-monoio or tonic
@@ -292,7 +292,7 @@ figures)
     mkdir -p "$RAFTRING_PERF_RESULTS"
     # shellcheck disable=SC2086
     "$program" compare $rival_flags --suite figures --report "$RAFTRING_PERF_RESULTS/figures.html" "$@"
-    "$program" tls --rival "$programs/tcp-tokio" --rounds 3
+    "$program" tls --rival "$programs/tcp-tokio"
     "$program" black-hole
     exec "$program" snapshot --dir /dev/shm
     ;;

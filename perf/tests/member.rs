@@ -59,9 +59,10 @@ fn systems_are_interleaved_and_compared_and_failures_are_reported() {
     for expected in [
         "RESULT impl=slow mode=write members=3 in_flight=4 size=1024 round=2 calls_per_s=400 p50_us=1500.0 p99_us=20000.0 ",
         "3 members, 4 x 1 KiB writes/s",
-        "\n member 800 [800..800] 1.50 ~20.0 ",
-        "\n slow 200 [200..200] 1.50 ~20.0 ",
-        " 2.00 x\n",
+        "\n member 800 [800..800] ",
+        "\n slow 200 [200..200] ",
+        " 1.50 ~20.0 2 ",
+        " 2.00 x [2.00..2.00] unclear\n",
         "\nslow with 3 members\n",
     ] {
         assert!(text.contains(expected), "{expected}: {text}");
@@ -84,7 +85,7 @@ fn systems_are_interleaved_and_compared_and_failures_are_reported() {
     for expected in [
         "RESULT impl=member mode=write members=3 in_flight=6 size=16 round=1 calls_per_s=600 p50_us=1500.0 ",
         "RESULT impl=member mode=write members=3 in_flight=18 size=16 round=1 calls_per_s=1800 ",
-        " shards=6\n",
+        " shards=6 steal_percent=",
         "RESULT impl=member mode=restart members=3 shards=6 round=1 restart_s=",
         "RESULT impl=member mode=kill members=3 shards=6 round=3 pause_ms=",
         "per shard, ms median [min..max] runs member/this\n member 1.50 [1.50..1.50] 1\n",

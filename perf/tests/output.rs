@@ -161,7 +161,7 @@ fn an_overview_names_each_cause_of_failed_runs_once_and_what_it_skips() {
     assert!(!output.status.success() && directory.join("overview.html").exists(), "{errors}");
     let of_baseline: Vec<&str> = errors.lines().filter(|line| line.starts_with("false ")).collect();
     let expected = [
-        "false load --followers 3 --rate 100M, the first of 8 runs: exit status: 1",
+        "false load --followers 3 --rate 100M, the first of 9 runs: exit status: 1",
         "false load --followers 15 --rate 5%, the first of 2 runs: the highest rate of false was not measured",
     ];
     assert_eq!(of_baseline, expected);

@@ -1,4 +1,6 @@
 //! What differs between two saved results beyond the noise.
+//!
+//! Their runs were not interleaved, so there is no ratio within a round. Figures differ if their ranges do not overlap.
 
 use std::io::Write;
 
@@ -9,7 +11,10 @@ use crate::output::Output;
 use crate::results::report::Report;
 use crate::results::result_line::ResultLine;
 use crate::results::saved::{self, Load};
-use crate::results::spread::{RUNS_MIN, Spread};
+use crate::results::spread::Spread;
+
+/// With fewer runs on a side, ranges that do not overlap say nothing.
+const RUNS_MIN: usize = 3;
 
 type Figure = (&'static str, fn(&ResultLine) -> Option<f64>);
 
@@ -95,7 +100,7 @@ impl Counts {
             let [Some(before), Some(after)] = sides.map(|runs| saved::spread(runs, figure)) else { continue };
             if !is_judged {
                 self.unjudged += 1;
-            } else if before.is_apart_from(after) {
+            } else if is_apart(before, after) {
                 self.different += 1;
             } else {
                 self.same += 1;
@@ -113,6 +118,10 @@ impl Counts {
         }
         Ok(())
     }
+}
+
+fn is_apart(before: Spread, after: Spread) -> bool {
+    before.runs.min(after.runs) >= RUNS_MIN && (before.max < after.min || after.max < before.min)
 }
 
 fn show(Spread { median, min, max, .. }: Spread) -> String {

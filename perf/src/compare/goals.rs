@@ -11,6 +11,7 @@ use crate::cli::TurnsArgs;
 use crate::machine::Machine;
 use crate::output::Output;
 use crate::progress::Progress;
+use crate::results::origin::ALLOCATOR_NOTE;
 use crate::results::result_line::ResultLine;
 use crate::results::spread::Spread;
 
@@ -189,11 +190,17 @@ impl Turns<'_> {
 }
 
 fn print(out: &mut impl Write, rows: &[(&Goal, Vec<Results>)]) -> Result<()> {
+    writeln!(out, "\nMedians, and ratios within each round. {ALLOCATOR_NOTE}")?;
     for (goal, rounds) in rows {
         writeln!(out, "\n{}", goal.load)?;
-        for (figure, wanted) in goal.wanted {
+        let mut figures: Vec<_> =
+            goal.wanted.iter().map(|&(figure, wanted)| (figure, Some(wanted))).collect();
+        if figures.iter().all(|(figure, _)| figure.0 != PROCESSOR.0) {
+            figures.push((PROCESSOR, None));
+        }
+        for (figure, wanted) in figures {
             for reference in 1..rounds.first().map_or(0, Vec::len) {
-                print_ratio(out, goal, rounds, *figure, reference, *wanted)?;
+                print_ratio(out, goal, rounds, figure, reference, wanted)?;
             }
         }
     }
@@ -207,7 +214,7 @@ fn print_ratio(
     rounds: &[Results],
     Figure(unit, scale, figure): Figure,
     reference: usize,
-    wanted: Wanted,
+    wanted: Option<Wanted>,
 ) -> Result<()> {
     let each = |side: usize| rounds.iter().filter_map(move |results| Some(figure(&results[side])? / scale));
     let ratios = each(0).zip(each(reference)).map(|(a, b)| a / b).collect();
@@ -218,7 +225,7 @@ fn print_ratio(
         Floor(..) => "plain sockets",
     };
     let is_goal = name == RAFTHTTP || matches!(goal.reference, Floor(..));
-    let verdict = if is_goal { wanted.judge(ratio) } else { String::new() };
+    let verdict = wanted.filter(|_| is_goal).map_or(String::new(), |wanted| wanted.judge(ratio));
     writeln!(
         out,
         "  {unit:<13} {:>8.2}   {name:<13} {:>8.2}   ratio {:.2} [{:.2}..{:.2}]   {verdict}",

@@ -1,7 +1,7 @@
 //! Compares the baseline, raftring and any number of competitors in turns, and judges and plots saved results.
 //!
 //! The speed of a shared machine changes over time. So all programs run once in each round, each in its own
-//! process and in alternating order, and the report shows medians with their full spread.
+//! process and in alternating order, and they are ranked by their [ratio](crate::results::ratio) within each round.
 
 pub mod child;
 pub mod diff;
@@ -163,6 +163,7 @@ impl<'a> Comparison<'a> {
                             if program == 0 { format!("{} {}", r.mode, r.host) } else { name.to_owned() };
                         self.reports.push(Report {
                             run: Some(RunName { program, load: case.name.clone() }),
+                            round: Some(round + 1),
                             ..report
                         });
                     }
@@ -256,7 +257,7 @@ impl<'a> Comparison<'a> {
             if !self.args.details {
                 writeln!(
                     out,
-                    "--details adds the latency with 3 followers and in bulk, and prints ranges, p99 and CPU time."
+                    "--details adds the latency with 3 followers and in bulk, and prints every figure of each load."
                 )?;
             }
         }

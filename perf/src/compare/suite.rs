@@ -181,7 +181,8 @@ fn time(suite: Suite) -> &'static str {
     match suite {
         Suite::Quick | Suite::Followers => "--duration 1500ms --warmup 500ms",
         Suite::Sweep => "--duration 1s --warmup 250ms",
-        Suite::Overview | Suite::Figures => "--duration 500ms --warmup 250ms",
+        Suite::Overview => "--duration 500ms --warmup 150ms",
+        Suite::Figures => "--duration 500ms --warmup 250ms",
         Suite::Quorum => "--duration 2s --warmup 500ms",
         Suite::Standard | Suite::Full => "--duration 4s --warmup 1s",
     }

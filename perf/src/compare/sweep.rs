@@ -1,11 +1,13 @@
 //! Quorum latency and the highest sustained rate against the number of followers, as a table and as an SVG.
 
+use std::array;
 use std::io::Write;
 
 use anyhow::Result;
 
 use super::page::plot::{self, Axis, TIME, escape};
 use super::suite::SATURATING_RATE;
+use crate::results::ratio::{RATIO_NOTE, Ratio, digits};
 use crate::results::report::Report;
 use crate::results::result_line::ResultLine;
 use crate::results::saved::{self, Load};
@@ -23,10 +25,16 @@ pub(super) const P50: Panel = ("Quorum latency, p50", TIME, SHARE, p50);
 const P99: Panel = ("Quorum latency, p99", TIME, SHARE, |r| Some(r.p99_us? * 1e3));
 pub(super) const HIGHEST_RATE: Panel = ("Highest sustained proposals/s", "", SATURATING_RATE, acked);
 
-const PANELS: [Panel; 3] = [P50, P99, HIGHEST_RATE];
+const CPU: Panel = ("CPU time per message at the highest rate", TIME, SATURATING_RATE, cpu);
+
+const PANELS: [Panel; 4] = [P50, P99, HIGHEST_RATE, CPU];
 
 /// A p99 varies too much between rounds for a plot. The table marks where it ranks nothing.
 const PLOTTED: [Panel; 2] = [HIGHEST_RATE, P50];
+
+/// The explanation of [`mark`].
+pub(super) const DISTURBED_NOTE: &str =
+    "* has runs that lost 10 % of the CPUs to steal time or other programs.";
 
 /// The figures of a program, by the number of followers.
 pub(super) type Points = Vec<(f64, Spread)>;
@@ -48,6 +56,11 @@ pub(super) fn p50(result: &ResultLine) -> Option<f64> {
     Some(result.p50_us? * 1e3)
 }
 
+/// In nanoseconds for each message.
+pub(super) fn cpu(result: &ResultLine) -> Option<f64> {
+    Some(result.cpu_ns_per_msg)
+}
+
 /// Proposals per second that a quorum has acked.
 pub(super) fn acked(result: &ResultLine) -> Option<f64> {
     Some(result.proposals?.proposals_per_s)
@@ -57,20 +70,25 @@ pub(super) fn load(followers: usize, rate: &str) -> String {
     format!("load --followers {followers} --rate {rate}")
 }
 
-/// A point with only disturbed runs is left out.
-pub(super) fn points(loads: &[Load<'_>], program: &str, (_, _, rate, figure): Panel) -> Points {
-    let point = |followers| {
-        let runs = loads.iter().find(|it| it.name == load(followers, rate))?.runs(program);
-        let spread = saved::spread(runs, figure).filter(|_| !runs.iter().any(|run| run.is_disturbed()))?;
-        Some((followers as f64, spread))
-    };
-    FOLLOWERS.into_iter().filter_map(point).collect()
+/// The median of a figure with its unit, as text.
+pub(super) fn cell(runs: &[&Report], (unit, figure): (&str, fn(&ResultLine) -> Option<f64>)) -> String {
+    saved::median(runs, figure).map_or_else(|| "-".to_owned(), |median| plot::value(median, unit == TIME))
 }
 
-/// True if the runs rank this point of a line against the same point of every other line.
-fn is_apart(lines: &[Points], line: usize, (x, spread): (f64, Spread)) -> bool {
-    let others = lines.iter().enumerate().filter(|(other, _)| *other != line).flat_map(|(_, points)| points);
-    others.filter(|(at, _)| *at == x).all(|(_, other)| spread.is_apart_from(*other))
+/// What follows a figure of these runs.
+pub(super) fn mark(runs: &[&Report]) -> &'static str {
+    if runs.iter().any(|run| run.is_disturbed()) { "*" } else { "" }
+}
+
+fn runs_of<'a, 'r>(loads: &'a [Load<'r>], program: &str, followers: usize, rate: &str) -> &'a [&'r Report] {
+    loads.iter().find(|it| it.name == load(followers, rate)).map_or(&[], |load| load.runs(program))
+}
+
+pub(super) fn points(loads: &[Load<'_>], program: &str, (_, _, rate, figure): Panel) -> Points {
+    let point = |followers| {
+        Some((followers as f64, saved::spread(runs_of(loads, program, followers, rate), figure)?))
+    };
+    FOLLOWERS.into_iter().filter_map(point).collect()
 }
 
 fn note(baseline: &str) -> String {
@@ -79,37 +97,45 @@ fn note(baseline: &str) -> String {
     )
 }
 
-/// Prints a block of rows for each figure, and the rates at which the latencies were measured.
+/// Prints a block of rows for each figure, with the ratios of the first program to the others, and then the rates at which the
+/// latencies were measured.
 pub fn print(out: &mut impl Write, reports: &[Report], programs: &[&str], baseline: &str) -> Result<()> {
     let loads = saved::by_load(reports);
-    let head: String = FOLLOWERS.iter().map(|followers| format!("{followers:>10}")).collect();
-    writeln!(out, "\n{:<16}{head}", "followers")?;
+    writeln!(out)?;
+    print_row(out, "followers", FOLLOWERS.map(|followers| followers.to_string()))?;
     let offered: Panel = ("Proposals/s of the latencies", "", SHARE, |r| Some(r.proposals?.rate));
-    for (panel, programs) in
+    for ((title, unit, rate, figure), programs) in
         PANELS.map(|panel| (panel, programs)).into_iter().chain([(offered, &[baseline][..])])
     {
-        writeln!(out, "{}", panel.0)?;
-        let lines: Vec<Points> = programs.iter().map(|program| points(&loads, program, panel)).collect();
-        for (line, program) in programs.iter().enumerate() {
-            let cells = FOLLOWERS.map(|followers| {
-                let point = lines[line].iter().find(|(x, _)| *x == followers as f64);
-                let cell = point.map_or_else(
-                    || "-".to_owned(),
-                    |&point| {
-                        let mark = if is_apart(&lines, line, point) { "" } else { "~" };
-                        format!("{mark}{}", plot::value(point.1.median, panel.1 == TIME))
-                    },
-                );
-                format!("{cell:>10}")
+        writeln!(out, "{title}")?;
+        let of = |program| FOLLOWERS.map(|followers| runs_of(&loads, program, followers, rate));
+        for program in programs {
+            print_row(
+                out,
+                &format!("  {program}"),
+                of(program).map(|runs| cell(runs, (unit, figure)) + mark(runs)),
+            )?;
+        }
+        for other in programs.iter().skip(1) {
+            let (own, others) = (of(programs[0]), of(other));
+            let ratios: [_; FOLLOWERS.len()] = array::from_fn(|at| saved::ratio(own[at], others[at], figure));
+            let medians = ratios.map(|ratio| match ratio {
+                Some(ratio) => {
+                    format!("{}{} x", if ratio.is_ranked() { "" } else { "~" }, digits(ratio.0.median))
+                }
+                None => "-".to_owned(),
             });
-            writeln!(out, "  {program:<14}{}", cells.concat())?;
+            print_row(out, &format!("  {} / {other}", programs[0]), medians)?;
+            print_row(out, "", ratios.map(|ratio| ratio.map_or(String::new(), Ratio::range)))?;
         }
     }
-    writeln!(
-        out,
-        "~ not ranked: the range of the rounds overlaps that of another program, or there are too few."
-    )?;
+    writeln!(out, "{RATIO_NOTE}\n~ is unclear. {DISTURBED_NOTE}")?;
     Ok(writeln!(out, "{}", note(baseline))?)
+}
+
+fn print_row(out: &mut impl Write, label: &str, cells: [String; FOLLOWERS.len()]) -> Result<()> {
+    let cells = cells.map(|cell| format!("{cell:>12}")).concat();
+    Ok(writeln!(out, "{}", format!("{label:<24}{cells}").trim_end())?)
 }
 
 /// The plots as an SVG file without a style sheet, which any viewer can show.
@@ -177,7 +203,7 @@ mod tests {
     use crate::results::saved::tests::runs;
 
     #[test]
-    fn a_point_is_the_median_of_the_runs_that_were_not_disturbed() {
+    fn a_point_is_the_median_of_all_runs_and_is_marked_if_one_was_disturbed() {
         let run = |followers, p50_us, others_percent| {
             let mut run = runs("<a>", &load(followers, SHARE), &[1]).remove(0);
             (run.result.p50_us, run.result.p99_us) = (Some(p50_us), None);
@@ -186,31 +212,31 @@ mod tests {
                 ..run
             }
         };
-        let reports = [run(3, 100.0, 0.0), run(3, 9e3, 52.0), run(7, 9e3, 91.0), run(63, 1500.0, 1.0)];
+        let reports = [run(3, 100.0, 0.0), run(3, 300.0, 52.0), run(7, 9e3, 91.0), run(63, 1500.0, 1.0)];
         let mut out = Vec::new();
         print(&mut out, &reports, &["<a>"], "<a>").expect("it fits into memory");
         let table = String::from_utf8(out).expect("it is text");
         let row: Vec<&str> = table.lines().nth(3).expect("the first row").split_whitespace().collect();
-        assert_eq!(row.join(" "), "<a> 100 us - - - 1.50 ms -");
+        assert_eq!(row.join(" "), "<a> 200 us* 9 ms* - - 1.50 ms -");
         let svg = svg(&reports, &["<a>"], "<a>");
-        assert!(svg.matches("<circle").count() == 2 && !svg.contains("<a>") && !svg.contains("NaN"), "{svg}");
+        assert!(svg.matches("<circle").count() == 3 && !svg.contains("<a>") && !svg.contains("NaN"), "{svg}");
     }
 
     #[test]
-    fn a_point_whose_range_overlaps_another_is_marked() {
+    fn a_ratio_is_marked_unless_one_program_wins_every_round() {
         let mut reports = Vec::new();
-        for (program, p50s) in
-            [("a", [10.0, 20.0, 30.0]), ("b", [40.0, 50.0, 70.0]), ("c", [60.0, 80.0, 90.0])]
-        {
-            for (mut run, p50) in runs(program, &load(3, SHARE), &[1; 3]).into_iter().zip(p50s) {
-                run.result.p50_us = Some(p50);
+        for (program, p50s) in [("a", [1, 2, 3, 4, 5]), ("b", [2, 4, 6, 8, 20]), ("c", [2, 4, 6, 8, 4])] {
+            for (mut run, p50) in runs(program, &load(3, SHARE), &[1; 5]).into_iter().zip(p50s) {
+                run.result.p50_us = Some(f64::from(p50));
                 reports.push(run);
             }
         }
         let mut out = Vec::new();
         print(&mut out, &reports, &["a", "b", "c"], "b").expect("it fits into memory");
-        let table = String::from_utf8(out).expect("it is text");
-        let marks: Vec<bool> = table.lines().skip(3).take(3).map(|row| row.contains('~')).collect();
-        assert_eq!(marks, [false, true, true], "{table}");
+        let table = String::from_utf8_lossy(&out).split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(
+            table.contains("a / b 0.50 x - - - - - 0.25..0.50 a / c ~0.50 x - - - - - 0.50..1.25"),
+            "{table}"
+        );
     }
 }

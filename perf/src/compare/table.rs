@@ -4,7 +4,8 @@ use std::io::Write;
 
 use anyhow::Result;
 
-use crate::results::origin;
+use crate::results::origin::ALLOCATOR_NOTE;
+use crate::results::ratio::RATIO_NOTE;
 use crate::results::report::{OWN_NAME, Report, print_percentiles};
 use crate::results::result_line::ResultLine;
 use crate::results::saved::{self, Load};
@@ -28,6 +29,9 @@ pub const FIGURES: [Figure; 11] = [
     ("dropped", |r| Some(r.dropped as f64)),
 ];
 
+/// The width of a column of ratios.
+const RATIO: usize = 27;
+
 /// Prints each load: a table, and the percentiles of the median round.
 pub fn print(out: &mut impl Write, reports: &[Report]) -> Result<()> {
     for load in saved::by_load(reports) {
@@ -36,12 +40,13 @@ pub fn print(out: &mut impl Write, reports: &[Report]) -> Result<()> {
             print_histograms(out, &load)?;
         }
     }
+    writeln!(out, "\n{RATIO_NOTE}")?;
     Ok(())
 }
 
 fn print_table(out: &mut impl Write, load: &Load<'_>) -> Result<()> {
-    writeln!(out, "\n== {}", load.name)?;
-    origin::warning(load.others_percent()).iter().try_for_each(|line| writeln!(out, "{line}"))?;
+    writeln!(out, "\n== {}\n{ALLOCATOR_NOTE}", load.name)?;
+    load.warnings().iter().try_for_each(|line| writeln!(out, "{line}"))?;
     write!(out, "{:<14}", "")?;
     for (name, reports) in &load.programs {
         let title = match reports.len() {
@@ -50,33 +55,30 @@ fn print_table(out: &mut impl Write, load: &Load<'_>) -> Result<()> {
         };
         write!(out, " | {title:<33}")?;
     }
-    // The variants of the baseline are not compared with each other.
-    let rivals = if load.programs.first().is_some_and(|(name, _)| name == OWN_NAME) {
-        &load.programs[1..]
-    } else {
-        &[]
-    };
-    for (name, _) in rivals {
-        write!(out, " | raftring / {name}")?;
+    for (name, _) in baselines(load) {
+        write!(out, " | {:<RATIO$}", format!("raftring / {name}"))?;
     }
     writeln!(out)?;
     for (name, figure) in FIGURES {
         write!(out, "{name:<14}")?;
-        let spreads: Vec<Option<Spread>> =
-            load.programs.iter().map(|(_, runs)| saved::spread(runs, figure)).collect();
-        for spread in &spreads {
-            write!(out, " | {:<33}", spread.map_or("-".to_owned(), show))?;
+        for (_, runs) in &load.programs {
+            write!(out, " | {:<33}", saved::spread(runs, figure).map_or_else(|| "-".to_owned(), show))?;
         }
-        for ((name, _), rival) in rivals.iter().zip(spreads.iter().skip(1)) {
-            let ratio = match (spreads[0], rival) {
-                (Some(own), Some(rival)) => show_ratio(own, *rival),
-                _ => "-".to_owned(),
-            };
-            write!(out, " | {ratio:<width$}", width = "raftring / ".len() + name.len())?;
+        for (_, runs) in baselines(load) {
+            write!(out, " | {:<RATIO$}", saved::show_ratio(load.runs(OWN_NAME), runs, figure))?;
         }
         writeln!(out)?;
     }
     Ok(())
+}
+
+/// The programs that raftring is compared with. The variants of the floor are not compared with each other.
+#[must_use]
+pub fn baselines<'a, 'r>(load: &'a Load<'r>) -> &'a [(String, Vec<&'r Report>)] {
+    match &load.programs[..] {
+        [(name, _), others @ ..] if name == OWN_NAME => others,
+        _ => &[],
+    }
 }
 
 fn print_histograms(out: &mut impl Write, load: &Load<'_>) -> Result<()> {
@@ -103,12 +105,6 @@ pub fn show(spread: Spread) -> String {
     if min == max { format!("{median:>10.1}") } else { format!("{median:>10.1} [{min:.1}..{max:.1}]") }
 }
 
-/// The ratio of the medians, marked if the runs do not support it.
-fn show_ratio(own: Spread, rival: Spread) -> String {
-    let mark = if own.is_apart_from(rival) { "" } else { " unclear" };
-    if rival.median == 0.0 { "-".to_owned() } else { format!("{:>6.2} x{mark}", own.median / rival.median) }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -127,19 +123,9 @@ mod tests {
         print(&mut out, &reports).expect("memory takes everything");
         let text = String::from_utf8(out).expect("it is text");
         assert!(text.contains("4000.0  "), "{text}");
-        assert!(text.contains("| raftring / go-rafthttp | raftring / tcp-tokio\n"), "{text}");
-        assert!(text.contains("|   8.00 x unclear       |  40.00 x unclear"), "{text}");
+        assert!(text.contains("| raftring / go-rafthttp      | raftring / tcp-tokio"), "{text}");
+        assert!(text.contains("| 8.00 x unclear              | 40.0 x unclear"), "{text}");
         // Missing measurements are marked.
         assert!(text.contains("p99.9 us       | -"), "{text}");
-    }
-
-    #[test]
-    fn a_ratio_is_unclear_unless_the_ranges_are_apart() {
-        let ratio = |rival: [f64; 3]| {
-            let [own, rival] =
-                [[4.0, 6.0, 8.0], rival].map(|runs| Spread::of(runs.to_vec()).expect("three runs"));
-            show_ratio(own, rival)
-        };
-        assert_eq!([ratio([1.0, 2.0, 3.0]), ratio([1.0, 2.0, 5.0])], ["  3.00 x", "  3.00 x unclear"]);
     }
 }

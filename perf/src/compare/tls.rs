@@ -10,13 +10,19 @@ use anyhow::{Context, Result};
 
 use super::child::Program;
 use super::goals::Wanted::{self, AtLeast, AtMost};
+use super::page::plot;
 use super::repeat::Runs;
 use super::suite::Case;
+use super::sweep;
 use crate::cli::TurnsArgs;
 use crate::machine::Machine;
 use crate::output::Output;
 use crate::progress::Progress;
+use crate::results::origin::ALLOCATOR_NOTE;
+use crate::results::ratio::RATIO_NOTE;
+use crate::results::report::Report;
 use crate::results::result_line::ResultLine;
+use crate::results::saved;
 use crate::results::spread::Spread;
 
 /// What is measured of a load, and its goal relative to plain TCP.
@@ -57,8 +63,8 @@ const TIME: &str = "--duration 1500ms --warmup 500ms";
 /// The records of a busy connection have this size, and all programs use this cipher.
 const CIPHER_SPEED: [&str; 8] = ["speed", "-mr", "-seconds", "1", "-evp", "aes-256-gcm", "-bytes", "16384"];
 
-/// The figures of a load: plain TCP, TLS, and each competitor over TLS, round by round.
-type Columns = Vec<(String, Vec<f64>)>;
+/// The runs of a load: plain TCP, TLS, and each competitor over TLS, round by round.
+type Columns = Vec<(String, Vec<Report>)>;
 
 /// Measures everything in turns and prints a table and the goals. A missed goal is no failure, because machines differ.
 ///
@@ -86,10 +92,8 @@ pub fn run(args: &TurnsArgs, progress: &Progress) -> Result<()> {
                 progress.say(&format!("round {}/{} {name}: {}", round + 1, args.rounds, load.flags));
                 let case = Case::new(&format!("{}{tls}", load.flags), TIME);
                 let reports = runs.undisturbed(|| program.run(&case, &args.folder(round), &args.cores))?;
-                let figure = reports.first().and_then(|report| (load.figure)(&report.result));
-                columns[at]
-                    .1
-                    .push(figure.with_context(|| format!("{name} {}: no {}", load.flags, load.unit))?);
+                let run = reports.into_iter().next().filter(|run| (load.figure)(&run.result).is_some());
+                columns[at].1.push(run.with_context(|| format!("{name} {}: no {}", load.flags, load.unit))?);
             }
         }
     }
@@ -113,18 +117,24 @@ fn parse_speed(text: &str) -> Option<f64> {
 }
 
 fn print(out: &mut impl Write, rows: &[(&Load, Columns)], cipher: Option<Spread>) -> Result<()> {
-    writeln!(out, "\nmedians [min..max]")?;
+    writeln!(out, "\nMedians [min..max], and the CPU time of a message. {ALLOCATOR_NOTE}")?;
     for (load, columns) in rows {
         writeln!(out, "{}: {}", load.flags, load.unit)?;
-        for (name, figures) in columns {
-            if let Some(spread) = Spread::of(figures.clone()) {
-                writeln!(out, "  {name:<14} {:>8.2} [{:.2}..{:.2}]", spread.median, spread.min, spread.max)?;
+        let runs: Vec<_> = columns.iter().map(|(_, runs)| Vec::from_iter(runs)).collect();
+        for ((name, _), runs) in columns.iter().zip(&runs) {
+            if let Some(Spread { median, min, max, .. }) = saved::spread(runs, load.figure) {
+                let (range, cpu) =
+                    (format!("[{min:.2}..{max:.2}]"), sweep::cell(runs, (plot::TIME, sweep::cpu)));
+                let warning = saved::disturbance(runs).map_or(String::new(), |line| format!("  {line}"));
+                writeln!(out, "  {name:<14} {median:>8.2} {range:<16}{cpu:>8}{warning}")?;
             }
         }
-        if let [(_, plain), (_, tls), ..] = &columns[..] {
-            print_goal(out, &load.goal, plain, tls, cipher)?;
+        for ((name, _), other) in columns.iter().zip(&runs).skip(2) {
+            writeln!(out, "  TLS / {name}: {}", saved::show_ratio(&runs[1], other, load.figure))?;
         }
+        print_goal(out, load, &columns[0].1, &columns[1].1, cipher)?;
     }
+    writeln!(out, "{RATIO_NOTE}")?;
     match cipher {
         Some(cipher) => {
             writeln!(out, "AES-256-GCM on one core, 16 KiB at a time: {:.2} GB/s", cipher.median)?
@@ -136,15 +146,18 @@ fn print(out: &mut impl Write, rows: &[(&Load, Columns)], cipher: Option<Spread>
 
 fn print_goal(
     out: &mut impl Write,
-    goal: &Goal,
-    plain: &[f64],
-    tls: &[f64],
+    load: &Load,
+    plain: &[Report],
+    tls: &[Report],
     cipher: Option<Spread>,
 ) -> Result<()> {
     let of_rounds = |compare: &dyn Fn(f64, f64) -> f64| {
-        Spread::of(tls.iter().zip(plain).map(|(&tls, &plain)| compare(tls, plain)).collect())
+        let of = |run: &Report| (load.figure)(&run.result);
+        Spread::of(
+            tls.iter().zip(plain).filter_map(|(tls, plain)| Some(compare(of(tls)?, of(plain)?))).collect(),
+        )
     };
-    let (what, found, wanted): (_, _, Wanted) = match (goal, cipher) {
+    let (what, found, wanted): (_, _, Wanted) = match (&load.goal, cipher) {
         (Goal::OfPlain(part), _) => ("TLS / plain", of_rounds(&|tls, plain| tls / plain), AtLeast(*part)),
         (Goal::OfCipher(part), Some(cipher)) => {
             let best = |plain: f64| 1.0 / (1.0 / plain + 1.0 / cipher.median);
@@ -171,8 +184,18 @@ mod tests {
 
     #[test]
     fn goals_are_judged_by_the_median_of_the_rounds() {
-        let columns = |plain: [f64; 3], tls: [f64; 3]| -> Columns {
-            vec![("plain".to_owned(), plain.to_vec()), ("TLS".to_owned(), tls.to_vec())]
+        let runs = |figures: [f64; 3]| {
+            let mut runs = saved::tests::runs("any", "any", &[0; 3]);
+            for (Report { result, .. }, figure) in runs.iter_mut().zip(figures) {
+                (result.msgs_per_s, result.bytes_per_s, result.p50_us) =
+                    (figure * 1e6, figure * 1e9, Some(figure));
+            }
+            runs
+        };
+        let columns = |plain, tls| -> Columns {
+            [("plain", plain), ("TLS", tls), ("other", [2.0; 3])]
+                .map(|(name, it)| (name.to_owned(), runs(it)))
+                .into()
         };
         let rows = vec![
             (&LOADS[0], columns([10.0, 10.0, 20.0], [4.0, 6.0, 20.0])),
@@ -183,6 +206,7 @@ mod tests {
         print(&mut out, &rows, Spread::of(vec![3.0])).expect("memory takes everything");
         let text = String::from_utf8(out).expect("it is text");
         assert!(text.contains("TLS / plain: 0.60, at least 0.5: reached"), "{text}");
+        assert!(text.contains("3.80 us\n  TLS / other: 3.00 x [2.00..10.0] unclear\n"), "{text}");
         assert!(text.contains("allows: 0.80, at least 0.8: "), "{text}");
         assert!(text.contains("TLS - plain: 6.00, at most 5: MISSED"), "{text}");
     }

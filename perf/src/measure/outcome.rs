@@ -70,6 +70,7 @@ impl Report {
             elapsed_s: elapsed,
             answers,
             run: None,
+            round: None,
             histogram_us: buckets_us(&outcome.latencies),
             intervals: Vec::new(),
             origin: None,

@@ -33,6 +33,7 @@ use crate::measure::scratch::Scratch;
 use crate::output::Output;
 use crate::progress::Progress;
 use crate::results::origin::Origin;
+use crate::results::ratio::RATIO_NOTE;
 
 /// hashicorp/raft, and why it has no rows of reads.
 const HASHICORP: &str = "hashicorp";
@@ -81,7 +82,8 @@ pub fn run(args: &MemberArgs, progress: &Progress) -> Result<()> {
                 progress.clear();
                 match outcome {
                     Ok(run) => {
-                        table::print_result(&mut out, case, round + 1, run)?;
+                        let run = Run { round: round + 1, ..run };
+                        table::print_result(&mut out, case, run)?;
                         runs.push((case, run));
                     }
                     Err(error) => {
@@ -119,6 +121,7 @@ fn print_origin<'a>(
     mut abouts: impl Iterator<Item = &'a String>,
 ) -> io::Result<()> {
     let origin = Origin { build: args.build.clone(), ..Machine::watch(cores).origin(None) };
+    writeln!(out, "{RATIO_NOTE}")?;
     writeln!(out, "Rounds: {} of {:?}, interleaved. {}", args.rounds(), args.duration(), origin.machine())?;
     writeln!(out, "{}", origin.software())?;
     abouts.try_for_each(|about| writeln!(out, "{about}"))

@@ -132,6 +132,7 @@ impl ReplicatedCluster {
         Ok(Run {
             cpu_us_per_call: cpu_ns / 1e3 / run.samples as f64,
             others_percent,
+            steal_percent: 100.0 * stolen_part,
             is_disturbed: stolen_part >= STOLEN_PART_MAX || others_percent >= OTHERS_PERCENT_MAX,
             ..run
         })

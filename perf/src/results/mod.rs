@@ -3,6 +3,7 @@
 pub mod export;
 pub mod origin;
 pub mod rates;
+pub mod ratio;
 pub mod report;
 pub mod result_line;
 pub mod saved;

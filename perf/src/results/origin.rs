@@ -5,6 +5,9 @@ use serde::{Deserialize, Serialize};
 /// From this share of the CPU time on, other programs change the figures.
 pub const OTHERS_PERCENT_MAX: f64 = 10.0;
 
+/// The heading of a table names the allocator, because rates differ by up to 40 % with another one.
+pub const ALLOCATOR_NOTE: &str = "All Rust programs use mimalloc.";
+
 /// What a reader needs to know to compare a result with another one.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
@@ -40,7 +43,8 @@ impl Origin {
         let commit = self.commit.as_ref().map_or(String::new(), |commit| format!(" ({commit})"));
         let driver = self.driver.as_ref().map_or(String::new(), |driver| format!(", {driver}"));
         let day = self.date.split('T').next().unwrap_or_default();
-        let build = if self.build.is_empty() { String::new() } else { format!(", {} build", self.build) };
+        let build =
+            if self.build.is_empty() { String::new() } else { format!(", {} build, mimalloc", self.build) };
         format!("raftring {}{commit}{build}{driver}, {day}", self.release)
     }
 

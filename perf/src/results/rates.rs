@@ -5,6 +5,7 @@ use std::io::Write;
 
 use anyhow::Result;
 
+use super::ratio::RATIO_NOTE;
 use super::report::{OWN_NAME, Report};
 use super::result_line::ResultLine;
 use super::saved::{self, Load};
@@ -21,7 +22,8 @@ struct Step {
     p50_us: Option<f64>,
 }
 
-/// Prints the medians of all runs of `load`: a block of rows for each figure, and a column for each program.
+/// Prints the medians of all runs of `load`: a block of rows for each figure, and a column for each program. With several
+/// programs, further blocks have the ratios of raftring to the others.
 pub fn print_table(out: &mut impl Write, reports: &[Report]) -> Result<()> {
     type Cell = fn(&[&Report]) -> String;
     let blocks: [(&str, Cell); 3] = [
@@ -33,19 +35,45 @@ pub fn print_table(out: &mut impl Write, reports: &[Report]) -> Result<()> {
     ];
     let loads = saved::by_load(reports);
     let programs = programs(&loads);
-    let width = |program: &str| program.len().max(16) + 2;
     for (title, cell) in blocks {
-        let head: String = programs.iter().map(|name| format!("{name:>0$}", width(name))).collect();
-        writeln!(out, "\n{title:<26}{head}")?;
-        for load in &loads {
-            let runs = &load.programs[0].1;
-            let Some(rate) = saved::median(runs, |r| Some(r.proposals?.rate)) else { continue };
-            let first = &runs[0].result;
-            let followers = if first.followers == 1 { "follower" } else { "followers" };
-            let name = format!("{} {followers}, {rate:.0}/s", first.followers);
-            let cells = programs.iter().map(|name| format!("{:>1$}", cell(load.runs(name)), width(name)));
-            writeln!(out, "{name:<26}{}", cells.collect::<String>())?;
-        }
+        print_block(out, title, &loads, (&programs, 16), |load, program| cell(load.runs(program)))?;
+    }
+    let [OWN_NAME, others @ ..] = &programs[..] else { return Ok(()) };
+    if others.is_empty() {
+        return Ok(());
+    }
+    type Figure = fn(&ResultLine) -> Option<f64>;
+    let ratios: [(&str, Figure); 2] = [
+        ("p50, raftring / this", |r| r.p50_us),
+        ("acked, raftring / this", |r| Some(r.proposals?.proposals_per_s)),
+    ];
+    for (title, figure) in ratios {
+        print_block(out, title, &loads, (others, 27), |load, program| {
+            saved::show_ratio(load.runs(OWN_NAME), load.runs(program), figure)
+        })?;
+    }
+    Ok(writeln!(out, "{RATIO_NOTE}")?)
+}
+
+/// Prints a row for each load, and a column of at least `width` for each of `programs`.
+fn print_block(
+    out: &mut impl Write,
+    title: &str,
+    loads: &[Load<'_>],
+    (programs, width): (&[&str], usize),
+    cell: impl Fn(&Load<'_>, &str) -> String,
+) -> Result<()> {
+    let width = |program: &str| program.len().max(width) + 2;
+    let head: String = programs.iter().map(|name| format!("{name:>0$}", width(name))).collect();
+    writeln!(out, "\n{title:<26}{head}")?;
+    for load in loads {
+        let runs = &load.programs[0].1;
+        let Some(rate) = saved::median(runs, |r| Some(r.proposals?.rate)) else { continue };
+        let first = &runs[0].result;
+        let followers = if first.followers == 1 { "follower" } else { "followers" };
+        let name = format!("{} {followers}, {rate:.0}/s", first.followers);
+        let cells = programs.iter().map(|name| format!("{:>1$}", cell(load, name), width(name)));
+        writeln!(out, "{name:<26}{}", cells.collect::<String>())?;
     }
     Ok(())
 }

@@ -32,6 +32,9 @@ pub struct Report {
     /// The program and the load with its flags, if they are known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<RunName>,
+    /// The round of its comparison, counted from 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub round: Option<usize>,
     /// The upper bounds of buckets in microseconds, in ascending order, and the number of latencies in each.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub histogram_us: Vec<(f64, u64)>,
@@ -210,6 +213,7 @@ impl From<ResultLine> for Report {
             elapsed_s: 0.0,
             answers: None,
             run: None,
+            round: None,
             histogram_us: Vec::new(),
             intervals: Vec::new(),
             origin: None,

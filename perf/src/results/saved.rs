@@ -7,6 +7,7 @@ use std::path::Path;
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::results::origin::{self, Origin};
+use crate::results::ratio::Ratio;
 use crate::results::report::{self, OWN_NAME, Report};
 use crate::results::result_line::ResultLine;
 use crate::results::spread::Spread;
@@ -32,11 +33,11 @@ impl<'a> Load<'a> {
         self.programs.iter().find(|(name, _)| name == program).map_or(&[], |(_, runs)| runs)
     }
 
-    /// The share of the CPU time that other programs took in the median run of the program that they disturbed most.
+    /// A line for each program that has disturbed runs.
     #[must_use]
-    pub fn others_percent(&self) -> Option<f64> {
-        let of = |runs: &[&Report]| Spread::of(runs.iter().filter_map(|run| run.others_percent()).collect());
-        self.programs.iter().filter_map(|(_, runs)| Some(of(runs)?.median)).reduce(f64::max)
+    pub fn warnings(&self) -> Vec<String> {
+        let of = |(name, runs): &(String, Vec<&Report>)| Some(format!("{name}: {}", disturbance(runs)?));
+        self.programs.iter().filter_map(of).collect()
     }
 }
 
@@ -55,19 +56,20 @@ pub fn origin(reports: &[Report]) -> Vec<String> {
         }
     }
     let most = reports.iter().filter_map(Report::others_percent).reduce(f64::max);
-    lines.extend(most.map(|most| {
-        let disturbed = reports.iter().filter(|run| run.is_disturbed()).count();
-        let counts = by_load(reports).iter().any(|load| origin::warning(load.others_percent()).is_some());
-        let advice = if counts { "measure again" } else { "left out" };
-        match disturbed {
-            0 => origin::disturbance(most),
-            _ => format!(
-                "Other programs took up to {most:.0} % of the CPUs in {disturbed} of {} runs: {advice}.",
-                reports.len()
-            ),
-        }
-    }));
+    lines.extend(disturbance(&Vec::from_iter(reports)).or_else(|| most.map(origin::disturbance)));
     lines
+}
+
+/// A sentence on the disturbed ones of `runs`; `None` if there are none.
+#[must_use]
+pub fn disturbance(runs: &[&Report]) -> Option<String> {
+    let disturbed = runs.iter().filter(|run| run.is_disturbed());
+    let most = disturbed.clone().filter_map(|run| run.others_percent()).reduce(f64::max)?;
+    Some(format!(
+        "Steal time or other programs took up to {most:.0} % of the CPUs in {} of {} runs, which count too.",
+        disturbed.count(),
+        runs.len()
+    ))
 }
 
 /// Shortens a name so that it fits into the name of a file. Names that differ stay different.
@@ -139,7 +141,7 @@ fn parse(text: &str) -> Result<Vec<Report>> {
     Ok(reports)
 }
 
-/// Groups reports by load, in the order of their first runs. Disturbed runs are left out, unless a program has no others.
+/// Groups reports by load, in the order of their first runs.
 #[must_use]
 pub fn by_load(reports: &[Report]) -> Vec<Load<'_>> {
     let mut loads: Vec<Load<'_>> = Vec::new();
@@ -156,11 +158,6 @@ pub fn by_load(reports: &[Report]) -> Vec<Load<'_>> {
         }
     }
     for load in &mut loads {
-        for (_, runs) in
-            load.programs.iter_mut().filter(|(_, runs)| runs.iter().any(|run| !run.is_disturbed()))
-        {
-            runs.retain(|run| !run.is_disturbed());
-        }
         load.programs.sort_by(|(a, _), (b, _)| (a != OWN_NAME, a).cmp(&(b != OWN_NAME, b)));
     }
     loads
@@ -174,6 +171,25 @@ pub fn spread(runs: &[&Report], figure: impl Fn(&ResultLine) -> Option<f64>) -> 
 /// The median of [`spread`].
 pub fn median(runs: &[&Report], figure: impl Fn(&ResultLine) -> Option<f64>) -> Option<f64> {
     Some(spread(runs, figure)?.median)
+}
+
+/// The figure of `own` divided by that of `other` in each round. Runs that do not record their round are paired in order.
+pub fn ratio(
+    own: &[&Report],
+    other: &[&Report],
+    figure: impl Fn(&ResultLine) -> Option<f64>,
+) -> Option<Ratio> {
+    let rounds = |runs: &[&Report]| -> Vec<_> {
+        let numbered =
+            (1..).zip(runs).map(|(place, run)| (run.round.unwrap_or(place), run.result.reliable()));
+        numbered.filter_map(|(round, result)| Some((round, figure(&result)?))).collect()
+    };
+    Ratio::by_round(&rounds(own), &rounds(other))
+}
+
+/// [`ratio`] as text.
+pub fn show_ratio(own: &[&Report], other: &[&Report], figure: impl Fn(&ResultLine) -> Option<f64>) -> String {
+    ratio(own, other, figure).map_or_else(|| "-".to_owned(), |ratio| ratio.to_string())
 }
 
 #[cfg(test)]
@@ -225,10 +241,18 @@ pub(crate) mod tests {
             origin(&all).swap_remove(2)
         };
         assert!(sentence([0.0, 3.0, 0.0, 0.0]).ends_with("3 % of the CPU time: the machine was quiet."));
-        assert!(
-            sentence([0.0, 91.0, 0.0, 0.0]).ends_with("up to 91 % of the CPUs in 1 of 4 runs: left out.")
-        );
-        assert!(sentence([0.0, 0.0, 0.0, 12.0]).ends_with("12 % of the CPUs in 1 of 4 runs: measure again."));
+        assert!(sentence([0.0, 91.0, 0.0, 12.0]).contains("up to 91 % of the CPUs in 2 of 4 runs"));
+    }
+
+    #[test]
+    fn runs_are_paired_by_their_rounds_or_else_in_order() {
+        let (own, mut other) = (runs("a", "push", &[10, 40, 90]), runs("b", "push", &[10, 10]));
+        let show = |other: &[Report]| {
+            show_ratio(&Vec::from_iter(&own), &Vec::from_iter(other), |r| Some(r.msgs_per_s))
+        };
+        assert_eq!(show(&other), "2.50 x [1.00..4.00] unclear");
+        other[1].round = Some(3);
+        assert_eq!(show(&other), "5.00 x [1.00..9.00] unclear");
     }
 
     #[test]

@@ -8,13 +8,10 @@ use super::child;
 use super::page::plot::{self, TIME};
 use super::suite::SATURATING_RATE;
 use super::sweep::{self, SHARE};
+use crate::results::ratio::RATIO_NOTE;
 use crate::results::report::{OWN_NAME, Report};
 use crate::results::result_line::ResultLine;
 use crate::results::saved::{self, Load};
-use crate::results::spread::{RUNS_MIN, Spread};
-
-/// Medians that differ by less than this factor are not ranked: two series of one program differ as much.
-const NOISE: f64 = 1.1;
 
 /// The default baseline.
 const PLAIN_TCP: &str = "tcp-tokio";
@@ -24,6 +21,8 @@ const FOLLOWERS: [usize; 3] = [3, 15, MANY];
 
 /// The followers of the histogram, and of the row with owned messages.
 const MANY: usize = 63;
+
+const OWNED: &str = "--send owned --receive owned";
 
 /// The only load that needs more than the common limit of 1,024 file descriptors, and a limit that is enough.
 const CONCURRENT_RTT: &str = "rtt --followers 128";
@@ -50,8 +49,11 @@ fn questions(paced_by: &str) -> [(String, Vec<Question>); 4] {
         FOLLOWERS.map(|count| (format!("{count} followers"), sweep::load(count, rate), figure)).to_vec()
     };
     let mut rates = points(SATURATING_RATE, PROPOSALS);
-    let owned = sweep::load(MANY, SATURATING_RATE) + " --send owned --receive owned";
-    rates.push((format!("{MANY} followers, owned messages"), owned, PROPOSALS));
+    let owned = |count| format!("{} {OWNED}", sweep::load(count, SATURATING_RATE));
+    rates.extend([
+        row(&format!("{MANY} followers, owned messages"), &owned(MANY), PROPOSALS),
+        row("15 followers, owned, 16 entries", &(owned(15) + " --entries-per-message 16"), PROPOSALS),
+    ]);
     let messages = vec![
         row("messages/s to 1 follower", "push", MESSAGES),
         row("round trip to 1 follower, p50", "rtt", P50),
@@ -64,7 +66,10 @@ fn questions(paced_by: &str) -> [(String, Vec<Question>); 4] {
         row("p50 at 2,000 appends/s to each", &format!("{BULK} {BULK_RATE}"), P50),
     ];
     [
-        ("Highest sustained rate: proposals/s of 64 bytes that a quorum acks".to_owned(), rates),
+        (
+            "Highest sustained rate: proposals/s that a quorum acks, with entries of 64 bytes".to_owned(),
+            rates,
+        ),
         (
             format!("Time until a quorum acks, p50, at {SHARE} of the highest rate of {paced_by}"),
             points(SHARE, P50),
@@ -117,12 +122,10 @@ pub struct Block {
 pub struct Row {
     /// What it measures.
     pub label: String,
-    /// The median of each of [`Summary::programs`].
-    pub medians: Vec<String>,
-    /// Empty unless bare sockets did the same work, and no program was faster.
-    pub floor: String,
-    /// How raftring compares with the baseline; empty without one.
-    pub verdict: String,
+    /// The median of each of [`Summary::programs`], and its CPU time per message.
+    pub cells: Vec<[String; 2]>,
+    /// How raftring compares with the baseline, if there is one.
+    pub verdict: Option<String>,
 }
 
 /// raftring beside one baseline.
@@ -157,20 +160,27 @@ impl<'a> Summary<'a> {
         FOLLOWERS.into_iter().any(has_rate).then_some(summary)
     }
 
+    /// The titles of the columns.
+    #[must_use]
+    pub fn head(&self) -> Row {
+        Row {
+            label: String::new(),
+            cells: self.programs.iter().map(|program| [title(program), "CPU"].map(str::to_owned)).collect(),
+            verdict: (self.programs.len() > 1).then(|| "speed-up of raftring".to_owned()),
+        }
+    }
+
     /// The rows of all loads that have runs.
     #[must_use]
     pub fn blocks(&self) -> Vec<Block> {
-        let blocks = questions(title(self.paced_by)).into_iter().map(|(title, questions)| Block {
-            title,
-            rows: questions.into_iter().filter_map(|question| self.row(question)).collect(),
+        let blocks = questions(title(self.paced_by)).into_iter().map(|(mut title, questions)| {
+            let floors: Vec<_> = questions.iter().filter_map(|question| self.floor(question)).collect();
+            if !floors.is_empty() {
+                title += &format!(" (the floor, bare sockets without encoding: {})", floors.join(", "));
+            }
+            Block { title, rows: questions.into_iter().filter_map(|question| self.row(question)).collect() }
         });
         blocks.filter(|block| !block.rows.is_empty()).collect()
-    }
-
-    /// True if a row has a floor.
-    #[must_use]
-    pub fn has_floor(&self) -> bool {
-        self.blocks().iter().flat_map(|block| &block.rows).any(|row| !row.floor.is_empty())
     }
 
     /// Lines that explain the rows.
@@ -179,18 +189,18 @@ impl<'a> Summary<'a> {
         let notes = [
             (
                 true,
-                "All members run in one process over loopback, without a disk. Medians of interleaved rounds.",
+                "All members run in one process over loopback, without a disk. CPU is its time for one message.",
             ),
-            (true, "raftring uses its zero-copy calls, except with owned messages, which raft-rs needs."),
+            (
+                true,
+                "raftring uses its zero-copy calls. raft-rs needs owned messages, and batches their entries.",
+            ),
             (
                 self.programs.contains(&PLAIN_TCP),
                 "Plain TCP: batches of prost messages on tokio, whose idle threads sleep while raftring's poll.",
             ),
-            (self.has_floor(), "Floor: bare sockets with the same bytes, without encoding or decoding."),
-            (
-                self.programs.len() > 1,
-                "Within the noise: the ranges of the rounds overlap, or the medians differ by less than 10 %.",
-            ),
+            (self.programs.len() > 1, RATIO_NOTE),
+            (self.loads.iter().any(|load| !load.warnings().is_empty()), sweep::DISTURBED_NOTE),
         ];
         notes.into_iter().filter_map(|(applies, note)| applies.then_some(note)).collect()
     }
@@ -215,55 +225,43 @@ impl<'a> Summary<'a> {
         {
             label += &format!(", {} proposals/s", plot::short(rate));
         }
-        let is_time = figure.0 == TIME;
-        let medians: Vec<_> = runs.iter().map(|runs| saved::median(runs, figure.1)).collect();
-        let is_unbeaten = |floor: &f64| {
-            medians.iter().flatten().all(|median| if is_time { floor <= median } else { floor >= median })
+        let cell = |runs: &&[&Report]| {
+            let cpu = sweep::cell(runs, (TIME, sweep::cpu));
+            [sweep::cell(runs, figure) + sweep::mark(runs), cpu]
         };
-        let floor = saved::median(&self.floor_of(&first[0].result), figure.1).filter(is_unbeaten);
-        let text = |median| plot::value(median, is_time);
         Some(Row {
             label,
-            medians: medians.iter().map(|median| median.map_or_else(|| "-".to_owned(), text)).collect(),
-            floor: floor.map(text).unwrap_or_default(),
-            verdict: if let [own, baseline] = runs[..] {
-                verdict([own, baseline], figure)
-            } else {
-                String::new()
-            },
+            cells: runs.iter().map(cell).collect(),
+            verdict: runs[..].try_into().ok().map(|runs| verdict(runs, figure)),
         })
     }
 
-    /// The runs of bare sockets that have moved the same messages as `result`, to one follower.
-    fn floor_of(&self, result: &ResultLine) -> Vec<&'a Report> {
+    /// The result of bare sockets that have moved the same messages to one follower, unless a program was faster.
+    fn floor(&self, (_, load, (unit, figure)): &Question) -> Option<String> {
+        let result = &self.runs(load, OWN_NAME).first().filter(|run| run.result.followers == 1)?.result;
         let work = |r: &ResultLine| (r.mode.clone(), r.followers, r.entry_size, r.entries_per_message);
         let runs = self.loads.iter().flat_map(|load| &load.programs).flat_map(|(_, runs)| runs).copied();
-        runs.filter(|run| {
-            run.result.implementation == "floor" && result.followers == 1 && work(&run.result) == work(result)
-        })
-        .collect()
+        let runs =
+            runs.filter(|run| run.result.implementation == "floor" && work(&run.result) == work(result));
+        let floor = saved::median(&runs.collect::<Vec<_>>(), figure)?;
+        let is_time = *unit == TIME;
+        let mut medians =
+            self.programs.iter().filter_map(|program| saved::median(self.runs(load, program), figure));
+        let is_unbeaten = medians.all(|median| if is_time { floor <= median } else { floor >= median });
+        is_unbeaten.then(|| plot::value(floor, is_time) + if is_time { "" } else { "/s" })
     }
 }
 
-/// Ranks the runs of raftring against those of the baseline, or names the reason not to.
+/// How many times as fast as the baseline raftring is, or the reason not to rank them.
 fn verdict(runs: [&[&Report]; 2], (unit, figure): Figure) -> String {
-    let unranked = |why| format!("unranked: {why}");
-    let [Some(own), Some(baseline)] = runs.map(|runs| saved::spread(runs, figure)) else {
-        return unranked("no result");
-    };
+    let [dividend, divisor] = if unit == TIME { [runs[1], runs[0]] } else { runs };
     // A dropped message has no latency, so the program that drops would look faster.
     let drops = |runs: &&[&Report]| saved::median(runs, |r| Some(r.dropped as f64)) > Some(0.0);
-    let speed = |dividend: Spread, divisor: Spread| dividend.median / divisor.median;
-    match if unit == TIME { speed(baseline, own) } else { speed(own, baseline) } {
-        speed if !speed.is_normal() => unranked("a result is zero"),
-        _ if unit == TIME && runs.iter().any(drops) => unranked("dropped messages"),
-        _ if runs.concat().iter().any(|run| run.is_disturbed()) => unranked("busy machine"),
-        _ if own.runs.min(baseline.runs) < RUNS_MIN => unranked("few rounds"),
-        speed if own.is_apart_from(baseline) && speed >= NOISE => format!("{speed:.1} times as fast"),
-        speed if own.is_apart_from(baseline) && speed <= 1.0 / NOISE => {
-            format!("{:.1} times as slow", 1.0 / speed)
-        }
-        _ => "within the noise".to_owned(),
+    match saved::ratio(dividend, divisor, figure).filter(|ratio| ratio.0.min > 0.0) {
+        None => "unranked: no result".to_owned(),
+        Some(_) if unit == TIME && runs.iter().any(drops) => "unranked: dropped messages".to_owned(),
+        Some(ratio) if !ratio.is_ranked() => ratio.to_string(),
+        Some(ratio) => format!("{ratio} {}", if ratio.0.median > 1.0 { "faster" } else { "slower" }),
     }
 }
 
@@ -295,11 +293,14 @@ pub(crate) mod tests {
         all
     }
 
-    /// Three rounds of all loads, in which the figures of raftring are twice those of `rival`.
+    /// Five rounds of all loads, in which the figures of raftring are twice those of `rival`.
     pub(crate) fn overview(rival: &str) -> Vec<Report> {
         let both = |load: String| {
-            [measured(OWN_NAME, &load, &[190_000, 200_000, 900_000]), measured(rival, &load, &[100_000; 3])]
-                .concat()
+            [
+                measured(OWN_NAME, &load, &[190_000, 200_000, 900_000, 200_000, 200_000]),
+                measured(rival, &load, &[100_000; 5]),
+            ]
+            .concat()
         };
         loads(true).flat_map(both).collect()
     }
@@ -313,27 +314,26 @@ pub(crate) mod tests {
     #[test]
     fn a_row_is_ranked_only_if_all_rounds_agree() {
         let of = |figure, own: &[u32], baseline: &[u32]| verdict_of(figure, own, baseline, |_| ());
-        assert_eq!(of(P50, &[90, 100, 110], &[190, 200, 210]), "2.0 times as fast");
-        assert_eq!(of(PROPOSALS, &[90, 100, 110], &[190, 200, 210]), "2.0 times as slow");
-        assert_eq!(of(P50, &[90, 100, 195], &[190, 200, 210]), "within the noise");
-        assert_eq!(of(P50, &[190, 200, 210], &[90, 100, 195]), "within the noise");
-        assert_eq!(of(P50, &[100; 3], &[105; 3]), "within the noise");
-        assert_eq!(of(P50, &[100; 3], &[200; 2]), "unranked: few rounds");
-        assert_eq!(of(P50, &[100; 3], &[]), "unranked: no result");
+        let (low, high) = ([100, 100, 100, 200, 400], [125, 200, 200, 400, 800]);
+        assert_eq!(of(P50, &low, &high), "2.00 x [1.25..2.00] faster");
+        assert_eq!(of(PROPOSALS, &low, &high), "0.50 x [0.50..0.80] slower");
+        assert_eq!(of(P50, &low, &[200; 5]), "2.00 x [0.50..2.00] unclear");
+        assert_eq!(of(P50, &low, &high[..4]), "2.00 x [1.25..2.00] unclear");
+        assert_eq!(of(P50, &low, &[]), "unranked: no result");
         for (own, baseline) in [(100, 0), (0, 100), (0, 0)] {
-            assert_eq!(of(PROPOSALS, &[own; 3], &[baseline; 3]), "unranked: a result is zero");
+            assert_eq!(of(PROPOSALS, &[own; 5], &[baseline; 5]), "unranked: no result");
         }
     }
 
     #[test]
-    fn disturbed_runs_and_latencies_with_drops_are_not_ranked() {
-        let of = |figure, change| verdict_of(figure, &[100; 3], &[200; 3], change);
+    fn disturbed_runs_are_ranked_and_latencies_with_drops_are_not() {
+        let of = |figure, change| verdict_of(figure, &[100; 5], &[200; 5], change);
         let disturb =
             |run: &mut Report| run.origin = Some(Origin { others_percent: Some(60.0), ..Origin::default() });
-        assert_eq!(of(P50, disturb), "unranked: busy machine");
+        assert!(of(P50, disturb).ends_with("faster"));
         assert_eq!(of(P50, |run| run.result.dropped = 5), "unranked: dropped messages");
         // Past saturation, most proposals are never sent.
-        assert_eq!(of(PROPOSALS, |run| run.result.dropped = 5), "2.0 times as slow");
+        assert!(of(PROPOSALS, |run| run.result.dropped = 5).ends_with("slower"));
     }
 
     #[test]
@@ -347,12 +347,12 @@ pub(crate) mod tests {
                 all.push(run);
             }
             let blocks = Summary::of_saved(&all).expect("an overview").blocks();
-            let rows = blocks.iter().flat_map(|block| &block.rows).filter(|row| !row.floor.is_empty());
-            rows.map(|row| format!("{}: {}", row.label, row.floor)).collect::<Vec<_>>()
+            blocks
+                .iter()
+                .filter_map(|block| Some(block.title.split_once("encoding: ")?.1))
+                .collect::<String>()
         };
-        assert_eq!(floors(300_000), ["messages/s to 1 follower: 300 k"]);
-        assert_eq!(floors(50_000), ["round trip to 1 follower, p50: 50 us"]);
-        assert!(floors(150_000).is_empty());
+        assert_eq!([300_000, 50_000, 150_000].map(floors), ["300 k/s)", "50 us)", ""]);
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::io::Write;
 
 use anyhow::Result;
 
-use super::{Summary, title};
+use super::{Row, Summary, title};
 use crate::compare::child;
 use crate::compare::page::plot;
 use crate::results::report::Report;
@@ -12,9 +12,9 @@ use crate::results::saved;
 
 const COLUMNS: usize = 100;
 
-/// The least width of the table's labels, and of its other columns.
-const LABEL: usize = 38;
-const CELL: usize = 9;
+/// The least width of the table's labels, and of its figures.
+const LABEL: usize = 34;
+const CELL: usize = 8;
 
 /// Rows of the histogram. Each has twice the latency of the one before, and the last has all higher ones.
 const BARS: usize = 6;
@@ -51,30 +51,19 @@ pub fn first_figures(summary: &Summary<'_>) -> Vec<String> {
 }
 
 fn table(summary: &Summary<'_>, is_final: bool) -> Vec<String> {
-    let titles: Vec<String> = summary.programs.iter().map(|program| title(program).to_owned()).collect();
-    let has_floor = summary.has_floor();
-    let line = |label: &str, medians: &[String], floor: &str, verdict: &str| {
+    let head = summary.head();
+    let line = |label: &str, row: &Row| {
         let mut line = format!("{label:<LABEL$}");
-        line.extend(
-            medians.iter().zip(&titles).map(|(cell, title)| format!("  {cell:>0$}", title.len().max(CELL))),
-        );
-        if is_final && has_floor {
-            line += &format!("  {floor:>CELL$}");
+        for ([median, cpu], [title, _]) in row.cells.iter().zip(&head.cells) {
+            line += &format!("  {median:>0$}{cpu:>CELL$}", title.len().max(CELL));
         }
-        if is_final && titles.len() > 1 {
-            line += &format!("   {verdict}");
-        }
-        line.trim_end().to_owned()
+        line.extend(row.verdict.iter().filter(|_| is_final).map(|verdict| format!("  {verdict}")));
+        line
     };
-    let mut lines = vec![line(if is_final { "" } else { "First round" }, &titles, "floor", "raftring is")];
+    let mut lines = vec![line(if is_final { "" } else { "First round" }, &head)];
     for block in summary.blocks() {
         lines.push(block.title);
-        lines.extend(
-            block
-                .rows
-                .iter()
-                .map(|row| line(&format!("  {}", row.label), &row.medians, &row.floor, &row.verdict)),
-        );
+        lines.extend(block.rows.iter().map(|row| line(&format!("  {}", row.label), row)));
     }
     lines
 }
@@ -127,7 +116,7 @@ mod tests {
         print_origin(&mut out, reports).expect("it fits into memory");
         print(&mut out, &Summary::new(reports, rivals)).expect("it fits into memory");
         let text = String::from_utf8(out).expect("it is text");
-        assert!(text.lines().count() < 40 && text.lines().all(|line| line.len() <= COLUMNS), "{text}");
+        assert!(text.lines().count() <= 40 && text.lines().all(|line| line.len() <= COLUMNS), "{text}");
         text.split(' ').filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ")
     }
 
@@ -138,10 +127,11 @@ mod tests {
             Some(Origin { cpu: "long ".repeat(30), others_percent: Some(60.0), ..Origin::default() });
         let text = screen(&reports, &[PLAIN_TCP]);
         for expected in [
-            "took up to 60 % of the CPUs in 1 of 78 runs: left out",
-            "\n 3 followers 195 k 100 k unranked: few rounds\n",
-            "\n 63 followers, owned messages 200 k 100 k 2.0 times as fast\n",
-            "of plain TCP\n 3 followers, 2.60 k proposals/s 200 us 100 us 2.0 times as slow\n",
+            "took up to 60 % of the CPUs in 1 of 140 runs",
+            "\ntcp-tokio always uses --spin never --driver epoll\n",
+            "\n 3 followers 200 k* 3.80 us 100 k 3.80 us 2.00 x [1.90..9.00] faster\n",
+            "\n 15 followers, owned, 16 entries 200 k 3.80 us 100 k 3.80 us 2.00 x [1.90..9.00] faster\n",
+            "TCP\n 3 followers, 2.60 k proposals/s 200 us 3.80 us 100 us 3.80 us 0.50 x [0.11..0.53] slower\n",
             "\n up to 64 us 20.0 % ###### 20.0 % ######\n up to 128 us 0.0 % 79.0 % ########################\n",
             "\n above 1.02 ms 1.0 % 1.0 %\n",
         ] {
@@ -154,18 +144,21 @@ mod tests {
         let mut reports = overview(PLAIN_TCP);
         reports.retain(|run| run.program() == OWN_NAME);
         let alone = screen(&reports, &[]);
-        assert!(alone.contains("\n 15 followers 200 k\n") && alone.contains("rate of raftring\n"), "{alone}");
-        assert!(!alone.contains("TCP") && !alone.contains("noise") && !alone.contains("loor"), "{alone}");
+        assert!(
+            alone.contains("\n 15 followers 200 k 3.80 us\n") && alone.contains("rate of raftring\n"),
+            "{alone}"
+        );
+        assert!(!alone.contains("TCP") && !alone.contains("unclear") && !alone.contains("loor"), "{alone}");
         let failed = screen(&reports, &["mine"]);
-        assert!(failed.contains("\n 15 followers 200 k - unranked: no result\n"), "{failed}");
+        assert!(failed.contains("\n 15 followers 200 k 3.80 us - - unranked: no result\n"), "{failed}");
         assert_eq!(screen(&[], &["mine"]), "");
     }
 
     #[test]
     fn the_first_figures_only_grow() {
         let reports = overview(PLAIN_TCP);
-        let after = |loads: usize| first_figures(&Summary::new(&reports[..6 * loads], &[PLAIN_TCP]));
-        assert!((0..13).all(|loads| after(loads + 1).starts_with(&after(loads))));
-        assert_eq!([after(1).len(), after(13).len()], [3, 18]);
+        let after = |loads: usize| first_figures(&Summary::new(&reports[..10 * loads], &[PLAIN_TCP]));
+        assert!((0..14).all(|loads| after(loads + 1).starts_with(&after(loads))));
+        assert_eq!([after(1).len(), after(14).len()], [3, 19]);
     }
 }

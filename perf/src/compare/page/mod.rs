@@ -14,7 +14,7 @@ use super::table::{self, median_run};
 use super::{child, sweep};
 use crate::cli::ReportArgs;
 use crate::output::{self, Output};
-use crate::results::origin;
+use crate::results::ratio::RATIO_NOTE;
 use crate::results::report::{self, BUCKETS_PER_DOUBLING, Interval, OWN_NAME, Report};
 use crate::results::result_line::ResultLine;
 use crate::results::saved::{self, Load};
@@ -96,9 +96,11 @@ fn render(reports: &[Report], title: &str) -> String {
         page += &summary::render(&summary, &names);
         page += "<h2>All loads</h2>\n";
     }
-    page += "<p class=\"note\">Medians of all runs of a load; the line on a bar is their range. Where ranges \
-         overlap, the runs do not rank the programs: check them under \"Figures and flags\" before you compare two curves. Histograms have all \
-         undisturbed runs, plots over time the one with the median p50. CPU time is that of the whole process.</p>\n";
+    page += &format!(
+        "<p class=\"note\">Medians of all runs of a load; the line on a bar is their range. Check the ratios under \
+         \"Figures and flags\" before you compare two curves. {RATIO_NOTE} Histograms have all runs, plots over time the one \
+         with the median p50. CPU time is that of the whole process.</p>\n"
+    );
     for family in FAMILIES {
         page += &families(&loads, family, &names);
     }
@@ -156,9 +158,7 @@ fn section(load: &Load<'_>, names: &Names) -> String {
     };
     let mut html = format!("<section><h2><code>{}</code></h2>\n", escape(&load.name));
     html += &format!("<p class=\"note\">Latency is the time {latency}.</p>\n");
-    html.extend(
-        origin::warning(load.others_percent()).map(|line| format!("<p class=\"warning\">{line}</p>\n")),
-    );
+    html.extend(load.warnings().iter().map(|line| format!("<p class=\"warning\">{}</p>\n", escape(line))));
     html += &names.legend(load.programs.iter().map(|(name, _)| (&**name, &**name)));
     html += "<div class=\"plots\">";
     html.extend(figures.map(|figure| bars(load, figure, names)));
@@ -253,10 +253,9 @@ fn nines(name: &str) -> Option<f64> {
     (percentile < 100.0).then(|| -(1.0 - percentile / 100.0).log10())
 }
 
-/// A figure in the middle of each interval of the median run; nothing if the run is one interval, or was disturbed.
+/// A figure in the middle of each interval of the median run; nothing if the run is one interval.
 fn over_time(runs: &[&Report], figure: fn(&Interval) -> Option<f64>) -> Points {
-    let run = median_run(runs);
-    let intervals = if run.is_disturbed() { &[][..] } else { &run.intervals };
+    let intervals = &median_run(runs).intervals;
     let starts = [0.0].into_iter().chain(intervals.iter().map(|interval| interval.end_s));
     let point =
         |(interval, start): (&Interval, f64)| Some((interval.end_s.midpoint(start), figure(interval)?));
@@ -265,16 +264,18 @@ fn over_time(runs: &[&Report], figure: fn(&Interval) -> Option<f64>) -> Points {
 
 /// The figures and flags of a load, in a table that is folded until it is wanted.
 fn details(load: &Load<'_>) -> String {
-    let row = |name: &str, cell: &dyn Fn(&[&Report]) -> String| {
-        let cells = load.programs.iter().map(|(_, runs)| format!("<td>{}</td>", cell(runs)));
-        format!("<tr><th scope=\"row\">{name}</th>{}</tr>\n", cells.collect::<String>())
-    };
+    let baselines = table::baselines(load);
     let mut html = "<details><summary>Figures and flags</summary><div><table><tr><td></td>".to_owned();
-    html.extend(load.programs.iter().map(|(name, _)| format!("<th scope=\"col\">{}</th>", escape(name))));
+    let titles = load.programs.iter().map(|(name, _)| name.clone());
+    let titles = titles.chain(baselines.iter().map(|(name, _)| format!("raftring / {name}")));
+    html.extend(titles.map(|title| format!("<th scope=\"col\">{}</th>", escape(&title))));
     html += "</tr>\n";
-    html += &row("runs", &|runs| runs.len().to_string());
+    html += &row("runs", load.programs.iter().map(|(_, runs)| runs.len().to_string()));
     for (name, figure) in table::FIGURES {
-        html += &row(name, &|runs| saved::spread(runs, figure).map_or_else(|| "-".to_owned(), table::show));
+        let spreads = load.programs.iter().map(|(_, runs)| saved::spread(runs, figure));
+        let spreads = spreads.map(|spread| spread.map_or_else(|| "-".to_owned(), table::show));
+        let ratios = baselines.iter().map(|(_, runs)| saved::show_ratio(load.runs(OWN_NAME), runs, figure));
+        html += &row(name, spreads.chain(ratios));
     }
     html += "</table></div>";
     for (program, runs) in &load.programs {
@@ -282,6 +283,11 @@ fn details(load: &Load<'_>) -> String {
         html.extend(flags.map(|flags| format!("<p class=\"note\"><code>{flags}</code></p>")));
     }
     html + "</details>\n"
+}
+
+fn row(name: &str, cells: impl Iterator<Item = String>) -> String {
+    let cells: String = cells.map(|cell| format!("<td>{cell}</td>")).collect();
+    format!("<tr><th scope=\"row\">{name}</th>{cells}</tr>\n")
 }
 
 /// Plots for each set of loads that differ only in the flag of `family`.
@@ -334,6 +340,7 @@ fn without(flag: &str, load: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::results::origin::Origin;
     use crate::results::saved::tests::runs;
 
     #[test]
@@ -347,8 +354,7 @@ mod tests {
         .concat();
         all[3].result.followers = 16;
         all[4].result.followers = 64;
-        all[2].origin =
-            Some(origin::Origin { host: "<b>".into(), flags: "<b>".into(), ..Default::default() });
+        all[2].origin = Some(Origin { host: "<b>".into(), flags: "<b>".into(), ..Default::default() });
         all[2].histogram_us = vec![(64.0, 1)];
         let interval = Interval {
             end_s: 1.0,
@@ -379,8 +385,8 @@ mod tests {
     fn a_page_of_an_overview_begins_with_its_table_and_plots() {
         let page = render(&crate::compare::overview::tests::overview("<b>"), "overview");
         let (top, _) = page.split_once("<section>").expect("each load has a section");
-        let row = "63 followers, owned messages</th><td>200 k</td><td>100 k</td><td>2.0 times as fast</td>";
-        assert!(top.contains(row) && top.contains("<th>&lt;b&gt;</th>"), "{top}");
+        let row = "63 followers, owned messages</th><td>200 k</td><td>3.80 us</td><td>100 k</td><td>3.80 us</td><td>2.00 x";
+        assert!(top.contains(row) && top.contains("<th>&lt;b&gt;</th><th>CPU</th>"), "{top}");
         // Three points of two programs in two plots, and a histogram.
         assert_eq!(["<figure", "<circle", " area\""].map(|part| top.matches(part).count()), [3, 12, 2]);
         assert!(!page.contains("<b>") && !page.contains("NaN"));

@@ -2,7 +2,7 @@
 
 use super::plot::{Axis, Line, TIME, escape};
 use super::{Names, draw, histogram, xs, ys};
-use crate::compare::overview::{Summary, title};
+use crate::compare::overview::{Row, Summary, title};
 use crate::compare::sweep;
 
 pub(super) fn render(summary: &Summary<'_>, names: &Names) -> String {
@@ -16,19 +16,17 @@ pub(super) fn render(summary: &Summary<'_>, names: &Names) -> String {
 }
 
 fn table(summary: &Summary<'_>) -> String {
-    let (has_floor, has_baseline) = (summary.has_floor(), summary.programs.len() > 1);
-    let cells = |tag: &str, medians: &[String], floor: &str, verdict: &str| {
-        let texts = medians.iter().map(String::as_str).chain(has_floor.then_some(floor));
-        let texts = texts.chain(has_baseline.then_some(verdict));
+    let cells = |tag: &str, row: &Row| {
+        let texts = row.cells.iter().flatten().chain(&row.verdict);
         texts.map(|text| format!("<{tag}>{}</{tag}>", escape(text))).collect::<String>()
     };
-    let titles: Vec<String> = summary.programs.iter().map(|program| title(program).to_owned()).collect();
-    let columns = 1 + titles.len() + usize::from(has_floor) + usize::from(has_baseline);
-    let mut html = format!("<table><tr><td></td>{}</tr>\n", cells("th", &titles, "floor", "raftring is"));
+    let head = summary.head();
+    let columns = 1 + 2 * head.cells.len() + usize::from(head.verdict.is_some());
+    let mut html = format!("<table><tr><td></td>{}</tr>\n", cells("th", &head));
     for block in summary.blocks() {
         html += &format!("<tr><th colspan=\"{columns}\">{}</th></tr>\n", escape(&block.title));
         for row in block.rows {
-            let cells = cells("td", &row.medians, &row.floor, &row.verdict);
+            let cells = cells("td", &row);
             html += &format!("<tr><th scope=\"row\">{}</th>{cells}</tr>\n", escape(&row.label));
         }
     }

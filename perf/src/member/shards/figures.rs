@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use crate::member::args::OWN;
-use crate::member::table::digits;
+use crate::results::ratio::{Ratio, digits};
 use crate::results::spread::Spread;
 
 /// In the order of the table. Less is better in each.
@@ -31,18 +31,31 @@ impl Figure {
         }
         .to_owned()
     }
+
+    /// All kills of one system precede those of the next, so they have no ratio within a round.
+    fn ratio(self, own: &Rounds, other: &Rounds) -> Option<String> {
+        Some(match self {
+            Self::Pause => {
+                format!("{} x, not interleaved", digits(spread(own)?.median / spread(other)?.median))
+            }
+            _ => Ratio::by_round(own, other)?.to_string(),
+        })
+    }
 }
+
+/// The values of one system, each with the number of its round.
+type Rounds = Vec<(usize, f64)>;
 
 /// The values of all runs. The systems of a figure are in the order of their first runs.
 #[derive(Default)]
-pub(super) struct Figures<'a>(BTreeMap<Figure, Vec<(&'a str, Vec<f64>)>>);
+pub(super) struct Figures<'a>(BTreeMap<Figure, Vec<(&'a str, Rounds)>>);
 
 impl<'a> Figures<'a> {
-    pub(super) fn add(&mut self, figure: Figure, system: &'a str, value: f64) {
+    pub(super) fn add(&mut self, figure: Figure, system: &'a str, round: usize, value: f64) {
         let rows = self.0.entry(figure).or_default();
         match rows.iter_mut().find(|(name, _)| *name == system) {
-            Some((_, values)) => values.push(value),
-            None => rows.push((system, vec![value])),
+            Some((_, values)) => values.push((round, value)),
+            None => rows.push((system, vec![(round, value)])),
         }
     }
 
@@ -50,12 +63,14 @@ impl<'a> Figures<'a> {
         for (figure, rows) in &self.0 {
             writeln!(out)?;
             print_row(out, [&figure.title(), "median", "[min..max]", "runs", "member/this"])?;
-            let spreads = rows.iter().filter_map(|(name, values)| Some((*name, Spread::of(values.clone())?)));
-            let own = spreads.clone().find(|(name, _)| *name == OWN).map(|(_, own)| own.median);
-            for (name, Spread { median, min, max, runs }) in spreads {
+            let own = rows.iter().find(|(name, _)| *name == OWN).map(|(_, own)| own);
+            for (name, values) in rows {
+                let Some(Spread { median, min, max, runs }) = spread(values) else { continue };
                 let range = format!("[{}..{}]", digits(min), digits(max));
-                let ratio =
-                    own.filter(|_| name != OWN).map_or(String::new(), |own| format!("{:.2} x", own / median));
+                let ratio = own
+                    .filter(|_| *name != OWN)
+                    .and_then(|own| figure.ratio(own, values))
+                    .unwrap_or_default();
                 print_row(out, [&format!("  {name}"), &digits(median), &range, &runs.to_string(), &ratio])?;
             }
         }
@@ -63,8 +78,12 @@ impl<'a> Figures<'a> {
     }
 }
 
+fn spread(values: &Rounds) -> Option<Spread> {
+    Spread::of(values.iter().map(|(_, value)| *value).collect())
+}
+
 fn print_row(out: &mut impl Write, [name, median, range, runs, ratio]: [&str; 5]) -> io::Result<()> {
-    writeln!(out, "{}", format!("{name:<48}{median:>7} {range:<16}{runs:>5}{ratio:>12}").trim_end())
+    writeln!(out, "{}", format!("{name:<48}{median:>7} {range:<16}{runs:>5}  {ratio}").trim_end())
 }
 
 #[cfg(test)]
@@ -74,11 +93,16 @@ mod tests {
     #[test]
     fn a_row_has_the_median_the_worst_run_and_the_ratio() {
         let (mut figures, mut out) = (Figures::default(), Vec::new());
-        for (system, value) in [(OWN, 20.0), ("other", 100.0), (OWN, 700.0), (OWN, 25.0)] {
-            figures.add(Figure::Pause, system, value);
+        for (system, round, value) in [(OWN, 1, 20.0), ("other", 1, 100.0), (OWN, 2, 700.0), (OWN, 3, 25.0)] {
+            figures.add(Figure::Restart, system, round, value);
+            figures.add(Figure::Pause, system, round, value);
         }
         figures.print(&mut out).expect("memory takes everything");
         let text = String::from_utf8_lossy(&out).split_whitespace().collect::<Vec<_>>().join(" ");
-        assert!(text.ends_with("member 25.0 [20.0..700] 3 other 100 [100..100] 1 0.25 x"), "{text}");
+        assert!(
+            text.contains("member 25.0 [20.0..700] 3 other 100 [100..100] 1 0.20 x unclear pause"),
+            "{text}"
+        );
+        assert!(text.ends_with("other 100 [100..100] 1 0.25 x, not interleaved"), "{text}");
     }
 }

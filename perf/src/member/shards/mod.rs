@@ -131,9 +131,9 @@ impl<'a> Series<'a> {
         match step {
             Step::Calls(load) => {
                 cluster.rest(Leaders::Even)?;
-                let run = cluster.measure(load, duration, self.cores)?;
+                let run = Run { round, ..cluster.measure(load, duration, self.cores)? };
                 let case = self.case(load, system);
-                table::print_result(out, case, round, run)?;
+                table::print_result(out, case, run)?;
                 self.runs.push((case, run));
             }
             Step::Idle => {
@@ -142,27 +142,27 @@ impl<'a> Series<'a> {
                     out,
                     "{head} round={round} cpu_percent={cpu_percent:.2} memory_mib={memory_mib:.1}"
                 )?;
-                self.figures.add(Figure::IdleCpu, system, cpu_percent);
-                self.figures.add(Figure::IdleMemory, system, memory_mib);
+                self.figures.add(Figure::IdleCpu, system, round, cpu_percent);
+                self.figures.add(Figure::IdleMemory, system, round, memory_mib);
             }
             Step::Restart => {
                 let seconds = cluster.restart()?.as_secs_f64();
                 writeln!(out, "{head} round={round} restart_s={seconds:.3}")?;
-                self.figures.add(Figure::Restart, system, seconds);
+                self.figures.add(Figure::Restart, system, round, seconds);
             }
             Step::Kill => {
                 for round in 1..=self.args.kills() {
                     let (pause, led) = cluster.kill()?;
                     let pause_ms = pause.as_secs_f64() * 1e3;
                     writeln!(out, "{head} round={round} pause_ms={pause_ms:.1} led={led}")?;
-                    self.figures.add(Figure::Pause, system, pause_ms);
+                    self.figures.add(Figure::Pause, system, round, pause_ms);
                 }
             }
             Step::Disk => {
                 let warmup = self.disk_bytes_per_byte(cluster, DISK_WARMUP_BYTES)?;
                 let ratio = self.disk_bytes_per_byte(cluster, DISK_BYTES)?;
                 writeln!(out, "{head} round={round} bytes_per_byte={ratio:.3} in_warmup={warmup:.3}")?;
-                self.figures.add(Figure::DiskBytes, system, ratio);
+                self.figures.add(Figure::DiskBytes, system, round, ratio);
             }
         }
         Ok(())
@@ -193,8 +193,13 @@ impl<'a> Series<'a> {
             table::print(out, &cases, &self.runs)?;
         }
         for &case in cases.iter().filter(|case| case.load.in_flight == self.shards) {
-            for run in table::counted_of(case, &self.runs) {
-                self.figures.add(Figure::Latency(case.load.size.unwrap_or(0)), case.system, run.p50_us / 1e3);
+            for run in table::runs_of(case, &self.runs) {
+                self.figures.add(
+                    Figure::Latency(case.load.size.unwrap_or(0)),
+                    case.system,
+                    run.round,
+                    run.p50_us / 1e3,
+                );
             }
         }
         self.figures.print(out)?;
