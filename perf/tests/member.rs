@@ -6,14 +6,14 @@ use std::path::Path;
 use std::process::Command;
 
 /// Process 1 leads. It reports 100 calls for each one in flight, or 50 as `slow`. As `broken` it fails at writes. With shards,
-/// each process leads a third.
+/// each process leads a third, and each load applies 70 MB.
 const PROGRAM: &str = r#"#!/bin/sh
 [ "$1" = shards ] && while read -r request in_flight rest; do
     case $request in
-    status) echo "led=$(($3 / 3)) ready=true applied=0" ;;
+    status) echo "led=$(($3 / 3)) ready=true applied=$((${loads:-0} * 70000000))" ;;
     balance) echo moving=0 ;;
     probe) echo written ;;
-    write) printf 'measuring\ncalls=%d elapsed_ns=500000000 p50_ns=1500000 p99_ns=20000000 snapshots=1\n' $((in_flight * 100)) ;;
+    write) loads=$((${loads:-0} + 1)) && printf 'measuring\ncalls=%d elapsed_ns=500000000 p50_ns=1500000 p99_ns=20000000 snapshots=1\n' $((in_flight * 100)) ;;
     esac
 done
 while read -r mode in_flight rest; do
@@ -92,6 +92,10 @@ fn systems_are_interleaved_and_compared_and_failures_are_reported() {
     ] {
         assert!(text.contains(expected), "{expected}: {text}");
     }
+
+    let (is_ok, text) = run("--quick --shards 3 --loads 3x16,fill,6x16,kill");
+    assert!(is_ok && text.contains("mode=fill members=3 shards=3 round=1 bytes=210000000\n"), "{text}");
+    assert!(text.contains("\nAfter 200 MB of writes: 6 x 16 B.\n"), "{text}");
 
     for (flags, cure) in [
         ("--systems etcd", "choose from member,"),

@@ -40,8 +40,8 @@ pub struct MemberArgs {
     /// more than three members.
     ///
     /// With --shards the writes are divided among the shards, and each gets at least one. There are no reads, but these loads: idle
-    /// (CPU time and memory), restart (of all members), kill (the pause after each of 20 kills), and disk (bytes written, with states in
-    /// files). The default is idle,1x256,4096x16,4096x256,restart,kill,disk.
+    /// (CPU time and memory), fill (200 MB of writes before the next loads), restart (of all members), kill (the pause after each of 20
+    /// kills), and disk (bytes written, with states in files). The default is idle,1x256,4096x16,fill,4096x256,restart,kill,disk.
     #[arg(long, value_delimiter = ',', value_parser = step)]
     loads: Vec<Step>,
     /// Only these of member, dragonboat, hashicorp, floor and the commits of --commit.
@@ -85,6 +85,7 @@ pub(super) struct Load {
 pub(super) enum Step {
     Calls(Load),
     Idle,
+    Fill,
     Restart,
     Kill,
     Disk,
@@ -141,6 +142,7 @@ impl MemberArgs {
             Step::Idle,
             writes(1, 256),
             writes(4096, 16),
+            Step::Fill,
             writes(4096, 256),
             Step::Restart,
             Step::Kill,
@@ -200,6 +202,7 @@ impl fmt::Display for Step {
         f.write_str(match self {
             Self::Calls(load) => return load.fmt(f),
             Self::Idle => "idle",
+            Self::Fill => "fill",
             Self::Restart => "restart",
             Self::Kill => "kill",
             Self::Disk => "disk",
@@ -233,14 +236,15 @@ impl fmt::Display for Load {
 }
 
 fn step(text: &str) -> Result<Step, String> {
-    let named =
-        [Step::Idle, Step::Restart, Step::Kill, Step::Disk].into_iter().find(|step| step.to_string() == text);
+    let named = [Step::Idle, Step::Fill, Step::Restart, Step::Kill, Step::Disk]
+        .into_iter()
+        .find(|step| step.to_string() == text);
     named.map_or_else(|| load(text).map(Step::Calls), Ok)
 }
 
 fn load(text: &str) -> Result<Load, String> {
     let (in_flight, size) = text.split_once('x').ok_or(
-        "write a load such as 128x256, 128x16KiB or 128xread, or with --shards idle, restart, kill or disk",
+        "write a load such as 128x256, 128x16KiB or 128xread, or with --shards idle, fill, restart, kill or disk",
     )?;
     let has_writer = size == "read+write";
     let size = if size == "read" || has_writer { None } else { Some(size_in_memory(size)?) };

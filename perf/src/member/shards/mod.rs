@@ -23,11 +23,19 @@ use crate::progress::Progress;
 /// The kind of raftring-member whose states are files.
 const DATABASE: &str = "database";
 
-/// `disk` repeats this load. It warms up until the journal has been recycled, at the default `log_bytes` of 64 MiB.
-const DISK_LOAD: Load = Load { in_flight: 4096, size: Some(256), has_writer: false };
-const DISK_LOAD_DURATION: Duration = Duration::from_millis(500);
+/// `fill` and `disk` repeat this load until they have written their bytes.
+const BULK_LOAD: Load = Load { in_flight: 4096, size: Some(256), has_writer: false };
+const BULK_LOAD_DURATION: Duration = Duration::from_millis(500);
+
+/// A new cluster takes no snapshots at first, which flatters its rate. This is three times the default `log_bytes` of 64 MiB.
+const FILL_BYTES: u64 = 200_000_000;
+
+/// `disk` warms up until the journal has been recycled.
 const DISK_WARMUP_BYTES: u64 = 3 * (64 << 20);
 const DISK_BYTES: u64 = 6 * (64 << 20);
+
+/// These loads take long, so they run once, each on a new cluster.
+const ONCE: [Step; 2] = [Step::Kill, Step::Disk];
 
 /// What runs on one new cluster.
 struct Visit<'a> {
@@ -84,10 +92,9 @@ pub(super) fn run(args: &MemberArgs, progress: &Progress) -> Result<()> {
     super::end(out, args, &scratch, failed)
 }
 
-/// Another system is the first in each round. `kill` and `disk` take long, so they run once, each on a new cluster.
+/// Another system is the first in each round.
 fn visits<'a>(systems: &'a [System], steps: &[Step], rounds: usize) -> Vec<Visit<'a>> {
-    let (once, repeated): (Vec<_>, Vec<_>) =
-        steps.iter().partition(|step| [Step::Kill, Step::Disk].contains(step));
+    let (once, repeated): (Vec<_>, Vec<_>) = steps.iter().partition(|step| ONCE.contains(step));
     let mut visits = Vec::new();
     for round in (1..=rounds).filter(|_| !repeated.is_empty()) {
         let order = systems.iter().cycle().skip(round - 1).take(systems.len());
@@ -145,6 +152,10 @@ impl<'a> Series<'a> {
                 self.figures.add(Figure::IdleCpu, system, round, cpu_percent);
                 self.figures.add(Figure::IdleMemory, system, round, memory_mib);
             }
+            Step::Fill => {
+                let (applied, _) = self.write(cluster, FILL_BYTES)?;
+                writeln!(out, "{head} round={round} bytes={applied}")?;
+            }
             Step::Restart => {
                 let seconds = cluster.restart()?.as_secs_f64();
                 writeln!(out, "{head} round={round} restart_s={seconds:.3}")?;
@@ -168,14 +179,20 @@ impl<'a> Series<'a> {
         Ok(())
     }
 
-    /// Writes at least `bytes`, and leaves dirty pages to the kernel.
+    /// Leaves dirty pages to the kernel.
     fn disk_bytes_per_byte(&self, cluster: &ReplicatedCluster, bytes: u64) -> Result<f64> {
+        let (applied, written) = self.write(cluster, bytes)?;
+        Ok(written / applied as f64)
+    }
+
+    /// Writes at least `bytes`. Returns the bytes that each process has applied meanwhile, and those that it has written to the disk.
+    fn write(&self, cluster: &ReplicatedCluster, bytes: u64) -> Result<(u64, f64)> {
         let (applied_before, written_before) = cluster.bytes()?;
         loop {
-            cluster.measure(DISK_LOAD.spread_over(self.shards), DISK_LOAD_DURATION, self.cores)?;
+            cluster.measure(BULK_LOAD.spread_over(self.shards), BULK_LOAD_DURATION, self.cores)?;
             let (applied, written) = cluster.bytes()?;
             if applied >= applied_before + bytes {
-                return Ok((written - written_before) / (applied - applied_before) as f64);
+                return Ok((applied - applied_before, written - written_before));
             }
         }
     }
@@ -186,7 +203,14 @@ impl<'a> Series<'a> {
 
     fn print(mut self, systems: &'a [System], out: &mut impl Write) -> Result<()> {
         writeln!(out, "\nWith {} members and {} shards:", self.members, self.shards)?;
-        let loads = self.args.steps(self.shards).into_iter().filter_map(Step::load);
+        let steps = self.args.steps(self.shards);
+        let after_fill = steps.iter().skip_while(|step| **step != Step::Fill).skip(1);
+        let after_fill: Vec<_> =
+            after_fill.filter(|step| !ONCE.contains(step)).map(Step::to_string).collect();
+        if !after_fill.is_empty() {
+            writeln!(out, "After {} MB of writes: {}.", FILL_BYTES / 1_000_000, after_fill.join(", "))?;
+        }
+        let loads = steps.into_iter().filter_map(Step::load);
         let cases = loads.flat_map(|load| systems.iter().map(move |system| (load, &system.name)));
         let cases: Vec<_> = cases.map(|(load, system)| self.case(load, system)).collect();
         if !cases.is_empty() {
