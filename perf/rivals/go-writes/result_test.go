@@ -12,3 +12,17 @@ func TestTheMedianOfAnEvenNumberIsBetweenTheMiddleTwo(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+func TestAServerLeadsIfItWinsEveryOneOfFiveRounds(t *testing.T) {
+	fast := []*result{{writes: 2}, {writes: 4}, {writes: 6}, {writes: 8}, {writes: 10}}
+	slow := []*result{{writes: 1}, {writes: 2}, {writes: 4}, {writes: 2}, {writes: 8}}
+	if got := ratio(fast, slow); got != "2.00 x [1.25..4.00]" {
+		t.Error(got)
+	}
+	if got := ratio(fast[:4], slow[:4]); got != "2.00 x [1.50..4.00] unclear" {
+		t.Error(got)
+	}
+	if got := ratio(fast, fast); got != "1.00 x [1.00..1.00] unclear" {
+		t.Error(got)
+	}
+}
