@@ -12,6 +12,7 @@ import statistics
 import subprocess
 import tempfile
 import time
+from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
@@ -28,6 +29,8 @@ KEYS = 85_000
 START_SECONDS_MAX = 300
 # Shards elect and spread their leaders during the first load.
 WARMUP_SECONDS = 12
+# The rule for a ranking is that of perf/README.md.
+ROUNDS_MIN = 5
 
 Process = subprocess.Popen[bytes]
 
@@ -164,9 +167,16 @@ def spread(values: list[float]) -> str:
     return f"{statistics.median(values):,.0f} ({min(values):,.0f}-{max(values):,.0f})"
 
 
+def ratio(own: list[Result], other: list[Result]) -> str:
+    """Divides the rates within each round. The ratio is unclear unless the same system wins every round."""
+    ratios = [dividend.rate / divisor.rate for dividend, divisor in zip(own, other, strict=True)]
+    is_ranked = len(ratios) >= ROUNDS_MIN and (min(ratios) > 1 or max(ratios) < 1)
+    return f"{statistics.median(ratios):.2f} x [{min(ratios):.2f}..{max(ratios):.2f}]{'' if is_ranked else ' unclear'}"
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--rounds", type=int, default=ROUNDS_MIN)
     parser.add_argument("--seconds", type=float, default=15, help="the time of each measurement")
     parser.add_argument("--shards", type=int, default=256)
     parser.add_argument("--beside", type=Path, metavar="PROGRAM", help="another server with the example's variables")
@@ -185,17 +195,21 @@ def main() -> None:
         systems["etcd 3.6"] = partial(measure_etcd, options.seconds)
 
     results: dict[str, list[Result]] = {name: [] for name in systems}
+    order = deque(systems.items())
     for _ in range(options.rounds):
-        for name, system in systems.items():
+        for name, system in order:
             with tempfile.TemporaryDirectory(dir=TARGET) as directory:
                 results[name].append(system(Path(directory)))
             print(name, results[name][-1], flush=True)
-    print(f"\n{'':20}{'writes/s':>28}{'CPU us for each':>22}{'bytes to one disk':>26}")
+        order.rotate(-1)
+    print("\nThe example uses mimalloc. The other servers use the allocators that they were built with.")
+    print(f"{'':20}{'writes/s':>28}{'CPU us for each':>22}{'bytes to one disk':>26}  example / this")
     for name, rounds in results.items():
         rates = spread([result.rate for result in rounds])
         cpu = spread([result.cpu_micros for result in rounds])
         disk = spread([result.disk_bytes for result in rounds if result.disk_bytes is not None])
-        print(f"{name:20}{rates:>28}{cpu:>22}{disk:>26}")
+        lead = "" if name == program.name else ratio(results[program.name], rounds)
+        print(f"{name:20}{rates:>28}{cpu:>22}{disk:>26}  {lead}".rstrip())
     with tempfile.TemporaryDirectory(dir=TARGET) as directory:
         print_footprint(program, Path(directory))
 

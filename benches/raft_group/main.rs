@@ -13,6 +13,7 @@ use std::{env, fmt};
 
 use divan::Bencher;
 use divan::counter::ItemsCount;
+use raftring_perf::results::origin::ALLOCATOR_NOTE;
 
 use log::Medium;
 use member::Group;
@@ -30,6 +31,8 @@ struct Case {
 }
 
 fn main() {
+    // Test runners parse standard output for the list of benchmarks.
+    eprintln!("{ALLOCATOR_NOTE}");
     divan::main();
 }
 

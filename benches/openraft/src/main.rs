@@ -22,8 +22,15 @@ use openraft::network::NetSnapshot;
 use openraft::storage::RaftStateMachine;
 use openraft::{BasicNode, Raft, RaftNetworkFactory, SnapshotPolicy};
 use raftring::{Config, Cores, CoresConfig, Listen};
+use raftring_perf::results::origin::ALLOCATOR_NOTE;
+use raftring_perf::results::ratio::{RATIO_NOTE, Ratio};
+use raftring_perf::results::spread::Spread;
 use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::Runtime;
+
+/// All networks run in this process, with the allocator of the other benchmarks.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 type Node = Raft<Types, Counter>;
 type Failure = Box<dyn Error>;
@@ -51,6 +58,9 @@ const KINDS: [(Kind, &str); 6] = [
     (Kind::Raftring09, "raftring, openraft 0.9"),
     (Kind::Tonic09, "tonic, openraft 0.9"),
 ];
+
+/// The places in [`KINDS`] of raftring and of each network that it is compared with.
+const PAIRS: [(usize, usize); 3] = [(0, 1), (0, 2), (4, 5)];
 
 /// A leader with either version of openraft.
 trait Leader: Clone + Send + 'static {
@@ -186,10 +196,41 @@ fn measure(kind: Kind, runtimes: &[Runtime], time: Duration) -> Result<[Load; 3]
 
 /// The median of all rounds and their range, with this many decimals.
 fn spread(rounds: &[[Load; 3]], digits: usize, value: impl Fn(&[Load; 3]) -> f64) -> String {
-    let mut values: Vec<f64> = rounds.iter().map(value).collect();
-    values.sort_unstable_by(f64::total_cmp);
-    let median = (values[(values.len() - 1) / 2] + values[values.len() / 2]) / 2.0;
-    format!("{median:.digits$} [{:.digits$}..{:.digits$}]", values[0], values[values.len() - 1])
+    Spread::of(rounds.iter().map(value).collect()).map_or_else(String::new, |it| {
+        format!("{:.digits$} [{:.digits$}..{:.digits$}]", it.median, it.min, it.max)
+    })
+}
+
+/// Prints the rounds of each of [`KINDS`], and the ratios of [`PAIRS`].
+fn print(results: &[Vec<[Load; 3]>]) {
+    println!(
+        "| network | 64 clients | 16 clients | one client, median latency | CPU time per write: 64, 16, 1 |"
+    );
+    println!("|---|---|---|---|---|");
+    for ((_, name), rounds) in KINDS.iter().zip(results) {
+        println!(
+            "| {name} | {} writes/s | {} writes/s | {} us | {} us, {} us, {} us |",
+            spread(rounds, 0, |loads| loads[0].rate),
+            spread(rounds, 0, |loads| loads[1].rate),
+            spread(rounds, 0, |loads| loads[2].latency),
+            spread(rounds, 1, |loads| loads[0].cpu),
+            spread(rounds, 1, |loads| loads[1].cpu),
+            spread(rounds, 0, |loads| loads[2].cpu),
+        );
+    }
+    for (own, other) in PAIRS {
+        let ratio = |value: fn(&[Load; 3]) -> f64| {
+            let [own, other] = [own, other].map(|at| results[at].iter().map(value));
+            Ratio::of(own.zip(other)).map_or_else(String::new, |ratio| ratio.to_string())
+        };
+        println!(
+            "| raftring / {} | {} | {} | {} | |",
+            KINDS[other].1,
+            ratio(|loads| loads[0].rate),
+            ratio(|loads| loads[1].rate),
+            ratio(|loads| loads[2].latency),
+        );
+    }
 }
 
 fn main() -> Result<(), Failure> {
@@ -198,30 +239,20 @@ fn main() -> Result<(), Failure> {
         (Duration::from_secs_f64(number(1).unwrap_or(1.0)), number(2).unwrap_or(6.0) as usize);
     for (title, runtimes) in [("a tokio runtime for each member", 3), ("one tokio runtime for all", 1)] {
         let mut results = KINDS.map(|_| Vec::new());
-        for _ in 0..rounds.max(1) {
-            for ((kind, _), results) in KINDS.into_iter().zip(&mut results) {
+        for round in 0..rounds.max(1) {
+            for turn in 0..KINDS.len() {
+                let at = (round + turn) % KINDS.len();
+                let (kind, _) = KINDS[at];
                 let runtimes = (0..runtimes).map(|_| Runtime::new()).collect::<Result<Vec<_>, _>>()?;
-                results.push(match kind {
+                results[at].push(match kind {
                     Kind::Raftring09 | Kind::Tonic09 => v09::measure(kind, &runtimes, time)?,
                     _ => measure(kind, &runtimes, time)?,
                 });
             }
         }
-        println!("\n{title}, median [min..max] of {rounds} rounds:\n");
-        println!(
-            "| network | 64 clients | 16 clients | one client, median latency | CPU time per write, 64 and 1 |"
-        );
-        println!("|---|---|---|---|---|");
-        for ((_, name), rounds) in KINDS.iter().zip(&results) {
-            println!(
-                "| {name} | {} writes/s | {} writes/s | {} us | {} us, {} us |",
-                spread(rounds, 0, |loads| loads[0].rate),
-                spread(rounds, 0, |loads| loads[1].rate),
-                spread(rounds, 0, |loads| loads[2].latency),
-                spread(rounds, 1, |loads| loads[0].cpu),
-                spread(rounds, 0, |loads| loads[2].cpu),
-            );
-        }
+        println!("\n{title}, median [min..max] of {rounds} rounds. {ALLOCATOR_NOTE}\n");
+        print(&results);
     }
+    println!("\n{RATIO_NOTE}");
     Ok(())
 }

@@ -22,6 +22,8 @@ use raft::{Config as RaftConfig, RawNode, StateRole};
 use raftring::raft_rs::{Inbox, Member, Members, Outbox, StepError, from_raft_rs, propose};
 use raftring::raftpb::Message;
 use raftring::{Config, Cores, CoresConfig, Group, GroupId, Listen, MemberId, Origin, Raft, Transport, Via};
+use raftring_perf::results::origin::ALLOCATOR_NOTE;
+use raftring_perf::results::ratio::{RATIO_NOTE, ROUNDS_MIN, Ratio};
 use raftring_perf::results::spread::Spread;
 use raftring_perf_tcp::{End, Incoming, Outbox as TcpOutbox, Share};
 
@@ -72,33 +74,57 @@ fn main() -> Result<()> {
             Ok(())
         });
     }
-    let rounds = arguments.iter().find_map(|argument| argument.parse().ok()).unwrap_or(3);
-    println!("median [min..max] of {rounds} rounds");
+    let rounds = arguments.iter().find_map(|argument| argument.parse().ok()).unwrap_or(ROUNDS_MIN);
+    println!("Median [min..max] of {rounds} rounds. {ALLOCATOR_NOTE}");
     for case in CASES {
         println!("{case}");
         let mut results = KINDS.map(|_| Vec::new());
-        for _ in 0..rounds {
-            for (kind, results) in KINDS.iter().zip(&mut results) {
-                results.push(measure(kind, case, MEASURED)?);
+        for round in 0..rounds {
+            for turn in 0..KINDS.len() {
+                let at = (round + turn) % KINDS.len();
+                results[at].push(measure(KINDS[at], case, MEASURED)?);
             }
         }
-        for (kind, results) in KINDS.iter().zip(results) {
-            let show = |digits: usize, value: fn(&Figures) -> f64| {
-                Spread::of(results.iter().map(value).collect()).map_or_else(String::new, |it| {
-                    format!("{:.digits$} [{:.digits$}..{:.digits$}]", it.median, it.min, it.max)
-                })
-            };
-            println!(
-                "  {kind:<9} {} writes/s, p50 {} us, p99 {} us; each process: {} % of a CPU, {} MiB",
+        print(case, &results);
+    }
+    println!("{RATIO_NOTE}");
+    Ok(())
+}
+
+/// Prints the rounds of each of [`KINDS`], and their ratios.
+fn print(case: Case, results: &[Vec<Figures>; 2]) {
+    for (kind, results) in KINDS.iter().zip(results) {
+        let show = |digits: usize, value: fn(&Figures) -> f64| {
+            Spread::of(results.iter().map(value).collect()).map_or_else(String::new, |it| {
+                format!("{:.digits$} [{:.digits$}..{:.digits$}]", it.median, it.min, it.max)
+            })
+        };
+        print!("  {kind:<9} ");
+        if case.writers > 0 {
+            print!(
+                "{} writes/s, {} us of CPU each, p50 {} us, p99 {} us; ",
                 show(0, |it| it.writes),
+                show(1, Figures::cpu_us_per_write),
                 show(0, |it| it.p50),
                 show(0, |it| it.p99),
-                show(1, |it| it.cpu),
-                show(0, |it| it.memory),
             );
         }
+        println!("each process: {} % of a CPU, {} MiB", show(1, |it| it.cpu), show(0, |it| it.memory));
     }
-    Ok(())
+    let ratio = |value: fn(&Figures) -> f64| {
+        let [own, other] = results.each_ref().map(|rounds| rounds.iter().map(value));
+        Ratio::of(own.zip(other)).map_or_else(|| "-".to_owned(), |ratio| ratio.to_string())
+    };
+    print!("  {}: ", KINDS.join(" / "));
+    if case.writers > 0 {
+        println!(
+            "writes/s {}, CPU time of a write {}",
+            ratio(|it| it.writes),
+            ratio(Figures::cpu_us_per_write)
+        );
+    } else {
+        println!("CPU time {}", ratio(|it| it.cpu));
+    }
 }
 
 impl fmt::Display for Case {
@@ -118,6 +144,13 @@ struct Figures {
     /// Percent, and MiB, of one process.
     cpu: f64,
     memory: f64,
+}
+
+impl Figures {
+    /// Of all processes. No case with writes loses a process.
+    fn cpu_us_per_write(&self) -> f64 {
+        self.cpu / 100.0 * PROCESSES as f64 * 1e6 / self.writes
+    }
 }
 
 /// Starts three processes, waits until each leads its share, and measures them.
