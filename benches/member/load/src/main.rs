@@ -16,6 +16,10 @@ use std::{env, io};
 
 use raftring_member::Config;
 
+/// The guide recommends this allocator to applications. A build with an earlier commit has it too.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// The data directory, in the current directory.
 const DATA: &str = "data";
 

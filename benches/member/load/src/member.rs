@@ -51,16 +51,17 @@ pub(crate) fn run(config: Config) -> Outcome {
             let leads = status.leader == Some(status.url);
             Ok(writeln!(io::stdout(), "leads={leads} applied={}", APPLIED.load(Ordering::Relaxed))?)
         }
-        ["write", load @ ..] => keep_open(&member, Load::start(load)?, |data| member.write(data)),
-        ["read", load @ ..] => keep_open(&member, Load::start(load)?, |_| member.read(|sum| sum.0)),
+        ["write", load @ ..] => keep_open(Load::start(load)?, |data| member.write(data)),
+        ["read", load @ ..] => keep_open(Load::start(load)?, |_| member.read(|sum| sum.0)),
         ["read+write", load @ ..] => read_beside_writer(&member, Load::start(load)?),
         _ => unknown(request),
     })
 }
 
 /// Keeps the calls of the load open until its meter stops. Each call returns the sum. A load of reads has no data.
-fn keep_open(member: &Member<Sum>, mut load: Load, call: impl Fn(&[u8]) -> Pending<u64>) -> Outcome {
-    let mut expected = member.read(|sum| sum.0).wait()?;
+fn keep_open(mut load: Load, call: impl Fn(&[u8]) -> Pending<u64>) -> Outcome {
+    // After a linearizable read, a leader would expect more of them, and fsync on another thread for an election timeout.
+    let mut expected = APPLIED.load(Ordering::Relaxed);
     let mut open: VecDeque<_> = (0..load.in_flight).map(|_| (Instant::now(), call(&load.data))).collect();
     while let Some((began, pending)) = open.pop_front() {
         expected += load.data.len() as u64;
