@@ -3,6 +3,7 @@
 use std::sync::{Arc, RwLockReadGuard};
 
 use rustc_hash::FxHashMap;
+use smallvec::SmallVec;
 
 use crate::error::GroupError;
 use crate::id::{GroupId, MemberId};
@@ -20,9 +21,11 @@ pub(crate) struct OpenGroup {
     /// Our own replica.
     pub(crate) replica: MemberId,
     pub(crate) raft: Arc<dyn Raft>,
-    /// The other replicas, each with the member that hosts it.
-    homes: RwLock<Vec<(MemberId, MemberId)>>,
+    homes: RwLock<Homes>,
 }
+
+/// The other replicas of a group, each with the member that hosts it. Those of a group of three need no allocation.
+type Homes = SmallVec<[(MemberId, MemberId); 2]>;
 
 impl Groups {
     fn read(&self) -> RwLockReadGuard<'_, FxHashMap<GroupId, Arc<OpenGroup>>> {
@@ -69,7 +72,7 @@ impl OpenGroup {
         Self { id, replica, raft, homes: RwLock::default() }
     }
 
-    fn homes(&self) -> RwLockReadGuard<'_, Vec<(MemberId, MemberId)>> {
+    fn homes(&self) -> RwLockReadGuard<'_, Homes> {
         self.homes.read()
     }
 

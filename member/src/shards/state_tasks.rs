@@ -31,7 +31,7 @@ pub(crate) fn open_state<S: Sharded, D: Dir>(
 /// The work that waits for one state machine. The applier is lent to one task at a time, so the work stays in order.
 pub(crate) struct WorkQueue<S: Sharded> {
     phase: Phase<S>,
-    work: Vec<Vec<Work<S>>>,
+    work: Vec<Work<S>>,
 }
 
 enum Phase<S: Sharded> {
@@ -45,11 +45,15 @@ enum Phase<S: Sharded> {
 
 impl<S: Sharded> WorkQueue<S> {
     /// Returns the applier if the caller must start a task with it. Work for a state machine that has ended is dropped.
-    pub(crate) fn push(&mut self, work: Vec<Work<S>>) -> Option<Box<Applier<S>>> {
+    pub(crate) fn push(&mut self, mut work: Vec<Work<S>>) -> Option<Box<Applier<S>>> {
         if matches!(self.phase, Phase::Ended) {
             return None;
         }
-        self.work.push(work);
+        if self.work.is_empty() {
+            self.work = work;
+        } else {
+            self.work.append(&mut work);
+        }
         match mem::replace(&mut self.phase, Phase::Busy) {
             Phase::Idle(applier) => Some(applier),
             _ => None,
@@ -57,9 +61,9 @@ impl<S: Sharded> WorkQueue<S> {
     }
 
     /// The work for the present task. Later work gets another task, so that a busy shard starves no other.
-    pub(crate) fn take_work(&mut self) -> impl Iterator<Item = Work<S>> + use<S> {
+    pub(crate) fn take_work(&mut self) -> Vec<Work<S>> {
         assert!(matches!(self.phase, Phase::Busy), "work is taken without the applier");
-        mem::take(&mut self.work).into_iter().flatten()
+        mem::take(&mut self.work)
     }
 
     /// Ends a task. Returns the applier again if more work waits, so that the caller must start another task.

@@ -23,7 +23,8 @@ const QUIET_TICKS: usize = 4;
 
 pub(crate) struct Worker<S: Sharded> {
     context: WorkerContext<S>,
-    shards: BTreeMap<u16, ShardState<S>>,
+    /// The states are boxed, so that the map itself is small enough to stay in the CPU's cache.
+    shards: BTreeMap<u16, Box<ShardState<S>>>,
     /// The shards that need a turn, each once.
     due: Vec<u16>,
     ticker: Ticker<Duration>,
@@ -47,7 +48,7 @@ impl<S: Sharded> Worker<S> {
     ) -> Self {
         Self {
             context: WorkerContext::new(config, member_id, registry, now),
-            shards: shards.map(|shard| (shard, ShardState::new(shard))).collect(),
+            shards: shards.map(|shard| (shard, Box::new(ShardState::new(shard)))).collect(),
             due: Vec::new(),
             ticker: Ticker::new(now.elapsed, config.tick()),
             is_stop_announced: false,
@@ -71,7 +72,7 @@ impl<S: Sharded> Worker<S> {
     }
 
     fn have_shards_stopped(&self) -> bool {
-        self.context.is_stopping() && self.shards.values().all(ShardState::has_stopped)
+        self.context.is_stopping() && self.shards.values().all(|state| state.has_stopped())
     }
 
     /// The caller must empty the outputs after each turn.
@@ -112,7 +113,9 @@ impl<S: Sharded> Worker<S> {
             self.stopped_ticks += 1;
             self.quiet_ticks += 1;
         }
-        if self.context.is_departing() && !self.is_drained && self.shards.values().all(ShardState::is_drained)
+        if self.context.is_departing()
+            && !self.is_drained
+            && self.shards.values().all(|state| state.is_drained())
         {
             self.is_drained = true;
             self.context.registry().note_drained(self.shards.len());

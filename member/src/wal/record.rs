@@ -51,7 +51,10 @@ impl Record {
 
     /// Merges a later record into this one, with the same result as writing both to the log.
     pub(crate) fn extend(&mut self, later: Self) {
-        if let Some(first) = later.entries.first() {
+        // Nearly every record continues the last one, and a search in a long list would be slow.
+        if let Some(first) = later.entries.first()
+            && self.entries.last().is_some_and(|last| last.index >= first.index)
+        {
             self.entries.truncate(self.entries.partition_point(|entry| entry.index < first.index));
         }
         self.entries.extend(later.entries);

@@ -388,7 +388,7 @@ impl World<'_> {
         let (Some(mut applier), Some(queue)) = (state.task.take(), &mut state.queue) else {
             return Ok(Ok(()));
         };
-        let work = Vec::from_iter(queue.take_work());
+        let work = queue.take_work();
         self.history_of(at, shard).entries(&work)?;
 
         applier.state.1 = self.machines[at].app.differs == Some(shard);

@@ -216,7 +216,7 @@ impl<S: Sharded> Appliers<S> {
     fn apply(self: &Arc<Self>, state: &Arc<OpenState<S>>, mut applier: Box<Applier<S>>) {
         let shard = state.shard;
         let began = Instant::now();
-        let work = lock(&state.queue).take_work().take_while(|_| !state.dir.is_cancelled());
+        let work = lock(&state.queue).take_work().into_iter().take_while(|_| !state.dir.is_cancelled());
         let done = |outcome| match outcome {
             Outcome::Report(report) => self.report(shard, Ok(report), began),
             Outcome::View(view) => {

@@ -35,9 +35,18 @@ struct PoolState {
     threads: usize,
     /// The number of threads that wait for a task.
     idle: usize,
+    /// True from the wake-up of an idle thread until a thread has woken.
+    is_waking: bool,
     /// The ticks since a task last began, or since the queue was last empty.
     stuck_ticks: usize,
     is_closed: bool,
+}
+
+impl PoolState {
+    /// True if the caller must wake an idle thread. That thread wakes the next one, so one wake-up at a time is enough.
+    fn begin_wake_up(&mut self) -> bool {
+        !self.queue.is_empty() && self.idle > 0 && !mem::replace(&mut self.is_waking, true)
+    }
 }
 
 impl Pool {
@@ -58,7 +67,7 @@ impl Pool {
             let more = (self.size.usual - state.threads).min(state.queue.len().saturating_sub(state.idle));
             self.grow(&mut state, more);
         }
-        let wakes = state.idle > 0 && !state.queue.is_empty();
+        let wakes = state.begin_wake_up();
         drop(state);
         if wakes {
             self.arrived.notify_one();
@@ -113,7 +122,7 @@ impl Pool {
             if let Some(task) = state.queue.pop_front() {
                 state.stuck_ticks = 0;
                 // This task may take long, so another thread takes the next one.
-                let wakes = state.idle > 0 && !state.queue.is_empty();
+                let wakes = state.begin_wake_up();
                 drop(state);
                 if wakes {
                     self.arrived.notify_one();
@@ -131,6 +140,7 @@ impl Pool {
             state = woken;
             has_timed_out = wait.timed_out();
             state.idle -= 1;
+            state.is_waking = false;
         }
     }
 }
