@@ -12,17 +12,11 @@ const POLLERS_MAX: usize = 8;
 pub(crate) struct Pollers {
     waiting: RefCell<Vec<Waker>>,
     rounds: Cell<u64>,
-    polled: Cell<usize>,
 }
 
 impl Pollers {
     pub(crate) fn are_full(&self) -> bool {
         self.waiting.borrow().len() >= POLLERS_MAX
-    }
-
-    /// True if at most one socket was polled in the last round.
-    pub(crate) fn poll_one_socket(&self) -> bool {
-        self.polled.get() <= 1
     }
 
     /// Waits for the next round, even if the task is woken before.
@@ -43,7 +37,6 @@ impl Pollers {
     /// Starts a round: wakes all tasks that wait for one.
     pub(crate) fn wake(&self) {
         let mut waiting = self.waiting.borrow_mut();
-        self.polled.set(waiting.len());
         if waiting.is_empty() {
             return;
         }
