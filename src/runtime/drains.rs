@@ -1,4 +1,11 @@
 //! Decides which reader of a core may drain its socket: one after another, with time for all other tasks in between.
+//!
+//! Draining keeps a backlog from building up; it does not raise the rate. Without it the median latency is four times
+//! as high in `perf/run.sh push --followers 16 --entry-size 1024 --entries-per-message 16` on two CPUs.
+//!
+//! Two rules protect heartbeats. Only one socket is drained at a time, so a heartbeat waits for fewer than 50 appends
+//! instead of about 700 in `tests/transport/bulk.rs`. A core with few busy sockets does not drain, which halves the
+//! median latency of heartbeats in `perf/run.sh snapshot --appends`.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;

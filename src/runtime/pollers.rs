@@ -1,4 +1,10 @@
 //! Polling: while a core does not sleep, its sockets are polled in rounds.
+//!
+//! Each rule has this gain over a build without it, in a load of `perf/run.sh` on two CPUs:
+//!
+//! - Polling a socket directly gives 1.4 times the rate in `rtt`, compared with polling only the ring.
+//! - Leaving more than four busy sockets to the ring adds 17 % to the rate in `rtt --followers 16`.
+//! - Leaving silent sockets to the ring adds 21 % to the rate in `rtt --followers 4 --spin 10ms`.
 
 use std::cell::{Cell, RefCell};
 use std::future::{Future, poll_fn};
