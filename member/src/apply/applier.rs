@@ -219,9 +219,9 @@ impl<S: StateMachine> Applier<S> {
                 Work::Apply(position, command, callers) => self.add(position, &command, callers)?,
                 Work::Advance(position) => self.advance(position),
                 Work::Read(read) => read(Ok(&self.state)),
-                Work::Checkpoint(request) => done(self.checkpoint(request, dir)?),
+                Work::Checkpoint(request) => done(self.checkpoint(*request, dir)?),
                 Work::Restore(checkpoint) => {
-                    self = self.restore(dir, checkpoint)?;
+                    self = self.restore(dir, *checkpoint)?;
                     done(Outcome::Report(Report::Restored));
                 }
                 Work::Notify => done(Outcome::Report(Report::Notified)),

@@ -22,7 +22,7 @@ pub(crate) fn answering<S, R: Send + 'static>(
     Box::new(move |state| reply.send(state.and_then(read)))
 }
 
-/// An item in the applier's queue.
+/// An item in the applier's queue. The rare items are boxed, because every entry is moved in one that is as large as the largest.
 pub(crate) enum Work<S: StateMachine> {
     /// Applies the command of an entry. The callers belong to the command's last calls. Any other calls have timed out, or wait
     /// at another member.
@@ -31,9 +31,9 @@ pub(crate) enum Work<S: StateMachine> {
     /// have no command for the state machine.
     Advance(Position),
     Read(Read<S>),
-    Checkpoint(CheckpointRequest),
+    Checkpoint(Box<CheckpointRequest>),
     /// Replaces the state by a received snapshot.
-    Restore(Checkpoint),
+    Restore(Box<Checkpoint>),
     /// Asks for [`Report::Notified`], which tells the node that all earlier work is done.
     Notify,
 }

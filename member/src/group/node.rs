@@ -85,6 +85,8 @@ pub(crate) struct Node<S: StateMachine> {
     // The membership and its health.
     admissions: Admissions,
     app_versions: AppVersions,
+    /// [`takes_holds`](super::app_versions::takes_holds) at the last view. It looks at every member, which is too slow for each turn.
+    takes_holds: bool,
     arrivals: Arrivals,
     placement: Placement,
     health_tracker: HealthTracker,
@@ -136,6 +138,7 @@ impl<S: StateMachine> Node<S> {
             committed_at_start: hard_state.commit,
             admissions: Admissions::new(config),
             app_versions: AppVersions::default(),
+            takes_holds: false,
             arrivals: Arrivals::default(),
             placement: Placement::new(hard_state.term),
             health_tracker: HealthTracker::new(config.tick(), config.tls.is_some(), config.leader_priority),
@@ -379,7 +382,9 @@ impl<S: StateMachine> Node<S> {
         let action =
             self.stop.advance(self.state.now.elapsed, self.has_calls(), self.snapshots.has_backups());
         self.act(action);
-        self.flush_work();
+        if !self.work.is_empty() {
+            self.flush_work();
+        }
     }
 
     /// Begins to read the old entries that followers need from the disk.

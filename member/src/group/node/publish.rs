@@ -26,6 +26,7 @@ impl<S: StateMachine> Node<S> {
         self.must_review_waits = true;
         self.state.progress.publish_app_version(self.state.membership.app_version);
         self.shared_reads().set_voters(self.state.membership.voters());
+        self.takes_holds = self.identity.shard.is_none() && app_versions::takes_holds(&self.state);
         let own = self.health();
         self.health_tracker.review(&self.state, own);
         let is_transferee_dead = self.transfers.review(&self.state);
@@ -145,7 +146,7 @@ impl<S: StateMachine> Node<S> {
         if self.state.protocol >= PROTOCOL_OF_MOVES {
             flags |= TAKES_MOVES;
         }
-        if self.identity.shard.is_none() && app_versions::takes_holds(&self.state) {
+        if self.takes_holds {
             flags |= TAKES_HOLDS;
         }
         if self.full_ticks > 0 {

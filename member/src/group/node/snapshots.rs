@@ -123,7 +123,7 @@ impl Snapshots {
             if request.file == WithFile::Always {
                 self.backups.begin();
             }
-            work.push(Work::Checkpoint(request));
+            work.push(Work::Checkpoint(Box::new(request)));
         }
     }
 

@@ -171,7 +171,7 @@ fn writes_that_a_snapshot_has_beyond_its_index_are_not_applied_again() {
     let applier =
         Applier::new(List::new(Kinds { has_own_disk: true, ..Kinds::default() }), 0, 0, config(&[]).logger);
     let apply = |index| Work::Apply(Position { index, ..Position::default() }, write(), Vec::new());
-    let work = vec![Work::Restore(checkpoint), apply(6), apply(7)];
+    let work = vec![Work::Restore(Box::new(checkpoint)), apply(6), apply(7)];
     let state = applier.run(work, &dir, drop).expect("no failure").state;
     assert_eq!(state.writes, [[0, 5, 0, 0], [0, 6, 0, 0], [0, 7, 0, 0]]);
 }
