@@ -132,6 +132,12 @@ pub(crate) enum Rule {
     NewUrlIsReached,
     /// What a shard sends, applies or reports waits until the records before it are durable in the journal.
     OutputsWaitForJournal,
+    /// The acks of a shard's follower wait until their entries are durable in the journal.
+    AcksWaitForJournal,
+    /// The node of a shard gets a turn after an fsync that lets it commit, apply or acknowledge an entry.
+    FsyncGetsItsTurn,
+    /// The node of a shard gets a turn after a response to a read round.
+    ReadRoundGetsItsTurn,
     /// The journal is recycled only where the shards' own logs have its records.
     JournalIsRecycledLast,
     /// Records that replace entries of a shard's own log reach that log before its next checkpoint.

@@ -15,6 +15,7 @@ pub(crate) mod conf_change_requests;
 pub(crate) mod delay;
 mod disk_probes;
 mod election_order;
+pub(crate) mod expectation;
 mod failback;
 mod health;
 pub(crate) mod impairment;

@@ -6,15 +6,18 @@
 //! includes heartbeats, whose commit index may count the record, and the work for the state machine. To the other members
 //! the node has merely waited for its disk.
 //!
-//! Votes, replaced entries and snapshots set a barrier. An ordinary append sets none: the node withholds its ack itself, until the
-//! driver counts the record's batch as durable. While a journal hangs, the oldest held outputs stay, but further views and messages are
-//! dropped, because the node repeats those.
+//! Votes, replaced entries and snapshots set a barrier. While a journal hangs, the oldest held outputs stay, but further views
+//! and messages are dropped, because the node repeats those.
 //!
 //! ```text
 //!   node:      send A, append with barrier, send B, apply C
 //!   batch 7:           [record] ---------- fsync ----------> durable
 //!   released:  A                                             B, C
 //! ```
+//!
+//! An ordinary append sets no barrier, because only its ack must wait. The ack waits beside the queue, where later outputs can
+//! overtake it, and leaves without another turn of the node. There is one such place. While it is taken, the node withholds
+//! further acks itself, until the driver counts their records as durable.
 //!
 //! # What passes the barrier
 //!
@@ -148,6 +151,8 @@ pub(super) struct WriteBarrier<T> {
     /// The batch that must be durable before the next output is released. It never decreases, and is at most `last_batch`.
     awaited_batch: u64,
     held: VecDeque<HeldOutput<T>>,
+    /// The acks of an asynchronous record. The outputs in `held` that could be released earlier may overtake them.
+    acks: Option<HeldOutput<T>>,
     /// The batch that the last released output had awaited.
     released_batch: u64,
     /// The batch of each asynchronous record that the node does not count as persisted yet.
@@ -170,6 +175,7 @@ impl<T> WriteBarrier<T> {
             last_batch: 0,
             awaited_batch: 0,
             held: VecDeque::new(),
+            acks: None,
             released_batch: 0,
             uncounted: VecDeque::new(),
             counted: 0,
@@ -248,9 +254,19 @@ impl<T> WriteBarrier<T> {
         }
     }
 
-    /// Returns the oldest output, unless it must still wait. This is the only way in which an output leaves.
+    /// Holds an output until all records so far are durable. Later outputs do not wait for it. No other output may be held.
+    pub(super) fn hold_acks(&mut self, output: T) {
+        assert!(self.is_empty(), "acks would overtake an earlier output");
+        self.acks = Some(HeldOutput { awaited_batch: self.last_batch, output });
+    }
+
+    /// Returns the oldest output that need not wait any more. This is the only way in which an output leaves.
     pub(super) fn release(&mut self) -> Option<T> {
         let durable = self.durable_batch();
+        let are_due = |acks: &mut HeldOutput<T>| acks.awaited_batch <= durable;
+        if let Some(acks) = self.acks.take_if(|acks| are_due(acks) || !Rule::AcksWaitForJournal.holds()) {
+            return Some(acks.output);
+        }
         let must_wait = self.held.front()?.awaited_batch > durable;
         if must_wait && Rule::OutputsWaitForJournal.holds() {
             return None;
@@ -267,11 +283,11 @@ impl<T> WriteBarrier<T> {
 
     /// The outputs that have not been released, the oldest first.
     pub(super) fn held(&self) -> impl Iterator<Item = &T> {
-        self.held.iter().map(|held| &held.output)
+        self.acks.iter().chain(&self.held).map(|held| &held.output)
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.held.is_empty()
+        self.acks.is_none() && self.held.is_empty()
     }
 }
 
@@ -341,6 +357,25 @@ mod tests {
         assert_eq!(barrier.count_persisted(), 1);
         barrier.hold("ack");
         assert_eq!(released(&mut barrier), ["ack"]);
+    }
+
+    #[test]
+    fn acks_wait_for_their_record_and_delay_no_later_output() {
+        let journal = Journal::default();
+        let mut barrier = barrier(0, &journal);
+        barrier.append_async(Record::default());
+        barrier.hold_acks("ack");
+        let first = submit(&journal);
+        barrier.hold("heartbeat");
+        assert_eq!(released(&mut barrier), ["heartbeat"]);
+        assert!(!barrier.is_empty());
+
+        barrier.append_with_barrier(Record::default(), None);
+        barrier.hold("vote");
+        let second = submit(&journal);
+        assert!(first < second);
+        finish(&journal, second);
+        assert_eq!(released(&mut barrier), ["ack", "vote"]);
     }
 
     #[test]

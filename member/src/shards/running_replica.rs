@@ -20,6 +20,7 @@ use super::traffic::{Resumed, ShardEvent};
 use super::worker_context::WorkerContext;
 use crate::apply::progress::Progress;
 use crate::error::lock;
+use crate::group::expectation::Expectation;
 use crate::group::node::Node;
 use crate::group::ports::{Input, Ports};
 use crate::group::read_rounds::round_of;
@@ -36,6 +37,10 @@ pub(super) struct RunningReplica<S: Sharded> {
     id: u64,
     node: Node<S>,
     driver: ShardDriver<S>,
+    /// [`Node::expectation`] after the last turn. `None` if the node needs its next turn, whatever the mail is.
+    expectation: Option<Expectation>,
+    /// [`Table::is_retired_by_recovery`] for this replica, in the last table.
+    is_retired_by_recovery: bool,
     shared_reads: Arc<Mutex<SharedReads<S>>>,
     share: BudgetShare,
     /// [`Node::takes_calls`] after the last turn, if the shards are spread. After a start this is false until the node has heard
@@ -71,6 +76,8 @@ impl<S: Sharded> RunningReplica<S> {
             id,
             node,
             driver,
+            expectation: None,
+            is_retired_by_recovery: false,
             shared_reads,
             share: BudgetShare::default(),
             takes_calls: false,
@@ -101,6 +108,7 @@ impl<S: Sharded> RunningReplica<S> {
 
     /// Passes the node its row of the table. Returns false if there is no row yet.
     pub(super) fn place(&mut self, table: &Table, mail: &mut Mail<Input<S>>) -> bool {
+        self.is_retired_by_recovery = table.is_retired_by_recovery(self.shard, self.id);
         let Some(target) = table.target(self.shard) else { return false };
         for replica in &target.replicas {
             self.driver.add_peer(replica.id, replica.home);
@@ -190,29 +198,44 @@ impl<S: Sharded> RunningReplica<S> {
     fn receive(
         &mut self,
         member: u64,
-        messages: Vec<Message>,
+        mut messages: Vec<Message>,
         mail: &mut Mail<Input<S>>,
         context: &mut WorkerContext<S>,
         now: Now,
     ) {
         // The replicas that a recovery has retired take no messages. They could elect a second leader, and acknowledge writes.
-        if context.table().is_retired_by_recovery(self.shard, self.id) && Rule::RecoveryIsolatesOthers.holds()
-        {
+        if self.is_retired_by_recovery && Rule::RecoveryIsolatesOthers.holds() {
             return;
         }
-        // Messages to other ids are for an earlier replica at this member.
-        let own = self.id;
-        for message in messages.into_iter().filter(|message| message.to() == own) {
-            self.learn_sender(&message, member);
-            if message.is(MessageType::MsgSnap) {
-                // This thread must not read the file. The message comes back with the file's description.
-                self.unexamined_snapshots += 1;
-                let request = LogRequest::Examine(Box::new(message));
-                context.outputs().log_jobs.push((self.shard, LogJob::Request(request)));
-            } else if !self.overtakes_snapshot(&message) && !self.handle_read_round(&message, now) {
-                mail.messages.push(message);
-            }
+        messages.retain_mut(|message| self.screen(member, message, context, now));
+        if mail.messages.is_empty() {
+            mail.messages = messages;
+        } else {
+            mail.messages.append(&mut messages);
         }
+    }
+
+    /// Returns true if the node must get this message from `member`. Otherwise the message is handled or dropped here.
+    fn screen(
+        &mut self,
+        member: u64,
+        message: &mut Message,
+        context: &mut WorkerContext<S>,
+        now: Now,
+    ) -> bool {
+        // Messages to other ids are for an earlier replica at this member.
+        if message.to() != self.id {
+            return false;
+        }
+        self.learn_sender(message, member);
+        if message.is(MessageType::MsgSnap) {
+            // This thread must not read the file. The message comes back with the file's description.
+            self.unexamined_snapshots += 1;
+            let request = LogRequest::Examine(Box::new(mem::take(message)));
+            context.outputs().log_jobs.push((self.shard, LogJob::Request(request)));
+            return false;
+        }
+        !self.overtakes_snapshot(message) && !self.handle_read_round(message, now)
     }
 
     /// A replica that has missed a move knows the new replica neither from its log nor, without the root group, from the table. Its
@@ -242,20 +265,46 @@ impl<S: Sharded> RunningReplica<S> {
     }
 
     /// Does what the I/O thread of a `Member` does for a read round. Returns false if the node must get the message.
-    fn handle_read_round(&self, message: &Message, now: Now) -> bool {
+    fn handle_read_round(&mut self, message: &Message, now: Now) -> bool {
         let Some(number) = round_of(message) else { return false };
         let Some(responses) = lock(&self.shared_reads).receive(message, number, now.elapsed) else {
             return false;
         };
         self.driver.hold_messages(responses);
+        // The reads that the message has confirmed reach the applier only through the node.
+        if Rule::ReadRoundGetsItsTurn.holds() {
+            self.expectation = None;
+        }
         true
     }
 
-    /// Gives the node a turn with the `mail`, and passes on the outputs that need not wait for the journal.
+    /// Gives the node a turn unless its input can wait, and passes on the outputs that need not wait for the journal.
     pub(super) fn turn(
         &mut self,
         mail: &mut Mail<Input<S>>,
         context: &mut WorkerContext<S>,
+        now: Now,
+        has_ticked: bool,
+    ) -> Result<(), Failure> {
+        let needs_turn =
+            has_ticked || self.expectation.is_none_or(|expectation| expectation.needs_turn(mail));
+        if needs_turn {
+            self.turn_node(mail, context, now, has_ticked)?;
+        }
+        self.driver.release(context, &mut mail.tasks);
+        if needs_turn {
+            if !self.driver.holds_outputs() {
+                self.driver.hold_acks(self.node.take_acks());
+            }
+            self.expectation = Some(self.node.expectation());
+        }
+        Ok(())
+    }
+
+    fn turn_node(
+        &mut self,
+        mail: &mut Mail<Input<S>>,
+        context: &WorkerContext<S>,
         now: Now,
         has_ticked: bool,
     ) -> Result<(), Failure> {
@@ -276,7 +325,6 @@ impl<S: Sharded> RunningReplica<S> {
         let has_heard_of_leader =
             self.takes_calls || self.node.leader_id() != INVALID_ID || !Rule::CallsAwaitLeader.holds();
         self.takes_calls = context.config().is_spread() && has_heard_of_leader && self.node.takes_calls();
-        self.driver.end_turn(context, &mut mail.tasks);
         Ok(())
     }
 

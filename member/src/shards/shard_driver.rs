@@ -125,6 +125,13 @@ impl<S: Sharded> ShardDriver<S> {
         self.0.borrow_mut().barrier.hold_or_drop(Output::Messages(messages), HELD_MESSAGES_MAX);
     }
 
+    /// Sends acks once all records so far are durable. No other output may be held.
+    pub(super) fn hold_acks(&self, acks: Vec<Message>) {
+        if !acks.is_empty() {
+            self.0.borrow_mut().barrier.hold_acks(Output::Messages(acks));
+        }
+    }
+
     fn hold(&self, output: Output<S>) {
         self.0.borrow_mut().barrier.hold(output);
     }
@@ -138,8 +145,8 @@ impl<S: Sharded> ShardDriver<S> {
         self.0.borrow().barrier.held().any(|output| matches!(output, Output::Forward { .. }))
     }
 
-    /// Ends the node's turn: passes the outputs that the barrier releases to the worker. `inputs` are for the node's next turn.
-    pub(super) fn end_turn(&self, context: &mut WorkerContext<S>, inputs: &mut Vec<Input<S>>) {
+    /// Passes the outputs that the barrier releases to the worker. `inputs` are for the node's next turn.
+    pub(super) fn release(&self, context: &mut WorkerContext<S>, inputs: &mut Vec<Input<S>>) {
         let state = &mut *self.0.borrow_mut();
         let shard = state.shard;
         let replica = state.replica;
@@ -153,8 +160,11 @@ impl<S: Sharded> ShardDriver<S> {
                 Output::Messages(mut messages) => {
                     messages.retain(|message| state.member_of(message.to).is_some());
                     drop_superseded_acks(&mut messages);
-                    let converted = messages.into_iter().filter_map(|message| from_raft_rs(message).ok());
-                    outputs.messages.extend(converted.map(|message| (shard, message)));
+                    for message in messages {
+                        if let Ok(converted) = from_raft_rs(message) {
+                            outputs.messages.push((shard, converted));
+                        }
+                    }
                 }
                 Output::Forward { leader, number, batch } => match state.member_of(leader) {
                     Some(member) => {

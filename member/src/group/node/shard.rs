@@ -4,9 +4,11 @@ use std::mem;
 use std::time::Duration;
 
 use raft::GetEntriesContext;
+use raft::eraftpb::Message;
 
 use super::Node;
 use crate::apply::progress::Position;
+use crate::group::expectation::Expectation;
 use crate::group::resource_limits::{Footprint, ResourceLimits};
 use crate::group::waits::Wait;
 use crate::wal::record::StoredEntry;
@@ -23,6 +25,15 @@ impl<S: StateMachine> Node<S> {
         if former.may_send_snapshots != limits.may_send_snapshots {
             self.snapshots.update_withheld(&mut self.state);
         }
+    }
+
+    /// Takes the acks that wait only for the node's last record. They must not be sent before that record is durable.
+    pub(crate) fn take_acks(&mut self) -> Vec<Message> {
+        self.saves.take_acks()
+    }
+
+    pub(crate) fn expectation(&self) -> Expectation {
+        Expectation::of(&self.state, &self.saves)
     }
 
     /// True while a follower waits for a snapshot or receives one, unless that snapshot hangs.

@@ -1,4 +1,5 @@
 use super::*;
+use crate::rules::SWITCHED_OFF;
 use crate::shards::test_support::{
     LOG_BYTES, SHARDS, after_power_cut, base, indexes, record, shard_record, truncation,
 };
@@ -140,14 +141,22 @@ fn a_read_takes_old_entries_from_the_files_and_new_ones_from_the_backlog() {
 
 #[test]
 fn a_checkpoint_leaves_no_replaced_entry_in_the_files() {
-    let dir = SimDir::default();
-    let mut log = create(&dir);
-    add(&mut log, record(2, 2..9, 2));
-    flush(&mut log);
-    add(&mut log, record(3, 4..7, 6));
-    checkpoint(&mut log, 6, 3, u64::MAX);
-    let replica = reopen(&dir, log.mark(), &[]).expect("the log is intact");
-    assert_eq!((replica.entries.last(), replica.entries.term(6)), (6, Some(3)));
+    let last_entry_after_restart = || {
+        let dir = SimDir::default();
+        let mut log = create(&dir);
+        add(&mut log, record(2, 2..9, 2));
+        flush(&mut log);
+        add(&mut log, record(3, 4..7, 6));
+        checkpoint(&mut log, 6, 3, u64::MAX);
+        let entries = reopen(&dir, log.mark(), &[]).ok()?.entries;
+        Some((entries.last(), entries.term(entries.last())?))
+    };
+    assert_eq!(last_entry_after_restart(), Some((6, 3)));
+
+    SWITCHED_OFF.set(Some(Rule::ReplacementIsFlushed));
+    let without_rule = last_entry_after_restart();
+    SWITCHED_OFF.set(None);
+    assert_eq!(without_rule, None);
 }
 
 #[test]

@@ -41,7 +41,7 @@ pub(super) fn in_shape(
 }
 
 #[track_caller]
-fn assert_needs(rule: Rule, case: impl Fn(&mut World<'_>) -> Result<(), Broken>) {
+pub(super) fn assert_needs(rule: Rule, case: impl Fn(&mut World<'_>) -> Result<(), Broken>) {
     for seed in 0..2 {
         assert_eq!(in_cluster(seed, &case), Ok(()));
         assert!(without(rule, || in_cluster(seed, &case)).is_err(), "{rule:?} is not noticed");

@@ -145,7 +145,7 @@ impl World<'_> {
         }
     }
 
-    fn read(&mut self, at: usize, shard: u16) {
+    pub(super) fn read(&mut self, at: usize, shard: u16) {
         let number = self.next_number();
         let seen = self.cluster.histories[usize::from(shard)].seen;
         self.begin_call(at, shard, CallKind::Read { seen }, number, RelayedCall::default(), None);

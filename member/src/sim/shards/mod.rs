@@ -29,6 +29,7 @@ mod recoveries;
 mod restores;
 mod root;
 mod run;
+mod spared_turns;
 mod state;
 mod submits;
 mod sweeps;

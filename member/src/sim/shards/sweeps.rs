@@ -37,13 +37,13 @@ fn a_seed_repeats_its_run() {
     assert_repeats(run);
 }
 
-/// Each rule with a seed that notices it. The cases notice the other rules of shards.
+/// Each rule with a seed that notices it. The cases and the unit tests notice the other rules of shards.
 const RULES: [(Rule, u64); 7] = [
     (Rule::LostRelayIsUnknown, 2),
-    (Rule::WritesTakeOneWay, 55),
-    (Rule::OutputsWaitForJournal, 16),
+    (Rule::WritesTakeOneWay, 78),
+    (Rule::OutputsWaitForJournal, 43),
+    (Rule::AcksWaitForJournal, 1),
     (Rule::JournalIsRecycledLast, 1),
-    (Rule::ReplacementIsFlushed, 697),
     (Rule::InstallIsReplayed, 49),
     (Rule::ReplicaDirectoryIsSynced, 0),
 ];
