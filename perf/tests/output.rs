@@ -149,6 +149,26 @@ fn an_interrupted_comparison_leaves_results_for_a_report() {
     assert!(report.status.success(), "{}", errors(&report));
 }
 
+#[test]
+fn saved_results_have_their_rounds_and_say_that_a_run_failed() {
+    let (directory, lines) = (file("failed"), file("failed.txt"));
+    let mut compare = Command::new(PROGRAM);
+    compare.args("compare --rounds 1 --rival /bin/false --results".split(' ')).arg(&directory);
+    let output = compare.args("-- push --duration 50ms --warmup 0".split(' ')).output().expect("it starts");
+    let invalid = "1 run failed, so this comparison is invalid";
+    assert!(!output.status.success() && errors(&output).contains(invalid), "{}", errors(&output));
+    std::fs::write(&lines, output.stdout).expect("a file");
+    for results in [&directory, &lines] {
+        assert_eq!(saved::read(results).expect("it is saved")[0].round, Some(1));
+        let report = Command::new(PROGRAM).args(["report", "--output", "-"]).arg(results).output();
+        let diff = Command::new(PROGRAM).arg("diff").args([results, results]).output();
+        let (report, diff) = (report.expect("it starts"), diff.expect("it starts"));
+        for printed in [report.stdout, report.stderr, diff.stdout] {
+            assert!(String::from_utf8_lossy(&printed).contains(invalid), "{}", results.display());
+        }
+    }
+}
+
 /// With so few descriptors, all loads with many followers fail at once.
 #[test]
 fn an_overview_names_each_cause_of_failed_runs_once_and_what_it_skips() {

@@ -43,7 +43,8 @@ pub fn run(args: &DiffArgs) -> Result<()> {
     let (before, after) = (saved::read(&args.before)?, saved::read(&args.after)?);
     let mut out = Output::standard();
     for (side, reports) in [("first", &before), ("second", &after)] {
-        saved::origin(reports).iter().try_for_each(|line| writeln!(out, "{side}: {line}"))?;
+        let lines = [saved::origin(reports), saved::missing_runs(reports)].concat();
+        lines.iter().try_for_each(|line| writeln!(out, "{side}: {line}"))?;
     }
     print(&mut out, &before, &after)?;
     out.end()

@@ -55,7 +55,7 @@ pub fn run(args: &CompareArgs, progress: &Progress) -> Result<()> {
     if failures.is_empty() {
         return Ok(());
     }
-    bail!("{} runs failed, so this comparison is invalid:\n{}", failures.len(), by_cause(&failures))
+    bail!("{}:\n{}", saved::invalid(failures.len()), by_cause(&failures))
 }
 
 /// A run that failed.
@@ -174,6 +174,8 @@ impl<'a> Comparison<'a> {
                     cause: format!("{error:#}"),
                 }),
             }
+            let failed_runs = Some(self.failures.len()).filter(|runs| *runs > 0);
+            self.reports.iter_mut().for_each(|report| report.failed_runs = failed_runs);
             let ends_load = turns.get(done + 1).is_none_or(|next| next.1 != turns[done].1);
             if self.is_overview() && round == 0 && program > 0 && ends_load {
                 let lines = screen::first_figures(&self.summary());
@@ -247,7 +249,7 @@ impl<'a> Comparison<'a> {
             writeln!(out)?;
         }
         if !stdout().is_terminal() {
-            reports.iter().try_for_each(|report| writeln!(out, "{}", report.result))?;
+            reports.iter().try_for_each(|report| writeln!(out, "{}", report.line()))?;
             writeln!(out)?;
         }
         screen::print_origin(out, reports)?;

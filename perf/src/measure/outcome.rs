@@ -71,6 +71,7 @@ impl Report {
             answers,
             run: None,
             round: None,
+            failed_runs: None,
             histogram_us: buckets_us(&outcome.latencies),
             intervals: Vec::new(),
             origin: None,

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::origin::{self, Origin};
 use crate::output::{self, Output};
-use crate::results::result_line::{Proposals, ResultLine};
+use crate::results::result_line::{Fields, Proposals, ResultLine};
 
 /// The name of this program in comparisons.
 pub const OWN_NAME: &str = "raftring";
@@ -35,6 +35,9 @@ pub struct Report {
     /// The round of its comparison, counted from 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub round: Option<usize>,
+    /// The number of runs that failed in its comparison, if any did.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed_runs: Option<usize>,
     /// The upper bounds of buckets in microseconds, in ascending order, and the number of latencies in each.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub histogram_us: Vec<(f64, u64)>,
@@ -99,6 +102,24 @@ pub struct AnswersReport {
 }
 
 impl Report {
+    /// The `RESULT` line, with the fields that a comparison adds.
+    #[must_use]
+    pub fn line(&self) -> String {
+        let added = [("round", self.round), ("failed_runs", self.failed_runs)];
+        let added = added.into_iter().filter_map(|(name, value)| Some(format!(" {name}={}", value?)));
+        self.result.to_string() + &added.collect::<String>()
+    }
+
+    /// Reads what [`Self::line`] has written.
+    pub(super) fn from_line(line: &str) -> Result<Self> {
+        let fields = Fields::of(line)?;
+        Ok(Self {
+            round: fields.optional("round")?,
+            failed_runs: fields.optional("failed_runs")?,
+            ..Self::from(line.parse::<ResultLine>()?)
+        })
+    }
+
     /// Names the load by the values of the `RESULT` line and by `flags`, which that line does not show.
     pub fn name_load(&mut self, flags: &str) {
         let (program, load) = (self.program().to_owned(), self.load() + flags);
@@ -214,6 +235,7 @@ impl From<ResultLine> for Report {
             answers: None,
             run: None,
             round: None,
+            failed_runs: None,
             histogram_us: Vec::new(),
             intervals: Vec::new(),
             origin: None,

@@ -170,12 +170,7 @@ impl FromStr for ResultLine {
     type Err = anyhow::Error;
 
     fn from_str(line: &str) -> Result<Self> {
-        let mut words = line.split_ascii_whitespace();
-        if words.next() != Some(MARK) {
-            bail!("not a {MARK} line: {line:?}");
-        }
-        let pair = |word| str::split_once(word, '=').ok_or_else(|| anyhow!("{word:?} is not name=value"));
-        let fields = Fields(words.map(pair).collect::<Result<_>>()?);
+        let fields = Fields::of(line)?;
         Ok(Self {
             implementation: fields.get("impl")?,
             mode: fields.get("mode")?,
@@ -204,9 +199,18 @@ impl FromStr for ResultLine {
 }
 
 /// The name-value pairs of a line. Unknown names are ignored, because competitors may print more.
-struct Fields<'a>(HashMap<&'a str, &'a str>);
+pub(super) struct Fields<'a>(HashMap<&'a str, &'a str>);
 
-impl Fields<'_> {
+impl<'a> Fields<'a> {
+    pub(super) fn of(line: &'a str) -> Result<Self> {
+        let mut words = line.split_ascii_whitespace();
+        if words.next() != Some(MARK) {
+            bail!("not a {MARK} line: {line:?}");
+        }
+        let pair = |word| str::split_once(word, '=').ok_or_else(|| anyhow!("{word:?} is not name=value"));
+        Ok(Self(words.map(pair).collect::<Result<_>>()?))
+    }
+
     fn text(&self, name: &str) -> Result<&str> {
         self.0.get(name).copied().ok_or_else(|| anyhow!("the {MARK} line lacks {name}="))
     }
@@ -217,7 +221,7 @@ impl Fields<'_> {
         value.with_context(|| format!("{name}={text} of the {MARK} line is no such value"))
     }
 
-    fn optional<T: FromStr<Err: Into<anyhow::Error>>>(&self, name: &str) -> Result<Option<T>> {
+    pub(super) fn optional<T: FromStr<Err: Into<anyhow::Error>>>(&self, name: &str) -> Result<Option<T>> {
         self.0.contains_key(name).then(|| self.get(name)).transpose()
     }
 

@@ -39,6 +39,35 @@ impl<'a> Load<'a> {
         let of = |(name, runs): &(String, Vec<&Report>)| Some(format!("{name}: {}", disturbance(runs)?));
         self.programs.iter().filter_map(of).collect()
     }
+
+    /// A sentence with the number of runs of each program, unless all programs have the same rounds.
+    fn unequal_rounds(&self) -> Option<String> {
+        let rounds = |(_, runs): &(String, Vec<&Report>)| {
+            let mut rounds: Vec<_> = runs.iter().map(|run| run.round).collect();
+            rounds.sort_unstable();
+            rounds
+        };
+        let first = rounds(self.programs.first()?);
+        self.programs.iter().any(|program| rounds(program) != first).then(|| {
+            let counts: Vec<_> =
+                self.programs.iter().map(|(name, runs)| format!("{} of {name}", runs.len())).collect();
+            format!("The programs have different rounds in `{}`. Runs: {}.", self.name, counts.join(", "))
+        })
+    }
+}
+
+/// The statement that a comparison had failed runs, without a full stop.
+#[must_use]
+pub fn invalid(failed_runs: usize) -> String {
+    let runs = if failed_runs == 1 { "run" } else { "runs" };
+    format!("{failed_runs} {runs} failed, so this comparison is invalid")
+}
+
+/// Lines on failed runs, and on loads whose programs have different rounds. An interrupted comparison has only the latter.
+#[must_use]
+pub fn missing_runs(reports: &[Report]) -> Vec<String> {
+    let failed = reports.iter().filter_map(|report| report.failed_runs).max().map(|runs| invalid(runs) + ".");
+    failed.into_iter().chain(by_load(reports).iter().filter_map(Load::unequal_rounds)).collect()
 }
 
 /// Lines on where results are from, and whether other programs have disturbed them; none if the results do not say it.
@@ -133,8 +162,7 @@ fn parse(text: &str) -> Result<Vec<Report>> {
     }
     // Logs of containers have a prefix before each line.
     let lines = text.lines().filter_map(|line| Some(line[line.find("RESULT impl=")?..].trim_end()));
-    let reports =
-        lines.map(|line| Ok(Report::from(line.parse::<ResultLine>()?))).collect::<Result<Vec<_>>>()?;
+    let reports = lines.map(Report::from_line).collect::<Result<Vec<_>>>()?;
     if reports.is_empty() {
         bail!("it has neither a list of reports, as --json writes it, nor RESULT lines");
     }
@@ -173,12 +201,17 @@ pub fn median(runs: &[&Report], figure: impl Fn(&ResultLine) -> Option<f64>) -> 
     Some(spread(runs, figure)?.median)
 }
 
-/// The figure of `own` divided by that of `other` in each round. Runs that do not record their round are paired in order.
+/// The figure of `own` divided by that of `other` in each round.
+///
+/// Runs that do not record their round are paired in order. If their numbers differ, the pairs are unknown and there is no ratio.
 pub fn ratio(
     own: &[&Report],
     other: &[&Report],
     figure: impl Fn(&ResultLine) -> Option<f64>,
 ) -> Option<Ratio> {
+    if own.len() != other.len() && own.iter().chain(other).any(|run| run.round.is_none()) {
+        return None;
+    }
     let rounds = |runs: &[&Report]| -> Vec<_> {
         let numbered =
             (1..).zip(runs).map(|(place, run)| (run.round.unwrap_or(place), run.result.reliable()));
@@ -246,13 +279,35 @@ pub(crate) mod tests {
 
     #[test]
     fn runs_are_paired_by_their_rounds_or_else_in_order() {
-        let (own, mut other) = (runs("a", "push", &[10, 40, 90]), runs("b", "push", &[10, 10]));
-        let show = |other: &[Report]| {
-            show_ratio(&Vec::from_iter(&own), &Vec::from_iter(other), |r| Some(r.msgs_per_s))
+        let (mut own, mut other) = (runs("a", "push", &[10, 40, 90]), runs("b", "push", &[10, 10]));
+        let show = |own: &[Report], other: &[Report]| {
+            let [own, other] = [own, other].map(through_lines);
+            show_ratio(&Vec::from_iter(&own), &Vec::from_iter(&other), |r| Some(r.msgs_per_s))
         };
-        assert_eq!(show(&other), "2.50 x [1.00..4.00] unclear");
-        other[1].round = Some(3);
-        assert_eq!(show(&other), "5.00 x [1.00..9.00] unclear");
+        assert_eq!(show(&own[..2], &other), "2.50 x [1.00..4.00] unclear");
+        assert_eq!(show(&own, &other), "-");
+        for (run, round) in own.iter_mut().chain(&mut other).zip([1, 2, 3, 1, 3]) {
+            run.round = Some(round);
+        }
+        assert_eq!(show(&own, &other), "5.00 x [1.00..9.00] unclear");
+    }
+
+    /// Prints the runs as `RESULT` lines and reads them back.
+    fn through_lines(runs: &[Report]) -> Vec<Report> {
+        parse(&runs.iter().map(Report::line).collect::<Vec<_>>().join("\n")).expect("valid lines")
+    }
+
+    #[test]
+    fn failed_runs_and_different_rounds_are_reported() {
+        let mut all = [runs("a", "push", &[1]), runs("b", "push", &[1])].concat();
+        assert!(missing_runs(&all).is_empty());
+        (all[0].round, all[1].round) = (Some(1), Some(2));
+        assert_eq!(
+            missing_runs(&all),
+            ["The programs have different rounds in `push`. Runs: 1 of a, 1 of b."]
+        );
+        all[0].failed_runs = Some(2);
+        assert_eq!(missing_runs(&through_lines(&all)), ["2 runs failed, so this comparison is invalid."]);
     }
 
     #[test]

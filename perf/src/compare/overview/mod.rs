@@ -318,7 +318,8 @@ pub(crate) mod tests {
         assert_eq!(of(P50, &low, &high), "2.00 x [1.25..2.00] faster");
         assert_eq!(of(PROPOSALS, &low, &high), "0.50 x [0.50..0.80] slower");
         assert_eq!(of(P50, &low, &[200; 5]), "2.00 x [0.50..2.00] unclear");
-        assert_eq!(of(P50, &low, &high[..4]), "2.00 x [1.25..2.00] unclear");
+        assert_eq!(of(P50, &low, &high[..4]), "unranked: no result");
+        assert_eq!(of(P50, &low[..4], &high[..4]), "2.00 x [1.25..2.00] unclear");
         assert_eq!(of(P50, &low, &[]), "unranked: no result");
         for (own, baseline) in [(100, 0), (0, 100), (0, 0)] {
             assert_eq!(of(PROPOSALS, &[own; 5], &[baseline; 5]), "unranked: no result");

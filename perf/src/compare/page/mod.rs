@@ -54,6 +54,7 @@ pub fn run(args: &ReportArgs) -> Result<()> {
     let reports = args.results.iter().map(|path| saved::read(path)).collect::<Result<Vec<_>>>()?.concat();
     write(&reports, args.title.as_deref(), &args.output)?;
     let mut out = Output::beside(Some(&args.output));
+    saved::missing_runs(&reports).iter().try_for_each(|line| writeln!(out, "{line}"))?;
     print_place(&mut out, &args.output)?;
     out.end()
 }
@@ -92,6 +93,7 @@ fn render(reports: &[Report], title: &str) -> String {
     let origin = hosts.iter().map(|host| format!("Host: {host}")).chain(saved::origin(reports));
     let origin = origin.chain(child::notes(reports.iter().map(Report::program)));
     page += &format!("<p>{}</p>\n", origin.map(|line| escape(&line)).collect::<Vec<_>>().join("<br>"));
+    page += &warnings(&saved::missing_runs(reports));
     if let Some(summary) = Summary::of_saved(reports) {
         page += &summary::render(&summary, &names);
         page += "<h2>All loads</h2>\n";
@@ -108,6 +110,10 @@ fn render(reports: &[Report], title: &str) -> String {
         page += &section(load, &names);
     }
     page + "</body></html>\n"
+}
+
+fn warnings(lines: &[String]) -> String {
+    lines.iter().map(|line| format!("<p class=\"warning\">{}</p>\n", escape(line))).collect()
 }
 
 /// All programs, whose places decide their colours: raftring first, baselines last.
@@ -158,7 +164,7 @@ fn section(load: &Load<'_>, names: &Names) -> String {
     };
     let mut html = format!("<section><h2><code>{}</code></h2>\n", escape(&load.name));
     html += &format!("<p class=\"note\">Latency is the time {latency}.</p>\n");
-    html.extend(load.warnings().iter().map(|line| format!("<p class=\"warning\">{}</p>\n", escape(line))));
+    html += &warnings(&load.warnings());
     html += &names.legend(load.programs.iter().map(|(name, _)| (&**name, &**name)));
     html += "<div class=\"plots\">";
     html.extend(figures.map(|figure| bars(load, figure, names)));
