@@ -122,18 +122,20 @@ impl ReplicatedCluster {
         let responses = receive(duration).collect::<Result<Vec<_>>>()?;
         let cpu_ns = cpu_ns().saturating_sub(cpu_before) as f64;
         let stolen = stolen().saturating_sub(stolen_before);
-        let all_percent = machine.origin(None).others_percent.unwrap_or(0.0);
+        let all_percent = machine.origin(None).others_percent;
 
         let run = combine(&responses)?;
         let elapsed_ns = run.samples as f64 * 1e9 / run.calls_per_s;
         // `Machine` counts running children as other programs.
-        let others_percent = (all_percent - 100.0 * cpu_ns / elapsed_ns / cores.len() as f64).max(0.0);
+        let cluster_percent = 100.0 * cpu_ns / elapsed_ns / cores.len() as f64;
+        let others_percent = all_percent.map(|all| (all - cluster_percent).max(0.0));
         let stolen_part = stolen.as_nanos() as f64 / elapsed_ns;
         Ok(Run {
             cpu_us_per_call: cpu_ns / 1e3 / run.samples as f64,
             others_percent,
             steal_percent: 100.0 * stolen_part,
-            is_disturbed: stolen_part >= STOLEN_PART_MAX || others_percent >= OTHERS_PERCENT_MAX,
+            is_disturbed: stolen_part >= STOLEN_PART_MAX
+                || others_percent.is_some_and(|percent| percent >= OTHERS_PERCENT_MAX),
             ..run
         })
     }

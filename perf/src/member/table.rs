@@ -31,7 +31,8 @@ pub(super) struct Run {
     pub(super) cpu_us_per_call: f64,
     /// At the leaders.
     pub(super) snapshots: u64,
-    pub(super) others_percent: f64,
+    /// It is unknown in a short run.
+    pub(super) others_percent: Option<f64>,
     /// The steal time of all CPUs, in percent of the duration.
     pub(super) steal_percent: f64,
     /// By steal time or other programs.
@@ -54,11 +55,8 @@ pub(super) fn print_result(out: &mut impl Write, case: Case<'_>, run: Run) -> io
         run.p50_us, run.p99_us, run.cpu_us_per_call
     )?;
     write!(out, " samples={}", run.samples)?;
-    write!(
-        out,
-        " snapshots={} others_percent={:.0} disturbed={}",
-        run.snapshots, run.others_percent, run.is_disturbed
-    )?;
+    let others = run.others_percent.map_or_else(|| "-".to_owned(), |percent| format!("{percent:.0}"));
+    write!(out, " snapshots={} others_percent={others} disturbed={}", run.snapshots, run.is_disturbed)?;
     shards.iter().try_for_each(|shards| write!(out, " shards={shards}"))?;
     writeln!(out, " steal_percent={:.0}", run.steal_percent)
 }
@@ -166,5 +164,17 @@ mod tests {
             text.contains("other 35 [20..50] 0.00 0.00 ~0.00 0 2 of 2 9 3.00 x [2.00..4.00] unclear"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn an_unknown_share_of_other_programs_is_a_dash() {
+        let load = Load { in_flight: 1, size: None, has_writer: false };
+        let case = Case { members: 3, shards: None, load, system: OWN };
+        for (others_percent, expected) in [(None, " others_percent=- "), (Some(0.0), " others_percent=0 ")] {
+            let mut out = Vec::new();
+            print_result(&mut out, case, Run { others_percent, ..Run::default() })
+                .expect("memory takes everything");
+            assert!(String::from_utf8_lossy(&out).contains(expected), "{expected}");
+        }
     }
 }
