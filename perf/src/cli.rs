@@ -18,6 +18,9 @@ use crate::quantity::{count, duration, mebibytes, rate, size, size_in_memory};
 use crate::results::export::Files;
 use crate::results::report::OWN_NAME;
 
+pub(crate) const DEFAULT_DURATION: &str = "4s";
+pub(crate) const DEFAULT_WARMUP: &str = "1s";
+
 /// Load generator and latency histograms for raftring, with baselines and other transports to compare.
 #[derive(Debug, Parser)]
 #[command(name = "raftring-perf", version)]
@@ -88,10 +91,10 @@ pub struct LoadArgs {
     #[arg(long, default_value_t = 1, value_name = "K", value_parser = count)]
     pub entries_per_message: usize,
     /// Duration of the measurement.
-    #[arg(long, default_value = "4s", value_parser = duration)]
+    #[arg(long, default_value = DEFAULT_DURATION, value_parser = duration)]
     pub duration: Duration,
     /// Duration of the warm-up before the measurement.
-    #[arg(long, default_value = "1s", value_parser = duration)]
+    #[arg(long, default_value = DEFAULT_WARMUP, value_parser = duration)]
     pub warmup: Duration,
     /// How long an idle I/O thread polls before it sleeps: a time, never, or adaptive, the library's default.
     #[arg(long, default_value = "adaptive", value_parser = spin)]

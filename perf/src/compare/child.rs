@@ -5,19 +5,30 @@ use std::env;
 use std::fs::{self, File};
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Child, Command, Output, Stdio};
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use rustix::process::{Pid, Signal, kill_process};
 
 use super::suite::Case;
-use crate::cli::DriverName;
+use crate::cli::{DEFAULT_DURATION, DEFAULT_WARMUP, DriverName};
 use crate::machine::Machine;
+use crate::quantity::duration;
 use crate::results::origin::Origin;
 use crate::results::report::{OWN_NAME, Report};
 use crate::results::result_line::ResultLine;
 
 /// etcd's rafthttp: the name of its program, and in `RESULT impl=`.
 pub const RAFTHTTP: &str = "go-rafthttp";
+
+/// A run is killed if it takes this much longer than its warm-up and duration.
+const OVERTIME_MAX: Duration = Duration::from_secs(60);
+
+/// One run of `floor` measures several variants, each with the whole warm-up and duration. This bounds their number.
+const FLOOR_VARIANTS_MAX: u32 = 10;
 
 /// The baselines in `rivals/`, each with the flags of which it has only one value. It refuses other values.
 const FIXED_FLAGS: [(&str, &[(&str, &str)]); 4] = [
@@ -118,7 +129,7 @@ impl Program {
             fs::remove_file(&json).with_context(|| format!("cannot replace {}", json.display()))?;
         }
         let (arguments, machine) = (self.arguments(case), Machine::watch(cores));
-        let output = Command::new(&self.path)
+        let child = Command::new(&self.path)
             .args(&arguments)
             .args(case.cores(cores))
             .arg("--json")
@@ -126,9 +137,11 @@ impl Program {
             .arg("--hgrm")
             .arg(folder)
             .stdin(Stdio::null())
-            .output()
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
             .with_context(|| format!("cannot start {}", self.path.display()))?;
-        check(&output)?;
+        check(&wait_or_kill(child, time_limit(&arguments))?)?;
         let file = File::open(&json).with_context(|| format!("it left no {}", json.display()))?;
         let mut reports: Vec<Report> = serde_json::from_reader(BufReader::new(file))
             .with_context(|| format!("{} is no list of reports", json.display()))?;
@@ -139,6 +152,30 @@ impl Program {
         }
         Ok(reports)
     }
+}
+
+/// The time after which a run with these arguments is killed.
+fn time_limit(arguments: &[String]) -> Duration {
+    let time = |flag: &str, default: &str| {
+        let mut words = arguments.iter().flat_map(|argument| argument.splitn(2, '='));
+        let given = words.find(|word| *word == flag).and_then(|_| words.next());
+        // The program itself refuses an invalid time.
+        duration(given.unwrap_or(default)).unwrap_or_default()
+    };
+    let is_floor = arguments.first().is_some_and(|command| command == "floor");
+    let planned = time("--warmup", DEFAULT_WARMUP).saturating_add(time("--duration", DEFAULT_DURATION));
+    planned.saturating_mul(if is_floor { FLOOR_VARIANTS_MAX } else { 1 }).saturating_add(OVERTIME_MAX)
+}
+
+/// Waits for the exit of `child` without polling, which would disturb the measurement. It kills the child after `limit`.
+fn wait_or_kill(child: Child, limit: Duration) -> Result<Output> {
+    let (pid, (sender, exit)) = (Pid::from_child(&child), mpsc::sync_channel(1));
+    thread::spawn(move || sender.send(child.wait_with_output()));
+    let Ok(output) = exit.recv_timeout(limit) else {
+        kill_process(pid, Signal::KILL).context("it did not exit in time, and cannot be killed")?;
+        bail!("it did not exit within {limit:.0?}, and was killed");
+    };
+    output.context("cannot read its output")
 }
 
 /// Checks that the program succeeded and printed valid `RESULT` lines.
@@ -158,6 +195,9 @@ fn check(output: &Output) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use raftring_testkit::wait_for;
+    use rustix::process::test_kill_process;
+
     use super::*;
 
     #[test]
@@ -177,5 +217,22 @@ mod tests {
             notes([OWN_NAME, "tonic", "mine", "tonic"]),
             ["tonic always uses --spin never --driver epoll"]
         );
+    }
+
+    #[test]
+    fn the_time_limit_is_beyond_the_warmup_and_the_duration() {
+        let seconds = |load, time| time_limit(&Case::new(load, time).flags).as_secs();
+        assert_eq!(seconds("push", "--followers 3"), 65);
+        assert_eq!(seconds("push", "--duration=10min --warmup 2s"), 662);
+        assert_eq!(seconds("floor", "--duration 2s --warmup 0"), 80);
+    }
+
+    #[test]
+    fn a_stopped_program_is_killed() {
+        let child = Command::new("sh").args(["-c", "kill -STOP $$"]).spawn().expect("it starts");
+        let pid = Pid::from_child(&child);
+        let error = wait_or_kill(child, Duration::from_millis(50)).expect_err("it never exits");
+        assert_eq!(error.to_string(), "it did not exit within 50ms, and was killed");
+        wait_for("its exit", || test_kill_process(pid).err());
     }
 }
