@@ -6,8 +6,9 @@ use std::path::Path;
 use std::process::Command;
 
 /// Process 1 leads. It reports 100 calls for each one in flight, or 50 as `slow`. As `broken` it fails at writes. With shards,
-/// each process leads a third, and each load applies 70 MB.
+/// each process leads a third, and each load applies 70 MB. As `once` it is killed at its second start.
 const PROGRAM: &str = r#"#!/bin/sh
+[ "$1-$2" = once-1 ] && ! mkdir ../../started 2>/dev/null && kill -KILL $$
 [ "$1" = shards ] && while read -r request in_flight rest; do
     case $request in
     status) echo "led=$(($3 / 3)) ready=true applied=$((${loads:-0} * 70000000))" ;;
@@ -75,10 +76,16 @@ fn systems_are_interleaved_and_compared_and_failures_are_reported() {
     let (is_ok, text) = run("--quick --members 5 --loads 1x16,1xread --systems broken");
     assert!(
         !is_ok
-            && text.contains("FAILED: broken, 5 members, 1 x 16 B: a process has exited: the disk is full"),
+            && text.contains("FAILED: broken, 5 members, 1 x 16 B: member 1 (pid ")
+            && text.contains(") has exited (exit status: 1): the disk is full\n"),
         "{text}"
     );
     assert!(text.contains("RESULT impl=broken mode=read members=5"), "{text}");
+
+    let (is_ok, text) = run("--members 3 --loads 1x16 --rounds 2 --program=once=program --systems once");
+    assert!(!is_ok && text.contains("\n once 200 [200..200] "), "{text}");
+    assert!(text.contains("once does not start: member 1 (pid "), "{text}");
+    assert!(text.ends_with(") has exited (signal: 9 (SIGKILL))\n"), "{text}");
 
     let (is_ok, text) = run("--quick --shards 6 --loads 1x16,20x16,restart,kill");
     assert!(is_ok && !text.contains("impl=floor"), "{text}");

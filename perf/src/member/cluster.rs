@@ -3,6 +3,7 @@
 //! Each process runs in its own directory, reads a request a line, and exits at the end of its input. The programs are
 //! `benches/member/load` and `perf/rivals/go-libraries`.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::fs::{self, File};
@@ -48,7 +49,7 @@ pub(super) struct Cluster {
 
 /// Dropping it kills the process, and waits for its exit.
 struct Process {
-    child: Child,
+    child: RefCell<Child>,
     requests: ChildStdin,
     responses: Receiver<String>,
 }
@@ -94,7 +95,7 @@ impl Cluster {
         thread::spawn(move || {
             BufReader::new(output).lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
         });
-        self.running.insert(member, Process { child, requests, responses });
+        self.running.insert(member, Process { child: RefCell::new(child), requests, responses });
         Ok(())
     }
 
@@ -113,11 +114,11 @@ impl Cluster {
     }
 
     pub(super) fn pid(&self, member: usize) -> u32 {
-        self.running[&member].child.id()
+        self.running[&member].child.borrow().id()
     }
 
     pub(super) fn pids(&self) -> impl Iterator<Item = u32> {
-        self.running.values().map(|process| process.child.id())
+        self.running.values().map(|process| process.child.borrow().id())
     }
 
     pub(super) fn ask(&self, member: usize, request: &str) -> Result<Response> {
@@ -139,11 +140,25 @@ impl Cluster {
     pub(super) fn receive(&self, member: usize, delay: Duration) -> Result<Response> {
         match self.running[&member].responses.recv_timeout(delay + self.settings.timeout) {
             Ok(line) => Ok(Response(line)),
-            Err(RecvTimeoutError::Timeout) => {
-                Err(anyhow!("a process does not respond: {}", self.log(member)))
-            }
-            Err(RecvTimeoutError::Disconnected) => Err(anyhow!("a process has exited: {}", self.log(member))),
+            Err(RecvTimeoutError::Timeout) => Err(self.failure(member, "does not respond")),
+            Err(RecvTimeoutError::Disconnected) => Err(self.failure(member, &self.exit(member))),
         }
+    }
+
+    /// Describes the exit of a process that has closed its output. The exit status can follow a moment later.
+    fn exit(&self, member: usize) -> String {
+        let status = || Ok(self.running[&member].child.borrow_mut().try_wait()?);
+        match self.wait_until("it does not exit", status, Option::is_some) {
+            Ok(Some(status)) => format!("has exited ({status})"),
+            _ => "has closed its output".to_owned(),
+        }
+    }
+
+    /// An error that names the process and quotes its log.
+    fn failure(&self, member: usize, what: &str) -> anyhow::Error {
+        let (pid, log) = (self.pid(member), self.log(member));
+        let separator = if log.is_empty() { "" } else { ": " };
+        anyhow!("member {member} (pid {pid}) {what}{separator}{log}")
     }
 
     /// Repeats `sample` until its result `holds`, and returns that result.
@@ -183,7 +198,7 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         // All processes get the signal at once, so that none warns of the others.
         for process in self.running.values_mut() {
-            let _ = process.child.kill();
+            let _ = process.child.get_mut().kill();
         }
         self.running.clear();
         let _ = fs::remove_dir_all(&self.dir);
@@ -192,8 +207,8 @@ impl Drop for Cluster {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        let _ = self.child.get_mut().kill();
+        let _ = self.child.get_mut().wait();
     }
 }
 

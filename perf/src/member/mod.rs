@@ -46,7 +46,7 @@ const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 /// Prints a `RESULT` line for each run, and then the medians.
 ///
 /// # Errors
-/// If a cluster does not start. A failed run does not stop the others, and is an error at the end.
+/// If a cluster does not start, after the table of the runs so far. A failed run does not stop the others, and is an error at the end.
 pub fn run(args: &MemberArgs, progress: &Progress) -> Result<()> {
     args.check()?;
     if !args.shards.is_empty() {
@@ -57,45 +57,52 @@ pub fn run(args: &MemberArgs, progress: &Progress) -> Result<()> {
     ensure!(!cases.is_empty(), "the floor and hashicorp have no reads: add a system, or a load of writes");
     let (mut out, began) = (Output::standard(), Instant::now());
     let (mut runs, mut failed, mut abouts) = (Vec::new(), 0, BTreeMap::new());
-    for of_size in cases.chunk_by(|a, b| a.members == b.members) {
-        for round in 0..args.rounds() {
-            let start = |system: &System| {
-                let dir = scratch.path().join(system.name.replace('/', "-"));
-                anyhow::Ok((
-                    system.name.clone(),
-                    ReplicatedCluster::start(system, of_size[0].members, None, dir)?,
-                ))
-            };
-            let mut clusters: BTreeMap<_, _> = systems.iter().map(start).collect::<Result<_>>()?;
-            for (name, cluster) in &clusters {
-                cluster.rest(Leaders::Anywhere).with_context(|| format!("{name} does not start"))?;
-                abouts.extend(cluster.about()?.map(|about| (name.clone(), about)));
-            }
-            for case in interleave(of_size, round) {
-                progress.step(
-                    runs.len() + failed,
-                    cases.len() * args.rounds(),
-                    began.elapsed(),
-                    &case.to_string(),
-                );
-                let outcome = measure(&clusters[case.system], case.load, args.duration(), &cores);
-                progress.clear();
-                match outcome {
-                    Ok(run) => {
-                        let run = Run { round: round + 1, ..run };
-                        table::print_result(&mut out, case, run)?;
-                        runs.push((case, run));
-                    }
-                    Err(error) => {
-                        writeln!(out, "FAILED: {case}: {error:#}")?;
-                        failed += 1;
-                        clusters.remove(case.system);
-                        let system = systems.iter().find(|system| system.name == case.system);
-                        clusters.extend(system.map(start).transpose()?);
+    let mut run_rounds = || {
+        for of_size in cases.chunk_by(|a, b| a.members == b.members) {
+            for round in 0..args.rounds() {
+                let start = |system: &System| {
+                    let dir = scratch.path().join(system.name.replace('/', "-"));
+                    anyhow::Ok((
+                        system.name.clone(),
+                        ReplicatedCluster::start(system, of_size[0].members, None, dir)?,
+                    ))
+                };
+                let mut clusters: BTreeMap<_, _> = systems.iter().map(start).collect::<Result<_>>()?;
+                for (name, cluster) in &clusters {
+                    cluster.rest(Leaders::Anywhere).with_context(|| format!("{name} does not start"))?;
+                    abouts.extend(cluster.about()?.map(|about| (name.clone(), about)));
+                }
+                for case in interleave(of_size, round) {
+                    progress.step(
+                        runs.len() + failed,
+                        cases.len() * args.rounds(),
+                        began.elapsed(),
+                        &case.to_string(),
+                    );
+                    let outcome = measure(&clusters[case.system], case.load, args.duration(), &cores);
+                    progress.clear();
+                    match outcome {
+                        Ok(run) => {
+                            let run = Run { round: round + 1, ..run };
+                            table::print_result(&mut out, case, run)?;
+                            runs.push((case, run));
+                        }
+                        Err(error) => {
+                            writeln!(out, "FAILED: {case}: {error:#}")?;
+                            failed += 1;
+                            clusters.remove(case.system);
+                            let system = systems.iter().find(|system| system.name == case.system);
+                            clusters.extend(system.map(start).transpose()?);
+                        }
                     }
                 }
             }
         }
+        anyhow::Ok(())
+    };
+    let outcome = run_rounds();
+    if runs.is_empty() && outcome.is_err() {
+        return outcome;
     }
     table::print(&mut out, &cases, &runs)?;
     if cases.iter().any(|case| case.load.size.is_none()) && systems.iter().any(|it| it.name == HASHICORP) {
@@ -103,7 +110,8 @@ pub fn run(args: &MemberArgs, progress: &Progress) -> Result<()> {
     }
     print_origin(&mut out, args, &cores, abouts.values())?;
     writeln!(out, "Each library takes a snapshot and compacts its log after 64 MiB of writes.")?;
-    end(out, args, &scratch, failed)
+    let ended = end(out, args, &scratch, failed);
+    outcome.and(ended)
 }
 
 /// Runs a load on an idle cluster, and leaves it idle.
