@@ -2,11 +2,15 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::Command;
 
+use rustix::process::Signal;
+
 /// Process 1 leads. It reports 100 calls for each one in flight, or 50 as `slow`. As `broken` it fails at writes. With shards,
-/// each process leads a third, and each load applies 70 MB. As `once` it is killed at its second start.
+/// each process leads a third, and each load applies 70 MB. As `once` it is killed at its second start. As `interrupts` it
+/// sends SIGINT to raftring-perf instead of a response.
 const PROGRAM: &str = r#"#!/bin/sh
 [ "$1-$2" = once-1 ] && ! mkdir ../../started 2>/dev/null && kill -KILL $$
 [ "$1" = shards ] && while read -r request in_flight rest; do
@@ -21,6 +25,7 @@ while read -r mode in_flight rest; do
     case $mode-$1-$2 in
     status-*-1) echo "leads=true applied=0 about=$1 with $(($# - 2)) members" ;;
     status-*) echo "leads=false applied=0 about=$1 with $(($# - 2)) members" ;;
+    write-interrupts-1) kill -INT $PPID ;;
     write-broken-1) echo "the disk is full" >&2 && exit 1 ;;
     *-1)
         [ "$1" = slow ] && calls=$((in_flight * 50)) || calls=$((in_flight * 100))
@@ -117,6 +122,12 @@ fn systems_are_interleaved_and_compared_and_failures_are_reported() {
         let (is_ok, text) = run(flags);
         assert!(!is_ok && text.contains(cure), "{flags}: {text}");
     }
+
+    let mut interrupted = Command::new(env!("CARGO_BIN_EXE_raftring-perf"));
+    interrupted.args(["member", "--quick", "--program=interrupts=program"]).current_dir(&dir);
+    let output = interrupted.output().expect("it starts");
+    assert!(output.status.signal() == Some(Signal::INT.as_raw()) && output.stdout.is_empty(), "{output:?}");
+
     assert_eq!(fs::read_dir(&dir).expect("it exists").count(), 1, "data directories are left");
     fs::remove_dir_all(&dir).expect("its own directory");
 }

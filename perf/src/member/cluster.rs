@@ -19,6 +19,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 
+use crate::signals;
+
 /// Attempts to find a port.
 const BINDS_MAX: usize = 100;
 
@@ -138,11 +140,16 @@ impl Cluster {
 
     /// Waits for a response that is due after `delay`.
     pub(super) fn receive(&self, member: usize, delay: Duration) -> Result<Response> {
-        match self.running[&member].responses.recv_timeout(delay + self.settings.timeout) {
-            Ok(line) => Ok(Response(line)),
-            Err(RecvTimeoutError::Timeout) => Err(self.failure(member, "does not respond")),
-            Err(RecvTimeoutError::Disconnected) => Err(self.failure(member, &self.exit(member))),
+        let began = Instant::now();
+        while began.elapsed() < delay + self.settings.timeout {
+            signals::check()?;
+            match self.running[&member].responses.recv_timeout(signals::CHECK_INTERVAL) {
+                Ok(line) => return Ok(Response(line)),
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => return Err(self.failure(member, &self.exit(member))),
+            }
         }
+        Err(self.failure(member, "does not respond"))
     }
 
     /// Describes the exit of a process that has closed its output. The exit status can follow a moment later.

@@ -27,13 +27,13 @@ pub use self::args::MemberArgs;
 use self::args::{FLOOR, Load, System};
 use self::replicated::{Leaders, ReplicatedCluster};
 use self::table::{Case, Run};
-use crate::affinity;
 use crate::machine::Machine;
 use crate::measure::scratch::Scratch;
 use crate::output::Output;
 use crate::progress::Progress;
 use crate::results::origin::Origin;
 use crate::results::ratio::RATIO_NOTE;
+use crate::{affinity, signals};
 
 /// hashicorp/raft, and why it has no rows of reads.
 const HASHICORP: &str = "hashicorp";
@@ -49,9 +49,11 @@ const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 /// If a cluster does not start, after the table of the runs so far. A failed run does not stop the others, and is an error at the end.
 pub fn run(args: &MemberArgs, progress: &Progress) -> Result<()> {
     args.check()?;
-    if !args.shards.is_empty() {
-        return shards::run(args, progress);
-    }
+    let run = if args.shards.is_empty() { run_without_shards } else { shards::run };
+    signals::deferring(|| run(args, progress))
+}
+
+fn run_without_shards(args: &MemberArgs, progress: &Progress) -> Result<()> {
     let (systems, cores, scratch) = (args.systems()?, affinity::allowed()?, Scratch::new(&args.dir)?);
     let cases = cases(args, &systems);
     ensure!(!cases.is_empty(), "the floor and hashicorp have no reads: add a system, or a load of writes");
@@ -88,6 +90,7 @@ pub fn run(args: &MemberArgs, progress: &Progress) -> Result<()> {
                             runs.push((case, run));
                         }
                         Err(error) => {
+                            signals::check()?;
                             writeln!(out, "FAILED: {case}: {error:#}")?;
                             failed += 1;
                             clusters.remove(case.system);

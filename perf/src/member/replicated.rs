@@ -17,7 +17,6 @@
 //! | `write IN_FLIGHT SIZE WARMUP_US DURATION_US`, for each shard that it leads | as without shards |
 
 use std::path::PathBuf;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
@@ -29,6 +28,7 @@ use super::usage::{self, Usage};
 use crate::compare::repeat::{STOLEN_PART_MAX, stolen};
 use crate::machine::{Machine, cpu_ns_of};
 use crate::results::origin::OTHERS_PERCENT_MAX;
+use crate::signals;
 
 const WITHOUT_SHARDS: Settings =
     Settings { timeout: Duration::from_secs(30), poll_pause: Duration::from_millis(10), shows_logs: false };
@@ -143,10 +143,10 @@ impl ReplicatedCluster {
     /// Returns the means of an idle process: its CPU time in percent of a core, and its resident memory in MiB.
     pub(super) fn idle(&self, duration: Duration) -> Result<(f64, f64)> {
         self.settle(Leaders::Even)?;
-        thread::sleep(IDLE_WARMUP);
+        signals::sleep(IDLE_WARMUP)?;
         let cpu_before = self.mean(usage::exact_cpu_ns)?;
         let began = Instant::now();
-        thread::sleep(duration);
+        signals::sleep(duration)?;
         let cores =
             (self.mean(usage::exact_cpu_ns)? - cpu_before).max(0.0) / began.elapsed().as_nanos() as f64;
         let memory = self.mean(|pid| Ok(Usage::of(pid)?.memory))?;

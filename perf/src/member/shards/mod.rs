@@ -15,10 +15,10 @@ use self::figures::{Figure, Figures};
 use super::args::{Load, MemberArgs, OWN, Step, System};
 use super::replicated::{Leaders, ReplicatedCluster};
 use super::table::{self, Case, Run};
-use crate::affinity;
 use crate::measure::scratch::Scratch;
 use crate::output::Output;
 use crate::progress::Progress;
+use crate::{affinity, signals};
 
 /// The kind of raftring-member whose states are files.
 const DATABASE: &str = "database";
@@ -80,6 +80,7 @@ pub(super) fn run(args: &MemberArgs, progress: &Progress) -> Result<()> {
             match outcome {
                 Ok(about) => abouts.extend(about),
                 Err(error) => {
+                    signals::check()?;
                     writeln!(out, "FAILED: {name}: {error:#}")?;
                     failed += 1;
                 }
