@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::Path;
 use std::{fmt, fs};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 
 use super::origin::{self, Origin};
@@ -113,6 +113,8 @@ impl Report {
     /// Reads what [`Self::line`] has written.
     pub(super) fn from_line(line: &str) -> Result<Self> {
         let fields = Fields::of(line)?;
+        let is_of_member = fields.has("members") && !fields.has("followers");
+        ensure!(!is_of_member, "report and diff do not read the results of `member`");
         Ok(Self {
             round: fields.optional("round")?,
             failed_runs: fields.optional("failed_runs")?,

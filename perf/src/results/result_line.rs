@@ -188,8 +188,8 @@ impl FromStr for ResultLine {
             p999_us: fields.latency("p999_us")?,
             max_us: fields.latency("max_us")?,
             dropped: fields.get("dropped")?,
-            tls: fields.0.contains_key("tls") && fields.get("tls")?,
-            proposals: fields.0.contains_key("proposals_per_s").then(|| fields.proposals()).transpose()?,
+            tls: fields.has("tls") && fields.get("tls")?,
+            proposals: fields.has("proposals_per_s").then(|| fields.proposals()).transpose()?,
             samples: fields.optional("samples")?,
             wait_max_us: fields.optional("wait_max_us")?,
             share_min: fields.optional("share_min")?,
@@ -211,6 +211,10 @@ impl<'a> Fields<'a> {
         Ok(Self(words.map(pair).collect::<Result<_>>()?))
     }
 
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.0.contains_key(name)
+    }
+
     fn text(&self, name: &str) -> Result<&str> {
         self.0.get(name).copied().ok_or_else(|| anyhow!("the {MARK} line lacks {name}="))
     }
@@ -222,7 +226,7 @@ impl<'a> Fields<'a> {
     }
 
     pub(super) fn optional<T: FromStr<Err: Into<anyhow::Error>>>(&self, name: &str) -> Result<Option<T>> {
-        self.0.contains_key(name).then(|| self.get(name)).transpose()
+        self.has(name).then(|| self.get(name)).transpose()
     }
 
     fn proposals(&self) -> Result<Proposals> {

@@ -259,6 +259,8 @@ pub(crate) mod tests {
             assert_eq!(parse(&decode(bytes).expect("text")).expect("two lines"), reports);
         }
         assert!(decode(vec![0x80]).is_err());
+        let error = parse("RESULT impl=floor mode=write members=3 round=1").expect_err("it has no followers");
+        assert_eq!(error.to_string(), "report and diff do not read the results of `member`");
         for wrong in ["", "{}", "[1]", "RESULT impl=x"] {
             assert!(parse(wrong).is_err(), "{wrong}");
         }
