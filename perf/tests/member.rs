@@ -116,6 +116,7 @@ fn systems_are_interleaved_and_compared_and_failures_are_reported() {
         ("--loads idle", "add --shards"),
         ("--shards 1025", "1..=1024"),
         ("--shards 3 --loads 1xread", "leave out --shards"),
+        ("--shards 3 --loads fill", "add a load after it"),
         ("--shards 3 --members 2", "without kill"),
         ("--shards 3 --systems floor", "choose from member"),
     ] {

@@ -273,7 +273,8 @@ impl<'a> Comparison<'a> {
             rates::print_table(out, reports)?;
         }
         if has_rates {
-            rates::print_knees(out, reports)?;
+            let given = reports.iter().filter(|run| !suite::is_probe(&run.load(), &self.cases));
+            rates::print_knees(out, &given.cloned().collect::<Vec<_>>())?;
         }
         self.page().filter(|_| is_saved).map_or(Ok(()), |file| page::print_place(out, &file))
     }

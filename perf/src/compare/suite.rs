@@ -155,6 +155,12 @@ fn by_rate(flags: &[String]) -> Vec<Vec<String>> {
     rates.map(|rate| [&flags[..at], &[format!("{name}{rate}")], &flags[at + 1..]].concat()).collect()
 }
 
+/// True if `load` measures the highest rate, to which the shares among `cases` refer.
+#[must_use]
+pub fn is_probe(load: &str, cases: &[Case]) -> bool {
+    cases.iter().filter_map(Case::share).any(|(_, saturated)| saturated == load)
+}
+
 /// The argument of a `load` that has its rate: its position, what precedes the rate in it, and the rate.
 fn rate_of(flags: &[String]) -> Option<(usize, &'static str, &str)> {
     let value = flags.iter().enumerate().find_map(|(at, flag)| match flag.strip_prefix("--rate")? {
@@ -257,5 +263,12 @@ mod tests {
             names.len(),
             QUICK.len() + MORE.len() + 2 + cases(&overview).len() + floors(&overview).len()
         );
+    }
+
+    #[test]
+    fn only_shares_have_a_probe() {
+        let of = |load, case| is_probe(load, &[Case::new(case, "--warmup 0")]);
+        assert!(of("load --rate 100M", "load --rate 5%"));
+        assert!(!of("load --rate 5%", "load --rate 5%") && !of("load --rate 100M", "load --rate 100M"));
     }
 }

@@ -14,12 +14,14 @@ use crate::results::spread::Spread;
 /// A compared figure with its scale.
 pub type Figure = (&'static str, fn(&ResultLine) -> Option<f64>);
 
+const SAMPLES: &str = "samples";
+
 /// The figures of tables, also on the page.
 pub const FIGURES: [Figure; 11] = [
     ("messages k/s", |r| Some(r.msgs_per_s / 1e3)),
     ("payload MB/s", |r| Some(r.bytes_per_s / 1e6)),
     ("cpu ns/msg", |r| Some(r.cpu_ns_per_msg)),
-    ("samples", |r| Some(r.samples? as f64)),
+    (SAMPLES, |r| Some(r.samples? as f64)),
     ("p50 us", |r| r.p50_us),
     ("p99 us", |r| r.p99_us),
     ("p99.9 us", |r| r.p999_us),
@@ -65,11 +67,17 @@ fn print_table(out: &mut impl Write, load: &Load<'_>) -> Result<()> {
             write!(out, " | {:<33}", saved::spread(runs, figure).map_or_else(|| "-".to_owned(), show))?;
         }
         for (_, runs) in baselines(load) {
-            write!(out, " | {:<RATIO$}", saved::show_ratio(load.runs(OWN_NAME), runs, figure))?;
+            write!(out, " | {:<RATIO$}", show_ratio(load, runs, (name, figure)))?;
         }
         writeln!(out)?;
     }
     Ok(())
+}
+
+/// The ratio of raftring to a `baseline`. The number of samples has none, because it is no measure of performance.
+#[must_use]
+pub fn show_ratio(load: &Load<'_>, baseline: &[&Report], (name, figure): Figure) -> String {
+    if name == SAMPLES { String::new() } else { saved::show_ratio(load.runs(OWN_NAME), baseline, figure) }
 }
 
 /// The programs that raftring is compared with. The variants of the floor are not compared with each other.
@@ -127,5 +135,16 @@ mod tests {
         assert!(text.contains("| 8.00 x unclear              | 40.0 x unclear"), "{text}");
         // Missing measurements are marked.
         assert!(text.contains("p99.9 us       | -"), "{text}");
+    }
+
+    #[test]
+    fn samples_have_no_ratio() {
+        let rival = format!("{} samples=7", crate::results::result_line::tests::LINE);
+        let mut out = Vec::new();
+        print(&mut out, &[report(&rival), report(&rival.replace("go-rafthttp", OWN_NAME))])
+            .expect("memory takes everything");
+        let text = String::from_utf8_lossy(&out);
+        let row = text.lines().find(|line| line.starts_with(SAMPLES)).expect("it has a row");
+        assert!(row.contains("7.0") && !row.contains(" x"), "{row}");
     }
 }

@@ -108,6 +108,8 @@ impl MemberArgs {
             }
         } else if self.loads.iter().filter_map(|step| step.load()).any(|load| load.size.is_none()) {
             bail!("reads are not measured with shards: give writes such as 4096x256, or leave out --shards");
+        } else if self.steps(1) == [Step::Fill] {
+            bail!("the load fill measures nothing: add a load after it, as in fill,4096x256");
         } else if self.steps(1).contains(&Step::Kill) && self.members().iter().any(|members| *members < 3) {
             bail!("fewer than 3 members do not survive a kill: give more --members, or --loads without kill");
         }

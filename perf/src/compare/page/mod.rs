@@ -280,7 +280,7 @@ fn details(load: &Load<'_>) -> String {
     for (name, figure) in table::FIGURES {
         let spreads = load.programs.iter().map(|(_, runs)| saved::spread(runs, figure));
         let spreads = spreads.map(|spread| spread.map_or_else(|| "-".to_owned(), table::show));
-        let ratios = baselines.iter().map(|(_, runs)| saved::show_ratio(load.runs(OWN_NAME), runs, figure));
+        let ratios = baselines.iter().map(|(_, runs)| table::show_ratio(load, runs, (name, figure)));
         html += &row(name, spreads.chain(ratios));
     }
     html += "</table></div>";
