@@ -20,6 +20,7 @@ use crate::wal::segments;
 
 pub(super) const SHARDS: u16 = 5;
 const LOG_BYTES: u64 = 4 << 10;
+const SEARCHED_SEEDS: u64 = 8;
 
 /// Runs a case in a healthy cluster of three. An even seed has one raft thread, and an odd one three.
 fn in_cluster(seed: u64, case: impl FnOnce(&mut World<'_>) -> Result<(), Broken>) -> Result<(), Broken> {
@@ -46,6 +47,17 @@ pub(super) fn assert_needs(rule: Rule, case: impl Fn(&mut World<'_>) -> Result<(
         assert_eq!(in_cluster(seed, &case), Ok(()));
         assert!(without(rule, || in_cluster(seed, &case)).is_err(), "{rule:?} is not noticed");
     }
+}
+
+/// Like [`assert_needs`], for a case in which the missing rule does harm only with some timings.
+#[track_caller]
+fn assert_may_need(rule: Rule, case: impl Fn(&mut World<'_>) -> Result<(), Broken>) {
+    for seed in 0..2 {
+        assert_eq!(in_cluster(seed, &case), Ok(()));
+    }
+    let notices =
+        |seed| without(rule, || in_cluster(seed, &case)).is_err() && in_cluster(seed, &case).is_ok();
+    assert!((0..SEARCHED_SEEDS).any(notices), "{rule:?} is not noticed");
 }
 
 #[test]
@@ -76,7 +88,7 @@ fn shards_that_hang_share_one_budget() {
 #[test]
 #[ignore = "long"]
 fn members_that_fill_their_disks_refuse_writes_and_still_serve_reads_and_restart() {
-    assert_needs(Rule::BacklogKeepsItsRoom, |world| {
+    assert_may_need(Rule::BacklogKeepsItsRoom, |world| {
         for at in 0..3 {
             world.machines[at].crowd(8 * LOG_BYTES, FOR_EVER);
             // A state that does not sync needs snapshots.

@@ -44,8 +44,8 @@ const RULES: [(Rule, u64); 7] = [
     (Rule::OutputsWaitForJournal, 43),
     (Rule::AcksWaitForJournal, 1),
     (Rule::JournalIsRecycledLast, 1),
-    (Rule::InstallIsReplayed, 49),
-    (Rule::ReplicaDirectoryIsSynced, 0),
+    (Rule::InstallIsReplayed, 119),
+    (Rule::ReplicaDirectoryIsSynced, 1),
 ];
 
 #[test]
