@@ -51,6 +51,11 @@ pub(crate) trait Dir: Clone {
 
 pub(crate) trait File {
     fn size(&self) -> io::Result<u64>;
+    /// The size without the holes. It only guides preallocation, so an estimate will do.
+    fn allocated_bytes(&self) -> io::Result<u64> {
+        self.size()
+    }
+
     /// Appends a hole up to this size.
     fn extend_to(&self, size: u64) -> io::Result<()>;
     /// Fills the whole buffer.

@@ -158,8 +158,8 @@ impl<D: Dir, B: Base> Writer<D, B> {
         Ok(())
     }
 
-    /// Opens the spare segment with this number, or creates the segment. Also returns the file's former size, which counts as
-    /// allocated.
+    /// Opens the spare segment with this number, or creates the segment. Also returns how much of it is allocated: a
+    /// segment that was recycled before it was full still ends with a hole.
     fn claim(&self, segment: u64) -> io::Result<(D::File, u64)> {
         let Segments { dir, next_free, .. } = &*self.segments;
         let mut next_free = lock(next_free);
@@ -167,11 +167,12 @@ impl<D: Dir, B: Base> Writer<D, B> {
         drop(next_free);
         let name = segments::name(segment);
         let file = if dir.has(&name)? { dir.open(&name)? } else { dir.create(&name)? };
-        let size = extend(&file, self.log_bytes)?;
+        let allocated = file.allocated_bytes()?;
+        extend(&file, self.log_bytes)?;
         if Rule::SegmentHasItsName.holds() {
             dir.sync()?;
         }
-        Ok((file, size))
+        Ok((file, allocated))
     }
 }
 
@@ -180,14 +181,12 @@ fn segment_bytes(log_bytes: u64) -> u64 {
     (log_bytes / 8).clamp(limits().segment_bytes_min, SEGMENT_BYTES_MAX)
 }
 
-/// Gives a segment its size durably, before a frame states that size. Returns the former size.
-fn extend(file: &impl File, log_bytes: u64) -> io::Result<u64> {
-    let size = file.size()?;
+/// Gives a segment its size durably, before a frame states that size.
+fn extend(file: &impl File, log_bytes: u64) -> io::Result<()> {
     let needed = segment_bytes(log_bytes);
-    if size < needed {
+    if file.size()? < needed {
         file.extend_to(needed)?;
     }
     // After a kill, the size may be only in memory.
-    file.sync()?;
-    Ok(size)
+    file.sync()
 }
