@@ -16,7 +16,7 @@ use std::{env, io};
 
 use raftring_member::Config;
 
-/// The guide recommends this allocator to applications. A build with an earlier commit has it too.
+/// The other benchmarks use this allocator too. So does a build with an earlier commit.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
