@@ -22,7 +22,7 @@ pub(crate) fn answering<S, R: Send + 'static>(
     Box::new(move |state| reply.send(state.and_then(read)))
 }
 
-/// An item in the applier's queue. The rare items are boxed, because every entry is moved in one that is as large as the largest.
+/// An item in the applier's queue. Every item is as large as the largest variant, so the rare ones are boxed.
 pub(crate) enum Work<S: StateMachine> {
     /// Applies the command of an entry. The callers belong to the command's last calls. Any other calls have timed out, or wait
     /// at another member.
