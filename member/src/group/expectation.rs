@@ -1,6 +1,6 @@
 //! What a node expects after a turn, so that its driver can spare it the turns that would have no effect.
 //!
-//! With hundreds of shards on one thread, most of a turn's time goes to loading the node into the CPU's cache. An entry would cause
+//! With hundreds of shards on one thread, even a turn without work is slow, probably because of cache misses. An entry would cause
 //! eight turns at three replicas. Three or four of these change nothing that the next turn could not notice as well: a follower's
 //! fsync, the leader's fsync before any ack, and the ack of the slower follower. A node has a turn at each tick in any case.
 
