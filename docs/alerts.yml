@@ -1,4 +1,4 @@
-# Alerting rules for Prometheus: add this file to `rule_files`. See "Alerts and dashboard" in metrics-and-events.md.
+# Alerting rules for Prometheus: add this file to `rule_files`. See "Alerts and dashboard" in transport/metrics-and-events.md.
 #
 # The thresholds assume an election timeout of 1 s. A per-member counter has no series before its first increment, which
 # `increase` misses: `m unless m offset ...` catches it.
@@ -6,7 +6,7 @@
 # Labels name members by raft id. The annotation `url` has the member's URL, if the cluster exports raftring_member_info.
 # The annotation `runbook` is the path of the alert's cause and cure in raftring's repository.
 groups:
-  # For members that export raftring_member_*: see "Metrics" in raft-rs.md.
+  # For members that export raftring_member_*: see "Metrics" in transport/raft-rs.md.
   - name: raftring-member
     rules:
       - alert: RaftringNoLeader

@@ -1,5 +1,5 @@
 //! The application's HTTP paths on the transport's listener, such as `/version`, `/members` and metrics
-//! ("Other endpoints on the peer URL" in `docs/protocol.md`). Paths that begin with `/raft` belong to the
+//! ("Other endpoints on the peer URL" in `docs/transport/protocol.md`). Paths that begin with `/raft` belong to the
 //! transport.
 
 use std::fmt;
@@ -132,7 +132,7 @@ impl Answer {
         answer
     }
 
-    /// Creates etcd's response to `GET /version` ("`/version`" in `docs/protocol.md`).
+    /// Creates etcd's response to `GET /version` ("`/version`" in `docs/transport/protocol.md`).
     ///
     /// `server` is a full release such as `3.4.23`. `cluster` is the version that the leader has decided on,
     /// such as `3.4.0`, or `not_decided`. `Config::routes` says why members need this response.

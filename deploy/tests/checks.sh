@@ -26,7 +26,7 @@ printed() {
             if (count != 1) found = "echo \"" count + 0 " blocks of the page have the text\" >&2; exit 1"
             print found
         }
-    ' "$repository/docs/${2:-deployment.md}"
+    ' "$repository/docs/${2:-member/deployment.md}"
 }
 
 # run_printed <text> [page]: runs that block, and fails if one of its commands does.

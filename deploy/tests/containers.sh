@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the container commands of docs/deployment.md with podman, without a registry. checks.sh has the arguments.
+# Runs the container commands of docs/member/deployment.md with podman, without a registry. checks.sh has the arguments.
 set -euo pipefail
 # shellcheck source=deploy/tests/checks.sh
 . deploy/tests/checks.sh

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the systemd commands of docs/deployment.md on three machines in systemd-nspawn. checks.sh has the arguments.
+# Runs the systemd commands of docs/member/deployment.md on three machines in systemd-nspawn. checks.sh has the arguments.
 set -euo pipefail
 # shellcheck source=deploy/tests/checks.sh
 . deploy/tests/checks.sh
@@ -113,7 +113,7 @@ a_member_ignores_sighup_and_stops_cleanly() {
 a_rolling_restart_works() {
     local before
     before=$(property 10.0.0.3 MainPID)
-    run_printed 'sudo systemctl restart kv' operations.md
+    run_printed 'sudo systemctl restart kv' member/operations.md
     prints "!($before)" property 10.0.0.3 MainPID
 }
 

@@ -1,4 +1,4 @@
-//! A replicated map with one process for each member. `docs/openraft.md` lists the requests of clients.
+//! A replicated map with one process for each member. `docs/transport/openraft.md` lists the requests of clients.
 //!
 //! ```sh
 //! cargo run -p raftring-openraft --example three_processes        # starts three members, and shows how to use them

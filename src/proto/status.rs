@@ -1,4 +1,4 @@
-//! Whether a peer is active, and when its failures are reported. See `docs/protocol.md`, "Active or inactive".
+//! Whether a peer is active, and when its failures are reported. See `docs/transport/protocol.md`, "Active or inactive".
 
 use std::fmt;
 use std::time::{Duration, Instant};

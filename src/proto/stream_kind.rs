@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// One of the two streams ("Stream handshake: paths" in `docs/protocol.md`).
+/// One of the two streams ("Stream handshake: paths" in `docs/transport/protocol.md`).
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum StreamKind {
     /// MsgApp, encoded with msgappv2.
@@ -31,7 +31,7 @@ impl StreamKind {
     }
 }
 
-/// The name in logs and statuses: `stream MsgApp v2` or `stream Message` ("Active or inactive" in `docs/protocol.md`).
+/// The name in logs and statuses: `stream MsgApp v2` or `stream Message` ("Active or inactive" in `docs/transport/protocol.md`).
 impl fmt::Display for StreamKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

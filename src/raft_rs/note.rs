@@ -1,4 +1,4 @@
-//! Notes: the quiescence messages between the [`Members`](super::Members) of two processes. `docs/groups.md`
+//! Notes: the quiescence messages between the [`Members`](super::Members) of two processes. `docs/transport/groups.md`
 //! has the wire format.
 //!
 //! A note is the context of a heartbeat, or of its response. A receiver that does not support notes sees an

@@ -22,7 +22,7 @@ const PROBES: u32 = 1_000;
 const PROBE_BODY_BYTES_MAX: usize = 64 << 10;
 
 impl Served<'_> {
-    /// Responds to a probe, with any method and headers ("Probing: the server" in `docs/protocol.md`).
+    /// Responds to a probe, with any method and headers ("Probing: the server" in `docs/transport/protocol.md`).
     pub(super) async fn probe(&mut self, request: &RequestHead<'_>) -> Result<Response, Refusal> {
         if !self.endpoint.limits.probes.borrow_mut().take(PROBES, Instant::now()) {
             return Err(Refusal::Busy);

@@ -1,5 +1,5 @@
 //! Serves `POST /raft/snapshot`: reads the message, persists the database in the application's sink, then
-//! passes the message to raft ("Snapshots: the receiver" in `docs/protocol.md`).
+//! passes the message to raft ("Snapshots: the receiver" in `docs/transport/protocol.md`).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

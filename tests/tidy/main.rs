@@ -142,19 +142,19 @@ fn each_guide_stays_short() {
 fn code_in_documents_is_that_of_an_example() {
     let tree = Tree::read();
     let of = |path| tree.files.iter().find(|file| file.path == path).expect("it is there");
-    let (readme, integration) = (of("README.md"), of("docs/integration.md"));
+    let (readme, integration) = (of("README.md"), of("docs/transport/guide.md"));
     let either = |paths: [&'static str; 2]| source::File {
         path: paths.join(" or "),
         text: paths.map(|path| &*of(path).text).concat(),
     };
     assert_tidy(&documents::excerpts(readme, of("member/examples/notes/program.rs")));
     let machines = either(["member/examples/map.rs", "member/examples/sqlite/queue.rs"]);
-    assert_tidy(&documents::excerpts(of("docs/member.md"), &machines));
-    assert_tidy(&documents::excerpts(of("docs/shards.md"), of("member/examples/names/program.rs")));
+    assert_tidy(&documents::excerpts(of("docs/member/guide.md"), &machines));
+    assert_tidy(&documents::excerpts(of("docs/member/shards.md"), of("member/examples/names/program.rs")));
     let programs = either(["examples/two_members.rs", "examples/three_nodes.rs"]);
     assert_tidy(&documents::excerpts(integration, &programs));
     let openraft = either(["openraft/examples/server/mod.rs", "openraft/examples/map/mod.rs"]);
-    assert_tidy(&documents::excerpts(of("docs/openraft.md"), &openraft));
+    assert_tidy(&documents::excerpts(of("docs/transport/openraft.md"), &openraft));
 }
 
 #[test]

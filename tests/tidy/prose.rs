@@ -8,11 +8,11 @@ const WORDS_MAX: usize = 4_200;
 /// Documents for look-up, which grow with their subject.
 const REFERENCES: [&str; 7] = [
     "CHANGELOG.md",
-    "docs/benchmarks.md",
-    "docs/limits.md",
-    "docs/member-reference.md",
-    "docs/metrics-and-events.md",
-    "docs/protocol.md",
+    "docs/internals/benchmarks.md",
+    "docs/transport/limits.md",
+    "docs/member/reference.md",
+    "docs/transport/metrics-and-events.md",
+    "docs/transport/protocol.md",
     "docs/troubleshooting.md",
 ];
 

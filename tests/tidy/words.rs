@@ -5,7 +5,7 @@ use crate::source::{File, has_word};
 /// A banned word, the files where it is allowed, and the advice.
 type Banned = (&'static str, &'static [&'static str], &'static str);
 
-/// What clippy's lists of paths cannot express; see `clippy.toml` and `docs/runtime.md`.
+/// What clippy's lists of paths cannot express; see `clippy.toml` and `docs/transport/runtime.md`.
 const MONOIO: [Banned; 9] = [
     ("select!", &[], "N2: it drops an operation; shut its socket down and await it"),
     ("join!", &[], "N5: a panic in one of them takes all; spawn a task each"),
@@ -121,6 +121,6 @@ mod tests {
     #[test]
     fn folders_of_a_machine_are_found_in_any_text() {
         assert_eq!(of_no_concern(&File::new("README.md", "see /home/me/notes and more")).len(), 1);
-        assert_eq!(of_no_concern(&File::new("src/x.rs", "// see docs/architecture.md")).len(), 0);
+        assert_eq!(of_no_concern(&File::new("src/x.rs", "// see docs/internals/architecture.md")).len(), 0);
     }
 }

@@ -246,7 +246,7 @@ fn dial(member: &Member, kind: StreamKind) -> (TcpStream, String) {
     (stream, String::from_utf8(head).expect("ASCII"))
 }
 
-/// The hello of `docs/link.md`, with the number 9 as `start`.
+/// The hello of `docs/transport/link.md`, with the number 9 as `start`.
 const HELLO: [u8; 32] = {
     let mut frame = [0; 32];
     frame[0] = 24;

@@ -17,7 +17,7 @@ use raftring::{
 };
 use raftring_testkit::{PATIENCE, wait_until};
 
-/// As many requests as may wait for one member, see `docs/limits.md`.
+/// As many requests as may wait for one member, see `docs/transport/limits.md`.
 const REQUESTS_MAX: usize = 4096;
 
 /// A pair of which member 2 answers requests with `requests`.

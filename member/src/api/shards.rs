@@ -52,7 +52,7 @@ impl Layout {
 
     /// Returns a layout in which each shard has 3, 5 or 7 `replicas`, which the cluster places on its members, moves and repairs
     /// by itself. So each further member adds capacity. With fewer members than replicas, each member has all shards.
-    /// `docs/spread.md` in raftring's repository is the guide.
+    /// `docs/member/spread.md` in raftring's repository is the guide.
     pub const fn spread(shards: u16, replicas: u8) -> Self {
         Self { shards, replicas: Some(replicas), raft_threads: None }
     }

@@ -64,7 +64,7 @@ fn those_of_the_page_work() {
     if !has_curl() {
         return;
     }
-    let page = include_str!("../../../docs/openraft.md");
+    let page = include_str!("../../../docs/transport/openraft.md");
     let blocks = page.split("```sh\n").skip(1).filter_map(|rest| rest.split("```").next());
     let script: String = blocks.filter(|block| block.contains("# prints ")).collect();
     let host = own_host().to_string();

@@ -1,5 +1,5 @@
 //! How long followers take to ack appends, and which followers are much slower than the others. See
-//! `docs/metrics-and-events.md`.
+//! `docs/transport/metrics-and-events.md`.
 
 mod slow;
 #[cfg(test)]

@@ -18,7 +18,7 @@ pub enum Implausible {
     #[error("the entries of the append are not contiguous")]
     Entries,
     /// A part that raft accesses without a check is missing, e.g. the entry of a MsgReadIndex ("Input that etcd does not
-    /// survive" in `docs/protocol.md`).
+    /// survive" in `docs/transport/protocol.md`).
     #[error("the message lacks a part that its type requires")]
     Lacking,
 }
@@ -43,7 +43,7 @@ pub fn screen(message: &Message, local: MemberId, peer: MemberId) -> Result<(), 
     }
 }
 
-/// A follower forwards these to its leader with their original `from` ("Which message goes where" in `docs/protocol.md`).
+/// A follower forwards these to its leader with their original `from` ("Which message goes where" in `docs/transport/protocol.md`).
 fn is_forwarded(message: &Message) -> bool {
     use MessageType::{MsgProp, MsgReadIndex, MsgTransferLeader};
     matches!(message.kind(), Some(MsgProp | MsgReadIndex | MsgTransferLeader))

@@ -1,4 +1,4 @@
-//! The client's side of the handshake: interprets the response to a stream request. See `docs/protocol.md`, "The client's
+//! The client's side of the handshake: interprets the response to a stream request. See `docs/transport/protocol.md`, "The client's
 //! reading of the response".
 
 use std::cmp::Ordering;
@@ -32,7 +32,7 @@ pub enum DialRefusal {
     #[error("the response's X-Server-Version is invalid")]
     BadVersionHeader,
     /// The server's release is older than ours and not in the table of "Releases that support streams" in
-    /// `docs/protocol.md`.
+    /// `docs/transport/protocol.md`.
     #[error("unsupported stream type")]
     UnsupportedStreamType,
     /// The response is from another cluster.
@@ -184,7 +184,7 @@ mod tests {
         judge(&answer(status, version), b"", &own())
     }
 
-    /// `TestStreamReaderDialResult`, and the table of "The client's reading of the response" in `docs/protocol.md`.
+    /// `TestStreamReaderDialResult`, and the table of "The client's reading of the response" in `docs/transport/protocol.md`.
     #[test]
     fn only_200_is_a_stream_and_only_410_is_reported() {
         for status in [200, 201, 204, 301, 403, 404, 405, 410, 412, 500] {

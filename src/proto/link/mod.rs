@@ -1,4 +1,4 @@
-//! Decides which connection two raftring members use for both directions. See `docs/link.md`.
+//! Decides which connection two raftring members use for both directions. See `docs/transport/link.md`.
 //!
 //! ```text
 //!                       both dial

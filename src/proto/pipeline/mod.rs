@@ -1,4 +1,4 @@
-//! The pipeline: one message per `POST /raft`. See `docs/protocol.md`, "Pipeline".
+//! The pipeline: one message per `POST /raft`. See `docs/transport/protocol.md`, "Pipeline".
 //!
 //! ```text
 //!   queue ── up to 4 at a time ──▶ write_post ──▶ connection ──▶ response ──▶ judge_post
@@ -173,7 +173,7 @@ mod tests {
         judge_post(&answer(status, Some("1a2b")), body, &own())
     }
 
-    /// `TestPipelinePostBad`, and the table of "Pipeline: responses" in `docs/protocol.md`.
+    /// `TestPipelinePostBad`, and the table of "Pipeline: responses" in `docs/transport/protocol.md`.
     #[test]
     fn only_204_is_a_success() {
         for status in 200..=599 {

@@ -1,5 +1,5 @@
 //! One prober of one peer: schedules probes and evaluates the responses, which are written and parsed here, too. See
-//! `docs/protocol.md`, "Probing".
+//! `docs/transport/protocol.md`, "Probing".
 
 use std::time::{Duration, Instant};
 

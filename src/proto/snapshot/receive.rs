@@ -1,4 +1,4 @@
-//! The receiving side: reads the message, then the database in pieces. See `docs/protocol.md`, "Snapshots: the receiver".
+//! The receiving side: reads the message, then the database in pieces. See `docs/transport/protocol.md`, "Snapshots: the receiver".
 
 use bytes::Bytes;
 
@@ -210,7 +210,7 @@ mod tests {
         assert!(got.database.len() < 3_000_000);
     }
 
-    /// "Snapshots: the receiver" in `docs/protocol.md`, with Go's texts.
+    /// "Snapshots: the receiver" in `docs/transport/protocol.md`, with Go's texts.
     #[test]
     fn an_incomplete_or_invalid_message_gets_gos_error() {
         let prefix = "400 failed to decode raft message";
@@ -234,7 +234,7 @@ mod tests {
         assert!(refused(Framing::Chunked, b"zz\r\n").starts_with(prefix));
     }
 
-    /// "Input that etcd does not survive" in `docs/protocol.md`.
+    /// "Input that etcd does not survive" in `docs/transport/protocol.md`.
     #[test]
     fn a_message_without_a_snapshot_is_accepted_here() {
         let bare = Message { snapshot: None, ..message() };

@@ -1,5 +1,5 @@
 //! etcd's `v2stats`: latencies of a leader's appends, and rates of a server's sent and received appends. See
-//! `docs/protocol.md`, "The sending end", "Pipeline: responses", "Transport" and "Metrics".
+//! `docs/transport/protocol.md`, "The sending end", "Pipeline: responses", "Transport" and "Metrics".
 
 mod follower;
 mod server;

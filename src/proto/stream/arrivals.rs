@@ -1,5 +1,5 @@
 //! Received messages that wait because the application has not accepted them. They are offered again in
-//! order, ahead of newer messages, and are bounded: "Backpressure" in `docs/limits.md`.
+//! order, ahead of newer messages, and are bounded: "Backpressure" in `docs/transport/limits.md`.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

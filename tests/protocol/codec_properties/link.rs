@@ -1,4 +1,4 @@
-//! Links between raftring members: `docs/link.md`.
+//! Links between raftring members: `docs/transport/link.md`.
 
 use proptest::collection::vec;
 use proptest::prelude::*;

@@ -1,4 +1,4 @@
-//! Links after a valid hello: invalid frames, floods, silence. Frames are those of `docs/link.md`.
+//! Links after a valid hello: invalid frames, floods, silence. Frames are those of `docs/transport/link.md`.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -352,7 +352,7 @@ fn a_hello_that_arrives_too_slowly_is_not_awaited() {
     attacked.assert_recovers();
 }
 
-/// The types of requests and refusals on the `message` link, see `docs/link.md`.
+/// The types of requests and refusals on the `message` link, see `docs/transport/link.md`.
 const REQUEST: i32 = 65;
 const REFUSAL: i32 = 69;
 

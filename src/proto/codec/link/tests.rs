@@ -1,4 +1,4 @@
-//! Frames written by hand from `docs/link.md`.
+//! Frames written by hand from `docs/transport/link.md`.
 
 use bytes::Bytes;
 
