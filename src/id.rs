@@ -88,8 +88,8 @@ impl MemberId {
 }
 
 impl ClusterId {
-    /// Computes the id that etcd gives to a cluster bootstrapped with these members: the first eight bytes of the SHA-1 of
-    /// their ids, in numerical order and big-endian ("Cluster ID" in `docs/transport/protocol.md`, `RaftCluster.genID`). Members that
+    /// Computes the id that etcd gives to a cluster bootstrapped with these members: the first eight bytes of the SHA-1 of their
+    /// ids, in numerical order and big-endian ("Cluster ID" in `docs/transport/protocol.md`, `RaftCluster.genID`). Members that
     /// are added or removed later do not change it.
     #[must_use]
     pub fn compute(initial_members: &[MemberId]) -> Self {

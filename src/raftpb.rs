@@ -1,5 +1,5 @@
-//! Raft messages as etcd puts them on the wire ("Protobuf" in `docs/transport/protocol.md`). Presence of fields is kept, so that the
-//! bytes of every release of etcd can be produced.
+//! Raft messages as etcd puts them on the wire ("Protobuf" in `docs/transport/protocol.md`). Presence of fields is kept, so that
+//! the bytes of every release of etcd can be produced.
 
 mod class;
 mod group;

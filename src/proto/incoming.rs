@@ -1,5 +1,5 @@
-//! The body of a request while it is received. See `docs/transport/protocol.md`, "Pipeline: the server's checks" and "Snapshots: the
-//! receiver".
+//! The body of a request while it is received. See `docs/transport/protocol.md`, "Pipeline: the server's checks" and "Snapshots:
+//! the receiver".
 
 use std::ops::Range;
 use std::time::{Duration, Instant};

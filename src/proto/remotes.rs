@@ -1,6 +1,6 @@
-//! Remotes: members that are known by id and URLs but are not peers (yet). They are added by the application, or they
-//! announced themselves. See `docs/transport/protocol.md`, "Members that announce themselves", "Remotes" and "Input that etcd does
-//! not survive".
+//! Remotes: members that are known by id and URLs but are not peers (yet). They are added by the application, or they announced
+//! themselves. See `docs/transport/protocol.md`, "Members that announce themselves", "Remotes" and "Input that etcd does not
+//! survive".
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
-//! Versions and their compatibility in handshakes. See `docs/transport/protocol.md`, "Version strings", "Version check" and "Releases
-//! that support streams".
+//! Versions and their compatibility in handshakes. See `docs/transport/protocol.md`, "Version strings", "Version check" and
+//! "Releases that support streams".
 
 use std::cmp::Ordering;
 use std::fmt;

@@ -5,7 +5,8 @@ use std::path::Path;
 use crate::Config;
 use crate::system::cgroup;
 
-/// What the queues of a member may hold under load, by the rules of `docs/member/sizing.md`. The application's state is not included.
+/// What the queues of a member may hold under load, by the rules of `docs/member/sizing.md`. The application's state is not
+/// included.
 #[derive(Clone, Copy)]
 pub(crate) struct Budget {
     /// The multiple of `Config::log_bytes`.

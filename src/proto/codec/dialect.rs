@@ -1,7 +1,7 @@
 //! Which unset fields are written.
 
-/// How a release of etcd encodes its messages ("Which fields are written" in `docs/transport/protocol.md`). Every release can decode
-/// all of them, so the choice matters only if bytes are compared.
+/// How a release of etcd encodes its messages ("Which fields are written" in `docs/transport/protocol.md`). Every release can
+/// decode all of them, so the choice matters only if bytes are compared.
 ///
 /// ```text
 ///                                V3_4   V3_6   V3_7   Full

@@ -43,7 +43,8 @@ pub fn screen(message: &Message, local: MemberId, peer: MemberId) -> Result<(), 
     }
 }
 
-/// A follower forwards these to its leader with their original `from` ("Which message goes where" in `docs/transport/protocol.md`).
+/// A follower forwards these to its leader with their original `from` ("Which message goes where" in
+/// `docs/transport/protocol.md`).
 fn is_forwarded(message: &Message) -> bool {
     use MessageType::{MsgProp, MsgReadIndex, MsgTransferLeader};
     matches!(message.kind(), Some(MsgProp | MsgReadIndex | MsgTransferLeader))

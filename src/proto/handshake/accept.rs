@@ -1,5 +1,5 @@
-//! The server's side of the handshake: decides whether a request is served. See `docs/transport/protocol.md`, "Order of the checks",
-//! "Members that announce themselves", "Stream handshake: the server's checks" and "Pipeline: the server's checks".
+//! The server's side of the handshake: decides whether a request is served. See `docs/transport/protocol.md`, "Order of the
+//! checks", "Members that announce themselves", "Stream handshake: the server's checks" and "Pipeline: the server's checks".
 
 use crate::id::MemberId;
 use crate::proto::http::head::{HeadError, PeerHeaders, RequestHead};

@@ -1,5 +1,5 @@
-//! The client's side of the handshake: interprets the response to a stream request. See `docs/transport/protocol.md`, "The client's
-//! reading of the response".
+//! The client's side of the handshake: interprets the response to a stream request. See `docs/transport/protocol.md`, "The
+//! client's reading of the response".
 
 use std::cmp::Ordering;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The receiving side: reads the message, then the database in pieces. See `docs/transport/protocol.md`, "Snapshots: the receiver".
+//! The receiving side: reads the message, then the database in pieces. See `docs/transport/protocol.md`, "Snapshots: the
+//! receiver".
 
 use bytes::Bytes;
 
