@@ -8,7 +8,7 @@ use jiff::{Span, SpanRelativeTo};
 
 use crate::part::Part;
 
-/// The members suspend their moves for a year at most.
+/// The members suspend replica moves for a year at most.
 const SUSPENSION_MAX: Duration = Duration::from_secs(365 * 86_400);
 
 const EXIT_CODES: &str = "Exit codes:
@@ -78,7 +78,7 @@ pub(crate) enum Command {
         #[arg(long, requires = "can_lose_voter", conflicts_with = "balanced")]
         skip_failed: bool,
     },
-    /// Remove a member, running or dead, or take back `allow`. Its spread shards move to the others first
+    /// Remove a member, running or dead, or take back `allow`. Its replicas of spread shards move to the others first
     Remove {
         /// The URL of that member
         url: String,
@@ -102,20 +102,20 @@ pub(crate) enum Command {
         /// The URL of that voter
         url: String,
     },
-    /// Let a member restart at another URL with its data and its vote, also with https instead of http
+    /// Change a member's URL, also from http to https: let it restart at the new URL with its data and its vote
     Move {
         /// Its present URL
         old: String,
-        /// Its new URL. OLD again takes a pending move back
+        /// Its new URL. OLD again takes a pending URL change back
         new: String,
     },
-    /// For maintenance of spread shards: replace no silent member, and do not rebalance
+    /// Suspend replica moves for maintenance of spread shards: replace no silent member, and do not rebalance
     SuspendMoves {
         /// For how long, such as 30m or 48h. It replaces an earlier suspension
         #[arg(value_parser = suspension)]
         time: Duration,
     },
-    /// End a suspension of moves
+    /// End a suspension of replica moves
     ResumeMoves,
     /// Let spread shards that have lost their majority for good go on from their best replicas. This may lose writes
     RecoverShard {
@@ -129,7 +129,7 @@ pub(crate) enum Command {
         #[arg(long, short)]
         yes: bool,
     },
-    /// Give up a replica that has failed or differs, and copy it again from the others. Its member keeps the old files
+    /// Give up a shard's replica that has failed or differs, and copy it again from the others. Its member keeps the old files
     RebuildReplica {
         /// The URL of the member with that replica
         url: String,
@@ -140,7 +140,7 @@ pub(crate) enum Command {
         #[arg(long, value_name = "URL")]
         from: Option<String>,
     },
-    /// Compare the digests of all replicas, at one index for each shard
+    /// Compare the digests of the state at all members, at one index for each shard
     Check {
         /// Only these shards, such as 3 7-9
         shards: Vec<String>,

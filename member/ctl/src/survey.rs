@@ -141,7 +141,7 @@ fn ask(
     }
 }
 
-/// The URL to ask instead of an endpoint whose member has moved to https. There is no such step in the other direction.
+/// The URL to ask instead of an endpoint whose member has changed its URL to https. There is no such step in the other direction.
 fn with_tls(url: &str, answer: &Result<Report, Problem>) -> Option<String> {
     answer.as_ref().err().filter(|problem| problem.may_try_https)?;
     Some(format!("https:{}", url.strip_prefix("http:")?))

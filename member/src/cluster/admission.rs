@@ -73,7 +73,7 @@ impl Admission {
     }
 
     /// Returns the URLs at which this member asks to join. They include the targets of pending URL changes, because all other
-    /// members may move before one of them admits this member.
+    /// members may change their URLs before one of them admits this member.
     pub(crate) fn urls_to_ask(&self, config: &Config) -> Vec<String> {
         let pending = self.others.moves.values().filter_map(|(_, _, moving_to)| moving_to.as_ref());
         let urls = self.others.members.values().chain(pending).chain(&config.members);

@@ -54,8 +54,8 @@ pub(crate) struct Discovery {
     /// process with a copy of another member's settings would replace that member as soon as that member restarts. A URL that
     /// does not respond changes nothing, because behind a NAT a member may not reach its own URL.
     is_url_taken: bool,
-    /// The URL of a member that was found running, and that is to move to this member's URL. The field is never cleared, because
-    /// a join would replace that member as soon as it stops.
+    /// The URL of a member that was found running, and that has a pending change to this member's URL. The field is never
+    /// cleared, because a join would replace that member as soon as it stops.
     mover: Option<String>,
     patience: Patience,
 }
@@ -212,7 +212,7 @@ fn decide_by_list(config: &Config, answers: &Hellos) -> Result<Decision, Failure
         });
     }
     if let Err(failure) = config.check_scheme() {
-        // A silent member may have a cluster that is moving to https.
+        // A silent member may have a cluster that is changing its URLs to https.
         let Some((asked, _)) = answers.iter().find(|(_, answer)| answer.is_err()) else {
             return Err(failure);
         };

@@ -1,8 +1,8 @@
 //! Whether a member with data may start at the URL in its settings.
 //!
-//! The member's own log may lack a [URL change](crate::group::moves) that was requested while the member was down. So the member
-//! asks the others, and believes the report with the most URL changes. The responses also reveal a member that runs from a second
-//! copy of the directory, or that has moved on to another URL.
+//! The member's own log may lack a [URL change](crate::group::url_changes) that was requested while the member was down. So the
+//! member asks the others, and believes the report with the most URL changes. The responses also reveal a member that runs from a
+//! second copy of the directory, or that has changed its URL again.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::wire::hello::{Hello, Hellos, Identity};
 use crate::wire::membership::{MemberInfo, Membership};
 use crate::{Config, Failure, StateMachine};
 
-/// The time between two attempts to reach a member at the URL to which it is moving.
+/// The time between two attempts to reach a member at the new URL of its pending URL change.
 pub(crate) const REACH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Returns the id, the old URL and the new URL of each other member whose URL change is pending. Every member tries to reach
@@ -45,8 +45,8 @@ impl Location {
         Vec::from_iter(BTreeSet::from_iter(urls.cloned()))
     }
 
-    /// True if neither the log nor a response confirms that the member has moved to `url`. Asking again can help, because the
-    /// other members may still be starting.
+    /// True if neither the log nor a response confirms that the member's URL has changed to `url`. Asking again can help, because
+    /// the other members may still be starting.
     pub(crate) fn lacks_report(&self, url: &str, own: &Identity, answers: &Hellos) -> bool {
         matches!(self.check(url, own, answers), Err(Failure::OtherUrl(_)))
     }

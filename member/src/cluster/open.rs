@@ -72,8 +72,8 @@ pub(crate) fn read_log(
             });
         }
         config.check_shards("the data directory", *shards, *replicas)?;
-        // Another URL may be the result of a move, which `Location` checks later. But a member with a log of format 1 has never
-        // moved, and is refused here, before opening the log converts it.
+        // Another URL may be the result of a URL change, which `Location` checks later. But a member with a log of format 1 has
+        // never had one, and is refused here, before opening the log converts it.
         if *url != config.url && log.is_format_1() {
             return Err(Failure::OtherUrl(url.clone()));
         }

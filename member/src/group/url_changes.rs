@@ -41,7 +41,7 @@ pub(super) fn request(state: &RaftState, id: u64, url: &str) -> Result<(Command,
 /// At the leader, the result that replaces a `Move` which cannot go ahead, and the member that is the reason.
 /// `own` is the leader's health.
 ///
-/// A member that this leader has never heard does not count, because the member to move may be down.
+/// A member that this leader has never heard does not count, because the member whose URL changes may be down.
 pub(super) fn obstacle(state: &RaftState, own: Health, request: &Command) -> Option<(ConfChangeResult, u64)> {
     let RaftState { membership, peers, .. } = state;
     if !membership.members.contains_key(&request.client) {
@@ -97,7 +97,7 @@ impl Arrivals {
         self.is_reached = true;
     }
 
-    /// Returns the command to propose. Fails if the member has moved away, so that this is an old copy of its directory.
+    /// Returns the command to propose. Fails if the member has got another URL, so that this is an old copy of its directory.
     pub(super) fn tick(
         &mut self,
         state: &RaftState,

@@ -1,4 +1,4 @@
-//! The operator moves members to other URLs, and makes mistakes at it.
+//! The operator changes the URLs of members, and makes mistakes at it.
 
 use std::cell::RefCell;
 
@@ -19,7 +19,7 @@ use crate::sim::world::SECOND;
 use crate::wire::version::PROTOCOL_OF_PACKS;
 use crate::{Error, Pending, Refusal};
 
-/// A move that the operator has ordered.
+/// A URL change that the operator has ordered.
 pub(super) struct Move {
     /// The member, and its new URL.
     id: u64,
@@ -27,7 +27,7 @@ pub(super) struct Move {
     call: Pending<()>,
 }
 
-/// The host tells the machines apart, because their moves change only the scheme and the port.
+/// The host tells the machines apart, because their URL changes affect only the scheme and the port.
 pub(super) fn host(url: &str) -> &str {
     url.split(':').nth(1).expect("a host")
 }
@@ -45,7 +45,7 @@ impl World<'_> {
         format!("http:{}:{port}", host(&self.url(at)))
     }
 
-    /// The last move must be complete. Otherwise a lost disk could leave a member at a URL that no machine has.
+    /// The last URL change must be complete. Otherwise a lost disk could leave a member at a URL that no machine has.
     pub(super) fn begin_move(&mut self, at: usize) {
         let has_arrived = |it: &&Process| it.view().membership.url_of(it.identity.id) == it.identity.url;
         if let Some(id) = self.machines[at].process.as_ref().filter(has_arrived).map(|it| it.identity.id) {
@@ -58,7 +58,7 @@ impl World<'_> {
 
     /// Restarts the member at its new URL if the call has succeeded, and sometimes without knowing that.
     pub(super) fn continue_move(&mut self, at: usize) {
-        // The operator reads the warning of a member whose move was replaced before it was reached.
+        // The operator reads the warning of a member whose URL change was replaced before it was reached.
         let stranded = self.machines[at].process.as_ref().and_then(|Process { identity, io, .. }| {
             let member = io.0.borrow().view.membership.members.get(&identity.id)?.clone();
             (member.moves > identity.moves && !member.has_url(&identity.url)).then_some(member.url)
@@ -298,7 +298,7 @@ fn a_move_is_refused_while_a_member_of_an_earlier_release_runs() {
     });
 }
 
-/// Only the member that has answered can tell the moved one, and neither can commit anything alone.
+/// Only the member that has answered can tell the one with the new URL, and neither can commit anything alone.
 #[test]
 fn a_move_that_has_succeeded_survives_a_power_cut_of_all_members() {
     assert_needs(Rule::MoveIsDurable, "does not recover", |seed| {
