@@ -48,7 +48,8 @@ pub enum Cure {
     ChooseMember,
     /// Repeat the call with the URL of a voter that runs and keeps up.
     ChooseVoter,
-    /// Get another id from [`Member::new_client`](crate::Member::new_client).
+    /// Get another id from [`Member::new_client`](crate::Member::new_client) or
+    /// [`Shards::new_client`](crate::Shards::new_client).
     NewClient,
     /// Wait until this member [leads](crate::Member::leading) again.
     AwaitLeadership,
@@ -123,7 +124,7 @@ pub enum Cure {
         /// The URL of that member.
         url: String,
     },
-    /// Restart the members that have [failed shards](crate::ShardHealth::failed).
+    /// Restart the members that have [failed replicas](crate::ShardHealth::failed).
     RestartFailedShards,
     /// [Rebuild](crate::Shard::rebuild) one replica from the others.
     RebuildReplica {
@@ -147,12 +148,12 @@ pub enum Cure {
         /// The URL of that member.
         url: String,
     },
-    /// [Move](crate::Member::move_member) a member to the URL in this member's settings.
+    /// [Change the URL](crate::Member::move_member) of a member to the URL in this member's settings.
     MoveMember {
         /// The present URL of that member.
         url: String,
     },
-    /// Move or remove the member that has the URL which the call needs.
+    /// Remove the member that has the URL which the call needs, or change its URL.
     VacateUrl,
     /// End the [suspension](crate::Shards::suspend_moves) of replica moves.
     ResumeMoves,

@@ -12,8 +12,8 @@ use crate::{Config, Failure, os_error};
 const TOKEN_FILE_BYTES_MAX: u64 = 8 << 10;
 
 impl Config {
-    /// Sets [`Config::admin_token`] and [`Config::tls`] from the environment variables that `raftring-ctl` reads, too. It also sets
-    /// [`Config::zone`] and [`Config::leader_priority`]. A setting stays as it is if its variables are unset or empty.
+    /// Sets [`Config::admin_token`] and [`Config::tls`] from the environment variables that `raftring-ctl` reads, too. It also
+    /// sets [`Config::zone`] and [`Config::leader_priority`]. A setting stays as it is if its variables are unset or empty.
     ///
     /// | variable | has |
     /// |---|---|

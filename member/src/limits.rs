@@ -6,13 +6,15 @@ pub const MEMBERS_MAX: usize = 64;
 /// The most shards in one cluster.
 pub const SHARDS_MAX: u16 = 1_024;
 
-/// The largest size of one write, in bytes.
+/// The largest size of one write, or of one query to a shard, in bytes.
 pub const WRITE_BYTES_MAX: usize = 8 << 20;
 
-/// The most calls that wait at one member; further calls get [`Refusal::Busy`](crate::Refusal::Busy).
+/// The most calls that wait at one member; further calls get [`Refusal::Busy`](crate::Refusal::Busy). One shard gets about half
+/// of what the other shards leave, so that a shard which hangs does not block the others.
 pub const CALLS_MAX: usize = 65_536;
 
-/// The most bytes of writes that wait at one member; further writes get [`Refusal::Busy`](crate::Refusal::Busy).
+/// The most bytes of writes that wait at one member; further writes get [`Refusal::Busy`](crate::Refusal::Busy). One shard gets
+/// about half of what the other shards leave.
 pub const CALL_BYTES_MAX: usize = 64 << 20;
 
 /// The bound on indexes: JSON and Prometheus represent every lower integer exactly. The indexes of a restored cluster follow the

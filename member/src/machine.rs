@@ -3,18 +3,22 @@
 use std::io::{self, BufRead, Write};
 use std::time::SystemTime;
 
-/// The replicated state. The state machine has a dedicated thread, so its methods may take long.
+/// The replicated state. Its methods may take long: a [`Member`](crate::Member) runs them on a dedicated thread, and
+/// [`Shards`](crate::Shards) on a pool of threads.
 ///
-/// A panic in a method stops the member with [`Failure::Panicked`](crate::Failure::Panicked). A panic while a snapshot is taken
-/// fails only that snapshot.
+/// Without shards, a panic in a method stops the member with [`Failure::Panicked`](crate::Failure::Panicked). With shards it
+/// stops only that [replica](crate::Problem::FailedReplica). A panic while a snapshot is taken fails only that snapshot.
 pub trait StateMachine: Sized + Send + 'static {
-    /// What a write returns. An answer is never serialized, because the member that took the call applies the write, too.
+    /// What a write returns. Without shards an answer is never serialized, because the member that took the call applies the
+    /// write, too. The answers of a [`Sharded`] state are bytes.
     type Answer: Send + 'static;
 
-    /// Applies a write. All members apply the same writes in the same order, so the result must depend on nothing but the
-    /// state and `write`: not on a clock, a random number or the order of a `HashMap`.
+    /// Applies a write. All replicas of the state apply the same writes in the same order, so the result must depend on nothing
+    /// but the state and `write`: not on a clock, a random number or the order of a `HashMap`.
     ///
-    /// Answer an invalid write with an error of your own. A panic would stop every member, at every start.
+    /// Answer an invalid write with an error of your own. A panic would stop every member, or with shards every replica of that
+    /// shard, and would do so again at every start. A command of a later release is not an invalid write: if one release rejects
+    /// a write that another applies, their states differ for good.
     ///
     /// **Two releases of the program run side by side during an upgrade, and must treat each write alike.** So a release that
     /// adds a command, or changes what one does, raises [`Config::app_version`](crate::Config::app_version), and keeps the old
@@ -41,7 +45,8 @@ pub trait StateMachine: Sized + Send + 'static {
     /// what is not replicated, such as the handle of a database or a list of watchers.
     ///
     /// # Errors
-    /// Any error stops the member with [`Failure::Restore`](crate::Failure::Restore).
+    /// Without shards, any error stops the member with [`Failure::Restore`](crate::Failure::Restore). With shards it stops only
+    /// this [replica](crate::Problem::FailedReplica).
     fn restore(self, from: &mut dyn BufRead) -> io::Result<Self>;
 
     /// Returns a frozen copy, which another thread saves while writes and reads go on. Without a copy, writes and reads wait for
@@ -65,21 +70,24 @@ pub trait StateMachine: Sized + Send + 'static {
         None
     }
 
-    /// Returns a frozen view like [`copy`](Self::copy), but of another type than `Self`, such as a read transaction. The view
-    /// writes what [`save`](Self::save) would write now. With a view the member calls neither `copy` nor `save` for a snapshot.
+    /// Returns a frozen view of the state, such as a read transaction, which another thread saves while writes and reads go on.
+    /// The view writes what [`save`](Self::save) would write now, and later writes must not change that. With a view the member
+    /// calls neither [`copy`](Self::copy) nor `save` for a snapshot.
     fn frozen_view(&self) -> Option<FrozenView> {
         None
     }
 
     /// Makes all applied writes durable in the state's own storage, and returns `true`. The member then truncates its log without
-    /// a snapshot, and takes a snapshot only for another member that needs one. The state must also implement
+    /// a snapshot, and takes a snapshot only for a backup, or for another member that needs one. The state must also implement
     /// [`applied`](Self::applied).
     ///
     /// The member calls this method after each [`log_bytes`](crate::Config::log_bytes) of writes, except while a snapshot is
-    /// written or sent. From then on the storage is the only copy of those writes at this member.
+    /// written or sent. It also calls the method before each snapshot, such as that of a backup, and again before it deletes the
+    /// snapshot's file. With shards the calls can come more often, because the shards share the log's budget and one journal.
+    /// After a call the storage is the only copy of those writes at this member.
     ///
     /// # Errors
-    /// Any error stops the member with [`Failure::Disk`](crate::Failure::Disk).
+    /// Any error stops the member with [`Failure::Disk`](crate::Failure::Disk), also with shards.
     fn sync_applied(&mut self) -> io::Result<bool> {
         Ok(false)
     }
@@ -106,14 +114,15 @@ pub trait StateMachine: Sized + Send + 'static {
 
 /// The state of one of the [`Shards`](crate::Shards). Answers and queries are bytes, so that any member can pass them on.
 ///
-/// The state runs on a pool of threads, one call at a time. A panic in `apply`, a failed `restore` or a state that cannot be opened
-/// stops only this [replica](crate::Problem::FailedReplica). The replicas of a shard compare hashes of their answers to writes, and
-/// warn if they [differ](crate::Problem::DifferentReplica).
+/// The state runs on a pool of threads, one call at a time. A panic in `apply`, a failed `restore` or a state that cannot be
+/// opened stops only this [replica](crate::Problem::FailedReplica). The replicas of a shard compare hashes of their answers to
+/// writes, and warn if they [differ](crate::Problem::DifferentReplica).
 pub trait Sharded: StateMachine<Answer = Vec<u8>> {
     /// Answers a [query](crate::Shard::query). The shard's writes wait for it. A panic fails only that query.
     fn query(&self, query: &[u8]) -> Vec<u8>;
 
-    /// Answers a query like [`query`](Self::query), for a state with values that expire. The member calls this method.
+    /// Answers a [query](crate::Shard::query) at the time `now`. Override it for a state with values that expire. The member
+    /// calls this method for every query, and the default calls [`query`](Self::query).
     ///
     /// `now` is the time by the clocks of a majority, and never before the [time](Entry::time) of the last write. The time of the
     /// next write may be earlier than `now`, by the error of the leader's clock and the time that a write takes.
@@ -128,7 +137,7 @@ pub trait Sharded: StateMachine<Answer = Vec<u8>> {
     /// of its parent, and then calls it. After a crash it is called again. It must not change [`applied`](StateMachine::applied).
     ///
     /// # Errors
-    /// An error fails the replica like an error of `restore`. The default stops the member with
+    /// An error stops only this [replica](crate::Problem::FailedReplica). The default stops the member with
     /// [`Failure::Layout`](crate::Failure::Layout).
     fn retain(&mut self, is_own: &dyn Fn(&[u8]) -> bool) -> io::Result<()> {
         let _ = is_own;
@@ -155,10 +164,10 @@ pub type FrozenView = Box<dyn FnOnce(&mut dyn Write) -> io::Result<()> + Send>;
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub struct Entry<'a> {
-    /// What was passed to [`Member::write`](crate::Member::write).
+    /// What was passed to the write, such as [`Member::write`](crate::Member::write) or [`Shard::write`](crate::Shard::write).
     pub data: &'a [u8],
-    /// The write's position in the log. Indexes increase, with gaps, and stay below 2^53. Writes that share a Raft entry count as
-    /// if each had its own.
+    /// The write's position in the log. Each shard has its own log, with its own indexes and terms. Indexes increase, with gaps,
+    /// and stay below 2^53. Writes that share a Raft entry count as if each had its own.
     pub index: u64,
     /// The clock of the leader that accepted the write, in whole microseconds. The time is never before the time of an earlier
     /// write.

@@ -17,7 +17,7 @@ const KEY_FILE_PREFIX: &str = "replica-key-";
 /// Several threads call the methods at once, but never for the same key.
 pub trait SharedDatabase: Send + Sync + 'static {
     /// The state of one shard. It implements [`applied`](crate::StateMachine::applied) and
-    /// [`sync_applied`](crate::StateMachine::sync_applied) like any state in a database.
+    /// [`sync_applied`](crate::StateMachine::sync_applied), because its rows outlast a restart.
     ///
     /// Its `restore` need not be one transaction. It must set `applied` to 0 first, and to the snapshot's value last, and a crash
     /// must not keep a later step without the earlier ones.

@@ -100,17 +100,19 @@ impl<S: StateMachine> LocalCluster<S> {
     /// its own. Member 0 bootstraps the cluster, so its state is the initial one.
     ///
     /// # Errors
-    /// As [`Member::open`].
+    /// If the number of members is invalid, or a member fails to start.
     pub fn start(count: usize, state: impl FnMut(&Path) -> S + Send + 'static) -> Result<Self, Failure> {
         Self::start_with(count, |_, _| (), state)
     }
 
-    /// Starts a cluster like [`LocalCluster::start`], with other settings. `configure` gets the number and the default settings
+    /// Starts 1 to 9 members with settings of your choice, and returns when all have joined.
+    ///
+    /// `state` is called at each start of a member, with its data directory. `configure` gets the number and the default settings
     /// of each member, and must leave `url`, `listen` and `members` as they are. [Read replicas](Config::votes) need at least two
     /// voters.
     ///
     /// # Errors
-    /// As [`Member::open`].
+    /// If the number of members or a setting is invalid, or a member fails to start.
     pub fn start_with(
         count: usize,
         configure: impl FnMut(usize, &mut Config),
@@ -124,8 +126,11 @@ impl<S: StateMachine> LocalCluster<S> {
 }
 
 impl<S: Sharded> LocalCluster<S, Shards<S>> {
-    /// Starts 1 to 9 members with shards, and returns when all have joined. `configure` is as in [`LocalCluster::start_with`],
-    /// and `new` as in [`Shards::open`], for all members.
+    /// Starts 1 to 9 members with shards, and returns when all have joined.
+    ///
+    /// `configure` gets the number and the default settings of each member, and must leave `url`, `listen` and `members` as they
+    /// are. `new` opens the state of a shard at any member. It gets the number of the shard and a directory for the state's own
+    /// files, and for an empty directory it must always return the same state.
     ///
     /// ```
     /// # use raftring_member::{Layout, LocalCluster, Sharded};
@@ -139,7 +144,7 @@ impl<S: Sharded> LocalCluster<S, Shards<S>> {
     /// ```
     ///
     /// # Errors
-    /// As [`Shards::open`].
+    /// If the number of members, the layout or a setting is invalid, or a member fails to start.
     pub fn start_sharded(
         count: usize,
         layout: Layout,
@@ -154,11 +159,14 @@ impl<S: Sharded> LocalCluster<S, Shards<S>> {
         })
     }
 
-    /// Starts a cluster like [`LocalCluster::start_sharded`], with one database at each member. `open` is as in
-    /// [`Shards::start_shared`], for all members.
+    /// Starts 1 to 9 members with shards and one database at each member, and returns when all have joined.
+    ///
+    /// `configure` gets the number and the default settings of each member, and must leave `url`, `listen` and `members` as they
+    /// are. `open` is called at each start of a member, with the directory for its database.
     ///
     /// # Errors
-    /// As [`Shards::open`].
+    /// If the number of members, the layout or a setting is invalid, or a member fails to start. An error of `open` becomes
+    /// [`Failure::Open`].
     pub fn start_shared<D: SharedDatabase<State = S>>(
         count: usize,
         layout: Layout,
@@ -173,11 +181,11 @@ impl<S: Sharded> LocalCluster<S, Shards<S>> {
         })
     }
 
-    /// Waits for the leader of one shard like [`LocalCluster::leader`], and returns the number of its member. After a start or a
-    /// partition, members transfer leaderships until each member has its share.
+    /// Waits until a majority of a shard's replicas runs on one side of the partition and follows one leader. Returns the number
+    /// of the leader's member. After a start or a partition, members transfer leaderships until each member has its share.
     ///
     /// # Panics
-    /// As [`LocalCluster::leader`], and if there is no such shard.
+    /// If there is no such shard, or if it has no such leader after two minutes.
     #[track_caller]
     pub fn leader_of(&self, shard: u16) -> usize {
         let count = self.member(0).all().len();
@@ -254,7 +262,7 @@ impl<S: StateMachine, M> LocalCluster<S, M> {
         self.wait_for_leader(|at| self.local(at).status())
     }
 
-    /// Stops a member with [`Member::stop`], and waits until it has stopped.
+    /// Stops a member gracefully, and waits until it has stopped. The member finishes its calls, and transfers its leaderships.
     ///
     /// # Errors
     /// If the member has failed, now or before.
@@ -267,7 +275,8 @@ impl<S: StateMachine, M> LocalCluster<S, M> {
     /// the partition.
     ///
     /// # Errors
-    /// As [`Member::open`].
+    /// If the member fails to start. Without shards, the failure is [`Failure::Damaged`] if the state has lost writes that it had
+    /// reported as synced.
     #[track_caller]
     pub fn restart(&mut self, at: usize) -> Result<(), Failure> {
         // A test may restart a member after its failure.
@@ -278,9 +287,15 @@ impl<S: StateMachine, M> LocalCluster<S, M> {
         Ok(())
     }
 
-    /// Cuts the power of a member, between two calls of its state machine. The member finishes no call and transfers no
-    /// leadership, and what the state's `Drop` does to the data directory is undone. [`LocalCluster::restart`] starts the member
+    /// Stops a member abruptly: it finishes no call and transfers no leadership. [`LocalCluster::restart`] starts the member
     /// again. A stopped member stays as it is.
+    ///
+    /// **With shards a crash loses nothing, so it does not test `sync_applied`, and this returns `false`.** The member applies no
+    /// further write, and closes its port within a heartbeat. Calls of the state machines that have begun run to their end. Then
+    /// the states are dropped, and what their `Drop` does to their files stays.
+    ///
+    /// Without shards the crash is a power cut between two calls of the state machine, and what the state's `Drop` does to the
+    /// data directory is undone. The rest of this description is about such a member.
     ///
     /// If none of the state's changes to its files since the start of the member was synced, they are all lost, and this returns
     /// `true`. So to test [`StateMachine::sync_applied`], write several times [`Config::log_bytes`] (at least 1 KiB), crash and
@@ -298,10 +313,6 @@ impl<S: StateMachine, M> LocalCluster<S, M> {
     /// that the state machine's thread has dirtied. It can be wrong only if every synced page was changed again, and other
     /// threads have left exactly as many pages dirty in the data directory.
     ///
-    /// **With shards a crash loses nothing, and this returns `false`.** The member applies no further write and transfers no
-    /// leadership, and closes its port within a heartbeat. Calls of the state machines that have begun run to their end. Then the
-    /// states are dropped, and what their `Drop` does to their files stays.
-    ///
     /// # Errors
     /// If the state's files cannot be copied: they have more than 256 MiB, or other threads change them without a pause. The
     /// member has stopped then, too.
@@ -314,8 +325,8 @@ impl<S: StateMachine, M> LocalCluster<S, M> {
     /// Stops a member without a leadership transfer, and empties its data directory, like the loss of its disk.
     ///
     /// [`LocalCluster::restart`] then joins it as a new member. That needs a majority without this member, and with
-    /// [`Config::require_allow`] a call of [`Member::allow`]. A partition applies to the new member once it has joined. The only
-    /// member of a cluster bootstraps a new cluster instead.
+    /// [`Config::require_allow`] a call of [`Member::allow`] or [`Shards::allow`]. A partition applies to the new member once it
+    /// has joined. The only member of a cluster bootstraps a new cluster instead.
     ///
     /// # Errors
     /// If the directory cannot be emptied.
@@ -336,10 +347,10 @@ impl<S: StateMachine, M> LocalCluster<S, M> {
     /// replicas arrive after this call: wait until its [`moves_left`](crate::ShardHealth::moves_left) is 0.
     ///
     /// # Errors
-    /// As [`Member::open`].
+    /// If the cluster has had 9 members, a setting is invalid, or the member fails to start or to join.
     ///
     /// # Panics
-    /// As [`LocalCluster::leader`].
+    /// If no leader has a majority after two minutes.
     #[track_caller]
     pub fn add(&mut self, configure: impl FnOnce(&mut Config)) -> Result<usize, Failure> {
         let at = self.nodes.len();
@@ -377,7 +388,7 @@ impl<S: StateMachine, M> LocalCluster<S, M> {
         self.inject_partition();
     }
 
-    /// Ends the partition. Faults that a test has injected through [`Member::transport`] stay.
+    /// Ends the partition. Faults that a test has injected through [`Member::transport`] or [`Shards::transport`] stay.
     pub fn heal(&mut self) {
         self.partition(&[]);
     }

@@ -25,7 +25,9 @@ use crate::{
 
 /// A member of a cluster. Clones are the same member. Dropping the last one stops it, and waits for that.
 ///
-/// Every call works at every member and returns at once, with a [`Pending`] answer.
+/// Every call works at every member and returns at once, with a [`Pending`] answer. Unless its description says otherwise, a call
+/// waits for the cluster for [`Config::timeout`]. A call that is [refused](Refusal) has had no effect, and will have none. After
+/// [`Error::Unknown`] it may have had its effect, or have it later.
 pub struct Member<S: StateMachine>(pub(crate) Arc<Running<S>>);
 
 impl<S: StateMachine> Member<S> {
@@ -45,12 +47,15 @@ impl<S: StateMachine> Member<S> {
         Self::open_with(dir, config, |_| Ok(state))
     }
 
-    /// Starts a member like [`Member::open`], for a state machine with files in the data directory. `open` gets that directory
-    /// once it exists and is locked, and the lock is held until the state is dropped. So a second process never touches the
-    /// files.
+    /// Starts the member whose files are in `dir`, with a state machine that has files in that directory too. The member
+    /// bootstraps a cluster, joins one, or restarts, and the call blocks until it votes. [`Member::open`] has the details.
+    ///
+    /// `open` gets the data directory once it exists and is locked, and the lock is held until the state is dropped. So a second
+    /// process never touches the files.
     ///
     /// # Errors
-    /// As [`Member::open`]. An error of `open` becomes [`Failure::Open`], and its panic [`Failure::Panicked`].
+    /// If a setting, the directory or the URL cannot be used, or after two minutes without progress. An error of `open` becomes
+    /// [`Failure::Open`], and its panic [`Failure::Panicked`].
     pub fn open_with(
         dir: impl AsRef<Path>,
         config: Config,
@@ -65,8 +70,9 @@ impl<S: StateMachine> Member<S> {
         self.propose(Command::new(Kind::Write, arena::keep(data.into())), None, Caller::Write)
     }
 
-    /// Reads the state linearizably: the state has all writes that any member has answered before this call. `read` runs on the
-    /// thread of the state machine, so writes wait for it.
+    /// Reads the state linearizably: the state has all writes that any member has answered before this call. It may lack a write
+    /// that is not answered yet, even one that began earlier at this member. `read` runs on the thread of the state machine, so
+    /// writes wait for it.
     pub fn read<R: Send + 'static>(&self, read: impl FnOnce(&S) -> R + Send + 'static) -> Pending<R> {
         self.ask(|reply| Input::Read(Reader::State(answering(reply, read))))
     }
@@ -132,8 +138,8 @@ impl<S: StateMachine> Member<S> {
     /// The transfer begins only when that voter responds, keeps up and is not stopping. If that does not happen within
     /// [`Config::timeout`], the call is refused with [`Refusal::CannotLead`].
     ///
-    /// The transfer succeeds whatever the voter's [`Config::leader_priority`] is. But if a healthy voter has a higher priority, the
-    /// leadership goes there after ten election timeouts or more.
+    /// The transfer succeeds whatever the voter's [`Config::leader_priority`] is. But if a healthy voter has a higher priority,
+    /// the leadership goes there after ten election timeouts or more.
     pub fn transfer_leadership(&self, url: &str) -> Pending<()> {
         self.call_about(url::normalize(url), Input::Transfer)
     }
@@ -165,20 +171,19 @@ impl<S: StateMachine> Member<S> {
     /// Removes the member at this URL, which need not run, and revokes an earlier [`Member::allow`] of the URL. That member stops
     /// with [`Failure::Removed`].
     ///
-    /// The voters that remain, and that run and keep up, must be a majority. If they are not within five election
-    /// timeouts (at least 5 s, at most [`Config::timeout`]), the call is refused with [`Refusal::NoMajorityWithout`],
-    /// and has no later effect. A leader of release 0.3.0 or earlier leaves such a removal [pending](Status::leaving)
-    /// instead, and the call returns [`Error::Unknown`].
+    /// The voters that remain, and that run and keep up, must be a majority. If they are not within five election timeouts (at
+    /// least 5 s, at most [`Config::timeout`]), the call is refused with [`Refusal::NoMajorityWithout`], and has no later effect.
     pub fn remove(&self, url: &str) -> Pending<()> {
         self.call_about(url::normalize(url), |url, reply| {
             Input::ConfChange(ConfChangeRequest::Remove, url, reply)
         })
     }
 
-    /// Cancels the [pending](Status::leaving) removal of the member at this URL, if there is one.
+    /// Cancels the [pending](Status::leaving) removal of the member at this URL, if there is one. Without shards, only a member
+    /// of release 0.3.0 or earlier leaves a removal pending.
     ///
-    /// The call is refused with [`Refusal::Outdated`] while a voter of release 0.3.0 or earlier runs, which would not forget the
-    /// removal. If such a voter is down, upgrade it before it returns.
+    /// The call is refused with [`Refusal::Outdated`] while a voter of such a release runs, which would not forget the removal.
+    /// If such a voter is down, upgrade it before it returns.
     pub fn cancel_removal(&self, url: &str) -> Pending<()> {
         self.call_about(url::normalize(url), |url, reply| {
             Input::ConfChange(ConfChangeRequest::Cancel, url, reply)
@@ -192,7 +197,8 @@ impl<S: StateMachine> Member<S> {
     /// may run at either URL. A further URL change replaces a pending one, and a change from `old` to `old` cancels it. Before a
     /// change to `https://`, give all other members a [certificate](Config::tls).
     ///
-    /// All members must run 0.4.0 or later, and after the first URL change none can go back to an earlier release.
+    /// The call is refused with [`Refusal::Url`], [`Refusal::NotAMember`], [`Refusal::UrlInUse`], [`Refusal::NoCertificate`] or
+    /// [`Refusal::Outdated`].
     pub fn move_member(&self, old: &str, new: &str) -> Pending<()> {
         match url::normalize_new(new) {
             Ok(new) => self.call_about(url::normalize(old), |old, reply| {
@@ -202,18 +208,18 @@ impl<S: StateMachine> Member<S> {
         }
     }
 
-    /// Returns the [version of the application](Config::app_version) to which the cluster has switched, as far as this member knows.
-    /// Every later write at this member has at least this [`Entry::app_version`](crate::Entry::app_version), so ask before each
-    /// command that is new in a version. The call only reads a number.
+    /// Returns the [version of the application](Config::app_version) to which the cluster has switched, as far as this member
+    /// knows. Every later write at this member has at least this [`Entry::app_version`](crate::Entry::app_version), so ask before
+    /// each command that is new in a version. The call only reads a number.
     pub fn app_version(&self) -> u16 {
         self.0.progress().app_version() as u16
     }
 
-    /// With `true`, keeps the cluster at its present [version of the application](Config::app_version), so that members can go back
-    /// to an earlier program. With `false`, lets it switch again. The hold outlasts restarts, but a backup does not have it.
+    /// With `true`, keeps the cluster at its present [version of the application](Config::app_version), so that members can go
+    /// back to an earlier program. With `false`, lets it switch again. The hold outlasts restarts, but a backup does not have it.
     ///
-    /// The call is refused with [`Refusal::NotAllUpgraded`] unless all members run raftring 0.5.0 or later. Afterwards none can go
-    /// back to an earlier release of raftring.
+    /// The call is refused with [`Refusal::NotAllUpgraded`] unless all members run raftring 0.5.0 or later. Afterwards none can
+    /// go back to an earlier release of raftring.
     pub fn hold_app_version(&self, is_held: bool) -> Pending<()> {
         self.0.call(0, Error::Unknown, |reply| Input::HoldAppVersion(is_held, reply))
     }
@@ -223,9 +229,9 @@ impl<S: StateMachine> Member<S> {
         Status::new(self.0.url(), self.0.view())
     }
 
-    /// Waits, without a timeout, until the leader, the term, the members or the version differ from those in `seen`, and returns the status
-    /// then. Roles and pending membership changes count; indexes, `peers` and `can_lose_voter` do not. The call needs no
-    /// majority.
+    /// Waits, without a timeout, until the leader, the term, the members or the version of the application differ from those in
+    /// `seen`, and returns the status then. Roles and pending membership changes count; indexes, `peers` and `can_lose_voter` do
+    /// not. The call needs no majority.
     ///
     /// If the status differs already, the call returns at once, so a loop that passes the last answer is never left with an old
     /// status. Several changes between two calls are reported as one. While this member hangs, for example on its disk, it
@@ -309,7 +315,8 @@ impl<S: StateMachine> Member<S> {
 
 impl<S: StateMachine<Answer = Vec<u8>>> Member<S> {
     /// Applies a write exactly once, and returns its answer. The call repeats the write after an unknown outcome or a
-    /// [transient](Refusal::is_transient) refusal, for six times [`Config::timeout`], and a repetition gets the original's answer.
+    /// [transient](Refusal::is_transient) refusal, for six times [`Config::timeout`], and a repetition gets the original's
+    /// answer.
     ///
     /// Submitted writes that wait at the same time are applied in **any order**. The repetitions end with this member, so a
     /// client that goes on at another member needs [`Member::write_once`].

@@ -37,7 +37,8 @@ pub fn inspect(dir: impl AsRef<Path>) -> Result<Inspected, Failure> {
 /// holds only a part of the log in memory. The member cannot start meanwhile.
 ///
 /// With shards, give a subdirectory of the data directory: `shard-7-2` for the writes to shard 7, or `root` for the membership
-/// changes. A replica that was [set aside](read_set_aside) or [rebuilt](crate::Shard::rebuild) can be listed while its member runs.
+/// changes. A replica that was [set aside](read_set_aside) or [rebuilt](crate::Shard::rebuild) can be listed while its member
+/// runs.
 ///
 /// # Errors
 /// If the directory is in use or empty, or its log is damaged, and [`Failure::Layout`] for a whole directory with shards.
@@ -62,9 +63,9 @@ pub fn read_log(
 /// Returns the state of a replica that was [set aside](crate::ShardHealth::set_aside), to salvage writes that a
 /// [recovery](crate::Shard::recover) has lost. The member may run meanwhile.
 ///
-/// `open` gets the directory of the state's own files, like the function of [`Shards::open`](crate::Shards::open). The state then
-/// gets all writes in the replica's log, also those that were never acknowledged. A state with its own files stores the writes
-/// there, and nothing else in `dir` changes.
+/// `open` gets the directory of the state's own files, and opens the state as at a start. The state then gets all writes in the
+/// replica's log, also those that were never acknowledged. A state with its own files stores the writes there, and nothing else
+/// in `dir` changes.
 ///
 /// ```no_run
 /// # fn salvage<S: raftring_member::Sharded>(open_state: fn(u16, &std::path::Path) -> std::io::Result<S>) -> Result<(), raftring_member::Failure> {
@@ -91,8 +92,9 @@ pub fn read_set_aside<S: StateMachine>(
 /// it. Start that member first. Then start the others with empty directories and with `url` in their lists. The URLs of
 /// the former members are [allowed](crate::Member::allow) to join.
 ///
-/// Indexes and terms [jump](crate::INDEX_GAP_MIN) as at a restore. Former members that still run are not stopped, and only warn.
-/// New files get their mode and their owner as in [`restore`].
+/// Indexes and terms [jump](crate::INDEX_GAP_MIN) beyond all that the former cluster has given out, if this machine's clock is
+/// right. Former members that still run are not stopped, and only warn. New files have mode 0600. If root makes the call, they
+/// belong to the owner of the directory.
 ///
 /// # Errors
 /// If the URL is invalid, or the directory is in use, empty or damaged. The directory has not been converted then.
@@ -129,15 +131,20 @@ pub fn restore(dir: impl AsRef<Path>, config: &Config, backup: impl Read) -> Res
     restore_in(&dir, &config, new_origin(), backup)
 }
 
-/// Restores one member's part of a backup like [`restore`], for [spread shards](crate::Layout::spread) that no single machine can
-/// hold. Call this at **every** initial member, each with the same URLs in `config.members`, and then start them all. Returns the
-/// shards that this member has got.
+/// Prepares the data directory of one initial member of a new cluster from that member's part of a backup. This is for
+/// [spread shards](crate::Layout::spread) that no single machine can hold. Call this at **every** initial member, each with the
+/// same URLs in `config.members`, and then start them all. Returns the shards that this member has got.
 ///
 /// These are the shards whose number modulo the count of the URLs is this member's place among the sorted URLs. `backup` must
 /// have them, and may have any others, which are verified and skipped.
 ///
+/// `config` has this member's settings, with the name of the cluster that was backed up. The URLs and the number of members may
+/// be new. Stop the old cluster first if it has any of the same URLs. [`restore`] says how indexes, times and clients continue.
+///
 /// # Errors
-/// As [`restore`], and [`Failure::Layout`] if the shards of the backup were not spread.
+/// [`Failure::NotEmpty`] if the directory has a member, [`Failure::OtherCluster`] for the backup of another cluster,
+/// [`Failure::Backup`] unless this member's shards are whole, and [`Failure::Layout`] if the shards of the backup were not
+/// spread. The call can be repeated.
 pub fn restore_part(dir: impl AsRef<Path>, config: &Config, backup: impl Read) -> Result<Vec<u16>, Failure> {
     let (dir, config) = prepare(dir.as_ref(), config)?;
     restore_part_in(&dir, &config, new_origin(), backup)

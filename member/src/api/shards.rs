@@ -50,9 +50,9 @@ impl Layout {
         Self { shards, replicas: None, raft_threads: None }
     }
 
-    /// Returns a layout in which each shard has 3, 5 or 7 `replicas`, which the cluster places on its members, moves and repairs
-    /// by itself. So each further member adds capacity. With fewer members than replicas, each member has all shards.
-    /// `docs/member/spread.md` in raftring's repository is the guide.
+    /// Returns a layout in which each shard has 3, 5 or 7 `replicas`, and the cluster places, moves and repairs them by itself.
+    /// So each further member adds capacity. With fewer members than replicas, each member has all shards.
+    /// `docs/member/shards.md` in raftring's repository is the guide.
     pub const fn spread(shards: u16, replicas: u8) -> Self {
         Self { shards, replicas: Some(replicas), raft_threads: None }
     }
@@ -70,33 +70,50 @@ impl Layout {
 ///
 /// Each shard is a separate linearizable state machine. **There is no order, transaction or consistent backup across shards.**
 ///
+/// One more Raft group, the *root group*, has all members as its voters. It stores the membership and the places of the replicas,
+/// and creates the clients. So a call that changes one of those needs a majority of all members.
+///
 /// ```no_run
 #[doc = include_str!("../../examples/names/program.rs")]
 /// ```
 pub struct Shards<S: Sharded>(Arc<RunningShards<S>>);
 
-/// One shard, from [`Shards::of`]. Every call works at every member and returns at once, with a [`Pending`] answer.
+/// One shard, from [`Shards::of`]. Every call works at every member and returns at once, with a [`Pending`] answer. A member
+/// without a replica of the shard relays writes and queries to the shard's leader.
+///
+/// Unless its description says otherwise, a call waits for the cluster for [`Config::timeout`]. A call that is [refused](Refusal)
+/// has had no effect, and will have none. After [`Error::Unknown`](crate::Error::Unknown) it may have had its effect, or have it
+/// later. Writes and queries are refused with [`Refusal::ShardFailed`] while so many replicas have failed that the others are no
+/// majority, and with [`Layout::everywhere`] also while this member's replica has failed.
 pub struct Shard<S: Sharded> {
     shards: Shards<S>,
     number: u16,
 }
 
 /// This member's replica of a shard, from [`Shard::local`].
+///
+/// Its calls are never relayed. They are refused with [`Refusal::NoReplica`] once a replica move has taken the replica away, and
+/// with [`Refusal::ShardFailed`] if the replica has failed.
 pub struct LocalReplica<S: Sharded>(Shard<S>);
 
 impl<S: Sharded> Shards<S> {
-    /// Starts the member whose files are in `dir`. Like [`Member::open`] it bootstraps a cluster, joins one, or restarts.
+    /// Starts the member whose files are in `dir`. With an empty data directory the member bootstraps a cluster if all members of
+    /// [its list](Config::members) are new, and joins their cluster otherwise.
     ///
-    /// `new` opens the state of a shard, at each start. The function gets the number of the shard, and a directory for the
-    /// state's own files. For an empty directory it must return the same state at all members. Several threads call it at once.
+    /// `new` opens the state of a shard, at each start and whenever this member gets a new replica. The function gets the number
+    /// of the shard, and a directory for the state's own files. For an empty directory it must return the same state at all
+    /// members. Several threads call it at once.
     ///
-    /// Blocks until all replicas at this member have started and vote. If some make no progress for 20 s, the call logs a warning
-    /// and returns without them: see [`Status::shards`]. With [`Layout::spread`] a new member does not wait for its share, and
-    /// relays calls meanwhile.
+    /// Blocks until all replicas at this member have started and vote. In a new cluster the call also waits for all initial
+    /// members, so start those at the same time. If some replicas make no progress for 20 s, or for ten election timeouts if that
+    /// is longer, the call logs a warning and returns without them: see [`Status::shards`]. With [`Layout::spread`] a new member
+    /// does not wait for its share of the replicas, and relays calls meanwhile. In async code use [`Shards::start`].
     ///
     /// # Errors
-    /// As [`Member::open_with`], and [`Failure::Layout`] if the directory or a listed member has another layout, or none. A replica that cannot be
-    /// opened [fails alone](crate::Problem::FailedReplica), unless none can be opened.
+    /// If a setting, the directory or the URL cannot be used, and [`Failure::NotJoined`] if joining the cluster makes no
+    /// progress. [`Failure::Layout`] if `layout` is invalid, or if the directory or a listed member has another layout or no
+    /// shards. A replica whose state cannot be opened [fails alone](crate::Problem::FailedReplica). The start fails, with
+    /// [`Failure::Open`] for an error of `new`, only if no replica of this member can be opened.
     pub fn open(
         dir: impl AsRef<Path>,
         config: Config,
@@ -106,7 +123,15 @@ impl<S: Sharded> Shards<S> {
         Self::open_controlled(dir.as_ref(), config, layout, States::separate(new), &StartControl::default())
     }
 
-    /// Starts a member like [`Shards::open`], but on another thread, and returns at once.
+    /// Starts the member whose files are in `dir` on another thread, and returns at once. The member bootstraps a cluster, joins
+    /// one, or restarts.
+    ///
+    /// `new` opens the state of a shard. It gets the number of the shard, and a directory for the state's own files. For an empty
+    /// directory it must return the same state at all members. Several threads call it at once.
+    ///
+    /// The [`Starting`] completes when the replicas at this member have started and vote. It fails if a setting, the layout, the
+    /// directory or the URL cannot be used, if joining makes no progress, or if no replica can be opened. [`Shards::open`] is the
+    /// blocking form, and has the details.
     pub fn start(
         dir: impl AsRef<Path>,
         config: Config,
@@ -119,10 +144,15 @@ impl<S: Sharded> Shards<S> {
         })
     }
 
-    /// Starts a member like [`Shards::start`], with one database for the states of all its replicas.
+    /// Starts the member whose files are in `dir` on another thread, with one database for the states of all its replicas, and
+    /// returns at once. The member bootstraps a cluster, joins one, or restarts.
     ///
-    /// `open` opens that database in the subdirectory `database` of `dir`. The function runs on the thread of the start, so it may
-    /// block, and its error fails the start with [`Failure::Open`]. The database is dropped when the member has stopped.
+    /// `open` opens that database in the subdirectory `database` of `dir`. The function runs on the thread of the start, so it
+    /// may block, and its error fails the start with [`Failure::Open`]. The database is dropped when the member has stopped.
+    ///
+    /// The [`Starting`] completes when the replicas at this member have started and vote. It also fails if a setting, the layout,
+    /// the directory or the URL cannot be used, if joining makes no progress, or if no replica can be opened. [`Shards::open`]
+    /// has the details.
     pub fn start_shared<D: SharedDatabase<State = S>>(
         dir: impl AsRef<Path>,
         config: Config,
@@ -180,38 +210,51 @@ impl<S: Sharded> Shards<S> {
         self.all().map(|shard| shard.call(body.clone(), true, None)).collect()
     }
 
-    /// Returns the [version of the application](Config::app_version) to which the cluster has switched, as far as this member knows.
-    /// Every later write at this member, to any shard, has at least this [`Entry::app_version`](crate::Entry::app_version). A shard
-    /// switches with the first such write.
+    /// Returns the [version of the application](Config::app_version) to which the cluster has switched, as far as this member
+    /// knows. Every later write at this member, to any shard, has at least this
+    /// [`Entry::app_version`](crate::Entry::app_version). A shard switches with the first such write. Ask before each command
+    /// that is new in a version: the call only reads a number.
     pub fn app_version(&self) -> u16 {
         self.0.root.progress().app_version() as u16
     }
 
-    /// Keeps all shards at the present version of the application, or lets them switch again: see [`Member::hold_app_version`].
+    /// With `true`, keeps all shards at the present [version of the application](Config::app_version), so that members can go
+    /// back to an earlier program. With `false`, lets the cluster switch again. The call completes when the root group has
+    /// committed the change. The hold outlasts restarts, but a backup does not have it.
+    ///
+    /// The call is refused with [`Refusal::NotAllUpgraded`] unless all members run raftring 0.5.0 or later. Afterwards none can
+    /// go back to an earlier release of raftring.
     pub fn hold_app_version(&self, is_held: bool) -> Pending<()> {
         self.root().hold_app_version(is_held)
     }
 
-    /// Creates a client for [`Shard::write_once`]. One id serves all shards.
+    /// Creates a client for [`Shard::write_once`]. The call completes when the root group has committed the client. Its id is
+    /// valid at all members, and for all shards.
     pub fn new_client(&self) -> Pending<ClientId> {
         self.root().new_client()
     }
 
-    /// Lets one member with an empty data directory join at this URL, like [`Member::allow`].
+    /// Lets one member with an empty data directory join at this URL, in a cluster with [`Config::require_allow`]. The call
+    /// completes when the root group has committed the permission, and [`Shards::remove`] revokes it.
+    ///
+    /// The call is refused with [`Refusal::Url`] or [`Refusal::TooManyAllowed`].
     pub fn allow(&self, url: &str) -> Pending<()> {
         self.root().allow(url)
     }
 
     /// Removes the member at this URL, which need not run: first its replica from each shard, and then the member, which stops
-    /// with [`Failure::Removed`]. Meanwhile the member is [leaving](Status::leaving).
+    /// with [`Failure::Removed`]. Meanwhile the member is [leaving](Status::leaving), and the call completes when it is removed.
+    /// If no member has the URL, the call revokes an earlier [`Shards::allow`].
     ///
     /// With [`Layout::spread`] each replica first moves to another member. The member serves until it has none left, and the call
-    /// gives up waiting when no replica has moved for [`Config::replace_after`].
-    /// With [`Layout::everywhere`] the member refuses writes and queries meanwhile.
+    /// gives up waiting when no replica has moved for [`Config::replace_after`]. With [`Layout::everywhere`] the member refuses
+    /// writes and queries meanwhile. A removal that has begun goes on after [`Error::Unknown`](crate::Error::Unknown).
     ///
-    /// In every shard the voters that remain, and that run and keep up, must be a majority. Otherwise the call is refused as in
-    /// [`Member::remove`], or with [`Refusal::NoMajorityInShard`] or [`Refusal::NoRoom`], and has no later effect. A removal that
-    /// has begun goes on after [`Error::Unknown`](crate::Error::Unknown).
+    /// In the root group and in every shard, the voters that remain, and that run and keep up, must be a majority. If they are
+    /// not within five election timeouts (at least 5 s, at most [`Config::timeout`]), the call is refused with
+    /// [`Refusal::NoMajorityWithout`] or [`Refusal::NoMajorityInShard`], and has no later effect. It is also refused with
+    /// [`Refusal::NoRoom`], [`Refusal::LastVoter`] or [`Refusal::NotAMember`], and with [`Refusal::Cancelled`] after
+    /// [`Shards::cancel_removal`].
     pub fn remove(&self, url: &str) -> Pending<()> {
         url::normalize(url).map_or_else(|cause| refused(Refusal::Url(cause)), |url| self.0.calls.remove(url))
     }
@@ -220,6 +263,7 @@ impl<S: Sharded> Shards<S> {
     /// any other member the call does nothing.
     ///
     /// The call is refused with [`Refusal::RemovalIsFinal`] once the member has no replica left, and with [`Layout::everywhere`].
+    /// It is refused with [`Refusal::NotAMember`] if no member has the URL.
     pub fn cancel_removal(&self, url: &str) -> Pending<()> {
         url::normalize(url)
             .map_or_else(|cause| refused(Refusal::Url(cause)), |url| self.0.calls.cancel_removal(url))
@@ -232,18 +276,18 @@ impl<S: Sharded> Shards<S> {
     /// **Make sure first that these members do not run.** A member that is only cut off keeps serving until it reaches another
     /// member. Then it [sets its replicas aside](crate::read_set_aside), and stops with [`Failure::Removed`].
     ///
-    /// The call waits until, for seven election timeouts, none of the members that this member hears has heard the lost members.
-    /// The call is refused with [`Refusal::StillReached`], [`Refusal::TooFewWitnesses`], [`Refusal::NotAMember`],
-    /// [`Refusal::Outdated`] or [`Refusal::NotSpread`]. After [`Error::Unknown`](crate::Error::Unknown) some of the members may
-    /// be removed: repeat the call for the others.
+    /// The call waits until the lost members have been silent for seven election timeouts, towards this member and towards all
+    /// members that it hears. The call is refused with [`Refusal::StillReached`], [`Refusal::TooFewWitnesses`],
+    /// [`Refusal::NotAMember`], [`Refusal::Outdated`] or [`Refusal::NotSpread`]. After [`Error::Unknown`](crate::Error::Unknown)
+    /// some of the members may be removed: repeat the call for the others.
     pub fn declare_lost(&self, urls: impl IntoIterator<Item = impl AsRef<str>>) -> Pending<()> {
         self.declare_lost_after(urls, None)
     }
 
     /// Suspends replica moves for maintenance: for this time, at most a year, no silent member is replaced and no replica moves
-    /// to even out the members. Replica moves that have begun go on, and so do removals, the repair of lost disks and the moves
-    /// away from a filling disk. The call replaces an earlier suspension, and a time of zero ends one. The time counts by the
-    /// clocks of a majority.
+    /// to even out the members. Replica moves that have begun go on, and so do removals, the repair of lost disks and the replica
+    /// moves away from a filling disk. The call replaces an earlier suspension, and a time of zero ends one. The time is measured
+    /// by the clocks of a majority. URL changes are not suspended.
     ///
     /// The call is refused with [`Refusal::NotSpread`] unless the shards are spread.
     pub fn suspend_moves(&self, time: Duration) -> Pending<()> {
@@ -251,7 +295,15 @@ impl<S: Sharded> Shards<S> {
         self.edit(move |reply| Edit::Suspend(suspension, reply))
     }
 
-    /// Changes the URL of the member at `old` to `new`, like [`Member::move_member`]. A URL change is not a replica move.
+    /// Changes a member's URL: lets the member at `old` restart at `new` with its data directory, so that it keeps its replicas
+    /// and its votes. That member need not run now. The call completes when the root group has committed the URL change, and
+    /// causes no replica move.
+    ///
+    /// The URL change is [pending](Status::moving) until another member has reached the member at `new`, and meanwhile the member
+    /// may run at either URL. A further URL change replaces a pending one, and a change from `old` to `old` cancels it. Before a
+    /// change to `https://`, give all other members a [certificate](Config::tls).
+    ///
+    /// The call is refused with [`Refusal::Url`], [`Refusal::NotAMember`], [`Refusal::UrlInUse`] or [`Refusal::NoCertificate`].
     pub fn move_member(&self, old: &str, new: &str) -> Pending<()> {
         self.root().move_member(old, new)
     }
@@ -262,24 +314,32 @@ impl<S: Sharded> Shards<S> {
         self.root().status()
     }
 
-    /// Returns the transport, like [`Member::transport`]. Do not change its peers or its groups, which the member manages.
+    /// Returns the transport: for its metrics, to reload certificates, and to inject faults in tests. Do not change its peers or
+    /// its groups, which the member manages.
     pub fn transport(&self) -> &Transport {
         self.0.root.transport()
     }
 
-    /// Announces to the cluster that this member will stop soon, like [`Member::announce_stop`].
+    /// Announces to the cluster that this member will stop soon. Call this before you drain clients.
+    ///
+    /// The member keeps serving. But until it is restarted it does not count for [`Status::can_lose_voter`] or a removal, and
+    /// gets no leadership transfer.
     pub fn announce_stop(&self) {
         self.0.announce_stop();
     }
 
-    /// Stops this member like [`Member::stop`], and first transfers the leadership of all shards that it leads.
+    /// Refuses new calls, finishes the others within [`Config::timeout`], transfers the leadership of all shards that this member
+    /// leads, and stops the member. The answer completes when the member has released its directory and its port: with `Ok`, or
+    /// with the cause if the member has failed.
     pub fn stop(&self) -> Pending<(), Failure> {
         self.0.stop();
         self.ended()
     }
 
-    /// Completes when the member has stopped, like [`Member::ended`]. A shard whose state machine fails does not stop the member:
-    /// see [`Status::shards`].
+    /// Completes when the member has stopped and released its directory and its port: with `Ok` after [`Shards::stop`], and
+    /// otherwise with the cause, such as an error of its disk or its removal.
+    ///
+    /// A replica whose state machine fails does not stop the member: [`Status::problems`] names it.
     pub fn ended(&self) -> Pending<(), Failure> {
         self.0.ended()
     }
@@ -322,30 +382,56 @@ impl<S: Sharded> Shard<S> {
         self.number
     }
 
-    /// Applies a write at all replicas of this shard, like [`Member::write`]. The writes at one member to one shard are applied
-    /// in the order of the calls.
+    /// Applies a write at all replicas of this shard, once, and returns the answer of [`apply`](crate::StateMachine::apply). The
+    /// answer comes when a majority of the replicas has persisted the write, and this member's replica has applied it, or the
+    /// leader's if the write was relayed. The writes at one member to one shard are applied in the order of the calls.
+    ///
+    /// A write of more than [`WRITE_BYTES_MAX`] bytes is refused with [`Refusal::TooLarge`]. After
+    /// [`Error::Unknown`](crate::Error::Unknown) a repetition could be applied a second time: [`Shard::submit`] repeats a write
+    /// safely.
     pub fn write(&self, data: impl Into<Vec<u8>>) -> Pending<Vec<u8>> {
         self.call(write_of(data.into()), false, None)
     }
 
-    /// Reads the shard linearizably: [`Sharded::query`] sees all writes to this shard that any member has answered before this
-    /// call. A query has at most [`WRITE_BYTES_MAX`] bytes.
+    /// Reads the shard linearizably, and returns the answer of [`Sharded::query`]. The query sees all writes to this shard that
+    /// any member has answered before this call. It may miss a write that is not answered yet, even one that began earlier at
+    /// this member.
+    ///
+    /// A query changes nothing, so it can be repeated after any error. It is refused with [`Refusal::TooLarge`] if it has more
+    /// than [`WRITE_BYTES_MAX`] bytes, and with [`Refusal::Panicked`] if the state machine panics at it.
     pub fn query(&self, query: impl Into<Vec<u8>>) -> Pending<Vec<u8>> {
         self.call(RelayedCall { data: query.into().into(), ..RelayedCall::default() }, true, None)
     }
 
-    /// Makes a write that can be repeated, like [`Member::write_once`], with a client from [`Shards::new_client`]. Each shard
-    /// keeps the client's last number, so one counter can serve all shards. Repeat a write in the same shard.
+    /// Makes a write that can be repeated, at any member, after [`Error::Unknown`](crate::Error::Unknown) or a crash. The write
+    /// is applied once; a repetition then returns [`Error::AppliedBefore`](crate::Error::AppliedBefore). To get the answer of a
+    /// repeated write, use [`Shard::submit`].
     ///
-    /// Until this member has heard of the client, its write waits for the root group, and so do the later writes to this shard.
+    /// `client` is from [`Shards::new_client`]. A client makes one write at a time, and gives each a higher `number`, beginning
+    /// with 1. Each shard keeps the client's last number, so one counter can serve all shards. Repeat a write in the same shard.
+    ///
+    /// The call is refused with [`Refusal::OldNumber`] if this shard has applied a higher number of the client, and with
+    /// [`Refusal::UnknownClient`] if the client does not exist or has [expired](crate::CLIENTS_MAX). If this member has not
+    /// learned of the client yet, it first asks the root group, and its later writes to this shard wait for that too.
     pub fn write_once(&self, client: ClientId, number: u64, data: impl Into<Vec<u8>>) -> Pending<Vec<u8>> {
         self.call(RelayedCall { client: Some(client.0), number, ..write_of(data.into()) }, false, None)
     }
 
-    /// Applies a write exactly once, and returns its answer, also across elections, replica moves and snapshots. Submitted writes
-    /// that wait at the same time are applied in **any order**. [`Member::submit`] describes the repetitions and the errors.
+    /// Applies a write exactly once, and returns its answer, also across elections, replica moves and snapshots. The call repeats
+    /// the write after an unknown outcome or a [transient](Refusal::is_transient) refusal, for six times [`Config::timeout`], and
+    /// a repetition gets the original's answer.
     ///
-    /// A member needs the root group whenever it has more submitted writes to a shard at one time than ever before.
+    /// Submitted writes that wait at the same time are applied in **any order**. The repetitions end with this member, so a
+    /// client that goes on at another member needs [`Shard::write_once`].
+    ///
+    /// A refusal means that no attempt has had an effect. The outcome is [`Error::Unknown`](crate::Error::Unknown) only if the
+    /// time is over, this member stops, or a refusal that is not transient follows an unknown outcome.
+    /// [`Error::AppliedBefore`](crate::Error::AppliedBefore) means that the write was applied once, and that its answer is lost:
+    /// it was [too large](crate::KEPT_ANSWER_BYTES_MAX) or displaced by later answers, or the replica has restarted with the
+    /// write in its database.
+    ///
+    /// Each submitted write borrows a client, which the member reuses for later writes to this shard. If none is free, the member
+    /// gets a new client from the root group, which needs a majority of all members.
     pub fn submit(&self, data: impl Into<Vec<u8>>) -> Pending<Vec<u8>> {
         match data.into() {
             data if data.len() > WRITE_BYTES_MAX => refused(Refusal::TooLarge),
@@ -353,30 +439,40 @@ impl<S: Sharded> Shard<S> {
         }
     }
 
-    /// Waits until this member leads the shard, like [`Member::leading`]. Each shard has its own leader and its own terms.
+    /// Waits, without a timeout, until this member leads the shard and has applied all its writes of earlier terms. Returns the
+    /// term, for [`Shard::write_in`] and [`Shard::deposed`]. Each shard has its own leader and its own terms. A member without a
+    /// replica waits until it has one that leads.
+    ///
+    /// The call fails when the member stops or its replica of this shard has failed, but not because other calls overload the
+    /// member.
     pub fn leading(&self) -> Pending<u64> {
         self.shards.0.calls.wait_for(self.number, Wait::Leading)
     }
 
-    /// Waits until this member does not lead the shard in `term`, like [`Member::deposed`].
+    /// Waits, without a timeout, until this member does not lead the shard in `term`. The call fails when the member stops or its
+    /// replica of this shard has failed, which ends its leadership, too.
+    ///
+    /// A leader that is cut off or paused learns late that it was deposed. Only [`Shard::write_in`] is safe against that.
     pub fn deposed(&self, term: u64) -> Pending<()> {
         self.shards.0.calls.wait_for(self.number, |reply| Wait::Deposed(term, reply))
     }
 
-    /// Makes a fenced write, which is applied in this term of the shard or never, like [`Member::write_in`].
+    /// Makes a fenced write, which is applied in this term of the shard or never, and returns its answer. `term` is from
+    /// [`Shard::leading`]. After an election in the shard the write is refused with [`Refusal::Deposed`], whereas
+    /// [`Shard::write`] would go to the next leader.
     pub fn write_in(&self, term: u64, data: impl Into<Vec<u8>>) -> Pending<Vec<u8>> {
         self.call(write_of(data.into()), false, Some(term))
     }
 
-    /// Returns the replicas of this shard, its leader and its indexes. The call never waits. At a member without a replica the
-    /// indexes are 0.
+    /// Returns the state of this shard's Raft group: its leader, its term and its indexes, and as [`Status::voters`] the members
+    /// that have a voting replica. The call never waits. At a member without a replica the indexes are 0.
     pub fn status(&self) -> Status {
         Status::new(self.shards.0.root.url(), self.shards.0.view(self.number))
     }
 
     /// Returns this member's replica, for calls that cannot be relayed to another member. With [`Layout::everywhere`] there
-    /// always is one. The replica of a spread shard may move away at any time, and its calls are then refused with
-    /// [`Refusal::NoReplica`].
+    /// always is one. With [`Layout::spread`] this returns `None` unless the member has a replica that votes. A replica move may
+    /// take that away at any time, and its calls are then refused with [`Refusal::NoReplica`].
     pub fn local(&self) -> Option<LocalReplica<S>> {
         self.shards.0.has_replica(self.number).then(|| LocalReplica(self.clone()))
     }
@@ -395,9 +491,9 @@ impl<S: Sharded> Shard<S> {
     /// still have their data first.
     ///
     /// The call is refused with [`Refusal::NotLost`], [`Refusal::StillReached`], [`Refusal::MaybeCutOff`],
-    /// [`Refusal::TooFewWitnesses`], [`Refusal::MostReplicasFailed`], [`Refusal::NoSurvivor`], [`Refusal::SurvivorIsImpaired`], [`Refusal::NotSpread`], or with
-    /// [`Refusal::Outdated`] while a member of 0.4.0 runs. A recovery that has begun goes on after
-    /// [`Error::Unknown`](crate::Error::Unknown), also if the other replicas return.
+    /// [`Refusal::TooFewWitnesses`], [`Refusal::MostReplicasFailed`], [`Refusal::NoSurvivor`], [`Refusal::SurvivorIsImpaired`],
+    /// [`Refusal::NotSpread`], or with [`Refusal::Outdated`] while a member of 0.4.0 runs. A recovery that has begun goes on
+    /// after [`Error::Unknown`](crate::Error::Unknown), also if the other replicas return.
     pub fn recover(&self) -> Pending<RecoveredShard> {
         self.shards.recover_after(self.number, None)
     }
@@ -437,19 +533,27 @@ fn write_of(data: Vec<u8>) -> RelayedCall {
 }
 
 impl<S: Sharded> LocalReplica<S> {
-    /// Reads the replica's state linearizably, like [`Member::read`].
+    /// Reads the replica's state linearizably: the state has all writes to this shard that any member has answered before this
+    /// call. The call needs a majority of the shard's replicas. The shard's writes at this member wait while `read` runs. If
+    /// `read` panics, the call is refused with [`Refusal::Panicked`].
     pub fn read<R: Send + 'static>(&self, read: impl FnOnce(&S) -> R + Send + 'static) -> Pending<R> {
         self.0.ask(|reply| Input::Read(Reader::State(answering(reply, read))))
     }
 
-    /// Reads the replica's state without asking any other member, like [`Member::read_stale`]. The state may lack writes.
+    /// Reads the replica's state without asking any other member, so it also works without a majority. The state **may lack any
+    /// writes**, however old, and even those that this member has relayed and answered.
     pub fn read_stale<R: Send + 'static>(&self, read: impl FnOnce(&S) -> R + Send + 'static) -> Pending<R> {
         self.0.ask(|reply| Input::StaleRead(answering(reply, read)))
     }
 
-    /// Takes a backup of this shard, like [`Member::backup`]. [`restore`](crate::restore) takes the backups of all shards, one
-    /// after another. These backups are from different moments, and so **no consistent cut**. With spread shards, this loop gets
-    /// only the shards of one member.
+    /// Takes a snapshot with all writes to this shard that any member has answered before this call, and returns it as a backup.
+    /// The call needs a majority of the shard's replicas. It delays this replica's other calls unless the state machine has a
+    /// [`copy`](crate::StateMachine::copy) or a [`frozen_view`](crate::StateMachine::frozen_view). If the snapshot fails, for
+    /// example for lack of disk space, the call is refused with [`Refusal::Snapshot`], and the replica keeps serving.
+    ///
+    /// [`restore`](crate::restore) takes the backups of all shards, one after another. These backups are from different moments,
+    /// and so **no consistent cut**. With spread shards, this loop gets only the shards of one member, whereas
+    /// `raftring-ctl backup` gets them all.
     ///
     /// ```no_run
     /// # fn job(shards: raftring_member::Shards<impl raftring_member::Sharded>) -> Result<(), Box<dyn std::error::Error>> {

@@ -39,7 +39,11 @@ pub struct Starting<S: StateMachine, M = Member<S>> {
 pub struct StartWatch(Arc<StartControl>);
 
 impl<S: StateMachine> Member<S> {
-    /// Starts a member like [`Member::open`], but on another thread, and returns at once.
+    /// Starts the member whose files are in `dir` on another thread, and returns at once. The member bootstraps a cluster, joins
+    /// one, or restarts. `state` is the initial state only at the member that bootstraps the cluster.
+    ///
+    /// The [`Starting`] completes when the member votes. It fails if a setting, the directory or the URL cannot be used, or after
+    /// two minutes without progress. [`Member::open`] is the blocking form, and has the details.
     ///
     /// ```no_run
     /// # use raftring_member::{Config, Failure, Member, StateMachine};
@@ -55,8 +59,14 @@ impl<S: StateMachine> Member<S> {
         Starting::new(dir.as_ref(), config, |_| Ok(state), Arc::default())
     }
 
-    /// Starts a member like [`Member::open_with`], but returns at once. `open` runs on the thread of the start, so it may block.
-    /// A cancellation waits for `open`.
+    /// Starts the member whose files are in `dir` on another thread, with a state machine that has files in that directory too,
+    /// and returns at once.
+    ///
+    /// `open` gets the data directory once it exists and is locked. The function runs on the thread of the start, so it may
+    /// block, and a cancellation waits for it.
+    ///
+    /// The [`Starting`] completes when the member votes. It fails if a setting, the directory or the URL cannot be used, after
+    /// two minutes without progress, or with [`Failure::Open`] after an error of `open`.
     pub fn start_with(
         dir: impl AsRef<Path>,
         config: Config,
@@ -156,7 +166,7 @@ impl<S: StateMachine, M: Send + 'static> Starting<S, M> {
     /// Blocks this thread until the member has started.
     ///
     /// # Errors
-    /// As [`Member::open`].
+    /// If a setting, the directory or the URL cannot be used, the state cannot be opened, or joining makes no progress.
     pub fn wait(self) -> Result<M, Failure> {
         futures_executor::block_on(self)
     }
@@ -169,9 +179,9 @@ impl<S: StateMachine, M: Send + 'static> Starting<S, M> {
     /// Cancels the start. Completes when the state machine is dropped, and the data directory and the port are released.
     /// After `&mut self` was awaited to its end, there is nothing to cancel.
     ///
-    /// Waits for other members end within about 100 ms. [`StateMachine::restore`] gets an error from its next read of the
-    /// file; other calls of the state machine, and a batch of writes, run to their end. As after a crash, the next start
-    /// goes on from the data directory. A member that its cluster has admitted stays in it until [`Member::remove`].
+    /// Waits for other members end within about 100 ms. [`StateMachine::restore`] gets an error from its next read of the file;
+    /// other calls of the state machine, and a batch of writes, run to their end. As after a crash, the next start goes on from
+    /// the data directory. A member that its cluster has admitted stays in it until it is removed.
     pub fn cancel(mut self) -> Pending<(), Failure> {
         self.released.take().unwrap_or_else(|| {
             let (release, released) = Pending::new(Failure::Panicked(String::new()));

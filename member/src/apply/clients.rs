@@ -6,6 +6,10 @@ use crate::snapshot::checkpoint::Client;
 use crate::{Error, Refusal};
 
 /// The most clients that a cluster knows. A further client evicts the one that has been idle longest.
+///
+/// With shards, each shard has its own table, for 2^20 clients divided by the number of shards: at least 4,096, and at most this
+/// number. A shard cannot tell a client that it has evicted from an older one that has never written to it. So it refuses every
+/// unknown client whose id is not above the highest id that it has evicted.
 // All members must evict the same client, so no release can change this number.
 pub const CLIENTS_MAX: usize = 65_536;
 
@@ -14,8 +18,8 @@ const SHARD_CLIENTS_TOTAL: usize = 1 << 20;
 /// The smallest share of one shard. No release can change this number.
 const SHARD_CLIENTS_MIN: usize = 4_096;
 
-/// Identifies a client at all members: [`Member::new_client`](crate::Member::new_client). The number can be sent to
-/// another process.
+/// Identifies a client of `write_once` at all members. It comes from [`Member::new_client`](crate::Member::new_client) or
+/// [`Shards::new_client`](crate::Shards::new_client). The number can be sent to another process.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct ClientId(pub u64);
 

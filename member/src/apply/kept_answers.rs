@@ -9,7 +9,8 @@ use bytes::Bytes;
 
 use crate::snapshot::checkpoint::KeptAnswer;
 
-/// The largest answer that is kept for a repetition of a [`submit`](crate::Member::submit).
+/// The largest answer that is kept for a repetition of [`Member::submit`](crate::Member::submit) or
+/// [`Shard::submit`](crate::Shard::submit), in bytes.
 pub const KEPT_ANSWER_BYTES_MAX: usize = 64 << 10;
 
 /// The most bytes that one replica keeps. The oldest answers make room.

@@ -12,9 +12,9 @@ use crate::rules::Rule;
 use crate::wal::record::StoredEntry;
 use crate::wire::command::{Command, Kind};
 
-/// After a [`restore`](crate::restore) or a [`recover`](crate::recover), the [index](crate::Entry::index) of the first write
-/// exceeds the index of the previous write by more than this. A state machine that counts its own revisions should
-/// let them jump then, too.
+/// After a [`restore`](crate::restore), a [`recover`](crate::recover) or the [recovery of a shard](crate::Shard::recover), the
+/// [index](crate::Entry::index) of the first write exceeds the index of the previous write by more than this. A state machine
+/// that counts its own revisions should let them jump then, too.
 pub const INDEX_GAP_MIN: u64 = 1 << 16;
 
 const TERM_GAP_MIN: u64 = 16;

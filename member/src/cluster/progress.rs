@@ -74,7 +74,7 @@ pub enum StartProgress {
         /// The index of the last entry that the member knows to be committed.
         committed: u64,
     },
-    /// The start has succeeded. From here on [`Member::status`](crate::Member::status) describes the member.
+    /// The start has succeeded. From here on its [`Status`](crate::Status) describes the member.
     Started,
     /// The start has failed. The text is the message of the [`Failure`](crate::Failure).
     Failed(String),

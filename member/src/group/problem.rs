@@ -5,9 +5,11 @@ use std::fmt;
 use crate::Cure;
 use crate::diagnosis::Diagnosis;
 
-/// An impaired member, replica, link, disk or clock, or a risk in the placement of replicas. `Display` prints the cause and the cure.
+/// An impaired member, replica, link, disk or clock, or a risk in the placement of replicas. `Display` prints the cause and the
+/// cure.
 ///
-/// A member that is down is no `Problem`: see [`Status::peers`](crate::Status::peers) and [`ShardHealth`](crate::ShardHealth).
+/// A member that is down is not listed as a `Problem`: see [`Status::peers`](crate::Status::peers) and
+/// [`ShardHealth`](crate::ShardHealth).
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
@@ -28,7 +30,7 @@ pub enum Problem {
     FillingDisk(String),
     /// The clock of the member at this URL is far from the clocks of a majority.
     WrongClock(String),
-    /// The new replica of this shard, at the member with this URL, makes no progress.
+    /// A replica move of this shard, to the member at this URL, makes no progress.
     StalledMove(u16, String),
     /// The member at this URL has no [zone](crate::Config::zone), although other members have one. It counts as a
     /// separate zone.
@@ -56,8 +58,8 @@ pub enum Problem {
         /// How many replicas have failed, and the cause at one of them.
         cause: String,
     },
-    /// The new replica of a move has failed, usually in `restore`. The move is given up, and that member gets no replica of this
-    /// shard until it restarts. It still gets replicas of other shards.
+    /// The new replica of a replica move has failed, usually in `restore`. The replica move is given up, and that member gets no
+    /// replica of this shard until it restarts. It still gets replicas of other shards.
     FailedMove {
         /// The number of the shard.
         shard: u16,
@@ -67,8 +69,8 @@ pub enum Problem {
         cause: String,
     },
     /// A replica has given other answers than the other replicas, or had another [digest](crate::StateMachine::digest). It keeps
-    /// serving, but gives up its leadership. The problem is listed until a check finds no difference, the replica is rebuilt, or its
-    /// member restarts. At most eight are listed for one member.
+    /// serving, but gives up its leadership. The problem is listed until a check finds no difference, the replica is rebuilt, or
+    /// its member restarts. At most eight are listed for one member.
     DifferentReplica {
         /// The number of its shard, or `None` without shards.
         shard: Option<u16>,

@@ -4,15 +4,19 @@ use super::problem::Problem;
 use super::view::{Peer, ShardHealth, View};
 use crate::wire::membership::MemberInfo;
 
-/// The cluster as one member sees it. It is updated at each heartbeat and each election, and may be out of date. If the
-/// member hangs for an election timeout, for example on its disk, it names no leader.
+/// The cluster as one member sees it. It is updated at each heartbeat and each election, and may be out of date. If the member
+/// hangs for an election timeout, for example on its disk, it names no leader.
+///
+/// From [`Shard::status`](crate::Shard::status) it describes the Raft group of one shard: the lists then have the members with a
+/// replica of that shard.
 #[derive(Clone, Debug, Eq, PartialEq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Status {
     /// The URL of this member, spelled like the others here.
     pub url: String,
-    /// False once the member has stopped or failed. [`Member::ended`](crate::Member::ended) returns the cause.
+    /// False once the member has stopped or failed, and its method `ended` returns the cause. In the status of one shard, it is
+    /// also false if this member's replica has failed.
     pub is_running: bool,
     /// The URL of the leader, if this member runs and knows one.
     pub leader: Option<String>,
@@ -20,14 +24,15 @@ pub struct Status {
     pub voters: Vec<String>,
     /// The URLs of the members that are joining, sorted.
     pub learners: Vec<String>,
-    /// The URLs of the members that never [vote](crate::Config::votes), sorted.
+    /// The URLs of the read replicas, which never [vote](crate::Config::votes), sorted. They are not the replicas of shards, and
+    /// a cluster with shards has none.
     pub replicas: Vec<String>,
     /// The URLs of the members whose removal is pending, sorted. With [`Shards`](crate::Shards) every removal is pending while
     /// the shards remove the member's replicas. Without shards, only a caller or a leader of release 0.3.0 or earlier leaves a
     /// removal pending, until the others are a majority: see [`Member::cancel_removal`](crate::Member::cancel_removal).
     pub leaving: Vec<String>,
     /// The old and the new URL of each member whose [URL change](crate::Member::move_member) is pending, sorted. The other lists
-    /// have the old URL.
+    /// have the old URL. Replica moves are in [`ShardHealth::moving`].
     pub moving: Vec<(String, String)>,
     /// The Raft term, which grows with each election.
     pub term: u64,
@@ -38,9 +43,9 @@ pub struct Status {
     /// The cluster would go on serving if any one voter stopped now: wait for this before each step of a rolling restart.
     ///
     /// The leader counts the voters that respond, whose disks and state machines keep up, and that have not
-    /// [announced their stop](crate::Member::announce_stop). It reports the result to all members.
-    /// A member that does not count itself, hangs, or
-    /// hears no leader, says `false`. A loss shows within an election timeout, mostly after four heartbeats.
+    /// [announced their stop](crate::Member::announce_stop). It reports the result to all members. A member that does not count
+    /// itself, hangs, or hears no leader, says `false`. The loss of a voter shows within an election timeout, mostly after four
+    /// heartbeats. With shards, the condition must hold for the root group and for each shard.
     pub can_lose_voter: bool,
     /// The [version of the application](crate::Config::app_version) to which the cluster has switched.
     #[cfg_attr(feature = "serde", serde(skip_serializing_if = "is_default"))]
@@ -50,8 +55,9 @@ pub struct Status {
     pub is_app_version_held: bool,
     /// At the leader, the other members, sorted by URL. Empty at other members.
     pub peers: Vec<Peer>,
-    /// What is wrong although the members run, sorted. Only the leader lists [slow members](Problem::SlowMember), and without
-    /// shards a member lists only its own hung or different state beside those.
+    /// What is wrong although the members run, sorted. With shards, a member lists the problems of all members that it hears.
+    /// Without shards, a member lists only that its own state machine hangs or differs, and the leader also lists
+    /// [slow members](Problem::SlowMember).
     #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Vec::is_empty"))]
     pub problems: Vec<Problem>,
     /// The health of the shards. Only [`Shards::status`](crate::Shards::status) has it, and the leader, the term and the indexes

@@ -48,31 +48,32 @@ pub struct ShardHealth {
     pub leaderless: Vec<u16>,
     /// The shards that have a leader, and a replica that is down, lags or does not vote yet.
     pub under_replicated: Vec<u16>,
-    /// The shards whose replica has [failed](Problem::FailedReplica) at this member. A restart tries them again. A replica that has
-    /// [failed while it arrived](Problem::FailedMove) stays listed after its deletion.
+    /// The shards whose replica has [failed](Problem::FailedReplica) at this member. A restart tries them again. A replica that
+    /// has [failed during a replica move](Problem::FailedMove) stays listed after its deletion.
     pub failed: Vec<u16>,
     /// The shards whose replica at this member [differs](Problem::DifferentReplica) from the others.
     #[cfg_attr(feature = "serde", serde(skip_serializing_if = "Vec::is_empty"))]
     pub different: Vec<u16>,
     /// True if this member's disk is too full for its replicas to accept writes.
     pub is_disk_full: bool,
-    /// The replicas of each shard with [`Layout::spread`](crate::Layout::spread), and otherwise 0. The fields after
-    /// `local` are then empty.
+    /// The number of replicas that each shard should have with [`Layout::spread`](crate::Layout::spread). With
+    /// [`Layout::everywhere`](crate::Layout::everywhere) it is 0, and the fields after `local` are empty.
     pub replicas: u8,
     /// The shards of which this member has a replica that votes.
     pub local: Vec<u16>,
     /// The [zone](crate::Config::zone) of this member.
     pub zone: Option<String>,
-    /// The shards that are gaining or losing a replica.
+    /// The shards with a replica move under way: they are gaining or losing a replica. URL changes are in
+    /// [`Status::moving`](crate::Status::moving).
     pub moving: Vec<u16>,
-    /// About how many replicas have still to move, with those under way. It is 0 when all shards are repaired and spread evenly.
+    /// About how many replica moves are left, including those under way. It is 0 when all shards are repaired and spread evenly.
     pub moves_left: usize,
-    /// Why moves that are due do not go on, or a silent member is not replaced.
+    /// Why replica moves that are due do not go on, or a silent member is not replaced.
     pub obstacle: Option<MoveObstacle>,
     /// The URLs of the members that have been silent for [too long](crate::Config::replace_after), or that have hung
     /// or lagged for as long, sorted. They lose their replicas, and stay members until they return or are removed.
     pub absent: Vec<String>,
-    /// The end of a [suspension](crate::Shards::suspend_moves) that is in force.
+    /// The end of a [suspension](crate::Shards::suspend_moves) of replica moves that is in force.
     pub suspended_until: Option<SystemTime>,
     /// The directories, in this member's data directory, of replicas that may have writes which a
     /// [recovery](crate::Shard::recover) has lost. They stay until an operator has
@@ -80,8 +81,9 @@ pub struct ShardHealth {
     pub set_aside: Vec<String>,
     /// The URL and the last known zone of each member that has a zone, sorted.
     pub zones: Vec<(String, String)>,
-    /// The shards and the root group would keep their majorities if any one zone failed now. If the placement is the reason
-    /// why not, [`Status::problems`](crate::Status::problems) says so. It is `None` if no member has a zone.
+    /// The shards and the root group would keep their majorities if any one zone failed now. If this is false because of where
+    /// the replicas or the members are, [`Status::problems`](crate::Status::problems) has the cause. It is `None` if no member
+    /// has a zone.
     pub can_lose_zone: Option<bool>,
 }
 
@@ -90,21 +92,22 @@ pub struct ShardHealth {
 #[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub enum MoveObstacle {
-    /// An operator has [suspended](crate::Shards::suspend_moves) the moves.
+    /// An operator has [suspended](crate::Shards::suspend_moves) the replica moves.
     Suspended,
     /// Many members are silent, so the cause may be a partition.
     ManySilent,
     /// A member is silent, and may return before it is replaced.
     Silent,
-    /// No member that could take a replica has the disk space and a working disk, and has had no failure of that shard.
+    /// Each member that could take a replica lacks the disk space, has a disk that hangs, or has had a failed replica of that
+    /// shard.
     NoRoom,
-    /// The leader of a moving shard fails to take the snapshot for the new replica.
+    /// The leader of a shard fails to take the snapshot that a replica move needs.
     NoSnapshot,
-    /// A shard that must move has no leader.
+    /// A shard that needs a replica move has no leader.
     NoLeader,
     /// A [recovery](crate::Shard::recover) has begun, and its surviving replica does not lead yet.
     Recovering,
-    /// A move has made no progress for 30 election timeouts.
+    /// A replica move has made no progress for 30 election timeouts.
     Stalled,
     /// The member that should get replicas is slow, has broken links, or has a state machine that hangs.
     /// [`Status::problems`](crate::Status::problems) says which.

@@ -81,8 +81,9 @@ impl Label {
     }
 }
 
-/// The bytes of a backup, from [`Member::backup`](crate::Member::backup). Copy them anywhere, at any pace: the member does not
-/// wait for the reader, and may even stop.
+/// The bytes of a backup, from [`Member::backup`](crate::Member::backup), or for one shard from
+/// [`Replica::backup`](crate::Replica::backup). Copy them anywhere, at any pace: the member does not wait for the reader, and may
+/// even stop.
 ///
 /// The bytes come from a snapshot file, whose disk space stays in use until the `Backup` is dropped. Reading blocks. A read fails
 /// if that file is damaged, or if the member's disk fills up meanwhile, so that the member needs the space.
@@ -170,8 +171,8 @@ impl<R: Read> Read for VerifyingReader<R> {
     }
 }
 
-/// Reads a whole [`Backup`] as [`restore`](crate::restore) does, and stores nothing. Call it before you delete the data that the
-/// backup replaces.
+/// Reads a whole [`Backup`], checks that it is complete and intact, and stores nothing. With shards, `backup` is the backups of
+/// all shards, one after another. Call it before you delete the data that the backup replaces.
 ///
 /// # Errors
 /// [`Failure::OtherCluster`] unless the backup is of the cluster `name`, and [`Failure::Backup`] unless the backup is complete
@@ -197,7 +198,7 @@ pub struct InspectedBackup {
     pub replicas: u8,
 }
 
-/// Verifies a backup of any cluster like [`verify_backup`], and describes the backup.
+/// Reads the whole backup of any cluster, checks that it is complete and intact, and describes it. The call stores nothing.
 ///
 /// # Errors
 /// [`Failure::Backup`] unless the backup is complete and intact.
@@ -205,9 +206,9 @@ pub fn inspect_backup(mut backup: impl Read) -> Result<InspectedBackup, Failure>
     inspect_shards(read_label(&mut backup)?, backup, |_| true)
 }
 
-/// Like [`inspect_backup`], but only for the shards that [`restore_part`](crate::restore_part) gives to one member. `members` is
-/// the number of members, and `place` is the position of that member's URL among the sorted URLs, from 0. Other shards are
-/// verified if they are there, and do not count for the index and the time.
+/// Verifies and describes one part of a backup: the shards that [`restore_part`](crate::restore_part) gives to one member.
+/// `members` is the number of members, and `place` is the position of that member's URL among the sorted URLs, from 0. Other
+/// shards are verified if they are there, and do not count for the index and the time.
 ///
 /// # Errors
 /// [`Failure::Backup`] unless these shards are whole. [`Failure::Layout`] unless they were spread, and `place` is below
@@ -228,7 +229,7 @@ pub fn inspect_backup_part(
     inspect_shards(first, backup, |shard| shard as usize % members == place)
 }
 
-/// Like [`inspect_backup`], for a backup that needs only these shards. Other shards are verified if they are there, and do not
+/// Verifies and describes a backup that needs to have only these shards. Other shards are verified if they are there, and do not
 /// count for the index and the time.
 ///
 /// # Errors

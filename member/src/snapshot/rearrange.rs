@@ -33,7 +33,8 @@ pub fn split_backup<R: Read + Seek>(backup: R, shards: u16) -> Result<impl Read 
 /// same cluster. The later writes to those shards are lost. With `shards` the result is also [split](split_backup).
 ///
 /// # Errors
-/// As [`split_backup`], and [`Failure::Backup`] if the backups are of two clusters.
+/// [`Failure::Backup`] if a backup cannot be read or the backups are of two clusters. [`Failure::Layout`] if a backup has no
+/// shards, or `shards` is no multiple of the present number.
 pub fn fill_backup<R: Read + Seek>(
     backup: R,
     older: R,
