@@ -12,7 +12,7 @@ use rustix::fs::{Advice, SeekFrom, fadvise, seek};
 use rustix::io::Errno;
 use twox_hash::XxHash3_128;
 
-/// The header of redb's file formats 2 and 3, as `docs/design.md` of redb specifies it.
+/// The header of redb's file formats 2 and 3, as the design document of redb specifies it.
 const HEADER_BYTES: usize = 320;
 const MAGIC: &[u8] = b"redb\x1a\x0a\xa9\x0d\x0a";
 const FLAGS_OFFSET: usize = MAGIC.len();

@@ -94,23 +94,40 @@ check_user_with_prost() {
     cargo check --manifest-path "$logs/by-$1/Cargo.toml" --no-default-features --features prost
 }
 
-# run_readme_programs <cargo's arguments...>
+# run_readme_programs <source> [cargo's arguments...]
 run_readme_programs() {
-    local programs=$CARGO_TARGET_DIR/debug
-    rm -rf "$logs/by-package"
-    new_user "$logs/by-package" package
-    cargo build --manifest-path "$logs/by-package/Cargo.toml" "$@" || return
-    cd "$logs/by-package" || return
+    local programs=$CARGO_TARGET_DIR/debug user=$logs/by-$1
+    rm -rf "$user"
+    new_user "$user" "$1"
+    cargo build --manifest-path "$user/Cargo.toml" "${@:2}" || return
+    cd "$user" || return
     timeout 120 "$programs/readme_transport" | grep -x 'member 2 received MsgHeartbeat from member 1' &&
         take_notes "$programs/readme_member"
 }
 
+# Below the ports that the system gives to connections, and above those of other tests.
+notes_port=$((20000 + $$ % 3000))
+
 # A cluster of one member keeps a note through a restart. `member/tests/member/` runs the same program with four.
 take_notes() {
-    # Below the ports that the system gives to connections, and above those of other tests.
-    local port=$((20000 + $$ % 3000))
-    echo milk | timeout 120 "$1" $port | grep -x 'milk;' &&
-        echo tea | timeout 120 "$1" $port | grep -x 'milk;tea;'
+    echo milk | timeout 120 "$1" $notes_port | grep -x 'milk;' &&
+        echo tea | timeout 120 "$1" $notes_port | grep -x 'milk;tea;'
+}
+
+# run_installed_ctl <source of cargo install...>: the command backs up the README's program, which must have been built.
+run_installed_ctl() {
+    local root
+    root=$(mktemp -d -p "$logs")
+    cd "$root" || return
+    cargo install --debug --locked --root "$root" "$@" || return
+    export RAFTRING_TOKEN=only-for-this-test RAFTRING_ENDPOINTS=$notes_port
+    # The member stops when its input ends, so the commands run in the pipe before it.
+    {
+        bin/raftring-ctl wait --ready >&2 &&
+            bin/raftring-ctl status >&2 &&
+            bin/raftring-ctl backup notes.backup >&2
+    } | timeout 120 "$CARGO_TARGET_DIR/debug/readme_member" $notes_port &&
+        bin/raftring-ctl verify --name notes notes.backup
 }
 
 as_a_user() {
@@ -119,8 +136,8 @@ as_a_user() {
 
 step_packages() {
     step "packages" as_a_user check_packages
-    step "the README's programs on the packages" as_a_user PROTOC=/nonexistent run_readme_programs
-    ! has_protoc || step "the same with prost" as_a_user run_readme_programs --no-default-features --features prost
+    step "the README's programs on the packages" as_a_user PROTOC=/nonexistent run_readme_programs package
+    ! has_protoc || step "the same with prost" as_a_user run_readme_programs package --no-default-features --features prost
 }
 
 step_dependents() {
@@ -130,4 +147,7 @@ step_dependents() {
         step "a crate that has raftring-member by $source" as_a_user check_user "$source"
         ! has_protoc || step "the same with prost" as_a_user check_user_with_prost "$source"
     done
+    step "the README's programs by a git URL" as_a_user run_readme_programs git || return
+    step "raftring-ctl by a git URL" as_a_user run_installed_ctl --git "file://$PWD" --rev "$(git rev-parse HEAD)" raftring-ctl
+    step "raftring-ctl from its package" as_a_user run_installed_ctl --path "$logs/packages/raftring-ctl"
 }

@@ -16,6 +16,21 @@ pub(crate) fn dead_links(tree: &Tree, file: &File) -> Vec<String> {
     complaints
 }
 
+/// Finds paths of the manual's pages that do not exist, in any text.
+pub(crate) fn dead_pages(tree: &Tree, file: &File) -> Vec<String> {
+    let is_in_path = |c: char| c.is_alphanumeric() || "/._-".contains(c);
+    let mut complaints = Vec::new();
+    for (number, line) in (1..).zip(file.text.lines()) {
+        let words = line.split(|c| !is_in_path(c)).map(|word| word.trim_end_matches('.'));
+        for page in words.filter(|word| word.starts_with("docs/") && word.ends_with(".md")) {
+            if !tree.documents().any(|document| document.path == page) {
+                complaints.push(file.complain(number, format!("`{page}` does not exist: fix or remove it")));
+            }
+        }
+    }
+    complaints
+}
+
 /// Finds links to headings that do not exist.
 pub(crate) fn dead_headings(tree: &Tree, file: &File) -> Vec<String> {
     let mut complaints = Vec::new();
@@ -213,6 +228,14 @@ mod tests {
         assert_eq!(count("see `src/runtime/gone.rs`"), 1);
         assert_eq!(count("see [it](GONE.md)"), 1);
         assert_eq!(count("see [it](https://example.org/x) and `let a = b/c`"), 0);
+    }
+
+    #[test]
+    fn a_missing_page_is_found_in_a_comment() {
+        let tree = Tree { files: vec![File::new("docs/member/guide.md", "")] };
+        let count = |text| dead_pages(&tree, &File::new("src/x.rs", text)).len();
+        assert_eq!(count("// See `docs/member/guide.md`, and docs/member/guide.md."), 0);
+        assert_eq!(count("// See `docs/member.md`, and docs/gone.md."), 2);
     }
 
     #[test]

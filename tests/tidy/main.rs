@@ -124,6 +124,13 @@ fn documents_and_settings_name_only_what_is_there() {
 }
 
 #[test]
+fn code_and_scripts_name_only_pages_that_are_there() {
+    let tree = Tree::read();
+    let files = tree.files.iter().filter(|file| !file.is_a_rule());
+    assert_tidy(&files.flat_map(|file| documents::dead_pages(&tree, file)).collect::<Vec<_>>());
+}
+
+#[test]
 fn documents_name_versions_instead_of_commits() {
     assert_tidy(&Tree::read().documents().flat_map(documents::commit_hashes).collect::<Vec<_>>());
 }
@@ -143,17 +150,23 @@ fn code_in_documents_is_that_of_an_example() {
     let tree = Tree::read();
     let of = |path| tree.files.iter().find(|file| file.path == path).expect("it is there");
     let (readme, integration) = (of("README.md"), of("docs/transport/guide.md"));
-    let either = |paths: [&'static str; 2]| source::File {
+    let either = |paths: &[&'static str]| source::File {
         path: paths.join(" or "),
-        text: paths.map(|path| &*of(path).text).concat(),
+        text: paths.iter().map(|&path| &*of(path).text).collect(),
     };
     assert_tidy(&documents::excerpts(readme, of("member/examples/notes/program.rs")));
-    let machines = either(["member/examples/map.rs", "member/examples/sqlite/queue.rs"]);
+    let machines = either(&["member/examples/map.rs", "member/examples/sqlite/queue.rs"]);
     assert_tidy(&documents::excerpts(of("docs/member/guide.md"), &machines));
-    assert_tidy(&documents::excerpts(of("docs/member/shards.md"), of("member/examples/names/program.rs")));
-    let programs = either(["examples/two_members.rs", "examples/three_nodes.rs"]);
+    let sharded = either(&[
+        "member/examples/names/program.rs",
+        "member/examples/redis/src/cluster.rs",
+        "member/examples/redis/src/main.rs",
+        "member/examples/redis/src/store.rs",
+    ]);
+    assert_tidy(&documents::excerpts(of("docs/member/shards.md"), &sharded));
+    let programs = either(&["examples/two_members.rs", "examples/three_nodes.rs"]);
     assert_tidy(&documents::excerpts(integration, &programs));
-    let openraft = either(["openraft/examples/server/mod.rs", "openraft/examples/map/mod.rs"]);
+    let openraft = either(&["openraft/examples/server/mod.rs", "openraft/examples/map/mod.rs"]);
     assert_tidy(&documents::excerpts(of("docs/transport/openraft.md"), &openraft));
 }
 

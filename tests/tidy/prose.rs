@@ -6,15 +6,7 @@ use crate::source::{File, has_word};
 const WORDS_MAX: usize = 4_200;
 
 /// Documents for look-up, which grow with their subject.
-const REFERENCES: [&str; 7] = [
-    "CHANGELOG.md",
-    "docs/internals/benchmarks.md",
-    "docs/transport/limits.md",
-    "docs/member/reference.md",
-    "docs/transport/metrics-and-events.md",
-    "docs/transport/protocol.md",
-    "docs/troubleshooting.md",
-];
+const REFERENCES: [&str; 3] = ["CHANGELOG.md", "docs/transport/protocol.md", "docs/troubleshooting.md"];
 
 /// Words that a reader would not search for, each with the term of the field. Plurals are banned too.
 const BANNED: [(&str, &str); 14] = [

@@ -1,4 +1,4 @@
-//! One operation at a time, with one mishap. `docs/internals/testing.md` has the table of both.
+//! One operation at a time, with one mishap. `docs/internals/testing.md` lists both.
 
 use raftring::raft_rs::Member as _;
 
