@@ -86,7 +86,7 @@ groups:
         expr: raftring_member_shards_failed > 0
         labels: {severity: critical}
         annotations:
-          summary: "The state machines of some shards have failed at member {{ $labels.Local }}: see its log, fix the cause, and restart it."
+          summary: "Some replicas have failed at member {{ $labels.Local }}: see its log, and rebuild them or fix the cause and restart it."
           runbook: docs/troubleshooting.md#raftringshardsfailed
           url: *url_of_local
 
