@@ -1,10 +1,20 @@
-//! A replicated map with one process for each member. `docs/transport/openraft.md` lists the requests of clients.
+//! A replicated map with one process for each member. `docs/transport/openraft.md` explains it.
 //!
 //! ```sh
 //! cargo run -p raftring-openraft --example three_processes        # starts three members, and shows how to use them
 //! cargo run -p raftring-openraft --example three_processes -- 127.0.0.2                    # the same on this address
 //! cargo run -p raftring-openraft --example three_processes -- 1 127.0.0.1:5001 one.redb    # starts one
 //! ```
+//!
+//! | request | effect |
+//! |---|---|
+//! | `PUT /map/KEY`, `GET /map/KEY` | a write or a linearizable read, at any member |
+//! | `GET /map` | this member's map, which may be stale |
+//! | `GET /status` | the leader's ID, or 0; the numbers of applied, snapshotted and purged entries |
+//! | `POST /cluster` with `1=ADDRESS 2=ADDRESS ...` | bootstraps a cluster |
+//! | `PUT /members/ID` with an address, `DELETE /members/ID` | adds or removes a voter, at the leader |
+//! | `POST /snapshot`, `POST /purge` with an index | takes a snapshot, or purges the log; openraft also does both automatically |
+//! | `POST /leader/ID` | transfers leadership, at the leader; 0.10 only |
 
 mod map;
 mod server;

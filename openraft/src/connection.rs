@@ -1,4 +1,9 @@
 //! The RPC client for one member.
+//!
+//! openraft takes a response as proof that the peer followed this leader when the request was sent. Linearizable reads,
+//! lease reads and `last_quorum_acked` depend on that time. openraft matches responses to requests by log ID, and an
+//! append that carries only a commit index ends at the same ID as its predecessor. So of several appends in flight that
+//! end at one ID, the network reports only the last response.
 
 use std::fmt;
 use std::marker::PhantomData;

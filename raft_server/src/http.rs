@@ -1,4 +1,9 @@
 //! Serves clients. The README documents the requests and responses.
+//!
+//! Uploads (408) and unread responses time out after 5 minutes. Concurrent uploads beyond 256 MiB get a 503.
+//!
+//! The server raises its open-file limit to the hard limit, and gives clients half, at most 4,096 connections. Beyond
+//! that, a new connection evicts the longest-idle one (idle at least 250 ms), or waits.
 
 use std::collections::BTreeSet;
 use std::future::poll_fn;

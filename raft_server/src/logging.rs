@@ -1,5 +1,7 @@
 //! Writes the server's log to stderr, on a dedicated thread: a pipe that is not read must not block the raft
 //! loop or a core.
+//!
+//! If standard error blocks, 1 MiB of lines are buffered and the rest counted; shutdown waits 2 s for them.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt::Write as _;

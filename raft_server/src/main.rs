@@ -6,6 +6,10 @@
 //!   other members ── callbacks ───┘          ▼        ▼
 //!                                           log     state, snapshots
 //! ```
+//!
+//! Beside its values, a member needs memory for 32 MiB of recent log entries, and for 24 MiB of entries that are being
+//! persisted, plus their copies on the way to disk. Received entries queue up to 8 MiB, plus 64 MiB per stream in the
+//! transport; then TCP slows the leader.
 
 mod addresses;
 mod callbacks;

@@ -1,4 +1,27 @@
 //! Converts messages, entries, snapshots and states.
+//!
+//! # What raft-rs and etcd do not share
+//!
+//! | what | etcd | raft-rs 0.7 | raftring |
+//! |---|---|---|---|
+//! | message field 13 | `vote` (3.6, never sent) | `request_snapshot` | rejects unless 0 |
+//! | message field 14 | `responses` (3.6, never sent) | `deprecated_priority` | rejects unless empty or 0 |
+//! | message field 15 | none | `commit_term` | carries it in the `reject_hint` of votes and their responses |
+//! | message field 16 | none | `priority` | sends only 0 |
+//! | entry field 5 | none | `sync_log`, unused | omits it |
+//! | entry field 6 | none | `context` | carries it in the `context` of the append or proposal |
+//! | message types 19 to 23 | local messages, MsgForgetLeader | none | rejects |
+//! | `ConfChangeType` 2 | UpdateNode | AddLearnerNode | translates |
+//! | `ConfChangeType` 3 | AddLearnerNode | panics | translates |
+//! | term of MsgTransferLeader | the forwarder's | panics when forwarding | clears it on receipt |
+//! | empty bytes, zeros | absent or present | not distinguished | omits them |
+//!
+//! - Entry data is never rewritten, because all logs must be identical. Membership changes are translated when they are
+//!   read. `step` and `propose_conf_change` append them directly, under raft-rs's rules, because raft-rs would panic at
+//!   type 3.
+//! - Fields 13 to 16 are not sent even between raftring members: etcd reused 13 and 14, and may reuse 15 and 16.
+//! - `commit_term` lets a member learn from a vote that a membership change is committed. Without it, a majority can
+//!   stay leaderless if the leader dies while promoting a learner.
 
 use ::raft::StateRole;
 use ::raft::eraftpb::{self, MessageType};

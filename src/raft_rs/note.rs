@@ -1,8 +1,15 @@
-//! Notes: the quiescence messages between the [`Members`](super::Members) of two processes. `docs/transport/groups.md`
-//! has the wire format.
+//! Notes: the quiescence messages between the [`Members`](super::Members) of two processes.
 //!
 //! A note is the context of a heartbeat, or of its response. A receiver that does not support notes sees an
 //! ordinary heartbeat or response.
+//!
+//! The context is `raftring`, a kind byte, and little-endian 64-bit numbers. The first number is random, and identifies
+//! one run of the sender.
+//!
+//! | kind | meaning | further numbers |
+//! |---|---|---|
+//! | 4, 5, 6 | idle query, idle response, leader has quiesced | last log index |
+//! | 7 | process heartbeat, carried by any group | a count, that many woken groups, then confirmed groups; at most 4,096 each |
 
 use ::raft::eraftpb::{self, MessageType};
 use ::raft::{RawNode, Storage};

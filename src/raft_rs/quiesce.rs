@@ -12,6 +12,12 @@
 //! A leader quiesces when a majority is idle and the other members are absent. When it wakes, the heartbeats of its process
 //! report that until it is confirmed. A follower may wake silently: if it then gets no heartbeats it sends `Idle` again, and
 //! without a response it starts an election as usual. So no lost note leaves a group that is in use without a leader.
+//!
+//! - Removing a member from `Members` wakes its group.
+//! - A broken link has no effect if heartbeats resume within an election timeout.
+//! - If a process is silent for an election timeout, the groups that it led elect at once, in batches. One survivor per
+//!   group campaigns first.
+//! - When a process returns, leaders probe its replicas, a batch per tick. Only groups in which it lacks entries wake.
 
 use std::hash::{BuildHasher, RandomState};
 use std::mem;

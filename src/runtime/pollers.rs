@@ -1,4 +1,5 @@
-//! Polling: while a core does not sleep, its sockets are polled in rounds.
+//! Polling: while a core does not sleep, its sockets are polled in rounds. The ring would report their data some
+//! microseconds later.
 //!
 //! Each rule has this gain over a build without it, in a load of `perf/run.sh` on two CPUs:
 //!

@@ -107,7 +107,7 @@ impl Sending {
 }
 
 /// Reports the outcome of a snapshot to raft and to its handle, exactly once. It does so too when it is dropped, because
-/// a task panicked or a core stopped.
+/// a task panicked or a core stopped: raft sends that follower nothing until it has the outcome.
 pub(crate) struct CompletionGuard {
     pub(crate) sending: Arc<Sending>,
     raft: Arc<dyn Raft>,

@@ -8,6 +8,9 @@
 //!
 //! File operations block, so they run on helper threads, at most 1 MiB ahead of the socket or behind it. The core
 //! awaits them like any other operation.
+//!
+//! Helpers run on any CPU of the process. The core serves other connections between writes of at most 256 KiB, so
+//! heartbeats are not delayed.
 
 mod files;
 mod handle;

@@ -5,7 +5,7 @@ use crate::source::{File, has_word};
 /// A banned word, the files where it is allowed, and the advice.
 type Banned = (&'static str, &'static [&'static str], &'static str);
 
-/// What clippy's lists of paths cannot express; see `clippy.toml` and `docs/transport/runtime.md`.
+/// What clippy's lists of paths cannot express; see `clippy.toml` and `src/runtime/mod.rs`.
 const MONOIO: [Banned; 9] = [
     ("select!", &[], "N2: it drops an operation; shut its socket down and await it"),
     ("join!", &[], "N5: a panic in one of them takes all; spawn a task each"),

@@ -4,6 +4,10 @@
 //! and retries it. The retry waits for the response to the first request. openraft credits a response to the
 //! time of the call that returns it (`millis_since_quorum_ack`), so a late response is held until the member
 //! has also acked a new heartbeat.
+//!
+//! On a slow link no response would arrive within one call, and replication would stall. So once such a heartbeat takes
+//! more than 3/8 of `heartbeat_interval`, responses to requests up to twice that round trip old are accepted, until a
+//! response is on time again.
 
 use std::future::poll_fn;
 use std::sync::Arc;

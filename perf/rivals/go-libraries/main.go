@@ -4,6 +4,14 @@
 //	go-libraries shards dragonboat SHARDS NUMBER ADDRESS...
 //
 // perf/src/member/replicated.rs describes its requests and responses.
+//
+// dragonboat has the log tan with write buffers of 4 MiB, one worker of each kind, longer queues, and GOGC=100.
+//
+// With several shards it has one pebble database as its log, short queues and entry slices, GOGC=200, and no
+// quiescence. With one shard it has tan and GOGC=100. A shard takes a snapshot after its part of 64 MiB, and at least
+// 1 MiB.
+//
+// hashicorp/raft has raft-wal, a log cache, batches of 1,024, and GOGC=400.
 package main
 
 import (

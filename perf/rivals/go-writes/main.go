@@ -2,6 +2,9 @@
 // servers in turns: of the raft server in examples/, over HTTP, and of etcd, over gRPC by etcd's own
 // client. One program in one language for all of them, so that the costs of the clients are alike.
 // Members write to the same disk and wait for it.
+//
+// Each client waits until its write is applied, and repeats. A failed write fails the run. The Rust servers use the
+// allocator of the C library. The floor is one fsync plus one round trip.
 package main
 
 import (

@@ -1,4 +1,8 @@
 //! Repeats runs that were disturbed: by other programs, or by steal time, which the host of a virtual machine gave to others.
+//!
+//! A run is repeated if other programs took 10 % of the CPU time, or steal time was 4 % of its duration. In a run
+//! shorter than 0.5 s only steal time counts. The least disturbed of up to four attempts is kept, and no round is
+//! dropped.
 
 use std::fs;
 use std::time::{Duration, Instant};

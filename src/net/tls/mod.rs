@@ -1,4 +1,12 @@
 //! TLS: certificates and their checks, the handshake, and the record layer in two halves.
+//!
+//! rustls does only the handshake. The encoder owns the sending keys, so any sending thread can encrypt. Each byte is
+//! copied once per direction, and encrypted in place.
+//!
+//! TLS 1.3 keys are updated before the cipher's limit. A TLS 1.2 connection is replaced after 2^24 records instead.
+//!
+//! PEM files may have surrounding whitespace, a byte order mark, any line endings, and UTF-16 encoding, even in a part
+//! of the file.
 
 mod address;
 mod certificate;

@@ -1,4 +1,7 @@
 // Impairments that last until the end of a run. The cluster must do as well as if the impaired member were dead.
+//
+// A member with slow fsyncs or pauses, and both ends of a dead link, must also be reported as impaired, and lead
+// nothing.
 
 package main
 

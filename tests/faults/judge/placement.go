@@ -1,4 +1,7 @@
 // Where the replicas of spread shards must be once all faults have healed.
+//
+// Each shard has exactly three directories, at the members that are named as its voters. With three or more zones, no
+// zone has a majority of a shard. The members' numbers of replicas differ by at most one within each zone.
 
 package main
 

@@ -1,4 +1,14 @@
 // An operator who calls Shard::recover at any time, and what must hold if a recovery succeeds.
+//
+// The operator calls it five times a second, for a random shard at a random member. A recovery that succeeds fails the
+// run, unless the judge has recorded the loss of that shard's majority in the same round. A replica counts as lost if
+// its disk was wiped, or if its member has died, was declared lost, or has been down for 4 s. A member that is paused
+// or cut off does not count.
+//
+// A recovered shard may lose writes, so its keys are left out of the checks of linearizability and of backups. Instead
+// each acknowledged append must be in the shard's final state, or in a replica that was set aside. The line of a run
+// counts those in the latter as "appends salvaged". Its counts are lower bounds, and a run without a relayed call or a
+// tried recovery fails.
 
 package main
 

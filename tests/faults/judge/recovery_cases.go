@@ -21,7 +21,8 @@ type loss struct {
 	majority        []*member
 }
 
-// recoverFromKilled kills the majority, so a plain recovery must succeed. The two members then return with their disks.
+// recoverFromKilled kills the majority, so a plain recovery must succeed. The two members then return with their disks,
+// and must set their replicas aside.
 func recoverFromKilled(c *cluster) string {
 	l := c.prepareLoss()
 	if l == nil {

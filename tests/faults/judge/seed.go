@@ -1,4 +1,7 @@
 // A random run. The seed fixes its settings and the random numbers of its faults, but not their timing.
+//
+// With -shards a seed runs 1, 2, 5 or 16 shards, without read replicas and transfers. With -spread half of the seeds
+// have zones, about half of the calls are relayed, and further faults cut single pairs of members.
 
 package main
 

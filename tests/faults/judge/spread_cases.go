@@ -21,7 +21,8 @@ func (c *cluster) startSix(l layout) bool {
 	return !c.failed()
 }
 
-// loseMember destroys the leader of the root group, so the repair also needs a new planner.
+// loseMember destroys the leader of the root group, so the repair also needs a new planner. Every shard must get three
+// replicas again.
 func loseMember(c *cluster) string {
 	if !c.startSix(layout{shards: 8}) {
 		return ""

@@ -4,6 +4,11 @@
 //! Each shard has the `History` of a whole cluster. `run` has the course of a random run, which often ends with one of the lasting
 //! `impairments`. `cases`, `moves`, `recoveries`, `gray_failures`, `full_disks`, `overload`, `failed_replicas`, `app_versions`,
 //! `priorities` and `submits` have what a seed seldom brings.
+//!
+//! The power is cut at any step of a flush, a recycling of the journal, a replay and a restore. With spread shards an
+//! operator asks random members to recover random shards, which must be refused while no majority is lost. Some seeds
+//! end with a real loss. Each acknowledged write must then be in its shard or in a replica that is set aside, unless
+//! disks were lost.
 
 mod app_versions;
 mod cases;

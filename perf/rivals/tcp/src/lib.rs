@@ -8,6 +8,9 @@
 //! them, each behind its length. All that waits for a connection goes out in one write, and a read
 //! takes all that is there. Each core has a thread with a runtime of its own,
 //! and both ends of a connection are on the cores where raftring has them.
+//!
+//! Connections have `TCP_NODELAY`, and messages are encoded straight into the write buffer. tokio polls its sockets
+//! every 16 tasks, which lowers its latency with many followers.
 
 pub mod on_tokio;
 #[cfg(test)]

@@ -5,6 +5,8 @@
 //! ```
 //!
 //! Everything else is that of `raftring-perf-tcp`: members, threads, the encoding of raft messages.
+//!
+//! HTTP/2 windows are 64 MiB, and frames have up to 1 MiB. There is no TLS or compression.
 
 mod codec;
 

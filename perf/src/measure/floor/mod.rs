@@ -16,6 +16,10 @@
 //! - on a schedule ([`schedule`]), which is measured instead of the others: parked ends alone, for the
 //!   sender sleeps until a burst is due;
 //! - proposals on a schedule ([`quorum`]), also instead of the others: a connection to each follower.
+//!
+//! Ratios to it need care. `--quorum` does not batch, so it is no floor once it falls behind its rate. On loopback, a
+//! write just above a multiple of the segment size (65,483 bytes) can be much slower than a smaller write.
+//! `park-one-core` is the most stable variant.
 
 pub mod frames;
 pub mod link;
