@@ -105,8 +105,8 @@ pub trait StateMachine: Sized + Send + 'static {
     /// [`LocalCluster::assert_equal_replicas`](crate::LocalCluster::assert_equal_replicas) compare between the replicas, at one
     /// index. Equal states must have equal digests, on every machine and in every release of the program.
     ///
-    /// Writes wait for this method. For a large state, keep the wrapping sum of the hashes of all rows up to date in `apply`. A
-    /// panic counts as `None`.
+    /// Writes wait for this method. For a large state, keep the wrapping sum of the hashes of all rows up to date in `apply`. If
+    /// the database fails, log the error and return `None`, or panic: the replica is then reported as not compared.
     fn digest(&self) -> Option<u64> {
         None
     }

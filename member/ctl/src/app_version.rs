@@ -29,7 +29,7 @@ pub(crate) fn release(client: &Client, out: &Output) -> Result<(), Problem> {
     send(client, &survey, None, &json!({"call": "release-version"}))?;
     let version = survey.view.cluster_app_version.unwrap_or(0);
     let done = format!(
-        "Version {version} is not held. The cluster switches once all members run and support a later one: see `status`."
+        "Released. The cluster leaves version {version} once all members run and support a later one: see `status`."
     );
     out.report_done(&json!({"app_version": version, "app_version_held": false}), &[&done]);
     Ok(())

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
 use crate::operation::{Operation, Outcome, Setback, at_any_member};
-use crate::output::{Output, escape};
+use crate::output::{Output, escape, note};
 use crate::rebuild::refuse_outdated;
 use crate::recover_shards::read_shards;
 use crate::report::Report;
@@ -31,7 +31,16 @@ struct Verdict {
     unchecked: BTreeMap<String, String>,
     /// Why the check has not begun.
     error: Option<String>,
+    /// The members whose state machine has returned no digest. They are also in `unchecked`.
+    #[serde(skip)]
+    without_digest: Vec<String>,
+    /// The members whose replica already counts as different, or as trusted.
+    #[serde(skip)]
+    marked: Vec<String>,
 }
+
+/// A member that has responded, and the address at which it has.
+type Responder<'a> = (&'a String, &'a Report);
 
 pub(crate) fn run(client: &Client, out: &Output, lists: &[String]) -> Result<(), Problem> {
     let survey = Survey::take(client)?;
@@ -115,50 +124,92 @@ fn begin(operation: &Operation, shard: Option<u16>, id: u64) -> Result<Outcome, 
     run_when_free(operation, &json!({"call": "check", "shard": shard, "check": id}))
 }
 
-/// Fetches the digests of a check that has begun, and tells the members whose standing changes.
-fn compare(client: &Client, survey: &Survey, shard: Option<u16>, id: u64) -> Result<Verdict, Problem> {
-    let call = |address: &str, report: &Report, order: Value| {
-        run_when_free(&Operation::new(client, address, report)?, &order).map_err(|setback| setback.problem)
+/// Compares the replicas of a shard that stay when the one at `url` is rebuilt, because the new replica may copy any of them.
+/// Returns how they disagree, if they do. No replica is marked.
+pub(crate) fn find_disagreement(client: &Client, survey: &Survey, shard: u16, url: &str) -> Option<String> {
+    let mut others = with_replica(survey, Some(shard));
+    others.retain(|(_, report)| report.url != url && !report.has_failed(shard));
+    let id = new_id();
+    let begins = |(address, report): &Responder<'_>| {
+        Operation::new(client, address, report)
+            .is_ok_and(|operation| begin(&operation, Some(shard), id).is_ok())
     };
+    if others.len() < 2 {
+        return None;
+    }
+    // A shard that takes no writes, as on full disks, may still need the rebuild.
+    if !others.iter().any(begins) {
+        note(&format!("shard {shard}: the other replicas could not be compared"));
+        return None;
+    }
+    let verdict = fetch_digests(client, &others, Some(shard), id);
+    if !verdict.different.is_empty() {
+        return Some(format!("their digests are {}", verdict.list_digests()));
+    }
+    let broken = verdict.without_digest.first().filter(|_| !verdict.digests.is_empty())?;
+    Some(format!("at {broken}, {NO_DIGEST}"))
+}
+
+fn with_replica(survey: &Survey, shard: Option<u16>) -> Vec<Responder<'_>> {
     let mut members = Vec::from_iter(survey.members().into_iter().filter_map(|url| survey.find(url).ok()));
     members.retain(|(_, report)| shard.is_none_or(|shard| report.has_replica(shard)));
+    members
+}
 
+fn call(client: &Client, (address, report): Responder<'_>, order: &Value) -> Result<Outcome, Problem> {
+    run_when_free(&Operation::new(client, address, report)?, order).map_err(|setback| setback.problem)
+}
+
+/// Fetches and judges the digests of a check that has begun.
+fn fetch_digests(client: &Client, members: &[Responder<'_>], shard: Option<u16>, id: u64) -> Verdict {
     let mut verdict = Verdict { shard, ..Verdict::default() };
     let mut found = Vec::new();
-    let mut were_marked = Vec::new();
-    for (address, report) in &members {
-        let url = report.url.clone();
-        match call(address, report, json!({"call": "digest", "shard": shard, "check": id})) {
+    for &member in members {
+        let url = member.1.url.clone();
+        match call(client, member, &json!({"call": "digest", "shard": shard, "check": id})) {
             Ok(Outcome { index: 0, .. }) => _ = verdict.unchecked.insert(url, MISSED.to_owned()),
             Ok(Outcome { index, digest: Some(digest), marked, .. }) => {
-                were_marked.extend(marked.then(|| url.clone()));
+                verdict.marked.extend(marked.then(|| url.clone()));
                 found.push((url, index, digest));
             }
             Ok(_) => {
-                let cause = "refused: its state machine offers no digest: implement `StateMachine::digest`";
-                return Err(Exit::Refused.because(cause).at(url));
+                verdict.without_digest.push(url.clone());
+                verdict.unchecked.insert(url, NO_DIGEST.to_owned());
             }
             Err(problem) => _ = verdict.unchecked.insert(url, problem.message),
         }
     }
     verdict.judge(found);
+    verdict
+}
+
+/// Finishes a check that has begun, and tells the members whose standing changes.
+fn compare(client: &Client, survey: &Survey, shard: Option<u16>, id: u64) -> Result<Verdict, Problem> {
+    let members = with_replica(survey, shard);
+    let verdict = fetch_digests(client, &members, shard, id);
+    if let Some(url) = verdict.without_digest.first().filter(|_| verdict.digests.is_empty()) {
+        let cause = "refused: its state machine offers no digest: implement `StateMachine::digest`";
+        return Err(Exit::Refused.because(cause).at(url));
+    }
     let are_all_equal =
         verdict.different.is_empty() && verdict.unchecked.is_empty() && silent_members(survey).is_empty();
-    for (address, report) in &members {
+    for (address, report) in members {
         let mark = if verdict.different.contains(&report.url) {
             "mark-different"
-        } else if are_all_equal && were_marked.contains(&report.url) {
+        } else if are_all_equal && verdict.marked.contains(&report.url) {
             "mark-equal"
         } else {
             continue;
         };
         // The output has the result even if the member misses it.
-        drop(call(address, report, json!({"call": mark, "shard": shard, "index": verdict.index})));
+        drop(call(client, (address, report), &json!({"call": mark, "shard": shard, "index": verdict.index})));
     }
     Ok(verdict)
 }
 
 const MISSED: &str = "it has missed the check, as when it restarts, gets a snapshot, or more than four checks run: check again";
+
+const NO_DIGEST: &str = "`digest` has failed, as with a damaged database: see the log of that member";
 
 impl Verdict {
     /// Each item is the URL of a member, the index at which it has met the check, and its digest.
@@ -181,13 +232,15 @@ impl Verdict {
             .collect();
     }
 
+    fn list_digests(&self) -> String {
+        Vec::from_iter(self.digests.iter().map(|(url, digest)| format!("{digest} at {url}"))).join(", ")
+    }
+
     fn lines(&self) -> Vec<String> {
         let place = self.shard.map(|shard| format!("shard {shard}: ")).unwrap_or_default();
         let mut lines = Vec::from_iter(self.error.iter().map(|error| format!("{place}not checked: {error}")));
         if !self.different.is_empty() {
-            let digests =
-                Vec::from_iter(self.digests.iter().map(|(url, digest)| format!("{digest} at {url}")))
-                    .join(", ");
+            let digests = self.list_digests();
             let who = if self.different.len() == self.digests.len() {
                 "no majority agrees".to_owned()
             } else {

@@ -132,7 +132,6 @@ pub(crate) fn restore(out: &Output, arguments: &Restore, scheme: &str) -> Result
     Ok(())
 }
 
-/// The first URL is that of the restored member.
 /// Opens the backup, with the shards of `--fill-from`, and split as `--shards` says.
 fn open_to_restore(Restore { file, shards, fill_from, .. }: &Restore) -> Result<Box<dyn Read>, Problem> {
     let open_file = |path: &Path| {
@@ -164,6 +163,7 @@ fn only_lacks_shards(path: &Path) -> bool {
     path.is_file() && open(path, "reading").is_ok_and(|backup| inspect_backup_shards(backup, &[]).is_ok())
 }
 
+/// The first URL is that of the restored member.
 fn report_part(
     out: &Output,
     Restore { name, directory, shards, .. }: &Restore,

@@ -6,10 +6,11 @@ use std::time::Duration;
 use serde_json::json;
 
 use crate::changes::{send, survey_for};
+use crate::check::find_disagreement;
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
 use crate::operation::Operation;
-use crate::output::Output;
+use crate::output::{Output, note};
 use crate::recover_shards::read_shards;
 use crate::shard_calls::run_when_free;
 use crate::shard_health::short_list;
@@ -31,7 +32,7 @@ pub(crate) fn run(
             "refused: this cluster has no shards: stop that member, move its data directory away, and start it again",
         )
     })?;
-    let shards = read_shards(lists, count)?;
+    let shards = skip_missing(&survey, &url, read_shards(lists, count)?);
     let source = from.map(|from| survey_for(client, from)).transpose()?.map(|(_, source)| source);
     if source.as_ref() == Some(&url) {
         return Err(Exit::Usage.because("--from names the replica to keep: give another member"));
@@ -41,7 +42,10 @@ pub(crate) fn run(
     let mut begun = Vec::new();
     let mut problem = None;
     for &shard in &shards {
-        let chosen = source.as_ref().map_or(Ok(()), |source| choose_source(client, &survey, shard, source));
+        let chosen = match &source {
+            Some(source) => choose_source(client, &survey, shard, source),
+            None => require_equal_sources(client, &survey, shard, &url),
+        };
         let order = json!({"call": "rebuild-replica", "shard": shard, "url": url});
         match chosen.and_then(|()| send(client, &survey, None, &order)) {
             Ok(()) => begun.push(shard),
@@ -53,6 +57,11 @@ pub(crate) fn run(
     }
     if !begun.is_empty() {
         report_begun(out, &url, &begun);
+        if let Some(source) = source {
+            note(&format!(
+                "All replicas but that at {source} count as different now. Rebuild them too, and run `check`."
+            ));
+        }
     }
     match problem {
         None => Ok(()),
@@ -62,6 +71,27 @@ pub(crate) fn run(
             Err(Exit::Unhealthy.because(format!("{}; repeat the command for {rest}", problem.message)))
         }
     }
+}
+
+/// A rebuilt spread replica may be at another member, so a command that is repeated goes on with those that are left. If none is
+/// left, a member says why.
+fn skip_missing(survey: &Survey, url: &str, shards: Vec<u16>) -> Vec<u16> {
+    let Ok((_, report)) = survey.find(url) else { return shards };
+    let (present, missing): (Vec<_>, Vec<_>) = shards.iter().partition(|shard| report.has_replica(**shard));
+    if present.is_empty() || missing.is_empty() {
+        return shards;
+    }
+    note(&format!("{url} has no replica of these shards, which are skipped: {}", short_list(&missing)));
+    present
+}
+
+/// A new replica copies the leader. If that were wrong, the two would outvote the last right replica at the next check.
+fn require_equal_sources(client: &Client, survey: &Survey, shard: u16, url: &str) -> Result<(), Problem> {
+    find_disagreement(client, survey, shard, url).map_or(Ok(()), |disagreement| {
+        Err(Exit::Refused.because(format!(
+            "refused: the other replicas do not agree ({disagreement}): choose the one to copy, and name it with --from"
+        )))
+    })
 }
 
 fn report_begun(out: &Output, url: &str, shards: &[u16]) {

@@ -510,6 +510,8 @@ impl<S: Sharded> Shard<S> {
     /// known to differ, and with [`Refusal::NoMajorityToCopy`] or [`Refusal::MostReplicasFailed`] unless the other replicas that
     /// run and keep up are a majority. It is also refused with [`Refusal::NotAMember`], [`Refusal::NothingToRebuild`], or with
     /// [`Refusal::Outdated`] while a member of 0.4.0 runs.
+    ///
+    /// This call does not compare the other replicas first. `raftring-ctl rebuild-replica` does, so prefer the command.
     pub fn rebuild(&self, url: &str) -> Pending<()> {
         let calls = &self.shards.0.calls;
         url::normalize(url)

@@ -71,6 +71,48 @@ fn if_all_replicas_differ_the_operator_chooses_the_one_that_is_copied() {
     status_when(&site, |status| status["problems"] == json!([]));
 }
 
+/// The answers are equal, so only digests show the difference.
+#[test]
+fn a_rebuild_is_refused_while_the_other_replicas_differ_although_no_check_has_run() {
+    let site = Site::new();
+    let members = start(&site, "data", 3, 1);
+    site.expect(0, "wait --can-lose-voter");
+    members[0].faults.adds_noise.store(true, SeqCst);
+    members[0].write(0, "a");
+
+    let refusal = site.expect(3, &format!("rebuild-replica {} 0", site.url(2)));
+    assert!(refusal.contains("the other replicas do not agree") && refusal.contains("--from"), "{refusal}");
+    assert_eq!(site.json(7, "check")["checks"][0]["different"], json!([site.url(0)]));
+}
+
+#[test]
+fn a_replica_whose_digest_panics_is_named_and_is_no_source_of_a_rebuild() {
+    let site = Site::new();
+    let members = start(&site, "data", 3, 2);
+    site.expect(0, "wait --can-lose-voter");
+    members[1].faults.has_broken_digest.store(true, SeqCst);
+    let (broken, other) = (site.url(1), site.url(2));
+
+    let report = site.expect(7, "check");
+    assert!(report.contains(&format!("shard 1: {broken} was not compared: `digest` has failed")), "{report}");
+    assert!(report.contains("No difference among 4 replicas"), "{report}");
+    assert!(
+        site.expect(3, &format!("rebuild-replica {other} 0")).contains(&format!("at {broken}, `digest`"))
+    );
+    site.expect(0, &format!("rebuild-replica {broken} 0"));
+}
+
+#[test]
+fn a_rebuild_of_many_shards_skips_those_that_are_not_at_the_member() {
+    let site = Site::new();
+    let members = start_with(&site, "data", 0..4, Layout::spread(4, 3), |_, _| {});
+    site.expect(0, "wait --balanced --can-lose-voter");
+    let local = members[3].shards.all().filter(|shard| shard.local().is_some());
+    let local = Vec::from_iter(local.map(|shard| shard.number()));
+    assert_eq!(local.len(), 3);
+    assert_eq!(site.json(0, &format!("rebuild-replica {} 0-3", site.url(3)))["rebuilding"], json!(local));
+}
+
 #[test]
 fn a_poison_write_is_listed_and_the_other_shards_are_backed_up() {
     let site = Site::new();

@@ -20,6 +20,7 @@ use crate::fixtures::Site;
 pub(crate) struct Faults {
     pub(crate) panics: AtomicBool,
     pub(crate) adds_noise: AtomicBool,
+    pub(crate) has_broken_digest: AtomicBool,
     pub(crate) refuses_snapshots: AtomicBool,
     pub(crate) holds_snapshots: AtomicBool,
     /// The snapshots that have begun.
@@ -54,6 +55,7 @@ impl StateMachine for Part {
     }
 
     fn digest(&self) -> Option<u64> {
+        assert!(!self.1.has_broken_digest.load(SeqCst), "a damaged page");
         Some(self.0.len() as u64)
     }
 }
