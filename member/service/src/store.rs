@@ -119,7 +119,7 @@ fn with_io_kind(error: Box<dyn Error + Send + Sync>) -> io::Error {
 /// What helps if the database cannot be opened. An error of the operating system does not mean that the file is damaged.
 pub(crate) fn cure_of_open(error: &(dyn Error + 'static)) -> String {
     let Some(errno) = io_cause(error).and_then(io::Error::raw_os_error) else {
-        return "if it is damaged and a majority of the members runs, delete the directory and start again"
+        return "if it is damaged and a majority of the members runs, move the directory away and start again"
             .to_owned();
     };
     let cure = Failure::from(io::Error::from_raw_os_error(errno)).cure();
@@ -135,7 +135,7 @@ mod tests {
         let cure = |cause: io::Error| cure_of_open(&DatabaseError::Storage(StorageError::Io(cause)));
         assert!(cure(rustix::io::Errno::ACCESS.into()).contains("the owner"));
         assert!(cure(rustix::io::Errno::MFILE.into()).contains("open files"));
-        assert!(cure(io::ErrorKind::InvalidData.into()).contains("delete the directory"));
+        assert!(cure(io::ErrorKind::InvalidData.into()).contains("move the directory away"));
     }
 
     #[test]

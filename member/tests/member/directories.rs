@@ -78,7 +78,7 @@ fn a_member_with_a_damaged_or_newer_file_does_not_start() {
         let (bytes, name) =
             (fs::read(&path).expect("bytes"), path.file_name().expect("a name").to_string_lossy());
         for (at, expected) in
-            [(Some(40), "delete this member's directory"), (Some(9), "upgrade"), (None, "missing")]
+            [(Some(40), "move this member's directory away"), (Some(9), "upgrade"), (None, "missing")]
         {
             let mut changed = bytes.clone();
             at.into_iter().for_each(|at| changed[at] ^= 1);
