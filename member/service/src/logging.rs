@@ -18,7 +18,7 @@ pub(crate) fn init() -> WorkerGuard {
             .with_writer(Journal { stderr, prefix: "" })
             .init();
     } else {
-        tracing_subscriber::fmt().with_writer(stderr).init();
+        tracing_subscriber::fmt().with_ansi(false).with_writer(stderr).init();
     }
     guard
 }

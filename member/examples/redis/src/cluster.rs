@@ -19,7 +19,9 @@ pub(crate) async fn execute(shards: &Shards<Store>, command: Command) -> Reply {
     call(shards, command).await.unwrap_or_else(|error| {
         Reply::Error(match error {
             Error::Refused(refusal) if refusal.is_transient() => format!("TRYAGAIN {refusal}"),
-            Error::Refused(refusal @ (Refusal::Leaving | Refusal::Ended)) => format!("TRYAGAIN {refusal}"),
+            Error::Refused(refusal @ (Refusal::Leaving | Refusal::Ended | Refusal::FullDisk)) => {
+                format!("TRYAGAIN {refusal}")
+            }
             Error::Refused(refusal) => format!("ERR {refusal}"),
             Error::AppliedBefore => "UNKNOWN the write was applied once, and its reply is lost".to_owned(),
             _ => "UNKNOWN the write was applied once or not at all: read the key to find out".to_owned(),
