@@ -94,7 +94,13 @@ step_dependencies() (
     fi
     local checks=(bans licenses sources)
     # A new advisory would fail a change that has nothing to do with it.
-    [ "$all" = 0 ] || checks+=(advisories)
+    if [ "$all" = 1 ]; then
+        if cargo deny fetch db; then
+            checks+=(advisories)
+        else
+            skip "the advisories of dependencies: their database cannot be fetched"
+        fi
+    fi
     deny . "${checks[@]}"
     # The fuzz targets are not distributed.
     deny tests/fuzz bans sources
