@@ -14,6 +14,7 @@ use crate::sim::Broken;
 use crate::sim::faults::{End, SLOW_SYNC};
 use crate::sim::history::{Step, check};
 use crate::sim::network::{Cut, Degradation};
+use crate::sim::process::volume_bytes;
 use crate::sim::world::{FOR_EVER, SECOND};
 use crate::{Cure, Problem};
 
@@ -126,7 +127,15 @@ impl World<'_> {
             self.run_until_others_serve(impairment.excused())?;
         }
         self.carry_out_cures(impairment)?;
+        self.enlarge_volumes();
         self.run_until_healthy()
+    }
+
+    /// The states only grow. After a stalled move they may be too large to move again, and the health then rightly asks for room.
+    fn enlarge_volumes(&mut self) {
+        for machine in &mut self.machines {
+            machine.crowd(4 * volume_bytes(), FOR_EVER);
+        }
     }
 
     /// Returns when the health names the impairment, the leaders have left, and the other members serve. The result is the time that
