@@ -32,6 +32,7 @@ use super::table::{Placed, Table};
 use super::unreliable_links::{LinkCounters, UnreliableLinks};
 use super::witness::{Connectivity, Witness};
 use crate::group::delay::DelayMeter;
+use crate::group::readiness::Readiness;
 use crate::group::time::Now;
 use crate::group::view::View;
 use crate::limits::RECENT_TICKS;
@@ -213,10 +214,15 @@ impl Coordinator {
         self.comparison.review(self.identity.id, table, registry, reports, now.elapsed);
         self.links.review(reports, &root.membership, self.config.election_timeout, now.elapsed);
         let impaired = &impaired_members::impaired(reports, &self.links);
-        let stalled = &self.moves.review(&self.config, table, reports, impaired, now.elapsed);
+        let mut stalled = self.moves.review(&self.config, table, reports, impaired, now.elapsed);
         let leads = root.role == StateRole::Leader
             && root.leader != raft::INVALID_ID
             && root.membership.is_bootstrapped();
+        // A member that lacks entries of the root group, as on a full disk, may list moves that have ended.
+        if !leads && root.readiness == Readiness::Behind {
+            stalled = StalledMoves::default();
+        }
+        let stalled = &stalled;
         self.replan(table, root, impaired, stalled, leads, now);
         let context = Context {
             config: &self.config,

@@ -32,6 +32,13 @@ fn no_shard_loses_a_write_and_all_serve_again() {
     assert_seeds_pass(run, &OTHER_COUNTERS);
 }
 
+/// In this seed the member with the full disk misses the end of several replica moves.
+#[test]
+#[ignore = "long"]
+fn a_member_with_an_outdated_table_names_no_stalled_move() {
+    assert_eq!(run(1866, &mut Counts::default()), Ok(()));
+}
+
 #[test]
 fn a_seed_repeats_its_run() {
     assert_repeats(run);
