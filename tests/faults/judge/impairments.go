@@ -17,6 +17,8 @@ import (
 const (
 	// A write and its fsync take 400 ms in this mode of ../disk.c.
 	diskIsSlow = 40
+	// The shortest timeout of calls that a seed draws is below that time.
+	shortTimeoutMs = 300
 	// A stuttering member is paused for most of each period.
 	stutterPause = 700 * time.Millisecond
 	stutterRun   = 100 * time.Millisecond
@@ -71,8 +73,13 @@ func (c *cluster) drawImpairment(random *rand.Rand, m, other *member) impairment
 	}
 	switch random.IntN(kinds) {
 	case 0:
-		m.setDisk(diskIsSlow, allFiles)
-		return impairment{name: "slow-disk", followers: one, problem: "slow_member"}
+		slow := impairment{name: "slow-disk", followers: one, problem: "slow_member"}
+		slow.heal = m.setDisk(diskIsSlow, allFiles)
+		// A member applies only what it has persisted, so its calls cannot end before one fsync.
+		if slices.Contains(c.settings, fmt.Sprint("TIMEOUT_MS=", shortTimeoutMs)) {
+			slow.excused = m
+		}
+		return slow
 	case 1:
 		return impairment{name: "stutter", followers: one, problem: "slow_member", excused: m, heal: m.stutter()}
 	case 2:

@@ -32,7 +32,7 @@ func drawPlan(random *rand.Rand) (p plan) {
 	p.size, p.hasDatabase = oneOf(3, 5), database == 1
 	p.settings = []string{
 		fmt.Sprint("LOG_BYTES=", logBytes),
-		fmt.Sprint("TIMEOUT_MS=", oneOf(300, 1500, 5000)),
+		fmt.Sprint("TIMEOUT_MS=", oneOf(shortTimeoutMs, 1500, 5000)),
 		fmt.Sprint("DATABASE=", database),
 		fmt.Sprint("COPY=", oneOf(0, 1)),
 		fmt.Sprint("SNAPSHOT_PADDING=", oneOf(0, 0, 8)*logBytes),
