@@ -173,7 +173,11 @@ impl Service {
         let (path, shard) = arguments.split_once(' ').expect("a file and a shard");
         let mut backup = self.node.backup(numbers(shard)[0] as usize)?;
         let mut file = File::options().create(true).append(true).open(path).expect("a file");
-        let size = io::copy(&mut backup, &mut file).expect("a whole backup");
+        // A member that stops meanwhile may never deliver its snapshot. The judge discards such a backup.
+        let size = io::copy(&mut backup, &mut file).map_err(|error| {
+            eprintln!("the backup is cut short: {error}");
+            Error::Unknown
+        })?;
         assert_eq!(size, backup.size());
         Ok(())
     }
