@@ -250,6 +250,8 @@ pub(crate) enum Rule {
     FutileSaveIsNoProgress,
     /// Other members are preferred to the target of a stalled replica move.
     StalledTargetIsAvoided,
+    /// A member whose table is outdated names no replica move as stalled.
+    OutdatedTableNamesNoStall,
     /// A shard that needs a retired replica for its majority is still repaired.
     BlockedRemovalAllowsRepair,
     /// A replica responds to a replica that it learns of only from a message.

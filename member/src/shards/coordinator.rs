@@ -219,7 +219,7 @@ impl Coordinator {
             && root.leader != raft::INVALID_ID
             && root.membership.is_bootstrapped();
         // A member that lacks entries of the root group, as on a full disk, may list moves that have ended.
-        if !leads && root.readiness == Readiness::Behind {
+        if !leads && root.readiness == Readiness::Behind && Rule::OutdatedTableNamesNoStall.holds() {
             stalled = StalledMoves::default();
         }
         let stalled = &stalled;

@@ -32,20 +32,13 @@ fn no_shard_loses_a_write_and_all_serve_again() {
     assert_seeds_pass(run, &OTHER_COUNTERS);
 }
 
-/// In this seed the member with the full disk misses the end of several replica moves.
-#[test]
-#[ignore = "long"]
-fn a_member_with_an_outdated_table_names_no_stalled_move() {
-    assert_eq!(run(1866, &mut Counts::default()), Ok(()));
-}
-
 #[test]
 fn a_seed_repeats_its_run() {
     assert_repeats(run);
 }
 
 /// Each rule with a seed that notices it. The cases and the unit tests notice the other rules of shards.
-const RULES: [(Rule, u64); 7] = [
+const RULES: [(Rule, u64); 8] = [
     (Rule::LostRelayIsUnknown, 2),
     (Rule::WritesTakeOneWay, 78),
     (Rule::OutputsWaitForJournal, 43),
@@ -53,6 +46,7 @@ const RULES: [(Rule, u64); 7] = [
     (Rule::JournalIsRecycledLast, 1),
     (Rule::InstallIsReplayed, 119),
     (Rule::ReplicaDirectoryIsSynced, 1),
+    (Rule::OutdatedTableNamesNoStall, 1866),
 ];
 
 #[test]
