@@ -125,8 +125,8 @@ fn begin(operation: &Operation, shard: Option<u16>, id: u64) -> Result<Outcome, 
 }
 
 /// Compares the replicas of a shard that stay when the one at `url` is rebuilt, because the new replica may copy any of them.
-/// Returns how they disagree, if they do. No replica is marked.
-pub(crate) fn find_disagreement(client: &Client, survey: &Survey, shard: u16, url: &str) -> Option<String> {
+/// Returns why one of them may be wrong. No replica is marked.
+pub(crate) fn doubt_sources(client: &Client, survey: &Survey, shard: u16, url: &str) -> Option<String> {
     let mut others = with_replica(survey, Some(shard));
     others.retain(|(_, report)| report.url != url && !report.has_failed(shard));
     let id = new_id();
@@ -142,12 +142,7 @@ pub(crate) fn find_disagreement(client: &Client, survey: &Survey, shard: u16, ur
         note(&format!("shard {shard}: the other replicas could not be compared"));
         return None;
     }
-    let verdict = fetch_digests(client, &others, Some(shard), id);
-    if !verdict.different.is_empty() {
-        return Some(format!("their digests are {}", verdict.list_digests()));
-    }
-    let broken = verdict.without_digest.first().filter(|_| !verdict.digests.is_empty())?;
-    Some(format!("at {broken}, {NO_DIGEST}"))
+    fetch_digests(client, &others, Some(shard), id).doubt()
 }
 
 fn with_replica(survey: &Survey, shard: Option<u16>) -> Vec<Responder<'_>> {
@@ -232,6 +227,16 @@ impl Verdict {
             .collect();
     }
 
+    /// Says why the replicas are not known to be equal. A state machine that offers no digest raises no doubt.
+    fn doubt(&self) -> Option<String> {
+        if !self.different.is_empty() {
+            return Some(format!("their digests are {}", self.list_digests()));
+        }
+        let offers_no_digest = self.digests.is_empty() && !self.without_digest.is_empty();
+        let (url, cause) = self.unchecked.first_key_value().filter(|_| !offers_no_digest)?;
+        Some(format!("{url} was not compared: {cause}"))
+    }
+
     fn list_digests(&self) -> String {
         Vec::from_iter(self.digests.iter().map(|(url, digest)| format!("{digest} at {url}"))).join(", ")
     }
@@ -276,5 +281,19 @@ mod tests {
             (repeated.different.len(), Vec::from_iter(repeated.unchecked.into_keys())),
             (0, vec!["a".to_owned()])
         );
+    }
+
+    #[test]
+    fn a_replica_that_was_not_compared_raises_a_doubt_unless_none_offers_a_digest() {
+        assert_eq!(judged(&[("a", 7, "x"), ("b", 7, "x")]).doubt(), None);
+        let missed = judged(&[("a", 7, "x"), ("b", 9, "x")]);
+        assert_eq!(missed.doubt(), Some(format!("a was not compared: {MISSED}")));
+
+        let mut silent = Verdict::default();
+        silent.unchecked.insert("a".to_owned(), "no response".to_owned());
+        assert_eq!(silent.doubt().as_deref(), Some("a was not compared: no response"));
+        silent.unchecked.insert("b".to_owned(), NO_DIGEST.to_owned());
+        silent.without_digest.push("b".to_owned());
+        assert_eq!(silent.doubt(), None);
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use crate::changes::{send, survey_for};
-use crate::check::find_disagreement;
+use crate::check::doubt_sources;
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
 use crate::operation::Operation;
@@ -87,9 +87,9 @@ fn skip_missing(survey: &Survey, url: &str, shards: Vec<u16>) -> Vec<u16> {
 
 /// A new replica copies the leader. If that were wrong, the two would outvote the last right replica at the next check.
 fn require_equal_sources(client: &Client, survey: &Survey, shard: u16, url: &str) -> Result<(), Problem> {
-    find_disagreement(client, survey, shard, url).map_or(Ok(()), |disagreement| {
+    doubt_sources(client, survey, shard, url).map_or(Ok(()), |doubt| {
         Err(Exit::Refused.because(format!(
-            "refused: the other replicas do not agree ({disagreement}): choose the one to copy, and name it with --from"
+            "refused: the other replicas are not known to agree ({doubt}): choose the one to copy, and name it with --from"
         )))
     })
 }

@@ -58,6 +58,12 @@ fn if_all_replicas_differ_the_operator_chooses_the_one_that_is_copied() {
     write_with_noise_from(2);
     assert!(site.expect(7, "check").contains("no majority agrees"));
     status_when(&site, |status| status["problems"].as_array().is_some_and(|it| it.len() == 3));
+    // A member can tell the others of its difference before its own status shows it.
+    for member in &members {
+        wait_for("the member lists its difference", || {
+            member.shards.status().shards?.different.first().copied()
+        });
+    }
     assert!(site.expect(0, "backup file").contains("whose state differs"));
     assert!(site.expect(3, &format!("rebuild-replica {} 0", site.url(0))).contains("--from"));
 
@@ -81,7 +87,10 @@ fn a_rebuild_is_refused_while_the_other_replicas_differ_although_no_check_has_ru
     members[0].write(0, "a");
 
     let refusal = site.expect(3, &format!("rebuild-replica {} 0", site.url(2)));
-    assert!(refusal.contains("the other replicas do not agree") && refusal.contains("--from"), "{refusal}");
+    assert!(
+        refusal.contains("not known to agree (their digests are") && refusal.contains("--from"),
+        "{refusal}"
+    );
     assert_eq!(site.json(7, "check")["checks"][0]["different"], json!([site.url(0)]));
 }
 
@@ -97,7 +106,7 @@ fn a_replica_whose_digest_panics_is_named_and_is_no_source_of_a_rebuild() {
     assert!(report.contains(&format!("shard 1: {broken} was not compared: `digest` has failed")), "{report}");
     assert!(report.contains("No difference among 4 replicas"), "{report}");
     assert!(
-        site.expect(3, &format!("rebuild-replica {other} 0")).contains(&format!("at {broken}, `digest`"))
+        site.expect(3, &format!("rebuild-replica {other} 0")).contains(&format!("{broken} was not compared"))
     );
     site.expect(0, &format!("rebuild-replica {broken} 0"));
 }
