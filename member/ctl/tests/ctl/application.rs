@@ -120,6 +120,7 @@ fn a_rebuild_of_many_shards_skips_those_that_are_not_at_the_member() {
     let local = Vec::from_iter(local.map(|shard| shard.number()));
     assert_eq!(local.len(), 3);
     assert_eq!(site.json(0, &format!("rebuild-replica {} 0-3", site.url(3)))["rebuilding"], json!(local));
+    site.expect(0, "wait --balanced --can-lose-voter");
 }
 
 #[test]
