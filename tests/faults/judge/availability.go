@@ -57,6 +57,7 @@ func (c *cluster) awaitRecovery() time.Duration {
 	if c.isSpread && !c.failed() {
 		c.awaitPlacement()
 	}
+	c.awaitsRepair = false
 	return c.now() - began
 }
 
