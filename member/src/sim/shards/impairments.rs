@@ -114,10 +114,13 @@ impl World<'_> {
         // A zone keeps its share of the replicas while its members run, even if none of them can take one.
         let may_block_zone = self.cluster.shape.zones > 0
             && matches!(impairment, Impairment::FullDisk(_) | Impairment::FailedReplica(..));
+        let may_stall_move = matches!(impairment, Impairment::Undialable(_) | Impairment::BlackHole(_));
         // A shard that gets all writes outgrows the simulated disks while its move is stalled.
-        let may_outgrow_disks = self.cluster.shard_count == 1
-            && matches!(impairment, Impairment::Undialable(_) | Impairment::BlackHole(_));
+        let may_outgrow_disks = self.cluster.shard_count == 1 && may_stall_move;
         if let Some(at) = drained.filter(|_| can_spare && !may_block_zone && !may_outgrow_disks) {
+            if may_stall_move {
+                self.enlarge_volumes();
+            }
             let caller = self
                 .members()
                 .map(|(at, _)| at)
