@@ -3,7 +3,7 @@
 //! In half of the seeds every shard is on every one of three or four members. In the others the shards are spread over five to seven.
 //! Each shard has the `History` of a whole cluster. `run` has the course of a random run, which often ends with one of the lasting
 //! `impairments`. `cases`, `moves`, `recoveries`, `gray_failures`, `full_disks`, `overload`, `failed_replicas`, `app_versions`,
-//! `priorities` and `submits` have what a seed seldom brings.
+//! `priorities`, `rejoins` and `submits` have what a seed seldom brings.
 //!
 //! The power is cut at any step of a flush, a recycling of the journal, a replay and a restore. With spread shards an
 //! operator asks random members to recover random shards, which must be refused while no majority is lost. Some seeds
@@ -31,6 +31,7 @@ mod process;
 mod readiness;
 mod rebuilds;
 mod recoveries;
+mod rejoins;
 mod restores;
 mod root;
 mod run;
