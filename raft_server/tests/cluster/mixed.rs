@@ -135,6 +135,8 @@ impl Scene {
             self.cluster[member].kill();
             self.work("one is dead");
             self.cluster[member].start();
+            // A member that replays its log lets reads time out, although the leader is stable.
+            wait_for("the member has caught up", || self.cluster[member].door().get("absent").ok());
             self.work("it is back");
         }
     }
