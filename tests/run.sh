@@ -34,7 +34,7 @@ long_steps() {
     in_background member_simulator simulations models
     run other_features deployment faults etcd
     finish_background
-    [ "$all" = 0 ] || run exhaustive dependents supervisors
+    [ "$all" = 0 ] || run exhaustive dependents latest_openraft supervisors
     [ "${RAFTRING_FUZZ:-0}" != 1 ] || run fuzz
 }
 

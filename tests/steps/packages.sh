@@ -130,6 +130,23 @@ run_installed_ctl() {
         bin/raftring-ctl verify --name notes notes.backup
 }
 
+# build_openraft_page <directory>: runs the first commands of the page, whose project has no lock file, beside this checkout.
+build_openraft_page() {
+    local commands
+    commands=$(awk '/^```/ { if (is_open) exit; is_open = /^```sh/; next } is_open' docs/transport/openraft.md)
+    mkdir "$1" && ln -s "$PWD" "$1/raftring" && cd "$1" || return
+    bash -ec "$commands" && [ -f map/Cargo.lock ]
+}
+
+# test_latest_openraft <directory>: the lock file has the preview of 0.10, but a new project gets the latest release.
+test_latest_openraft() {
+    local packages=(--package raftring-openraft --package raftring-openraft-09)
+    git clone --quiet . "$1" && cd "$1" || return
+    cargo update openraft@0.10.0-alpha.37 &&
+        cargo build "${packages[@]}" --examples &&
+        cargo test "${packages[@]}" --no-fail-fast -- --include-ignored
+}
+
 as_a_user() {
     with RUSTC_WORKSPACE_WRAPPER= "$@"
 }
@@ -138,6 +155,12 @@ step_packages() {
     step "packages" as_a_user check_packages
     step "the README's programs on the packages" as_a_user PROTOC=/nonexistent run_readme_programs package
     ! has_protoc || step "the same with prost" as_a_user run_readme_programs package --no-default-features --features prost
+}
+
+# These steps take the latest dependencies, so their result can change without a commit.
+step_latest_openraft() {
+    step "the project of openraft's page" as_a_user build_openraft_page "$logs/openraft-page"
+    step "the latest openraft" as_a_user test_latest_openraft "$logs/latest-openraft"
 }
 
 step_dependents() {
