@@ -1,10 +1,10 @@
 //! The command `backup`.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, BufReader, Read as _, Seek as _};
+use std::fs::File;
+use std::io::{self, BufReader, Seek as _};
 use std::os::unix::fs::FileExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use std::{mem, thread};
@@ -15,6 +15,7 @@ use serde_json::json;
 use tempfile::NamedTempFile;
 
 use crate::client::Client;
+use crate::destination::{Contents, Destination};
 use crate::exit::{Exit, Problem};
 use crate::interrupt::DroppedAtSignal;
 use crate::operation::{Operation, Outcome, RETRY_PAUSE, RETRY_TIME, Setback, at_any_member};
@@ -32,9 +33,6 @@ pub(crate) const NO_CUT: &str = "This is no consistent cut across shards: the ba
 /// The size of a chunk. After a failure it is divided by 8, down to the least, so that a slow link gets one through in time.
 const CHUNK_BYTES_MAX: usize = 4 << 20;
 const CHUNK_BYTES_MIN: usize = 64 << 10;
-
-/// The first bytes of a backup, in all releases.
-const MAGIC: &[u8] = b"RAFTRBAK";
 
 /// Between two requests for a shard that waits for the download of another. A member closes an operation after a minute without one.
 const KEEP_OPEN_INTERVAL: Duration = Duration::from_secs(10);
@@ -73,8 +71,8 @@ pub(crate) fn save(
     skips_failed: bool,
 ) -> Result<(), Problem> {
     let failed = |error: io::Error| Exit::Failed.because(error).at(given.display());
-    let path = destination(given)?;
-    let directory = path.parent().expect("the path of a file is absolute");
+    let destination = Destination::new(given)?;
+    let directory = destination.directory();
     // Before a member takes a snapshot for nothing.
     partial::remove_abandoned(directory);
     let unfinished = DroppedAtSignal::new(|| {
@@ -86,6 +84,9 @@ pub(crate) fn save(
     let survey = Survey::take(client)?;
     let mut shards = shards_to_save(&survey, part)?;
     let skipped = take_failed(&survey, &mut shards, skips_failed)?;
+    let count = survey.view.shard_count().unwrap_or(0);
+    let contents = Contents { name: &survey.view.name, count, shards: &shards };
+    destination.check(&contents)?;
     let target = Target {
         unfinished: &unfinished,
         given,
@@ -113,8 +114,7 @@ pub(crate) fn save(
     })?;
 
     let mut locked = unfinished.lock();
-    locked.take().expect("it is not taken").file.persist(&path).map_err(|error| failed(error.error))?;
-    File::open(directory).and_then(|directory| directory.sync_all()).map_err(failed)?;
+    destination.replace(locked.take().expect("it is not taken").file, &contents)?;
     drop(locked);
     let (name, file, size) = (&survey.view.name, given.to_string_lossy(), HumanBytes(bytes));
     let mut json = json!({"file": file, "name": name, "member": member, "index": index, "bytes": bytes});
@@ -167,7 +167,7 @@ fn take_failed(survey: &Survey, shards: &mut Vec<u16>, may_skip: bool) -> Result
         let cure = if shards.is_empty() {
             "see `raftring-ctl status`"
         } else {
-            "add --skip-failed to save the others"
+            "keep your last whole backup, and save the others under another name with `backup NEW_FILE --skip-failed`"
         };
         let list = short_list(&failed);
         return Err(Exit::Refused.because(format!(
@@ -285,30 +285,6 @@ impl Target<'_> {
         }
         Ok(())
     }
-}
-
-/// The absolute path of the file, behind any symbolic link.
-fn destination(given: &Path) -> Result<PathBuf, Problem> {
-    let failed = |error: io::Error| Exit::Failed.because(error).at(given.display());
-    let names_directory = given.file_name().is_none() || given.as_os_str().as_encoded_bytes().ends_with(b"/");
-    // A rename would replace a device or a pipe.
-    if given == Path::new("-") || names_directory || fs::metadata(given).is_ok_and(|found| !found.is_file()) {
-        return Err(Exit::Usage.because("give the name of a regular file").at(given.display()));
-    }
-    if given.exists() && !may_replace(given).map_err(failed)? {
-        return Err(Exit::Failed
-            .because("it exists, and is no backup: give another name")
-            .at(given.display()));
-    }
-    if given.symlink_metadata().is_ok() { fs::canonicalize(given) } else { std::path::absolute(given) }
-        .map_err(failed)
-}
-
-/// True for an empty file, and for a backup, whole or not.
-fn may_replace(path: &Path) -> io::Result<bool> {
-    let mut start = Vec::new();
-    File::open(path)?.take(MAGIC.len() as u64).read_to_end(&mut start)?;
-    Ok(MAGIC.starts_with(&start))
 }
 
 /// It is drawn only if standard error is a terminal.

@@ -149,14 +149,14 @@ pub(crate) enum Command {
     HoldVersion,
     /// Let the cluster switch to the highest version of the application that all members support. That is final
     ReleaseVersion,
-    /// Save a verified backup, with all shards if there are any. An existing file is replaced only by a whole one
+    /// Save a verified backup, with all shards if there are any. An existing backup is never replaced by one that lacks any of its shards
     Backup {
         /// Where to save it
         file: PathBuf,
         /// Save only the spread shards that the K-th of N members restores, such as 2/6
         #[arg(long, value_name = "K/N")]
         part: Option<Part>,
-        /// Leave out the shards that have failed at most of their members. `restore --fill-from` takes those from an older backup
+        /// Leave out the shards that have failed at most of their members. Give a new file: `restore --fill-from` takes those shards from an older backup
         #[arg(long)]
         skip_failed: bool,
     },
@@ -248,7 +248,7 @@ pub(crate) struct Restore {
     /// Split the shards into so many, a multiple of those in the backup. The application must implement `Sharded::retain`
     #[arg(long, value_name = "COUNT")]
     pub(crate) shards: Option<u16>,
-    /// Take the shards that the backup lacks from this older backup
+    /// Take the shards that the backup lacks from this older backup of the same cluster, and print their ages. Files in the wrong order are refused
     #[arg(long, value_name = "FILE")]
     pub(crate) fill_from: Option<PathBuf>,
 }

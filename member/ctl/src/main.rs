@@ -7,12 +7,14 @@ mod changes;
 mod check;
 mod cli;
 mod client;
+mod destination;
 mod drain;
 #[cfg(test)]
 #[expect(dead_code, reason = "this program gets only some kinds of errors")]
 #[path = "../../src/error_samples.rs"]
 mod error_samples;
 mod exit;
+mod filled;
 mod findings;
 mod interrupt;
 mod log;

@@ -6,10 +6,10 @@ use std::io::{self, BufReader, IsTerminal as _, Read};
 use std::path::{Path, PathBuf};
 
 use raftring_member::{
-    Config, Failure, Inspected, InspectedBackup, count_shards, fill_backup, find_backup_part, inspect,
-    inspect_backup, inspect_backup_shards, restore_part, split_backup,
+    Config, Failure, FilledShard, Inspected, InspectedBackup, count_shards, fill_backup, find_backup_part,
+    inspect, inspect_backup, inspect_backup_shards, restore_part, split_backup,
 };
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::backup::{NO_CUT, progress};
 use crate::cli::Restore;
@@ -17,7 +17,7 @@ use crate::exit::{Exit, Problem};
 use crate::output::{Output, confirm, date, escape, note, table};
 use crate::part::Part;
 use crate::shard_health::{counted, short_list};
-use crate::urls;
+use crate::{filled, urls};
 
 const READ_BYTES: usize = 256 << 10;
 
@@ -103,25 +103,31 @@ pub(crate) fn restore(out: &Output, arguments: &Restore, scheme: &str) -> Result
     let texts = Vec::from_iter([url.as_str()].into_iter().chain(urls::split(others)));
     let urls = urls::of_new_cluster(&texts, scheme).inspect_err(block_start)?;
     let config = Config::new(name, &urls[0], &urls);
-    let backup = open_to_restore(arguments).inspect_err(block_start)?;
+    let (backup, mut filled) = open_to_restore(arguments).inspect_err(block_start)?;
     let failed = |failure| match failure {
         Failure::Backup(_) | Failure::OtherCluster { .. } | Failure::Format(_) => {
             Problem::of_file(file, failure)
         }
         failure => Problem::of_file(directory, failure),
     };
-    if *part {
+    let (mut json, mut lines) = if *part {
         let needs = format!("{} needs part {}", urls[0], Part::of_member(&urls[0], &urls));
         let shards = restore_part(directory, &config, backup).map_err(|failure| match failure {
             Failure::Backup(_) => failed(failure).at(needs),
             failure => failed(failure),
         })?;
-        report_part(out, arguments, &urls, &shards);
+        filled.retain(|filled| shards.contains(&filled.shard));
+        describe_part(arguments, &urls, &shards)
     } else {
         let restored = raftring_member::restore(directory, &config, backup);
         let index = restored.map_err(|failure| failed(suggest_part(file, failure)))?;
-        report_whole(out, name, directory, &urls, index);
+        describe_whole(name, directory, &urls, index)
+    };
+    if let Some(older) = &arguments.fill_from {
+        // The first line says what was restored, and the later lines say what to do next.
+        lines.splice(1..1, filled::describe(older, &filled, &mut json));
     }
+    out.report_done(&json, &Vec::from_iter(lines.iter().map(String::as_str)));
     // A backup has no URLs, so it cannot say whether its cluster used TLS.
     let has_chosen_http = scheme == "http" && texts.iter().any(|text| urls::has_scheme(text));
     if urls::scheme_of(&config.url) == "http" && !has_chosen_http {
@@ -132,8 +138,10 @@ pub(crate) fn restore(out: &Output, arguments: &Restore, scheme: &str) -> Result
     Ok(())
 }
 
-/// Opens the backup, with the shards of `--fill-from`, and split as `--shards` says.
-fn open_to_restore(Restore { file, shards, fill_from, .. }: &Restore) -> Result<Box<dyn Read>, Problem> {
+/// Opens the backup, with the shards of `--fill-from`, and split as `--shards` says. Also returns the shards that are filled.
+fn open_to_restore(
+    Restore { file, shards, fill_from, .. }: &Restore,
+) -> Result<(Box<dyn Read>, Vec<FilledShard>), Problem> {
     let open_file = |path: &Path| {
         if path == Path::new("-") || path.exists() && !path.is_file() {
             return Err(Exit::Usage
@@ -143,20 +151,19 @@ fn open_to_restore(Restore { file, shards, fill_from, .. }: &Restore) -> Result<
         let opened = File::open(path).map_err(|error| Exit::Failed.because(error).at(path.display()))?;
         Ok(BufReader::with_capacity(READ_BYTES, opened))
     };
-    Ok(match (fill_from, shards) {
+    let failed = |failure| Problem::of_file(file, failure);
+    match (fill_from, shards) {
         (Some(older), _) => {
-            let filled = fill_backup(open_file(file)?, open_file(older)?, *shards);
-            Box::new(
-                filled.map_err(|failure| {
-                    Problem::of_file(file, failure).at(format!("with {}", older.display()))
-                })?,
-            )
+            let backup = fill_backup(open_file(file)?, open_file(older)?, *shards)
+                .map_err(|failure| failed(failure).at(format!("with {}", older.display())))?;
+            let filled = backup.filled().to_vec();
+            Ok((Box::new(backup), filled))
         }
-        (None, Some(shards)) => Box::new(
-            split_backup(open_file(file)?, *shards).map_err(|failure| Problem::of_file(file, failure))?,
-        ),
-        (None, None) => open(file, "restoring")?,
-    })
+        (None, Some(shards)) => {
+            Ok((Box::new(split_backup(open_file(file)?, *shards).map_err(failed)?), Vec::new()))
+        }
+        (None, None) => Ok((open(file, "restoring")?, Vec::new())),
+    }
 }
 
 fn only_lacks_shards(path: &Path) -> bool {
@@ -164,12 +171,11 @@ fn only_lacks_shards(path: &Path) -> bool {
 }
 
 /// The first URL is that of the restored member.
-fn report_part(
-    out: &Output,
+fn describe_part(
     Restore { name, directory, shards, .. }: &Restore,
     urls: &[String],
     restored: &[u16],
-) {
+) -> (Value, Vec<String>) {
     let part = Part::of_member(&urls[0], urls);
     let mut lines = vec![
         format!("Restored part {part}, with {}: {}", counted(restored.len()), short_list(restored)),
@@ -186,10 +192,10 @@ fn report_part(
     lines.push(format!("2. Start all members with {layout}, this one in {}.", directory.display()));
     lines.push("3. Keep the backup until `raftring-ctl wait --balanced` succeeds.".to_owned());
     let json = json!({"name": name, "urls": urls, "part": part.to_string(), "restored": restored});
-    out.report_done(&json, &Vec::from_iter(lines.iter().map(String::as_str)));
+    (json, lines)
 }
 
-fn report_whole(out: &Output, name: &str, directory: &Path, urls: &[String], index: u64) {
+fn describe_whole(name: &str, directory: &Path, urls: &[String], index: u64) -> (Value, Vec<String>) {
     let mut start = format!("Start the member in {} at {}", directory.display(), urls[0]);
     if urls.len() > 1 {
         start += &format!(", and the others with empty directories at {}", urls[1..].join(", "));
@@ -198,22 +204,21 @@ fn report_whole(out: &Output, name: &str, directory: &Path, urls: &[String], ind
     // The restore has succeeded, also if the member has started already.
     let shards = count_shards(directory).unwrap_or(0);
     if shards == 0 {
-        out.report_done(&json, &[&format!("Restored all writes up to index {index}. {start}.")]);
-        return;
+        return (json, vec![format!("Restored all writes up to index {index}. {start}.")]);
     }
     json["shards"] = shards.into();
     let count = counted(shards);
-    out.report_done(
-        &json,
-        &[
-            &format!("Restored {count}."),
-            NO_CUT,
-            "Next:",
-            &format!("1. {start}. Each member must open {count}."),
-            "2. Wait until `raftring-ctl status` shows all members as voters, and no under-replicated shard.",
-            "3. Keep the backup until then: at first this directory has the only replica of each shard.",
-        ],
-    );
+    let lines = vec![
+        format!("Restored {count}."),
+        NO_CUT.to_owned(),
+        "Next:".to_owned(),
+        format!("1. {start}. Each member must open {count}."),
+        "2. Wait until `raftring-ctl status` shows all members as voters, and no under-replicated shard."
+            .to_owned(),
+        "3. Keep the backup until then: at first this directory has the only replica of each shard."
+            .to_owned(),
+    ];
+    (json, lines)
 }
 
 pub(crate) fn compare(out: &Output, directories: &[PathBuf]) -> Result<(), Problem> {

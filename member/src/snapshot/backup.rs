@@ -9,11 +9,11 @@
 use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{self, Cursor, Read};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use prost::Message as _;
 
-use super::checkpoint::{Checkpoint, SnapshotMeta};
+use super::checkpoint::{Checkpoint, SnapshotHead, SnapshotMeta};
 use super::snapshot_file::{self, CopyError};
 use crate::Failure;
 use crate::disk::{Checksum, Dir, HEADER_BYTES, header, read_header};
@@ -70,6 +70,11 @@ impl Label {
         let mut bytes = [&header(MAGIC, FORMAT)[..], &(label.len() as u32).to_le_bytes(), &label].concat();
         bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
         bytes
+    }
+
+    /// True if both shards can be in one backup.
+    pub(super) const fn is_of_same_cluster(&self, other: &Self) -> bool {
+        self.cluster == other.cluster && self.shards == other.shards
     }
 
     /// Fails unless the backup is of the cluster with this name.
@@ -247,20 +252,28 @@ fn inspect_shards(
     let shards = first.shards as u16;
     let replicas = first.replicas as u8;
     let mut index = 0;
-    let mut time = 0;
+    let mut last_write = None;
     read_some_parts(first, backup, is_needed, |_, file| {
-        let mut start = Vec::new();
-        file.take(snapshot_file::START_BYTES_MAX)
-            .read_to_end(&mut start)
-            .map_err(|error| unreadable(&error))?;
-        skip(file)?;
-        let head = snapshot_file::head_in(&start)?;
-        index = head.index.saturating_add(head.shift).max(index);
-        time = head.time.max(time);
+        let head = read_head(file)?;
+        index = head.write_index().max(index);
+        last_write = head.last_write_time().max(last_write);
         Ok(())
     })?;
-    let last_write = (time > 0).then(|| UNIX_EPOCH + Duration::from_micros(time));
     Ok(InspectedBackup { name, index, last_write, shards, replicas })
+}
+
+/// Reads a snapshot file to its end, and returns its head.
+fn read_head(file: &mut dyn Read) -> Result<SnapshotHead, Failure> {
+    let start = read_start(&mut *file)?;
+    skip(file)?;
+    snapshot_file::head_in(&start)
+}
+
+/// Reads the first bytes of a snapshot file, which include its head.
+pub(super) fn read_start(file: impl Read) -> Result<Vec<u8>, Failure> {
+    let mut start = Vec::new();
+    file.take(snapshot_file::START_BYTES_MAX).read_to_end(&mut start).map_err(|error| unreadable(&error))?;
+    Ok(start)
 }
 
 /// Passes the label and the snapshot file of each shard to `visit`, which must read the file to its end. A backup without shards
@@ -281,11 +294,10 @@ pub(crate) fn read_some_parts(
     mut visit: impl FnMut(&Label, &mut dyn Read) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
     let shards = first.shards;
-    let cluster = first.cluster;
-    let mut label = first;
+    let mut label = first.clone();
     let mut missing = BTreeSet::from_iter(0..shards.max(1));
     loop {
-        if (label.shards, label.cluster) != (shards, cluster) {
+        if !label.is_of_same_cluster(&first) {
             return Err(Failure::Backup(format!(
                 "its shard {} is of another cluster than its first",
                 label.shard

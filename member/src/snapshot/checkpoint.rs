@@ -1,5 +1,7 @@
 //! What a member knows of its last durable state without reading that state.
 
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
 use bytes::Bytes;
 
 use crate::wire::membership::Membership;
@@ -57,6 +59,18 @@ pub(crate) struct SnapshotHead {
     /// flag, and only until the next checkpoint: another replica always gets a later snapshot.
     #[prost(bool, tag = "9")]
     pub(crate) has_foreign_keys: bool,
+}
+
+impl SnapshotHead {
+    /// The write index up to which the snapshot has all writes.
+    pub(super) const fn write_index(&self) -> u64 {
+        self.index.saturating_add(self.shift)
+    }
+
+    /// The time of the last write, if there was a write.
+    pub(super) fn last_write_time(&self) -> Option<SystemTime> {
+        (self.time > 0).then(|| UNIX_EPOCH + Duration::from_micros(self.time))
+    }
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -3,5 +3,6 @@
 pub(crate) mod backup;
 pub(crate) mod base;
 pub(crate) mod checkpoint;
+pub(crate) mod labels;
 pub(crate) mod rearrange;
 pub(crate) mod snapshot_file;

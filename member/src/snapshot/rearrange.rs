@@ -2,10 +2,14 @@
 //!
 //! Only the labels change. The snapshot files are passed on as they are, and the reader of the result verifies them.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
 use std::io::{self, Cursor, Read, Seek, SeekFrom};
+use std::time::SystemTime;
 
-use super::backup::{Label, read_label, unreadable};
+use super::backup::{Label, read_start, unreadable};
+use super::labels::labels;
+use super::snapshot_file::head_in;
 use crate::wire::version::PROTOCOL_OF_APP_VERSIONS;
 use crate::{Failure, SHARDS_MAX};
 
@@ -25,27 +29,101 @@ use crate::{Failure, SHARDS_MAX};
 ///
 /// # Errors
 /// [`Failure::Backup`] if the backup cannot be read, and [`Failure::Layout`] if it has no shards or `shards` is no multiple.
-pub fn split_backup<R: Read + Seek>(backup: R, shards: u16) -> Result<impl Read + use<R>, Failure> {
-    Rearranged::of(vec![backup])?.split(shards)
+pub fn split_backup<R: Read + Seek>(mut backup: R, shards: u16) -> Result<impl Read + use<R>, Failure> {
+    let pieces = read_pieces(&mut backup, NEWER)?;
+    Rearranged::new(vec![backup], pieces).split(shards)
 }
 
 /// Returns the shards of `backup`, and from `older` those that it lacks, such as a shard that had failed. Both are backups of the
-/// same cluster. The later writes to those shards are lost. With `shards` the result is also [split](split_backup).
+/// same cluster. The later writes to those shards are lost, so report [`FilledBackup::filled`] to the operator. With `shards` the
+/// result is also [split](split_backup).
 ///
 /// # Errors
-/// [`Failure::Backup`] if a backup cannot be read or the backups are of two clusters. [`Failure::Layout`] if a backup has no
-/// shards, or `shards` is no multiple of the present number.
+/// [`Failure::Backup`] if a backup cannot be read, or the backups are of two clusters. A restored cluster counts as another one.
+/// Also if the backups may be in the wrong order: `older` is ahead in a shard that both have, or supplies no shard.
+/// [`Failure::Layout`] if a backup has no shards, or `shards` is no multiple of the present number.
 pub fn fill_backup<R: Read + Seek>(
-    backup: R,
-    older: R,
+    mut backup: R,
+    mut older: R,
     shards: Option<u16>,
-) -> Result<impl Read + use<R>, Failure> {
-    let filled = Rearranged::of(vec![backup, older])?;
-    match shards {
-        Some(shards) => filled.split(shards),
-        None => Ok(filled),
+) -> Result<FilledBackup<R>, Failure> {
+    let mut pieces = read_pieces(&mut backup, NEWER)?;
+    let older_pieces = read_pieces(&mut older, OLDER).map_err(|failure| match failure {
+        Failure::Backup(cause) => Failure::Backup(format!("the older backup: {cause}")),
+        failure => failure,
+    })?;
+    pieces.extend(choose_filling(&pieces, older_pieces)?);
+    let mut rearranged = Rearranged::new(vec![backup, older], pieces);
+    if let Some(shards) = shards {
+        rearranged = rearranged.split(shards)?;
+    }
+    let filled = rearranged.describe_filled()?;
+    Ok(FilledBackup { rearranged, filled })
+}
+
+/// The bytes of the backup that [`fill_backup`] makes of two backups.
+pub struct FilledBackup<R> {
+    rearranged: Rearranged<R>,
+    filled: Vec<FilledShard>,
+}
+
+/// A shard that [`fill_backup`] takes from the older backup.
+#[derive(Clone, Debug, Eq, PartialEq)]
+#[non_exhaustive]
+pub struct FilledShard {
+    /// The number of the shard. After a split it is the new number.
+    pub shard: u16,
+    /// The [`Backup::index`](crate::Backup::index) of the shard in the older backup.
+    pub index: u64,
+    /// The [time](crate::Entry::time) of the shard's last write in the older backup, if it has a write.
+    pub last_write: Option<SystemTime>,
+}
+
+impl<R> FilledBackup<R> {
+    /// Returns the shards that come from the older backup, in order. There is at least one.
+    pub fn filled(&self) -> &[FilledShard] {
+        &self.filled
     }
 }
+
+impl<R: Read + Seek> Read for FilledBackup<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.rearranged.read(buffer)
+    }
+}
+
+impl<R> fmt::Debug for FilledBackup<R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("FilledBackup").field("filled", &self.filled).finish_non_exhaustive()
+    }
+}
+
+/// Returns the pieces of `older` that `newer` lacks. Fails unless the backups are of one cluster, and in this order.
+fn choose_filling(newer: &[Piece], mut older: Vec<Piece>) -> Result<Vec<Piece>, Failure> {
+    let refuse = |cause: &str| Err(Failure::Backup(cause.to_owned()));
+    if !newer[0].label.is_of_same_cluster(&older[0].label) {
+        return refuse(
+            "the two backups are of two clusters: give two backups that were taken since the last restore",
+        );
+    }
+    // The term comes first, because the recovery of a shard raises its term, and can lower its Raft index.
+    let last_entry = |piece: &Piece| (piece.label.term, piece.label.index);
+    let present = BTreeMap::from_iter(newer.iter().map(|piece| (piece.label.shard, last_entry(piece))));
+    let is_ahead =
+        |piece: &&Piece| present.get(&piece.label.shard).is_some_and(|last| last_entry(piece) > *last);
+    if let Some(shard) = older.iter().filter(is_ahead).map(|piece| piece.label.shard).min() {
+        return refuse(&format!("the older backup is ahead in shard {shard}: exchange the two backups"));
+    }
+    older.retain(|piece| !present.contains_key(&piece.label.shard));
+    if older.is_empty() {
+        return refuse("the older backup supplies no shard: exchange the two backups, or restore only one");
+    }
+    Ok(older)
+}
+
+/// The positions of the backups in `Rearranged::sources`.
+const NEWER: usize = 0;
+const OLDER: usize = 1;
 
 /// The backup of one shard.
 #[derive(Clone)]
@@ -67,21 +145,24 @@ struct Rearranged<R> {
 }
 
 impl<R: Read + Seek> Rearranged<R> {
-    /// Takes each shard from the first source that has it.
-    fn of(mut sources: Vec<R>) -> Result<Self, Failure> {
-        let mut pieces = VecDeque::<Piece>::new();
-        for (source, backup) in sources.iter_mut().enumerate() {
-            let taken = BTreeSet::from_iter(pieces.iter().map(|piece| piece.label.shard));
-            for (label, offset) in read_labels(backup)? {
-                if pieces.front().is_some_and(|first| first.label.cluster != label.cluster) {
-                    return Err(Failure::Backup("it has shards of two clusters".to_owned()));
-                }
-                if !taken.contains(&label.shard) {
-                    pieces.push_back(Piece { label, source, offset });
-                }
-            }
+    fn new(sources: Vec<R>, pieces: Vec<Piece>) -> Self {
+        Self { sources, pieces: pieces.into(), label: Cursor::default(), source: NEWER, unread_bytes: 0 }
+    }
+
+    fn describe_filled(&mut self) -> Result<Vec<FilledShard>, Failure> {
+        let older = &mut self.sources[OLDER];
+        let mut filled = Vec::new();
+        for Piece { label, offset, .. } in self.pieces.iter().filter(|piece| piece.source == OLDER) {
+            older.seek(SeekFrom::Start(*offset)).map_err(|error| unreadable(&error))?;
+            let start = read_start(older.by_ref().take(label.file_bytes))?;
+            let damaged =
+                |_| Failure::Backup(format!("shard {} of the older backup is damaged", label.shard));
+            let head = head_in(&start).map_err(damaged)?;
+            let shard = label.shard as u16;
+            filled.push(FilledShard { shard, index: head.write_index(), last_write: head.last_write_time() });
         }
-        Ok(Self { sources, pieces, label: Cursor::default(), source: 0, unread_bytes: 0 })
+        filled.sort_by_key(|filled| filled.shard);
+        Ok(filled)
     }
 
     /// The shard of a key is its hash modulo the number of shards. So the children of a shard have its number modulo the old number.
@@ -110,32 +191,25 @@ impl<R: Read + Seek> Rearranged<R> {
     }
 }
 
-/// Returns the label of each shard with the offset of its snapshot file. There is at least one.
-fn read_labels(backup: &mut (impl Read + Seek)) -> Result<Vec<(Label, u64)>, Failure> {
-    let failed = |error: io::Error| unreadable(&error);
-    let size = backup.seek(SeekFrom::End(0)).map_err(failed)?;
-    let mut labels: Vec<(Label, u64)> = Vec::new();
-    let mut next = 0;
-    while labels.is_empty() || next < size {
-        backup.seek(SeekFrom::Start(next)).map_err(failed)?;
-        let label = read_label(backup)?;
+/// Returns at least one piece. Fails unless all pieces are different shards of one cluster.
+fn read_pieces(backup: impl Read + Seek, source: usize) -> Result<Vec<Piece>, Failure> {
+    let mut pieces = Vec::<Piece>::new();
+    for found in labels(backup) {
+        let (label, offset) = found?;
         if label.shards == 0 {
             return Err(Failure::Layout(
                 "the backup is of a cluster without shards: restore it as it is".to_owned(),
             ));
         }
-        let fits = |(other, _): &(Label, u64)| other.shard != label.shard && other.shards == label.shards;
-        if label.shard >= label.shards || !labels.iter().all(fits) {
-            return Err(Failure::Backup(format!(
-                "it has shard {} twice, or of another cluster",
-                label.shard
-            )));
+        if pieces.first().is_some_and(|first| !first.label.is_of_same_cluster(&label)) {
+            return Err(Failure::Backup("it has shards of two clusters".to_owned()));
         }
-        let offset = backup.stream_position().map_err(failed)?;
-        next = offset.saturating_add(label.file_bytes);
-        labels.push((label, offset));
+        if pieces.iter().any(|piece| piece.label.shard == label.shard) {
+            return Err(Failure::Backup(format!("it has shard {} twice", label.shard)));
+        }
+        pieces.push(Piece { label, source, offset });
     }
-    if next > size { Err(failed(io::ErrorKind::UnexpectedEof.into())) } else { Ok(labels) }
+    Ok(pieces)
 }
 
 impl<R: Read + Seek> Read for Rearranged<R> {

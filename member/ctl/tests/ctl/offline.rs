@@ -4,12 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::Path;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::{Duration, Instant};
 
-use raftring_member::{Failure, Member};
+use raftring_member::{Failure, Layout, Member};
 use raftring_testkit::{Need, skip, wait_for};
+use rustix::fs::{FlockOperation, flock};
 use serde_json::{Value, json};
 
 use crate::fixtures::{Blob, Run, Site, has};
+use crate::sharded::{Running, begin_held_backup, start, start_with, status_when};
 
 fn contents(directory: &Path) -> BTreeMap<std::ffi::OsString, Vec<u8>> {
     let files = fs::read_dir(directory).expect("a directory").flatten();
@@ -155,6 +159,178 @@ fn a_backup_replaces_only_a_backup_or_an_empty_file() {
     site.expect(0, "backup file");
     drop(member);
     assert_eq!(site.open("0", site.config(0, 1)).read(|blob| blob.0.clone()).wait(), Ok(b"milk".to_vec()));
+}
+
+fn read(site: &Site, file: &str) -> Vec<u8> {
+    fs::read(site.path(file)).expect("a file")
+}
+
+/// Starts a cluster of one member, whose backups can have parts.
+fn start_spread(site: &Site, prefix: &str, shards: u16) -> Running {
+    start_with(site, prefix, 0..1, Layout::spread(shards, 3), |_, _| {}).remove(0)
+}
+
+#[track_caller]
+fn assert_is_kept(site: &Site, old: &[u8], flags: &str, cause: &str) {
+    fs::write(site.path("file"), old).expect("a file");
+    let text = site.expect(3, &format!("backup file {flags}"));
+    has(&text, cause);
+    has(&text, "give another name");
+    assert!(read(site, "file") == old);
+}
+
+#[track_caller]
+fn assert_is_replaced(site: &Site, old: &[u8], flags: &str) {
+    fs::write(site.path("file"), old).expect("a file");
+    site.expect(0, &format!("backup file {flags}"));
+    assert!(read(site, "file") != old);
+}
+
+#[test]
+fn a_backup_without_the_failed_shards_never_replaces_the_whole_one() {
+    let site = Site::new();
+    let member = start(&site, "data", 1, 4).remove(0);
+    member.write_all();
+    site.expect(0, "backup whole");
+    member.write_all();
+    member.faults.panics.store(true, SeqCst);
+    drop(member.shards.all().nth(2).expect("a shard").write("poison"));
+    status_when(&site, |status| status["shards"]["failed"] == json!([2]));
+
+    has(&site.expect(3, "backup whole"), "under another name with `backup NEW_FILE --skip-failed`");
+    // A refusal after the download would now have another cause.
+    member.faults.refuses_snapshots.store(true, SeqCst);
+    assert_is_kept(&site, &read(&site, "whole"), "--skip-failed", "shards that the new backup lacks: 2;");
+    member.faults.refuses_snapshots.store(false, SeqCst);
+    site.expect(0, "backup others --skip-failed");
+    member.write(0, "later");
+    assert_is_replaced(&site, &read(&site, "others"), "--skip-failed");
+}
+
+#[test]
+fn a_part_replaces_only_a_file_that_is_known_to_have_no_other_shard() {
+    let site = Site::new();
+    let member = start_spread(&site, "data", 4);
+    let [whole, even, odd, zero] = ["", "--part 1/2", "--part 2/2", "--part 1/4"].map(|flags| {
+        site.expect(0, &format!("backup new {flags}"));
+        fs::rename(site.path("new"), site.path("old")).expect("a file");
+        read(&site, "old")
+    });
+    member.write_all();
+    assert_is_kept(&site, &whole, "--part 1/2", "lacks: 1, 3;");
+    assert_is_kept(&site, &[&even[..], &even, &odd].concat(), "--part 1/2", "lacks: 1, 3;");
+    assert_is_kept(&site, &even, "--part 1/4", "lacks: 2;");
+    for old in [&[][..], &zero, &even, &[&even[..], &zero].concat()] {
+        assert_is_replaced(&site, old, "--part 1/2");
+    }
+
+    let mut damaged = [&even[..], &odd].concat();
+    damaged[even.len() + 20] ^= 1;
+    let cut_before_others = [&even[..even.len() - 1], &odd].concat();
+    for old in [&damaged, &cut_before_others, &whole[..whole.len() - 1], &whole[..20]] {
+        assert_is_kept(&site, old, "--part 1/2", "it is damaged");
+        assert_is_replaced(&site, old, "");
+    }
+}
+
+#[test]
+fn a_backup_of_another_cluster_replaces_a_file_only_if_it_can_have_all_its_keys() {
+    let site = Site::new();
+    let member = start_spread(&site, "data", 2);
+    member.write_all();
+    site.expect(0, "backup two");
+    site.expect(0, "backup odd --part 2/2");
+    drop(member);
+    let [two, odd] = ["two", "odd"].map(|file| read(&site, file));
+
+    site.expect(0, &format!("restore --name shop --shards 4 two split0 {}", site.url(0)));
+    let member = start_spread(&site, "split", 4);
+    assert_is_kept(&site, &odd, "--part 2/4", "lacks: 1;");
+    assert_is_replaced(&site, &odd, "--part 2/2");
+    assert_is_replaced(&site, &two, "");
+    let four = read(&site, "file");
+    drop(member);
+
+    let member = site.open("plain", site.config(0, 1));
+    assert_is_kept(&site, &two, "", "with 2 shards, and this cluster has 0 shards");
+    site.expect(0, "backup unsharded");
+    let unsharded = read(&site, "unsharded");
+    drop(member);
+
+    let member = start_spread(&site, "three", 3);
+    assert_is_kept(&site, &two, "", "with 2 shards, and this cluster has 3 shards");
+    assert_is_kept(&site, &four, "", "with 4 shards, and this cluster has 3 shards");
+    assert_is_kept(&site, &unsharded, "--part 1/2", "the new backup is not whole");
+    assert_is_replaced(&site, &unsharded, "");
+    drop(member);
+
+    let _bank =
+        start_with(&site, "bank", 0..1, Layout::everywhere(2), |_, config| config.name = "bank".to_owned());
+    for old in [two, unsharded] {
+        assert_is_kept(&site, &old, "", "it is of cluster \"shop\", not of \"bank\"");
+    }
+}
+
+#[test]
+fn a_file_that_appears_or_changes_during_the_download_is_checked_too() {
+    let site = Site::new();
+    let larger = start(&site, "larger", 1, 4);
+    site.expect(0, "backup four");
+    drop(larger);
+    let member = start(&site, "data", 1, 2).remove(0);
+    for (code, other) in [(3, read(&site, "four")), (1, b"notes".to_vec())] {
+        let mut backup = begin_held_backup(&site, &member);
+        fs::write(site.path("file"), &other).expect("a file");
+        member.faults.holds_snapshots.store(false, SeqCst);
+        assert_eq!(backup.wait().code(), Some(code));
+        assert!(read(&site, "file") == other && site.files().len() == 2);
+        fs::write(site.path("file"), "").expect("a file");
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn a_backup_waits_for_the_lock_of_its_directory_but_not_forever() {
+    let site = Site::new();
+    let _member = site.cluster(1, |_| ());
+    let directory = File::open(&site.root).expect("a directory");
+    flock(&directory, FlockOperation::LockExclusive).expect("a lock");
+    let start = Instant::now();
+    site.expect(0, "backup file");
+    assert!(start.elapsed() >= Duration::from_secs(5));
+}
+
+#[test]
+fn a_restore_names_each_filled_shard_and_refuses_files_in_the_wrong_order() {
+    let site = Site::new();
+    let member = start_spread(&site, "data", 4);
+    member.write(1, "old");
+    site.expect(0, "backup old");
+    site.expect(0, "backup odd --part 2/2");
+    member.write_all();
+    site.expect(0, "backup new --part 1/2");
+    drop(member);
+    let restore = |arguments: &str| format!("restore --name shop {arguments} {}", site.url(0));
+
+    has(&site.expect(1, &restore("old --fill-from new wrong")), "is ahead in shard 0: exchange");
+    has(&site.expect(1, &restore("old --fill-from odd wrong")), "supplies no shard");
+
+    let filled = site.json(0, &restore("new --fill-from old restored0"))["filled"].clone();
+    let saved = site.json(0, "verify odd --part 2/2");
+    assert_eq!((&filled[0]["shard"], &filled[0]["source"]), (&json!(1), &json!("old")));
+    assert!(filled[0]["last_write"] == saved["last_write"] && filled[0]["age_ms"].is_u64(), "{filled}");
+    assert!(filled[1]["shard"] == 3 && filled[1]["last_write"].is_null() && filled[2].is_null(), "{filled}");
+    assert_eq!(start_spread(&site, "restored", 4).states(), [&b"0;"[..], b"old", b"2;", b""]);
+
+    let text = site.expect(0, &restore("new --fill-from old text"));
+    let time = saved["last_write"].as_str().expect("a time");
+    has(&text, &format!("Shard 1 is from old, and its later writes are lost. Its last write is of {time}, "));
+    has(&text, "Shard 3 is from old, and its later writes are lost. It has no write.");
+
+    // The first of three members gets shards 0, 3 and 6 of the eight.
+    let part = restore("--part --shards 8 new --fill-from old part");
+    let filled = site.json(0, &format!("{part} {} {}", site.url(1), site.url(2)))["filled"].clone();
+    assert!(filled[0]["shard"] == 3 && filled[1].is_null(), "{filled}");
 }
 
 #[test]

@@ -1,11 +1,11 @@
-//! A backup that is restored into more shards.
+//! A backup that is restored into more shards, or with shards of an older backup.
 
 use std::io::{self, BufRead, Cursor, Read, Write};
 use std::path::Path;
 
 use raftring_member::{
-    Config, Entry, Failure, Layout, Sharded, Shards, StateMachine, restore, restore_part, split_backup,
-    verify_backup,
+    Config, Entry, Failure, Layout, Sharded, Shards, StateMachine, fill_backup, restore, restore_part,
+    split_backup, verify_backup,
 };
 use raftring_testkit::eventually;
 
@@ -130,5 +130,58 @@ fn only_a_whole_backup_is_split_and_only_into_a_multiple() {
         let mut changed = backup.clone();
         changed[at] ^= 1;
         assert!(verify(&changed).is_err() && verify(&backup[..at]).is_err(), "byte {at}");
+    }
+}
+
+#[test]
+fn a_backup_is_filled_only_from_an_older_one_of_its_cluster() {
+    let cluster = start_sharded(1, Layout::spread(3, 3));
+    let member = cluster.member(0);
+    let write_and_save = || {
+        Vec::from_iter(member.all().map(|shard| {
+            shard.submit("key").wait().expect("a write");
+            let mut backup = shard.local().expect("a replica").backup().wait().expect("a backup");
+            let mut bytes = Vec::new();
+            backup.read_to_end(&mut bytes).expect("its bytes");
+            bytes
+        }))
+    };
+    let old = write_and_save();
+    let new = write_and_save();
+    let fill = |backup: &[Vec<u8>], older: &[Vec<u8>], shards| {
+        fill_backup(Cursor::new(backup.concat()), Cursor::new(older.concat()), shards)
+    };
+
+    // An idle shard has the same index in both backups, and two parts have no shard in common.
+    for older in [&old[..], &new, &old[2..]] {
+        for (shards, expected) in [(None, &[2][..]), (Some(6), &[2, 5])] {
+            let filled = fill(&new[..2], older, shards).expect("the right order");
+            assert_eq!(Vec::from_iter(filled.filled().iter().map(|filled| filled.shard)), expected);
+            assert!(filled.filled().iter().all(|filled| filled.index > 0 && filled.last_write.is_some()));
+            verify_backup("local", filled).expect("a whole backup");
+        }
+    }
+
+    let mixed = [new[0].clone(), old[1].clone()];
+    let mut split = Vec::new();
+    split_backup(Cursor::new(old.concat()), 6)
+        .expect("a multiple")
+        .read_to_end(&mut split)
+        .expect("its bytes");
+    let other = start_sharded(1, Layout::spread(3, 3));
+    let mut foreign = Vec::new();
+    let replica = other.member(0).all().nth(2).and_then(|shard| shard.local()).expect("a replica");
+    replica.backup().wait().expect("a backup").read_to_end(&mut foreign).expect("its bytes");
+    for (backup, older, cause) in [
+        (&old[..], &new[..2], "ahead in shard 0"),
+        (&mixed, &new, "ahead in shard 1"),
+        (&new, &old, "supplies no shard"),
+        (&new, &new[..2], "supplies no shard"),
+        (&new[..2], &[split], "two clusters"),
+        (&new[..2], &[foreign], "two clusters"),
+        (&new[..2], &[], "the older backup: it is truncated"),
+    ] {
+        let refused = fill(backup, older, None).expect_err(cause);
+        assert!(matches!(&refused, Failure::Backup(text) if text.contains(cause)), "{refused}");
     }
 }
