@@ -1,10 +1,15 @@
-//! The public items of `raftring-member` in releases 03b039b, 0.3.0 and 0.4.0. This test passes if it compiles.
+//! The public items of `raftring-member` in releases 03b039b, 0.3.0, 0.4.0 and 0.5.0. They are pinned if this test compiles.
 //! Change it only by adding.
 #![allow(dead_code, deprecated, reason = "nothing here runs, and released names keep working")]
 
 #[macro_use]
 #[path = "../../tests/common/released.rs"]
 mod released;
+
+#[path = "released_api/added_in_0_5.rs"]
+mod added_in_0_5;
+#[path = "released_api/errors_as_data.rs"]
+mod errors_as_data;
 
 use std::fmt::{Debug, Display};
 use std::hash::Hash;
@@ -388,6 +393,9 @@ impl StateMachine for Complete {
         unreachable!()
     }
     fn applied(&self) -> u64 {
+        unreachable!()
+    }
+    fn digest(&self) -> Option<u64> {
         unreachable!()
     }
 }

@@ -1,4 +1,4 @@
-//! The public items of `raftring-openraft` in releases 03b039b and 0.3.0. This test passes if it compiles.
+//! The public items of `raftring-openraft` in releases 03b039b to 0.5.0. This test passes if it compiles.
 //! Change it only by adding.
 #![allow(dead_code, deprecated, reason = "nothing here runs, and released names keep working")]
 

@@ -67,6 +67,8 @@ pub(crate) mod relay;
 pub(crate) mod relay_server;
 #[cfg(test)]
 mod released_0_4;
+#[cfg(test)]
+mod released_0_5;
 pub(crate) mod removals;
 mod reporter;
 pub(crate) mod restore;

@@ -14,6 +14,8 @@ mod released_0_3;
 #[cfg(test)]
 pub(crate) mod released_0_4;
 #[cfg(test)]
+mod released_0_5;
+#[cfg(test)]
 mod released_versions;
 pub(crate) mod report;
 pub(crate) mod version;

@@ -13,7 +13,7 @@
 //! | `cluster.rs` | members over loopback: messages, snapshots, routes, faults, statistics |
 //! | `metrics.rs`, `metric_names.txt` | names, types and labels of metrics |
 //! | `engine.rs` | the feature `raft-rs` |
-//! | `api/` | every documented item of releases 03b039b and 0.3.0, with its signature |
+//! | `api/` | every documented item of releases 03b039b to 0.5.0, with its signature |
 #![allow(deprecated, reason = "names of the release keep working when there are better ones")]
 
 mod api;

@@ -9,6 +9,7 @@ mod readme;
 mod recover_shards;
 mod released;
 mod released_0_4;
+mod released_0_5;
 mod sharded;
 mod shards;
 mod spread;

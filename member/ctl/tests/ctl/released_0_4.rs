@@ -13,18 +13,18 @@ use crate::sharded::{Running, start, start_with, status_when};
 
 /// Checks the exit code and the JSON of a command.
 #[track_caller]
-fn check(site: &Site, code: i32, arguments: &str, released: &Value) {
+pub(crate) fn check(site: &Site, code: i32, arguments: &str, released: &Value) {
     assert_has_fields(&site.json(code, arguments), released);
 }
 
 #[track_caller]
-fn check_error(site: &Site, code: i32, arguments: &str, error: &str) {
+pub(crate) fn check_error(site: &Site, code: i32, arguments: &str, error: &str) {
     check(site, code, arguments, &json!({"error": error, "message": TEXT}));
 }
 
 /// Repeats a command until it exits with this code. On a busy machine it may first be refused, or find the cluster unhealthy.
 #[track_caller]
-fn until_exit(site: &Site, code: i32, arguments: &str) -> Value {
+pub(crate) fn until_exit(site: &Site, code: i32, arguments: &str) -> Value {
     wait_for(arguments, || {
         let run = site.run(&format!("{arguments} --json"));
         assert!([Some(code), Some(3), Some(7)].contains(&run.code), "{arguments}: {run:?}");
@@ -33,13 +33,13 @@ fn until_exit(site: &Site, code: i32, arguments: &str) -> Value {
 }
 
 #[track_caller]
-fn check_done(site: &Site, arguments: &str, released: &Value) {
+pub(crate) fn check_done(site: &Site, arguments: &str, released: &Value) {
     assert_has_fields(&until_exit(site, 0, arguments), released);
 }
 
 /// Waits until no replica moves. A member that stops without a majority would wait for its last change of the table.
 #[track_caller]
-fn settle(site: &Site) {
+pub(crate) fn settle(site: &Site) {
     until_exit(site, 0, "wait --balanced");
 }
 

@@ -8,6 +8,7 @@ mod membership;
 mod processes;
 mod released;
 mod released_0_4;
+mod released_0_5;
 mod restores;
 mod shared_database;
 mod spread;
