@@ -87,7 +87,7 @@ step_long_tests() {
     build_tests --examples
     # Many of them keep a cluster busy until they end, so more threads would only make each take longer.
     step "long tests" with RUST_TEST_THREADS="${RUST_TEST_THREADS:-3}" with_release test_all --tests -- --ignored \
-        "${without_simulator[@]}" "${without_new_etcd[@]}"
+        "${without_simulator[@]}" "${without_new_etcd[@]}" "${without_old_upgrades[@]}"
 }
 
 step_variants() {
@@ -97,9 +97,8 @@ step_variants() {
     variant "etcd's streams between members" RAFTRING_TEST_NO_LINKS=1 -- "${brief[@]}"
     variant "links read by the application" RAFTRING_TEST_LINK_RUNTIME=1 -- "${brief[@]}" requests::
     if [ "$all" = 1 ]; then
-        # The first release needs io_uring.
-        step "epoll" with RAFTRING_RELEASED_SERVER= RAFTRING_REQUIRE_{ALL,IO_URING}= "$epoll" \
-            test_all --tests -- --include-ignored "${without_simulator[@]}" "${without_new_etcd[@]}"
+        step "epoll" with RAFTRING_REQUIRE_{ALL,IO_URING}= "$epoll" \
+            test_all --tests -- --include-ignored "${without_simulator[@]}" "${without_new_etcd[@]}" "${without_old_upgrades[@]}"
         variant "epoll, ENOSYS" "$(refusing_io_uring ENOSYS)" -- "${brief[@]}"
         step "epoll, benchmarks" "$target/debug/examples/without_io_uring" EPERM \
             perf/run.sh --quick

@@ -1,22 +1,23 @@
 //! Members of an earlier release and today's in one cluster, under writes at every member: `tests/run.sh upgrades`.
 
+mod before_0_4;
 mod cluster;
 mod ctl;
 mod process;
 mod released_0_4;
+mod released_0_5;
 mod sharded_cluster;
-mod shards;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{env, thread};
 
-use raftring_testkit::{Need, skip, wait_until};
+use raftring_testkit::{Need, example, skip, wait_until};
 
 use cluster::{Backup, Cluster, REPLICA};
 
-/// The commits of 0.2.0, 0.3.0 and 0.4.0.
-const RELEASES: [&str; 3] = ["03b039b", "bc0ce962", "a152860e"];
+/// The commits of 0.4.0 and 0.5.0.
+const RELEASES: [&str; 2] = [released_0_4::COMMIT, released_0_5::COMMIT];
 
 /// Writes at each of two members, after which their logs have been compacted several times.
 const WRITES_BEYOND_LOG: usize = 100;
@@ -26,11 +27,27 @@ fn programs(commit: &str) -> Option<(PathBuf, PathBuf)> {
     let programs = env::var_os("RAFTRING_RELEASED_PROGRAMS").map(PathBuf::from);
     let old = programs.map(|programs| programs.join(format!("released_member_{commit}")));
     let Some(old) = old.filter(|old| old.exists()) else {
-        skip(Need::Release, format!("no program of {commit}; `tests/run.sh upgrades` builds it"));
+        skip(
+            Need::Release,
+            format!("no program of {commit}; `tests/run.sh upgrades old_upgrades` builds it"),
+        );
         return None;
     };
-    let test = env::current_exe().expect("a path");
-    Some((old, test.ancestors().nth(2).expect("cargo's directory").join("examples/upgrade_server")))
+    Some((old, example(if commit == released_0_5::COMMIT { "released_server" } else { "upgrade_server" })))
+}
+
+/// The programs of one release.
+struct Build {
+    server: PathBuf,
+    ctl: PathBuf,
+}
+
+/// The build of a release that has `raftring-ctl`, and today's.
+fn builds(commit: &str) -> Option<(Build, Build)> {
+    let (old, new) = programs(commit)?;
+    let old_ctl = old.with_file_name(format!("released_ctl_{commit}"));
+    let new_ctl = new.ancestors().nth(2).expect("cargo's directory").join("raftring-ctl");
+    Some((Build { server: old, ctl: old_ctl }, Build { server: new, ctl: new_ctl }))
 }
 
 /// Member `at` is the only one of its release, so while it is down a member of the other release leads. That leader then
@@ -50,64 +67,6 @@ fn follow_the_other_release(cluster: &mut Cluster, at: usize, program: &Path) {
     cluster.lose_disk(at);
     cluster.launch(at, program);
     cluster.check();
-}
-
-#[test]
-#[ignore = "long"]
-fn members_of_03b039b_are_replaced_one_by_one_under_writes() {
-    let Some((old, new)) = programs("03b039b") else { return };
-    let mut cluster = Cluster::start([&old, &old, &old]);
-    // Each data directory gets snapshots, and a log after them.
-    cluster.wait_for_writes(WRITES_BEYOND_LOG);
-
-    cluster.stop(0);
-    cluster.launch(0, &new);
-    cluster.check();
-    follow_the_other_release(&mut cluster, 0, &new);
-
-    cluster.kill(1);
-    cluster.launch(1, &new);
-    cluster.check();
-    follow_the_other_release(&mut cluster, 2, &old);
-
-    assert_eq!([0, 1, 2].map(|at| cluster.protocol(at)), [1; 3]);
-
-    cluster.stop(2);
-    cluster.launch(2, &new);
-    cluster.check();
-    wait_until("the cluster switches its protocol", || (0..3).all(|at| cluster.protocol(at) == 2));
-    cluster.wait_for_writes(WRITES_BEYOND_LOG);
-    cluster.check();
-
-    cluster.lose_disk(2);
-    assert!(
-        cluster
-            .failure(2, &old)
-            .contains("with protocol 2, has a format that this release does not know: upgrade")
-    );
-    cluster.launch(2, &new);
-    cluster.check();
-}
-
-#[test]
-#[ignore = "long"]
-fn before_the_switch_members_are_rolled_back_with_empty_directories() {
-    let Some((old, new)) = programs("03b039b") else { return };
-    let mut cluster = Cluster::start([&old, &old, &old]);
-    for at in 0..2 {
-        cluster.stop(at);
-        cluster.launch(at, &new);
-        cluster.check();
-    }
-    cluster.stop(0);
-    assert!(cluster.failure(0, &old).contains("member.wal has a format that this release does not know"));
-    cluster.launch(0, &new);
-    cluster.check();
-    for at in 0..2 {
-        cluster.lose_disk(at);
-        cluster.launch(at, &old);
-        cluster.check();
-    }
 }
 
 /// Member `at` is the only voter of its release, `own`. It uses what 0.3.0 has added, under a leader of each release.
@@ -132,137 +91,30 @@ fn use_the_calls_of_0_3_0(cluster: &mut Cluster, at: usize, own: &Path, other: &
     cluster.backup(at)
 }
 
-#[test]
-#[ignore = "long"]
-fn members_of_0_3_0_are_replaced_one_by_one_under_writes() {
-    let Some((old, new)) = programs("bc0ce962") else { return };
-    let mut cluster = Cluster::start([&old, &old, &old]);
-    cluster.check();
-    wait_until("the cluster packs writes", || (0..3).all(|at| cluster.protocol(at) == 2));
-    cluster.wait_for_writes(WRITES_BEYOND_LOG);
-
-    cluster.stop(0);
-    cluster.launch(0, &new);
-    cluster.check();
-    follow_the_other_release(&mut cluster, 0, &new);
-    let of_new = use_the_calls_of_0_3_0(&mut cluster, 0, &new, &old);
-
-    cluster.kill(1);
-    cluster.launch(1, &new);
-    cluster.check();
-    follow_the_other_release(&mut cluster, 2, &old);
-    let of_old = use_the_calls_of_0_3_0(&mut cluster, 2, &old, &new);
-
-    cluster.stop(2);
-    cluster.launch(2, &new);
-    cluster.check();
-    for backup in [of_old, of_new] {
-        cluster.restore(backup, &new);
-        cluster.check();
-    }
-}
-
-#[test]
-#[ignore = "long"]
-fn a_removal_that_0_3_0_has_left_pending_is_shown_and_cancelled() {
-    let Some((old, new)) = programs("bc0ce962") else { return };
-    let mut cluster = Cluster::start([&old, &old, &old]);
-    cluster.check();
-    let [healthy, dead] = [1, 2].map(|at| cluster.urls[at].clone());
-    cluster.kill(2);
-    // That release counts on a member until it has been silent for an election timeout.
-    cluster.wait_for_writes(10);
-    thread::sleep(Duration::from_secs(3));
-    cluster.wait_for_writes(WRITES_BEYOND_LOG);
-    wait_until("the loss shows", || cluster.ask(0, "can_lose_voter") == "false");
-    assert!(cluster.ask(0, &format!("remove_once {healthy}")).contains("unknown"));
-
-    cluster.stop(0);
-    cluster.launch(0, &new);
-    wait_until("the removal shows", || cluster.ask(0, "leaving") == healthy);
-    wait_until("the old member is named", || {
-        cluster.ask(0, &format!("cancel {healthy}")).contains(&format!("{healthy} is of an earlier release"))
-    });
-
-    cluster.stop(1);
-    cluster.launch(1, &new);
-    wait_until("the pending removal is named", || {
-        cluster
-            .ask(0, &format!("remove_once {dead}"))
-            .contains(&format!("the removal of {healthy} is pending"))
-    });
-    wait_until("it is cancelled", || cluster.ask(0, &format!("cancel {healthy}")) == "done");
-    cluster.launch(2, &new);
-    cluster.check();
-    assert_eq!([0, 1, 2].map(|at| cluster.ask(at, "leaving")), ["", "", ""]);
-}
-
-#[test]
-#[ignore = "long"]
-fn a_move_waits_until_no_member_of_0_3_0_runs_and_then_shuts_that_release_out() {
-    let Some((old, new)) = programs("bc0ce962") else { return };
-    let mut cluster = Cluster::start([&new, &old, &new]);
-    cluster.check();
-    let (order, outdated) =
-        (format!("move {0} {0}", cluster.urls[2]), format!("{} is of an earlier release", cluster.urls[1]));
-    for leader in [0, 1] {
-        cluster.transfer(0, leader);
-        wait_until("the old member is named", || cluster.ask(2, &order).contains(&outdated));
-        cluster.check();
-    }
-    cluster.stop(1);
-    cluster.launch(1, &new);
-    assert_eq!(cluster.protocol(2), 2);
-    wait_until("the member moves", || cluster.ask(2, &order) == "done");
-    assert_eq!(cluster.protocol(2), 3);
-    cluster.check();
-    cluster.stop(1);
-    assert!(cluster.failure(1, &old).contains("has a format that this release does not know: upgrade"));
-    cluster.launch(1, &new);
-    cluster.check();
-}
-
-#[test]
-#[ignore = "long"]
-fn members_are_rolled_back_to_0_3_0_with_their_directories_and_join_a_restored_cluster() {
-    let Some((old, new)) = programs("bc0ce962") else { return };
-    let mut cluster = Cluster::start([&new, &new, &new]);
-    cluster.wait_for_writes(WRITES_BEYOND_LOG);
-    for program in [&old, &new] {
-        for at in 0..3 {
-            cluster.kill(at);
-            cluster.launch(at, program);
-            cluster.check();
-        }
-    }
-    let backup = cluster.backup(0);
-    cluster.restore(backup, &new);
-    cluster.check();
-    cluster.lose_disk(1);
-    cluster.launch(1, &old);
-    cluster.check();
-    cluster.transfer(0, 1);
-    cluster.check();
-}
-
 /// Goal: no running member of the release can make up for what today's code fails to read from its data directory.
+fn kill_all_members_and_start_todays(commit: &str) {
+    let Some((old, new)) = programs(commit) else { return };
+    let mut cluster = Cluster::start([&old, &old, &old]);
+    cluster.wait_for_writes(WRITES_BEYOND_LOG);
+    (0..3).for_each(|at| cluster.kill(at));
+    (0..3).for_each(|at| cluster.launch(at, &new));
+    cluster.check();
+}
+
+fn bootstrap_with_todays_members(commit: &str) {
+    let Some((old, new)) = programs(commit) else { return };
+    Cluster::start([&old, &new, &new]).check();
+    Cluster::start([&new, &old, &old]).check();
+}
+
 #[test]
 #[ignore = "long"]
 fn all_members_of_a_release_are_killed_and_start_as_todays() {
-    for (old, new) in RELEASES.into_iter().filter_map(programs) {
-        let mut cluster = Cluster::start([&old, &old, &old]);
-        cluster.wait_for_writes(WRITES_BEYOND_LOG);
-        (0..3).for_each(|at| cluster.kill(at));
-        (0..3).for_each(|at| cluster.launch(at, &new));
-        cluster.check();
-    }
+    RELEASES.into_iter().for_each(kill_all_members_and_start_todays);
 }
 
 #[test]
 #[ignore = "long"]
 fn members_of_a_release_and_todays_bootstrap_a_cluster() {
-    for (old, new) in RELEASES.into_iter().filter_map(programs) {
-        Cluster::start([&old, &new, &new]).check();
-        Cluster::start([&new, &old, &old]).check();
-    }
+    RELEASES.into_iter().for_each(bootstrap_with_todays_members);
 }

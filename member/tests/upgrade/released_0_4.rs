@@ -1,7 +1,7 @@
 //! Real builds of 0.4.0 beside today's: members with and without shards, their files, and `raftring-ctl`.
 
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use raftring_member::{restore, restore_part};
 use raftring_testkit::wait_until;
@@ -11,29 +11,15 @@ use crate::cluster::{Cluster, REPLICA};
 use crate::ctl::{Ctl, urls_in};
 use crate::sharded_cluster::Placement::{self, Everywhere, Spread};
 use crate::sharded_cluster::{SHARDS, ShardedCluster};
-use crate::{WRITES_BEYOND_LOG, follow_the_other_release, programs, use_the_calls_of_0_3_0};
+use crate::{WRITES_BEYOND_LOG, builds, follow_the_other_release, programs, use_the_calls_of_0_3_0};
 
-const COMMIT: &str = "a152860e";
+pub(crate) const COMMIT: &str = "a152860e";
 
 /// After so many writes of each member to each shard, all shards have snapshots and have truncated their logs.
 const WRITES_BEYOND_SHARD_LOG: usize = 12;
 
-/// The programs of one release.
-struct Build {
-    server: PathBuf,
-    ctl: PathBuf,
-}
-
-/// The build of 0.4.0, and today's.
-fn builds() -> Option<(Build, Build)> {
-    let (old, new) = programs(COMMIT)?;
-    let old_ctl = old.with_file_name(format!("released_ctl_{COMMIT}"));
-    let new_ctl = new.ancestors().nth(2).expect("cargo's directory").join("raftring-ctl");
-    Some((Build { server: old, ctl: old_ctl }, Build { server: new, ctl: new_ctl }))
-}
-
 /// Starts three members, or four with spread shards so that each relays calls. Returns when the shards have snapshots.
-fn start(placement: Placement, program: &Path) -> ShardedCluster {
+pub(crate) fn start(placement: Placement, program: &Path) -> ShardedCluster {
     let members = if placement == Spread { 4 } else { 3 };
     let mut cluster = ShardedCluster::start(placement, &vec![program; members]);
     cluster.wait_for_writes(WRITES_BEYOND_SHARD_LOG);
@@ -41,7 +27,7 @@ fn start(placement: Placement, program: &Path) -> ShardedCluster {
 }
 
 /// Restarts a member with its data directory. Even members stop gracefully, and odd ones are killed.
-fn restart(cluster: &mut ShardedCluster, at: usize, program: &Path) {
+pub(crate) fn restart(cluster: &mut ShardedCluster, at: usize, program: &Path) {
     if at.is_multiple_of(2) {
         cluster.stop(at);
     } else {
@@ -51,7 +37,7 @@ fn restart(cluster: &mut ShardedCluster, at: usize, program: &Path) {
 }
 
 fn upgrade_and_roll_back(placement: Placement) {
-    let Some((old, new)) = builds() else { return };
+    let Some((old, new)) = builds(COMMIT) else { return };
     let mut cluster = start(placement, &old.server);
     for program in [&new.server, &old.server] {
         for at in 0..cluster.initial {
@@ -109,21 +95,21 @@ fn change_the_release_during_moves(from: &Path, to: &Path) {
 #[test]
 #[ignore = "long"]
 fn members_are_upgraded_while_replicas_move() {
-    let Some((old, new)) = builds() else { return };
+    let Some((old, new)) = builds(COMMIT) else { return };
     change_the_release_during_moves(&old.server, &new.server);
 }
 
 #[test]
 #[ignore = "long"]
 fn members_are_rolled_back_while_replicas_move() {
-    let Some((old, new)) = builds() else { return };
+    let Some((old, new)) = builds(COMMIT) else { return };
     change_the_release_during_moves(&new.server, &old.server);
 }
 
 #[test]
 #[ignore = "long"]
 fn members_of_both_releases_bootstrap_a_cluster_with_shards() {
-    let Some((old, new)) = builds() else { return };
+    let Some((old, new)) = builds(COMMIT) else { return };
     ShardedCluster::start(Everywhere, &[&old.server, &new.server, &new.server]).check();
     ShardedCluster::start(Spread, &[&new.server, &old.server, &old.server, &new.server]).check();
 }
@@ -132,7 +118,7 @@ fn members_of_both_releases_bootstrap_a_cluster_with_shards() {
 #[test]
 #[ignore = "long"]
 fn no_recovery_begins_beside_0_4_0_and_one_that_it_has_left_unfinished_ends_after_an_upgrade() {
-    let Some((old, new)) = builds() else { return };
+    let Some((old, new)) = builds(COMMIT) else { return };
     let mut cluster = ShardedCluster::start(Spread, &[&*old.server; 6]);
     cluster.wait_for_writes(1);
     let (homes, _) = cluster.homes(0);
@@ -183,7 +169,7 @@ fn restore_with(ctl: &Ctl, cluster: &ShardedCluster, at: usize, backup: &str, fl
 
 /// Goal: no running member of 0.4.0 can make up for what today's code fails to read.
 fn open_the_files_of_0_4_0(placement: Placement) {
-    let Some((old, new)) = builds() else { return };
+    let Some((old, new)) = builds(COMMIT) else { return };
     let mut cluster = start(placement, &old.server);
     let ctl = Ctl::new(&old.ctl, &cluster.urls[0]);
     let restored_today = cluster.successor();
@@ -223,7 +209,7 @@ fn the_directories_and_the_backup_of_members_with_spread_shards_open_whole() {
 #[test]
 #[ignore = "long"]
 fn the_parts_of_a_backup_and_restored_parts_open_whole() {
-    let Some((old, new)) = builds() else { return };
+    let Some((old, new)) = builds(COMMIT) else { return };
     let cluster = start(Spread, &old.server);
     let ctl = Ctl::new(&old.ctl, &cluster.urls[0]);
     let restored_today = cluster.successor();
@@ -265,7 +251,7 @@ fn members_without_shards_are_upgraded_and_rolled_back_under_writes() {
 }
 
 /// Checks that `status` lists exactly these members, each with its own report.
-fn check_status(ctl: &Ctl, urls: &[String]) -> Value {
+pub(crate) fn check_status(ctl: &Ctl, urls: &[String]) -> Value {
     let mut status = Value::Null;
     wait_until("the status lists the members", || {
         status = ctl.until_done(&["status"]);
@@ -325,7 +311,7 @@ fn operate_members_with_spread_shards(ctl: &Path, server: &Path) {
 #[test]
 #[ignore = "long"]
 fn todays_ctl_operates_members_of_0_4_0() {
-    let Some((old, new)) = builds() else { return };
+    let Some((old, new)) = builds(COMMIT) else { return };
     operate_members_without_shards(&new.ctl, &old.server, &new.server);
     operate_members_with_spread_shards(&new.ctl, &old.server);
 }
@@ -333,7 +319,7 @@ fn todays_ctl_operates_members_of_0_4_0() {
 #[test]
 #[ignore = "long"]
 fn the_ctl_of_0_4_0_operates_todays_members() {
-    let Some((old, new)) = builds() else { return };
+    let Some((old, new)) = builds(COMMIT) else { return };
     operate_members_without_shards(&old.ctl, &new.server, &new.server);
     operate_members_with_spread_shards(&old.ctl, &new.server);
 }

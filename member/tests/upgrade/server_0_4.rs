@@ -8,22 +8,23 @@
 //! | `leaving` | `reply URL URL ...` |
 
 #[path = "server_0_3.rs"]
-mod server_0_3;
+pub(crate) mod server_0_3;
 #[path = "server_shards.rs"]
-mod server_shards;
+pub(crate) mod server_shards;
 
 use std::env;
 
 use raftring_member::{Config, Failure, Member};
 use server_0_3::outcome;
 use server_0_3::server::{self, Words};
+use server_shards::ShardWords;
 
-fn configure(config: &mut Config) {
+pub(crate) fn configure(config: &mut Config) {
     server_0_3::configure(config);
     config.admin_token = env::var("RAFTRING_TOKEN").ok();
 }
 
-fn execute(member: &Member<Words>, command: &str) -> Option<String> {
+pub(crate) fn execute(member: &Member<Words>, command: &str) -> Option<String> {
     match command.split_once(' ').unwrap_or((command, "")) {
         ("cancel", url) => Some(outcome(member.cancel_removal(url).wait())),
         ("move", urls) => urls.split_once(' ').map(|(old, new)| outcome(member.move_member(old, new).wait())),
@@ -32,9 +33,14 @@ fn execute(member: &Member<Words>, command: &str) -> Option<String> {
     }
 }
 
+#[allow(dead_code, reason = "`released_server.rs` has its own")]
 fn main() -> Result<(), Failure> {
     match env::var("SHARDS") {
-        Ok(count) => server_shards::serve(count.parse().expect("a number")),
+        Ok(count) => server_shards::serve::<ShardWords>(
+            count.parse().expect("a number"),
+            |_| (),
+            server_shards::execute,
+        ),
         Err(_) => server::serve(configure, execute),
     }
 }

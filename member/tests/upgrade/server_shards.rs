@@ -20,13 +20,13 @@ use std::{env, thread};
 
 use raftring_member::{Config, Entry, Error, Failure, Layout, Refusal, Shard, Sharded, Shards, StateMachine};
 
-use crate::server::{LOG_BYTES, WRITE_BYTES, Words, retry};
+use super::server::{LOG_BYTES, WRITE_BYTES, Words, retry};
 
 /// Each writer pauses so long between two writes, because a test has one writer for each shard at each member.
 const WRITE_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Default)]
-struct ShardWords(Words);
+pub(crate) struct ShardWords(Words);
 
 impl StateMachine for ShardWords {
     type Answer = Vec<u8>;
@@ -59,7 +59,7 @@ impl Sharded for ShardWords {
     }
 }
 
-fn write_until_stopped(member: &Shards<ShardWords>, shard: &Shard<ShardWords>, prefix: &str) -> Option<()> {
+fn write_until_stopped<S: Sharded>(member: &Shards<S>, shard: &Shard<S>, prefix: &str) -> Option<()> {
     let client = retry(|| member.new_client().wait())?;
     for number in 1.. {
         let word = format!("{}/{prefix}-{number}", shard.number());
@@ -84,7 +84,7 @@ fn list(shards: &[u16]) -> String {
     Vec::from_iter(shards.iter().map(u16::to_string)).join(" ")
 }
 
-fn execute(member: &Shards<ShardWords>, command: &str) -> Option<String> {
+pub(crate) fn execute<S: Sharded>(member: &Shards<S>, command: &str) -> Option<String> {
     let shard = |number: &str| member.all().nth(number.parse().expect("a number")).expect("a shard");
     let health = member.status().shards.expect("it has shards");
     let reply = match command.split_once(' ').unwrap_or((command, "")) {
@@ -115,7 +115,11 @@ fn execute(member: &Shards<ShardWords>, command: &str) -> Option<String> {
     Some(reply)
 }
 
-pub(crate) fn serve(shards: u16) -> Result<(), Failure> {
+pub(crate) fn serve<S: Sharded + Default>(
+    shards: u16,
+    configure: fn(&mut Config),
+    execute: fn(&Shards<S>, &str) -> Option<String>,
+) -> Result<(), Failure> {
     let arguments: Vec<_> = env::args().collect();
     let [_, prefix, directory, url, members @ ..] = &arguments[..] else { panic!("too few arguments") };
     let layout = match env::var("REPLICAS") {
@@ -124,7 +128,8 @@ pub(crate) fn serve(shards: u16) -> Result<(), Failure> {
     };
     let mut config = Config::new("upgrade", url, members).with_env()?;
     config.log_bytes = LOG_BYTES;
-    let member = Shards::open(directory, config, layout, |_, _| Ok(ShardWords::default()))?;
+    configure(&mut config);
+    let member = Shards::open(directory, config, layout, |_, _| Ok(S::default()))?;
 
     for shard in member.all() {
         let writer = member.clone();

@@ -35,6 +35,8 @@ pub(crate) struct ShardedCluster {
     placement: Placement,
     /// The number of initial members.
     pub(crate) initial: usize,
+    /// The version of the application for the next starts. Only programs with the API of 0.5.0 read it.
+    pub(crate) app_version: u16,
     starts: usize,
     acked: Acked,
 }
@@ -57,6 +59,7 @@ impl ShardedCluster {
             urls: loopback_urls(),
             placement,
             initial,
+            app_version: 1,
             starts: 0,
             acked: Acked::default(),
         }
@@ -70,12 +73,19 @@ impl ShardedCluster {
     }
 
     pub(crate) fn launch(&mut self, at: usize, program: &Path) {
-        self.spawn(at, Command::new(program));
+        self.spawn(at, self.command(at, program));
+    }
+
+    /// Runs a program that must refuse to start, and returns its message.
+    pub(crate) fn failure(&self, at: usize, program: &Path) -> String {
+        let output = self.command(at, program).output().expect("it starts");
+        assert!(!output.status.success());
+        String::from_utf8_lossy(&output.stderr).into_owned()
     }
 
     /// Starts a member at which no move of a replica ends.
     pub(crate) fn launch_with_held_moves(&mut self, at: usize, program: &Path) {
-        let mut command = Command::new(program);
+        let mut command = self.command(at, program);
         command.env("HOLD_RESTORES", "1");
         self.spawn(at, command);
     }
@@ -190,14 +200,21 @@ impl ShardedCluster {
         path.to_str().expect("UTF-8").to_owned()
     }
 
-    fn spawn(&mut self, at: usize, mut command: Command) {
-        self.starts += 1;
-        command.arg(self.starts.to_string()).arg(self.directory(at)).arg(&self.urls[at]);
+    /// The command for the next start.
+    fn command(&self, at: usize, program: &Path) -> Command {
+        let mut command = Command::new(program);
+        command.arg((self.starts + 1).to_string()).arg(self.directory(at)).arg(&self.urls[at]);
         command.args(&self.urls[..self.initial]);
         command.env("SHARDS", SHARDS.to_string()).env("RAFTRING_TOKEN", TOKEN);
+        command.env("APP_VERSION", self.app_version.to_string());
         if self.placement == Placement::Spread {
             command.env("REPLICAS", "3");
         }
+        command
+    }
+
+    fn spawn(&mut self, at: usize, command: Command) {
+        self.starts += 1;
         let running = Running { process: Server::spawn(command, &self.acked), prefix: self.starts };
         assert!(self.members[at].replace(running).is_none(), "member {at} runs already");
     }

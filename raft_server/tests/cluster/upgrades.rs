@@ -20,7 +20,7 @@ const CLIENTS: usize = 8;
 /// Acknowledged writes between two steps.
 const WRITES: usize = 300;
 
-/// The program of the release, which `tests/run.sh --long` builds.
+/// The program of the release, which `tests/run.sh old_upgrades` builds.
 fn released() -> Option<PathBuf> {
     let program =
         std::env::var_os("RAFTRING_RELEASED_SERVER").filter(|path| !path.is_empty()).map(PathBuf::from);

@@ -1,4 +1,4 @@
-//! Real builds of 03b039b and 0.3.0, which have links, beside today's transport.
+//! Real builds of 03b039b and later releases, which have links, beside today's transport.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -112,20 +112,31 @@ fn assert_echoed(sent: &[Message], received: &mpsc::Receiver<Message>) {
 
 #[test]
 #[ignore = "long"]
-fn a_member_of_03b039b_is_upgraded_beside_todays() {
-    upgrade_from("03b039b");
-}
-
-#[test]
-#[ignore = "long"]
-fn a_member_of_0_3_0_is_upgraded_beside_todays() {
-    upgrade_from("bc0ce962");
-}
-
-#[test]
-#[ignore = "long"]
 fn a_member_of_0_4_0_is_upgraded_beside_todays() {
     upgrade_from("a152860e");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_member_of_0_5_0_is_upgraded_beside_todays() {
+    upgrade_from("23462f7c");
+}
+
+/// `tests/run.sh old_upgrades` runs these tests, and CI does not.
+mod before_0_4 {
+    use super::upgrade_from;
+
+    #[test]
+    #[ignore = "long"]
+    fn a_member_of_03b039b_is_upgraded_beside_todays() {
+        upgrade_from("03b039b");
+    }
+
+    #[test]
+    #[ignore = "long"]
+    fn a_member_of_0_3_0_is_upgraded_beside_todays() {
+        upgrade_from("bc0ce962");
+    }
 }
 
 /// Goal: appends, other messages, groups, requests and snapshots pass in both directions between the release and today's
@@ -134,7 +145,10 @@ fn upgrade_from(commit: &str) {
     let programs = env::var_os("RAFTRING_RELEASED_PROGRAMS").map(PathBuf::from);
     let program = programs.map(|programs| programs.join(format!("released_echo_{commit}")));
     let Some(program) = program.filter(|program| program.exists()) else {
-        return skip(Need::Release, format!("no program of {commit}; `tests/run.sh upgrades` builds it"));
+        return skip(
+            Need::Release,
+            format!("no program of {commit}; `tests/run.sh upgrades old_upgrades` builds it"),
+        );
     };
     for (id, peer) in [(1, 2), (2, 1)] {
         let directory =

@@ -8,7 +8,7 @@ use std::process::Command;
 use raftring_testkit::{Need, PATIENCE, Process, own_host, skip, wait_until};
 use tempfile::TempDir;
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_raftring-redis");
+pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_raftring-redis");
 const TOKEN: &str = "the-token-of-the-tests";
 
 pub(crate) fn has_redis_tools() -> bool {
@@ -65,8 +65,12 @@ impl Cluster {
     }
 
     pub(crate) fn command(&self, at: usize) -> Command {
+        self.command_of(Path::new(PROGRAM), at)
+    }
+
+    fn command_of(&self, program: &Path, at: usize) -> Command {
         let members = Vec::from_iter((0..self.initial_members).map(|at| self.url(at)));
-        let mut command = Command::new(PROGRAM);
+        let mut command = Command::new(program);
         command
             .env("KV_CLUSTER", "redis")
             .env("KV_DIR", self.path(&at.to_string()))
@@ -81,7 +85,12 @@ impl Cluster {
 
     /// Returns when these members serve clients.
     pub(crate) fn start<const N: usize>(&self, members: [usize; N]) -> [Process; N] {
-        let processes = members.map(|at| Process::spawn(&mut self.command(at)));
+        self.start_program(Path::new(PROGRAM), members)
+    }
+
+    /// Like `start`, with the build of any release.
+    pub(crate) fn start_program<const N: usize>(&self, program: &Path, members: [usize; N]) -> [Process; N] {
+        let processes = members.map(|at| Process::spawn(&mut self.command_of(program, at)));
         for at in members {
             wait_until("the client port", || self.connect(at).is_some());
             assert_eq!(self.exchange(at, "PING;"), "+PONG\r\n");
@@ -115,8 +124,14 @@ impl Cluster {
 
     #[track_caller]
     pub(crate) fn ctl(&self, arguments: &str) -> String {
-        let mut command = Command::new(ctl_program());
-        command.env("RAFTRING_ENDPOINTS", self.url(0)).env("RAFTRING_TOKEN", TOKEN).current_dir(&self.root);
-        output_of(command.args(arguments.split(' ')))
+        output_of(&mut self.ctl_command(&ctl_program(), 0, arguments))
+    }
+
+    /// The `raftring-ctl` of any release, with this member as its endpoint.
+    pub(crate) fn ctl_command(&self, program: &Path, at: usize, arguments: &str) -> Command {
+        let mut command = Command::new(program);
+        command.env("RAFTRING_ENDPOINTS", self.url(at)).env("RAFTRING_TOKEN", TOKEN).current_dir(&self.root);
+        command.args(arguments.split(' '));
+        command
     }
 }

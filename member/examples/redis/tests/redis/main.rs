@@ -3,3 +3,4 @@
 mod cluster;
 mod commands;
 mod operations;
+mod released_0_5;

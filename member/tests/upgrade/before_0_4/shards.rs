@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use raftring_member::{Config, Entry, Layout, Sharded, Shards, StateMachine};
 
+use super::RELEASES;
 use crate::cluster::Cluster;
 use crate::programs;
 
@@ -37,7 +38,7 @@ impl Sharded for Last {
 #[test]
 #[ignore = "long"]
 fn a_release_refuses_the_cluster_and_the_directory_of_a_member_with_shards() {
-    for (old, _) in ["03b039b", "bc0ce962"].into_iter().filter_map(programs) {
+    for (old, _) in RELEASES.into_iter().filter_map(programs) {
         let cluster = Cluster::without_members();
         let open = || {
             let mut config = Config::new("upgrade", &cluster.urls[0], &cluster.urls[..1]);
