@@ -30,6 +30,8 @@ short_steps() {
 long_steps() {
     run examples member_load
     run build_release
+    # A step in the background that installed it could meet the lock of another installation.
+    need protoc protobuf-compiler
     in_background build_etcd build_other_features lints rustdoc features fuzz_targets packages rust_version go dependencies scripts
     run long_tests variants
     finish_background
