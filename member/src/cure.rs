@@ -133,10 +133,15 @@ pub enum Cure {
         /// The URL of its member.
         url: String,
     },
-    /// [Rebuild](crate::Shard::rebuild) the replicas that have [failed](crate::Problem::FailedReplica).
+    /// [Rebuild](crate::Shard::rebuild) the replicas that have [failed](crate::Problem::FailedReplica) or that differ.
     RebuildReplicas,
-    /// Decide which of several different replicas is right, and name it in `raftring-ctl rebuild-replica --from`.
+    /// Decide which of several different replicas is right, and [choose](crate::Shard::choose) it.
     ChooseReplica,
+    /// Like [`Self::ChooseReplica`], for one shard.
+    ChooseSource {
+        /// The number of that shard.
+        shard: u16,
+    },
     /// Start a new member with an empty data directory.
     AddMember,
     /// [Remove](crate::Member::remove) the members that are lost for good.
@@ -166,7 +171,16 @@ pub enum Cure {
         /// The URLs of those members.
         urls: Vec<String>,
     },
-    /// [Recover](crate::Shard::recover) a spread shard whose majority is lost for good.
+    /// Declare the failed replicas of a shard lost, and [recover](crate::Shard::recover_without) the shard without them.
+    RecoverWithout {
+        /// The number of that shard.
+        shard: u16,
+        /// The URLs of the members with those replicas.
+        urls: Vec<String>,
+    },
+    /// Decide which of several different members is right, stop all members, and [recover](crate::recover) its data directory.
+    ChooseDirectory,
+    /// [Recover](crate::Shard::recover) a shard whose majority is lost for good.
     RecoverShard {
         /// The number of that shard, or `None` for every such shard.
         shard: Option<u16>,
@@ -220,8 +234,9 @@ impl fmt::Display for Cure {
             Self::RestartMember { url } => &format!("restart {url}"),
             Self::RestartFailedShards => "restart the members with failed shards",
             Self::RebuildReplica { shard, url } => &format!("rebuild the replica of shard {shard} at {url}"),
-            Self::RebuildReplicas => "rebuild the replicas that have failed",
+            Self::RebuildReplicas => "rebuild the replicas that have failed or differ",
             Self::ChooseReplica => "choose the replica to keep if all differ",
+            Self::ChooseSource { shard } => &format!("choose the replica of shard {shard} that is right"),
             Self::AddMember => "add a member",
             Self::RemoveLostMembers => "remove the members that are lost",
             Self::RemoveAllowedUrl => "remove an allowed URL that has not joined",
@@ -231,6 +246,10 @@ impl fmt::Display for Cure {
             Self::ResumeMoves => "resume the moves",
             Self::Rejoin => "start the member with an empty directory if a majority of the members runs",
             Self::DeclareLost { urls } => &format!("declare {} lost if that is certain", urls.join(", ")),
+            Self::RecoverWithout { shard, urls } => {
+                &format!("recover shard {shard} without its replicas at {}", urls.join(", "))
+            }
+            Self::ChooseDirectory => "stop all members, and recover the data directory that is right",
             Self::RecoverShard { shard: Some(shard) } => {
                 &format!("recover shard {shard} if its majority is lost")
             }

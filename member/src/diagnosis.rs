@@ -313,13 +313,30 @@ impl Refusal {
             ),
             Self::LeaderDiffers => Diagnosis::new(
                 "leader_differs",
-                "the replica that leads the shard differs too, and would be copied",
-                [Cure::Retry, Cure::ChooseReplica],
+                "each other replica that runs differs, so this one may be the only right one",
+                [Cure::StartMembers, Cure::RebuildReplicas, Cure::ChooseReplica],
             ),
             Self::MostReplicasFailed(cause) => Diagnosis::new(
                 "most_replicas_failed",
                 format!("most replicas of the shard have failed ({cause})"),
-                [Cure::FixProgram, Cure::RecoverShard { shard: None }, Cure::RestoreBackup],
+                [Cure::FixProgram, Cure::StartMembers, Cure::RestoreBackup],
+            ),
+            Self::ReplicaIsDown(url) => Diagnosis::new(
+                "replica_is_down",
+                format!("{url} does not respond, so its replica cannot be copied"),
+                [Cure::StartMembers, Cure::ChooseReplica],
+            ),
+            Self::NeedsFailedReplicas { shard, urls, cause } => Diagnosis::new(
+                "needs_failed_replicas",
+                format!(
+                    "shard {shard} has no majority without its failed replicas at {} ({cause})",
+                    urls.join(", ")
+                ),
+                [
+                    Cure::FixProgram,
+                    Cure::StartMembers,
+                    Cure::RecoverWithout { shard: *shard, urls: urls.clone() },
+                ],
             ),
             Self::NotAllUpgraded => Diagnosis::new(
                 "not_all_upgraded",
@@ -494,7 +511,7 @@ mod tests {
     fn the_kind_of_a_refusal_is_its_variant() {
         for refusal in refusals() {
             let debug = format!("{refusal:?}").to_lowercase();
-            assert_eq!(debug.split('(').next(), Some(&*refusal.kind().replace('_', "")));
+            assert_eq!(debug.split(['(', ' ']).next(), Some(&*refusal.kind().replace('_', "")));
         }
     }
 

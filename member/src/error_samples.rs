@@ -73,6 +73,8 @@ pub(crate) fn refusals() -> Vec<Refusal> {
         Refusal::NoMajorityToCopy(7),
         Refusal::LeaderDiffers,
         Refusal::MostReplicasFailed(text()),
+        Refusal::ReplicaIsDown(text()),
+        Refusal::NeedsFailedReplicas { shard: 7, urls: vec![text()], cause: text() },
     ]
 }
 
@@ -137,5 +139,6 @@ pub(crate) fn problems() -> Vec<Problem> {
         Problem::FailedShard { shard: 7, cause: text() },
         Problem::FailedMove { shard: 7, url: text(), cause: text() },
         Problem::DifferentReplica { shard: Some(7), url: text(), index: 7 },
+        Problem::NoReplicaToCopy { shard: Some(7) },
     ]
 }

@@ -124,8 +124,10 @@ pub trait Sharded: StateMachine<Answer = Vec<u8>> {
     /// Answers a [query](crate::Shard::query) at the time `now`. Override it for a state with values that expire. The member
     /// calls this method for every query, and the default calls [`query`](Self::query).
     ///
-    /// `now` is the time by the clocks of a majority, and never before the [time](Entry::time) of the last write. The time of the
-    /// next write may be earlier than `now`, by the error of the leader's clock and the time that a write takes.
+    /// `now` follows the clock with which the shard's leader stamps [writes](Entry::time), whatever this member's own clock shows.
+    /// It lags by the delay of the network, and is never before the time of the last write. The time of the next write may be
+    /// earlier than `now`, by the time that a write takes. For about two heartbeat intervals after an election, `now` may be up to
+    /// 2 s from the new leader's clock.
     fn query_at(&self, query: &[u8], now: SystemTime) -> Vec<u8> {
         let _ = now;
         self.query(query)

@@ -286,14 +286,38 @@ pub(crate) enum Rule {
     OlderProgramIsRefused,
     /// A snapshot has the version of its last write.
     AppVersionIsInSnapshot,
-    /// A write to a shard has at least the version that its caller has seen.
+    /// A write has at least the version that its caller has seen.
     CallerStampsAppVersion,
     /// The replicas of a shard compare the hashes of their answers.
     AnswersAreCompared,
     /// A leader whose state differs transfers its leadership.
     DifferentReplicaYields,
-    /// No replica is rebuilt from a leader whose state differs.
+    /// A replica whose state differs sends no snapshot.
     DifferentReplicaIsNoSource,
+    /// A replica's own log remembers that its state differs.
+    DifferenceIsDurable,
+    /// The answers of a replica that differs do not count in a comparison.
+    DifferentReplicaHasNoSay,
+    /// A new copy adds no weight to the replica from which it may have been made.
+    CopyHasNoSay,
+    /// A copy that may have been made from a replica that differs counts as different too.
+    CopyIsSuspected,
+    /// A rebalance moves no further replica of a shard while its last copy may have a difference that is not found yet.
+    RebalanceAwaitsComparison,
+    /// A replica that differs relays the calls of its member.
+    DifferentReplicaRelays,
+    /// While replicas differ, no rebuild or removal takes one away unless another one may be copied.
+    LastSourceStays,
+    /// A recovery prefers a replica that does not differ.
+    SurvivorIsTrusted,
+    /// A shard removes the replica of a lost member before it promotes another one.
+    LostVoterLeavesFirst,
+    /// A query gets the time with which the shard's leader would stamp a write.
+    QueryUsesLeadersClock,
+    /// Rows of a shared database are deleted only after the journal's manifest has released their replica.
+    OnlyReleasedRowsAreDeleted,
+    /// The rows of a released replica stay while its directory is kept.
+    KeptReplicaKeepsRows,
     /// A snapshot has the kept answers.
     AnswersAreInSnapshot,
     /// A submitted write is not refused after an attempt with an unknown outcome.

@@ -5,14 +5,14 @@ use std::{fmt, fs, io};
 
 use crate::Sharded;
 
-/// The file that ties a replica's directory to its rows has this prefix, and the key in hexadecimal digits.
+/// The file that names a replica's key has this prefix, and the key in hexadecimal digits.
 const KEY_FILE_PREFIX: &str = "replica-key-";
 
 /// A database with the states of all replicas at one member, for [`Shards::start_shared`](crate::Shards::start_shared).
 ///
 /// Each replica stores its rows under its own [`ReplicaKey`], such as a prefix of the keys in an LSM tree. The member deletes the
-/// rows when the replica has left for good. It compares [`replicas`](Self::replicas) with its directories at each start and after
-/// each deletion, so **no method needs to sync, and a crash may interrupt each**.
+/// rows when the replica has left for good. It compares [`replicas`](Self::replicas) with its durable list of such replicas at each start
+/// and after each deletion, so **no method needs to sync, and a crash may interrupt each**.
 ///
 /// Several threads call the methods at once, but never for the same key.
 pub trait SharedDatabase: Send + Sync + 'static {
@@ -71,7 +71,7 @@ impl ReplicaKey {
         format!("{KEY_FILE_PREFIX}{self}")
     }
 
-    fn from_file_name(name: &str) -> Option<Self> {
+    pub(crate) fn from_file_name(name: &str) -> Option<Self> {
         let number = u64::from_str_radix(name.strip_prefix(KEY_FILE_PREFIX)?, 16).ok()?;
         Some(Self(number.to_be_bytes()))
     }

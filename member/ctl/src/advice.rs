@@ -50,8 +50,9 @@ fn reword(reason: &str, cure: &[Cure], layout: Layout) -> Option<String> {
 fn is_possible(action: &Cure, layout: Layout) -> bool {
     match action {
         Cure::RecoverCluster => layout == Layout::NoShards,
-        Cure::RecoverShard { .. } => layout == Layout::Spread,
-        Cure::RebuildReplica { .. } | Cure::RebuildReplicas => layout != Layout::NoShards,
+        Cure::RecoverShard { .. } | Cure::RebuildReplica { .. } | Cure::RebuildReplicas => {
+            layout != Layout::NoShards
+        }
         Cure::CancelRemoval { .. } => layout != Layout::Everywhere,
         _ => true,
     }
@@ -71,8 +72,16 @@ fn own_words(action: &Cure) -> Option<String> {
         Cure::RebuildReplica { shard, url } => {
             &format!("run `rebuild-replica {url} {shard}` if the other replicas are right")
         }
-        Cure::RebuildReplicas => "see the cure in `raftring-ctl status`",
-        Cure::ChooseReplica => "name the replica to keep in `rebuild-replica --from` if all differ",
+        Cure::RebuildReplicas => "rebuild the replicas that `raftring-ctl status` names",
+        Cure::ChooseReplica => "name the right replica in `choose-replica URL SHARD` if all differ",
+        Cure::ChooseSource { shard } => {
+            &format!("name the member with the right replica in `choose-replica URL {shard}`")
+        }
+        Cure::ChooseDirectory => "stop all members and run `recover` with the data directory that is right",
+        Cure::RecoverWithout { shard, urls } => &format!(
+            "give those replicas up with `recover-shard {shard} --lost-replica {}` if their files cannot be put back",
+            urls.join(",")
+        ),
         Cure::ResumeMoves => "run `resume-moves`",
         Cure::DeclareLost { urls } => &format!(
             "make sure that they are lost for good and name them in `recover-shard --lost {}`",
@@ -121,7 +130,7 @@ mod tests {
     fn no_refusal_recommends_a_command_that_the_layout_lacks() {
         for refusal in [Refusal::NoLeader, Refusal::RemovalPending(URL.to_owned())] {
             let text = text_of(&refusal, Layout::Everywhere);
-            assert!(!text.contains("recover") && !text.contains("cancel"), "{text}");
+            assert!(!text.contains("`recover`") && !text.contains("cancel"), "{text}");
         }
         let [no_shards, _, spread] = LAYOUTS.map(|layout| text_of(&Refusal::NoLeader, layout));
         assert!(spread.contains("`recover-shard`") && !spread.contains("`recover`"), "{spread}");

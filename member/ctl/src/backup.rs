@@ -61,6 +61,7 @@ struct Fetched {
     /// With shards, the highest one.
     index: u64,
     bytes: u64,
+    is_different: bool,
 }
 
 pub(crate) fn save(
@@ -85,7 +86,7 @@ pub(crate) fn save(
     let mut shards = shards_to_save(&survey, part)?;
     let skipped = take_failed(&survey, &mut shards, skips_failed)?;
     let count = survey.view.shard_count().unwrap_or(0);
-    let contents = Contents { name: &survey.view.name, count, shards: &shards };
+    let contents = Contents { name: &survey.view.name, count, shards: &shards, is_different: false };
     destination.check(&contents)?;
     let target = Target {
         unfinished: &unfinished,
@@ -94,7 +95,7 @@ pub(crate) fn save(
         end: Mutex::new(Some(0)),
         is_free: Condvar::new(),
     };
-    let Fetched { sources, index, bytes } = match survey.view.shard_count() {
+    let Fetched { sources, index, bytes, is_different } = match survey.view.shard_count() {
         None => fetch_whole(client, &survey, &target)?,
         Some(_) => fetch_shards(client, &survey, &shards, &target)
             .map_err(|problem| problem.at("nothing was saved"))?,
@@ -114,7 +115,8 @@ pub(crate) fn save(
     })?;
 
     let mut locked = unfinished.lock();
-    destination.replace(locked.take().expect("it is not taken").file, &contents)?;
+    destination
+        .replace(locked.take().expect("it is not taken").file, &Contents { is_different, ..contents })?;
     drop(locked);
     let (name, file, size) = (&survey.view.name, given.to_string_lossy(), HumanBytes(bytes));
     let mut json = json!({"file": file, "name": name, "member": member, "index": index, "bytes": bytes});
@@ -194,8 +196,8 @@ fn fetch_whole(client: &Client, survey: &Survey, target: &Target<'_>) -> Result<
         let Outcome { index, bytes, .. } =
             operation.run(json!({"call": "backup"})).map_err(Setback::of_snapshot)?;
         target.append(operation, bytes, &progress("downloading", bytes))?;
-        warn_if_different(survey, &report.url, None);
-        Ok(Fetched { sources: BTreeMap::from([(report.url.clone(), 1)]), index, bytes })
+        let is_different = warn_if_different(survey, &report.url, None);
+        Ok(Fetched { sources: BTreeMap::from([(report.url.clone(), 1)]), index, bytes, is_different })
     })
 }
 
@@ -213,8 +215,8 @@ fn fetch_shards(
             let outcome = call_shard(operation, "backup", shard)?;
             target.append(operation, outcome.bytes, &ProgressBar::hidden()).map(|()| outcome)
         })?;
-        warn_if_different(survey, &member, Some(shard));
         let mut fetched = lock(&fetched);
+        fetched.is_different |= warn_if_different(survey, &member, Some(shard));
         *fetched.sources.entry(member).or_default() += 1;
         (fetched.index, fetched.bytes) = (fetched.index.max(index), fetched.bytes + bytes);
         Ok(())
@@ -222,12 +224,14 @@ fn fetch_shards(
     Ok(mem::take(&mut *lock(&fetched)))
 }
 
-/// A replica that differs is asked last, because a backup of it is still better than none.
-fn warn_if_different(survey: &Survey, url: &str, shard: Option<u16>) {
-    if survey.find(url).is_ok_and(|(_, report)| report.differs(shard)) {
+/// A replica that differs is asked last, because a backup of it is still better than none. Returns true for such a replica.
+fn warn_if_different(survey: &Survey, url: &str, shard: Option<u16>) -> bool {
+    let is_different = survey.find(url).is_ok_and(|(_, report)| report.differs(shard));
+    if is_different {
         let what = shard.map_or_else(|| "the backup".to_owned(), |shard| format!("shard {shard}"));
         note(&format!("Warning: {what} is from {url}, whose state differs from other replicas."));
     }
+    is_different
 }
 
 impl Target<'_> {

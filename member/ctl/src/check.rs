@@ -1,12 +1,13 @@
 //! The command `check`: compares the digests of the replicas, at one index for each shard.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Mutex;
 
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use crate::changes::send;
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
 use crate::operation::{Operation, Outcome, Setback, at_any_member};
@@ -25,7 +26,7 @@ struct Verdict {
     index: u64,
     /// The digest at each member, by its URL.
     digests: BTreeMap<String, String>,
-    /// The members whose digest is not that of a majority of those above.
+    /// The members whose digest is not that of a majority of those above that have a say.
     different: Vec<String>,
     /// Why each other replica was not compared, by the URL of its member.
     unchecked: BTreeMap<String, String>,
@@ -34,9 +35,29 @@ struct Verdict {
     /// The members whose state machine has returned no digest. They are also in `unchecked`.
     #[serde(skip)]
     without_digest: Vec<String>,
-    /// The members whose replica already counts as different, or as trusted.
+    /// Why the cluster has not stored this result.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unstored: Option<String>,
+    /// The replicas with those digests, by the URLs of their members.
     #[serde(skip)]
-    marked: Vec<String>,
+    replicas: BTreeMap<String, Replica>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Replica {
+    id: Option<u64>,
+    /// The replica already counts as different, and so has no say.
+    is_marked: bool,
+    /// The replica has just been copied, and so adds no weight to the digest of its source.
+    is_copy: bool,
+}
+
+/// A digest, with the URL of its member and the index at which that has met the check.
+struct Found {
+    url: String,
+    index: u64,
+    digest: String,
+    replica: Replica,
 }
 
 /// A member that has responded, and the address at which it has.
@@ -59,6 +80,7 @@ pub(crate) fn run(client: &Client, out: &Output, lists: &[String]) -> Result<(),
     let different = verdicts.iter().filter(|verdict| !verdict.different.is_empty()).count();
     let is_complete =
         silent.is_empty() && verdicts.iter().all(|it| it.unchecked.is_empty() && it.error.is_none());
+    let is_stored = verdicts.iter().all(|it| it.unstored.is_none());
 
     let mut lines = Vec::from_iter(verdicts.iter().flat_map(Verdict::lines));
     lines.extend(silent.iter().map(|url| format!("{url} does not respond, and was not compared")));
@@ -75,7 +97,7 @@ pub(crate) fn run(client: &Client, out: &Output, lists: &[String]) -> Result<(),
         let cure = match (&survey.view.shards, has_majorities) {
             (Some(_), true) => "run `rebuild-replica URL SHARD` for each replica that differs",
             (Some(_), false) => {
-                "choose the replica to keep, and name it in `rebuild-replica URL SHARD --from URL`"
+                "name the replica that is right in `choose-replica URL SHARD`; then rebuild the others"
             }
             (None, true) => "start each member that differs with an empty data directory, one at a time",
             (None, false) => {
@@ -84,10 +106,12 @@ pub(crate) fn run(client: &Client, out: &Output, lists: &[String]) -> Result<(),
         };
         Err(Exit::Unhealthy
             .because(format!("replicas differ: make the state machine deterministic, and {cure}")))
-    } else if is_complete {
-        Ok(())
-    } else {
+    } else if !is_complete {
         Err(Exit::Unhealthy.because("not all replicas were compared"))
+    } else if !is_stored {
+        Err(Exit::Unhealthy.because("some replicas still count as different"))
+    } else {
+        Ok(())
     }
 }
 
@@ -125,20 +149,30 @@ fn begin(operation: &Operation, shard: Option<u16>, id: u64) -> Result<Outcome, 
 }
 
 /// Compares the replicas of a shard that stay when the one at `url` is rebuilt, because the new replica may copy any of them.
-/// Returns why one of them may be wrong. No replica is marked.
+/// Returns why one of them may be wrong. No replica is marked, and those that are marked already are never copied.
 pub(crate) fn doubt_sources(client: &Client, survey: &Survey, shard: u16, url: &str) -> Option<String> {
     let mut others = with_replica(survey, Some(shard));
-    others.retain(|(_, report)| report.url != url && !report.has_failed(shard));
+    others.retain(|(_, report)| report.url != url);
+    let may_be_hidden = survey.view.spread().is_none_or(|spread| others.len() + 1 < spread.replicas.into());
+    others.retain(|(_, report)| !report.has_failed(shard) && !report.differs(Some(shard)));
     let id = new_id();
     let begins = |(address, report): &Responder<'_>| {
         Operation::new(client, address, report)
             .is_ok_and(|operation| begin(&operation, Some(shard), id).is_ok())
     };
-    if others.len() < 2 {
+    if others.is_empty() {
         return None;
     }
+    if others.len() == 1 {
+        // A member that only this command does not reach would count for the majority, and could be copied.
+        let silent = silent_members(survey).into_iter().find(|it| *it != url && may_be_hidden)?;
+        return Some(format!("{silent} does not respond, and was not compared"));
+    }
     // A shard that takes no writes, as on full disks, may still need the rebuild.
-    if !others.iter().any(begins) {
+    let has_leader = |(_, report): &&Responder<'_>| {
+        report.shards.as_ref().is_some_and(|it| !it.leaderless.contains(&shard))
+    };
+    if !others.iter().filter(has_leader).any(begins) {
         note(&format!("shard {shard}: the other replicas could not be compared"));
         return None;
     }
@@ -163,9 +197,9 @@ fn fetch_digests(client: &Client, members: &[Responder<'_>], shard: Option<u16>,
         let url = member.1.url.clone();
         match call(client, member, &json!({"call": "digest", "shard": shard, "check": id})) {
             Ok(Outcome { index: 0, .. }) => _ = verdict.unchecked.insert(url, MISSED.to_owned()),
-            Ok(Outcome { index, digest: Some(digest), marked, .. }) => {
-                verdict.marked.extend(marked.then(|| url.clone()));
-                found.push((url, index, digest));
+            Ok(Outcome { index, digest: Some(digest), replica, marked, copy, .. }) => {
+                let replica = Replica { id: replica, is_marked: marked, is_copy: copy };
+                found.push(Found { url, index, digest, replica });
             }
             Ok(_) => {
                 verdict.without_digest.push(url.clone());
@@ -178,53 +212,97 @@ fn fetch_digests(client: &Client, members: &[Responder<'_>], shard: Option<u16>,
     verdict
 }
 
-/// Finishes a check that has begun, and tells the members whose standing changes.
+/// Finishes a check that has begun, and stores its result if that changes which replicas differ.
 fn compare(client: &Client, survey: &Survey, shard: Option<u16>, id: u64) -> Result<Verdict, Problem> {
     let members = with_replica(survey, shard);
-    let verdict = fetch_digests(client, &members, shard, id);
+    let mut verdict = fetch_digests(client, &members, shard, id);
     if let Some(url) = verdict.without_digest.first().filter(|_| verdict.digests.is_empty()) {
         let cause = "refused: its state machine offers no digest: implement `StateMachine::digest`";
         return Err(Exit::Refused.because(cause).at(url));
     }
-    let are_all_equal =
-        verdict.different.is_empty() && verdict.unchecked.is_empty() && silent_members(survey).is_empty();
-    for (address, report) in members {
-        let mark = if verdict.different.contains(&report.url) {
-            "mark-different"
-        } else if are_all_equal && verdict.marked.contains(&report.url) {
-            "mark-equal"
-        } else {
-            continue;
-        };
-        // The output has the result even if the member misses it.
-        drop(call(client, (address, report), &json!({"call": mark, "shard": shard, "index": verdict.index})));
+    let is_complete = verdict.unchecked.is_empty() && silent_members(survey).is_empty();
+    let changes = verdict.changes(is_complete);
+    if changes.is_empty() && verdict.different.is_empty() && verdict.replicas.values().any(|it| it.is_marked)
+    {
+        verdict.unstored = Some(NO_WITNESS.to_owned());
+    } else if !changes.is_empty() {
+        verdict.unstored = store(client, survey, &verdict, &changes).err().map(|problem| problem.message);
     }
     Ok(verdict)
 }
+
+/// The table takes all changes at once. Without shards, and in release 0.5.0, each member stores its own.
+fn store(
+    client: &Client,
+    survey: &Survey,
+    verdict: &Verdict,
+    changes: &BTreeSet<&String>,
+) -> Result<(), Problem> {
+    let Verdict { shard, index, .. } = verdict;
+    let differs = |url: &String| verdict.different.contains(url);
+    if survey.reports().all(|(_, report)| report.stores_verdicts()) {
+        let judged = verdict.replicas.iter().filter(|(url, it)| !it.is_marked || changes.contains(url));
+        let ids = |is_different| {
+            Vec::from_iter(
+                judged.clone().filter(|(url, _)| differs(url) == is_different).filter_map(|(_, it)| it.id),
+            )
+        };
+        let order = json!({"call": "judge", "shard": shard, "index": index, "different": ids(true), "equal": ids(false)});
+        return send(client, survey, None, &order);
+    }
+    let mark = |url: &&String| {
+        let order = if differs(url) { "mark-different" } else { "mark-equal" };
+        call(client, survey.find(url)?, &json!({"call": order, "shard": shard, "index": index})).map(drop)
+    };
+    // One member that misses its part does not keep the others from theirs.
+    Vec::from_iter(changes.iter().map(mark)).into_iter().collect()
+}
+
+const NO_WITNESS: &str = "each compared replica counts as different, and too few were compared to clear that: see `raftring-ctl status`";
 
 const MISSED: &str = "it has missed the check, as when it restarts, gets a snapshot, or more than four checks run: check again";
 
 const NO_DIGEST: &str = "`digest` has failed, as with a damaged database: see the log of that member";
 
 impl Verdict {
-    /// Each item is the URL of a member, the index at which it has met the check, and its digest.
-    fn judge(&mut self, found: Vec<(String, u64, String)>) {
-        self.index = found.iter().map(|(_, index, _)| *index).max().unwrap_or(0);
-        for (url, index, digest) in found {
+    fn judge(&mut self, found: Vec<Found>) {
+        self.index = found.iter().map(|it| it.index).max().unwrap_or(0);
+        for Found { url, index, digest, replica } in found {
             if index == self.index {
-                self.digests.insert(url, digest);
+                self.digests.insert(url.clone(), digest);
+                self.replicas.insert(url, replica);
             } else {
                 self.unchecked.insert(url, MISSED.to_owned());
             }
         }
-        let has_majority =
-            |digest| 2 * self.digests.values().filter(|it| *it == digest).count() > self.digests.len();
-        self.different = self
-            .digests
-            .iter()
-            .filter(|(_, digest)| !has_majority(*digest))
-            .map(|(url, _)| url.clone())
-            .collect();
+        if self.digests.values().min() != self.digests.values().max() {
+            let right = self.digest_of_majority();
+            let wrong = self.digests.iter().filter(|(_, digest)| Some(*digest) != right);
+            self.different = wrong.map(|(url, _)| url.clone()).collect();
+        }
+    }
+
+    /// Each digest weighs as much as the replicas that have it and have a say, without the copies, and at least 1.
+    fn digest_of_majority(&self) -> Option<&String> {
+        let mut originals = BTreeMap::<&String, usize>::new();
+        for (url, replica) in self.replicas.iter().filter(|(_, it)| !it.is_marked) {
+            *originals.entry(&self.digests[url]).or_default() += usize::from(!replica.is_copy);
+        }
+        let weights = originals.into_iter().map(|(digest, count)| (digest, count.max(1)));
+        let weights = Vec::from_iter(weights);
+        let total: usize = weights.iter().map(|(_, weight)| weight).sum();
+        weights.into_iter().find(|(_, weight)| 2 * weight > total).map(|(digest, _)| digest)
+    }
+
+    /// The members whose replica begins or ends to count as different. It ends if the replica agrees with those that have a say, or if
+    /// all replicas were compared and agree.
+    fn changes(&self, is_complete: bool) -> BTreeSet<&String> {
+        let may_clear = self.digest_of_majority().is_some() || is_complete && self.replicas.len() > 1;
+        let changes = |(url, replica): &(&String, &Replica)| match self.different.contains(url) {
+            true => !replica.is_marked,
+            false => replica.is_marked && may_clear,
+        };
+        self.replicas.iter().filter(changes).map(|(url, _)| url).collect()
     }
 
     /// Says why the replicas are not known to be equal. A state machine that offers no digest raises no doubt.
@@ -256,6 +334,11 @@ impl Verdict {
         lines.extend(
             self.unchecked.iter().map(|(url, cause)| format!("{place}{url} was not compared: {cause}")),
         );
+        lines.extend(
+            self.unstored
+                .iter()
+                .map(|cause| format!("{place}the cluster has not stored this result: {cause}")),
+        );
         lines
     }
 }
@@ -264,12 +347,30 @@ impl Verdict {
 mod tests {
     use super::*;
 
+    /// A member whose name ends in `!` has a replica that counts as different, and one that ends in `+` has a copy.
     fn judged(found: &[(&str, u64, &str)]) -> Verdict {
+        let found_of = |&(url, index, digest): &(&str, u64, &str)| {
+            let replica = Replica { id: None, is_marked: url.ends_with('!'), is_copy: url.ends_with('+') };
+            Found { url: url.to_owned(), index, digest: digest.to_owned(), replica }
+        };
         let mut verdict = Verdict::default();
-        verdict.judge(
-            found.iter().map(|(url, index, digest)| (url.to_string(), *index, digest.to_string())).collect(),
-        );
+        verdict.judge(found.iter().map(found_of).collect());
         verdict
+    }
+
+    #[test]
+    fn neither_a_replica_that_differs_nor_a_new_copy_outvotes_another_one() {
+        let marked = judged(&[("a!", 7, "x"), ("b", 7, "y"), ("c!", 7, "x"), ("d!", 7, "y")]);
+        assert_eq!(marked.different, ["a!", "c!"]);
+        assert_eq!(Vec::from_iter(marked.changes(false)), ["d!"]);
+        assert_eq!(judged(&[("a", 7, "x"), ("b", 7, "y"), ("c+", 7, "x")]).different, ["a", "b", "c+"]);
+    }
+
+    #[test]
+    fn replicas_that_all_count_as_different_are_cleared_only_by_a_complete_check() {
+        let equal = judged(&[("a!", 7, "x"), ("b!", 7, "x")]);
+        assert_eq!([false, true].map(|is_complete| equal.changes(is_complete).len()), [0, 2]);
+        assert!(judged(&[("a!", 7, "x")]).changes(true).is_empty());
     }
 
     #[test]

@@ -117,7 +117,7 @@ pub(crate) enum Command {
     },
     /// End a suspension of replica moves
     ResumeMoves,
-    /// Let spread shards that have lost their majority for good go on from their best replicas. This may lose writes
+    /// Let shards that have lost their majority for good go on from their best replicas. This may lose writes
     RecoverShard {
         /// Numbers or ranges, such as 3 7-9
         #[arg(required = true)]
@@ -125,6 +125,9 @@ pub(crate) enum Command {
         /// First remove these members for good, separated by commas. It is needed if their machines are off or unreachable
         #[arg(long, value_name = "URLS")]
         lost: Vec<String>,
+        /// Give up the failed replicas at these members, separated by commas. The members keep running
+        #[arg(long, value_name = "URLS")]
+        lost_replica: Vec<String>,
         /// Do not ask
         #[arg(long, short)]
         yes: bool,
@@ -136,9 +139,17 @@ pub(crate) enum Command {
         /// Numbers or ranges, such as 3 7-9
         #[arg(required = true)]
         shards: Vec<String>,
-        /// Copy the state of the replica at this member, although it differs from the others
+        /// Also choose the replica at this member, as `choose-replica` does. After a refusal neither has happened
         #[arg(long, value_name = "URL")]
         from: Option<String>,
+    },
+    /// Declare a replica right, so that only it is copied. All others count as different until they are rebuilt or checked
+    ChooseReplica {
+        /// The URL of the member with that replica
+        url: String,
+        /// Numbers or ranges, such as 3 7-9
+        #[arg(required = true)]
+        shards: Vec<String>,
     },
     /// Compare the digests of the state at all members, at one index for each shard
     Check {

@@ -1,4 +1,5 @@
-//! The file that `backup` creates or replaces. A backup is never replaced by one that lacks any of its shards.
+//! The file that `backup` creates or replaces. A backup is never replaced by one that lacks any of its shards, or whose
+//! state may be wrong.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -30,6 +31,8 @@ pub(crate) struct Contents<'a> {
     pub(crate) count: u16,
     /// The shards that are saved, in order.
     pub(crate) shards: &'a [u16],
+    /// True if any of it is from a replica that differs from the others.
+    pub(crate) is_different: bool,
 }
 
 pub(crate) struct Destination<'a> {
@@ -82,8 +85,11 @@ impl<'a> Destination<'a> {
 }
 
 impl Contents<'_> {
-    /// Fails with the cause unless the new backup has the keys of all shards in `existing`.
+    /// Fails with the cause unless the new backup has the right state of all shards in `existing`.
     fn covers(&self, existing: File) -> Result<(), String> {
+        if self.is_different {
+            return Err("the new backup is from a replica that differs".to_owned());
+        }
         let is_whole = self.shards.len() == usize::from(self.count);
         let mut lacking = BTreeSet::new();
         for listed in list_backup(existing) {

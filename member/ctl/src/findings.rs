@@ -6,7 +6,7 @@ use crate::report::Finding;
 use crate::survey::Survey;
 
 /// With one of these the cluster is not healthy. The other kinds are risks, and get a note.
-const UNHEALTHY: [&str; 9] = [
+const UNHEALTHY: [&str; 10] = [
     "broken_link",
     "different_replica",
     "failed_move",
@@ -14,6 +14,7 @@ const UNHEALTHY: [&str; 9] = [
     "failed_shard",
     "hung_disk",
     "hung_state_machine",
+    "no_replica_to_copy",
     "slow_member",
     "stalled_move",
 ];

@@ -77,12 +77,13 @@ fn run(cli: Cli, out: &Output) -> Result<(), Problem> {
         Command::Move { old, new } => changes::move_member(&client()?, out, &old, &new),
         Command::SuspendMoves { time } => spread::suspend_moves(&client()?, out, time),
         Command::ResumeMoves => spread::resume_moves(&client()?, out),
-        Command::RecoverShard { shards, lost, yes } => {
-            recover_shards::run(&client()?, out, &shards, &lost, yes)
+        Command::RecoverShard { shards, lost, lost_replica, yes } => {
+            recover_shards::run(&client()?, out, &shards, &lost, &lost_replica, yes)
         }
         Command::RebuildReplica { url, shards, from } => {
             rebuild::run(&client()?, out, &url, &shards, from.as_deref())
         }
+        Command::ChooseReplica { url, shards } => rebuild::choose(&client()?, out, &url, &shards),
         Command::Check { shards } => check::run(&client()?, out, &shards),
         Command::HoldVersion => app_version::hold(&client()?, out),
         Command::ReleaseVersion => app_version::release(&client()?, out),

@@ -63,8 +63,12 @@ pub(crate) struct Outcome {
     pub(crate) term: u64,
     /// After a check: the digest at `index`, in hexadecimal.
     pub(crate) digest: Option<String>,
-    /// The replica counts as different, or as trusted.
+    /// The id of the replica with that digest. Release 0.5.0 sends none.
+    pub(crate) replica: Option<u64>,
+    /// The replica counts as different.
     pub(crate) marked: bool,
+    /// The replica was copied from another one, and has not agreed with all the others since.
+    pub(crate) copy: bool,
 }
 
 /// An operation has not succeeded.

@@ -1,7 +1,4 @@
-//! The command `rebuild-replica`.
-
-use std::thread;
-use std::time::Duration;
+//! The commands `rebuild-replica` and `choose-replica`.
 
 use serde_json::json;
 
@@ -9,15 +6,11 @@ use crate::changes::{send, survey_for};
 use crate::check::doubt_sources;
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
-use crate::operation::Operation;
 use crate::output::{Output, note};
 use crate::recover_shards::read_shards;
-use crate::shard_calls::run_when_free;
+use crate::report::Report;
 use crate::shard_health::short_list;
 use crate::survey::Survey;
-
-/// The highest `Config::election_timeout`.
-const REPORT_WAIT_MAX: Duration = Duration::from_secs(30);
 
 pub(crate) fn run(
     client: &Client,
@@ -27,50 +20,82 @@ pub(crate) fn run(
     from: Option<&str>,
 ) -> Result<(), Problem> {
     let (survey, url) = survey_for(client, url)?;
-    let count = survey.view.shard_count().ok_or_else(|| {
-        Exit::Refused.because(
-            "refused: this cluster has no shards: stop that member, move its data directory away, and start it again",
-        )
-    })?;
-    let shards = skip_missing(&survey, &url, read_shards(lists, count)?);
+    let shards = skip_missing(&survey, &url, read_shards(lists, count_shards(&survey)?)?);
     let source = from.map(|from| survey_for(client, from)).transpose()?.map(|(_, source)| source);
     if source.as_ref() == Some(&url) {
         return Err(Exit::Usage.because("--from names the replica to keep: give another member"));
     }
     refuse_outdated(&survey)?;
+    if source.is_some() {
+        refuse_without_verdicts(&survey)?;
+    }
 
-    let mut begun = Vec::new();
-    let mut problem = None;
-    for &shard in &shards {
-        let chosen = match &source {
-            Some(source) => choose_source(client, &survey, shard, source),
-            None => require_equal_sources(client, &survey, shard, &url),
-        };
-        let order = json!({"call": "rebuild-replica", "shard": shard, "url": url});
-        match chosen.and_then(|()| send(client, &survey, None, &order)) {
-            Ok(()) => begun.push(shard),
-            Err(setback) => {
-                problem = Some(setback.at(format!("shard {shard}")));
-                break;
+    let (begun, result) = in_turn(&shards, |shard| {
+        let order = match &source {
+            Some(source) => json!({"call": "rebuild-from", "shard": shard, "url": url, "from": source}),
+            None => {
+                require_equal_sources(client, &survey, shard, &url)?;
+                json!({"call": "rebuild-replica", "shard": shard, "url": url})
             }
-        }
-    }
+        };
+        send(client, &survey, None, &order)
+    });
     if !begun.is_empty() {
-        report_begun(out, &url, &begun);
+        report_begun(out, &url, begun);
         if let Some(source) = source {
-            note(&format!(
-                "All replicas but that at {source} count as different now. Rebuild them too, and run `check`."
-            ));
+            note(&others_differ(&source));
         }
     }
-    match problem {
-        None => Ok(()),
-        Some(problem) if begun.is_empty() => Err(problem),
-        Some(problem) => {
-            let rest = short_list(&shards[begun.len()..]);
-            Err(Exit::Unhealthy.because(format!("{}; repeat the command for {rest}", problem.message)))
-        }
+    result
+}
+
+pub(crate) fn choose(client: &Client, out: &Output, url: &str, lists: &[String]) -> Result<(), Problem> {
+    let (survey, url) = survey_for(client, url)?;
+    let shards = read_shards(lists, count_shards(&survey)?)?;
+    refuse_without_verdicts(&survey)?;
+    let (chosen, result) = in_turn(&shards, |shard| {
+        send(client, &survey, None, &json!({"call": "choose-replica", "shard": shard, "url": url}))
+    });
+    if !chosen.is_empty() {
+        out.report_done(
+            &json!({"url": url, "chosen": chosen}),
+            &[
+                &format!("Only the replica at {url} is copied now, in {}.", name_shards(chosen)),
+                &others_differ(&url),
+            ],
+        );
     }
+    result
+}
+
+fn others_differ(source: &str) -> String {
+    format!(
+        "All replicas but that at {source} count as different now. `check` clears those that are equal to it: rebuild the others."
+    )
+}
+
+fn count_shards(survey: &Survey) -> Result<u16, Problem> {
+    survey.view.shard_count().ok_or_else(|| {
+        Exit::Refused.because(
+            "refused: this cluster has no shards: stop the member that is wrong, move its data directory away, and start it again",
+        )
+    })
+}
+
+/// Makes a call for one shard after the other, until one fails. Also returns the shards for which it has succeeded.
+fn in_turn(shards: &[u16], call: impl Fn(u16) -> Result<(), Problem>) -> (&[u16], Result<(), Problem>) {
+    for (at, &shard) in shards.iter().enumerate() {
+        let Err(problem) = call(shard) else { continue };
+        let problem = problem.at(format!("shard {shard}"));
+        let (done, rest) = shards.split_at(at);
+        if done.is_empty() {
+            return (done, Err(problem));
+        }
+        // The other exit codes would say that the command has had no effect.
+        let advice = format!("{}; repeat the command for {}", problem.message, short_list(rest));
+        return (done, Err(Exit::Unhealthy.because(advice)));
+    }
+    (shards, Ok(()))
 }
 
 /// A rebuilt spread replica may be at another member, so a command that is repeated goes on with those that are left. If none is
@@ -94,39 +119,33 @@ fn require_equal_sources(client: &Client, survey: &Survey, shard: u16, url: &str
     })
 }
 
-fn report_begun(out: &Output, url: &str, shards: &[u16]) {
+fn name_shards(shards: &[u16]) -> String {
     let noun = if shards.len() == 1 { "shard" } else { "shards" };
+    format!("{noun} {}", short_list(shards))
+}
+
+fn report_begun(out: &Output, url: &str, shards: &[u16]) {
     out.report_done(
         &json!({"url": url, "rebuilding": shards}),
         &[
-            &format!("Rebuilding {noun} {} of {url} from the other replicas. `wait --can-lose-voter` waits for that.", short_list(shards)),
+            &format!("Rebuilding {} of {url} from the other replicas. `wait --can-lose-voter` waits for that.", name_shards(shards)),
             "That member keeps the old files in its data directory as replaced-shard-*: delete them once you know the cause.",
         ],
     );
 }
 
-/// Marks all replicas but the one at `source` as different. They then leave the leadership to that one, which a new replica copies.
-fn choose_source(client: &Client, survey: &Survey, shard: u16, source: &str) -> Result<(), Problem> {
-    let mark = |url: &str, call: &str| {
-        let (address, report) = survey.find(url)?;
-        let operation = Operation::new(client, address, report)?;
-        let outcome = run_when_free(&operation, &json!({"call": call, "shard": shard}));
-        outcome.map(drop).map_err(|setback| setback.problem.at_member(address))
-    };
-    mark(source, "mark-trusted")?;
-    let runs_replica =
-        |url: &String| survey.find(url).is_ok_and(|(_, it)| it.has_replica(shard) && !it.has_failed(shard));
-    for url in survey.members().into_iter().filter(|url| *url != source && runs_replica(url)) {
-        mark(url, "mark-different")?;
-    }
-    // The member that decides must have the leader's next report.
-    thread::sleep(Duration::from_millis(survey.view.election_timeout_ms).min(REPORT_WAIT_MAX));
-    Ok(())
-}
-
 /// A member of 0.4.0 would answer that it does not know the call.
 pub(crate) fn refuse_outdated(survey: &Survey) -> Result<(), Problem> {
-    match survey.reports().find(|(_, report)| report.app_version.is_none()) {
+    refuse_if_any(survey, |report| report.app_version.is_none())
+}
+
+/// A member of 0.5.0 would let its replica be copied, whatever the operator has chosen.
+fn refuse_without_verdicts(survey: &Survey) -> Result<(), Problem> {
+    refuse_if_any(survey, |report| !report.stores_verdicts())
+}
+
+fn refuse_if_any(survey: &Survey, is_outdated: impl Fn(&Report) -> bool) -> Result<(), Problem> {
+    match survey.reports().find(|(_, report)| is_outdated(report)) {
         Some((_, report)) => Err(Exit::Refused.because(format!(
             "refused: {} is of an earlier release, which does not have this call: upgrade it first",
             report.url

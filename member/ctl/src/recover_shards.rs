@@ -15,12 +15,13 @@ use crate::operation::{Outcome, at_any_member};
 use crate::output::{Output, confirm, note};
 use crate::report::Report;
 use crate::shard_health::{counted, short_list};
-use crate::spread::require_spread;
 use crate::survey::{Survey, cluster_of};
 use crate::urls;
 
 /// The members are asked again before an order if their responses are older than this.
 const SURVEY_AGE_MAX: Duration = Duration::from_secs(5);
+
+const DIFFERENT: &str = "a replica that differs, and whose state goes on if no other replica runs,";
 
 /// Sends orders that say which members respond now.
 struct Orders<'a> {
@@ -35,17 +36,23 @@ pub(crate) fn run(
     out: &Output,
     lists: &[String],
     lost: &[String],
+    lost_replicas: &[String],
     is_confirmed: bool,
 ) -> Result<(), Problem> {
-    for url in urls::split(lost) {
+    for url in urls::split(lost).chain(urls::split(lost_replicas)) {
         urls::complete(url, "http")?;
     }
     let survey = Survey::take(client)?;
     let surveyed_at = Instant::now();
-    let shards = read_shards(lists, require_spread(&survey, "`recover-shard`")?)?;
+    let count = survey.view.shard_count().ok_or_else(|| {
+        Exit::Refused
+            .because("refused: `recover-shard` is for shards, and this cluster has no shards: see `recover`")
+    })?;
+    let shards = read_shards(lists, count)?;
     check_access(client, &survey)?;
     check_cluster(&survey)?;
     let lost = read_lost(&survey, lost, &shards)?;
+    let lost_replicas = read_lost_replicas(&survey, lost_replicas)?;
     warn_of_loss(&survey, &shards, &lost);
     if !is_confirmed {
         confirm(&format!("Recover {} of {}?", counted(shards.len()), cluster_of(&survey.view)))?;
@@ -63,7 +70,10 @@ pub(crate) fn run(
     }
     let mut results = Vec::new();
     for &shard in &shards {
-        let result = orders.send(json!({"call": "recover-shard", "shard": shard}));
+        let result = orders.send(match &lost_replicas[..] {
+            [] => json!({"call": "recover-shard", "shard": shard}),
+            urls => json!({"call": "recover-without", "shard": shard, "urls": urls}),
+        });
         // At once, so that an interruption does not hide what was done.
         note(&match &result {
             Ok(Outcome { url, index, term, .. }) => {
@@ -140,6 +150,18 @@ fn read_lost(survey: &Survey, lists: &[String], shards: &[u16]) -> Result<Vec<St
     Ok(Vec::from_iter(lost))
 }
 
+/// Returns the members that `--lost-replica` names.
+fn read_lost_replicas(survey: &Survey, lists: &[String]) -> Result<Vec<String>, Problem> {
+    let members = Vec::from_iter(survey.members());
+    let read =
+        |text| match urls::among(text, &members)? {
+            url if members.contains(&&url) => Ok(url),
+            url => Err(Exit::Refused
+                .because(format!("refused: {url} is no member: `raftring-ctl status` lists them"))),
+        };
+    urls::split(lists).map(read).collect()
+}
+
 fn warn_of_loss(survey: &Survey, shards: &[u16], lost: &[String]) {
     for url in survey.members() {
         match survey.find(url) {
@@ -151,8 +173,14 @@ fn warn_of_loss(survey: &Survey, shards: &[u16], lost: &[String]) {
             }
             Ok((_, report)) => {
                 let own = Vec::from_iter(shards.iter().copied().filter(|shard| report.has_replica(*shard)));
-                if !own.is_empty() {
-                    note(&format!("{url} has a replica of {}: {}", counted(own.len()), short_list(&own)));
+                let (failed, running): (Vec<_>, Vec<_>) =
+                    own.iter().partition(|shard| report.has_failed(**shard));
+                let (different, running) = running.iter().partition(|shard| report.differs(Some(**shard)));
+                let kinds = [("a replica", running), ("a failed replica", failed), (DIFFERENT, different)];
+                for (what, own) in kinds {
+                    if !own.is_empty() {
+                        note(&format!("{url} has {what} of {}: {}", counted(own.len()), short_list(&own)));
+                    }
                 }
             }
         }

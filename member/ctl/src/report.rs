@@ -81,6 +81,12 @@ pub(crate) struct Shards {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) different: Vec<u16>,
     pub(crate) disk_full: bool,
+    /// The cluster's table has the replicas that differ. Release 0.5.0 keeps that in each member's memory.
+    #[serde(skip_serializing)]
+    pub(crate) stores_verdicts: bool,
+    /// Like [`Spread::set_aside`], with every shard on every member.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) set_aside: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) spread: Option<Spread>,
 }
@@ -130,6 +136,12 @@ pub(crate) struct Peer {
     /// `None` until it has responded to this leader.
     pub(crate) lag: Option<u64>,
     pub(crate) silence_ms: u64,
+}
+
+impl Shards {
+    pub(crate) fn set_aside(&self) -> &[String] {
+        self.spread.as_ref().and_then(|spread| spread.set_aside.as_deref()).unwrap_or(&self.set_aside)
+    }
 }
 
 impl Finding {
@@ -217,7 +229,11 @@ impl Report {
     }
 
     pub(crate) fn set_aside(&self) -> &[String] {
-        self.spread().and_then(|spread| spread.set_aside.as_deref()).unwrap_or_default()
+        self.shards.as_ref().map_or(&[], Shards::set_aside)
+    }
+
+    pub(crate) fn stores_verdicts(&self) -> bool {
+        self.shards.as_ref().is_some_and(|shards| shards.stores_verdicts)
     }
 
     pub(crate) fn has_failed(&self, shard: u16) -> bool {

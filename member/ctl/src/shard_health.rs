@@ -74,7 +74,7 @@ impl<'a> ShardHealth<'a> {
             format!("{url} takes no writes, because its disk is nearly full: make room on it")
         });
         let set_aside = self.reports.iter().filter_map(|(url, shards)| {
-            let names = shards.spread.as_ref()?.set_aside.as_ref().filter(|names| !names.is_empty())?;
+            let names = Some(shards.set_aside()).filter(|names| !names.is_empty())?;
             Some(format!(
                 "{url} keeps replicas in its data directory that may have writes which a recovery has lost: {}; list those \
                  with `log DIRECTORY` on its machine, and then delete the directory or move it away",

@@ -2,13 +2,12 @@
 //!
 //! 1. One member appends a check to the log. Each replica notes its digest when it gets there.
 //! 2. Each member with a replica returns that digest.
-//! 3. The caller notifies each member whose replica differs, which then lists the problem.
-//!    It also notifies each member whose replica no longer differs.
+//! 3. The caller stores the verdict: with shards in the table, and otherwise at each member whose state it concerns.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::apply::checks::Digest;
+use crate::apply::checks::{Digest, Verdict};
 use crate::apply::progress::Progress;
 use crate::{Error, Pending, Refusal};
 
@@ -17,8 +16,9 @@ pub(super) trait Checked {
     fn begin_check(&self, id: u64) -> CheckCall;
     /// Reads the local replica linearizably, so the check is applied unless a snapshot has covered it.
     fn digest(&self, id: u64) -> Pending<Option<Digest>>;
-    /// The progress of the local replica, if that runs. It has the replica's standing.
-    fn progress(&self) -> Option<Arc<Progress>>;
+    /// The id and the progress of the local replica, if that runs. The progress has the replica's marks.
+    fn replica(&self) -> Option<(u64, Arc<Progress>)>;
+    fn judge(&self, verdict: Verdict) -> Pending<()>;
 }
 
 /// The write with a check, whatever the type of the state machine's answers is.

@@ -8,7 +8,7 @@ use raftring::Transport;
 
 use super::arena;
 use super::check::{CheckCall, Checked};
-use crate::apply::checks::Digest;
+use crate::apply::checks::{Digest, Verdict};
 use crate::apply::progress::Progress;
 use crate::apply::work::{Caller, answering};
 use crate::group::conf_change_requests::ConfChangeRequest;
@@ -343,8 +343,21 @@ impl<S: StateMachine> Checked for Member<S> {
         self.read(move |_| progress.checks.digest(id))
     }
 
-    fn progress(&self) -> Option<Arc<Progress>> {
-        Some(Arc::clone(self.0.progress()))
+    fn replica(&self) -> Option<(u64, Arc<Progress>)> {
+        Some((self.0.identity().id, Arc::clone(self.0.progress())))
+    }
+
+    fn judge(&self, verdict: Verdict) -> Pending<()> {
+        let own = self.0.identity().id;
+        let checks = &self.0.progress().checks;
+        if verdict.different.contains(&own) {
+            checks.set_difference(checks.difference().or(Some(verdict.index)));
+        } else if verdict.equal.contains(&own) {
+            checks.set_difference(None);
+        }
+        let (done, pending) = Pending::new(Error::Unknown);
+        let _ = done.send(Ok(()));
+        pending
     }
 }
 

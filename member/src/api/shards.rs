@@ -1,5 +1,7 @@
 //! The handles of a running member with shards.
 
+mod operator;
+
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,12 +9,9 @@ use std::{fmt, io};
 
 use raftring::Transport;
 
-use super::admin::{Admin, ShardCalls};
+use super::admin::Admin;
 use super::arena;
-use super::check::{CheckCall, Checked};
 use super::member::refused;
-use crate::apply::checks::Digest;
-use crate::apply::progress::Progress;
 use crate::apply::work::answering;
 use crate::error::catching;
 use crate::group::ports::Input;
@@ -20,13 +19,11 @@ use crate::group::reads::Reader;
 use crate::group::waits::Wait;
 use crate::machine::shard_of;
 use crate::pending::Reply;
+use crate::shards::calls::ShardCalls;
 use crate::shards::edits::{Edit, Suspension};
-use crate::shards::evidence::OperatorProbe;
-use crate::shards::recovery::Recovery;
 use crate::shards::table::Root;
 use crate::system::shards::running::{OpenStates, RunningShards, States};
 use crate::system::start_control::StartControl;
-use crate::wire::command::{CHECK_CLIENT, CHECK_DATA};
 use crate::wire::relay::RelayedCall;
 use crate::{
     Backup, ClientId, Config, Failure, Member, Pending, RecoveredShard, Refusal, SHARDS_MAX, Sharded,
@@ -253,8 +250,8 @@ impl<S: Sharded> Shards<S> {
     /// In the root group and in every shard, the voters that remain, and that run and keep up, must be a majority. If they are
     /// not within five election timeouts (at least 5 s, at most [`Config::timeout`]), the call is refused with
     /// [`Refusal::NoMajorityWithout`] or [`Refusal::NoMajorityInShard`], and has no later effect. It is also refused with
-    /// [`Refusal::NoRoom`], [`Refusal::LastVoter`] or [`Refusal::NotAMember`], and with [`Refusal::Cancelled`] after
-    /// [`Shards::cancel_removal`].
+    /// [`Refusal::NoRoom`], [`Refusal::LastVoter`], [`Refusal::LeaderDiffers`] or [`Refusal::NotAMember`], and with
+    /// [`Refusal::Cancelled`] after [`Shards::cancel_removal`].
     pub fn remove(&self, url: &str) -> Pending<()> {
         url::normalize(url).map_or_else(|cause| refused(Refusal::Url(cause)), |url| self.0.calls.remove(url))
     }
@@ -269,19 +266,19 @@ impl<S: Sharded> Shards<S> {
             .map_or_else(|cause| refused(Refusal::Url(cause)), |url| self.0.calls.cancel_removal(url))
     }
 
-    /// Fences members with [spread](Layout::spread) shards that are lost for good. They are removed at once, without a drain, and
+    /// Fences members that are lost for good. They are removed at once, without a drain, and
     /// can never take part again. Their replicas are replaced, and shards that have lost their majority with them can then be
     /// [recovered](Shard::recover).
     ///
     /// **Make sure first that these members do not run.** A member that is only cut off keeps serving until it reaches another
-    /// member. Then it [sets its replicas aside](crate::read_set_aside), and stops with [`Failure::Removed`].
+    /// member. Then it [sets spread replicas aside](crate::read_set_aside), and stops with [`Failure::Removed`].
     ///
     /// The call waits until the lost members have been silent for seven election timeouts, towards this member and towards all
     /// members that it hears. The call is refused with [`Refusal::StillReached`], [`Refusal::TooFewWitnesses`],
-    /// [`Refusal::NotAMember`], [`Refusal::Outdated`] or [`Refusal::NotSpread`]. After [`Error::Unknown`](crate::Error::Unknown)
+    /// [`Refusal::NotAMember`] or [`Refusal::Outdated`]. After [`Error::Unknown`](crate::Error::Unknown)
     /// some of the members may be removed: repeat the call for the others.
     pub fn declare_lost(&self, urls: impl IntoIterator<Item = impl AsRef<str>>) -> Pending<()> {
-        self.declare_lost_after(urls, None)
+        self.with_urls(urls, |calls, urls| calls.declare_lost(urls, None))
     }
 
     /// Suspends replica moves for maintenance: for this time, at most a year, no silent member is replaced and no replica moves
@@ -292,7 +289,10 @@ impl<S: Sharded> Shards<S> {
     /// The call is refused with [`Refusal::NotSpread`] unless the shards are spread.
     pub fn suspend_moves(&self, time: Duration) -> Pending<()> {
         let suspension = Suspension::new(time.min(SUSPENSION_MAX));
-        self.edit(move |reply| Edit::Suspend(suspension, reply))
+        if !self.0.is_spread() {
+            return refused(Refusal::NotSpread);
+        }
+        self.0.calls.edit(move |reply| Edit::Suspend(suspension, reply))
     }
 
     /// Changes a member's URL: lets the member at `old` restart at `new` with its data directory, so that it keeps its replicas
@@ -344,27 +344,16 @@ impl<S: Sharded> Shards<S> {
         self.0.ended()
     }
 
-    fn declare_lost_after(
+    /// Makes a call that is about the members at these URLs.
+    fn with_urls<T>(
         &self,
         urls: impl IntoIterator<Item = impl AsRef<str>>,
-        probe: Option<OperatorProbe>,
-    ) -> Pending<()> {
-        let urls = urls.into_iter().map(|url| url::normalize(url.as_ref())).collect();
-        if !self.0.is_spread() {
-            return refused(Refusal::NotSpread);
-        }
-        match urls {
-            Ok(urls) => self.0.calls.declare_lost(urls, probe),
+        call: impl FnOnce(&ShardCalls<S>, Vec<String>) -> Pending<T>,
+    ) -> Pending<T> {
+        match urls.into_iter().map(|url| url::normalize(url.as_ref())).collect() {
+            Ok(urls) => call(&self.0.calls, urls),
             Err(cause) => refused(Refusal::Url(cause)),
         }
-    }
-
-    fn recover_after(&self, shard: u16, probe: Option<OperatorProbe>) -> Pending<RecoveredShard> {
-        self.edit(move |reply| Edit::Recover(Recovery::new(shard, probe, reply)))
-    }
-
-    fn edit<T: Send + 'static>(&self, edit: impl FnOnce(Reply<T>) -> Edit + Send + 'static) -> Pending<T> {
-        if self.0.is_spread() { self.0.calls.edit(edit) } else { refused(Refusal::NotSpread) }
     }
 
     fn shard(&self, number: u16) -> Shard<S> {
@@ -477,9 +466,9 @@ impl<S: Sharded> Shard<S> {
         self.shards.0.has_replica(self.number).then(|| LocalReplica(self.clone()))
     }
 
-    /// Recovers a [spread](Layout::spread) shard that has lost its majority for good: the shard continues from the most
-    /// up-to-date replica that runs. The cluster then repairs the shard. The other shards serve meanwhile, and a majority of all
-    /// members must run.
+    /// Recovers a shard that has lost its majority for good: the shard continues from the most up-to-date replica that runs, and
+    /// prefers one that does not [differ](crate::Problem::DifferentReplica). The cluster then repairs the shard. The other shards
+    /// serve meanwhile, and a majority of all members must run.
     ///
     /// **Writes that this replica had not received are lost**, and a write that was refused with [`Refusal::Deposed`] may appear.
     /// The indexes and terms [jump](crate::INDEX_GAP_MIN). A replica that returns with later entries is [set
@@ -492,10 +481,22 @@ impl<S: Sharded> Shard<S> {
     ///
     /// The call is refused with [`Refusal::NotLost`], [`Refusal::StillReached`], [`Refusal::MaybeCutOff`],
     /// [`Refusal::TooFewWitnesses`], [`Refusal::MostReplicasFailed`], [`Refusal::NoSurvivor`], [`Refusal::SurvivorIsImpaired`],
-    /// [`Refusal::NotSpread`], or with [`Refusal::Outdated`] while a member of 0.4.0 runs. A recovery that has begun goes on
-    /// after [`Error::Unknown`](crate::Error::Unknown), also if the other replicas return.
+    /// [`Refusal::NeedsFailedReplicas`], or with [`Refusal::Outdated`] while a member of 0.4.0 runs, or with
+    /// [`Layout::everywhere`] one of 0.5.0. A recovery that has begun goes on after
+    /// [`Error::Unknown`](crate::Error::Unknown), also if the other replicas return.
     pub fn recover(&self) -> Pending<RecoveredShard> {
-        self.shards.recover_after(self.number, None)
+        self.shards.0.calls.recover(self.number, Vec::new(), None)
+    }
+
+    /// Like [`Shard::recover`], and declares this shard's [failed](crate::Problem::FailedReplica) replicas at these members lost.
+    /// The members keep running with their other replicas. A replica that works is never given up this way.
+    ///
+    /// This is for a replica that no restart cures. It is set aside if its log has entries that the survivor lacks.
+    pub fn recover_without(
+        &self,
+        urls: impl IntoIterator<Item = impl AsRef<str>>,
+    ) -> Pending<RecoveredShard> {
+        self.shards.with_urls(urls, |calls, urls| calls.recover(self.number, urls, None))
     }
 
     /// Gives up this shard's replica at the member with this URL, and copies it again from the other replicas. This is for a
@@ -506,16 +507,25 @@ impl<S: Sharded> Shard<S> {
     /// `replaced-shard-*`, until an operator deletes it. The new replica has a new vote, and with [`Layout::spread`] it may be at
     /// another member.
     ///
-    /// The new replica gets the state of the shard's leader. So the call is refused with [`Refusal::LeaderDiffers`] while that is
-    /// known to differ, and with [`Refusal::NoMajorityToCopy`] or [`Refusal::MostReplicasFailed`] unless the other replicas that
-    /// run and keep up are a majority. It is also refused with [`Refusal::NotAMember`], [`Refusal::NothingToRebuild`], or with
-    /// [`Refusal::Outdated`] while a member of 0.4.0 runs.
+    /// The new replica copies the shard's leader, unless that is known to differ. The call is refused with
+    /// [`Refusal::LeaderDiffers`] if all other replicas differ, and with [`Refusal::NoMajorityToCopy`],
+    /// [`Refusal::NeedsFailedReplicas`] or [`Refusal::MostReplicasFailed`] unless the other replicas that run and keep up are a
+    /// majority. It is also refused with [`Refusal::NotAMember`], [`Refusal::NothingToRebuild`], or with [`Refusal::Outdated`]
+    /// while a member of 0.4.0 runs.
     ///
     /// This call does not compare the other replicas first. `raftring-ctl rebuild-replica` does, so prefer the command.
     pub fn rebuild(&self, url: &str) -> Pending<()> {
-        let calls = &self.shards.0.calls;
-        url::normalize(url)
-            .map_or_else(|cause| refused(Refusal::Url(cause)), |url| calls.rebuild(self.number, url))
+        self.shards.with_urls([url], |calls, mut urls| calls.rebuild(self.number, urls.remove(0), None))
+    }
+
+    /// Declares that this shard's replica at the member with this URL is right. All its other replicas then count as
+    /// [different](crate::Problem::DifferentReplica), until they are rebuilt or a check finds them equal. This is for a shard that has
+    /// [no replica to copy](crate::Problem::NoReplicaToCopy). Nothing is deleted, and a later call can choose another replica.
+    ///
+    /// The call is refused with [`Refusal::NotAMember`], [`Refusal::NothingToRebuild`], [`Refusal::ReplicaIsDown`],
+    /// [`Refusal::ShardFailed`], or with [`Refusal::Outdated`] while a member of 0.5.0 or earlier runs.
+    pub fn choose(&self, url: &str) -> Pending<()> {
+        self.shards.with_urls([url], |calls, mut urls| calls.choose(self.number, urls.remove(0)))
     }
 
     fn call(&self, body: RelayedCall, is_query: bool, term: Option<u64>) -> Pending<Vec<u8>> {
@@ -568,59 +578,6 @@ impl<S: Sharded> LocalReplica<S> {
     /// ```
     pub fn backup(&self) -> Pending<Backup> {
         self.0.ask(|reply| Input::Read(Reader::Backup(reply)))
-    }
-}
-
-impl<S: Sharded> Checked for Shard<S> {
-    fn begin_check(&self, id: u64) -> CheckCall {
-        CheckCall::new(self.write_once(ClientId(CHECK_CLIENT), id, CHECK_DATA))
-    }
-
-    fn digest(&self, id: u64) -> Pending<Option<Digest>> {
-        let progress = self.progress();
-        LocalReplica(self.clone()).read(move |_| progress?.checks.digest(id))
-    }
-
-    fn progress(&self) -> Option<Arc<Progress>> {
-        self.shards.0.progress(self.number)
-    }
-}
-
-impl<S: Sharded> ShardCalls for Shards<S> {
-    fn count(&self) -> u16 {
-        self.0.count()
-    }
-
-    fn remove(&self, url: &str) -> Pending<()> {
-        self.remove(url)
-    }
-
-    fn cancel_removal(&self, url: &str) -> Pending<()> {
-        self.cancel_removal(url)
-    }
-
-    fn suspend_moves(&self, time: Duration) -> Pending<()> {
-        self.suspend_moves(time)
-    }
-
-    fn declare_lost(&self, urls: &[String], probe: Option<OperatorProbe>) -> Pending<()> {
-        self.declare_lost_after(urls, probe)
-    }
-
-    fn recover(&self, shard: u16, probe: Option<OperatorProbe>) -> Pending<RecoveredShard> {
-        self.recover_after(shard, probe)
-    }
-
-    fn backup(&self, shard: u16) -> Pending<Backup> {
-        LocalReplica(self.shard(shard)).backup()
-    }
-
-    fn rebuild(&self, shard: u16, url: &str) -> Pending<()> {
-        self.shard(shard).rebuild(url)
-    }
-
-    fn checked(&self, shard: u16) -> Box<dyn Checked> {
-        Box::new(self.shard(shard))
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Mutex;
 
 use crate::error::lock;
+use crate::wal::record::StateMarks;
 
 /// The writes whose times fall into one period of this length share a hash. All replicas see the same times, so they agree on the
 /// periods without storing anything.
@@ -57,15 +58,13 @@ pub(crate) struct Digest {
     pub(crate) value: Option<u64>,
 }
 
-/// What is known about the state of a replica.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(crate) enum Standing {
-    #[default]
-    Unsuspected,
-    /// A difference was found at this write index, or before it.
-    Different(u64),
-    /// An operator has chosen this replica as the right one, although the others may outvote it.
-    Trusted,
+/// What a comparison of the replicas of one group has found. The lists hold replica ids.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Verdict {
+    /// The write index at which the replicas were compared.
+    pub(crate) index: u64,
+    pub(crate) different: Vec<u64>,
+    pub(crate) equal: Vec<u64>,
 }
 
 /// The applier writes the hashes and the digests, and any thread reads them.
@@ -74,7 +73,10 @@ pub(crate) struct Checks {
     hashes: Mutex<LastHashes>,
     /// The last digests, each with the id of its check.
     digests: Mutex<VecDeque<(u64, Digest)>>,
-    standing: Mutex<Standing>,
+    /// The node persists each change of the marks within a tick.
+    marks: Mutex<StateMarks>,
+    /// A difference that this member has found, and that the table does not have yet.
+    suspicion: Mutex<Option<u64>>,
 }
 
 impl Checks {
@@ -97,25 +99,48 @@ impl Checks {
         digests.push_front((check, digest));
     }
 
-    pub(crate) fn standing(&self) -> Standing {
-        *lock(&self.standing)
+    pub(crate) fn marks(&self) -> StateMarks {
+        *lock(&self.marks)
     }
 
+    /// Takes over the marks that the log has at a start.
+    pub(crate) fn resume(&self, marks: StateMarks) {
+        *lock(&self.marks) = marks;
+    }
+
+    /// The write index at or before which this replica is known to differ.
     pub(crate) fn difference(&self) -> Option<u64> {
-        if let Standing::Different(index) = self.standing() { Some(index) } else { None }
+        let suspicion = *lock(&self.suspicion);
+        self.marks().difference.or(suspicion)
     }
 
-    /// The other replicas have given other answers up to this index.
-    pub(crate) fn note_difference(&self, index: u64) {
-        let mut standing = lock(&self.standing);
-        if *standing == Standing::Unsuspected {
-            *standing = Standing::Different(index);
-        }
+    pub(crate) fn set_suspicion(&self, index: Option<u64>) {
+        *lock(&self.suspicion) = index;
     }
 
-    /// The result of a check, or the choice of an operator, replaces all that was known.
-    pub(crate) fn judge(&self, standing: Standing) {
-        *lock(&self.standing) = standing;
+    /// Records the result of a check in a cluster without shards.
+    pub(crate) fn set_difference(&self, index: Option<u64>) {
+        self.change_marks(|marks| marks.difference = index);
+    }
+
+    /// Repeats the verdict of the table with this version, unless the marks have a later one.
+    pub(crate) fn follow_table(&self, judged_at: u64, difference: Option<u64>) {
+        self.change_marks(|marks| {
+            if judged_at > marks.judged_at {
+                *marks = StateMarks { judged_at, difference, ..*marks };
+            }
+        });
+    }
+
+    pub(crate) fn set_copy(&self, is_copy: bool) {
+        self.change_marks(|marks| marks.is_copy = is_copy);
+    }
+
+    fn change_marks(&self, change: impl FnOnce(&mut StateMarks)) {
+        let mut marks = lock(&self.marks);
+        let former = *marks;
+        change(&mut marks);
+        marks.revision += u64::from(*marks != former);
     }
 }
 

@@ -59,7 +59,7 @@ pub(crate) struct Progress {
     pub(crate) checks: Checks,
     /// The node sets these two values, for the callers and for the queries.
     app_version: AtomicU32,
-    cluster_time: AtomicU64,
+    query_time: AtomicU64,
 }
 
 impl Progress {
@@ -100,11 +100,11 @@ impl Progress {
 
     /// The time for a query that runs now.
     pub(crate) fn query_time(&self) -> SystemTime {
-        UNIX_EPOCH + Duration::from_micros(self.cluster_time.load(Relaxed).max(self.time()))
+        UNIX_EPOCH + Duration::from_micros(self.query_time.load(Relaxed).max(self.time()))
     }
 
-    pub(crate) fn publish_cluster_time(&self, time: u64) {
-        self.cluster_time.store(time, Relaxed);
+    pub(crate) fn publish_query_time(&self, time: u64) {
+        self.query_time.store(time, Relaxed);
     }
 
     pub(crate) fn advance(&self, index: u64, write_index: u64) {

@@ -34,19 +34,18 @@ impl Clock {
         self.last_stamp.set_back(tick.as_micros() as u64 / SLEW_DIVISOR);
     }
 
+    /// At a leader, what [`Self::next_stamp`] would return. The queries of a shard get their time from this.
+    pub(super) fn preview(&self, state: &RaftState) -> Option<Reading> {
+        let now = state.now;
+        let majority = state.is_leader().then(|| voters_time(state))??;
+        let time = if now.wall.abs_diff(majority) <= SKEW_MAX { now.wall } else { majority };
+        Some(self.last_stamp.max(Reading::new(time, now)))
+    }
+
     /// The stamp for a leader's next entries. `None` until a majority has responded to one of its heartbeats.
     pub(super) fn next_stamp(&mut self, state: &RaftState) -> Option<u64> {
         let now = state.now;
-        let voters = || state.membership.voters();
-        let clock_of = |id| match state.peers.contact(id) {
-            _ if id == state.id() => Some(now.wall),
-            Contact { reporting: Reporting::Reported(_), clock, .. } if Rule::ClockIsChecked.holds() => {
-                Some(clock.at(now))
-            }
-            Contact { reporting: Reporting::Unknown, .. } => None,
-            _ => Some(now.wall),
-        };
-        let mut time = majority_time(voters().filter_map(clock_of).collect(), voters().count())?;
+        let mut time = voters_time(state)?;
         match now.wall.abs_diff(time) {
             ..=SKEW_MAX => time = now.wall,
             // The responses may have waited in the inbox, until the first repeated heartbeat brought later ones.
@@ -78,8 +77,23 @@ impl Clock {
     }
 }
 
+/// At a leader, the [`majority_time`] of the clocks in the heartbeat responses.
+fn voters_time(state: &RaftState) -> Option<u64> {
+    let now = state.now;
+    let voters = || state.membership.voters();
+    let clock_of = |id| match state.peers.contact(id) {
+        _ if id == state.id() => Some(now.wall),
+        Contact { reporting: Reporting::Reported(_), clock, .. } if Rule::ClockIsChecked.holds() => {
+            Some(clock.at(now))
+        }
+        Contact { reporting: Reporting::Unknown, .. } => None,
+        _ => Some(now.wall),
+    };
+    majority_time(voters().filter_map(clock_of).collect(), voters().count())
+}
+
 /// The latest time that a majority of the voters has reached. `None` until the clocks of a majority are known.
-fn majority_time(mut known: Vec<u64>, voters: usize) -> Option<u64> {
+pub(crate) fn majority_time(mut known: Vec<u64>, voters: usize) -> Option<u64> {
     known.sort_unstable();
     known.into_iter().nth_back(voters / 2)
 }

@@ -142,7 +142,7 @@ mod tests {
     #[test]
     fn the_table_decides_only_among_equal_priorities() {
         let replicas = [3, 2, 1].map(|id| TargetReplica { id, home: id, url: String::new() }).to_vec();
-        let target = Target { replicas, next_id: 4 };
+        let target = Target { replicas, lost: Vec::new(), next_id: 4 };
         let first = |priorities: [u8; 3]| {
             transfers(priorities.map(with_priority), Some(&target)).first().map(|(_, id)| *id)
         };

@@ -13,7 +13,7 @@ use crate::snapshot::base::MemberBase;
 use crate::snapshot::checkpoint::{Checkpoint, SnapshotMeta};
 use crate::wal::entries::Entries;
 use crate::wal::manifest::Manifest;
-use crate::wal::record::{HardState, Record, StoredEntry};
+use crate::wal::record::{HardState, Record, StateMarks, StoredEntry};
 
 pub(crate) struct Log {
     /// The hard state of the last record that `append` has returned, durable or not. Only the commit index may be later.
@@ -32,6 +32,8 @@ pub(crate) struct Log {
     is_snapshot_wanted: Cell<bool>,
     /// The members that get no snapshot for now, because their last transfer has failed or this shard has no permit.
     withheld: BTreeSet<u64>,
+    /// True while the state is known to differ from that of the other replicas, so that no member may copy it.
+    is_different: bool,
 }
 
 impl Log {
@@ -45,6 +47,7 @@ impl Log {
             fetched: BTreeMap::new(),
             is_snapshot_wanted: Cell::new(false),
             withheld: BTreeSet::new(),
+            is_different: false,
         }
     }
 
@@ -122,6 +125,23 @@ impl Log {
 
     pub(super) fn withhold_snapshots(&mut self, from: impl Iterator<Item = u64>) {
         self.withheld = from.collect();
+    }
+
+    pub(super) const fn is_different(&self) -> bool {
+        self.is_different
+    }
+
+    pub(super) const fn set_different(&mut self, is_different: bool) {
+        self.is_different = is_different;
+    }
+
+    /// The marks are persisted with the next record. Returns true if they have changed.
+    pub(super) fn set_marks(&mut self, marks: StateMarks) -> bool {
+        let is_news = marks.revision > self.hard_state.marks.unwrap_or_default().revision;
+        if is_news {
+            self.hard_state.marks = Some(marks);
+        }
+        is_news
     }
 
     pub(super) fn is_fetching(&self) -> bool {
@@ -227,11 +247,14 @@ impl Storage for Log {
         Ok(self.entries.last())
     }
 
+    /// Every snapshot for another member begins here, whatever the reason for it is. So this is where a state that differs is
+    /// kept from being copied.
+    ///
     /// A member ignores a snapshot whose membership lacks it. In that case the node takes a newer snapshot, and
     /// raft-rs asks again.
     fn snapshot(&self, _: u64, to: u64) -> raft::Result<eraftpb::Snapshot> {
         let SnapshotMeta { index, term, membership } = &self.snapshot;
-        if self.withheld.contains(&to) {
+        if self.withheld.contains(&to) || self.is_different && Rule::DifferentReplicaIsNoSource.holds() {
             return Err(StorageError::SnapshotTemporarilyUnavailable.into());
         }
         if self.file_bytes.is_none()

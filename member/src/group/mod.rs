@@ -9,7 +9,7 @@ pub(crate) mod blocking_driver;
 mod catch_up;
 mod changes;
 mod checkpoints;
-mod clock;
+pub(crate) mod clock;
 mod conf_change_checks;
 pub(crate) mod conf_change_requests;
 pub(crate) mod delay;

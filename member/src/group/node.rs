@@ -6,12 +6,14 @@
 //! - `rounds`: raftring's `Ready` loop, which steps, sends, persists and applies;
 //! - `calls`: writes and reads, from their callers to Raft and to the applier;
 //! - `actions`: what the parts decide that Raft must do;
+//! - `marks`: what is known about the application's state;
 //! - `publish`: what other threads and members learn about this node;
 //! - `shard`: what the driver of a shard asks;
 //! - `snapshots`: a part with its own state, for checkpoints, snapshot files and backups.
 
 mod actions;
 mod calls;
+mod marks;
 mod publish;
 mod rounds;
 mod shard;
@@ -51,6 +53,7 @@ use super::yielding::Yielding;
 use crate::apply::work::{Caller, Report, Work};
 use crate::error::lock;
 use crate::limits::RECENT_TICKS;
+use crate::rules::Rule;
 use crate::wal::segments::{Done, Job};
 use crate::wire::hello::Identity;
 use crate::wire::version::check_app_version;
@@ -155,6 +158,7 @@ impl<S: StateMachine> Node<S> {
         };
         // Commands and reads carry the number of this start. The number is persisted first, so that no later start reuses it.
         raft_rs::Member::save(&mut node, &[], None, true)?;
+        node.resume_marks()?;
         node.publish();
         while node.state.raft.has_ready() {
             raft_rs::round(&mut node)?;
@@ -204,6 +208,7 @@ impl<S: StateMachine> Node<S> {
             self.tick()?;
         }
         if mail.closed {
+            self.review_marks()?;
             self.announce_stop();
             self.must_review_waits |= self.stop.begin(self.deadline());
         }
@@ -234,7 +239,13 @@ impl<S: StateMachine> Node<S> {
             Input::Command(_, Some(term), caller) if term != self.state.raft.raft.term => {
                 caller.fail(Refusal::Deposed.into())
             }
-            Input::Command(command, term, caller) => self.writes.add(command, term, caller, deadline),
+            Input::Command(mut command, term, caller) => {
+                // The leader may apply a switch of the version later than this member.
+                if Rule::CallerStampsAppVersion.holds() {
+                    command.app_version = command.app_version.max(self.state.membership.app_version);
+                }
+                self.writes.add(command, term, caller, deadline);
+            }
             Input::Read(read) => self.shared_reads().reads.add(read, deadline),
             Input::StaleRead(read) => self.work.push(Work::Read(read)),
             Input::Wait(wait) => {
@@ -265,7 +276,10 @@ impl<S: StateMachine> Node<S> {
             }
             Input::Applier(report) => self.handle_report(report?),
             Input::Store(done) => self.handle_job(done?),
-            Input::Place(target) => self.placement.set_target(target),
+            Input::Place(target) => {
+                self.placement.set_target(target);
+                self.review_marks()?;
+            }
             Input::Standing(standing) => self.health_tracker.note_standing(standing, self.state.now.elapsed),
             Input::FlushIsNear => self.snapshots.note_flush_is_near(&self.state),
             Input::Reached => self.arrivals.note_reached(),
@@ -309,6 +323,7 @@ impl<S: StateMachine> Node<S> {
     }
 
     fn tick(&mut self) -> Result<(), Failure> {
+        self.review_marks()?;
         election_order::adjust_timeout(&mut self.state);
         self.failover.before_tick(&mut self.state.raft);
         raft_rs::tick(self)?;
@@ -330,7 +345,9 @@ impl<S: StateMachine> Node<S> {
         let action = self.transfers.tick(&self.state, own, hang_ticks);
         let action = action.or_else(|| self.yielding.tick(&self.state, own.impairment));
         self.act(action);
-        self.act(changes::next_change(&self.state, own));
+        if !self.placement.has_lost_voter(&self.state) {
+            self.act(changes::next_change(&self.state, own));
+        }
         self.act(self.admissions.upgrade(&self.state));
         if self.identity.shard.is_none() {
             let action = self.app_versions.tick(&self.state);

@@ -28,6 +28,8 @@ const MARKED_IDS_MAX: u64 = 256;
 pub(crate) struct Target {
     /// The replicas that the shard should have, the preferred leader first.
     pub(crate) replicas: Vec<TargetReplica>,
+    /// The ids of the retired replicas whose members are gone for good.
+    pub(crate) lost: Vec<u64>,
     /// The table has given out the ids below this one.
     pub(crate) next_id: u64,
 }
@@ -53,6 +55,12 @@ impl Target {
 
     fn has(&self, id: u64) -> bool {
         self.ids().any(|listed| listed == id)
+    }
+
+    /// A lost voter counts toward the majority that is needed, and never toward the one that responds. So its removal does no harm.
+    fn lost_voter(&self, membership: &Membership) -> Option<u64> {
+        let lost = self.lost.iter().copied().find(|id| membership.is_voter(*id));
+        lost.filter(|_| Rule::LostVoterLeavesFirst.holds())
     }
 }
 
@@ -98,6 +106,11 @@ impl Placement {
     /// True if the table has retired or dropped this replica.
     pub(super) fn is_retired(&self, state: &RaftState) -> bool {
         self.target(state).is_some_and(|target| !target.has(state.id()))
+    }
+
+    /// True while no learner may be promoted: with one more voter, the shard would need every voter that is not lost.
+    pub(super) fn has_lost_voter(&self, state: &RaftState) -> bool {
+        self.target(state).is_some_and(|target| target.lost_voter(&state.membership).is_some())
     }
 
     /// True at a leader once a majority of voters has applied the current membership. A voter that has not applied it would still
@@ -164,7 +177,7 @@ fn next_change(state: &RaftState, own: Health, target: &Target, awaits_release: 
     let is_spare = |id: &u64| {
         !membership.is_voter(*id) || health::has_quorum_without(state, own, *id) && !may_have_calls(*id)
     };
-    match unremoved(membership, target).find(is_spare) {
+    match target.lost_voter(membership).or_else(|| unremoved(membership, target).find(is_spare)) {
         // The next leader removes this one, and so knows that the removal is committed.
         Some(id) if id == state.id() => {
             let successors = target.ids().filter(|id| can_lead(state, *id));

@@ -68,16 +68,23 @@ pub enum Problem {
         /// The error or the panic, shortened to one line.
         cause: String,
     },
-    /// A replica has given other answers than the other replicas, or had another [digest](crate::StateMachine::digest). It keeps
-    /// serving, but gives up its leadership. The problem is listed until a check finds no difference, the replica is rebuilt, or
-    /// its member restarts. At most eight are listed for one member.
+    /// A replica has given other answers than the other replicas, or had another [digest](crate::StateMachine::digest). It is
+    /// never copied, gives up its leadership, and with shards relays its calls. The problem outlasts restarts: it is listed until a
+    /// check finds no difference, or the replica is rebuilt or [chosen](crate::Shard::choose). At most eight are listed for one member.
     DifferentReplica {
         /// The number of its shard, or `None` without shards.
         shard: Option<u16>,
         /// The URL of its member.
         url: String,
-        /// The first difference that was found is at this [index](crate::Entry::index) or before it.
+        /// The first difference that was found is at this [index](crate::Entry::index) or before it. It is 0 if an
+        /// operator has chosen another replica.
         index: u64,
+    },
+    /// Every replica that runs and keeps up [differs](Self::DifferentReplica), so none is copied, and no replica is repaired or added. At most
+    /// eight are listed.
+    NoReplicaToCopy {
+        /// The number of the shard, or `None` without shards.
+        shard: Option<u16>,
     },
 }
 
@@ -180,13 +187,32 @@ impl Problem {
             ),
             Self::DifferentReplica { shard: Some(shard), url, index } => Diagnosis::new(
                 "different_replica",
-                format!("the replica of shard {shard} at {url} differs from the others at index {index}"),
+                match index {
+                    0 => format!(
+                        "the replica of shard {shard} at {url} counts as different, because another one was chosen"
+                    ),
+                    _ => format!(
+                        "the replica of shard {shard} at {url} differs from the others at index {index}"
+                    ),
+                },
                 [Cure::FixProgram, Cure::RebuildReplica { shard: *shard, url: url.clone() }],
             ),
             Self::DifferentReplica { shard: None, url, index } => Diagnosis::new(
                 "different_replica",
                 format!("the state at {url} differs from the others at index {index}"),
                 [Cure::FixProgram, Cure::Rejoin],
+            ),
+            Self::NoReplicaToCopy { shard: Some(shard) } => Diagnosis::new(
+                "no_replica_to_copy",
+                format!(
+                    "shard {shard} is not repaired, because each of its replicas that run and keep up differs"
+                ),
+                [Cure::StartMembers, Cure::ChooseSource { shard: *shard }],
+            ),
+            Self::NoReplicaToCopy { shard: None } => Diagnosis::new(
+                "no_replica_to_copy",
+                "no member can join, because the state differs at each voter that runs",
+                [Cure::StartMembers, Cure::ChooseDirectory],
             ),
         }
     }
@@ -220,6 +246,12 @@ impl Problem {
             }
             Self::DifferentReplica { .. } => {
                 "make the state machine deterministic, and then copy the state again from the others"
+            }
+            Self::NoReplicaToCopy { shard: Some(_) } => {
+                "start the members that are down, or choose the replica that is right"
+            }
+            Self::NoReplicaToCopy { shard: None } => {
+                "start the members that are down, or stop all and recover the data directory that is right"
             }
         }
     }

@@ -11,6 +11,7 @@ use super::peers::{Contact, Reporting};
 use super::problem::Problem;
 use super::raft_state::RaftState;
 use super::readiness::{PATIENCE_TICKS, Readiness, Unready};
+use super::time::Reading;
 use crate::apply::progress::Progress;
 use crate::limits::{ELECTION_TICKS, RECENT_TICKS};
 use crate::rules::Rule;
@@ -57,7 +58,7 @@ pub struct ShardHealth {
     /// True if this member's disk is too full for its replicas to accept writes.
     pub is_disk_full: bool,
     /// The number of replicas that each shard should have with [`Layout::spread`](crate::Layout::spread). With
-    /// [`Layout::everywhere`](crate::Layout::everywhere) it is 0, and the fields after `local` are empty.
+    /// [`Layout::everywhere`](crate::Layout::everywhere) it is 0, and the fields after `local` are empty, apart from `set_aside`.
     pub replicas: u8,
     /// The shards of which this member has a replica that votes.
     pub local: Vec<u16>,
@@ -174,6 +175,8 @@ pub(crate) struct View {
     pub(crate) problems: Vec<Problem>,
     /// The term and the index of the last entry that survives a crash.
     pub(crate) last_durable_entry: (u64, u64),
+    /// At the leader of a shard, the clock with which it stamps writes.
+    pub(crate) next_stamp: Option<Reading>,
     /// The health of the shards, in the root group of a cluster with shards.
     pub(crate) shards: Option<Arc<ShardHealth>>,
     /// When `shards` was determined, on the clock of the shards.

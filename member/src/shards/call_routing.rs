@@ -1,4 +1,5 @@
-//! Which way the calls of a spread shard take: to the replica at this member, or through the [`Relay`] to the shard's leader.
+//! Which way the calls of a shard take: to the replica at this member, or through the [`Relay`] to the shard's leader.
+//! With every shard on every member, only a replica that has just started, or that [differs](super::sources), relays.
 //!
 //! The writes of a member to a shard must keep their order. So while the relay has writes, later writes join them there. And a
 //! retired replica may still have earlier writes, so the relay sends no write that could overtake one of those.

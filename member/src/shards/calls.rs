@@ -13,11 +13,13 @@ use super::evidence::OperatorProbe;
 use super::fencing::Fencing;
 use super::parked_writes::{ParkedWrites, Ticket};
 use super::rebuild::Rebuild;
+use super::recovery::{RecoveredShard, Recovery};
 use super::relay::ShardCall;
 use super::removals::Removal;
 use super::router::{Router, Signal};
 use super::table::Root;
 use super::traffic::ShardEvent;
+use super::verdicts::Choice;
 use crate::apply::work::Caller;
 use crate::group::conf_change_requests::ConfChangeRequest;
 use crate::group::ports::Input;
@@ -165,29 +167,50 @@ impl<S: Sharded> ShardCalls<S> {
     }
 
     pub(crate) fn cancel_removal(&self, url: String) -> Pending<()> {
-        let call = self.all.begin(url.len(), Error::Unknown);
-        self.after_root_read(call, move |router, root, reply| match root.view().membership.id_at(&url) {
-            Some(member) => router.signal(Signal::Edit(Edit::CancelRemoval(member, reply))),
-            None => reply.send(Err(Refusal::NotAMember.into())),
+        self.edit_members(vec![url], |members, reply| Edit::CancelRemoval(members[0], reply))
+    }
+
+    /// `source` is the URL of the member whose replica the operator has chosen.
+    pub(crate) fn rebuild(&self, shard: u16, url: String, source: Option<String>) -> Pending<()> {
+        self.edit_members([url].into_iter().chain(source).collect(), move |members, reply| {
+            let choice = members.get(1).map(|source| Choice::new(shard, *source));
+            Edit::Rebuild(Rebuild::new(shard, members[0], choice), reply)
         })
     }
 
-    pub(crate) fn rebuild(&self, shard: u16, url: String) -> Pending<()> {
-        let call = self.all.begin(url.len(), Error::Unknown);
-        self.after_root_read(call, move |router, root, reply| match root.view().membership.id_at(&url) {
-            Some(member) => router.signal(Signal::Edit(Edit::Rebuild(Rebuild::new(shard, member), reply))),
-            None => reply.send(Err(Refusal::NotAMember.into())),
+    pub(crate) fn choose(&self, shard: u16, url: String) -> Pending<()> {
+        self.edit_members(vec![url], move |members, reply| {
+            Edit::Choose(Choice::new(shard, members[0]), reply)
+        })
+    }
+
+    /// `lost` has the URLs of the members whose failed replicas the operator has declared lost.
+    pub(crate) fn recover(
+        &self,
+        shard: u16,
+        lost: Vec<String>,
+        probe: Option<OperatorProbe>,
+    ) -> Pending<RecoveredShard> {
+        self.edit_members(lost, move |members, reply| {
+            Edit::Recover(Recovery::new(shard, members, probe, reply))
         })
     }
 
     pub(crate) fn declare_lost(&self, urls: Vec<String>, probe: Option<OperatorProbe>) -> Pending<()> {
+        self.edit_members(urls, move |members, reply| Edit::Fence(Fencing::new(members, probe), reply))
+    }
+
+    /// Begins a change of the table that is about the members at these URLs. `edit` gets their ids, in the same order.
+    fn edit_members<T: Send + 'static>(
+        &self,
+        urls: Vec<String>,
+        edit: impl FnOnce(Vec<u64>, Reply<T>) -> Edit + Send + 'static,
+    ) -> Pending<T> {
         let call = self.all.begin(urls.iter().map(String::len).sum(), Error::Unknown);
         self.after_root_read(call, move |router, root, reply| {
             let membership = root.view().membership;
             match urls.iter().map(|url| membership.id_at(url)).collect() {
-                Some(members) => {
-                    router.signal(Signal::Edit(Edit::Fence(Fencing::new(members, probe), reply)))
-                }
+                Some(members) => router.signal(Signal::Edit(edit(members, reply))),
                 None => reply.send(Err(Refusal::NotAMember.into())),
             }
         })

@@ -1,8 +1,11 @@
 //! The time on which the members agree, so that one wrong clock neither ends nor prolongs a suspension of moves.
 //!
+//! The queries of a shard get the clock of its leader instead, because that stamps the writes with which they are compared.
+//!
 //! All times are microseconds since 1970.
 
 use super::member_reports::MemberReports;
+use crate::group::clock::majority_time;
 use crate::group::time::{Now, Reading};
 use crate::rules::Rule;
 use crate::wire::membership::Membership;
@@ -20,8 +23,7 @@ pub(super) struct ClusterClock {
 
 impl ClusterClock {
     pub(super) fn review(&mut self, reports: &MemberReports, root: &Membership, now: Now) {
-        // A reading in a report has run on since the report arrived.
-        let continued = |member, time: u64| time.saturating_add(reports.age(member).as_micros() as u64);
+        let continued = |member, time| reports.continued(member, time);
         let mut clocks = Vec::new();
         for (member, report) in reports.iter().filter(|(member, _)| root.is_voter(*member)) {
             clocks.extend(report.clock.map(|clock| (member, continued(member, clock))));
@@ -32,8 +34,9 @@ impl ClusterClock {
         };
 
         self.wrong.clear();
-        let mut candidates = [now.wall].into_iter().chain(clocks.iter().map(|(_, clock)| *clock));
-        if let Some(time) = candidates.find(has_majority) {
+        let readings = || clocks.iter().map(|(_, clock)| *clock);
+        let median = majority_time(readings().collect(), root.voters().count());
+        if let Some(time) = median.into_iter().chain(readings()).find(has_majority) {
             self.agreed = Some(Reading::new(time, now));
             self.wrong
                 .extend(clocks.iter().filter(|(_, clock)| !agrees(*clock, time)).map(|(member, _)| *member));
@@ -52,6 +55,14 @@ impl ClusterClock {
     /// The agreed time, or this member's own if there has been no agreement.
     pub(super) fn time(&self, now: Now) -> u64 {
         self.agreed_time(now).filter(|_| Rule::SuspensionUsesClusterClock.holds()).unwrap_or(now.wall)
+    }
+
+    /// The time for the queries of a shard. The agreed time stands in while no leader reports one, as in release 0.5.0 and just
+    /// after an election.
+    pub(super) fn query_time(&self, shard: u16, reports: &MemberReports, now: Now) -> Option<u64> {
+        let leader = reports.leader(shard).filter(|_| Rule::QueryUsesLeadersClock.holds());
+        let stamp = leader.and_then(|(member, leader)| Some(reports.continued(member, leader.next_stamp?)));
+        stamp.or_else(|| self.agreed_time(now))
     }
 
     pub(super) fn wrong_members(&self) -> &[u64] {

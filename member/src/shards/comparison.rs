@@ -1,14 +1,17 @@
 //! Compares the [hashes of the answers](crate::apply::checks) of this member's replicas with those in the other members' reports.
 //!
-//! Each member judges only its own replicas. A replica differs if the replicas that agree with it cannot be a majority of those
-//! that run. So of two that run and disagree, both are named.
+//! A replica differs if those that agree with it cannot be a majority of those that have a say. So of two that disagree, both are
+//! named. A verdict covers all replicas of a shard and enters the table as a whole, because half of it could leave the wrong replica as
+//! the only [source](super::sources).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::member_reports::MemberReports;
 use super::registry::ReplicaRegistry;
-use super::table::Table;
+use super::sources::Sources;
+use super::table::{Placed, Table};
+use crate::apply::checks::{Checks, Verdict};
 use crate::rules::Rule;
 use crate::wire::report::AnswerHash;
 
@@ -25,6 +28,22 @@ pub(super) struct Comparison {
     last_writes: BTreeMap<u16, (u64, Duration)>,
     /// The hashes for this member's report, in the order of their shards.
     hashes: Vec<AnswerHash>,
+    /// The verdicts that the table does not have yet, by their shards.
+    findings: BTreeMap<u16, Finding>,
+}
+
+struct Finding {
+    verdict: Verdict,
+    /// The row's `judged_at` at the comparison. Any later verdict ends this finding.
+    judged_at: u64,
+}
+
+/// A replica that has a say, and its hash for the writes that are compared.
+#[derive(Clone, Copy)]
+struct Voice {
+    replica: u64,
+    is_copy: bool,
+    hash: Option<u32>,
 }
 
 impl Comparison {
@@ -32,62 +51,151 @@ impl Comparison {
         &self.hashes
     }
 
-    /// Renews the hashes if that is due, and marks the replicas that differ.
+    /// Renews the hashes and compares them, if that is due.
     pub(super) fn review(
         &mut self,
-        own: u64,
         table: &Table,
         registry: &ReplicaRegistry,
         reports: &MemberReports,
         now: Duration,
     ) {
+        self.findings.retain(|shard, it| table.row(*shard).is_some_and(|row| row.judged_at == it.judged_at));
         if now < self.next_review || !Rule::AnswersAreCompared.holds() {
             return;
         }
         self.next_review = now + INTERVAL;
         self.hashes.clear();
-        for shard in 0..registry.count() {
-            let progress = registry.replica(shard).running().map(|(_, view)| view.progress.clone());
-            let Some(progress) = progress else { continue };
-            let hashes = progress.checks.hashes();
-            let Some(latest) = hashes[1] else { continue };
-            let (last_write, seen_at) = self.last_writes.entry(shard).or_insert((latest.last, now));
-            if *last_write != latest.last {
-                *last_write = latest.last;
-                *seen_at = now;
-            }
-            if now > *seen_at + REPORTED_TIME {
-                continue;
-            }
-            for hashed in hashes.into_iter().flatten() {
-                let hash = AnswerHash {
-                    shard: shard.into(),
-                    first: hashed.first,
-                    last: hashed.last,
-                    hash: hashed.hash,
-                };
-                if is_outvoted(hash, own, table, reports) {
-                    progress.checks.note_difference(hash.last);
-                }
+        for (row, shard) in table.shards.iter().zip(0..registry.count()) {
+            let running = registry.replica(shard).running().map(|(id, view)| (id, view.progress.clone()));
+            let Some((own, progress)) = running else { continue };
+            for hash in self.recent_hashes(shard, own, &progress.checks, now) {
                 self.hashes.push(hash);
+                self.compare(hash, &progress.checks, Sources { shard, row, reports });
             }
+            let found = self.findings.get(&shard).map(|finding| &finding.verdict);
+            progress.checks.set_suspicion(found.filter(|it| it.different.contains(&own)).map(|it| it.index));
         }
+    }
+
+    /// Returns the table with this member's findings, if it has any.
+    pub(super) fn next_table(&self, table: &Table) -> Option<Table> {
+        if self.findings.is_empty() {
+            return None;
+        }
+        Some(table.changed(|next| {
+            for (shard, finding) in &self.findings {
+                next.shards[usize::from(*shard)].judge(&finding.verdict, next.version);
+            }
+        }))
+    }
+
+    fn recent_hashes(&mut self, shard: u16, replica: u64, checks: &Checks, now: Duration) -> Vec<AnswerHash> {
+        let hashes = checks.hashes();
+        let Some(latest) = hashes[1] else { return Vec::new() };
+        let (last_write, seen_at) = self.last_writes.entry(shard).or_insert((latest.last, now));
+        if *last_write != latest.last {
+            *last_write = latest.last;
+            *seen_at = now;
+        }
+        let recent = hashes.into_iter().flatten().filter(|_| now <= *seen_at + REPORTED_TIME);
+        recent
+            .map(|it| AnswerHash {
+                shard: shard.into(),
+                first: it.first,
+                last: it.last,
+                hash: it.hash,
+                replica,
+            })
+            .collect()
+    }
+
+    /// Judges the replicas by the writes for which the local one has this hash.
+    fn compare(&mut self, hash: AnswerHash, checks: &Checks, sources: Sources<'_>) {
+        let own = hash.replica;
+        let Sources { shard, row, reports } = sources;
+        let has_say = |it: &&Placed| !row.differs(it.id) || !Rule::DifferentReplicaHasNoSay.holds();
+        let voice_of = |it: &Placed| Voice {
+            replica: it.id,
+            is_copy: sources.is_copy(*it) && Rule::CopyHasNoSay.holds(),
+            hash: if it.id == own { Some(hash.hash) } else { reported_hash(hash, *it, reports) },
+        };
+        let replicas = row.replicas.iter().filter(has_say);
+        let voices = Vec::from_iter(replicas.clone().filter(|it| sources.runs(**it)).map(voice_of));
+        if voices.len() == replicas.count() && voices.iter().all(|voice| voice.hash == Some(hash.hash)) {
+            if !row.differs(own) {
+                checks.set_copy(false);
+            }
+            return;
+        }
+
+        let mut verdict = judge(&voices, hash.last);
+        verdict.different.retain(|id| !row.differs(*id));
+        if verdict.different.is_empty() {
+            return;
+        }
+        sources.suspect_copies(&mut verdict);
+        // Equal answers do not show that the states are equal, so only a check clears a difference.
+        verdict.equal.clear();
+        self.findings.entry(shard).or_insert(Finding { verdict, judged_at: row.judged_at });
     }
 }
 
-/// True if at least half of the replicas that run have another hash for the same writes.
-fn is_outvoted(own_hash: AnswerHash, own: u64, table: &Table, reports: &MemberReports) -> bool {
-    let shard = own_hash.shard as u16;
-    let Some(row) = table.row(shard) else { return false };
-    let others = row.replicas.iter().filter(|it| it.home != own && reports.failure_of(shard, **it).is_none());
-    let mut running = 1;
-    let mut disagreeing = 0;
-    for report in others.filter_map(|replica| reports.of(replica.home)) {
-        let first = report.answers.partition_point(|hash| hash.shard < own_hash.shard);
-        let mut hashes = report.answers[first..].iter().take_while(|hash| hash.shard == own_hash.shard);
-        let of_same_writes = hashes.find(|hash| (hash.first, hash.last) == (own_hash.first, own_hash.last));
-        running += 1;
-        disagreeing += usize::from(of_same_writes.is_some_and(|hash| hash.hash != own_hash.hash));
+/// The hash that a replica has for the same writes.
+fn reported_hash(own: AnswerHash, replica: Placed, reports: &MemberReports) -> Option<u32> {
+    let mut hashes = reports.of(replica.home)?.hashes(own.shard as u16).iter();
+    let found = hashes.find(|hash| (hash.first, hash.last) == (own.first, own.last))?;
+    [replica.id, 0].contains(&found.replica).then_some(found.hash)
+}
+
+/// Each hash weighs as much as the replicas that have it, without the copies, and at least 1. A replica that has no hash yet may
+/// still agree with any of them.
+fn judge(voices: &[Voice], index: u64) -> Verdict {
+    let mut originals = BTreeMap::<u32, usize>::new();
+    let mut undecided = 0;
+    for voice in voices {
+        let count = voice.hash.map_or(&mut undecided, |hash| originals.entry(hash).or_default());
+        *count += usize::from(!voice.is_copy);
     }
-    2 * disagreeing >= running
+    let weight = |hash: &u32| originals[hash].max(1);
+    let decided: usize = originals.keys().map(weight).sum();
+
+    let mut verdict = Verdict { index, ..Verdict::default() };
+    for voice in voices {
+        let Some(hash) = voice.hash else { continue };
+        let is_outvoted = 2 * (decided - weight(&hash)) >= decided + undecided;
+        let list = if is_outvoted { &mut verdict.different } else { &mut verdict.equal };
+        list.push(voice.replica);
+    }
+    verdict
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each letter is the hash of one replica, in upper case for a copy. `?` is a replica without a hash, and `_` such a copy.
+    fn different(replicas: &str) -> Vec<u64> {
+        let voice = |(letter, replica): (char, u64)| Voice {
+            replica,
+            is_copy: letter.is_uppercase() || letter == '_',
+            hash: letter.is_alphabetic().then(|| letter.to_ascii_lowercase().into()),
+        };
+        judge(&Vec::from_iter(replicas.chars().zip(1..).map(voice)), 7).different
+    }
+
+    #[test]
+    fn a_majority_names_the_others_and_a_tie_names_all() {
+        assert_eq!(different("aab"), [3]);
+        assert_eq!(different("ab"), [1, 2]);
+        assert_eq!(different("abc"), [1, 2, 3]);
+        assert!(different("ab?").is_empty());
+    }
+
+    #[test]
+    fn a_copy_can_contradict_a_replica_but_not_support_one() {
+        assert_eq!(different("abA"), [1, 2, 3]);
+        assert_eq!(different("ab_"), [1, 2]);
+        assert_eq!(different("aB"), [1, 2]);
+        assert_eq!(different("aabB"), [3, 4]);
+    }
 }

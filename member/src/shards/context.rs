@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::cluster_clock::ClusterClock;
 use super::member_reports::MemberReports;
 use super::registry::ReplicaRegistry;
+use super::sources::Sources;
 use super::table::Table;
 use crate::group::time::Now;
 use crate::group::view::View;
@@ -23,6 +24,13 @@ pub(super) struct Context<'a> {
     pub(super) reports: &'a Arc<MemberReports>,
     pub(super) now: Now,
     pub(super) clock: &'a ClusterClock,
+}
+
+impl<'a> Context<'a> {
+    /// Returns `None` until the first table has placed the shards.
+    pub(super) fn sources(&self, shard: u16) -> Option<Sources<'a>> {
+        Some(Sources { shard, row: self.table.row(shard)?, reports: self.reports })
+    }
 }
 
 /// What an edit needs next, given the current table.
@@ -46,9 +54,6 @@ impl Step {
 
     /// Proposes the next version of the table, with this change.
     pub(super) fn propose(table: &Table, change: impl FnOnce(&mut Table)) -> Self {
-        let mut next = Box::new(Table { version: table.version + 1, ..table.clone() });
-        change(&mut next);
-        next.assert_follows(table);
-        Self::Propose(next)
+        Self::Propose(Box::new(table.changed(change)))
     }
 }

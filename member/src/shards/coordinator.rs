@@ -210,8 +210,12 @@ impl Coordinator {
 
         self.measure_delay(registry, journal_hangs, now.elapsed);
         self.clock.review(reports, &root.membership, now);
-        registry.publish_cluster_time(self.clock.time(now), now.elapsed);
-        self.comparison.review(self.identity.id, table, registry, reports, now.elapsed);
+        for shard in 0..registry.count() {
+            if let Some(time) = self.clock.query_time(shard, reports, now) {
+                registry.publish_query_time(shard, time, now.elapsed);
+            }
+        }
+        self.comparison.review(table, registry, reports, now.elapsed);
         self.links.review(reports, &root.membership, self.config.election_timeout, now.elapsed);
         let impaired = &impaired_members::impaired(reports, &self.links);
         let mut stalled = self.moves.review(&self.config, table, reports, impaired, now.elapsed);
@@ -238,8 +242,8 @@ impl Coordinator {
         for member in requests.removals {
             directives.push(Directive::Remove(member, root.membership.url_of(member).to_owned()));
         }
-        // An edit comes before the plan. Any member may propose an edit.
-        let mut next = requests.table;
+        // Edits and findings come before the plan. Any member may propose those.
+        let mut next = requests.table.or_else(|| self.comparison.next_table(table));
         if next.is_none() && leads {
             next = self.plan.next.take();
         }
@@ -330,18 +334,16 @@ impl Coordinator {
             agreed_time: self.clock.agreed_time(now),
             summary: self.summary.clone(),
             answers: self.comparison.hashes().to_vec(),
-            ..reporter::report(&self.config, registry, table, self.part.as_ref(), now.elapsed)
+            ..reporter::report(&self.config, registry, table, self.part.as_ref(), now)
         };
-        if self.config.is_spread() {
-            let since = now.elapsed.saturating_sub(self.config.election_timeout);
-            let observe = |id: u64| {
-                (id, if registry.has_report_since(id, since) { Connectivity::Up } else { connectivity(id) })
-            };
-            let others = root.membership.members.keys().copied().filter(|id| *id != own);
-            report.is_witness = true;
-            report.unheard = self.witness.observe(&self.config, others.map(observe), now.elapsed);
-            report.empty = reporter::empty_replicas(registry, table, own);
-        }
+        let since = now.elapsed.saturating_sub(self.config.election_timeout);
+        let observe = |id: u64| {
+            (id, if registry.has_report_since(id, since) { Connectivity::Up } else { connectivity(id) })
+        };
+        let others = root.membership.members.keys().copied().filter(|id| *id != own);
+        report.is_witness = true;
+        report.unheard = self.witness.observe(&self.config, others.map(observe), now.elapsed);
+        report.empty = reporter::empty_replicas(registry, table, own);
         report
     }
 

@@ -88,6 +88,11 @@ impl<D: Dir> DamagedLog<D> {
         }
         Ok(())
     }
+
+    /// Writes the records into the replica's own directory too, which is about to be set aside.
+    pub(super) fn copy_records(&self) -> Result<(), Failure> {
+        Ok(write_sealed(&self.dir, &self.name, MAGIC, FORMAT, &self.unfiled.encode_to_vec())?)
+    }
 }
 
 fn file_name(shard: u16, replica: u64) -> String {

@@ -11,6 +11,7 @@ use super::rebuild::Rebuild;
 use super::recovery::Recovery;
 use super::removals::{self, Removal};
 use super::table::Table;
+use super::verdicts::{Choice, Judgment};
 use super::witness::silence_time;
 use crate::pending::Reply;
 use crate::rules::Rule;
@@ -28,6 +29,8 @@ pub(crate) enum Edit {
     Recover(Recovery),
     Fence(Fencing, Reply<()>),
     Rebuild(Rebuild, Reply<()>),
+    Judge(Judgment, Reply<()>),
+    Choose(Choice, Reply<()>),
 }
 
 /// One call of `suspend_moves`.
@@ -92,6 +95,8 @@ impl Edit {
             | Self::CancelRemoval(_, reply)
             | Self::Suspend(_, reply)
             | Self::Rebuild(_, reply)
+            | Self::Judge(_, reply)
+            | Self::Choose(_, reply)
             | Self::Fence(_, reply) => reply.send(result),
             Self::Recover(recovery) => recovery.answer(result),
         }
@@ -116,6 +121,8 @@ impl Edit {
             Self::Recover(recovery) => recovery.step(context, is_settled),
             Self::Fence(fencing, _) => fencing.step(context, is_settled),
             Self::Rebuild(rebuild, _) => rebuild.step(context, is_settled),
+            Self::Judge(judgment, _) => judgment.step(context),
+            Self::Choose(choice, _) => choice.step(context, is_settled),
         }
     }
 }
@@ -155,9 +162,8 @@ impl EditCall {
         let has_timed_out = now.elapsed >= self.deadline;
         let is_settled = now.elapsed >= self.began + config.election_timeout * SETTLING_ELECTIONS;
         if let Some(decided) = self.proposed.take_if(|proposed| *proposed <= table.version) {
-            // Only with spread shards can a later table take an edit back.
-            self.may_have_effect |=
-                decided < table.version && config.is_spread() && Rule::SkippedTableMayHaveEffect.holds();
+            // A later table can take an edit back.
+            self.may_have_effect |= decided < table.version && Rule::SkippedTableMayHaveEffect.holds();
         }
         let error = match self.edit.step(context, is_settled) {
             Step::Done => return Some(Ok(())),

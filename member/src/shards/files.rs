@@ -12,7 +12,7 @@ use super::logs::ShardLogs;
 use super::names::{directory_name, inside, replica_of};
 use super::own_log::{OwnLog, ReplayedRecords, UnopenedReplica};
 use super::part::Part;
-use super::set_aside;
+use super::{replica_keys, set_aside};
 use crate::cluster::open::{UNFINISHED, find_log, read_log};
 use crate::disk::Dir;
 use crate::rules::Rule;
@@ -109,7 +109,7 @@ pub(crate) fn open<D: Dir>(dir: &D, log_bytes: u64, member: Option<u64>) -> Resu
     let lost = |name| Err(Failure::Damaged(format!("{name}/ is missing, or is that of another member")));
     let log =
         scan::<JournalBase>(&dir.child(JOURNAL), log_bytes).map_err(|failure| inside(JOURNAL, failure))?;
-    let listed = log.as_ref().map(|log| log.manifest.base.replicas.clone()).unwrap_or_default();
+    let mut listed = log.as_ref().map(|log| log.manifest.base.replicas.clone()).unwrap_or_default();
     let has_replicas = !listed.marks.is_empty() || !listed.deleted.is_empty();
     let part = Part::read(dir)?;
     // Only the replicas of a restored part may exist before the root group does.
@@ -168,6 +168,7 @@ pub(crate) fn open<D: Dir>(dir: &D, log_bytes: u64, member: Option<u64>) -> Resu
         deleted: listed.deleted.iter().map(|(shard, id)| (*shard as u16, *id)).collect(),
         part: part.clone(),
     };
+    replica_keys::adopt(dir, &mut listed)?;
     let logs = ShardLogs::new(dir, log_bytes, &journal, listed, logs, damaged_logs, part)?;
     Ok(Files { journal, logs, replicas, holdings })
 }

@@ -1,6 +1,7 @@
 //! The health of all shards. With spread shards it follows from the reports of their leaders, and otherwise
 //! from the local replicas.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -18,7 +19,7 @@ use crate::group::readiness::Unready;
 use crate::group::view::{ShardHealth, View};
 use crate::limits::RECENT_TICKS;
 use crate::wire::membership::{Membership, replica_context};
-use crate::wire::report::{DifferentReplica, HealthSummary, NAMED_REPLICAS_MAX};
+use crate::wire::report::{HealthSummary, NAMED_REPLICAS_MAX};
 use crate::{Config, MoveObstacle, Problem};
 
 /// The health of all shards at one tick of the coordinator.
@@ -87,7 +88,11 @@ impl ClusterHealth {
 
     pub(super) fn new(context: &Context<'_>, findings: &Findings<'_>) -> Self {
         let Context { config, table, root, registry, reports, now, .. } = *context;
-        let mut health = ShardHealth { is_disk_full: registry.disk().is_full(), ..blank_health(config) };
+        let mut health = ShardHealth {
+            is_disk_full: registry.disk().is_full(),
+            set_aside: registry.set_aside(),
+            ..blank_health(config)
+        };
         let mut cluster_health = Self {
             can_lose_voter: planner::is_current(table, &root.membership)
                 && (config.is_spread() || table.leaving.is_empty()),
@@ -214,9 +219,10 @@ impl ClusterHealth {
     }
 }
 
-fn problems(Context { table, root, reports, .. }: &Context<'_>, findings: &Findings<'_>) -> Vec<Problem> {
+fn problems(context: &Context<'_>, findings: &Findings<'_>) -> Vec<Problem> {
+    let Context { table, root, reports, .. } = context;
     let url = |member: u64| root.membership.url_of(member).to_owned();
-    let mut problems = Vec::new();
+    let mut problems = differences(context);
     for &(one, other) in findings.links.all() {
         let mut urls = [url(one), url(other)];
         urls.sort();
@@ -239,14 +245,12 @@ fn problems(Context { table, root, reports, .. }: &Context<'_>, findings: &Findi
             let cause = failed.cause.clone();
             problems.push(if let Some(cause) = reports.failure_of_majority(shard, table) {
                 Problem::FailedShard { shard, cause }
-            } else if failed.is_arrival {
+            } else if failed.is_arrival && !table.row(shard).is_some_and(|row| row.has_joined(failed.replica))
+            {
                 Problem::FailedMove { shard, url, cause }
             } else {
                 Problem::FailedReplica { shard, url, cause }
             });
-        }
-        for &DifferentReplica { shard, index } in &report.different {
-            problems.push(Problem::DifferentReplica { shard: Some(shard as u16), url: url(member), index });
         }
         if report.is_disk_full {
             problems.push(Problem::FullDisk(url(member)));
@@ -256,15 +260,46 @@ fn problems(Context { table, root, reports, .. }: &Context<'_>, findings: &Findi
     }
     problems.extend(findings.wrong_clocks.iter().map(|member| Problem::WrongClock(url(*member))));
     for &shard in &findings.stalled.shards {
-        if let Some(target) = table.row(shard).and_then(Row::joining_home) {
+        let has_other_cause = context.sources(shard).is_some_and(|sources| sources.lack_source(None));
+        if let Some(target) = table.row(shard).and_then(Row::joining_home).filter(|_| !has_other_cause) {
             problems.push(Problem::StalledMove(shard, url(target)));
         }
     }
     problems
 }
 
+/// The replicas that differ, also at members that are down, and their shards that have no source left.
+fn differences(context: &Context<'_>) -> Vec<Problem> {
+    let Context { table, root, reports, .. } = context;
+    let mut by_member = BTreeMap::<u64, BTreeMap<u16, u64>>::new();
+    for (member, report) in reports.iter().filter(|(_, report)| !report.different.is_empty()) {
+        by_member.insert(member, report.different.iter().map(|it| (it.shard as u16, it.index)).collect());
+    }
+    for (row, shard) in table.shards.iter().zip(0..).filter(|(row, _)| !row.different.is_empty()) {
+        for replica in row.replicas.iter().filter(|it| root.membership.members.contains_key(&it.home)) {
+            if let Some(index) = row.difference(replica.id) {
+                by_member.entry(replica.home).or_default().insert(shard, index);
+            }
+        }
+    }
+
+    let mut problems = Vec::new();
+    let mut shards = BTreeSet::new();
+    for (member, differences) in by_member {
+        shards.extend(differences.keys().copied());
+        for (shard, index) in differences.into_iter().take(NAMED_REPLICAS_MAX) {
+            let url = root.membership.url_of(member).to_owned();
+            problems.push(Problem::DifferentReplica { shard: Some(shard), url, index });
+        }
+    }
+    shards.retain(|shard| context.sources(*shard).is_some_and(|sources| sources.lack_source(None)));
+    let named = shards.into_iter().take(NAMED_REPLICAS_MAX);
+    problems.extend(named.map(|shard| Problem::NoReplicaToCopy { shard: Some(shard) }));
+    problems
+}
+
 fn describe_moves(health: &mut ShardHealth, context: &Context<'_>, plan: &Plan) {
-    let Context { table, root, registry, clock, now, .. } = *context;
+    let Context { table, root, clock, now, .. } = *context;
     health.moving =
         (0..).zip(&table.shards).filter(|(_, row)| row.is_moving()).map(|(shard, _)| shard).collect();
     health.moves_left = plan.moves_left.max(health.moving.len());
@@ -272,7 +307,6 @@ fn describe_moves(health: &mut ShardHealth, context: &Context<'_>, plan: &Plan) 
     health.absent =
         table.absent.iter().filter_map(|id| Some(root.membership.members.get(id)?.url.clone())).collect();
     health.absent.sort();
-    health.set_aside = registry.set_aside();
     let suspension = Some(table.suspended_until).filter(|until| clock.time(now) < *until);
     health.suspended_until = suspension.map(|until| UNIX_EPOCH + Duration::from_micros(until));
 }

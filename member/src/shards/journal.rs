@@ -99,6 +99,25 @@ pub(super) struct Replicas {
     /// For each shard, the id of the last replica that was deleted here. No replica up to that id is created again.
     #[prost(btree_map = "uint32, uint64", tag = "3")]
     pub(super) deleted: BTreeMap<u32, u64>,
+    #[prost(message, repeated, tag = "4")]
+    pub(super) adopted: Vec<AdoptedKey>,
+}
+
+/// The [key](super::replica_keys) that release 0.5.0 has given to a replica.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(super) struct AdoptedKey {
+    #[prost(uint32, tag = "1")]
+    pub(super) shard: u32,
+    #[prost(uint64, tag = "2")]
+    pub(super) replica: u64,
+    #[prost(fixed64, tag = "3")]
+    pub(super) key: u64,
+}
+
+impl AdoptedKey {
+    pub(super) const fn owner(&self) -> (u16, u64) {
+        (self.shard as u16, self.replica)
+    }
 }
 
 /// How far the own log of a replica went when the manifest was written. A start refuses an own log that is shorter.

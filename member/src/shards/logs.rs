@@ -29,13 +29,16 @@ use std::{io, mem};
 use raftring::raftpb::Message;
 
 use super::damaged_log::{self, DamagedLog};
-use super::journal::{Commit, CommitPosition, Journal, JournalBase, Replicas, ShardRecord, generation_bytes};
+use super::journal::{
+    AdoptedKey, Commit, CommitPosition, Journal, JournalBase, Replicas, ShardRecord, generation_bytes,
+};
 use super::names::{STATE, directory_name, inside, replica_of};
 use super::own_log::{OwnLog, ReplayedRecords, UnopenedReplica};
 use super::part::Part;
 use super::registry::ReplicaRegistry;
+use super::replica_keys::PublishedKeys;
 use super::set_aside;
-use super::table::Table;
+use super::table::{RecoveryRecord, Table};
 use crate::Failure;
 use crate::disk::Dir;
 use crate::rules::Rule;
@@ -89,6 +92,8 @@ pub(crate) struct ShardLogs<D: Dir> {
     damaged: BTreeMap<u16, DamagedLog<D>>,
     /// For each shard, the id of the last replica that was deleted here.
     deleted: BTreeMap<u32, u64>,
+    adopted: Vec<AdoptedKey>,
+    keys: PublishedKeys,
     /// The directories of deleted replicas that have not been removed or renamed yet.
     stale_directories: Vec<String>,
     /// True if the registry's list of the replicas that are set aside may be out of date.
@@ -115,7 +120,7 @@ impl<D: Dir> ShardLogs<D> {
         dir: &D,
         log_bytes: u64,
         journal: &Journal<D>,
-        Replicas { member, deleted, .. }: Replicas,
+        Replicas { member, deleted, adopted, .. }: Replicas,
         logs: BTreeMap<u16, OwnLog<D>>,
         damaged: BTreeMap<u16, DamagedLog<D>>,
         part: Option<Part>,
@@ -132,6 +137,8 @@ impl<D: Dir> ShardLogs<D> {
             logs,
             damaged,
             deleted,
+            adopted,
+            keys: PublishedKeys::default(),
             stale_directories,
             must_list_set_aside: true,
             part,
@@ -223,12 +230,14 @@ impl<D: Dir> ShardLogs<D> {
     pub(crate) fn delete(&mut self, shard: u16, table: &Table, notify: Notify<'_>) -> Result<(), Failure> {
         let replica = self.replica_of(shard).expect("only a replica that was created is closed");
         if let Some(recovery) = table.row(shard).and_then(|row| row.retiring_recovery(replica)) {
-            let has_directory = self.complete_directory(shard)?;
+            self.complete_directory(shard)?;
             // A log that cannot be read may have any entries.
             let last_entry = self.logs.get(&shard).and_then(OwnLog::read_last_entry);
             let is_covered = last_entry.is_some_and(|entry| recovery.covers(entry));
-            if has_directory && !is_covered && Rule::LaterReplicaIsSetAside.holds() {
-                set_aside::mark(self.dir_of(shard), Some(recovery))?;
+            // A survivor that differs may have the same entries, and still not the right state.
+            let is_in_doubt = table.row(shard).is_some_and(|row| row.differs(recovery.survivor.id));
+            if (!is_covered || is_in_doubt) && Rule::LaterReplicaIsSetAside.holds() {
+                self.mark_set_aside(shard, Some(recovery))?;
             }
         } else if table.is_rebuilt(shard, replica)
             && Rule::RebuiltReplicaIsKept.holds()
@@ -251,13 +260,27 @@ impl<D: Dir> ShardLogs<D> {
         Ok(has_directory)
     }
 
+    /// Marks the directory of a replica that may have the only copy of a write. A missing directory is created: it takes the journal's
+    /// records for the replica, keeps its rows, and protects the real directory if that is put back.
+    fn mark_set_aside(&self, shard: u16, recovery: Option<&RecoveryRecord>) -> Result<(), Failure> {
+        let replica = self.replica_of(shard).expect("only a replica that was created is kept");
+        let name = directory_name(shard, replica);
+        if !self.dir.has(&name)? {
+            self.dir.create_child(&name)?;
+            self.dir.sync()?;
+        }
+        if let Some(log) = self.damaged.get(&shard) {
+            log.copy_records()?;
+        }
+        Ok(set_aside::mark(self.dir_of(shard), recovery)?)
+    }
+
     /// Sets all replicas aside. This is for a member that was removed, and so cannot learn what has become of its shards.
     pub(super) fn set_all_aside(mut self) -> Result<(), Failure> {
         let shards = Vec::from_iter(self.logs.keys().chain(self.damaged.keys()).copied());
         for &shard in &shards {
-            if self.complete_directory(shard)? {
-                set_aside::mark(self.dir_of(shard), None)?;
-            }
+            self.complete_directory(shard)?;
+            self.mark_set_aside(shard, None)?;
         }
         self.release(&shards)
     }
@@ -295,6 +318,7 @@ impl<D: Dir> ShardLogs<D> {
 
     /// Removes the directory of a deleted replica, or renames it if it is marked to be kept.
     fn remove_directory(&mut self, name: &str) -> io::Result<()> {
+        set_aside::mark_if_returned(&self.dir, name)?;
         let Some(kept_name) = set_aside::kept_name(&self.dir.child(name), name)? else {
             return self.dir.remove_child(name);
         };
@@ -312,6 +336,10 @@ impl<D: Dir> ShardLogs<D> {
             self.must_list_set_aside = !names.is_empty();
             registry.publish_set_aside(names);
         }
+    }
+
+    pub(crate) fn keys(&self) -> PublishedKeys {
+        self.keys.clone()
     }
 
     pub(crate) fn dir_of(&self, shard: u16) -> &D {
@@ -491,9 +519,16 @@ impl<D: Dir> ShardLogs<D> {
             log.save(&self.dir)?;
             marks.insert(u32::from(*shard), log.mark());
         }
-        let replicas = Replicas { member: self.member, marks, deleted: self.deleted.clone() };
+        let replicas = Replicas {
+            member: self.member,
+            marks,
+            deleted: self.deleted.clone(),
+            adopted: self.adopted.clone(),
+        };
         let keep_nothing = Keep { from: u64::MAX, bytes_min: 0, bytes_max: 0 };
-        self.journal.run(Job::Truncate(Box::new(JournalBase { index, replicas }), keep_nothing))?;
+        let base = JournalBase { index, replicas: replicas.clone() };
+        self.journal.run(Job::Truncate(Box::new(base), keep_nothing))?;
+        self.keys.publish(replicas);
         Ok(())
     }
 }

@@ -39,6 +39,12 @@ struct LeaderLocation {
     index: usize,
 }
 
+/// The cause of one of these failures. A report has the causes of only a few.
+pub(super) fn common_cause<'a>(failed: impl Iterator<Item = &'a FailedReplica>) -> Option<&'a str> {
+    let cause = failed.map(|it| &it.cause).max_by_key(|cause| !cause.is_empty())?;
+    Some(if cause.is_empty() { "the logs of their members have the cause" } else { cause })
+}
+
 impl MemberReports {
     pub(super) fn new(config: &Config, last: &LastReports, now: Duration) -> Self {
         let mut reports = Self { leaders: vec![None; config.shards.into()], ..Self::default() };
@@ -92,10 +98,9 @@ impl MemberReports {
     /// Returns the cause if the shard has no leader, and its replicas that have not failed are no majority.
     pub(super) fn failure_of_majority(&self, shard: u16, table: &Table) -> Option<String> {
         let row = table.row(shard).filter(|_| !self.has_leader(shard))?;
-        let voters = row.replicas.iter().filter(|it| row.joining.is_none_or(|joining| joining.id != it.id));
+        let voters = row.replicas.iter().filter(|it| row.has_joined(it.id));
         let failed = Vec::from_iter(voters.clone().filter_map(|it| self.failure_of(shard, *it)));
-        let cause = failed.iter().map(|it| &it.cause).max_by_key(|cause| !cause.is_empty())?;
-        let cause = if cause.is_empty() { "the logs of their members have the cause" } else { cause };
+        let cause = common_cause(failed.iter().copied())?;
         let count = voters.count();
         (2 * failed.len() >= count).then(|| format!("at {} of its {count} members: {cause}", failed.len()))
     }
@@ -115,9 +120,9 @@ impl MemberReports {
         !self.heard_by_others.is_empty()
     }
 
-    /// The time since the report of a heard member arrived.
-    pub(super) fn age(&self, member: u64) -> Duration {
-        self.ages[&member]
+    /// What a clock shows now that has shown `time` in the report of a heard member. Both are in microseconds.
+    pub(super) fn continued(&self, member: u64, time: u64) -> u64 {
+        time.saturating_add(self.ages[&member].as_micros() as u64)
     }
 
     /// The report of a member, if that member is heard.

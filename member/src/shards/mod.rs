@@ -22,9 +22,10 @@
 //! | | `call_routing`, `relay`, `relay_server` | takes a call to the leader's member, if the replica here cannot take it |
 //! | the journal's | `disk_tasks`, `journal` | gives the records of all shards one fsync |
 //! | the own logs' | `disk_tasks`, `logs`, `own_log`, `backlog` | keeps the records until a checkpoint covers them, and recycles the journal |
-//! | a pool | `state_tasks` | runs the state machines |
+//! | a pool | `state_tasks`, `replica_keys` | runs the state machines, and deletes the rows of former replicas |
 //! | the supervisor's | `supervisor`, `coordinator`, `planner`, `edits` | exchanges reports with the other members, and proposes the next table |
 //! | | `health`, `links`, `zones`, `move_progress`, `cluster_clock`, `comparison` | finds out from those reports what is wrong |
+//! | | `sources`, `verdicts`, `rebuild`, `recovery` | decides which replica is copied, and which one is given up |
 //!
 //! The header of `table` follows a replica move, that of `relay` a relayed write, and that of `logs` the recycling of the journal.
 
@@ -70,6 +71,7 @@ mod released_0_4;
 #[cfg(test)]
 mod released_0_5;
 pub(crate) mod removals;
+pub(crate) mod replica_keys;
 mod reporter;
 pub(crate) mod restore;
 pub(crate) mod router;
@@ -78,6 +80,7 @@ pub(crate) mod set_aside;
 mod shard_driver;
 mod shard_state;
 mod silence;
+mod sources;
 pub(crate) mod start;
 pub(crate) mod state_tasks;
 pub(crate) mod supervisor;
@@ -86,6 +89,7 @@ pub(crate) mod table;
 mod test_support;
 pub(crate) mod traffic;
 pub(crate) mod unreliable_links;
+pub(crate) mod verdicts;
 pub(crate) mod witness;
 pub(crate) mod worker;
 mod worker_context;

@@ -4,7 +4,9 @@
 //! [keeps the directory](super::set_aside), and the planner adds a replica. That one has a new id, and so cannot repeat a vote.
 
 use super::context::{Context, Step};
+use super::recovery;
 use super::table::{Placed, Row};
+use super::verdicts::Choice;
 use crate::Refusal;
 use crate::rules::Rule;
 
@@ -14,16 +16,21 @@ pub(crate) struct Rebuild {
     member: u64,
     /// The member's replica at the first step. The call never touches a successor of that replica.
     replica: Option<Placed>,
+    /// The replica to copy, if the operator has named one. The same table has the choice and the rebuild.
+    source: Option<Choice>,
 }
 
 impl Rebuild {
-    pub(crate) const fn new(shard: u16, member: u64) -> Self {
-        Self { shard, member, replica: None }
+    pub(crate) const fn new(shard: u16, member: u64, source: Option<Choice>) -> Self {
+        Self { shard, member, replica: None, source }
     }
 
     pub(super) fn step(&mut self, context: &Context<'_>, is_settled: bool) -> Step {
         let Context { table, root, reports, .. } = context;
-        let Some(row) = table.row(self.shard) else { return Step::Refused(Refusal::NothingToRebuild) };
+        let Some(sources) = context.sources(self.shard) else {
+            return Step::Refused(Refusal::NothingToRebuild);
+        };
+        let row = sources.row;
         self.replica = self.replica.or_else(|| row.listed().find(|it| it.home == self.member).copied());
         let Some(replica) = self.replica else { return Step::Refused(Refusal::NothingToRebuild) };
         if row.rebuilt.contains(&replica.id) {
@@ -37,21 +44,29 @@ impl Rebuild {
             return Step::Refused(Refusal::Outdated(root.membership.url_of(outdated).to_owned()));
         }
         if self.is_being_copied(row, replica, context) {
-            return Step::Done;
+            return self.source.as_mut().map_or(Step::Done, |choice| choice.step(context, is_settled));
         }
+        if let Some(refusal) = recovery::blame_failed_replicas(sources, context) {
+            return Step::refuse_if(is_settled, refusal);
+        }
+        let mut next = match self.source.as_ref().map(|choice| choice.chosen_row(sources, context)) {
+            Some(Ok(chosen)) => chosen,
+            Some(Err(refusal)) => return Step::refuse_if(is_settled, refusal),
+            None if sources.must_keep(self.member) => {
+                return Step::refuse_if(is_settled, Refusal::LeaderDiffers);
+            }
+            None => row.clone(),
+        };
         if !self.have_others_majority(row, replica, context) && Rule::RebuildNeedsMajority.holds() {
-            return match reports.failure_of_majority(self.shard, table) {
-                Some(cause) => Step::refuse_if(is_settled, Refusal::MostReplicasFailed(cause)),
-                None => Step::RetryLater(Refusal::NoMajorityToCopy(self.shard)),
+            // The replica that would complete the majority may be waiting for a source.
+            return if sources.lack_source(None) {
+                Step::refuse_if(is_settled, Refusal::LeaderDiffers)
+            } else {
+                Step::RetryLater(Refusal::NoMajorityToCopy(self.shard))
             };
         }
-        // A leader that differs gives up its leadership soon, unless all other replicas differ too.
-        if reports.leader_report(self.shard).is_some_and(|leader| leader.is_different)
-            && Rule::DifferentReplicaIsNoSource.holds()
-        {
-            return Step::RetryLater(Refusal::LeaderDiffers);
-        }
-        Step::propose(table, |table| table.shards[usize::from(self.shard)].begin_rebuild(replica.id))
+        next.begin_rebuild(replica.id);
+        Step::propose(table, |table| table.shards[usize::from(self.shard)] = next)
     }
 
     /// True for a new replica that does not vote yet, as when the call is repeated.

@@ -1,7 +1,7 @@
-//! Decides whether a spread shard has lost its majority, and from which replica it continues.
+//! Decides whether a shard has lost its majority, and from which replica it continues.
 //!
 //! Every replica must be accounted for first: its member is [evidently lost](super::evidence), or has reported
-//! the replica's log. The table then keeps the best replica, retires all others, and records how far the
+//! the replica's log, or the replica has failed and the operator declares it lost. The table then keeps the best replica, retires all others, and records how far the
 //! survivor's log went. The rest follows from that table:
 //!
 //! - The survivor becomes the only voter, by a [forced append](super::forced_append).
@@ -11,6 +11,8 @@
 
 use super::context::{Context, Step};
 use super::evidence::{Evidence, Liveness, OperatorProbe};
+use super::member_reports::common_cause;
+use super::sources::Sources;
 use super::table::{Placed, RecoveryRecord, Row};
 use crate::pending::Reply;
 use crate::rules::Rule;
@@ -32,6 +34,8 @@ pub struct RecoveredShard {
 /// One call of `recover`.
 pub(crate) struct Recovery {
     shard: u16,
+    /// The members whose replicas the operator has declared lost. That counts only for a replica that is troubled.
+    declared: Vec<u64>,
     probe: Option<OperatorProbe>,
     reply: Reply<RecoveredShard>,
     /// The version of the table when the call began. A recovery in a later table answers this call, whichever
@@ -42,7 +46,7 @@ pub(crate) struct Recovery {
 }
 
 /// A replica at a member that this one hears. A damaged replica counts as lost. One that has failed at a write or a snapshot
-/// does not, because it runs again with a fixed program.
+/// does not, because it runs again with a fixed program, unless the operator declares it lost.
 struct Reachable<'a> {
     placed: Placed,
     /// True if the member is troubled or the replica has failed, so that the log may never be reported.
@@ -54,8 +58,13 @@ struct Reachable<'a> {
 }
 
 impl Recovery {
-    pub(crate) const fn new(shard: u16, probe: Option<OperatorProbe>, reply: Reply<RecoveredShard>) -> Self {
-        Self { shard, probe, reply, first_version: None, outcome: None }
+    pub(crate) const fn new(
+        shard: u16,
+        declared: Vec<u64>,
+        probe: Option<OperatorProbe>,
+        reply: Reply<RecoveredShard>,
+    ) -> Self {
+        Self { shard, declared, probe, reply, first_version: None, outcome: None }
     }
 
     pub(super) fn answer(self, result: Result<(), Error>) {
@@ -99,10 +108,12 @@ impl Recovery {
             Ok(evidence) => evidence,
             Err(refusal) => return Step::refuse_if(is_settled, refusal),
         };
-        let reachable = reachable_replicas(self.shard, row, context);
+        let mut reachable = reachable_replicas(self.shard, row, context);
+        reachable.retain(|it| !it.is_troubled || !self.declared.contains(&it.placed.home));
         if could_elect_leader(row, &reachable) {
-            let cause = context.reports.failure_of_majority(self.shard, context.table);
-            return Step::refuse_if(is_settled, cause.map_or(Refusal::NotLost, Refusal::MostReplicasFailed));
+            let sources = Sources { shard: self.shard, row, reports: context.reports };
+            let refusal = blame_failed_replicas(sources, context).unwrap_or(Refusal::NotLost);
+            return Step::refuse_if(is_settled, refusal);
         }
         if let Some(objection) = object_to_loss(row, &evidence, context, is_settled) {
             return objection;
@@ -130,6 +141,26 @@ impl Recovery {
             });
         })
     }
+}
+
+/// Returns the refusal for a shard that has no leader because replicas have failed. It advises a recovery only if that has a survivor.
+pub(super) fn blame_failed_replicas(sources: Sources<'_>, context: &Context<'_>) -> Option<Refusal> {
+    let Sources { shard, row, reports } = sources;
+    let failed =
+        Vec::from_iter(row.listed().filter_map(|it| Some((it.home, reports.failure_of(shard, *it)?))));
+    let mut others = reachable_replicas(shard, row, context);
+    others.retain(|it| sources.runs(it.placed));
+    if failed.is_empty() || reports.has_leader(shard) || could_elect_leader(row, &others) {
+        return None;
+    }
+    if best_log(row, &others).is_none() {
+        return reports.failure_of_majority(shard, context.table).map(Refusal::MostReplicasFailed);
+    }
+    Some(Refusal::NeedsFailedReplicas {
+        shard,
+        urls: failed.iter().map(|(home, _)| context.root.membership.url_of(*home).to_owned()).collect(),
+        cause: common_cause(failed.iter().map(|(_, failure)| *failure))?.to_owned(),
+    })
 }
 
 /// Returns why the call cannot go on, unless every member with a replica is either heard or evidently lost.
@@ -201,9 +232,11 @@ fn is_impaired(member: u64, context: &Context<'_>) -> bool {
     report.is_disk_full || report.unheard.iter().any(|it| it.member == context.root.leader)
 }
 
-/// The most up-to-date replica that has a log. Among equal replicas, one that is not retired comes first.
+/// The most up-to-date replica that has a log, and that does not differ if possible: all others will be copies of it. Among equal
+/// replicas, one that is not retired comes first.
 fn best_log<'a>(row: &Row, reachable: &[Reachable<'a>]) -> Option<(Placed, &'a Orphan)> {
     let with_log =
         reachable.iter().filter_map(|it| Some((it.placed, it.log.filter(|log| log.last_index > 0)?)));
-    with_log.max_by_key(|(placed, log)| (log.last_entry(), row.has(placed.id)))
+    let is_trusted = |id| !row.differs(id) || !Rule::SurvivorIsTrusted.holds();
+    with_log.max_by_key(|(placed, log)| (is_trusted(placed.id), log.last_entry(), row.has(placed.id)))
 }

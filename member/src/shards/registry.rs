@@ -2,7 +2,7 @@
 //!
 //! | writer | values |
 //! |---|---|
-//! | the coordinator | the id of a new replica; this member's own report; the cluster's time |
+//! | the coordinator | the id of a new replica; this member's own report; the time for queries |
 //! | the worker of a shard | the replica's view, failure, closing and deletion; a hung journal, until the next report; the end of a drain |
 //! | the thread of the journal | the durations of its fsyncs |
 //! | the thread of the own logs | the size of the logs; the replicas that are set aside |
@@ -35,8 +35,9 @@ pub(crate) struct ReplicaRegistry {
     log_bytes: AtomicU64,
     syncs: Mutex<Stalls>,
     journal_hangs: AtomicBool,
-    /// The cluster's time minus the time since this member's start, in microseconds.
-    clock_offset: AtomicU64,
+    /// For each shard, the time for its queries minus the time since this member's start, in microseconds. It is 0 while
+    /// that time is not known.
+    clock_offsets: Vec<AtomicU64>,
     drained_shards: AtomicUsize,
     set_aside: Mutex<Vec<String>>,
 }
@@ -161,7 +162,7 @@ impl ReplicaRegistry {
             log_bytes: 0.into(),
             syncs: Mutex::default(),
             journal_hangs: false.into(),
-            clock_offset: 0.into(),
+            clock_offsets: (0..config.shards).map(|_| 0.into()).collect(),
             drained_shards: 0.into(),
             set_aside: Mutex::default(),
         }
@@ -234,13 +235,16 @@ impl ReplicaRegistry {
         *info = ReplicaInfo { failure: info.failure.take(), ..ReplicaInfo::ABSENT };
     }
 
-    pub(super) fn publish_cluster_time(&self, time: u64, now: Duration) {
-        self.clock_offset.store(time.saturating_sub(now.as_micros() as u64), Relaxed);
+    pub(super) fn publish_query_time(&self, shard: u16, time: u64, now: Duration) {
+        self.clock_offsets[usize::from(shard)]
+            .store(time.saturating_sub(now.as_micros() as u64).max(1), Relaxed);
     }
 
-    /// The time by the [cluster's clock](super::cluster_clock), in microseconds since 1970.
-    pub(super) fn cluster_time(&self, now: Duration) -> u64 {
-        self.clock_offset.load(Relaxed).saturating_add(now.as_micros() as u64)
+    /// The [time for the queries](super::cluster_clock) of a shard, in microseconds since 1970. Returns `None` until this member
+    /// has learned it.
+    pub(super) fn query_time(&self, shard: u16, now: Duration) -> Option<u64> {
+        let offset = self.clock_offsets[usize::from(shard)].load(Relaxed);
+        (offset > 0).then(|| offset.saturating_add(now.as_micros() as u64))
     }
 
     pub(crate) fn publish_file_bytes(&self, shard: u16, bytes: u64) {

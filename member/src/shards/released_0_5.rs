@@ -6,7 +6,7 @@ use prost::Message as _;
 use super::damaged_log::Unfiled;
 use super::journal::{LogMark, ShardRecord};
 use super::part::LastEntry;
-use super::set_aside::is_of_replica;
+use super::set_aside::replica_in;
 use super::table::{Placed, RecoveryRecord, Row, Table};
 use crate::ReplicaKey;
 use crate::snapshot::backup::Label;
@@ -68,7 +68,7 @@ fn the_unfiled_records_of_a_damaged_log() {
 
 #[test]
 fn the_names_of_kept_replicas_and_of_their_keys() {
-    assert!(is_of_replica("set-aside-shard-17-12"));
-    assert!(is_of_replica("replaced-shard-17-12"));
+    assert_eq!(replica_in("set-aside-shard-17-12"), Some((17, 12)));
+    assert_eq!(replica_in("replaced-shard-17-12"), Some((17, 12)));
     assert_eq!(ReplicaKey([0, 1, 2, 3, 4, 5, 6, 0xab]).file_name(), "replica-key-00010203040506ab");
 }

@@ -91,6 +91,9 @@ impl Removal {
         if !has_root_majority(root, |id| self.stays(id, context)) {
             return Some(Refusal::NoMajorityWithout);
         }
+        if (0..config.shards).filter_map(|shard| context.sources(shard)).any(|it| it.must_keep(self.member)) {
+            return Some(Refusal::LeaderDiffers);
+        }
         if let Some(&shard) = self.unconfirmed.first() {
             let is_full = context.reports.leader_report(shard).is_some_and(|leader| leader.is_full);
             return Some(if is_full && config.is_spread() {

@@ -10,6 +10,7 @@ use super::part::Part;
 use super::registry::{ReplicaInfo, ReplicaRegistry};
 use super::table::{Row, Table};
 use crate::Config;
+use crate::group::time::Now;
 use crate::group::view::View;
 use crate::limits::ELECTION_TICKS;
 use crate::wire::report::{
@@ -51,7 +52,7 @@ pub(super) fn report(
     registry: &ReplicaRegistry,
     table: &Table,
     part: Option<&Part>,
-    now: Duration,
+    now: Now,
 ) -> MemberReport {
     let disk = registry.disk();
     let mut report = MemberReport {
@@ -65,6 +66,7 @@ pub(super) fn report(
         is_drained: registry.is_drained(),
         restored_from: part.map_or(0, |part| part.cluster),
         restored: part.iter().flat_map(|part| part.snapshots.keys()).copied().collect(),
+        follows_verdicts: true,
         ..MemberReport::default()
     };
     for shard in 0..registry.count() {
@@ -75,15 +77,17 @@ pub(super) fn report(
         report.is_state_hung |= info.is_state_hung();
         add_findings(&mut report, shard, &info);
         report.stages.extend(stages(shard, &info));
-        let Some((replica, view)) = info.running().filter(|(_, view)| !view.is_older(ELECTION_TICKS, now))
+        let Some((replica, view)) =
+            info.running().filter(|(_, view)| !view.is_older(ELECTION_TICKS, now.elapsed))
         else {
             continue;
         };
         if view.role == StateRole::Leader {
             // A leader whose view is late still leads, but does not vouch for the health of its shard.
             let leader = describe(shard, view, table.row(shard), view.time);
-            let can_lose_voter = leader.can_lose_voter && !view.is_late(now);
-            report.led.push(LeaderReport { can_lose_voter, bytes: info.state_bytes(), ..leader });
+            let can_lose_voter = leader.can_lose_voter && !view.is_late(now.elapsed);
+            let next_stamp = view.next_stamp.map(|clock| clock.at(now));
+            report.led.push(LeaderReport { can_lose_voter, bytes: info.state_bytes(), next_stamp, ..leader });
         } else if view.ready_voters == 0 && !view.membership.members.is_empty() {
             let (last_term, last_index) = view.last_durable_entry;
             report.orphans.push(Orphan {
@@ -99,7 +103,7 @@ pub(super) fn report(
     report
 }
 
-/// Lists a replica that has failed, or that differs from the others.
+/// Lists a replica that has failed, that differs from the others, or that is a copy.
 fn add_findings(report: &mut MemberReport, shard: u16, info: &ReplicaInfo) {
     let shard = shard.into();
     if let Some(failure) = info.failure() {
@@ -112,7 +116,11 @@ fn add_findings(report: &mut MemberReport, shard: u16, info: &ReplicaInfo) {
             is_arrival: failure.is_arrival,
         });
     }
-    if let Some(index) = info.running().and_then(|(_, view)| view.progress.checks.difference())
+    let Some(checks) = info.running().map(|(_, view)| &view.progress.checks) else { return };
+    if checks.marks().is_copy {
+        report.copies.push(shard);
+    }
+    if let Some(index) = checks.difference()
         && report.different.len() < NAMED_REPLICAS_MAX
     {
         report.different.push(DifferentReplica { shard, index });
@@ -164,6 +172,7 @@ pub(super) fn describe(shard: u16, view: &View, row: Option<&Row>, now: Duration
         has_failed_snapshot: view.has_failed_snapshot,
         is_full: view.is_shard_full,
         is_different: view.progress.checks.difference().is_some(),
+        next_stamp: None,
     }
 }
 

@@ -43,9 +43,11 @@ pub(super) struct RunningReplica<S: Sharded> {
     is_retired_by_recovery: bool,
     shared_reads: Arc<Mutex<SharedReads<S>>>,
     share: BudgetShare,
-    /// [`Node::takes_calls`] after the last turn, if the shards are spread. After a start this is false until the node has heard
-    /// of a leader, because the replica may have been removed while this member was down.
-    takes_calls: bool,
+    /// True if the replica could take calls after the last turn. After a start it first needs the time for queries. A spread replica
+    /// must also have heard of a leader, because it may have been removed while this member was down.
+    serves: bool,
+    /// True if this replica differs, and a leader that does not could answer its calls.
+    defers_to_leader: bool,
     /// How many received snapshots wait for the thread of the own logs to examine their files.
     unexamined_snapshots: usize,
     relay_server: RelayServer,
@@ -74,13 +76,15 @@ impl<S: Sharded> RunningReplica<S> {
         Ok(Self {
             shard,
             id,
-            node,
             driver,
             expectation: None,
             is_retired_by_recovery: false,
             shared_reads,
             share: BudgetShare::default(),
-            takes_calls: false,
+            serves: !context.config().is_spread()
+                && context.registry().query_time(shard, now.elapsed).is_some(),
+            defers_to_leader: node.differs() && Rule::DifferentReplicaRelays.holds(),
+            node,
             unexamined_snapshots: 0,
             relay_server: RelayServer::new(context.registry().relayed_calls()),
             progress,
@@ -109,7 +113,10 @@ impl<S: Sharded> RunningReplica<S> {
     /// Passes the node its row of the table. Returns false if there is no row yet.
     pub(super) fn place(&mut self, table: &Table, mail: &mut Mail<Input<S>>) -> bool {
         self.is_retired_by_recovery = table.is_retired_by_recovery(self.shard, self.id);
-        let Some(target) = table.target(self.shard) else { return false };
+        let Some((row, target)) = table.row(self.shard).zip(table.target(self.shard)) else { return false };
+        if row.listed().any(|replica| replica.id == self.id) {
+            self.progress.checks.follow_table(row.judged_at, row.difference(self.id));
+        }
         for replica in &target.replicas {
             self.driver.add_peer(replica.id, replica.home);
         }
@@ -122,7 +129,7 @@ impl<S: Sharded> RunningReplica<S> {
     // What the routing of calls asks.
 
     pub(super) const fn takes_calls(&self) -> bool {
-        self.takes_calls
+        self.serves && !self.defers_to_leader
     }
 
     fn is_leader(&self) -> bool {
@@ -316,15 +323,21 @@ impl<S: Sharded> RunningReplica<S> {
         if has_ticked && let Some(standing) = context.tick_standing() {
             mail.tasks.push(Input::Standing(standing));
         }
-        self.progress.publish_cluster_time(context.registry().cluster_time(now.elapsed));
+        let query_time = context.registry().query_time(self.shard, now.elapsed);
+        self.progress.publish_query_time(query_time.unwrap_or(0));
         self.renew_limits(context, has_ticked);
         self.node
             .turn(mem::take(mail), now)
             .map_err(|failure| inside(&directory_name(self.shard, self.id), failure))?;
 
-        let has_heard_of_leader =
-            self.takes_calls || self.node.leader_id() != INVALID_ID || !Rule::CallsAwaitLeader.holds();
-        self.takes_calls = context.config().is_spread() && has_heard_of_leader && self.node.takes_calls();
+        let leader = self.node.leader_id();
+        let has_heard_of_leader = self.serves || leader != INVALID_ID || !Rule::CallsAwaitLeader.holds();
+        let is_placed = !context.config().is_spread() || has_heard_of_leader && self.node.takes_calls();
+        self.serves = is_placed && query_time.is_some();
+        self.defers_to_leader = self.node.differs()
+            && leader != self.id
+            && context.table().row(self.shard).is_none_or(|row| !row.differs(leader))
+            && Rule::DifferentReplicaRelays.holds();
         Ok(())
     }
 

@@ -7,7 +7,7 @@
 use std::io;
 use std::ops::ControlFlow;
 
-use super::names::replica_of;
+use super::names::{directory_name, replica_of};
 use super::table::RecoveryRecord;
 use crate::apply::applier::Applier;
 use crate::apply::clients::Clients;
@@ -29,6 +29,9 @@ const PREFIX: &str = "set-aside-";
 /// no write that its shard lacks, so the health does not list it.
 const REPLACED_MARKER: &str = "replaced";
 const REPLACED_PREFIX: &str = "replaced-";
+
+/// What the name of a replica's directory can begin with. A search in this order cannot miss a directory that is being renamed.
+const PREFIXES: [&str; 3] = ["", PREFIX, REPLACED_PREFIX];
 
 /// Marks the directory of a replica whose own log has all its records. The marker tells the operator why.
 pub(super) fn mark(replica: &impl Dir, recovery: Option<&RecoveryRecord>) -> io::Result<()> {
@@ -53,6 +56,17 @@ pub(super) fn mark_replaced(replica: &impl Dir) -> io::Result<()> {
     replica.sync()
 }
 
+/// Keeps the directory `name` of a deleted replica if that was set aside while the directory was missing. The name with `PREFIX` is
+/// taken then, so it gets that of a rebuilt replica.
+pub(super) fn mark_if_returned(data: &impl Dir, name: &str) -> io::Result<()> {
+    let replica = data.child(name);
+    if data.has(&format!("{PREFIX}{name}"))? && !is_kept(&replica)? {
+        mark_replaced(&replica)
+    } else {
+        Ok(())
+    }
+}
+
 /// The final name of a marked directory whose present name is `name`.
 pub(super) fn kept_name(replica: &impl Dir, name: &str) -> io::Result<Option<String>> {
     Ok(if replica.has(SET_ASIDE_MARKER)? {
@@ -67,11 +81,19 @@ pub(crate) fn is_kept(replica: &impl Dir) -> io::Result<bool> {
     Ok(kept_name(replica, "")?.is_some())
 }
 
-/// True for the name of the directory of a replica, also of one that was set aside or rebuilt.
-pub(crate) fn is_of_replica(name: &str) -> bool {
-    ["", PREFIX, REPLACED_PREFIX]
-        .iter()
-        .any(|prefix| name.strip_prefix(prefix).and_then(replica_of).is_some())
+/// The shard and the id of the replica whose directory has this name, also if it was set aside or rebuilt.
+pub(crate) fn replica_in(name: &str) -> Option<(u16, u64)> {
+    PREFIXES.iter().find_map(|prefix| name.strip_prefix(prefix).and_then(replica_of))
+}
+
+/// True if the data directory has the directory of this replica, under any of its names.
+pub(super) fn has_directory(data: &impl Dir, shard: u16, replica: u64) -> io::Result<bool> {
+    for prefix in PREFIXES {
+        if data.has(&format!("{prefix}{}", directory_name(shard, replica)))? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// The names of the replicas that are set aside in a data directory, in the order of their shards.

@@ -254,13 +254,12 @@ impl<S: Sharded> ShardState<S> {
         {
             return call.refuse(Refusal::ShardFailed(cause));
         }
-        if context.config().is_spread() {
-            return self.mail.tasks.extend(self.routing.route(call, self.phase.replica(), context, now));
+        if !context.config().is_spread()
+            && let Err(refusal) = self.replica_for_calls(context)
+        {
+            return call.refuse(refusal);
         }
-        match self.replica_for_calls(context) {
-            Ok(replica) => self.mail.tasks.push(replica.input_of(call)),
-            Err(refusal) => call.refuse(refusal),
-        }
+        self.mail.tasks.extend(self.routing.route(call, self.phase.replica(), context, now));
     }
 
     /// Queues an input for the local replica, or refuses it.
@@ -283,7 +282,7 @@ impl<S: Sharded> ShardState<S> {
             Phase::Failed(cause) => Err(Refusal::ShardFailed(cause.clone())),
             Phase::Running(replica) if context.config().is_spread() => Ok(replica),
             Phase::Running(_) if table.leaving.contains(&context.member_id()) => Err(Refusal::Leaving),
-            Phase::Running(replica) if !table.is_rebuilt(self.shard, replica.id()) => Ok(replica),
+            Phase::Running(replica) if !table.is_given_up(self.shard, replica.id()) => Ok(replica),
             _ if context.config().is_spread() => Err(Refusal::NoReplica),
             _ => Err(Refusal::CatchingUp),
         }

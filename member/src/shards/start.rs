@@ -13,6 +13,7 @@ use std::time::Duration;
 use super::files::{self, Files};
 use super::health::awaited;
 use super::registry::ReplicaRegistry;
+use super::replica_keys::PublishedKeys;
 use super::router::Router;
 use crate::disk::Dir;
 use crate::error::catching;
@@ -36,6 +37,10 @@ impl<D: Dir> Opening<D> {
     pub(crate) fn new(dir: &D, config: &Config) -> Result<Self, Failure> {
         let member = files::find_member(dir, config)?;
         Ok(Self { member, files: files::open(dir, config.log_bytes, member)? })
+    }
+
+    pub(crate) fn keys(&self) -> PublishedKeys {
+        self.files.logs.keys()
     }
 
     /// The root group has started.

@@ -27,6 +27,9 @@
 //! During step 1, `advance_move` cancels the move if B falls silent, has trouble or leaves, or if the move makes no progress: it retires
 //! the new replica instead of the old one, and the rest is the same. Like each step, that needs a report from the shard's leader.
 //! After step 1 there is no way back, and a lost B is replaced like any other member.
+//!
+//! The replica of a member that is gone is retired at once, before its successor joins. Otherwise it would raise the majority that
+//! the shard needs, and the loss of the successor would cost that majority.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, Write};
@@ -34,6 +37,7 @@ use std::sync::Arc;
 
 use prost::Message as _;
 
+use crate::apply::checks::Verdict;
 use crate::cluster::open::FIRST;
 use crate::group::placement::{Target, TargetReplica};
 use crate::rules::Rule;
@@ -115,6 +119,21 @@ pub(crate) struct Row {
     /// The ids of the last replicas that a [rebuild](super::rebuild) has retired. Their members keep their directories.
     #[prost(uint64, repeated, tag = "8")]
     pub(crate) rebuilt: Vec<u64>,
+    /// The listed replicas whose state [differs](super::sources). A planner of release 0.5.0 drops this field and the next one.
+    #[prost(message, repeated, tag = "9")]
+    pub(crate) different: Vec<Difference>,
+    /// The version of the table with the last verdict on the replicas, or 0.
+    #[prost(uint64, tag = "10")]
+    pub(crate) judged_at: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct Difference {
+    #[prost(uint64, tag = "1")]
+    pub(crate) replica: u64,
+    /// The difference is at this write index or before it. The index is 0 if an operator has chosen another replica.
+    #[prost(uint64, tag = "2")]
+    pub(crate) index: u64,
 }
 
 /// The replica from which a recovery has continued, and how far that replica's log went.
@@ -174,6 +193,11 @@ impl Row {
         self.replicas.iter().any(|replica| replica.id == id)
     }
 
+    /// True if the shard should have this replica, and no replica move is still adding it.
+    pub(super) fn has_joined(&self, id: u64) -> bool {
+        self.has(id) && self.joining.is_none_or(|joining| joining.id != id)
+    }
+
     /// The replicas that may be in the shard's membership: the wanted ones and the retired ones.
     pub(crate) fn listed(&self) -> impl Iterator<Item = &Placed> + Clone {
         self.replicas.iter().chain(&self.retired)
@@ -218,6 +242,33 @@ impl Row {
         self.rebuilt.drain(..self.rebuilt.len().saturating_sub(REBUILT_MAX));
     }
 
+    /// The write index at or before which this replica is known to differ.
+    pub(crate) fn difference(&self, id: u64) -> Option<u64> {
+        self.different.iter().find(|it| it.replica == id).map(|it| it.index)
+    }
+
+    pub(crate) fn differs(&self, id: u64) -> bool {
+        self.difference(id).is_some()
+    }
+
+    /// Records a verdict in the table with this version. It does not clear a difference that was found at a later index.
+    pub(super) fn judge(&mut self, verdict: &Verdict, version: u64) {
+        self.different.retain(|it| !verdict.equal.contains(&it.replica) || it.index > verdict.index);
+        for &replica in &verdict.different {
+            if self.listed().any(|it| it.id == replica) && !self.differs(replica) {
+                self.different.push(Difference { replica, index: verdict.index });
+            }
+        }
+        self.judged_at = version;
+    }
+
+    /// Drops the retired replicas with these ids.
+    pub(super) fn drop_retired(&mut self, ids: &[u64]) {
+        for dropped in self.retired.extract_if(.., |replica| ids.contains(&replica.id)) {
+            self.different.retain(|it| it.replica != dropped.id);
+        }
+    }
+
     /// Keeps the survivor, even if a move has retired it, and retires all other replicas.
     pub(super) fn begin_recovery(&mut self, record: RecoveryRecord) {
         assert!(self.listed().any(|replica| *replica == record.survivor), "the survivor is not listed");
@@ -247,6 +298,8 @@ impl Row {
             Some("two replicas have the same id")
         } else if self.listed().any(|replica| replica.id >= self.next_id) {
             Some("a replica's id is not below `next_id`")
+        } else if self.different.iter().any(|it| self.listed().all(|replica| replica.id != it.replica)) {
+            Some("a replica that differs is not listed")
         } else if self
             .joining
             .is_some_and(|joining| self.replicas.last().is_none_or(|last| last.id != joining.id))
@@ -282,6 +335,14 @@ fn has_duplicates(values: impl Iterator<Item = u64>) -> bool {
 impl Table {
     pub(crate) fn row(&self, shard: u16) -> Option<&Row> {
         self.shards.get(usize::from(shard))
+    }
+
+    /// Returns the next version of this table, with a change.
+    pub(super) fn changed(&self, change: impl FnOnce(&mut Self)) -> Self {
+        let mut next = Self { version: self.version + 1, ..self.clone() };
+        change(&mut next);
+        next.assert_follows(self);
+        next
     }
 
     /// Panics unless this table, which this member has built from `former`, keeps all invariants. That keeps a
@@ -344,6 +405,11 @@ impl Table {
         self.row(shard).is_some_and(|row| row.retiring_recovery(replica).is_some())
     }
 
+    /// True if a rebuild or a recovery has retired this replica.
+    pub(super) fn is_given_up(&self, shard: u16, replica: u64) -> bool {
+        self.is_rebuilt(shard, replica) || self.is_retired_by_recovery(shard, replica)
+    }
+
     /// The number of shards in which this member has a replica.
     pub(crate) fn count_at(&self, member: u64) -> usize {
         self.shards.iter().filter(|row| row.is_at(member)).count()
@@ -366,7 +432,16 @@ impl Table {
     pub(crate) fn target(&self, shard: u16) -> Option<Target> {
         let row = self.row(shard)?;
         let replica = |&Placed { id, home }| TargetReplica { id, home, url: self.url(home) };
-        Some(Target { replicas: row.replicas.iter().map(replica).collect(), next_id: row.next_id })
+        Some(Target {
+            replicas: row.replicas.iter().map(replica).collect(),
+            lost: row.retired.iter().filter(|it| self.is_gone(it.home)).map(|it| it.id).collect(),
+            next_id: row.next_id,
+        })
+    }
+
+    /// True for a member that once had replicas, and that the root group has removed. It can never take part again.
+    pub(super) fn is_gone(&self, member: u64) -> bool {
+        !self.members.contains(&member) && !self.leaving.contains(&member)
     }
 
     /// The base of the log of a new replica, at the member whose identity in the root group is `root`.

@@ -90,7 +90,7 @@ impl<C: Cluster> World<'_, C> {
         }
     }
 
-    fn draw_fault(&mut self) -> Fault<C::Fault> {
+    pub(super) fn draw_fault(&mut self) -> Fault<C::Fault> {
         let faults = self.cluster.faults();
         let mut lot = self.random(faults.iter().map(|(weight, _)| weight).sum());
         for &(weight, fault) in faults {

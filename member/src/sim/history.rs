@@ -108,6 +108,27 @@ impl List {
         if self.fails == Some(step) { Err(io::Error::other(Self::FAILURE)) } else { Ok(()) }
     }
 
+    /// Applies a write, and adds `flaw` to the term that is stored. Returns the position of the write.
+    pub(super) fn apply_with(&mut self, write: Entry<'_>, flaw: u64) -> usize {
+        if self.fails == Some(Step::Apply) {
+            // Unlike `panic!`, this prints nothing.
+            panic::resume_unwind(Box::new(Self::FAILURE));
+        }
+        let id = u64::from_le_bytes(*write.data.first_chunk().expect("an id"));
+        let time = write.time.duration_since(UNIX_EPOCH).expect("after 1970").as_micros() as u64;
+        let fence = write.data[8..].first_chunk().map_or(0, |term| u64::from_le_bytes(*term));
+        assert!(
+            fence == 0 || fence == write.term,
+            "a write for term {fence} is applied in term {}",
+            write.term
+        );
+        let position = self.writes.len();
+        self.versions.entry(write.app_version).or_insert((position, position)).1 = position;
+        self.writes.push([id, write.index, time, write.term | flaw]);
+        self.share();
+        self.writes.len() - 1
+    }
+
     fn visible(&self) -> Vec<Applied> {
         self.shared
             .as_ref()
@@ -126,23 +147,7 @@ impl StateMachine for List {
     type Answer = usize;
 
     fn apply(&mut self, write: Entry<'_>) -> usize {
-        if self.fails == Some(Step::Apply) {
-            // Unlike `panic!`, this prints nothing.
-            panic::resume_unwind(Box::new(Self::FAILURE));
-        }
-        let id = u64::from_le_bytes(*write.data.first_chunk().expect("an id"));
-        let time = write.time.duration_since(UNIX_EPOCH).expect("after 1970").as_micros() as u64;
-        let fence = write.data[8..].first_chunk().map_or(0, |term| u64::from_le_bytes(*term));
-        assert!(
-            fence == 0 || fence == write.term,
-            "a write for term {fence} is applied in term {}",
-            write.term
-        );
-        let position = self.writes.len();
-        self.versions.entry(write.app_version).or_insert((position, position)).1 = position;
-        self.writes.push([id, write.index, time, write.term]);
-        self.share();
-        self.writes.len() - 1
+        self.apply_with(write, 0)
     }
 
     fn save(&self, to: &mut dyn Write) -> io::Result<()> {

@@ -38,8 +38,8 @@ pub(super) fn without<T>(rule: Rule, run: impl FnOnce() -> T) -> T {
     result
 }
 
-/// All selected seeds must pass. Together they must raise every counter, apart from those that this kind of member lacks.
-pub(super) fn assert_seeds_pass(run: Run, lacked_counters: &[&str]) {
+/// Returns what the selected seeds have done together.
+pub(super) fn assert_each_seed_passes(run: Run) -> Counts {
     let mut counts = Counts::default();
     let mut failures = Vec::new();
     for seed in seeds() {
@@ -52,8 +52,12 @@ pub(super) fn assert_seeds_pass(run: Run, lacked_counters: &[&str]) {
     }
     println!("{counts:?}");
     assert!(failures.is_empty(), "{}", failures.join("\n"));
+    counts
+}
 
-    let mut unused = counts.zeros();
+/// All selected seeds must pass. Together they must raise every counter, apart from those that this kind of member lacks.
+pub(super) fn assert_seeds_pass(run: Run, lacked_counters: &[&str]) {
+    let mut unused = assert_each_seed_passes(run).zeros();
     unused.retain(|name| !lacked_counters.contains(&name.as_str()));
     assert!(seeds().count() < SEEDS_FOR_ALL_PARTS || unused.is_empty(), "no seed has counted {unused:?}");
 }

@@ -13,7 +13,7 @@ pub(crate) struct Record {
     pub(crate) entries: Vec<StoredEntry>,
 }
 
-/// Raft's hard state, and the number of starts. Each record repeats both.
+/// Raft's hard state, the number of starts, and what is known about the application's state. Each record repeats them.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(crate) struct HardState {
     /// The highest term seen. The term never decreases, and no entry has a higher one.
@@ -28,6 +28,25 @@ pub(crate) struct HardState {
     /// The number of starts. Each start adds 1 before it sends anything, so a log that has never run has 0.
     #[prost(uint64, tag = "4")]
     pub(crate) start: u64,
+    #[prost(message, optional, tag = "5")]
+    pub(crate) marks: Option<StateMarks>,
+}
+
+/// What is known about the application's state at this replica. Release 0.5.0 drops it.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(crate) struct StateMarks {
+    /// Each change adds 1.
+    #[prost(uint64, tag = "1")]
+    pub(crate) revision: u64,
+    /// The state differs from that of the other replicas, at this write index or before it.
+    #[prost(uint64, optional, tag = "2")]
+    pub(crate) difference: Option<u64>,
+    /// With shards, the version of the table whose verdict `difference` repeats.
+    #[prost(uint64, tag = "3")]
+    pub(crate) judged_at: u64,
+    /// The state of a shard came from another replica, and has not agreed with all the others since.
+    #[prost(bool, tag = "4")]
+    pub(crate) is_copy: bool,
 }
 
 /// An entry in a form that does not depend on the codec of raft-rs.

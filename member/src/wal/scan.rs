@@ -120,7 +120,8 @@ fn scan_segments<B: Base>(
 /// than the hard state in the segments if the last frame was damaged.
 pub(crate) fn later(one: HardState, other: HardState) -> HardState {
     let voted = std::cmp::max_by_key(one, other, |state| (state.term, state.vote != raft::INVALID_ID));
-    HardState { commit: one.commit.max(other.commit), start: one.start.max(other.start), ..voted }
+    let marks = std::cmp::max_by_key(one.marks, other.marks, |marks| marks.map(|it| it.revision));
+    HardState { commit: one.commit.max(other.commit), start: one.start.max(other.start), marks, ..voted }
 }
 
 /// Appends an entry that the scan has read, and begins the log again at a gap. Gaps are legal, because the first segment may

@@ -51,7 +51,7 @@ pub(crate) struct MemberReport {
     /// The sender is leaving, has deleted its replicas, and has answered its last call.
     #[prost(bool, tag = "9")]
     pub(crate) is_drained: bool,
-    /// True if the sender fills `unheard` and `empty`. A member of release 0.4.0 does not.
+    /// True if the sender fills `unheard` and `empty`. A member of release 0.4.0 does not, nor one of 0.5.0 that has every shard.
     #[prost(bool, tag = "10")]
     pub(crate) is_witness: bool,
     /// The members that the sender does not hear. The sender hears all other members.
@@ -104,6 +104,12 @@ pub(crate) struct MemberReport {
     /// The sender's [`Config::leader_priority`](crate::Config::leader_priority).
     #[prost(uint32, tag = "27")]
     pub(crate) leader_priority: u32,
+    /// The shards whose replica at the sender is a [copy](crate::wal::record::StateMarks::is_copy), in order.
+    #[prost(uint32, repeated, tag = "28")]
+    pub(crate) copies: Vec<u32>,
+    /// True if the sender's replicas follow the table's verdicts. Those of release 0.5.0 do not.
+    #[prost(bool, tag = "29")]
+    pub(crate) follows_verdicts: bool,
 }
 
 /// A replica that has failed at the sender.
@@ -135,6 +141,9 @@ pub(crate) struct AnswerHash {
     pub(crate) last: u64,
     #[prost(fixed32, tag = "4")]
     pub(crate) hash: u32,
+    /// The id of the replica, because a report may still have the hashes of its predecessor. Release 0.5.0 sends 0.
+    #[prost(uint64, tag = "5")]
+    pub(crate) replica: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]
@@ -225,6 +234,9 @@ pub(crate) struct LeaderReport {
     /// The leader's own replica differs from the others.
     #[prost(bool, tag = "11")]
     pub(crate) is_different: bool,
+    /// The time with which the leader would stamp a write, in microseconds since 1970. Release 0.5.0 sends none.
+    #[prost(fixed64, optional, tag = "12")]
+    pub(crate) next_stamp: Option<u64>,
 }
 
 /// A replica at the sender that has a log, and hears no leader.
@@ -274,7 +286,11 @@ impl MemberReport {
     /// True if the reports differ in more than the values that change all the time.
     pub(crate) fn has_news_since(&self, former: &Self) -> bool {
         let Self { room, spare_room, clock, agreed_time, delay_micros, .. } = *former;
-        *former != Self { room, spare_room, clock, agreed_time, delay_micros, ..self.clone() }
+        let mut report = Self { room, spare_room, clock, agreed_time, delay_micros, ..self.clone() };
+        for (leader, former) in report.led.iter_mut().zip(&former.led) {
+            leader.next_stamp = leader.next_stamp.map(|stamp| former.next_stamp.unwrap_or(stamp));
+        }
+        report != *former
     }
 
     /// True if the sender is of release 0.4.0.
@@ -284,6 +300,12 @@ impl MemberReport {
 
     pub(crate) fn failure(&self, shard: u16) -> Option<&FailedReplica> {
         self.failed.iter().find(|failed| failed.shard == u32::from(shard))
+    }
+
+    /// The hashes of the latest answers in this shard, the later one last.
+    pub(crate) fn hashes(&self, shard: u16) -> &[AnswerHash] {
+        let from = &self.answers[self.answers.partition_point(|hash| hash.shard < shard.into())..];
+        &from[..from.partition_point(|hash| hash.shard == u32::from(shard))]
     }
 
     pub(crate) fn delay(&self) -> Option<Duration> {
@@ -301,12 +323,12 @@ impl MemberReport {
     }
 
     fn is_within_limits(&self) -> bool {
-        let shards =
-            [self.led.len(), self.orphans.len(), self.empty.len(), self.lingering.len(), self.restored.len()];
+        let numbers = [&self.lingering, &self.restored, &self.copies].map(Vec::len);
+        let shards = [self.led.len(), self.orphans.len(), self.empty.len()].into_iter().chain(numbers);
         let ids = self.led.iter().flat_map(|led| [&led.voters, &led.ready, &led.removed]);
         let voters = self.orphans.iter().chain(&self.empty).map(|it| &it.voters);
         let summarized = self.summary.iter().flat_map(|it| [it.leaderless.len(), it.under_replicated.len()]);
-        shards.into_iter().chain(summarized).all(|count| count <= SHARDS_MAX.into())
+        shards.chain(summarized).all(|count| count <= SHARDS_MAX.into())
             && self.stages.len() <= STAGES * usize::from(SHARDS_MAX)
             && self.stages.iter().all(|it| it.shard < SHARDS_MAX.into())
             && self.heard.len() <= MEMBERS_MAX

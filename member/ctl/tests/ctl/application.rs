@@ -57,7 +57,7 @@ fn if_all_replicas_differ_the_operator_chooses_the_one_that_is_copied() {
     write_with_noise_from(1);
     write_with_noise_from(2);
     assert!(site.expect(7, "check").contains("no majority agrees"));
-    status_when(&site, |status| status["problems"].as_array().is_some_and(|it| it.len() == 3));
+    status_when(&site, |status| has_problem(status, "choose-replica URL 0"));
     // A member can tell the others of its difference before its own status shows it.
     for member in &members {
         wait_for("the member lists its difference", || {
@@ -65,7 +65,10 @@ fn if_all_replicas_differ_the_operator_chooses_the_one_that_is_copied() {
         });
     }
     assert!(site.expect(0, "backup file").contains("whose state differs"));
-    assert!(site.expect(3, &format!("rebuild-replica {} 0", site.url(0))).contains("--from"));
+    assert!(
+        site.expect(3, "backup file").contains("is not replaced, because the new backup is from a replica")
+    );
+    assert!(site.expect(3, &format!("rebuild-replica {} 0", site.url(0))).contains("choose-replica"));
 
     for at in [0, 2] {
         let rebuild = format!("rebuild-replica {} 0 --from {}", site.url(at), site.url(1));

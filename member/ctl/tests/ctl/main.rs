@@ -10,6 +10,7 @@ mod recover_shards;
 mod released;
 mod released_0_4;
 mod released_0_5;
+mod repairs;
 mod sharded;
 mod shards;
 mod spread;

@@ -40,6 +40,7 @@ fn action_to_json(cure: &Cure) -> Value {
         Cure::UpgradeMembers => action("upgrade_members"),
         Cure::UpgradeProgram => action("upgrade_program"),
         Cure::ChooseReplica => action("choose_replica"),
+        Cure::ChooseDirectory => action("choose_directory"),
         Cure::AddMember => action("add_member"),
         Cure::RemoveLostMembers => action("remove_lost_members"),
         Cure::RemoveAllowedUrl => action("remove_allowed_url"),
@@ -62,6 +63,10 @@ fn action_to_json(cure: &Cure) -> Value {
         Cure::RebuildReplica { shard, url } => {
             json!({"action": "rebuild_replica", "shard": shard, "url": url})
         }
+        Cure::ChooseSource { shard } => json!({"action": "choose_source", "shard": shard}),
+        Cure::RecoverWithout { shard, urls } => {
+            json!({"action": "recover_without", "shard": shard, "urls": urls})
+        }
         Cure::RecoverShard { shard } => json!({"action": "recover_shard", "shard": shard}),
     }
 }
@@ -74,7 +79,7 @@ mod tests {
 
     #[test]
     fn each_cure_is_read_as_it_was_written() {
-        let mut cure = vec![Cure::RaiseFileLimit];
+        let mut cure = vec![Cure::RaiseFileLimit, Cure::ChooseDirectory];
         cure.extend(errors().iter().flat_map(Error::cure));
         cure.extend(refusals().iter().flat_map(Refusal::cure));
         cure.extend(failures().iter().flat_map(Failure::cure));

@@ -38,11 +38,9 @@ pub(super) enum Underway {
     Check(CheckCall),
     Digest {
         pending: Pending<Option<Digest>>,
-        /// True if the replica counts as different or as trusted.
-        is_marked: bool,
+        /// The fields of the outcome that describe the replica.
+        replica: Value,
     },
-    /// The call had nothing to wait for.
-    Done,
     Backup {
         pending: Pending<Backup>,
         /// False if the operator only wants a new snapshot, and will not download the backup.
@@ -101,18 +99,21 @@ impl Underway {
                 .wait_timeout(POLL_WAIT)
                 .map_err(Self::Change)?
                 .map(|()| (json!({"state": "done"}), None)),
-            Self::Done => Ok((json!({"state": "done"}), None)),
             Self::Check(mut call) => {
                 let Some(result) = call.wait_timeout(POLL_WAIT) else { return Err(Self::Check(call)) };
                 result.map(|()| (json!({"state": "done"}), None))
             }
-            Self::Digest { pending, is_marked } => {
-                let result =
-                    pending.wait_timeout(POLL_WAIT).map_err(|pending| Self::Digest { pending, is_marked })?;
+            Self::Digest { pending, mut replica } => {
+                let result = match pending.wait_timeout(POLL_WAIT) {
+                    Ok(result) => result,
+                    Err(pending) => return Err(Self::Digest { pending, replica }),
+                };
                 result.map(|digest| {
-                    let index = digest.map_or(0, |digest| digest.index);
                     let value = digest.and_then(|digest| digest.value).map(|value| format!("{value:016x}"));
-                    (json!({"state": "done", "index": index, "digest": value, "marked": is_marked}), None)
+                    replica["state"] = json!("done");
+                    replica["index"] = json!(digest.map_or(0, |digest| digest.index));
+                    replica["digest"] = json!(value);
+                    (replica, None)
                 })
             }
             Self::Recovery(pending) => {

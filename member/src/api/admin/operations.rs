@@ -11,12 +11,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use raftring::{Answer, Reply, Request};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::operation::{self, Ask, Question, Underway, rejection};
 use crate::api::check::Checked;
 use crate::api::member::refused;
-use crate::apply::checks::Standing;
+use crate::apply::checks::Verdict;
 use crate::error::lock;
 use crate::shards::evidence::OperatorProbe;
 use crate::system::host::spawn;
@@ -49,9 +49,10 @@ pub(in crate::api) trait ShardCalls: Send + Sync {
     fn cancel_removal(&self, url: &str) -> Pending<()>;
     fn suspend_moves(&self, time: Duration) -> Pending<()>;
     fn declare_lost(&self, urls: &[String], probe: Option<OperatorProbe>) -> Pending<()>;
-    fn recover(&self, shard: u16, probe: Option<OperatorProbe>) -> Pending<RecoveredShard>;
+    fn recover(&self, shard: u16, lost: &[String], probe: Option<OperatorProbe>) -> Pending<RecoveredShard>;
     fn backup(&self, shard: u16) -> Pending<Backup>;
-    fn rebuild(&self, shard: u16, url: &str) -> Pending<()>;
+    fn rebuild(&self, shard: u16, url: &str, source: Option<&str>) -> Pending<()>;
+    fn choose(&self, shard: u16, url: &str) -> Pending<()>;
     fn checked(&self, shard: u16) -> Box<dyn Checked>;
 }
 
@@ -71,23 +72,35 @@ enum Call {
     /// A time of zero resumes the moves.
     SuspendMoves(Duration),
     DeclareLost(Vec<String>, Option<OperatorProbe>),
-    RecoverShard(u64, Option<OperatorProbe>),
+    /// The URLs are those of the members whose failed replicas are declared lost.
+    RecoverShard(u64, Vec<String>, Option<OperatorProbe>),
     /// A backup of this shard, or of a cluster without shards.
     Backup(Option<u64>),
     /// A snapshot of this shard, or of a cluster without shards.
     Snapshot(Option<u64>),
-    RebuildReplica(u64, String),
+    /// The second URL is that of the member whose replica is chosen.
+    RebuildReplica(u64, String, Option<String>),
+    ChooseReplica(u64, String),
     HoldAppVersion(bool),
     /// A step of a check of this shard, or of a cluster without shards.
     Check(Option<u64>, CheckStep),
 }
 
 /// The steps of a [check](crate::api::check).
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 enum CheckStep {
-    Begin { id: u64 },
-    Digest { id: u64 },
-    Judge(Standing),
+    Begin {
+        id: u64,
+    },
+    Digest {
+        id: u64,
+    },
+    Judge(Verdict),
+    /// A verdict on the local replica alone. Without an index it is about the present state.
+    Mark {
+        is_different: bool,
+        index: Option<u64>,
+    },
 }
 
 struct OpenOperation {
@@ -255,6 +268,8 @@ impl Call {
         let texts = |field: &str| serde_json::from_value::<Vec<String>>(order[field].clone()).ok();
         let probe = texts("unreached").map(|unreached| OperatorProbe { unreached });
         let check = |step| Self::Check(order["shard"].as_u64(), step);
+        let ids = |field: &str| serde_json::from_value::<Vec<u64>>(order[field].clone()).ok();
+        let index = order["index"].as_u64().filter(|index| *index > 0);
         Some(match order["call"].as_str()? {
             "remove" => Self::Remove(text("url")?),
             "cancel-removal" => Self::CancelRemoval(text("url")?),
@@ -264,19 +279,27 @@ impl Call {
             "suspend-moves" => Self::SuspendMoves(Duration::from_millis(order["time_ms"].as_u64()?)),
             "resume-moves" => Self::SuspendMoves(Duration::ZERO),
             "declare-lost" => Self::DeclareLost(texts("urls")?, probe),
-            "recover-shard" => Self::RecoverShard(order["shard"].as_u64()?, probe),
+            "recover-shard" => Self::RecoverShard(order["shard"].as_u64()?, Vec::new(), probe),
+            "recover-without" => Self::RecoverShard(order["shard"].as_u64()?, texts("urls")?, probe),
             "backup" => Self::Backup(order["shard"].as_u64()),
             "snapshot" => Self::Snapshot(order["shard"].as_u64()),
-            "rebuild-replica" => Self::RebuildReplica(order["shard"].as_u64()?, text("url")?),
+            "rebuild-replica" => Self::RebuildReplica(order["shard"].as_u64()?, text("url")?, None),
+            // Release 0.5.0 would ignore a new field of `rebuild-replica`, and copy another replica.
+            "rebuild-from" => {
+                Self::RebuildReplica(order["shard"].as_u64()?, text("url")?, Some(text("from")?))
+            }
+            "choose-replica" => Self::ChooseReplica(order["shard"].as_u64()?, text("url")?),
             "hold-version" => Self::HoldAppVersion(true),
             "release-version" => Self::HoldAppVersion(false),
             "check" => check(CheckStep::Begin { id: order["check"].as_u64()? }),
             "digest" => check(CheckStep::Digest { id: order["check"].as_u64()? }),
-            "mark-different" => {
-                check(CheckStep::Judge(Standing::Different(order["index"].as_u64().unwrap_or(0))))
-            }
-            "mark-equal" => check(CheckStep::Judge(Standing::Unsuspected)),
-            "mark-trusted" => check(CheckStep::Judge(Standing::Trusted)),
+            "judge" => check(CheckStep::Judge(Verdict {
+                index: index?,
+                different: ids("different")?,
+                equal: ids("equal")?,
+            })),
+            "mark-different" => check(CheckStep::Mark { is_different: true, index }),
+            "mark-equal" | "mark-trusted" => check(CheckStep::Mark { is_different: false, index }),
             _ => return None,
         })
     }
@@ -289,6 +312,7 @@ impl Call {
                 | Self::Snapshot(Some(_))
                 | Self::Check(Some(_), _)
                 | Self::RebuildReplica(..)
+                | Self::ChooseReplica(..)
                 | Self::SuspendMoves(_)
                 | Self::DeclareLost(..)
                 | Self::RecoverShard(..),
@@ -301,9 +325,12 @@ impl Call {
                     "this cluster has {count} shards: name one of them in `shard`, or upgrade `raftring-ctl`"
                 )
             }
-            (Self::RecoverShard(shard, _) | Self::RebuildReplica(shard, _), Some(count))
-                if *shard >= count.into() =>
-            {
+            (
+                Self::RecoverShard(shard, ..)
+                | Self::RebuildReplica(shard, ..)
+                | Self::ChooseReplica(shard, _),
+                Some(count),
+            ) if *shard >= count.into() => {
                 format!("there is no shard {shard}: give 0 to {}", count - 1)
             }
             (Self::TransferLeadership(_), Some(_)) => {
@@ -330,8 +357,13 @@ impl Call {
             }),
             Self::SuspendMoves(time) => Underway::Change(checked().suspend_moves(time)),
             Self::DeclareLost(urls, probe) => Underway::Change(checked().declare_lost(&urls, probe)),
-            Self::RecoverShard(shard, probe) => Underway::Recovery(checked().recover(shard as u16, probe)),
-            Self::RebuildReplica(shard, url) => Underway::Change(checked().rebuild(shard as u16, &url)),
+            Self::RecoverShard(shard, lost, probe) => {
+                Underway::Recovery(checked().recover(shard as u16, &lost, probe))
+            }
+            Self::RebuildReplica(shard, url, source) => {
+                Underway::Change(checked().rebuild(shard as u16, &url, source.as_deref()))
+            }
+            Self::ChooseReplica(shard, url) => Underway::Change(checked().choose(shard as u16, &url)),
             Self::HoldAppVersion(is_held) => Underway::Change(member.hold_app_version(is_held)),
             Self::Check(None, step) => step.begin(&member),
             Self::Check(Some(shard), step) => step.begin(&*checked().checked(shard as u16)),
@@ -349,18 +381,28 @@ impl CheckStep {
         match self {
             Self::Begin { id } => Underway::Check(group.begin_check(id)),
             Self::Digest { id } => {
-                let is_marked =
-                    group.progress().is_some_and(|it| it.checks.standing() != Standing::Unsuspected);
-                Underway::Digest { pending: group.digest(id), is_marked }
+                let replica = match group.replica() {
+                    Some((replica, progress)) => json!({
+                        "replica": replica,
+                        "marked": progress.checks.difference().is_some(),
+                        "copy": progress.checks.marks().is_copy,
+                    }),
+                    None => json!({"marked": false}),
+                };
+                Underway::Digest { pending: group.digest(id), replica }
             }
-            Self::Judge(standing) => {
-                let Some(progress) = group.progress() else {
+            Self::Judge(verdict) => Underway::Change(group.judge(verdict)),
+            Self::Mark { is_different, index } => {
+                let Some((replica, progress)) = group.replica() else {
                     return Underway::Change(refused(Refusal::NothingToRebuild));
                 };
-                // An operator who names no index means the present state.
-                let present = Standing::Different(progress.write_index());
-                progress.checks.judge(if standing == Standing::Different(0) { present } else { standing });
-                Underway::Done
+                let verdict = if is_different {
+                    let index = index.unwrap_or_else(|| progress.write_index());
+                    Verdict { index, different: vec![replica], equal: Vec::new() }
+                } else {
+                    Verdict { index: index.unwrap_or(u64::MAX), different: Vec::new(), equal: vec![replica] }
+                };
+                Underway::Change(group.judge(verdict))
             }
         }
     }

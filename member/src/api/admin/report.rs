@@ -127,6 +127,7 @@ fn describe_shards(health: &ShardHealth) -> Value {
     let mut fields = json!({
         "count": health.count, "led": health.led, "leaderless": health.leaderless,
         "under_replicated": health.under_replicated, "failed": health.failed, "different": health.different, "disk_full": health.is_disk_full,
+        "stores_verdicts": true,
     });
     if health.replicas > 0 {
         let obstacle = health.obstacle.map(describe_obstacle);
@@ -137,6 +138,8 @@ fn describe_shards(health: &ShardHealth) -> Value {
             "suspended_until": until.map(|time| time.as_secs()), "set_aside": health.set_aside,
             "zones": Value::from_iter(health.zones.iter().cloned()), "can_lose_zone": health.can_lose_zone,
         });
+    } else if !health.set_aside.is_empty() {
+        fields["set_aside"] = json!(health.set_aside);
     }
     fields
 }

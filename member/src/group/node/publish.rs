@@ -52,11 +52,7 @@ impl<S: StateMachine> Node<S> {
         if is_state_hung {
             problems.push(Problem::HungStateMachine(state.membership.url_of(state.id()).to_owned()));
         }
-        if let Some(index) = state.progress.checks.difference() {
-            let shard = self.identity.shard.map(|shard| shard as u16);
-            let url = state.membership.url_of(state.id()).to_owned();
-            problems.push(Problem::DifferentReplica { shard, url, index });
-        }
+        problems.extend(self.difference_problems());
         View {
             membership: Arc::clone(&state.membership),
             role: raft.state,
@@ -87,6 +83,7 @@ impl<S: StateMachine> Node<S> {
             health_time: Duration::ZERO,
             shard_room: None,
             is_superseded: self.superseded_at.is_some_and(|time| state.now.elapsed < time + SUPERSEDED_TIME),
+            next_stamp: self.identity.shard.and_then(|_| self.clock.preview(state)),
             peers: view::describe_peers(state),
             time: state.now.elapsed,
             tick: state.tick,

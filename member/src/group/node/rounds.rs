@@ -88,6 +88,7 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
         self.check_app_version()?;
         let checkpoint = self.driver.read_checkpoint(SnapshotMeta { index, term, membership })?;
         let base = MemberBase { identity: self.identity.clone(), checkpoint: checkpoint.clone() };
+        self.mark_copy();
         self.snapshots.install(&mut self.state, &mut *self.driver, base, hard_state)?;
         self.work.push(Work::Restore(Box::new(checkpoint)));
         self.writes.skip_to(term);

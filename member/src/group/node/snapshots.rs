@@ -234,7 +234,7 @@ impl Snapshots {
     // Sending snapshots.
 
     pub(super) fn has_snapshot_to_send(&self, state: &RaftState) -> bool {
-        catch_up::is_snapshot_due(state) && !self.hangs(state)
+        catch_up::is_snapshot_due(state) && !self.hangs(state) && !state.log().is_different()
     }
 
     /// True if a follower has waited for `HANG_TIME` for a snapshot or for old entries, without any progress.

@@ -11,7 +11,7 @@ pub(super) fn place(table: &mut Table, shards: u16) {
     }
     for row in rows {
         row.retire(|replica| !members.contains(&replica.home));
-        if row.replicas.len() < members.len() {
+        if row.replicas.len() < members.len() && !row.is_recovering {
             for &member in members {
                 // The successor of a replica that is rebuilt waits until the shard has removed that replica.
                 if !row.is_at(member) {

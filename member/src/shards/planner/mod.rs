@@ -148,7 +148,7 @@ fn drop_removed(table: &mut Table, reports: &MemberReports) {
         if row.is_recovering && !leader.voters.iter().all(|id| row.has(*id)) {
             continue;
         }
-        row.retired.retain(|replica| !leader.removed.contains(&replica.id));
+        row.drop_retired(&leader.removed);
         if row.retired.is_empty() {
             row.is_recovering = false;
         }

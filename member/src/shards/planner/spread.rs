@@ -13,7 +13,9 @@ use super::hosts::{Host, Hosts, tie_breaker};
 use super::{Plan, Situation, first, leaders, suggests_partition};
 use crate::group::view::MoveObstacle;
 use crate::rules::Rule;
+use crate::shards::sources::Sources;
 use crate::shards::table::{Joining, Placed, Row, Table};
+use crate::wire::report::LeaderReport;
 
 /// The most new replicas that one member receives at a time.
 pub(super) const INCOMING_MAX: usize = 2;
@@ -80,6 +82,7 @@ pub(super) fn place(table: &mut Table, situation: &Situation<'_>) -> Plan {
     let pause = review_members(table, situation);
     for shard in 0..situation.shards {
         advance_move(table, shard, situation);
+        retire_lost(table, shard, situation);
     }
 
     let mut planner = Planner::new(table, situation);
@@ -170,6 +173,16 @@ fn advance_move(table: &mut Table, shard: u16, Situation { reports, silent, stal
         row.retire(|replica| Some(replica.id) == replaces);
     } else if (is_stuck || !table.members.contains(&home)) && Rule::StuckMoveIsCancelled.holds() {
         row.retire(|replica| replica.id == id);
+    }
+}
+
+/// Retires the replicas of the members that are gone, without waiting for their successors.
+fn retire_lost(table: &mut Table, shard: u16, Situation { root, reports, .. }: &Situation<'_>) {
+    let row = &mut table.shards[usize::from(shard)];
+    let is_lost = |replica: &Placed| !root.members.contains_key(&replica.home);
+    let has_majority = reports.leader_report(shard).is_some_and(LeaderReport::has_majority);
+    if has_majority && !row.replicas.iter().all(is_lost) && Rule::LostVoterLeavesFirst.holds() {
+        row.retire(is_lost);
     }
 }
 
@@ -352,8 +365,7 @@ impl<'a> Planner<'a> {
             candidates.retain(|candidate| self.can_take(to, candidate.shard, Room::Spare));
             let can_begin = |candidate: &&Candidate| {
                 pause.is_none()
-                    && !rows[usize::from(candidate.shard)].is_moving()
-                    && self.situation.reports.has_leader(candidate.shard)
+                    && self.may_rebalance(rows, candidate.shard)
                     && self.is_below_move_limits(to, candidate.shard)
             };
             let target = &self.hosts.all[to];
@@ -373,6 +385,13 @@ impl<'a> Planner<'a> {
             self.begin_move(&mut rows[usize::from(shard)], shard, Some(replica), to);
         }
         0
+    }
+
+    /// True if a move that nothing forces may begin in this shard.
+    fn may_rebalance(&self, rows: &[Row], shard: u16) -> bool {
+        let reports = self.situation.reports;
+        let row = &rows[usize::from(shard)];
+        !row.is_moving() && reports.has_leader(shard) && !Sources { shard, row, reports }.awaits_comparison()
     }
 
     /// The zones may forbid every move from a host above its quota to a host below it. One move via a third
@@ -395,8 +414,7 @@ impl<'a> Planner<'a> {
         if !self.hosts.all.iter().any(gives) {
             return None;
         }
-        let can_begin =
-            |shard| self.situation.reports.has_leader(shard) && self.can_take(to, shard, Room::Spare);
+        let can_begin = |shard| self.may_rebalance(rows, shard) && self.can_take(to, shard, Room::Spare);
         self.candidates_for(to, rows, gives).find(|candidate| can_begin(candidate.shard))
     }
 
@@ -443,12 +461,14 @@ impl<'a> Planner<'a> {
         })
     }
 
-    /// True if the host may receive one more replica now, and the shard's leader may send one more.
+    /// True if the host may receive one more replica now, and the shard's leader may send one more. A leader that differs
+    /// sends none, so its move would only keep other shards waiting.
     pub(super) fn is_below_move_limits(&self, at: usize, shard: u16) -> bool {
         let reports = self.situation.reports;
-        let may_send = reports.leader(shard).is_none_or(|(member, _)| {
+        let may_send = reports.leader(shard).is_none_or(|(member, leader)| {
             let is_full = reports.of(member).is_some_and(|report| report.is_disk_full);
-            self.outgoing.get(&member).is_none_or(|count| *count < OUTGOING_MAX && !is_full)
+            let is_free = self.outgoing.get(&member).is_none_or(|count| *count < OUTGOING_MAX && !is_full);
+            is_free && !leader.is_different
         });
         self.incoming_at(at).count < INCOMING_MAX && may_send
     }

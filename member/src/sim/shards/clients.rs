@@ -3,7 +3,7 @@
 use std::mem;
 
 use super::World;
-use super::state::number_in;
+use super::state::{is_flawed_answer, number_in};
 use crate::apply::work::Caller;
 use crate::group::ports::Input;
 use crate::group::reads::Reader;
@@ -174,11 +174,16 @@ impl World<'_> {
 
     pub(super) fn check_answers(&mut self, at: usize) -> Result<(), Broken> {
         let mut answered = Vec::new();
+        let mut flawed = 0;
         self.machines[at].app.calls.retain_mut(|(shard, call)| {
             let Some(answer) = poll(&mut call.pending) else { return true };
+            flawed += u64::from(answer.as_deref().is_ok_and(is_flawed_answer));
             answered.push((*shard, call.kind, call.id, answer.map(|bytes| number_in(&bytes))));
             false
         });
+        if flawed > 0 {
+            *self.cluster.flawed_answers.entry(at).or_default() += flawed;
+        }
         for (shard, kind, id, answer) in answered {
             self.check_answer(at, shard, kind, id, answer)?;
         }

@@ -1,7 +1,5 @@
 //! Replicas that cannot be opened, fail at a write or a snapshot, or differ.
 
-use raft::StateRole;
-
 use super::World;
 use super::cases::SHARDS;
 use super::impairments::Impairment;
@@ -160,7 +158,10 @@ fn a_poison_write_is_the_cause_of_each_refusal_until_the_program_is_fixed() {
 
             if shape.is_spread() {
                 let answer = world.call_until_answered(|world| world.begin_recovery(0, 0, None))?;
-                let is_refused = matches!(answer, Err(Error::Refused(Refusal::MostReplicasFailed(_))));
+                let is_refused = matches!(
+                    answer,
+                    Err(Error::Refused(Refusal::MostReplicasFailed(_) | Refusal::NeedsFailedReplicas { .. }))
+                );
                 check(is_refused, || format!("{answer:?}"))?;
             }
             world.repair()
@@ -218,23 +219,4 @@ fn a_replica_with_other_answers_is_named_within_ten_seconds_and_rebuilt() {
             world.survive(Impairment::DifferentReplica(at, 0), None)
         });
     }
-}
-
-#[test]
-#[ignore = "long"]
-fn a_leader_that_differs_yields_and_is_not_copied() {
-    let rules = [Rule::DifferentReplicaYields, Rule::DifferentReplicaIsNoSource];
-    assert_needs(&rules, Shape::EVERYWHERE, |world| {
-        let [leader, other, _] = world.homes_of(0)[..] else { return Err("not three replicas".into()) };
-        world.machines[leader].app.differs = Some(0);
-        world.run_until(|world| !world.problems().is_empty())?;
-        let answer = world.call_until_answered(|world| world.rebuild(other, 0, other))?;
-        let leads = world
-            .member(leader)
-            .registry
-            .replica(0)
-            .view()
-            .is_some_and(|view| view.role == StateRole::Leader);
-        check(answer.is_ok() && !leads, || format!("{answer:?}, and the replica that differs leads: {leads}"))
-    });
 }

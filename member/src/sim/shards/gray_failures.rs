@@ -299,7 +299,7 @@ fn begin_removal(world: &mut World<'_>) -> Result<(), Broken> {
 #[test]
 #[ignore = "long"]
 fn a_disk_that_is_lost_as_a_removal_begins_is_repaired() {
-    assert_needs(&[Rule::BlockedRemovalAllowsRepair], THREE, |world| {
+    assert_needs(&[], THREE, |world| {
         begin_removal(world)?;
         world.end(1, End::Kill);
         world.end(1, End::LostDisk);

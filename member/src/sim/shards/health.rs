@@ -38,7 +38,8 @@ impl World<'_> {
         check(self.cluster.early_answers.is_empty(), || {
             format!("answered writes are lost: {:?}", self.cluster.early_answers)
         })?;
-        self.run_until(|world| world.is_healthy() && world.problems().is_empty())
+        self.run_until(|world| world.is_healthy() && world.problems().is_empty())?;
+        self.poll_until(|world| world.members().all(|(at, _)| world.has_no_garbage(at)))
     }
 
     /// Like `run_until`, for a condition that is too costly to check after each event.

@@ -7,10 +7,8 @@ use super::World;
 use super::run::URLS;
 use super::state::ShardList;
 use crate::disk::Dir as _;
-use crate::shards::edits::Edit;
 use crate::shards::evidence::OperatorProbe;
 use crate::shards::names::replica_of;
-use crate::shards::recovery::Recovery;
 use crate::shards::set_aside;
 use crate::shards::table::Table;
 use crate::sim::Broken;
@@ -68,7 +66,7 @@ impl World<'_> {
         shard: u16,
         probe: Option<OperatorProbe>,
     ) -> Option<Pending<RecoveredShard>> {
-        self.edit(at, move |reply| Edit::Recover(Recovery::new(shard, probe, reply)))
+        self.call_at(at, |calls| calls.recover(shard, Vec::new(), probe))
     }
 
     pub(super) fn recover(&mut self, at: usize, shard: u16) -> Result<Result<RecoveredShard, Error>, Broken> {
@@ -358,7 +356,7 @@ impl World<'_> {
             let replica = name.strip_prefix("set-aside-").and_then(replica_of).ok_or("a wrong name")?;
             let files =
                 machine.app.state_files.get(&replica).map(|state| state.after_crash()).unwrap_or_default();
-            let state = set_aside::read_state(&machine.dir.child(&name), || Ok(ShardList(files, false)));
+            let state = set_aside::read_state(&machine.dir.child(&name), || Ok(ShardList(files, 0)));
             let ShardList(list, _) = state.map_err(|failure| format!("{name}: {failure}"))?;
             ids.extend(list.writes.iter().map(|[id, ..]| *id));
             self.counts.set_aside += 1;

@@ -3,7 +3,8 @@
 //! In half of the seeds every shard is on every one of three or four members. In the others the shards are spread over five to seven.
 //! Each shard has the `History` of a whole cluster. `run` has the course of a random run, which often ends with one of the lasting
 //! `impairments`. `cases`, `moves`, `recoveries`, `gray_failures`, `full_disks`, `overload`, `failed_replicas`, `app_versions`,
-//! `priorities`, `rejoins` and `submits` have what a seed seldom brings.
+//! `priorities`, `rejoins`, `submits`, `differences` and `clocks` have what a seed seldom brings. `repairs` is a second kind of random
+//! run, in which a bad replica meets another fault.
 //!
 //! The power is cut at any step of a flush, a recycling of the journal, a replay and a restore. With spread shards an
 //! operator asks random members to recover random shards, which must be refused while no majority is lost. Some seeds
@@ -13,7 +14,10 @@
 mod app_versions;
 mod cases;
 mod clients;
+mod clocks;
+mod cures;
 mod describe;
+mod differences;
 mod edits;
 mod failed_replicas;
 mod faults;
@@ -32,8 +36,10 @@ mod readiness;
 mod rebuilds;
 mod recoveries;
 mod rejoins;
+mod repairs;
 mod restores;
 mod root;
+mod rows;
 mod run;
 mod spared_turns;
 mod state;
@@ -64,11 +70,11 @@ use super::history::{History, List, Step};
 use super::network::Responder;
 use super::world::{Handled, SECOND};
 use super::{Broken, SimDir};
-use crate::Failure;
 use crate::apply::applier::StateView;
 use crate::disk::Dir as _;
 use crate::shards::files::ROOT;
 use crate::shards::table::Root;
+use crate::{Failure, ReplicaKey};
 
 type World<'a> = super::world::World<'a, WithShards>;
 type Machine = super::machine::Machine<WithShards>;
@@ -92,6 +98,8 @@ struct WithShards {
     repeater: Repeater,
     removals: Vec<Removal>,
     losses: Losses,
+    /// For each machine, how many of its writes have got the answer of a flawed state.
+    flawed_answers: BTreeMap<usize, u64>,
     /// The clients also submit writes.
     submits: bool,
     /// The machine, the shard and the id of each replica whose files were damaged.
@@ -116,8 +124,12 @@ struct App {
     /// For each shard, the numbers of the last write and the last read that have succeeded here.
     served: Vec<[u64; 2]>,
     fails: Option<(u16, Step)>,
-    /// The replica of this shard gives other answers than the others.
+    /// The program leaves a flaw in the state of this shard.
     differs: Option<u16>,
+    /// The shard and the id of a replica that panics at each write, whatever the program is, as with a corrupt page.
+    corrupt: Option<(u16, u64)>,
+    /// The shard and the id of each replica that has rows in the shared database.
+    rows: BTreeMap<ReplicaKey, (u16, u64)>,
     hangs_until: BTreeMap<Thread, u64>,
 }
 

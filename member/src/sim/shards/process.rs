@@ -21,6 +21,7 @@ use crate::shards::journal::Journal;
 use crate::shards::logs::ShardLogs;
 use crate::shards::own_log::UnopenedReplica;
 use crate::shards::registry::ReplicaRegistry;
+use crate::shards::replica_keys::PublishedKeys;
 use crate::shards::router::{Inboxes, Router, Signal};
 use crate::shards::start::{Opening, StartWait, keep_replicas_of_removed};
 use crate::shards::state_tasks::WorkQueue;
@@ -68,6 +69,7 @@ pub(super) struct Member {
     pub(super) journal: Journal<SimDir>,
     pub(super) next_commit: NextCommit,
     pub(super) largest_commit: u64,
+    pub(super) keys: PublishedKeys,
     pub(super) logs: Option<ShardLogs<SimDir>>,
     pub(super) log_tasks: VecDeque<LogTask>,
     pub(super) is_log_tick_due: bool,
@@ -267,6 +269,7 @@ impl World<'_> {
             journal,
             next_commit: NextCommit::default(),
             largest_commit: 0,
+            keys: logs.keys(),
             logs: Some(logs),
             log_tasks: VecDeque::new(),
             is_log_tick_due: false,
@@ -348,6 +351,7 @@ impl World<'_> {
                 *state = List::new(state.kinds);
             }
             app.state_files.clear();
+            app.rows.clear();
             app.deleted.fill(0);
         }
     }

@@ -11,6 +11,9 @@ use crate::sim::history::{List, check};
 use crate::sim::world::SECOND;
 use crate::wal::manifest;
 
+/// The prefix of a replica's directory that was moved by mistake.
+const AWAY: &str = "away-";
+
 impl World<'_> {
     /// The name of the directory of a shard's replica at this machine, and that replica's id.
     pub(super) fn replica_directory(&self, at: usize, shard: u16) -> Option<(String, u64)> {
@@ -31,12 +34,34 @@ impl World<'_> {
         self.counts.damaged_replicas += 1;
     }
 
+    /// Kills the process, and moves the replica's directory to where the member does not look.
+    pub(super) fn move_replica_away(&mut self, at: usize, shard: u16) {
+        self.end(at, End::Kill);
+        let Some((name, id)) = self.replica_directory(at, shard) else { return };
+        let dir = &self.machines[at].dir;
+        if dir.rename(&name, &format!("{AWAY}{name}")).and_then(|()| dir.sync()).is_ok() {
+            self.cluster.damaged.push((at, shard, id));
+        }
+    }
+
+    /// Kills the process, and takes [`Self::move_replica_away`] back.
+    pub(super) fn put_replicas_back(&mut self, at: usize) {
+        self.end(at, End::Kill);
+        let dir = &self.machines[at].dir;
+        for away in dir.names().expect("names") {
+            if let Some(name) = away.strip_prefix(AWAY) {
+                dir.rename(&away, name).and_then(|()| dir.sync()).expect("the disk works");
+            }
+        }
+    }
+
     pub(super) fn has_only_damaged_replica(&self, at: usize) -> bool {
         let is_damaged = |name: &String| {
-            replica_of(name).is_some_and(|(shard, id)| self.cluster.damaged.contains(&(at, shard, id)))
+            replica_of(name.trim_start_matches(AWAY))
+                .is_some_and(|(shard, id)| self.cluster.damaged.contains(&(at, shard, id)))
         };
         let mut names = self.machines[at].dir.names().expect("names");
-        names.retain(|name| is_of_shard(name));
+        names.retain(|name| is_of_shard(name.trim_start_matches(AWAY)));
         // An interrupted creation or deletion may have left other directories.
         names.iter().any(is_damaged)
             && self.cluster.root.table().count_at(self.machines[at].id.unwrap_or(0)) <= names.len()
@@ -61,7 +86,7 @@ impl World<'_> {
     pub(super) fn rebuild(&mut self, caller: usize, shard: u16, at: usize) -> Option<Pending<()>> {
         self.counts.rebuilds += 1;
         let url = self.url(at);
-        self.call_at(caller, |calls| calls.rebuild(shard, url))
+        self.call_at(caller, |calls| calls.rebuild(shard, url, None))
     }
 
     /// Repeats the call at any member while the table has this replica.

@@ -1,24 +1,52 @@
-//! The state machine of a simulated shard: a list whose answers are bytes.
+//! The state machine of a simulated shard: a list whose answers are bytes, and whose right state the simulator knows.
+//!
+//! A buggy program leaves a *flaw* in the list, which each later write inherits. So the flaw is in the files and the snapshots of
+//! that replica and of all its copies, and shows in their answers.
 
 use std::io::{self, BufRead, Write};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::sim::history::List;
 use crate::{Entry, FrozenView, Sharded, StateMachine};
 
-/// The flag makes each answer longer by one byte, which the clients ignore.
-pub(crate) struct ShardList(pub(super) List, pub(super) bool);
+/// The flaw is stored in these highest bits of each write's term.
+const FLAW_SHIFT: u32 = 60;
+
+/// The number is the flaw that the program adds to the state, or 0.
+pub(crate) struct ShardList(pub(super) List, pub(super) u8);
 
 pub(super) fn number_in(answer: &[u8]) -> usize {
     usize::from_le_bytes(*answer.first_chunk().expect("a number"))
 }
 
+/// True for the answer of a write to a flawed state.
+pub(super) const fn is_flawed_answer(answer: &[u8]) -> bool {
+    answer.len() > size_of::<usize>()
+}
+
+impl List {
+    pub(super) fn flaw(&self) -> u8 {
+        self.writes.last().map_or(0, |[.., term]| (term >> FLAW_SHIFT) as u8)
+    }
+
+    /// The state that a right program would have.
+    pub(super) fn without_flaw(&self) -> Self {
+        let mut right = self.reopen();
+        for [.., term] in &mut right.writes {
+            *term &= (1 << FLAW_SHIFT) - 1;
+        }
+        right
+    }
+}
+
 impl StateMachine for ShardList {
-    /// The position of the write.
+    /// The position of the write, and then the flaw if there is one.
     type Answer = Vec<u8>;
 
     fn apply(&mut self, write: Entry<'_>) -> Vec<u8> {
-        let mut answer = self.0.apply(write).to_le_bytes().to_vec();
-        answer.extend(self.1.then_some(0));
+        let flaw = self.0.flaw().max(self.1);
+        let mut answer = self.0.apply_with(write, u64::from(flaw) << FLAW_SHIFT).to_le_bytes().to_vec();
+        answer.extend((flaw > 0).then_some(flaw));
         answer
     }
 
@@ -51,5 +79,14 @@ impl Sharded for ShardList {
     /// The number of writes.
     fn query(&self, _: &[u8]) -> Vec<u8> {
         self.0.writes.len().to_le_bytes().into()
+    }
+
+    /// A query with any bytes asks for the microseconds since the last write, which is the age of a lease that it has granted.
+    fn query_at(&self, query: &[u8], now: SystemTime) -> Vec<u8> {
+        let Some([_, _, granted, _]) = self.0.writes.last().filter(|_| !query.is_empty()) else {
+            return self.query(query);
+        };
+        let now = now.duration_since(UNIX_EPOCH).expect("after 1970").as_micros() as u64;
+        (now - granted).to_le_bytes().into()
     }
 }

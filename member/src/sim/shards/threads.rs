@@ -138,7 +138,10 @@ impl World<'_> {
             Thread::Supervisor => Ok(self.run_supervisor(at)),
             Thread::Worker(number) => self.run_worker(at, number),
             Thread::Journal => self.write_journal(at),
-            Thread::Logs => Ok(self.run_logs(at)),
+            Thread::Logs => {
+                let result = self.run_logs(at);
+                self.sweep_rows(at).map(|()| result)
+            }
             Thread::State(shard) => self.run_state(at, shard).map(Ok),
         }
     }
@@ -332,8 +335,11 @@ impl World<'_> {
 
     /// Opens the state machine of a shard, does its work, or drops it.
     fn run_state(&mut self, at: usize, shard: u16) -> Result<(), Broken> {
-        let fails =
-            self.machines[at].app.fails.filter(|(failing, _)| *failing == shard).map(|(_, step)| step);
+        let replica = self.member(at).registry.replica(shard).id();
+        let app = &self.machines[at].app;
+        let is_corrupt = replica.is_some_and(|id| app.corrupt == Some((shard, id)));
+        let fails = app.fails.filter(|(failing, _)| *failing == shard).map(|(_, step)| step);
+        let fails = fails.or_else(|| is_corrupt.then_some(Step::Apply));
         let result = match self.state(at, shard).unopened.take() {
             Some(unopened) => self.open_state(at, unopened, fails)?,
             None => self.apply_work(at, shard, fails)?,
@@ -360,6 +366,7 @@ impl World<'_> {
     fn open_state(&mut self, at: usize, unopened: UnopenedReplica<SimDir>, fails: Option<Step>) -> Handled {
         let shard = unopened.shard;
         let replica = unopened.replica();
+        self.open_rows(at, shard, replica)?;
         let machine = &mut self.machines[at];
         let app = &mut machine.app;
         check(replica > app.deleted[usize::from(shard)], || {
@@ -372,7 +379,7 @@ impl World<'_> {
         }
         let mut list = kept.reopen();
         list.fails = fails;
-        let new_state = |_: &SimDir| list.try_step(Step::Open).map(|()| ShardList(list, false));
+        let new_state = |_: &SimDir| list.try_step(Step::Open).map(|()| ShardList(list, 0));
         let Config { app_version, logger, .. } = &machine.config;
         let opened = catching(|| open_state(unopened, new_state, *app_version, logger.clone()));
         Ok(opened.map(|(resumed, queue)| {
@@ -391,7 +398,7 @@ impl World<'_> {
         let work = queue.take_work();
         self.history_of(at, shard).entries(&work)?;
 
-        applier.state.1 = self.machines[at].app.differs == Some(shard);
+        applier.state.1 = if self.machines[at].app.differs == Some(shard) { at as u8 + 1 } else { 0 };
         let state = self.state(at, shard);
         let mut outcomes = Vec::new();
         applier.state.0.fails = fails;
@@ -416,7 +423,8 @@ impl World<'_> {
 
     fn check_state(&mut self, at: usize, shard: u16) -> Result<(), Broken> {
         let Some(list) = self.state(at, shard).list().map(mem::take) else { return Ok(()) };
-        self.history_of(at, shard).state(&list)?;
+        let right = (list.flaw() > 0).then(|| list.without_flaw());
+        self.history_of(at, shard).state(right.as_ref().unwrap_or(&list))?;
         *self.state(at, shard).list().expect("the state machine is open") = list;
         self.check_early_answers()
     }

@@ -110,6 +110,9 @@ impl World<'_> {
         let id = self.next_number();
         let (reply, pending) = begin();
         self.history.origins.insert(id, self.machines[at].life);
+        let version =
+            self.machines[at].process.as_ref().map_or(0, |it| it.view().progress.app_version() as u16);
+        self.history.needed_versions.extend((version > 0).then_some((id, version)));
         let command = Command::new(
             Kind::Write,
             [&id.to_le_bytes()[..], &term.unwrap_or(0).to_le_bytes(), &vec![0; padding]].concat(),

@@ -9,6 +9,7 @@
 mod backups;
 mod bootstraps;
 mod clients;
+mod differences;
 mod faults;
 mod files;
 mod liveness;

@@ -38,7 +38,7 @@ fn a_seed_repeats_its_run() {
 }
 
 /// Each rule with a seed that notices it. Scenarios in the other files notice the other rules.
-const RULES: [(Rule, u64); 52] = [
+const RULES: [(Rule, u64); 53] = [
     (Rule::LogBeginsWithSnapshot, 0),
     (Rule::InitialMembersAreCounted, 2),
     (Rule::AllAreNew, 10),
@@ -91,6 +91,7 @@ const RULES: [(Rule, u64); 52] = [
     (Rule::SegmentHasItsSize, 23),
     (Rule::StoppingVoterIsNotCounted, 140),
     (Rule::OldViewExpires, 357),
+    (Rule::CallerStampsAppVersion, 0),
 ];
 
 #[test]

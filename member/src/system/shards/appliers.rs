@@ -19,6 +19,7 @@ use crate::group::ports::Input;
 use crate::limits::ELECTION_TICKS;
 use crate::shards::names::STATE;
 use crate::shards::own_log::UnopenedReplica;
+use crate::shards::replica_keys::{PublishedKeys, write_key_file};
 use crate::shards::router::{Router, Signal};
 use crate::shards::state_tasks::{WorkQueue, open_state};
 use crate::shards::traffic::{Resumed, ShardEvent};
@@ -36,6 +37,7 @@ pub(super) struct Appliers<S: Sharded> {
     router: Arc<Router<S>>,
     transport: Transport,
     states: States<S>,
+    keys: PublishedKeys,
     loggers: ShardLoggers,
     /// The state machine of each shard, from before its node starts until its replica is closed.
     open_states: Vec<Mutex<Option<Arc<OpenState<S>>>>>,
@@ -78,6 +80,7 @@ impl<S: Sharded> Appliers<S> {
         router: &Arc<Router<S>>,
         transport: Transport,
         states: States<S>,
+        keys: PublishedKeys,
         cpus: usize,
     ) -> Arc<Self> {
         let state_threads = PoolSize { usual: cpus, most: cpus + HANGING_MAX, patience_ticks: 1 };
@@ -85,6 +88,7 @@ impl<S: Sharded> Appliers<S> {
             router: Arc::clone(router),
             transport,
             states,
+            keys,
             loggers: ShardLoggers::new(router.config().logger.clone()),
             open_states: (0..router.registry().count()).map(|_| Mutex::default()).collect(),
             state_pool: Pool::new("raft-state", state_threads),
@@ -114,25 +118,20 @@ impl<S: Sharded> Appliers<S> {
         self.state_pool.run([Box::new(move || drop(state)) as Task]);
     }
 
-    /// The [`Signal::Closed`] of this shard has arrived.
-    pub(super) fn note_closed(&self, shard: u16) {
-        if let Some(database) = self.states.database() {
-            database.note_closed(shard);
-        }
-    }
-
     /// Begins to delete the rows of former replicas from a shared database.
     pub(super) fn sweep(self: &Arc<Self>) {
         let Some(database) = self.states.database().cloned() else { return };
         let this = Arc::clone(self);
         let sweep = move || {
-            let result = catching(|| Ok(database.sweep(|| this.is_closed.load(SeqCst))?));
+            let logger = &this.router.config().logger;
+            let result =
+                catching(|| Ok(database.sweep(this.keys.get(), logger, || this.is_closed.load(SeqCst))?));
             let had_failed = this.has_sweep_failed.swap(result.is_err(), SeqCst);
             if let Err(failure) = result
                 && !had_failed
             {
                 slog::warn!(
-                    this.router.config().logger,
+                    logger,
                     "the rows of former replicas cannot be deleted from the database, and keep their space: {}",
                     failure.reason()
                 );
@@ -165,8 +164,12 @@ impl<S: Sharded> Appliers<S> {
         let dir = replica.dir.clone();
         let logger = self.loggers.of(shard);
         let app_version = self.router.config().app_version;
+        let key = self.keys.get().of(shard, id);
         let (resumed, queue) =
-            open_state(replica, |dir| self.states.open(shard, dir), app_version, logger.clone())?;
+            open_state(replica, |dir| self.states.open(shard, key, dir), app_version, logger.clone())?;
+        if self.states.database().is_some() {
+            write_key_file(&dir, key).map_err(|error| Failure::Open(Arc::new(error)))?;
+        }
 
         let reserve = reserve(self.router.config().log_bytes, self.router.registry().volume_bytes());
         let no_room = move |text: &str| slog::warn!(logger, "{}: make room on the disk", text);

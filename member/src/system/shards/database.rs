@@ -1,21 +1,14 @@
-//! Ties the rows of a [`SharedDatabase`] to the directories of the replicas.
-//!
-//! A replica gets a random key, as the name of an empty file in its `state/` directory. That file is durable before the database
-//! learns the key. So rows whose key is in no directory are garbage, whatever a crash has interrupted, and a sweep deletes them. A
-//! replica that is set aside or was rebuilt keeps its rows until an operator deletes its directory.
+//! Opens a [`SharedDatabase`], and deletes the rows that the [keys](crate::shards::replica_keys) call garbage.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, TryLockError};
 
-use crate::disk::{Dir as _, File as _};
-use crate::error::lock;
-use crate::shards::names::STATE;
-use crate::shards::set_aside::is_of_replica;
+use crate::disk::Dir as _;
+use crate::shards::replica_keys::ReplicaKeys;
+use crate::shards::set_aside::replica_in;
 use crate::system::directory::Directory;
-use crate::system::host::random_id;
 use crate::{Failure, ReplicaKey, Sharded, SharedDatabase};
 
 /// The subdirectory of the data directory that the database gets.
@@ -25,9 +18,6 @@ pub(crate) struct Database<S> {
     // This field comes before `data`, so that the database is closed while the directory is still locked.
     application: Box<dyn SharedDatabase<State = S>>,
     data: Directory,
-    /// The key of each shard's open state. Its rows stay even if its directory vanishes.
-    open_keys: Mutex<BTreeMap<u16, ReplicaKey>>,
-    closed_count: AtomicU64,
     /// What the last successful sweep has seen. The lock is held during a sweep.
     swept: Mutex<Option<Outline>>,
 }
@@ -35,8 +25,7 @@ pub(crate) struct Database<S> {
 /// Rows can become garbage only when this changes.
 #[derive(PartialEq)]
 struct Outline {
-    /// The number of replicas that were closed. It shows a replica that has come and gone between two sweeps.
-    closed_count: u64,
+    keys: Arc<ReplicaKeys>,
     directories: BTreeSet<String>,
 }
 
@@ -52,77 +41,52 @@ impl<S: Sharded> Database<S> {
             let text = format!("the database in {}: {error}; {cure}", dir.path().display());
             Failure::Open(Arc::new(io::Error::new(error.kind(), text)))
         })?;
-        Ok(Self {
-            application: Box::new(application),
-            data: data.clone(),
-            open_keys: Mutex::default(),
-            closed_count: AtomicU64::default(),
-            swept: Mutex::default(),
-        })
+        Ok(Self { application: Box::new(application), data: data.clone(), swept: Mutex::default() })
     }
 
     pub(super) fn path(&self) -> PathBuf {
         self.data.path().join(DATABASE)
     }
 
-    pub(super) fn open_state(&self, shard: u16, state_dir: &Directory) -> io::Result<S> {
-        let key = match ReplicaKey::of(state_dir.path())? {
-            Some(key) => key,
-            None => {
-                let key = ReplicaKey(random_id().to_be_bytes());
-                state_dir.create(&key.file_name())?.sync()?;
-                key
-            }
-        };
-        // After a kill, the name of an existing file may be only in the page cache.
-        state_dir.sync()?;
-        lock(&self.open_keys).insert(shard, key);
+    pub(super) fn open_state(&self, shard: u16, key: ReplicaKey) -> io::Result<S> {
         self.application.open(shard, key)
     }
 
-    /// The replica of this shard is closed, and its state is dropped.
-    pub(super) fn note_closed(&self, shard: u16) {
-        lock(&self.open_keys).remove(&shard);
-        self.closed_count.fetch_add(1, SeqCst);
-    }
-
     /// Deletes the rows of the replicas that have left. Returns at once while another sweep runs, and ends early if `is_stopping`.
-    pub(super) fn sweep(&self, is_stopping: impl Fn() -> bool) -> io::Result<()> {
+    pub(super) fn sweep(
+        &self,
+        keys: Arc<ReplicaKeys>,
+        logger: &slog::Logger,
+        is_stopping: impl Fn() -> bool,
+    ) -> io::Result<()> {
         let mut swept = match self.swept.try_lock() {
             Ok(swept) => swept,
             // The application's code has panicked in an earlier sweep.
             Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
             Err(TryLockError::WouldBlock) => return Ok(()),
         };
-        let outline =
-            Outline { closed_count: self.closed_count.load(SeqCst), directories: self.directories()? };
+        let directories = self.data.names()?.into_iter().filter(|name| replica_in(name).is_some()).collect();
+        let outline = Outline { keys, directories };
         if swept.as_ref() == Some(&outline) {
             return Ok(());
         }
-        // The keys are listed before the directories, so that the directory of a new replica is seen.
-        let mut garbage = BTreeSet::from_iter(self.application.replicas()?);
-        // A scan can miss a directory while it is set aside, but that renaming happens only once.
-        for _ in 0..2 {
-            if !garbage.is_empty() {
-                garbage = &garbage - &self.keys_in_use()?;
+        let stored = self.application.replicas()?;
+        for &key in stored.iter().take_while(|_| !is_stopping()) {
+            if outline.keys.is_garbage(key, &self.data)? {
+                self.application.delete(key)?;
             }
         }
-        for key in garbage.into_iter().take_while(|_| !is_stopping()) {
-            self.application.delete(key)?;
+        let count_foreign = |keys: &ReplicaKeys| stored.iter().filter(|key| keys.is_foreign(**key)).count();
+        let foreign = count_foreign(&outline.keys);
+        if foreign > swept.as_ref().map_or(0, |former| count_foreign(&former.keys)) {
+            slog::warn!(
+                logger,
+                "the database has rows under {} keys of no known replica, which are kept: put back the files of the replicas that \
+                 have failed; to free the space, let this member rejoin with an empty directory",
+                foreign
+            );
         }
         *swept = Some(outline);
         Ok(())
-    }
-
-    fn directories(&self) -> io::Result<BTreeSet<String>> {
-        Ok(self.data.names()?.into_iter().filter(|name| is_of_replica(name)).collect())
-    }
-
-    fn keys_in_use(&self) -> io::Result<BTreeSet<ReplicaKey>> {
-        let mut keys = BTreeSet::from_iter(lock(&self.open_keys).values().copied());
-        for name in self.directories()? {
-            keys.extend(ReplicaKey::of(&self.data.path().join(name).join(STATE))?);
-        }
-        Ok(keys)
     }
 }

@@ -125,12 +125,7 @@ impl<S: Sharded> MainThread<S> {
             match self.signals.recv_timeout(supervisor.next_tick().saturating_sub(self.runtime.elapsed())) {
                 // The cancellation of the directory has caused that failure.
                 Ok(Signal::Failed(_)) if self.dir.is_cancelled() => break,
-                Ok(signal) => {
-                    if let Signal::Closed(shard) = signal {
-                        self.appliers.note_closed(shard);
-                    }
-                    supervisor.handle(signal, ports)?;
-                }
+                Ok(signal) => supervisor.handle(signal, ports)?,
                 Err(_) => {}
             }
             if self.runtime.elapsed() >= supervisor.next_tick() {

@@ -86,7 +86,7 @@ impl<S: Sharded> RunningShards<S> {
             end: Arc::default(),
             thread: None,
         };
-        let appliers = Appliers::new(&runtime.router, root.transport().clone(), states, cpus);
+        let appliers = Appliers::new(&runtime.router, root.transport().clone(), states, opening.keys(), cpus);
         let end = Arc::clone(&running.end);
         let address = running.calls.address();
         let own = root.identity().id;
@@ -157,8 +157,13 @@ impl<S: Sharded> RunningShards<S> {
     }
 
     /// The progress of the local replica, if that runs.
-    pub(crate) fn progress(&self, shard: u16) -> Option<Arc<Progress>> {
-        self.runtime.router.registry().replica(shard).running().map(|(_, view)| Arc::clone(&view.progress))
+    pub(crate) fn running_replica(&self, shard: u16) -> Option<(u64, Arc<Progress>)> {
+        self.runtime
+            .router
+            .registry()
+            .replica(shard)
+            .running()
+            .map(|(id, view)| (id, Arc::clone(&view.progress)))
     }
 
     pub(crate) fn view(&self, shard: u16) -> View {

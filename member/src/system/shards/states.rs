@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::database::Database;
 use crate::system::directory::Directory;
-use crate::{Failure, Sharded, SharedDatabase};
+use crate::{Failure, ReplicaKey, Sharded, SharedDatabase};
 
 /// Opens the states. It runs once at each start, while the data directory is locked.
 pub(crate) type OpenStates<S> = Box<dyn FnOnce(&Directory) -> Result<States<S>, Failure> + Send>;
@@ -32,10 +32,10 @@ impl<S: Sharded> States<S> {
     }
 
     /// `dir` is the directory for the state's own files.
-    pub(super) fn open(&self, shard: u16, dir: &Directory) -> io::Result<S> {
+    pub(super) fn open(&self, shard: u16, key: ReplicaKey, dir: &Directory) -> io::Result<S> {
         match self {
             Self::Separate(new) => new(shard, dir.path()),
-            Self::Shared(database) => database.open_state(shard, dir),
+            Self::Shared(database) => database.open_state(shard, key),
         }
     }
 

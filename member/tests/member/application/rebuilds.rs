@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use raftring_member::{Failure, Layout, Problem, Refusal, Shards, read_log};
-use raftring_testkit::eventually;
+use raftring_testkit::{eventually, wait_for};
 
 use super::{Counters, configure, text, wait_for_health};
 use crate::cluster::{Site, together};
@@ -112,4 +112,31 @@ fn the_only_replica_of_a_shard_loses_no_write_if_its_directory_is_moved_away_and
         ControlFlow::Continue(())
     });
     assert_eq!((listed.ok(), writes), (Some(()), vec![b"a".to_vec(); 2]));
+}
+
+#[test]
+fn a_recovery_keeps_the_writes_of_a_replica_whose_directory_is_missing() {
+    let layout = Layout::everywhere(2);
+    let site = Site::new(3);
+    let members = together::<_, 3>(|at| open(&site, at, layout).expect("a member"));
+    assert_eq!(count_all(&members[1]), ["1"; 2]);
+    wait_for_health(&members[0]);
+    drop(members);
+    let replicas = [1, 2].map(|at| find(&site.dir(at), "shard-0-").expect("a replica"));
+    for (replica, at) in replicas.iter().zip(1..) {
+        fs::rename(replica, site.dir(at).join("elsewhere")).expect("a move");
+    }
+
+    let [first, second, _third] = together::<_, 3>(|at| open(&site, at, layout).expect("a member"));
+    eventually(|| first.all().next().expect("a shard").recover().wait().is_ok());
+    let set_aside = wait_for("the replica is set aside", || find(&site.dir(1), "set-aside-shard-0-"));
+    assert!(find(&set_aside, "unfiled-").is_some());
+    wait_for_health(&first);
+    drop(second);
+
+    fs::rename(site.dir(1).join("elsewhere"), &replicas[0]).expect("a move");
+    let _second = open(&site, 1, layout).expect("a member");
+    eventually(|| {
+        find(&site.dir(1), "replaced-shard-0-").is_some_and(|kept| kept.join("member.wal").exists())
+    });
 }

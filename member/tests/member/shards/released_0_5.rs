@@ -137,7 +137,7 @@ fn a_replica_is_checked_marked_and_rebuilt() {
     orders.until_done(&json!({"call": "mark-different", "shard": 1}));
     eventually(|| different() == json!([1]));
     orders.until_done(&json!({"call": "mark-trusted", "shard": 1}));
-    eventually(|| different() == json!([]) && orders.check()["marked"] == true);
+    eventually(|| different() == json!([]));
     orders.until_done(&json!({"call": "mark-equal", "shard": 1, "index": orders.check()["index"]}));
     eventually(|| orders.check()["marked"] == false);
 

@@ -19,6 +19,8 @@ struct Disk {
     deleted: BTreeSet<ReplicaKey>,
     refuses_deletions: bool,
     refused_deletions: usize,
+    /// The sweeps that have begun.
+    listings: usize,
     is_open: bool,
 }
 
@@ -59,7 +61,9 @@ impl SharedDatabase for Database {
     }
 
     fn replicas(&self) -> io::Result<Vec<ReplicaKey>> {
-        Ok(lock(&self.0).rows.keys().copied().collect())
+        let mut disk = lock(&self.0);
+        disk.listings += 1;
+        Ok(disk.rows.keys().copied().collect())
     }
 
     fn delete(&self, key: ReplicaKey) -> io::Result<()> {
@@ -95,6 +99,43 @@ fn shards_with_rows(disk: &Mutex<Disk>) -> Vec<u16> {
     shards
 }
 
+/// Returns when member 0 has restarted, and a whole sweep has run there.
+fn restart_and_sweep(cluster: &mut Cluster, disk: &Mutex<Disk>) {
+    // A member sweeps once at each start, and its stop waits for that sweep.
+    for _ in 0..2 {
+        cluster.stop(0).expect("a stop");
+        let listings = lock(disk).listings;
+        cluster.restart(0).expect("a restart");
+        eventually(|| lock(disk).listings > listings);
+    }
+}
+
+fn find(dir: &Path, prefix: &str) -> Option<PathBuf> {
+    let mut entries = fs::read_dir(dir).expect("a directory").flatten();
+    Some(entries.find(|entry| entry.file_name().to_string_lossy().starts_with(prefix))?.path())
+}
+
+#[test]
+fn no_rows_are_deleted_because_a_directory_or_a_key_file_is_missing() {
+    let (mut cluster, dir, disk) = start(Layout::everywhere(2));
+    let [moved, emptied] = ["shard-0-", "shard-1-"].map(|prefix| find(&dir, prefix).expect("a replica"));
+    let key = ReplicaKey::of(&emptied.join("state")).expect("a directory");
+    lock(&disk).rows.insert(ReplicaKey([0xff; 8]), 0);
+    let rows = lock(&disk).rows.clone();
+    cluster.stop(0).expect("a stop");
+    fs::rename(&moved, dir.join("elsewhere")).expect("a move");
+    fs::remove_file(find(&emptied.join("state"), "replica-key-").expect("a file")).expect("it is deleted");
+
+    restart_and_sweep(&mut cluster, &disk);
+    eventually(|| health(cluster.member(0)).failed == [0]);
+    assert_eq!(ReplicaKey::of(&emptied.join("state")).expect("a directory"), key);
+    cluster.stop(0).expect("a stop");
+    fs::rename(dir.join("elsewhere"), &moved).expect("a move");
+    restart_and_sweep(&mut cluster, &disk);
+    assert_eq!(lock(&disk).rows, rows);
+    assert_all_have(cluster.member(0), "word");
+}
+
 #[test]
 fn the_rows_of_a_replica_that_has_left_are_deleted_even_after_a_crash() {
     let (mut cluster, _, disk) = start(Layout::spread(SHARDS, 3));
@@ -123,17 +164,10 @@ fn a_rebuilt_replica_keeps_its_rows_until_its_directory_is_deleted() {
     let (mut cluster, dir, disk) = start(Layout::everywhere(2));
     retry(|| shard(cluster.member(1), 1).rebuild(&cluster.member(0).status().url));
     eventually(|| shards_with_rows(&disk) == [0, 1, 1]);
-    let replaced = wait_for("the old directory", || {
-        let mut entries = fs::read_dir(&dir).expect("a directory").flatten();
-        Some(entries.find(|entry| entry.file_name().to_string_lossy().starts_with("replaced-"))?.path())
-    });
+    let replaced = wait_for("the old directory", || find(&dir, "replaced-"));
     let old_key = ReplicaKey::of(&replaced.join("state")).expect("a directory").expect("a key");
 
-    // The deletion of these rows shows that a sweep has run.
-    let garbage = ReplicaKey([0xff; 8]);
-    lock(&disk).rows.insert(garbage, 0);
-    cluster.restart(0).expect("a restart");
-    eventually(|| lock(&disk).deleted.contains(&garbage));
+    restart_and_sweep(&mut cluster, &disk);
     assert_eq!(shards_with_rows(&disk), [0, 1, 1]);
 
     fs::remove_dir_all(replaced).expect("it is deleted");

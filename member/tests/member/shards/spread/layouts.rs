@@ -57,7 +57,7 @@ fn shards_that_are_everywhere_refuse_the_calls_and_the_layout_of_spread_ones() {
     let site = Site::new(1);
     let member = open(&site, 0);
     assert_eq!(member.suspend_moves(Duration::from_secs(1)).wait(), Err(Refusal::NotSpread.into()));
-    assert_eq!(shard(&member, 0).recover().wait(), Err(Refusal::NotSpread.into()));
+    assert_eq!(shard(&member, 0).recover().wait(), Err(Refusal::NotLost.into()));
     drop(member);
     assert_refused(&site, 0, SPREAD, "`Layout::everywhere(7)`");
 }

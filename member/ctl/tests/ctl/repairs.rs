@@ -1,0 +1,141 @@
+//! A replica that differs or fails, together with a second fault. The operator does only what the command advises.
+
+use std::fs;
+use std::ops::Range;
+use std::sync::atomic::Ordering::SeqCst;
+use std::time::Duration;
+
+use raftring_member::Layout;
+use raftring_testkit::wait_for;
+use serde_json::{Value, json};
+
+use crate::fixtures::Site;
+use crate::sharded::{Running, start_with, status_when};
+
+const LAYOUTS: [Layout; 2] = [Layout::everywhere(2), Layout::spread(2, 3)];
+
+/// Member 0 is the preferred leader.
+fn start(site: &Site, members: Range<usize>, layout: Layout) -> Vec<Running> {
+    start_with(site, "data", members, layout, |at, config| config.leader_priority = u8::from(at == 0))
+}
+
+/// Only the replica of shard 0 at member 0 gets the noise, and its snapshot keeps that.
+fn let_first_member_differ(site: &Site, members: &[Running]) {
+    members[0].faults.adds_noise.store(true, SeqCst);
+    wait_for("a write", || members[0].shards.all().next()?.submit("a").wait().ok());
+    wait_for("the replica has the write", || {
+        members[0].shards.all().next()?.local()?.read(|_| ()).wait().ok()
+    });
+    members[0].faults.adds_noise.store(false, SeqCst);
+    wait_for("a snapshot", || members[0].shards.all().next()?.local()?.backup().wait().ok());
+    assert!(site.expect(7, "check 0").contains(&site.url(0)));
+}
+
+fn lose_last_disk(site: &Site, members: &mut Vec<Running>) {
+    drop(members.pop());
+    fs::remove_dir_all(site.path("data2")).expect("it is deleted");
+}
+
+fn until_done(site: &Site, command: &str) {
+    wait_for(command, || (site.run(command).code == Some(0)).then_some(()));
+}
+
+fn until_refused(site: &Site, command: &str, text: &str) {
+    wait_for(text, || Some(site.run(command)).filter(|run| run.code == Some(3) && run.err.contains(text)));
+}
+
+fn advises(status: &Value, command: &str) -> bool {
+    status["problems"].to_string().contains(command)
+}
+
+#[track_caller]
+fn assert_right_state_serves(site: &Site, members: &[Running], state: &[u8]) {
+    status_when(site, |status| status["problems"] == json!([]) && status["can_lose_voter"] == true);
+    until_done(site, "check");
+    for member in members {
+        let replica = || member.shards.all().next()?.local()?.read(|part| part.0.clone()).wait().ok();
+        assert_eq!(wait_for("a read", replica), state);
+    }
+}
+
+#[test]
+fn a_replica_that_differs_is_not_copied_after_a_lost_disk_and_a_restart() {
+    for layout in LAYOUTS {
+        let site = Site::new();
+        let mut members = start(&site, 0..3, layout);
+        site.expect(0, "wait --can-lose-voter");
+        let_first_member_differ(&site, &members);
+        drop(members);
+        fs::remove_dir_all(site.path("data2")).expect("it is deleted");
+        members = start(&site, 0..3, layout);
+
+        // The member of the wrong replica relays its query.
+        wait_for("the right answer", || {
+            members[0].shards.all().next()?.query("").wait().ok().filter(|it| it == b"a")
+        });
+        let cure = format!("rebuild-replica {} 0", site.url(0));
+        status_when(&site, |status| advises(status, &cure) && status["can_lose_voter"] == true);
+        assert_eq!(site.json(7, "check 0")["checks"][0]["different"], json!([site.url(0)]));
+        until_done(&site, &cure);
+        assert_right_state_serves(&site, &members, b"a");
+    }
+}
+
+#[test]
+fn of_two_replicas_that_disagree_none_is_copied_until_one_is_chosen() {
+    let site = Site::new();
+    let mut members = start(&site, 0..3, LAYOUTS[0]);
+    site.expect(0, "wait --can-lose-voter");
+    lose_last_disk(&site, &mut members);
+    let_first_member_differ(&site, &members);
+    status_when(&site, |status| advises(status, "choose-replica URL 0"));
+    let [wrong, right] = [0, 1].map(|at| site.url(at));
+    assert!(site.expect(3, &format!("rebuild-replica {right} 0 --from {wrong}")).contains("choose-replica"));
+
+    until_done(&site, &format!("choose-replica {right} 0"));
+    members.extend(start(&site, 2..3, LAYOUTS[0]));
+    site.expect(0, "wait --can-lose-voter");
+    until_done(&site, &format!("rebuild-replica {wrong} 0"));
+    assert_right_state_serves(&site, &members, b"a");
+}
+
+#[test]
+fn a_refused_command_chooses_no_replica() {
+    let site = Site::new();
+    // The rebuild waits for a majority until its timeout.
+    let mut members =
+        start_with(&site, "data", 0..3, LAYOUTS[0], |_, config| config.timeout = Duration::from_secs(3));
+    site.expect(0, "wait --can-lose-voter");
+    drop(members.pop());
+    status_when(&site, |status| status["shards"]["under_replicated"] == json!([0, 1]));
+    until_refused(
+        &site,
+        &format!("rebuild-replica {} 0 --from {}", site.url(0), site.url(1)),
+        "are no majority",
+    );
+    until_refused(&site, &format!("choose-replica {} 0", site.url(2)), "does not respond");
+    assert!(!advises(&site.run("status --json").json(), "different"));
+}
+
+#[test]
+#[ignore = "long"]
+fn a_replica_that_panics_at_each_start_is_declared_lost_while_its_member_runs() {
+    for layout in LAYOUTS {
+        let site = Site::new();
+        let mut members = start(&site, 0..3, layout);
+        site.expect(0, "wait --can-lose-voter");
+        members[1].faults.panics.store(true, SeqCst);
+        wait_for("a write", || members[0].shards.all().next()?.submit("poison").wait().ok());
+        status_when(&site, |status| advises(status, "a bad write"));
+        members[1].faults.panics.store(false, SeqCst);
+        lose_last_disk(&site, &mut members);
+        members.extend(start(&site, 2..3, layout));
+
+        let cure = format!("recover-shard 0 --lost-replica {}", site.url(1));
+        for command in [format!("rebuild-replica {} 0", site.url(1)), "recover-shard 0 --yes".to_owned()] {
+            until_refused(&site, &command, &cure);
+        }
+        until_done(&site, &format!("{cure} --yes"));
+        assert_right_state_serves(&site, &members, b"poison");
+    }
+}

@@ -1,0 +1,78 @@
+//! What the routes for `raftring-ctl` call at a member with shards.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{LocalReplica, Shard, Shards};
+use crate::api::admin::ShardCalls;
+use crate::api::check::{CheckCall, Checked};
+use crate::apply::checks::{Digest, Verdict};
+use crate::apply::progress::Progress;
+use crate::shards::edits::Edit;
+use crate::shards::evidence::OperatorProbe;
+use crate::shards::verdicts::Judgment;
+use crate::wire::command::{CHECK_CLIENT, CHECK_DATA};
+use crate::{Backup, ClientId, Pending, RecoveredShard, Sharded};
+
+impl<S: Sharded> Checked for Shard<S> {
+    fn begin_check(&self, id: u64) -> CheckCall {
+        CheckCall::new(self.write_once(ClientId(CHECK_CLIENT), id, CHECK_DATA))
+    }
+
+    fn digest(&self, id: u64) -> Pending<Option<Digest>> {
+        let replica = self.replica();
+        LocalReplica(self.clone()).read(move |_| replica?.1.checks.digest(id))
+    }
+
+    fn replica(&self) -> Option<(u64, Arc<Progress>)> {
+        self.shards.0.running_replica(self.number)
+    }
+
+    fn judge(&self, verdict: Verdict) -> Pending<()> {
+        let judgment = Judgment::new(self.number, verdict);
+        self.shards.0.calls.edit(move |reply| Edit::Judge(judgment, reply))
+    }
+}
+
+impl<S: Sharded> ShardCalls for Shards<S> {
+    fn count(&self) -> u16 {
+        self.0.count()
+    }
+
+    fn remove(&self, url: &str) -> Pending<()> {
+        self.remove(url)
+    }
+
+    fn cancel_removal(&self, url: &str) -> Pending<()> {
+        self.cancel_removal(url)
+    }
+
+    fn suspend_moves(&self, time: Duration) -> Pending<()> {
+        self.suspend_moves(time)
+    }
+
+    fn declare_lost(&self, urls: &[String], probe: Option<OperatorProbe>) -> Pending<()> {
+        self.with_urls(urls, |calls, urls| calls.declare_lost(urls, probe))
+    }
+
+    fn recover(&self, shard: u16, lost: &[String], probe: Option<OperatorProbe>) -> Pending<RecoveredShard> {
+        self.with_urls(lost, |calls, urls| calls.recover(shard, urls, probe))
+    }
+
+    fn backup(&self, shard: u16) -> Pending<Backup> {
+        LocalReplica(self.shard(shard)).backup()
+    }
+
+    fn rebuild(&self, shard: u16, url: &str, source: Option<&str>) -> Pending<()> {
+        let urls = [url].into_iter().chain(source);
+        self.with_urls(urls, |calls, mut urls| calls.rebuild(shard, urls.remove(0), urls.pop()))
+    }
+
+    fn choose(&self, shard: u16, url: &str) -> Pending<()> {
+        self.shard(shard).choose(url)
+    }
+
+    fn checked(&self, shard: u16) -> Box<dyn Checked> {
+        Box::new(self.shard(shard))
+    }
+}
