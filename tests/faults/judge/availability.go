@@ -57,7 +57,6 @@ func (c *cluster) awaitRecovery() time.Duration {
 	if c.isSpread && !c.failed() {
 		c.awaitPlacement()
 	}
-	c.awaitsRepair = false
 	return c.now() - began
 }
 

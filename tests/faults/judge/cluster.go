@@ -38,9 +38,8 @@ type cluster struct {
 	criticalMoments chan logLine
 	// All initial members have served.
 	bootstrapped bool
-	// The replicas of spread shards after the last recovery.
-	placed placement
-	// A member with shards has lost its disk since the last recovery.
+	// The replicas of spread shards after the last recovery, and whether a disk has been lost since.
+	placed       placement
 	awaitsRepair bool
 
 	outages

@@ -234,7 +234,7 @@ func (m *member) setDisk(mode, scope byte) heal {
 
 func (m *member) wipe() heal {
 	restart := m.kill()
-	m.cluster.awaitsRepair = m.cluster.shards > 0
+	m.cluster.awaitsRepair = m.cluster.isSpread
 	// Set before the wait for other faults to see, and after it because a last READY may have been in the pipe.
 	m.lostVote, m.joined = true, false
 	m.awaitExit()

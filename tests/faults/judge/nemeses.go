@@ -143,7 +143,6 @@ func injectMessageFault(c *cluster, random *rand.Rand) heal {
 
 // canSpareVoter reports whether the voters with intact disks stay a majority if one of them leaves, or loses its disk.
 // Until the bootstrap is complete, all initial members are needed. Any two disks may be the majority of a spread shard.
-// In any shard, a lost replica may still be a voter when the new replica of its member serves.
 func (c *cluster) canSpareVoter(losesDisk bool) bool {
 	if losesDisk && c.awaitsRepair {
 		return false

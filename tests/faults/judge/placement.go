@@ -173,6 +173,7 @@ func (c *cluster) awaitPlacement() {
 			c.coverage[movedReplicas] += len(p.without(c.placed))
 		}
 		c.placed = p
+		c.awaitsRepair = false
 		c.outages = outages{}
 	} else if !c.failed() {
 		c.fail("the replicas are not in place after %v: %s", *patience, flaw)
