@@ -13,7 +13,7 @@ use crate::client::Client;
 use crate::exit::{Exit, Problem};
 use crate::operation::{Outcome, at_any_member};
 use crate::output::{Output, confirm, note};
-use crate::report::Report;
+use crate::report::{Report, Shards};
 use crate::shard_health::{counted, short_list};
 use crate::survey::{Survey, cluster_of};
 use crate::urls;
@@ -51,6 +51,12 @@ pub(crate) fn run(
     let shards = read_shards(lists, count)?;
     check_access(client, &survey)?;
     check_cluster(&survey)?;
+    if survey.view.spread().is_none() && !is_any_leaderless(&survey, &shards) {
+        return Err(Exit::Refused.because(
+            "refused: this cluster has every shard on every member, and one of those hears a leader of each of these shards: they \
+             need no recovery",
+        ));
+    }
     let lost = read_lost(&survey, lost, &shards)?;
     let lost_replicas = read_lost_replicas(&survey, lost_replicas)?;
     warn_of_loss(&survey, &shards, &lost);
@@ -140,14 +146,21 @@ fn read_lost(survey: &Survey, lists: &[String], shards: &[u16]) -> Result<Vec<St
             lost.insert(url);
         }
     }
-    let healths = Vec::from_iter(survey.reports().filter_map(|(_, report)| report.running_shards()));
-    let is_leaderless = |shard: &u16| healths.iter().all(|health| health.leaderless.contains(shard));
-    if !lost.is_empty() && !shards.iter().any(is_leaderless) {
+    if !lost.is_empty() && !is_any_leaderless(survey, shards) {
         return Err(Exit::Refused.because(
             "refused: each of these shards has a leader, so no member was declared lost: to replace a dead member, `remove` it",
         ));
     }
     Ok(Vec::from_iter(lost))
+}
+
+/// True if no member hears a leader of one of these shards. With every shard on every member, a failed replica hears none either.
+fn is_any_leaderless(survey: &Survey, shards: &[u16]) -> bool {
+    let healths = Vec::from_iter(survey.reports().filter_map(|(_, report)| report.running_shards()));
+    let hears_none = |health: &Shards, shard| {
+        health.leaderless.contains(shard) || health.spread.is_none() && health.failed.contains(shard)
+    };
+    shards.iter().any(|shard| healths.iter().all(|health| hears_none(health, shard)))
 }
 
 /// Returns the members that `--lost-replica` names.
@@ -221,7 +234,7 @@ fn report_recoveries(
     let done = format!("Recovered {} of {}.", recovered.len(), counted(shards.len()));
     let mut lines = vec![&*done];
     if !recovered.is_empty() {
-        lines.push("Next: `remove` the lost members that `status` still lists, and `wait --balanced`.");
+        lines.push("Next: `remove` the lost members that `status` still lists, and `wait --can-lose-voter`.");
         lines.push("Keep their data directories, which may have the only copy of the last writes.");
     }
     out.report_done(&json!({"recovered": recovered, "failed": failed, "lost": fenced}), &lines);
@@ -249,7 +262,6 @@ pub(crate) fn read_shards(lists: &[String], count: u16) -> Result<Vec<u16>, Prob
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::report::Shards;
 
     /// The members at the ports 1 and 2 respond, and list these shards as leaderless. The member at port 3 does not respond.
     fn survey(leaderless: [&[u16]; 2]) -> Survey {
@@ -270,6 +282,15 @@ mod tests {
         assert_eq!(read("3, localhost:3 http://localhost:9", 5), Ok(vec!["http://127.0.0.1:3".to_owned()]));
         assert_eq!(read("3,2", 5), Err(Exit::Refused));
         assert_eq!(read("3", 4), Err(Exit::Refused));
+    }
+
+    #[test]
+    fn a_member_whose_replica_has_failed_does_not_vouch_for_a_leader() {
+        let mut survey = survey([&[5], &[]]);
+        assert!(!is_any_leaderless(&survey, &[5]));
+        let last = survey.answers.values_mut().flatten().last().expect("a member");
+        last.shards.as_mut().expect("shards").failed.push(5);
+        assert!(is_any_leaderless(&survey, &[4, 5]));
     }
 
     #[test]

@@ -349,15 +349,9 @@ impl<S: StateMachine> Checked for Member<S> {
 
     fn judge(&self, verdict: Verdict) -> Pending<()> {
         let own = self.0.identity().id;
-        let checks = &self.0.progress().checks;
-        if verdict.different.contains(&own) {
-            checks.set_difference(checks.difference().or(Some(verdict.index)));
-        } else if verdict.equal.contains(&own) {
-            checks.set_difference(None);
-        }
-        let (done, pending) = Pending::new(Error::Unknown);
-        let _ = done.send(Ok(()));
-        pending
+        let known = self.0.progress().checks.difference().filter(|_| !verdict.equal.contains(&own));
+        let difference = known.or_else(|| verdict.different.contains(&own).then_some(verdict.index));
+        self.0.call(0, Error::Unknown, |reply| Input::SetDifference(difference, reply))
     }
 }
 

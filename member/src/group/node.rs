@@ -208,7 +208,6 @@ impl<S: StateMachine> Node<S> {
             self.tick()?;
         }
         if mail.closed {
-            self.review_marks()?;
             self.announce_stop();
             self.must_review_waits |= self.stop.begin(self.deadline());
         }
@@ -264,6 +263,12 @@ impl<S: StateMachine> Node<S> {
             Input::HoldAppVersion(is_held, reply) => {
                 self.app_versions.add(Hold { is_held, reply, deadline });
                 self.propose_holds();
+            }
+            Input::SetDifference(index, reply) => {
+                self.state.progress.checks.set_difference(index);
+                self.review_marks()?;
+                self.publish();
+                reply.send(Ok(()));
             }
             Input::AnnounceStop => self.announce_stop(),
             Input::Batch { from, body, respond } => self.serve_batch(from, body, respond),

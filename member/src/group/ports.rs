@@ -131,6 +131,9 @@ pub(crate) enum Input<S: StateMachine> {
     ConfChange(ConfChangeRequest, String, Reply<()>),
     /// Holds the version of the application, or releases it.
     HoldAppVersion(bool, Reply<()>),
+    /// Without shards, a check has found that the state differs at this write index, or that it is equal. The reply waits until that
+    /// is durable.
+    SetDifference(Option<u64>, Reply<()>),
     AnnounceStop,
     /// Makes the member at this URL the leader.
     Transfer(String, Reply<()>),
@@ -177,6 +180,7 @@ impl<S: StateMachine> Input<S> {
             Self::Wait(Wait::Deposed(_, reply))
             | Self::ConfChange(_, _, reply)
             | Self::HoldAppVersion(_, reply)
+            | Self::SetDifference(_, reply)
             | Self::Transfer(_, reply) => reply.send(Err(refusal.into())),
             _ => {}
         }

@@ -51,8 +51,8 @@ impl PublishedKeys {
 impl ReplicaKeys {
     pub(crate) fn of(&self, shard: u16, replica: u64) -> ReplicaKey {
         let adopted = self.adopted.iter().find(|it| it.owner() == (shard, replica));
-        let number = adopted.map_or(self.member ^ u64::from(shard) << SHARD_SHIFT ^ replica, |it| it.key);
-        ReplicaKey(number.to_be_bytes())
+        let derived = self.member ^ (u64::from(shard) << SHARD_SHIFT) ^ replica;
+        ReplicaKey(adopted.map_or(derived, |it| it.key).to_be_bytes())
     }
 
     /// The shard and the id of the replica that has this key. Returns `None` for the rows of another member.
@@ -83,7 +83,7 @@ impl ReplicaKeys {
 fn derived_owner(member: u64, key: u64) -> Option<(u16, u64)> {
     let bits = key ^ member;
     let shard = (bits >> SHARD_SHIFT) as u16;
-    let replica = bits ^ u64::from(shard) << SHARD_SHIFT;
+    let replica = bits ^ (u64::from(shard) << SHARD_SHIFT);
     (shard < SHARDS_MAX && replica <= REPLICA_ID_MAX).then_some((shard, replica))
 }
 

@@ -3,22 +3,29 @@
 use super::scenarios::assert_needs;
 use super::{MACHINES, World};
 use crate::Problem;
+use crate::group::ports::Input;
 use crate::rules::Rule;
 use crate::sim::Broken;
 use crate::sim::counts::Counts;
 use crate::sim::faults::End;
 use crate::sim::history::check;
+use crate::sim::operator::begin;
 use crate::sim::world::SECOND;
 
-/// All members differ, and lose their power. One of them then returns with an empty disk.
+fn judge(world: &mut World<'_>, at: usize, difference: Option<u64>) -> Result<(), Broken> {
+    let (reply, call) = begin();
+    world.input(at, Input::SetDifference(difference, reply));
+    world.answer_of(call)?.map_err(|error| error.to_string())
+}
+
+/// All members differ, and lose their power as soon as they have answered. One of them returns with an empty disk.
 fn rejoin_among_different_members(seed: u64) -> Result<(), Broken> {
     let mut counts = Counts::default();
     let mut world = World::calm(seed, 1 << 20, &mut counts);
     world.run_until(|world| world.settled_voters() == MACHINES)?;
     for at in 0..MACHINES {
-        world.process(at).view().progress.checks.set_difference(Some(1));
+        judge(&mut world, at, Some(1))?;
     }
-    world.run_for(SECOND)?;
     for at in 0..MACHINES {
         world.end(at, if at == 0 { End::LostDisk } else { End::PowerCut });
     }
@@ -29,7 +36,7 @@ fn rejoin_among_different_members(seed: u64) -> Result<(), Broken> {
     check(problems.contains(&Problem::NoReplicaToCopy { shard: None }), || format!("{problems:?}"))?;
 
     // The member that is found equal takes the leadership.
-    world.process(1).view().progress.checks.set_difference(None);
+    judge(&mut world, 1, None)?;
     world.run_until(|world| world.settled_voters() == MACHINES)
 }
 
