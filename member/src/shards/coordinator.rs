@@ -222,8 +222,9 @@ impl Coordinator {
         let leads = root.role == StateRole::Leader
             && root.leader != raft::INVALID_ID
             && root.membership.is_bootstrapped();
-        // A member that lacks entries of the root group, as on a full disk, may list moves that have ended.
-        if !leads && root.readiness == Readiness::Behind && Rule::OutdatedTableNamesNoStall.holds() {
+        // A member that has not applied the root group's entries, as on a full disk, may list moves that have ended.
+        let is_outdated = root.readiness == Readiness::Behind || root.is_state_hung;
+        if !leads && is_outdated && Rule::OutdatedTableNamesNoStall.holds() {
             stalled = StalledMoves::default();
         }
         let stalled = &stalled;

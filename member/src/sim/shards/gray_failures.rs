@@ -288,6 +288,25 @@ fn a_move_without_progress_is_reported_and_its_target_is_avoided() {
     });
 }
 
+#[test]
+#[ignore = "long"]
+fn a_member_whose_table_is_outdated_names_no_move_as_stalled() {
+    assert_needs(&[Rule::OutdatedTableNamesNoStall], Shape::SPREAD, |world| {
+        world.cluster.busy_shards = 0;
+        world.hold_moves(0)?;
+        let homes = world.homes_of(0);
+        let to = (0..Shape::SPREAD.initial).find(|at| !homes.contains(at)).ok_or("no other member")?;
+        let outdated = homes[1];
+        world.lead_root(homes[0])?;
+        world.move_replica(0, 2, to)?;
+        world.run_until(|world| world.router(outdated).table().shards[0].is_moving())?;
+        world.machines[outdated].applier_until = FOR_EVER;
+        world.run_for(35 * SECOND)?;
+        let is_named = world.problems().iter().any(|problem| matches!(problem, Problem::StalledMove(..)));
+        check(!is_named, || format!("{:?}", world.problems()))
+    });
+}
+
 /// Removes the member at machine 2, and returns when its first replica is retired.
 fn begin_removal(world: &mut World<'_>) -> Result<(), Broken> {
     world.lead_root(0)?;

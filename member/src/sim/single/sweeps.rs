@@ -71,7 +71,7 @@ const RULES: [(Rule, u64); 53] = [
     (Rule::LastFrameIsRewritten, 58),
     (Rule::LogIsBounded, 10),
     (Rule::LearnerHasApplied, 283),
-    (Rule::SlowBatchIsNotResent, 53),
+    (Rule::SlowBatchIsNotResent, 57),
     (Rule::SlowAppendIsNotResent, 220),
     (Rule::StalledLeaderTransfers, 172),
     (Rule::LostSnapshotIsReplaced, 290),
@@ -91,7 +91,7 @@ const RULES: [(Rule, u64); 53] = [
     (Rule::SegmentHasItsSize, 23),
     (Rule::StoppingVoterIsNotCounted, 140),
     (Rule::OldViewExpires, 357),
-    (Rule::CallerStampsAppVersion, 0),
+    (Rule::CallerStampsAppVersion, 774),
 ];
 
 #[test]
