@@ -11,8 +11,8 @@ const KEY_FILE_PREFIX: &str = "replica-key-";
 /// A database with the states of all replicas at one member, for [`Shards::start_shared`](crate::Shards::start_shared).
 ///
 /// Each replica stores its rows under its own [`ReplicaKey`], such as a prefix of the keys in an LSM tree. The member deletes the
-/// rows when the replica has left for good. It compares [`replicas`](Self::replicas) with its durable list of such replicas at each start
-/// and after each deletion, so **no method needs to sync, and a crash may interrupt each**.
+/// rows when the replica has left for good. It compares [`replicas`](Self::replicas) with its durable list of such replicas at each
+/// start and after each deletion, so **no method needs to sync, and a crash may interrupt each**.
 ///
 /// Several threads call the methods at once, but never for the same key.
 pub trait SharedDatabase: Send + Sync + 'static {

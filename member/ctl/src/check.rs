@@ -294,8 +294,8 @@ impl Verdict {
         weights.into_iter().find(|(_, weight)| 2 * weight > total).map(|(digest, _)| digest)
     }
 
-    /// The members whose replica begins or ends to count as different. It ends if the replica agrees with those that have a say, or if
-    /// all replicas were compared and agree.
+    /// The members whose replica begins or ends to count as different. It ends if the replica agrees with those that have a say, or
+    /// if all replicas were compared and agree.
     fn changes(&self, is_complete: bool) -> BTreeSet<&String> {
         let may_clear = self.digest_of_majority().is_some() || is_complete && self.replicas.len() > 1;
         let changes = |(url, replica): &(&String, &Replica)| match self.different.contains(url) {

@@ -519,8 +519,8 @@ impl<S: Sharded> Shard<S> {
     }
 
     /// Declares that this shard's replica at the member with this URL is right. All its other replicas then count as
-    /// [different](crate::Problem::DifferentReplica), until they are rebuilt or a check finds them equal. This is for a shard that has
-    /// [no replica to copy](crate::Problem::NoReplicaToCopy). Nothing is deleted, and a later call can choose another replica.
+    /// [different](crate::Problem::DifferentReplica), until they are rebuilt or a check finds them equal. This is for a shard that
+    /// has [no replica to copy](crate::Problem::NoReplicaToCopy). Nothing is deleted, and a later call can choose another replica.
     ///
     /// The call is refused with [`Refusal::NotAMember`], [`Refusal::NothingToRebuild`], [`Refusal::ReplicaIsDown`],
     /// [`Refusal::ShardFailed`], or with [`Refusal::Outdated`] while a member of 0.5.0 or earlier runs.

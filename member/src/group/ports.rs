@@ -131,8 +131,8 @@ pub(crate) enum Input<S: StateMachine> {
     ConfChange(ConfChangeRequest, String, Reply<()>),
     /// Holds the version of the application, or releases it.
     HoldAppVersion(bool, Reply<()>),
-    /// Without shards, a check has found that the state differs at this write index, or that it is equal. The reply waits until that
-    /// is durable.
+    /// Without shards, a check has found that the state differs at this write index, or that it is equal. The reply waits until
+    /// that is durable.
     SetDifference(Option<u64>, Reply<()>),
     AnnounceStop,
     /// Makes the member at this URL the leader.

@@ -70,7 +70,8 @@ pub enum Problem {
     },
     /// A replica has given other answers than the other replicas, or had another [digest](crate::StateMachine::digest). It is
     /// never copied, gives up its leadership, and with shards relays its calls. The problem outlasts restarts: it is listed until a
-    /// check finds no difference, or the replica is rebuilt or [chosen](crate::Shard::choose). At most eight are listed for one member.
+    /// check finds no difference, or the replica is rebuilt or [chosen](crate::Shard::choose). At most eight are listed for one
+    /// member.
     DifferentReplica {
         /// The number of its shard, or `None` without shards.
         shard: Option<u16>,
@@ -80,8 +81,8 @@ pub enum Problem {
         /// operator has chosen another replica.
         index: u64,
     },
-    /// Every replica that runs and keeps up [differs](Self::DifferentReplica), so none is copied, and no replica is repaired or added. At most
-    /// eight are listed.
+    /// Every replica that runs and keeps up [differs](Self::DifferentReplica), so none is copied, and no replica is repaired or
+    /// added. At most eight are listed.
     NoReplicaToCopy {
         /// The number of the shard, or `None` without shards.
         shard: Option<u16>,

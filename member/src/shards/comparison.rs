@@ -1,8 +1,8 @@
 //! Compares the [hashes of the answers](crate::apply::checks) of this member's replicas with those in the other members' reports.
 //!
 //! A replica differs if those that agree with it cannot be a majority of those that have a say. So of two that disagree, both are
-//! named. A verdict covers all replicas of a shard and enters the table as a whole, because half of it could leave the wrong replica as
-//! the only [source](super::sources).
+//! named. A verdict covers all replicas of a shard and enters the table as a whole, because half of it could leave the wrong
+//! replica as the only [source](super::sources).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

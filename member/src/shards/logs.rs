@@ -260,8 +260,8 @@ impl<D: Dir> ShardLogs<D> {
         Ok(has_directory)
     }
 
-    /// Marks the directory of a replica that may have the only copy of a write. A missing directory is created: it takes the journal's
-    /// records for the replica, keeps its rows, and protects the real directory if that is put back.
+    /// Marks the directory of a replica that may have the only copy of a write. A missing directory is created: it takes the
+    /// journal's records for the replica, keeps its rows, and protects the real directory if that is put back.
     fn mark_set_aside(&self, shard: u16, recovery: Option<&RecoveryRecord>) -> Result<(), Failure> {
         let replica = self.replica_of(shard).expect("only a replica that was created is kept");
         let name = directory_name(shard, replica);

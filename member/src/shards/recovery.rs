@@ -1,8 +1,8 @@
 //! Decides whether a shard has lost its majority, and from which replica it continues.
 //!
 //! Every replica must be accounted for first: its member is [evidently lost](super::evidence), or has reported
-//! the replica's log, or the replica has failed and the operator declares it lost. The table then keeps the best replica, retires all others, and records how far the
-//! survivor's log went. The rest follows from that table:
+//! the replica's log, or the replica has failed and the operator declares it lost. The table then keeps the best replica, retires
+//! all others, and records how far the survivor's log went. The rest follows from that table:
 //!
 //! - The survivor becomes the only voter, by a [forced append](super::forced_append).
 //! - A retired replica takes no more messages. It is deleted, or [set aside](super::set_aside) if it has
@@ -143,7 +143,8 @@ impl Recovery {
     }
 }
 
-/// Returns the refusal for a shard that has no leader because replicas have failed. It advises a recovery only if that has a survivor.
+/// Returns the refusal for a shard that has no leader because replicas have failed. It advises a recovery only if that has a
+/// survivor.
 pub(super) fn blame_failed_replicas(sources: Sources<'_>, context: &Context<'_>) -> Option<Refusal> {
     let Sources { shard, row, reports } = sources;
     let failed =

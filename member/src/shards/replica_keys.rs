@@ -4,8 +4,8 @@
 //! The key is *released* once the manifest lists the replica as deleted. Only the rows of a released key are ever deleted, so a
 //! missing file or directory costs no row.
 //!
-//! The key is also the name of an empty file in the replica's `state/` directory, for [`ReplicaKey::of`] and for release 0.5.0. That
-//! release has made random keys, and has kept them only in those files. A start adopts such keys into the manifest.
+//! The key is also the name of an empty file in the replica's `state/` directory, for [`ReplicaKey::of`] and for release 0.5.0.
+//! That release has made random keys, and has kept them only in those files. A start adopts such keys into the manifest.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -67,8 +67,8 @@ impl ReplicaKeys {
         self.member != 0 && self.owner(key).is_none()
     }
 
-    /// True if the rows of this key may be deleted. A released replica keeps them while the data directory has its directory, because
-    /// an operator may still read it.
+    /// True if the rows of this key may be deleted. A released replica keeps them while the data directory has its directory,
+    /// because an operator may still read it.
     pub(crate) fn is_garbage(&self, key: ReplicaKey, data: &impl Dir) -> io::Result<bool> {
         let Some((shard, replica)) = self.owner(key) else { return Ok(false) };
         mutant!(OnlyReleasedRowsAreDeleted, {

@@ -43,8 +43,8 @@ pub(super) struct RunningReplica<S: Sharded> {
     is_retired_by_recovery: bool,
     shared_reads: Arc<Mutex<SharedReads<S>>>,
     share: BudgetShare,
-    /// True if the replica could take calls after the last turn. After a start it first needs the time for queries. A spread replica
-    /// must also have heard of a leader, because it may have been removed while this member was down.
+    /// True if the replica could take calls after the last turn. After a start it first needs the time for queries. A spread
+    /// replica must also have heard of a leader, because it may have been removed while this member was down.
     serves: bool,
     /// True if this replica differs, and a leader that does not could answer its calls.
     defers_to_leader: bool,

@@ -71,8 +71,8 @@ impl Sources<'_> {
             && Rule::LastSourceStays.holds()
     }
 
-    /// True while the shard has a copy, and the latest answers of its other replicas have not been compared. If the source of that copy
-    /// has just begun to differ, the next replica that moves away may be the last right one.
+    /// True while the shard has a copy, and the latest answers of its other replicas have not been compared. If the source of that
+    /// copy has just begun to differ, the next replica that moves away may be the last right one.
     pub(super) fn awaits_comparison(self) -> bool {
         let replicas = self.row.replicas.iter().copied();
         let originals = replicas.clone().filter(|it| !self.is_copy(*it) && !self.differs(*it));

@@ -1,4 +1,5 @@
-//! The calls with which an operator changes which replicas [differ](super::sources): the result of a check, and the choice of a replica.
+//! The calls with which an operator changes which replicas [differ](super::sources): the result of a check, and the choice of a
+//! replica.
 //!
 //! Each call writes the row even if that seems to change nothing. A replica may remember a verdict that a planner of release 0.5.0
 //! has dropped.

@@ -28,7 +28,8 @@ fn check_age(world: &mut World<'_>, at: usize, granted_at: u64) -> Result<(), Br
 #[test]
 #[ignore = "long"]
 fn a_lease_has_its_real_age_at_each_member_whichever_clock_is_wrong() {
-    // A leader stamps with its own clock if that is less than 2 s wrong. No stamp goes back, so the clocks that are behind come first.
+    // A leader stamps with its own clock if that is less than 2 s wrong. No stamp goes back, so the clocks that are behind come
+    // first.
     let jumps = [-EIGHT_HOURS, -8_000_000, 8_000_000, EIGHT_HOURS, 1_500_000];
     assert_needs(&[Rule::QueryUsesLeadersClock], Shape::EVERYWHERE, |world| {
         world.pause_clients()?;

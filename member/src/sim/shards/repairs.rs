@@ -1,4 +1,5 @@
-//! Random runs in which a replica of shard 0 differs, fails or loses files, and any second fault strikes shortly before or after that.
+//! Random runs in which a replica of shard 0 differs, fails or loses files, and any second fault strikes shortly before or after
+//! that.
 //!
 //! Two faults leave one right copy. So the right state must serve once the operator has followed the [cures](super::cures).
 
