@@ -1,5 +1,6 @@
 //! Which way the calls of a shard take: to the replica at this member, or through the [`Relay`] to the shard's leader.
-//! With every shard on every member, only a replica that has just started, or that [differs](super::sources), relays.
+//! With every shard on every member, only a replica that [differs](super::sources) relays. Just after a start, queries also wait
+//! here until their time is known.
 //!
 //! The writes of a member to a shard must keep their order. So while the relay has writes, later writes join them there. And a
 //! retired replica may still have earlier writes, so the relay sends no write that could overtake one of those.
@@ -42,8 +43,10 @@ impl CallRouting {
         context: &WorkerContext<S>,
         now: Now,
     ) -> Option<Input<S>> {
-        let keeps_order = call.is_query || !self.relay.has_writes();
-        if let Some(replica) = replica.filter(|replica| replica.takes_calls() && keeps_order) {
+        let may_pass = |replica: &RunningReplica<S>| {
+            if call.is_query { replica.has_query_time() } else { !self.relay.has_writes() }
+        };
+        if let Some(replica) = replica.filter(|replica| replica.takes_calls() && may_pass(replica)) {
             return Some(replica.input_of(call));
         }
         if context.is_stopping() {
@@ -68,7 +71,8 @@ impl CallRouting {
         inputs: &mut Vec<Input<S>>,
     ) {
         if let Some(replica) = replica.filter(|replica| replica.takes_calls()) {
-            inputs.extend(self.relay.take_unsent().map(|call| replica.input_of(call)));
+            inputs
+                .extend(self.relay.take_unsent(replica.has_query_time()).map(|call| replica.input_of(call)));
         }
     }
 
@@ -100,7 +104,7 @@ impl CallRouting {
         if has_ticked {
             self.relay.tick(now.elapsed, context.config().timeout, context.reports());
             if let Some(cause) = context.reports().failure_of_majority(self.shard, context.table()) {
-                for call in self.relay.take_unsent() {
+                for call in self.relay.take_unsent(true) {
                     call.refuse(Refusal::ShardFailed(cause.clone()));
                 }
             }

@@ -159,8 +159,9 @@ impl Relay {
     }
 
     /// Removes the waiting calls for the replica at this member. Calls that would overtake a batch in flight stay.
-    pub(super) fn take_unsent(&mut self) -> impl Iterator<Item = ShardCall> {
-        self.writes.take_unsent().chain(self.queries.take_unsent())
+    pub(super) fn take_unsent(&mut self, with_queries: bool) -> impl Iterator<Item = ShardCall> {
+        let queries = with_queries.then(|| self.queries.take_unsent());
+        self.writes.take_unsent().chain(queries.into_iter().flatten())
     }
 
     /// Begins the next batch of queries or of writes under this number, if one can be sent now.

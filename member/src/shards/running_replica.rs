@@ -43,9 +43,11 @@ pub(super) struct RunningReplica<S: Sharded> {
     is_retired_by_recovery: bool,
     shared_reads: Arc<Mutex<SharedReads<S>>>,
     share: BudgetShare,
-    /// True if the replica could take calls after the last turn. After a start it first needs the time for queries. A spread
-    /// replica must also have heard of a leader, because it may have been removed while this member was down.
+    /// True if the replica could take calls after the last turn. After a start, a spread replica must first have heard of a leader,
+    /// because it may have been removed while this member was down.
     serves: bool,
+    /// False after a start, until the member has learned the [time for queries](super::cluster_clock).
+    has_query_time: bool,
     /// True if this replica differs, and a leader that does not could answer its calls.
     defers_to_leader: bool,
     /// How many received snapshots wait for the thread of the own logs to examine their files.
@@ -81,8 +83,8 @@ impl<S: Sharded> RunningReplica<S> {
             is_retired_by_recovery: false,
             shared_reads,
             share: BudgetShare::default(),
-            serves: !context.config().is_spread()
-                && context.registry().query_time(shard, now.elapsed).is_some(),
+            serves: !context.config().is_spread(),
+            has_query_time: false,
             defers_to_leader: node.differs() && Rule::DifferentReplicaRelays.holds(),
             node,
             unexamined_snapshots: 0,
@@ -130,6 +132,10 @@ impl<S: Sharded> RunningReplica<S> {
 
     pub(super) const fn takes_calls(&self) -> bool {
         self.serves && !self.defers_to_leader
+    }
+
+    pub(super) const fn has_query_time(&self) -> bool {
+        self.has_query_time
     }
 
     fn is_leader(&self) -> bool {
@@ -332,8 +338,8 @@ impl<S: Sharded> RunningReplica<S> {
 
         let leader = self.node.leader_id();
         let has_heard_of_leader = self.serves || leader != INVALID_ID || !Rule::CallsAwaitLeader.holds();
-        let is_placed = !context.config().is_spread() || has_heard_of_leader && self.node.takes_calls();
-        self.serves = is_placed && query_time.is_some();
+        self.serves = !context.config().is_spread() || has_heard_of_leader && self.node.takes_calls();
+        self.has_query_time = query_time.is_some();
         self.defers_to_leader = self.node.differs()
             && leader != self.id
             && context.table().row(self.shard).is_none_or(|row| !row.differs(leader))

@@ -228,7 +228,7 @@ fn a_write_that_is_bound_to_another_term_is_refused() {
 #[test]
 fn a_local_replica_gets_no_write_that_would_overtake_a_batch_in_flight() {
     let relay = &mut relay_to_leader();
-    let take = |relay: &mut Relay| Vec::from_iter(relay.take_unsent().map(|call| call.body.data));
+    let take = |relay: &mut Relay| Vec::from_iter(relay.take_unsent(true).map(|call| call.body.data));
     let _first = add(relay, WRITES, "a");
     send(relay, WRITES, 1);
     let _later = [add(relay, WRITES, "b"), add(relay, QUERIES, "q")];

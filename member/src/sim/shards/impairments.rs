@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use super::World;
+use super::process::Member;
 use super::threads::Thread;
 use crate::limits::limits;
 use crate::shards::calls::RootGroup as _;
@@ -144,6 +145,9 @@ impl World<'_> {
     /// Returns when the health names the impairment, the leaders have left, and the other members serve. The result is the time that
     /// the first two have taken.
     pub(super) fn endure(&mut self, impairment: Impairment) -> Result<u64, Broken> {
+        if let Impairment::DifferentReplica(_, shard) = impairment {
+            self.await_confirmed_copies(shard)?;
+        }
         let began = self.now;
         self.print(format_args!("{impairment:?} for good"));
         self.counts.impairments += 1;
@@ -168,6 +172,18 @@ impl World<'_> {
         self.run_until_others_serve(impairment.excused())?;
         check_blame(self)?;
         Ok(took)
+    }
+
+    /// A new copy adds no weight to its source, so the health would rightly name all replicas. `repairs` covers that.
+    fn await_confirmed_copies(&mut self, shard: u16) -> Result<(), Broken> {
+        let is_copy = |member: &Member| {
+            member
+                .registry
+                .replica(shard)
+                .running()
+                .is_some_and(|(_, view)| view.progress.checks.marks().is_copy)
+        };
+        self.poll_until(|world| !world.members().any(|(_, member)| is_copy(member)))
     }
 
     fn impair(&mut self, impairment: Impairment) {
