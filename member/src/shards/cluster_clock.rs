@@ -58,11 +58,12 @@ impl ClusterClock {
     }
 
     /// The time for the queries of a shard. The agreed time stands in while no leader reports one, as in release 0.5.0 and just
-    /// after an election.
+    /// after an election. Returns `None` only if the members that are heard will supply one of the two.
     pub(super) fn query_time(&self, shard: u16, reports: &MemberReports, now: Now) -> Option<u64> {
         let leader = reports.leader(shard).filter(|_| Rule::QueryUsesLeadersClock.holds());
         let stamp = leader.and_then(|(member, leader)| Some(reports.continued(member, leader.next_stamp?)));
-        stamp.or_else(|| self.agreed_time(now))
+        let has_earlier_release = || reports.iter().any(|(_, report)| !report.follows_verdicts);
+        stamp.or_else(|| self.agreed_time(now)).or_else(|| has_earlier_release().then_some(now.wall))
     }
 
     pub(super) fn wrong_members(&self) -> &[u64] {
@@ -99,5 +100,17 @@ mod tests {
         let remembering = MemberReport { agreed_time: Some(11 * HOUR), ..report(11) };
         restarted.review(&reports([report(3), remembering]), &members(3), later);
         assert_eq!(restarted.time(later), 11 * HOUR);
+    }
+
+    #[test]
+    fn queries_do_not_wait_for_a_time_from_members_that_report_none() {
+        let now = Now { elapsed: Duration::ZERO, wall: HOUR };
+        let own = || MemberReport { follows_verdicts: true, ..report(1) };
+        let mut clock = ClusterClock::default();
+        assert_eq!(clock.query_time(0, &reports([own()]), now), None);
+
+        let beside_0_4 = reports([own(), MemberReport::default(), MemberReport::default()]);
+        clock.review(&beside_0_4, &members(3), now);
+        assert_eq!(clock.query_time(0, &beside_0_4, now), Some(HOUR));
     }
 }
