@@ -15,12 +15,12 @@ build_etcd() (
     mkdir -p "$2" && cd "$2" || exit
     [ -e go.mod ] || go mod init etcd >/dev/null 2>&1
     {
-        timeout 600 go get "go.etcd.io/etcd/server/v3@v$1" &&
-            timeout 600 go build -o etcd go.etcd.io/etcd/server/v3
+        # The build runs at the lowest priority, so only the download has a time limit.
+        timeout 600 go get "go.etcd.io/etcd/server/v3@v$1" && go build -o etcd go.etcd.io/etcd/server/v3
     } >build.log 2>&1 || [ -x etcd ]
 )
 
-# A release that cannot be built is reported by the next step.
+# The next step tries again if a build fails, and reports that.
 step_build_etcd() {
     local release
     for release in "${etcd_releases[@]}"; do
@@ -31,7 +31,8 @@ step_build_etcd() {
 step_etcd() {
     local release cluster=(test_all --bin raft_server --test cluster)
     for release in "${etcd_releases[@]}"; do
-        if [ ! -x "$target/etcd/$release/etcd" ]; then
+        if [ ! -x "$target/etcd/$release/etcd" ] && ! build_etcd "$release" "$target/etcd/$release"; then
+            tail "$target/etcd/$release/build.log"
             skip "tests with etcd $release: Go is not installed, or its build failed: see $target/etcd/$release"
             return
         fi
