@@ -326,6 +326,11 @@ impl Refusal {
                 format!("{url} does not respond, so its replica cannot be copied"),
                 [Cure::StartMembers, Cure::ChooseReplica],
             ),
+            Self::ReplicaIsBehind(url) => Diagnosis::new(
+                "replica_is_behind",
+                format!("the replica at {url} is behind its leader, so it cannot be copied"),
+                [Cure::Retry, Cure::ChooseReplica],
+            ),
             Self::NeedsFailedReplicas { shard, urls, cause } => Diagnosis::new(
                 "needs_failed_replicas",
                 format!(

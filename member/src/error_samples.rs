@@ -74,6 +74,7 @@ pub(crate) fn refusals() -> Vec<Refusal> {
         Refusal::LeaderDiffers,
         Refusal::MostReplicasFailed(text()),
         Refusal::ReplicaIsDown(text()),
+        Refusal::ReplicaIsBehind(text()),
         Refusal::NeedsFailedReplicas { shard: 7, urls: vec![text()], cause: text() },
     ]
 }

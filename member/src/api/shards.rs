@@ -523,7 +523,8 @@ impl<S: Sharded> Shard<S> {
     /// has [no replica to copy](crate::Problem::NoReplicaToCopy). Nothing is deleted, and a later call can choose another replica.
     ///
     /// The call is refused with [`Refusal::NotAMember`], [`Refusal::NothingToRebuild`], [`Refusal::ReplicaIsDown`],
-    /// [`Refusal::ShardFailed`], or with [`Refusal::Outdated`] while a member of 0.5.0 or earlier runs.
+    /// [`Refusal::ReplicaIsBehind`], [`Refusal::ShardFailed`], or with [`Refusal::Outdated`] while a member of 0.5.0 or earlier
+    /// runs.
     pub fn choose(&self, url: &str) -> Pending<()> {
         self.shards.with_urls([url], |calls, mut urls| calls.choose(self.number, urls.remove(0)))
     }

@@ -48,16 +48,18 @@ impl Sources<'_> {
         self.row.differs(replica.id) || reported.any(|it| it.shard == u32::from(self.shard))
     }
 
+    /// A replica that needs a snapshot from a leader that differs can never lead, and so is no source.
+    pub(super) fn keeps_up(self, replica: Placed) -> bool {
+        self.reports.leader_report(self.shard).is_none_or(|leader| leader.ready.contains(&replica.id))
+    }
+
     /// True if some replicas differ, and no source is left once the member `without` has lost its replica.
     pub(super) fn lack_source(self, without: Option<u64>) -> bool {
-        // A replica that needs a snapshot from a leader that differs can never lead.
-        let leader = self.reports.leader_report(self.shard);
-        let keeps_up = |it: &Placed| leader.is_none_or(|leader| leader.ready.contains(&it.id));
         let is_source = |it: &Placed| {
             Some(it.home) != without
                 && self.runs(*it)
                 && !self.is_empty(*it)
-                && keeps_up(it)
+                && self.keeps_up(*it)
                 && !self.differs(*it)
         };
         self.row.replicas.iter().any(|it| self.differs(*it)) && !self.row.replicas.iter().any(is_source)

@@ -71,6 +71,9 @@ impl Choice {
         if let Some(failure) = reports.failure_of(self.shard, chosen) {
             return Err(Refusal::ShardFailed(failure.cause.clone()));
         }
+        if !sources.keeps_up(chosen) {
+            return Err(Refusal::ReplicaIsBehind(root.membership.url_of(self.member).to_owned()));
+        }
         let others = sources.row.listed().filter(|it| **it != chosen && !sources.is_empty(**it));
         let different = Vec::from_iter(others.map(|it| it.id));
         let mut row = sources.row.clone();

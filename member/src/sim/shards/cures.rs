@@ -75,6 +75,11 @@ impl World<'_> {
         if !self.stopped_members().is_empty() {
             cures.push(Cure::StartMembers);
         }
+        // A member that ends at each start prints the error of its state machine.
+        let ends_again = |at: usize| !self.is_running(at) && self.machines[at].app.fails.is_some();
+        if (0..self.machines.len()).any(ends_again) {
+            cures.push(Cure::FixProgram);
+        }
         cures
     }
 
@@ -117,11 +122,14 @@ impl World<'_> {
             }
             Cure::DeclareLost { urls } => return self.declare_lost_if_dead(caller, urls),
             Cure::ChooseSource { .. } | Cure::ChooseReplica => {
-                let first = self.random_machine();
-                let mut machines = (first..self.machines.len()).chain(0..first);
-                let right = machines.find(|at| self.flaw_at(*at) == Some(0)).map(|at| self.url(at));
-                let call = right.and_then(|url| self.call_at(caller, |calls| calls.choose(0, url)));
-                return self.error_of(call);
+                let right =
+                    Vec::from_iter((0..self.machines.len()).filter(|at| self.flaw_at(*at) == Some(0)));
+                if !right.is_empty() {
+                    let chosen = self.draw(&right);
+                    let url = self.url(chosen);
+                    let call = self.call_at(caller, |calls| calls.choose(0, url));
+                    return self.error_of(call);
+                }
             }
             Cure::FixProgram | Cure::FixRestore | Cure::RestartFailedShards => {
                 self.restart_with_fixed_program()

@@ -101,6 +101,26 @@ fn of_two_replicas_that_disagree_none_is_copied_or_given_up_until_the_operator_h
 
 #[test]
 #[ignore = "long"]
+fn a_replica_that_could_never_lead_is_not_chosen() {
+    assert_needs(&[], Shape::EVERYWHERE, |world| {
+        let [wrong, right, behind] = world.homes_of(0)[..] else { return Err("not three replicas".into()) };
+        world.switch_off(behind);
+        world.machines[wrong].app.differs = Some(0);
+        world.poll_until(|world| named(world).len() == 2)?;
+        world.run_for(20 * SECOND)?;
+        world.switch_on(behind);
+        world.run_for(5 * SECOND)?;
+
+        let url = world.url(behind);
+        let answer =
+            world.call_until_answered(|world| world.call_at(right, |calls| calls.choose(0, url.clone())))?;
+        check(answer == Err(Refusal::ReplicaIsBehind(url).into()), || format!("{answer:?}"))?;
+        world.follow_cures()
+    });
+}
+
+#[test]
+#[ignore = "long"]
 fn a_recovery_goes_on_from_the_replica_that_does_not_differ() {
     let shape = Shape { machines: 7, initial: 7, replicas: 5, zones: 0 };
     assert_needs(&[Rule::SurvivorIsTrusted], shape, |world| {

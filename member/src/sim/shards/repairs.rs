@@ -75,7 +75,7 @@ fn run(seed: u64, counts: &mut Counts) -> Result<(), Broken> {
 }
 
 impl World<'_> {
-    fn draw<T: Copy>(&mut self, values: &[T]) -> T {
+    pub(super) fn draw<T: Copy>(&mut self, values: &[T]) -> T {
         values[self.random(values.len() as u64) as usize]
     }
 
