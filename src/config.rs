@@ -131,14 +131,16 @@ pub struct Config {
     /// Interval of the heartbeats that keep an idle stream open. Default: 1.667 s, a third of etcd's read
     /// timeout. At most half of `read_timeout`.
     pub heartbeat_interval: Duration,
-    /// A stream on which nothing arrives for this long is closed. Default: 5 s.
+    /// A stream on which nothing arrives for this long is closed. Default: 5 s. Beside etcd it must be at least etcd's
+    /// `--raft-read-timeout`, because etcd sends its heartbeats at a third of that.
     pub read_timeout: Duration,
     /// A stream is closed when a write makes no progress, or is not acknowledged, for this long. Default: 5 s.
     pub write_timeout: Duration,
     /// Time limit for connecting to a peer and receiving the response. Default: 2 s, which is etcd's 1 s plus its
     /// default election timeout of 1 s.
     pub dial_timeout: Duration,
-    /// Dials per second and stream, after the first two. Default: 10.
+    /// Dials per second and stream, after the first two. Default: 10. POSTs to a peer that accepts no connection have the same rate,
+    /// and so do the reports that it is unreachable.
     pub dial_frequency: f64,
     /// Limits on the size of one frame.
     pub frames: FrameLimits,
@@ -148,6 +150,10 @@ pub struct Config {
     /// Bytes queued per peer and stream, with the same shares per message type. Default: 64 MiB. This bounds
     /// the memory held for an unreachable follower.
     pub lane_bytes_max: usize,
+    /// Sends a message by `POST /raft` while its stream is down, as etcd does. Default: on. Turn it off to keep the
+    /// [order](crate#delivery-contract) of each message type; such messages are then dropped. MsgSnap and messages to remotes are
+    /// always posted.
+    pub post_fallback: bool,
     /// Messages queued for `POST /raft` per peer or remote, in addition to four in flight. Default: 64. Their
     /// bytes are bounded by `lane_bytes_max`.
     pub pipeline_messages_max: usize,
@@ -232,6 +238,7 @@ impl Config {
             frames: FrameLimits::default(),
             lane_messages_max: LANE_MESSAGES_MAX,
             lane_bytes_max: 64 << 20,
+            post_fallback: true,
             pipeline_messages_max: PIPELINE_MESSAGES_MAX,
             post_timeout: POST_TIMEOUT,
             handshakes_max: 256,
@@ -316,6 +323,11 @@ impl Config {
             peer_urls: PeerUrls::parse(&self.peer_urls).ok(),
             echoes: self.stream_round_trips,
         }
+    }
+
+    /// The time between two dials.
+    pub(crate) fn dial_interval(&self) -> Duration {
+        Duration::from_secs_f64(self.dial_frequency.recip())
     }
 
     /// The addresses of `listen_urls`, each with whether it uses TLS.

@@ -199,7 +199,6 @@ impl Cores {
     /// resource. The error says how to fix it.
     pub fn start(config: &CoresConfig) -> Result<Self, StartError> {
         config.validate()?;
-        driver::ignore_sigpipe();
         if config.driver == Driver::Epoll {
             return Self::start_with(config, Driver::Epoll, config.ring_entries, None);
         }

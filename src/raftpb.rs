@@ -4,8 +4,11 @@
 mod class;
 mod group;
 mod message;
+mod opaque;
 mod types;
 
 pub use class::{ClassCounts, MessageClass};
 pub use message::fan_out;
+#[doc(hidden)]
+pub use opaque::Priority;
 pub use types::*;

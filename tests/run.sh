@@ -4,7 +4,7 @@
 #   tests/run.sh           what every change must pass: format, lints, and the tests of every package
 #   tests/run.sh --long    what CI runs after that: the long tests, the simulators, the loom models, rolling upgrades
 #                          from 0.4.0 and later, real faults, the prost codec, aws-lc, the packages, the oldest supported
-#                          Rust, and more lints
+#                          Rust, musl, and more lints
 #   tests/run.sh --all     both, with rolling upgrades from releases before 0.4.0, every combination of epoll and TLS,
 #                          three releases of etcd, more seeds, the advisories of dependencies, and the recipes under
 #                          systemd and podman
@@ -32,7 +32,7 @@ long_steps() {
     run build_release
     # A step in the background that installed it could meet the lock of another installation.
     need protoc protobuf-compiler
-    in_background build_etcd build_other_features lints rustdoc features fuzz_targets packages rust_version go dependencies scripts
+    in_background build_etcd build_other_features lints rustdoc features fuzz_targets packages rust_version musl go dependencies scripts
     run long_tests variants
     finish_background
     in_background member_simulator simulations models

@@ -22,7 +22,7 @@ mod sim;
 
 use std::ops::Range;
 
-use sim::{Bug, LinkTally, Tally, run_links, run_many, run_seed};
+use sim::{Bug, LinkTally, Members, Tally, run_links, run_many, run_seed};
 
 /// Number of seeds by default. `tests/run.sh --long` runs more than a debug build does.
 const SEEDS: u64 = if cfg!(debug_assertions) { 100 } else { 10_000 };
@@ -67,7 +67,8 @@ fn links_survive_every_fault_of_the_wire() {
     let is_full = seeds.end >= seeds.start + SEEDS_THAT_COVER_ALL;
     let mut tally = LinkTally::default();
     for seed in seeds {
-        run_links(seed, true, &mut tally).unwrap_or_else(|what| panic!("seed {seed}: {what}"));
+        let members = if seed % 2 == 0 { Members::Raft } else { Members::Engines };
+        run_links(seed, members, true, &mut tally).unwrap_or_else(|what| panic!("seed {seed}: {what}"));
     }
     println!("{tally:#?}");
     assert!(!is_full || !format!("{tally:?}").contains(": 0"), "not all was covered: {tally:#?}");
@@ -75,8 +76,21 @@ fn links_survive_every_fault_of_the_wire() {
 
 #[test]
 fn the_simulator_catches_members_that_keep_their_streams() {
-    let failure = (0..SEEDS_PER_BUG).find_map(|seed| run_links(seed, false, &mut LinkTally::default()).err());
+    let failure = (0..SEEDS_PER_BUG)
+        .find_map(|seed| run_links(seed, Members::Raft, false, &mut LinkTally::default()).err());
     assert!(failure.as_ref().is_some_and(|what| what.starts_with("no common link")), "{failure:?}");
+}
+
+#[test]
+fn the_simulator_catches_engines_that_lose_messages_without_a_report() {
+    for members in [Members::DroppingEngines, Members::QuietEngines] {
+        let failure = (0..SEEDS_PER_BUG)
+            .find_map(|seed| run_links(seed, members, true, &mut LinkTally::default()).err());
+        assert!(
+            failure.as_ref().is_some_and(|what| what.starts_with("no report")),
+            "{members:?}: {failure:?}"
+        );
+    }
 }
 
 #[test]

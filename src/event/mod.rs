@@ -45,7 +45,7 @@ pub enum Direction {
 pub enum DropReason {
     /// The peer's queue was full, or the limit for all queues of the process was reached.
     LaneFull(Refused),
-    /// The message was sent by `POST /raft`, and no acknowledgement arrived.
+    /// The message was to be sent by `POST /raft`, and the connect failed or no acknowledgement arrived.
     PostFailed,
     /// The stream was lost while the messages were queued or being written.
     StreamLost,
@@ -64,10 +64,23 @@ pub enum DropReason {
     /// The message belongs to a [group](crate::GroupId), and the peer has no link that carries groups: it is
     /// not connected, runs an earlier release, or is an etcd member.
     NoGroups,
+    /// The message's stream is down, and it may not be posted: it is an engine's, or `Config::post_fallback` is off.
+    NoStream,
+    /// The peer takes only Raft messages and this one is an [engine's](crate::Engine), or the reverse.
+    Unsupported,
+    /// The message has a type that links use for their own messages: 64 to 69, 70 with one response, or one of the two lowest
+    /// numbers.
+    ReservedType,
+    /// `from` is not this member, and Raft does not forward messages of this type.
+    WrongFrom,
+    /// The indexes of a MsgApp's entries do not follow its own index.
+    GapInEntries,
+    /// A MsgReadIndex has no entry.
+    LacksEntry,
 }
 
 impl DropReason {
-    /// All reasons.
+    /// The reasons that release 0.5.0 has. [`DropReason::EVERY`] has all.
     pub const ALL: [Self; 12] = [
         Self::LaneFull(Refused::Messages),
         Self::LaneFull(Refused::Bytes),
@@ -83,12 +96,39 @@ impl DropReason {
         Self::NoGroups,
     ];
 
+    /// All reasons, beginning with [`DropReason::ALL`]. Later releases may add more.
+    pub const EVERY: &[Self] = &[
+        Self::LaneFull(Refused::Messages),
+        Self::LaneFull(Refused::Bytes),
+        Self::LaneFull(Refused::Process),
+        Self::PostFailed,
+        Self::StreamLost,
+        Self::Paused,
+        Self::TooLarge,
+        Self::UnknownPeer,
+        Self::Stopped,
+        Self::Superseded,
+        Self::Injected,
+        Self::NoGroups,
+        Self::NoStream,
+        Self::Unsupported,
+        Self::ReservedType,
+        Self::WrongFrom,
+        Self::GapInEntries,
+        Self::LacksEntry,
+    ];
+
     /// True if the drop is reported to raft as an unreachable peer.
     pub(crate) const fn is_loss(self) -> bool {
-        !matches!(self, Self::Paused | Self::Superseded | Self::Injected)
+        !matches!(self, Self::Paused | Self::Superseded | Self::Injected) && !self.is_invalid()
     }
 
-    /// The index in [`DropReason::ALL`], the name, and the explanation in a log.
+    /// True if the application has built a message that no receiver accepts.
+    const fn is_invalid(self) -> bool {
+        matches!(self, Self::ReservedType | Self::WrongFrom | Self::GapInEntries | Self::LacksEntry)
+    }
+
+    /// The index in [`DropReason::EVERY`], the name, and the explanation in a log.
     const fn row(self) -> (usize, &'static str, &'static str) {
         match self {
             Self::LaneFull(Refused::Messages) => (0, "lane_messages", "its queue is full"),
@@ -110,6 +150,14 @@ impl DropReason {
             Self::Superseded => (9, "superseded", "a newer heartbeat replaces them"),
             Self::Injected => (10, "injected", "fault injection"),
             Self::NoGroups => (11, "no_groups", "it has no link that carries raft groups"),
+            Self::NoStream => (12, "no_stream", "it is not connected"),
+            Self::Unsupported => {
+                (13, "unsupported", "it takes another kind of messages; start all members in the same way")
+            }
+            Self::ReservedType => (14, "reserved_type", "their type is reserved; use `send_bytes`"),
+            Self::WrongFrom => (15, "wrong_from", "their `from` is not this member"),
+            Self::GapInEntries => (16, "gap_in_entries", "the indexes of the entries have gaps"),
+            Self::LacksEntry => (17, "lacking", "a MsgReadIndex needs an entry; use `send_bytes`"),
         }
     }
 
@@ -425,7 +473,7 @@ pub enum Event {
     FollowerRecovered { peer: MemberId },
     /// An etcd stream has been up for 5 s instead of a link, so requests and groups cannot use it. Reported
     /// once, until the reason changes or a link comes up. [`NoLinkReason::NotConfirmed`] is reported only
-    /// with `Config::requests` or groups.
+    /// with `Config::requests`, groups or an engine.
     NoLink { peer: MemberId, kind: StreamKind, reason: NoLinkReason },
 }
 
@@ -500,9 +548,10 @@ mod tests {
 
     #[test]
     fn reasons_have_unique_indices_and_names() {
-        for (place, reason) in DropReason::ALL.into_iter().enumerate() {
+        assert!(DropReason::EVERY.starts_with(&DropReason::ALL));
+        for (place, reason) in DropReason::EVERY.iter().enumerate() {
             assert_eq!(reason.index(), place);
-            assert!(DropReason::ALL[..place].iter().all(|other| other.name() != reason.name()));
+            assert!(DropReason::EVERY[..place].iter().all(|other| other.name() != reason.name()));
         }
         for (place, reason) in RejectReason::ALL.into_iter().enumerate() {
             assert_eq!(reason.index(), place);

@@ -1,5 +1,7 @@
 //! The metrics of one member.
 
+use std::sync::OnceLock;
+
 use super::family::{Kind, Value};
 use super::number::{Counter, Gauge, Histogram, ROUND_TRIP_SECONDS, SNAPSHOT_SECONDS};
 use crate::event::{DropReason, RejectReason};
@@ -100,7 +102,28 @@ impl Default for PeerMetrics {
 
 /// A counter for each reason and class.
 #[derive(Debug)]
-pub struct ByReason<const REASONS: usize>([[Counter; MessageClass::ALL.len()]; REASONS]);
+pub struct ByReason<const REASONS: usize> {
+    first: [ByClass; REASONS],
+    /// The counters of the reasons that release 0.5.0 lacks. Most members never need them.
+    later: OnceLock<Box<[ByClass; LATER_REASONS]>>,
+}
+
+type ByClass = [Counter; MessageClass::ALL.len()];
+
+const LATER_REASONS: usize = DropReason::EVERY.len() - DropReason::ALL.len();
+
+const fn at_zero<const REASONS: usize>() -> [ByClass; REASONS] {
+    [const { [const { Counter::new() }; MessageClass::ALL.len()] }; REASONS]
+}
+
+fn above_zero<'a>(
+    rows: impl Iterator<Item = &'a ByClass>,
+) -> impl Iterator<Item = (usize, MessageClass, u64)> {
+    rows.enumerate().flat_map(|(reason, classes)| {
+        let counts = MessageClass::ALL.into_iter().zip(classes);
+        counts.map(move |(class, count)| (reason, class, count.get())).filter(|(.., count)| *count > 0)
+    })
+}
 
 /// Counts of messages to a member that were dropped.
 pub type Dropped = ByReason<{ DropReason::ALL.len() }>;
@@ -111,19 +134,17 @@ pub type Rejected = ByReason<{ RejectReason::ALL.len() }>;
 impl<const REASONS: usize> ByReason<REASONS> {
     /// Creates counters at zero.
     pub const fn new() -> Self {
-        Self([const { [const { Counter::new() }; MessageClass::ALL.len()] }; REASONS])
+        Self { first: at_zero(), later: OnceLock::new() }
     }
 
-    /// Iterates over the counters that are not zero: the index of the reason, the class, and the count.
+    /// Iterates over the counters that are not zero: the index of the reason in its list `ALL`, the class, and the count.
     pub fn each(&self) -> impl Iterator<Item = (usize, MessageClass, u64)> {
-        self.0.iter().enumerate().flat_map(|(reason, classes)| {
-            let counts = MessageClass::ALL.into_iter().zip(classes);
-            counts.map(move |(class, count)| (reason, class, count.get())).filter(|(.., count)| *count > 0)
-        })
+        above_zero(self.first.iter())
     }
 
     fn add(&self, reason: usize, class: MessageClass, messages: usize) {
-        self.0[reason][class.index()].add(messages as u64);
+        let later = || &self.later.get_or_init(|| Box::new(at_zero()))[reason - REASONS];
+        self.first.get(reason).unwrap_or_else(later)[class.index()].add(messages as u64);
     }
 }
 
@@ -134,6 +155,13 @@ impl<const REASONS: usize> Default for ByReason<REASONS> {
 }
 
 impl Dropped {
+    /// Like [`ByReason::each`], for [every](DropReason::EVERY) reason.
+    pub fn counts(&self) -> impl Iterator<Item = (DropReason, MessageClass, u64)> {
+        let later = self.later.get().into_iter().flat_map(|rows| rows.iter());
+        above_zero(self.first.iter().chain(later))
+            .map(|(reason, class, count)| (DropReason::EVERY[reason], class, count))
+    }
+
     /// Counts dropped messages.
     pub fn count(&self, reason: DropReason, class: MessageClass, messages: usize) {
         self.add(reason.index(), class, messages);

@@ -10,7 +10,7 @@ use super::member::MemberMetrics;
 use super::number::Counter;
 use super::peer::PeerMetrics;
 use super::traffic::{Flushes, REASONS, Server};
-use crate::event::{DropReason, RejectReason};
+use crate::event::RejectReason;
 use crate::id::MemberId;
 use crate::proto::codec::StreamKind;
 use crate::sync::RwLock;
@@ -148,8 +148,8 @@ impl Metrics {
         let (to, help) = (&["Local", "To", "Reason", "Class"], "Messages that were dropped instead of sent.");
         families.begin(Kind::Counter, "raftring_dropped_messages_total", to, help);
         for (member, metrics) in &members {
-            for (reason, class, count) in metrics.dropped.each() {
-                let reason = DropReason::ALL[reason].name();
+            for (reason, class, count) in metrics.dropped.counts() {
+                let reason = reason.name();
                 families.sample([&local, member, &reason, &class.name()], Value::Count(count));
             }
         }

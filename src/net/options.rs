@@ -40,8 +40,8 @@ pub(super) fn set_user_timeout(socket: BorrowedFd<'_>, timeout: Duration) -> io:
     SockRef::from(&socket).set_tcp_user_timeout(Some(timeout.max(USER_TIMEOUT_MIN)))
 }
 
-/// Keeps a connection open during a network outage, for receivers without a read timeout such as etcd since
-/// 3.5: they would reconnect only after 165 s. If the kernel cannot cap the retransmission timeout, new
+/// Keeps a connection open during a network outage, for receivers without a read timeout such as etcd 3.5.0 to
+/// 3.5.36: they would reconnect only after 165 s. If the kernel cannot cap the retransmission timeout, new
 /// messages are better sent by POST.
 pub(super) fn outlive_outage(socket: BorrowedFd<'_>, write_timeout: Duration) -> io::Result<()> {
     if sys::set_retransmission_max(socket, RETRANSMISSION_MAX) {

@@ -24,9 +24,38 @@ pub const fn pick(kind: MessageType, working: Working) -> Via {
     }
 }
 
+/// Like [`pick`], but each type has one way, so that its messages keep their order. Returns `None` while that way is down.
+pub const fn pick_without_fallback(kind: MessageType, working: Working) -> Option<Via> {
+    let (via, is_up) = match kind {
+        MessageType::MsgSnap => (Via::Pipeline, true),
+        MessageType::MsgApp => (Via::Msgapp, working.msgapp),
+        MessageType::MsgAppResp if working.link => (Via::Msgapp, true),
+        // The `msgapp` stream may come back as a link, on which later acks would overtake this one.
+        MessageType::MsgAppResp => (Via::Message, working.message && working.msgapp),
+        _ => (Via::Message, working.message),
+    };
+    if is_up { Some(via) } else { None }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn without_the_fallback_a_type_takes_its_normal_way_or_none() {
+        for kind in (0..=23).map(|number| MessageType::try_from(number).expect("a type")) {
+            for links in [false, true] {
+                let all_up = Working { msgapp: true, message: true, link: links };
+                let normal = pick(kind, all_up);
+                assert_eq!(pick_without_fallback(kind, all_up), Some(normal));
+                for (msgapp, message) in [(false, false), (false, true), (true, false)] {
+                    let working = Working { msgapp, message, link: links && msgapp };
+                    let via = pick_without_fallback(kind, working);
+                    assert!(via.is_none_or(|via| via == normal && via == pick(kind, working)), "{kind:?}");
+                }
+            }
+        }
+    }
 
     /// `TestPeerPick`.
     #[test]

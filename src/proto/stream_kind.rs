@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::raftpb::Priority;
+
 /// One of the two streams ("Stream handshake: paths" in `docs/transport/protocol.md`).
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum StreamKind {
@@ -28,6 +30,15 @@ impl StreamKind {
     /// The stream for a path element.
     pub fn from_path_element(element: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.path_element() == element)
+    }
+}
+
+impl From<Priority> for StreamKind {
+    fn from(priority: Priority) -> Self {
+        match priority {
+            Priority::Urgent => Self::Message,
+            Priority::Bulk => Self::Msgapp,
+        }
     }
 }
 

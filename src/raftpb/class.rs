@@ -2,7 +2,7 @@
 
 use std::ops::AddAssign;
 
-use super::{Message, MessageType};
+use super::{Message, MessageType, Priority};
 
 /// The class of a message; [`MessageClass::of`] lists the types.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -135,7 +135,10 @@ impl<'a> FromIterator<&'a Message> for ClassCounts {
 impl Message {
     /// The class of the message; [`MessageClass::Other`] if its type is unknown.
     pub fn class(&self) -> MessageClass {
-        self.kind().map_or_else(|| self.class_in_group(), MessageClass::of)
+        match self.kind() {
+            Some(kind) => MessageClass::of(kind),
+            None => Priority::of(self).map_or_else(|| self.class_in_group(), MessageClass::from),
+        }
     }
 }
 

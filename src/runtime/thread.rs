@@ -27,6 +27,7 @@ pub(crate) fn start(
     let core = Arc::clone(core);
     let run = move || {
         let _ended = ended;
+        driver::block_sigpipe();
         let run = || -> Result<(), StartError> {
             cpu.map_or(Ok(()), pin_current_thread)?;
             driver::build(core.driver, ring_entries)?.block_on(async {

@@ -20,29 +20,39 @@ pub(crate) struct Drops {
 #[derive(Debug, Default)]
 pub(crate) struct Unreported {
     pub(crate) own: Vec<(ClassCounts, DropReason)>,
-    pub(crate) of_groups: Vec<(ClassCounts, DropReason)>,
+    /// The drops of which the transport's own raft is not told.
+    pub(crate) of_others: Vec<(ClassCounts, DropReason)>,
     /// The receivers of the dropped messages of groups.
     pub(crate) replicas: BTreeSet<(GroupId, MemberId)>,
+    is_core_notified: bool,
+}
+
+/// Who learns of a drop, besides the observer.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Told {
+    Raft,
+    /// The group learns that a message to this replica is lost.
+    Group(GroupId, MemberId),
+    /// The call returns an error. The core is not woken for that, and tells the observer at its next tick.
+    Caller,
 }
 
 impl Drops {
-    /// Counts a message that a sender dropped, of a group if it was for a replica. True if the core has to be notified, which
+    /// Counts a message that a sender dropped. True if the core has to be notified, which
     /// then reports all drops to the application at once.
-    pub(crate) fn count(
-        &self,
-        reason: DropReason,
-        class: MessageClass,
-        replica: Option<(GroupId, MemberId)>,
-    ) -> bool {
+    pub(crate) fn count(&self, reason: DropReason, class: MessageClass, told: Told) -> bool {
         let mut unreported = self.unreported.lock();
-        let is_first = unreported.own.is_empty() && unreported.of_groups.is_empty();
-        unreported.replicas.extend(replica.filter(|_| reason.is_loss()));
-        let counts = if replica.is_some() { &mut unreported.of_groups } else { &mut unreported.own };
+        if let Told::Group(group, replica) = told
+            && reason.is_loss()
+        {
+            unreported.replicas.insert((group, replica));
+        }
+        let counts = if told == Told::Raft { &mut unreported.own } else { &mut unreported.of_others };
         match counts.iter_mut().find(|(_, other)| *other == reason) {
             Some((counts, _)) => counts.add(class, 1),
             None => counts.push((ClassCounts::of(class, 1), reason)),
         }
-        is_first
+        told != Told::Caller && !std::mem::replace(&mut unreported.is_core_notified, true)
     }
 
     pub(crate) fn take(&self) -> Unreported {
@@ -56,14 +66,14 @@ impl Drops {
     /// The number of reported drops, except drops whose reason is not reported to raft.
     pub(crate) fn lost(&self) -> u64 {
         let reported = self.snapshot();
-        let losses = DropReason::ALL.into_iter().filter(|reason| reason.is_loss());
+        let losses = DropReason::EVERY.iter().filter(|reason| reason.is_loss());
         losses.map(|reason| reported[reason.index()].iter().sum::<u64>()).sum()
     }
 
-    pub(crate) fn snapshot(&self) -> [[u64; MessageClass::ALL.len()]; DropReason::ALL.len()] {
-        let mut all = [[0; MessageClass::ALL.len()]; DropReason::ALL.len()];
-        for (reason, class, count) in self.reported.get().into_iter().flat_map(|reported| reported.each()) {
-            all[reason][class.index()] = count;
+    pub(crate) fn snapshot(&self) -> [[u64; MessageClass::ALL.len()]; DropReason::EVERY.len()] {
+        let mut all = [[0; MessageClass::ALL.len()]; DropReason::EVERY.len()];
+        for (reason, class, count) in self.reported.get().into_iter().flat_map(|reported| reported.counts()) {
+            all[reason.index()][class.index()] = count;
         }
         all
     }
@@ -77,24 +87,25 @@ mod tests {
     fn each_drop_is_taken_once_and_many_notify_the_core_once() {
         let drops = Drops::default();
         let replica = (GroupId(7), MemberId(3));
-        assert!(drops.count(DropReason::PostFailed, MessageClass::Vote, None));
-        assert!(!drops.count(DropReason::PostFailed, MessageClass::Append, None));
-        assert!(!drops.count(DropReason::TooLarge, MessageClass::Append, None));
+        assert!(drops.count(DropReason::PostFailed, MessageClass::Vote, Told::Raft));
+        assert!(!drops.count(DropReason::PostFailed, MessageClass::Append, Told::Raft));
+        assert!(!drops.count(DropReason::TooLarge, MessageClass::Append, Told::Raft));
         assert!(!drops.count(
             DropReason::Superseded,
             MessageClass::Heartbeat,
-            Some((GroupId(8), MemberId(3)))
+            Told::Group(GroupId(8), MemberId(3))
         ));
-        assert!(!drops.count(DropReason::TooLarge, MessageClass::Append, Some(replica)));
+        assert!(!drops.count(DropReason::TooLarge, MessageClass::Append, Told::Group(replica.0, replica.1)));
         let taken = drops.take();
         let mut post_failed = ClassCounts::of(MessageClass::Vote, 1);
         post_failed.add(MessageClass::Append, 1);
         let append = ClassCounts::of(MessageClass::Append, 1);
         assert_eq!(taken.own, [(post_failed, DropReason::PostFailed), (append, DropReason::TooLarge)]);
-        assert_eq!(taken.of_groups.len(), 2);
+        assert_eq!(taken.of_others.len(), 2);
         assert_eq!(Vec::from_iter(taken.replicas), [replica], "the other has lost nothing");
         assert!(drops.take().own.is_empty());
-        assert!(drops.count(DropReason::PostFailed, MessageClass::Vote, None), "and again");
+        assert!(!drops.count(DropReason::NoStream, MessageClass::Other, Told::Caller));
+        assert!(drops.count(DropReason::PostFailed, MessageClass::Vote, Told::Raft), "and again");
     }
 
     #[test]

@@ -53,9 +53,9 @@ impl Follower {
     }
 }
 
-/// An entry with this many bytes of data.
+/// The first entry of a log, with this many bytes of data.
 pub(crate) fn entry(bytes: usize) -> Entry {
-    Entry { data: Some(vec![7; bytes].into()), ..Entry::default() }
+    Entry { index: Some(1), data: Some(vec![7; bytes].into()), ..Entry::default() }
 }
 
 /// A message that shares the memory of this entry.

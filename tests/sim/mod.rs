@@ -35,6 +35,6 @@ mod world;
 mod write;
 
 pub(super) use bug::Bug;
-pub(super) use links::{LinkTally, run_links};
+pub(super) use links::{LinkTally, Members, run_links};
 pub(super) use run::{run_many, run_seed};
 pub(super) use tally::Tally;

@@ -67,10 +67,14 @@ with_rust() {
     fi
 }
 
+oldest_rust() {
+    sed -n 's/^rust-version = "\(.*\)"$/\1.0/p' Cargo.toml
+}
+
 # The published crates. Tests, examples and benchmarks may need a later compiler.
 step_rust_version() {
     local version
-    version=$(sed -n 's/^rust-version = "\(.*\)"$/\1.0/p' Cargo.toml)
+    version=$(oldest_rust)
     if ! with_rust "$version" rustc --version; then
         skip "Rust $version: neither micromamba nor rustup could install it"
         return
@@ -79,6 +83,21 @@ step_rust_version() {
     step "Rust $version" "${check[@]}" "${published[@]/#/--package=}" --features "$documented_features"
     [ "$all" = 1 ] && has_protoc || return 0
     step "Rust $version with prost and aws-lc" "${check[@]}" --package raftring --features raft-rs,tls
+}
+
+# Static programs take musl. Where rustup lacks that target, the standard library is compiled from conda-forge's sources.
+step_musl() {
+    local version musl=${host%-gnu}-musl
+    local check=(cargo check --locked --package raftring --package raftring-member --target "$musl")
+    version=$(oldest_rust)
+    if timeout 300 rustup target add "$musl"; then
+        step "musl" with RUSTC_WORKSPACE_WRAPPER= "${check[@]}"
+    elif from_conda_forge rust-src "rust=$version" "rust-src=$version"; then
+        step "musl" with RUSTC_WORKSPACE_WRAPPER= RUSTC_BOOTSTRAP=1 PATH="$target/tools/rust-src/bin:$PATH" \
+            "${check[@]}" -Zbuild-std --target-dir "$target/rust-version"
+    else
+        skip "musl: neither rustup nor micromamba could install its standard library"
+    fi
 }
 
 # deny <workspace> <checks...>

@@ -75,6 +75,8 @@ prost = ["raftring-member/prost-codec"]
 [dependencies]
 raftring = { $transport }
 raftring-member = { $member, default-features = false }
+postcard = { version = "1", default-features = false, features = ["use-std"] }
+serde = { version = "1", features = ["derive"] }
 
 [profile.dev]
 debug = false
@@ -101,7 +103,7 @@ run_readme_programs() {
     new_user "$user" "$1"
     cargo build --manifest-path "$user/Cargo.toml" "${@:2}" || return
     cd "$user" || return
-    timeout 120 "$programs/readme_transport" | grep -x 'member 2 received MsgHeartbeat from member 1' &&
+    timeout 120 "$programs/readme_transport" | grep -x 'member 2 received a snapshot of 1000000 bytes' &&
         take_notes "$programs/readme_member"
 }
 
@@ -138,11 +140,11 @@ build_openraft_page() {
     bash -ec "$commands" && [ -f map/Cargo.lock ]
 }
 
-# test_latest_openraft <directory>: the lock file has the preview of 0.10, but a new project gets the latest release.
+# test_latest_openraft <directory>: a new project gets the latest release of 0.10, whichever the lock file has.
 test_latest_openraft() {
     local packages=(--package raftring-openraft --package raftring-openraft-09)
     git clone --quiet . "$1" && cd "$1" || return
-    cargo update openraft@0.10.0-alpha.37 &&
+    cargo update openraft@0.10 &&
         cargo build "${packages[@]}" --examples &&
         cargo test "${packages[@]}" --no-fail-fast -- --include-ignored
 }

@@ -55,10 +55,11 @@ MANIFEST
 
 # Builds the packages of `add_programs`, and the raftring-ctl and the Redis example of the latest release.
 #
-# The build has today's intermediate files, and selects the features of today's tests, so it compiles hardly any dependency again.
+# The build has today's lock file, intermediate files and features, so it compiles hardly any dependency again.
 # The wrapper changes the hashes of the release's own crates, whose files would otherwise replace those of today's crates.
 build_programs() {
     local manifest=$target/released/$latest_release/Cargo.toml built=$target/released/target/debug
+    cp Cargo.lock "$(dirname "$manifest")/"
     sed -i 's|^members = \[$|members = ["programs/*",|' "$manifest"
     step "programs of earlier releases" with CARGO_BUILD_BUILD_DIR="$target" RUSTC_WORKSPACE_WRAPPER="$(command -v env)" \
         cargo build --manifest-path "$manifest" --target-dir "$target/released/target" "${everything[@]}" \

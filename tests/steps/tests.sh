@@ -132,7 +132,7 @@ step_examples() {
     local example benches=(--bench codec --bench framing --bench queues --bench raft_group --bench many_groups
         --bench large_state --bench spread)
     build_tests --examples
-    for example in two_members three_nodes many_groups three_members; do
+    for example in own_messages two_members three_nodes many_groups three_members; do
         step "example $example" timeout 900 "$target/debug/examples/$example"
     done
     step "benchmarks, briefly" without_warnings cargo test "${everything[@]}" --locked "${benches[@]}"

@@ -146,6 +146,18 @@ fn each_guide_stays_short() {
 }
 
 #[test]
+fn the_rustdoc_and_the_guide_have_the_same_delivery_contract() {
+    let tree = Tree::read();
+    let text_of = |path| &tree.files.iter().find(|file| file.path == path).expect("it is there").text;
+    let contract = |text: &str| {
+        let (_, rest) = text.split_once("# Delivery contract\n").expect("a heading");
+        rest.split_once("\n#").expect("another heading").0.to_owned()
+    };
+    let rustdoc = text_of("src/lib.rs").replace("//! ", "").replace("//!", "");
+    assert_eq!(contract(&rustdoc), contract(text_of("docs/transport/guide.md")));
+}
+
+#[test]
 fn code_in_documents_is_that_of_an_example() {
     let tree = Tree::read();
     let of = |path| tree.files.iter().find(|file| file.path == path).expect("it is there");
@@ -164,7 +176,7 @@ fn code_in_documents_is_that_of_an_example() {
         "member/examples/redis/src/store.rs",
     ]);
     assert_tidy(&documents::excerpts(of("docs/member/shards.md"), &sharded));
-    let programs = either(&["examples/two_members.rs", "examples/three_nodes.rs"]);
+    let programs = either(&["examples/own_messages.rs", "examples/three_nodes.rs"]);
     assert_tidy(&documents::excerpts(integration, &programs));
     let openraft = either(&["openraft/examples/server/mod.rs", "openraft/examples/map/mod.rs"]);
     assert_tidy(&documents::excerpts(of("docs/transport/openraft.md"), &openraft));

@@ -248,16 +248,20 @@ fn messages_dropped_at_a_full_queue_are_counted_as_failures_by_reason_and_class(
 #[test]
 fn rejected_messages_are_counted_by_reason_and_class() {
     let pair = Pair::start();
-    let (one, two) = (pair.one.transport(), pair.two.transport());
-    let wrong = Message { from: Some(5), ..of_type(MessageType::MsgVote, 1) };
-    one.send([wrong, of_type(MessageType::MsgVote, 2)]);
-    assert_eq!(pair.two.application.next(PATIENCE).expect("the second").message.index(), 1);
-    let reason = RejectReason::Implausible(raftring::proto::codec::Implausible::From).name();
+    let two = pair.two.transport();
+    // No transport sends such a message.
+    let wrong = Message { to: Some(5), ..of_type(MessageType::MsgVote, 1) };
+    let post = Request::post().header("Connection", "close").body(&prost::Message::encode_to_vec(&wrong));
+    exchange(two.local_addr().expect("it listens"), &post);
+    let reason = RejectReason::Implausible(raftring::proto::codec::Implausible::To).name();
     let rejected = format!(
         "raftring_rejected_messages_total{{Local=\"2\",From=\"1\",Reason=\"{reason}\",Class=\"vote\"}}"
     );
     assert_eq!(value(two, &rejected), 1.0);
-    // As in etcd, its bytes count for the sender it names.
+
+    // As in etcd, the bytes of a forwarded message count for the sender it names.
+    pair.one.transport().send([Message { from: Some(5), ..of_type(MessageType::MsgProp, 1) }]);
+    pair.two.application.next(PATIENCE).expect("it arrives");
     assert!(value(two, "etcd_network_peer_received_bytes_total{From=\"5\"}") > 0.0);
 }
 

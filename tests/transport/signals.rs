@@ -1,4 +1,4 @@
-//! Signals that interrupt the system calls of cores, as those of a profiler do.
+//! Signals that interrupt the system calls of cores, as those of a profiler do, and signals that cores cause.
 
 use std::time::Duration;
 
@@ -17,6 +17,22 @@ fn interrupt_all_threads() {
         // It may have ended.
         let _ = kill_process(Pid::from_raw(id).expect("an id"), Signal::PROF);
     }
+}
+
+/// tokio-rs/mio#577. The kernel sends SIGPIPE to the thread that writes, so no setting of the process matters to one that blocks it.
+#[test]
+fn cores_block_sigpipe_and_other_threads_do_not() {
+    let blocks_sigpipe = || {
+        let status = std::fs::read_to_string("/proc/thread-self/status").expect("a status");
+        let mask = status.lines().find_map(|line| line.strip_prefix("SigBlk:")).expect("a mask");
+        u64::from_str_radix(mask.trim(), 16).expect("a number") >> (Signal::PIPE.as_raw() - 1) & 1 == 1
+    };
+    let (sender, on_core) = std::sync::mpsc::channel();
+    let before = blocks_sigpipe();
+    let pair = Pair::start();
+    pair.cores.spawn(0, move || async move { _ = sender.send(blocks_sigpipe()) }).expect("a core");
+    assert_eq!(on_core.recv_timeout(PATIENCE), Ok(true));
+    assert_eq!(blocks_sigpipe(), before);
 }
 
 #[test]

@@ -26,6 +26,16 @@ pub(super) fn check(bytes: &[u8], limits: &FrameLimits) -> Result<(), DecodeErro
     DecodedSize { limits: *limits, entries: 0, extras: 0 }.count(bytes, Part::Message, DEPTH_MAX)
 }
 
+/// True if a decoder with these limits accepts the number of the message's parts. A sender checks that.
+#[inline]
+#[cfg(feature = "io")]
+pub(crate) fn fits_decoder(message: &Message, limits: &FrameLimits) -> bool {
+    if message.snapshot.is_none() && message.responses.is_empty() {
+        return message.entries.len() <= limits.entries_max;
+    }
+    DecodedSize { limits: *limits, entries: 0, extras: 0 }.count_decoded(message, DEPTH_MAX).is_ok()
+}
+
 #[derive(Clone, Copy)]
 enum Part {
     Message,
@@ -73,6 +83,26 @@ impl DecodedSize {
             };
             self.add_extra(extra)?;
             self.count(inside, inner, depth - 1)?;
+        }
+        Ok(())
+    }
+
+    /// Counts as [`DecodedSize::count`] would count the message's encoding.
+    #[cfg(feature = "io")]
+    fn count_decoded(&mut self, message: &Message, depth: u32) -> Result<(), DecodeError> {
+        // A snapshot, its metadata and its members take three more levels.
+        let depth = depth.checked_sub(1).filter(|depth| *depth >= 3).ok_or(DecodeError::ExtrasOverLimit)?;
+        self.entries += message.entries.len() as u64;
+        self.limits.check_entries(self.entries)?;
+        if let Some(snapshot) = &message.snapshot {
+            let state = snapshot.metadata.iter().flat_map(|metadata| &metadata.conf_state);
+            let lists =
+                state.flat_map(|it| [&it.voters, &it.learners, &it.voters_outgoing, &it.learners_next]);
+            self.add_extra(size_of::<Snapshot>() + lists.map(|ids| size_of_val(&ids[..])).sum::<usize>())?;
+        }
+        for response in &message.responses {
+            self.add_extra(size_of::<Message>())?;
+            self.count_decoded(response, depth)?;
         }
         Ok(())
     }

@@ -31,6 +31,8 @@ pub use dialect::Dialect;
 pub use encode::encode_bare_message;
 pub use limits::{DecodeError, FrameLimits};
 pub use link::EncodedRun;
+#[cfg(feature = "io")]
+pub(crate) use memory_check::fits_decoder;
 pub use message::{MessageDecoder, encode_message};
 pub use msgappv2::{MsgAppV2Decoder, MsgAppV2Encoder, encode_app_entries};
 pub use screen::{Implausible, screen};

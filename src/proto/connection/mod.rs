@@ -9,9 +9,11 @@
 //! [`Negotiation`](super::link::Negotiation) agrees with the peer beforehand on which of two links survives.
 
 mod inbound;
+mod outage;
 mod outbound;
 mod redial;
 
 pub use inbound::Inbound;
+pub use outage::Outage;
 pub use outbound::{Admission, Outbound, Ticket};
 pub use redial::Redial;

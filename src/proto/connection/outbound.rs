@@ -137,7 +137,7 @@ impl<S> Outbound<S> {
     /// Whether to close the connection because the peer has been silent for this long on the inbound
     /// connection.
     ///
-    /// etcd's reader has no read timeout: it dials again once it sees that its connection is closed. A reader
+    /// Some releases of etcd have no read timeout: their reader dials again once it sees that its connection is closed. A reader
     /// that echoes heartbeats needs no such help. Nor does a reader that has dialled since: the member was
     /// restarted, and the silent connection belongs to the previous process.
     pub fn ends_with_silence(&self, silence: Duration, now: Instant) -> bool {

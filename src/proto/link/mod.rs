@@ -14,7 +14,7 @@ pub use part::Part;
 
 use std::time::Instant;
 
-use super::codec::link::{GROUPS, Hello};
+use super::codec::link::{ENGINE, GROUPS, Hello};
 use crate::id::MemberId;
 
 /// An option of `Connection`: offered by the client, confirmed by the server. etcd ignores it.
@@ -26,6 +26,7 @@ pub struct Negotiation {
     /// The local member has the lower id.
     chooses: bool,
     start: u64,
+    features: u64,
     /// The number of links that have been up here.
     links: u64,
     /// The peer's hello for the link that is up. A client that knows this link has at least the same `links`
@@ -43,11 +44,17 @@ impl Negotiation {
         Self {
             chooses: local.0 < remote.0,
             start,
+            features: GROUPS,
             links: 0,
             current: None,
             is_dialling: false,
             fallback: Fallback::default(),
         }
+    }
+
+    /// Tells the peer that the local member takes the bytes of an engine.
+    pub const fn announce_engine(&mut self) {
+        self.features |= ENGINE;
     }
 
     /// The hello of a client whose offer was confirmed; `None` if a link is up already.
@@ -113,7 +120,7 @@ impl Negotiation {
     }
 
     const fn hello(&self) -> Hello {
-        Hello { start: self.start, links: self.links, features: GROUPS }
+        Hello { start: self.start, links: self.links, features: self.features }
     }
 }
 

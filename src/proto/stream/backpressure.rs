@@ -11,7 +11,8 @@
 //! Both return to `Flowing` as soon as nothing is left over.
 //!
 //! Data that is not read fills the TCP window and then the sender's queue. But a sender whose write makes no
-//! progress cuts the stream, so holding has a time budget that only reading renews.
+//! progress cuts the stream, so holding has a time budget that only reading renews. The links of an engine have no such budget:
+//! they never flood, and their sender learns of the cut.
 
 use std::time::{Duration, Instant};
 
@@ -46,7 +47,8 @@ pub enum Decision {
 /// How well the application keeps up with one stream. Outlives connections, as the remaining messages do.
 #[derive(Clone, Debug)]
 pub struct Backpressure {
-    hold_max: Duration,
+    /// `None` if the stream is held for as long as messages are left over.
+    hold_max: Option<Duration>,
     state: State,
     /// How long the stream was left unread since its sender's writes are known to have made progress.
     held: Duration,
@@ -74,7 +76,12 @@ impl Backpressure {
             StreamKind::Msgapp => HOLD_MAX.min(write_timeout * 3 / 5),
             StreamKind::Message => Duration::ZERO,
         };
-        Self { hold_max, state: State::Flowing, held: Duration::ZERO, read_bytes: 0 }
+        Self { hold_max: Some(hold_max), ..Self::lossless() }
+    }
+
+    /// For a link whose receiver drops nothing: the decision is never [`Decision::Drop`].
+    pub const fn lossless() -> Self {
+        Self { hold_max: None, state: State::Flowing, held: Duration::ZERO, read_bytes: 0 }
     }
 
     /// True while no messages are left over: there is nothing to decide.
@@ -117,11 +124,12 @@ impl Backpressure {
         match self.state {
             State::Flowing => return Decision::Read,
             State::Holding { since, offer_at, .. } => {
-                let until = since + self.hold_max.saturating_sub(self.held);
+                let Some(hold_max) = self.hold_max else { return Decision::WaitUntil(offer_at) };
+                let until = since + hold_max.saturating_sub(self.held);
                 if now < until {
                     return Decision::WaitUntil(offer_at.min(until));
                 }
-                self.held = self.hold_max;
+                self.held = hold_max;
                 self.state = State::Flooding { taking: false };
             }
             State::Flooding { .. } => {}

@@ -16,17 +16,14 @@ pub(crate) fn probe_ring() -> io::Result<()> {
     ring.submit_and_wait(1).map(drop)
 }
 
-/// Ignores SIGPIPE, which kills C and Go programs when a `writev` meets a reset connection, unless the application
-/// handles it.
-pub(crate) fn ignore_sigpipe() {
-    // SAFETY: `action` is valid for both calls, and SIG_IGN is not a function that could run. If
-    // another thread changes the disposition in between, that change may be lost.
+/// Blocks SIGPIPE on the calling thread. A `writev` to a reset connection sends that signal to the thread that writes, and by default
+/// it ends the process. The signal stays pending here, whatever the application does with its disposition.
+pub(crate) fn block_sigpipe() {
+    // SAFETY: `signals` is valid for all three calls, and `sigemptyset` initialises it. Only this thread's mask changes.
     unsafe {
-        let mut action: libc::sigaction = std::mem::zeroed();
-        if libc::sigaction(libc::SIGPIPE, std::ptr::null(), &raw mut action) == 0
-            && action.sa_sigaction == libc::SIG_DFL
-        {
-            libc::signal(libc::SIGPIPE, libc::SIG_IGN);
-        }
+        let mut signals: libc::sigset_t = std::mem::zeroed();
+        libc::sigemptyset(&raw mut signals);
+        libc::sigaddset(&raw mut signals, libc::SIGPIPE);
+        libc::pthread_sigmask(libc::SIG_BLOCK, &raw const signals, std::ptr::null_mut());
     }
 }

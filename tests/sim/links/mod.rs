@@ -5,8 +5,9 @@
 //! leaves them half-open, or ends them in order.
 //!
 //! Checked: each direction of a connection delivers a prefix of what was encoded for it; an orderly end comes last;
-//! and within seconds of the last fault both members use the same link, for good.
+//! and within seconds of the last fault both members use the same link, for good. Engines also keep their [contract].
 
+mod contract;
 mod handshake;
 
 use std::collections::VecDeque;
@@ -23,6 +24,8 @@ use raftring::{Dialect, FrameLimits, StreamKind};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
+pub(crate) use self::contract::Members;
+use self::contract::{Engine, Record};
 use self::handshake::{Dial, Served};
 use super::ledger::Ledger;
 use super::load::Application;
@@ -55,6 +58,9 @@ pub(crate) struct LinkTally {
     pub(crate) delivered: usize,
     pub(crate) of_groups: usize,
     pub(crate) round_trips: usize,
+    pub(crate) full_queues: usize,
+    pub(crate) left_by_engines: usize,
+    pub(crate) reported_gaps: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -96,6 +102,7 @@ struct Node {
     outbound: Outbound<usize>,
     writer: StreamWriter,
     application: Application,
+    engine: Engine,
     queue: VecDeque<Message>,
     link: Option<Link>,
     dial: Option<Dial>,
@@ -105,6 +112,9 @@ struct Node {
 
 struct Links<'t> {
     plan: Plan,
+    members: Members,
+    /// By sender.
+    records: [Record; 2],
     /// Every connection is reset within 150 ms.
     is_storm: bool,
     /// Chance that a connection breaks when its client sends the hello.
@@ -134,7 +144,12 @@ fn in_group(message: Message, group: u64) -> Message {
 }
 
 /// Runs one seed. Without `retries` both members keep their streams, which is a bug; otherwise at most one does.
-pub(crate) fn run_links(seed: u64, retries: bool, tally: &mut LinkTally) -> Result<(), String> {
+pub(crate) fn run_links(
+    seed: u64,
+    members: Members,
+    retries: bool,
+    tally: &mut LinkTally,
+) -> Result<(), String> {
     let mut rng = SmallRng::seed_from_u64(seed);
     let mut plan = Plan::draw(&mut rng);
     let broken_hellos = [0.0, 0.0, 0.5, 1.0][rng.random_range(0..4)];
@@ -144,13 +159,20 @@ pub(crate) fn run_links(seed: u64, retries: bool, tally: &mut LinkTally) -> Resu
         plan.calm_at *= 6;
         (plan.half_open, plan.vanish, plan.corrupt) = (0.0, 0.0, 0.0);
     }
+    if members != Members::Raft {
+        // Without a checksum, a flipped bit can make any message. A pause must be able to outlast the write timeout.
+        plan.corrupt = 0.0;
+        plan.calm_at = plan.calm_at.max(2 * STALL_TIMEOUT * rng.random_range(0..2));
+    }
     let retries = [[true, true], [true, true], [true, false], [false, true]][rng.random_range(0..4)]
         .map(|it| it && retries);
     let base = Instant::now();
-    let nodes = [0, 1].map(|at| node(at, 0, &mut rng, base, ms(0)));
+    let nodes = [0, 1].map(|at| node(at, members, 0, &mut rng, base, ms(0)));
     let restarts = rng.random_range(0..3);
     let mut world = Links {
         plan,
+        members,
+        records: Default::default(),
         is_storm,
         broken_hellos,
         retries,
@@ -181,7 +203,7 @@ pub(crate) fn run_links(seed: u64, retries: bool, tally: &mut LinkTally) -> Resu
     world.settle()
 }
 
-fn node(at: usize, epoch: u32, rng: &mut SmallRng, base: Instant, now: Duration) -> Node {
+fn node(at: usize, members: Members, epoch: u32, rng: &mut SmallRng, base: Instant, now: Duration) -> Node {
     let (pool, remote) = (Pool::new(), 1 - at);
     let config = StreamWriterConfig {
         kind: StreamKind::Message,
@@ -195,6 +217,7 @@ fn node(at: usize, epoch: u32, rng: &mut SmallRng, base: Instant, now: Duration)
         negotiation: Negotiation::new(member(at), member(remote), rng.random()),
         writer: StreamWriter::new(config, pool.clone(), base + now),
         application: Application::new(member(at).0, member(remote).0, epoch),
+        engine: Engine::new(members),
         queue: VecDeque::new(),
         link: None,
         dial: None,
@@ -261,6 +284,7 @@ impl Links<'_> {
                 return Err(format!("conn {link}: {:?} of {}", it.decoded, it.encoded[at].len()));
             }
         }
+        self.check_last_arrived()?;
         for node in &mut self.nodes {
             (node.link, _) = (None, node.writer.detach());
             if node.pool.stats().out != [0; 3] {
@@ -308,7 +332,9 @@ impl Links<'_> {
 
     fn send(&mut self, at: usize, count: usize) {
         let node = &mut self.nodes[at];
-        if node.writer.is_working() {
+        if node.writer.is_working() && self.members != Members::Raft {
+            self.send_bytes(at, count);
+        } else if node.writer.is_working() {
             let next = || {
                 let message = node.application.next(&self.plan, &mut self.rng).0;
                 if self.rng.random_bool(0.25) { in_group(message, self.rng.random()) } else { message }
@@ -388,7 +414,7 @@ impl Links<'_> {
             }
         }
         let epoch = self.nodes[at].application.epoch + 1;
-        self.nodes[at] = node(at, epoch, &mut self.rng, self.base, self.now);
+        self.nodes[at] = node(at, self.members, epoch, &mut self.rng, self.base, self.now);
     }
 
     // ---- the link ------------------------------------------------------------------------------
@@ -400,13 +426,12 @@ impl Links<'_> {
             self.tally.replaced += 1;
             self.close(at, replaced);
         }
+        self.detach(at);
         let instant = self.instant();
         let node = &mut self.nodes[at];
         node.inbound.begin(conn, true);
         node.outbound.begin(conn, instant);
         node.outbound.open(Some(Echoes::new(node.writer.counters().heartbeats)));
-        node.writer.detach();
-        node.queue.clear();
         node.writer.attach_as(StreamFormat::Link);
         let config = StreamReaderConfig {
             kind: StreamKind::Message,
@@ -428,14 +453,19 @@ impl Links<'_> {
     fn end(&mut self, at: usize, link: &Link) {
         self.nodes[at].negotiation.end(link.number);
         self.nodes[at].outbound.close();
-        self.nodes[at].writer.detach();
-        self.nodes[at].queue.clear();
+        self.detach(at);
         self.hang_up(at, link.conn);
     }
 
     fn read(&mut self, at: usize) -> Result<(), String> {
-        let Some(mut link) = self.nodes[at].link.take() else { return Ok(()) };
+        self.offer(at, Vec::new())?;
         let instant = self.instant();
+        if self.is_holding(at) {
+            self.nodes[at].link.iter_mut().for_each(|link| link.reader.hold(instant));
+            return Ok(());
+        }
+        let Some(mut link) = self.nodes[at].link.take() else { return Ok(()) };
+        link.reader.resume(instant);
         // What followed the hello.
         let mut out = Vec::new();
         let mut result = link.reader.decode(instant, &mut out);
@@ -456,6 +486,7 @@ impl Links<'_> {
             }
         }
         self.check(at, link.conn, &out, &result)?;
+        self.offer(at, out)?;
         if let Some(echo) = link.echo.poll(link.reader.link_heartbeats()) {
             self.nodes[at].outbound.owe_echo(echo);
         }

@@ -44,8 +44,10 @@ fn unknown_names(query: &str, families: &Families) -> Vec<String> {
     let metrics = words().filter(|word| word.starts_with("raftring_") || word.starts_with("etcd_"));
     let known_labels: Vec<_> = metrics.clone().filter_map(family).flat_map(|family| family.labels).collect();
     let labels = words().filter(|word| word.len() > 1 && word.starts_with(char::is_uppercase));
-    let known_reasons =
-        [&DropReason::ALL.map(DropReason::name)[..], &RejectReason::ALL.map(RejectReason::name)];
+    let known_reasons = [
+        &Vec::from_iter(DropReason::EVERY.iter().map(|reason| reason.name()))[..],
+        &RejectReason::ALL.map(RejectReason::name),
+    ];
     let reasons = between(&query, "Reason=\"", "\"").flat_map(|names| names.split('|'));
     metrics
         .filter(|name| family(name).is_none())

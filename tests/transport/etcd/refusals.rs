@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use raftring::proto::handshake::{DialRefusal, Refusal};
-use raftring::{ClusterId, DialError, Event, MemberId, StreamKind};
+use raftring::{ClusterId, DialError, Event, MemberId, Priority, SendError, StreamKind};
 use raftring_testkit::{free_port, wait_until};
 
 use super::cluster::{Cluster, LEADER_TIMEOUT};
@@ -97,6 +97,8 @@ fn assert_comes_to_life(mut cluster: Cluster) {
     let started = Instant::now();
     cluster.start_ours(|_| ());
     cluster.wait_for_streams(0);
+    let own_message = cluster.member().transport().send_bytes(cluster.etcd_id, Priority::Urgent, "?");
+    assert_eq!(own_message, Err(SendError::NoLink), "etcd takes no message of an engine");
     cluster.etcd.put_until_it_works("alive", "yes", LEADER_TIMEOUT);
     println!("the right member, and a put after {:?}", started.elapsed());
     cluster.put_all(0..10);

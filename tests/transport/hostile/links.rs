@@ -62,7 +62,7 @@ fn broken_frames() -> Vec<Vec<u8>> {
     vec![
         // A second hello, and unknown types.
         frame(0, &[0; 24]),
-        frame(7, b""),
+        frame(8, b""),
         frame(127, b"x"),
         // Sizes beyond the limit, also of frames that are skipped.
         declared(u32::MAX, APPEND, b""),
@@ -163,7 +163,7 @@ fn answer(bytes: Vec<u8>) -> impl Fn(&mut TcpStream, &str) + Send + Sync + 'stat
 
 #[test]
 fn an_invalid_frame_ends_a_link_that_the_attacker_accepted() {
-    for bytes in [frame(7, b""), declared(u32::MAX, APPEND, b""), frame(MESSAGE, NO_PROTOBUF)] {
+    for bytes in [frame(8, b""), declared(u32::MAX, APPEND, b""), frame(MESSAGE, NO_PROTOBUF)] {
         attack(answer(bytes), broken_frame);
     }
 }

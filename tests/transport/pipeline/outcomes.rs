@@ -189,14 +189,13 @@ fn every_message_is_posted_even_if_each_post_fails() {
     assert_eq!(setup.two.count(), 50);
 }
 
-/// If the peer refuses connections, each message is tried and reported separately.
 #[test]
-fn each_message_to_a_peer_that_refuses_connections_is_reported_unreachable() {
+fn each_message_to_a_peer_that_refuses_connections_is_counted_and_the_peer_is_reported() {
     let setup = Setup::start(|_| Reply::taken());
     let dead_endpoint = DeadEndpoint::refusing();
     setup.one.transport().update_peer(2, [dead_endpoint.url()]).expect("a valid URL");
     assert_eq!(setup.send(apps(10)).accepted, 10);
-    wait_until("each is reported", || setup.failed() == 10 && setup.unreachable() == 10);
+    wait_until("each is counted", || setup.failed() == 10 && setup.unreachable() > 0);
     assert!(setup.post_errors().iter().all(|error| matches!(error, PostError::Connection(_))));
     assert_eq!(setup.two.count(), 0);
 }

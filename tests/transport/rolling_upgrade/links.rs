@@ -9,8 +9,8 @@ use std::{env, fs};
 use bytes::Bytes;
 use raftring::raftpb::{Message, MessageType, Snapshot, SnapshotMetadata};
 use raftring::{
-    Cores, CoresConfig, FileSource, Group, MemberId, Responder, SnapshotFolder, StopOnDrop, StreamKind,
-    Transport,
+    Cores, CoresConfig, FileSource, Group, MemberId, Priority, Responder, SendError, SnapshotFolder,
+    StopOnDrop, StreamKind, Transport,
 };
 use raftring_testkit::{Need, PATIENCE, skip, wait_until};
 
@@ -86,6 +86,7 @@ impl Checker {
                 "{kind:?}, {size} bytes"
             );
         }
+        assert_eq!(self.transport.send_bytes(self.peer, Priority::Urgent, "?"), Err(SendError::Unsupported));
         self.exchange_snapshot(snapshot_index);
     }
 

@@ -4,13 +4,13 @@ use bytes::Bytes;
 
 use super::{
     APPEND, APPEND_BYTES, ECHO, END, ENTRY_BYTES, GREETING_BYTES_MAX, GROUP_BYTES, HAS_DATA, HEAD_BYTES,
-    HEARTBEAT, MESSAGE, RUN, RUN_BYTES, RUN_MESSAGE_BYTES, SKIPPED, integers, size_at,
+    HEARTBEAT, IS_BULK, MESSAGE, OPAQUE, RUN, RUN_BYTES, RUN_MESSAGE_BYTES, SKIPPED, integers, size_at,
 };
 use crate::id::MemberId;
 use crate::proto::codec::append::AppendHead;
 use crate::proto::codec::stream::Decoding;
 use crate::proto::codec::{Batch, DecodeError, Decoded, FrameLimits};
-use crate::raftpb::Entry;
+use crate::raftpb::{Entry, Priority};
 
 /// A frame may exceed `FrameLimits::frame_bytes_max` by the framing around its messages.
 const FRAME_OVERHEAD_MAX: usize = 64;
@@ -127,7 +127,7 @@ impl LinkDecoder {
             APPEND => APPEND_BYTES,
             RUN => RUN_BYTES,
             MESSAGE => size.max(GROUP_BYTES),
-            HEARTBEAT | ECHO => size,
+            OPAQUE | HEARTBEAT | ECHO => size,
             END if size <= GREETING_BYTES_MAX => size,
             SKIPPED.. => 0,
             _ => usize::MAX,
@@ -176,6 +176,12 @@ impl LinkDecoder {
                 if group != 0 {
                     step.out.replace_last(|message| message.in_group(group, [from.0, to.0]));
                 }
+            }
+            OPAQUE => {
+                let priority = if flags & IS_BULK == 0 { Priority::Urgent } else { Priority::Bulk };
+                let bytes = step.bytes.slice(start + HEAD_BYTES..start + unit);
+                *step.out.push_default() = priority.message([from.0, to.0], bytes);
+                step.done.message_bytes += unit;
             }
             HEARTBEAT => step.count_link_heartbeat(unit),
             ECHO => result.echo = Some(flags),

@@ -5,15 +5,15 @@ use std::borrow::Borrow;
 use bytes::Bytes;
 
 use super::{
-    APPEND, APPEND_BYTES, ECHO, ENTRY_BYTES, GROUP_BYTES, HAS_DATA, HEAD_BYTES, HEARTBEAT, MESSAGE, RUN,
-    RUN_BYTES, RUN_MESSAGE_BYTES, frame_front, frame_head, write_end,
+    APPEND, APPEND_BYTES, ECHO, ENTRY_BYTES, GROUP_BYTES, HAS_DATA, HEAD_BYTES, HEARTBEAT, IS_BULK, MESSAGE,
+    OPAQUE, RUN, RUN_BYTES, RUN_MESSAGE_BYTES, frame_front, frame_head, write_end,
 };
 use crate::id::MemberId;
 use crate::proto::codec::append::{AppendHead, is_plain_append};
 use crate::proto::codec::encode::{put_entry_frames, put_message};
 use crate::proto::codec::varint::FieldWriter;
 use crate::proto::codec::{Dialect, SPARE_MAX, Sink};
-use crate::raftpb::{Entry, Message};
+use crate::raftpb::{Entry, Message, Priority};
 
 /// Maximum size of data in a run of appends: with its framing, it fits the minimum space of a sink.
 const DATA_MAX: usize = SPARE_MAX - 128;
@@ -53,6 +53,9 @@ impl LinkEncoder {
         let has_type_byte = |entry: &Entry| u8::try_from(entry.r#type.unwrap_or(0)).is_ok();
         if is_plain_append(message, self.local, self.remote) && message.entries.iter().all(has_type_byte) {
             return put_append(message, sink);
+        }
+        if let Some(priority) = Priority::of(message) {
+            return put_opaque(priority, message, sink);
         }
         let (group, message) = message.of_group().unwrap_or((0, message));
         // Exactly the fields that are set.
@@ -156,6 +159,16 @@ fn put_append(message: &Message, sink: &mut impl Sink) -> usize {
         writer.slice(&entry.term().to_le_bytes());
     };
     put_entry_frames(front, &message.entries, put_entry_head, &[], sink);
+    HEAD_BYTES + size
+}
+
+fn put_opaque(priority: Priority, message: &Message, sink: &mut impl Sink) -> usize {
+    let size = message.context().len();
+    let flags = if priority == Priority::Bulk { IS_BULK } else { 0 };
+    sink.put_slice(&frame_head(OPAQUE, flags, size));
+    if let Some(bytes) = &message.context {
+        sink.put_bytes(bytes);
+    }
     HEAD_BYTES + size
 }
 

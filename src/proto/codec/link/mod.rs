@@ -37,12 +37,19 @@ const MESSAGE: u8 = 3;
 const HEARTBEAT: u8 = 4;
 const ECHO: u8 = 5;
 const END: u8 = 6;
+const OPAQUE: u8 = 7;
 
 /// Frames of this and later types are skipped.
 const SKIPPED: u8 = 128;
 
 /// A feature bit of a hello: the sender accepts messages of groups other than 0.
 pub const GROUPS: u64 = 1;
+
+/// A feature bit of a hello: the sender accepts the bytes of an engine, and no messages of group 0.
+pub const ENGINE: u64 = 2;
+
+/// A flag of an opaque frame: the message has the priority of bulk data.
+const IS_BULK: u8 = 1;
 
 /// A flag of an entry in an append: the entry has data.
 const HAS_DATA: u8 = 1;

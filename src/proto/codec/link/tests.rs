@@ -6,7 +6,7 @@ use super::decoder::Inside;
 use super::*;
 use crate::id::MemberId;
 use crate::proto::codec::{Batch, DecodeError, Decoded, FrameLimits, VecSink};
-use crate::raftpb::{Entry, Message, MessageType};
+use crate::raftpb::{Entry, Message, MessageType, Priority};
 
 const LOCAL: MemberId = MemberId(1);
 const REMOTE: MemberId = MemberId(2);
@@ -170,6 +170,18 @@ fn a_message_of_a_group_has_its_number() {
 }
 
 #[test]
+fn the_bytes_of_an_engine_follow_the_head_of_their_frame() {
+    for (priority, flags) in [(Priority::Urgent, 0), (Priority::Bulk, 1)] {
+        let frame = [2, 0, 0, 0, 7, flags, 0, 0, b'h', b'i'];
+        let message = priority.message([REMOTE.0, LOCAL.0], "hi".into());
+        let mut sink = VecSink::default();
+        LinkEncoder::new(REMOTE, LOCAL).encode(&message, &mut sink);
+        assert_eq!(sink.bytes, frame);
+        assert_eq!(decode_first(&frame), Ok(vec![message]));
+    }
+}
+
+#[test]
 fn appends_of_groups_and_later_types_are_skipped() {
     for frame in [RUN_FRAME, APPEND_FRAME, MESSAGE_FRAME] {
         assert!(!decode_first(frame).expect("a valid frame").is_empty());
@@ -180,7 +192,7 @@ fn appends_of_groups_and_later_types_are_skipped() {
         }
         other[4] = 128;
         assert_eq!(decode_first(&other), Ok(vec![]));
-        for kind in [0, 7, 127] {
+        for kind in [0, 8, 127] {
             other[4] = kind;
             assert_eq!(decode_first(&other), Err(DecodeError::InvalidLinkFrame(kind)));
         }

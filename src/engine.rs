@@ -1,0 +1,99 @@
+//! The interface for a Raft engine that has its own messages.
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+use thiserror::Error;
+
+use crate::id::MemberId;
+use crate::raft::{Origin, Raft, SnapshotStatus, Via};
+use crate::raftpb::{Message, Priority};
+
+/// The most messages in one call of [`Engine::receive`]. Their list is on the stack.
+const BATCH_MESSAGES_MAX: usize = 64;
+
+/// Receives what other members send with [`Transport::send_bytes`](crate::Transport::send_bytes). Any closure with the arguments of
+/// [`Engine::receive`] implements it.
+///
+/// The methods are called on the transport's I/O threads: concurrently for different peers, and in order for one peer. They must not
+/// block, and may send. The [delivery contract](crate#delivery-contract) says what arrives.
+pub trait Engine: Send + Sync + 'static {
+    /// Receives messages of one peer, and returns how many it has taken from the front.
+    ///
+    /// The transport offers the rest again, after 1 ms and then less often. Until all are taken it reads no more messages of this
+    /// peer and priority, so the sender's queue fills up.
+    ///
+    /// The messages are slices of a receive buffer. Decode them in place, or clone them, which copies nothing. A clone keeps up to
+    /// eight times its size in memory, and at least 8 KiB.
+    fn receive(&self, from: MemberId, priority: Priority, messages: &[Bytes]) -> usize;
+
+    /// Reports that a connection to `peer` has closed, so the last messages that were accepted for it may be lost. An engine that
+    /// retransmits after a timeout can ignore this.
+    fn report_loss(&self, peer: MemberId) {
+        let _ = peer;
+    }
+}
+
+impl<F: Fn(MemberId, Priority, &[Bytes]) -> usize + Send + Sync + 'static> Engine for F {
+    fn receive(&self, from: MemberId, priority: Priority, messages: &[Bytes]) -> usize {
+        self(from, priority, messages)
+    }
+}
+
+/// Why [`Transport::send_bytes`](crate::Transport::send_bytes) refused a message. The message is not sent.
+#[derive(Clone, Copy, Debug, Eq, Error, PartialEq)]
+#[non_exhaustive]
+pub enum SendError {
+    /// The member was not added, or was removed, or the transport was stopped.
+    #[error("there is no such peer: call `add_peer` first")]
+    UnknownPeer,
+    /// The peer is down or cut off, or its connection is not up yet. The transport keeps dialling.
+    #[error("the peer is not connected: try again later; an `observer` logs the reason")]
+    NotConnected,
+    /// The peer is connected by etcd's streams. After a failed handshake that ends within seconds.
+    #[error("the peer is connected without a link: it must be raftring, and proxies must forward TCP")]
+    NoLink,
+    /// The peer runs raftring 0.5.0 or earlier, or its transport receives the messages of [`Raft`].
+    #[error("the peer takes only Raft messages: upgrade it, and start it with `Transport::start_engine`")]
+    Unsupported,
+    /// The queue for this peer and priority is full, or all queues together are.
+    #[error("the queue is full, because the peer or the network is too slow: try again later")]
+    Full,
+    /// The message exceeds `Config::frames`.
+    #[error("the message is too large: split it, or raise `frames.frame_bytes_max` of all members")]
+    TooLarge,
+}
+
+/// Passes the callbacks of a transport on to an engine.
+pub(crate) struct EngineCallbacks<E>(pub(crate) E);
+
+impl<E: Engine> Raft for EngineCallbacks<E> {
+    fn process(&self, origin: Origin, messages: &mut Vec<Message>) {
+        let priority = match origin.via {
+            Via::Msgapp => Priority::Bulk,
+            Via::Message => Priority::Urgent,
+            // The sender gets an error for the message that stays.
+            Via::Pipeline | Via::Snapshot => return,
+        };
+        let mut taken = 0;
+        for part in messages.chunks(BATCH_MESSAGES_MAX) {
+            let batch: SmallVec<[Bytes; BATCH_MESSAGES_MAX]> =
+                part.iter().map(|message| message.context.clone().unwrap_or_default()).collect();
+            let count = self.0.receive(origin.peer, priority, &batch);
+            taken += count.min(part.len());
+            if count < part.len() {
+                break;
+            }
+        }
+        messages.drain(..taken);
+    }
+
+    fn is_id_removed(&self, _: MemberId) -> bool {
+        false
+    }
+
+    fn report_unreachable(&self, peer: MemberId) {
+        self.0.report_loss(peer);
+    }
+
+    fn report_snapshot(&self, _: MemberId, _: SnapshotStatus) {}
+}
