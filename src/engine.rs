@@ -22,8 +22,8 @@ pub trait Engine: Send + Sync + 'static {
     /// The transport offers the rest again, after 1 ms and then less often. Until all are taken it reads no more messages of this
     /// peer and priority, so the sender's queue fills up.
     ///
-    /// The messages are slices of a receive buffer. Decode them in place, or clone them, which copies nothing. A clone keeps up to
-    /// eight times its size in memory, and at least 8 KiB.
+    /// The messages are slices of a receive buffer. Decode them in place, or clone them, which copies nothing. A clone can keep up
+    /// to eight times its size in memory, and a small one up to 8 KiB.
     fn receive(&self, from: MemberId, priority: Priority, messages: &[Bytes]) -> usize;
 
     /// Reports that a connection to `peer` has closed, so the last messages that were accepted for it may be lost. An engine that
@@ -49,7 +49,7 @@ pub enum SendError {
     /// The peer is down or cut off, or its connection is not up yet. The transport keeps dialling.
     #[error("the peer is not connected: try again later; an `observer` logs the reason")]
     NotConnected,
-    /// The peer is connected by etcd's streams. After a failed handshake that ends within seconds.
+    /// The peer is connected by etcd's streams. If a failed link handshake is the cause, the transport retries it.
     #[error("the peer is connected without a link: it must be raftring, and proxies must forward TCP")]
     NoLink,
     /// The peer runs raftring 0.5.0 or earlier, or its transport receives the messages of [`Raft`].

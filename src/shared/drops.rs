@@ -111,11 +111,19 @@ mod tests {
     #[test]
     fn drops_that_raft_need_not_know_are_no_losses() {
         let drops = Drops::default();
-        for reason in DropReason::ALL {
+        for &reason in DropReason::EVERY {
             drops.count_reported(reason, MessageClass::Heartbeat, 1);
         }
-        let unreported = [DropReason::Paused, DropReason::Superseded, DropReason::Injected];
-        assert_eq!(drops.lost() as usize, DropReason::ALL.len() - unreported.len());
+        let unreported = [
+            DropReason::Paused,
+            DropReason::Superseded,
+            DropReason::Injected,
+            DropReason::ReservedType,
+            DropReason::WrongFrom,
+            DropReason::GapInEntries,
+            DropReason::LacksEntry,
+        ];
+        assert_eq!(drops.lost() as usize, DropReason::EVERY.len() - unreported.len());
         assert!(unreported.into_iter().all(|reason| !reason.is_loss()));
         assert_eq!(drops.snapshot()[DropReason::Paused.index()][MessageClass::Heartbeat.index()], 1);
     }
