@@ -1,5 +1,7 @@
 //! The interface for a Raft engine that has its own messages.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use smallvec::SmallVec;
 use thiserror::Error;
@@ -24,12 +26,14 @@ pub trait Engine: Send + Sync + 'static {
     ///
     /// The messages are slices of a receive buffer. Decode them in place, or clone them, which copies nothing. A clone can keep up
     /// to eight times its size in memory, and a small one up to 8 KiB.
+    ///
+    /// A panic closes the connection, and loses the messages that wait.
     fn receive(&self, from: MemberId, priority: Priority, messages: &[Bytes]) -> usize;
 
-    /// Reports that a connection to `peer` has closed, so the last messages that were accepted for it may be lost. An engine that
-    /// retransmits after a timeout can ignore this.
-    fn report_loss(&self, peer: MemberId) {
-        let _ = peer;
+    /// Reports that the connection for this peer and priority has closed, so the last messages that were accepted for it may be lost.
+    /// An engine that retransmits after a timeout can ignore this.
+    fn report_loss(&self, peer: MemberId, priority: Priority) {
+        let _ = (peer, priority);
     }
 }
 
@@ -63,8 +67,8 @@ pub enum SendError {
     TooLarge,
 }
 
-/// Passes the callbacks of a transport on to an engine.
-pub(crate) struct EngineCallbacks<E>(pub(crate) E);
+/// Passes the messages that a transport has received on to an engine.
+pub(crate) struct EngineCallbacks<E>(pub(crate) Arc<E>);
 
 impl<E: Engine> Raft for EngineCallbacks<E> {
     fn process(&self, origin: Origin, messages: &mut Vec<Message>) {
@@ -91,9 +95,8 @@ impl<E: Engine> Raft for EngineCallbacks<E> {
         false
     }
 
-    fn report_unreachable(&self, peer: MemberId) {
-        self.0.report_loss(peer);
-    }
+    /// The transport calls [`Engine::report_loss`] itself, because this call lacks the priority.
+    fn report_unreachable(&self, _: MemberId) {}
 
     fn report_snapshot(&self, _: MemberId, _: SnapshotStatus) {}
 }

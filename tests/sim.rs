@@ -94,6 +94,13 @@ fn the_simulator_catches_engines_that_lose_messages_without_a_report() {
 }
 
 #[test]
+fn the_simulator_catches_engines_that_close_the_link_of_a_slow_receiver() {
+    let failure = (0..SEEDS_PER_BUG)
+        .find_map(|seed| run_links(seed, Members::ImpatientEngines, true, &mut LinkTally::default()).err());
+    assert!(failure.as_ref().is_some_and(|what| what.ends_with("its receiver is slow")), "{failure:?}");
+}
+
+#[test]
 fn the_same_seed_is_the_same_run() {
     for seed in 0..20 {
         let tally = || run_seed(seed, None).unwrap_or_else(|failure| panic!("{failure}"));

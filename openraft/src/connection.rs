@@ -100,6 +100,7 @@ where
         {
             return Ok(C::partial(stored.clone()));
         }
+        #[allow(clippy::useless_conversion, reason = "earlier releases of 0.10 have another type here")]
         Ok(last.into())
     }
 

@@ -88,7 +88,7 @@ impl SocketHandle {
         self.opener.replace(opener)
     }
 
-    /// Undoes [`Conn::outlive_outage`].
+    /// Undoes [`Conn::outlive_outage`] and [`Conn::wait_for_reader`].
     pub(crate) fn outlive_no_outage(&self, timeout: Duration) {
         let _ = self.descriptor.with(|socket| options::set_user_timeout(socket, timeout));
     }
@@ -289,6 +289,11 @@ impl Conn {
     /// The kernel closes the connection after this time without acknowledgements, of data or keepalive probes.
     pub(crate) fn set_user_timeout(&self, timeout: Duration) -> io::Result<()> {
         options::set_user_timeout(self.stream.as_fd(), timeout)
+    }
+
+    /// Keeps the connection open while its receiver does not read.
+    pub(crate) fn wait_for_reader(&self) -> io::Result<()> {
+        options::clear_user_timeout(self.stream.as_fd())
     }
 
     /// Keeps the connection open during a network outage.

@@ -40,6 +40,12 @@ pub(super) fn set_user_timeout(socket: BorrowedFd<'_>, timeout: Duration) -> io:
     SockRef::from(&socket).set_tcp_user_timeout(Some(timeout.max(USER_TIMEOUT_MIN)))
 }
 
+/// The user timeout also ends a connection whose receiver responds but keeps its window closed. Without it, the kernel probes such
+/// a window for as long as it gets responses.
+pub(super) fn clear_user_timeout(socket: BorrowedFd<'_>) -> io::Result<()> {
+    SockRef::from(&socket).set_tcp_user_timeout(None)
+}
+
 /// Keeps a connection open during a network outage, for receivers without a read timeout such as etcd 3.5.0 to
 /// 3.5.36: they would reconnect only after 165 s. If the kernel cannot cap the retransmission timeout, new
 /// messages are better sent by POST.

@@ -14,7 +14,6 @@ use crate::id::MemberId;
 use crate::raftpb::Priority;
 use crate::shared::peer::queue_of;
 use crate::shared::send::send_opaque;
-use crate::shared::transport::Receives;
 
 impl Transport {
     /// Like [`Transport::start`], for an engine that has its own messages. It receives what other members send with
@@ -28,7 +27,8 @@ impl Transport {
             let advice = "the messages of an engine travel only on links: leave this on".to_owned();
             return Err(ConfigError { setting: "links", advice }.into());
         }
-        Self::start_valid(config, cores, Arc::new(EngineCallbacks(engine)), Receives::Bytes)
+        let engine = Arc::new(engine);
+        Self::start_valid(config, cores, Arc::new(EngineCallbacks(Arc::clone(&engine))), Some(engine))
     }
 
     /// Sends one message to the [`Engine`] of a peer, from any thread, and never blocks. Messages of one priority to one peer keep

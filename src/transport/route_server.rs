@@ -9,7 +9,6 @@ use crate::cores::Cores;
 use crate::error::StartError;
 use crate::id::{ClusterId, MemberId};
 use crate::raftpb::Message;
-use crate::shared::transport::Receives;
 
 /// Serves `Config::routes` for a process that is not in a cluster yet. New members can then discover each
 /// other with [`get`](crate::get) and [`post`](crate::post), at the URLs that their transports will have.
@@ -46,7 +45,7 @@ impl RouteServer {
         config.validate()?;
         (config.id, config.cluster_id) = (MemberId(0), ClusterId(0));
         let no_raft = Arc::new(mpsc::sync_channel::<Message>(0).0);
-        Ok(Self(Transport::start_valid(config, cores, no_raft, Receives::RaftMessages)?.stop_on_drop()))
+        Ok(Self(Transport::start_valid(config, cores, no_raft, None)?.stop_on_drop()))
     }
 
     /// The listen addresses, as for [`Transport::local_addrs`].

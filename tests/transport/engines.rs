@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use raftring::{
     Bytes, Config, Cores, CoresConfig, DropReason, Engine, Fault, Injection, Listen, MemberId, MessageClass,
@@ -19,7 +20,10 @@ struct Host {
     /// The numbers of the received messages, by priority.
     received: [Mutex<Vec<u64>>; 2],
     is_paused: [AtomicBool; 2],
-    reports: AtomicU64,
+    reports: [AtomicU64; 2],
+    /// The offers of which it has taken nothing.
+    refusals: AtomicU64,
+    panics: AtomicBool,
 }
 
 struct Callbacks(Arc<Host>);
@@ -27,8 +31,10 @@ struct Callbacks(Arc<Host>);
 impl Engine for Callbacks {
     fn receive(&self, _: MemberId, priority: Priority, messages: &[Bytes]) -> usize {
         if self.0.is_paused[priority as usize].load(SeqCst) {
+            self.0.refusals.fetch_add(1, SeqCst);
             return 0;
         }
+        assert!(!self.0.panics.swap(false, SeqCst), "a bug in the application");
         // Taking a part of each batch makes the transport keep the rest.
         let taken = &messages[..messages.len().min(50)];
         let numbers =
@@ -37,8 +43,8 @@ impl Engine for Callbacks {
         taken.len()
     }
 
-    fn report_loss(&self, _: MemberId) {
-        self.0.reports.fetch_add(1, SeqCst);
+    fn report_loss(&self, _: MemberId, priority: Priority) {
+        self.0.reports[priority as usize].fetch_add(1, SeqCst);
     }
 }
 
@@ -74,6 +80,10 @@ impl Node {
 
     fn received(&self, priority: Priority) -> Vec<u64> {
         self.host.received[priority as usize].lock().expect("no panic").clone()
+    }
+
+    fn reports(&self) -> [u64; 2] {
+        self.host.reports.each_ref().map(|count| count.load(SeqCst))
     }
 
     fn wait_for(&self, priority: Priority, number: u64) {
@@ -143,8 +153,53 @@ fn a_receiver_that_pauses_fills_one_queue_and_loses_nothing() {
         two.host.is_paused[paused as usize].store(false, SeqCst);
         two.wait_for(paused, accepted - 1);
         assert!(two.received(paused).into_iter().eq(0..accepted));
-        assert_eq!(one.host.reports.load(SeqCst), 0, "the caller has got the refusal");
+        assert_eq!(one.reports(), [0, 0], "the caller has got the refusal");
     }
+}
+
+/// The pause outlasts the write timeout, and the user timeout that the kernel has for other links.
+#[test]
+#[ignore = "long"]
+fn a_receiver_may_pause_for_longer_than_all_timeouts() {
+    let cores = cores();
+    let defaults = Config::new(1, CLUSTER);
+    let (one, two) = linked_pair(&cores, |config| {
+        config.lane_bytes_max = 1 << 20;
+        config.read_timeout = defaults.read_timeout;
+        config.write_timeout = defaults.write_timeout;
+        config.heartbeat_interval = Duration::from_millis(200);
+    });
+    two.host.is_paused[Priority::Bulk as usize].store(true, SeqCst);
+    let mut accepted = 0;
+    let mut accepted_at = Instant::now();
+    while accepted_at.elapsed() < 2 * defaults.read_timeout {
+        match one.send(Priority::Bulk, accepted, 64 << 10) {
+            Ok(()) => (accepted, accepted_at) = (accepted + 1, Instant::now()),
+            Err(SendError::Full) => std::thread::sleep(Duration::from_millis(10)),
+            Err(error) => panic!("{error}"),
+        }
+        assert_eq!(one.reports(), [0, 0]);
+    }
+    two.host.is_paused[Priority::Bulk as usize].store(false, SeqCst);
+    two.wait_for(Priority::Bulk, accepted - 1);
+    assert!(two.received(Priority::Bulk).into_iter().eq(0..accepted));
+}
+
+#[test]
+fn a_panic_of_the_receiver_is_reported_to_the_sender_as_a_loss_of_that_priority() {
+    let cores = cores();
+    let (one, two) = linked_pair(&cores, |_| ());
+    let is_paused = &two.host.is_paused[Priority::Bulk as usize];
+    is_paused.store(true, SeqCst);
+    assert_eq!(one.send(Priority::Bulk, 0, 8), Ok(()));
+    wait_until("the message waits", || two.host.refusals.load(SeqCst) > 1);
+    two.host.panics.store(true, SeqCst);
+    is_paused.store(false, SeqCst);
+    wait_until("the loss is reported", || one.reports()[Priority::Bulk as usize] > 0);
+    wait_until("a message arrives on the next link", || {
+        one.send(Priority::Bulk, 1, 8).is_ok() && !two.received(Priority::Bulk).is_empty()
+    });
+    assert_eq!(one.reports()[Priority::Urgent as usize], 0);
 }
 
 #[test]
@@ -159,7 +214,7 @@ fn across_reconnects_the_order_holds_and_each_gap_is_reported() {
         let mut send = |count: u64| {
             for _ in 0..count {
                 wait_until("a message is accepted", || one.send(priority, next, 500).is_ok());
-                let now = one.host.reports.load(SeqCst);
+                let now = one.reports()[priority as usize];
                 if std::mem::replace(&mut reports, now) != now {
                     reported.extend([next, next + 1]);
                 }
@@ -199,7 +254,7 @@ fn each_refusal_names_its_cause() {
         peer_stats(&one.transport, 2).dropped_of(DropReason::NoStream, MessageClass::Other) == 1
     });
     assert!(one.transport.metrics_text().contains(r#"Reason="no_stream",Class="other"} 1"#));
-    assert_eq!(one.host.reports.load(SeqCst), 0);
+    assert_eq!(one.reports(), [0, 0]);
 
     for (has_links, refusal) in [(false, SendError::NoLink), (true, SendError::Unsupported)] {
         let two = Member::start(2, &cores, ([127, 0, 0, 1], 0).into(), |config| config.links = has_links);

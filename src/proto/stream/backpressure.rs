@@ -12,7 +12,7 @@
 //!
 //! Data that is not read fills the TCP window and then the sender's queue. But a sender whose write makes no
 //! progress cuts the stream, so holding has a time budget that only reading renews. The links of an engine have no such budget:
-//! they never flood, and their sender learns of the cut.
+//! they never flood, and their sender waits for as long as heartbeats arrive.
 
 use std::time::{Duration, Instant};
 

@@ -1,7 +1,7 @@
 //! The delivery contract of an engine's messages, with reconnects, full queues and receivers that pause.
 //!
 //! Checked: the messages of a sender arrive whole, at most once, and in order across all links. The first message after a gap is the
-//! first that its sender has accepted after a report.
+//! first that its sender has accepted after a report. No link closes because its receiver is slow.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,6 +28,8 @@ pub(crate) enum Members {
     DroppingEngines,
     /// A bug: these senders report a closed link only if it had unwritten messages, as those of Raft do.
     QuietEngines,
+    /// A bug: these senders close a link whose write makes no progress, as those of Raft do.
+    ImpatientEngines,
 }
 
 /// The state of an engine that a restart loses.

@@ -307,7 +307,7 @@ impl Links<'_> {
             self.dial(at);
             self.serve(at);
             self.read(at)?;
-            self.write(at);
+            self.write(at)?;
             self.check_connections(at)?;
         }
         Ok(())
@@ -433,6 +433,9 @@ impl Links<'_> {
         node.outbound.begin(conn, instant);
         node.outbound.open(Some(Echoes::new(node.writer.counters().heartbeats)));
         node.writer.attach_as(StreamFormat::Link);
+        if !matches!(self.members, Members::Raft | Members::ImpatientEngines) {
+            node.writer.wait_for_reader();
+        }
         let config = StreamReaderConfig {
             kind: StreamKind::Message,
             local: member(at),
@@ -538,8 +541,8 @@ impl Links<'_> {
         }
     }
 
-    fn write(&mut self, at: usize) {
-        let Some(mut link) = self.nodes[at].link.take() else { return };
+    fn write(&mut self, at: usize) -> Result<(), String> {
+        let Some(mut link) = self.nodes[at].link.take() else { return Ok(()) };
         let instant = self.instant();
         let node = &mut self.nodes[at];
         let is_stalled = node.writer.handle_timeout(instant).is_err();
@@ -551,8 +554,11 @@ impl Links<'_> {
             node.writer.push_echo(echo);
         }
         if is_stalled {
+            if self.is_holding(1 - at) && !self.is_cut(link.conn) {
+                return Err(format!("conn {} is closed because its receiver is slow", link.conn));
+            }
             self.end(at, &link);
-            return;
+            return Ok(());
         }
         loop {
             let node = &mut self.nodes[at];
@@ -586,5 +592,6 @@ impl Links<'_> {
             }
         }
         self.nodes[at].link = Some(link);
+        Ok(())
     }
 }

@@ -326,6 +326,8 @@ fn other_clusters_refuse_what_is_for_spread_shards() {
     refuse(&site, "has no shards");
     let site = Site::new();
     let _members = start(&site, "", 1, 2);
+    // A shard that has no leader yet would be refused for another reason.
+    status_when(&site, |status| status["members"][0]["status"]["shards"]["leaderless"] == json!([]));
     refuse(&site, "has every shard on every member");
 }
 
