@@ -6,8 +6,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use socket2::{Domain, SockAddr, Socket, Type};
+use socket2::{Domain, SockAddr, SockRef, Socket, Type};
 
+use super::congestion::Congestion;
 use crate::config::Listen;
 use crate::error::StartError;
 use crate::runtime::driver::until_released;
@@ -53,6 +54,12 @@ impl Listener {
 
     pub(crate) fn local_addr(&self) -> Option<SocketAddr> {
         self.socket.local_addr().ok()
+    }
+
+    pub(crate) fn set_congestion(&self, congestion: &Congestion) {
+        if let Some(local) = self.local_addr() {
+            congestion.set_on_listener(&SockRef::from(&self.socket), local);
+        }
     }
 }
 
