@@ -10,6 +10,7 @@ use clap::{Args, Parser, Subcommand};
 use raftring::{CoresConfig, Driver, Spin};
 
 use crate::affinity::{self, default_cores};
+use crate::engine::EngineArgs;
 use crate::measure::floor::link::Wait;
 use crate::measure::plan::{Host, Mode, Pace, Plan, Receive, Sending, WINDOW};
 use crate::member::MemberArgs;
@@ -42,6 +43,8 @@ pub enum Command {
     /// Latencies count from the time at which a proposal was due: a delay of the load itself or of earlier proposals is
     /// part of them. The report also says how late the load was.
     Load(ProposeArgs),
+    /// Serves clients with three member processes, whose engine threads send one message at a time.
+    Engine(EngineArgs),
     /// Runs a follower in a separate process, for leaders with `--followers HOST:PORT`.
     ///
     /// It serves one run after another, until `raftring-perf stop` or a signal stops it. It has no authentication:
@@ -590,7 +593,7 @@ fn interval(text: &str) -> Result<Duration, String> {
 }
 
 /// Parses one core of a list.
-fn core(text: &str) -> Result<usize, String> {
+pub(crate) fn core(text: &str) -> Result<usize, String> {
     text.trim().parse().map_err(|_| format!("{text:?} is no core: write a list such as 0,1"))
 }
 

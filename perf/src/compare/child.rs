@@ -15,6 +15,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::suite::Case;
 use crate::cli::{DEFAULT_DURATION, DEFAULT_WARMUP, DriverName};
+use crate::engine::BLOCKING_TCP;
 use crate::machine::Machine;
 use crate::quantity::duration;
 use crate::results::origin::Origin;
@@ -82,6 +83,14 @@ impl Program {
         Ok(Self { name: OWN_NAME.to_owned(), path, flags: Vec::new() })
     }
 
+    /// The baseline of `engine`, which is a flag of this program.
+    ///
+    /// # Errors
+    /// If the path of this program cannot be determined.
+    pub fn blocking_tcp() -> Result<Self> {
+        Ok(Self { name: BLOCKING_TCP.to_owned(), flags: vec!["--blocking".to_owned()], ..Self::this()? })
+    }
+
     /// A competitor, named after its file.
     #[must_use]
     pub fn rival(path: &Path) -> Self {
@@ -113,9 +122,13 @@ impl Program {
         arguments
     }
 
-    /// Whether it has the subcommand of `case`. The program for etcd's rafthttp has no `load`.
+    /// Whether it has the subcommand of `case`. The program for etcd's rafthttp has no `load`. Only raftring and blocking TCP have
+    /// `engine`, and blocking TCP has nothing else.
     #[must_use]
     pub fn has(&self, case: &Case) -> bool {
+        if case.is_engine() || self.name == BLOCKING_TCP {
+            return case.is_engine() && [OWN_NAME, BLOCKING_TCP].contains(&self.name.as_str());
+        }
         self.name != RAFTHTTP || case.flags.first().is_none_or(|command| command != "load")
     }
 

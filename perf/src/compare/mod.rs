@@ -21,6 +21,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::cli::{CompareArgs, Suite};
+use crate::engine::BLOCKING_TCP;
 use crate::output::Output;
 use crate::progress::Progress;
 use crate::results::report::{self, Report, RunName};
@@ -40,10 +41,10 @@ const SWEEP_PLOT: &str = "sweep.svg";
 pub fn run(args: &CompareArgs, progress: &Progress) -> Result<()> {
     args.turns.check()?;
     let mut out = args.files.output(args.report.as_deref())?;
-    if args.turns.rivals.is_empty() {
+    let mut comparison = Comparison::new(args, progress)?;
+    if args.turns.rivals.is_empty() && !comparison.cases.iter().all(Case::is_engine) {
         writeln!(out, "no --rival given: no ratios are printed")?;
     }
-    let mut comparison = Comparison::new(args, progress)?;
     comparison.measure();
     progress.clear();
     // What cannot be saved is printed nevertheless.
@@ -111,9 +112,14 @@ impl<'a> Comparison<'a> {
         for program in &programs {
             ensure!(
                 loads.iter().any(|case| program.has(case)),
-                "{} has no `load`: leave it out",
-                program.name
+                "{} has no `{}`: leave it out",
+                program.name,
+                loads[0].flags[0]
             );
+        }
+        let is_compared = !args.turns.rivals.is_empty() || !args.load.is_empty();
+        if is_compared && loads.iter().any(Case::is_engine) {
+            programs.push(Program::blocking_tcp()?);
         }
         let cases = floors.iter().cloned().chain(loads).collect();
         Ok(Self {
@@ -130,17 +136,19 @@ impl<'a> Comparison<'a> {
     /// Each round of the loads starts with another program. The baselines follow the first round, and in an
     /// overview, which has their figures beside the others, every second one.
     fn turns(&self) -> Vec<Turn> {
-        let players = self.programs.len() - 1;
         let mut turns: Vec<Turn> = Vec::new();
         for round in 0..self.args.turns.rounds {
             for case in self.floors..self.cases.len() {
-                turns.extend((0..players).map(|turn| (round, case, 1 + (turn + round) % players)));
+                let has_case = |program: &usize| self.programs[*program].has(&self.cases[case]);
+                let mut players = Vec::from_iter((1..self.programs.len()).filter(has_case));
+                let first = round % players.len();
+                players.rotate_left(first);
+                turns.extend(players.into_iter().map(|program| (round, case, program)));
             }
             if round == 0 || self.is_overview() && round % 2 == 0 {
                 turns.extend((0..self.floors).map(|case| (round, case, 0)));
             }
         }
-        turns.retain(|&(_, case, program)| self.programs[program].has(&self.cases[case]));
         turns
     }
 
@@ -210,8 +218,10 @@ impl<'a> Comparison<'a> {
         Summary::new(&self.reports, &self.names()[1..])
     }
 
+    /// raftring and its competitors, without the baseline of `engine`.
     fn names(&self) -> Vec<&str> {
-        self.programs[1..].iter().map(|program| program.name.as_str()).collect()
+        let names = self.programs[1..].iter().map(|program| program.name.as_str());
+        names.filter(|name| *name != BLOCKING_TCP).collect()
     }
 
     fn sweep_plot(&self) -> Option<PathBuf> {

@@ -2,6 +2,7 @@
 
 use super::{overview, sweep};
 use crate::cli::{CompareArgs, Suite};
+use crate::engine;
 use crate::results::saved::short_name;
 
 /// More than any program sustains, so that `load` measures the highest rate that it does.
@@ -22,6 +23,12 @@ impl Case {
     pub fn new(load: &str, time: &str) -> Self {
         let flags = load.split(' ').chain(time.split(' ')).map(str::to_owned).collect();
         Self { name: load.to_owned(), flags }
+    }
+
+    /// True for the load with three processes, which has its own baseline.
+    #[must_use]
+    pub fn is_engine(&self) -> bool {
+        self.flags.first().is_some_and(|command| command == engine::COMMAND)
     }
 
     /// If the rate is a share, as in `--rate 5%`: that share, and the name of the load whose result it is a share of.

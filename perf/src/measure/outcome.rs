@@ -129,11 +129,11 @@ pub fn percentile_us(latencies: &Histogram<u64>, percentile: f64) -> Option<f64>
     value_us(latencies, percentile).filter(|_| is_reliable(percentile, latencies.len()))
 }
 
-fn value_us(latencies: &Histogram<u64>, percentile: f64) -> Option<f64> {
+pub(crate) fn value_us(latencies: &Histogram<u64>, percentile: f64) -> Option<f64> {
     (!latencies.is_empty()).then(|| latencies.value_at_percentile(percentile) as f64 / 1e3)
 }
 
-fn buckets_us(latencies: &Histogram<u64>) -> Vec<(f64, u64)> {
+pub(crate) fn buckets_us(latencies: &Histogram<u64>) -> Vec<(f64, u64)> {
     let mut buckets: Vec<(f64, u64)> = Vec::new();
     for step in latencies.iter_recorded() {
         let us = (step.value_iterated_to() as f64 / 1e3).max(1.0);

@@ -31,7 +31,7 @@ pub struct ResultLine {
     /// The name of the implementation.
     #[serde(rename = "impl")]
     pub implementation: String,
-    /// `push` or `rtt`.
+    /// `push`, `rtt`, `load` or `engine`.
     pub mode: String,
     /// Where the application ran; for the baseline, how it waited.
     pub host: String,

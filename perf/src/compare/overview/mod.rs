@@ -8,6 +8,7 @@ use super::child;
 use super::page::plot::{self, TIME};
 use super::suite::SATURATING_RATE;
 use super::sweep::{self, SHARE};
+use crate::engine::{self, BLOCKING_TCP};
 use crate::results::ratio::RATIO_NOTE;
 use crate::results::report::{OWN_NAME, Report};
 use crate::results::result_line::ResultLine;
@@ -43,7 +44,7 @@ const BYTES: Figure = ("", |r| Some(r.bytes_per_s));
 type Question = (String, String, Figure);
 
 /// The blocks of the summary with their titles. Latencies are measured at a share of the rate of `paced_by`.
-fn questions(paced_by: &str) -> [(String, Vec<Question>); 4] {
+fn questions(paced_by: &str) -> [(String, Vec<Question>); 5] {
     let row = |label: &str, load: &str, figure| (label.to_owned(), load.to_owned(), figure);
     let points = |rate, figure| {
         FOLLOWERS.map(|count| (format!("{count} followers"), sweep::load(count, rate), figure)).to_vec()
@@ -54,6 +55,11 @@ fn questions(paced_by: &str) -> [(String, Vec<Question>); 4] {
         row(&format!("{MANY} followers, owned messages"), &owned(MANY), PROPOSALS),
         row("15 followers, owned, 16 entries", &(owned(15) + " --entries-per-message 16"), PROPOSALS),
     ]);
+    let engine = vec![
+        row("requests/s of 8 clients", "engine --clients 8", MESSAGES),
+        row("requests/s of 64 clients", "engine --clients 64", MESSAGES),
+        row("request of 1 client, p50", "engine --clients 1", P50),
+    ];
     let messages = vec![
         row("messages/s to 1 follower", "push", MESSAGES),
         row("round trip to 1 follower, p50", "rtt", P50),
@@ -66,6 +72,10 @@ fn questions(paced_by: &str) -> [(String, Vec<Question>); 4] {
         row("p50 at 2,000 appends/s to each", &format!("{BULK} {BULK_RATE}"), P50),
     ];
     [
+        (
+            "A server of three processes with single messages, beside blocking TCP with threads".to_owned(),
+            engine,
+        ),
         (
             "Highest sustained rate: proposals/s that a quorum acks, with entries of 64 bytes".to_owned(),
             rates,
@@ -154,7 +164,8 @@ impl<'a> Summary<'a> {
     #[must_use]
     pub fn of_saved(reports: &'a [Report]) -> Option<Self> {
         let loads: Vec<String> = loads(true).collect();
-        let rivals = reports.iter().filter(|run| run.program() != OWN_NAME && loads.contains(&run.load()));
+        let is_rival = |run: &&Report| ![OWN_NAME, BLOCKING_TCP].contains(&run.program());
+        let rivals = reports.iter().filter(is_rival).filter(|run| loads.contains(&run.load()));
         let summary = Self::new(reports, &rivals.map(Report::program).collect::<Vec<_>>());
         let has_rate = |count| !summary.runs(&sweep::load(count, SATURATING_RATE), OWN_NAME).is_empty();
         FOLLOWERS.into_iter().any(has_rate).then_some(summary)
@@ -189,11 +200,11 @@ impl<'a> Summary<'a> {
         let notes = [
             (
                 true,
-                "All members run in one process over loopback, without a disk. CPU is its time for one message.",
+                "Members use loopback and no disk; only the server has 3 processes. CPU is per request or message.",
             ),
             (
                 true,
-                "raftring uses its zero-copy calls. raft-rs needs owned messages, and batches their entries.",
+                "Other rows use the zero-copy calls. raft-rs needs owned messages, and batches their entries.",
             ),
             (
                 self.programs.contains(&PLAIN_TCP),
@@ -213,7 +224,10 @@ impl<'a> Summary<'a> {
         (format!("Time until a quorum of {MANY} followers acks, % of proposals"), runs.collect())
     }
 
+    /// The runs in the column of `program`. The load `engine` has its own baseline.
     fn runs(&self, load: &str, program: &str) -> &[&'a Report] {
+        let program =
+            if load.starts_with(engine::COMMAND) && program != OWN_NAME { BLOCKING_TCP } else { program };
         self.loads.iter().find(|it| it.name == load).map_or(&[], |load| load.runs(program))
     }
 
@@ -296,6 +310,7 @@ pub(crate) mod tests {
     /// Five rounds of all loads, in which the figures of raftring are twice those of `rival`.
     pub(crate) fn overview(rival: &str) -> Vec<Report> {
         let both = |load: String| {
+            let rival = if load.starts_with(engine::COMMAND) { BLOCKING_TCP } else { rival };
             [
                 measured(OWN_NAME, &load, &[190_000, 200_000, 900_000, 200_000, 200_000]),
                 measured(rival, &load, &[100_000; 5]),

@@ -158,6 +158,7 @@ impl Names {
 fn section(load: &Load<'_>, names: &Names) -> String {
     let (figures, latency) = match load.name.split(' ').next() {
         Some("load") => ([P50, CPU], "until a quorum has acked"),
+        Some("engine") => ([MESSAGES, P50], "of a request"),
         Some("rtt") => ([P50, MESSAGES], "of a round trip"),
         Some(FLOOR) => ([MESSAGES, P50], "over bare sockets"),
         _ => ([MESSAGES, CPU], "from sending to processing"),
