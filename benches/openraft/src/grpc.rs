@@ -22,7 +22,7 @@ use tonic::transport::{Channel, Endpoint, Server};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::memory::{Counter, Types};
-use crate::network::{Append, Appended, Called, Calls, Client, unreachable};
+use crate::network::{Append, Appended, Called, Calls, Client, from_wire, to_wire, unreachable};
 
 pub(crate) const APPEND: &str = "/raft/append";
 pub(crate) const VOTE: &str = "/raft/vote";
@@ -161,7 +161,9 @@ pub(crate) fn serve(listener: TcpListener, raft: Raft<Types, Counter>) -> io::Re
         }
         let appends = Handler(move |request: Request<Streaming<Append>>| {
             let input = request.into_inner().filter_map(|request| ready(request.ok()));
-            ready(Ok(Response::new(raft.stream_append(input).map(|result| result.map_err(status)).boxed())))
+            ready(Ok(Response::new(
+                raft.stream_append(input).map(|result| result.map(to_wire).map_err(status)).boxed(),
+            )))
         });
         Box::pin(async move { Grpc::new(Postcard::default()).streaming(appends, request).await })
     })
@@ -187,7 +189,7 @@ impl Calls for Channel {
         let response =
             client.streaming(Request::new(input), PathAndQuery::from_static(APPEND), Postcard::default());
         let results = response.await.map_err(unreachable)?.into_inner();
-        Ok(results.map(|result| result.map_err(unreachable)).boxed())
+        Ok(results.map(|result| result.map(from_wire).map_err(unreachable)).boxed())
     }
 
     async fn vote(&self, request: VoteRequest<Types>) -> Called<VoteResponse<Types>> {

@@ -8,15 +8,25 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult, VoteRequest,
-    VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, StreamAppendResult, VoteRequest, VoteResponse,
 };
 
 use crate::memory::Types;
 
 pub(crate) type Append = AppendEntriesRequest<Types>;
 pub(crate) type Called<T> = Result<T, RPCError<Types>>;
-pub(crate) type Appended = Called<StreamAppendResult<Types>>;
+pub(crate) type Appended = Called<AppendResult<Types>>;
+
+/// An [`AppendResult`] in the form that can be serialized.
+pub(crate) type WireResult = StreamAppendResult<Types>;
+
+pub(crate) fn to_wire(result: AppendResult<Types>) -> WireResult {
+    result.map_err(Into::into)
+}
+
+pub(crate) fn from_wire(result: WireResult) -> AppendResult<Types> {
+    result.map_err(Into::into)
+}
 
 pub(crate) fn unreachable(error: impl Display) -> RPCError<Types> {
     Unreachable::from_string(error.to_string()).into()
@@ -37,9 +47,9 @@ pub(crate) struct Client<C>(pub(crate) C);
 impl<C: Calls> RaftNetworkV2<Types> for Client<C> {
     type SnapshotData = std::io::Cursor<Vec<u8>>;
 
-    async fn append_entries(&mut self, rpc: Append, _: RPCOption) -> Called<AppendEntriesResponse<Types>> {
+    async fn append_entries(&mut self, rpc: Append, _: RPCOption) -> Appended {
         let mut results = self.0.append(stream::iter([rpc])).await?;
-        results.next().await.ok_or_else(|| unreachable("no response"))?.map(Into::into)
+        results.next().await.ok_or_else(|| unreachable("no response"))?
     }
 
     fn stream_append<'s, S>(

@@ -15,10 +15,8 @@ use std::task::{Context, Poll, ready};
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, Stream, StreamExt, stream};
-use openraft::alias::LogIdOf;
 use openraft::base::BoxStream;
-use openraft::entry::RaftEntry;
-use openraft::raft::{AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::raft::{VoteRequest, VoteResponse};
 use openraft::{BasicNode, Raft, RaftNetworkFactory};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::io::{AsyncRead, ReadBuf};
@@ -27,7 +25,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::oneshot;
 
 use crate::memory::{Counter, Types};
-use crate::network::{Append, Appended, Called, Calls, Client, unreachable};
+use crate::network::{Append, Appended, Called, Calls, Client, from_wire, to_wire, unreachable};
 
 const HEAD: usize = 13;
 const APPEND: u8 = 1;
@@ -145,7 +143,7 @@ async fn answer(raft: &Raft<Types, Counter>, number: u64, kind: u8, body: Vec<u8
         let request = postcard::from_bytes(&body).expect("valid");
         drop(body);
         if let Ok(response) = raft.append_entries(request).await {
-            push_frame(&mut out, number, RESPONSE, &response);
+            push_frame(&mut out, number, RESPONSE, &to_wire(response));
         }
     } else if let Ok(response) = raft.vote(postcard::from_bytes(&body).expect("valid")).await {
         push_frame(&mut out, number, RESPONSE, &response);
@@ -226,13 +224,8 @@ struct Pipeline<'s, S> {
     sender: &'s Arc<Sender>,
     input: Option<S>,
     has_yielded: bool,
-    sent: VecDeque<Sent>,
-}
-
-struct Sent {
-    response: oneshot::Receiver<Vec<u8>>,
-    prev: Option<LogIdOf<Types>>,
-    last: Option<LogIdOf<Types>>,
+    /// The responses to the appends in flight.
+    sent: VecDeque<oneshot::Receiver<Vec<u8>>>,
 }
 
 impl<S: Stream<Item = Append> + Unpin> Pipeline<'_, S> {
@@ -247,11 +240,7 @@ impl<S: Stream<Item = Append> + Unpin> Pipeline<'_, S> {
             }
             self.has_yielded = false;
             match input.poll_next_unpin(cx) {
-                Poll::Ready(Some(request)) => {
-                    let prev = request.prev_log_id;
-                    let last = request.entries.last().map_or(prev, |entry| Some(entry.log_id()));
-                    self.sent.push_back(Sent { response: self.sender.request(APPEND, &request), prev, last });
-                }
+                Poll::Ready(Some(request)) => self.sent.push_back(self.sender.request(APPEND, &request)),
                 Poll::Ready(None) => self.input = None,
                 Poll::Pending => break,
             }
@@ -259,10 +248,9 @@ impl<S: Stream<Item = Append> + Unpin> Pipeline<'_, S> {
         let Some(first) = self.sent.front_mut() else {
             return if self.input.is_none() { Poll::Ready(None) } else { Poll::Pending };
         };
-        let response = ready!(first.response.poll_unpin(cx));
-        let Sent { prev, last, .. } = self.sent.pop_front().expect("the first one");
-        let result = decode(response)
-            .map(|answer: AppendEntriesResponse<Types>| answer.into_stream_result(prev, last));
+        let response = ready!(first.poll_unpin(cx));
+        self.sent.pop_front();
+        let result = decode(response).map(from_wire);
         if !matches!(result, Ok(Ok(_))) {
             self.input = None;
             self.sent.clear();
