@@ -4,6 +4,8 @@
 //!
 //! All times are microseconds since 1970.
 
+use std::time::Duration;
+
 use super::member_reports::MemberReports;
 use crate::group::clock::majority_time;
 use crate::group::time::{Now, Reading};
@@ -19,6 +21,8 @@ pub(super) struct ClusterClock {
     agreed: Option<Reading>,
     /// The members whose clocks disagree with a majority now.
     wrong: Vec<u64>,
+    /// By this time the members that send reports have been heard. It is `None` while the root group has no known leader.
+    reports_due_at: Option<Duration>,
 }
 
 impl ClusterClock {
@@ -48,6 +52,11 @@ impl ClusterClock {
         }
     }
 
+    /// A member that hears the root group's leader gets the reports of the others within an election timeout.
+    pub(super) fn note_root_leader(&mut self, is_known: bool, election_timeout: Duration, now: Now) {
+        self.reports_due_at = is_known.then(|| self.reports_due_at.unwrap_or(now.elapsed + election_timeout));
+    }
+
     pub(super) fn agreed_time(&self, now: Now) -> Option<u64> {
         self.agreed.map(|agreed| agreed.at(now))
     }
@@ -58,12 +67,15 @@ impl ClusterClock {
     }
 
     /// The time for the queries of a shard. The agreed time stands in while no leader reports one, as in release 0.5.0 and just
-    /// after an election. Returns `None` only if the members that are heard will supply one of the two.
+    /// after an election. Returns `None` only while the other members may still supply one of the two. Those of 0.4.0 never do: their
+    /// reports have no time, and without spread shards they send none.
     pub(super) fn query_time(&self, shard: u16, reports: &MemberReports, now: Now) -> Option<u64> {
         let leader = reports.leader(shard).filter(|_| Rule::QueryUsesLeadersClock.holds());
         let stamp = leader.and_then(|(member, leader)| Some(reports.continued(member, leader.next_stamp?)));
         let has_earlier_release = || reports.iter().any(|(_, report)| !report.follows_verdicts);
-        stamp.or_else(|| self.agreed_time(now)).or_else(|| has_earlier_release().then_some(now.wall))
+        let are_reports_overdue = self.reports_due_at.is_some_and(|at| at <= now.elapsed);
+        let own = || (are_reports_overdue || has_earlier_release()).then_some(now.wall);
+        stamp.or_else(|| self.agreed_time(now)).or_else(own)
     }
 
     pub(super) fn wrong_members(&self) -> &[u64] {
@@ -73,8 +85,6 @@ impl ClusterClock {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::shards::test_support::{members, reports};
     use crate::wire::report::MemberReport;
@@ -112,5 +122,18 @@ mod tests {
         let beside_0_4 = reports([own(), MemberReport::default(), MemberReport::default()]);
         clock.review(&beside_0_4, &members(3), now);
         assert_eq!(clock.query_time(0, &beside_0_4, now), Some(HOUR));
+    }
+
+    #[test]
+    fn queries_wait_for_reports_until_an_election_timeout_after_the_root_leader_is_known() {
+        let alone = reports([MemberReport { follows_verdicts: true, ..report(1) }]);
+        let mut clock = ClusterClock::default();
+        let mut time_at = |seconds, has_leader| {
+            let now = Now { elapsed: Duration::from_secs(seconds), wall: HOUR };
+            clock.note_root_leader(has_leader, Duration::from_secs(2), now);
+            clock.query_time(0, &alone, now)
+        };
+        assert_eq!([time_at(0, false), time_at(9, false), time_at(10, true), time_at(11, true)], [None; 4]);
+        assert_eq!(time_at(12, true), Some(HOUR));
     }
 }

@@ -210,6 +210,7 @@ impl Coordinator {
 
         self.measure_delay(registry, journal_hangs, now.elapsed);
         self.clock.review(reports, &root.membership, now);
+        self.clock.note_root_leader(root.leader != raft::INVALID_ID, self.config.election_timeout, now);
         for shard in 0..registry.count() {
             if let Some(time) = self.clock.query_time(shard, reports, now) {
                 registry.publish_query_time(shard, time, now.elapsed);
