@@ -114,13 +114,9 @@ step_variants() {
 # The other codec of raft-rs, and the other cryptography. The step `packages` runs a member with that codec.
 other_features=(--package raftring --features "raft-rs tls test-support" --lib --test raft_rs)
 
-step_build_other_features() {
-    has_protoc || return
-    step "prost and aws-lc: build and lints" without_warnings cargo test "${other_features[@]}" --locked --no-run
-}
-
 step_other_features() {
-    step_build_other_features || return
+    has_protoc || return
+    step "prost and aws-lc: build and lints" without_warnings cargo test "${other_features[@]}" --locked --no-run || return
     step "prost and aws-lc" test_with "${other_features[@]}"
     [ "$all" = 1 ] || return 0
     step "transports with aws-lc" test_with --package raftring --features "raft-rs tls test-support" --test transport
