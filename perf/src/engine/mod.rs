@@ -121,9 +121,9 @@ pub fn run(args: &EngineArgs) -> Result<()> {
     report.print(&mut out)?;
     writeln!(out, "{}", report.result)?;
     args.files.write(std::slice::from_ref(&report))?;
-    if let Some(folder) = &args.hgrm {
+    if let Some(directory) = &args.hgrm {
         let name = format!("{}-{}.hgrm", report.program(), report.load().replace("--", "").replace(' ', "-"));
-        write_hgrm(&measured.latencies, &folder.join(name))?;
+        write_hgrm(&measured.latencies, &directory.join(name))?;
     }
     out.end()
 }
