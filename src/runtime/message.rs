@@ -10,19 +10,31 @@ use super::driver::Driver;
 use super::stats::CoreStats;
 use crate::buf::Pool;
 use crate::metrics::Stages;
+use crate::proto::codec::StreamKind;
 use crate::sync::{CpuUsers, Doorbell, Load, Mailbox, Mutex, QueueBudget, WakeTimer};
 
 type Job = Box<dyn FnOnce(&Rc<Core>) + Send>;
 
 pub(crate) enum CoreMessage {
     Run(Job),
-    /// A queue of the service in this slot has messages.
+    /// The service in this slot has work.
     Dirty {
         slot: usize,
-        queue: usize,
+        queue: Dirty,
     },
     /// Wake the task that waits for the signal with this key.
     Wake(usize),
+}
+
+/// The queue of a peer that has work for its core.
+#[derive(Clone, Copy)]
+pub(crate) enum Dirty {
+    Stream(StreamKind),
+    Pipeline,
+    /// The messages that injected faults delay.
+    Delayed,
+    /// The drops that are counted, and not reported yet.
+    Drops,
 }
 
 pub(crate) struct CoreShared {

@@ -3,7 +3,7 @@
 //! The sender refuses each message that a receiver would discard for its type, form or size, because only the sender's application
 //! can correct that.
 
-use super::peer::{PIPELINE, PeerShared, Role, queue_of};
+use super::peer::{PeerShared, Role};
 use super::requests::HEAD_OVERHEAD_MAX;
 use super::stream::Carries;
 use crate::config::Config;
@@ -17,6 +17,13 @@ use crate::raftpb::{Message, MessageType, Priority};
 
 /// The most bytes that an entry takes in a frame besides its data: two lengths, a key, three scalars.
 const ENTRY_OVERHEAD_MAX: usize = 64;
+
+/// Where a message waits for its connection.
+#[derive(Clone, Copy)]
+pub(super) enum Queue {
+    Stream(StreamKind),
+    Pipeline,
+}
 
 /// Applies the receiver's checks to a Raft message that the member or replica `from` sends.
 #[inline]
@@ -40,19 +47,18 @@ fn fits_frame(message: &Message, limits: &FrameLimits) -> bool {
     bytes <= limits.frame_bytes_max && fits_decoder(message, limits)
 }
 
-/// The index of the queue for a message, or the reason to drop it.
+/// The queue for a message, or the reason to drop it.
 #[inline]
-pub(super) fn queue(peer: &PeerShared, message: &Message, config: &Config) -> Result<usize, DropReason> {
+pub(super) fn queue(peer: &PeerShared, message: &Message, config: &Config) -> Result<Queue, DropReason> {
     if !fits_frame(message, &config.frames) {
         return Err(DropReason::TooLarge);
     }
     let link_with = |carries, kind, otherwise| {
-        let queue = queue_of(kind);
-        if peer.senders[queue].carries(carries) { Ok(queue) } else { Err(otherwise) }
+        if peer.sender(kind).carries(carries) { Ok(Queue::Stream(kind)) } else { Err(otherwise) }
     };
     if let Some(priority) = Priority::of(message) {
-        let queue = queue_of(priority.into());
-        return peer.senders[queue].check_takes_bytes().map(|()| queue);
+        let kind = priority.into();
+        return peer.sender(kind).check_takes_bytes().map(|()| Queue::Stream(kind));
     }
     if let Some((_, kind)) = Part::of(message) {
         return link_with(Carries::Requests, kind, DropReason::StreamLost);
@@ -66,7 +72,7 @@ pub(super) fn queue(peer: &PeerShared, message: &Message, config: &Config) -> Re
 }
 
 #[inline]
-fn raft_queue(peer: &PeerShared, kind: MessageType, config: &Config) -> Result<usize, DropReason> {
+fn raft_queue(peer: &PeerShared, kind: MessageType, config: &Config) -> Result<Queue, DropReason> {
     if peer.is_engine() {
         return Err(DropReason::Unsupported);
     }
@@ -79,8 +85,8 @@ fn raft_queue(peer: &PeerShared, kind: MessageType, config: &Config) -> Result<u
         route::pick_without_fallback(kind, working).ok_or(DropReason::NoStream)?
     };
     Ok(match via {
-        Via::Msgapp => queue_of(StreamKind::Msgapp),
-        Via::Message => queue_of(StreamKind::Message),
-        Via::Pipeline | Via::Snapshot => PIPELINE,
+        Via::Msgapp => Queue::Stream(StreamKind::Msgapp),
+        Via::Message => Queue::Stream(StreamKind::Message),
+        Via::Pipeline | Via::Snapshot => Queue::Pipeline,
     })
 }

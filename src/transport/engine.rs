@@ -12,7 +12,6 @@ use crate::error::{ConfigError, StartError};
 use crate::event::DropReason;
 use crate::id::MemberId;
 use crate::raftpb::Priority;
-use crate::shared::peer::queue_of;
 use crate::shared::send::send_opaque;
 
 impl Transport {
@@ -52,7 +51,7 @@ impl Transport {
             Ok(()) | Err(DropReason::Paused | DropReason::Injected) => Ok(()),
             Err(DropReason::LaneFull(_)) => Err(SendError::Full),
             Err(DropReason::TooLarge) => Err(SendError::TooLarge),
-            Err(DropReason::Unsupported) if peer.senders[queue_of(priority.into())].is_link() => {
+            Err(DropReason::Unsupported) if peer.sender(priority.into()).is_link() => {
                 Err(SendError::Unsupported)
             }
             Err(DropReason::Unsupported) => Err(SendError::NoLink),
