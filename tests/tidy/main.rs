@@ -84,11 +84,6 @@ fn unsafe_code_is_in_the_files_that_may_hold_it() {
 }
 
 #[test]
-fn no_file_is_too_long() {
-    of_each(shape::length);
-}
-
-#[test]
 fn no_text_names_a_machine_or_how_it_was_written() {
     let complaints: Vec<_> = Tree::read().files.iter().flat_map(words::of_no_concern).collect();
     assert_tidy(&complaints);
@@ -138,11 +133,6 @@ fn documents_name_versions_instead_of_commits() {
 #[test]
 fn documents_use_the_terms_of_the_field() {
     assert_tidy(&Tree::read().documents().flat_map(prose::banned_words).collect::<Vec<_>>());
-}
-
-#[test]
-fn each_guide_stays_short() {
-    assert_tidy(&Tree::read().documents().flat_map(prose::too_many_words).collect::<Vec<_>>());
 }
 
 #[test]

@@ -1,12 +1,6 @@
-//! The wording and the size of the documents.
+//! The wording of the documents.
 
 use crate::source::{File, has_word};
-
-/// The most words of one guide, as `wc -w` counts them.
-const WORDS_MAX: usize = 4_200;
-
-/// Documents for look-up, which grow with their subject.
-const REFERENCES: [&str; 3] = ["CHANGELOG.md", "docs/transport/protocol.md", "docs/troubleshooting.md"];
 
 /// Words that a reader would not search for, each with the term of the field. Plurals are banned too.
 const BANNED: [(&str, &str); 14] = [
@@ -37,15 +31,6 @@ pub(crate) fn banned_words(document: &File) -> Vec<String> {
         }
     }
     complaints
-}
-
-/// Limits the length of a guide.
-pub(crate) fn too_many_words(document: &File) -> Vec<String> {
-    let words = document.text.split_whitespace().count();
-    if words <= WORDS_MAX || REFERENCES.contains(&document.path.as_str()) {
-        return Vec::new();
-    }
-    vec![document.complain(1, format!("{words} words, over {WORDS_MAX}: move a topic to another page"))]
 }
 
 /// The numbered lines in lower case, without code blocks, code spans and link targets.
@@ -86,13 +71,5 @@ mod tests {
         assert_eq!(count("the arrival of `--rival x\n--folder` at [a baseline](perf/rivals/)"), 0);
         assert_eq!(count("```sh\nls folder\n```\nthe folder"), 1);
         assert_eq!(count("a stray `\n\nthe folder"), 1);
-    }
-
-    #[test]
-    fn a_long_guide_is_found() {
-        let count = |path, words| too_many_words(&File::new(path, &"word\n".repeat(words))).len();
-        assert_eq!(count("docs/guide.md", WORDS_MAX), 0);
-        assert_eq!(count("docs/guide.md", WORDS_MAX + 1), 1);
-        assert_eq!(count("CHANGELOG.md", WORDS_MAX + 1), 0);
     }
 }

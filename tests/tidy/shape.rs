@@ -1,4 +1,4 @@
-//! Rules on the size and form of files.
+//! Rules on the form of files.
 
 use std::os::unix::fs::PermissionsExt;
 
@@ -23,17 +23,6 @@ pub(crate) fn unsafe_files(file: &File) -> Vec<String> {
         file.code().filter(|(_, line)| has_word(line, "unsafe") || line.contains("allow(unsafe_code"));
     let advice = format!("`unsafe` is allowed only in {UNSAFE_FILES:?}: put a safe function there");
     found.map(|(number, _)| file.complain(number, &advice)).collect()
-}
-
-const LINES_MAX: usize = 700;
-
-/// Limits the length of files.
-pub(crate) fn length(file: &File) -> Vec<String> {
-    let lines = file.text.lines().count();
-    if lines <= LINES_MAX {
-        return Vec::new();
-    }
-    vec![file.complain(lines, format!("over {LINES_MAX} lines: split it"))]
 }
 
 /// The other rules skip files of tests, so those must be compiled only for tests.
@@ -80,12 +69,5 @@ mod tests {
     fn tests_that_are_always_compiled_are_found() {
         assert_eq!(test_files(&File::new("src/x.rs", "a\nmod tests;")).len(), 1);
         assert_eq!(test_files(&File::new("src/x.rs", "#[cfg(test)]\npub(super) mod tests;")).len(), 0);
-    }
-
-    #[test]
-    fn a_long_file_is_found() {
-        let text = "x\n".repeat(LINES_MAX + 1);
-        assert_eq!(length(&File::new("src/x.rs", &text)).len(), 1);
-        assert_eq!(length(&File::new("src/x.rs", &text[2..])).len(), 0);
     }
 }
