@@ -115,6 +115,7 @@ impl MemberMetrics {
     }
 
     /// Sets the gauges of the log and of snapshots. Groups on one transport report their sum, because they share a disk.
+    #[doc(hidden)]
     pub fn report_storage(&self, storage: MemberStorage) {
         self.0.totals.storage.lock().get_or_insert_default().now = storage;
     }
@@ -125,6 +126,7 @@ impl MemberMetrics {
     }
 
     /// Replaces the members whose URLs and lags are exported. It is for a transport with one group.
+    #[doc(hidden)]
     pub fn report_members(&self, members: Vec<ListedMember>) {
         self.0.totals.health.lock().members = members;
     }
@@ -151,6 +153,7 @@ impl MemberMetrics {
     }
 
     /// Sets the gauges of the shards. None of them has a label for a shard.
+    #[doc(hidden)]
     pub fn report_shards(&self, shards: ShardCounts) {
         self.0.totals.health.lock().shards = Some(shards);
     }

@@ -20,8 +20,11 @@ mod stage;
 mod traffic;
 
 pub use family::{Families, Family, Kind, Sample, TEXT_CONTENT_TYPE, Value};
+#[doc(hidden)]
 pub use health::{ListedMember, ShardCounts, SpreadCounts};
-pub use member::{MemberMetrics, MemberState, MemberStorage};
+#[doc(hidden)]
+pub use member::MemberStorage;
+pub use member::{MemberMetrics, MemberState};
 pub use number::{Counter, Gauge, Histogram, ROUND_TRIP_SECONDS, SNAPSHOT_SECONDS};
 pub use peer::{ByReason, Dropped, PeerMetrics, Rejected};
 pub use registry::{FOREIGN_IDS_MAX, MEMBERS_MAX, Metrics};
