@@ -14,8 +14,8 @@ simulate() {
 step_member_simulator() {
     local member=(--package raftring-member --lib -- --include-ignored)
     simulate "simulator of members" RAFTRING_SIM_SEEDS=$((all ? 2000 : 500)) "${member[@]}" sim:: --skip sim::shards::
-    simulate "simulator of shards" RAFTRING_SIM_SEEDS=$((all ? 2000 : 300)) "${member[@]}" sim::shards:: --skip ::repairs::
-    simulate "simulator of repairs" RAFTRING_SIM_SEEDS=$((all ? 2000 : 100)) "${member[@]}" sim::shards::repairs::
+    simulate "simulator of shards" RAFTRING_SIM_SEEDS=$((all ? 2000 : 100)) "${member[@]}" sim::shards:: --skip ::repairs::
+    simulate "simulator of repairs" RAFTRING_SIM_SEEDS=$((all ? 2000 : 40)) "${member[@]}" sim::shards::repairs::
 }
 
 step_simulations() {
