@@ -19,7 +19,7 @@ mod reader;
 mod released;
 #[cfg(feature = "io")]
 pub(crate) mod round_robin;
-mod sharing;
+pub(crate) mod sharing;
 mod writer;
 
 pub use backpressure::{

@@ -1,7 +1,10 @@
 //! Decides whether the single messages of a thread wait for the core, so that several share a write.
 //!
-//! The pace of a thread does not show whether they would. Where threads compete for CPUs, a write wakes its receiver, which
-//! preempts the sender. So a thread with a backlog seems to pause between its messages, and only a trial can tell.
+//! Where threads compete for CPUs, a write wakes its receiver, which preempts the sender. So a thread with a backlog seems to pause
+//! between its messages, and only a trial can tell whether they would share writes.
+//!
+//! A thread that has its CPU to itself makes no trials, because its pace shows its backlog. Waking an idle CPU for the core would
+//! cost more than two writes: without that rule, `push --host thread --window 2` has 0.6 of its rate.
 
 use std::time::Duration;
 
@@ -20,6 +23,36 @@ const WRITES_EARNED_MAX: u32 = 32;
 /// A message after such a pause of its stream is written at once.
 const LONE_AFTER: Duration = Duration::from_millis(1);
 
+/// A thread reads its count of preemptions after this many messages, because that takes a system call.
+const MESSAGES_BETWEEN_READINGS: u32 = 256;
+
+/// The thread competes for its CPU if it was preempted this often between two readings.
+const PREEMPTIONS_MIN: u64 = 16;
+
+/// Finds out whether a thread competes for its CPU.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Preemptions {
+    messages: u32,
+    /// The last reading. The first one also counts what happened before the thread's first message.
+    count: u64,
+    are_frequent: bool,
+}
+
+impl Preemptions {
+    /// The thread sends a message. `read` returns how often it has been preempted so far.
+    #[cfg_attr(not(feature = "io"), allow(dead_code, reason = "only the transport sends"))]
+    pub(crate) fn are_frequent(&mut self, read: impl FnOnce() -> u64) -> bool {
+        self.messages += 1;
+        if self.messages == MESSAGES_BETWEEN_READINGS {
+            let count = read();
+            let are_frequent = count.saturating_sub(self.count) >= PREEMPTIONS_MIN;
+            *self = Self { messages: 0, count, are_frequent };
+        }
+        self.are_frequent
+    }
+}
+
+/// The trials of one stream.
 #[derive(Debug)]
 pub(super) struct Sharing {
     /// How many more writes are left to the core, unless messages share them.
@@ -66,6 +99,14 @@ mod tests {
             }
         }
         writes
+    }
+
+    #[test]
+    fn a_thread_competes_for_its_cpu_only_while_it_is_preempted_often() {
+        let mut preemptions = Preemptions::default();
+        let mut after_reading =
+            |count| (0..MESSAGES_BETWEEN_READINGS).map(|_| preemptions.are_frequent(|| count)).last();
+        assert_eq!([3, 100, 200, 203].map(&mut after_reading), [false, true, true, false].map(Some));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use monoio::{FusionRuntime, IoUringDriver, LegacyDriver, RuntimeBuilder};
 pub use ring::KERNEL_MIN;
 pub(crate) use ring::{ENTRIES_MAX, ENTRIES_MIN, check, is_out_of_memory, until_released};
 pub(crate) use stream::{Descriptor, Stream};
-pub(crate) use sys::block_sigpipe;
+pub(crate) use sys::{block_sigpipe, count_preemptions};
 
 use crate::error::StartError;
 

@@ -27,3 +27,14 @@ pub(crate) fn block_sigpipe() {
         libc::pthread_sigmask(libc::SIG_BLOCK, &raw const signals, std::ptr::null_mut());
     }
 }
+
+/// How often the kernel has preempted this thread. Returns 0 if a sandbox refuses the call.
+pub(crate) fn count_preemptions() -> u64 {
+    // SAFETY: `rusage` consists of integers, so zeros are a valid value. The call only writes to that local value.
+    let usage = unsafe {
+        let mut usage: libc::rusage = std::mem::zeroed();
+        libc::getrusage(libc::RUSAGE_THREAD, &raw mut usage);
+        usage
+    };
+    usage.ru_nivcsw as u64
+}
