@@ -141,7 +141,7 @@ impl<S: StateMachine> Member<S> {
     /// The transfer succeeds whatever the voter's [`Config::leader_priority`] is. But if a healthy voter has a higher priority,
     /// the leadership goes there after ten election timeouts or more.
     pub fn transfer_leadership(&self, url: &str) -> Pending<()> {
-        self.call_about(url::normalize(url), Input::Transfer)
+        self.call_about(url::normalize(url), Input::TransferLeadership)
     }
 
     /// Takes a snapshot with all writes that any member has answered before this call, and returns it as a backup for

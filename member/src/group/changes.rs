@@ -8,6 +8,7 @@ use raftring::raftpb::ConfChangeType::{ConfChangeAddLearnerNode, ConfChangeAddNo
 use super::health;
 use super::raft_state::{Action, RaftState};
 use super::warnings::Warning;
+use super::wish::Cause;
 use crate::limits::ELECTION_TICKS;
 use crate::rules::Rule;
 use crate::wire::health::Health;
@@ -129,8 +130,10 @@ pub(super) fn next_change(state: &RaftState, own: Health) -> Option<Action> {
     }
     if let Some(id) = membership.leaving().find(|id| health::has_quorum_without(state, own, *id)) {
         // The next leader removes this one, and so knows that the removal is committed.
-        let removal = Action::Change(ConfChangeRemoveNode, id, String::new());
-        return Some(if id == state.id() { Action::StepDown } else { removal });
+        if id == state.id() {
+            return Some(Action::MoveLeadership(Cause::Removal.to_successor()));
+        }
+        return Some(Action::Change(ConfChangeRemoveNode, id, String::new()));
     }
     let url = membership.url_of(membership.leaving().next()?);
     if peers.others().all(|id| peers.responds(id) || peers.is_silent(id)) {

@@ -3,6 +3,7 @@
 
 use super::peers::{Contact, Reporting};
 use super::raft_state::{Action, RaftState};
+use super::wish::Cause;
 use super::{health, url_changes};
 use crate::Refusal;
 use crate::apply::work::Decided;
@@ -45,7 +46,7 @@ pub(super) fn decide_requests(state: &RaftState, own: Health, commands: &mut [Co
         match result {
             // The next leader removes this one, and so knows that the removal is committed.
             ConfChangeResult::Removing if id == state.id() => {
-                action = Some(Action::StepDown);
+                action = Some(Action::MoveLeadership(Cause::Removal.to_successor()));
                 result = ConfChangeResult::Later;
             }
             ConfChangeResult::Removing => action = Some(Action::Remove(id)),

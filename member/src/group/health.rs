@@ -151,9 +151,7 @@ impl HealthTracker {
         let can_lose_voter = if state.is_leader() {
             let healthy = state.membership.voters().filter(|id| is_healthy(state, own, *id)).count();
             // If most disks hang, nothing is committed that they could lack, so they would count as healthy.
-            let then = state.indexes_ago(PERSISTED_TICKS);
-            let committed = raft.raft_log.committed;
-            let is_stuck = then.committed == committed && then.last > committed;
+            let is_stuck = state.is_stuck_for(PERSISTED_TICKS);
             // A pending membership change may change the result.
             healthy > voters / 2 + 1 && !is_stuck && !raft.has_pending_conf()
         } else {

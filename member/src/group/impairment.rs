@@ -1,6 +1,6 @@
 //! Compares how impaired members are: how slow, how many other members they do not reach, and whether their state differs.
 //!
-//! Each member reports its [`Impairment`] in its heartbeat responses. The leader [yields](super::yielding) by these reports.
+//! Each member reports its [`Impairment`] in its heartbeat responses. The leader [yields](super::leadership) by these reports.
 
 use std::cmp::Reverse;
 use std::time::Duration;

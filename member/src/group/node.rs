@@ -32,9 +32,8 @@ use super::changes::{self, Admissions};
 use super::clock::Clock;
 use super::conf_change_requests::ConfChangeRequests;
 use super::election_order;
-use super::failback::Failback;
 use super::health::{self, HealthTracker};
-use super::leadership::Transfers;
+use super::leadership::Leadership;
 use super::placement::Placement;
 use super::ports::{Driver, Input, Ports};
 use super::raft_state::{RaftState, StartLog};
@@ -49,7 +48,6 @@ use super::waits::Waits;
 use super::warnings::Warning;
 use super::window::Window;
 use super::writes::Writes;
-use super::yielding::Yielding;
 use crate::apply::work::{Caller, Report, Work};
 use crate::error::lock;
 use crate::limits::RECENT_TICKS;
@@ -73,7 +71,6 @@ pub(crate) struct Node<S: StateMachine> {
     full_ticks: usize,
     shared_reads: Arc<Mutex<SharedReads<S>>>,
     conf_changes: ConfChangeRequests,
-    transfers: Transfers,
     waits: Waits,
     timeouts: Timeouts,
     /// True if something has happened that may end a wait or a transfer, since those were last advanced.
@@ -93,8 +90,7 @@ pub(crate) struct Node<S: StateMachine> {
     arrivals: Arrivals,
     placement: Placement,
     health_tracker: HealthTracker,
-    yielding: Yielding,
-    failback: Failback,
+    leadership: Leadership,
     state_watch: StateWatch,
     readiness: ReadinessTracker,
     failover: Failover,
@@ -133,7 +129,6 @@ impl<S: StateMachine> Node<S> {
             driver: ports.driver,
             work: Vec::new(),
             conf_changes: ConfChangeRequests::default(),
-            transfers: Transfers::default(),
             waits: Waits::default(),
             timeouts: Timeouts::new(config.timeout),
             must_review_waits: false,
@@ -145,8 +140,7 @@ impl<S: StateMachine> Node<S> {
             arrivals: Arrivals::default(),
             placement: Placement::new(hard_state.term),
             health_tracker: HealthTracker::new(config.tick(), config.tls.is_some(), config.leader_priority),
-            yielding: Yielding::default(),
-            failback: Failback::default(),
+            leadership: Leadership::default(),
             state_watch: StateWatch::default(),
             readiness: ReadinessTracker::default(),
             failover: Failover::default(),
@@ -251,8 +245,8 @@ impl<S: StateMachine> Node<S> {
                 self.waits.add(wait);
                 self.must_review_waits = true;
             }
-            Input::Transfer(url, reply) => {
-                self.transfers.add(&self.state, &url, reply, deadline);
+            Input::TransferLeadership(url, reply) => {
+                self.leadership.add_call(&self.state, &url, reply, deadline);
                 self.must_review_waits = true;
             }
             Input::ConfChange(request, url, reply) => {
@@ -347,9 +341,8 @@ impl<S: StateMachine> Node<S> {
 
         let hang_ticks = self.snapshots.checkpoints().hang_ticks(&self.state);
         let own = self.health();
-        let action = self.transfers.tick(&self.state, own, hang_ticks);
-        let action = action.or_else(|| self.yielding.tick(&self.state, own.impairment));
-        self.act(action);
+        let step = self.leadership.tick(&self.state, own, hang_ticks, self.placement.target(&self.state));
+        self.move_leadership(step);
         if !self.placement.has_lost_voter(&self.state) {
             self.act(changes::next_change(&self.state, own));
         }
@@ -360,8 +353,6 @@ impl<S: StateMachine> Node<S> {
         }
         self.propose_holds();
         let action = self.placement.tick(&self.state, own);
-        self.failback.tick(&self.state, own, self.placement.target(&self.state));
-        let action = action.or_else(|| self.failback.next_transfer(self.state.ticks));
         self.act(action);
         if let Some(arrival) = self.arrivals.tick(&self.state, &self.identity, self.deadline())?
             && !self.stop.has_begun()

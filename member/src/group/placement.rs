@@ -10,8 +10,9 @@ use raftring::raftpb::ConfChangeType::{ConfChangeAddLearnerNode, ConfChangeRemov
 
 use super::health;
 use super::impairment::least_impaired;
-use super::leadership::can_lead;
+use super::leadership::successors::can_lead;
 use super::raft_state::{Action, RaftState};
+use super::wish::Cause;
 use crate::limits::{ELECTION_TICKS, MEMBERS_MAX};
 use crate::rules::Rule;
 use crate::wire::health::Health;
@@ -181,7 +182,8 @@ fn next_change(state: &RaftState, own: Health, target: &Target, awaits_release: 
         // The next leader removes this one, and so knows that the removal is committed.
         Some(id) if id == state.id() => {
             let successors = target.ids().filter(|id| can_lead(state, *id));
-            return least_impaired(state, successors).map(Action::RequestTransfer);
+            return least_impaired(state, successors)
+                .map(|id| Action::MoveLeadership(Cause::Retirement.to(id)));
         }
         Some(id) => return Some(Action::Change(ConfChangeRemoveNode, id, String::new())),
         None => {}

@@ -136,7 +136,7 @@ pub(crate) enum Input<S: StateMachine> {
     SetDifference(Option<u64>, Reply<()>),
     AnnounceStop,
     /// Makes the member at this URL the leader.
-    Transfer(String, Reply<()>),
+    TransferLeadership(String, Reply<()>),
     /// Commands that another member has forwarded. The response is empty if the commands are in the log. Otherwise the response
     /// is the cause, or `respond` is dropped.
     Batch {
@@ -181,7 +181,7 @@ impl<S: StateMachine> Input<S> {
             | Self::ConfChange(_, _, reply)
             | Self::HoldAppVersion(_, reply)
             | Self::SetDifference(_, reply)
-            | Self::Transfer(_, reply) => reply.send(Err(refusal.into())),
+            | Self::TransferLeadership(_, reply) => reply.send(Err(refusal.into())),
             _ => {}
         }
     }

@@ -12,6 +12,7 @@ use super::peers::{Peers, Reporting};
 use super::resource_limits::{ResourceLimits, UNCOMMITTED_BYTES_MAX};
 use super::time::Now;
 use super::warnings::{Warning, Warnings};
+use super::wish::Wish;
 use crate::apply::progress::{Position, Progress};
 use crate::limits::{ELECTION_TICKS, limits};
 use crate::rules::Rule;
@@ -36,17 +37,10 @@ pub(crate) struct StartLog {
 /// What a part has decided that raft must do.
 #[derive(Debug, PartialEq)]
 pub(super) enum Action {
-    /// Sends heartbeats now.
-    Ping,
-    Transfer(u64),
-    /// Makes this voter campaign although it lacks uncommitted entries of the leader. If it wins, those are lost.
-    ForceTransfer(u64),
-    /// Begins a transfer once this voter has responded to a heartbeat.
-    RequestTransfer(u64),
+    /// Asks the owner of the [leadership](super::leadership) to move it.
+    MoveLeadership(Wish),
     /// Asks for pre-votes.
     Campaign,
-    /// Transfers the leadership to the best successor, if there is one.
-    StepDown,
     /// Proposes a membership change with this context, unless another one is under way.
     Change(ConfChangeType, u64, String),
     /// Proposes the removal of a member, and takes back an `allow` of its URL.
@@ -159,6 +153,13 @@ impl RaftState {
     /// The indexes `ticks` ticks ago, and at most an election timeout ago. During a tick, 1 means the tick before.
     pub(super) fn indexes_ago(&self, ticks: usize) -> Indexes {
         self.history[ticks.min(self.history.len()) - 1]
+    }
+
+    /// True if entries have waited for this many ticks, and none was committed meanwhile.
+    pub(super) fn is_stuck_for(&self, ticks: usize) -> bool {
+        let then = self.indexes_ago(ticks);
+        let committed = self.raft.raft.raft_log.committed;
+        then.committed == committed && then.last > committed
     }
 
     /// Converts a time to ticks, rounding up, for waits that do not depend on the election timeout.

@@ -1,8 +1,12 @@
 //! Notices a state machine that hangs: it has entries to apply, and neither applies nor saves anything.
 
-use super::leadership::HANG_TIME;
+use std::time::Duration;
+
 use super::raft_state::RaftState;
 use crate::rules::Rule;
+
+/// A state machine, a snapshot or a disk read hangs if it has made no progress for this time.
+pub(super) const HANG_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct StateWatch {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::raft_state::Action;
+use super::wish::Cause;
 use crate::rules::Rule;
 
 /// The phases of a stop, in their order. None is skipped.
@@ -63,7 +64,7 @@ impl Stop {
             return None;
         }
         self.enter(Self::Transferring);
-        Some(Action::StepDown)
+        Some(Action::MoveLeadership(Cause::Stop.to_successor()))
     }
 }
 
@@ -80,7 +81,10 @@ mod tests {
         assert!(stop.begin(deadline) && !stop.begin(Duration::MAX) && !stop.announce());
         assert_eq!(stop.advance(Duration::ZERO, false, true), None);
         assert_eq!(stop.advance(deadline, true, false), None);
-        assert_eq!(stop.advance(deadline, false, true), Some(Action::StepDown));
+        assert_eq!(
+            stop.advance(deadline, false, true),
+            Some(Action::MoveLeadership(Cause::Stop.to_successor()))
+        );
         assert_eq!(stop.advance(deadline, false, false), None);
     }
 }

@@ -155,7 +155,7 @@ pub(crate) struct View {
     pub(crate) has_stopped: bool,
     pub(crate) progress: Arc<Progress>,
     pub(crate) can_lose_voter: bool,
-    /// [`Transfers::ready_voters`](super::leadership::Transfers::ready_voters).
+    /// [`Successors::ready_voters`](super::leadership::successors::Successors::ready_voters).
     pub(crate) ready_voters: u64,
     /// [`Placement::is_settled`](super::placement::Placement::is_settled).
     pub(crate) is_settled: bool,

@@ -48,7 +48,7 @@ impl<C: Cluster> World<'_, C> {
     /// Asks the member at `at` to make the member at `to` the leader of the own group.
     pub(super) fn transfer(&mut self, at: usize, to: usize) -> Pending<()> {
         let (reply, pending) = begin();
-        self.input(at, Input::Transfer(self.url(to), reply));
+        self.input(at, Input::TransferLeadership(self.url(to), reply));
         pending
     }
 

@@ -46,7 +46,6 @@ pub(crate) struct HeartbeatMarks {
 
 impl HeartbeatMarks {
     pub(crate) const fn write(self, heartbeat: &mut eraftpb::Message) {
-        heartbeat.reject_hint = self.flags;
         heartbeat.reject_hint = self.flags | (self.preferred_successors << PREFERRED_SHIFT) & ACCEPTED_BITS;
         heartbeat.log_term = self.successors & ACCEPTED_BITS;
         heartbeat.index = self.committed;

@@ -6,7 +6,7 @@ use raftring::raftpb::ConfChangeType;
 
 use super::Node;
 use crate::StateMachine;
-use crate::group::leadership;
+use crate::group::leadership::Step;
 use crate::group::raft_state::Action;
 use crate::wire::command::{Command, Kind};
 use crate::wire::membership::change_of;
@@ -21,19 +21,11 @@ impl<S: StateMachine> Node<S> {
 
     fn carry_out(&mut self, action: Action) {
         match action {
-            Action::Ping => self.state.raft.ping(),
-            Action::Transfer(id) => self.state.raft.transfer_leader(id),
-            Action::ForceTransfer(id) => self.state.raft.raft.send_timeout_now(id),
-            Action::RequestTransfer(id) => {
-                let action = self.transfers.request(&self.state, id);
-                self.act(action);
+            Action::MoveLeadership(wish) => {
+                let step = self.leadership.decide(&self.state, wish);
+                self.move_leadership(step);
             }
             Action::Campaign => _ = self.state.raft.campaign(),
-            Action::StepDown => {
-                if let Some(successor) = leadership::successor(&self.state) {
-                    self.state.raft.transfer_leader(successor);
-                }
-            }
             Action::Change(kind, id, context) => _ = self.propose_change(kind, id, &context),
             Action::Remove(id) => {
                 // No member has the URL after the change, so this command only takes an `allow` back.
@@ -49,6 +41,17 @@ impl<S: StateMachine> Node<S> {
             Action::Upgrade => self.propose_switch(Kind::Upgrade, PROTOCOL_OF_PACKS.into()),
             Action::UpgradeApp(version) => self.propose_switch(Kind::AppUpgrade, version.into()),
             Action::HoldChanges => self.hold_changes(),
+        }
+    }
+
+    /// Every transfer of a leadership passes here.
+    pub(super) fn move_leadership(&mut self, steps: impl IntoIterator<Item = Step>) {
+        for step in steps {
+            match step {
+                Step::Ping => self.state.raft.ping(),
+                Step::Transfer(id) => self.state.raft.transfer_leader(id),
+                Step::Force(id) => self.state.raft.raft.send_timeout_now(id),
+            }
         }
     }
 

@@ -57,8 +57,8 @@ impl<S: StateMachine> Node<S> {
             // The caller learns of the leadership when the state machine has applied the entries of earlier leaders.
             self.work.push(Work::Read(Box::new(move |_| reply.send(Ok(term)))));
         }
-        let actions = self.transfers.advance(&self.state);
-        self.act(actions);
+        let steps = self.leadership.advance_calls(&self.state);
+        self.move_leadership(steps);
     }
 
     /// Appends the commands that no leader has, or forwards them to the leader.

@@ -8,6 +8,7 @@ use crate::group::raft_state::Action;
 use crate::group::read_rounds::PublishedState;
 use crate::group::resource_limits::DiskTrouble;
 use crate::group::view::{self, View};
+use crate::group::wish::Cause;
 use crate::group::{app_versions, catch_up, impairment};
 use crate::rules::{Rule, mutant};
 use crate::wire::health::{
@@ -29,11 +30,11 @@ impl<S: StateMachine> Node<S> {
         self.takes_holds = self.identity.shard.is_none() && app_versions::takes_holds(&self.state);
         let own = self.health();
         self.health_tracker.review(&self.state, own);
-        let is_transferee_dead = self.transfers.review(&self.state);
+        let is_transferee_dead = self.leadership.review(&self.state);
         if is_transferee_dead {
             self.state.raft.raft.abort_leader_transfer();
             if self.stop.has_begun() {
-                self.act([Action::StepDown]);
+                self.act([Action::MoveLeadership(Cause::Stop.to_successor())]);
             }
         }
         // The view of a shard has no size of its log, because the registry has the sum of all logs.
@@ -67,7 +68,7 @@ impl<S: StateMachine> Node<S> {
             has_stopped: false,
             progress: state.progress.clone(),
             can_lose_voter: self.health_tracker.can_lose_voter(),
-            ready_voters: self.transfers.ready_voters(state),
+            ready_voters: self.leadership.successors().ready_voters(state),
             is_settled: self.placement.is_settled(state),
             has_failed_snapshot: checkpoints.has_failed(),
             unsaved_bytes: checkpoints.footprint(state).logged,
@@ -151,8 +152,8 @@ impl<S: StateMachine> Node<S> {
         }
         HeartbeatMarks {
             flags,
-            successors: self.transfers.successors(),
-            preferred_successors: self.transfers.preferred_successors(),
+            successors: self.leadership.successors().able,
+            preferred_successors: self.leadership.successors().preferred,
             committed: self.state.raft.raft.raft_log.committed,
         }
     }

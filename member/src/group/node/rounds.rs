@@ -11,7 +11,9 @@ use raftring::raftpb::{self, ConfChangeType, MessageType};
 use super::Node;
 use crate::apply::work::{Caller, Work};
 use crate::group::log::Log;
+use crate::group::raft_state::Action;
 use crate::group::read_rounds::round_of;
+use crate::group::wish::Cause;
 use crate::group::{conf_change_checks, url_changes, validate};
 use crate::rules::Rule;
 use crate::snapshot::base::MemberBase;
@@ -36,8 +38,7 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
         let from = message.from();
         if kind == MessageType::MsgTransferLeader {
             // In this message `from` is the successor, and not the sender.
-            let action = self.transfers.request(&self.state, from);
-            self.act(action);
+            self.act([Action::MoveLeadership(Cause::Operator.to(from))]);
             return Ok(());
         }
         if kind == MessageType::MsgHeartbeatResp && round_of(&message).is_some() {
@@ -46,8 +47,8 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
         }
         if self.state.peers.note_received(&message, self.state.now) {
             if kind == MessageType::MsgHeartbeatResp {
-                let action = self.transfers.note_response(&self.state, from);
-                self.act(action);
+                let step = self.leadership.note_response(&self.state, from);
+                self.move_leadership(step);
             } else if self.health_tracker.can_lose_voter() && message.reject_hint() & CAN_LOSE_VOTER == 0 {
                 // The leader no longer says that a voter can be lost, which must show before the next tick.
                 self.publish();
@@ -152,7 +153,7 @@ impl<S: StateMachine> raft_rs::Member for Node<S> {
 
     fn leadership_changed(&mut self, _: &SoftState) {
         self.state.peers.reset_contacts();
-        self.transfers.reset();
+        self.leadership.note_new_leader();
         // The heartbeat responses bring the clocks, which a leader needs before its first write.
         self.state.raft.ping();
         self.publish();

@@ -66,7 +66,7 @@ fn a_deposed_leader_that_has_not_noticed_serves_no_stale_read() {
             // Its raft thread blocks just after the others have begun an election.
             let url = world.machines[follower].config.url.clone();
             let term = world.term();
-            world.input(leader, Input::Transfer(url, begin().0));
+            world.input(leader, Input::TransferLeadership(url, begin().0));
             world.run_until(|world| world.term() > term).expect("an election");
             world.machines[leader].raft_thread_until = world.now + SECOND;
             world.pass(50 * MS);

@@ -319,7 +319,7 @@ fn a_transfer_to_a_silent_voter_holds_up_no_write() {
         let third = (follower + 1) % MACHINES;
         world.machines[follower].deaf_until = world.now + 4 * SECOND;
         world.pass(1_500 * MS);
-        world.input(third, Input::Transfer(url, begin().0));
+        world.input(third, Input::TransferLeadership(url, begin().0));
         for _ in 0..20 {
             world.pass(100 * MS);
             assert_eq!(world.process(leader).node.node().raft.lead_transferee, None);

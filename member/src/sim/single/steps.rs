@@ -196,7 +196,7 @@ fn a_follower_forwards_a_transfer_only_to_a_leader_that_checks_it() {
             member.process.mail.messages.push(heartbeat.clone());
             member.turn().expect("it follows");
         }
-        member.input(Input::Transfer(URLS[0].to_owned(), begin().0));
+        member.input(Input::TransferLeadership(URLS[0].to_owned(), begin().0));
         member.now.elapsed = member.process.node.next_tick();
         member.turn().expect("it follows");
         let outputs = &member.process.io.0.borrow().outputs;

@@ -6,67 +6,63 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::impairment::bars_return;
-use super::leadership::can_lead;
-use super::placement::Target;
-use super::raft_state::{Action, RaftState};
+use super::backoff::Backoff;
+use super::successors::can_lead;
+use crate::group::impairment::bars_return;
+use crate::group::placement::Target;
+use crate::group::raft_state::RaftState;
+use crate::group::wish::{Cause, Wish};
 use crate::limits::ELECTION_TICKS;
 use crate::rules::Rule;
 use crate::wire::health::Health;
 
-/// How many ticks a preferred voter must keep up before it gets the leadership.
-const KEEP_UP_TICKS: u64 = 10 * ELECTION_TICKS as u64;
+/// How many ticks a preferred voter must keep up before it gets the leadership. A member in a crash loop keeps up for a moment after
+/// each start, and each of its crashes would then cost an election. The wait itself costs nothing, because the leader serves well.
+const KEEP_UP_TICKS: u32 = 10 * ELECTION_TICKS as u32;
 
-/// How many times that period doubles while the leadership keeps coming back, as from a member that is slow only when it leads.
-const DOUBLINGS_MAX: u32 = 5;
-
-/// The backoff resets after this many periods without a transfer to a preferred voter.
-const CALM_WAITS: u64 = 4;
+/// The backoff resets after this many waits without a transfer. Until then the leadership may come back, as from a member that is
+/// slow only when it leads.
+const CALM_WAITS: u32 = 4;
 
 #[derive(Default)]
 pub(super) struct Failback {
     /// At the leader, for how many ticks each voter that is preferred to this one has kept up, minus the ticks that it lagged.
-    kept_up: BTreeMap<u64, u64>,
-    /// The most preferred of those voters that could lead at the last tick.
-    best: Option<u64>,
-    /// The transfers to a preferred voter that have followed each other closely.
-    transfers: u32,
-    /// The tick of the last such transfer.
-    transferred_at: u64,
+    kept_up: BTreeMap<u64, u32>,
+    backoff: Backoff,
 }
 
 impl Failback {
-    /// `own` is this member's health. Only a shard has a `target`.
-    pub(super) fn tick(&mut self, state: &RaftState, own: Health, target: Option<&Target>) {
+    /// Wishes for the most preferred voter that can lead, once that has kept up long enough.
+    pub(super) fn tick(&mut self, state: &RaftState, own: Health, target: Option<&Target>) -> Option<Wish> {
         let preferred = if state.is_leader() { preferred(state, own, target) } else { Vec::new() };
-        self.best = preferred.iter().copied().find(|id| can_lead(state, *id));
+        self.count_kept_up(state, &preferred);
+        let best = preferred.into_iter().find(|id| can_lead(state, *id))?;
+        self.backoff.reset_after(state.tick * self.wait_ticks() * CALM_WAITS, state.now.elapsed);
+        let has_kept_up = self.kept_up.get(&best) >= Some(&self.wait_ticks());
+        (has_kept_up || !Rule::PreferredReplicaWaits.holds()).then_some(Cause::Preference.to(best))
+    }
+
+    fn count_kept_up(&mut self, state: &RaftState, preferred: &[u64]) {
         let runs = |id: &u64| state.peers.responds(*id) && !state.peers.health(*id).is_stopping;
         let mut kept_up = BTreeMap::new();
-        for id in preferred.into_iter().filter(runs) {
+        for id in preferred.iter().copied().filter(runs) {
             let ticks = self.kept_up.get(&id).copied().unwrap_or(0);
             // Under load each voter lags now and then, so a lag takes only one tick back and does not reset the count.
-            kept_up.insert(id, if can_lead(state, id) { ticks + 1 } else { ticks.saturating_sub(1) });
+            kept_up.insert(
+                id,
+                if can_lead(state, id) { ticks.saturating_add(1) } else { ticks.saturating_sub(1) },
+            );
         }
         self.kept_up = kept_up;
     }
 
-    /// Transfers the leadership to the best voter, once that has kept up long enough.
-    pub(super) fn next_transfer(&mut self, ticks: u64) -> Option<Action> {
-        let next = self.best?;
-        if ticks >= self.transferred_at + CALM_WAITS * self.wait() {
-            self.transfers = 0;
-        }
-        if self.kept_up.get(&next) < Some(&self.wait()) && Rule::PreferredReplicaWaits.holds() {
-            return None;
-        }
+    pub(super) fn note_granted(&mut self, state: &RaftState) {
         self.kept_up.clear();
-        self.transfers = self.transfers.saturating_add(1);
-        self.transferred_at = ticks;
-        Some(Action::RequestTransfer(next))
+        self.backoff.note_transfer(state.now.elapsed);
     }
 
-    fn wait(&self) -> u64 {
-        KEEP_UP_TICKS << self.transfers.min(DOUBLINGS_MAX)
+    const fn wait_ticks(&self) -> u32 {
+        KEEP_UP_TICKS * self.backoff.factor()
     }
 }
 
@@ -102,12 +98,12 @@ mod tests {
         let mut state = RaftState::leader();
         let mut failback = Failback::default();
         let mut transfers = Vec::new();
-        while state.ticks < 8 * KEEP_UP_TICKS {
+        while state.ticks < 8 * u64::from(KEEP_UP_TICKS) {
             state.pass(1);
             state.hear(2, second);
             state.hear(3, third);
-            failback.tick(&state, own, target);
-            if let Some(Action::RequestTransfer(id)) = failback.next_transfer(state.ticks) {
+            if let Some(Wish { to: Some(id), .. }) = failback.tick(&state, own, target) {
+                failback.note_granted(&state);
                 transfers.push((state.ticks, id));
             }
         }

@@ -1,0 +1,39 @@
+//! A part of a node that wants the leadership to move states a [`Wish`]. [`leadership`](super::leadership) decides on it.
+
+/// Why a leadership should move. A later variant outranks an earlier one.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) enum Cause {
+    /// Another voter has a higher priority, or stands before the leader in the table.
+    Preference,
+    /// The planner has retired the leader's replica.
+    Retirement,
+    /// An operator has named a voter.
+    Operator,
+    /// Another voter is clearly less impaired.
+    Impairment,
+    /// The leader's state machine, disk or snapshot holds the group up.
+    Stall,
+    /// The leader's member is to be removed.
+    Removal,
+    /// The leader's member stops.
+    Stop,
+    /// The leader is impaired, and commits nothing.
+    Stuck,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct Wish {
+    pub(super) cause: Cause,
+    /// The voter that should lead, or `None` for the best successor.
+    pub(super) to: Option<u64>,
+}
+
+impl Cause {
+    pub(super) const fn to(self, voter: u64) -> Wish {
+        Wish { cause: self, to: Some(voter) }
+    }
+
+    pub(super) const fn to_successor(self) -> Wish {
+        Wish { cause: self, to: None }
+    }
+}
