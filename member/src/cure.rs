@@ -9,7 +9,7 @@ use std::fmt;
 /// member again. "This member" is the member that has returned the error.
 ///
 /// `Display` prints the action without naming a call of this library, so an application words only the actions for which it has
-/// its own commands. With the feature `serde`, a cure can be read from the JSON of the routes for operators.
+/// its own commands. With `serde`, a cure can be read from the JSON of the routes for operators.
 ///
 /// ```
 /// use raftring_member::{Cure, Refusal};
@@ -23,8 +23,8 @@ use std::fmt;
 ///     }
 /// }
 /// ```
-#[derive(Clone, Debug, Eq, PartialEq)]
-#[cfg_attr(feature = "serde", derive(serde::Deserialize), serde(tag = "action", rename_all = "snake_case"))]
+#[derive(Clone, Debug, Eq, PartialEq, serde::Deserialize, serde::Serialize)]
+#[serde(tag = "action", rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Cure {
     // Actions of the caller.

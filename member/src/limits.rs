@@ -1,4 +1,6 @@
-//! The limits and time scales that several layers share. A limit that only one module uses is defined in that module.
+//! The limits of a cluster and of its calls.
+
+// This file also has the limits and time scales that several layers share. One that only one module uses is defined there.
 
 /// The most members in one cluster.
 pub const MEMBERS_MAX: usize = 64;
@@ -16,6 +18,23 @@ pub const CALLS_MAX: usize = 65_536;
 /// The most bytes of writes that wait at one member; further writes get [`Refusal::Busy`](crate::Refusal::Busy). One shard gets
 /// about half of what the other shards leave.
 pub const CALL_BYTES_MAX: usize = 64 << 20;
+
+/// The most clients that a cluster knows. A further client evicts the one that has been idle longest.
+///
+/// With shards, each shard has its own table, for 2^20 clients divided by the number of shards: at least 4,096, and at most this
+/// number. A shard cannot tell a client that it has evicted from an older one that has never written to it. So it refuses every
+/// unknown client whose id is not above the highest id that it has evicted.
+// All members must evict the same client, so no release can change this number.
+pub const CLIENTS_MAX: usize = 65_536;
+
+/// The largest answer that is kept for a repetition of [`Member::submit`](crate::Member::submit) or
+/// [`Shard::submit`](crate::Shard::submit), in bytes.
+pub const KEPT_ANSWER_BYTES_MAX: usize = 64 << 10;
+
+/// After a [`restore`](crate::restore), a [`recover`](crate::recover) or the [recovery of a shard](crate::Shard::recover), the
+/// [index](crate::Entry::index) of the first write exceeds the index of the previous write by more than this. A state machine
+/// that counts its own revisions should let them jump then, too.
+pub const INDEX_GAP_MIN: u64 = 1 << 16;
 
 /// The bound on indexes: JSON and Prometheus represent every lower integer exactly. The indexes of a restored cluster follow the
 /// wall clock, and reach the bound in the year 2096.

@@ -37,6 +37,11 @@ fn the_member_imports_only_from_earlier_layers_and_never_in_a_circle() {
 }
 
 #[test]
+fn the_modules_of_ctl_never_import_each_other_in_a_circle() {
+    assert_tidy(&imports::Member::ctl(&Tree::read()).circles());
+}
+
+#[test]
 fn the_node_of_the_member_stays_in_its_module() {
     let tree = Tree::read();
     let member = imports::Member::of(&tree);

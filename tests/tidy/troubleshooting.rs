@@ -9,7 +9,7 @@ const PAGE: &str = "docs/troubleshooting.md";
 const ALERTS: &str = "docs/alerts.yml";
 
 /// The public enums of the member that are no errors.
-const NO_ERRORS: [&str; 2] = ["Cure", "StartProgress"];
+const NO_ERRORS: [&str; 4] = ["ClusterKind", "Cure", "Severity", "StartProgress"];
 
 /// Has a value of each variant of each error, which the tests of cures and of front ends go through.
 const SAMPLES: &str = "member/src/error_samples.rs";
@@ -31,10 +31,10 @@ const INDIRECT: [(&str, &str, &str); 8] = [
 
 /// Further calls and functions whose messages the page must all quote.
 const MESSAGES: [(&str, &str); 11] = [
-    ("member/src/error.rs", "#[error("),
-    ("member/src/error.rs", "fn disk_cure("),
+    ("member/src/diagnosis.rs", "Diagnosis::new("),
+    ("member/src/io_cure.rs", "fn disk_cure("),
     ("member/src/cluster/discovery.rs", "fn decide("),
-    ("member/src/group/view.rs", "fn fmt("),
+    ("member/src/group/obstacle.rs", "Diagnosis::new("),
     ("member/ctl/src/shard_health.rs", "fn notes("),
     ("member/ctl/src/shard_health.rs", "fn problems("),
     ("member/ctl/src/status.rs", "fn notes("),

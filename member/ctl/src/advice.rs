@@ -1,18 +1,11 @@
 //! Words the cures of refusals and obstacles with the commands that the cluster has.
 
 use raftring_member::Cure;
+use raftring_member::status_report::{ClusterKind, Finding};
 use serde::Deserialize;
 use serde_json::Value;
 
-/// The kind of a cluster, which decides what commands it has.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) enum Layout {
-    NoShards,
-    Everywhere,
-    Spread,
-}
-
-/// The fields that a member sends beside the `message` of a refusal or an obstacle. A member of 0.4.0 sends none.
+/// The fields that a member sends beside the `message` of a refusal. A member of 0.4.0 sends none.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Diagnosis {
@@ -22,38 +15,39 @@ pub(crate) struct Diagnosis {
 }
 
 impl Diagnosis {
-    pub(crate) fn reason(&self) -> &str {
-        &self.reason
-    }
-
-    /// Returns the text for an operator. That is the member's `message`, unless a cure is a command here or does not
-    /// fit the layout.
-    pub(crate) fn describe(&self, message: &str, layout: Layout) -> String {
-        match Vec::<Cure>::deserialize(&self.cure) {
-            Ok(cure) => reword(&self.reason, &cure, layout).unwrap_or_else(|| message.to_owned()),
-            Err(_) => message.to_owned(),
-        }
+    pub(crate) fn describe(&self, message: &str, cluster: ClusterKind) -> String {
+        for_operator(message, &self.reason, &self.cure, cluster)
     }
 }
 
+pub(crate) fn describe(finding: &Finding, cluster: ClusterKind) -> String {
+    for_operator(&finding.message, &finding.reason, &finding.cure, cluster)
+}
+
+/// Returns the member's `message`, unless a cure is a command here or does not fit the cluster.
+fn for_operator(message: &str, reason: &str, cure: &Value, cluster: ClusterKind) -> String {
+    let cure = Vec::<Cure>::deserialize(cure).ok();
+    cure.and_then(|cure| reword(reason, &cure, cluster)).unwrap_or_else(|| message.to_owned())
+}
+
 /// Returns `None` if the library's own advice suits an operator.
-fn reword(reason: &str, cure: &[Cure], layout: Layout) -> Option<String> {
-    if cure.iter().all(|action| is_possible(action, layout) && own_words(action).is_none()) {
+fn reword(reason: &str, cure: &[Cure], cluster: ClusterKind) -> Option<String> {
+    if cure.iter().all(|action| is_possible(action, cluster) && own_words(action).is_none()) {
         return None;
     }
-    let possible = cure.iter().filter(|action| is_possible(action, layout));
+    let possible = cure.iter().filter(|action| is_possible(action, cluster));
     let texts =
         Vec::from_iter(possible.map(|action| own_words(action).unwrap_or_else(|| action.to_string())));
     Some(format!("{reason}: {}", texts.join(", or ")))
 }
 
-fn is_possible(action: &Cure, layout: Layout) -> bool {
+fn is_possible(action: &Cure, cluster: ClusterKind) -> bool {
     match action {
-        Cure::RecoverCluster => layout == Layout::NoShards,
+        Cure::RecoverCluster => cluster == ClusterKind::NoShards,
         Cure::RecoverShard { .. } | Cure::RebuildReplica { .. } | Cure::RebuildReplicas => {
-            layout != Layout::NoShards
+            cluster != ClusterKind::NoShards
         }
-        Cure::CancelRemoval { .. } => layout != Layout::Everywhere,
+        Cure::CancelRemoval { .. } => cluster != ClusterKind::Everywhere,
         _ => true,
     }
 }
@@ -110,10 +104,10 @@ mod tests {
     use crate::error_samples::{URL, failures, obstacles, problems, refusals};
     use crate::exit::Problem;
 
-    const LAYOUTS: [Layout; 3] = [Layout::NoShards, Layout::Everywhere, Layout::Spread];
+    const CLUSTERS: [ClusterKind; 3] = [ClusterKind::NoShards, ClusterKind::Everywhere, ClusterKind::Spread];
 
-    fn text_of(refusal: &Refusal, layout: Layout) -> String {
-        reword(&refusal.reason(), &refusal.cure(), layout).unwrap_or_else(|| refusal.to_string())
+    fn text_of(refusal: &Refusal, cluster: ClusterKind) -> String {
+        reword(&refusal.reason(), &refusal.cure(), cluster).unwrap_or_else(|| refusal.to_string())
     }
 
     /// Settings are allowed, because this program cannot know what the application calls them.
@@ -129,10 +123,10 @@ mod tests {
     #[test]
     fn no_refusal_recommends_a_command_that_the_layout_lacks() {
         for refusal in [Refusal::NoLeader, Refusal::RemovalPending(URL.to_owned())] {
-            let text = text_of(&refusal, Layout::Everywhere);
+            let text = text_of(&refusal, ClusterKind::Everywhere);
             assert!(!text.contains("`recover`") && !text.contains("cancel"), "{text}");
         }
-        let [no_shards, _, spread] = LAYOUTS.map(|layout| text_of(&Refusal::NoLeader, layout));
+        let [no_shards, _, spread] = CLUSTERS.map(|cluster| text_of(&Refusal::NoLeader, cluster));
         assert!(spread.contains("`recover-shard`") && !spread.contains("`recover`"), "{spread}");
         assert!(no_shards.contains("`recover`") && !no_shards.contains("`recover-shard`"), "{no_shards}");
     }
@@ -142,13 +136,13 @@ mod tests {
         for refusal in refusals() {
             // Only writes get these refusals.
             if !matches!(refusal, Refusal::UnknownClient | Refusal::Deposed) {
-                for layout in LAYOUTS {
-                    assert_names_only_commands(&text_of(&refusal, layout));
+                for cluster in CLUSTERS {
+                    assert_names_only_commands(&text_of(&refusal, cluster));
                 }
             }
         }
         for obstacle in obstacles() {
-            let text = reword(&obstacle.reason(), &obstacle.cure(), Layout::Spread);
+            let text = reword(&obstacle.reason(), &obstacle.cure(), ClusterKind::Spread);
             assert_names_only_commands(&text.unwrap_or_else(|| obstacle.to_string()));
         }
         for problem in problems() {
@@ -167,7 +161,7 @@ mod tests {
         let message = "no member has this URL: `status()` lists them";
         let describe = |json| {
             let diagnosis: Diagnosis = serde_json::from_value(json).expect("valid");
-            diagnosis.describe(message, Layout::NoShards)
+            diagnosis.describe(message, ClusterKind::NoShards)
         };
         let with_action = |action| json!({"reason": "no `status()`", "cure": [{"action": action, "new": 1}]});
         assert_eq!(describe(json!({})), message);

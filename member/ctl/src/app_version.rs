@@ -5,8 +5,8 @@ use serde_json::json;
 use crate::changes::send;
 use crate::client::Client;
 use crate::exit::Problem;
+use crate::outdated::refuse_outdated;
 use crate::output::Output;
-use crate::rebuild::refuse_outdated;
 use crate::survey::Survey;
 
 pub(crate) fn hold(client: &Client, out: &Output) -> Result<(), Problem> {

@@ -10,19 +10,19 @@ use std::time::{Duration, Instant};
 use std::{mem, thread};
 
 use indicatif::{HumanBytes, ProgressBar, ProgressFinish, ProgressStyle};
+use raftring_member::status_report::Report;
 use raftring_member::{inspect_backup_shards, verify_backup};
 use serde_json::json;
 use tempfile::NamedTempFile;
 
-use crate::client::Client;
+use crate::client::{Client, RETRY_PAUSE};
 use crate::destination::{Contents, Destination};
 use crate::exit::{Exit, Problem};
 use crate::interrupt::DroppedAtSignal;
-use crate::operation::{Operation, Outcome, RETRY_PAUSE, RETRY_TIME, Setback, at_any_member};
+use crate::operation::{Operation, Outcome, RETRY_TIME, Setback, at_any_member};
 use crate::output::{Output, note};
 use crate::part::Part;
 use crate::partial;
-use crate::report::Report;
 use crate::shard_calls::{Sources, WORKERS, call_shard, each_shard, lock};
 use crate::shard_health::{counted, short_list};
 use crate::spread::require_spread;

@@ -1,8 +1,8 @@
 //! The commands that change the members or their leader.
 
+use raftring_member::status_report::ClusterKind;
 use serde_json::{Value, json};
 
-use crate::advice::Layout;
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
 use crate::operation::{Operation, at_any_member};
@@ -30,8 +30,8 @@ pub(crate) fn remove(client: &Client, out: &Output, url: &str, is_confirmed: boo
     }
     // A member that removes itself stops, and its response may be lost.
     let order = |survey: &Survey| send(client, survey, Some(&url), &json!({"call": "remove", "url": url}));
-    let result = match survey.view.layout() {
-        Layout::Spread if is_member => drain::run(client, survey.clone(), &url, order),
+    let result = match survey.view.cluster_kind() {
+        ClusterKind::Spread if is_member => drain::run(client, survey.clone(), &url, order),
         _ => order(&survey),
     };
     result.map_err(|mut problem| {
@@ -41,13 +41,13 @@ pub(crate) fn remove(client: &Client, out: &Output, url: &str, is_confirmed: boo
         }
         problem
     })?;
-    if survey.view.layout() == Layout::Spread {
+    if survey.view.cluster_kind() == ClusterKind::Spread {
         // Other members may have joined or left during the drain.
         survey = survey.renew(client).unwrap_or(survey);
     }
     let voters = other_voters(&survey);
     let done = match is_member {
-        true if survey.view.layout() == Layout::Spread => format!(
+        true if survey.view.cluster_kind() == ClusterKind::Spread => format!(
             "Removed {url}. {AFTER_REMOVAL} Keep the directory if a shard was recovered without this member: it may have the only copy \
              of some writes."
         ),
@@ -63,7 +63,7 @@ pub(crate) fn remove(client: &Client, out: &Output, url: &str, is_confirmed: boo
 
 pub(crate) fn cancel_removal(client: &Client, out: &Output, url: &str) -> Result<(), Problem> {
     let (survey, url) = survey_for(client, url)?;
-    if survey.view.layout() == Layout::Everywhere {
+    if survey.view.cluster_kind() == ClusterKind::Everywhere {
         refuse_with_shards(
             &survey,
             "a removal that has begun is final: let it finish, and then start that member with an empty directory",

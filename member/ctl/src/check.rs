@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Mutex;
 
+use raftring_member::status_report::Report;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -11,10 +12,9 @@ use crate::changes::send;
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
 use crate::operation::{Operation, Outcome, Setback, at_any_member};
+use crate::outdated::refuse_outdated;
 use crate::output::{Output, escape, note};
-use crate::rebuild::refuse_outdated;
 use crate::recover_shards::read_shards;
-use crate::report::Report;
 use crate::shard_calls::{Sources, each_shard, lock, run_when_free};
 use crate::shard_health::counted;
 use crate::survey::Survey;

@@ -14,6 +14,9 @@ use crate::cli::Connection;
 use crate::exit::{Exit, Problem};
 use crate::urls;
 
+/// A request that may succeed later is repeated after this pause.
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
 pub(crate) const NEEDS_CERTIFICATE: &str = "https needs --cert, --key and --cacert";
 
 #[derive(Clone)]

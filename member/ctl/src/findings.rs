@@ -2,22 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::report::Finding;
-use crate::survey::Survey;
+use raftring_member::status_report::Finding;
 
-/// With one of these the cluster is not healthy. The other kinds are risks, and get a note.
-const UNHEALTHY: [&str; 10] = [
-    "broken_link",
-    "different_replica",
-    "failed_move",
-    "failed_replica",
-    "failed_shard",
-    "hung_disk",
-    "hung_state_machine",
-    "no_replica_to_copy",
-    "slow_member",
-    "stalled_move",
-];
+use crate::advice;
+use crate::survey::Survey;
 
 /// These explain why a zone cannot be lost.
 const OF_ZONES: [&str; 4] = ["missing_zone", "similar_zones", "zone_holds_root_group", "zone_holds_shards"];
@@ -40,11 +28,11 @@ impl<'a> Findings<'a> {
     }
 
     pub(crate) fn problems(&self) -> Vec<String> {
-        self.lines(|kind| UNHEALTHY.contains(&kind))
+        self.lines(Finding::is_unhealthy)
     }
 
     pub(crate) fn notes(&self) -> Vec<String> {
-        self.lines(|kind| !UNHEALTHY.contains(&kind))
+        self.lines(|finding| !finding.is_unhealthy())
     }
 
     /// Returns `None` if the cluster has no zones. The error is the reason why not.
@@ -53,13 +41,12 @@ impl<'a> Findings<'a> {
             return Some(Ok(()));
         }
         let placement = self.all.values().find(|finding| OF_ZONES.contains(&finding.kind.as_str()));
-        let reason =
-            placement.map_or("a member is down, or a replica lags", |finding| finding.diagnosis.reason());
+        let reason = placement.map_or("a member is down, or a replica lags", |finding| &finding.reason);
         Some(Err(reason.to_owned()))
     }
 
-    fn lines(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<String> {
-        let wanted = self.all.values().filter(|finding| is_wanted(&finding.kind));
-        wanted.map(|finding| finding.describe(self.survey.view.layout())).collect()
+    fn lines(&self, is_wanted: impl Fn(&Finding) -> bool) -> Vec<String> {
+        let wanted = self.all.values().filter(|finding| is_wanted(finding));
+        wanted.map(|finding| advice::describe(finding, self.survey.view.cluster_kind())).collect()
     }
 }

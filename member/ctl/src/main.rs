@@ -20,6 +20,7 @@ mod interrupt;
 mod log;
 mod offline;
 mod operation;
+mod outdated;
 mod output;
 mod part;
 mod partial;

@@ -7,14 +7,14 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use raftring_member::raftring::{GetOptions, GetReply};
+use raftring_member::status_report::{ClusterKind, Report};
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::advice::{Diagnosis, Layout};
-use crate::client::{Client, NoResponse, is_overloaded};
+use crate::advice::Diagnosis;
+use crate::client::{Client, NoResponse, RETRY_PAUSE, is_overloaded};
 use crate::exit::{Exit, Problem};
 use crate::output::note;
-use crate::report::Report;
 use crate::survey::Survey;
 
 /// A member holds a request for up to half of this while the call runs.
@@ -22,8 +22,6 @@ const POLL_TIME: Duration = Duration::from_secs(1);
 
 /// Requests are repeated for so long after the last response.
 pub(crate) const RETRY_TIME: Duration = Duration::from_secs(20);
-
-pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The attempts to close an operation at an overloaded member.
 const CLOSES_MAX: usize = 5;
@@ -42,7 +40,7 @@ pub(crate) struct Operation {
     cluster: Option<String>,
     /// That of the member, unless the address is not its own and so may lead to any member.
     start: Option<String>,
-    layout: Layout,
+    cluster_kind: ClusterKind,
     is_open: Arc<AtomicBool>,
 }
 
@@ -169,7 +167,7 @@ impl Operation {
             path,
             cluster: report.cluster.clone(),
             start: report.start.clone().filter(|_| address == report.url),
-            layout: report.layout(),
+            cluster_kind: report.cluster_kind(),
             is_open: Arc::default(),
         })
     }
@@ -194,7 +192,7 @@ impl Operation {
                     "done" => return Ok(outcome),
                     "refused" => {
                         let Outcome { message, diagnosis, try_another, full: is_full, .. } = outcome;
-                        let message = diagnosis.describe(&message, self.layout);
+                        let message = diagnosis.describe(&message, self.cluster_kind);
                         let problem = Exit::Refused.because(format!("refused: {message}"));
                         return Err(Setback { problem, try_another, is_full });
                     }

@@ -6,9 +6,9 @@ use crate::changes::{send, survey_for};
 use crate::check::doubt_sources;
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
+use crate::outdated::{refuse_outdated, refuse_without_verdicts};
 use crate::output::{Output, note};
 use crate::recover_shards::read_shards;
-use crate::report::Report;
 use crate::shard_health::short_list;
 use crate::survey::Survey;
 
@@ -132,24 +132,4 @@ fn report_begun(out: &Output, url: &str, shards: &[u16]) {
             "That member keeps the old files in its data directory as replaced-shard-*: delete them once you know the cause.",
         ],
     );
-}
-
-/// A member of 0.4.0 would answer that it does not know the call.
-pub(crate) fn refuse_outdated(survey: &Survey) -> Result<(), Problem> {
-    refuse_if_any(survey, |report| report.app_version.is_none())
-}
-
-/// A member of 0.5.0 would let its replica be copied, whatever the operator has chosen.
-fn refuse_without_verdicts(survey: &Survey) -> Result<(), Problem> {
-    refuse_if_any(survey, |report| !report.stores_verdicts())
-}
-
-fn refuse_if_any(survey: &Survey, is_outdated: impl Fn(&Report) -> bool) -> Result<(), Problem> {
-    match survey.reports().find(|(_, report)| is_outdated(report)) {
-        Some((_, report)) => Err(Exit::Refused.because(format!(
-            "refused: {} is of an earlier release, which does not have this call: upgrade it first",
-            report.url
-        ))),
-        None => Ok(()),
-    }
 }

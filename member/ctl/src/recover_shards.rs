@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use raftring_member::status_report::{Report, Shards};
 use serde_json::{Value, json};
 
 use crate::changes::check_access;
@@ -13,7 +14,6 @@ use crate::client::Client;
 use crate::exit::{Exit, Problem};
 use crate::operation::{Outcome, at_any_member};
 use crate::output::{Output, confirm, note};
-use crate::report::{Report, Shards};
 use crate::shard_health::{counted, short_list};
 use crate::survey::{Survey, cluster_of};
 use crate::urls;

@@ -7,13 +7,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use raftring_member::status_report::Report;
 use serde_json::{Value, json};
 
-use crate::client::Client;
+use crate::client::{Client, RETRY_PAUSE};
 use crate::exit::{Exit, Problem};
-use crate::operation::{Operation, Outcome, RETRY_PAUSE, Setback, at_any_member, in_order};
+use crate::operation::{Operation, Outcome, Setback, at_any_member, in_order};
 use crate::output::note;
-use crate::report::Report;
 use crate::survey::Survey;
 
 /// The shards that are called at once. A member has 4 open backups at most, and one is left for another command.

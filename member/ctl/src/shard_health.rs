@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
+use raftring_member::status_report::{ClusterKind, Shards, Spread};
 use serde_json::{Value, json};
 
-use crate::advice::Layout;
-use crate::report::{Shards, Spread};
+use crate::advice;
 use crate::survey::Survey;
 
 /// A list of shards in a text has so many numbers or ranges, and then only a count.
@@ -96,7 +96,10 @@ impl<'a> ShardHealth<'a> {
         };
         // With moves left, the line about the balance has the obstacle.
         if let Some(obstacle) = obstacle.as_ref().filter(|it| *moves_left == 0 && it.kind != "suspended") {
-            notes.push(format!("no replica is replaced now, because {}", obstacle.describe(Layout::Spread)));
+            notes.push(format!(
+                "no replica is replaced now, because {}",
+                advice::describe(obstacle, ClusterKind::Spread)
+            ));
         }
         if !moving.is_empty() {
             notes.push(format!("{} moving: {}", counted(moving.len()), short_list(moving)));
@@ -176,7 +179,7 @@ pub(crate) fn moves_left(spread: &Spread) -> Option<String> {
     };
     text += &format!(", {} under way", spread.moving.len());
     if let Some(obstacle) = &spread.obstacle {
-        text += &format!("; {}", obstacle.describe(Layout::Spread));
+        text += &format!("; {}", advice::describe(obstacle, ClusterKind::Spread));
     }
     Some(text)
 }

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
+use raftring_member::status_report::{Report, Shards};
 use serde_json::json;
 
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
 use crate::operation::Operation;
 use crate::output::{Output, table};
-use crate::report::{Report, Shards};
+use crate::report;
 use crate::shard_calls::{call_shard, each_shard, lock};
 use crate::shard_health::short_list;
 use crate::survey::Survey;
@@ -86,7 +87,7 @@ fn renew_shards(client: &Client, address: &str, report: &Report, shards: &Shards
     let (own, elsewhere): (Vec<_>, _) = (0..shards.count).partition(|shard| report.has_replica(*shard));
     let has_moved = |shard| {
         report.spread().is_some()
-            && Report::fetch(client, address)
+            && report::fetch(client, address)
                 .is_ok_and(|now| now.state == "running" && !now.has_replica(shard))
     };
     let state = Mutex::new((Renewed { elsewhere: BTreeSet::from_iter(elsewhere), ..Renewed::default() }, 0));

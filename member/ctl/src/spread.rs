@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use jiff::SignedDuration;
+use raftring_member::status_report::ClusterKind;
 use serde_json::json;
 
-use crate::advice::Layout;
 use crate::changes::send;
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
@@ -14,10 +14,10 @@ use crate::survey::Survey;
 
 /// Returns the number of shards. `what` is the command or the flag that needs them spread.
 pub(crate) fn require_spread(survey: &Survey, what: &str) -> Result<u16, Problem> {
-    let has = match survey.view.layout() {
-        Layout::Spread => return Ok(survey.view.shard_count().unwrap_or_default()),
-        Layout::Everywhere => "every shard on every member",
-        Layout::NoShards => "no shards",
+    let has = match survey.view.cluster_kind() {
+        ClusterKind::Spread => return Ok(survey.view.shard_count().unwrap_or_default()),
+        ClusterKind::Everywhere => "every shard on every member",
+        ClusterKind::NoShards => "no shards",
     };
     Err(Exit::Refused.because(format!("refused: {what} is for spread shards, and this cluster has {has}")))
 }

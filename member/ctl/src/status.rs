@@ -3,15 +3,14 @@
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use indicatif::HumanBytes;
+use raftring_member::status_report::{ClusterKind, Report};
 use serde::Serialize;
 use serde_json::json;
 
-use crate::advice::Layout;
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
 use crate::findings::Findings;
 use crate::output::{Output, date, escape, table};
-use crate::report::Report;
 use crate::shard_health::ShardHealth;
 use crate::survey::{Survey, cluster_of};
 use crate::{app_version, wait};
@@ -204,7 +203,7 @@ impl<'a> Row<'a> {
 
     fn notes(&self, view: &Report) -> Vec<String> {
         let (url, mut notes) = (self.url, Vec::new());
-        if self.leaving && view.layout() == Layout::Spread {
+        if self.leaving && view.cluster_kind() == ClusterKind::Spread {
             notes.push(format!("{url} is removed once its replicas have moved: `cancel-removal` keeps it"));
         } else if self.leaving && view.shards.is_some() {
             notes.push(format!(

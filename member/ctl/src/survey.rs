@@ -5,10 +5,11 @@ use std::sync::mpsc;
 use std::thread;
 
 use raftring_member::MEMBERS_MAX;
+use raftring_member::status_report::Report;
 
 use crate::client::Client;
 use crate::exit::{Exit, Problem};
-use crate::report::Report;
+use crate::report;
 
 /// The endpoints with both schemes, and two URLs for each member.
 const ADDRESSES_MAX: usize = 4 * MEMBERS_MAX;
@@ -120,7 +121,7 @@ fn ask(
         for address in next.drain(..) {
             if asked.len() < ADDRESSES_MAX && asked.insert(address.clone()) {
                 let (client, sender) = (client.clone(), sender.clone());
-                let fetch = move || _ = sender.send((Report::fetch(&client, &address), address));
+                let fetch = move || _ = sender.send((report::fetch(&client, &address), address));
                 thread::Builder::new()
                     .spawn(fetch)
                     .map_err(|error| Exit::Failed.because(error).at("a thread"))?;

@@ -211,8 +211,9 @@ pub(crate) fn can_lose_voter(survey: &Survey) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
+    use raftring_member::status_report::Report;
+
     use super::*;
-    use crate::report::Report;
 
     /// The first voter leads. Each letter is one voter: `y` and `n` are its answer, `o` is of an earlier release, `t` is in an
     /// earlier term, and `-` does not respond.

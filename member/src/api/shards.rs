@@ -91,7 +91,7 @@ pub struct Shard<S: Sharded> {
 ///
 /// Its calls are never relayed. They are refused with [`Refusal::NoReplica`] once a replica move has taken the replica away, and
 /// with [`Refusal::ShardFailed`] if the replica has failed.
-pub struct LocalReplica<S: Sharded>(Shard<S>);
+pub struct Replica<S: Sharded>(Shard<S>);
 
 impl<S: Sharded> Shards<S> {
     /// Starts the member whose files are in `dir`. With an empty data directory the member bootstraps a cluster if all members of
@@ -462,8 +462,8 @@ impl<S: Sharded> Shard<S> {
     /// Returns this member's replica, for calls that cannot be relayed to another member. With [`Layout::everywhere`] there
     /// always is one. With [`Layout::spread`] this returns `None` unless the member has a replica that votes. A replica move may
     /// take that away at any time, and its calls are then refused with [`Refusal::NoReplica`].
-    pub fn local(&self) -> Option<LocalReplica<S>> {
-        self.shards.0.has_replica(self.number).then(|| LocalReplica(self.clone()))
+    pub fn local(&self) -> Option<Replica<S>> {
+        self.shards.0.has_replica(self.number).then(|| Replica(self.clone()))
     }
 
     /// Recovers a shard that has lost its majority for good: the shard continues from the most up-to-date replica that runs, and
@@ -545,7 +545,7 @@ fn write_of(data: Vec<u8>) -> RelayedCall {
     RelayedCall { data: arena::keep(data), ..RelayedCall::default() }
 }
 
-impl<S: Sharded> LocalReplica<S> {
+impl<S: Sharded> Replica<S> {
     /// Reads the replica's state linearizably: the state has all writes to this shard that any member has answered before this
     /// call. The call needs a majority of the shard's replicas. The shard's writes at this member wait while `read` runs. If
     /// `read` panics, the call is refused with [`Refusal::Panicked`].
@@ -594,7 +594,7 @@ impl<S: Sharded> Clone for Shard<S> {
     }
 }
 
-impl<S: Sharded> Clone for LocalReplica<S> {
+impl<S: Sharded> Clone for Replica<S> {
     fn clone(&self) -> Self {
         Self(self.0.clone())
     }
@@ -612,7 +612,7 @@ impl<S: Sharded> fmt::Debug for Shard<S> {
     }
 }
 
-impl<S: Sharded> fmt::Debug for LocalReplica<S> {
+impl<S: Sharded> fmt::Debug for Replica<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("Replica").field(&self.0).finish()
     }

@@ -2,16 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use crate::limits::CLIENTS_MAX;
 use crate::snapshot::checkpoint::Client;
 use crate::{Error, Refusal};
-
-/// The most clients that a cluster knows. A further client evicts the one that has been idle longest.
-///
-/// With shards, each shard has its own table, for 2^20 clients divided by the number of shards: at least 4,096, and at most this
-/// number. A shard cannot tell a client that it has evicted from an older one that has never written to it. So it refuses every
-/// unknown client whose id is not above the highest id that it has evicted.
-// All members must evict the same client, so no release can change this number.
-pub const CLIENTS_MAX: usize = 65_536;
 
 /// The most clients that all shards know together. Each shard gets an equal share. No release can change this number.
 const SHARD_CLIENTS_TOTAL: usize = 1 << 20;

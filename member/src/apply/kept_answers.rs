@@ -7,11 +7,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use crate::limits::KEPT_ANSWER_BYTES_MAX;
 use crate::snapshot::checkpoint::KeptAnswer;
-
-/// The largest answer that is kept for a repetition of [`Member::submit`](crate::Member::submit) or
-/// [`Shard::submit`](crate::Shard::submit), in bytes.
-pub const KEPT_ANSWER_BYTES_MAX: usize = 64 << 10;
 
 /// The most bytes that one replica keeps. The oldest answers make room.
 const REPLICA_BYTES_MAX: usize = 1 << 20;

@@ -7,15 +7,11 @@ use prost::Message as _;
 
 use crate::Failure;
 use crate::apply::progress::Position;
+use crate::limits::INDEX_GAP_MIN;
 use crate::limits::INDEX_MAX;
 use crate::rules::Rule;
 use crate::wal::record::StoredEntry;
 use crate::wire::command::{Command, Kind};
-
-/// After a [`restore`](crate::restore), a [`recover`](crate::recover) or the [recovery of a shard](crate::Shard::recover), the
-/// [index](crate::Entry::index) of the first write exceeds the index of the previous write by more than this. A state machine
-/// that counts its own revisions should let them jump then, too.
-pub const INDEX_GAP_MIN: u64 = 1 << 16;
 
 const TERM_GAP_MIN: u64 = 16;
 

@@ -21,6 +21,7 @@ pub(crate) mod impairment;
 mod leadership;
 pub(crate) mod log;
 pub(crate) mod node;
+pub(crate) mod obstacle;
 mod peers;
 pub(crate) mod placement;
 pub(crate) mod ports;

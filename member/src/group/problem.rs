@@ -1,6 +1,12 @@
 //! What is wrong with a cluster whose members still run.
+//!
+//! A new kind of problem needs a variant, and an arm in `diagnose` and in `severity`. `/status`, the metrics, the log and
+//! `raftring-ctl` take everything else from those. The tests then ask for a sample in `error_samples.rs`, and for an entry in
+//! `docs/troubleshooting.md`. A node lists its problems in `Node::view`, and a member with shards in `shards/health/cluster_view.rs`.
 
 use std::fmt;
+
+use serde::{Deserialize, Serialize};
 
 use crate::Cure;
 use crate::diagnosis::Diagnosis;
@@ -89,6 +95,17 @@ pub enum Problem {
     },
 }
 
+/// How `raftring-ctl status` counts a problem.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    /// The cluster is healthy, but a further fault would cost more than it should.
+    Risk,
+    /// The cluster is not healthy. A severity of a later release is read as this one.
+    #[serde(other)]
+    Unhealthy,
+}
+
 impl Problem {
     /// The name of the variant in snake case, such as `broken_link`.
     #[must_use]
@@ -108,6 +125,28 @@ impl Problem {
         self.diagnose().cure
     }
 
+    pub(crate) const fn severity(&self) -> Severity {
+        match self {
+            Self::BrokenLink(..)
+            | Self::SlowMember(_)
+            | Self::HungDisk(_)
+            | Self::HungStateMachine(_)
+            | Self::FullDisk(_)
+            | Self::StalledMove(..)
+            | Self::FailedReplica { .. }
+            | Self::FailedShard { .. }
+            | Self::FailedMove { .. }
+            | Self::DifferentReplica { .. }
+            | Self::NoReplicaToCopy { .. } => Severity::Unhealthy,
+            Self::FillingDisk(_)
+            | Self::WrongClock(_)
+            | Self::MissingZone(_)
+            | Self::SimilarZones(..)
+            | Self::ZoneHoldsShards(_)
+            | Self::ZoneHoldsRootGroup(_) => Severity::Risk,
+        }
+    }
+
     fn diagnose(&self) -> Diagnosis {
         let correct_zone = || Cure::CorrectSetting { setting: "zone".to_owned() };
         match self {
@@ -115,77 +154,77 @@ impl Problem {
                 "broken_link",
                 format!("{one} and {other} both run, but connections between them fail"),
                 [Cure::RepairNetwork],
-            ),
+            ).advise("check the network between them: its firewalls in both directions, and its MTU"),
             Self::SlowMember(url) => Diagnosis::new(
                 "slow_member",
                 format!("{url} waits far longer for its disk or its CPU than the other members"),
                 [Cure::RepairDisk, Cure::ProvideResource],
-            ),
+            ).advise("check its disk and the load of its machine"),
             Self::HungDisk(url) => {
-                Diagnosis::new("hung_disk", format!("the disk of {url} hangs"), [Cure::RepairDisk])
+                Diagnosis::new("hung_disk", format!("the disk of {url} hangs"), [Cure::RepairDisk]).advise("repair or replace it")
             }
             Self::HungStateMachine(url) => Diagnosis::new(
                 "hung_state_machine",
                 format!("a state machine at {url} hangs"),
                 [Cure::RestartMember { url: url.clone() }, Cure::FixProgram],
-            ),
+            ).advise("restart that member, and find out what its state machine waits for"),
             Self::FullDisk(url) => Diagnosis::new(
                 "full_disk",
                 format!("{url} takes no writes, because its disk is nearly full"),
                 [Cure::MakeRoom { url: Some(url.clone()) }],
-            ),
+            ).advise("make room on it"),
             Self::FillingDisk(url) => Diagnosis::new(
                 "filling_disk",
                 format!("the disk of {url} will soon be full"),
                 [Cure::MakeRoom { url: Some(url.clone()) }, Cure::AddMember],
-            ),
+            ).advise("make room on it, or add a member to which its replicas can move"),
             Self::WrongClock(url) => Diagnosis::new(
                 "wrong_clock",
                 format!("the clock of {url} is far from the clocks of the majority"),
                 [Cure::SetClock],
-            ),
+            ).advise("set it"),
             Self::StalledMove(shard, url) => Diagnosis::new(
                 "stalled_move",
                 format!("the move of shard {shard} to {url} makes no progress"),
                 [Cure::ReadLogs, Cure::RepairNetwork],
-            ),
+            ).advise("see the logs of that member and of the shard's leader, and check the network between them"),
             Self::MissingZone(url) => Diagnosis::new(
                 "missing_zone",
                 format!("{url} has no zone, so a shard may get two replicas in its real zone"),
                 [correct_zone()],
-            ),
+            ).advise("restart it with its zone"),
             Self::SimilarZones(one, other) => Diagnosis::new(
                 "similar_zones",
                 format!("the zones {one} and {other} differ only in case, and count as two"),
                 [correct_zone()],
-            ),
+            ).advise("restart the members that have the wrong name"),
             Self::ZoneHoldsShards(zone) => Diagnosis::new(
                 "zone_holds_shards",
                 format!("some shards would lose their majority with the zone {zone}"),
                 [Cure::AddMember, Cure::Wait],
-            ),
+            ).advise("give the cluster at least three zones, and wait until it is balanced"),
             Self::ZoneHoldsRootGroup(zone) => Diagnosis::new(
                 "zone_holds_root_group",
                 format!(
                     "the zone {zone} has at least half of the members, so no replica could be repaired without it"
                 ),
                 [Cure::AddMember],
-            ),
+            ).advise("add members in other zones"),
             Self::FailedReplica { shard, url, cause } => Diagnosis::new(
                 "failed_replica",
                 format!("the replica of shard {shard} at {url} has failed ({cause})"),
                 [Cure::RebuildReplica { shard: *shard, url: url.clone() }, Cure::FixProgram],
-            ),
+            ).advise("rebuild it, or fix the cause and restart that member"),
             Self::FailedShard { shard, cause } => Diagnosis::new(
                 "failed_shard",
                 format!("shard {shard} has failed ({cause})"),
                 [Cure::FixProgram, Cure::RecoverShard { shard: Some(*shard) }, Cure::RestoreBackup],
-            ),
+            ).advise("restart the members with a fixed program; if the files are damaged, recover the shard or restore a backup"),
             Self::FailedMove { shard, url, cause } => Diagnosis::new(
                 "failed_move",
                 format!("the move of shard {shard} to {url} has failed ({cause})"),
                 [Cure::FixRestore, Cure::RestartMember { url: url.clone() }],
-            ),
+            ).advise("fix that cause and restart the member, which gets no replica of the shard until then"),
             Self::DifferentReplica { shard: Some(shard), url, index } => Diagnosis::new(
                 "different_replica",
                 match index {
@@ -197,69 +236,30 @@ impl Problem {
                     ),
                 },
                 [Cure::FixProgram, Cure::RebuildReplica { shard: *shard, url: url.clone() }],
-            ),
+            ).advise("make the state machine deterministic, and then copy the state again from the others"),
             Self::DifferentReplica { shard: None, url, index } => Diagnosis::new(
                 "different_replica",
                 format!("the state at {url} differs from the others at index {index}"),
                 [Cure::FixProgram, Cure::Rejoin],
-            ),
+            ).advise("make the state machine deterministic, and then copy the state again from the others"),
             Self::NoReplicaToCopy { shard: Some(shard) } => Diagnosis::new(
                 "no_replica_to_copy",
                 format!(
                     "shard {shard} is not repaired, because each of its replicas that run and keep up differs"
                 ),
                 [Cure::StartMembers, Cure::ChooseSource { shard: *shard }],
-            ),
+            ).advise("start the members that are down, or choose the replica that is right"),
             Self::NoReplicaToCopy { shard: None } => Diagnosis::new(
                 "no_replica_to_copy",
                 "no member can join, because the state differs at each voter that runs",
                 [Cure::StartMembers, Cure::ChooseDirectory],
-            ),
-        }
-    }
-
-    const fn advice(&self) -> &'static str {
-        match self {
-            Self::BrokenLink(..) => {
-                "check the network between them: its firewalls in both directions, and its MTU"
-            }
-            Self::SlowMember(_) => "check its disk and the load of its machine",
-            Self::HungDisk(_) => "repair or replace it",
-            Self::HungStateMachine(_) => "restart that member, and find out what its state machine waits for",
-            Self::FullDisk(_) => "make room on it",
-            Self::FillingDisk(_) => "make room on it, or add a member to which its replicas can move",
-            Self::WrongClock(_) => "set it",
-            Self::StalledMove(..) => {
-                "see the logs of that member and of the shard's leader, and check the network between them"
-            }
-            Self::MissingZone(_) => "restart it with its zone",
-            Self::SimilarZones(..) => "restart the members that have the wrong name",
-            Self::ZoneHoldsShards(_) => {
-                "give the cluster at least three zones, and wait until it is balanced"
-            }
-            Self::ZoneHoldsRootGroup(_) => "add members in other zones",
-            Self::FailedReplica { .. } => "rebuild it, or fix the cause and restart that member",
-            Self::FailedShard { .. } => {
-                "restart the members with a fixed program; if the files are damaged, recover the shard or restore a backup"
-            }
-            Self::FailedMove { .. } => {
-                "fix that cause and restart the member, which gets no replica of the shard until then"
-            }
-            Self::DifferentReplica { .. } => {
-                "make the state machine deterministic, and then copy the state again from the others"
-            }
-            Self::NoReplicaToCopy { shard: Some(_) } => {
-                "start the members that are down, or choose the replica that is right"
-            }
-            Self::NoReplicaToCopy { shard: None } => {
-                "start the members that are down, or stop all and recover the data directory that is right"
-            }
+            ).advise("start the members that are down, or stop all and recover the data directory that is right"),
         }
     }
 }
 
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.reason(), self.advice())
+        self.diagnose().fmt(f)
     }
 }

@@ -1,12 +1,12 @@
 //! What other threads see of a node.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use raft::StateRole;
 
 use super::catch_up::CatchUp;
+use super::obstacle::MoveObstacle;
 use super::peers::{Contact, Reporting};
 use super::problem::Problem;
 use super::raft_state::RaftState;
@@ -86,53 +86,6 @@ pub struct ShardHealth {
     /// the replicas or the members are, [`Status::problems`](crate::Status::problems) has the cause. It is `None` if no member
     /// has a zone.
     pub can_lose_zone: Option<bool>,
-}
-
-/// Why replicas of spread shards do not move. `Display` prints the cause and the cure.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-#[cfg_attr(feature = "serde", derive(serde::Serialize))]
-#[non_exhaustive]
-pub enum MoveObstacle {
-    /// An operator has [suspended](crate::Shards::suspend_moves) the replica moves.
-    Suspended,
-    /// Many members are silent, so the cause may be a partition.
-    ManySilent,
-    /// A member is silent, and may return before it is replaced.
-    Silent,
-    /// Each member that could take a replica lacks the disk space, has a disk that hangs, or has had a failed replica of that
-    /// shard.
-    NoRoom,
-    /// The leader of a shard fails to take the snapshot that a replica move needs.
-    NoSnapshot,
-    /// A shard that needs a replica move has no leader.
-    NoLeader,
-    /// A [recovery](crate::Shard::recover) has begun, and its surviving replica does not lead yet.
-    Recovering,
-    /// A replica move has made no progress for 30 election timeouts.
-    Stalled,
-    /// The member that should get replicas is slow, has broken links, or has a state machine that hangs.
-    /// [`Status::problems`](crate::Status::problems) says which.
-    Impaired,
-}
-
-impl fmt::Display for MoveObstacle {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Suspended => "moves are suspended: wait, or resume them",
-            Self::ManySilent => "many members are silent, as in a partition: start them, or remove those that are lost",
-            Self::Silent => "a member is silent: start it, or remove it if it is lost, or wait until it is replaced",
-            Self::NoRoom => {
-                "no member can take a replica: make room on the disks, restart members with failed shards, or add a member"
-            }
-            Self::NoSnapshot => "the leader of a moving shard cannot take a snapshot: make room on its disk, and see its log",
-            Self::NoLeader => "a shard has no leader: start or reconnect the members with its replicas, or recover it if they are lost",
-            Self::Recovering => {
-                "a recovery of a moving shard waits for its surviving replica: check that member's disk and links, or recover the shard again if it is lost too"
-            }
-            Self::Stalled => "a move makes no progress: see the logs of the members with the moving shards, and check their disks and their network",
-            Self::Impaired => "an impaired member gets no replicas: repair its disk or its network, or see its log",
-        })
-    }
 }
 
 #[derive(Clone, Default)]

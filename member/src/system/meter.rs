@@ -7,7 +7,8 @@ use raftring::metrics::{ListedMember, MemberStorage, ShardCounts, SpreadCounts};
 use raftring::{MemberId, SnapshotHandle, Transport};
 
 use super::shared::Shared;
-use crate::group::view::{MoveObstacle, ShardHealth, View};
+use crate::group::obstacle::MoveObstacle;
+use crate::group::view::{ShardHealth, View};
 use crate::{Problem, StateMachine};
 
 /// The time between two log lines about a long transfer or restore.

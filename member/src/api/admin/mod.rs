@@ -3,20 +3,20 @@
 //! The routes are served on an I/O thread, so they must not block: `operations` starts a thread for each call of the member.
 
 mod access;
-mod cures;
-mod obstacle;
 mod operation;
 mod operations;
 mod probes;
 mod report;
+pub(crate) mod status_report;
 
 use std::sync::{Arc, Mutex};
 
 use raftring::metrics::TEXT_CONTENT_TYPE;
 use raftring::{Answer, Reply, Request, Routes};
+use serde_json::json;
 
 use self::access::Access;
-pub(super) use self::operations::ShardCalls;
+pub(super) use self::operations::ShardOperations;
 use self::operations::{Callee, Operations};
 use self::report::Reporter;
 use crate::error::lock;
@@ -35,7 +35,7 @@ pub(super) struct Admin<S: StateMachine> {
     /// The member, while its raft thread runs. This handle does not keep the member running.
     member: Mutex<Option<Member<S>>>,
     /// The calls of a member with shards, from the end of the start until the raft thread of its root group exits.
-    shards: Mutex<Option<Arc<dyn ShardCalls>>>,
+    shards: Mutex<Option<Arc<dyn ShardOperations>>>,
     operations: Operations,
 }
 
@@ -54,7 +54,7 @@ impl<S: StateMachine> Admin<S> {
         })
     }
 
-    pub(super) fn note_started(&self, shards: Option<Arc<dyn ShardCalls>>) {
+    pub(super) fn note_started(&self, shards: Option<Arc<dyn ShardOperations>>) {
         // After `detach`, nothing would drop `shards` again. The lock keeps `detach` from running in between.
         let member = lock(&self.member);
         *lock(&self.shards) = shards.filter(|_| member.is_some());
@@ -84,7 +84,9 @@ impl<S: StateMachine> Routes for Admin<S> {
             {
                 Answer::method_not_allowed("GET")
             }
-            ("/status", _) => Answer::json(self.reporter.status(member.as_ref(), progress).to_string()),
+            ("/status", _) => {
+                Answer::json(json!(self.reporter.status(member.as_ref(), progress)).to_string())
+            }
             ("/livez", _) => probes::liveness(),
             ("/readyz", _) => probes::readiness(member.as_ref(), progress),
             ("/metrics", _) => {

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use raftring::{Answer, Reply};
 use serde_json::{Value, json};
 
-use super::cures;
 use crate::api::check::CheckCall;
 use crate::apply::checks::Digest;
 use crate::{Backup, Error, Pending, RecoveredShard, Refusal};
@@ -141,7 +140,7 @@ fn outcome_of(error: &Error) -> Value {
     let Error::Refused(refusal) = error else { return json!({"state": "unknown"}) };
     json!({
         "state": "refused", "message": refusal.to_string(), "try_another": is_local(refusal),
-        "kind": refusal.kind(), "reason": refusal.reason(), "cure": cures::to_json(&refusal.cure()),
+        "kind": refusal.kind(), "reason": refusal.reason(), "cure": refusal.cure(),
     })
 }
 

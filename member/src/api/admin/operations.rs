@@ -43,7 +43,7 @@ const ID_BYTES_MAX: usize = 64;
 const ORDER_BYTES_MAX: usize = 64 << 10;
 
 /// The calls that a member with shards does not leave to its root group.
-pub(in crate::api) trait ShardCalls: Send + Sync {
+pub(in crate::api) trait ShardOperations: Send + Sync {
     fn count(&self) -> u16;
     fn remove(&self, url: &str) -> Pending<()>;
     fn cancel_removal(&self, url: &str) -> Pending<()>;
@@ -59,7 +59,7 @@ pub(in crate::api) trait ShardCalls: Send + Sync {
 /// A member that has started.
 pub(super) struct Callee<S: StateMachine> {
     pub(super) member: Member<S>,
-    pub(super) shards: Option<Arc<dyn ShardCalls>>,
+    pub(super) shards: Option<Arc<dyn ShardOperations>>,
 }
 
 #[derive(Clone, Debug, PartialEq)]

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use bytes::Bytes;
 use raftring::Transport;
 use raftring::metrics::{self, Families};
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::cures;
+use super::status_report::{Finding, Move, Peer, Report, Shards, Spread};
 use crate::error::lock;
 use crate::{Config, Member, MoveObstacle, Problem, ShardHealth, StartProgress, StateMachine, Status};
 
@@ -16,8 +16,8 @@ use crate::{Config, Member, MoveObstacle, Problem, ShardHealth, StartProgress, S
 const COLLECT_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct Reporter {
-    /// The status of a member that has no cluster yet, with all fields. A running member overwrites the fields that it knows.
-    blank: Value,
+    /// The status of a member that has no cluster yet, from its settings.
+    blank: Report,
     /// The metrics that were collected last.
     collected: Mutex<Option<Arc<Collected>>>,
 }
@@ -30,24 +30,27 @@ struct Collected {
 
 impl Reporter {
     pub(super) fn new(config: &Config, access: &str, incarnation: &str) -> Self {
-        let mut blank = json!({
-            "name": config.name, "url": config.url, "listed": config.members, "access": access, "start": incarnation,
-            "release": env!("CARGO_PKG_VERSION"), "protocol": config.protocol,
-            "app_version": config.app_version, "cluster_app_version": null, "app_version_held": false,
-            "election_timeout_ms": config.election_timeout.as_millis() as u64, "leader_priority": config.leader_priority,
-            "state": "starting", "waits_for": null, "cluster": null, "cluster_protocol": null, "role": null,
-            "leader": null, "term": 0, "committed": 0, "applied": 0, "can_lose_voter": false,
-            "voters": [], "learners": [], "replicas": [], "leaving": [], "moving": [], "peers": [], "problems": [],
-            "log_bytes": null, "room_bytes": null, "snapshot_bytes": null, "certificate_expiry": null,
-        });
-        if config.shards > 0 {
-            blank["shards"] = describe_shards(&ShardHealth {
-                count: config.shards,
-                replicas: config.replicas,
-                zone: config.zone.clone(),
-                ..ShardHealth::default()
-            });
-        }
+        let health = ShardHealth {
+            count: config.shards,
+            replicas: config.replicas,
+            zone: config.zone.clone(),
+            ..ShardHealth::default()
+        };
+        let blank = Report {
+            name: config.name.clone(),
+            url: config.url.clone(),
+            listed: config.members.clone(),
+            access: access.to_owned(),
+            start: Some(incarnation.to_owned()),
+            release: Some(env!("CARGO_PKG_VERSION").to_owned()),
+            protocol: config.protocol,
+            app_version: Some(config.app_version),
+            election_timeout_ms: config.election_timeout.as_millis() as u64,
+            leader_priority: Some(config.leader_priority),
+            state: "starting".to_owned(),
+            shards: (config.shards > 0).then(|| describe_shards(&health)),
+            ..Report::default()
+        };
         Self { blank, collected: Mutex::default() }
     }
 
@@ -56,17 +59,11 @@ impl Reporter {
         &self,
         member: Option<&Member<S>>,
         progress: Option<StartProgress>,
-    ) -> Value {
-        let mut status = self.blank.clone();
-        if let Some(member) = member
-            && let Value::Object(known) = self.describe(member)
-            && let Some(fields) = status.as_object_mut()
-        {
-            fields.extend(known);
-        }
+    ) -> Report {
+        let mut status = member.map_or_else(|| self.blank.clone(), |member| self.describe(member));
         if let Some(progress) = progress {
-            status["state"] = "starting".into();
-            status["waits_for"] = progress.to_string().into();
+            status.state = "starting".to_owned();
+            status.waits_for = Some(progress.to_string());
         }
         status
     }
@@ -75,7 +72,7 @@ impl Reporter {
         self.collect(transport).text.clone()
     }
 
-    fn describe<S: StateMachine>(&self, member: &Member<S>) -> Value {
+    fn describe<S: StateMachine>(&self, member: &Member<S>) -> Report {
         let view = member.0.view();
         let identity = member.0.identity();
         let role = view.membership.members.get(&identity.id).map(|own| match own {
@@ -87,30 +84,40 @@ impl Reporter {
         let protocol = view.membership.protocol();
         let status = Status::new(member.0.url(), view);
         let state = if status.is_running && !member.0.is_stopping() { "running" } else { "stopping" };
-        let peers = status.peers.iter().map(|peer| {
-            let lag = peer.is_lag_known.then_some(peer.lag);
-            json!({"url": peer.url, "lag": lag, "silence_ms": peer.silence.as_millis() as u64})
+        let peers = status.peers.into_iter().map(|peer| Peer {
+            url: peer.url,
+            lag: peer.is_lag_known.then_some(peer.lag),
+            silence_ms: peer.silence.as_millis() as u64,
         });
-        let moving = status.moving.iter().map(|(from, to)| json!({"from": from, "to": to}));
         let collected = self.collect(member.transport());
         let gauge = |name| lowest_gauge(&collected.families, name);
-        let mut fields = json!({
-            "state": state, "cluster": format!("{:x}", identity.cluster), "cluster_protocol": protocol, "role": role,
-            "leader": status.leader, "term": status.term, "committed": status.committed, "applied": status.applied,
-            "can_lose_voter": status.can_lose_voter,
-            "cluster_app_version": status.app_version, "app_version_held": status.is_app_version_held,
-            "voters": status.voters, "learners": status.learners, "replicas": status.replicas,
-            "leaving": status.leaving, "moving": Vec::from_iter(moving), "peers": Vec::from_iter(peers),
-            "problems": Vec::from_iter(status.problems.iter().map(describe_problem)),
-            "log_bytes": gauge("raftring_member_log_bytes"),
-            "room_bytes": gauge("raftring_member_snapshot_room_bytes"),
-            "snapshot_bytes": gauge("raftring_member_snapshot_size_bytes"),
-            "certificate_expiry": gauge("raftring_tls_expiry_timestamp_seconds"),
-        });
-        if let Some(health) = &status.shards {
-            fields["shards"] = describe_shards(health);
+        let blank = self.blank.clone();
+        Report {
+            state: state.to_owned(),
+            cluster: Some(format!("{:x}", identity.cluster)),
+            cluster_protocol: Some(protocol),
+            role: role.map(str::to_owned),
+            leader: status.leader,
+            term: status.term,
+            committed: status.committed,
+            applied: status.applied,
+            can_lose_voter: status.can_lose_voter,
+            cluster_app_version: Some(status.app_version),
+            app_version_held: status.is_app_version_held,
+            voters: status.voters,
+            learners: status.learners,
+            replicas: status.replicas,
+            leaving: status.leaving,
+            moving: status.moving.into_iter().map(|(from, to)| Move { from, to }).collect(),
+            peers: peers.collect(),
+            problems: status.problems.iter().map(describe_problem).collect(),
+            log_bytes: gauge("raftring_member_log_bytes"),
+            room_bytes: gauge("raftring_member_snapshot_room_bytes"),
+            snapshot_bytes: gauge("raftring_member_snapshot_size_bytes"),
+            certificate_expiry: gauge("raftring_tls_expiry_timestamp_seconds"),
+            shards: status.shards.as_ref().map(describe_shards).or(blank.shards),
+            ..blank
         }
-        fields
     }
 
     fn collect(&self, transport: &Transport) -> Arc<Collected> {
@@ -123,39 +130,57 @@ impl Reporter {
     }
 }
 
-fn describe_shards(health: &ShardHealth) -> Value {
-    let mut fields = json!({
-        "count": health.count, "led": health.led, "leaderless": health.leaderless,
-        "under_replicated": health.under_replicated, "failed": health.failed, "different": health.different, "disk_full": health.is_disk_full,
-        "stores_verdicts": true,
-    });
-    if health.replicas > 0 {
-        let obstacle = health.obstacle.map(describe_obstacle);
-        let until = health.suspended_until.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-        fields["spread"] = json!({
-            "replicas": health.replicas, "zone": health.zone, "local": health.local, "moving": health.moving,
-            "moves_left": health.moves_left, "obstacle": obstacle, "absent": health.absent,
-            "suspended_until": until.map(|time| time.as_secs()), "set_aside": health.set_aside,
-            "zones": Value::from_iter(health.zones.iter().cloned()), "can_lose_zone": health.can_lose_zone,
-        });
-    } else if !health.set_aside.is_empty() {
-        fields["set_aside"] = json!(health.set_aside);
+fn describe_shards(health: &ShardHealth) -> Shards {
+    let is_spread = health.replicas > 0;
+    Shards {
+        count: health.count,
+        led: health.led,
+        leaderless: health.leaderless.clone(),
+        under_replicated: health.under_replicated.clone(),
+        failed: health.failed.clone(),
+        different: health.different.clone(),
+        disk_full: health.is_disk_full,
+        stores_verdicts: true,
+        set_aside: if is_spread { Vec::new() } else { health.set_aside.clone() },
+        spread: is_spread.then(|| describe_spread(health)),
     }
-    fields
 }
 
-fn describe_obstacle(obstacle: MoveObstacle) -> Value {
-    json!({
-        "kind": obstacle.kind(), "message": obstacle.to_string(), "reason": obstacle.reason(),
-        "cure": cures::to_json(&obstacle.cure()),
-    })
+fn describe_spread(health: &ShardHealth) -> Spread {
+    let until = health.suspended_until.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    Spread {
+        replicas: health.replicas,
+        zone: health.zone.clone(),
+        local: health.local.clone(),
+        moving: health.moving.clone(),
+        moves_left: health.moves_left,
+        obstacle: health.obstacle.map(describe_obstacle),
+        absent: health.absent.clone(),
+        suspended_until: until.map(|time| time.as_secs()),
+        set_aside: Some(health.set_aside.clone()),
+        zones: health.zones.iter().cloned().collect(),
+        can_lose_zone: health.can_lose_zone,
+    }
 }
 
-fn describe_problem(problem: &Problem) -> Value {
-    json!({
-        "kind": problem.kind(), "message": problem.to_string(), "reason": problem.reason(),
-        "cure": cures::to_json(&problem.cure()),
-    })
+fn describe_obstacle(obstacle: MoveObstacle) -> Finding {
+    Finding {
+        kind: obstacle.kind().to_owned(),
+        message: obstacle.to_string(),
+        severity: None,
+        reason: obstacle.reason(),
+        cure: json!(obstacle.cure()),
+    }
+}
+
+fn describe_problem(problem: &Problem) -> Finding {
+    Finding {
+        kind: problem.kind().to_owned(),
+        message: problem.to_string(),
+        severity: Some(problem.severity()),
+        reason: problem.reason(),
+        cure: json!(problem.cure()),
+    }
 }
 
 /// Returns the lowest value among the samples of the gauge `name`.

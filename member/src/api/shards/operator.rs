@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{LocalReplica, Shard, Shards};
-use crate::api::admin::ShardCalls;
+use super::{Replica, Shard, Shards};
+use crate::api::admin::ShardOperations;
 use crate::api::check::{CheckCall, Checked};
 use crate::apply::checks::{Digest, Verdict};
 use crate::apply::progress::Progress;
@@ -21,7 +21,7 @@ impl<S: Sharded> Checked for Shard<S> {
 
     fn digest(&self, id: u64) -> Pending<Option<Digest>> {
         let replica = self.replica();
-        LocalReplica(self.clone()).read(move |_| replica?.1.checks.digest(id))
+        Replica(self.clone()).read(move |_| replica?.1.checks.digest(id))
     }
 
     fn replica(&self) -> Option<(u64, Arc<Progress>)> {
@@ -34,7 +34,7 @@ impl<S: Sharded> Checked for Shard<S> {
     }
 }
 
-impl<S: Sharded> ShardCalls for Shards<S> {
+impl<S: Sharded> ShardOperations for Shards<S> {
     fn count(&self) -> u16 {
         self.0.count()
     }
@@ -60,7 +60,7 @@ impl<S: Sharded> ShardCalls for Shards<S> {
     }
 
     fn backup(&self, shard: u16) -> Pending<Backup> {
-        LocalReplica(self.shard(shard)).backup()
+        Replica(self.shard(shard)).backup()
     }
 
     fn rebuild(&self, shard: u16, url: &str, source: Option<&str>) -> Pending<()> {

@@ -24,7 +24,7 @@ use std::collections::BTreeSet;
 use super::member_reports::MemberReports;
 use super::move_progress::StalledMoves;
 use super::table::{Row, Table};
-use crate::group::view::MoveObstacle;
+use crate::group::obstacle::MoveObstacle;
 use crate::wire::membership::Membership;
 
 /// All that a plan depends on, beside the current table.
